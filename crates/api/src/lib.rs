@@ -15,5 +15,6 @@ pub mod openapi;
 pub mod peer;
 pub mod peer_credentials;
 mod schema;
+pub mod store_client;
 pub mod time;
 pub mod v1;

@@ -47,3 +47,27 @@ pub const WAIT_REPORT_AFTER: Duration = Duration::from_secs(1);
 
 /// Interval of further checks. Only changes are reported.
 pub const WAIT_REPORT_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long a call to a Store is retried: several elections, and short enough for a request that waits for it.
+pub(crate) const STORE_CALL_MAX: Duration = Duration::from_secs(5);
+
+/// How long one attempt may take, so that a stalled server leaves time for another.
+pub(crate) const STORE_ATTEMPT_MAX: Duration = Duration::from_secs(2);
+
+/// Pause between two attempts. It adds to the gap after the loss of a leader.
+pub(crate) const STORE_RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// Batches of writes in flight, and of reads. With two, one is flushed while the next travels; more make batches smaller and each write dearer.
+pub(crate) const STORE_LANES: usize = 2;
+
+/// Calls that wait for a lane. Further callers wait in their own tasks.
+pub(crate) const STORE_QUEUE_MAX: usize = 1_024;
+
+/// Watches that wait at a server. Each takes a connection or a stream, so further ones poll.
+pub(crate) const STORE_WATCHES_MAX: usize = 64;
+
+/// How often those poll.
+pub(crate) const STORE_POLL_EVERY: Duration = Duration::from_millis(250);
+
+/// How long a server holds one attempt of a watch: below the time after which a worker takes it for lost.
+pub const STORE_WATCH_ATTEMPT_MAX: Duration = Duration::from_secs(2);

@@ -22,6 +22,10 @@ use crate::{peer::Introduction, time::Time};
 pub const ASSIGNMENTS_PATH: &str = "/node/v1/assignments";
 /// `POST`, JSON of [`Report`]; answers [`ReportAnswer`].
 pub const REPORT_PATH: &str = "/node/v1/report";
+/// A batch of writes to Stores.
+pub const STORE_WRITE_PATH: &str = "/node/v1/storage/write";
+/// A batch of reads from Stores.
+pub const STORE_READ_PATH: &str = "/node/v1/storage/read";
 /// `POST`, JSON of [`crate::peer::RenewRequest`]; answers [`crate::peer::Certified`].
 pub const RENEW_PATH: &str = "/node/v1/renew";
 /// `GET`, followed by `/DIGEST`: the bytes of the artifact.
@@ -252,6 +256,9 @@ pub struct AssignedProgram {
     /// Linked components, by the name that the guest uses.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub links: BTreeMap<Name, ComponentId>,
+    /// The names of its links to buckets.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stores: Vec<Name>,
     /// Read-only files.
     #[serde(default)]
     pub files: Vec<AssignedFile>,

@@ -37,6 +37,8 @@ pub enum Content {
     Events(Shape),
     /// The bytes of an artifact.
     Bytes,
+    /// Bytes that are few enough for the deadline of a request.
+    Value,
     /// Plain text.
     Text,
 }
@@ -89,7 +91,7 @@ pub fn document<'a>(operations: impl IntoIterator<Item = &'a Operation>) -> Valu
         if OPEN_PATHS.contains(&asked.path) {
             described["security"] = json!([]);
         }
-        let path = paths.entry(asked.path).or_insert_with(|| json!({}));
+        let path = paths.entry(asked.path.replace("{*", "{")).or_insert_with(|| json!({}));
         path[asked.method.as_str().to_lowercase()] = described;
     }
     json!({
@@ -142,7 +144,7 @@ fn common_headers() -> Value {
 }
 
 fn operation_id(asked: &Operation) -> String {
-    let path = asked.path.replace(['{', '}'], "");
+    let path = asked.path.replace(['{', '*', '}'], "");
     let words = path.split(['/', '.']).filter(|word| !word.is_empty());
     words.fold(asked.method.as_str().to_lowercase(), |id, word| format!("{id}-{word}"))
 }
@@ -154,7 +156,7 @@ fn content(content: &Content, schemas: &mut Map<String, Value>) -> Option<Value>
         Content::List(shape) => ("application/json", list(*shape, schemas)),
         Content::Lines(shape) => ("application/x-ndjson", refer(*shape, schemas)),
         Content::Events(shape) => ("text/event-stream", refer(*shape, schemas)),
-        Content::Bytes => ("application/wasm", json!({"type": "string", "format": "binary"})),
+        Content::Bytes | Content::Value => ("application/wasm", json!({"type": "string", "format": "binary"})),
         Content::Text => ("text/plain", json!({"type": "string"})),
     };
     Some(json!({kind: {"schema": schema}}))
@@ -188,7 +190,7 @@ fn list(shape: Shape, schemas: &mut Map<String, Value>) -> Value {
 
 /// Path, query and common parameters.
 fn parameters(asked: &Operation) -> Vec<Value> {
-    let names = asked.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
+    let names = asked.path.split('/').filter_map(|part| part.strip_prefix('{')?.trim_start_matches('*').strip_suffix('}'));
     let mut parameters: Vec<_> =
         names.map(|name| json!({"name": name, "in": "path", "required": true, "schema": {"type": "string"}})).collect();
     let query = asked.query.map(|shape| serde_json::to_value((shape.schema)()).expect("a schema is JSON"));

@@ -15,6 +15,12 @@ pub const JOIN_PATH: &str = "/peer/v1/join";
 pub const RENEW_PATH: &str = "/peer/v1/renew";
 /// `POST`, a consensus message between servers.
 pub const CONSENSUS_PATH: &str = "/peer/v1/consensus";
+/// A consensus message of the storage group.
+pub const STORAGE_CONSENSUS_PATH: &str = "/peer/v1/storage/consensus";
+/// A batch of writes for the leader of the storage group.
+pub const STORAGE_PROPOSE_PATH: &str = "/peer/v1/storage/propose";
+/// Removes a server from the storage group, at its leader.
+pub const STORAGE_REMOVE_PATH: &str = "/peer/v1/storage/remove";
 /// `GET`, the cluster key, for servers only: 32 bytes.
 pub const CLUSTER_KEY_PATH: &str = "/peer/v1/cluster-key";
 /// `POST` [`crate::node::Report`], forwarded by the server that received it; answers 204.

@@ -23,6 +23,12 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
 
     /// A digest of the whole state. Equal states have equal hashes.
     fn hash(&self) -> [u8; 32];
+
+    /// About the size of a snapshot, for a state that can be large. The next snapshot waits for commands of half as many
+    /// bytes, so that writing snapshots costs at most twice as much as writing the log.
+    fn size_bytes(&self) -> u64 {
+        0
+    }
 }
 
 /// Why the records do not restore a state.

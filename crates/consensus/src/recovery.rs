@@ -113,6 +113,11 @@ pub struct RecoveredState<M> {
 }
 
 impl<M: StateMachine> RecoveredState<M> {
+    /// A state that no log has led to.
+    pub fn from_machine(machine: M) -> Self {
+        Self { last: LogId { term: 1, index: 1 }, committed: None, members: MembershipRecord::default(), machine, log: None }
+    }
+
     /// Reads and checks a snapshot file.
     pub fn from_snapshot(from: impl Read) -> Result<Self, RecoverError> {
         let (meta, machine) = read_snapshot::<M>(from)?;
@@ -153,6 +158,11 @@ impl<M: StateMachine> RecoveredState<M> {
     /// The state after the last entry.
     pub fn machine(&self) -> &M {
         &self.machine
+    }
+
+    /// The state that the new group starts with.
+    pub fn machine_mut(&mut self) -> &mut M {
+        &mut self.machine
     }
 
     /// Starts the group of `config.identity` in `config.dir` with the single voter `first`. The log continues after

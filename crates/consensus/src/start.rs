@@ -20,7 +20,7 @@ use crate::{
     health::{Health, HealthStatus},
     identity,
     leadership::{MetricsPublisher, membership_of, publish_metrics},
-    limits::SELF_ELECTION_MS_MAX,
+    limits::{FREE_BYTES_MIN, SELF_ELECTION_MS_MAX},
     log::LogBackend,
     machine::StateMachine,
     membership_change::finish_joint_changes,
@@ -55,9 +55,20 @@ impl<M: StateMachine> Consensus<M> {
     /// thread. Blocks while it reads. On return a single voter leads.
     pub fn open(config: Config, machine: M, network: Arc<dyn Network>) -> Result<Self, OpenError> {
         let storage = Storage::open(&config.dir, config.identity)?;
+        Self::open_with(config.identity, config.profile.into(), storage, machine, network)
+    }
+
+    /// Like [`Self::open`], with other settings.
+    pub fn open_with(
+        identity: MemberIdentity,
+        tuning: Tuning,
+        storage: Storage,
+        machine: M,
+        network: Arc<dyn Network>,
+    ) -> Result<Self, OpenError> {
         let (started, start) = std::sync::mpsc::sync_channel(1);
         let thread = ConsensusThread::start(move |stop| async move {
-            let consensus = match Self::start(config.identity, config.profile.into(), storage, machine, network).await {
+            let consensus = match Self::start(identity, tuning, storage, machine, network).await {
                 Ok(consensus) => consensus,
                 Err(error) => return drop(started.send(Err(error))),
             };
@@ -79,8 +90,13 @@ impl<M: StateMachine> Consensus<M> {
 impl Storage {
     /// Opens log and snapshots in `directory`, which must belong to `identity` or be unused.
     pub fn open(directory: &Path, identity: MemberIdentity) -> Result<Self, OpenError> {
+        Self::open_keeping_free(directory, identity, FREE_BYTES_MIN)
+    }
+
+    /// Like [`Self::open`], for a log that must leave `free_bytes` of the disk to a more important one.
+    pub fn open_keeping_free(directory: &Path, identity: MemberIdentity, free_bytes: u64) -> Result<Self, OpenError> {
         let failed = |source| OpenError::Log { dir: directory.to_owned(), source };
-        let log = DiskLog::open(directory).map_err(failed)?;
+        let log = DiskLog::open(directory).map_err(failed)?.keeping_free(free_bytes);
         identity::claim_directory(directory, identity)?;
         let store = DiskSnapshotStore::open(&directory.join(SNAPSHOTS)).map_err(|source| OpenError::Snapshots { source })?;
         let last = log.state().last.map(|id| id.index);

@@ -9,7 +9,7 @@ use model::{
 
 use crate::{
     inspection::{Export, ExternKind, Handler, Import, Inspection},
-    interface::{Interface, Version},
+    interface::{Interface, Version, is_of_spin},
 };
 
 /// The WASI 0.2 release whose interfaces are offered; every other 0.2 release is compatible with it.
@@ -69,12 +69,21 @@ const WASI_03_INTERFACES: [(&str, &[&str]); 6] = [
     ("wasi:http", &["types", "client"]),
 ];
 
-/// Interfaces that are offered in one draft version: `config` values of the manifest, and log lines with a level.
-const DRAFT_INTERFACES: [(&str, &str, &str); 2] = [("wasi:config", "store", "0.2.0-rc.1"), ("wasi:logging", "logging", "0.1.0-draft")];
+/// Interfaces beyond WASI 0.2 and 0.3: `config` values of the manifest, log lines with a level, and buckets. A draft
+/// matches only itself.
+const OTHER_INTERFACES: [(&str, &[&str], &str); 8] = [
+    ("wasi:config", &["store"], "0.2.0-rc.1"),
+    ("wasi:config", &["store"], "0.2.0-draft-2024-09-27"),
+    ("wasi:logging", &["logging"], "0.1.0-draft"),
+    ("wasi:keyvalue", &["store", "atomics", "batch"], "0.2.0-draft2"),
+    ("wasi:keyvalue", &["store", "atomics", "batch"], "0.2.0-draft"),
+    ("fermyon:spin", &["key-value", "variables"], "2.0.0"),
+    ("spin:key-value", &["key-value"], "3.0.0"),
+    ("spin:variables", &["variables"], "3.0.0"),
+];
 
 /// Planned packages, with a description for error messages.
-const PLANNED_PACKAGES: [(&str, &str); 7] = [
-    ("wasi:keyvalue", "key-value stores are"),
+const PLANNED_PACKAGES: [(&str, &str); 6] = [
     ("wasi:messaging", "queues are"),
     ("shoal:messaging", "queues are"),
     ("wasi:blobstore", "blob stores are"),
@@ -86,6 +95,17 @@ const PLANNED_PACKAGES: [(&str, &str); 7] = [
 /// True when the host offers the interface `name`.
 pub fn is_offered(name: &str) -> bool {
     Interface::parse(name).is_some_and(|interface| is_interface_offered(&interface))
+}
+
+/// True for an interface with which a guest opens a bucket.
+pub fn is_key_value(name: &str) -> bool {
+    Interface::parse(name).is_some_and(|interface| interface.package == "wasi:keyvalue" || interface.name == "key-value")
+}
+
+/// True for an interface of Spin that this host does not offer. Spin's SDKs for JavaScript and Python import all of
+/// them into every component, so there they are linked to functions that trap.
+pub fn is_stubbed(name: &str) -> bool {
+    Interface::parse(name).is_some_and(|interface| is_of_spin(&interface) && !is_interface_offered(&interface))
 }
 
 /// True for interfaces that are linked for every component, because every language runtime imports them.
@@ -101,7 +121,8 @@ pub fn incompatibilities(inspection: &Inspection, component: &Component, name: &
         return vec![prerelease_problem(inspection, name, &version)];
     }
     let mut problems = Vec::new();
-    let mut missing: Vec<&Import> = inspection.imports.iter().filter(|import| !is_import_offered(import)).collect();
+    let is_linked = |import: &Import| is_import_offered(import) || is_stubbed(&import.name) && inspection.is_runtime_import(import);
+    let mut missing: Vec<&Import> = inspection.imports.iter().filter(|import| !is_linked(import)).collect();
     while let Some(first) = missing.first().copied() {
         // One change of the manifest or one rebuild fixes all imports of a package.
         let (same, others) = missing.into_iter().partition(|import| package_of(import) == package_of(first));
@@ -148,9 +169,11 @@ fn is_import_offered(import: &Import) -> bool {
 
 fn is_interface_offered(interface: &Interface<'_>) -> bool {
     let Some(version) = &interface.version else { return false };
-    if let Some((_, _, draft)) = DRAFT_INTERFACES.iter().find(|(package, name, _)| (*package, *name) == (interface.package, interface.name))
-    {
-        return version.to_string() == *draft;
+    let is_same = |(package, names, offered): &(&str, &[&str], &str)| {
+        *package == interface.package && names.contains(&interface.name) && version.to_string() == *offered
+    };
+    if OTHER_INTERFACES.iter().any(is_same) {
+        return true;
     }
     offered_interfaces(version, interface.package).is_some_and(|names| names.contains(&interface.name))
 }
@@ -244,11 +267,13 @@ fn explain_missing_import(import: &Import, component: &Component) -> (String, St
     if let Some((_, what)) = PLANNED_PACKAGES.iter().find(|(known, _)| known == package) {
         return (format!("{what} not supported yet"), format!("build the component without `{package}`; the manifest cannot grant it yet"));
     }
-    if let Some((_, draft, version)) = DRAFT_INTERFACES.iter().find(|(known, ..)| known == package) {
-        return (
-            format!("the host has `{package}/{draft}@{version}`"),
-            format!("build the component against `{package}/{draft}@{version}`"),
-        );
+    if let Some((_, names, version)) = OTHER_INTERFACES.iter().find(|(known, ..)| known == package) {
+        let offered: Vec<String> = names.iter().map(|name| format!("`{package}/{name}@{version}`")).collect();
+        let help = if names.contains(name) { rebuild(version) } else { without_interface(&interface) };
+        return (format!("the host has {}", offered.join(", ")), help);
+    }
+    if is_of_spin(&interface) {
+        return ("of Spin's interfaces the host has variables and key-value".to_owned(), without_interface(&interface));
     }
     if (*package, *name) == ("wasi:http", "incoming-handler") || (*package, *name) == ("wasi:http", "handler") {
         return ("a middleware: it forwards requests to another component, which the host does not provide".to_owned(), compose());
@@ -268,6 +293,12 @@ fn explain_missing_import(import: &Import, component: &Component) -> (String, St
         }
         None => (format!("`{package}` is not a package of this host"), compose()),
     }
+}
+
+fn without_interface(Interface { package, name, .. }: &Interface<'_>) -> String {
+    let is_database = ["postgres", "mysql", "redis"].iter().any(|database| name.contains(database));
+    let instead = if is_database { "; an ordinary client library reaches the database with a `tcp://` rule in `egress`" } else { "" };
+    format!("build the component without `{package}/{name}`{instead}")
 }
 
 fn routes_problem(inspection: &Inspection, name: &Name) -> Problem {

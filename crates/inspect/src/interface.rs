@@ -26,6 +26,10 @@ impl<'a> Interface<'a> {
     }
 }
 
+pub(crate) fn is_of_spin(interface: &Interface<'_>) -> bool {
+    interface.package == "fermyon:spin" || interface.package.starts_with("spin:")
+}
+
 /// A semantic version. Build metadata is dropped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Version {

@@ -1,6 +1,7 @@
-//! Guesses the source language of a component from its producers section. For display only: nothing depends on it.
+//! Guesses the source language of a component from its producers section. It decides only which imports count as the
+//! program's own.
 
-use crate::interface::Interface;
+use crate::interface::{Interface, is_of_spin};
 
 /// A lower-case substring of a producer name, and its language. The first match wins: interpreters bundle a C library
 /// and Rust's standard library links one, so the last tool comes before the compilers of the parts.
@@ -32,6 +33,7 @@ const STANDARD_PACKAGES: [&str; 5] = ["wasi:cli", "wasi:clocks", "wasi:filesyste
 pub(crate) fn is_runtime_import(language: &str, interface: &Interface<'_>) -> bool {
     match (language, interface.package, interface.name) {
         ("Python", "wasi:sockets", _) | ("JavaScript", "wasi:http", "types" | "outgoing-handler" | "client") => true,
+        ("Python" | "JavaScript", ..) if is_of_spin(interface) => !matches!(interface.name, "key-value" | "variables"),
         (_, package, _) => STANDARD_PACKAGES.contains(&package),
     }
 }

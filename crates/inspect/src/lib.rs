@@ -16,6 +16,7 @@ pub mod limits;
 pub mod permission;
 mod requirements;
 mod scan;
+pub mod warnings;
 
 use std::{collections::BTreeSet, thread};
 

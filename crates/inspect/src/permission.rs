@@ -6,7 +6,9 @@ use std::{collections::BTreeSet, fmt};
 use model::{
     app::{Component, ReuseMode},
     egress::EgressRule,
+    id::Name,
     links::LinkTarget,
+    store::Access,
 };
 
 use crate::{
@@ -16,8 +18,18 @@ use crate::{
 
 /// Interfaces that need no permission: they reach nothing outside the sandbox, or only what the manifest configures.
 /// Egress rules control destinations.
-const UNRESTRICTED_INTERFACES: [&str; 8] =
-    ["wasi:io/", "wasi:clocks/", "wasi:random/", "wasi:cli/", "wasi:http/types", "wasi:filesystem/", "wasi:config/", "wasi:logging/"];
+const UNRESTRICTED_INTERFACES: [&str; 10] = [
+    "wasi:io/",
+    "wasi:clocks/",
+    "wasi:random/",
+    "wasi:cli/",
+    "wasi:http/types",
+    "wasi:filesystem/",
+    "wasi:config/",
+    "wasi:logging/",
+    "fermyon:spin/variables",
+    "spin:variables/",
+];
 
 /// A permission of a component.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,6 +38,15 @@ pub enum Permission {
     Egress(EgressRule),
     /// Reach another component of the cluster.
     Link(LinkTarget),
+    /// Use a bucket of a Store.
+    Bucket {
+        /// The Store.
+        store: Name,
+        /// The bucket.
+        bucket: Name,
+        /// Writing includes reading.
+        access: Access,
+    },
     /// Keep state in memory between requests.
     ReuseSandbox,
     /// Call an interface (without version) that the user's code imports, not only its language runtime.
@@ -37,6 +58,9 @@ impl Permission {
     pub fn is_covered_by(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Egress(rule), Self::Egress(wider)) => rule.is_covered_by(wider),
+            (Self::Bucket { store, bucket, .. }, Self::Bucket { store: same_store, bucket: same, access: Access::Write }) => {
+                (store, bucket) == (same_store, same)
+            }
             _ => self == other,
         }
     }
@@ -47,6 +71,8 @@ impl fmt::Display for Permission {
         match self {
             Self::Egress(rule) => write!(out, "reach {rule}"),
             Self::Link(target) => write!(out, "reach the component {target}"),
+            Self::Bucket { store, bucket, access: Access::Read } => write!(out, "read the bucket {store}/{bucket}"),
+            Self::Bucket { store, bucket, access: Access::Write } => write!(out, "write the bucket {store}/{bucket}"),
             Self::ReuseSandbox => out.write_str("keep a sandbox for several requests"),
             Self::CallInterface(interface) => write!(out, "call {interface}"),
         }
@@ -57,6 +83,8 @@ impl fmt::Display for Permission {
 pub fn required(component: &Component, inspection: Option<&Inspection>) -> BTreeSet<Permission> {
     let reach = component.egress.allow.iter().cloned().map(Permission::Egress);
     let links = component.links.http.values().map(|link| Permission::Link(link.to.clone()));
+    let buckets = component.links.store.values();
+    let buckets = buckets.map(|link| Permission::Bucket { store: link.to.clone(), bucket: link.bucket.clone(), access: link.access });
     let shares = reuses_sandbox(component, inspection).then_some(Permission::ReuseSandbox);
     let calls = inspection.into_iter().flat_map(|inspection| {
         let own = inspection.imports.iter().filter(|import| import.kind == ExternKind::Instance && !inspection.is_runtime_import(import));
@@ -64,7 +92,7 @@ pub fn required(component: &Component, inspection: Option<&Inspection>) -> BTree
             .filter(|name| !UNRESTRICTED_INTERFACES.iter().any(|harmless| name.starts_with(harmless)))
             .map(Permission::CallInterface)
     });
-    reach.chain(links).chain(shares).chain(calls).collect()
+    reach.chain(links).chain(buckets).chain(shares).chain(calls).collect()
 }
 
 /// Permissions of `after` that no permission of `before` covers.
@@ -73,7 +101,7 @@ pub fn added<'a>(before: &'a BTreeSet<Permission>, after: &'a BTreeSet<Permissio
 }
 
 /// Whether sandboxes are reused: as `reuse.mode` of the manifest sets it, or as the WASI version implies.
-fn reuses_sandbox(component: &Component, inspection: Option<&Inspection>) -> bool {
+pub(crate) fn reuses_sandbox(component: &Component, inspection: Option<&Inspection>) -> bool {
     match component.reuse.as_ref().and_then(|reuse| reuse.mode) {
         Some(mode) => mode != ReuseMode::Fresh,
         None => inspection.is_some_and(|inspection| inspection.handler == Handler::Http03 && host_interfaces::handles_http(inspection)),

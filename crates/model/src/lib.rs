@@ -27,6 +27,7 @@ pub mod route;
 pub mod scale;
 pub mod schema;
 pub mod selector;
+pub mod store;
 pub mod text;
 
 mod tree;

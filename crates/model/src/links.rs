@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     id::{AppId, ComponentId, InvalidId, Name},
     kinds::shape::{Shape, record},
+    store::{STORE_LINK, StoreLink},
 };
 
 /// Guests reach their links below this domain: `http://NAME.internal/`.
@@ -18,8 +19,10 @@ record! {
     pub LINKS "Links" as Links {
         /// Other components, which the guest reaches as `http://NAME.internal/`.
         "http": Shape::Names(&Shape::Record(&HTTP_LINK)) => optional http: BTreeMap<Name, HttpLink>,
-        /// Buckets of a Store, by the name the guest opens.
-        "wasi:keyvalue": Shape::Map(&Shape::Record(&KEYVALUE_LINK)); later(),
+        /// Buckets of a Store, which the guest reaches as `http://NAME.internal/KEY` or opens as NAME with a key-value interface.
+        "store": Shape::Names(&Shape::Record(&STORE_LINK)) => optional store: BTreeMap<Name, StoreLink>,
+        /// Another name for `store`.
+        "wasi:keyvalue": Shape::Map(&Shape::Record(&STORE_LINK)); later() instead("write `store` in its place"),
         /// Topics of a Queue, by the name the guest uses.
         "shoal:messaging": Shape::Map(&Shape::Record(&MESSAGING_LINK)); later(),
     }
@@ -28,7 +31,7 @@ record! {
 impl Links {
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
-        self.http.is_empty()
+        self.http.is_empty() && self.store.is_empty()
     }
 }
 
@@ -95,18 +98,6 @@ impl TryFrom<String> for LinkTarget {
 impl From<LinkTarget> for String {
     fn from(target: LinkTarget) -> Self {
         target.to_string()
-    }
-}
-
-record! {
-    /// A bucket of a Store.
-    pub KEYVALUE_LINK "KeyvalueLink" {
-        /// The Store.
-        "to": Shape::Text; required(),
-        /// The bucket.
-        "bucket": Shape::Text; required(),
-        /// What the guest may do.
-        "access": Shape::Word(&["read", "write"]); default("read"),
     }
 }
 

@@ -283,3 +283,25 @@ pub(crate) const REUSE_TURNS_MAX: u32 = 16;
 
 /// Age after which a temporary code file is removed: compilations time out long before.
 pub(crate) const TEMPORARY_FILE_AGE_MAX: Duration = Duration::from_secs(600);
+
+/// Open sockets per sandbox: more than a connection pool keeps by default. They also count towards the connections of
+/// the component and the node.
+pub(crate) const SOCKETS_OF_SANDBOX_MAX: usize = 32;
+
+/// Host memory that each open socket is charged with: its pending write.
+pub(crate) const SOCKET_RETAINED_BYTES: usize = 64 << 10;
+
+/// Pairs of address and name that a program remembers from its lookups.
+pub(crate) const RESOLVED_ADDRESSES_MAX: usize = 1_024;
+
+/// How long an address may be connected to under the name that resolved to it. Clients look names up for each connection.
+pub(crate) const RESOLVED_ADDRESS_LIFE: Duration = Duration::from_secs(600);
+
+/// Bytes of keys or values that one call of a key-value interface returns: the host holds them beside the guest's copy.
+pub(crate) const KEY_VALUE_RESULT_BYTES_MAX: usize = 16 << 20;
+
+/// Keys that `get-many` reads at once: each value may have 1 MiB.
+pub(crate) const KEY_VALUE_READS_AT_ONCE: usize = 16;
+
+/// Numeric cursors that an open bucket remembers; a guest continues at the newest.
+pub(crate) const KEY_VALUE_CURSORS_MAX: usize = 4;

@@ -7,6 +7,7 @@ use model::{
     egress::Egress,
     id::{ComponentId, Name, RevisionNumber},
 };
+use storage::KeyValue;
 
 use crate::{component_metrics::ComponentMetrics, memory_budget::InstanceMemories};
 
@@ -41,6 +42,8 @@ pub struct ProgramConfig {
     pub egress: Egress,
     /// Linked components by link name.
     pub links: BTreeMap<Name, ComponentId>,
+    /// Linked buckets by link name.
+    pub buckets: BTreeMap<Name, Arc<dyn KeyValue>>,
     /// Directory with the guest's files, mounted read-only as `/`.
     pub files: Option<PathBuf>,
     /// The metrics of the component.

@@ -164,7 +164,8 @@ impl Runtime {
             return Err(OpenError::TooLarge { reason: format!("its memory limit of {wanted} bytes is above the {most} bytes of a slot") });
         }
         let linker = &self.linked(code.kind)?.linker;
-        let linked = linker.instantiate_pre(&code.component).map_err(|error| OpenError::Import { reason: format!("{error:#}") })?;
+        let linked = capabilities::variants::instantiate_pre(linker, &code.component)
+            .map_err(|error| OpenError::Import { reason: format!("{error:#}") })?;
         let memory = SandboxMemory { limit_bytes: memory_bytes, host_bytes: code.host_bytes as usize };
         // A program may end before the runtime.
         let shared = SharedState { ending: self.shared.ending.child_token(), ..self.shared.clone() };

@@ -94,6 +94,12 @@ impl From<Refused> for ApiError {
     }
 }
 
+impl From<storage::StoreError> for ApiError {
+    fn from(error: storage::StoreError) -> Self {
+        Self::new(error.code(), error.to_string(), error.help()).status(error.status())
+    }
+}
+
 impl From<UploadError> for ApiError {
     fn from(error: UploadError) -> Self {
         Self::new(error.code(), chain(&error), error.help())

@@ -7,7 +7,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use api::{peer::CONSENSUS_PATH, v1::ErrorBody};
+use api::{
+    peer::{CONSENSUS_PATH, STORAGE_CONSENSUS_PATH},
+    v1::ErrorBody,
+};
 use bytes::Bytes;
 use consensus::Network;
 use futures_util::future::BoxFuture;
@@ -22,15 +25,23 @@ use crate::{
     peers::{Lane, Peers},
 };
 
+/// The Raft groups of a server.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Group {
+    Control,
+    Storage,
+}
+
 #[derive(Debug)]
 pub(crate) struct PeerNetwork {
+    group: Group,
     peers: Arc<Peers>,
     outages: Mutex<BTreeMap<(u64, Lane), Outage>>,
 }
 
 impl PeerNetwork {
-    pub(crate) fn new(peers: Arc<Peers>) -> Self {
-        Self { peers, outages: Mutex::default() }
+    pub(crate) fn new(group: Group, peers: Arc<Peers>) -> Self {
+        Self { group, peers, outages: Mutex::default() }
     }
 
     /// Logs when messages to a server begin to fail, periodically while they do, and when they arrive again: consensus retries many times a
@@ -97,15 +108,16 @@ impl Network for PeerNetwork {
         message: Bytes,
         within: Duration,
     ) -> BoxFuture<'_, io::Result<Bytes>> {
-        let lane = match lane {
-            consensus::TrafficClass::Urgent => Lane::Urgent,
-            consensus::TrafficClass::Entries => Lane::Entries,
-            consensus::TrafficClass::Snapshots => Lane::Snapshots,
+        let (lane, path) = match (self.group, lane) {
+            (Group::Control, consensus::TrafficClass::Urgent) => (Lane::Urgent, CONSENSUS_PATH),
+            (Group::Control, consensus::TrafficClass::Entries) => (Lane::Entries, CONSENSUS_PATH),
+            (Group::Control, consensus::TrafficClass::Snapshots) => (Lane::Snapshots, CONSENSUS_PATH),
+            (Group::Storage, class) => (Lane::Storage(class), STORAGE_CONSENSUS_PATH),
         };
         let id = to.id;
         let channel = self.peers.channel(NodeId(to.id), lane, Some(&to.address));
         Box::pin(async move {
-            let answered = timeout(within, exchange(&channel, message, within)).await;
+            let answered = timeout(within, exchange(&channel, path, message, within)).await;
             let answered = answered.map_err(|_| io::Error::from(io::ErrorKind::TimedOut)).flatten();
             self.log_outcome(id, lane, answered.as_ref().map(|_| ()));
             answered
@@ -113,8 +125,8 @@ impl Network for PeerNetwork {
     }
 }
 
-async fn exchange(channel: &Channel, message: Bytes, within: Duration) -> io::Result<Bytes> {
-    let request = Request::post(CONSENSUS_PATH).body(transport::body(message)).map_err(io::Error::other)?;
+async fn exchange(channel: &Channel, path: &str, message: Bytes, within: Duration) -> io::Result<Bytes> {
+    let request = Request::post(path).body(transport::body(message)).map_err(io::Error::other)?;
     let answer = channel.request(request, within).await.map_err(io::Error::other)?;
     let (head, body) = answer.into_parts();
     let bytes = Limited::new(body, CONSENSUS_BYTES_MAX).collect().await.map_err(io::Error::other)?.to_bytes();

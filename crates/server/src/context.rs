@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use api::node::SecretText;
+use api::{node::SecretText, store_client::StoreClient};
 use control::admission::{route_certificates::certificate_view, secret_values};
 use control::membership::joining::RateLimitedCounter;
 use control::views::{app_cache::AppCache, assignment::AssignmentSources, live_reports::LiveReports, state_view::StateView};
@@ -25,6 +25,7 @@ use crate::{
     replica::Replica,
     report_fanout::ReportFanout,
     settings::Settings,
+    stores::service::StoreService,
     worker_client::WorkerClient,
 };
 
@@ -45,6 +46,9 @@ pub(crate) struct ServerContext {
     pub(crate) artifacts: Arc<ArtifactReplicator>,
     pub(crate) membership: Arc<MembershipController>,
     pub(crate) divergence: Arc<DivergenceDetector>,
+    pub(crate) stores: Arc<StoreService>,
+    /// For the keys in the API.
+    pub(crate) store_client: StoreClient,
 
     pub(crate) peers: Arc<Peers>,
     pub(crate) worker_client: WorkerClient,

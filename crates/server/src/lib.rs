@@ -44,6 +44,7 @@ mod routes;
 mod settings;
 mod sockets;
 mod startup_probe;
+mod stores;
 mod streams;
 mod warnings;
 mod watch;
@@ -55,6 +56,7 @@ mod tests;
 use std::sync::Arc;
 
 use ::state::command::NodeKeys;
+use api::store_client::StoreClient;
 use bootstrap::founding::{
     cluster::FoundingAuthority,
     first_entry::{self, FirstServer},
@@ -73,7 +75,7 @@ use crate::{
     artifact_replication::ArtifactReplicator,
     artifacts::ArtifactStore,
     batch::WriteQueue,
-    consensus_network::PeerNetwork,
+    consensus_network::{Group, PeerNetwork},
     context::ServerContext,
     credentials::ServerCredentials,
     divergence::DivergenceDetector,
@@ -87,6 +89,7 @@ use crate::{
     peers::Peers,
     replica::Replica,
     report_fanout::ReportFanout,
+    stores::{lifecycle::StorageSettings, member::StorageMember, service::StoreService},
     worker_client::WorkerClient,
 };
 pub use crate::{
@@ -132,7 +135,7 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), RunError
         Ok((context, writes)) => {
             routes.install_routes(&context);
             let transferred = CancellationToken::new();
-            tasks.spawn(transfer_before_shutdown(context.replica.clone(), node_stopping.clone(), transferred.clone()));
+            tasks.spawn(transfer_before_shutdown(context.clone(), node_stopping.clone(), transferred.clone()));
             let outcome = tokio::select! {
                 biased;
                 () = stop.cancelled() => Ok(()),
@@ -149,11 +152,11 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), RunError
             if node_stopping.is_cancelled() {
                 transferred.cancelled().await;
             }
-            transfer_leadership(&context.replica).await;
+            transfer_leadership(&context).await;
             stop.cancel();
             gone.cancel();
             drain_requests(servers).await;
-            context.replica.consensus.shutdown().await;
+            tokio::join!(context.replica.consensus.shutdown(), context.stores.member.close());
             outcome
         }
         Err(error) => {
@@ -188,7 +191,7 @@ async fn run_tasks(context: &Arc<ServerContext>, writes: mpsc::Receiver<batch::Q
     while context.divergence.is_diverged() {
         // Removed servers must lose access here too.
         context.peers.update_members(&context.state());
-        transfer_leadership(&context.replica).await;
+        transfer_leadership(context).await;
         // Another server may be able to lead after the next attempt.
         let _ = timeout(TRANSFER_MAX, context.divergence.resolved()).await;
     }
@@ -201,13 +204,15 @@ async fn run_tasks(context: &Arc<ServerContext>, writes: mpsc::Receiver<batch::Q
     tasks.spawn(context.endpoints.clone().run());
     tasks.spawn(context.loads.clone().run());
     tasks.spawn(context.membership.clone().run());
-    tasks.spawn(disk_full::run(replica.clone()));
+    tasks.spawn(disk_full::run(replica.consensus.clone()));
     tasks.spawn(audit::run(replica.clone(), data.clone()));
     tasks.spawn(retention::run(replica.clone(), context.artifacts.local.clone()));
     tasks.spawn(context.artifacts.clone().run());
     tasks.spawn(renewal::run(context.clone()));
     tasks.spawn(authority::run(context.clone()));
     tasks.spawn(log_watermark::run(replica.clone(), data.clone()));
+    let storage = StorageSettings { data: data.clone(), control_group: context.settings.group, profile: context.settings.profile.into() };
+    tasks.spawn(stores::lifecycle::run(context.stores.member.clone(), storage));
     let probe = startup_probe::run(replica.clone(), data.clone(), context.settings.profile);
     tasks.spawn(async move {
         probe.await;
@@ -245,6 +250,11 @@ async fn start(
     let artifacts = Arc::new(ArtifactReplicator::new(store, replica.clone(), peers.clone()));
     let membership = MembershipController::new(replica.clone(), live.clone(), peers.clone(), artifacts.clone(), metrics.clone());
     let (writes, waiting) = mpsc::channel(WRITES_WAITING_MAX);
+    let member = Arc::new(StorageMember::new(replica.clone(), peers.clone()));
+    let stores = Arc::new(StoreService { member, apps: apps.clone(), metrics: metrics.clone() });
+    let (store_client, lanes) = StoreClient::new(stores.clone());
+    // Ends with the last client. If it fails, calls fail with it.
+    tokio::spawn(lanes);
     let context = Arc::new(ServerContext {
         started,
         identity,
@@ -260,6 +270,8 @@ async fn start(
         stream_slots: TokenSlots::new(listener::limits::STREAMS_MAX),
         rejected_joins: RateLimitedCounter::default(),
         rejected_writes: RateLimitedCounter::default(),
+        stores,
+        store_client,
         settings,
         metrics,
         replica,
@@ -284,7 +296,7 @@ async fn open_log(settings: &Settings, peers: Arc<Peers>) -> Result<(Option<Inde
         identity: consensus::MemberIdentity { group: consensus::GroupId(settings.group.to_bytes()), node_id: settings.node_id.0 },
         profile: settings.profile.into(),
     };
-    let network = Arc::new(PeerNetwork::new(peers));
+    let network = Arc::new(PeerNetwork::new(Group::Control, peers));
     let settings = settings.clone();
     let opened = tokio::task::spawn_blocking(move || {
         let unreadable = |source| RunError::Io { attempt: "check for a diverged state".to_owned(), source };
@@ -323,11 +335,20 @@ fn node_keys(settings: &Settings, server: &LiveCredentials) -> Result<NodeKeys, 
 }
 
 /// Transfers leadership before a stop, which avoids an election.
-async fn transfer_leadership(replica: &Replica) {
-    if !replica.consensus.leadership().borrow().is_leading() {
+async fn transfer_leadership(context: &ServerContext) {
+    let of_storage = async {
+        if let Some(log) = context.stores.member.open_log() {
+            transfer_leadership_of(&log).await;
+        }
+    };
+    tokio::join!(transfer_leadership_of(&context.replica.consensus), of_storage);
+}
+
+async fn transfer_leadership_of<M: consensus::StateMachine>(group: &Consensus<M>) {
+    if !group.leadership().borrow().is_leading() {
         return;
     }
-    match replica.consensus.transfer_leadership(None, TRANSFER_MAX).await {
+    match group.transfer_leadership(None, TRANSFER_MAX).await {
         Ok(()) => tracing::info!("leadership transferred"),
         Err(consensus::TransferError::NoCandidate) => {}
         Err(error) => tracing::warn!(error = %chain(&error), "cannot transfer leadership; the other servers will elect a leader"),
@@ -335,9 +356,9 @@ async fn transfer_leadership(replica: &Replica) {
 }
 
 /// Transfers leadership as soon as the node begins to stop: its worker may need a while, and this server stays available as long.
-async fn transfer_before_shutdown(replica: Replica, node_stopping: CancellationToken, transferred: CancellationToken) {
+async fn transfer_before_shutdown(context: Arc<ServerContext>, node_stopping: CancellationToken, transferred: CancellationToken) {
     node_stopping.cancelled().await;
-    transfer_leadership(&replica).await;
+    transfer_leadership(&context).await;
     transferred.cancel();
     // The end of a task stops the control plane.
     std::future::pending::<()>().await;

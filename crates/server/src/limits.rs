@@ -237,3 +237,24 @@ pub const LARGE_PLANS_MAX: usize = 1;
 /// How long commands get the start error before the process ends: long enough for waiting ones, short enough that the node is restarted
 /// soon.
 pub const START_ERROR_SERVED_FOR: Duration = Duration::from_secs(2);
+
+/// Free bytes of the disk below which Stores refuse writes, so that their data never stops the control plane.
+pub const STORAGE_FREE_BYTES_MIN: u64 = 256 << 20;
+
+/// Entries of the storage log between two snapshots, which may have a gigabyte. Replaying them takes a few seconds.
+pub const STORAGE_SNAPSHOT_ENTRIES: u64 = 100_000;
+
+/// Pause before a storage log that failed is opened again.
+pub const STORAGE_REOPEN_PAUSE: Duration = Duration::from_secs(2);
+
+/// How often the storage leader looks for expired keys, deleted buckets and changed members.
+pub const STORAGE_MAINTENANCE_EVERY: Duration = Duration::from_millis(200);
+
+/// How often a storage group that is being created is looked at: the first write waits for it.
+pub const STORAGE_FOUNDING_CHECK_EVERY: Duration = Duration::from_millis(20);
+
+/// How long one attempt waits for a read barrier: an election. Its client tries again.
+pub const STORAGE_BARRIER_MAX: Duration = Duration::from_secs(1);
+
+/// How long a server that left the storage group is not added again: its removal from the control plane follows.
+pub const STORAGE_REMOVAL_HOLD: Duration = Duration::from_secs(30);

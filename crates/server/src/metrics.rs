@@ -21,6 +21,9 @@ pub(crate) struct Metrics {
     pub(crate) joins_refused: Counter,
     /// Changes that were rejected and not written.
     pub(crate) writes_refused: Counter,
+    pub(crate) store_reads: Counter,
+    pub(crate) store_writes: Counter,
+    pub(crate) store_writes_refused: Counter,
     requests: Family<Request, Counter>,
 }
 
@@ -53,6 +56,10 @@ impl Metrics {
         let help = "Joins of nodes that were rejected";
         registry.register("joins_refused", help, self.joins_refused.clone());
         registry.register("writes_refused", "Changes that were rejected and not written", self.writes_refused.clone());
+        registry.register("store_reads", "Reads and lists of Stores that this server answered", self.store_reads.clone());
+        registry.register("store_writes", "Writes to Stores through this server", self.store_writes.clone());
+        let help = "Requests to write to a Store that were refused, for example by a condition or a full bucket";
+        registry.register("store_writes_refused", help, self.store_writes_refused.clone());
         let mut page = String::new();
         text::encode_registry(&mut page, &registry).expect("a String takes any text");
         page

@@ -38,6 +38,10 @@ pub(crate) enum Lane {
     Bytes,
     /// Queries to workers.
     Mesh,
+    /// The consensus messages of the storage group.
+    Storage(consensus::TrafficClass),
+    /// Writes for the leader of the storage group.
+    StoreWrites,
 }
 
 #[derive(Debug)]

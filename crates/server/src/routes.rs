@@ -16,6 +16,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{MethodRouter, delete, get, head, post, put},
 };
+use control::admission::principal::KEYS_PATH;
 use http_body_util::Limited;
 use tower::ServiceExt;
 use transport::Caller;
@@ -28,8 +29,8 @@ use crate::{
     extract::JsonResponse,
     forward,
     handlers::{
-        apply, apps, artifacts, authority, cluster, events, health, join, logs, members, metrics, node, nodes, peer, snapshot, tokens, top,
-        values, watch, why,
+        apply, apps, artifacts, authority, cluster, events, health, join, logs, members, metrics, node, nodes, peer, snapshot,
+        storage_protocol, stores, tokens, top, values, watch, why,
     },
     listener::limits::ANONYMOUS_BODY_BYTES_MAX,
 };
@@ -72,6 +73,7 @@ pub(crate) fn public_endpoints() -> Vec<Endpoint> {
     endpoints.extend(cluster_endpoints());
     endpoints.extend(member_endpoints());
     endpoints.extend(value_endpoints());
+    endpoints.extend(store_endpoints());
     endpoints
 }
 
@@ -238,8 +240,35 @@ fn value_endpoints() -> Vec<Endpoint> {
     ]
 }
 
+/// Keys take no POST: a foreign web page can send one to the local API without a preflight.
+fn store_endpoints() -> Vec<Endpoint> {
+    const STORE: &str = "/v1/namespaces/{namespace}/stores/{name}";
+    const KEY: &str = "/v1/namespaces/{namespace}/stores/{name}/buckets/{bucket}/keys/{*key}";
+    vec![
+        Endpoint::new(Method::GET, "/v1/stores", "List stores with the usage of their buckets", get(stores::list))
+            .query(shape::<apps::Selection>())
+            .response(Content::List(shape::<v1::StoreView>())),
+        Endpoint::new(Method::GET, STORE, "Read a store", get(stores::read)).response(Content::Json(shape::<v1::StoreView>())),
+        Endpoint::new(Method::DELETE, STORE, "Delete a store", delete(stores::delete))
+            .query(shape::<v1::DeleteStoreQuery>())
+            .response(Content::Json(shape::<v1::WriteAnswer>())),
+        Endpoint::new(Method::GET, KEYS_PATH, "List the keys of a bucket, or its changes", get(stores::keys))
+            .query(shape::<v1::KeyQuery>())
+            .response(Content::Json(shape::<v1::KeyList>())),
+        Endpoint::new(Method::DELETE, KEYS_PATH, "With `all=true`: delete all keys of a bucket", delete(stores::keys))
+            .response(Content::Text),
+        Endpoint::new(Method::GET, KEY, "Read a value; its version is the ETag", get(stores::keys)).response(Content::Bytes),
+        Endpoint::new(Method::PUT, KEY, "Set a key to the body; takes `ttl`, If-Match and If-None-Match", put(stores::keys))
+            .request(Content::Value),
+        Endpoint::new(Method::DELETE, KEY, "Delete a key; takes If-Match", delete(stores::keys)),
+    ]
+}
+
 fn peer_endpoints() -> Vec<Endpoint> {
-    use api::peer::{ARTIFACTS_PATH, CLUSTER_KEY_PATH, JOIN_PATH, LOADS_PATH, MEMBER_PATH, RENEW_PATH, REPORT_PATH};
+    use api::peer::{
+        ARTIFACTS_PATH, CLUSTER_KEY_PATH, JOIN_PATH, LOADS_PATH, MEMBER_PATH, RENEW_PATH, REPORT_PATH, STORAGE_CONSENSUS_PATH,
+        STORAGE_PROPOSE_PATH, STORAGE_REMOVE_PATH,
+    };
     const ARTIFACT: &str = "/peer/v1/artifacts/{digest}";
     debug_assert!(ARTIFACT.starts_with(ARTIFACTS_PATH));
     vec![
@@ -248,6 +277,10 @@ fn peer_endpoints() -> Vec<Endpoint> {
         Endpoint::new(Method::POST, STANDING_PATH, "The status of a node in the state", post(peer::standing)),
         // No deadline: the last part of a snapshot is answered after it was restored, and the sender has its own deadline.
         Endpoint::new(Method::POST, CONSENSUS_PATH, "A consensus message", post(peer::consensus)).request(Content::Bytes),
+        Endpoint::new(Method::POST, STORAGE_CONSENSUS_PATH, "A message of the storage group", post(storage_protocol::consensus))
+            .request(Content::Bytes),
+        Endpoint::new(Method::POST, STORAGE_PROPOSE_PATH, "A forwarded batch of writes", post(storage_protocol::propose)),
+        Endpoint::new(Method::POST, STORAGE_REMOVE_PATH, "Remove a server from the storage group", post(storage_protocol::remove)),
         Endpoint::new(Method::GET, CLUSTER_KEY_PATH, "The cluster key", get(peer::cluster_key)),
         Endpoint::new(Method::POST, REPORT_PATH, "A forwarded worker report", post(peer::report)),
         Endpoint::new(Method::POST, LOADS_PATH, "Forwarded load reports", post(peer::loads)),
@@ -263,7 +296,7 @@ fn node_endpoints() -> Vec<Endpoint> {
     use api::{
         endpoints::ENDPOINTS_PATH,
         load::LOAD_PATH,
-        node::{ASSIGNMENTS_PATH, RENEW_PATH, REPORT_PATH},
+        node::{ASSIGNMENTS_PATH, RENEW_PATH, REPORT_PATH, STORE_READ_PATH, STORE_WRITE_PATH},
     };
     vec![
         Endpoint::new(Method::GET, ASSIGNMENTS_PATH, "The assignment, and each newer one", get(node::assignments)),
@@ -271,6 +304,8 @@ fn node_endpoints() -> Vec<Endpoint> {
         Endpoint::new(Method::POST, REPORT_PATH, "The status of all placements", post(node::report)),
         Endpoint::new(Method::POST, LOAD_PATH, "The load of components on the node", post(node::load)),
         Endpoint::new(Method::POST, RENEW_PATH, "Renew a certificate with the same key", post(node::renew)),
+        Endpoint::new(Method::POST, STORE_WRITE_PATH, "A batch of writes to stores", post(storage_protocol::write)),
+        Endpoint::new(Method::POST, STORE_READ_PATH, "A batch of reads from stores", post(storage_protocol::read)),
         Endpoint::new(Method::GET, "/node/v1/artifacts/{digest}", "An artifact's bytes", get(artifacts::send_to_worker)),
     ]
 }

@@ -37,7 +37,7 @@ pub(crate) async fn warnings_by_app(
     let about = |one: &ValidatedApp| {
         let id = one.app.id();
         let broken = links::broken_link_warnings(after, &|revision| cache.get(revision), &id, &removed);
-        let warnings = warnings::of(&one.app, &known).into_iter().chain(broken).collect();
+        let warnings = warnings::of(&one.app, &known).into_iter().chain(warnings::of_artifacts(one)).chain(broken).collect();
         (id, warnings)
     };
     apps.iter().map(about).collect()

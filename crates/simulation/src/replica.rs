@@ -231,6 +231,7 @@ impl Replica {
             ObjectKey::Config(id) => state.config(id).map(|row| format!("{row:?}")),
             ObjectKey::Secret(id) => state.secret(id).map(|row| format!("{row:?}")),
             ObjectKey::Namespace(name) => state.namespace(name).map(|row| format!("{row:?}")),
+            ObjectKey::Store(id) => state.store(id).map(|row| format!("{row:?}")),
         }
     }
 }

@@ -1,10 +1,16 @@
 //! Read access to the cluster, its nodes, tokens and objects.
 
-use model::id::{Index, Name, NodeId, ObjectId, TokenId};
+use model::{
+    id::{Index, Name, NodeId, ObjectId, TokenId},
+    store::BucketId,
+};
 
 use crate::{
     command::NodeRole,
-    record::{ApiTokenRecord, AuditEntry, ClusterRecord, ConfigRecord, JoinTokenRecord, NamespaceRecord, NodeRecord, SecretRecord},
+    record::{
+        ApiTokenRecord, AuditEntry, BucketRecord, ClusterRecord, ConfigRecord, JoinTokenRecord, NamespaceRecord, NodeRecord, SecretRecord,
+        StorageGroup, StoreRecord,
+    },
     state::State,
     watch_cache::{Compacted, ObjectChange},
 };
@@ -64,6 +70,24 @@ impl State {
 
     pub fn secret(&self, id: &ObjectId) -> Option<&SecretRecord> {
         self.secrets.get(id)
+    }
+
+    /// Ordered by namespace and name.
+    pub fn stores(&self) -> impl Iterator<Item = &StoreRecord> {
+        self.stores.values()
+    }
+
+    pub fn store(&self, id: &ObjectId) -> Option<&StoreRecord> {
+        self.stores.get(id)
+    }
+
+    pub fn bucket(&self, id: &BucketId) -> Option<&BucketRecord> {
+        self.store(&id.store)?.buckets.get(&id.bucket)
+    }
+
+    /// `None` until the first Store exists.
+    pub fn storage_group(&self) -> Option<StorageGroup> {
+        self.storage_group
     }
 
     /// The namespaces with a policy, ordered by name.

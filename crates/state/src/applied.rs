@@ -111,6 +111,11 @@ pub enum Applied {
         /// Whether the next phase began.
         advanced: bool,
     },
+    /// A step in the creation of the storage group was recorded.
+    StorageGroupAdvanced {
+        /// False for a step that no longer matched the state.
+        changed: bool,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

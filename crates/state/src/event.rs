@@ -75,6 +75,8 @@ pub enum EventKind {
     AuthorityRotated,
     NodeSilent,
     NodeBack,
+    StoreChanged,
+    StoreDeleted,
 }
 
 impl EventKind {
@@ -118,6 +120,8 @@ impl EventKind {
             Self::AuthorityRotated => "AuthorityRotated",
             Self::NodeSilent => "NodeSilent",
             Self::NodeBack => "NodeBack",
+            Self::StoreChanged => "StoreChanged",
+            Self::StoreDeleted => "StoreDeleted",
         }
     }
 }

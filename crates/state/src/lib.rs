@@ -46,8 +46,9 @@ pub use crate::{
     divergence::DivergenceCheck,
     event::{Event, EventKind},
     record::{
-        ApiTokenRecord, AppRecord, AuditEntry, AuditOutcome, Authorities, ClusterRecord, ConfigRecord, FOUNDER, JoinTokenRecord,
-        NamespaceRecord, NodeRecord, Placement, Revision, Rollout, SecretRecord, SecretVersion, Unserved,
+        ApiTokenRecord, AppRecord, AuditEntry, AuditOutcome, Authorities, BucketRecord, ClusterRecord, ConfigRecord, FOUNDER,
+        JoinTokenRecord, NamespaceRecord, NodeRecord, Placement, Revision, Rollout, SecretRecord, SecretVersion, StorageGroup, StoreRecord,
+        Unserved,
     },
     refused::{Refused, RouteCollision},
     required_secrets::RequiredSecret,

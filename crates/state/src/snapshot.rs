@@ -19,7 +19,7 @@ use crate::{
     limits::{AUDIT_MAX, EVENTS_MAX},
     record::{
         ApiTokenRecord, AppRecord, AuditEntry, AuditOutcome, Authorities, ClusterRecord, ConfigRecord, IdempotencyRecord, JoinTokenRecord,
-        NamespaceRecord, NodeRecord, Placement, Revision, SecretRecord, Unserved,
+        NamespaceRecord, NodeRecord, Placement, Revision, SecretRecord, StorageGroup, StoreRecord, Unserved,
     },
     ring_buffer::RingBuffer,
     set_hash::SetMember,
@@ -98,6 +98,9 @@ enum RecordV1<'a> {
     Scale(AppId, BTreeMap<Name, ScaleV1>),
     /// Only of cordoned or drained nodes.
     Availability(NodeId, Availability),
+    Store(Cow<'a, StoreRecord>),
+    /// Only once a Store has existed.
+    StorageGroup(StorageGroup),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -162,7 +165,9 @@ impl State {
         let scales = scaled.map(|row| RecordV1::Scale(row.id.clone(), row.scale.clone()));
         let unavailable = self.nodes.values().filter(|row| row.availability != Availability::Active);
         let availability = unavailable.map(|row| RecordV1::Availability(row.id, row.availability));
-        attestations.chain(authorities).chain(limits).chain(unserved).chain(scales).chain(availability)
+        let stores =
+            self.stores.values().map(|row| RecordV1::Store(Cow::Borrowed(row))).chain(self.storage_group.map(RecordV1::StorageGroup));
+        attestations.chain(authorities).chain(limits).chain(unserved).chain(scales).chain(availability).chain(stores)
     }
 
     fn rotated_authorities(&self) -> impl Iterator<Item = &Authorities> {
@@ -290,6 +295,8 @@ impl SnapshotRestore {
             RecordV1::Config(row) => load(&mut state.configs, row),
             RecordV1::Secret(row) => load(&mut state.secrets, row),
             RecordV1::Namespace(row) => load(&mut state.namespaces, row),
+            RecordV1::Store(row) => load(&mut state.stores, row),
+            RecordV1::StorageGroup(group) => state.storage_group.replace(group).is_some(),
             RecordV1::Event(event) => {
                 state.events.load(event.sequence, event.into_owned());
                 false
@@ -416,6 +423,8 @@ fn rank(record: &RecordV1<'_>) -> u8 {
         RecordV1::Unserved(..) => 17,
         RecordV1::Scale(..) => 18,
         RecordV1::Availability(..) => 19,
+        RecordV1::Store(_) => 20,
+        RecordV1::StorageGroup(_) => 21,
         RecordV1::End(_) => u8::MAX,
     }
 }

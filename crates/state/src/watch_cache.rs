@@ -23,11 +23,12 @@ pub enum ObjectKey {
     Config(ObjectId),
     Secret(ObjectId),
     Namespace(Name),
+    Store(ObjectId),
 }
 
 /// All object kinds, as manifests and listings name them.
-pub const OBJECT_KINDS: [&str; 10] =
-    ["Cluster", "Node", "JoinToken", "ApiToken", "App", "Revision", "Instance", "Config", "Secret", "Namespace"];
+pub const OBJECT_KINDS: [&str; 11] =
+    ["Cluster", "Node", "JoinToken", "ApiToken", "App", "Revision", "Instance", "Config", "Secret", "Namespace", "Store"];
 
 impl ObjectKey {
     /// The kind, as manifests and listings name it.
@@ -43,6 +44,7 @@ impl ObjectKey {
             Self::Config(_) => "Config",
             Self::Secret(_) => "Secret",
             Self::Namespace(_) => "Namespace",
+            Self::Store(_) => "Store",
         }
     }
 }
@@ -57,7 +59,7 @@ impl fmt::Display for ObjectKey {
             Self::App(id) => id.fmt(out),
             Self::Revision(app, number) => write!(out, "{app} {number}"),
             Self::Placement(_, instance) => instance.fmt(out),
-            Self::Config(id) | Self::Secret(id) => id.fmt(out),
+            Self::Config(id) | Self::Secret(id) | Self::Store(id) => id.fmt(out),
             Self::Namespace(name) => name.fmt(out),
         }
     }

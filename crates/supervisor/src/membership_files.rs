@@ -31,14 +31,13 @@ pub fn reject_bound(data: &Path) -> Result<(), StartError> {
     ClusterBinding::read(data)?.map_or(Ok(()), |bond| Err(StartError::Bound { authority: bond.authority }))
 }
 
-/// Archives the state of a former server. Its log stays in the directory: it may hold entries that no other server has.
+/// Archives the state of a former server. Its logs stay in the directory: they may hold entries that no other server has.
 ///
 /// After an interruption the next start continues: while `node.json` exists, a server without its log is as unfit as
 /// before; without `node.json` it joins, and finds no log of its own.
 pub fn archive_state(data: &Path) -> Result<(), StartError> {
-    let log = data.join("control/log");
-    let old = data.join("control/log.before");
-    if log.exists() {
+    for log in ["control/storage", "control/log"].map(|name| data.join(name)).into_iter().filter(|log| log.exists()) {
+        let old = log.with_extension("before");
         remove(&old)?;
         fs::rename(&log, &old).map_err(|source| StartError::File { attempt: "set aside", path: log, source })?;
         fsync_directory(&data.join("control"))?;

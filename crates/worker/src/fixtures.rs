@@ -34,6 +34,7 @@ pub fn place(component: &str, revision: u64, placement: u64, wanted: Wanted) -> 
         reuse: None,
         egress: Default::default(),
         links: Default::default(),
+        stores: Vec::new(),
         files: Vec::new(),
         secrets: Vec::new(),
         health: None,

@@ -51,6 +51,7 @@ pub mod secret_handoff;
 mod secrets;
 mod singleflight;
 mod spans;
+mod store_transport;
 pub mod supervisor_link;
 #[cfg(test)]
 mod tests;
@@ -216,9 +217,13 @@ where
     let directories = Directories::new(&settings.data);
     let identity = WorkerIdentity::read(&directories).map_err(|message| RunError::Identity { message })?;
     let endpoints = watch::Sender::new(Endpoints::default());
-    let control_plane =
-        ControlPlaneClient::new(identity.control_plane_transport(&settings.servers, &directories), identity.clone(), endpoints.subscribe());
+    let transport = identity.control_plane_transport(&settings.servers, &directories);
+    let control_plane = ControlPlaneClient::new(transport.clone(), identity.clone(), endpoints.subscribe());
     let mut tasks = JoinSet::new();
+    let (stores, lanes) = api::store_client::StoreClient::new(Arc::new(transport));
+    engine.set_stores(stores);
+    // Not in `tasks`: guests that finish after their responses still need it. It ends with the engine.
+    tokio::spawn(lanes);
     let (supervisor, link) =
         SupervisorLink::new(UnixStream::from_std(supervisor).map_err(io("use the socket to the supervisor"))?, stop.clone());
     tasks.spawn(link);

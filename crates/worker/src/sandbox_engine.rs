@@ -3,11 +3,12 @@
 use std::{
     collections::BTreeMap,
     path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
 };
 
 use api::{
     node::AssignedProgram,
+    store_client::StoreClient,
     time::Time,
     v1::{LogLine, LogStream},
 };
@@ -20,13 +21,14 @@ use http_body_util::{BodyExt, Empty};
 use logs::LogStore;
 use model::{
     health::HttpCheck,
-    id::{ComponentId, Digest, RevisionNumber},
+    id::{ComponentId, Digest, Name, RevisionNumber},
     problem::chain,
 };
 use runtime::{
     Code, ComponentMetrics, ComponentMetricsSnapshot, InstanceMemories, LogRecord, LogSink, LogSource, OpenError, Program, ProgramConfig,
     RequestContext, Runtime, SandboxError, Scheme, Settings, StartError, code_store::CodeStore,
 };
+use storage::{KeyValue, wire::Target};
 
 use crate::{
     clock::now,
@@ -42,6 +44,7 @@ pub struct SandboxEngine {
     components: Mutex<BTreeMap<ComponentId, ComponentShared>>,
     codes_max: usize,
     files: GuestFiles,
+    stores: OnceLock<StoreClient>,
 }
 
 /// What the programs of a component share.
@@ -59,7 +62,7 @@ impl SandboxEngine {
         let codes_max = usize::try_from(settings.codes).unwrap_or(usize::MAX);
         let code = CodeStore::new(directories.code());
         let files = GuestFiles::new(directories.files());
-        Ok(Self { runtime, code, files, codes_max, components: Mutex::default() })
+        Ok(Self { runtime, code, files, codes_max, components: Mutex::default(), stores: OnceLock::new() })
     }
 
     /// The runtime, for its metrics and its shutdown.
@@ -83,6 +86,15 @@ impl SandboxEngine {
         let memories = Arc::default();
         instances.insert(revision, Arc::downgrade(&memories));
         memories
+    }
+
+    /// The buckets of a program by the names of their links.
+    fn buckets(&self, assigned: &AssignedProgram) -> BTreeMap<Name, Arc<dyn KeyValue>> {
+        let bucket = |name: &Name| {
+            let target = Target::Link { component: assigned.component.clone(), revision: assigned.revision, name: name.clone() };
+            Some((name.clone(), Arc::new(self.stores.get()?.bucket(target)) as Arc<dyn KeyValue>))
+        };
+        assigned.stores.iter().filter_map(bucket).collect()
     }
 
     fn components(&self) -> MutexGuard<'_, BTreeMap<ComponentId, ComponentShared>> {
@@ -126,6 +138,10 @@ impl Engine for SandboxEngine {
         self.runtime.set_links(links);
     }
 
+    fn set_stores(&self, stores: StoreClient) {
+        let _ = self.stores.set(stores);
+    }
+
     fn counters(&self) -> Vec<(ComponentId, ComponentMetricsSnapshot)> {
         self.components().iter().map(|(component, common)| (component.clone(), common.figures.read())).collect()
     }
@@ -155,6 +171,7 @@ impl Engine for SandboxEngine {
             reuse: assigned.reuse.clone(),
             egress: assigned.egress.clone(),
             links: assigned.links.clone(),
+            buckets: self.buckets(assigned),
             files: self.files.directory(&assigned.files),
             metrics: self.figures(&assigned.component),
             instances: self.instances(&assigned.component, assigned.revision),

@@ -16,6 +16,7 @@ mod query;
 mod server_address;
 mod servers;
 mod stale_reads;
+mod stores;
 mod token;
 mod upload;
 mod wait_reporter;

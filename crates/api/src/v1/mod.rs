@@ -10,6 +10,7 @@ mod log;
 mod member;
 mod objects;
 mod plan;
+mod store;
 mod top;
 mod watch;
 mod why;
@@ -33,6 +34,7 @@ pub use objects::{
     ValueAnswer, WriteAnswer,
 };
 pub use plan::{ArtifactFacts, CompileNeed, PlanAnswer, PlanRequest, PlannedFile, PlannedObject, PlannedPlacement};
+pub use store::{BucketView, DeleteStoreQuery, KeyList, KeyQuery, KeyView, StorageStatus, StoreView};
 pub use top::{
     ComponentCounts, ComponentUsage, InstanceUsage, LatencyBucket, NodeUsage, ProcessUsage, TopKind, TopQuery, TopView, WorkerUsage,
 };

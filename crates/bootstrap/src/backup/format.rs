@@ -9,7 +9,11 @@ use serde::{Deserialize, Serialize};
 
 pub(super) const MAGIC: &[u8; 8] = b"SHOALBAK";
 
+/// A file without the data of Stores, which every version reads.
 pub const FORMAT: u32 = 1;
+
+/// A file with [`PartKind::Storage`].
+pub const FORMAT_WITH_STORES: u32 = 2;
 
 /// Small enough for many buffers at once, large enough that the length prefix costs nothing.
 pub const CHUNK_BYTES_MAX: usize = 256 << 10;
@@ -27,6 +31,8 @@ pub enum PartKind {
     /// Opens the sealed values in the state.
     Key,
     Artifact(Digest),
+    /// A snapshot of the storage group: the data of all Stores.
+    Storage,
 }
 
 impl PartKind {
@@ -36,6 +42,7 @@ impl PartKind {
             Self::State => 2,
             Self::Key => 3,
             Self::Artifact(_) => 4,
+            Self::Storage => 5,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The backup file of a cluster: its state and, on request, its artifacts and the key that opens its secrets.
+//! The backup file of a cluster: its state, the data of its Stores and, on request, its artifacts and the key that opens its secrets.
 //!
 //! Read and written as a stream of chunks with a checksum, so that a truncated or damaged file is rejected.
 
@@ -7,7 +7,7 @@ mod read;
 mod write;
 
 pub use crate::backup::{
-    format::{BackupInfo, CHUNK_BYTES_MAX, FORMAT, PartKind, SMALL_PART_BYTES_MAX},
+    format::{BackupInfo, CHUNK_BYTES_MAX, FORMAT, FORMAT_WITH_STORES, PartKind, SMALL_PART_BYTES_MAX},
     read::{BackupError, BackupPart, BackupReader},
     write::BackupWriter,
 };

@@ -5,7 +5,7 @@ use std::io::{self, BufReader, Read};
 use model::id::Digest;
 use sha2::{Digest as _, Sha256};
 
-use crate::backup::format::{BackupInfo, CHUNK_BYTES_MAX, END, FORMAT, MAGIC, PartKind, SMALL_PART_BYTES_MAX};
+use crate::backup::format::{BackupInfo, CHUNK_BYTES_MAX, END, FORMAT, FORMAT_WITH_STORES, MAGIC, PartKind, SMALL_PART_BYTES_MAX};
 
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
@@ -13,7 +13,7 @@ pub enum BackupError {
     #[error("this is not a snapshot from `shoal snapshot save`")]
     Magic,
     /// A later version wrote the file.
-    #[error("the snapshot has format {found}, and this program reads format {FORMAT}")]
+    #[error("the snapshot has format {found}, and this program reads formats {FORMAT} and {FORMAT_WITH_STORES}")]
     Format {
         /// The format in the file.
         found: u32,
@@ -72,7 +72,7 @@ impl<R: Read> BackupReader<R> {
         let text = part.read_small()?;
         let found = serde_json::from_slice::<serde_json::Value>(&text).ok().and_then(|about| about["format"].as_u64());
         match found.and_then(|found| u32::try_from(found).ok()) {
-            Some(FORMAT) => {}
+            Some(FORMAT | FORMAT_WITH_STORES) => {}
             Some(found) => return Err(BackupError::Format { found }),
             None => return Err(damaged()),
         }
@@ -108,6 +108,7 @@ impl<R: Read> BackupReader<R> {
             (2, _, true) => PartKind::State,
             (3, _, true) => PartKind::Key,
             (4, Ok(digest), _) => PartKind::Artifact(digest),
+            (5, _, true) => PartKind::Storage,
             _ => return Err(BackupError::Damaged { what: "it has an unknown part" }),
         };
         self.part_is_open = true;
@@ -254,9 +255,9 @@ mod tests {
         assert!(matches!(all(b""), Err(BackupError::Magic)));
         assert!(matches!(all(b"SHOALSNP and more"), Err(BackupError::Magic)));
         let mut later = about();
-        later.format = 2;
+        later.format = 3;
         let file = BackupWriter::begin(Vec::new(), &later).and_then(BackupWriter::finish).expect("written to memory");
-        assert!(matches!(all(&file), Err(BackupError::Format { found: 2 })));
+        assert!(matches!(all(&file), Err(BackupError::Format { found: 3 })));
         let longer = [written(b"state", b"wasm"), vec![0]].concat();
         assert!(matches!(all(&longer), Err(BackupError::Damaged { .. })));
     }

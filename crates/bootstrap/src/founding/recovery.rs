@@ -18,6 +18,7 @@ use crate::founding::{
     membership_check::{self, Requester},
     node_facts::server_addresses,
     replicated_state::ReplicatedState,
+    storage_group::{self, ReplicatedStorage},
 };
 
 const FILE: &str = "control/recovery.json";
@@ -83,6 +84,7 @@ impl SurvivorError {
 /// The state of a stopped server.
 pub struct SurvivingServer {
     recovered: RecoveredState<ReplicatedState>,
+    stored: Option<RecoveredState<ReplicatedStorage>>,
     data: PathBuf,
     node: NodeId,
     cluster: ClusterId,
@@ -109,6 +111,12 @@ impl SurvivingServer {
         let read = tokio::task::spawn_blocking(move || RecoveredState::from_member_dir(&log, ReplicatedState::default())).await;
         let recovered = read.map_err(io::Error::other)??;
         let state = &recovered.machine().0;
+        let read_stored = {
+            let data = data.to_owned();
+            let state = state.clone();
+            move || storage_group::read_copy(&data, &state)
+        };
+        let stored = tokio::task::spawn_blocking(read_stored).await.map_err(io::Error::other)??;
         let name = state.node(node).filter(|record| record.is_server()).ok_or(SurvivorError::Unlisted)?.name.clone();
         let credentials = Credentials::read(&identity_dir(data, Role::Server))?;
         let requester = Requester { node, credentials: &credentials, known: membership_check::known_members(data, Role::Server) };
@@ -121,7 +129,7 @@ impl SurvivingServer {
             let name = state.node(id).map_or_else(|| id.to_string(), |record| record.name.clone());
             others.push(OtherServer { name, address: peer, index });
         }
-        Ok(Self { recovered, data: data.to_owned(), node, cluster, name, others })
+        Ok(Self { recovered, stored, data: data.to_owned(), node, cluster, name, others })
     }
 
     /// The last index in the log.
@@ -139,6 +147,13 @@ impl SurvivingServer {
         Digest(self.recovered.machine().0.hash())
     }
 
+    /// How many keys of Stores this server has; `None` for a cluster without Stores.
+    pub fn stored_keys(&self) -> Option<u64> {
+        self.recovered.machine().0.stores().next()?;
+        let keys = |stored: &ReplicatedStorage| stored.0.bucket_ids().map(|bucket| stored.0.usage(bucket).keys).sum();
+        Some(self.stored.as_ref().map_or(0, |stored| keys(stored.machine())))
+    }
+
     /// Whether the servers that answer form a quorum. Then no recovery is needed.
     pub fn has_quorum(&self) -> bool {
         let there = 1 + self.others.iter().filter(|other| other.index.is_some()).count();
@@ -154,13 +169,18 @@ impl SurvivingServer {
         let recovery = Recovery { cluster: self.cluster, group, node: self.node, authority: None };
         recovery.write(&self.data)?;
         membership_check::remove_watermark(&self.data)?;
-        begin(self.recovered, &self.data, &recovery)?;
+        begin(self.recovered, self.stored, &self.data, &recovery)?;
         Ok(recovery)
     }
 }
 
-/// Starts the log of the new group in `data`.
-pub(crate) fn begin(recovered: RecoveredState<ReplicatedState>, data: &Path, recovery: &Recovery) -> Result<(), RecoverError> {
+/// Starts the logs of the new groups in `data`.
+pub(crate) fn begin(
+    recovered: RecoveredState<ReplicatedState>,
+    stored: Option<RecoveredState<ReplicatedStorage>>,
+    data: &Path,
+    recovery: &Recovery,
+) -> Result<(), RecoverError> {
     let counts_from = first_free_index(&recovered.machine().0, recovered.last());
     let config = consensus::Config {
         dir: data.join("control/log"),
@@ -168,7 +188,10 @@ pub(crate) fn begin(recovered: RecoveredState<ReplicatedState>, data: &Path, rec
         profile: consensus::Profile::Lan,
     };
     let address = recovered.machine().0.node(recovery.node).map(|record| record.addresses.peer.clone()).unwrap_or_default();
-    recovered.start_group(&config, Peer { id: recovery.node.0, address }, counts_from).map(drop)
+    let first = Peer { id: recovery.node.0, address };
+    let storage = recovered.machine().0.storage_group();
+    recovered.start_group(&config, first.clone(), counts_from)?;
+    storage.map_or(Ok(()), |storage| storage_group::begin(stored, data, (recovery.group, storage.generation), first))
 }
 
 /// The last index before the entries of the new group.

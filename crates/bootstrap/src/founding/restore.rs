@@ -15,12 +15,13 @@ use transport::{ClusterId, ClusterKey, SealError};
 use zeroize::Zeroizing;
 
 use crate::{
-    backup::{BackupError, BackupInfo, BackupPart, BackupReader, PartKind},
+    backup::{BackupError, BackupInfo, BackupPart, BackupReader, FORMAT_WITH_STORES, PartKind},
     founding::{
         cluster::{FoundingError, open_authority},
         files::FoundingAuthority,
         recovery::{self, Recovery},
         replicated_state::ReplicatedState,
+        storage_group::ReplicatedStorage,
     },
 };
 
@@ -81,11 +82,13 @@ pub fn restore(from: impl Read, data: &Path, options: &RestoreOptions<'_>) -> Re
         return Err(RestoreError::NoArtifacts);
     }
     let mut recovered = None;
+    let mut stored = None;
     let mut found_key = None;
     let mut artifacts = BTreeSet::new();
     while let Some(part) = reader.next_part()? {
         match part.kind.clone() {
             PartKind::State => recovered = Some(RecoveredState::<ReplicatedState>::from_snapshot(part)?),
+            PartKind::Storage => stored = Some(RecoveredState::<ReplicatedStorage>::from_snapshot(part)?),
             PartKind::Key => found_key = Some(parse_key(Zeroizing::new(part.read_small()?))?),
             PartKind::Artifact(digest) => {
                 store_artifact(part, &control.join("artifacts"), &digest)?;
@@ -104,6 +107,9 @@ pub fn restore(from: impl Read, data: &Path, options: &RestoreOptions<'_>) -> Re
     if about.artifacts.is_some_and(|count| count != artifacts.len() as u64) {
         return Err(damaged("the number of artifacts does not match"));
     }
+    if (about.format == FORMAT_WITH_STORES) != stored.is_some() {
+        return Err(damaged("its description and its content disagree about stores"));
+    }
     let key = match options.key {
         Some(path) => ClusterKey::read(path)?,
         None => found_key.ok_or(RestoreError::NoKey)?,
@@ -116,19 +122,25 @@ pub fn restore(from: impl Read, data: &Path, options: &RestoreOptions<'_>) -> Re
         nodes: recovered.machine().0.nodes().count(),
         info: about,
     };
-    write_cluster(recovered, data, &key, restored.node)?;
+    write_cluster(recovered, stored, data, &key, restored.node)?;
     Ok(restored)
 }
 
 /// Writes the verified state. The recovery file comes last, so that an interrupted restore does not start.
-fn write_cluster(recovered: RecoveredState<ReplicatedState>, data: &Path, key: &ClusterKey, node: NodeId) -> Result<(), RestoreError> {
+fn write_cluster(
+    recovered: RecoveredState<ReplicatedState>,
+    stored: Option<RecoveredState<ReplicatedStorage>>,
+    data: &Path,
+    key: &ClusterKey,
+    node: NodeId,
+) -> Result<(), RestoreError> {
     let cluster = recovered.machine().0.cluster().cloned().ok_or_else(|| damaged("its state has no cluster"))?;
     let authority = FoundingAuthority { certificate: cluster.ca_certificate.clone(), key: cluster.ca_key.0.clone() };
     open_authority(&authority.certificate, &authority.key, key).map_err(RestoreError::WrongKey)?;
     key.write(&data.join("control/cluster.key"))?;
     let cluster = ClusterId::from_bytes(cluster.id);
     let recovery = Recovery { cluster, group: ClusterId::random(), node, authority: Some(authority) };
-    recovery::begin(recovered, data, &recovery)?;
+    recovery::begin(recovered, stored, data, &recovery)?;
     Ok(recovery.write(data)?)
 }
 

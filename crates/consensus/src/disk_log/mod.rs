@@ -36,6 +36,8 @@ pub struct DiskLog {
     directory: PathBuf,
     /// File size at which a new file begins.
     file_bytes_max: usize,
+    /// Free bytes of the disk below which entries are refused.
+    free_bytes_min: u64,
     /// `None` after an error, until `recover` succeeds.
     log: Option<RaftLog<LogTypes>>,
     /// State after the last successful write.
@@ -65,7 +67,19 @@ impl DiskLog {
         // must survive a power cut.
         let end = rewrite_and_sync(directory)?;
         let state = state_of(&log);
-        Ok(Self { directory: directory.to_owned(), file_bytes_max, log: Some(log), state, flushed: Arc::new(AtomicU64::new(end)) })
+        Ok(Self {
+            directory: directory.to_owned(),
+            file_bytes_max,
+            free_bytes_min: FREE_BYTES_MIN,
+            log: Some(log),
+            state,
+            flushed: Arc::new(AtomicU64::new(end)),
+        })
+    }
+
+    /// Refuses entries while the disk has fewer free bytes.
+    pub(crate) fn keeping_free(self, free_bytes_min: u64) -> Self {
+        Self { free_bytes_min, ..self }
     }
 
     /// Runs `write`, then flushes. After an error the log stays closed until `recover`.
@@ -144,7 +158,7 @@ impl LogBackend for DiskLog {
 
     fn check_space(&mut self, bytes: usize) -> io::Result<()> {
         let disk = rustix::fs::statvfs(&self.directory)?;
-        let needed = bytes as u64 + FREE_BYTES_MIN;
+        let needed = bytes as u64 + self.free_bytes_min;
         if disk.f_bavail.saturating_mul(disk.f_frsize) < needed { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 

@@ -237,7 +237,7 @@ impl<M: StateMachine, R: AsyncRuntime> Applier<M, R> {
     }
 
     fn is_due(&self) -> bool {
-        self.bytes >= self.tuning.snapshot_bytes
+        self.bytes >= self.tuning.snapshot_bytes && self.bytes >= self.machine.size_bytes() / 2
     }
 
     fn publish_snapshot_due(&self) {

@@ -1,4 +1,4 @@
-//! The changes of a request against the state. Namespaces, Configs and Secrets come before apps, so that an app can
+//! The changes of a request against the state. Namespaces, Configs, Secrets and Stores come before apps, so that an app can
 //! reference an object from the same request. Seals Secrets and skips unchanged ones.
 
 use api::v1::{Change as Difference, ErrorDetail, Outcome, PlannedValue, Principal, ValueAnswer};
@@ -10,6 +10,7 @@ use model::{
     manifest::{self, Document},
     object::{Config, ConfigSpec, Namespace, Secret, ValueSource},
     problem::Problem,
+    store::Store,
 };
 use serde_json::{Value, json};
 use state::{
@@ -26,6 +27,7 @@ use crate::admission::{
     principal::{self, RequiredAccess},
     scaling,
     secret_values::{self, SecretValues},
+    stores,
 };
 
 #[derive(Debug)]
@@ -92,6 +94,10 @@ pub fn build(key: &ClusterKey, state: &State, request: &ValidatedRequest) -> Res
                     continue;
                 }
             },
+            Document::Store(store) => {
+                problems.extend(compatibility::unsupported_store(state, store).map(|problem| (*number, problem)));
+                put_store(state, store)
+            }
             Document::App(_) => continue,
         };
         match change {
@@ -106,6 +112,7 @@ pub fn build(key: &ClusterKey, state: &State, request: &ValidatedRequest) -> Res
     problems.extend(scaled.filter_map(|(number, scale)| Some((number, scaling::unsupported_scale(state, &scale)?))));
     problems.extend(request.apps.iter().filter_map(|one| Some((one.document, compatibility::unsupported_field(state, &one.app)?))));
     problems.extend(links::unresolved_links(state, request));
+    problems.extend(stores::unresolved_links(state, request));
     change_set.changes.extend(deploy_changes(state, request));
     if problems.is_empty() { Ok(change_set) } else { Err(ErrorDetail::problems(problems)) }
 }
@@ -122,7 +129,7 @@ pub fn deploy_changes(state: &State, request: &ValidatedRequest) -> Vec<(usize, 
 
 /// Namespaces set limits for the other objects, so they come first.
 fn apply_order(document: &Document) -> usize {
-    ["Namespace", "Config", "Secret"].iter().position(|kind| *kind == document.kind()).unwrap_or(usize::MAX)
+    ["Namespace", "Config", "Secret", "Store"].iter().position(|kind| *kind == document.kind()).unwrap_or(usize::MAX)
 }
 
 fn deploy(checked: &ValidatedApp) -> Deploy {
@@ -145,6 +152,14 @@ fn put_config(state: &State, config: &Config) -> (ObjectDifference, Option<Chang
         changes,
     };
     (named, objects::put_config(config).map(Change::PutConfig))
+}
+
+fn put_store(state: &State, store: &Store) -> (ObjectDifference, Option<Change>) {
+    let known = state.store(&store.id());
+    let before = known.map(|known| Store { metadata: metadata(&known.id, &known.metadata, known.version), spec: known.spec() });
+    let changes = differences(before.as_ref().map_or(Value::Null, manifest::store_to_value), manifest::store_to_value(store));
+    let version = known.map(|known| known.version).unwrap_or_default();
+    (ObjectDifference { kind: "Store", name: store.id().to_string(), version, changes }, Some(Change::PutStore(stores::put_store(store))))
 }
 
 /// E0414 while a server cannot read `limits`.

@@ -1,9 +1,9 @@
 //! Checks that every node supports the fields that an app sets.
 
-use model::{app::App, id::Name, problem::Problem};
+use model::{app::App, id::Name, problem::Problem, store::Store};
 use state::{
     State,
-    command::{LINKS_SCHEMA, PLACEMENT_SCHEMA},
+    command::{LINKS_SCHEMA, PLACEMENT_SCHEMA, STORE_SCHEMA},
 };
 
 /// The first field of `app` that a node of an older version cannot read.
@@ -13,10 +13,23 @@ pub fn unsupported_field(state: &State, app: &App) -> Option<Problem> {
             ("links", LINKS_SCHEMA, !component.links.is_empty()),
             ("health", PLACEMENT_SCHEMA, component.health.is_some()),
             ("placement", PLACEMENT_SCHEMA, !component.placement.is_any()),
+            ("links.store", STORE_SCHEMA, !component.links.store.is_empty()),
+            ("egress.allow", STORE_SCHEMA, component.egress.allows_tcp()),
         ];
         let mut set = fields.into_iter().filter(|(_, _, is_set)| *is_set);
         set.find_map(|(field, schema, _)| schema_problem(state, name, field, schema))
     })
+}
+
+/// E0414 while a server cannot read Stores.
+pub fn unsupported_store(state: &State, store: &Store) -> Option<Problem> {
+    let server = state.servers().find(|server| server.schema < STORE_SCHEMA)?;
+    let message = format!(
+        "the Store `{}` needs every server to be new enough, and {} runs shoal {}",
+        store.metadata.name, server.name, server.release
+    );
+    let help = "start every server with the version of shoal that this one runs, one after the other, then apply it again";
+    Some(Problem::new("E0414", message).at("kind").label("newer than a server").help(help))
 }
 
 /// E0414 for `field` of `component` while a node reads less than `schema`.
@@ -44,6 +57,8 @@ mod tests {
             ("links", "links: {http: {api: {to: users/api}}}", LINKS_SCHEMA),
             ("health", "health: {http: {path: /health}}", PLACEMENT_SCHEMA),
             ("placement", "placement: {nodeSelector: {disk: ssd}}", PLACEMENT_SCHEMA),
+            ("links.store", "links: {store: {a: {to: b, bucket: c}}}", STORE_SCHEMA),
+            ("egress.allow", "egress: {allow: [\"tcp://db.example:5432\"]}", STORE_SCHEMA),
         ] {
             assert_eq!(field(schema - 1, fields), refused(name));
             assert_eq!(field(schema, fields), None);

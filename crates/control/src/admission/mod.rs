@@ -21,4 +21,6 @@ pub mod request_target;
 pub mod route_certificates;
 pub mod scaling;
 pub mod secret_values;
+pub mod store_access;
+pub mod stores;
 pub mod warnings;

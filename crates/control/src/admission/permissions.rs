@@ -76,6 +76,7 @@ fn refusal(component: &Name, gained: &Permission) -> Problem {
     let field = match gained {
         Permission::Egress(_) => "egress.allow",
         Permission::Link(_) => "links.http",
+        Permission::Bucket { .. } => "links.store",
         Permission::ReuseSandbox => "reuse",
         Permission::CallInterface(_) => "source",
     };

@@ -17,6 +17,9 @@ pub enum RequiredAccess {
     Admin,
 }
 
+/// The keys of a bucket in the API.
+pub const KEYS_PATH: &str = "/v1/namespaces/{namespace}/stores/{name}/buckets/{bucket}/keys";
+
 /// The access that `method` on `path` requires. `path` is the route pattern of the router.
 pub fn required_access(method: &Method, path: &str) -> RequiredAccess {
     const ADMIN: [&str; 9] = [
@@ -42,6 +45,8 @@ pub fn required_access(method: &Method, path: &str) -> RequiredAccess {
         (false, _) if path == "/v1/plan" => RequiredAccess::Read,
         // The existence of an artifact shows what runs in other namespaces.
         (false, _) if path.starts_with("/v1/artifacts/") => RequiredAccess::Deploy,
+        // Stored data is as confidential as a Secret, which a deployer can give to a component.
+        (false, _) if path.starts_with(KEYS_PATH) => RequiredAccess::Deploy,
         (false, _) if path == "/v1/namespaces/{name}" && !method.is_safe() => RequiredAccess::Admin,
         (false, true) => RequiredAccess::Read,
         (false, false) => RequiredAccess::Deploy,

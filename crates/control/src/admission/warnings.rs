@@ -45,6 +45,12 @@ pub fn of(app: &App, known: &ClusterFacts) -> Vec<Problem> {
     warnings
 }
 
+/// Warnings about what the artifacts of `checked` import and its manifest does not provide for.
+pub fn of_artifacts(checked: &ValidatedApp) -> Vec<Problem> {
+    let inspected = checked.inspections.iter().filter_map(|(name, facts)| Some((name, facts.as_deref()?.as_ref().ok()?)));
+    inspected.flat_map(|(name, inspection)| inspect::warnings::of(inspection, &checked.app.spec.components[name], name)).collect()
+}
+
 fn needs_gateway_certificate(route: &Route) -> bool {
     route.tls.is_none() && route.https() == Https::Redirect
 }

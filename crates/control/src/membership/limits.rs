@@ -19,3 +19,10 @@ pub const CONTACT_ELECTIONS: u32 = 3;
 
 /// A lost leader is replaced in less than half of this time. Workers should not change servers for that.
 pub const CONTACT_LOST_MIN: Duration = Duration::from_secs(3);
+
+/// How long a new storage group waits for its last voters while it has a majority of them: a server that is down must
+/// not keep the first Store from working.
+pub const STORAGE_VOTERS_WAIT: std::time::Duration = std::time::Duration::from_secs(2);
+
+/// After this, a storage group that is not established is created again: its founder may be lost. It takes 0.3 s.
+pub const STORAGE_FOUNDING_MAX: std::time::Duration = std::time::Duration::from_secs(10);

@@ -9,6 +9,7 @@ pub mod joining;
 pub mod pending_removals;
 pub mod quorum_contact;
 pub mod replication_deadline;
+pub mod storage_group;
 pub mod voters;
 
 mod limits;

@@ -249,6 +249,7 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         reuse: spec.reuse.clone(),
         egress: spec.egress.clone(),
         links: spec.links.http.iter().map(|(name, link)| (name.clone(), link.to.of(&component.app))).collect(),
+        stores: spec.links.store.keys().cloned().collect(),
         files: files.collect::<Option<_>>()?,
         secrets: secret_uses(state, &component.app, spec),
         health: spec.health.clone(),

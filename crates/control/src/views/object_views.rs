@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use api::v1::{About, AuditView, CertificateView, ConfigView, NamespaceView, SecretVersionView, SecretView};
+use api::v1::{
+    About, AuditView, BucketView, CertificateView, ConfigView, NamespaceView, SecretVersionView, SecretView, StorageStatus, StoreView,
+};
 use model::id::NodeId;
-use state::{AuditEntry, AuditOutcome, ConfigRecord, NamespaceRecord, SecretRecord, State, command::ObjectMetadata};
+use state::{AuditEntry, AuditOutcome, ConfigRecord, NamespaceRecord, SecretRecord, State, StoreRecord, command::ObjectMetadata};
+use storage::Storage;
 
 pub fn config(record: &ConfigRecord) -> ConfigView {
     ConfigView {
@@ -12,6 +15,30 @@ pub fn config(record: &ConfigRecord) -> ConfigView {
         name: record.id.name.clone(),
         about: about(&record.metadata),
         data: record.data.clone(),
+        version: record.version,
+        created_at: record.created_at.into(),
+        changed_at: record.changed_at.into(),
+    }
+}
+
+/// `stored` is the data with its group, if that answers.
+pub fn store(record: &StoreRecord, stored: Option<(&Storage, &StorageStatus)>) -> StoreView {
+    let buckets = record.spec().buckets.into_iter().zip(record.buckets.values()).map(|((name, spec), bucket)| {
+        let usage = stored.map(|(storage, _)| storage.usage(bucket.id));
+        BucketView {
+            name,
+            ttl: spec.ttl,
+            max_bytes: spec.max_bytes,
+            keys: usage.map(|usage| usage.keys),
+            bytes: usage.map(|usage| usage.bytes),
+        }
+    });
+    StoreView {
+        namespace: record.id.namespace.clone(),
+        name: record.id.name.clone(),
+        about: about(&record.metadata),
+        buckets: buckets.collect(),
+        storage: stored.map(|(_, status)| status.clone()),
         version: record.version,
         created_at: record.created_at.into(),
         changed_at: record.changed_at.into(),

@@ -39,6 +39,16 @@ impl Egress {
         self.allow.is_empty()
     }
 
+    /// Whether any rule allows sockets.
+    pub fn allows_tcp(&self) -> bool {
+        self.allow.iter().any(|rule| rule.scheme == Scheme::Tcp)
+    }
+
+    /// Whether a guest may look up `name` for a socket, whose port is not known yet: a `tcp` rule names it, or names a network that it may resolve into.
+    pub fn may_resolve(&self, name: &str) -> bool {
+        self.allow.iter().any(|rule| rule.scheme == Scheme::Tcp && self.decide(Scheme::Tcp, name, rule.port) != Verdict::Denied)
+    }
+
     /// What the rules say about `host`, a name or an address (an IPv6 one with or without brackets), before anything is resolved.
     pub fn decide(&self, scheme: Scheme, host: &str, port: u16) -> Verdict {
         let rules = || self.allow.iter().filter(move |rule| rule.scheme == scheme && rule.port == port).map(|rule| &rule.target);

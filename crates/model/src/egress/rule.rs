@@ -149,8 +149,7 @@ impl FromStr for EgressRule {
             "http" => Scheme::Http,
             "https" => Scheme::Https,
             "tcp" => Scheme::Tcp,
-            // `tcp` is not named: no manifest may hold it yet.
-            _ => return Err(wrong("it starts with https:// or http://".into())),
+            _ => return Err(wrong("it starts with https:// or http://, or with tcp:// for a database".into())),
         };
         if rest.contains('@') {
             return Err(wrong("write it without a user name".into()));

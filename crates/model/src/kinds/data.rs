@@ -1,4 +1,4 @@
-//! The fields of Job, Store, Queue, Secret and Config. Owns their descriptions and defaults.
+//! The fields of Job, Queue, Secret and Config. Owns their descriptions and defaults.
 
 use super::{
     app::{BUILD, RESOURCES},
@@ -54,30 +54,6 @@ record! {
         "timeZone": Shape::Text; default("UTC"),
         /// What happens when the last run is not done.
         "overlap": Shape::Word(&["allow", "skip", "replace"]); default("skip"),
-    }
-}
-
-record! {
-    /// Key-value buckets.
-    pub STORE "StoreSpec" {
-        /// The buckets by name.
-        "buckets": Shape::Names(&Shape::Record(&BUCKET)),
-        /// Keep the data outside the cluster.
-        "provider": record_of!(PROVIDER),
-        /// What happens to the data when the Store is deleted.
-        "onDelete": Shape::Word(&["retain", "delete"]); default("retain"),
-        /// Apps of other namespaces that may link to it.
-        "allowFrom": Shape::List(&Shape::Text),
-    }
-}
-
-record! {
-    /// A bucket.
-    pub BUCKET "Bucket" {
-        /// Age at which an entry goes.
-        "ttl": Shape::Duration,
-        /// Most bytes it holds.
-        "maxBytes": Shape::Size,
     }
 }
 

@@ -32,7 +32,7 @@ record! {
 record! {
     /// What the guest may reach outside. Nothing, unless it stands here.
     pub EGRESS "Egress" {
-        /// `https://HOST:PORT`, `https://*.SUFFIX:PORT` or `https://CIDR:PORT`, also with `http`. Loopback, link-local and metadata addresses only by themselves.
+        /// `https://HOST:PORT`, `https://*.SUFFIX:PORT` or `https://CIDR:PORT`, also with `http`, and with `tcp` for sockets. Loopback, link-local and metadata addresses only by themselves.
         "allow": Shape::List(&Shape::Egress),
     }
 }

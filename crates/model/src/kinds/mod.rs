@@ -10,7 +10,7 @@ pub(crate) mod shape;
 
 pub use app::{APP_SPEC, Build, COMPONENT, QUEUE, RESOURCES};
 pub use cluster::QUOTA;
-pub use data::SECRET;
+pub use data::{PROVIDER, SECRET};
 pub use grants::SecretReference;
 pub use shape::{Field, Record, Shape};
 
@@ -60,7 +60,12 @@ pub static KINDS: &[Kind] = &[
         spec: &data::JOB,
         support: Support::Planned,
     },
-    Kind { name: "Store", doc: "Key-value buckets that outlive the apps using them.", spec: &data::STORE, support: Support::Planned },
+    Kind {
+        name: "Store",
+        doc: "Key-value buckets that outlive the apps using them.",
+        spec: &crate::store::STORE,
+        support: Support::Supported,
+    },
     Kind { name: "Queue", doc: "Topics that outlive the apps using them.", spec: &data::QUEUE, support: Support::Planned },
     Kind { name: "Secret", doc: "Values that are sealed at rest and never shown again.", spec: &data::SECRET, support: Support::Supported },
     Kind { name: "Config", doc: "Values several apps share.", spec: &data::CONFIG, support: Support::Supported },
@@ -106,12 +111,12 @@ record! {
     pub EMPTY "Empty" {}
 }
 
-const NO_STORE: &str = "a Store, which is not supported yet: keep data in a service that `egress` lets the component reach";
+const STORE: &str = "a Store, with `links.store` in the component; or a database that `egress` lets the component reach";
 
 /// A kind Kubernetes has, and what takes its place here.
 pub static KUBERNETES: &[(&str, &str)] = &[
     ("Deployment", "an App: `spec.components.NAME` with a `source` instead of containers and an image"),
-    ("StatefulSet", "an App for the code; a Store for the data is not supported yet"),
+    ("StatefulSet", "an App for the code, and a Store for the data"),
     ("DaemonSet", "an App whose component has `scale: {perNode: true}`"),
     ("ReplicaSet", "an App; its revisions are kept by the cluster"),
     ("Pod", "an App with one component"),
@@ -122,8 +127,8 @@ pub static KUBERNETES: &[(&str, &str)] = &[
     ("HorizontalPodAutoscaler", "`scale` of a component: {min, max, target}"),
     ("CronJob", "a Job, which is not supported yet: let a timer outside call a route of an App"),
     ("ConfigMap", "`config` of a component, or a Config when several apps share it"),
-    ("PersistentVolumeClaim", NO_STORE),
-    ("PersistentVolume", NO_STORE),
+    ("PersistentVolumeClaim", STORE),
+    ("PersistentVolume", STORE),
     ("NetworkPolicy", "`egress` of a component; everything else is denied"),
     ("ServiceAccount", "nothing: a component holds what its `egress` and `secrets` grant"),
 ];

@@ -23,6 +23,7 @@ use crate::{
     reuse::{REUSE, Reuse},
     route::{Https, Route},
     scale::{AutoScale, Concurrency, Scale},
+    store::{STORE, Store},
 };
 
 /// The app whose document holds `values`.
@@ -158,6 +159,11 @@ pub(super) fn secret(values: &Json) -> Secret {
     let mut fields = complete(&SECRET, &values["spec"]);
     let kind = fields.remove("type").and_then(|kind| serde_json::from_value(kind).ok()).unwrap_or_default();
     Secret { metadata: metadata(values), spec: SecretSpec { kind, data: given(&values["spec"]["data"]).collect() } }
+}
+
+/// The Store whose document holds `values`.
+pub(super) fn store(values: &Json) -> Store {
+    Store { metadata: metadata(values), spec: read(&STORE, &values["spec"]) }
 }
 
 /// The Namespace whose document holds `values`.

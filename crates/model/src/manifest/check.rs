@@ -16,7 +16,6 @@ use super::{
 };
 use crate::{
     app::{App, Component, FileMount, Resources, Source},
-    egress::Scheme,
     frozen::RouteKeyV1,
     id::Name,
     limits,
@@ -77,10 +76,6 @@ pub(super) fn canonical(app: &App) -> Vec<Problem> {
         if component.resources.cpu != defaults.cpu {
             let message = format!("`resources.cpu` of component `{name}` is not supported yet");
             problems.push(Problem::new("E0107", message).at(path("resources.cpu")).help("leave it at its default"));
-        }
-        for rule in component.egress.allow.iter().filter(|rule| rule.scheme == Scheme::Tcp) {
-            let problem = Problem::new("E0107", format!("`egress.allow` of component `{name}`: {rule} is not supported yet"));
-            problems.push(problem.at(path("egress.allow")).help("allow http:// and https:// only"));
         }
         if !component.egress.allow.is_sorted_by(|one, other| one < other) {
             let problem = Problem::new("E0106", format!("`egress.allow` of component `{name}` is not in canonical form"));
@@ -238,6 +233,11 @@ impl Check {
     fn links(&mut self, app: &App) {
         let components = &app.spec.components;
         for (name, component) in components {
+            for link in component.links.store.keys().filter(|link| component.links.http.contains_key(*link)) {
+                let problem = Problem::new("E0104", format!("component `{name}` has two links called `{link}`"));
+                let problem = problem.label("also under `http`").help(format!("rename one: both would be http://{link}.internal/"));
+                self.add_key(problem, component_path(name.as_str(), &format!("links.store.{link}")));
+            }
             for (link, HttpLink { to }) in &component.links.http {
                 let is_own = to.app.as_ref().is_none_or(|other| *other == app.metadata.name);
                 if !is_own || components.contains_key(&to.component) {

@@ -20,6 +20,7 @@ use crate::{
     limits,
     object::{Config, Namespace, Secret},
     problem::{Problem, Span},
+    store::Store,
     text::{FALSE_SPACE_HELP, false_space},
     tree::{self, Node, Value},
 };
@@ -36,6 +37,8 @@ pub enum Document {
     Secret(Secret),
     /// Quota and ceilings.
     Namespace(Namespace),
+    /// Key-value buckets.
+    Store(Store),
 }
 
 impl Document {
@@ -46,6 +49,7 @@ impl Document {
             Self::Config(_) => "Config",
             Self::Secret(_) => "Secret",
             Self::Namespace(_) => "Namespace",
+            Self::Store(_) => "Store",
         }
     }
 
@@ -56,6 +60,7 @@ impl Document {
             Self::Config(config) => &config.metadata,
             Self::Secret(secret) => &secret.metadata,
             Self::Namespace(namespace) => &namespace.metadata,
+            Self::Store(store) => &store.metadata,
         }
     }
 
@@ -66,6 +71,7 @@ impl Document {
             Self::Config(config) => &mut config.metadata,
             Self::Secret(secret) => &mut secret.metadata,
             Self::Namespace(namespace) => &mut namespace.metadata,
+            Self::Store(store) => &mut store.metadata,
         }
     }
 
@@ -76,6 +82,7 @@ impl Document {
             Self::Config(config) => serde_json::to_value(config),
             Self::Secret(secret) => serde_json::to_value(secret),
             Self::Namespace(namespace) => serde_json::to_value(namespace),
+            Self::Store(store) => serde_json::to_value(store),
         };
         let mut value = form.expect("a canonical form has string keys only");
         if !matches!(self, Self::App(_)) {
@@ -284,6 +291,11 @@ fn build_object(kind: &Kind, document: &Node, values: &Json, problems: &mut Vec<
             let namespace = build::namespace(values);
             let findings = objects::namespace(&namespace);
             (Document::Namespace(namespace), findings)
+        }
+        "Store" => {
+            let store = build::store(values);
+            let findings = objects::store(&store);
+            (Document::Store(store), findings)
         }
         _ => {
             let app = build::app(values);

@@ -25,9 +25,9 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use document::Document;
-pub use objects::{config_from_canonical, namespace_from_canonical, secret_from_canonical};
+pub use objects::{config_from_canonical, namespace_from_canonical, secret_from_canonical, store_from_canonical};
 pub use places::Places;
-pub use print::{config_to_value, config_to_yaml, namespace_to_value, namespace_to_yaml, to_value, to_yaml};
+pub use print::{config_to_value, config_to_yaml, namespace_to_value, namespace_to_yaml, store_to_value, to_value, to_yaml};
 pub use resources::complete;
 pub use warnings::{open_secret, warnings};
 pub use wording::near;

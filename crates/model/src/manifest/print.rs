@@ -18,6 +18,7 @@ use crate::{
     object::{Config, Limits, Namespace, NamespaceSpec},
     quantity::{Bytes, CpuMillis, Millis},
     scale::{AutoScale, Concurrency, Scale},
+    store::{STORE, Store},
     yaml,
 };
 
@@ -64,6 +65,11 @@ pub fn config_to_yaml(config: &Config) -> String {
 /// The same as [`config_to_yaml`], as JSON in the shape of a manifest.
 pub fn config_to_value(config: &Config) -> Json {
     document("Config", &config.metadata, json!({"data": config.spec.data}))
+}
+
+/// `store` as JSON in the shape of a manifest.
+pub fn store_to_value(store: &Store) -> Json {
+    document("Store", &store.metadata, Json::Object(printed(&STORE, &json!(store.spec))))
 }
 
 /// `namespace` as YAML that can be applied again.

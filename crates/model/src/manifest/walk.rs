@@ -11,7 +11,7 @@ use super::{
     wording::{found, near, object},
 };
 use crate::{
-    egress::{EgressRule, Scheme},
+    egress::EgressRule,
     id::{Digest, InvalidId, Name},
     kinds::{
         KINDS, METADATA,
@@ -265,12 +265,6 @@ impl Walk {
 
     fn egress(&mut self, text: &str, node: &Node, path: &str) -> Option<Json> {
         let rule = host::destination(text).parse::<EgressRule>();
-        if rule.as_ref().is_ok_and(|rule| rule.scheme == Scheme::Tcp) {
-            let problem = Problem::new("E0107", format!("{}: tcp:// is not supported yet", object(path)));
-            let help = "allow http:// and https:// only";
-            self.report(problem.label("not in effect in this version").help(help), path, &node.place);
-            return None;
-        }
         self.parsed(rule.map(|rule| rule.to_string().into()), node, path)
     }
 

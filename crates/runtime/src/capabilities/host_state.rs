@@ -6,8 +6,8 @@ use wasmtime::component::ResourceTable;
 use wasmtime_wasi_http::WasiHttpCtxView;
 
 use super::{
-    capability::Capability, cli, clocks, config, filesystem, host_context::HostContext, http, io, random, retained_memory::RetainedMemory,
-    sockets,
+    capability::Capability, cli, clocks, config, filesystem, host_context::HostContext, http, io, keyvalue, random,
+    retained_memory::RetainedMemory, sockets,
 };
 use crate::{
     error::OpenError,
@@ -26,7 +26,9 @@ pub(crate) struct Grants {
     http: Grant<http::Http>,
     io: Grant<io::Io>,
     random: Grant<random::Random>,
-    sockets: Grant<sockets::Sockets>,
+    keyvalue: Grant<keyvalue::KeyValues>,
+    /// Shares the resolver and the limits of `http`.
+    sockets: Arc<sockets::TcpEgress>,
 }
 
 /// The store data of a sandbox, on which host calls work.
@@ -40,7 +42,8 @@ pub(crate) struct HostState {
     pub(super) filesystem: State<filesystem::Filesystem>,
     pub(super) http: State<http::Http>,
     pub(super) random: State<random::Random>,
-    pub(super) sockets: State<sockets::Sockets>,
+    pub(super) keyvalue: State<keyvalue::KeyValues>,
+    pub(super) sockets: sockets::Sockets,
     retained: RetainedMemory,
 }
 
@@ -49,15 +52,17 @@ type State<C> = <C as Capability>::State;
 
 impl Grants {
     pub(crate) fn from_config(config: &ProgramConfig, context: &HostContext) -> Result<Self, OpenError> {
+        let http = http::Http::grant(config, context)?;
         Ok(Self {
             cli: cli::Cli::grant(config, context)?,
             clocks: clocks::Clocks::grant(config, context)?,
             config: config::Config::grant(config, context)?,
             filesystem: filesystem::Filesystem::grant(config, context)?,
-            http: http::Http::grant(config, context)?,
             io: io::Io::grant(config, context)?,
             random: random::Random::grant(config, context)?,
-            sockets: sockets::Sockets::grant(config, context)?,
+            keyvalue: keyvalue::KeyValues::grant(config, context)?,
+            sockets: Arc::new(sockets::TcpEgress::new(Arc::clone(&http))),
+            http,
         })
     }
 }
@@ -72,7 +77,8 @@ impl HostState {
             filesystem: filesystem::Filesystem::build(&grants.filesystem, &log),
             http: http::Http::build(&grants.http, &log),
             random: random::Random::build(&grants.random, &log),
-            sockets: sockets::Sockets::build(&grants.sockets, &log),
+            keyvalue: keyvalue::KeyValues::build(&grants.keyvalue, &log),
+            sockets: sockets::Sockets::new(&grants.sockets),
             retained: RetainedMemory::default(),
             memory,
             log,
@@ -93,7 +99,7 @@ impl HostState {
     }
 
     fn charge_retained(&mut self) {
-        let bytes = self.retained.measure(self.http.view(&mut self.table)) + self.http.queued_bytes();
+        let bytes = self.retained.measure(self.http.view(&mut self.table)) + self.http.queued_bytes() + self.sockets.retained_bytes();
         if !self.memory.charge_retained(bytes) {
             // Frees the memory at once instead of at the end of the guest. The guest traps at its next use of a
             // resource.

@@ -11,10 +11,12 @@ pub(crate) mod host_context;
 pub(crate) mod host_state;
 pub(crate) mod http;
 mod io;
+mod keyvalue;
 mod logging;
 mod random;
 mod retained_memory;
 mod sockets;
+pub(crate) mod variants;
 
 use wasmtime::component::Linker;
 
@@ -28,6 +30,7 @@ pub(crate) fn link(linker: &mut Linker<HostState>) -> wasmtime::Result<()> {
     config::linker::link_wasi_02(linker)?;
     filesystem::linker::link_wasi_02(linker)?;
     http::linker::link_wasi_02(linker)?;
+    keyvalue::linker::link_wasi_02(linker)?;
     logging::linker::link_wasi_02(linker)?;
     random::linker::link_wasi_02(linker)?;
     sockets::linker::link_wasi_02(linker)
@@ -40,8 +43,10 @@ pub(crate) fn link_wasi_03(linker: &mut Linker<HostState>) -> wasmtime::Result<(
     // component model.
     cli::linker::link_wasi_03(linker)?;
     clocks::linker::link_wasi_03(linker)?;
+    config::linker::link_wasi_03(linker)?;
     filesystem::linker::link_wasi_03(linker)?;
     http::linker::link_wasi_03(linker)?;
+    keyvalue::linker::link_wasi_03(linker)?;
     random::linker::link_wasi_03(linker)?;
     sockets::linker::link_wasi_03(linker)
 }

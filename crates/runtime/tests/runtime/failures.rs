@@ -141,8 +141,7 @@ async fn denies_sockets_with_alternative() {
     let bench = TestRuntime::new();
     bench.program_from_wat(include_str!("sockets.wat")).probe().await.unwrap();
     let host = bench.lines.of(LogSource::Host);
-    let line =
-        "a TCP socket denied: sockets are not supported yet; `hello/web` can send requests with `wasi:http`, within its `egress` rules";
+    let line = "E0313: a TCP socket denied: no rule of `hello/web` allows it; in the component, complete this line:\n  egress: {allow: [\"tcp://HOST:PORT\"]}";
     assert_eq!(host, [line], "ten equal denials, one line");
 }
 

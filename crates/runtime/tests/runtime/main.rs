@@ -9,5 +9,6 @@ mod instance_memory;
 mod responses;
 mod sandbox_replacement;
 mod sandbox_reuse;
+mod sockets;
 mod support;
 mod wasi_03;

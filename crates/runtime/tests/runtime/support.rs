@@ -120,6 +120,7 @@ pub fn config() -> ProgramConfig {
         reuse: None,
         egress: Egress::default(),
         links: BTreeMap::new(),
+        buckets: BTreeMap::new(),
         files: None,
         metrics: Arc::default(),
         instances: Arc::default(),

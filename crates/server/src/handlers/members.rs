@@ -28,6 +28,7 @@ use crate::{
     extract::{Json, JsonResponse, Query},
     forward,
     limits::{HANDLER_MAX, TRANSFER_MAX},
+    stores,
 };
 
 /// How a node is removed.
@@ -128,6 +129,10 @@ async fn remove_from_cluster(
         if !leads {
             // The entry that removes the node is written after the vote is gone, and may never be.
             audit::record_intent(&context.write_queue, caller, ExternalAction::RemoveMember, format!("node/{}", node.name)).await?;
+        }
+        // A leader transfers leadership below, and its successor does this. The last voter is refused below.
+        if !leads {
+            stores::maintenance::remove_server(&context.stores.member, node.id).await?;
         }
         match context.replica.consensus.remove(node.id.0).await {
             Err(MembershipError::NotLeader { leader: Some(next) }) if leads => {

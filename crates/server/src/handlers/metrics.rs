@@ -19,6 +19,7 @@ async fn page(context: &ServerContext) -> String {
     let mut page = context.metrics.counters();
     gauges(context, &mut page);
     group_gauges(context, &mut page);
+    store_gauges(context, &mut page);
     process_metrics(context, &mut page);
     let own = context.worker_client.workers(&context.state()).into_iter().find(|worker| worker.id == context.replica.node);
     let worker_page = match own {
@@ -75,6 +76,38 @@ fn group_gauges(context: &ServerContext, page: &mut String) {
             let _ = writeln!(page, "shoal_members_behind{{member=\"{name}\"}} {behind}");
         }
     }
+}
+
+/// Nothing in a cluster without Stores.
+fn store_gauges(context: &ServerContext, page: &mut String) {
+    let state = context.state();
+    if state.stores().next().is_none() {
+        return;
+    }
+    let log = context.stores.member.consensus().ok();
+    let has_leader = log.as_ref().is_some_and(|log| log.last_quorum_contact().is_some_and(|silence| silence <= log.response_timeout()));
+    gauge(page, "store_has_leader", "Whether this server has contact with a majority for the data of Stores", u64::from(has_leader));
+    let Some(log) = log else { return };
+    gauge(page, "store_leads", "Whether this server leads the storage group", u64::from(log.leadership().borrow().is_leading()));
+    gauge(
+        page,
+        "store_snapshot_failing",
+        "Whether the last snapshot of the Stores could not be written",
+        u64::from(log.snapshot_error().is_some()),
+    );
+    let stored = log.state();
+    let mut family = |name: &str, help: &str, value: &dyn Fn(&state::BucketRecord) -> u64| {
+        let _ = write!(page, "# HELP shoal_store_{name} {help}.\n# TYPE shoal_store_{name} gauge\n");
+        for store in state.stores() {
+            for (bucket, record) in &store.buckets {
+                let labels = format!("namespace=\"{}\",store=\"{}\",bucket=\"{bucket}\"", store.id.namespace, store.id.name);
+                let _ = writeln!(page, "shoal_store_{name}{{{labels}}} {}", value(record));
+            }
+        }
+    };
+    family("keys", "Keys of a bucket", &|bucket| stored.0.usage(bucket.id).keys);
+    family("bytes", "Bytes of a bucket, as counted against its limit", &|bucket| stored.0.usage(bucket.id).bytes);
+    family("max_bytes", "The limit of a bucket", &|bucket| bucket.limits.max_bytes);
 }
 
 fn gauge(page: &mut String, name: &str, help: &str, value: u64) {

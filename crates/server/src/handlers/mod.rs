@@ -15,6 +15,8 @@ pub(crate) mod node;
 pub(crate) mod nodes;
 pub(crate) mod peer;
 pub(crate) mod snapshot;
+pub(crate) mod storage_protocol;
+pub(crate) mod stores;
 pub(crate) mod tokens;
 pub(crate) mod top;
 pub(crate) mod values;

@@ -16,7 +16,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use bootstrap::backup::{BackupInfo, BackupWriter, PartKind};
-use bootstrap::founding::replicated_state::ReplicatedState;
+use bootstrap::founding::{replicated_state::ReplicatedState, storage_group::ReplicatedStorage};
 use bytes::Bytes;
 use control::admission::caller::Caller;
 use futures_util::stream;
@@ -35,7 +35,7 @@ use crate::{
     context::ServerContext,
     extract::Query,
     handlers::peer,
-    limits::{SNAPSHOT_MISSING_MAX, SNAPSHOT_PIECE_BYTES, SNAPSHOT_PIECES_MAX, SNAPSHOT_STALL_MAX, SNAPSHOTS_SENT_MAX},
+    limits::{READ_BARRIER_MAX, SNAPSHOT_MISSING_MAX, SNAPSHOT_PIECE_BYTES, SNAPSHOT_PIECES_MAX, SNAPSHOT_STALL_MAX, SNAPSHOTS_SENT_MAX},
     listener::request_source::RequestSource,
 };
 
@@ -59,15 +59,23 @@ pub(crate) async fn save(
     let permit = SENDING.try_acquire().map_err(|_| ApiError::new("E0407", "other snapshots are being sent", "try again in a moment"))?;
     let export =
         context.replica.consensus.export_state().ok_or_else(|| ApiError::new("E0407", "the log is empty", "try again in a moment"))?;
+    // A backup without the data of its Stores would look complete, so it is refused.
+    let has_data = export.machine().0.stores().next().is_some();
+    let stored = if has_data { context.stores.member.current_within(READ_BARRIER_MAX).await?.export_state() } else { None };
     let artifacts = if query.artifacts { collect_artifacts(&context, &export).await } else { SnapshotArtifacts::default() };
     let (pieces, sent) = mpsc::channel(SNAPSHOT_PIECES_MAX);
     let runtime = Handle::current();
     tokio::task::spawn_blocking(move || {
         let _permit = permit;
         let errors = pieces.clone();
-        if let Err(error) =
-            write_snapshot(&context, &export, &query, &artifacts, PieceSender { pieces, runtime, send_timeout: SNAPSHOT_STALL_MAX })
-        {
+        if let Err(error) = write_snapshot(
+            &context,
+            &export,
+            stored.as_ref(),
+            &query,
+            &artifacts,
+            PieceSender { pieces, runtime, send_timeout: SNAPSHOT_STALL_MAX },
+        ) {
             tracing::warn!(error = %error, "a snapshot was aborted");
             // The reader detects the truncated file by this error or by the missing end.
             let _ = errors.try_send(Err(error));
@@ -104,12 +112,13 @@ async fn collect_artifacts(context: &Arc<ServerContext>, export: &consensus::Sta
 fn write_snapshot(
     context: &ServerContext,
     export: &consensus::StateExport<ReplicatedState>,
+    stored: Option<&consensus::StateExport<ReplicatedStorage>>,
     query: &SnapshotQuery,
     artifacts: &SnapshotArtifacts,
     out: PieceSender,
 ) -> io::Result<()> {
     let info = BackupInfo {
-        format: bootstrap::backup::FORMAT,
+        format: if stored.is_some() { bootstrap::backup::FORMAT_WITH_STORES } else { bootstrap::backup::FORMAT },
         cluster: context.settings.cluster.to_string(),
         index: export.index(),
         state_hash: Digest(export.machine().0.hash()),
@@ -124,6 +133,9 @@ fn write_snapshot(
         writer.part(&PartKind::Key, context.cluster_key.to_bytes().as_slice())?;
     }
     writer.stream(&PartKind::State, |part| export.write(part))?;
+    if let Some(stored) = stored {
+        writer.stream(&PartKind::Storage, |part| stored.write(part))?;
+    }
     for digest in &artifacts.stored {
         writer.part(&PartKind::Artifact(*digest), File::open(context.artifacts.local.path(digest))?)?;
     }

@@ -223,7 +223,7 @@ fn namespace_name(caller: &Caller, text: &str) -> Result<Name, ApiError> {
     Ok(name)
 }
 
-fn object_id(caller: &Caller, (namespace, name): (String, String)) -> Result<ObjectId, ApiError> {
+pub(super) fn object_id(caller: &Caller, (namespace, name): (String, String)) -> Result<ObjectId, ApiError> {
     let wrong = |error: model::id::InvalidId| ApiError::new("E0408", error.to_string(), "");
     let namespace: Name = namespace.parse().map_err(wrong)?;
     principal::check_namespace(&caller.principal, &namespace)?;

@@ -18,7 +18,7 @@ enum AuditTrail {
 }
 
 /// Every endpoint that is not a plain read.
-const AUDITED: [(&str, &str, AuditTrail); 23] = [
+const AUDITED: [(&str, &str, AuditTrail); 27] = [
     ("DELETE", "/v1/namespaces/{namespace}/apps/{app}", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/apps/{app}/undo", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/apps/{app}/scale", AuditTrail::Change),
@@ -40,6 +40,10 @@ const AUDITED: [(&str, &str, AuditTrail); 23] = [
     ("PUT", "/v1/namespaces/{namespace}/secrets/{name}", AuditTrail::Change),
     ("DELETE", "/v1/namespaces/{namespace}/secrets/{name}", AuditTrail::Change),
     ("DELETE", "/v1/namespaces/{name}", AuditTrail::Change),
+    ("DELETE", "/v1/namespaces/{namespace}/stores/{name}", AuditTrail::Change),
+    ("DELETE", "/v1/namespaces/{namespace}/stores/{name}/buckets/{bucket}/keys", AuditTrail::Nothing("keys are data of apps")),
+    ("PUT", "/v1/namespaces/{namespace}/stores/{name}/buckets/{bucket}/keys/{*key}", AuditTrail::Nothing("keys are data of apps")),
+    ("DELETE", "/v1/namespaces/{namespace}/stores/{name}/buckets/{bucket}/keys/{*key}", AuditTrail::Nothing("keys are data of apps")),
     ("GET", "/v1/snapshot", AuditTrail::Intent),
     ("GET", "/v1/secrets", AuditTrail::Nothing("it shows no value")),
 ];
@@ -54,7 +58,7 @@ fn every_write_endpoint_declares_its_audit_entry() {
         let unwritten = matches!(leaves, Some(AuditTrail::Nothing(_))) && !method.is_safe();
         // The leader writes changes of the state; a local action has no entry.
         assert!(
-            !unwritten || *path == "/v1/artifacts/{digest}" || !request_target::is_write(method, path),
+            !unwritten || request_target::request_target(method, path, "") != request_target::RequestTarget::Leader,
             "{method} {path} is forwarded like a change"
         );
     }

@@ -1,9 +1,9 @@
-//! `shoal delete`: deletes apps, configs, secrets and namespaces, and waits until the apps are gone, so that their
+//! `shoal delete`: deletes apps, configs, secrets, stores and namespaces, and waits until the apps are gone, so that their
 //! names can be used again.
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
-use api::v1::DeleteAnswer;
+use api::v1::{DeleteAnswer, DeleteStoreQuery};
 use clap::Args;
 use model::{
     app::{App, Metadata},
@@ -32,7 +32,7 @@ use super::{
 
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
-    /// app, config, secret or namespace; KIND/NAME works too.
+    /// app, config, secret, store or namespace; KIND/NAME works too.
     #[arg(value_name = "KIND")]
     kind: Option<String>,
     /// The names.
@@ -46,6 +46,9 @@ pub struct DeleteArgs {
     /// Return without waiting until the apps are gone. Objects that the apps use are not deleted then.
     #[arg(long)]
     detach: bool,
+    /// Delete stores although they hold keys. The data cannot be brought back, except from a snapshot.
+    #[arg(long)]
+    with_data: bool,
     /// How long to wait until the apps are gone: their requests may take five minutes.
     #[arg(long, value_name = "TIME", default_value = "6m", value_parser = parse_span)]
     timeout: Duration,
@@ -57,7 +60,13 @@ pub async fn run(args: DeleteArgs, session: &Session) -> Outcome {
     let targets = delete_targets(&args, session)?;
     let terminal = &session.terminal;
     let list = targets.iter().map(DeleteTarget::display_name).collect::<Vec<_>>().join(", ");
-    let everything = if targets.iter().all(|one| matches!(one, DeleteTarget::App(_))) { "revisions" } else { "versions" };
+    let everything = if targets.iter().all(|one| matches!(one, DeleteTarget::App(_))) {
+        "revisions"
+    } else if args.with_data {
+        "stored data"
+    } else {
+        "versions"
+    };
     let are = if targets.len() == 1 { "is" } else { "are" };
     if !args.yes && args.kind.is_some() {
         check_any_exists(&targets, session).await?;
@@ -68,7 +77,9 @@ pub async fn run(args: DeleteArgs, session: &Session) -> Outcome {
     let mut leaving = Vec::new();
     let mut linked_from = BTreeMap::new();
     for one in &apps {
-        if let (DeleteTarget::App(app), Some((instances, linking))) = (one, results.record(one, one.delete(session).await, terminal)?) {
+        if let (DeleteTarget::App(app), Some((instances, linking))) =
+            (one, results.record(one, one.delete(args.with_data, session).await, terminal)?)
+        {
             leaving.push((app, instances));
             linked_from.insert(app, linking);
         }
@@ -89,7 +100,7 @@ pub async fn run(args: DeleteArgs, session: &Session) -> Outcome {
         return Err(Failure::new(Exit::TimedOut, message, "run the same command again to continue"));
     }
     for object in objects {
-        if results.record(object, object.delete(session).await, terminal)?.is_some() {
+        if results.record(object, object.delete(args.with_data, session).await, terminal)?.is_some() {
             terminal.print(format!("{} deleted", object.display_name()));
         }
     }
@@ -222,6 +233,7 @@ impl DeleteTarget {
             Document::App(_) => return None,
             Document::Config(_) => Kind::Config,
             Document::Secret(_) => Kind::Secret,
+            Document::Store(_) => Kind::Store,
             Document::Namespace(_) => Kind::Namespace,
         };
         Some(Self::Object(kind, ObjectId { namespace, name }))
@@ -235,11 +247,17 @@ impl DeleteTarget {
     }
 
     /// Deletes the object. Returns how many instances still have to stop, and which components link to the app.
-    async fn delete(&self, session: &Session) -> Result<(usize, Vec<ComponentId>), Failure> {
+    async fn delete(&self, with_data: bool, session: &Session) -> Result<(usize, Vec<ComponentId>), Failure> {
         match self {
             Self::App(app) => {
                 let DeleteAnswer { instances, linked_from, .. } = session.client().await?.delete(app, &session.by()).await?;
                 Ok((instances, linked_from))
+            }
+            Self::Object(Kind::Store, id) => {
+                let client = session.client().await?;
+                let expect = Some(client.store(id).await?.version);
+                client.delete_store(id, &DeleteStoreQuery { expect, with_data }).await?;
+                Ok(Default::default())
             }
             Self::Object(kind, id) => resources::delete(*kind, id, session).await.map(|()| Default::default()),
         }
@@ -261,14 +279,14 @@ fn delete_targets(args: &DeleteArgs, session: &Session) -> Result<Vec<DeleteTarg
     }
     let (kind, names) = target::kind_and_names(kind, &args.names)?;
     match kind {
-        Kind::App | Kind::Config | Kind::Secret | Kind::Namespace => {}
+        Kind::App | Kind::Config | Kind::Secret | Kind::Store | Kind::Namespace => {}
         Kind::Node | Kind::Member => {
             let message = format!("a {} is removed, not deleted", kind.singular());
             return Err(Failure::usage(message, format!("shoal {} remove NAME", kind.singular())));
         }
         _ => {
             let message = format!("a {} is not deleted by itself", kind.singular());
-            return Err(Failure::usage(message, "apps, configs, secrets and namespaces are; change the manifest and apply it"));
+            return Err(Failure::usage(message, "apps, configs, secrets, stores and namespaces are; change the manifest and apply it"));
         }
     }
     if names.is_empty() {

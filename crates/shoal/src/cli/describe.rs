@@ -60,6 +60,7 @@ pub async fn run(args: DescribeArgs, session: &Session) -> Outcome {
             target_text(&app, &target, events, used.as_ref(), TableShape::plain(now), &session.namespace_flag(&target.app.namespace))?
         }
         Kind::Config | Kind::Secret => resources::describe(kind, &name, session, now).await?,
+        Kind::Store => super::cluster::store_objects::describe(&name, session, now).await?,
         Kind::Node | Kind::Member => node_details::describe(kind, &name, session, now).await?,
         _ => {
             let query = ListQuery {

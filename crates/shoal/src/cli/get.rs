@@ -208,6 +208,7 @@ fn watched_kinds(kind: Kind) -> Option<&'static str> {
         Kind::Node | Kind::Member => Some("Node"),
         Kind::Config => Some("Config"),
         Kind::Secret => Some("Secret"),
+        Kind::Store => Some("Store"),
         Kind::Namespace | Kind::Event => None,
     }
 }

@@ -29,6 +29,7 @@ pub async fn list(query: &ListQuery, session: &Session) -> Result<Listing, Failu
         Kind::Event => events(query, session).await,
         Kind::Config => resources::configs(query, session).await,
         Kind::Secret => resources::secrets(query, session).await,
+        Kind::Store => super::cluster::store_objects::list(query, session).await,
         Kind::Namespace => resources::namespaces(query, session).await,
         Kind::Member => resources::members(query, session).await,
         Kind::App => {

@@ -109,11 +109,11 @@ enum Command {
     Lint(lint::LintArgs),
     /// Show only the changed fields; exit code 2 when there are any.
     Diff(diff::DiffArgs),
-    /// List apps, components, instances, revisions, nodes, events, routes, configs, secrets, namespaces or members.
+    /// List apps, components, instances, revisions, nodes, events, routes, configs, secrets, stores, namespaces or members.
     Get(get::GetArgs),
     /// Show everything about one object.
     Describe(describe::DescribeArgs),
-    /// Delete apps, configs, secrets and namespaces.
+    /// Delete apps, configs, secrets, stores and namespaces.
     Delete(delete::DeleteArgs),
     /// Set the number of instances of a component.
     Scale(scale::ScaleArgs),
@@ -139,6 +139,8 @@ enum Command {
     Whoami(cluster::whoami::WhoamiArgs),
     /// Manage secrets, whose values only components can read.
     Secret(cluster::secret::SecretArgs),
+    /// List, read, set and delete the keys of stores.
+    Store(cluster::store::StoreArgs),
     /// Manage the servers that store the cluster state: voters, learners and the leader.
     Member(cluster::member::MemberArgs),
     /// Show or rotate the authority that signs the nodes' certificates.
@@ -191,6 +193,7 @@ impl Command {
                 | Self::Why(_)
                 | Self::Http(_)
                 | Self::Secret(_)
+                | Self::Store(_)
         )
     }
 
@@ -310,6 +313,7 @@ async fn dispatch(command: Command, session: &Session) -> Outcome {
         Command::Context(args) => context::run(args, session),
         Command::Whoami(args) => cluster::whoami::run(args, session).await,
         Command::Secret(args) => cluster::secret::run(args, session).await,
+        Command::Store(args) => cluster::store::run(args, session).await,
         Command::Member(args) => cluster::member::run(args, session).await,
         Command::Ca(args) => cluster::ca::run(args, session).await,
         Command::Node(args) => cluster::node::run(args, session).await,

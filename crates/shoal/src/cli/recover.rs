@@ -54,6 +54,9 @@ fn data_loss_warnings(survivor: &SurvivingServer) -> Vec<String> {
     if committed < last {
         lines.push(format!("entries {} to {last} may never have been acknowledged; they are committed now", committed + 1));
     }
+    if let Some(keys) = survivor.stored_keys() {
+        lines.push(format!("the stores continue with the copy on this server (keys: {keys}): writes that it lacks are lost"));
+    }
     for other in &survivor.others {
         lines.push(match other.index {
             None => format!("{} at {} does not answer, and is removed", other.name, other.address),

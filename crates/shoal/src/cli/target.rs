@@ -18,12 +18,13 @@ pub enum Kind {
     Route,
     Config,
     Secret,
+    Store,
     Namespace,
     Member,
 }
 
 impl Kind {
-    const NAMES: [(Self, &'static [&'static str]); 11] = [
+    const NAMES: [(Self, &'static [&'static str]); 12] = [
         (Self::App, &["apps", "app"]),
         (Self::Component, &["components", "component", "comp"]),
         (Self::Instance, &["instances", "instance", "inst"]),
@@ -33,6 +34,7 @@ impl Kind {
         (Self::Route, &["routes", "route"]),
         (Self::Config, &["configs", "config", "cfg"]),
         (Self::Secret, &["secrets", "secret", "sec"]),
+        (Self::Store, &["stores", "store"]),
         (Self::Namespace, &["namespaces", "namespace", "ns"]),
         (Self::Member, &["members", "member"]),
     ];

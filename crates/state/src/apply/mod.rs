@@ -8,6 +8,7 @@ mod objects;
 mod plan;
 mod recovery;
 mod scale;
+mod stores;
 mod tokens;
 mod user_command;
 mod worker_reports;
@@ -59,6 +60,7 @@ impl State {
                 applied
             }
             CommandV1::ConfirmAuthority(confirm) => Ok(self.confirm_authority(confirm)),
+            CommandV1::StorageGroup(step) => Ok(self.advance_storage_group(*step)),
         };
         self.publish_changes();
         applied
@@ -83,7 +85,8 @@ impl State {
             .chain(self.placements.take_changes())
             .chain(self.configs.take_changes())
             .chain(self.secrets.take_changes())
-            .chain(self.namespaces.take_changes());
+            .chain(self.namespaces.take_changes())
+            .chain(self.stores.take_changes());
         if !self.is_dry_run {
             self.watch_cache.extend(self.index, changed);
         }

@@ -175,8 +175,9 @@ impl State {
         let app = self.apps.values().find(|app| app.id.namespace == *namespace).map(|app| format!("app `{}`", app.id));
         let config = || self.configs.values().map(|config| &config.id).find(inside).map(|id| format!("Config `{id}`"));
         let secret = || self.secrets.values().map(|secret| &secret.id).find(inside).map(|id| format!("Secret `{id}`"));
+        let store = || self.stores.values().map(|store| &store.id).find(inside).map(|id| format!("Store `{id}`"));
         let held = || self.api_tokens.values().find(|token| token.namespace.as_ref() == Some(namespace));
-        app.or_else(config).or_else(secret).or_else(|| held().map(|token| format!("token `{}`", token.id)))
+        app.or_else(config).or_else(secret).or_else(store).or_else(|| held().map(|token| format!("token `{}`", token.id)))
     }
 
     fn refuse_delete(
@@ -222,7 +223,7 @@ impl State {
     }
 }
 
-fn refuse_version_conflict(object: impl Display, expected_version: Option<Index>, found: Option<Index>) -> Result<(), Refused> {
+pub(super) fn refuse_version_conflict(object: impl Display, expected_version: Option<Index>, found: Option<Index>) -> Result<(), Refused> {
     let found = found.unwrap_or(Index(0));
     match expected_version {
         Some(expected) if expected != found => Err(Refused::ObjectConflict { object: object.to_string(), expected, found }),
@@ -230,7 +231,7 @@ fn refuse_version_conflict(object: impl Display, expected_version: Option<Index>
     }
 }
 
-fn refuse_long_metadata(object: impl Display, metadata: &ObjectMetadata) -> Result<(), Refused> {
+pub(super) fn refuse_long_metadata(object: impl Display, metadata: &ObjectMetadata) -> Result<(), Refused> {
     let bytes = |texts: &BTreeMap<String, String>| texts.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>();
     let all = bytes(&metadata.labels) + bytes(&metadata.annotations);
     refuse_above(object, "bytes of labels and annotations", all, METADATA_BYTES_MAX as u64)

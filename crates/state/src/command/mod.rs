@@ -10,6 +10,7 @@ mod intent;
 mod nodes;
 mod plan;
 mod state_hash;
+mod stores;
 mod tokens;
 mod values;
 
@@ -26,13 +27,14 @@ pub use self::{
     },
     plan::{NodeEvent, NodeEventKind, PlacementPhase, Plan, PlanStep, RecordEvents, UpdateStatus},
     state_hash::ReportStateHash,
+    stores::{BucketLimits, PutStore, StorageGroupStep},
     tokens::{ApiRole, CreateApiToken, CreateJoinToken, RevokeApiToken, RevokeJoinToken},
     values::{DeleteNamespace, DeleteObject, NamespacePolicy, ObjectMetadata, PutConfig, PutLimits, PutNamespace, PutSecret, SecretKind},
 };
 
 /// The newest schema that this program reads. Nodes report it when they join; the cluster writes the lowest one of all
 /// servers.
-pub const SCHEMA: u32 = 8;
+pub const SCHEMA: u32 = 9;
 
 /// The first schema with a scale. Older nodes have no mesh listener for requests, so while one is in the cluster, every
 /// component runs on every node.
@@ -46,6 +48,9 @@ pub const LINKS_SCHEMA: u32 = 7;
 
 /// The first schema with `health` and `placement` of components.
 pub const PLACEMENT_SCHEMA: u32 = 8;
+
+/// The first schema with Stores, links to them, and `tcp` rules.
+pub const STORE_SCHEMA: u32 = 9;
 
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,6 +86,8 @@ pub enum CommandV1 {
     Recover(Recover),
     /// Confirms a phase of an authority rotation.
     ConfirmAuthority(ConfirmAuthority),
+    /// Written from schema 9 on.
+    StorageGroup(StorageGroupStep),
 }
 
 /// A request of a user.
@@ -129,6 +136,10 @@ pub enum Change {
     SetScale(SetScale),
     /// Written from schema 7 on.
     SetAvailability(SetAvailability),
+    /// Written from schema 9 on.
+    PutStore(PutStore),
+    /// Deletes the data too. Written from schema 9 on.
+    DeleteStore(DeleteObject),
 }
 
 impl Change {
@@ -142,8 +153,8 @@ impl Change {
             Self::CreateJoinToken(_) | Self::CreateApiToken(_) => "create",
             Self::RevokeJoinToken(_) | Self::RevokeApiToken(_) => "revoke",
             Self::RemoveNode(_) => "remove",
-            Self::PutConfig(_) | Self::PutSecret(_) | Self::PutNamespace(_) | Self::PutLimits(_) => "put",
-            Self::DeleteConfig(_) | Self::DeleteSecret(_) | Self::DeleteNamespace(_) => "delete",
+            Self::PutConfig(_) | Self::PutSecret(_) | Self::PutNamespace(_) | Self::PutLimits(_) | Self::PutStore(_) => "put",
+            Self::DeleteConfig(_) | Self::DeleteSecret(_) | Self::DeleteNamespace(_) | Self::DeleteStore(_) => "delete",
             Self::RecordIntent(witness) => witness.action.verb(),
             Self::RotateAuthority(_) => "rotate",
             Self::SetAvailability(set) => match set.availability {
@@ -179,6 +190,7 @@ impl Change {
             Self::RemoveNode(RemoveNode { node, .. }) | Self::SetAvailability(SetAvailability { node, .. }) => format!("node/{node}"),
             Self::PutConfig(PutConfig { id, .. }) | Self::DeleteConfig(DeleteObject { id, .. }) => format!("config/{id}"),
             Self::PutSecret(PutSecret { id, .. }) | Self::DeleteSecret(DeleteObject { id, .. }) => format!("secret/{id}"),
+            Self::PutStore(PutStore { id, .. }) | Self::DeleteStore(DeleteObject { id, .. }) => format!("store/{id}"),
             Self::RecordIntent(RecordIntent { object, .. }) => object.clone(),
             Self::PutNamespace(PutNamespace { name, .. })
             | Self::PutLimits(PutLimits { put: PutNamespace { name, .. }, .. })

@@ -78,7 +78,7 @@ impl SecretKind {
     }
 }
 
-/// Deletes a Config or a Secret.
+/// Deletes a Config, a Secret or a Store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteObject {
     pub id: ObjectId,

@@ -5,6 +5,7 @@ mod apps;
 mod audit;
 pub mod authority;
 mod nodes;
+mod stores;
 mod tokens;
 mod values;
 
@@ -13,6 +14,7 @@ pub use self::{
     audit::{AuditEntry, AuditOutcome, IdempotencyRecord},
     authority::{Authorities, AuthorityRotation, RetiredAuthority},
     nodes::{ClusterRecord, FOUNDER, NodeRecord},
+    stores::{BucketRecord, StorageGroup, StoreRecord},
     tokens::{ApiTokenRecord, JoinTokenRecord},
     values::{ConfigRecord, NamespaceRecord, SecretRecord, SecretVersion},
 };

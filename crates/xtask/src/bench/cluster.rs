@@ -12,6 +12,14 @@ use super::{background_load::BackgroundLoad, report::Section, server::Bench};
 const FIGURES: [(&str, usize); 7] =
     [("begin", 2), ("idle", 12), ("writes", 2), ("transfer", 20), ("failover", 40), ("group", 10), ("lost", 10)];
 
+/// The same for Stores.
+const STORE_FIGURES: [(&str, usize); 3] = [("store", 2), ("store-apply", 2), ("store-kill", 4)];
+
+/// Measures the figures of Stores.
+pub fn measure_stores(bench: &Bench, rounds: usize) -> Result<Vec<Section>> {
+    STORE_FIGURES.iter().map(|(name, per_round)| figure(bench, name, per_round * rounds)).collect()
+}
+
 /// Measures all figures.
 pub fn measure(bench: &Bench, rounds: usize) -> Result<Vec<Section>> {
     FIGURES.iter().map(|(name, per_round)| figure(bench, name, per_round * rounds)).collect()

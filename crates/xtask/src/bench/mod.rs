@@ -33,7 +33,7 @@ use server::Bench;
 
 /// Usage of `bench`.
 const USAGE: &str =
-    "usage: cargo xtask bench [requests|rollout|recovery|neighbors|cold|idle|many|hop|endpoints|step|lost|cluster|hostile|all] [--rounds N] [--seconds N]
+    "usage: cargo xtask bench [requests|rollout|recovery|neighbors|cold|idle|many|hop|endpoints|step|lost|cluster|store|hostile|all] [--rounds N] [--seconds N]
                          [--against BINARY] [--write]
   requests   CPU per request of `hello` against `wasmtime serve` 48, interleaved (needs wrk)
   rollout    from `shoal apply` of compiled code to its first 200
@@ -43,6 +43,7 @@ const USAGE: &str =
   cold       the first request after code was unloaded
   idle       what 1,000 deployed apps of different artifacts cost while nobody asks for them
   cluster    three servers: beginning, idle, writes, transfers, killed leaders (needs perf; 200 kills with --rounds 5); not part of `all`
+  store      writes, reads and killed leaders of a Store, beside etcd (needs etcd); not part of `all`
   many       10,000 apps over 100 artifacts: deploy, list, route
   hop        what a node spends on a request that another one answers, beside nginx (needs wrk, nginx and openssl)
   endpoints  from the first answer of a new instance until all gateways use it
@@ -70,7 +71,7 @@ const SINGLE: [(&str, Measure); 11] = [
 ];
 
 /// Benchmarks that `all` does not include, because they take long.
-const NAMED_ONLY: [&str; 2] = ["cluster", "hostile"];
+const NAMED_ONLY: [&str; 3] = ["cluster", "store", "hostile"];
 
 /// Options of a run.
 struct Options {
@@ -106,6 +107,9 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     }
     if options.selects("cluster") {
         sections.extend(cluster::measure(&bench, options.rounds)?);
+    }
+    if options.selects("store") {
+        sections.extend(cluster::measure_stores(&bench, options.rounds)?);
     }
     sections.iter().for_each(Section::print);
     if options.write {

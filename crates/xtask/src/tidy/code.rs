@@ -14,7 +14,7 @@ const LEFT_OVERS: [(&str, &str); 4] = [
 ];
 
 /// Pure crates: the time and all other input from outside are arguments.
-const PURE: [&str; 4] = ["crates/model/src/", "crates/state/src/", "crates/inspect/src/", "crates/scheduler/src/"];
+const PURE: [&str; 5] = ["crates/model/src/", "crates/state/src/", "crates/storage/src/", "crates/inspect/src/", "crates/scheduler/src/"];
 
 /// Side effects that are forbidden in pure crates. Addresses are values; sockets and name resolution are not.
 const OUTSIDE: [&str; 10] = [

@@ -10,7 +10,7 @@ use super::offence::Offence;
 /// From the bottom up; a crate may know only crates of layers below its own.
 const LAYERS: [(&str, &[&str]); 7] = [
     ("domain", &["model"]),
-    ("foundation", &["state", "inspect", "certificates", "transport", "procfs"]),
+    ("foundation", &["state", "storage", "inspect", "certificates", "transport", "procfs"]),
     ("engines", &["scheduler", "consensus", "runtime", "gateway", "api"]),
     ("control", &["bootstrap", "control", "logs"]),
     ("services", &["server", "worker"]),
@@ -28,7 +28,7 @@ const OWNERS: [(&str, &[&str]); 13] = [
     ("openraft-rt-sim", &["simulation"]),
     ("raft-log", &["consensus"]),
     ("codeq", &["consensus"]),
-    ("bincode", &["consensus", "state"]),
+    ("bincode", &["consensus", "state", "storage"]),
     ("wasmparser", &["inspect"]),
     ("axum", &["server", "worker", "shoal"]),
     ("rustls*", &["certificates", "transport", "gateway", "runtime"]),
@@ -39,7 +39,7 @@ const OWNERS: [(&str, &[&str]); 13] = [
 ];
 
 /// Crates that decide, and libraries that must not come along with them by any way.
-const LIGHT: [&str; 4] = ["model", "state", "inspect", "scheduler"];
+const LIGHT: [&str; 5] = ["model", "state", "storage", "inspect", "scheduler"];
 const HEAVY: [&str; 4] = ["tokio", "hyper", "wasmtime", "rustls"];
 
 /// The dependency graph of the workspace.

@@ -47,6 +47,7 @@ pub(super) struct EgressClient {
     executor: Option<Handle>,
     in_flight: Arc<Semaphore>,
     connections: Arc<Semaphore>,
+    connector: OnceLock<Connector>,
     pool: OnceLock<Pool>,
 }
 
@@ -95,6 +96,7 @@ impl EgressClient {
             executor: Handle::try_current().ok(),
             in_flight: Arc::new(Semaphore::new(limits::EGRESS_IN_FLIGHT_MAX)),
             connections: Arc::new(Semaphore::new(limits::EGRESS_CONNECTIONS_MAX)),
+            connector: OnceLock::new(),
             pool: OnceLock::new(),
         }
     }
@@ -227,13 +229,15 @@ impl EgressClient {
         Ok(response.map(|incoming| Download::new(body(incoming), timeouts.between_bytes, permits).boxed_unsync()))
     }
 
+    pub(super) fn connector(&self) -> &Connector {
+        self.connector.get_or_init(|| {
+            Connector::new(Arc::clone(&self.egress), Arc::clone(&self.http_context), self.executor(), Arc::clone(&self.connections))
+        })
+    }
+
     fn pool(&self) -> &Pool {
         self.pool.get_or_init(|| {
-            let executor = self.executor();
-            let egress = Arc::clone(&self.egress);
-            let http_context = Arc::clone(&self.http_context);
-            let connector = Connector::new(egress, http_context, executor.clone(), Arc::clone(&self.connections));
-            legacy::Client::builder(Executor(executor))
+            legacy::Client::builder(Executor(self.executor()))
                 .pool_timer(TokioTimer::new())
                 .timer(TokioTimer::new())
                 .pool_idle_timeout(limits::EGRESS_IDLE_TIMEOUT)
@@ -245,7 +249,7 @@ impl EgressClient {
                 .http2_max_send_buf_size(limits::EGRESS_BUFFER_BYTES_MAX)
                 .http2_keep_alive_interval(limits::EGRESS_KEEP_ALIVE)
                 .http2_keep_alive_timeout(limits::EGRESS_KEEP_ALIVE)
-                .build(connector)
+                .build(self.connector().clone())
         })
     }
 

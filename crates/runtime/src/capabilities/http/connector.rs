@@ -1,4 +1,5 @@
-//! Opens connections of outgoing requests: resolve once, check every address, connect, TLS handshake.
+//! Opens connections of outgoing requests: resolve once, check every address, connect, TLS handshake. Sockets share its
+//! resolver, checks and limits.
 
 use std::{
     io,
@@ -15,7 +16,7 @@ use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::{
     net::TcpStream,
     runtime::Handle,
-    sync::{AcquireError, Semaphore},
+    sync::{AcquireError, OwnedSemaphorePermit, Semaphore},
     time::timeout,
 };
 use tokio_rustls::TlsConnector;
@@ -32,7 +33,7 @@ use crate::limits;
 /// Connector of one component. Each connection is opened in a task of the main runtime, because the requesting guest
 /// may be slow or gone.
 #[derive(Clone)]
-pub(super) struct Connector(Arc<ConnectorInner>);
+pub(in crate::capabilities) struct Connector(Arc<ConnectorInner>);
 
 struct ConnectorInner {
     egress: Arc<Egress>,
@@ -46,7 +47,7 @@ struct ConnectorInner {
 
 /// Why a connection failed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ConnectError {
+pub(in crate::capabilities) enum ConnectError {
     #[error("the destination is denied")]
     Denied(EgressDenial),
     #[error("the name cannot be resolved")]
@@ -75,6 +76,33 @@ impl Connector {
     pub(super) fn new(egress: Arc<Egress>, http_context: Arc<HttpContext>, executor: Handle, connections: Arc<Semaphore>) -> Self {
         let lookups = Arc::new(Semaphore::new(limits::EGRESS_LOOKUPS_OF_COMPONENT_MAX));
         Self(Arc::new(ConnectorInner { egress, http_context, executor, connections, lookups, tls: OnceLock::new() }))
+    }
+
+    /// Looks `name` up in a task of the main runtime.
+    pub(in crate::capabilities) fn resolve(&self, name: String) -> AbortOnDropHandle<Result<Vec<IpAddr>, ConnectError>> {
+        let inner = Arc::clone(&self.0);
+        AbortOnDropHandle::new(self.0.executor.spawn(async move { inner.resolve(&name).await }))
+    }
+
+    /// Whether a socket may connect to `address`, which the host of `destination` is or resolved to.
+    pub(in crate::capabilities) async fn check_address(&self, destination: &Destination, address: IpAddr) -> Result<(), ConnectError> {
+        let verdict = destination.decide(&self.0.egress);
+        if verdict == Verdict::Denied {
+            let cluster = self.0.http_context.cluster.policy_for_port(destination.port);
+            return Err(ConnectError::Denied(destination.denial_without_rule(&cluster, is_local_address)));
+        }
+        let cluster = self.0.cluster_policy(destination.port).await?;
+        destination.check_addresses(&verdict, &[address], &cluster, is_local_address).map(drop).map_err(ConnectError::Denied)
+    }
+
+    /// Counts a socket as a connection of the component and of the node; none if either has too many.
+    pub(in crate::capabilities) fn try_reserve(&self) -> Option<[OwnedSemaphorePermit; 2]> {
+        let own = Arc::clone(&self.0.connections).try_acquire_owned().ok()?;
+        Some([own, Arc::clone(&self.0.http_context.connections).try_acquire_owned().ok()?])
+    }
+
+    pub(in crate::capabilities) fn executor(&self) -> &Handle {
+        &self.0.executor
     }
 }
 

@@ -30,8 +30,7 @@ pub(super) struct LinkTable(pub(super) BTreeMap<Name, ComponentId>);
 impl LinkTable {
     /// The linked component at `destination`.
     pub(super) fn find(&self, destination: &Destination) -> Option<&ComponentId> {
-        let is_plain = destination.scheme == Scheme::Http && destination.port == 80;
-        self.0.get(link_name(destination)?).filter(|_| is_plain)
+        self.0.get(plain_link_name(destination)?)
     }
 
     /// Suggests how `component` can reach `destination`, if it looks like a link. `is_there` reports whether a
@@ -70,6 +69,19 @@ impl LinkTable {
         let all: Vec<String> = known.chain([format!("{name}: {{to: {target}}}")]).collect();
         format!("links: {{http: {{{}}}}}", all.join(", "))
     }
+}
+
+/// Suggests the URL of one of `buckets`, if `destination` resembles it.
+pub(super) fn bucket_suggestion<'a>(buckets: impl Iterator<Item = &'a Name>, destination: &Destination) -> Option<String> {
+    let name = link_name(destination).or_else(|| Some(&*destination.host).filter(|host| !host.contains('.')))?;
+    let names: Vec<&str> = buckets.map(Name::as_str).collect();
+    let meant = names.iter().copied().find(|known| *known == name).or_else(|| near(name, names.iter().copied()))?;
+    Some(format!("the link `{meant}` is reached as http://{meant}.{LINK_DOMAIN}/KEY"))
+}
+
+/// The link name in `destination`, if it has the scheme and the port of a link.
+pub(super) fn plain_link_name(destination: &Destination) -> Option<&str> {
+    link_name(destination).filter(|_| destination.scheme == Scheme::Http && destination.port == 80)
 }
 
 /// The link name in `destination`.

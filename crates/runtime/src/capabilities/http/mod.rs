@@ -3,24 +3,26 @@
 
 mod bodies;
 mod body_outcome;
+mod buckets;
 mod caller_trace;
 mod client;
 pub(crate) mod cluster;
-mod connector;
-mod destination;
+pub(super) mod connector;
+pub(super) mod destination;
 mod errors;
 pub(super) mod http_context;
 pub(super) mod linker;
 mod links;
 mod stream;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header::Entry};
 use model::{
     egress::{Egress, Verdict},
-    id::ComponentId,
+    id::{ComponentId, Name},
 };
+use storage::KeyValue;
 use tokio::sync::Semaphore;
 use wasmtime::component::ResourceTable;
 use wasmtime_wasi_http::{
@@ -30,6 +32,7 @@ use wasmtime_wasi_http::{
 use self::{
     bodies::RequestBody,
     client::{EgressClient, EgressFailure},
+    connector::Connector,
     destination::{Destination, EgressDenial},
     http_context::is_local_address,
     links::LinkTable,
@@ -56,7 +59,34 @@ pub(super) struct Http;
 pub(super) struct EgressGrant {
     client: EgressClient,
     links: LinkTable,
+    buckets: BTreeMap<Name, Arc<dyn KeyValue>>,
     metrics: Arc<ComponentMetrics>,
+}
+
+impl EgressGrant {
+    pub(super) fn connector(&self) -> &Connector {
+        self.client.connector()
+    }
+
+    pub(super) fn rules(&self) -> &Egress {
+        self.client.egress()
+    }
+
+    pub(super) fn count_call(&self) {
+        self.metrics.count(&self.metrics.egress_calls);
+    }
+
+    pub(super) fn count_denial(&self) {
+        self.metrics.count(&self.metrics.egress_denials);
+    }
+
+    /// The linked bucket that `request` goes to.
+    fn bucket(&self, request: &Request<WasiBody>) -> Option<Arc<dyn KeyValue>> {
+        if self.buckets.is_empty() {
+            return None;
+        }
+        self.buckets.get(links::plain_link_name(&Destination::from_uri(request.uri())?)?).cloned()
+    }
 }
 
 pub(super) struct HttpState {
@@ -89,7 +119,12 @@ impl Capability for Http {
 
     fn grant(config: &ProgramConfig, host_context: &HostContext) -> Result<Arc<EgressGrant>, OpenError> {
         let client = EgressClient::new(Arc::new(config.egress.clone()), Arc::clone(&host_context.http));
-        Ok(Arc::new(EgressGrant { client, links: LinkTable(config.links.clone()), metrics: Arc::clone(&config.metrics) }))
+        Ok(Arc::new(EgressGrant {
+            client,
+            links: LinkTable(config.links.clone()),
+            buckets: config.buckets.clone(),
+            metrics: Arc::clone(&config.metrics),
+        }))
     }
 
     fn build(grant: &Arc<EgressGrant>, log: &SandboxLog) -> HttpState {
@@ -143,7 +178,11 @@ impl WasiHttpHooks for OutboundHttp {
 
     fn send_request(&mut self, mut request: Request<WasiBody>, options: Option<RequestOptions>, _: SendCompletion) -> OutboundResponse {
         let egress = Arc::clone(&self.egress);
-        egress.metrics.count(&egress.metrics.egress_calls);
+        if let Some(bucket) = egress.bucket(&request) {
+            let queued = self.queued_requests.add(&mut request);
+            return Box::new(buckets::call(bucket, request, Arc::clone(&self.counts().in_flight), queued));
+        }
+        egress.count_call();
         let refused = match self.check_request(&request) {
             Ok((destination, link)) => {
                 if let Some(trace) = &self.trace {
@@ -253,9 +292,10 @@ async fn send(
 }
 
 fn record_denial(egress: &EgressGrant, counts: &SandboxEgress, log: &SandboxLog, destination: &Destination, denied: &EgressDenial) {
-    egress.metrics.count(&egress.metrics.egress_denials);
+    egress.count_denial();
     counts.denials.log(log, || {
-        let advice = || egress.links.suggestion(log.component(), destination, |component| egress.client.has_instances(component));
+        let of_component = || egress.links.suggestion(log.component(), destination, |component| egress.client.has_instances(component));
+        let advice = || links::bucket_suggestion(egress.buckets.keys(), destination).or_else(of_component);
         match Some(denied).filter(|denied| **denied == EgressDenial::NoRule).and_then(|_| advice()) {
             Some(advice) => format!("E0313: outbound HTTP to {destination} denied: no rule of `{}` allows it; {advice}", log.component()),
             None => denial_text(log.component(), egress.client.egress(), destination, denied),
@@ -265,7 +305,7 @@ fn record_denial(egress: &EgressGrant, counts: &SandboxEgress, log: &SandboxLog,
 
 /// The log line of a denied request: component, destination, and the egress line that allows it. Without the path,
 /// which may contain secrets.
-fn denial_text(component: &ComponentId, egress: &Egress, destination: &Destination, denied: &EgressDenial) -> String {
+pub(super) fn denial_text(component: &ComponentId, egress: &Egress, destination: &Destination, denied: &EgressDenial) -> String {
     let why = match denied {
         EgressDenial::NoRule => format!("no rule of `{component}` allows it"),
         EgressDenial::Address { address, why, .. } => format!("it resolves to {address}, which is {why}"),
@@ -274,15 +314,16 @@ fn denial_text(component: &ComponentId, egress: &Egress, destination: &Destinati
             format!("it resolves to {address}, which may belong to the control plane: the name of a server cannot be resolved")
         }
     };
+    let what = if destination.scheme == model::egress::Scheme::Tcp { "a connection" } else { "outbound HTTP" };
     let mut rules = destination.suggested_rules(denied);
     if rules.is_empty() {
         let end = if *denied == EgressDenial::NoRule { ", and no rule can: it is not a host" } else { "; no rule can allow it" };
-        return format!("E0313: outbound HTTP to {destination} denied: {why}{end}");
+        return format!("E0313: {what} to {destination} denied: {why}{end}");
     }
     rules.extend(egress.allow.iter().cloned());
     let rules: Vec<_> = rules.iter().map(|rule| format!("{:?}", rule.to_string())).collect();
     format!(
-        "E0313: outbound HTTP to {destination} denied: {why}; in the component, this line allows it:\n  egress: {{allow: [{}]}}",
+        "E0313: {what} to {destination} denied: {why}; in the component, this line allows it:\n  egress: {{allow: [{}]}}",
         rules.join(", ")
     )
 }

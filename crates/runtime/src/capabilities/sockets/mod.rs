@@ -1,130 +1,107 @@
-//! `wasi:sockets`: linked because every language runtime imports it. Creating a socket or resolving a name is denied.
+//! `wasi:sockets`: outgoing TCP connections within the `tcp` egress rules. Listening and UDP are denied. Linked for every
+//! component, because every language runtime imports it.
 
 pub(super) mod linker;
+mod tcp_egress;
+mod wasi02;
+mod wasi03;
 
-use wasmtime::component::{Accessor, HasData, Resource};
-use wasmtime_wasi::{
-    p2::{
-        SocketError, SocketResult, TcpSocket, UdpSocket,
-        bindings::sockets::{
-            ip_name_lookup::{self, ResolveAddressStream},
-            network::{self, ErrorCode, IpAddress, IpAddressFamily, Network},
-            tcp_create_socket, udp_create_socket,
-        },
-    },
-    p3::bindings::sockets as wasi03,
-    sockets::{WasiSocketsCtx, WasiSocketsCtxView},
+use std::{
+    collections::HashMap,
+    sync::{Arc, Weak},
 };
-use wasmtime_wasi_io::poll::DynPollable;
 
-use super::{capability::Capability, denial_log::DenialLog, host_context::HostContext};
-use crate::{error::OpenError, logs::SandboxLog, program_config::ProgramConfig};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use wasmtime_wasi::{
+    WasiCtxBuilder,
+    sockets::{SocketAddrUse, WasiSocketsCtx},
+};
 
-pub(super) struct Sockets;
+pub(super) use self::tcp_egress::TcpEgress;
+use super::denial_log::DenialLog;
+use crate::{limits, logs::SandboxLog};
 
-/// wasmtime's own context, which also denies everything. Created at first use.
-#[derive(Default)]
-pub(super) struct DeniedSockets {
-    inner: Option<WasiSocketsCtx>,
-    denials: DenialLog,
+/// The sockets of one sandbox. Allocates at first use.
+pub(super) struct Sockets {
+    egress: Arc<TcpEgress>,
+    active: Option<Box<ActiveSockets>>,
 }
 
-pub(super) struct View<'a> {
-    inner: WasiSocketsCtxView<'a>,
-    denials: &'a DenialLog,
-    log: &'a SandboxLog,
+struct ActiveSockets {
+    /// For calls on existing sockets, which have their own permissions. Denies everything.
+    context: WasiSocketsCtx,
+    slots: Arc<Semaphore>,
+    denials: Arc<DenialLog>,
+    /// Of the sockets of WASI 0.3 by handle, for their streams.
+    permits: HashMap<u32, Weak<SocketPermit>>,
 }
 
-impl HasData for Sockets {
-    type Data<'a> = View<'a>;
+/// Counts an open socket for its sandbox, its component and the node.
+struct SocketPermit {
+    _permits: (OwnedSemaphorePermit, [OwnedSemaphorePermit; 2]),
 }
 
-impl Capability for Sockets {
-    type Grant = ();
-    type State = DeniedSockets;
+/// Why a guest gets no socket.
+enum SocketRefusal {
+    Denied,
+    Limit,
+}
 
-    fn grant(_: &ProgramConfig, _: &HostContext) -> Result<(), OpenError> {
-        Ok(())
+impl Sockets {
+    pub(super) fn new(egress: &Arc<TcpEgress>) -> Self {
+        Self { egress: Arc::clone(egress), active: None }
     }
 
-    fn build((): &(), _: &SandboxLog) -> DeniedSockets {
-        DeniedSockets::default()
-    }
-}
-
-impl View<'_> {
-    fn deny(&self, what: &str) -> SocketError {
-        self.log_denial(what);
-        ErrorCode::AccessDenied.into()
+    /// Host memory for open sockets.
+    pub(super) fn retained_bytes(&self) -> usize {
+        let open = self.active.as_ref().map_or(0, |active| limits::SOCKETS_OF_SANDBOX_MAX - active.slots.available_permits());
+        open * limits::SOCKET_RETAINED_BYTES
     }
 
-    fn log_denial(&self, what: &str) {
-        let component = self.log.component();
-        self.denials.log(self.log, || {
-            format!(
-                "{what} denied: sockets are not supported yet; `{component}` can send requests with `wasi:http`, within its `egress` rules"
-            )
+    fn active(&mut self) -> &mut ActiveSockets {
+        self.active.get_or_insert_with(|| {
+            let slots = Arc::new(Semaphore::new(limits::SOCKETS_OF_SANDBOX_MAX));
+            Box::new(ActiveSockets { context: WasiSocketsCtx::default(), slots, denials: Arc::default(), permits: HashMap::new() })
+        })
+    }
+
+    /// The context in which one TCP socket is created. The socket keeps the check of its context, and the check keeps
+    /// the permit, so the permit ends with the socket.
+    fn admit_socket(&mut self, log: &SandboxLog) -> Result<(WasiSocketsCtx, Weak<SocketPermit>), SocketRefusal> {
+        let egress = Arc::clone(&self.egress);
+        let ActiveSockets { slots, denials, .. } = self.active();
+        if !egress.allows_tcp() {
+            egress.deny(denials, log, "a TCP socket", "HOST");
+            return Err(SocketRefusal::Denied);
+        }
+        let Some(permits) = Arc::clone(slots).try_acquire_owned().ok().and_then(|own| Some((own, egress.try_reserve()?))) else {
+            denials.log(log, || {
+                let most = format!("{} per sandbox, {} per component", limits::SOCKETS_OF_SANDBOX_MAX, limits::EGRESS_CONNECTIONS_MAX);
+                format!("E0312: a TCP socket denied: too many connections are open (at most {most})")
+            });
+            return Err(SocketRefusal::Limit);
+        };
+        let permit = Arc::new(SocketPermit { _permits: permits });
+        let weak = Arc::downgrade(&permit);
+        let denials = Arc::clone(denials);
+        let log = log.clone();
+        let mut builder = WasiCtxBuilder::new();
+        builder.allow_tcp(true).socket_addr_check(move |address, purpose| {
+            let _ = &permit;
+            match purpose {
+                SocketAddrUse::TcpConnect => Box::pin(egress.may_connect(address, Arc::clone(&denials), log.clone())),
+                // Every connection asks for this bind first.
+                SocketAddrUse::TcpBind if address.ip().is_unspecified() && address.port() == 0 => Box::pin(async { true }),
+                _ => {
+                    denials.log(&log, || format!("E0313: binding or listening on {address} denied: requests arrive through `routes`"));
+                    Box::pin(async { false })
+                }
+            }
         });
-    }
-}
-
-impl network::Host for View<'_> {
-    fn convert_error_code(&mut self, error: SocketError) -> wasmtime::Result<ErrorCode> {
-        network::Host::convert_error_code(&mut self.inner, error)
+        Ok((builder.build().sockets().clone(), weak))
     }
 
-    fn network_error_code(&mut self, error: Resource<wasmtime::Error>) -> wasmtime::Result<Option<ErrorCode>> {
-        self.inner.network_error_code(error)
-    }
-}
-
-impl network::HostNetwork for View<'_> {
-    fn drop(&mut self, network: Resource<Network>) -> wasmtime::Result<()> {
-        network::HostNetwork::drop(&mut self.inner, network)
-    }
-}
-
-impl tcp_create_socket::Host for View<'_> {
-    fn create_tcp_socket(&mut self, _: IpAddressFamily) -> SocketResult<Resource<TcpSocket>> {
-        Err(self.deny("a TCP socket"))
-    }
-}
-
-impl udp_create_socket::Host for View<'_> {
-    async fn create_udp_socket(&mut self, _: IpAddressFamily) -> SocketResult<Resource<UdpSocket>> {
-        Err(self.deny("a UDP socket"))
-    }
-}
-
-impl ip_name_lookup::Host for View<'_> {
-    fn resolve_addresses(&mut self, _: Resource<Network>, name: String) -> SocketResult<Resource<ResolveAddressStream>> {
-        Err(self.deny(&format!("looking up `{}`", name.escape_debug())))
-    }
-}
-
-// No stream exists, so these only reject invalid handles.
-impl ip_name_lookup::HostResolveAddressStream for View<'_> {
-    fn resolve_next_address(&mut self, stream: Resource<ResolveAddressStream>) -> SocketResult<Option<IpAddress>> {
-        self.inner.resolve_next_address(stream)
-    }
-
-    fn subscribe(&mut self, stream: Resource<ResolveAddressStream>) -> wasmtime::Result<Resource<DynPollable>> {
-        self.inner.subscribe(stream)
-    }
-
-    fn drop(&mut self, stream: Resource<ResolveAddressStream>) -> wasmtime::Result<()> {
-        self.inner.drop(stream)
-    }
-}
-
-impl wasi03::ip_name_lookup::Host for View<'_> {}
-
-impl<T> wasi03::ip_name_lookup::HostWithStore<T> for Sockets {
-    async fn resolve_addresses(
-        store: &Accessor<T, Self>,
-        name: String,
-    ) -> wasmtime::Result<Result<Vec<wasi03::types::IpAddress>, wasi03::ip_name_lookup::ErrorCode>> {
-        store.with(|mut store| store.get().log_denial(&format!("looking up `{}`", name.escape_debug())));
-        Ok(Err(wasi03::ip_name_lookup::ErrorCode::AccessDenied))
+    fn deny_udp(&mut self, log: &SandboxLog) {
+        self.active().denials.log(log, || "E0313: a UDP socket denied: no rule can allow UDP".to_owned());
     }
 }

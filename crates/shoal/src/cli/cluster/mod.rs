@@ -13,5 +13,7 @@ mod output_args;
 pub mod resources;
 pub mod secret;
 mod secret_values;
+pub mod store;
+pub mod store_objects;
 pub mod token;
 pub mod whoami;

@@ -84,6 +84,10 @@ pub async fn namespaces(query: &ListQuery, session: &Session) -> Result<Listing,
     let configs = client.configs(None).await?.items.into_iter().map(|config| config.namespace);
     let secrets = client.secrets(None).await?.items.into_iter().map(|secret| secret.namespace);
     let mut found = count_objects(apps, configs, secrets);
+    // An older server has no stores.
+    for store in client.stores(None).await.into_iter().flat_map(|stores| stores.items) {
+        found.entry(store.namespace).or_default();
+    }
     let records: BTreeMap<Name, NamespaceView> =
         client.namespaces().await?.items.into_iter().map(|record| (record.name.clone(), record)).collect();
     records.keys().for_each(|name| found.entry(name.clone()).or_default().ceilings = true);
@@ -132,7 +136,7 @@ fn namespace_object(name: &Name, record: Option<&NamespaceView>, contents: &Name
     object
 }
 
-fn metadata((namespace, name): (&Name, &Name), about: &About, version: Index) -> Metadata {
+pub(super) fn metadata((namespace, name): (&Name, &Name), about: &About, version: Index) -> Metadata {
     let About { labels, annotations, protected } = about.clone();
     Metadata { name: name.clone(), namespace: namespace.clone(), labels, annotations, protected, resource_version: Some(version) }
 }
@@ -191,7 +195,8 @@ async fn explain_undeclared(name: &Name, client: &Client) -> Failure {
         client.configs(Some(name)).await.into_iter().flat_map(|found| found.items).map(|config| format!("config/{}", config.name));
     let secrets =
         client.secrets(Some(name)).await.into_iter().flat_map(|found| found.items).map(|secret| format!("secret/{}", secret.name));
-    undeclared_failure(name, &apps.chain(configs).chain(secrets).collect::<Vec<_>>())
+    let stores = client.stores(Some(name)).await.into_iter().flat_map(|found| found.items).map(|store| format!("store/{}", store.name));
+    undeclared_failure(name, &apps.chain(configs).chain(secrets).chain(stores).collect::<Vec<_>>())
 }
 
 fn undeclared_failure(name: &Name, contents: &[String]) -> Failure {
@@ -221,7 +226,7 @@ pub async fn find_secret(name: &Name, session: &Session) -> Result<Option<Secret
     Ok(all.into_iter().find(|secret| secret.name == *name))
 }
 
-fn namespace_filter(query: &ListQuery, session: &Session) -> Option<Name> {
+pub(super) fn namespace_filter(query: &ListQuery, session: &Session) -> Option<Name> {
     (!query.all_namespaces).then(|| session.namespace())
 }
 
@@ -259,7 +264,7 @@ fn secret_text(secret: &SecretView, now: Timestamp) -> String {
     text
 }
 
-fn header(name: &Name, namespace: &Name) -> String {
+pub(super) fn header(name: &Name, namespace: &Name) -> String {
     format!("Name:        {name}\nNamespace:   {namespace}\n")
 }
 

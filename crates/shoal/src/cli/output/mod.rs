@@ -14,6 +14,7 @@ pub mod progress;
 #[cfg(test)]
 pub mod samples;
 pub mod sanitize;
+pub mod stores;
 pub mod style;
 pub mod table;
 pub mod urls;

@@ -1,0 +1,297 @@
+//! The client of the stores, for workers and for the API of a server. Joins the calls of many callers into batches, and sends a batch again until a leader has it.
+//!
+//! There are no timers: while the lanes are busy, calls collect in the queue.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use storage::{
+    Entry, KeyValue, ListQuery, Page, StoreError, StoreFuture, check_key, check_writes,
+    command::{Session, Write, Written},
+    limits::{VALUE_BYTES_MAX, WRITES_MAX},
+    wire::{Read, ReadBatch, ReadResult, Target, WriteBatch},
+};
+use tokio::{
+    sync::{Mutex, Semaphore, mpsc, oneshot},
+    time::{Instant, sleep, timeout},
+};
+
+use crate::limits::{
+    STORE_ATTEMPT_MAX, STORE_CALL_MAX, STORE_LANES, STORE_POLL_EVERY, STORE_QUEUE_MAX, STORE_RETRY_PAUSE, STORE_WATCH_ATTEMPT_MAX,
+    STORE_WATCHES_MAX,
+};
+
+/// Makes one attempt at a server. Dropping the future must be safe.
+pub trait StoreTransport: Send + Sync + 'static {
+    /// Fails with [`StoreError::InDoubt`] unless it knows that the batch was not applied.
+    fn write<'a>(&'a self, batch: &'a WriteBatch) -> StoreFuture<'a, Vec<Result<Vec<Written>, StoreError>>>;
+
+    /// The results of the first requests.
+    fn read<'a>(&'a self, batch: &'a ReadBatch) -> StoreFuture<'a, Vec<Result<ReadResult, StoreError>>>;
+}
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct StoreClient {
+    transport: Arc<dyn StoreTransport>,
+    writes: mpsc::Sender<Call<Vec<Write>, Vec<Written>>>,
+    reads: mpsc::Sender<Call<Read, ReadResult>>,
+    watches: Arc<Semaphore>,
+}
+
+/// One bucket behind a [`StoreClient`].
+pub struct BucketClient {
+    client: StoreClient,
+    target: Arc<Target>,
+    session: Option<Session>,
+}
+
+struct Call<Q, A> {
+    request: (Arc<Target>, Q),
+    deadline: Instant,
+    answer: Answer<A>,
+}
+
+type Answer<A> = oneshot::Sender<Result<A, StoreError>>;
+
+/// The calls that wait for a lane. Idle lanes take turns at the lock.
+type Queue<Q, A> = Mutex<mpsc::Receiver<Call<Q, A>>>;
+
+impl StoreClient {
+    /// The client, and the task that sends its batches, which ends when the last clone of the client is dropped.
+    pub fn new(transport: Arc<dyn StoreTransport>) -> (Self, impl Future<Output = ()> + Send + use<>) {
+        let (writes, write_queue) = mpsc::channel(STORE_QUEUE_MAX);
+        let (reads, read_queue) = mpsc::channel(STORE_QUEUE_MAX);
+        let client = Self { transport: transport.clone(), writes, reads, watches: Arc::new(Semaphore::new(STORE_WATCHES_MAX)) };
+        let lanes = async move {
+            let write_queue = Mutex::new(write_queue);
+            let read_queue = Mutex::new(read_queue);
+            let writers = join_all((0..STORE_LANES).map(|_| write_lane(&*transport, &write_queue)));
+            let readers = join_all((0..STORE_LANES).map(|_| read_lane(&*transport, &read_queue)));
+            tokio::join!(writers, readers);
+        };
+        (client, lanes)
+    }
+
+    /// The bucket that `target` names.
+    pub fn bucket(&self, target: Target) -> BucketClient {
+        BucketClient { client: self.clone(), target: Arc::new(target), session: None }
+    }
+}
+
+impl BucketClient {
+    /// For one write that its caller may repeat at any server: it is applied once for each `id`.
+    pub fn idempotent(self, id: [u8; 16]) -> Self {
+        Self { session: Some(Session { id, sequence: 1 }), ..self }
+    }
+
+    async fn call<Q, A>(&self, queue: &mpsc::Sender<Call<Q, A>>, request: Q) -> Result<A, StoreError> {
+        let (answer, answered) = oneshot::channel();
+        let call = Call { request: (self.target.clone(), request), deadline: Instant::now() + STORE_CALL_MAX, answer };
+        queue.send(call).await.map_err(|_| StoreError::Unavailable("this node stops".to_owned()))?;
+        answered.await.map_err(|_| StoreError::InDoubt("this node stops".to_owned()))?
+    }
+
+    /// One attempt of a list that may wait.
+    async fn list_within(&self, query: ListQuery, wait: Duration) -> Result<ReadResult, StoreError> {
+        let Some(_permit) = self.client.watches.try_acquire().ok().filter(|_| !wait.is_zero()) else {
+            sleep(wait.min(STORE_POLL_EVERY)).await;
+            return self.call(&self.client.reads, Read::List { query, wait_ms: 0 }).await;
+        };
+        let wait = wait.min(STORE_WATCH_ATTEMPT_MAX);
+        let batch = ReadBatch { requests: vec![(self.target.clone(), Read::List { query, wait_ms: wait.as_millis() as u64 })] };
+        let results = retry(Instant::now() + STORE_CALL_MAX, wait, || self.client.transport.read(&batch)).await.map_err(of_read)?;
+        results.into_iter().next().unwrap_or_else(|| Err(mismatch()))
+    }
+}
+
+impl KeyValue for BucketClient {
+    fn get(&self, key: String) -> StoreFuture<'_, Option<Entry>> {
+        Box::pin(async move {
+            check_key(&key)?;
+            match self.call(&self.client.reads, Read::Get { key }).await.map_err(of_read)? {
+                ReadResult::Entry(entry) => Ok(entry),
+                ReadResult::Page(_) => Err(mismatch()),
+            }
+        })
+    }
+
+    fn list(&self, mut query: ListQuery, wait: Duration) -> StoreFuture<'_, Page> {
+        Box::pin(async move {
+            let until = Instant::now() + wait;
+            loop {
+                let left = until.saturating_duration_since(Instant::now());
+                let ReadResult::Page(page) = self.list_within(query.clone(), left).await.map_err(of_read)? else { return Err(mismatch()) };
+                if !page.items.is_empty() || query.since.is_none() || Instant::now() >= until {
+                    return Ok(page);
+                }
+                query.since = Some(page.revision);
+            }
+        })
+    }
+
+    fn write(&self, writes: Vec<Write>) -> StoreFuture<'_, Vec<Written>> {
+        Box::pin(async move {
+            check_writes(&writes)?;
+            let Some(session) = self.session else { return self.call(&self.client.writes, writes).await };
+            let batch = WriteBatch { session, requests: vec![(self.target.clone(), writes)] };
+            let results = retry(Instant::now() + STORE_CALL_MAX, Duration::ZERO, || self.client.transport.write(&batch)).await?;
+            results.into_iter().next().unwrap_or_else(|| Err(mismatch()))
+        })
+    }
+}
+
+async fn write_lane(transport: &dyn StoreTransport, queue: &Queue<Vec<Write>, Vec<Written>>) {
+    let mut session = Session { id: uuid::Uuid::now_v7().into_bytes(), sequence: 0 };
+    let size = |writes: &Vec<Write>| (writes.len().max(1), writes.iter().map(Write::bytes).sum());
+    while let Some(Collected { requests, answers, deadline }) = collect(queue, size).await {
+        session.sequence += 1;
+        let batch = WriteBatch { session, requests };
+        match retry(deadline, Duration::ZERO, || transport.write(&batch)).await {
+            Ok(results) => answers.into_iter().zip(results).for_each(|(answer, result)| drop(answer.send(result))),
+            Err(error) => answers.into_iter().for_each(|answer| drop(answer.send(Err(error.clone())))),
+        }
+    }
+}
+
+async fn read_lane(transport: &dyn StoreTransport, queue: &Queue<Read, ReadResult>) {
+    while let Some(Collected { requests, mut answers, deadline }) = collect(queue, |_| (1, 0)).await {
+        let mut batch = ReadBatch { requests };
+        while !answers.is_empty() {
+            match retry(deadline, Duration::ZERO, || transport.read(&batch)).await {
+                Ok(results) if (1..=answers.len()).contains(&results.len()) => {
+                    batch.requests.drain(..results.len());
+                    answers.drain(..results.len()).zip(results).for_each(|(answer, result)| drop(answer.send(result)));
+                }
+                other => {
+                    let error = other.err().unwrap_or_else(mismatch);
+                    answers.drain(..).for_each(|answer| drop(answer.send(Err(error.clone()))));
+                }
+            }
+        }
+    }
+}
+
+struct Collected<Q, A> {
+    requests: Vec<(Arc<Target>, Q)>,
+    answers: Vec<Answer<A>>,
+    /// That of the oldest call.
+    deadline: Instant,
+}
+
+/// Waits for a call and takes those behind it, up to a full batch. `size` gives the operations and bytes of a request.
+async fn collect<Q, A>(queue: &Queue<Q, A>, size: impl Fn(&Q) -> (usize, usize)) -> Option<Collected<Q, A>> {
+    let mut queue = queue.lock().await;
+    // A caller that has left expects that nothing is written any more.
+    let first = loop {
+        let call = queue.recv().await?;
+        if !call.answer.is_closed() {
+            break call;
+        }
+    };
+    let mut collected = Collected { requests: Vec::new(), answers: Vec::new(), deadline: first.deadline };
+    let mut operations = 0;
+    let mut bytes = 0;
+    for call in std::iter::once(first).chain(std::iter::from_fn(|| queue.try_recv().ok()).filter(|call| !call.answer.is_closed())) {
+        let (more_operations, more_bytes) = size(&call.request.1);
+        operations += more_operations;
+        bytes += more_bytes;
+        collected.requests.push(call.request);
+        collected.answers.push(call.answer);
+        if operations >= WRITES_MAX || bytes >= VALUE_BYTES_MAX {
+            break;
+        }
+    }
+    Some(collected)
+}
+
+/// Repeats `attempt` until `deadline` while no leader answers. An attempt may take `wait` longer than usual. Once an attempt may have been applied, only
+/// an answer ends the doubt.
+async fn retry<'a, A>(deadline: Instant, wait: Duration, attempt: impl Fn() -> StoreFuture<'a, A>) -> Result<A, StoreError> {
+    let mut doubt = None;
+    loop {
+        let late = |_| StoreError::InDoubt("no majority of the servers answered in time".to_owned());
+        let error = match timeout(STORE_ATTEMPT_MAX + wait, attempt()).await.map_err(late).flatten() {
+            Ok(answer) => return Ok(answer),
+            Err(error) => error,
+        };
+        let is_transient = matches!(error, StoreError::Unavailable(_) | StoreError::InDoubt(_));
+        if matches!(error, StoreError::InDoubt(_)) {
+            doubt = Some(error.clone());
+        }
+        if !is_transient || Instant::now() + STORE_RETRY_PAUSE >= deadline {
+            return Err(doubt.unwrap_or(error));
+        }
+        sleep(STORE_RETRY_PAUSE).await;
+    }
+}
+
+/// A read changes nothing, so it is never in doubt.
+fn of_read(error: StoreError) -> StoreError {
+    if let StoreError::InDoubt(why) = error { StoreError::Unavailable(why) } else { error }
+}
+
+fn mismatch() -> StoreError {
+    StoreError::InDoubt("the answer of the server does not match the request".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{id::Name, store::BucketId};
+
+    use super::*;
+
+    /// Fails with the given errors first, and records the session and the size of every attempt.
+    #[derive(Default)]
+    struct Flaky {
+        errors: std::sync::Mutex<Vec<StoreError>>,
+        attempts: std::sync::Mutex<Vec<(Session, usize)>>,
+    }
+
+    impl StoreTransport for Flaky {
+        fn write<'a>(&'a self, batch: &'a WriteBatch) -> StoreFuture<'a, Vec<Result<Vec<Written>, StoreError>>> {
+            self.attempts.lock().unwrap().push((batch.session, batch.requests.len()));
+            let error = self.errors.lock().unwrap().pop();
+            Box::pin(std::future::ready(error.map_or_else(|| Ok(vec![Ok(Vec::new()); batch.requests.len()]), Err)))
+        }
+
+        /// Answers one request at a time, with its key as the value.
+        fn read<'a>(&'a self, batch: &'a ReadBatch) -> StoreFuture<'a, Vec<Result<ReadResult, StoreError>>> {
+            let Read::Get { key } = batch.requests[0].1.clone() else { panic!("only keys are read") };
+            Box::pin(std::future::ready(Ok(vec![Ok(ReadResult::Entry(Some(Entry { value: key.into(), version: 1, expires_at: None })))])))
+        }
+    }
+
+    /// `errors` are in the order of their attempts.
+    fn bucket(mut errors: Vec<StoreError>) -> (BucketClient, Arc<Flaky>) {
+        errors.reverse();
+        let transport = Arc::new(Flaky { errors: errors.into(), ..Flaky::default() });
+        let (client, lanes) = StoreClient::new(transport.clone());
+        tokio::spawn(lanes);
+        (client.bucket(Target::Bucket(BucketId::parse("a/b", &Name::default_namespace()).unwrap())), transport)
+    }
+
+    #[tokio::test]
+    async fn sends_waiting_writes_as_one_batch_and_repeats_it_in_the_same_session() {
+        let (bucket, transport) = bucket(vec![StoreError::InDoubt(String::new()), StoreError::Unavailable(String::new())]);
+        let results = join_all((0..10).map(|_| bucket.write(vec![Write::set("a", "1")]))).await;
+        assert!(results.iter().all(Result::is_ok), "{results:?}");
+        let attempts = transport.attempts.lock().unwrap();
+        assert_eq!(*attempts, [(attempts[0].0, 10); 3]);
+    }
+
+    #[tokio::test]
+    async fn a_refusal_does_not_end_the_doubt_of_an_earlier_attempt() {
+        let doubt = StoreError::InDoubt("lost".to_owned());
+        let (bucket, _) = bucket(vec![doubt.clone(), StoreError::DiskFull, StoreError::DiskFull]);
+        assert_eq!(bucket.write(vec![Write::set("a", "1")]).await, Err(doubt));
+        assert_eq!(bucket.write(vec![Write::set("a", "1")]).await, Err(StoreError::DiskFull));
+    }
+
+    #[tokio::test]
+    async fn asks_again_for_reads_that_did_not_fit_into_an_answer() {
+        let (bucket, _) = bucket(Vec::new());
+        let entries = join_all(["a", "b", "c"].map(|key| bucket.get(key.to_owned()))).await;
+        assert_eq!(entries.into_iter().map(|entry| entry.unwrap().unwrap().value).collect::<Vec<_>>(), ["a", "b", "c"]);
+    }
+}

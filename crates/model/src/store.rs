@@ -1,0 +1,113 @@
+//! Stores: key-value buckets that outlive apps, and the links of components to them. Must never know where the data is kept.
+
+use std::{collections::BTreeMap, fmt, str::FromStr};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    id::{InvalidId, Name, ObjectId},
+    kinds::{
+        Metadata, PROVIDER,
+        shape::{Shape, record, record_of},
+    },
+    quantity::{Bytes, Millis},
+};
+
+/// Key-value buckets that outlive the apps using them.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Store {
+    /// Name, namespace, labels and the like.
+    pub metadata: Metadata,
+    /// The buckets.
+    pub spec: StoreSpec,
+}
+
+impl Store {
+    /// The Store's id.
+    pub fn id(&self) -> ObjectId {
+        ObjectId { namespace: self.metadata.namespace.clone(), name: self.metadata.name.clone() }
+    }
+}
+
+record! {
+    /// Key-value buckets.
+    pub STORE "StoreSpec" as StoreSpec {
+        /// The buckets by name.
+        "buckets": Shape::Names(&Shape::Record(&BUCKET)); required() => buckets: BTreeMap<Name, Bucket>,
+        /// Keep the data outside the cluster.
+        "provider": record_of!(PROVIDER); later(),
+        /// What happens to the data when the Store is deleted.
+        "onDelete": Shape::Word(&["retain", "delete"]); default("retain") later() instead("`shoal delete store NAME --with-data` deletes the data"),
+        /// Apps of other namespaces that may link to it.
+        "allowFrom": Shape::List(&Shape::Text); later(),
+    }
+}
+
+record! {
+    /// A bucket.
+    pub BUCKET "Bucket" as Bucket {
+        /// Time to live: a key is deleted this long after it was set. Left out, keys stay.
+        "ttl": Shape::Duration => optional ttl: Option<Millis>,
+        /// Most bytes it holds; each key counts 384 bytes beside its data. All buckets of a cluster have 1Gi together.
+        "maxBytes": Shape::Size; default("64Mi") => max_bytes: Bytes,
+    }
+}
+
+record! {
+    /// A bucket of a Store.
+    pub STORE_LINK "StoreLink" as StoreLink {
+        /// The Store, in the same namespace.
+        "to": Shape::Name; required() => to: Name,
+        /// The bucket.
+        "bucket": Shape::Name; required() => bucket: Name,
+        /// What the guest may do; `write` includes reading.
+        "access": Shape::Word(&["read", "write"]); default("read") => access: Access,
+    }
+}
+
+impl StoreLink {
+    /// The bucket that a link in `namespace` leads to.
+    pub fn bucket_in(&self, namespace: &Name) -> BucketId {
+        BucketId { store: ObjectId { namespace: namespace.clone(), name: self.to.clone() }, bucket: self.bucket.clone() }
+    }
+}
+
+/// What a link to a bucket allows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Access {
+    /// Get, list and watch.
+    Read,
+    /// Also set and delete.
+    Write,
+}
+
+/// A bucket of a Store.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct BucketId {
+    /// The Store.
+    pub store: ObjectId,
+    /// The bucket.
+    pub bucket: Name,
+}
+
+impl BucketId {
+    /// Parses `STORE/BUCKET`.
+    ///
+    /// # Errors
+    /// The text has another form.
+    pub fn parse(text: &str, namespace: &Name) -> Result<Self, InvalidId> {
+        let wrong = || InvalidId { text: text.chars().take(80).collect(), what: "bucket", rule: "write STORE/BUCKET" };
+        let (store, bucket) = text.split_once('/').ok_or_else(wrong)?;
+        let name = |text| Name::from_str(text).map_err(|_| wrong());
+        Ok(Self { store: ObjectId { namespace: namespace.clone(), name: name(store)? }, bucket: name(bucket)? })
+    }
+}
+
+/// `STORE/BUCKET`, as it is named within its namespace.
+impl fmt::Display for BucketId {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}/{}", self.store.name, self.bucket)
+    }
+}

@@ -1,0 +1,144 @@
+//! The `tcp` rules of a program at work. A socket knows only addresses, so the program remembers the names that resolved
+//! to them.
+
+use std::{
+    collections::VecDeque,
+    net::{IpAddr, SocketAddr},
+    sync::{Arc, Mutex, PoisonError},
+    time::Instant,
+};
+
+use model::egress::Scheme;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::{
+    capabilities::{
+        denial_log::DenialLog,
+        http::{EgressGrant, connector::ConnectError, denial_text, destination::Destination},
+    },
+    limits,
+    logs::SandboxLog,
+};
+
+pub(in crate::capabilities) struct TcpEgress {
+    egress: Arc<EgressGrant>,
+    /// Oldest first.
+    resolved: Mutex<VecDeque<Resolved>>,
+}
+
+struct Resolved {
+    address: IpAddr,
+    name: String,
+    at: Instant,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum LookupError {
+    Denied,
+    InvalidName,
+    Unresolvable,
+    Temporary,
+}
+
+/// Bytes of a name in DNS.
+const NAME_BYTES_MAX: usize = 254;
+
+impl TcpEgress {
+    pub(in crate::capabilities) fn new(egress: Arc<EgressGrant>) -> Self {
+        Self { egress, resolved: Mutex::default() }
+    }
+
+    pub(super) fn allows_tcp(&self) -> bool {
+        self.egress.rules().allows_tcp()
+    }
+
+    pub(super) fn try_reserve(&self) -> Option<[OwnedSemaphorePermit; 2]> {
+        self.egress.connector().try_reserve()
+    }
+
+    /// Logs a denial for which the port is not known.
+    pub(super) fn deny(&self, denials: &DenialLog, log: &SandboxLog, what: &str, host: &str) {
+        self.egress.count_denial();
+        denials.log(log, || {
+            let known = self.egress.rules().allow.iter().map(|rule| format!("\"{rule}\""));
+            let rules: Vec<String> = known.chain([format!("\"tcp://{host}:PORT\"")]).collect();
+            let component = log.component();
+            format!("E0313: {what} denied: no rule of `{component}` allows it; in the component, complete this line:\n  egress: {{allow: [{}]}}", rules.join(", "))
+        });
+    }
+
+    /// The addresses of `name`. A lookup leaves the machine, so it needs a rule that could match.
+    pub(super) async fn resolve(
+        self: Arc<Self>,
+        name: String,
+        denials: Arc<DenialLog>,
+        log: SandboxLog,
+    ) -> Result<Vec<IpAddr>, LookupError> {
+        if let Ok(address) = name.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
+            return Ok(vec![address]);
+        }
+        let is_name = name.bytes().all(|letter| letter.is_ascii_alphanumeric() || b".-_".contains(&letter));
+        if !is_name || !(1..=NAME_BYTES_MAX).contains(&name.len()) {
+            return Err(LookupError::InvalidName);
+        }
+        let name = name.to_ascii_lowercase();
+        if !self.egress.rules().may_resolve(&name) {
+            // A rule with a name never reaches loopback.
+            let host = if name == "localhost" || name.ends_with(".localhost") { "127.0.0.1" } else { &name };
+            self.deny(&denials, &log, &format!("looking up `{name}`"), host);
+            return Err(LookupError::Denied);
+        }
+        match self.egress.connector().resolve(name.clone()).await.unwrap_or(Err(ConnectError::TaskEnded)) {
+            Ok(addresses) => Ok(self.remember(&name, addresses)),
+            Err(error) => {
+                denials.log(&log, || format!("looking up `{name}` failed: {error}"));
+                Err(if matches!(error, ConnectError::Lookup(_)) { LookupError::Unresolvable } else { LookupError::Temporary })
+            }
+        }
+    }
+
+    fn remember(&self, name: &str, addresses: Vec<IpAddr>) -> Vec<IpAddr> {
+        let addresses: Vec<IpAddr> = addresses.iter().map(IpAddr::to_canonical).collect();
+        let mut resolved = self.resolved.lock().unwrap_or_else(PoisonError::into_inner);
+        resolved.retain(|known| known.name != name || !addresses.contains(&known.address));
+        resolved.extend(addresses.iter().map(|address| Resolved { address: *address, name: name.to_owned(), at: Instant::now() }));
+        let surplus = resolved.len().saturating_sub(limits::RESOLVED_ADDRESSES_MAX);
+        resolved.drain(..surplus);
+        addresses
+    }
+
+    /// Whether a rule allows `address`, by itself or under a name that resolved to it. Checks in a task, because wasmtime
+    /// needs a future that is `Sync`.
+    pub(super) fn may_connect(
+        &self,
+        address: SocketAddr,
+        denials: Arc<DenialLog>,
+        log: SandboxLog,
+    ) -> impl Future<Output = bool> + Send + Sync + use<> {
+        let ip = address.ip().to_canonical();
+        let mut hosts: Vec<String> = {
+            let resolved = self.resolved.lock().unwrap_or_else(PoisonError::into_inner);
+            let current = resolved.iter().rev().filter(|known| known.address == ip && known.at.elapsed() < limits::RESOLVED_ADDRESS_LIFE);
+            current.map(|known| known.name.clone()).collect()
+        };
+        hosts.push(ip.to_string());
+        let egress = Arc::clone(&self.egress);
+        egress.count_call();
+        let check = AbortOnDropHandle::new(self.egress.connector().executor().spawn(async move {
+            let mut first_refusal = None;
+            for host in hosts {
+                let destination = Destination { scheme: Scheme::Tcp, host, port: address.port() };
+                let Err(error) = egress.connector().check_address(&destination, ip).await else { return true };
+                first_refusal.get_or_insert((destination, error));
+            }
+            egress.count_denial();
+            denials.log(&log, || match first_refusal.expect("the address itself was checked") {
+                (destination, ConnectError::Denied(denied)) => denial_text(log.component(), egress.rules(), &destination, &denied),
+                (destination, error) => format!("a connection to {destination} failed: {error}"),
+            });
+            false
+        }));
+        async move { check.await.unwrap_or(false) }
+    }
+}

@@ -1,0 +1,87 @@
+//! Outgoing TCP in both WASI versions: what rules allow, what stays denied, and how many sockets a guest gets.
+
+use std::{sync::Arc, time::Duration};
+
+use model::egress::Egress;
+use runtime::{LogSource, Program, ProgramConfig};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpListener,
+};
+
+use crate::support::{TestRuntime, config, fetch};
+
+const VERSIONS: [&str; 2] = ["/", "/p3-"];
+
+/// Answers `ping` with `pong` and closes the connection. Returns its port.
+async fn server() -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            tokio::spawn(async move {
+                if stream.read_exact(&mut [0; 4]).await.is_ok() {
+                    let _ = stream.write_all(b"pong").await;
+                }
+            });
+        }
+    });
+    port
+}
+
+fn guest(bench: &TestRuntime, rules: &[String]) -> Arc<Program> {
+    let egress = Egress { allow: rules.iter().map(|rule| rule.parse().unwrap()).collect() };
+    bench.sample_with("sockets", ProgramConfig { egress, timeout: Duration::from_secs(60), cpu_time: Duration::from_secs(60), ..config() })
+}
+
+async fn outcome(program: &Arc<Program>, path: String) -> String {
+    fetch(program, &path).await.unwrap().1
+}
+
+#[tokio::test]
+async fn connects_by_name_and_address_and_frees_closed_sockets() {
+    let port = server().await;
+    let bench = TestRuntime::with_long_timeouts();
+    let program = guest(&bench, &[format!("tcp://127.0.0.1:{port}")]);
+    for version in VERSIONS {
+        // More than a sandbox may have open.
+        for host in ["127.0.0.1", "localhost"].repeat(20) {
+            assert_eq!(outcome(&program, format!("{version}ping/{host}:{port}")).await, "pong", "{version} {host}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn denies_what_no_rule_allows_and_logs_the_line() {
+    let port = server().await;
+    let other = server().await;
+    let check = async |rule: String, action: String, logged: String| {
+        for version in VERSIONS {
+            let bench = TestRuntime::with_long_timeouts();
+            let outcome = outcome(&guest(&bench, std::slice::from_ref(&rule)), format!("{version}{action}")).await;
+            let lines = bench.lines.of(LogSource::Host).join("\n");
+            assert!(outcome.starts_with("error") && lines.contains(&logged), "{version}{action} under {rule}: {outcome}\n{lines}");
+        }
+    };
+    let allowed = || format!("tcp://127.0.0.1:{port}");
+    let ping = || format!("ping/127.0.0.1:{port}");
+    check(allowed(), format!("ping/127.0.0.1:{other}"), format!("\"tcp://127.0.0.1:{other}\"")).await;
+    check(format!("http://127.0.0.1:{port}"), ping(), "\"tcp://HOST:PORT\"".into()).await;
+    check(format!("tcp://127.0.0.0/8:{port}"), ping(), "which is".into()).await;
+    check(format!("tcp://db.localhost:{port}"), format!("ping/db.localhost:{port}"), "it resolves to".into()).await;
+    check(format!("tcp://db.localhost:{port}"), format!("ping/other.localhost:{port}"), "looking up `other.localhost` denied".into()).await;
+    check(allowed(), "listen/0.0.0.0:0".into(), "listening on 0.0.0.0:".into()).await;
+    check(allowed(), "udp/127.0.0.1:0".into(), "a UDP socket denied".into()).await;
+}
+
+#[tokio::test]
+async fn limits_open_sockets_also_when_only_their_streams_are_kept() {
+    let port = server().await;
+    for version in VERSIONS {
+        let bench = TestRuntime::with_long_timeouts();
+        let program = guest(&bench, &[format!("tcp://127.0.0.1:{port}")]);
+        for _ in 0..2 {
+            assert_eq!(outcome(&program, format!("{version}flood/127.0.0.1:{port}")).await, "32 open", "{version}");
+        }
+    }
+}

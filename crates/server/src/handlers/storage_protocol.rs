@@ -1,0 +1,68 @@
+//! The protocol of the stores between nodes: batches of workers, and the messages of the storage group. Errors of a batch are part of its answer.
+
+use std::sync::Arc;
+
+use axum::{
+    Extension,
+    body::{Body, Bytes},
+    extract::State,
+};
+use control::admission::store_access::StoreCaller;
+use model::id::NodeId;
+use serde::de::DeserializeOwned;
+use storage::{limits::MESSAGE_BYTES_MAX, wire};
+
+use super::{node::Worker, peer::PeerCaller};
+use crate::{
+    api_error::ApiError,
+    context::ServerContext,
+    extract::{Json, JsonResponse},
+    limits::CONSENSUS_BYTES_MAX,
+    stores::{maintenance, service},
+};
+
+pub(crate) async fn write(
+    State(context): State<Arc<ServerContext>>,
+    Extension(Worker(node)): Extension<Worker>,
+    body: Body,
+) -> Result<Bytes, ApiError> {
+    Ok(wire::encode(&context.stores.write(StoreCaller::Worker(node), message(body).await?).await))
+}
+
+pub(crate) async fn read(
+    State(context): State<Arc<ServerContext>>,
+    Extension(Worker(node)): Extension<Worker>,
+    body: Body,
+) -> Result<Bytes, ApiError> {
+    Ok(wire::encode(&context.stores.read(StoreCaller::Worker(node), &message(body).await?).await))
+}
+
+pub(crate) async fn propose(State(context): State<Arc<ServerContext>>, body: Body) -> Result<Bytes, ApiError> {
+    let batch = message(body).await?;
+    let outcomes = async { service::propose_as_leader(&context.stores.member.consensus()?, batch).await };
+    Ok(wire::encode(&outcomes.await))
+}
+
+pub(crate) async fn consensus(
+    State(context): State<Arc<ServerContext>>,
+    Extension(from): Extension<PeerCaller>,
+    body: Body,
+) -> Result<Bytes, ApiError> {
+    let caller = from.server()?;
+    let message = read_body(body, CONSENSUS_BYTES_MAX).await?;
+    let log = context.stores.member.open_log().ok_or_else(|| ApiError::new("E0407", "the log of the stores is not open yet", ""))?;
+    let answer = log.handle_message(caller.node.0, message).await;
+    answer.map_err(|error| ApiError::new("E0408", format!("a consensus message of {} was rejected: {error}", caller.node), ""))
+}
+
+pub(crate) async fn remove(State(context): State<Arc<ServerContext>>, Json(node): Json<NodeId>) -> Result<JsonResponse<()>, ApiError> {
+    maintenance::remove_as_leader(&context.stores.member, node).await.map(JsonResponse)
+}
+
+async fn message<T: DeserializeOwned>(body: Body) -> Result<T, ApiError> {
+    wire::decode(&read_body(body, MESSAGE_BYTES_MAX).await?).map_err(|message| ApiError::new("E0408", message, ""))
+}
+
+async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
+    axum::body::to_bytes(body, bytes_max).await.map_err(|error| ApiError::new("E0408", format!("a message was interrupted: {error}"), ""))
+}

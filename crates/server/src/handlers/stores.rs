@@ -1,0 +1,152 @@
+//! Stores and their keys in the API. Nothing here deletes data unless the request asks for it.
+
+use std::sync::Arc;
+
+use api::v1::{DeleteStoreQuery, List, StoreView, WriteAnswer};
+use axum::{
+    Extension,
+    body::Body,
+    extract::{Path, Request, State},
+    response::Response,
+};
+use control::{
+    admission::{caller::Caller, documents::ValidatedRequest, principal, proposal::ChangeRequest, stores},
+    views::object_views,
+};
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use model::{id::Digest, store::BucketId};
+use serde::Deserialize;
+use state::{
+    StoreRecord,
+    command::{Change, DeleteObject},
+};
+use storage::{
+    StoreError,
+    http::{BucketRequest, serve},
+    limits::VALUE_BYTES_MAX,
+    wire::Target,
+};
+
+use super::{apps::Selection, values::object_id};
+use crate::{
+    api_error::ApiError,
+    clock,
+    context::ServerContext,
+    extract::{JsonResponse, Query},
+    limits::{READ_BARRIER_MAX, STORAGE_BARRIER_MAX},
+};
+
+/// Segments of the path before the key.
+const SEGMENTS_BEFORE_KEY: usize = 9;
+
+#[derive(Deserialize)]
+pub(crate) struct BucketPath {
+    namespace: String,
+    name: String,
+    bucket: String,
+}
+
+pub(crate) async fn list(
+    State(context): State<Arc<ServerContext>>,
+    Extension(caller): Extension<Caller>,
+    Query(selection): Query<Selection>,
+) -> Result<JsonResponse<List<StoreView>>, ApiError> {
+    let namespace = principal::listed_namespace(&caller.principal, selection.namespace)?;
+    let state = context.state();
+    let records = state.stores().filter(|record| namespace.as_ref().is_none_or(|namespace| record.id.namespace == *namespace));
+    Ok(JsonResponse(List { resource_version: state.index(), items: views(&context, records.collect()).await, next: None }))
+}
+
+pub(crate) async fn read(
+    State(context): State<Arc<ServerContext>>,
+    Extension(caller): Extension<Caller>,
+    Path(names): Path<(String, String)>,
+) -> Result<JsonResponse<StoreView>, ApiError> {
+    let id = object_id(&caller, names)?;
+    let state = context.state();
+    let view = views(&context, state.store(&id).into_iter().collect()).await.pop();
+    view.map(JsonResponse).ok_or_else(|| ApiError::not_found(&format!("store `{id}`")))
+}
+
+async fn views(context: &ServerContext, records: Vec<&StoreRecord>) -> Vec<StoreView> {
+    if records.is_empty() {
+        return Vec::new();
+    }
+    let member = &context.stores.member;
+    let stored = member.current_within(STORAGE_BARRIER_MAX).await.ok().map(|consensus| (consensus.state(), member.status(&consensus)));
+    records.into_iter().map(|record| object_views::store(record, stored.as_ref().map(|(stored, status)| (&stored.0, status)))).collect()
+}
+
+pub(crate) async fn delete(
+    State(context): State<Arc<ServerContext>>,
+    Extension(caller): Extension<Caller>,
+    Path(names): Path<(String, String)>,
+    Query(query): Query<DeleteStoreQuery>,
+) -> Result<JsonResponse<WriteAnswer>, ApiError> {
+    let id = object_id(&caller, names)?;
+    let state = context.state();
+    for name in state.store(&id).into_iter().flat_map(|store| store.buckets.keys()) {
+        let bucket = BucketId { store: id.clone(), bucket: name.clone() };
+        if let Some(component) = stores::linking_component(&state, &|revision| context.apps.get(revision), &bucket, &[]) {
+            let problem = stores::linked_problem(&bucket, &component);
+            return Err(ApiError::new(&problem.code, problem.message, problem.help));
+        }
+        if !query.with_data
+            && let keys @ 1.. = key_count(&context, &state, &bucket).await?
+        {
+            let message = format!("deleting the Store `{id}` would delete its keys: the bucket `{name}` holds {keys}");
+            let help = format!("to delete it with all data:   shoal delete store {} --with-data{}", id.name, id.namespace.within());
+            return Err(ApiError::new("E0417", message, help));
+        }
+    }
+    let change = Change::DeleteStore(DeleteObject { id, expected_version: query.expect });
+    let written = context.write_queue.write(ChangeRequest::change(&caller, "", clock::now(), change)).await?;
+    Ok(JsonResponse(WriteAnswer { index: written.index, version: None }))
+}
+
+/// Refuses a request that removes a bucket with keys, or one that another app links to.
+pub(crate) async fn check_removed_buckets(
+    context: &ServerContext,
+    state: &state::State,
+    request: &ValidatedRequest,
+) -> Result<(), ApiError> {
+    let mut problems = Vec::new();
+    for (document, bucket) in stores::removed_buckets(state, request) {
+        if let Some(component) = stores::linking_component(state, &|revision| context.apps.get(revision), &bucket, &request.apps) {
+            problems.push((document, stores::linked_problem(&bucket, &component)));
+        } else if let keys @ 1.. = key_count(context, state, &bucket).await? {
+            problems.push((document, stores::data_loss_problem(&bucket, keys)));
+        }
+    }
+    if problems.is_empty() { Ok(()) } else { Err(ApiError::problems(problems)) }
+}
+
+async fn key_count(context: &ServerContext, state: &state::State, bucket: &BucketId) -> Result<u64, StoreError> {
+    let Some(bucket) = state.bucket(bucket) else { return Ok(0) };
+    Ok(context.stores.member.current_within(READ_BARRIER_MAX).await?.state().0.usage(bucket.id).keys)
+}
+
+/// The HTTP form of a bucket.
+pub(crate) async fn keys(
+    State(context): State<Arc<ServerContext>>,
+    Extension(caller): Extension<Caller>,
+    Path(path): Path<BucketPath>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let store = object_id(&caller, (path.namespace, path.name))?;
+    let bucket = path.bucket.parse().map_err(|error: model::id::InvalidId| ApiError::new("E0408", error.to_string(), ""))?;
+    let (head, body) = request.into_parts();
+    let body = Limited::new(body, VALUE_BYTES_MAX).collect().await.map_err(|error| match error.is::<LengthLimitError>() {
+        true => StoreError::TooLarge(format!("a value has at most {VALUE_BYTES_MAX} bytes")),
+        false => StoreError::Invalid(format!("the body was interrupted: {error}")),
+    });
+    let body = body?.to_bytes();
+    let mut bucket = context.store_client.bucket(Target::Bucket(BucketId { store, bucket }));
+    if let Some(key) = caller.idempotency_key.as_ref().filter(|_| !head.method.is_safe()) {
+        let request = format!("{:?} {key:?} {} {} {}", caller.principal.name, head.method, head.uri, Digest::of(&body));
+        bucket = bucket.idempotent(*Digest::of(request.as_bytes()).0.first_chunk().expect("a digest has 32 bytes"));
+    }
+    let key = head.uri.path().splitn(SEGMENTS_BEFORE_KEY + 1, '/').nth(SEGMENTS_BEFORE_KEY).unwrap_or_default();
+    let request = BucketRequest { method: &head.method, key, query: head.uri.query().unwrap_or_default(), headers: &head.headers, body };
+    Ok(serve(&bucket, request).await.map(Body::from))
+}

@@ -1,0 +1,140 @@
+//! Creates the storage group when the first Store exists, and keeps its log open. A failure of this log does not stop the control plane.
+
+use std::{collections::BTreeSet, path::PathBuf, sync::Arc};
+
+use bootstrap::founding::storage_group::{self, ReplicatedStorage};
+use consensus::{Consensus, InitializeError, Peer, Profile, Storage, Tuning};
+use control::membership::storage_group::{FoundingProgress, next_founding_step};
+use model::{
+    id::{Index, NodeId},
+    problem::chain,
+};
+use state::{Command, State, StorageGroup, command::CommandV1};
+use tokio::time::{Instant, sleep};
+use transport::ClusterId;
+
+use super::{
+    maintenance,
+    member::{StorageConsensus, StorageMember},
+};
+use crate::{
+    consensus_network::{Group, PeerNetwork},
+    disk_full,
+    limits::{STORAGE_FOUNDING_CHECK_EVERY, STORAGE_FREE_BYTES_MIN, STORAGE_REOPEN_PAUSE, STORAGE_SNAPSHOT_ENTRIES},
+};
+
+#[derive(Debug, Clone)]
+pub(crate) struct StorageSettings {
+    pub(crate) data: PathBuf,
+    pub(crate) control_group: ClusterId,
+    pub(crate) profile: Profile,
+}
+
+/// Runs until the process stops.
+pub(crate) async fn run(member: Arc<StorageMember>, settings: StorageSettings) {
+    wait_until(&member, |state| state.storage_group().is_some() || state.stores().next().is_some()).await;
+    tokio::join!(create_group(&member), keep_open(&member, &settings));
+}
+
+/// Takes the steps of the creation while this server leads the control plane. Returns when the group is established.
+async fn create_group(member: &StorageMember) {
+    let control = &member.replica.consensus;
+    let mut seen = (None, Instant::now());
+    while !member.is_established() {
+        let group = member.replica.state().storage_group();
+        let leads = control.leadership().borrow().is_leading();
+        if seen.0 != group || !leads {
+            seen = (group, Instant::now());
+        }
+        if leads {
+            let storage_voters = confirmed_voters(member, group).await.unwrap_or_default();
+            let progress = FoundingProgress {
+                leader: member.replica.node,
+                control_voters: member.control_voters(),
+                storage_voters,
+                age: seen.1.elapsed(),
+            };
+            if let Some(step) = next_founding_step(group, &progress)
+                && let Err(error) = control.propose(Command::V1(CommandV1::StorageGroup(step))).await
+            {
+                tracing::warn!(error = %chain(&error), "cannot create the storage group yet");
+                sleep(STORAGE_REOPEN_PAUSE).await;
+            }
+        }
+        sleep(STORAGE_FOUNDING_CHECK_EVERY).await;
+    }
+}
+
+/// The voters of `group`, if it works.
+async fn confirmed_voters(member: &StorageMember, group: Option<StorageGroup>) -> Option<BTreeSet<NodeId>> {
+    let consensus = member.log_of(group?.generation)?;
+    let membership = consensus.membership().borrow().clone();
+    let confirmed = consensus.read_barrier(consensus.response_timeout()).await.ok()?;
+    let is_committed = membership.index? <= confirmed && membership.state == consensus::MembershipState::Uniform;
+    is_committed.then(|| membership.voters.iter().map(|peer| NodeId(peer.id)).collect())
+}
+
+async fn keep_open(member: &StorageMember, settings: &StorageSettings) {
+    loop {
+        wait_until(member, |state| state.storage_group().is_some()).await;
+        let group = member.replica.state().storage_group().expect("a group is never removed");
+        let failure = match open(member, settings, group).await {
+            Ok(consensus) => {
+                member.set_open(group.generation, consensus.clone());
+                tokio::select! {
+                    () = wait_until(member, |state| state.storage_group().is_some_and(|now| now.generation != group.generation)) => None,
+                    message = consensus.wait_failed() => Some(message),
+                    () = maintenance::run(member, &consensus) => None,
+                    () = disk_full::run(consensus.clone()) => None,
+                }
+            }
+            Err(message) => Some(message),
+        };
+        member.close().await;
+        if let Some(error) = failure.filter(|_| !member.replica.stop.is_cancelled()) {
+            tracing::error!(error, "the log of the stores failed and is opened again; if it is damaged, replace this server");
+            sleep(STORAGE_REOPEN_PAUSE).await;
+        }
+        if member.replica.stop.is_cancelled() {
+            return;
+        }
+    }
+}
+
+/// Opens the log of `group`, and initializes the group on its founder.
+async fn open(member: &StorageMember, settings: &StorageSettings, group: StorageGroup) -> Result<StorageConsensus, String> {
+    let node = member.replica.node;
+    let network = Arc::new(PeerNetwork::new(Group::Storage, member.peers.clone()));
+    let settings = settings.clone();
+    let opened = tokio::task::spawn_blocking(move || open_log(&settings, group.generation, node, network)).await;
+    let consensus = opened.map_err(|error| error.to_string())??;
+    if group.founder == node && !group.is_established {
+        let address = member.replica.state().node(node).map(|node| node.addresses.peer.clone()).unwrap_or_default();
+        match consensus.initialize(Peer { id: node.0, address }).await {
+            Ok(()) | Err(InitializeError::AlreadyInitialized { .. }) => {}
+            Err(error) => {
+                consensus.shutdown().await;
+                return Err(chain(&error));
+            }
+        }
+    }
+    Ok(consensus)
+}
+
+fn open_log(settings: &StorageSettings, generation: Index, node: NodeId, network: Arc<PeerNetwork>) -> Result<StorageConsensus, String> {
+    storage_group::remove_abandoned(&settings.data, generation).map_err(|error| format!("preparing control/storage: {error}"))?;
+    let identity = storage_group::identity(settings.control_group, generation, node);
+    let directory = storage_group::directory(&settings.data, generation);
+    let storage = Storage::open_keeping_free(&directory, identity, STORAGE_FREE_BYTES_MIN).map_err(|error| chain(&error))?;
+    let tuning =
+        Tuning { snapshot_entries: STORAGE_SNAPSHOT_ENTRIES, log_entries_kept: 2 * STORAGE_SNAPSHOT_ENTRIES, ..settings.profile.into() };
+    Consensus::open_with(identity, tuning, storage, ReplicatedStorage::default(), network).map_err(|error| chain(&error))
+}
+
+/// Waits for a state of the control plane.
+async fn wait_until(member: &StorageMember, condition: impl Fn(&State) -> bool) {
+    let control = &member.replica.consensus;
+    if control.applied_index().wait_for(|_| condition(&control.state().0)).await.is_err() {
+        std::future::pending::<()>().await;
+    }
+}

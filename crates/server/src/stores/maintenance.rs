@@ -1,0 +1,133 @@
+//! The duties of the storage leader: members, expired keys, and the data of deleted buckets.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use api::peer::STORAGE_REMOVE_PATH;
+use consensus::{MembershipError, Peer};
+use control::membership::{
+    storage_group::{is_bucket_deleted, next_step},
+    voters::{MemberGroup, MembershipStep, ReplicationStatus},
+};
+use model::{id::NodeId, problem::chain};
+use storage::command::Command;
+use tokio::time::{Instant, sleep};
+
+use super::member::{StorageConsensus, StorageMember};
+use crate::{
+    api_error::{ApiError, NO_LEADER},
+    clock,
+    limits::{READ_BARRIER_MAX, STORAGE_FOUNDING_CHECK_EVERY, STORAGE_MAINTENANCE_EVERY, STORAGE_REOPEN_PAUSE},
+};
+
+/// Never returns.
+pub(super) async fn run(member: &StorageMember, consensus: &StorageConsensus) {
+    // Apart, so that a long backlog of expired keys does not delay a new member.
+    tokio::join!(
+        while_leading(consensus, || reconcile_members(member, consensus)),
+        while_leading(consensus, || remove_data(member, consensus))
+    );
+}
+
+/// Repeats `step` while this server leads; it returns the pause until its next run.
+async fn while_leading<F: Future<Output = Duration>>(consensus: &StorageConsensus, step: impl Fn() -> F) {
+    let mut leadership = consensus.leadership();
+    while leadership.wait_for(|leadership| leadership.is_leading()).await.is_ok() {
+        sleep(step().await).await;
+    }
+    std::future::pending().await
+}
+
+async fn reconcile_members(member: &StorageMember, consensus: &StorageConsensus) -> Duration {
+    let idle = if member.is_established() { STORAGE_MAINTENANCE_EVERY } else { STORAGE_FOUNDING_CHECK_EVERY };
+    let membership = consensus.membership().borrow().clone();
+    let pending_removals = member.leaving();
+    let state = member.replica.state();
+    // The id of a node is the index of its join: this server's state may be older than a member.
+    if membership.voters.iter().chain(&membership.learners).any(|peer| peer.id > state.index().0) {
+        return idle;
+    }
+    let applied = *consensus.applied_index().borrow();
+    let status = ReplicationStatus {
+        membership: &membership,
+        progress: &consensus.progress(),
+        applied,
+        silence_max: consensus.response_timeout(),
+        expected_index: 0,
+        pending_removals: &pending_removals,
+    };
+    let Some(step) = next_step(&MemberGroup::of(&state, &status, &BTreeSet::new()), &member.control_voters()) else { return idle };
+    let outcome = match step {
+        MembershipStep::AddLearner(id) => {
+            let address = state.node(id).map(|node| node.addresses.peer.clone()).unwrap_or_default();
+            consensus.add_learner(Peer { id: id.0, address }).await
+        }
+        MembershipStep::Promote(id) => consensus.promote(id.0).await,
+        MembershipStep::Remove(id) => consensus.remove(id.0).await,
+    };
+    match outcome {
+        Ok(()) => tracing::info!(?step, "changed the members of the storage group"),
+        Err(error) => {
+            tracing::warn!(?step, error = %chain(&error), "cannot change the members of the storage group yet");
+            return STORAGE_MAINTENANCE_EVERY;
+        }
+    }
+    STORAGE_FOUNDING_CHECK_EVERY
+}
+
+/// Removes a deleted bucket, or expired keys.
+async fn remove_data(member: &StorageMember, consensus: &StorageConsensus) -> Duration {
+    let now = clock::now();
+    let command = {
+        let stored = consensus.state();
+        let state = member.replica.state();
+        let deleted = stored.0.bucket_ids().find(|id| is_bucket_deleted(&state, *id)).map(|bucket| Command::DropBucket { bucket });
+        deleted.or_else(|| stored.0.next_expiry().filter(|at| *at <= now).map(|_| Command::Expire { at: now }))
+    };
+    let Some(command) = command else { return STORAGE_MAINTENANCE_EVERY };
+    match consensus.propose(command).await {
+        Ok(_) if consensus.state().0.next_expiry().is_some_and(|at| at <= now) => Duration::ZERO,
+        Ok(_) => STORAGE_MAINTENANCE_EVERY,
+        Err(error) => {
+            tracing::debug!(error = %chain(&error), "cannot remove expired or deleted data yet");
+            STORAGE_REOPEN_PAUSE
+        }
+    }
+}
+
+/// Takes `node` out of the storage group before the control plane removes it: afterwards no server talks to it, and its vote or the only copy of a write
+/// could be missing.
+pub(crate) async fn remove_server(member: &StorageMember, node: NodeId) -> Result<(), ApiError> {
+    if !member.is_established() {
+        return Ok(());
+    }
+    let until = Instant::now() + READ_BARRIER_MAX;
+    loop {
+        let outcome = match member.consensus().ok().and_then(|consensus| member.leader(&consensus)) {
+            Some(leader) if leader == member.replica.node.0 => remove_as_leader(member, node).await,
+            Some(leader) => member.peers.post_json(leader, STORAGE_REMOVE_PATH, &node).await,
+            None => Err(ApiError::no_leader("no server leads the stores")),
+        };
+        match outcome {
+            Err(error) if [NO_LEADER, "E0407"].contains(&error.code()) && Instant::now() < until => sleep(STORAGE_MAINTENANCE_EVERY).await,
+            ended => return ended,
+        }
+    }
+}
+
+pub(crate) async fn remove_as_leader(member: &StorageMember, node: NodeId) -> Result<(), ApiError> {
+    let consensus = member.consensus()?;
+    member.mark_leaving(node);
+    match consensus.remove(node.0).await {
+        Ok(()) | Err(MembershipError::UnknownMember { .. }) => Ok(()),
+        Err(error @ MembershipError::NotLeader { .. }) => Err(ApiError::no_leader(&chain(&error))),
+        Err(error) => {
+            let message = format!("{} cannot leave the servers that hold the data of Stores: {}", member.peers.name(node.0), chain(&error));
+            Err(match error {
+                MembershipError::LastVoter { .. } => {
+                    ApiError::new("E0413", message, "wait until another server votes: `shoal store ls -o wide`")
+                }
+                _ => ApiError::new("E0407", message, "start the other servers first, or free their disks; `shoal member list` shows them"),
+            })
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! This server as a member of the storage group.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use api::v1::StorageStatus;
+use arc_swap::ArcSwapOption;
+use bootstrap::founding::storage_group::ReplicatedStorage;
+use consensus::{Consensus, Leadership, Peer};
+use model::{
+    id::{Index, NodeId},
+    problem::chain,
+};
+use storage::StoreError;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::{
+    limits::{STORAGE_BARRIER_MAX, STORAGE_FOUNDING_CHECK_EVERY, STORAGE_REMOVAL_HOLD},
+    peers::Peers,
+    replica::Replica,
+};
+
+pub(crate) type StorageConsensus = Consensus<ReplicatedStorage>;
+
+pub(crate) struct StorageMember {
+    /// Of the control plane.
+    pub(crate) replica: Replica,
+    pub(crate) peers: Arc<Peers>,
+    /// The open log with its generation.
+    open: ArcSwapOption<(Index, StorageConsensus)>,
+    /// Servers that left this group ahead of their removal from the control plane, and when.
+    leaving: Mutex<BTreeMap<NodeId, Instant>>,
+}
+
+impl StorageMember {
+    pub(crate) fn new(replica: Replica, peers: Arc<Peers>) -> Self {
+        Self { replica, peers, open: ArcSwapOption::empty(), leaving: Mutex::default() }
+    }
+
+    pub(super) fn set_open(&self, generation: Index, consensus: StorageConsensus) {
+        self.open.store(Some(Arc::new((generation, consensus))));
+    }
+
+    pub(crate) async fn close(&self) {
+        if let Some(open) = self.open.swap(None) {
+            open.1.shutdown().await;
+        }
+    }
+
+    /// The open log, which may be of a group that is not established.
+    pub(crate) fn open_log(&self) -> Option<StorageConsensus> {
+        self.open.load().as_ref().map(|open| open.1.clone())
+    }
+
+    pub(super) fn log_of(&self, generation: Index) -> Option<StorageConsensus> {
+        self.open.load().as_ref().filter(|open| open.0 == generation).map(|open| open.1.clone())
+    }
+
+    /// Whether the cluster may have stored data.
+    pub(crate) fn is_established(&self) -> bool {
+        self.replica.consensus.state().0.storage_group().is_some_and(|group| group.is_established)
+    }
+
+    /// The log of the established group.
+    pub(crate) fn consensus(&self) -> Result<StorageConsensus, StoreError> {
+        let group = self.replica.consensus.state().0.storage_group().filter(|group| group.is_established);
+        let group = group.ok_or_else(|| StoreError::Unavailable("the servers have not formed the storage group yet".to_owned()))?;
+        self.log_of(group.generation).ok_or_else(|| StoreError::Unavailable("this server has not opened the log of the stores".to_owned()))
+    }
+
+    /// The log, once it has every write that was acknowledged before this call.
+    pub(crate) async fn current(&self) -> Result<StorageConsensus, StoreError> {
+        let consensus = self.consensus()?;
+        consensus.read_barrier(STORAGE_BARRIER_MAX).await.map_err(|error| StoreError::Unavailable(chain(&error)))?;
+        Ok(consensus)
+    }
+
+    /// As [`Self::current`], with further attempts for `patience`.
+    pub(crate) async fn current_within(&self, patience: Duration) -> Result<StorageConsensus, StoreError> {
+        let until = Instant::now() + patience;
+        loop {
+            match self.current().await {
+                Err(_) if timeout_at(until, sleep(STORAGE_FOUNDING_CHECK_EVERY)).await.is_ok() => {}
+                ended => return ended,
+            }
+        }
+    }
+
+    pub(crate) fn status(&self, consensus: &StorageConsensus) -> StorageStatus {
+        let names = |peers: &[Peer]| peers.iter().map(|peer| self.peers.name(peer.id)).collect();
+        let membership = consensus.membership().borrow().clone();
+        StorageStatus {
+            leader: self.leader(consensus).map(|id| self.peers.name(id)),
+            voters: names(&membership.voters),
+            learners: names(&membership.learners),
+        }
+    }
+
+    pub(crate) fn leader(&self, consensus: &StorageConsensus) -> Option<u64> {
+        match &*consensus.leadership().borrow() {
+            Leadership::Leading { .. } => Some(self.replica.node.0),
+            Leadership::Following { leader, .. } => Some(leader.id),
+            Leadership::Unknown => None,
+        }
+    }
+
+    pub(super) fn mark_leaving(&self, node: NodeId) {
+        self.leaving.lock().unwrap_or_else(PoisonError::into_inner).insert(node, Instant::now());
+    }
+
+    pub(super) fn leaving(&self) -> BTreeSet<NodeId> {
+        let mut leaving = self.leaving.lock().unwrap_or_else(PoisonError::into_inner);
+        leaving.retain(|_, since| since.elapsed() < STORAGE_REMOVAL_HOLD);
+        leaving.keys().copied().collect()
+    }
+
+    pub(super) fn control_voters(&self) -> BTreeSet<NodeId> {
+        self.replica.consensus.membership().borrow().voters.iter().map(|peer| NodeId(peer.id)).collect()
+    }
+}

@@ -1,0 +1,33 @@
+//! Commands for Stores, and for the Raft group that holds their data.
+
+use std::collections::BTreeMap;
+
+use model::id::{Index, Name, NodeId, ObjectId};
+use serde::{Deserialize, Serialize};
+
+use super::values::ObjectMetadata;
+
+/// The data of buckets that the Store had before and that are missing here is deleted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PutStore {
+    pub id: ObjectId,
+    pub metadata: ObjectMetadata,
+    pub buckets: BTreeMap<Name, BucketLimits>,
+    /// Refuses unless the object has this version; 0 means that it must not exist.
+    pub expected_version: Option<Index>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BucketLimits {
+    pub ttl_ms: Option<u64>,
+    pub max_bytes: u64,
+}
+
+/// A step in the creation of the storage group. Ignored once the group is established.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StorageGroupStep {
+    /// Names the server that initializes a new group, in place of the generation `replaces`.
+    Found { founder: NodeId, replaces: Option<Index> },
+    /// The group has its voters, and accepts writes from now on.
+    Establish { generation: Index },
+}

@@ -1,0 +1,154 @@
+//! Commands of the storage log and their outcomes. Both are stored for ever: variants are only appended, fields never change, and tests compare golden bytes.
+
+use std::fmt;
+
+use bytes::Bytes;
+use model::id::Timestamp;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Command {
+    /// Applies the requests of a client once. `at` is the time of the leader.
+    Batch { at: Timestamp, batch: Batch },
+    /// Removes entries whose time to live has ended at `at`.
+    Expire { at: Timestamp },
+    /// Removes a bucket that its Store no longer has.
+    DropBucket { bucket: u64 },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Batch {
+    pub session: Session,
+    /// Each with its position in the client's batch. Requests that a server refused are missing.
+    pub operations: Vec<(u32, Operation)>,
+}
+
+/// Identifies a batch, so that a client can send it again. A session has one batch in flight at a time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Session {
+    pub id: [u8; 16],
+    /// Grows with each batch.
+    pub sequence: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Operation {
+    /// Applies all writes or none.
+    Write { bucket: BucketSettings, writes: Vec<Write> },
+}
+
+/// A bucket as its Store declared it when the write was proposed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BucketSettings {
+    /// Never used for another bucket, also not for one of the same name.
+    pub id: u64,
+    pub ttl_ms: Option<u64>,
+    pub max_bytes: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Write {
+    /// The entry lives for the shorter of `ttl_ms` and the time to live of its bucket.
+    Set {
+        key: String,
+        value: Bytes,
+        ttl_ms: Option<u64>,
+        condition: Condition,
+    },
+    Delete {
+        key: String,
+        condition: Condition,
+    },
+    /// Adds to a decimal number; a missing key counts as 0. An existing entry keeps its expiry.
+    Add {
+        key: String,
+        delta: i64,
+        ttl_ms: Option<u64>,
+        condition: Condition,
+    },
+    /// Deletes every key.
+    Clear,
+}
+
+/// What must hold for the key before a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Condition {
+    Always,
+    Absent,
+    Present,
+    Version(u64),
+}
+
+/// The results of a batch by position.
+pub type Outcomes = Vec<(u32, Outcome)>;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Outcome {
+    /// One result per write.
+    Written(Vec<Written>),
+    /// Nothing was changed.
+    Refused(Refusal),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Written {
+    Set { version: u64, created: bool },
+    Deleted { existed: bool },
+    Added { version: u64, sum: i64 },
+    Cleared { keys: u64 },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Refusal {
+    /// `found` is the version of the key, if it exists.
+    ConditionFailed {
+        found: Option<u64>,
+    },
+    BucketFull {
+        needed_bytes: u64,
+        max_bytes: u64,
+    },
+    NotANumber,
+    Overflow,
+}
+
+impl Write {
+    /// Sets `key` without a condition and without a time to live of its own.
+    pub fn set(key: impl Into<String>, value: impl Into<Bytes>) -> Self {
+        Self::Set { key: key.into(), value: value.into(), ttl_ms: None, condition: Condition::Always }
+    }
+
+    /// Deletes `key` without a condition.
+    pub fn delete(key: impl Into<String>) -> Self {
+        Self::Delete { key: key.into(), condition: Condition::Always }
+    }
+
+    pub fn key(&self) -> Option<&str> {
+        match self {
+            Self::Set { key, .. } | Self::Delete { key, .. } | Self::Add { key, .. } => Some(key),
+            Self::Clear => None,
+        }
+    }
+
+    pub fn value_bytes(&self) -> usize {
+        if let Self::Set { value, .. } = self { value.len() } else { 0 }
+    }
+
+    /// Bytes of key and value.
+    pub fn bytes(&self) -> usize {
+        self.key().map_or(0, str::len) + self.value_bytes()
+    }
+}
+
+/// Omits keys and values, which may be secret.
+impl fmt::Debug for Write {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let verb = match self {
+            Self::Set { .. } => "Set",
+            Self::Delete { .. } => "Delete",
+            Self::Add { .. } => "Add",
+            Self::Clear => "Clear",
+        };
+        write!(out, "{verb}({} bytes)", self.bytes())
+    }
+}

@@ -1,0 +1,96 @@
+//! Why a call to a bucket failed, with its error code, HTTP status and remedy.
+
+use http::StatusCode;
+use model::quantity::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::{command::Refusal, limits::ENTRY_OVERHEAD_BYTES};
+
+/// Sent between nodes: variants are only appended. Nothing was written, except after [`StoreError::InDoubt`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum StoreError {
+    /// The Store or the bucket does not exist.
+    #[error("{0}")]
+    NotFound(String),
+    /// The link does not allow it.
+    #[error("{0}")]
+    Denied(String),
+    #[error("{0}")]
+    Invalid(String),
+    #[error("{0}")]
+    TooLarge(String),
+    #[error("{}", refusal_text(.0))]
+    Refused(Refusal),
+    /// The changes after this revision are no longer known.
+    #[error("the changes since revision {0} are no longer kept")]
+    Compacted(u64),
+    #[error("the disk of the server that leads the stores is full")]
+    DiskFull,
+    #[error("the store is unavailable: {0}")]
+    Unavailable(String),
+    #[error("the write may or may not have been applied: {0}")]
+    InDoubt(String),
+}
+
+impl StoreError {
+    pub fn code(&self) -> &'static str {
+        match self {
+            Self::NotFound(_) => "E0402",
+            Self::Denied(_) => "E0421",
+            Self::Invalid(_) | Self::Refused(Refusal::NotANumber | Refusal::Overflow) => "E0408",
+            Self::TooLarge(_) => "E0409",
+            Self::Refused(Refusal::ConditionFailed { .. }) => "E0403",
+            Self::Refused(Refusal::BucketFull { .. }) => "E0432",
+            Self::Compacted(_) => "E0428",
+            Self::DiskFull => "E0406",
+            Self::Unavailable(_) => "E0422",
+            Self::InDoubt(_) => "E0431",
+        }
+    }
+
+    pub fn status(&self) -> StatusCode {
+        match self {
+            Self::NotFound(_) => StatusCode::NOT_FOUND,
+            Self::Denied(_) => StatusCode::FORBIDDEN,
+            Self::Invalid(_) => StatusCode::BAD_REQUEST,
+            Self::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
+            Self::Refused(Refusal::NotANumber | Refusal::Overflow) => StatusCode::CONFLICT,
+            Self::Refused(Refusal::ConditionFailed { .. }) => StatusCode::PRECONDITION_FAILED,
+            Self::Refused(Refusal::BucketFull { .. }) | Self::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
+            Self::Compacted(_) => StatusCode::GONE,
+            Self::Unavailable(_) | Self::InDoubt(_) => StatusCode::SERVICE_UNAVAILABLE,
+        }
+    }
+
+    pub fn help(&self) -> String {
+        let help = match self {
+            Self::NotFound(_) => "`shoal store ls` lists the stores and their buckets",
+            Self::Denied(_) | Self::Invalid(_) => "",
+            Self::TooLarge(_) => "split the data over several keys",
+            Self::Refused(Refusal::NotANumber | Refusal::Overflow) => "set the key to a whole number in decimal digits, or delete it",
+            Self::Refused(Refusal::ConditionFailed { .. }) => "read the key again, and write with its current version",
+            Self::Refused(Refusal::BucketFull { .. }) => {
+                return format!(
+                    "delete keys, or raise `maxBytes` of the bucket; each key counts {ENTRY_OVERHEAD_BYTES} bytes beside its data"
+                );
+            }
+            Self::Compacted(_) => "list the keys again without `since`, and watch from the `revision` of the first page",
+            Self::DiskFull => "free disk space under the data directory; nothing was changed",
+            Self::Unavailable(_) => "try again in a moment; stores need a majority of the servers: `shoal member list`",
+            Self::InDoubt(_) => "read the key to see whether it was",
+        };
+        help.to_owned()
+    }
+}
+
+fn refusal_text(refusal: &Refusal) -> String {
+    match refusal {
+        Refusal::ConditionFailed { found: Some(version) } => format!("the condition does not hold: the key has version {version}"),
+        Refusal::ConditionFailed { found: None } => "the condition does not hold: the key does not exist".to_owned(),
+        Refusal::BucketFull { needed_bytes, max_bytes } => {
+            format!("the bucket is full: it would hold {needed_bytes} bytes, and its `maxBytes` is {}", Bytes(*max_bytes))
+        }
+        Refusal::NotANumber => "the value is not a whole number".to_owned(),
+        Refusal::Overflow => "the sum does not fit into a signed number of 64 bits".to_owned(),
+    }
+}

@@ -1,0 +1,24 @@
+//! The data of Stores: the replicated state machine of all buckets, and the interface through which a bucket is used.
+//!
+//! Must be deterministic: no I/O and no clock. Start with [`KeyValue`] for what callers see, [`command`] for what the log
+//! holds, and [`Storage`] for the state. [`http`] is the HTTP form of a bucket, [`wire`] the messages between nodes.
+
+pub mod command;
+pub mod http;
+pub mod limits;
+pub mod wire;
+
+mod bucket;
+mod error;
+mod keyvalue;
+mod machine;
+mod sessions;
+mod snapshot;
+
+pub use crate::{
+    bucket::BucketUsage,
+    error::StoreError,
+    keyvalue::{Entry, Item, KeyValue, ListQuery, Page, StoreFuture, check_key, check_writes},
+    machine::Storage,
+    snapshot::RestoreError,
+};

@@ -1,0 +1,136 @@
+//! [`Storage`]: the state of all buckets, which only commands change.
+
+use std::fmt;
+
+use model::id::Timestamp;
+use rpds::RedBlackTreeMapSync;
+use sha2::{Digest as _, Sha256};
+
+use crate::{
+    bucket::{Bucket, BucketUsage, WriteContext},
+    command::{Batch, BucketSettings, Command, Operation, Outcome, Outcomes, Refusal, Write, Written},
+    error::StoreError,
+    keyvalue::{Entry, ListQuery, Page},
+    limits::{EXPIRED_PER_COMMAND_MAX, RECOVERY_STEP},
+    sessions::Sessions,
+};
+
+/// The replicated data at one log entry. Clones share their data and are cheap.
+#[derive(Clone, Default)]
+pub struct Storage {
+    /// The last version that was given out.
+    pub(crate) revision: u64,
+    /// The revision at the last recovery. Watches from before it may have seen writes that were lost.
+    pub(crate) recovered_at: u64,
+    /// By id. A bucket that was never written to is missing.
+    pub(crate) buckets: RedBlackTreeMapSync<u64, Bucket>,
+    pub(crate) sessions: Sessions,
+}
+
+impl Storage {
+    pub fn apply(&mut self, command: &Command) -> Outcomes {
+        match command {
+            Command::Batch { at, batch } => return self.apply_batch(*at, batch),
+            Command::Expire { at } => self.expire(*at),
+            Command::DropBucket { bucket } => drop(self.buckets.remove_mut(bucket)),
+        }
+        Vec::new()
+    }
+
+    fn apply_batch(&mut self, at: Timestamp, batch: &Batch) -> Outcomes {
+        if let Some(outcomes) = self.sessions.duplicate(batch.session) {
+            return outcomes;
+        }
+        let apply = |(position, operation): &(u32, Operation)| {
+            let Operation::Write { bucket, writes } = operation;
+            (*position, self.write(at, *bucket, writes).map_or_else(Outcome::Refused, Outcome::Written))
+        };
+        let outcomes: Outcomes = batch.operations.iter().map(apply).collect();
+        self.sessions.record(batch.session, outcomes.clone());
+        outcomes
+    }
+
+    /// Works on a copy, which a refusal discards.
+    fn write(&mut self, at: Timestamp, settings: BucketSettings, writes: &[Write]) -> Result<Vec<Written>, Refusal> {
+        let mut bucket = self.buckets.get(&settings.id).cloned().unwrap_or_default();
+        let bytes_before = bucket.usage().bytes;
+        let mut revision = self.revision;
+        let mut context = WriteContext { at, ttl_ms: settings.ttl_ms, revision: &mut revision };
+        let written = writes.iter().map(|write| bucket.write(write, &mut context)).collect::<Result<_, _>>()?;
+        let needed_bytes = bucket.usage().bytes;
+        // A bucket above a lowered limit still accepts writes that do not make it larger.
+        if needed_bytes > settings.max_bytes.max(bytes_before) {
+            return Err(Refusal::BucketFull { needed_bytes, max_bytes: settings.max_bytes });
+        }
+        self.revision = revision;
+        self.buckets.insert_mut(settings.id, bucket);
+        Ok(written)
+    }
+
+    fn expire(&mut self, at: Timestamp) {
+        let is_due = |(_, bucket): &(&u64, &Bucket)| bucket.next_expiry().is_some_and(|next| next <= at);
+        let due: Vec<u64> = self.buckets.iter().filter(is_due).map(|(id, _)| *id).collect();
+        let mut left = EXPIRED_PER_COMMAND_MAX;
+        for id in due {
+            let bucket = self.buckets.get_mut(&id).expect("it was just listed");
+            while left > 0 && bucket.expire_one(at, &mut self.revision) {
+                left -= 1;
+            }
+        }
+    }
+
+    /// Prepares the state for a new group, which may lack acknowledged writes of the old one.
+    pub fn mark_recovered(&mut self) {
+        self.revision = (self.revision / RECOVERY_STEP + 1) * RECOVERY_STEP;
+        self.recovered_at = self.revision;
+    }
+
+    pub fn get(&self, bucket: u64, key: &str, now: Timestamp) -> Option<Entry> {
+        self.buckets.get(&bucket)?.get(key, now).cloned()
+    }
+
+    /// # Errors
+    /// The changes after `query.since` are no longer known.
+    pub fn list(&self, bucket: u64, query: &ListQuery, now: Timestamp) -> Result<Page, StoreError> {
+        let empty = Bucket::default();
+        let bucket = self.buckets.get(&bucket).unwrap_or(&empty);
+        match query.since {
+            None => Ok(bucket.keys(query, now, self.revision)),
+            Some(since) if since < bucket.compacted.max(self.recovered_at) || since > self.revision => Err(StoreError::Compacted(since)),
+            Some(since) => Ok(bucket.changes(since, query, now, self.revision)),
+        }
+    }
+
+    pub fn usage(&self, bucket: u64) -> BucketUsage {
+        self.buckets.get(&bucket).map(Bucket::usage).unwrap_or_default()
+    }
+
+    /// The ids of the buckets that were written to.
+    pub fn bucket_ids(&self) -> impl Iterator<Item = u64> {
+        self.buckets.keys().copied()
+    }
+
+    /// Bytes of all buckets.
+    pub fn bytes(&self) -> u64 {
+        self.buckets.values().map(|bucket| bucket.usage().bytes).sum()
+    }
+
+    /// When the next entry expires.
+    pub fn next_expiry(&self) -> Option<Timestamp> {
+        self.buckets.values().filter_map(Bucket::next_expiry).min()
+    }
+
+    /// Equal for equal states. Takes time per bucket, not per entry.
+    pub fn hash(&self) -> [u8; 32] {
+        let of_buckets = self.buckets.iter().flat_map(|(id, bucket)| [*id, bucket.compacted, bucket.usage().bytes, bucket.checksum]);
+        let numbers = [self.revision, self.recovered_at, self.sessions.batches()].into_iter().chain(of_buckets);
+        numbers.fold(Sha256::new(), |hash, number| hash.chain_update(number.to_le_bytes())).finalize().into()
+    }
+}
+
+/// Omits keys and values, which may be secret.
+impl fmt::Debug for Storage {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("Storage").field("revision", &self.revision).field("buckets", &self.buckets.size()).finish_non_exhaustive()
+    }
+}

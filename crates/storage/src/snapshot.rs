@@ -1,0 +1,94 @@
+//! Snapshots: the state as a sequence of records. They are on disk and in backups: variants are only appended, and tests compare golden bytes.
+
+use std::{borrow::Cow, io};
+
+use bytes::Bytes;
+use model::id::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::{bucket::Bucket, keyvalue::Entry, machine::Storage, sessions::LastBatch};
+
+/// The header, each bucket followed by its entries and tombstones, the sessions, the end.
+#[derive(Serialize, Deserialize)]
+enum Record<'a> {
+    Header { revision: u64, recovered_at: u64 },
+    Bucket { id: u64, compacted: u64 },
+    Entry { key: Cow<'a, str>, value: Bytes, version: u64, expires_at: Option<Timestamp> },
+    Tombstone { key: Cow<'a, str>, version: u64 },
+    Session(Cow<'a, LastBatch>),
+    End { hash: [u8; 32] },
+}
+
+/// Why records are not a valid state.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    #[error("reading a record of the stores")]
+    Read(#[from] io::Error),
+    #[error("a record of the stores is not one this version of shoal reads")]
+    Unknown(#[from] bincode::error::DecodeError),
+    #[error("the records of the stores are damaged: {0}")]
+    Damaged(&'static str),
+}
+
+impl Storage {
+    /// The state as encoded records in a fixed order.
+    pub fn records(&self) -> Box<dyn Iterator<Item = Vec<u8>> + Send + '_> {
+        let header = Record::Header { revision: self.revision, recovered_at: self.recovered_at };
+        let buckets = self.buckets.iter().flat_map(|(id, bucket)| bucket_records(*id, bucket));
+        let sessions = self.sessions.iter().map(|batch| Record::Session(Cow::Borrowed(batch)));
+        let records = std::iter::once(header).chain(buckets).chain(sessions).chain([Record::End { hash: self.hash() }]);
+        Box::new(records.map(|record| bincode::serde::encode_to_vec(record, bincode::config::standard()).expect("memory takes any record")))
+    }
+
+    /// Restores the state from its [`records`](Self::records).
+    ///
+    /// # Errors
+    /// A record is unknown, missing or out of place.
+    pub fn restore(records: &mut dyn Iterator<Item = io::Result<Vec<u8>>>) -> Result<Self, RestoreError> {
+        let mut storage = Self::default();
+        let mut current = None;
+        while let Some(bytes) = records.next() {
+            match decode(&bytes?)? {
+                Record::Header { revision, recovered_at } => storage = Self { revision, recovered_at, ..storage },
+                Record::Bucket { id, compacted } => {
+                    storage.buckets.insert_mut(id, Bucket::empty_since(compacted));
+                    current = Some(id);
+                }
+                Record::Entry { key, value, version, expires_at } => {
+                    storage.restored_bucket(current)?.insert(&key, Entry { value, version, expires_at });
+                }
+                Record::Tombstone { key, version } => storage.restored_bucket(current)?.add_tombstone(key.into(), version),
+                Record::Session(batch) => storage.sessions.insert(batch.into_owned()),
+                Record::End { hash } if hash != storage.hash() => return Err(RestoreError::Damaged("their hash does not match")),
+                Record::End { .. } => {
+                    return match records.next().transpose()? {
+                        None => Ok(storage),
+                        Some(_) => Err(RestoreError::Damaged("a record comes after the end")),
+                    };
+                }
+            }
+        }
+        Err(RestoreError::Damaged("the last record is missing"))
+    }
+
+    fn restored_bucket(&mut self, id: Option<u64>) -> Result<&mut Bucket, RestoreError> {
+        id.and_then(|id| self.buckets.get_mut(&id)).ok_or(RestoreError::Damaged("a key comes before its bucket"))
+    }
+}
+
+fn bucket_records(id: u64, bucket: &Bucket) -> impl Iterator<Item = Record<'_>> {
+    let entries = bucket.entries.iter().map(|(key, Entry { value, version, expires_at })| Record::Entry {
+        key: Cow::Borrowed(key),
+        value: value.clone(),
+        version: *version,
+        expires_at: *expires_at,
+    });
+    let tombstones = bucket.tombstones().map(|(key, version)| Record::Tombstone { key: Cow::Borrowed(key), version });
+    std::iter::once(Record::Bucket { id, compacted: bucket.compacted }).chain(entries).chain(tombstones)
+}
+
+fn decode(bytes: &[u8]) -> Result<Record<'static>, RestoreError> {
+    // A damaged length must not exhaust memory. The largest record is an entry of 1 MiB.
+    let (record, used) = bincode::serde::decode_from_slice(bytes, bincode::config::standard().with_limit::<{ 16 << 20 }>())?;
+    if used == bytes.len() { Ok(record) } else { Err(RestoreError::Damaged("a record is longer than what it holds")) }
+}

@@ -1,0 +1,6 @@
+//! Tests of the stored data through its public interface.
+
+mod format;
+mod http_form;
+mod machine;
+mod support;
