@@ -29,10 +29,20 @@ pub struct Disk {
 impl Disk {
     /// An empty disk, and the directory of a node whose data lie on it.
     pub fn new() -> (Self, TempDir) {
+        Self::with_bytes(DISK_BYTES)
+    }
+
+    /// Whether it is a real file system, on which free space can be measured.
+    pub fn is_mounted(&self) -> bool {
+        self.mounted.is_some()
+    }
+
+    /// The same with another size.
+    pub fn with_bytes(bytes: u64) -> (Self, TempDir) {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let data = directory.path().join("data");
         fs::create_dir(&data).expect("an empty directory");
-        let size = format!("size={DISK_BYTES},mode=0700");
+        let size = format!("size={bytes},mode=0700");
         let mount = Command::new("mount").args(["-t", "tmpfs", "-o", &size, "shoal-test"]).arg(&data).stderr(Stdio::null()).status();
         let mounted = mount.is_ok_and(|status| status.success()).then_some(data);
         if mounted.is_none() {

@@ -15,6 +15,7 @@ pub mod proxy;
 pub mod queued_requests;
 pub mod raw;
 pub mod session;
+pub mod store;
 pub mod tls;
 
 use std::{

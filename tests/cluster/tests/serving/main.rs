@@ -2,6 +2,7 @@
 
 mod bad_input;
 mod certificates;
+mod databases;
 mod egress;
 mod health;
 mod https;
@@ -15,6 +16,7 @@ mod observability;
 mod placement;
 mod proxies;
 mod replicas;
+mod stores;
 mod tls;
 mod values;
 mod walk;

@@ -9,4 +9,5 @@ mod faults;
 mod follow;
 mod forwarding;
 mod recovery;
+mod stores;
 mod watch;

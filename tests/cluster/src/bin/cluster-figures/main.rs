@@ -2,8 +2,10 @@
 //! the product for it: it starts the binary as a user does.
 
 mod begin;
+mod etcd;
 mod failover;
 mod lost;
+mod store;
 mod transfer;
 mod writes;
 
@@ -19,7 +21,10 @@ const USAGE: &str = "usage: cluster-figures WHAT COUNT
   transfer COUNT      planned transfers: the longest pause between two acknowledged writes
   writes SECONDS      64 clients that write Configs of 256 bytes
   idle SECONDS        memory of control planes that nobody has asked for so long
-  begin ROUNDS        three empty directories to a quorum that answers";
+  begin ROUNDS        three empty directories to a quorum that answers
+  store SECONDS       64 clients that write and read keys of a Store, beside etcd
+  store-apply SECONDS `apply` while a Store gets 5,000 writes a second
+  store-kill KILLS    the gap in writes to a Store when its leader is killed, beside etcd";
 
 /// One result table: title, method, column heads, rows.
 pub struct Table {
@@ -45,6 +50,9 @@ async fn main() -> ExitCode {
         "writes" => writes::measure(Duration::from_secs(count.into())).await,
         "idle" => begin::idle(Duration::from_secs(count.into())).await,
         "begin" => begin::measure(count).await,
+        "store" => store::throughput(Duration::from_secs(count.into())).await,
+        "store-apply" => store::apply_beside_writes(Duration::from_secs(count.into())).await,
+        "store-kill" => store::killed_leaders(count).await,
         _ => {
             eprintln!("{USAGE}");
             return ExitCode::from(64);

@@ -187,7 +187,7 @@ fn flushes_per_second(directory: &Path) -> std::io::Result<f64> {
 }
 
 /// User and system time of one process.
-fn cpu_micros(pid: Pid) -> f64 {
+pub fn cpu_micros(pid: Pid) -> f64 {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).expect("the process runs");
     let fields: Vec<&str> = stat.rsplit_once(") ").expect("a process has a name").1.split(' ').collect();
     let ticks: f64 = [11, 12].iter().filter_map(|field| fields.get(*field)?.parse::<f64>().ok()).sum();

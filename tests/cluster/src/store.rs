@@ -1,0 +1,52 @@
+//! The Store `data` with the bucket `notes`, and the app that exposes it over HTTP.
+
+use bytes::Bytes;
+use http::Request;
+use http_body_util::Full;
+use serde_json::Value;
+
+use crate::{
+    cluster::Cluster,
+    eventually, guest,
+    node::Node,
+    raw::{self, Answer},
+};
+
+pub const STORE: &str = "apiVersion: shoal.dev/v1\nkind: Store\nmetadata: {name: data}\nspec: {buckets: {notes: {}}}\n";
+
+/// The keys of the bucket in the API.
+pub const KEYS: &str = "/v1/namespaces/default/stores/data/buckets/notes/keys";
+
+/// An app of the sample `name` on every node, at `NAME.localhost`. `fields` are further fields of its component.
+pub fn app(name: &str, fields: &str) -> String {
+    let component = format!("source: {}, scale: {{perNode: true}}, routes: [{{host: {name}.localhost}}], {fields}", guest(name).display());
+    format!("apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: {name}}}\nspec: {{components: {{web: {{{component}}}}}}}\n")
+}
+
+/// The Store and the app `notes`.
+pub fn notes() -> String {
+    format!("{STORE}---\n{}", app("notes", "links: {store: {notes: {to: data, bucket: notes, access: write}}}"))
+}
+
+/// Sends a request to the bucket through the app `notes` behind the gateway `address`.
+pub async fn request(address: &str, method: &str, target: &str, headers: &[(&str, &str)], body: &str) -> anyhow::Result<Answer> {
+    let request = Request::builder().method(method).uri(target).header("host", "notes.localhost");
+    let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+    raw::send(address, request.body(Full::new(Bytes::from(body.to_owned())))?).await
+}
+
+/// The Store as `shoal get` shows it; none while no majority answers.
+pub fn status(node: &Node) -> Option<Value> {
+    let store: Value = serde_json::from_str(&node.shoal(&["get", "store", "data", "-o", "json"]).out).ok()?;
+    Some(store["status"].clone()).filter(|status| status["storage"].is_object())
+}
+
+/// Waits until the storage group has `voters` and a leader among the nodes of `cluster`, and returns the position of that.
+pub async fn until_voters(cluster: &Cluster, voters: usize) -> usize {
+    eventually("the voters of the storage group", || async {
+        let storage = status(&cluster.nodes[0])?["storage"].take();
+        let leader = cluster.nodes.iter().position(|node| node.ready()["node"] == storage["leader"]);
+        leader.filter(|_| storage["voters"].as_array().is_some_and(|names| names.len() == voters))
+    })
+    .await
+}

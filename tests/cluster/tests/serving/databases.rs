@@ -1,0 +1,101 @@
+//! Ordinary client libraries reach real database servers through `tcp` rules. A test is skipped aloud where its server is not installed.
+
+use std::{
+    fs,
+    io::Write,
+    os::unix::process::CommandExt,
+    path::PathBuf,
+    process::{Child, Command, Stdio},
+};
+
+use cluster_tests::{eventually, free_address, node::Node, raw, store::app};
+use rustix::process::{Pid, Signal, geteuid, kill_process};
+
+/// PostgreSQL refuses to run as root.
+const NOBODY: u32 = 65_534;
+
+struct Server(Child);
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        // The signal on which both servers end with their children at once.
+        let _ = kill_process(Pid::from_child(&self.0), Signal::INT);
+        let _ = self.0.wait();
+    }
+}
+
+/// Looks in `PATH`, and where Debian keeps the programs of PostgreSQL.
+fn find_program(name: &str, package: &str) -> Option<PathBuf> {
+    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten().map(|version| version.path().join("bin"));
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let found = versions.chain(std::env::split_paths(&path)).map(|directory| directory.join(name)).find(|program| program.is_file());
+    if found.is_none() {
+        // Past the test harness, which hides the output of passing tests.
+        let _ = writeln!(std::io::stderr(), "SKIPPED: there is no {name}; on Debian: apt-get install {package}");
+    }
+    found
+}
+
+/// Without a rule the guest is denied and the log has the line; with it, the database counts two visits.
+async fn check_visits(path: &str, variable: &str, url: &str, address: &str) {
+    let node = Node::start().await;
+    let fields = format!("reuse: {{mode: serial}}, env: {{{variable}: \"{url}\"}}");
+    let get = async || raw::get(&node.http, "databases.localhost", path).await.expect("an answer");
+    node.apply(&app("databases", &fields)).expect(0);
+    assert_eq!(get().await.status, 502);
+    eventually("the line that allows it", || async {
+        node.shoal(&["logs", "databases"]).out.contains("egress: {allow: [\"tcp://").then_some(())
+    })
+    .await;
+    node.apply_with_permissions(&app("databases", &format!("{fields}, egress: {{allow: [\"tcp://{address}\"]}}"))).expect(0);
+    let first = eventually("the database to answer", || async { Some(get().await).filter(|answer| answer.status == 200) }).await;
+    assert_eq!([first.body, get().await.body], ["visit 1\n", "visit 2\n"]);
+}
+
+fn port(address: &str) -> &str {
+    address.rsplit(':').next().expect("an address has a port")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sqlx_reaches_postgresql() {
+    let Some(initdb) = find_program("initdb", "postgresql") else { return };
+    let directory = tempfile::tempdir().expect("a directory");
+    let command = |program: PathBuf| {
+        let mut command = Command::new(program);
+        if geteuid().is_root() {
+            std::os::unix::fs::chown(directory.path(), Some(NOBODY), Some(NOBODY)).expect("root may give a directory away");
+            command.uid(NOBODY).gid(NOBODY);
+        }
+        command.current_dir(directory.path()).args(["-D", "data"]).stdout(Stdio::null()).stderr(Stdio::null());
+        command
+    };
+    fs::write(directory.path().join("password"), "secret").expect("written");
+    let flags = ["--no-sync", "--username=postgres", "--auth=scram-sha-256", "--pwfile=password"];
+    assert!(command(initdb.clone()).args(flags).status().expect("initdb runs").success());
+    let address = free_address();
+    let mut postgres = command(initdb.with_file_name("postgres"));
+    let _server = Server(postgres.args(["-F", "-h", "127.0.0.1", "-p", port(&address), "-k", ""]).spawn().expect("postgres runs"));
+    check_visits("/postgres", "DATABASE_URL", &format!("postgres://postgres:secret@{address}/postgres"), &address).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn redis_rs_reaches_redis() {
+    let Some(program) = find_program("redis-server", "redis-server") else { return };
+    let address = free_address();
+    let mut redis = Command::new(program);
+    let _server = Server(
+        redis.args(["--bind", "127.0.0.1", "--port", port(&address), "--save", ""]).stdout(Stdio::null()).spawn().expect("redis runs"),
+    );
+    check_visits("/redis", "REDIS_URL", &format!("redis://{address}"), &address).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_tcp_rule_reaches_the_control_plane() {
+    let node = Node::start().await;
+    let api = node.api.trim_start_matches("http://");
+    node.apply(&app("sockets", &format!("egress: {{allow: [\"tcp://{api}\"]}}"))).expect(0);
+    for version in ["/", "/p3-"] {
+        let outcome = raw::get(&node.http, "sockets.localhost", &format!("{version}ping/{api}")).await.expect("an answer").body;
+        assert!(outcome.starts_with("error") && outcome.contains("Denied"), "{outcome}");
+    }
+}
