@@ -26,6 +26,8 @@ pub const REPORT_PATH: &str = "/node/v1/report";
 pub const STORE_WRITE_PATH: &str = "/node/v1/storage/write";
 /// A batch of reads from Stores.
 pub const STORE_READ_PATH: &str = "/node/v1/storage/read";
+/// A pull of messages for a component.
+pub const PULL_PATH: &str = "/node/v1/storage/pull";
 /// `POST`, JSON of [`crate::peer::RenewRequest`]; answers [`crate::peer::Certified`].
 pub const RENEW_PATH: &str = "/node/v1/renew";
 /// `GET`, followed by `/DIGEST`: the bytes of the artifact.
@@ -259,6 +261,12 @@ pub struct AssignedProgram {
     /// The names of its links to buckets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stores: Vec<Name>,
+    /// The names of its links to Queues.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub queues: Vec<Name>,
+    /// The messages that it consumes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trigger: Option<model::queue::MessageTrigger>,
     /// Read-only files.
     #[serde(default)]
     pub files: Vec<AssignedFile>,

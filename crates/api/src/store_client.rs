@@ -1,15 +1,17 @@
-//! The client of the stores, for workers and for the API of a server. Joins the calls of many callers into batches, and sends a batch again until a leader has it.
+//! The client of Stores and Queues, for workers and for the API of a server. Joins the calls of many callers into batches, and sends a batch again until a leader has it.
 //!
 //! There are no timers: while the lanes are busy, calls collect in the queue.
 
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
+use model::id::{ComponentId, Name, RevisionNumber};
 use storage::{
-    Entry, KeyValue, ListQuery, Page, StoreError, StoreFuture, check_key, check_writes,
+    Entry, KeyValue, ListQuery, Page, StoreError, StoreFuture, check_key,
     command::{Session, Write, Written},
     limits::{VALUE_BYTES_MAX, WRITES_MAX},
-    wire::{Read, ReadBatch, ReadResult, Target, WriteBatch},
+    queue::{NewMessage, TopicStats, Topics},
+    wire::{Change, Read, ReadBatch, ReadResult, Target, WriteAnswer, WriteBatch},
 };
 use tokio::{
     sync::{Mutex, Semaphore, mpsc, oneshot},
@@ -34,16 +36,28 @@ pub trait StoreTransport: Send + Sync + 'static {
 #[derive(Clone)]
 pub struct StoreClient {
     transport: Arc<dyn StoreTransport>,
-    writes: mpsc::Sender<Call<Vec<Write>, Vec<Written>>>,
+    writes: mpsc::Sender<Call<Change, Vec<Written>>>,
     reads: mpsc::Sender<Call<Read, ReadResult>>,
     watches: Arc<Semaphore>,
 }
 
-/// One bucket behind a [`StoreClient`].
-pub struct BucketClient {
+/// One bucket or topic behind a [`StoreClient`].
+pub struct TargetClient {
     client: StoreClient,
     target: Arc<Target>,
     session: Option<Session>,
+}
+
+/// A link of a component to a Queue.
+pub struct QueueLinkClient {
+    /// Sends its calls.
+    pub client: StoreClient,
+    /// The component.
+    pub component: ComponentId,
+    /// The revision of its app.
+    pub revision: RevisionNumber,
+    /// The name of the link.
+    pub name: Name,
 }
 
 struct Call<Q, A> {
@@ -73,16 +87,39 @@ impl StoreClient {
         (client, lanes)
     }
 
-    /// The bucket that `target` names.
-    pub fn bucket(&self, target: Target) -> BucketClient {
-        BucketClient { client: self.clone(), target: Arc::new(target), session: None }
+    /// The bucket or topic that `target` names.
+    pub fn target(&self, target: Target) -> TargetClient {
+        TargetClient { client: self.clone(), target: Arc::new(target), session: None }
     }
 }
 
-impl BucketClient {
+impl TargetClient {
     /// For one write that its caller may repeat at any server: it is applied once for each `id`.
     pub fn idempotent(self, id: [u8; 16]) -> Self {
         Self { session: Some(Session { id, sequence: 1 }), ..self }
+    }
+
+    /// Applies `change` at most once.
+    ///
+    /// # Errors
+    /// It was refused, or no leader answered in time.
+    pub async fn change(&self, change: Change) -> Result<Vec<Written>, StoreError> {
+        change.check()?;
+        let Some(session) = self.session else { return self.call(&self.client.writes, change).await };
+        let batch = WriteBatch { session, requests: vec![(self.target.clone(), change)] };
+        let results = write_batch(&*self.client.transport, &batch, Instant::now() + STORE_CALL_MAX).await?;
+        results.into_iter().next().unwrap_or_else(|| Err(mismatch()))
+    }
+
+    /// The id of the message, and whether its idempotency key was known.
+    ///
+    /// # Errors
+    /// As [`Self::change`].
+    pub async fn publish(&self, message: NewMessage) -> Result<(u64, bool), StoreError> {
+        match self.change(Change::Publish(message)).await?[..] {
+            [Written::Published { id, duplicate }] => Ok((id, duplicate)),
+            _ => Err(mismatch()),
+        }
     }
 
     async fn call<Q, A>(&self, queue: &mpsc::Sender<Call<Q, A>>, request: Q) -> Result<A, StoreError> {
@@ -100,18 +137,18 @@ impl BucketClient {
         };
         let wait = wait.min(STORE_WATCH_ATTEMPT_MAX);
         let batch = ReadBatch { requests: vec![(self.target.clone(), Read::List { query, wait_ms: wait.as_millis() as u64 })] };
-        let results = retry(Instant::now() + STORE_CALL_MAX, wait, || self.client.transport.read(&batch)).await.map_err(of_read)?;
+        let (results, _) = retry(Instant::now() + STORE_CALL_MAX, wait, || self.client.transport.read(&batch)).await.map_err(of_read)?;
         results.into_iter().next().unwrap_or_else(|| Err(mismatch()))
     }
 }
 
-impl KeyValue for BucketClient {
+impl KeyValue for TargetClient {
     fn get(&self, key: String) -> StoreFuture<'_, Option<Entry>> {
         Box::pin(async move {
             check_key(&key)?;
             match self.call(&self.client.reads, Read::Get { key }).await.map_err(of_read)? {
                 ReadResult::Entry(entry) => Ok(entry),
-                ReadResult::Page(_) => Err(mismatch()),
+                _ => Err(mismatch()),
             }
         })
     }
@@ -131,23 +168,48 @@ impl KeyValue for BucketClient {
     }
 
     fn write(&self, writes: Vec<Write>) -> StoreFuture<'_, Vec<Written>> {
+        Box::pin(self.change(Change::Keys(writes)))
+    }
+}
+
+impl QueueLinkClient {
+    fn topic(&self, topic: Name) -> TargetClient {
+        self.client.target(Target::QueueLink { component: self.component.clone(), revision: self.revision, name: self.name.clone(), topic })
+    }
+}
+
+impl Topics for QueueLinkClient {
+    fn publish(&self, topic: Name, message: NewMessage) -> StoreFuture<'_, (u64, bool)> {
+        Box::pin(async move { self.topic(topic).publish(message).await })
+    }
+
+    fn stats(&self, topic: Name) -> StoreFuture<'_, TopicStats> {
         Box::pin(async move {
-            check_writes(&writes)?;
-            let Some(session) = self.session else { return self.call(&self.client.writes, writes).await };
-            let batch = WriteBatch { session, requests: vec![(self.target.clone(), writes)] };
-            let results = retry(Instant::now() + STORE_CALL_MAX, Duration::ZERO, || self.client.transport.write(&batch)).await?;
-            results.into_iter().next().unwrap_or_else(|| Err(mismatch()))
+            match self.topic(topic).call(&self.client.reads, Read::Stats).await.map_err(of_read)? {
+                ReadResult::Stats(stats) => Ok(stats),
+                _ => Err(mismatch()),
+            }
         })
     }
 }
 
-async fn write_lane(transport: &dyn StoreTransport, queue: &Queue<Vec<Write>, Vec<Written>>) {
+/// A request that is refused after a lost attempt may have been applied by that one: its link or its bucket may have gone in between.
+async fn write_batch(transport: &dyn StoreTransport, batch: &WriteBatch, deadline: Instant) -> WriteAnswer {
+    let (mut results, doubt) = retry(deadline, Duration::ZERO, || transport.write(batch)).await?;
+    for result in &mut results {
+        if let (Some(doubt), Err(StoreError::Denied(_) | StoreError::NotFound(_))) = (&doubt, &result) {
+            *result = Err(doubt.clone());
+        }
+    }
+    Ok(results)
+}
+
+async fn write_lane(transport: &dyn StoreTransport, queue: &Queue<Change, Vec<Written>>) {
     let mut session = Session { id: uuid::Uuid::now_v7().into_bytes(), sequence: 0 };
-    let size = |writes: &Vec<Write>| (writes.len().max(1), writes.iter().map(Write::bytes).sum());
-    while let Some(Collected { requests, answers, deadline }) = collect(queue, size).await {
+    while let Some(Collected { requests, answers, deadline }) = collect(queue, Change::size).await {
         session.sequence += 1;
         let batch = WriteBatch { session, requests };
-        match retry(deadline, Duration::ZERO, || transport.write(&batch)).await {
+        match write_batch(transport, &batch, deadline).await {
             Ok(results) => answers.into_iter().zip(results).for_each(|(answer, result)| drop(answer.send(result))),
             Err(error) => answers.into_iter().for_each(|answer| drop(answer.send(Err(error.clone())))),
         }
@@ -159,7 +221,7 @@ async fn read_lane(transport: &dyn StoreTransport, queue: &Queue<Read, ReadResul
         let mut batch = ReadBatch { requests };
         while !answers.is_empty() {
             match retry(deadline, Duration::ZERO, || transport.read(&batch)).await {
-                Ok(results) if (1..=answers.len()).contains(&results.len()) => {
+                Ok((results, _)) if (1..=answers.len()).contains(&results.len()) => {
                     batch.requests.drain(..results.len());
                     answers.drain(..results.len()).zip(results).for_each(|(answer, result)| drop(answer.send(result)));
                 }
@@ -206,13 +268,17 @@ async fn collect<Q, A>(queue: &Queue<Q, A>, size: impl Fn(&Q) -> (usize, usize))
 }
 
 /// Repeats `attempt` until `deadline` while no leader answers. An attempt may take `wait` longer than usual. Once an attempt may have been applied, only
-/// an answer ends the doubt.
-async fn retry<'a, A>(deadline: Instant, wait: Duration, attempt: impl Fn() -> StoreFuture<'a, A>) -> Result<A, StoreError> {
+/// an answer ends the doubt, which is returned with it.
+async fn retry<'a, A>(
+    deadline: Instant,
+    wait: Duration,
+    attempt: impl Fn() -> StoreFuture<'a, A>,
+) -> Result<(A, Option<StoreError>), StoreError> {
     let mut doubt = None;
     loop {
         let late = |_| StoreError::InDoubt("no majority of the servers answered in time".to_owned());
         let error = match timeout(STORE_ATTEMPT_MAX + wait, attempt()).await.map_err(late).flatten() {
-            Ok(answer) => return Ok(answer),
+            Ok(answer) => return Ok((answer, doubt)),
             Err(error) => error,
         };
         let is_transient = matches!(error, StoreError::Unavailable(_) | StoreError::InDoubt(_));
@@ -263,12 +329,12 @@ mod tests {
     }
 
     /// `errors` are in the order of their attempts.
-    fn bucket(mut errors: Vec<StoreError>) -> (BucketClient, Arc<Flaky>) {
+    fn bucket(mut errors: Vec<StoreError>) -> (TargetClient, Arc<Flaky>) {
         errors.reverse();
         let transport = Arc::new(Flaky { errors: errors.into(), ..Flaky::default() });
         let (client, lanes) = StoreClient::new(transport.clone());
         tokio::spawn(lanes);
-        (client.bucket(Target::Bucket(BucketId::parse("a/b", &Name::default_namespace()).unwrap())), transport)
+        (client.target(Target::Bucket(BucketId::parse("a/b", &Name::default_namespace()).unwrap())), transport)
     }
 
     #[tokio::test]

@@ -76,7 +76,7 @@ pub use links::LinkService;
 pub use mesh::{MeshBody, MeshService};
 pub use metrics::{GatewayStats, Metrics};
 pub use remote::{RemoteEndpoints, RemoteNode};
-pub use request::{Link, LocalRequest};
+pub use request::{DeliveryAttempt, Link, LocalRequest};
 pub use request_id::RequestId;
 pub use server::{Drained, Gateway};
 pub use table::{Endpoint, Instances, RouteRule, RoutingTable, TableBuilder, TableError};

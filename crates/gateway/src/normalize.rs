@@ -21,7 +21,7 @@ use crate::{
     limits::{HEADERS_MAX, URI_BYTES_MAX},
     mesh,
     refusal::{BadRequest, Refusal},
-    request::{HostAndPath, NormalizedRequest, ReceivedRequest},
+    request::{DeliveryAttempt, HostAndPath, NormalizedRequest, ReceivedRequest},
 };
 
 #[derive(Debug, Clone)]
@@ -75,6 +75,9 @@ pub(crate) fn normalize(parts: &mut Parts, facts: HeadFacts) -> Result<HostAndPa
     let host = normalize_host(parts)?;
     let path = check_target(parts)?;
     drop_ambiguous_names(&mut parts.headers);
+    if let Some(DeliveryAttempt(attempt)) = parts.extensions.get() {
+        parts.headers.insert("x-shoal-attempt", (*attempt).into());
+    }
     check_expect(&parts.headers)?;
     Ok(HostAndPath { host, path })
 }

@@ -92,3 +92,8 @@ pub struct Link {
     /// The length of the chain of component calls that led to this request, the current caller included.
     pub depth: u8,
 }
+
+/// Marks a request as the delivery of a message, with the number of its attempt. An extension of the request, which becomes the header
+/// `x-shoal-attempt`; neither a client nor a guest can set that.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DeliveryAttempt(pub u32);

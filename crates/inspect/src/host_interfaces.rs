@@ -129,8 +129,10 @@ pub fn incompatibilities(inspection: &Inspection, component: &Component, name: &
         missing = others;
         problems.push(imports_problem(&same, component, name));
     }
-    if !component.routes.is_empty() && !handles_http(inspection) {
-        problems.push(routes_problem(inspection, name));
+    let field =
+        [("routes", !component.routes.is_empty()), ("triggers", component.triggers.is_some())].into_iter().find(|(_, is_set)| *is_set);
+    if let Some((field, _)) = field.filter(|_| !handles_http(inspection)) {
+        problems.push(handler_problem(inspection, name, field));
     }
     problems.extend(reuse_problem(inspection, component, name));
     problems.extend(inspection.needs.unmet(component, name));
@@ -301,18 +303,19 @@ fn without_interface(Interface { package, name, .. }: &Interface<'_>) -> String 
     format!("build the component without `{package}/{name}`{instead}")
 }
 
-fn routes_problem(inspection: &Inspection, name: &Name) -> Problem {
-    let message = format!("component `{name}` has routes, but exports no `wasi:http/incoming-handler` or `wasi:http/handler`");
+/// `field` sends requests to a component that cannot take them.
+fn handler_problem(inspection: &Inspection, name: &Name, field: &str) -> Problem {
+    let message = format!("component `{name}` has {field}, but exports no `wasi:http/incoming-handler` or `wasi:http/handler`");
     let (label, help) = match inspection.handler {
         Handler::Command => (
             "a program that runs once (`wasi:cli/run`)".to_owned(),
-            "answer requests instead of running once (in Rust `#[wstd::http_server]`), or remove `routes`".to_owned(),
+            format!("answer requests instead of running once (in Rust `#[wstd::http_server]`), or remove `{field}`"),
         ),
         Handler::Http02 | Handler::Http03 | Handler::None => {
             let exports: Vec<String> = inspection.exports.iter().take(4).map(|export| format!("`{export}`")).collect();
             let label = if exports.is_empty() { "it exports nothing".to_owned() } else { format!("it exports {}", exports.join(", ")) };
-            (label, format!("export `wasi:http/incoming-handler@{WASI_02}` (in Rust `#[wstd::http_server]`), or remove `routes`"))
+            (label, format!("export `wasi:http/incoming-handler@{WASI_02}` (in Rust `#[wstd::http_server]`), or remove `{field}`"))
         }
     };
-    Problem::new("E0205", message).at(format!("spec.components.{name}.routes")).label(label).help(help)
+    Problem::new("E0205", message).at(format!("spec.components.{name}.{field}")).label(label).help(help)
 }

@@ -47,6 +47,20 @@ pub enum Permission {
         /// Writing includes reading.
         access: Access,
     },
+    /// Publish to a topic of a Queue.
+    Publish {
+        /// The Queue.
+        queue: Name,
+        /// The topic.
+        topic: Name,
+    },
+    /// Get the messages of a topic.
+    Consume {
+        /// The Queue.
+        queue: Name,
+        /// The topic.
+        topic: Name,
+    },
     /// Keep state in memory between requests.
     ReuseSandbox,
     /// Call an interface (without version) that the user's code imports, not only its language runtime.
@@ -73,6 +87,8 @@ impl fmt::Display for Permission {
             Self::Link(target) => write!(out, "reach the component {target}"),
             Self::Bucket { store, bucket, access: Access::Read } => write!(out, "read the bucket {store}/{bucket}"),
             Self::Bucket { store, bucket, access: Access::Write } => write!(out, "write the bucket {store}/{bucket}"),
+            Self::Publish { queue, topic } => write!(out, "publish to the topic {queue}/{topic}"),
+            Self::Consume { queue, topic } => write!(out, "consume the topic {queue}/{topic}"),
             Self::ReuseSandbox => out.write_str("keep a sandbox for several requests"),
             Self::CallInterface(interface) => write!(out, "call {interface}"),
         }
@@ -85,6 +101,11 @@ pub fn required(component: &Component, inspection: Option<&Inspection>) -> BTree
     let links = component.links.http.values().map(|link| Permission::Link(link.to.clone()));
     let buckets = component.links.store.values();
     let buckets = buckets.map(|link| Permission::Bucket { store: link.to.clone(), bucket: link.bucket.clone(), access: link.access });
+    let trigger = component.message_trigger();
+    let linked = component.links.queue.values().flat_map(|link| link.topics.iter().map(move |topic| (&link.to, topic)));
+    let published = linked.chain(trigger.and_then(|trigger| Some((&trigger.from, trigger.dead_letter.as_ref()?))));
+    let topics = published.map(|(queue, topic)| Permission::Publish { queue: queue.clone(), topic: topic.clone() });
+    let topics = topics.chain(trigger.map(|trigger| Permission::Consume { queue: trigger.from.clone(), topic: trigger.topic.clone() }));
     let shares = reuses_sandbox(component, inspection).then_some(Permission::ReuseSandbox);
     let calls = inspection.into_iter().flat_map(|inspection| {
         let own = inspection.imports.iter().filter(|import| import.kind == ExternKind::Instance && !inspection.is_runtime_import(import));
@@ -92,7 +113,7 @@ pub fn required(component: &Component, inspection: Option<&Inspection>) -> BTree
             .filter(|name| !UNRESTRICTED_INTERFACES.iter().any(|harmless| name.starts_with(harmless)))
             .map(Permission::CallInterface)
     });
-    reach.chain(links).chain(buckets).chain(shares).chain(calls).collect()
+    reach.chain(links).chain(buckets).chain(topics).chain(shares).chain(calls).collect()
 }
 
 /// Permissions of `after` that no permission of `before` covers.

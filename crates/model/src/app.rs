@@ -12,6 +12,7 @@ use crate::{
     links::Links,
     placement::Constraints,
     quantity::{Bytes, CpuMillis, Millis},
+    queue::{MessageTrigger, Triggers},
     scale::Scale,
 };
 pub use crate::{
@@ -102,6 +103,16 @@ pub struct Component {
     /// Where instances may run.
     #[serde(default, skip_serializing_if = "Constraints::is_any")]
     pub placement: Constraints,
+    /// What starts it beside requests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub triggers: Option<Triggers>,
+}
+
+impl Component {
+    /// The messages that it consumes.
+    pub fn message_trigger(&self) -> Option<&MessageTrigger> {
+        self.triggers.as_ref().map(|triggers| &triggers.messages)
+    }
 }
 
 /// Where a component's bytes come from.

@@ -21,6 +21,7 @@ pub mod path;
 pub mod placement;
 pub mod problem;
 pub mod quantity;
+pub mod queue;
 pub mod render;
 pub mod reuse;
 pub mod route;

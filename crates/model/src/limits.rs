@@ -101,11 +101,17 @@ pub const CEILING_ENTRIES_MAX: usize = 256;
 /// Most secret values of a component: each is an environment variable of every sandbox.
 pub const SECRETS_PER_COMPONENT_MAX: usize = 64;
 
-/// Buckets of all Stores. Each keeps up to 1 MiB of deleted keys for watches.
+/// Buckets of all Stores and topics of all Queues. A bucket keeps up to 1 MiB of deleted keys for watches.
 pub const BUCKETS_MAX: usize = 256;
 
-/// `maxBytes` of all buckets together: every server holds all data in memory.
+/// `maxBytes` of all buckets and topics together: every server holds all data in memory.
 pub const STORAGE_BYTES_MAX: crate::quantity::Bytes = crate::quantity::Bytes(1 << 30);
 
 /// The smallest `maxBytes`: room for a few keys. A smaller number has probably lost its unit.
 pub const BUCKET_BYTES_MIN: crate::quantity::Bytes = crate::quantity::Bytes(4 << 10);
+
+/// `maxInFlight` of a trigger. A worker names every message that it holds in each pull.
+pub const MESSAGES_IN_FLIGHT_MAX: u32 = 1_000;
+
+/// `retries` of a trigger: more than three days at the longest delay.
+pub const MESSAGE_RETRIES_MAX: u32 = 1_000;

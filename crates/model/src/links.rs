@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     id::{AppId, ComponentId, InvalidId, Name},
     kinds::shape::{Shape, record},
+    queue::{QUEUE_LINK, QueueLink},
     store::{STORE_LINK, StoreLink},
 };
 
@@ -23,15 +24,17 @@ record! {
         "store": Shape::Names(&Shape::Record(&STORE_LINK)) => optional store: BTreeMap<Name, StoreLink>,
         /// Another name for `store`.
         "wasi:keyvalue": Shape::Map(&Shape::Record(&STORE_LINK)); later() instead("write `store` in its place"),
-        /// Topics of a Queue, by the name the guest uses.
-        "shoal:messaging": Shape::Map(&Shape::Record(&MESSAGING_LINK)); later(),
+        /// Topics of a Queue, which the guest publishes to with `POST http://NAME.internal/TOPIC`.
+        "queue": Shape::Names(&Shape::Record(&QUEUE_LINK)) => optional queue: BTreeMap<Name, QueueLink>,
+        /// Another name for `queue`.
+        "shoal:messaging": Shape::Map(&Shape::Record(&QUEUE_LINK)); later() instead("write `queue` in its place"),
     }
 }
 
 impl Links {
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
-        self.http.is_empty() && self.store.is_empty()
+        self.http.is_empty() && self.store.is_empty() && self.queue.is_empty()
     }
 }
 
@@ -98,16 +101,6 @@ impl TryFrom<String> for LinkTarget {
 impl From<LinkTarget> for String {
     fn from(target: LinkTarget) -> Self {
         target.to_string()
-    }
-}
-
-record! {
-    /// Topics of a Queue.
-    pub MESSAGING_LINK "MessagingLink" {
-        /// The Queue.
-        "to": Shape::Text; required(),
-        /// The topics.
-        "topics": Shape::List(&Shape::Text); required(),
     }
 }
 

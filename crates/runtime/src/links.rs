@@ -1,11 +1,11 @@
 //! The interface between guests and the load balancer for calls to other components.
 
-use std::pin::Pin;
+use std::{collections::BTreeMap, pin::Pin};
 
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::combinators::{BoxBody, UnsyncBoxBody};
-use model::id::ComponentId;
+use model::id::{AppId, ComponentId, Name};
 
 /// A boxed error.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -30,4 +30,7 @@ pub trait LinkClient: Send + Sync {
 
     /// Whether `component` has instances.
     fn has_instances(&self, component: &ComponentId) -> bool;
+
+    /// The ready instances of each component of `app`, on all nodes.
+    fn instances_of(&self, app: &AppId) -> BTreeMap<Name, u32>;
 }

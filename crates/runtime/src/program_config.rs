@@ -44,6 +44,8 @@ pub struct ProgramConfig {
     pub links: BTreeMap<Name, ComponentId>,
     /// Linked buckets by link name.
     pub buckets: BTreeMap<Name, Arc<dyn KeyValue>>,
+    /// Linked Queues by link name.
+    pub queues: BTreeMap<Name, Arc<dyn storage::queue::Topics>>,
     /// Directory with the guest's files, mounted read-only as `/`.
     pub files: Option<PathBuf>,
     /// The metrics of the component.

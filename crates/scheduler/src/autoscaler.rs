@@ -15,6 +15,12 @@ const HEADROOM_DEVIATIONS: f64 = 1.5;
 /// twice as many requests wait after a sudden rise; with 0.1 a tenth more instances are started than needed.
 const QUEUE_SECONDS: f64 = 0.2;
 
+/// Seconds in which the lag of a topic is to be worked off. Nobody waits for a message as for a response.
+const LAG_SECONDS: f64 = 5.0;
+
+/// Share of a trigger's `maxInFlight` that is planned for, so that a saturated consumer grows.
+const TARGET_MESSAGE_SHARE: f64 = 0.8;
+
 /// Share of a node's processors that a component may use before it gets another node. Above it, requests delay each
 /// other noticeably.
 const TARGET_CPU_SHARE: f64 = 0.7;
@@ -58,6 +64,10 @@ pub struct LoadTotals {
     pub finished: f64,
     /// CPU pressure: 1 for each node whose processors this component could fill.
     pub pressure: f64,
+    /// Messages that are due for it, also those in flight.
+    pub lag: f64,
+    /// Messages that one instance handles at once.
+    pub message_slots: u32,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,6 +83,8 @@ pub enum ResizeReason {
     Concurrency { in_flight: u32 },
     /// Requests wait for an instance.
     Queue { waiting: u32 },
+    /// Messages wait in a topic.
+    Lag { messages: u32 },
     /// The processors of the nodes with instances are busy.
     Processors { percent: u32 },
     /// The load was lower for the whole stabilization window.
@@ -93,6 +105,7 @@ impl fmt::Display for ResizeReason {
         match self {
             Self::Concurrency { in_flight } => write!(f, "{in_flight} {} in flight", requests(*in_flight)),
             Self::Queue { waiting } => write!(f, "{waiting} {} waiting for an instance", requests(*waiting)),
+            Self::Lag { messages } => write!(f, "{messages} {} to handle", if *messages == 1 { "message" } else { "messages" }),
             Self::Processors { percent } => write!(f, "processors {percent} % busy"),
             Self::LessLoad { in_flight, held } => write!(f, "less load for {held}, {in_flight} {} in flight now", requests(*in_flight)),
             Self::Idle { idle } => write!(f, "no requests for {idle}"),
@@ -224,14 +237,29 @@ fn required_instances(scale: &AutoscalerConfig, now_size: u32, workers: u32, loa
     let by_slots = round_up((steady + backlog) / slots);
     let by_processors = round_up(load.pressure / TARGET_CPU_SHARE).min(workers);
     let nodes = now_size.min(workers).max(1);
-    let reason = if by_processors > by_slots {
+    let by_lag = instances_for_lag(load);
+    let reason = if by_lag > by_slots.max(by_processors) {
+        ResizeReason::Lag { messages: round_up(load.lag) }
+    } else if by_processors > by_slots {
         ResizeReason::Processors { percent: round_up(100.0 * load.pressure / f64::from(nodes)).min(100) }
     } else if backlog > steady {
         ResizeReason::Queue { waiting: round_up(load.waiting) }
     } else {
         ResizeReason::Concurrency { in_flight: round_up(in_flight) }
     };
-    (by_slots.max(by_processors).min(scale.max), reason)
+    (by_slots.max(by_processors).max(by_lag).min(scale.max), reason)
+}
+
+/// Instances that hold the messages in flight and work off the rest in time.
+fn instances_for_lag(load: &LoadTotals) -> u32 {
+    if load.lag <= 0.0 {
+        return 0;
+    }
+    // Little's law. While nothing has finished, a message is taken to need a second.
+    let service_seconds = if load.finished > 0.0 { load.in_flight_1s / load.finished } else { load.in_flight_1s.min(1.0) };
+    let in_flight = load.in_flight_1s.min(load.lag);
+    let backlog = (load.lag - in_flight) * (service_seconds / LAG_SECONDS).min(1.0);
+    round_up((in_flight + backlog) / (TARGET_MESSAGE_SHARE * f64::from(load.message_slots.max(1)))).max(1)
 }
 
 /// NaN becomes 0.

@@ -160,7 +160,7 @@ fn needs_current_members(path: &str) -> bool {
 }
 
 /// Waits until this server has applied everything that was acknowledged, including a revocation of the caller's token.
-async fn wait_for_current_state(replica: &Replica, caller: Option<Caller>) -> Result<(), ApiError> {
+pub(crate) async fn wait_for_current_state(replica: &Replica, caller: Option<Caller>) -> Result<(), ApiError> {
     wait_for_current_state_within(replica, caller, READ_BARRIER_MAX).await
 }
 

@@ -30,12 +30,14 @@ use crate::{
     load::LoadForwarder,
     metrics::Metrics,
     replica::Replica,
+    stores::member::StorageMember,
 };
 
 pub(crate) struct LeaderLoop {
     pub(crate) replica: Replica,
     pub(crate) live: Arc<LiveReports>,
     pub(crate) loads: Arc<LoadForwarder>,
+    pub(crate) storage: Arc<StorageMember>,
     pub(crate) metrics: Metrics,
 }
 
@@ -170,7 +172,9 @@ impl LeaderLoop {
         let state = self.replica.state();
         let mut observed = self.live.observed(&state, now);
         (observed.quiet, observed.mass_silence) = loop_state.quiet_nodes.in_state(&state, &observed.silent);
-        observed.sizes = loop_state.autoscaler.decide(&state, &observed, &self.loads.reports.totals(now), now);
+        let mut loads = self.loads.reports.totals(now);
+        self.storage.add_lag(&mut loads, now);
+        observed.sizes = loop_state.autoscaler.decide(&state, &observed, &loads, now);
         if wake == Wake::LoadChanged && observed.sizes.is_empty() {
             // Load without a new size changes nothing, and busy nodes report it four times a second.
             return due;

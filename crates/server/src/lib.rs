@@ -198,8 +198,13 @@ async fn run_tasks(context: &Arc<ServerContext>, writes: mpsc::Receiver<batch::Q
     let replica = &context.replica;
     let data = &context.settings.data;
     tasks.spawn(context.batch_writer().run(writes));
-    let leader_loop =
-        LeaderLoop { replica: replica.clone(), live: context.live.clone(), loads: context.loads.clone(), metrics: context.metrics.clone() };
+    let leader_loop = LeaderLoop {
+        replica: replica.clone(),
+        live: context.live.clone(),
+        loads: context.loads.clone(),
+        storage: context.stores.member.clone(),
+        metrics: context.metrics.clone(),
+    };
     tasks.spawn(leader_loop.run());
     tasks.spawn(context.endpoints.clone().run());
     tasks.spawn(context.loads.clone().run());
@@ -250,8 +255,8 @@ async fn start(
     let artifacts = Arc::new(ArtifactReplicator::new(store, replica.clone(), peers.clone()));
     let membership = MembershipController::new(replica.clone(), live.clone(), peers.clone(), artifacts.clone(), metrics.clone());
     let (writes, waiting) = mpsc::channel(WRITES_WAITING_MAX);
-    let member = Arc::new(StorageMember::new(replica.clone(), peers.clone()));
-    let stores = Arc::new(StoreService { member, apps: apps.clone(), metrics: metrics.clone() });
+    let member = Arc::new(StorageMember::new(replica.clone(), peers.clone(), apps.clone()));
+    let stores = Arc::new(StoreService { member, metrics: metrics.clone() });
     let (store_client, lanes) = StoreClient::new(stores.clone());
     // Ends with the last client. If it fails, calls fail with it.
     tokio::spawn(lanes);

@@ -258,3 +258,6 @@ pub const STORAGE_BARRIER_MAX: Duration = Duration::from_secs(1);
 
 /// How long a server that left the storage group is not added again: its removal from the control plane follows.
 pub const STORAGE_REMOVAL_HOLD: Duration = Duration::from_secs(30);
+
+/// How often a waiting pull looks for messages whose delay or lease has ended.
+pub const DELAYED_CHECK_EVERY: Duration = Duration::from_millis(200);

@@ -58,7 +58,7 @@ impl Metrics {
         registry.register("writes_refused", "Changes that were rejected and not written", self.writes_refused.clone());
         registry.register("store_reads", "Reads and lists of Stores that this server answered", self.store_reads.clone());
         registry.register("store_writes", "Writes to Stores through this server", self.store_writes.clone());
-        let help = "Requests to write to a Store that were refused, for example by a condition or a full bucket";
+        let help = "Requests to write to a Store or a Queue that were refused, for example by a condition or a full bucket or topic";
         registry.register("store_writes_refused", help, self.store_writes_refused.clone());
         let mut page = String::new();
         text::encode_registry(&mut page, &registry).expect("a String takes any text");

@@ -42,6 +42,8 @@ pub(crate) enum Lane {
     Storage(consensus::TrafficClass),
     /// Writes for the leader of the storage group.
     StoreWrites,
+    /// Pulls of messages, which wait at that leader.
+    Pulls,
 }
 
 #[derive(Debug)]

@@ -16,7 +16,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{MethodRouter, delete, get, head, post, put},
 };
-use control::admission::principal::KEYS_PATH;
+use control::admission::principal::{KEYS_PATH, MESSAGES_PATH};
 use http_body_util::Limited;
 use tower::ServiceExt;
 use transport::Caller;
@@ -29,7 +29,7 @@ use crate::{
     extract::JsonResponse,
     forward,
     handlers::{
-        apply, apps, artifacts, authority, cluster, events, health, join, logs, members, metrics, node, nodes, peer, snapshot,
+        apply, apps, artifacts, authority, cluster, events, health, join, logs, members, metrics, node, nodes, peer, queues, snapshot,
         storage_protocol, stores, tokens, top, values, watch, why,
     },
     listener::limits::ANONYMOUS_BODY_BYTES_MAX,
@@ -74,6 +74,7 @@ pub(crate) fn public_endpoints() -> Vec<Endpoint> {
     endpoints.extend(member_endpoints());
     endpoints.extend(value_endpoints());
     endpoints.extend(store_endpoints());
+    endpoints.extend(queue_endpoints());
     endpoints
 }
 
@@ -264,10 +265,35 @@ fn store_endpoints() -> Vec<Endpoint> {
     ]
 }
 
+fn queue_endpoints() -> Vec<Endpoint> {
+    const QUEUE: &str = "/v1/namespaces/{namespace}/queues/{name}";
+    const RETRY: &str = "/v1/namespaces/{namespace}/queues/{name}/topics/{topic}/messages/retry";
+    vec![
+        Endpoint::new(Method::GET, "/v1/queues", "List queues with the lag of their consumers", get(queues::list))
+            .query(shape::<apps::Selection>())
+            .response(Content::List(shape::<v1::QueueView>())),
+        Endpoint::new(Method::GET, QUEUE, "Read a queue", get(queues::read)).response(Content::Json(shape::<v1::QueueView>())),
+        Endpoint::new(Method::DELETE, QUEUE, "Delete a queue", delete(queues::delete))
+            .query(shape::<v1::DeleteStoreQuery>())
+            .response(Content::Json(shape::<v1::WriteAnswer>())),
+        Endpoint::new(Method::GET, MESSAGES_PATH, "List the messages of a topic, which stay in it", get(queues::peek))
+            .query(shape::<v1::MessageQuery>())
+            .response(Content::Json(shape::<v1::MessageList>())),
+        Endpoint::new(Method::POST, MESSAGES_PATH, "Publish a message", post(queues::publish))
+            .request(Content::Json(shape::<v1::PublishRequest>()))
+            .response(Content::Json(shape::<v1::PublishAnswer>())),
+        Endpoint::new(Method::DELETE, MESSAGES_PATH, "Delete all messages of a topic", delete(queues::purge))
+            .response(Content::Json(shape::<v1::MessageCount>())),
+        Endpoint::new(Method::POST, RETRY, "Give dead letters back to the consumers that failed on them", post(queues::retry))
+            .request(Content::Json(shape::<v1::RetryRequest>()))
+            .response(Content::Json(shape::<v1::MessageCount>())),
+    ]
+}
+
 fn peer_endpoints() -> Vec<Endpoint> {
     use api::peer::{
         ARTIFACTS_PATH, CLUSTER_KEY_PATH, JOIN_PATH, LOADS_PATH, MEMBER_PATH, RENEW_PATH, REPORT_PATH, STORAGE_CONSENSUS_PATH,
-        STORAGE_PROPOSE_PATH, STORAGE_REMOVE_PATH,
+        STORAGE_PROPOSE_PATH, STORAGE_PULL_PATH, STORAGE_REMOVE_PATH,
     };
     const ARTIFACT: &str = "/peer/v1/artifacts/{digest}";
     debug_assert!(ARTIFACT.starts_with(ARTIFACTS_PATH));
@@ -280,6 +306,7 @@ fn peer_endpoints() -> Vec<Endpoint> {
         Endpoint::new(Method::POST, STORAGE_CONSENSUS_PATH, "A message of the storage group", post(storage_protocol::consensus))
             .request(Content::Bytes),
         Endpoint::new(Method::POST, STORAGE_PROPOSE_PATH, "A forwarded batch of writes", post(storage_protocol::propose)),
+        Endpoint::new(Method::POST, STORAGE_PULL_PATH, "A forwarded pull of messages", post(storage_protocol::pull_as_leader)),
         Endpoint::new(Method::POST, STORAGE_REMOVE_PATH, "Remove a server from the storage group", post(storage_protocol::remove)),
         Endpoint::new(Method::GET, CLUSTER_KEY_PATH, "The cluster key", get(peer::cluster_key)),
         Endpoint::new(Method::POST, REPORT_PATH, "A forwarded worker report", post(peer::report)),
@@ -296,7 +323,7 @@ fn node_endpoints() -> Vec<Endpoint> {
     use api::{
         endpoints::ENDPOINTS_PATH,
         load::LOAD_PATH,
-        node::{ASSIGNMENTS_PATH, RENEW_PATH, REPORT_PATH, STORE_READ_PATH, STORE_WRITE_PATH},
+        node::{ASSIGNMENTS_PATH, PULL_PATH, RENEW_PATH, REPORT_PATH, STORE_READ_PATH, STORE_WRITE_PATH},
     };
     vec![
         Endpoint::new(Method::GET, ASSIGNMENTS_PATH, "The assignment, and each newer one", get(node::assignments)),
@@ -305,6 +332,7 @@ fn node_endpoints() -> Vec<Endpoint> {
         Endpoint::new(Method::POST, LOAD_PATH, "The load of components on the node", post(node::load)),
         Endpoint::new(Method::POST, RENEW_PATH, "Renew a certificate with the same key", post(node::renew)),
         Endpoint::new(Method::POST, STORE_WRITE_PATH, "A batch of writes to stores", post(storage_protocol::write)),
+        Endpoint::new(Method::POST, PULL_PATH, "A pull of messages", post(storage_protocol::pull)),
         Endpoint::new(Method::POST, STORE_READ_PATH, "A batch of reads from stores", post(storage_protocol::read)),
         Endpoint::new(Method::GET, "/node/v1/artifacts/{digest}", "An artifact's bytes", get(artifacts::send_to_worker)),
     ]

@@ -2,14 +2,15 @@
 
 use model::{
     id::{Index, Name, NodeId, ObjectId, TokenId},
+    queue::TopicId,
     store::BucketId,
 };
 
 use crate::{
     command::NodeRole,
     record::{
-        ApiTokenRecord, AuditEntry, BucketRecord, ClusterRecord, ConfigRecord, JoinTokenRecord, NamespaceRecord, NodeRecord, SecretRecord,
-        StorageGroup, StoreRecord,
+        ApiTokenRecord, AuditEntry, BucketRecord, ClusterRecord, ConfigRecord, JoinTokenRecord, NamespaceRecord, NodeRecord, QueueRecord,
+        SecretRecord, StorageGroup, StoreRecord, TopicRecord,
     },
     state::State,
     watch_cache::{Compacted, ObjectChange},
@@ -85,7 +86,24 @@ impl State {
         self.store(&id.store)?.buckets.get(&id.bucket)
     }
 
-    /// `None` until the first Store exists.
+    /// Ordered by namespace and name.
+    pub fn queues(&self) -> impl Iterator<Item = &QueueRecord> {
+        self.queues.values()
+    }
+
+    pub fn queue(&self, id: &ObjectId) -> Option<&QueueRecord> {
+        self.queues.get(id)
+    }
+
+    pub fn topic(&self, id: &TopicId) -> Option<&TopicRecord> {
+        self.queue(&id.queue)?.topics.get(&id.topic)
+    }
+
+    pub fn has_stores_or_queues(&self) -> bool {
+        self.stores().next().is_some() || self.queues().next().is_some()
+    }
+
+    /// `None` until the first Store or Queue exists.
     pub fn storage_group(&self) -> Option<StorageGroup> {
         self.storage_group
     }

@@ -77,6 +77,8 @@ pub enum EventKind {
     NodeBack,
     StoreChanged,
     StoreDeleted,
+    QueueChanged,
+    QueueDeleted,
 }
 
 impl EventKind {
@@ -122,6 +124,8 @@ impl EventKind {
             Self::NodeBack => "NodeBack",
             Self::StoreChanged => "StoreChanged",
             Self::StoreDeleted => "StoreDeleted",
+            Self::QueueChanged => "QueueChanged",
+            Self::QueueDeleted => "QueueDeleted",
         }
     }
 }

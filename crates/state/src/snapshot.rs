@@ -19,7 +19,7 @@ use crate::{
     limits::{AUDIT_MAX, EVENTS_MAX},
     record::{
         ApiTokenRecord, AppRecord, AuditEntry, AuditOutcome, Authorities, ClusterRecord, ConfigRecord, IdempotencyRecord, JoinTokenRecord,
-        NamespaceRecord, NodeRecord, Placement, Revision, SecretRecord, StorageGroup, StoreRecord, Unserved,
+        NamespaceRecord, NodeRecord, Placement, QueueRecord, Revision, SecretRecord, StorageGroup, StoreRecord, Unserved,
     },
     ring_buffer::RingBuffer,
     set_hash::SetMember,
@@ -99,8 +99,9 @@ enum RecordV1<'a> {
     /// Only of cordoned or drained nodes.
     Availability(NodeId, Availability),
     Store(Cow<'a, StoreRecord>),
-    /// Only once a Store has existed.
+    /// Only once a Store or a Queue has existed.
     StorageGroup(StorageGroup),
+    Queue(Cow<'a, QueueRecord>),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -167,7 +168,8 @@ impl State {
         let availability = unavailable.map(|row| RecordV1::Availability(row.id, row.availability));
         let stores =
             self.stores.values().map(|row| RecordV1::Store(Cow::Borrowed(row))).chain(self.storage_group.map(RecordV1::StorageGroup));
-        attestations.chain(authorities).chain(limits).chain(unserved).chain(scales).chain(availability).chain(stores)
+        let queues = self.queues.values().map(|row| RecordV1::Queue(Cow::Borrowed(row)));
+        attestations.chain(authorities).chain(limits).chain(unserved).chain(scales).chain(availability).chain(stores).chain(queues)
     }
 
     fn rotated_authorities(&self) -> impl Iterator<Item = &Authorities> {
@@ -296,6 +298,7 @@ impl SnapshotRestore {
             RecordV1::Secret(row) => load(&mut state.secrets, row),
             RecordV1::Namespace(row) => load(&mut state.namespaces, row),
             RecordV1::Store(row) => load(&mut state.stores, row),
+            RecordV1::Queue(row) => load(&mut state.queues, row),
             RecordV1::StorageGroup(group) => state.storage_group.replace(group).is_some(),
             RecordV1::Event(event) => {
                 state.events.load(event.sequence, event.into_owned());
@@ -425,6 +428,7 @@ fn rank(record: &RecordV1<'_>) -> u8 {
         RecordV1::Availability(..) => 19,
         RecordV1::Store(_) => 20,
         RecordV1::StorageGroup(_) => 21,
+        RecordV1::Queue(_) => 22,
         RecordV1::End(_) => u8::MAX,
     }
 }

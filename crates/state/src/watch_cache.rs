@@ -24,11 +24,12 @@ pub enum ObjectKey {
     Secret(ObjectId),
     Namespace(Name),
     Store(ObjectId),
+    Queue(ObjectId),
 }
 
 /// All object kinds, as manifests and listings name them.
-pub const OBJECT_KINDS: [&str; 11] =
-    ["Cluster", "Node", "JoinToken", "ApiToken", "App", "Revision", "Instance", "Config", "Secret", "Namespace", "Store"];
+pub const OBJECT_KINDS: [&str; 12] =
+    ["Cluster", "Node", "JoinToken", "ApiToken", "App", "Revision", "Instance", "Config", "Secret", "Namespace", "Store", "Queue"];
 
 impl ObjectKey {
     /// The kind, as manifests and listings name it.
@@ -45,6 +46,7 @@ impl ObjectKey {
             Self::Secret(_) => "Secret",
             Self::Namespace(_) => "Namespace",
             Self::Store(_) => "Store",
+            Self::Queue(_) => "Queue",
         }
     }
 }
@@ -59,7 +61,7 @@ impl fmt::Display for ObjectKey {
             Self::App(id) => id.fmt(out),
             Self::Revision(app, number) => write!(out, "{app} {number}"),
             Self::Placement(_, instance) => instance.fmt(out),
-            Self::Config(id) | Self::Secret(id) | Self::Store(id) => id.fmt(out),
+            Self::Config(id) | Self::Secret(id) | Self::Store(id) | Self::Queue(id) => id.fmt(out),
             Self::Namespace(name) => name.fmt(out),
         }
     }

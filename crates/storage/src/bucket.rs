@@ -245,6 +245,7 @@ fn entry_bytes(key: &str, entry: &Entry) -> u64 {
     (key.len() + entry.value.len()) as u64 + ENTRY_OVERHEAD_BYTES
 }
 
+/// Part of the format.
 fn checksum(key: &str, entry: &Entry) -> u64 {
     let head = [entry.version, entry.expires_at.map_or(0, |at| at.0)].map(u64::to_le_bytes);
     let of_key = crc32c::crc32c_append(crc32c::crc32c(head.as_flattened()), key.as_bytes());

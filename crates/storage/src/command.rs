@@ -1,19 +1,25 @@
 //! Commands of the storage log and their outcomes. Both are stored for ever: variants are only appended, fields never change, and tests compare golden bytes.
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 use bytes::Bytes;
 use model::id::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::queue::{NewMessage, Settlement};
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Applies the requests of a client once. `at` is the time of the leader.
     Batch { at: Timestamp, batch: Batch },
-    /// Removes entries whose time to live has ended at `at`.
+    /// Removes keys and messages whose time has ended at `at`.
     Expire { at: Timestamp },
     /// Removes a bucket that its Store no longer has.
     DropBucket { bucket: u64 },
+    /// Removes a topic that its Queue no longer has.
+    DropTopic { topic: u64 },
+    /// Sets the limits and the consumers of a topic, unless it has those of a later state of the control plane than `as_of`.
+    ConfigureTopic { topic: TopicSettings, consumers: BTreeSet<String>, as_of: u64 },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +40,40 @@ pub struct Session {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
     /// Applies all writes or none.
-    Write { bucket: BucketSettings, writes: Vec<Write> },
+    Write {
+        bucket: BucketSettings,
+        writes: Vec<Write>,
+    },
+    Publish {
+        topic: TopicSettings,
+        message: NewMessage,
+    },
+    /// Ends one delivery of the message `id` to `consumer`.
+    Settle {
+        topic: u64,
+        consumer: String,
+        id: u64,
+        settlement: Settlement,
+        dead_letter: Option<TopicSettings>,
+    },
+    /// Gives dead letters back to the consumers that failed on them.
+    Redrive {
+        topic: u64,
+        ids: Vec<u64>,
+    },
+    /// Deletes every message.
+    Purge {
+        topic: u64,
+    },
+}
+
+/// A topic as its Queue declared it when the operation was proposed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicSettings {
+    /// Never used for another topic or bucket.
+    pub id: u64,
+    pub retention_ms: Option<u64>,
+    pub max_bytes: u64,
 }
 
 /// A bucket as its Store declared it when the write was proposed.
@@ -92,10 +131,28 @@ pub enum Outcome {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Written {
-    Set { version: u64, created: bool },
-    Deleted { existed: bool },
-    Added { version: u64, sum: i64 },
-    Cleared { keys: u64 },
+    Set {
+        version: u64,
+        created: bool,
+    },
+    Deleted {
+        existed: bool,
+    },
+    Added {
+        version: u64,
+        sum: i64,
+    },
+    Cleared {
+        keys: u64,
+    },
+    Published {
+        id: u64,
+        duplicate: bool,
+    },
+    /// Settled, given back or deleted.
+    Messages {
+        count: u64,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,6 +167,26 @@ pub enum Refusal {
     },
     NotANumber,
     Overflow,
+    /// The bucket or topic was dropped after a server had looked it up.
+    Deleted,
+    TopicFull {
+        needed_bytes: u64,
+        max_bytes: u64,
+    },
+}
+
+impl Command {
+    /// Whether it deletes the whole content of a bucket or a topic.
+    pub fn frees_many(&self) -> bool {
+        let clears = |(_, operation): &(u32, Operation)| match operation {
+            Operation::Write { writes, .. } => writes.contains(&Write::Clear),
+            other => matches!(other, Operation::Purge { .. }),
+        };
+        match self {
+            Self::Batch { batch, .. } => batch.operations.iter().any(clears),
+            other => matches!(other, Self::DropBucket { .. } | Self::DropTopic { .. }),
+        }
+    }
 }
 
 impl Write {

@@ -1,4 +1,4 @@
-//! Why a call to a bucket failed, with its error code, HTTP status and remedy.
+//! Why a call to a bucket or a topic failed, with its error code, HTTP status and remedy.
 
 use http::StatusCode;
 use model::quantity::Bytes;
@@ -9,7 +9,7 @@ use crate::{command::Refusal, limits::ENTRY_OVERHEAD_BYTES};
 /// Sent between nodes: variants are only appended. Nothing was written, except after [`StoreError::InDoubt`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum StoreError {
-    /// The Store or the bucket does not exist.
+    /// The bucket or the topic does not exist.
     #[error("{0}")]
     NotFound(String),
     /// The link does not allow it.
@@ -35,12 +35,12 @@ pub enum StoreError {
 impl StoreError {
     pub fn code(&self) -> &'static str {
         match self {
-            Self::NotFound(_) => "E0402",
+            Self::NotFound(_) | Self::Refused(Refusal::Deleted) => "E0402",
             Self::Denied(_) => "E0421",
             Self::Invalid(_) | Self::Refused(Refusal::NotANumber | Refusal::Overflow) => "E0408",
             Self::TooLarge(_) => "E0409",
             Self::Refused(Refusal::ConditionFailed { .. }) => "E0403",
-            Self::Refused(Refusal::BucketFull { .. }) => "E0432",
+            Self::Refused(Refusal::BucketFull { .. } | Refusal::TopicFull { .. }) => "E0432",
             Self::Compacted(_) => "E0428",
             Self::DiskFull => "E0406",
             Self::Unavailable(_) => "E0422",
@@ -50,13 +50,13 @@ impl StoreError {
 
     pub fn status(&self) -> StatusCode {
         match self {
-            Self::NotFound(_) => StatusCode::NOT_FOUND,
+            Self::NotFound(_) | Self::Refused(Refusal::Deleted) => StatusCode::NOT_FOUND,
             Self::Denied(_) => StatusCode::FORBIDDEN,
             Self::Invalid(_) => StatusCode::BAD_REQUEST,
             Self::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
             Self::Refused(Refusal::NotANumber | Refusal::Overflow) => StatusCode::CONFLICT,
             Self::Refused(Refusal::ConditionFailed { .. }) => StatusCode::PRECONDITION_FAILED,
-            Self::Refused(Refusal::BucketFull { .. }) | Self::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
+            Self::Refused(Refusal::BucketFull { .. } | Refusal::TopicFull { .. }) | Self::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
             Self::Compacted(_) => StatusCode::GONE,
             Self::Unavailable(_) | Self::InDoubt(_) => StatusCode::SERVICE_UNAVAILABLE,
         }
@@ -64,9 +64,12 @@ impl StoreError {
 
     pub fn help(&self) -> String {
         let help = match self {
-            Self::NotFound(_) => "`shoal store ls` lists the stores and their buckets",
+            Self::NotFound(_) | Self::Refused(Refusal::Deleted) => "`shoal store ls` lists the buckets, `shoal queue ls` the topics",
+            Self::Refused(Refusal::TopicFull { .. }) => {
+                "wait for its consumers, or raise `maxBytes` of the topic; `shoal queue ls` shows their lag"
+            }
             Self::Denied(_) | Self::Invalid(_) => "",
-            Self::TooLarge(_) => "split the data over several keys",
+            Self::TooLarge(_) => "split the data into several parts",
             Self::Refused(Refusal::NotANumber | Refusal::Overflow) => "set the key to a whole number in decimal digits, or delete it",
             Self::Refused(Refusal::ConditionFailed { .. }) => "read the key again, and write with its current version",
             Self::Refused(Refusal::BucketFull { .. }) => {
@@ -76,8 +79,8 @@ impl StoreError {
             }
             Self::Compacted(_) => "list the keys again without `since`, and watch from the `revision` of the first page",
             Self::DiskFull => "free disk space under the data directory; nothing was changed",
-            Self::Unavailable(_) => "try again in a moment; stores need a majority of the servers: `shoal member list`",
-            Self::InDoubt(_) => "read the key to see whether it was",
+            Self::Unavailable(_) => "try again in a moment; stores and queues need a majority of the servers: `shoal member list`",
+            Self::InDoubt(_) => "read the key to see whether it was; publish a message again with the same Idempotency-Key",
         };
         help.to_owned()
     }
@@ -90,6 +93,10 @@ fn refusal_text(refusal: &Refusal) -> String {
         Refusal::BucketFull { needed_bytes, max_bytes } => {
             format!("the bucket is full: it would hold {needed_bytes} bytes, and its `maxBytes` is {}", Bytes(*max_bytes))
         }
+        Refusal::TopicFull { needed_bytes, max_bytes } => {
+            format!("the topic is full: it would hold {needed_bytes} bytes, and its `maxBytes` is {}", Bytes(*max_bytes))
+        }
+        Refusal::Deleted => "the bucket or topic was deleted".to_owned(),
         Refusal::NotANumber => "the value is not a whole number".to_owned(),
         Refusal::Overflow => "the sum does not fit into a signed number of 64 bits".to_owned(),
     }

@@ -1,11 +1,12 @@
-//! The data of Stores: the replicated state machine of all buckets, and the interface through which a bucket is used.
+//! The data of Stores and Queues: the replicated state machine of all buckets and topics, and the interfaces through which they are used.
 //!
-//! Must be deterministic: no I/O and no clock. Start with [`KeyValue`] for what callers see, [`command`] for what the log
-//! holds, and [`Storage`] for the state. [`http`] is the HTTP form of a bucket, [`wire`] the messages between nodes.
+//! Must be deterministic: no I/O and no clock. Start with [`KeyValue`] and [`queue::Topics`] for what callers see, [`command`] for what the log
+//! holds, and [`Storage`] for the state. [`http`] has the HTTP forms, [`wire`] the messages between nodes.
 
 pub mod command;
 pub mod http;
 pub mod limits;
+pub mod queue;
 pub mod wire;
 
 mod bucket;

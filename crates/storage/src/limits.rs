@@ -29,7 +29,7 @@ pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// Bytes of answers after which a server leaves the remaining reads of a batch for the next message.
 pub const ANSWER_BYTES: usize = 1 << 20;
 
-/// Bytes that an entry counts beside its key and value: the memory of its three indexes. Part of the format.
+/// Bytes that a key or a message counts beside its data: the memory of its indexes. Part of the format.
 pub const ENTRY_OVERHEAD_BYTES: u64 = 384;
 
 /// Bytes of deleted keys that a bucket keeps for watches: about 2,500 short ones. Part of the format.
@@ -41,5 +41,41 @@ pub const EXPIRED_PER_COMMAND_MAX: usize = 1_000;
 /// Bytes of answers kept for batches that are sent again: 50,000 single writes, ten seconds at full load, while a client retries for five. Part of the format.
 pub const SESSION_BYTES_MAX: u64 = 16 << 20;
 
-/// After a recovery, versions continue at the next multiple of this, so that none of the lost ones is used again.
+/// After a recovery, versions and message ids continue at least this much higher, so that none of the lost ones is used again.
 pub const RECOVERY_STEP: u64 = 1_000_000_000_000;
+
+/// Bytes of the body of a message. Larger data belongs into a Store.
+pub const BODY_BYTES_MAX: usize = 256 << 10;
+
+/// Bytes of the names and values of the headers that a message keeps.
+pub const HEADER_BYTES_MAX: usize = 4 << 10;
+
+/// Bytes of the reason in a dead letter: a status and the start of a body.
+pub const REASON_BYTES_MAX: usize = 256;
+
+/// Longest delay of a message: a year.
+pub const DELAY_MAX: Duration = Duration::from_secs(365 * 86_400);
+
+/// How long a topic drops messages with a known `Idempotency-Key`, in milliseconds. Part of the format.
+pub const DEDUPLICATION_MS: u64 = 120_000;
+
+/// A topic remembers 1,024 idempotency keys, and one more for this many bytes of its `maxBytes`: the memory of a key. Part of the format.
+pub const DEDUPLICATION_KEY_BYTES: u64 = 256;
+
+/// Milliseconds until a message is delivered again whose dead-letter topic is full. Part of the format.
+pub const DEAD_LETTER_FULL_DELAY_MS: u64 = 60_000;
+
+/// Longest pause between two attempts of a message, unless its consumer asks for more.
+pub const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
+
+/// Longest pause that a consumer can ask for with `Retry-After`.
+pub const RETRY_AFTER_MAX: Duration = Duration::from_secs(86_400);
+
+/// How long a pull waits for messages. A worker pulls at least this often, which renews its leases.
+pub const PULL_WAIT: Duration = Duration::from_secs(1);
+
+/// How long a worker keeps its messages without a pull: it may miss two.
+pub const LEASE_MS: u64 = 4_000;
+
+/// Messages that one worker holds for one component. Each pull names them all.
+pub const LEASED_MAX: usize = 4_096;

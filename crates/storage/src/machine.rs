@@ -1,9 +1,9 @@
-//! [`Storage`]: the state of all buckets, which only commands change.
+//! [`Storage`]: the state of all buckets and topics, which only commands change.
 
 use std::fmt;
 
 use model::id::Timestamp;
-use rpds::RedBlackTreeMapSync;
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use sha2::{Digest as _, Sha256};
 
 use crate::{
@@ -12,6 +12,7 @@ use crate::{
     error::StoreError,
     keyvalue::{Entry, ListQuery, Page},
     limits::{EXPIRED_PER_COMMAND_MAX, RECOVERY_STEP},
+    queue::topic::Topic,
     sessions::Sessions,
 };
 
@@ -20,10 +21,13 @@ use crate::{
 pub struct Storage {
     /// The last version that was given out.
     pub(crate) revision: u64,
-    /// The revision at the last recovery. Watches from before it may have seen writes that were lost.
+    /// The revision at the last recovery or dropped bucket. Watches from before it may have seen keys that are gone without a trace.
     pub(crate) recovered_at: u64,
     /// By id. A bucket that was never written to is missing.
     pub(crate) buckets: RedBlackTreeMapSync<u64, Bucket>,
+    pub(crate) topics: RedBlackTreeMapSync<u64, Topic>,
+    /// Buckets and topics that take no writes any more: a lagging server may still propose some.
+    pub(crate) dropped: RedBlackTreeSetSync<u64>,
     pub(crate) sessions: Sessions,
 }
 
@@ -32,7 +36,21 @@ impl Storage {
         match command {
             Command::Batch { at, batch } => return self.apply_batch(*at, batch),
             Command::Expire { at } => self.expire(*at),
-            Command::DropBucket { bucket } => drop(self.buckets.remove_mut(bucket)),
+            Command::DropBucket { bucket } => {
+                self.buckets.remove_mut(bucket);
+                self.dropped.insert_mut(*bucket);
+                self.revision += 1;
+                self.recovered_at = self.revision;
+            }
+            Command::DropTopic { topic } => {
+                self.topics.remove_mut(topic);
+                self.dropped.insert_mut(*topic);
+            }
+            Command::ConfigureTopic { topic, consumers, as_of } => {
+                if let Ok(stored) = self.topic_mut(*topic) {
+                    stored.configure(*topic, consumers, *as_of);
+                }
+            }
         }
         Vec::new()
     }
@@ -42,16 +60,31 @@ impl Storage {
             return outcomes;
         }
         let apply = |(position, operation): &(u32, Operation)| {
-            let Operation::Write { bucket, writes } = operation;
-            (*position, self.write(at, *bucket, writes).map_or_else(Outcome::Refused, Outcome::Written))
+            (*position, self.operate(at, operation).map_or_else(Outcome::Refused, Outcome::Written))
         };
         let outcomes: Outcomes = batch.operations.iter().map(apply).collect();
         self.sessions.record(batch.session, outcomes.clone());
         outcomes
     }
 
+    fn operate(&mut self, at: Timestamp, operation: &Operation) -> Result<Vec<Written>, Refusal> {
+        let count = match operation {
+            Operation::Write { bucket, writes } => return self.write(at, *bucket, writes),
+            Operation::Publish { topic, message } => return Ok(vec![self.publish(at, *topic, message)?]),
+            Operation::Settle { topic, consumer, id, settlement, dead_letter } => {
+                self.settle(at, (*topic, consumer, *id), settlement, *dead_letter).into()
+            }
+            Operation::Redrive { topic, ids } => self.redrive(at, *topic, ids),
+            Operation::Purge { topic } => self.topics.get_mut(topic).map_or(0, Topic::purge),
+        };
+        Ok(vec![Written::Messages { count }])
+    }
+
     /// Works on a copy, which a refusal discards.
     fn write(&mut self, at: Timestamp, settings: BucketSettings, writes: &[Write]) -> Result<Vec<Written>, Refusal> {
+        if self.dropped.contains(&settings.id) {
+            return Err(Refusal::Deleted);
+        }
         let mut bucket = self.buckets.get(&settings.id).cloned().unwrap_or_default();
         let bytes_before = bucket.usage().bytes;
         let mut revision = self.revision;
@@ -77,12 +110,27 @@ impl Storage {
                 left -= 1;
             }
         }
+        let due = self.topics.iter().filter(|(_, topic)| topic.next_expiry().is_some_and(|next| next <= at));
+        for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
+            let topic = self.topics.get_mut(&id).expect("it was just listed");
+            while left > 0 && topic.expire_one(at) {
+                left -= 1;
+            }
+        }
     }
 
-    /// Prepares the state for a new group, which may lack acknowledged writes of the old one.
-    pub fn mark_recovered(&mut self) {
-        self.revision = (self.revision / RECOVERY_STEP + 1) * RECOVERY_STEP;
+    /// Prepares the state for a new group, which may lack acknowledged writes of the old one. `now` keeps two restores of one backup apart.
+    pub fn mark_recovered(&mut self, now: Timestamp) {
+        let after = |last: u64| (last + RECOVERY_STEP).max(now.0 * 1_000);
+        self.revision = after(self.revision);
         self.recovered_at = self.revision;
+        // The control plane may have gone back too, and then has buckets that were dropped here.
+        self.dropped = RedBlackTreeSetSync::default();
+        for id in self.topic_ids().collect::<Vec<_>>() {
+            let head = &mut self.topics.get_mut(&id).expect("it was just listed").head;
+            head.last_id = after(head.last_id);
+            head.configured_as_of = 0;
+        }
     }
 
     pub fn get(&self, bucket: u64, key: &str, now: Timestamp) -> Option<Entry> {
@@ -110,20 +158,24 @@ impl Storage {
         self.buckets.keys().copied()
     }
 
-    /// Bytes of all buckets.
+    /// Bytes of all buckets and topics.
     pub fn bytes(&self) -> u64 {
-        self.buckets.values().map(|bucket| bucket.usage().bytes).sum()
+        self.buckets.values().map(|bucket| bucket.usage().bytes).chain(self.topics.values().map(Topic::bytes)).sum()
     }
 
-    /// When the next entry expires.
+    /// When the next key or message expires.
     pub fn next_expiry(&self) -> Option<Timestamp> {
-        self.buckets.values().filter_map(Bucket::next_expiry).min()
+        self.buckets.values().filter_map(Bucket::next_expiry).chain(self.topics.values().filter_map(Topic::next_expiry)).min()
     }
 
-    /// Equal for equal states. Takes time per bucket, not per entry.
+    /// Equal for equal states. Takes time per bucket, not per entry. Part of the format: snapshots end with it, so something new may only add to it where it is used.
     pub fn hash(&self) -> [u8; 32] {
         let of_buckets = self.buckets.iter().flat_map(|(id, bucket)| [*id, bucket.compacted, bucket.usage().bytes, bucket.checksum]);
-        let numbers = [self.revision, self.recovered_at, self.sessions.batches()].into_iter().chain(of_buckets);
+        let of_topics = self.topics.iter().flat_map(|(id, topic)| std::iter::once(*id).chain(topic.hashed()));
+        let numbers = [self.revision, self.recovered_at, self.sessions.batches(), self.dropped.size() as u64]
+            .into_iter()
+            .chain(of_buckets)
+            .chain(of_topics);
         numbers.fold(Sha256::new(), |hash, number| hash.chain_update(number.to_le_bytes())).finalize().into()
     }
 }

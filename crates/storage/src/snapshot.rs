@@ -6,17 +6,66 @@ use bytes::Bytes;
 use model::id::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::{bucket::Bucket, keyvalue::Entry, machine::Storage, sessions::LastBatch};
+use crate::{
+    bucket::Bucket,
+    keyvalue::Entry,
+    machine::Storage,
+    queue::{
+        Message,
+        topic::{Pending, Topic, TopicHead},
+    },
+    sessions::LastBatch,
+};
 
-/// The header, each bucket followed by its entries and tombstones, the sessions, the end.
+/// The header, each bucket followed by its entries and tombstones, each topic followed by its messages, idempotency keys and consumers, the dropped ids, the sessions, the end.
 #[derive(Serialize, Deserialize)]
 enum Record<'a> {
-    Header { revision: u64, recovered_at: u64 },
-    Bucket { id: u64, compacted: u64 },
-    Entry { key: Cow<'a, str>, value: Bytes, version: u64, expires_at: Option<Timestamp> },
-    Tombstone { key: Cow<'a, str>, version: u64 },
+    Header {
+        revision: u64,
+        recovered_at: u64,
+    },
+    Bucket {
+        id: u64,
+        compacted: u64,
+    },
+    Entry {
+        key: Cow<'a, str>,
+        value: Bytes,
+        version: u64,
+        expires_at: Option<Timestamp>,
+    },
+    Tombstone {
+        key: Cow<'a, str>,
+        version: u64,
+    },
     Session(Cow<'a, LastBatch>),
-    End { hash: [u8; 32] },
+    End {
+        hash: [u8; 32],
+    },
+    Dropped {
+        id: u64,
+    },
+    Topic {
+        id: u64,
+        head: TopicHead,
+    },
+    Message {
+        id: u64,
+        message: Cow<'a, Message>,
+    },
+    IdempotencyKey {
+        id: u64,
+        key: [u8; 16],
+        until: Timestamp,
+    },
+    /// Followed by what it has pending.
+    Consumer {
+        name: Cow<'a, str>,
+    },
+    Pending {
+        id: u64,
+        delay: Option<(Timestamp, u32)>,
+    },
 }
 
 /// Why records are not a valid state.
@@ -35,8 +84,11 @@ impl Storage {
     pub fn records(&self) -> Box<dyn Iterator<Item = Vec<u8>> + Send + '_> {
         let header = Record::Header { revision: self.revision, recovered_at: self.recovered_at };
         let buckets = self.buckets.iter().flat_map(|(id, bucket)| bucket_records(*id, bucket));
+        let topics = self.topics.iter().flat_map(|(id, topic)| topic_records(*id, topic));
+        let dropped = self.dropped.iter().map(|id| Record::Dropped { id: *id });
         let sessions = self.sessions.iter().map(|batch| Record::Session(Cow::Borrowed(batch)));
-        let records = std::iter::once(header).chain(buckets).chain(sessions).chain([Record::End { hash: self.hash() }]);
+        let records =
+            std::iter::once(header).chain(buckets).chain(topics).chain(dropped).chain(sessions).chain([Record::End { hash: self.hash() }]);
         Box::new(records.map(|record| bincode::serde::encode_to_vec(record, bincode::config::standard()).expect("memory takes any record")))
     }
 
@@ -58,6 +110,19 @@ impl Storage {
                     storage.restored_bucket(current)?.insert(&key, Entry { value, version, expires_at });
                 }
                 Record::Tombstone { key, version } => storage.restored_bucket(current)?.add_tombstone(key.into(), version),
+                Record::Dropped { id } => storage.dropped.insert_mut(id),
+                Record::Topic { id, head } => {
+                    storage.topics.insert_mut(id, Topic::with_head(head));
+                    current = Some(id);
+                }
+                Record::Message { id, message } => storage.restored_topic(current)?.insert(id, message.into_owned()),
+                Record::IdempotencyKey { id, key, until } => storage.restored_topic(current)?.keys.insert(id, key, until),
+                Record::Consumer { name } => drop(storage.restored_topic(current)?.consumers.insert(name.into_owned(), Pending::default())),
+                Record::Pending { id, delay } => {
+                    // Consumers come in the order of their names.
+                    let consumer = storage.restored_topic(current)?.consumers.values_mut().next_back();
+                    consumer.ok_or(RestoreError::Damaged("a pending message comes before its consumer"))?.insert(id, delay);
+                }
                 Record::Session(batch) => storage.sessions.insert(batch.into_owned()),
                 Record::End { hash } if hash != storage.hash() => return Err(RestoreError::Damaged("their hash does not match")),
                 Record::End { .. } => {
@@ -74,6 +139,21 @@ impl Storage {
     fn restored_bucket(&mut self, id: Option<u64>) -> Result<&mut Bucket, RestoreError> {
         id.and_then(|id| self.buckets.get_mut(&id)).ok_or(RestoreError::Damaged("a key comes before its bucket"))
     }
+
+    fn restored_topic(&mut self, id: Option<u64>) -> Result<&mut Topic, RestoreError> {
+        id.and_then(|id| self.topics.get_mut(&id)).ok_or(RestoreError::Damaged("a message comes before its topic"))
+    }
+}
+
+fn topic_records(id: u64, topic: &Topic) -> impl Iterator<Item = Record<'_>> {
+    let messages = topic.messages.iter().map(|(id, message)| Record::Message { id: *id, message: Cow::Borrowed(message) });
+    let keys = topic.keys.iter().map(|(id, key, until)| Record::IdempotencyKey { id, key, until });
+    let consumers = topic.consumers.iter().flat_map(|(name, pending)| {
+        let ready = pending.ready.iter().map(|id| Record::Pending { id: *id, delay: None });
+        let delayed = pending.delayed.iter().map(|(id, delay)| Record::Pending { id: *id, delay: Some(*delay) });
+        std::iter::once(Record::Consumer { name: Cow::Borrowed(name) }).chain(ready).chain(delayed)
+    });
+    std::iter::once(Record::Topic { id, head: topic.head }).chain(messages).chain(keys).chain(consumers)
 }
 
 fn bucket_records(id: u64, bucket: &Bucket) -> impl Iterator<Item = Record<'_>> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use model::{
     id::{ComponentId, Name, RevisionNumber},
+    queue::TopicId,
     store::BucketId,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -12,23 +13,76 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use crate::{
     command::{Session, Write, Written},
     error::StoreError,
-    keyvalue::{Entry, Item, ListQuery, Page},
-    limits::MESSAGE_BYTES_MAX,
+    keyvalue::{Entry, Item, ListQuery, Page, check_writes},
+    limits::{MESSAGE_BYTES_MAX, REASON_BYTES_MAX, WRITES_MAX},
+    queue::{Delivery, NewMessage, Pull, Settlement, TopicStats},
 };
 
-/// How a client names a bucket.
+/// How a client names a bucket or a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Target {
     /// A link of a component. The server looks it up, so that a worker reaches only the buckets of components that are placed on it.
     Link { component: ComponentId, revision: RevisionNumber, name: Name },
     /// For the API, which has authorized its caller.
     Bucket(BucketId),
+    /// One topic of a link to a Queue.
+    QueueLink { component: ComponentId, revision: RevisionNumber, name: Name, topic: Name },
+    /// The topic that a component consumes.
+    Trigger { component: ComponentId, revision: RevisionNumber },
+    /// For the API.
+    Topic(TopicId),
 }
+
+/// What a client asks for; the server adds the settings of its target.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum Change {
+    Keys(Vec<Write>),
+    Publish(NewMessage),
+    Settle { id: u64, settlement: Settlement },
+    Redrive { ids: Vec<u64> },
+    Purge,
+}
+
+impl Change {
+    /// Its operations and bytes, which a batch has limits for.
+    pub fn size(&self) -> (usize, usize) {
+        match self {
+            Self::Keys(writes) => (writes.len().max(1), writes.iter().map(Write::bytes).sum()),
+            Self::Publish(message) => (1, message.bytes()),
+            Self::Redrive { ids } => (ids.len().max(1), 0),
+            Self::Settle { .. } | Self::Purge => (1, 0),
+        }
+    }
+
+    /// # Errors
+    /// It exceeds a limit of one request.
+    pub fn check(&self) -> Result<(), StoreError> {
+        match self {
+            Self::Keys(writes) => check_writes(writes),
+            Self::Publish(message) => message.check(),
+            Self::Settle { settlement: Settlement::Fail { reason, .. }, .. } if reason.len() > REASON_BYTES_MAX => {
+                Err(StoreError::TooLarge(format!("a reason has at most {REASON_BYTES_MAX} bytes")))
+            }
+            Self::Redrive { ids } if ids.len() > WRITES_MAX => {
+                Err(StoreError::TooLarge(format!("a request names at most {WRITES_MAX} messages")))
+            }
+            Self::Settle { .. } | Self::Redrive { .. } | Self::Purge => Ok(()),
+        }
+    }
+}
+
+/// A pull of a worker, with its [`Target::Trigger`].
+pub type PullRequest = (Arc<Target>, Pull);
+
+/// A pull that a server has authorized, for the leader: the topic, the consumer, and the pull.
+pub type LeaderPull = (u64, String, Pull);
+
+pub type PullAnswer = Result<Vec<Delivery>, StoreError>;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct WriteBatch {
     pub session: Session,
-    pub requests: Vec<(Arc<Target>, Vec<Write>)>,
+    pub requests: Vec<(Arc<Target>, Change)>,
 }
 
 /// One result per request, or why the batch failed.
@@ -49,6 +103,7 @@ pub enum Read {
         query: ListQuery,
         wait_ms: u64,
     },
+    Stats,
 }
 
 /// The results of the first requests, at least one; the client sends the rest again. Or why the batch failed.
@@ -58,6 +113,7 @@ pub type ReadAnswer = Result<Vec<Result<ReadResult, StoreError>>, StoreError>;
 pub enum ReadResult {
     Entry(Option<Entry>),
     Page(Page),
+    Stats(TopicStats),
 }
 
 impl ReadResult {
@@ -66,6 +122,7 @@ impl ReadResult {
         match self {
             Self::Entry(entry) => entry.as_ref().map_or(0, |entry| entry.value.len()),
             Self::Page(page) => page.items.iter().map(Item::bytes).sum(),
+            Self::Stats(stats) => 128 * (1 + stats.consumers.len()),
         }
     }
 }

@@ -1,10 +1,14 @@
 //! Which nodes have ready instances of which component: the table of the control plane. Does no I/O.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use api::endpoints::{ComponentEndpoints, EndpointUpdate, MeshNode};
 use gateway::{RemoteEndpoints, RemoteNode};
-use model::id::{Index, NodeId};
+use model::id::{AppId, Index, Name, NodeId, RevisionNumber};
 use rpds::RedBlackTreeMapSync;
 use transport::{ClusterId, KeyDigest, MemberList, NodeIdentity, Role};
 
@@ -99,6 +103,18 @@ impl EndpointTable {
             named.extend(self.components.iter().filter(is_there).map(|(key, _)| key.clone()));
         }
         Ok(EndpointChanges { nodes: !named_nodes.is_empty(), components: named })
+    }
+
+    /// The ready instances of each component of `app`, without those on silent nodes.
+    pub fn instances_of(&self, app: &AppId) -> BTreeMap<Name, u32> {
+        // The first name in order.
+        let first = ProgramKey { component: app.component("0".parse().expect("a digit is a name")), revision: RevisionNumber(0) };
+        let mut instances = BTreeMap::new();
+        for (key, endpoints) in self.components.range(first..).take_while(|(key, _)| key.component.app == *app) {
+            let heard = endpoints.ready.iter().filter(|(node, _)| self.nodes.get(node).is_some_and(|node| !node.silent));
+            *instances.entry(key.component.component.clone()).or_default() += heard.map(|(_, count)| count).sum::<u32>();
+        }
+        instances
     }
 
     /// The endpoints of a component on nodes other than `own`. A component that is not in the table has no queue

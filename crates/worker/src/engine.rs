@@ -45,7 +45,7 @@ pub trait Engine: Send + Sync + 'static {
     /// Sends calls of guests to other components to `links`.
     fn set_links(&self, _: Arc<dyn runtime::LinkClient>) {}
 
-    /// Sends calls of guests to buckets to `stores`.
+    /// Sends calls of guests to buckets and topics to `stores`.
     fn set_stores(&self, _: api::store_client::StoreClient) {}
 
     /// Removes the counters of `component`, which has no program on this node any more.

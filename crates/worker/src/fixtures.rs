@@ -35,6 +35,8 @@ pub fn place(component: &str, revision: u64, placement: u64, wanted: Wanted) -> 
         egress: Default::default(),
         links: Default::default(),
         stores: Vec::new(),
+        queues: Vec::new(),
+        trigger: None,
         files: Vec::new(),
         secrets: Vec::new(),
         health: None,

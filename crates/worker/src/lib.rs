@@ -13,6 +13,7 @@ mod backoff;
 mod certificate_renewal;
 mod clock;
 mod component_metrics;
+mod consumer;
 mod control_plane;
 mod control_plane_transport;
 mod directories;
@@ -56,6 +57,7 @@ pub mod supervisor_link;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod triggers;
 mod usage;
 mod worker_identity;
 mod worker_metrics;
@@ -70,6 +72,9 @@ use std::{
 };
 
 use api::peer::Introduction;
+use api::store_client::StoreClient;
+use consumer::ConsumerContext;
+use control_plane_transport::ControlPlaneTransport;
 use model::id::Generation;
 use prometheus_client::registry::Registry;
 use serde::{Deserialize, Serialize};
@@ -220,10 +225,7 @@ where
     let transport = identity.control_plane_transport(&settings.servers, &directories);
     let control_plane = ControlPlaneClient::new(transport.clone(), identity.clone(), endpoints.subscribe());
     let mut tasks = JoinSet::new();
-    let (stores, lanes) = api::store_client::StoreClient::new(Arc::new(transport));
-    engine.set_stores(stores);
-    // Not in `tasks`: guests that finish after their responses still need it. It ends with the engine.
-    tokio::spawn(lanes);
+    let stores = start_store_client(&transport, &*engine);
     let (supervisor, link) =
         SupervisorLink::new(UnixStream::from_std(supervisor).map_err(io("use the socket to the supervisor"))?, stop.clone());
     tasks.spawn(link);
@@ -244,7 +246,8 @@ where
     let mesh_client = MeshClient::new(identity.dialer(HOP_CONNECT_MAX));
     let service = InstanceService::new(programs.clone(), mesh_client.clone(), spans.clone());
     let (server, gateway) = bind_gateway(Listeners { http, tls }, &settings, service, logs.clone(), (traffic.clone(), spans))?;
-    engine.set_links(Arc::new(GatewayLinks(server.links())));
+    engine.set_links(Arc::new(GatewayLinks { gateway: server.links(), endpoints: endpoints.subscribe() }));
+    let consumers = ConsumerContext { transport, stores, gateway: server.links(), logs: logs.clone() };
     let usage = UsageSources::new(&settings.node, (traffic.clone(), gateway.clone()), engine.clone(), programs.clone(), logs.clone());
 
     let worker =
@@ -252,6 +255,7 @@ where
     let reader = EndpointWatcher { identity: worker.identity.clone(), gateway: worker.gateway.clone(), mesh_client, endpoints };
     let endpoints = worker.follow_endpoints(reader, &mut tasks);
     let agent = worker.start_agent(certificates, endpoints.clone(), secret_handoff, &mut tasks);
+    tasks.spawn(triggers::run(agent.status.clone(), Arc::new(consumers)));
     let opened = watch::Sender::new(false);
     let api = worker.mesh_api(&agent, registry, usage.reader(), opened.subscribe(), started_at);
     tasks.spawn(mesh_server::serve_socket(mesh_socket, api.clone()));
@@ -266,6 +270,14 @@ where
     tasks.shutdown().await;
     Tracing::end(tracing).await;
     result
+}
+
+fn start_store_client(transport: &ControlPlaneTransport, engine: &impl Engine) -> StoreClient {
+    let (stores, lanes) = StoreClient::new(Arc::new(transport.clone()));
+    engine.set_stores(stores.clone());
+    // Not among the tasks of the worker: guests that finish after their responses still need it. It ends with the engine.
+    tokio::spawn(lanes);
+    stores
 }
 
 /// What the tasks of a worker share.

@@ -240,3 +240,12 @@ pub const METRICS_HEADER_MAX: Duration = Duration::from_secs(10);
 
 /// Lifetime of a metrics connection: several scrapes, and a limit for slow readers.
 pub const METRICS_CONNECTION_LIFE_MAX: Duration = Duration::from_secs(120);
+
+/// Pause after the consumers were brought in line with the assignment, which changes thousands of times while a large node starts.
+pub const TRIGGERS_PAUSE: Duration = Duration::from_millis(20);
+
+/// Pause after a pull that failed: a fraction of an election.
+pub const PULL_RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// How long a pull may take: its wait at the leader and as much again. Shorter than a lease.
+pub const PULL_MAX: Duration = Duration::from_secs(2);

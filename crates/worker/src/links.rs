@@ -1,22 +1,34 @@
 //! Calls of guests to other components. They pass the gateway of this node like requests of clients, and the gateway
 //! chooses the instance.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use gateway::{BackendService, Link};
 use http::Request;
 use http_body_util::combinators::BoxBody;
-use model::id::ComponentId;
+use model::id::{AppId, ComponentId, Name};
 use runtime::{BoxError, LinkCall, ResponseFuture};
+use tokio::sync::watch;
 
-pub struct GatewayLinks<S>(pub gateway::LinkService<S>);
+use crate::endpoints::Endpoints;
+
+pub struct GatewayLinks<S> {
+    pub gateway: gateway::LinkService<S>,
+    pub endpoints: watch::Receiver<Endpoints>,
+}
 
 impl<S: BackendService> runtime::LinkClient for GatewayLinks<S> {
     fn call(&self, call: LinkCall, request: Request<BoxBody<Bytes, BoxError>>) -> ResponseFuture {
         let LinkCall { to, depth } = call;
-        Box::pin(self.0.call(Link { to, depth }, request))
+        Box::pin(self.gateway.call(Link { to, depth }, request))
     }
 
     fn has_instances(&self, component: &ComponentId) -> bool {
-        self.0.has_component(component)
+        self.gateway.has_component(component)
+    }
+
+    fn instances_of(&self, app: &AppId) -> BTreeMap<Name, u32> {
+        if let Endpoints::Known(table) = &*self.endpoints.borrow() { table.instances_of(app) } else { BTreeMap::new() }
     }
 }

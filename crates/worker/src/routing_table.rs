@@ -22,8 +22,10 @@ pub fn build_table(state: &AssignmentState) -> (Arc<RoutingTable>, Vec<TableErro
         rejected.extend(part.routes.iter().filter_map(|route| builder.route(rule(route)).err()));
     }
     // The app behind a link may have no program on this node.
-    let linked: BTreeSet<&ComponentId> =
-        state.apps().values().flat_map(|part| &part.programs).flat_map(|program| program.links.values()).collect();
+    let programs = || state.apps().values().flat_map(|part| &part.programs);
+    // Messages reach their consumers like calls over a link.
+    let consumers = programs().filter(|program| program.trigger.is_some()).map(|program| &program.component);
+    let linked: BTreeSet<&ComponentId> = programs().flat_map(|program| program.links.values()).chain(consumers).collect();
     for component in linked {
         if let Some(revision) = state.apps().get(&component.app).and_then(|part| part.serving) {
             builder.link(component, revision);

@@ -8,7 +8,7 @@ use std::{
 
 use api::{
     node::AssignedProgram,
-    store_client::StoreClient,
+    store_client::{QueueLinkClient, StoreClient},
     time::Time,
     v1::{LogLine, LogStream},
 };
@@ -28,7 +28,7 @@ use runtime::{
     Code, ComponentMetrics, ComponentMetricsSnapshot, InstanceMemories, LogRecord, LogSink, LogSource, OpenError, Program, ProgramConfig,
     RequestContext, Runtime, SandboxError, Scheme, Settings, StartError, code_store::CodeStore,
 };
-use storage::{KeyValue, wire::Target};
+use storage::{KeyValue, queue::Topics, wire::Target};
 
 use crate::{
     clock::now,
@@ -92,9 +92,19 @@ impl SandboxEngine {
     fn buckets(&self, assigned: &AssignedProgram) -> BTreeMap<Name, Arc<dyn KeyValue>> {
         let bucket = |name: &Name| {
             let target = Target::Link { component: assigned.component.clone(), revision: assigned.revision, name: name.clone() };
-            Some((name.clone(), Arc::new(self.stores.get()?.bucket(target)) as Arc<dyn KeyValue>))
+            Some((name.clone(), Arc::new(self.stores.get()?.target(target)) as Arc<dyn KeyValue>))
         };
         assigned.stores.iter().filter_map(bucket).collect()
+    }
+
+    /// The Queues of a program by the names of their links.
+    fn queues(&self, assigned: &AssignedProgram) -> BTreeMap<Name, Arc<dyn Topics>> {
+        let queue = |name: &Name| {
+            let client = self.stores.get()?.clone();
+            let link = QueueLinkClient { client, component: assigned.component.clone(), revision: assigned.revision, name: name.clone() };
+            Some((name.clone(), Arc::new(link) as Arc<dyn Topics>))
+        };
+        assigned.queues.iter().filter_map(queue).collect()
     }
 
     fn components(&self) -> MutexGuard<'_, BTreeMap<ComponentId, ComponentShared>> {
@@ -172,6 +182,7 @@ impl Engine for SandboxEngine {
             egress: assigned.egress.clone(),
             links: assigned.links.clone(),
             buckets: self.buckets(assigned),
+            queues: self.queues(assigned),
             files: self.files.directory(&assigned.files),
             metrics: self.figures(&assigned.component),
             instances: self.instances(&assigned.component, assigned.revision),

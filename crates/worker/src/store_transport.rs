@@ -1,7 +1,7 @@
-//! Sends the batches of the store client to a control plane.
+//! Sends the batches of the store client, and pulls of messages, to a control plane.
 
 use api::{
-    node::{STORE_READ_PATH, STORE_WRITE_PATH},
+    node::{PULL_PATH, STORE_READ_PATH, STORE_WRITE_PATH},
     store_client::StoreTransport,
 };
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use storage::{
     StoreError, StoreFuture,
     command::Written,
     limits::MESSAGE_BYTES_MAX,
-    wire::{self, ReadBatch, ReadResult, WriteBatch},
+    wire::{self, PullAnswer, PullRequest, ReadBatch, ReadResult, WriteBatch},
 };
 
 use crate::control_plane_transport::{ControlPlaneResponse, ControlPlaneTransport};
@@ -24,6 +24,13 @@ impl StoreTransport for ControlPlaneTransport {
 
     fn read<'a>(&'a self, batch: &'a ReadBatch) -> StoreFuture<'a, Vec<Result<ReadResult, StoreError>>> {
         Box::pin(exchange(self, STORE_READ_PATH, wire::encode(batch)))
+    }
+}
+
+impl ControlPlaneTransport {
+    /// One attempt, which waits for messages.
+    pub async fn pull(&self, request: &PullRequest) -> PullAnswer {
+        exchange(self, PULL_PATH, wire::encode(request)).await
     }
 }
 

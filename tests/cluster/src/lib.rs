@@ -12,6 +12,7 @@ pub mod linearizable;
 pub mod load;
 pub mod node;
 pub mod proxy;
+pub mod queue;
 pub mod queued_requests;
 pub mod raw;
 pub mod session;

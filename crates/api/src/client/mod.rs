@@ -13,6 +13,7 @@ mod node;
 mod peer;
 mod public_api;
 mod query;
+mod queues;
 mod server_address;
 mod servers;
 mod stale_reads;

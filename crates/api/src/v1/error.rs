@@ -36,7 +36,7 @@ impl ErrorDetail {
 
     /// `E0402`: the object does not exist. `what` is its kind and name.
     pub fn not_found(what: &str) -> Self {
-        let kind = what.split(' ').next().filter(|kind| ["app", "config", "secret", "store", "node", "namespace"].contains(kind));
+        let kind = what.split(' ').next().filter(|kind| ["app", "config", "secret", "store", "queue", "node", "namespace"].contains(kind));
         let help = kind.map(|kind| format!("`shoal get {kind}s -A` lists what does")).unwrap_or_default();
         Self::new("E0402", format!("{what} does not exist"), help)
     }

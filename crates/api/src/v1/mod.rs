@@ -10,6 +10,7 @@ mod log;
 mod member;
 mod objects;
 mod plan;
+mod queue;
 mod store;
 mod top;
 mod watch;
@@ -34,6 +35,10 @@ pub use objects::{
     ValueAnswer, WriteAnswer,
 };
 pub use plan::{ArtifactFacts, CompileNeed, PlanAnswer, PlanRequest, PlannedFile, PlannedObject, PlannedPlacement};
+pub use queue::{
+    ConsumerView, DeadLetterView, MessageCount, MessageList, MessageQuery, MessageView, PublishAnswer, PublishRequest, QueueView,
+    RetryRequest, TopicView,
+};
 pub use store::{BucketView, DeleteStoreQuery, KeyList, KeyQuery, KeyView, StorageStatus, StoreView};
 pub use top::{
     ComponentCounts, ComponentUsage, InstanceUsage, LatencyBucket, NodeUsage, ProcessUsage, TopKind, TopQuery, TopView, WorkerUsage,

@@ -61,7 +61,7 @@ pub struct BucketView {
     pub bytes: Option<u64>,
 }
 
-/// The Raft group that holds the data of all Stores.
+/// The Raft group that holds the data of all Stores and Queues.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StorageStatus {
@@ -73,15 +73,15 @@ pub struct StorageStatus {
     pub learners: Vec<String>,
 }
 
-/// How a Store is deleted.
+/// How a Store or a Queue is deleted.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DeleteStoreQuery {
-    /// Refuse unless the Store still has this version.
+    /// Refuse unless it still has this version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>)]
     pub expect: Option<Index>,
-    /// Delete it although it holds keys.
+    /// Delete it although it holds keys or messages.
     #[serde(default)]
     pub with_data: bool,
 }

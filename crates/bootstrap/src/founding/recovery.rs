@@ -147,17 +147,30 @@ impl SurvivingServer {
         Digest(self.recovered.machine().0.hash())
     }
 
-    /// How many keys of Stores this server has; `None` for a cluster without Stores.
-    pub fn stored_keys(&self) -> Option<u64> {
-        self.recovered.machine().0.stores().next()?;
-        let keys = |stored: &ReplicatedStorage| stored.0.bucket_ids().map(|bucket| stored.0.usage(bucket).keys).sum();
-        Some(self.stored.as_ref().map_or(0, |stored| keys(stored.machine())))
+    /// The last index in the storage log of this server, and its keys and messages; `None` for a cluster without Stores and Queues.
+    pub fn stored(&self) -> Option<(u64, u64)> {
+        let count = |ReplicatedStorage(stored): &ReplicatedStorage| {
+            let messages = stored.topic_ids().map(|topic| stored.topic_stats(topic, Default::default()).messages);
+            stored.bucket_ids().map(|bucket| stored.usage(bucket).keys).chain(messages).sum()
+        };
+        let copy = self.stored.as_ref().map_or((0, 0), |stored| (stored.last(), count(stored.machine())));
+        self.recovered.machine().0.has_stores_or_queues().then_some(copy)
     }
 
-    /// Whether the servers that answer form a quorum. Then no recovery is needed.
+    /// Whether the servers that answer form a quorum, also of the storage group, whose voters follow later. Then no recovery is needed.
     pub fn has_quorum(&self) -> bool {
         let there = 1 + self.others.iter().filter(|other| other.index.is_some()).count();
-        there * 2 > self.others.len() + 1
+        let state = &self.recovered.machine().0;
+        let answers = |id: u64| {
+            let name = state.node(NodeId(id)).map(|node| &node.name);
+            id == self.node.0 || self.others.iter().any(|other| other.index.is_some() && Some(&other.name) == name)
+        };
+        let has_storage_quorum = match &self.stored {
+            _ if !state.storage_group().is_some_and(|group| group.is_established) => true,
+            Some(stored) => stored.voters().iter().filter(|peer| answers(peer.id)).count() * 2 > stored.voters().len(),
+            None => false,
+        };
+        there * 2 > self.others.len() + 1 && has_storage_quorum
     }
 
     /// Makes this server the only one of a new group. Can be repeated.

@@ -1,4 +1,4 @@
-//! The Raft group that holds the data of Stores: its state machine, its directory and id, and its recovery together with
+//! The Raft group that holds the data of Stores and Queues: its state machine, its directory and id, and its recovery together with
 //! the control plane.
 
 use std::{
@@ -16,10 +16,16 @@ use storage::{
     Storage,
     command::{Command, Outcomes},
 };
-use transport::ClusterId;
+use transport::{Clock, ClusterId, SystemClock};
 
 /// Below the data directory; it has one directory per generation.
 const DIRECTORY: &str = "control/storage";
+
+/// Data of this size takes tens of milliseconds to free.
+const FREED_APART_BYTES: u64 = 32 << 20;
+
+/// By then no reader has the state from before a command.
+const FREED_APART_AFTER: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// Adapts [`Storage`] to the state machine interface of `consensus`.
 #[derive(Debug, Clone, Default)]
@@ -30,6 +36,9 @@ impl StateMachine for ReplicatedStorage {
     type Response = Outcomes;
 
     fn apply(&mut self, _: u64, command: &Command) -> Outcomes {
+        if command.frees_many() && self.0.bytes() >= FREED_APART_BYTES {
+            free_later(self.0.clone());
+        }
         self.0.apply(command)
     }
 
@@ -51,6 +60,16 @@ impl StateMachine for ReplicatedStorage {
     fn size_bytes(&self) -> u64 {
         self.0.bytes()
     }
+}
+
+/// Keeps the last reference to `before` on a thread of its own: freeing a million entries on the consensus thread would cause an election.
+fn free_later(before: Storage) {
+    let free = move || {
+        std::thread::sleep(FREED_APART_AFTER);
+        drop(before);
+    };
+    // Without a thread the memory is freed here.
+    let _ = std::thread::Builder::new().name("storage-free".to_owned()).spawn(free);
 }
 
 /// The log and the snapshots of the group `generation`.
@@ -102,7 +121,7 @@ pub(crate) fn begin(
     first: Peer,
 ) -> Result<(), RecoverError> {
     let mut copy = copy.unwrap_or_else(|| RecoveredState::from_machine(ReplicatedStorage::default()));
-    copy.machine_mut().0.mark_recovered();
+    copy.machine_mut().0.mark_recovered(SystemClock.now());
     let identity = identity(control_group, generation, NodeId(first.id));
     let config = Config { dir: directory(data, generation), identity, profile: Profile::Lan };
     remove_abandoned(data, generation).map_err(|source| RecoverError::Write { dir: config.dir.clone(), source })?;

@@ -1,4 +1,4 @@
-//! The changes of a request against the state. Namespaces, Configs, Secrets and Stores come before apps, so that an app can
+//! The changes of a request against the state. Namespaces, Configs, Secrets, Stores and Queues come before apps, so that an app can
 //! reference an object from the same request. Seals Secrets and skips unchanged ones.
 
 use api::v1::{Change as Difference, ErrorDetail, Outcome, PlannedValue, Principal, ValueAnswer};
@@ -10,6 +10,7 @@ use model::{
     manifest::{self, Document},
     object::{Config, ConfigSpec, Namespace, Secret, ValueSource},
     problem::Problem,
+    queue::Queue,
     store::Store,
 };
 use serde_json::{Value, json};
@@ -95,8 +96,12 @@ pub fn build(key: &ClusterKey, state: &State, request: &ValidatedRequest) -> Res
                 }
             },
             Document::Store(store) => {
-                problems.extend(compatibility::unsupported_store(state, store).map(|problem| (*number, problem)));
+                problems.extend(compatibility::unsupported_kind(state, document).map(|problem| (*number, problem)));
                 put_store(state, store)
+            }
+            Document::Queue(queue) => {
+                problems.extend(compatibility::unsupported_kind(state, document).map(|problem| (*number, problem)));
+                put_queue(state, queue)
             }
             Document::App(_) => continue,
         };
@@ -129,7 +134,7 @@ pub fn deploy_changes(state: &State, request: &ValidatedRequest) -> Vec<(usize, 
 
 /// Namespaces set limits for the other objects, so they come first.
 fn apply_order(document: &Document) -> usize {
-    ["Namespace", "Config", "Secret", "Store"].iter().position(|kind| *kind == document.kind()).unwrap_or(usize::MAX)
+    ["Namespace", "Config", "Secret", "Store", "Queue"].iter().position(|kind| *kind == document.kind()).unwrap_or(usize::MAX)
 }
 
 fn deploy(checked: &ValidatedApp) -> Deploy {
@@ -160,6 +165,14 @@ fn put_store(state: &State, store: &Store) -> (ObjectDifference, Option<Change>)
     let changes = differences(before.as_ref().map_or(Value::Null, manifest::store_to_value), manifest::store_to_value(store));
     let version = known.map(|known| known.version).unwrap_or_default();
     (ObjectDifference { kind: "Store", name: store.id().to_string(), version, changes }, Some(Change::PutStore(stores::put_store(store))))
+}
+
+fn put_queue(state: &State, queue: &Queue) -> (ObjectDifference, Option<Change>) {
+    let known = state.queue(&queue.id());
+    let before = known.map(|known| Queue { metadata: metadata(&known.id, &known.metadata, known.version), spec: known.spec() });
+    let changes = differences(before.as_ref().map_or(Value::Null, manifest::queue_to_value), manifest::queue_to_value(queue));
+    let version = known.map(|known| known.version).unwrap_or_default();
+    (ObjectDifference { kind: "Queue", name: queue.id().to_string(), version, changes }, Some(Change::PutQueue(queues::put_queue(queue))))
 }
 
 /// E0414 while a server cannot read `limits`.

@@ -1,6 +1,6 @@
 //! Checks that every node supports the fields that an app sets.
 
-use model::{app::App, id::Name, problem::Problem, store::Store};
+use model::{app::App, id::Name, manifest::Document, problem::Problem};
 use state::{
     State,
     command::{LINKS_SCHEMA, PLACEMENT_SCHEMA, STORE_SCHEMA},
@@ -14,6 +14,8 @@ pub fn unsupported_field(state: &State, app: &App) -> Option<Problem> {
             ("health", PLACEMENT_SCHEMA, component.health.is_some()),
             ("placement", PLACEMENT_SCHEMA, !component.placement.is_any()),
             ("links.store", STORE_SCHEMA, !component.links.store.is_empty()),
+            ("links.queue", STORE_SCHEMA, !component.links.queue.is_empty()),
+            ("triggers", STORE_SCHEMA, component.triggers.is_some()),
             ("egress.allow", STORE_SCHEMA, component.egress.allows_tcp()),
         ];
         let mut set = fields.into_iter().filter(|(_, _, is_set)| *is_set);
@@ -21,12 +23,15 @@ pub fn unsupported_field(state: &State, app: &App) -> Option<Problem> {
     })
 }
 
-/// E0414 while a server cannot read Stores.
-pub fn unsupported_store(state: &State, store: &Store) -> Option<Problem> {
+/// E0414 while a server cannot read Stores and Queues.
+pub fn unsupported_kind(state: &State, document: &Document) -> Option<Problem> {
     let server = state.servers().find(|server| server.schema < STORE_SCHEMA)?;
     let message = format!(
-        "the Store `{}` needs every server to be new enough, and {} runs shoal {}",
-        store.metadata.name, server.name, server.release
+        "the {} `{}` needs every server to be new enough, and {} runs shoal {}",
+        document.kind(),
+        document.metadata().name,
+        server.name,
+        server.release
     );
     let help = "start every server with the version of shoal that this one runs, one after the other, then apply it again";
     Some(Problem::new("E0414", message).at("kind").label("newer than a server").help(help))
@@ -58,6 +63,7 @@ mod tests {
             ("health", "health: {http: {path: /health}}", PLACEMENT_SCHEMA),
             ("placement", "placement: {nodeSelector: {disk: ssd}}", PLACEMENT_SCHEMA),
             ("links.store", "links: {store: {a: {to: b, bucket: c}}}", STORE_SCHEMA),
+            ("triggers", "triggers: {messages: {from: a, topic: b}}", STORE_SCHEMA),
             ("egress.allow", "egress: {allow: [\"tcp://db.example:5432\"]}", STORE_SCHEMA),
         ] {
             assert_eq!(field(schema - 1, fields), refused(name));

@@ -160,10 +160,11 @@ fn parse_document(mut document: Value) -> Result<Document, Vec<Problem>> {
         Some("Config") => manifest::config_from_canonical(document).map(Document::Config),
         Some("Secret") => manifest::secret_from_canonical(document).map(Document::Secret),
         Some("Store") => manifest::store_from_canonical(document).map(Document::Store),
+        Some("Queue") => manifest::queue_from_canonical(document).map(Document::Queue),
         Some("Namespace") => manifest::namespace_from_canonical(document).map(Document::Namespace),
         _ => {
             let problem =
-                Problem::new("E0110", format!("unknown kind {kind}: this server supports App, Config, Secret, Store and Namespace"));
+                Problem::new("E0110", format!("unknown kind {kind}: this server supports App, Config, Secret, Store, Queue and Namespace"));
             return Err(vec![problem.at("kind")]);
         }
     };

@@ -77,6 +77,8 @@ fn refusal(component: &Name, gained: &Permission) -> Problem {
         Permission::Egress(_) => "egress.allow",
         Permission::Link(_) => "links.http",
         Permission::Bucket { .. } => "links.store",
+        Permission::Publish { .. } => "links.queue",
+        Permission::Consume { .. } => "triggers",
         Permission::ReuseSandbox => "reuse",
         Permission::CallInterface(_) => "source",
     };

@@ -20,6 +20,14 @@ pub enum RequiredAccess {
 /// The keys of a bucket in the API.
 pub const KEYS_PATH: &str = "/v1/namespaces/{namespace}/stores/{name}/buckets/{bucket}/keys";
 
+/// The messages of a topic in the API.
+pub const MESSAGES_PATH: &str = "/v1/namespaces/{namespace}/queues/{name}/topics/{topic}/messages";
+
+/// Whether `path` is about data of the storage group.
+pub fn is_data_path(path: &str) -> bool {
+    path.starts_with(KEYS_PATH) || path.starts_with(MESSAGES_PATH)
+}
+
 /// The access that `method` on `path` requires. `path` is the route pattern of the router.
 pub fn required_access(method: &Method, path: &str) -> RequiredAccess {
     const ADMIN: [&str; 9] = [
@@ -46,7 +54,7 @@ pub fn required_access(method: &Method, path: &str) -> RequiredAccess {
         // The existence of an artifact shows what runs in other namespaces.
         (false, _) if path.starts_with("/v1/artifacts/") => RequiredAccess::Deploy,
         // Stored data is as confidential as a Secret, which a deployer can give to a component.
-        (false, _) if path.starts_with(KEYS_PATH) => RequiredAccess::Deploy,
+        (false, _) if is_data_path(path) => RequiredAccess::Deploy,
         (false, _) if path == "/v1/namespaces/{name}" && !method.is_safe() => RequiredAccess::Admin,
         (false, true) => RequiredAccess::Read,
         (false, false) => RequiredAccess::Deploy,

@@ -40,10 +40,10 @@ pub fn is_write(method: &Method, path: &str) -> bool {
 }
 
 pub fn request_target(method: &Method, path: &str, query: &str) -> RequestTarget {
-    // Uploads are stored on the server that receives them. Public endpoints describe the server itself. Keys are in
-    // the storage group, which has a leader of its own.
+    // Uploads are stored on the server that receives them. Public endpoints describe the server itself. Keys and messages
+    // are in the storage group, which has a leader of its own.
     let own = path.starts_with("/v1/artifacts/")
-        || path.starts_with(principal::KEYS_PATH)
+        || principal::is_data_path(path)
         || principal::required_access(method, path) == RequiredAccess::Public;
     let stale = Consistency::from_query(query) == Consistency::Stale;
     match () {

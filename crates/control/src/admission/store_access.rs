@@ -1,13 +1,22 @@
-//! Which bucket a call reaches, and whether it may.
+//! Which bucket or topic a call reaches, and whether it may.
 
 use model::{
-    id::NodeId,
+    id::{Name, NodeId},
+    quantity::Millis,
+    queue::TopicId,
     store::{Access, BucketId},
 };
 use state::State;
-use storage::{StoreError, command::BucketSettings, wire::Target};
+use storage::{
+    StoreError,
+    command::{BucketSettings, Operation, TopicSettings},
+    wire::{Change, Target},
+};
 
-use crate::admission::parse_revision::ParseRevision;
+use crate::{
+    admission::parse_revision::ParseRevision,
+    views::subscriptions::{consumer_name, settings_of},
+};
 
 /// Who sends a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,40 +26,127 @@ pub enum StoreCaller {
     Api,
 }
 
-/// The bucket behind `target`.
+/// What a target leads to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Resource {
+    Bucket(BucketSettings),
+    /// Only the API may delete or move messages.
+    Topic {
+        settings: TopicSettings,
+        caller: StoreCaller,
+    },
+    Subscription {
+        topic: u64,
+        consumer: String,
+        dead_letter: Option<TopicSettings>,
+    },
+}
+
+impl Resource {
+    /// The operation of the log for `change`.
+    ///
+    /// # Errors
+    /// It exceeds a limit, or is none for this resource.
+    pub fn operation(self, change: Change) -> Result<Operation, StoreError> {
+        change.check()?;
+        Ok(match (self, change) {
+            (Self::Bucket(bucket), Change::Keys(writes)) => Operation::Write { bucket, writes },
+            (Self::Topic { settings, .. }, Change::Publish(message)) => match settings.retention_ms {
+                Some(retention) if message.delay_ms >= retention => {
+                    return Err(StoreError::Invalid(format!(
+                        "`delay` must be shorter than the `retention` of the topic, {}",
+                        Millis(retention)
+                    )));
+                }
+                _ => Operation::Publish { topic: settings, message },
+            },
+            (Self::Topic { settings, caller: StoreCaller::Api }, Change::Redrive { ids }) => Operation::Redrive { topic: settings.id, ids },
+            (Self::Topic { settings, caller: StoreCaller::Api }, Change::Purge) => Operation::Purge { topic: settings.id },
+            (Self::Subscription { topic, consumer, dead_letter }, Change::Settle { id, settlement }) => {
+                Operation::Settle { topic, consumer, id, settlement, dead_letter }
+            }
+            _ => return Err(wrong_kind()),
+        })
+    }
+}
+
+/// For a request that its target does not take.
+pub fn wrong_kind() -> StoreError {
+    StoreError::Denied("the target does not take this kind of request".to_owned())
+}
+
+/// The resource behind `target`.
 ///
 /// # Errors
-/// The bucket does not exist, or `caller` has no link to it that allows `access`.
+/// It does not exist, or `caller` has no link to it that allows `access`.
 pub fn resolve(
     state: &State,
     parsed: ParseRevision<'_>,
     caller: StoreCaller,
     target: &Target,
     access: Access,
-) -> Result<BucketSettings, StoreError> {
-    let (node, component, revision, name) = match (caller, target) {
-        (StoreCaller::Api, Target::Bucket(bucket)) => return settings(state, bucket),
-        (StoreCaller::Worker(node), Target::Link { component, revision, name }) => (node, component, *revision, name),
-        _ => return Err(StoreError::Denied("a worker reaches buckets only over the links of its components".to_owned())),
+) -> Result<Resource, StoreError> {
+    let (node, component, revision) = match (caller, target) {
+        (StoreCaller::Api, Target::Bucket(bucket)) => return bucket_settings(state, bucket).map(Resource::Bucket),
+        (StoreCaller::Api, Target::Topic(topic)) => {
+            return topic_settings(state, topic).map(|settings| Resource::Topic { settings, caller });
+        }
+        (
+            StoreCaller::Worker(node),
+            Target::Link { component, revision, .. }
+            | Target::QueueLink { component, revision, .. }
+            | Target::Trigger { component, revision },
+        ) => (node, component, *revision),
+        _ => return Err(StoreError::Denied("a worker reaches data only over the links of its components".to_owned())),
     };
     let mut placements = state.placements_of(&component.app);
     if !placements.any(|placement| placement.node == node && placement.revision == revision && placement.instance.component == *component) {
         return Err(StoreError::Denied(format!("{revision} of component `{component}` is no longer placed on this node")));
     }
     let app = state.revision(&component.app, revision).and_then(parsed);
-    let link = app.as_ref().and_then(|app| app.spec.components.get(&component.component)?.links.store.get(name));
-    let link = link.ok_or_else(|| StoreError::Denied(format!("component `{component}` has no link `{name}` to a bucket")))?;
-    if link.access < access {
-        let message = format!("the link `{name}` of component `{component}` only allows reading: add   access: write   to it");
-        return Err(StoreError::Denied(message));
+    let spec = app.as_ref().and_then(|app| app.spec.components.get(&component.component));
+    let namespace = &component.app.namespace;
+    let unlinked = |name| StoreError::Denied(format!("component `{component}` has no link `{name}` of this kind"));
+    match target {
+        Target::Link { name, .. } => {
+            let link = spec.and_then(|spec| spec.links.store.get(name)).ok_or_else(|| unlinked(name))?;
+            if link.access < access {
+                let message = format!("the link `{name}` of component `{component}` only allows reading: add   access: write   to it");
+                return Err(StoreError::Denied(message));
+            }
+            bucket_settings(state, &link.bucket_in(namespace)).map(Resource::Bucket)
+        }
+        Target::QueueLink { name, topic, .. } => {
+            let link = spec.and_then(|spec| spec.links.queue.get(name)).ok_or_else(|| unlinked(name))?;
+            if !link.topics.contains(topic) {
+                let topics = link.topics.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
+                let message = format!("the link `{name}` of component `{component}` has   topics: [{topics}]   and not `{topic}`");
+                return Err(StoreError::Denied(message));
+            }
+            topic_settings(state, &TopicId::new(namespace, &link.to, topic)).map(|settings| Resource::Topic { settings, caller })
+        }
+        _ => {
+            let trigger = spec.and_then(|spec| spec.message_trigger()).ok_or_else(wrong_kind)?;
+            let settings = |topic| topic_settings(state, &TopicId::new(namespace, &trigger.from, topic));
+            let dead_letter = trigger.dead_letter.as_ref().map(settings).transpose()?;
+            Ok(Resource::Subscription { topic: settings(&trigger.topic)?.id, consumer: consumer_name(component), dead_letter })
+        }
     }
-    settings(state, &link.bucket_in(&component.app.namespace))
 }
 
-fn settings(state: &State, id: &BucketId) -> Result<BucketSettings, StoreError> {
+/// # Errors
+/// The bucket does not exist.
+pub fn bucket_settings(state: &State, id: &BucketId) -> Result<BucketSettings, StoreError> {
     let missing = || StoreError::NotFound(format!("the bucket `{id}` does not exist in the namespace `{}`", id.store.namespace));
     let bucket = state.bucket(id).ok_or_else(missing)?;
     Ok(BucketSettings { id: bucket.id, ttl_ms: bucket.limits.ttl_ms, max_bytes: bucket.limits.max_bytes })
+}
+
+/// # Errors
+/// The topic does not exist.
+pub fn topic_settings(state: &State, id: &TopicId) -> Result<TopicSettings, StoreError> {
+    let missing = || StoreError::NotFound(format!("the topic `{id}` does not exist in the namespace `{}`", id.queue.namespace));
+    state.topic(id).map(settings_of).ok_or_else(missing)
 }
 
 #[cfg(test)]

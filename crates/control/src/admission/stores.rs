@@ -1,22 +1,87 @@
-//! Admission of Stores and of links to them: a link needs its bucket, and a bucket in use stays.
+//! Admission of Stores and Queues, and of the links and triggers that use them: these need their bucket or topic, and one in use stays.
+
+use std::{collections::BTreeMap, fmt};
 
 use model::{
-    app::App,
-    id::{AppId, ComponentId, ObjectId},
+    app::Component,
+    id::{AppId, ComponentId, Name, ObjectId},
     manifest::Document,
     problem::Problem,
+    quantity::Bytes,
+    queue::{Queue, Topic, TopicId},
     store::{BucketId, Store},
 };
 use state::{
     State,
-    command::{BucketLimits, PutStore},
+    command::{BucketLimits, PutQueue, PutStore, TopicLimits},
 };
+use storage::Storage;
 
 use crate::admission::{
     documents::{ValidatedApp, ValidatedRequest},
     objects,
     parse_revision::ParseRevision,
 };
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DataKind {
+    Store,
+    Queue,
+}
+
+/// A bucket of a Store, or a topic of a Queue.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Part {
+    pub kind: DataKind,
+    pub object: ObjectId,
+    pub name: Name,
+}
+
+impl DataKind {
+    /// The kind, what it consists of, and what that holds.
+    pub fn words(self) -> [&'static str; 3] {
+        match self {
+            Self::Store => ["Store", "bucket", "keys"],
+            Self::Queue => ["Queue", "topic", "messages"],
+        }
+    }
+
+    /// The parts of the object `id` with their `maxBytes`, if it exists.
+    pub fn parts(self, state: &State, id: &ObjectId) -> Option<BTreeMap<Name, Bytes>> {
+        match self {
+            Self::Store => Some(state.store(id)?.spec().buckets.into_iter().map(|(name, bucket)| (name, bucket.max_bytes)).collect()),
+            Self::Queue => Some(state.queue(id)?.spec().topics.into_iter().map(|(name, topic)| (name, topic.max_bytes)).collect()),
+        }
+    }
+}
+
+impl Part {
+    /// Its keys or messages, and their bytes.
+    pub fn usage(&self, state: &State, storage: &Storage) -> (u64, u64) {
+        let usage = match self.kind {
+            DataKind::Store => state.bucket(&BucketId { store: self.object.clone(), bucket: self.name.clone() }).map(|bucket| {
+                let usage = storage.usage(bucket.id);
+                (usage.keys, usage.bytes)
+            }),
+            DataKind::Queue => state.topic(&TopicId { queue: self.object.clone(), topic: self.name.clone() }).map(|topic| {
+                let stats = storage.topic_stats(topic.id, Default::default());
+                (stats.messages, stats.bytes)
+            }),
+        };
+        usage.unwrap_or_default()
+    }
+
+    fn list_path(&self) -> String {
+        format!("spec.{}s", self.kind.words()[1])
+    }
+}
+
+/// ``bucket `STORE/BUCKET` ``
+impl fmt::Display for Part {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} `{}/{}`", self.kind.words()[1], self.object.name, self.name)
+    }
+}
 
 pub fn put_store(store: &Store) -> PutStore {
     let buckets = store.spec.buckets.iter();
@@ -30,80 +95,138 @@ pub fn put_store(store: &Store) -> PutStore {
     }
 }
 
-fn requested_stores(request: &ValidatedRequest) -> impl Iterator<Item = (usize, &Store)> {
+pub fn put_queue(queue: &Queue) -> PutQueue {
+    let limits = |topic: &Topic| TopicLimits { retention_ms: topic.retention.map(|retention| retention.0), max_bytes: topic.max_bytes.0 };
+    PutQueue {
+        id: queue.id(),
+        metadata: objects::described(&queue.metadata),
+        topics: queue.spec.topics.iter().map(|(name, topic)| (name.clone(), limits(topic))).collect(),
+        expected_version: queue.metadata.resource_version,
+    }
+}
+
+/// The Stores and Queues of `request`: the index of the document, the object, and its parts with their `maxBytes`.
+fn requested(request: &ValidatedRequest) -> impl Iterator<Item = (usize, DataKind, ObjectId, BTreeMap<Name, Bytes>)> {
     request.values.iter().filter_map(|(number, document)| match document {
-        Document::Store(store) => Some((*number, store)),
+        Document::Store(store) => Some((
+            *number,
+            DataKind::Store,
+            store.id(),
+            store.spec.buckets.iter().map(|(name, one)| (name.clone(), one.max_bytes)).collect(),
+        )),
+        Document::Queue(queue) => Some((
+            *number,
+            DataKind::Queue,
+            queue.id(),
+            queue.spec.topics.iter().map(|(name, one)| (name.clone(), one.max_bytes)).collect(),
+        )),
         _ => None,
     })
 }
 
-/// The links in `request` without a bucket, each with the index of its document.
+/// What `component` uses, each with the fields that name the object and the part.
+fn used_parts(component: &Component, namespace: &Name) -> Vec<(Part, [String; 2])> {
+    let mut used = Vec::new();
+    let mut add = |kind, object: &Name, name: &Name, at: &str, fields: [&str; 2]| {
+        let part = Part { kind, object: ObjectId { namespace: namespace.clone(), name: object.clone() }, name: name.clone() };
+        used.push((part, fields.map(|field| format!("{at}.{field}"))));
+    };
+    for (name, link) in &component.links.store {
+        add(DataKind::Store, &link.to, &link.bucket, &format!("links.store.{name}"), ["to", "bucket"]);
+    }
+    for (name, link) in &component.links.queue {
+        link.topics.iter().for_each(|topic| add(DataKind::Queue, &link.to, topic, &format!("links.queue.{name}"), ["to", "topics"]));
+    }
+    if let Some(trigger) = component.message_trigger() {
+        add(DataKind::Queue, &trigger.from, &trigger.topic, "triggers.messages", ["from", "topic"]);
+        trigger
+            .dead_letter
+            .iter()
+            .for_each(|topic| add(DataKind::Queue, &trigger.from, topic, "triggers.messages", ["from", "deadLetter"]));
+    }
+    used
+}
+
+/// The links and triggers in `request` without a bucket or topic, each with the index of its document.
 pub fn unresolved_links(state: &State, request: &ValidatedRequest) -> Vec<(usize, Problem)> {
-    let buckets_of = |id: &ObjectId| -> Option<Vec<String>> {
-        match requested_stores(request).find(|(_, store)| store.id() == *id) {
-            Some((_, store)) => Some(store.spec.buckets.keys().map(ToString::to_string).collect()),
-            None => state.store(id).map(|store| store.buckets.keys().map(ToString::to_string).collect()),
-        }
+    let parts_of = |part: &Part| {
+        let requested = requested(request).find(|(_, kind, id, _)| (*kind, id) == (part.kind, &part.object));
+        requested.map(|(.., parts)| parts).or_else(|| part.kind.parts(state, &part.object))
     };
     let mut problems = Vec::new();
     for one in &request.apps {
         for (name, component) in &one.app.spec.components {
-            for (link, target) in &component.links.store {
-                let bucket = target.bucket_in(&one.app.metadata.namespace);
-                let (field, label, help) = match buckets_of(&bucket.store) {
-                    Some(known) if known.iter().any(|known| known == target.bucket.as_str()) => continue,
-                    Some(known) => ("bucket", "no such bucket", format!("the Store `{}` has: {}", target.to, known.join(", "))),
+            for (part, [object_field, part_field]) in used_parts(component, &one.app.metadata.namespace) {
+                let [kind, noun, _] = part.kind.words();
+                let (field, missing, help) = match parts_of(&part) {
+                    Some(known) if known.contains_key(&part.name) => continue,
+                    Some(known) => {
+                        let names: Vec<&str> = known.keys().map(Name::as_str).collect();
+                        (part_field, noun, format!("the {kind} `{}` has: {}", part.object.name, names.join(", ")))
+                    }
                     None => {
-                        let metadata = format!("metadata: {{name: {}}}", target.to);
-                        let spec = format!("spec: {{buckets: {{{}: {{}}}}}}", target.bucket);
-                        ("to", "no such Store", format!("add the document   {{apiVersion: shoal.dev/v1, kind: Store, {metadata}, {spec}}}"))
+                        let content = format!("metadata: {{name: {}}}, spec: {{{noun}s: {{{}: {{}}}}}}", part.object.name, part.name);
+                        (object_field, kind, format!("add the document   {{apiVersion: shoal.dev/v1, kind: {kind}, {content}}}"))
                     }
                 };
-                let message = format!("the link `{link}` of component `{name}` leads to the bucket `{bucket}`, which does not exist");
-                let problem = Problem::new("E0402", message).at(format!("spec.components.{name}.links.store.{link}.{field}"));
-                problems.push((one.document, problem.label(label).help(help)));
+                let problem = Problem::new("E0402", format!("component `{name}` uses the {part}, which does not exist"));
+                problems.push((
+                    one.document,
+                    problem.at(format!("spec.components.{name}.{field}")).label(format!("no such {missing}")).help(help),
+                ));
             }
         }
     }
     problems
 }
 
-/// The buckets that the Stores in `request` no longer have, each with the index of its document.
-pub fn removed_buckets(state: &State, request: &ValidatedRequest) -> Vec<(usize, BucketId)> {
-    let of_store = |(number, store): (usize, &Store)| {
-        let known = state.store(&store.id()).into_iter().flat_map(|known| known.buckets.keys());
-        let removed = known.filter(|name| !store.spec.buckets.contains_key(*name));
-        removed.map(|name| (number, BucketId { store: store.id(), bucket: name.clone() })).collect::<Vec<_>>()
-    };
-    requested_stores(request).flat_map(of_store).collect()
+/// The parts that `request` removes or makes smaller, each with the index of its document and its new `maxBytes`.
+pub fn reduced_parts(state: &State, request: &ValidatedRequest) -> Vec<(usize, Part, Option<Bytes>)> {
+    let mut reduced = Vec::new();
+    for (number, kind, object, after) in requested(request) {
+        for (name, before) in kind.parts(state, &object).unwrap_or_default() {
+            let max_bytes = after.get(&name).copied();
+            if max_bytes.is_none_or(|max_bytes| max_bytes < before) {
+                reduced.push((number, Part { kind, object: object.clone(), name }, max_bytes));
+            }
+        }
+    }
+    reduced
 }
 
-/// A component that links to `bucket` in its wanted or its serving revision. Skips the apps in `replaced`.
-pub fn linking_component(state: &State, parsed: ParseRevision<'_>, bucket: &BucketId, replaced: &[ValidatedApp]) -> Option<ComponentId> {
+/// E0417 if a component uses `part` in its wanted or its serving revision. Skips the apps in `replaced`.
+pub fn use_problem(state: &State, parsed: ParseRevision<'_>, part: &Part, replaced: &[ValidatedApp]) -> Option<Problem> {
+    let namespace = &part.object.namespace;
     let is_replaced = |id: &AppId| replaced.iter().any(|one| one.app.id() == *id);
-    let apps = state.apps().filter(|app| app.id.namespace == bucket.store.namespace && !app.is_deleting && !is_replaced(&app.id));
+    let apps = state.apps().filter(|app| app.id.namespace == *namespace && !app.is_deleting && !is_replaced(&app.id));
     let revisions = apps.flat_map(|app| [Some(app.wanted), app.serving].into_iter().filter_map(|number| state.revision(&app.id, number?)));
-    // Most apps have no links. Skips parsing them.
-    let mut linking = revisions.filter(|revision| revision.frozen.canonical.contains("\"links\"")).filter_map(parsed);
-    linking.find_map(|app| component_with_link(&app, bucket))
+    // Most apps have neither. Skips parsing them.
+    let revisions =
+        revisions.filter(|revision| ["\"links\"", "\"triggers\""].iter().any(|field| revision.frozen.canonical.contains(field)));
+    let component: ComponentId = revisions.filter_map(parsed).find_map(|app| {
+        let mut components = app.spec.components.iter();
+        let found = components.find(|(_, component)| used_parts(component, namespace).iter().any(|(used, _)| used == part));
+        found.map(|(name, _)| app.id().component(name.clone()))
+    })?;
+    let problem = Problem::new("E0417", format!("the {part} is still in use by component `{component}`"));
+    Some(
+        problem
+            .at(part.list_path())
+            .help(format!("apply the app `{}` without its link or trigger first, or delete it", component.app.name)),
+    )
 }
 
-fn component_with_link(app: &App, bucket: &BucketId) -> Option<ComponentId> {
-    let mut components = app.spec.components.iter();
-    let found =
-        components.find(|(_, component)| component.links.store.values().any(|link| link.bucket_in(&app.metadata.namespace) == *bucket));
-    found.map(|(name, _)| app.id().component(name.clone()))
-}
-
-/// E0417 for a bucket that would be deleted while `component` links to it.
-pub fn linked_problem(bucket: &BucketId, component: &ComponentId) -> Problem {
-    let problem = Problem::new("E0417", format!("the bucket `{bucket}` is still in use: component `{component}` links to it"));
-    problem.at("spec.buckets").help(format!("apply the app `{}` without the link first, or delete it", component.app.name))
-}
-
-/// E0417 for a bucket that an apply would delete with its keys.
-pub fn data_loss_problem(bucket: &BucketId, keys: u64) -> Problem {
-    let message = format!("the bucket `{bucket}` is missing in the manifest, and removing it would delete its keys: it holds {keys}");
-    let clear = format!("shoal store rm {bucket} --all{}", bucket.store.namespace.within());
-    Problem::new("E0417", message).at("spec.buckets").help(format!("put the bucket back, or empty it first:   {clear}"))
+/// E0417 if an apply would delete what `part` holds, or set a `max_bytes` below it: the memory stays taken, and must stay booked.
+pub fn data_problem(part: &Part, (count, bytes): (u64, u64), max_bytes: Option<Bytes>) -> Option<Problem> {
+    let [_, noun, content] = part.kind.words();
+    let id = format!("{}/{}", part.object.name, part.name);
+    let Some(max_bytes) = max_bytes else {
+        let message = format!("the {part} is missing in the manifest, and removing it would delete its {content}: it holds {count}");
+        let clear = if part.kind == DataKind::Store { format!("shoal store rm {id} --all") } else { format!("shoal queue purge {id}") };
+        let help = format!("put the {noun} back, or empty it first:   {clear}{}", part.object.namespace.within());
+        return (count > 0).then(|| Problem::new("E0417", message).at(part.list_path()).help(help));
+    };
+    let problem = Problem::new("E0417", format!("the {part} holds {bytes} bytes, more than its new `maxBytes` of {max_bytes}"));
+    (bytes > max_bytes.0)
+        .then(|| problem.at(format!("{}.{}.maxBytes", part.list_path(), part.name)).help(format!("delete {content} first")))
 }

@@ -54,9 +54,11 @@ pub fn next_founding_step(group: Option<StorageGroup>, progress: &FoundingProgre
     }
 }
 
-/// Whether the bucket `id` was deleted. A state from before its creation does not know it either.
-pub fn is_bucket_deleted(state: &State, id: u64) -> bool {
-    BucketRecord::created_by(id) <= state.index() && !state.stores().flat_map(|store| store.buckets.values()).any(|bucket| bucket.id == id)
+/// Whether the bucket or topic `id` was deleted. A state from before its creation does not know it either.
+pub fn is_deleted(state: &State, id: u64) -> bool {
+    let buckets = state.stores().flat_map(|store| store.buckets.values()).map(|bucket| bucket.id);
+    let topics = state.queues().flat_map(|queue| queue.topics.values()).map(|topic| topic.id);
+    BucketRecord::created_by(id) <= state.index() && !buckets.chain(topics).any(|known| known == id)
 }
 
 #[cfg(test)]
@@ -105,7 +107,7 @@ mod tests {
     #[test]
     fn a_lagging_state_deletes_no_bucket() {
         let state = crate::admission::links::tests::cluster(state::command::SCHEMA);
-        assert!(is_bucket_deleted(&state, state.index().0 << 8));
-        assert!(!is_bucket_deleted(&state, (state.index().0 + 1) << 8));
+        assert!(is_deleted(&state, state.index().0 << 8));
+        assert!(!is_deleted(&state, (state.index().0 + 1) << 8));
     }
 }

@@ -250,6 +250,8 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         egress: spec.egress.clone(),
         links: spec.links.http.iter().map(|(name, link)| (name.clone(), link.to.of(&component.app))).collect(),
         stores: spec.links.store.keys().cloned().collect(),
+        queues: spec.links.queue.keys().cloned().collect(),
+        trigger: spec.message_trigger().cloned(),
         files: files.collect::<Option<_>>()?,
         secrets: secret_uses(state, &component.app, spec),
         health: spec.health.clone(),

@@ -10,6 +10,7 @@ pub mod load;
 pub mod object_views;
 pub mod reports;
 pub mod state_view;
+pub mod subscriptions;
 pub mod watch_events;
 pub mod why;
 

@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 
 use api::v1::{
-    About, AuditView, BucketView, CertificateView, ConfigView, NamespaceView, SecretVersionView, SecretView, StorageStatus, StoreView,
+    About, AuditView, BucketView, CertificateView, ConfigView, ConsumerView, NamespaceView, QueueView, SecretVersionView, SecretView,
+    StorageStatus, StoreView, TopicView,
 };
-use model::id::NodeId;
-use state::{AuditEntry, AuditOutcome, ConfigRecord, NamespaceRecord, SecretRecord, State, StoreRecord, command::ObjectMetadata};
+use model::id::{NodeId, Timestamp};
+use state::{
+    AuditEntry, AuditOutcome, ConfigRecord, NamespaceRecord, QueueRecord, SecretRecord, State, StoreRecord, command::ObjectMetadata,
+};
 use storage::Storage;
 
 pub fn config(record: &ConfigRecord) -> ConfigView {
@@ -39,6 +42,35 @@ pub fn store(record: &StoreRecord, stored: Option<(&Storage, &StorageStatus)>) -
         about: about(&record.metadata),
         buckets: buckets.collect(),
         storage: stored.map(|(_, status)| status.clone()),
+        version: record.version,
+        created_at: record.created_at.into(),
+        changed_at: record.changed_at.into(),
+    }
+}
+
+/// `stored` is the data with its group and the time, if that answers.
+pub fn queue(record: &QueueRecord, stored: Option<(&Storage, &StorageStatus, Timestamp)>) -> QueueView {
+    let topics = record.spec().topics.into_iter().zip(record.topics.values()).map(|((name, spec), topic)| {
+        let stats = stored.map(|(storage, _, now)| storage.topic_stats(topic.id, now));
+        let consumers = stats.iter().flat_map(|stats| &stats.consumers);
+        TopicView {
+            name,
+            retention: spec.retention,
+            max_bytes: spec.max_bytes,
+            messages: stats.as_ref().map(|stats| stats.messages),
+            bytes: stats.as_ref().map(|stats| stats.bytes),
+            totals: stats.iter().flat_map(|stats| stats.counters.named()).map(|(name, count)| (name.to_owned(), count)).collect(),
+            consumers: consumers
+                .map(|(name, stats)| ConsumerView { component: name.clone(), lag: stats.lag, delayed: stats.delayed })
+                .collect(),
+        }
+    });
+    QueueView {
+        namespace: record.id.namespace.clone(),
+        name: record.id.name.clone(),
+        about: about(&record.metadata),
+        topics: topics.collect(),
+        storage: stored.map(|(_, status, _)| status.clone()),
         version: record.version,
         created_at: record.created_at.into(),
         changed_at: record.changed_at.into(),

@@ -25,6 +25,7 @@ pub fn component() -> Component {
         reuse: None,
         egress: Egress::default(),
         links: Links::default(),
+        triggers: None,
         health: None,
         placement: Default::default(),
     }

@@ -1,10 +1,10 @@
-//! The fields of an App, except those with a file of their own: `health`, `links`, `placement`, `reuse` and `routes`.
+//! The fields of an App, except those with a file of their own: `health`, `links`, `placement`, `reuse`, `routes` and `triggers`.
 
 use super::{
-    grants::{EGRESS, FILE, SECRET_REFERENCE, TRIGGERS},
+    grants::{EGRESS, FILE, SECRET_REFERENCE},
     shape::{Shape, record, record_of},
 };
-use crate::{health::HEALTH, limits::REPLICAS_MAX, links::LINKS, placement::PLACEMENT, reuse::REUSE, route::ROUTE};
+use crate::{health::HEALTH, limits::REPLICAS_MAX, links::LINKS, placement::PLACEMENT, queue::TRIGGERS, reuse::REUSE, route::ROUTE};
 
 const INSTANCES: Shape = Shape::Integer { min: 0, max: REPLICAS_MAX as u64 };
 
@@ -108,7 +108,7 @@ record! {
         /// What the guest may reach inside the cluster.
         "links": record_of!(LINKS),
         /// What starts it beside requests.
-        "triggers": record_of!(TRIGGERS); later(),
+        "triggers": record_of!(TRIGGERS),
         /// What the guest may reach outside.
         "egress": record_of!(EGRESS),
         /// Where its instances may run.
@@ -160,7 +160,7 @@ record! {
         /// Share of the booked processor.
         "cpu": Shape::Percent; later(),
         /// Messages waiting per instance.
-        "queueLag": Shape::AT_LEAST_ONE; later(),
+        "queueLag": Shape::AT_LEAST_ONE; later() instead("remove it: the lag of `triggers.messages` scales the component by itself"),
         /// Time until response headers that 95 of 100 requests keep.
         "p95Latency": Shape::Duration; later(),
     }

@@ -1,4 +1,4 @@
-//! The fields of Job, Queue, Secret and Config. Owns their descriptions and defaults.
+//! The fields of Job, Secret and Config. Owns their descriptions and defaults.
 
 use super::{
     app::{BUILD, RESOURCES},
@@ -54,30 +54,6 @@ record! {
         "timeZone": Shape::Text; default("UTC"),
         /// What happens when the last run is not done.
         "overlap": Shape::Word(&["allow", "skip", "replace"]); default("skip"),
-    }
-}
-
-record! {
-    /// Topics.
-    pub QUEUE "QueueSpec" {
-        /// The topics by name.
-        "topics": Shape::Names(&Shape::Record(&TOPIC)),
-        /// Keep the messages outside the cluster.
-        "provider": record_of!(PROVIDER),
-        /// What happens to the messages when the Queue is deleted.
-        "onDelete": Shape::Word(&["retain", "delete"]); default("retain"),
-        /// Apps of other namespaces that may link to it.
-        "allowFrom": Shape::List(&Shape::Text),
-    }
-}
-
-record! {
-    /// A topic.
-    pub TOPIC "Topic" {
-        /// Age at which a message goes.
-        "retention": Shape::Duration,
-        /// Most bytes it holds.
-        "maxBytes": Shape::Size,
     }
 }
 

@@ -1,33 +1,7 @@
-//! The fields of triggers, egress, secrets and files of a component.
+//! The fields of egress, secrets and files of a component.
 
-use super::shape::{Shape, record, record_of};
+use super::shape::{Shape, record};
 use crate::id::Name;
-
-record! {
-    /// What starts a component beside requests.
-    pub TRIGGERS "Triggers" {
-        /// Messages of a topic.
-        "messages": record_of!(MESSAGES),
-    }
-}
-
-record! {
-    /// Messages of a topic.
-    pub MESSAGES "Messages" {
-        /// The Queue.
-        "from": Shape::Text; required(),
-        /// The topic.
-        "topic": Shape::Text; required(),
-        /// Instances of one group share the messages.
-        "group": Shape::Text,
-        /// Messages under way at once.
-        "maxInFlight": Shape::Integer { min: 1, max: 1_000_000 }; default("16"),
-        /// How often a message is tried again.
-        "retries": Shape::Integer { min: 0, max: 1_000 }; default("5"),
-        /// The topic for what failed for good.
-        "deadLetter": Shape::Text,
-    }
-}
 
 record! {
     /// What the guest may reach outside. Nothing, unless it stands here.

@@ -66,7 +66,7 @@ pub static KINDS: &[Kind] = &[
         spec: &crate::store::STORE,
         support: Support::Supported,
     },
-    Kind { name: "Queue", doc: "Topics that outlive the apps using them.", spec: &data::QUEUE, support: Support::Planned },
+    Kind { name: "Queue", doc: "Topics that outlive the apps using them.", spec: &crate::queue::QUEUE_SPEC, support: Support::Supported },
     Kind { name: "Secret", doc: "Values that are sealed at rest and never shown again.", spec: &data::SECRET, support: Support::Supported },
     Kind { name: "Config", doc: "Values several apps share.", spec: &data::CONFIG, support: Support::Supported },
     Kind {

@@ -20,6 +20,7 @@ use crate::{
     },
     object::{Config, ConfigSpec, Limits, Namespace, NamespaceSpec, Secret, SecretSpec, ValueSource},
     quantity::Millis,
+    queue::{QUEUE_SPEC, Queue},
     reuse::{REUSE, Reuse},
     route::{Https, Route},
     scale::{AutoScale, Concurrency, Scale},
@@ -164,6 +165,11 @@ pub(super) fn secret(values: &Json) -> Secret {
 /// The Store whose document holds `values`.
 pub(super) fn store(values: &Json) -> Store {
     Store { metadata: metadata(values), spec: read(&STORE, &values["spec"]) }
+}
+
+/// The Queue whose document holds `values`.
+pub(super) fn queue(values: &Json) -> Queue {
+    Queue { metadata: metadata(values), spec: read(&QUEUE_SPEC, &values["spec"]) }
 }
 
 /// The Namespace whose document holds `values`.

@@ -165,6 +165,7 @@ impl Check {
         self.files(name, component);
         self.scale(name, &path("scale"), component);
         self.health(name, component);
+        self.queues(name, component);
         self.placement(name, component);
         if component.routes.len() > limits::ROUTES_PER_COMPONENT_MAX {
             let message =
@@ -233,11 +234,7 @@ impl Check {
     fn links(&mut self, app: &App) {
         let components = &app.spec.components;
         for (name, component) in components {
-            for link in component.links.store.keys().filter(|link| component.links.http.contains_key(*link)) {
-                let problem = Problem::new("E0104", format!("component `{name}` has two links called `{link}`"));
-                let problem = problem.label("also under `http`").help(format!("rename one: both would be http://{link}.internal/"));
-                self.add_key(problem, component_path(name.as_str(), &format!("links.store.{link}")));
-            }
+            self.link_names(name.as_str(), &component.links);
             for (link, HttpLink { to }) in &component.links.http {
                 let is_own = to.app.as_ref().is_none_or(|other| *other == app.metadata.name);
                 if !is_own || components.contains_key(&to.component) {

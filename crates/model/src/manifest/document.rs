@@ -20,6 +20,7 @@ use crate::{
     limits,
     object::{Config, Namespace, Secret},
     problem::{Problem, Span},
+    queue::Queue,
     store::Store,
     text::{FALSE_SPACE_HELP, false_space},
     tree::{self, Node, Value},
@@ -39,6 +40,8 @@ pub enum Document {
     Namespace(Namespace),
     /// Key-value buckets.
     Store(Store),
+    /// Topics of messages.
+    Queue(Queue),
 }
 
 impl Document {
@@ -50,6 +53,7 @@ impl Document {
             Self::Secret(_) => "Secret",
             Self::Namespace(_) => "Namespace",
             Self::Store(_) => "Store",
+            Self::Queue(_) => "Queue",
         }
     }
 
@@ -61,6 +65,7 @@ impl Document {
             Self::Secret(secret) => &secret.metadata,
             Self::Namespace(namespace) => &namespace.metadata,
             Self::Store(store) => &store.metadata,
+            Self::Queue(queue) => &queue.metadata,
         }
     }
 
@@ -72,6 +77,7 @@ impl Document {
             Self::Secret(secret) => &mut secret.metadata,
             Self::Namespace(namespace) => &mut namespace.metadata,
             Self::Store(store) => &mut store.metadata,
+            Self::Queue(queue) => &mut queue.metadata,
         }
     }
 
@@ -83,6 +89,7 @@ impl Document {
             Self::Secret(secret) => serde_json::to_value(secret),
             Self::Namespace(namespace) => serde_json::to_value(namespace),
             Self::Store(store) => serde_json::to_value(store),
+            Self::Queue(queue) => serde_json::to_value(queue),
         };
         let mut value = form.expect("a canonical form has string keys only");
         if !matches!(self, Self::App(_)) {
@@ -294,8 +301,13 @@ fn build_object(kind: &Kind, document: &Node, values: &Json, problems: &mut Vec<
         }
         "Store" => {
             let store = build::store(values);
-            let findings = objects::store(&store);
+            let findings = super::data::store(&store);
             (Document::Store(store), findings)
+        }
+        "Queue" => {
+            let queue = build::queue(values);
+            let findings = super::data::queue(&queue);
+            (Document::Queue(queue), findings)
         }
         _ => {
             let app = build::app(values);

@@ -3,6 +3,7 @@
 
 mod build;
 mod check;
+mod data;
 mod document;
 mod field_path;
 mod finding;
@@ -25,9 +26,11 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use document::Document;
-pub use objects::{config_from_canonical, namespace_from_canonical, secret_from_canonical, store_from_canonical};
+pub use objects::{config_from_canonical, namespace_from_canonical, queue_from_canonical, secret_from_canonical, store_from_canonical};
 pub use places::Places;
-pub use print::{config_to_value, config_to_yaml, namespace_to_value, namespace_to_yaml, store_to_value, to_value, to_yaml};
+pub use print::{
+    config_to_value, config_to_yaml, namespace_to_value, namespace_to_yaml, queue_to_value, store_to_value, to_value, to_yaml,
+};
 pub use resources::complete;
 pub use warnings::{open_secret, warnings};
 pub use wording::near;

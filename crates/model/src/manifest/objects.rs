@@ -1,4 +1,4 @@
-//! Whether a Config, a Secret, a Store or a Namespace can be right. Owns every rule about their values, wherever they come from; must never say what a secret holds.
+//! Whether a Config, a Secret or a Namespace can be right. Owns every rule about their values, wherever they come from; must never say what a secret holds.
 
 use serde::de::DeserializeOwned;
 
@@ -14,6 +14,7 @@ use crate::{
     object::{Config, Namespace, Secret, SecretType, TLS_CERTIFICATE, TLS_KEY, ValueSource},
     problem::{Problem, Problems},
     quantity::Bytes,
+    queue::Queue,
     store::Store,
 };
 
@@ -38,29 +39,6 @@ pub(super) fn secret(secret: &Secret) -> Vec<Finding> {
         for key in [TLS_CERTIFICATE, TLS_KEY].into_iter().filter(|key| !secret.spec.data.contains_key(*key)) {
             let problem = Problem::new("E0105", format!("the {name} is of type tls and has no `{key}`"));
             check.add(problem.help(format!("add   {key}: {{fromFile: ./FILE.pem}}")), "spec.data".to_owned());
-        }
-    }
-    check.findings
-}
-
-/// What is wrong with `store`.
-pub(super) fn store(store: &Store) -> Vec<Finding> {
-    let mut check = Check::default();
-    check.metadata(&store.metadata);
-    let name = &store.metadata.name;
-    if !(1..=limits::BUCKETS_MAX).contains(&store.spec.buckets.len()) {
-        let problem = Problem::new("E0106", format!("the Store `{name}` has {} buckets", store.spec.buckets.len()));
-        check.add(problem.help(format!("declare 1 to {}:   buckets: {{NAME: {{}}}}", limits::BUCKETS_MAX)), "spec.buckets".to_owned());
-    }
-    for (bucket, settings) in &store.spec.buckets {
-        if !(limits::BUCKET_BYTES_MIN..=limits::STORAGE_BYTES_MAX).contains(&settings.max_bytes) {
-            let problem = Problem::new("E0106", format!("`maxBytes` of the bucket `{name}/{bucket}` is {}", settings.max_bytes));
-            let help = format!("write {} to {}", limits::BUCKET_BYTES_MIN, limits::STORAGE_BYTES_MAX);
-            check.add(problem.label("out of range").help(help), format!("spec.buckets.{bucket}.maxBytes"));
-        }
-        if settings.ttl.is_some_and(|ttl| ttl.0 == 0) {
-            let problem = Problem::new("E0106", format!("`ttl` of the bucket `{name}/{bucket}` is 0, so it would keep nothing"));
-            check.add(problem.help("remove `ttl` to keep keys until they are deleted"), format!("spec.buckets.{bucket}.ttl"));
         }
     }
     check.findings
@@ -132,7 +110,16 @@ pub fn secret_from_canonical(value: serde_json::Value) -> Result<Secret, Problem
 /// Everything that is wrong with it.
 pub fn store_from_canonical(value: serde_json::Value) -> Result<Store, Problems> {
     let read: Store = canonical("Store", value)?;
-    Problems(store(&read).into_iter().map(|finding| finding.problem).collect()).into_result(read)
+    Problems(super::data::store(&read).into_iter().map(|finding| finding.problem).collect()).into_result(read)
+}
+
+/// The Queue in canonical JSON.
+///
+/// # Errors
+/// Everything that is wrong with it.
+pub fn queue_from_canonical(value: serde_json::Value) -> Result<Queue, Problems> {
+    let read: Queue = canonical("Queue", value)?;
+    Problems(super::data::queue(&read).into_iter().map(|finding| finding.problem).collect()).into_result(read)
 }
 
 /// The Namespace in canonical JSON.

@@ -13,14 +13,18 @@ use crate::{
     selector::is_label_key,
 };
 
+/// Whether the host can send a request to `path`.
+pub(super) fn is_request_target(path: &str) -> bool {
+    path.starts_with('/') && path.len() <= PATH_BYTES_MAX && path.bytes().all(|byte| byte.is_ascii_graphic() && !b"<>`#".contains(&byte))
+}
+
 impl Check {
     pub(super) fn health(&mut self, name: &str, component: &Component) {
         let Some(HttpCheck { path, interval, timeout, unhealthy_after }) = component.health.as_ref().map(|health| &health.http) else {
             return;
         };
         let at = component_path(name, "health.http");
-        let is_target = path.starts_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic() && !b"<>`#".contains(&byte));
-        if !is_target || path.len() > PATH_BYTES_MAX {
+        if !is_request_target(path) {
             let message = format!("`{}` is not a path for the health check of component `{name}`", clip(path));
             let help = "write a path like /health, in visible ASCII; anything else as %XX";
             self.add(Problem::new("E0106", message).label("invalid").help(help), join(&at, "path"));

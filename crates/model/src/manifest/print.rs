@@ -17,6 +17,7 @@ use crate::{
     },
     object::{Config, Limits, Namespace, NamespaceSpec},
     quantity::{Bytes, CpuMillis, Millis},
+    queue::{QUEUE_SPEC, Queue},
     scale::{AutoScale, Concurrency, Scale},
     store::{STORE, Store},
     yaml,
@@ -70,6 +71,11 @@ pub fn config_to_value(config: &Config) -> Json {
 /// `store` as JSON in the shape of a manifest.
 pub fn store_to_value(store: &Store) -> Json {
     document("Store", &store.metadata, Json::Object(printed(&STORE, &json!(store.spec))))
+}
+
+/// `queue` as JSON in the shape of a manifest.
+pub fn queue_to_value(queue: &Queue) -> Json {
+    document("Queue", &queue.metadata, Json::Object(printed(&QUEUE_SPEC, &json!(queue.spec))))
 }
 
 /// `namespace` as YAML that can be applied again.

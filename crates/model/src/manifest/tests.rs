@@ -29,6 +29,7 @@ fn shown(document: &Document) -> String {
         Document::Secret(secret) => format!("{secret:#?}\n"),
         Document::Namespace(namespace) => namespace_to_yaml(namespace),
         Document::Store(store) => crate::yaml::write(&super::store_to_value(store)),
+        Document::Queue(queue) => crate::yaml::write(&super::queue_to_value(queue)),
     }
 }
 

@@ -121,6 +121,7 @@ pub fn config() -> ProgramConfig {
         egress: Egress::default(),
         links: BTreeMap::new(),
         buckets: BTreeMap::new(),
+        queues: BTreeMap::new(),
         files: None,
         metrics: Arc::default(),
         instances: Arc::default(),

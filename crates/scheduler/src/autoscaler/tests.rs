@@ -8,7 +8,7 @@ use super::*;
 const SCALE: AutoscalerConfig = AutoscalerConfig { min: 1, max: 1_000, slots: 4, down_millis: 60_000 };
 
 fn load(in_flight: f64, waiting: f64) -> LoadTotals {
-    LoadTotals { in_flight_1s: in_flight, in_flight_10s: in_flight, waiting, finished: in_flight * 10.0, pressure: 0.0 }
+    LoadTotals { in_flight_1s: in_flight, in_flight_10s: in_flight, waiting, finished: in_flight * 10.0, ..LoadTotals::default() }
 }
 
 /// Calls [`recommend_size`] four times a second and applies the result. Returns every change as second and size.
@@ -190,8 +190,15 @@ fn stays_between_min_and_max_with_random_reports() {
     let mut now_size = 1;
     for _ in 0..50_000 {
         let mut figure = || figures[pick(8.99) as usize];
-        let load =
-            LoadTotals { in_flight_1s: figure(), in_flight_10s: figure(), waiting: figure(), finished: figure(), pressure: figure() };
+        let load = LoadTotals {
+            in_flight_1s: figure(),
+            in_flight_10s: figure(),
+            waiting: figure(),
+            finished: figure(),
+            pressure: figure(),
+            lag: figure(),
+            message_slots: 16,
+        };
         let min = pick(9.0);
         let scale = AutoscalerConfig { min, max: min + pick(20.0), slots: pick(3.0), down_millis: u64::from(pick(2_000.0)) };
         if let Some(resize) = recommend_size(&scale, now_size, pick(5.0), &load, &mut history, Timestamp(pick(100_000.0).into())) {
@@ -230,4 +237,18 @@ fn scales_to_zero_when_idle_and_back_with_load() {
     assert_eq!((at(62, 0, 0.0), at(63, 0, 0.01)), (None, None), "single requests need no booked memory");
     assert_eq!(at(64, 0, 3.0), Some(2));
     assert_eq!((at(65, 2, 0.01), at(100, 2, 0.01)), (None, None));
+}
+
+#[test]
+fn lag_adds_instances_by_the_time_a_message_takes() {
+    let check = |lag, in_flight_1s, finished, expected| {
+        let load = LoadTotals { lag, in_flight_1s, finished, message_slots: 10, ..LoadTotals::default() };
+        assert_eq!(instances_for_lag(&load), expected, "{load:?}");
+    };
+    check(0.0, 10.0, 100.0, 0);
+    check(5_000.0, 0.0, 0.0, 1);
+    check(3.0, 3.0, 30.0, 1);
+    check(10.0, 10.0, 100.0, 2);
+    check(2_000.0, 10.0, 100.0, 7);
+    check(2_000.0, 10.0, 5_000.0, 2);
 }

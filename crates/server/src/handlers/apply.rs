@@ -86,7 +86,7 @@ async fn write_documents(
     let state = context.state();
     let now = clock::now();
     let change_set = change_set::build(&context.cluster_key, &state, validated)?;
-    super::stores::check_removed_buckets(context, &state, validated).await?;
+    super::stores::check_reduced_parts(context, &state, validated).await?;
     let change_request = ChangeRequest::from_documents(caller, by, now, change_set.changes.clone()).expecting_revisions(revisions);
     let parsed = |revision: &_| context.apps.get(revision);
     CertificateChecker { state: &state, parsed: &parsed, key: &context.cluster_key, now }
@@ -134,7 +134,7 @@ async fn compute_plan(context: Arc<ServerContext>, caller: Caller, text: Bytes) 
     let before = context.state();
     let observed = context.observed();
     let change_set = change_set::build(&context.cluster_key, &before, &validated)?;
-    super::stores::check_removed_buckets(&context, &before, &validated).await?;
+    super::stores::check_reduced_parts(&context, &before, &validated).await?;
     let parsed = |revision: &_| context.apps.get(revision);
     CertificateChecker { state: &before, parsed: &parsed, key: &context.cluster_key, now }.check(&validated, &BTreeSet::new())?;
     let change_request = ChangeRequest::from_documents(&caller, "", now, change_set.changes.clone());

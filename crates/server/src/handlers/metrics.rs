@@ -78,15 +78,20 @@ fn group_gauges(context: &ServerContext, page: &mut String) {
     }
 }
 
-/// Nothing in a cluster without Stores.
+/// Nothing in a cluster without Stores and Queues.
 fn store_gauges(context: &ServerContext, page: &mut String) {
     let state = context.state();
-    if state.stores().next().is_none() {
+    if !state.has_stores_or_queues() {
         return;
     }
     let log = context.stores.member.consensus().ok();
     let has_leader = log.as_ref().is_some_and(|log| log.last_quorum_contact().is_some_and(|silence| silence <= log.response_timeout()));
-    gauge(page, "store_has_leader", "Whether this server has contact with a majority for the data of Stores", u64::from(has_leader));
+    gauge(
+        page,
+        "store_has_leader",
+        "Whether this server has contact with a majority for the data of Stores and Queues",
+        u64::from(has_leader),
+    );
     let Some(log) = log else { return };
     gauge(page, "store_leads", "Whether this server leads the storage group", u64::from(log.leadership().borrow().is_leading()));
     gauge(
@@ -108,6 +113,38 @@ fn store_gauges(context: &ServerContext, page: &mut String) {
     family("keys", "Keys of a bucket", &|bucket| stored.0.usage(bucket.id).keys);
     family("bytes", "Bytes of a bucket, as counted against its limit", &|bucket| stored.0.usage(bucket.id).bytes);
     family("max_bytes", "The limit of a bucket", &|bucket| bucket.limits.max_bytes);
+    topic_metrics(&state, &stored.0, page);
+}
+
+fn topic_metrics(state: &state::State, stored: &storage::Storage, page: &mut String) {
+    let mut families = [
+        ("messages", "gauge", "Messages that a topic holds", Vec::new()),
+        ("bytes", "gauge", "Bytes of a topic, as counted against its limit", Vec::new()),
+        ("max_bytes", "gauge", "The limit of a topic", Vec::new()),
+        ("events", "counter", "Messages of a topic by what happened to them", Vec::new()),
+        ("lag", "gauge", "Messages that are due for a consumer and not handled", Vec::new()),
+        ("delayed", "gauge", "Messages of a consumer that wait for their delay or for a retry", Vec::new()),
+    ];
+    let [(.., messages), (.., bytes), (.., max_bytes), (.., events), (.., lag), (.., delayed)] = &mut families;
+    for (queue, name, topic) in state.queues().flat_map(|queue| queue.topics.iter().map(move |(name, topic)| (queue, name, topic))) {
+        let labels = format!("namespace=\"{}\",queue=\"{}\",topic=\"{name}\"", queue.id.namespace, queue.id.name);
+        let stats = stored.topic_stats(topic.id, crate::clock::now());
+        events.extend(stats.counters.named().map(|(event, count)| (format!("{labels},event=\"{event}\""), count)));
+        for (consumer, stats) in &stats.consumers {
+            lag.push((format!("{labels},consumer=\"{consumer}\""), stats.lag));
+            delayed.push((format!("{labels},consumer=\"{consumer}\""), stats.delayed));
+        }
+        messages.push((labels.clone(), stats.messages));
+        bytes.push((labels.clone(), stats.bytes));
+        max_bytes.push((labels, topic.limits.max_bytes));
+    }
+    for (name, kind, help, samples) in families.into_iter().filter(|(.., samples)| !samples.is_empty()) {
+        let _ = write!(page, "# HELP shoal_queue_{name} {help}.\n# TYPE shoal_queue_{name} {kind}\n");
+        let suffix = if kind == "counter" { "_total" } else { "" };
+        for (labels, value) in samples {
+            let _ = writeln!(page, "shoal_queue_{name}{suffix}{{{labels}}} {value}");
+        }
+    }
 }
 
 fn gauge(page: &mut String, name: &str, help: &str, value: u64) {

@@ -60,7 +60,7 @@ pub(crate) async fn save(
     let export =
         context.replica.consensus.export_state().ok_or_else(|| ApiError::new("E0407", "the log is empty", "try again in a moment"))?;
     // A backup without the data of its Stores would look complete, so it is refused.
-    let has_data = export.machine().0.stores().next().is_some();
+    let has_data = export.machine().0.has_stores_or_queues();
     let stored = if has_data { context.stores.member.current_within(READ_BARRIER_MAX).await?.export_state() } else { None };
     let artifacts = if query.artifacts { collect_artifacts(&context, &export).await } else { SnapshotArtifacts::default() };
     let (pieces, sent) = mpsc::channel(SNAPSHOT_PIECES_MAX);

@@ -37,6 +37,18 @@ pub(crate) async fn read(
     Ok(wire::encode(&context.stores.read(StoreCaller::Worker(node), &message(body).await?).await))
 }
 
+pub(crate) async fn pull(
+    State(context): State<Arc<ServerContext>>,
+    Extension(Worker(node)): Extension<Worker>,
+    body: Body,
+) -> Result<Bytes, ApiError> {
+    Ok(wire::encode(&context.stores.pull(StoreCaller::Worker(node), message(body).await?).await))
+}
+
+pub(crate) async fn pull_as_leader(State(context): State<Arc<ServerContext>>, body: Body) -> Result<Bytes, ApiError> {
+    Ok(wire::encode(&context.stores.pull_as_leader(&message(body).await?).await))
+}
+
 pub(crate) async fn propose(State(context): State<Arc<ServerContext>>, body: Body) -> Result<Bytes, ApiError> {
     let batch = message(body).await?;
     let outcomes = async { service::propose_as_leader(&context.stores.member.consensus()?, batch).await };

@@ -10,11 +10,20 @@ use axum::{
     response::Response,
 };
 use control::{
-    admission::{caller::Caller, documents::ValidatedRequest, principal, proposal::ChangeRequest, stores},
+    admission::{
+        caller::Caller,
+        documents::ValidatedRequest,
+        principal,
+        proposal::ChangeRequest,
+        stores::{self, DataKind, Part},
+    },
     views::object_views,
 };
 use http_body_util::{BodyExt, LengthLimitError, Limited};
-use model::{id::Digest, store::BucketId};
+use model::{
+    id::{Digest, ObjectId},
+    store::BucketId,
+};
 use serde::Deserialize;
 use state::{
     StoreRecord,
@@ -22,7 +31,7 @@ use state::{
 };
 use storage::{
     StoreError,
-    http::{BucketRequest, serve},
+    http::{DataRequest, bucket::serve},
     limits::VALUE_BYTES_MAX,
     wire::Target,
 };
@@ -83,47 +92,54 @@ pub(crate) async fn delete(
     Path(names): Path<(String, String)>,
     Query(query): Query<DeleteStoreQuery>,
 ) -> Result<JsonResponse<WriteAnswer>, ApiError> {
-    let id = object_id(&caller, names)?;
+    delete_object(&context, &caller, (DataKind::Store, object_id(&caller, names)?), query).await
+}
+
+/// Deletes a Store or a Queue that no component uses.
+pub(super) async fn delete_object(
+    context: &ServerContext,
+    caller: &Caller,
+    (kind, id): (DataKind, ObjectId),
+    query: DeleteStoreQuery,
+) -> Result<JsonResponse<WriteAnswer>, ApiError> {
     let state = context.state();
-    for name in state.store(&id).into_iter().flat_map(|store| store.buckets.keys()) {
-        let bucket = BucketId { store: id.clone(), bucket: name.clone() };
-        if let Some(component) = stores::linking_component(&state, &|revision| context.apps.get(revision), &bucket, &[]) {
-            let problem = stores::linked_problem(&bucket, &component);
+    for name in kind.parts(&state, &id).unwrap_or_default().into_keys() {
+        let part = Part { kind, object: id.clone(), name };
+        if let Some(problem) = stores::use_problem(&state, &|revision| context.apps.get(revision), &part, &[]) {
             return Err(ApiError::new(&problem.code, problem.message, problem.help));
         }
         if !query.with_data
-            && let keys @ 1.. = key_count(&context, &state, &bucket).await?
+            && let (count @ 1.., _) = usage(context, &state, &part).await?
         {
-            let message = format!("deleting the Store `{id}` would delete its keys: the bucket `{name}` holds {keys}");
-            let help = format!("to delete it with all data:   shoal delete store {} --with-data{}", id.name, id.namespace.within());
-            return Err(ApiError::new("E0417", message, help));
+            let [kind, _, content] = kind.words();
+            let message = format!("deleting the {kind} `{id}` would delete its {content}: the {part} holds {count}");
+            let command = format!("shoal delete {} {} --with-data{}", kind.to_lowercase(), id.name, id.namespace.within());
+            return Err(ApiError::new("E0417", message, format!("to delete it with all data:   {command}")));
         }
     }
-    let change = Change::DeleteStore(DeleteObject { id, expected_version: query.expect });
-    let written = context.write_queue.write(ChangeRequest::change(&caller, "", clock::now(), change)).await?;
+    let delete = DeleteObject { id, expected_version: query.expect };
+    let change = if kind == DataKind::Store { Change::DeleteStore(delete) } else { Change::DeleteQueue(delete) };
+    let written = context.write_queue.write(ChangeRequest::change(caller, "", clock::now(), change)).await?;
     Ok(JsonResponse(WriteAnswer { index: written.index, version: None }))
 }
 
-/// Refuses a request that removes a bucket with keys, or one that another app links to.
-pub(crate) async fn check_removed_buckets(
-    context: &ServerContext,
-    state: &state::State,
-    request: &ValidatedRequest,
-) -> Result<(), ApiError> {
+/// Refuses a request that removes a bucket or topic that holds data or that another app uses, or that makes one smaller than its data.
+pub(crate) async fn check_reduced_parts(context: &ServerContext, state: &state::State, request: &ValidatedRequest) -> Result<(), ApiError> {
     let mut problems = Vec::new();
-    for (document, bucket) in stores::removed_buckets(state, request) {
-        if let Some(component) = stores::linking_component(state, &|revision| context.apps.get(revision), &bucket, &request.apps) {
-            problems.push((document, stores::linked_problem(&bucket, &component)));
-        } else if let keys @ 1.. = key_count(context, state, &bucket).await? {
-            problems.push((document, stores::data_loss_problem(&bucket, keys)));
-        }
+    for (document, part, max_bytes) in stores::reduced_parts(state, request) {
+        let in_use =
+            stores::use_problem(state, &|revision| context.apps.get(revision), &part, &request.apps).filter(|_| max_bytes.is_none());
+        let problem = match in_use {
+            Some(problem) => Some(problem),
+            None => stores::data_problem(&part, usage(context, state, &part).await?, max_bytes),
+        };
+        problems.extend(problem.map(|problem| (document, problem)));
     }
     if problems.is_empty() { Ok(()) } else { Err(ApiError::problems(problems)) }
 }
 
-async fn key_count(context: &ServerContext, state: &state::State, bucket: &BucketId) -> Result<u64, StoreError> {
-    let Some(bucket) = state.bucket(bucket) else { return Ok(0) };
-    Ok(context.stores.member.current_within(READ_BARRIER_MAX).await?.state().0.usage(bucket.id).keys)
+async fn usage(context: &ServerContext, state: &state::State, part: &Part) -> Result<(u64, u64), StoreError> {
+    Ok(part.usage(state, &context.stores.member.current_within(READ_BARRIER_MAX).await?.state().0))
 }
 
 /// The HTTP form of a bucket.
@@ -141,12 +157,18 @@ pub(crate) async fn keys(
         false => StoreError::Invalid(format!("the body was interrupted: {error}")),
     });
     let body = body?.to_bytes();
-    let mut bucket = context.store_client.bucket(Target::Bucket(BucketId { store, bucket }));
+    let id = BucketId { store, bucket };
+    let mut bucket = context.store_client.target(Target::Bucket(id.clone()));
     if let Some(key) = caller.idempotency_key.as_ref().filter(|_| !head.method.is_safe()) {
-        let request = format!("{:?} {key:?} {} {} {}", caller.principal.name, head.method, head.uri, Digest::of(&body));
+        // A bucket that was created again, or another condition, makes it another write.
+        let number = context.state().bucket(&id).map(|bucket| bucket.id);
+        let conditions = ["if-match", "if-none-match"].map(|name| head.headers.get(name));
+        let request =
+            format!("{:?} {key:?} {} {} {} {number:?} {conditions:?}", caller.principal.name, head.method, head.uri, Digest::of(&body));
         bucket = bucket.idempotent(*Digest::of(request.as_bytes()).0.first_chunk().expect("a digest has 32 bytes"));
     }
     let key = head.uri.path().splitn(SEGMENTS_BEFORE_KEY + 1, '/').nth(SEGMENTS_BEFORE_KEY).unwrap_or_default();
-    let request = BucketRequest { method: &head.method, key, query: head.uri.query().unwrap_or_default(), headers: &head.headers, body };
+    let request =
+        DataRequest { method: &head.method, path: key, query: head.uri.query().unwrap_or_default(), headers: &head.headers, body };
     Ok(serve(&bucket, request).await.map(Body::from))
 }

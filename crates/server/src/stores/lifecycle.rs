@@ -1,4 +1,4 @@
-//! Creates the storage group when the first Store exists, and keeps its log open. A failure of this log does not stop the control plane.
+//! Creates the storage group when the first Store or Queue exists, and keeps its log open. A failure of this log does not stop the control plane.
 
 use std::{collections::BTreeSet, path::PathBuf, sync::Arc};
 
@@ -32,7 +32,7 @@ pub(crate) struct StorageSettings {
 
 /// Runs until the process stops.
 pub(crate) async fn run(member: Arc<StorageMember>, settings: StorageSettings) {
-    wait_until(&member, |state| state.storage_group().is_some() || state.stores().next().is_some()).await;
+    wait_until(&member, |state| state.storage_group().is_some() || state.has_stores_or_queues()).await;
     tokio::join!(create_group(&member), keep_open(&member, &settings));
 }
 

@@ -1,11 +1,11 @@
-//! The duties of the storage leader: members, expired keys, and the data of deleted buckets.
+//! The duties of the storage leader: members, the consumers of topics, and expired or deleted data.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::PoisonError, time::Duration};
 
 use api::peer::STORAGE_REMOVE_PATH;
 use consensus::{MembershipError, Peer};
 use control::membership::{
-    storage_group::{is_bucket_deleted, next_step},
+    storage_group::{is_deleted, next_step},
     voters::{MemberGroup, MembershipStep, ReplicationStatus},
 };
 use model::{id::NodeId, problem::chain};
@@ -24,7 +24,8 @@ pub(super) async fn run(member: &StorageMember, consensus: &StorageConsensus) {
     // Apart, so that a long backlog of expired keys does not delay a new member.
     tokio::join!(
         while_leading(consensus, || reconcile_members(member, consensus)),
-        while_leading(consensus, || remove_data(member, consensus))
+        while_leading(consensus, || remove_data(member, consensus)),
+        while_leading(consensus, || configure_topics(member, consensus))
     );
 }
 
@@ -74,13 +75,30 @@ async fn reconcile_members(member: &StorageMember, consensus: &StorageConsensus)
     STORAGE_FOUNDING_CHECK_EVERY
 }
 
-/// Removes a deleted bucket, or expired keys.
+/// Gives the topics the limits and consumers that the control plane has for them.
+async fn configure_topics(member: &StorageMember, consensus: &StorageConsensus) -> Duration {
+    member.leases.lock().unwrap_or_else(PoisonError::into_inner).remove_expired(clock::now());
+    let (index, topics) = member.subscriptions();
+    for topic in topics.iter().filter(|_| member.is_established()) {
+        let consumers = topic.names();
+        if consensus.state().0.needs_configuration(topic.settings, &consumers, index.0)
+            && let Err(error) = consensus.propose(Command::ConfigureTopic { topic: topic.settings, consumers, as_of: index.0 }).await
+        {
+            tracing::debug!(error = %chain(&error), "cannot change the consumers of a topic yet");
+            return STORAGE_REOPEN_PAUSE;
+        }
+    }
+    STORAGE_MAINTENANCE_EVERY
+}
+
+/// Removes a deleted bucket or topic, or what has expired.
 async fn remove_data(member: &StorageMember, consensus: &StorageConsensus) -> Duration {
     let now = clock::now();
     let command = {
         let stored = consensus.state();
         let state = member.replica.state();
-        let deleted = stored.0.bucket_ids().find(|id| is_bucket_deleted(&state, *id)).map(|bucket| Command::DropBucket { bucket });
+        let deleted = stored.0.bucket_ids().find(|id| is_deleted(&state, *id)).map(|bucket| Command::DropBucket { bucket });
+        let deleted = deleted.or_else(|| stored.0.topic_ids().find(|id| is_deleted(&state, *id)).map(|topic| Command::DropTopic { topic }));
         deleted.or_else(|| stored.0.next_expiry().filter(|at| *at <= now).map(|_| Command::Expire { at: now }))
     };
     let Some(command) = command else { return STORAGE_MAINTENANCE_EVERY };

@@ -10,11 +10,16 @@ use api::v1::StorageStatus;
 use arc_swap::ArcSwapOption;
 use bootstrap::founding::storage_group::ReplicatedStorage;
 use consensus::{Consensus, Leadership, Peer};
+use control::views::{
+    app_cache::AppCache,
+    subscriptions::{self, Subscriptions},
+};
 use model::{
-    id::{Index, NodeId},
+    id::{ComponentId, Index, NodeId, Timestamp},
     problem::chain,
 };
-use storage::StoreError;
+use scheduler::autoscaler::LoadTotals;
+use storage::{StoreError, queue::Leases};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{
@@ -29,6 +34,11 @@ pub(crate) struct StorageMember {
     /// Of the control plane.
     pub(crate) replica: Replica,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) apps: Arc<AppCache>,
+    /// Used while this server leads.
+    pub(super) leases: Mutex<Leases>,
+    /// With the index of the state that they are from.
+    subscriptions: Mutex<(Index, Arc<[Subscriptions]>)>,
     /// The open log with its generation.
     open: ArcSwapOption<(Index, StorageConsensus)>,
     /// Servers that left this group ahead of their removal from the control plane, and when.
@@ -36,8 +46,41 @@ pub(crate) struct StorageMember {
 }
 
 impl StorageMember {
-    pub(crate) fn new(replica: Replica, peers: Arc<Peers>) -> Self {
-        Self { replica, peers, open: ArcSwapOption::empty(), leaving: Mutex::default() }
+    pub(crate) fn new(replica: Replica, peers: Arc<Peers>, apps: Arc<AppCache>) -> Self {
+        Self {
+            replica,
+            peers,
+            apps,
+            leases: Mutex::default(),
+            subscriptions: Mutex::default(),
+            open: ArcSwapOption::empty(),
+            leaving: Mutex::default(),
+        }
+    }
+
+    /// All topics with their consumers, and the index of the state that they are from.
+    pub(crate) fn subscriptions(&self) -> (Index, Arc<[Subscriptions]>) {
+        let mut cached = self.subscriptions.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = &self.replica.consensus.state().0;
+        if cached.0 != state.index() {
+            *cached = (state.index(), subscriptions::of_all_topics(state, &|revision| self.apps.get(revision)).into());
+        }
+        cached.clone()
+    }
+
+    /// Adds the lag of consumers to their `loads`.
+    pub(crate) fn add_lag(&self, loads: &mut BTreeMap<ComponentId, LoadTotals>, now: Timestamp) {
+        let Some(stored) = self.open_log().map(|log| log.state()) else { return };
+        for topic in self.subscriptions().1.iter().filter(|topic| !topic.consumers.is_empty()) {
+            let stats = stored.0.topic_stats(topic.settings.id, now);
+            for (component, slots) in &topic.consumers {
+                if let Some(lag @ 1..) = stats.consumers.get(&subscriptions::consumer_name(component)).map(|stats| stats.lag) {
+                    let load = loads.entry(component.clone()).or_default();
+                    load.lag += lag as f64;
+                    load.message_slots = *slots;
+                }
+            }
+        }
     }
 
     pub(super) fn set_open(&self, generation: Index, consensus: StorageConsensus) {

@@ -5,16 +5,14 @@ use std::{sync::Arc, time::Duration};
 use api::{limits::STORE_WATCH_ATTEMPT_MAX, peer::STORAGE_PROPOSE_PATH, store_client::StoreTransport};
 use axum::body::Body;
 use consensus::{Leadership, ProposeError};
-use control::{
-    admission::store_access::{self, StoreCaller},
-    views::app_cache::AppCache,
-};
+use control::admission::store_access::{self, Resource, StoreCaller};
 use http_body_util::{BodyExt, Limited};
 use hyper::Request;
 use model::{problem::chain, store::Access};
+use serde::{Serialize, de::DeserializeOwned};
 use storage::{
-    ListQuery, Page, StoreError, StoreFuture, check_writes,
-    command::{Batch, BucketSettings, Command, Operation, Outcome, Outcomes, Written},
+    ListQuery, Page, StoreError, StoreFuture,
+    command::{Batch, Command, Outcome, Outcomes, Written},
     limits::{ANSWER_BYTES, MESSAGE_BYTES_MAX, WRITES_MAX},
     wire::{self, Read, ReadAnswer, ReadBatch, ReadResult, Target, WriteAnswer, WriteBatch},
 };
@@ -31,21 +29,20 @@ use crate::{
 
 pub(crate) struct StoreService {
     pub(crate) member: Arc<StorageMember>,
-    pub(crate) apps: Arc<AppCache>,
     pub(crate) metrics: Metrics,
 }
 
 impl StoreService {
     pub(crate) async fn write(&self, caller: StoreCaller, batch: WriteBatch) -> WriteAnswer {
-        let buckets = self.resolve(caller, &batch.requests, Access::Write).await?;
+        let resources = self.resolve(caller, &batch.requests, Access::Write).await?;
         let mut operations = Vec::new();
         let mut results = Vec::new();
-        for ((position, bucket), (_, writes)) in (0..).zip(buckets).zip(batch.requests) {
-            results.push(Err(match bucket.and_then(|bucket| check_writes(&writes).map(|()| bucket)) {
-                Ok(bucket) => {
-                    operations.push((position, Operation::Write { bucket, writes }));
+        for ((position, resource), (_, change)) in (0..).zip(resources).zip(batch.requests) {
+            results.push(Err(match resource.and_then(|resource| resource.operation(change)) {
+                Ok(operation) => {
+                    operations.push((position, operation));
                     // Stays if an earlier attempt of this batch was applied without this request.
-                    StoreError::Unavailable("the bucket was not ready".to_owned())
+                    StoreError::Unavailable("the bucket or topic was not ready".to_owned())
                 }
                 Err(refused) => refused,
             }));
@@ -60,36 +57,33 @@ impl StoreService {
                 Outcome::Refused(refusal) => Err(StoreError::Refused(refusal)),
             };
         }
-        self.metrics.store_writes.inc_by(results.iter().flatten().map(|written| written.len() as u64).sum());
+        let of_key = |written: &&Written| !matches!(written, Written::Published { .. } | Written::Messages { .. });
+        self.metrics.store_writes.inc_by(results.iter().flatten().flatten().filter(of_key).count() as u64);
         self.metrics.store_writes_refused.inc_by(results.iter().filter(|result| result.is_err()).count() as u64);
         Ok(results)
     }
 
-    /// Proposes `batch` here or at the leader. Gives up when the leader changes: the old one may never answer.
+    /// Proposes `batch` here or at the leader.
     async fn propose(&self, batch: Batch) -> Result<Outcomes, StoreError> {
         let consensus = self.member.consensus()?;
-        let mut leadership = consensus.leadership();
-        let known = leadership.borrow_and_update().clone();
-        let attempt = async {
-            match &known {
-                Leadership::Leading { .. } => propose_as_leader(&consensus, batch).await,
-                Leadership::Following { leader, .. } => self.forward(leader.id, &batch).await,
-                Leadership::Unknown => Err(StoreError::Unavailable("no server leads the stores".to_owned())),
-            }
-        };
-        let replaced = async { leadership.wait_for(|now| *now != known).await.map(drop) };
-        tokio::select! {
-            biased;
-            ended = attempt => ended,
-            _ = replaced => Err(StoreError::InDoubt("the leader changed during the write".to_owned())),
-        }
+        while_leader_is(&consensus, async |known| match known {
+            Leadership::Leading { .. } => propose_as_leader(&consensus, batch).await,
+            Leadership::Following { leader, .. } => self.forward(leader.id, (Lane::StoreWrites, STORAGE_PROPOSE_PATH), &batch).await,
+            Leadership::Unknown => Err(no_leader()),
+        })
+        .await
     }
 
-    async fn forward(&self, leader: u64, batch: &Batch) -> Result<Outcomes, StoreError> {
+    pub(super) async fn forward<A: DeserializeOwned>(
+        &self,
+        leader: u64,
+        (lane, path): (Lane, &str),
+        message: &impl Serialize,
+    ) -> Result<A, StoreError> {
         let peers = &self.member.peers;
         let why = |reason: String| format!("{} does not answer: {reason}", peers.name(leader));
-        let request = Request::post(STORAGE_PROPOSE_PATH).body(Body::from(wire::encode(batch))).expect("a constant path is one");
-        let response = peers.request(leader, Lane::StoreWrites, request, HANDLER_MAX).await.map_err(|error| match error.delivery() {
+        let request = Request::post(path).body(Body::from(wire::encode(message))).expect("a constant path is one");
+        let response = peers.request(leader, lane, request, HANDLER_MAX).await.map_err(|error| match error.delivery() {
             Delivery::NotSent => StoreError::Unavailable(why(chain(&error))),
             Delivery::Unknown => StoreError::InDoubt(why(chain(&error))),
         })?;
@@ -110,11 +104,15 @@ impl StoreService {
         for (bucket, (_, read)) in buckets.into_iter().zip(&batch.requests) {
             let result = match (bucket, read) {
                 (Err(refused), _) => Err(refused),
-                (Ok(bucket), Read::Get { key }) => Ok(ReadResult::Entry(stored.0.get(bucket.id, key, now))),
-                (Ok(bucket), Read::List { query, wait_ms: 0 }) => stored.0.list(bucket.id, query, now).map(ReadResult::Page),
-                (Ok(bucket), Read::List { query, wait_ms }) => {
+                (Ok(Resource::Bucket(bucket)), Read::Get { key }) => Ok(ReadResult::Entry(stored.0.get(bucket.id, key, now))),
+                (Ok(Resource::Bucket(bucket)), Read::List { query, wait_ms: 0 }) => {
+                    stored.0.list(bucket.id, query, now).map(ReadResult::Page)
+                }
+                (Ok(Resource::Bucket(bucket)), Read::List { query, wait_ms }) => {
                     watch(&consensus, bucket.id, query.clone(), Duration::from_millis(*wait_ms)).await.map(ReadResult::Page)
                 }
+                (Ok(Resource::Topic { settings, .. }), Read::Stats) => Ok(ReadResult::Stats(stored.0.topic_stats(settings.id, now))),
+                _ => Err(store_access::wrong_kind()),
             };
             bytes += result.as_ref().map_or(0, ReadResult::bytes);
             results.push(result);
@@ -126,25 +124,36 @@ impl StoreService {
         Ok(results)
     }
 
-    /// The bucket of each request. Refuses one only by a current state: this server may not have the Store or the placement yet.
-    async fn resolve<R>(
+    /// The resource of each request. Refuses one only by a current state: this server may not have the Store or the placement yet.
+    pub(super) async fn resolve<R>(
         &self,
         caller: StoreCaller,
         requests: &[(Arc<Target>, R)],
         access: Access,
-    ) -> Result<Vec<Result<BucketSettings, StoreError>>, StoreError> {
+    ) -> Result<Vec<Result<Resource, StoreError>>, StoreError> {
         if requests.len() > WRITES_MAX {
             return Err(StoreError::TooLarge(format!("a batch has at most {WRITES_MAX} requests")));
         }
         let resolve_all = || {
             let state = self.member.replica.consensus.state();
-            let same = requests.chunk_by(|(one, _), (other, _)| one == other);
-            let resolve = |target| store_access::resolve(&state.0, &|revision| self.apps.get(revision), caller, target, access);
-            same.flat_map(|same| std::iter::repeat_n(resolve(&same[0].0), same.len())).collect::<Vec<_>>()
+            // A batch has few different targets.
+            let mut known: Vec<(&Target, Result<Resource, StoreError>)> = Vec::new();
+            let mut resources = Vec::with_capacity(requests.len());
+            for (target, _) in requests {
+                let position = known.iter().position(|(known, _)| *known == &**target).unwrap_or_else(|| {
+                    known.push((
+                        target,
+                        store_access::resolve(&state.0, &|revision| self.member.apps.get(revision), caller, target, access),
+                    ));
+                    known.len() - 1
+                });
+                resources.push(known[position].1.clone());
+            }
+            resources
         };
-        let buckets = resolve_all();
-        if buckets.iter().all(Result::is_ok) {
-            return Ok(buckets);
+        let resources = resolve_all();
+        if resources.iter().all(Result::is_ok) {
+            return Ok(resources);
         }
         let barrier = self.member.replica.consensus.read_barrier(STORAGE_BARRIER_MAX).await;
         barrier.map(|_| resolve_all()).map_err(|error| StoreError::Unavailable(chain(&error)))
@@ -160,6 +169,25 @@ impl StoreTransport for StoreService {
     fn read<'a>(&'a self, batch: &'a ReadBatch) -> StoreFuture<'a, Vec<Result<ReadResult, StoreError>>> {
         Box::pin(self.read(StoreCaller::Api, batch))
     }
+}
+
+/// Runs `attempt` with the current leader, and gives up when that changes: the old one may never answer.
+pub(super) async fn while_leader_is<A>(
+    consensus: &StorageConsensus,
+    attempt: impl AsyncFnOnce(Leadership) -> Result<A, StoreError>,
+) -> Result<A, StoreError> {
+    let mut leadership = consensus.leadership();
+    let known = leadership.borrow_and_update().clone();
+    let replaced = async { leadership.wait_for(|now| *now != known).await.map(drop) };
+    tokio::select! {
+        biased;
+        ended = attempt(known.clone()) => ended,
+        _ = replaced => Err(StoreError::InDoubt("the leader changed during the call".to_owned())),
+    }
+}
+
+pub(super) fn no_leader() -> StoreError {
+    StoreError::Unavailable("no server leads the storage group".to_owned())
 }
 
 pub(crate) async fn propose_as_leader(consensus: &StorageConsensus, batch: Batch) -> Result<Outcomes, StoreError> {

@@ -1,4 +1,4 @@
-//! `shoal delete`: deletes apps, configs, secrets, stores and namespaces, and waits until the apps are gone, so that their
+//! `shoal delete`: deletes apps, configs, secrets, stores, queues and namespaces, and waits until the apps are gone, so that their
 //! names can be used again.
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
@@ -32,7 +32,7 @@ use super::{
 
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
-    /// app, config, secret, store or namespace; KIND/NAME works too.
+    /// app, config, secret, store, queue or namespace; KIND/NAME works too.
     #[arg(value_name = "KIND")]
     kind: Option<String>,
     /// The names.
@@ -46,7 +46,7 @@ pub struct DeleteArgs {
     /// Return without waiting until the apps are gone. Objects that the apps use are not deleted then.
     #[arg(long)]
     detach: bool,
-    /// Delete stores although they hold keys. The data cannot be brought back, except from a snapshot.
+    /// Delete stores and queues although they hold keys or messages. The data cannot be brought back, except from a snapshot.
     #[arg(long)]
     with_data: bool,
     /// How long to wait until the apps are gone: their requests may take five minutes.
@@ -234,6 +234,7 @@ impl DeleteTarget {
             Document::Config(_) => Kind::Config,
             Document::Secret(_) => Kind::Secret,
             Document::Store(_) => Kind::Store,
+            Document::Queue(_) => Kind::Queue,
             Document::Namespace(_) => Kind::Namespace,
         };
         Some(Self::Object(kind, ObjectId { namespace, name }))
@@ -259,6 +260,12 @@ impl DeleteTarget {
                 client.delete_store(id, &DeleteStoreQuery { expect, with_data }).await?;
                 Ok(Default::default())
             }
+            Self::Object(Kind::Queue, id) => {
+                let client = session.client().await?;
+                let expect = Some(client.queue(id).await?.version);
+                client.delete_queue(id, &DeleteStoreQuery { expect, with_data }).await?;
+                Ok(Default::default())
+            }
             Self::Object(kind, id) => resources::delete(*kind, id, session).await.map(|()| Default::default()),
         }
     }
@@ -279,14 +286,17 @@ fn delete_targets(args: &DeleteArgs, session: &Session) -> Result<Vec<DeleteTarg
     }
     let (kind, names) = target::kind_and_names(kind, &args.names)?;
     match kind {
-        Kind::App | Kind::Config | Kind::Secret | Kind::Store | Kind::Namespace => {}
+        Kind::App | Kind::Config | Kind::Secret | Kind::Store | Kind::Queue | Kind::Namespace => {}
         Kind::Node | Kind::Member => {
             let message = format!("a {} is removed, not deleted", kind.singular());
             return Err(Failure::usage(message, format!("shoal {} remove NAME", kind.singular())));
         }
         _ => {
             let message = format!("a {} is not deleted by itself", kind.singular());
-            return Err(Failure::usage(message, "apps, configs, secrets, stores and namespaces are; change the manifest and apply it"));
+            return Err(Failure::usage(
+                message,
+                "apps, configs, secrets, stores, queues and namespaces are; change the manifest and apply it",
+            ));
         }
     }
     if names.is_empty() {

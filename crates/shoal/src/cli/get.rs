@@ -209,6 +209,7 @@ fn watched_kinds(kind: Kind) -> Option<&'static str> {
         Kind::Config => Some("Config"),
         Kind::Secret => Some("Secret"),
         Kind::Store => Some("Store"),
+        Kind::Queue => Some("Queue"),
         Kind::Namespace | Kind::Event => None,
     }
 }

@@ -30,6 +30,7 @@ pub async fn list(query: &ListQuery, session: &Session) -> Result<Listing, Failu
         Kind::Config => resources::configs(query, session).await,
         Kind::Secret => resources::secrets(query, session).await,
         Kind::Store => super::cluster::store_objects::list(query, session).await,
+        Kind::Queue => super::cluster::queue_objects::list(query, session).await,
         Kind::Namespace => resources::namespaces(query, session).await,
         Kind::Member => resources::members(query, session).await,
         Kind::App => {

@@ -109,11 +109,11 @@ enum Command {
     Lint(lint::LintArgs),
     /// Show only the changed fields; exit code 2 when there are any.
     Diff(diff::DiffArgs),
-    /// List apps, components, instances, revisions, nodes, events, routes, configs, secrets, stores, namespaces or members.
+    /// List apps, components, instances, revisions, nodes, events, routes, configs, secrets, stores, queues, namespaces or members.
     Get(get::GetArgs),
     /// Show everything about one object.
     Describe(describe::DescribeArgs),
-    /// Delete apps, configs, secrets, stores and namespaces.
+    /// Delete apps, configs, secrets, stores, queues and namespaces.
     Delete(delete::DeleteArgs),
     /// Set the number of instances of a component.
     Scale(scale::ScaleArgs),
@@ -141,6 +141,8 @@ enum Command {
     Secret(cluster::secret::SecretArgs),
     /// List, read, set and delete the keys of stores.
     Store(cluster::store::StoreArgs),
+    /// List topics with their lag, and show, publish, retry and delete messages.
+    Queue(cluster::queue::QueueArgs),
     /// Manage the servers that store the cluster state: voters, learners and the leader.
     Member(cluster::member::MemberArgs),
     /// Show or rotate the authority that signs the nodes' certificates.
@@ -194,6 +196,7 @@ impl Command {
                 | Self::Http(_)
                 | Self::Secret(_)
                 | Self::Store(_)
+                | Self::Queue(_)
         )
     }
 
@@ -314,6 +317,7 @@ async fn dispatch(command: Command, session: &Session) -> Outcome {
         Command::Whoami(args) => cluster::whoami::run(args, session).await,
         Command::Secret(args) => cluster::secret::run(args, session).await,
         Command::Store(args) => cluster::store::run(args, session).await,
+        Command::Queue(args) => cluster::queue::run(args, session).await,
         Command::Member(args) => cluster::member::run(args, session).await,
         Command::Ca(args) => cluster::ca::run(args, session).await,
         Command::Node(args) => cluster::node::run(args, session).await,

@@ -54,8 +54,8 @@ fn data_loss_warnings(survivor: &SurvivingServer) -> Vec<String> {
     if committed < last {
         lines.push(format!("entries {} to {last} may never have been acknowledged; they are committed now", committed + 1));
     }
-    if let Some(keys) = survivor.stored_keys() {
-        lines.push(format!("the stores continue with the copy on this server (keys: {keys}): writes that it lacks are lost"));
+    if let Some((entry, count)) = survivor.stored() {
+        lines.push(format!("stores and queues continue with the copy here, of {count} keys and messages up to their own entry {entry}: later writes are lost; compare that entry on each server"));
     }
     for other in &survivor.others {
         lines.push(match other.index {

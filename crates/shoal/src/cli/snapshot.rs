@@ -95,7 +95,7 @@ async fn save_command(file: &Path, query: SnapshotQuery, yes: bool, session: &Se
             .eprint(format!("warning: these artifacts of apps are on no server and therefore not in the file: {}", list.join(", ")));
     }
     if about.format == bootstrap::backup::FORMAT_WITH_STORES {
-        session.terminal.hint("it contains the data of all stores, not encrypted: protect the file like the data");
+        session.terminal.hint("it contains the data of all stores and queues, not encrypted: protect the file like the data");
     }
     session.terminal.hint(if about.with_keys {
         "it contains the key of the cluster, which decrypts all secrets and signs certificates: protect the file"

@@ -19,12 +19,13 @@ pub enum Kind {
     Config,
     Secret,
     Store,
+    Queue,
     Namespace,
     Member,
 }
 
 impl Kind {
-    const NAMES: [(Self, &'static [&'static str]); 12] = [
+    const NAMES: [(Self, &'static [&'static str]); 13] = [
         (Self::App, &["apps", "app"]),
         (Self::Component, &["components", "component", "comp"]),
         (Self::Instance, &["instances", "instance", "inst"]),
@@ -35,6 +36,7 @@ impl Kind {
         (Self::Config, &["configs", "config", "cfg"]),
         (Self::Secret, &["secrets", "secret", "sec"]),
         (Self::Store, &["stores", "store"]),
+        (Self::Queue, &["queues", "queue"]),
         (Self::Namespace, &["namespaces", "namespace", "ns"]),
         (Self::Member, &["members", "member"]),
     ];

@@ -86,7 +86,8 @@ impl State {
             .chain(self.configs.take_changes())
             .chain(self.secrets.take_changes())
             .chain(self.namespaces.take_changes())
-            .chain(self.stores.take_changes());
+            .chain(self.stores.take_changes())
+            .chain(self.queues.take_changes());
         if !self.is_dry_run {
             self.watch_cache.extend(self.index, changed);
         }

@@ -176,8 +176,9 @@ impl State {
         let config = || self.configs.values().map(|config| &config.id).find(inside).map(|id| format!("Config `{id}`"));
         let secret = || self.secrets.values().map(|secret| &secret.id).find(inside).map(|id| format!("Secret `{id}`"));
         let store = || self.stores.values().map(|store| &store.id).find(inside).map(|id| format!("Store `{id}`"));
+        let queue = || self.queues.values().map(|queue| &queue.id).find(inside).map(|id| format!("Queue `{id}`"));
         let held = || self.api_tokens.values().find(|token| token.namespace.as_ref() == Some(namespace));
-        app.or_else(config).or_else(secret).or_else(store).or_else(|| held().map(|token| format!("token `{}`", token.id)))
+        app.or_else(config).or_else(secret).or_else(store).or_else(queue).or_else(|| held().map(|token| format!("token `{}`", token.id)))
     }
 
     fn refuse_delete(

@@ -1,4 +1,4 @@
-//! Writes and deletes Stores, and records the creation of the storage group.
+//! Writes and deletes Stores and Queues, and records the creation of the storage group.
 
 use model::limits::{BUCKETS_MAX, STORAGE_BYTES_MAX};
 
@@ -8,10 +8,10 @@ use super::{
 };
 use crate::{
     applied::{Applied, PutOutcome},
-    command::{DeleteObject, PutStore, StorageGroupStep, UserCommand},
+    command::{DeleteObject, PutQueue, PutStore, StorageGroupStep, UserCommand},
     event::EventKind,
     limits::truncated,
-    record::{BucketRecord, StorageGroup, StoreRecord},
+    record::{BucketRecord, QueueRecord, StorageGroup, StoreRecord, TopicRecord},
     refused::Refused,
     state::State,
 };
@@ -22,7 +22,12 @@ impl State {
         let known = self.stores.get(&put.id);
         refuse_version_conflict(&object, put.expected_version, known.map(|known| known.version))?;
         refuse_long_metadata(&object, &put.metadata)?;
-        self.refuse_overbooking(&object, put)?;
+        let others = self.stores.values().filter(|store| store.id != put.id).flat_map(StoreRecord::booked);
+        refuse_overbooking(
+            &object,
+            put.buckets.values().map(|bucket| bucket.max_bytes),
+            others.chain(self.queues.values().flat_map(QueueRecord::booked)),
+        )?;
         let buckets = put.buckets.iter().enumerate().map(|(position, (name, limits))| {
             let id = known.and_then(|known| known.buckets.get(name)).map_or(BucketRecord::new_id(self.index, position), |known| known.id);
             (name.clone(), BucketRecord { id, limits: *limits })
@@ -47,16 +52,6 @@ impl State {
         Ok(Applied::Put { version: self.index, number: None, outcome })
     }
 
-    fn refuse_overbooking(&self, object: &str, put: &PutStore) -> Result<(), Refused> {
-        let others = self.stores.values().filter(|store| store.id != put.id).flat_map(|store| store.buckets.values());
-        let sizes: Vec<u64> = others.map(|bucket| &bucket.limits).chain(put.buckets.values()).map(|limits| limits.max_bytes).collect();
-        if put.buckets.is_empty() {
-            return Err(Refused::Invalid { what: format!("putting {object}"), rule: "it has at least one bucket" });
-        }
-        refuse_above(object, "buckets in all Stores", sizes.len() as u64, BUCKETS_MAX as u64)?;
-        refuse_above(object, "bytes in `maxBytes` of all buckets", sizes.into_iter().fold(0, u64::saturating_add), STORAGE_BYTES_MAX.0)
-    }
-
     pub(super) fn delete_store(&mut self, user: &UserCommand, delete: &DeleteObject) -> Result<Applied, Refused> {
         let object = format!("Store `{}`", delete.id);
         let known = self.stores.get(&delete.id).ok_or_else(|| Refused::UnknownObject { object: object.clone() })?;
@@ -66,6 +61,53 @@ impl State {
         }
         self.stores.remove(&delete.id);
         self.record_event(user.at, EventKind::StoreDeleted, None, delete.id.to_string(), format!("by {}", truncated(&user.by)));
+        Ok(Applied::ObjectDeleted)
+    }
+
+    pub(super) fn put_queue(&mut self, user: &UserCommand, put: &PutQueue) -> Result<Applied, Refused> {
+        let object = format!("Queue `{}`", put.id);
+        let known = self.queues.get(&put.id);
+        refuse_version_conflict(&object, put.expected_version, known.map(|known| known.version))?;
+        refuse_long_metadata(&object, &put.metadata)?;
+        let others = self.queues.values().filter(|queue| queue.id != put.id).flat_map(QueueRecord::booked);
+        refuse_overbooking(
+            &object,
+            put.topics.values().map(|topic| topic.max_bytes),
+            others.chain(self.stores.values().flat_map(StoreRecord::booked)),
+        )?;
+        let topics = put.topics.iter().enumerate().map(|(position, (name, limits))| {
+            let id = known.and_then(|known| known.topics.get(name)).map_or(BucketRecord::new_id(self.index, position), |known| known.id);
+            (name.clone(), TopicRecord { id, limits: *limits })
+        });
+        let record = QueueRecord {
+            id: put.id.clone(),
+            metadata: put.metadata.clone(),
+            topics: topics.collect(),
+            created_at: known.map_or(user.at, |known| known.created_at),
+            changed_at: user.at,
+            version: self.index,
+        };
+        let outcome = match known {
+            Some(known) if (&known.topics, &known.metadata) == (&record.topics, &record.metadata) => {
+                return Ok(Applied::Put { version: known.version, number: None, outcome: PutOutcome::Unchanged });
+            }
+            Some(_) => PutOutcome::Changed,
+            None => PutOutcome::Created,
+        };
+        self.queues.insert(record);
+        self.record_event(user.at, EventKind::QueueChanged, None, put.id.to_string(), format!("by {}", truncated(&user.by)));
+        Ok(Applied::Put { version: self.index, number: None, outcome })
+    }
+
+    pub(super) fn delete_queue(&mut self, user: &UserCommand, delete: &DeleteObject) -> Result<Applied, Refused> {
+        let object = format!("Queue `{}`", delete.id);
+        let known = self.queues.get(&delete.id).ok_or_else(|| Refused::UnknownObject { object: object.clone() })?;
+        refuse_version_conflict(&object, delete.expected_version, Some(known.version))?;
+        if known.metadata.protected {
+            return Err(Refused::ObjectProtected { object });
+        }
+        self.queues.remove(&delete.id);
+        self.record_event(user.at, EventKind::QueueDeleted, None, delete.id.to_string(), format!("by {}", truncated(&user.by)));
         Ok(Applied::ObjectDeleted)
     }
 
@@ -85,4 +127,19 @@ impl State {
         self.storage_group = next.or(current);
         Applied::StorageGroupAdvanced { changed: next.is_some() }
     }
+}
+
+/// `own` and `others` are the `maxBytes` of buckets and topics.
+fn refuse_overbooking(object: &str, own: impl ExactSizeIterator<Item = u64>, others: impl Iterator<Item = u64>) -> Result<(), Refused> {
+    if own.len() == 0 {
+        return Err(Refused::Invalid { what: format!("putting {object}"), rule: "it has at least one bucket or topic" });
+    }
+    let sizes: Vec<u64> = own.chain(others).collect();
+    refuse_above(object, "buckets and topics in the cluster", sizes.len() as u64, BUCKETS_MAX as u64)?;
+    refuse_above(
+        object,
+        "bytes in `maxBytes` of all buckets and topics",
+        sizes.into_iter().fold(0, u64::saturating_add),
+        STORAGE_BYTES_MAX.0,
+    )
 }

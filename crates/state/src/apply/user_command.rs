@@ -132,6 +132,8 @@ impl State {
             Change::SetAvailability(set) => self.set_availability(user, set),
             Change::PutStore(put) => self.put_store(user, put),
             Change::DeleteStore(delete) => self.delete_store(user, delete),
+            Change::PutQueue(put) => self.put_queue(user, put),
+            Change::DeleteQueue(delete) => self.delete_queue(user, delete),
         }
     }
 

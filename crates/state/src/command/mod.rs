@@ -27,7 +27,7 @@ pub use self::{
     },
     plan::{NodeEvent, NodeEventKind, PlacementPhase, Plan, PlanStep, RecordEvents, UpdateStatus},
     state_hash::ReportStateHash,
-    stores::{BucketLimits, PutStore, StorageGroupStep},
+    stores::{BucketLimits, PutQueue, PutStore, StorageGroupStep, TopicLimits},
     tokens::{ApiRole, CreateApiToken, CreateJoinToken, RevokeApiToken, RevokeJoinToken},
     values::{DeleteNamespace, DeleteObject, NamespacePolicy, ObjectMetadata, PutConfig, PutLimits, PutNamespace, PutSecret, SecretKind},
 };
@@ -49,7 +49,7 @@ pub const LINKS_SCHEMA: u32 = 7;
 /// The first schema with `health` and `placement` of components.
 pub const PLACEMENT_SCHEMA: u32 = 8;
 
-/// The first schema with Stores, links to them, and `tcp` rules.
+/// The first schema with Stores, Queues, links to them, triggers and `tcp` rules.
 pub const STORE_SCHEMA: u32 = 9;
 
 /// A command with its format version. Variants are only appended.
@@ -140,6 +140,10 @@ pub enum Change {
     PutStore(PutStore),
     /// Deletes the data too. Written from schema 9 on.
     DeleteStore(DeleteObject),
+    /// Written from schema 9 on.
+    PutQueue(PutQueue),
+    /// Deletes the messages too. Written from schema 9 on.
+    DeleteQueue(DeleteObject),
 }
 
 impl Change {
@@ -153,8 +157,15 @@ impl Change {
             Self::CreateJoinToken(_) | Self::CreateApiToken(_) => "create",
             Self::RevokeJoinToken(_) | Self::RevokeApiToken(_) => "revoke",
             Self::RemoveNode(_) => "remove",
-            Self::PutConfig(_) | Self::PutSecret(_) | Self::PutNamespace(_) | Self::PutLimits(_) | Self::PutStore(_) => "put",
-            Self::DeleteConfig(_) | Self::DeleteSecret(_) | Self::DeleteNamespace(_) | Self::DeleteStore(_) => "delete",
+            Self::PutConfig(_)
+            | Self::PutSecret(_)
+            | Self::PutNamespace(_)
+            | Self::PutLimits(_)
+            | Self::PutStore(_)
+            | Self::PutQueue(_) => "put",
+            Self::DeleteConfig(_) | Self::DeleteSecret(_) | Self::DeleteNamespace(_) | Self::DeleteStore(_) | Self::DeleteQueue(_) => {
+                "delete"
+            }
             Self::RecordIntent(witness) => witness.action.verb(),
             Self::RotateAuthority(_) => "rotate",
             Self::SetAvailability(set) => match set.availability {
@@ -191,6 +202,7 @@ impl Change {
             Self::PutConfig(PutConfig { id, .. }) | Self::DeleteConfig(DeleteObject { id, .. }) => format!("config/{id}"),
             Self::PutSecret(PutSecret { id, .. }) | Self::DeleteSecret(DeleteObject { id, .. }) => format!("secret/{id}"),
             Self::PutStore(PutStore { id, .. }) | Self::DeleteStore(DeleteObject { id, .. }) => format!("store/{id}"),
+            Self::PutQueue(PutQueue { id, .. }) | Self::DeleteQueue(DeleteObject { id, .. }) => format!("queue/{id}"),
             Self::RecordIntent(RecordIntent { object, .. }) => object.clone(),
             Self::PutNamespace(PutNamespace { name, .. })
             | Self::PutLimits(PutLimits { put: PutNamespace { name, .. }, .. })

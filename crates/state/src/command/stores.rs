@@ -1,4 +1,4 @@
-//! Commands for Stores, and for the Raft group that holds their data.
+//! Commands for Stores and Queues, and for the Raft group that holds their data.
 
 use std::collections::BTreeMap;
 
@@ -20,6 +20,22 @@ pub struct PutStore {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketLimits {
     pub ttl_ms: Option<u64>,
+    pub max_bytes: u64,
+}
+
+/// The messages of topics that the Queue had before and that are missing here are deleted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PutQueue {
+    pub id: ObjectId,
+    pub metadata: ObjectMetadata,
+    pub topics: BTreeMap<Name, TopicLimits>,
+    /// Refuses unless the object has this version; 0 means that it must not exist.
+    pub expected_version: Option<Index>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicLimits {
+    pub retention_ms: Option<u64>,
     pub max_bytes: u64,
 }
 

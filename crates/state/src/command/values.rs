@@ -78,7 +78,7 @@ impl SecretKind {
     }
 }
 
-/// Deletes a Config, a Secret or a Store.
+/// Deletes a Config, a Secret, a Store or a Queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteObject {
     pub id: ObjectId,

@@ -14,7 +14,7 @@ pub use self::{
     audit::{AuditEntry, AuditOutcome, IdempotencyRecord},
     authority::{Authorities, AuthorityRotation, RetiredAuthority},
     nodes::{ClusterRecord, FOUNDER, NodeRecord},
-    stores::{BucketRecord, StorageGroup, StoreRecord},
+    stores::{BucketRecord, QueueRecord, StorageGroup, StoreRecord, TopicRecord},
     tokens::{ApiTokenRecord, JoinTokenRecord},
     values::{ConfigRecord, NamespaceRecord, SecretRecord, SecretVersion},
 };

@@ -1,16 +1,17 @@
-//! Records of Stores. Their data is in the storage group.
+//! Records of Stores and Queues. Their data is in the storage group.
 
 use std::collections::BTreeMap;
 
 use model::{
     id::{Index, Name, NodeId, ObjectId, Timestamp},
     quantity::{Bytes, Millis},
+    queue::{QueueSpec, Topic},
     store::{Bucket, StoreSpec},
 };
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    command::{BucketLimits, ObjectMetadata},
+    command::{BucketLimits, ObjectMetadata, TopicLimits},
     table::Row,
     watch_cache::ObjectKey,
 };
@@ -38,7 +39,25 @@ pub struct BucketRecord {
     pub limits: BucketLimits,
 }
 
-/// The Raft group that holds the data of Stores.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueueRecord {
+    pub id: ObjectId,
+    pub metadata: ObjectMetadata,
+    pub topics: BTreeMap<Name, TopicRecord>,
+    pub created_at: Timestamp,
+    pub changed_at: Timestamp,
+    /// Index of the last change, for compare-and-set.
+    pub version: Index,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicRecord {
+    /// Made like the id of a bucket, and never the same as one.
+    pub id: u64,
+    pub limits: TopicLimits,
+}
+
+/// The Raft group that holds the data of Stores and Queues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StorageGroup {
     /// The entry that named the founder.
@@ -64,6 +83,34 @@ impl StoreRecord {
     pub fn spec(&self) -> StoreSpec {
         let bucket = |BucketLimits { ttl_ms, max_bytes }| Bucket { ttl: ttl_ms.map(Millis), max_bytes: Bytes(max_bytes) };
         StoreSpec { buckets: self.buckets.iter().map(|(name, record)| (name.clone(), bucket(record.limits))).collect() }
+    }
+
+    pub(crate) fn booked(&self) -> impl Iterator<Item = u64> {
+        self.buckets.values().map(|bucket| bucket.limits.max_bytes)
+    }
+}
+
+impl QueueRecord {
+    /// The topics as a manifest contains them.
+    pub fn spec(&self) -> QueueSpec {
+        let topic = |TopicLimits { retention_ms, max_bytes }| Topic { retention: retention_ms.map(Millis), max_bytes: Bytes(max_bytes) };
+        QueueSpec { topics: self.topics.iter().map(|(name, record)| (name.clone(), topic(record.limits))).collect() }
+    }
+
+    pub(crate) fn booked(&self) -> impl Iterator<Item = u64> {
+        self.topics.values().map(|topic| topic.limits.max_bytes)
+    }
+}
+
+impl Row for QueueRecord {
+    type Key = ObjectId;
+
+    fn key(&self) -> ObjectId {
+        self.id.clone()
+    }
+
+    fn object_key(&self) -> ObjectKey {
+        ObjectKey::Queue(self.id.clone())
     }
 }
 

@@ -99,7 +99,7 @@ impl Refused {
                 format!("wait until it is gone (`shoal describe app {}` shows what it waits for), then apply again", argument(app))
             }
             Self::UnknownObject { .. } => {
-                "`shoal get configs -A`, `shoal get secrets -A`, `shoal get stores -A` and `shoal get namespaces` list what there is"
+                "`shoal get configs -A`, `shoal get secrets -A`, `shoal get stores -A`, `shoal get queues -A` and `shoal get namespaces` list what there is"
                     .to_owned()
             }
             Self::ObjectConflict { .. } => "read it again, merge your change and apply that, or leave `resourceVersion` out".to_owned(),

@@ -5,18 +5,22 @@ use expect_test::expect;
 use model::id::Timestamp;
 use storage::{
     Storage,
-    command::{BucketSettings, Command, Condition, Write},
+    command::{BucketSettings, Command, Condition, Operation, Write},
+    queue::{NewMessage, Settlement},
     wire,
 };
 
-use crate::support::{BUCKET, batch};
+use crate::{
+    queue,
+    support::{BUCKET, batch},
+};
 
 /// Every kind of command, write, condition and outcome.
 fn commands() -> Vec<Command> {
     let set = |key: &str, value: &'static str, condition| Write::Set { key: key.into(), value: value.into(), ttl_ms: None, condition };
     let add = |key: &str, delta| Write::Add { key: key.into(), delta, ttl_ms: Some(50), condition: Condition::Always };
     let small = BucketSettings { id: 9, ttl_ms: Some(1_000), max_bytes: 400 };
-    vec![
+    let mut commands = vec![
         batch(100, (1, 1), BUCKET, vec![set("a", "x", Condition::Absent), set("a", "y", Condition::Version(1)), add("n", -2)]),
         batch(
             110,
@@ -31,7 +35,26 @@ fn commands() -> Vec<Command> {
         batch(130, (7, 1), small, vec![Write::set("a", "1"), Write::Clear]),
         Command::Expire { at: Timestamp(150) },
         Command::DropBucket { bucket: 9 },
-    ]
+        batch(160, (8, 1), small, vec![Write::set("a", "1")]),
+    ];
+    commands.extend(topic_commands());
+    commands
+}
+
+fn topic_commands() -> Vec<Command> {
+    let mut topic = queue::Fixture::default();
+    topic.operate(Operation::Purge { topic: queue::ORDERS.id });
+    topic.consumers(&["a", "b"], 5);
+    topic.publish(NewMessage { headers: vec![("ce-type".into(), "t".into())], body: "x".into(), delay_ms: 0, key: Some([3; 16]) });
+    topic.publish(NewMessage { delay_ms: 70, ..NewMessage::default() });
+    topic.settle("a", 1, queue::fail());
+    topic.operate(Operation::Redrive { topic: queue::DEAD.id, ids: vec![1] });
+    topic.settle("b", 1, Settlement::Retry { attempt: 1, delay_ms: 900 });
+    topic.settle("a", 2, Settlement::Done);
+    topic.settle("b", 2, queue::fail());
+    topic.operate(Operation::Publish { topic: queue::DEAD, message: NewMessage::default() });
+    topic.log.push(Command::DropTopic { topic: 3 });
+    topic.log
 }
 
 fn lines(records: impl Iterator<Item = Vec<u8>>) -> String {

@@ -9,7 +9,7 @@ use std::{
 
 use expect_test::{Expect, expect};
 use http::{HeaderMap, HeaderName};
-use storage::http::{BucketRequest, serve};
+use storage::http::{DataRequest, bucket::serve};
 
 use crate::support::{BUCKET, Fixture, SharedFixture};
 
@@ -25,7 +25,7 @@ fn check(requests: &[&str], expected: Expect) {
         let body = words[2..].iter().find_map(|word| word.strip_prefix('=')).unwrap_or_default();
         let body = if body == "BINARY" { vec![0xff, 0].into() } else { body.to_owned().into() };
         let method = words[0].parse().unwrap();
-        let request = BucketRequest { method: &method, key, query, headers: &headers, body };
+        let request = DataRequest { method: &method, path: key, query, headers: &headers, body };
         let Poll::Ready(response) = pin!(serve(&bucket, request)).poll(&mut Context::from_waker(Waker::noop())) else { panic!("{line}") };
         let etag = response.headers().get("etag").map_or("-", |tag| tag.to_str().unwrap());
         let error = serde_json::from_slice::<serde_json::Value>(response.body()).ok().and_then(|body| body.get("error").cloned());

@@ -3,4 +3,5 @@
 mod format;
 mod http_form;
 mod machine;
+mod queue;
 mod support;

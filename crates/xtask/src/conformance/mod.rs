@@ -100,8 +100,20 @@ fn apply(bench: &Bench, server: &Server, name: &str, stem: &str, external: &str)
         host(stem, name)
     );
     let path = server.directory.path().join(format!("{name}.yaml"));
+    if stem == "p2_cli_serve_keyvalue" {
+        return apply_with_store(bench, server, &path, &text);
+    }
     std::fs::write(&path, text)?;
     process::output(bench.command(server).arg("apply").arg("-f").arg(path)).map(drop)
+}
+
+/// Deploys the app `text` with a link to a bucket that has the key of its authors' test.
+fn apply_with_store(bench: &Bench, server: &Server, path: &std::path::Path, text: &str) -> Result<()> {
+    let link = "      links: {store: {default: {to: data, bucket: data}}}";
+    let store = "{apiVersion: shoal.dev/v1, kind: Store, metadata: {name: data}, spec: {buckets: {data: {}}}}";
+    std::fs::write(path, format!("{text}{link}\n---\n{store}\n"))?;
+    process::output(bench.command(server).arg("apply").arg("-f").arg(path))?;
+    process::output(bench.command(server).args(["store", "set", "data/data", "hello", "world"])).map(drop)
 }
 
 /// The host of a program's route.

@@ -65,7 +65,7 @@ pub fn probes(stem: &str, external: &str) -> Vec<Probe> {
         ],
         "p3_cli_serve_post_return" => vec![get("/", 200, ""), logged("please see me")],
         "p2_cli_serve_sleep" | "p3_cli_serve_sleep" => vec![get("/", 504, "E0505")],
-        "p2_cli_serve_keyvalue" => vec![refused("key-value stores are not supported yet")],
+        "p2_cli_serve_keyvalue" => vec![get("/", 200, "world")],
         "p3_http_middleware" => vec![refused("a middleware")],
         // It forwards requests through an import of its own, which its authors compose first.
         "p3_http_middleware_with_chain" => vec![refused("`local:local` is not a package of this host"), refused("wac plug")],

@@ -15,6 +15,7 @@ mod moved_routes;
 mod observability;
 mod placement;
 mod proxies;
+mod queues;
 mod replicas;
 mod stores;
 mod tls;

@@ -90,8 +90,10 @@ async fn data_is_deleted_only_on_request() {
     assert_eq!(node.shoal(&["store", "ls", "data/small", "-o", "name"]).expect(0).out, "a\n");
 
     refused(node.apply(STORE), 7, "shoal store rm data/small --all");
-    refused(node.apply(&two_buckets.replace("notes: {}, ", "")), 7, "component `notes/web` links to it");
-    refused(node.shoal(&["delete", "store", "data", "--with-data", "--yes"]), 7, "component `notes/web` links to it");
+    refused(node.apply(&two_buckets.replace("notes: {}, ", "")), 7, "in use by component `notes/web`");
+    refused(node.shoal(&["delete", "store", "data", "--with-data", "--yes"]), 7, "in use by component `notes/web`");
+    node.shoal(&["store", "set", "data/notes", "a", &"x".repeat(5_000)]).expect(0);
+    refused(node.apply(&two_buckets.replace("notes: {}", "notes: {maxBytes: 4Ki}")), 7, "more than its new `maxBytes`");
     node.shoal(&["store", "rm", "data/small", "--all", "--yes"]).expect(0);
     node.apply(STORE).expect(0);
 

@@ -8,6 +8,7 @@ mod expired_certificates;
 mod faults;
 mod follow;
 mod forwarding;
+mod queues;
 mod recovery;
 mod stores;
 mod watch;

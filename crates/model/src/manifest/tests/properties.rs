@@ -155,6 +155,7 @@ fn component(index: usize) -> impl Strategy<Value = Component> {
             reuse,
             egress,
             links: Links::default(),
+            triggers: None,
             health,
             placement,
         },

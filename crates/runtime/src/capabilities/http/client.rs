@@ -110,6 +110,10 @@ impl EgressClient {
     }
 
     /// Whether the cluster has instances of `component`.
+    pub(super) fn instances_of(&self, app: &model::id::AppId) -> std::collections::BTreeMap<model::id::Name, u32> {
+        self.http_context.links.get().map(|links| links.instances_of(app)).unwrap_or_default()
+    }
+
     pub(super) fn has_instances(&self, component: &ComponentId) -> bool {
         self.http_context.links.get().is_some_and(|links| links.has_instances(component))
     }

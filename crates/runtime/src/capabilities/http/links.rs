@@ -71,12 +71,12 @@ impl LinkTable {
     }
 }
 
-/// Suggests the URL of one of `buckets`, if `destination` resembles it.
-pub(super) fn bucket_suggestion<'a>(buckets: impl Iterator<Item = &'a Name>, destination: &Destination) -> Option<String> {
+/// Suggests the URL of one of the links to `buckets` and Queues, if `destination` resembles it.
+pub(super) fn data_link_suggestion<'a>(buckets: impl Iterator<Item = &'a Name>, destination: &Destination) -> Option<String> {
     let name = link_name(destination).or_else(|| Some(&*destination.host).filter(|host| !host.contains('.')))?;
     let names: Vec<&str> = buckets.map(Name::as_str).collect();
     let meant = names.iter().copied().find(|known| *known == name).or_else(|| near(name, names.iter().copied()))?;
-    Some(format!("the link `{meant}` is reached as http://{meant}.{LINK_DOMAIN}/KEY"))
+    Some(format!("the link `{meant}` is reached as http://{meant}.{LINK_DOMAIN}/"))
 }
 
 /// The link name in `destination`, if it has the scheme and the port of a link.

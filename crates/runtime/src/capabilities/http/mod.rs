@@ -3,11 +3,11 @@
 
 mod bodies;
 mod body_outcome;
-mod buckets;
 mod caller_trace;
 mod client;
 pub(crate) mod cluster;
 pub(super) mod connector;
+mod data_links;
 pub(super) mod destination;
 mod errors;
 pub(super) mod http_context;
@@ -20,9 +20,9 @@ use std::{collections::BTreeMap, sync::Arc};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header::Entry};
 use model::{
     egress::{Egress, Verdict},
-    id::{ComponentId, Name},
+    id::{AppId, ComponentId, Name},
+    links::LINK_DOMAIN,
 };
-use storage::KeyValue;
 use tokio::sync::Semaphore;
 use wasmtime::component::ResourceTable;
 use wasmtime_wasi_http::{
@@ -33,6 +33,7 @@ use self::{
     bodies::RequestBody,
     client::{EgressClient, EgressFailure},
     connector::Connector,
+    data_links::{DataLink, OWN_APP_LINK},
     destination::{Destination, EgressDenial},
     http_context::is_local_address,
     links::LinkTable,
@@ -59,7 +60,7 @@ pub(super) struct Http;
 pub(super) struct EgressGrant {
     client: EgressClient,
     links: LinkTable,
-    buckets: BTreeMap<Name, Arc<dyn KeyValue>>,
+    data_links: BTreeMap<Name, DataLink>,
     metrics: Arc<ComponentMetrics>,
 }
 
@@ -80,12 +81,15 @@ impl EgressGrant {
         self.metrics.count(&self.metrics.egress_denials);
     }
 
-    /// The linked bucket that `request` goes to.
-    fn bucket(&self, request: &Request<WasiBody>) -> Option<Arc<dyn KeyValue>> {
-        if self.buckets.is_empty() {
-            return None;
-        }
-        self.buckets.get(links::plain_link_name(&Destination::from_uri(request.uri())?)?).cloned()
+    /// What answers `request` in this process.
+    fn data_link(&self, request: &Request<WasiBody>, app: &AppId) -> Option<DataLink> {
+        let suffix = request.uri().host()?.trim_end_matches('.').rsplit_once('.')?.1;
+        let destination = suffix.eq_ignore_ascii_case(LINK_DOMAIN).then(|| Destination::from_uri(request.uri()))??;
+        let name = links::plain_link_name(&destination)?;
+        // A link or a rule of the manifest with this name goes first.
+        let is_own =
+            || name == OWN_APP_LINK && self.links.find(&destination).is_none() && destination.decide(self.rules()) == Verdict::Denied;
+        self.data_links.get(name).cloned().or_else(|| is_own().then(|| DataLink::OwnApp(self.client.instances_of(app))))
     }
 }
 
@@ -119,10 +123,12 @@ impl Capability for Http {
 
     fn grant(config: &ProgramConfig, host_context: &HostContext) -> Result<Arc<EgressGrant>, OpenError> {
         let client = EgressClient::new(Arc::new(config.egress.clone()), Arc::clone(&host_context.http));
+        let buckets = config.buckets.iter().map(|(name, bucket)| (name.clone(), DataLink::Bucket(bucket.clone())));
+        let queues = config.queues.iter().map(|(name, topics)| (name.clone(), DataLink::Queue(topics.clone())));
         Ok(Arc::new(EgressGrant {
             client,
             links: LinkTable(config.links.clone()),
-            buckets: config.buckets.clone(),
+            data_links: buckets.chain(queues).collect(),
             metrics: Arc::clone(&config.metrics),
         }))
     }
@@ -178,9 +184,12 @@ impl WasiHttpHooks for OutboundHttp {
 
     fn send_request(&mut self, mut request: Request<WasiBody>, options: Option<RequestOptions>, _: SendCompletion) -> OutboundResponse {
         let egress = Arc::clone(&self.egress);
-        if let Some(bucket) = egress.bucket(&request) {
+        if let Some(link) = egress.data_link(&request, &self.log.component().app) {
+            if let Some(trace) = &self.trace {
+                propagate_trace(trace, request.headers_mut());
+            }
             let queued = self.queued_requests.add(&mut request);
-            return Box::new(buckets::call(bucket, request, Arc::clone(&self.counts().in_flight), queued));
+            return Box::new(data_links::call(link, request, Arc::clone(&self.counts().in_flight), queued));
         }
         egress.count_call();
         let refused = match self.check_request(&request) {
@@ -295,7 +304,7 @@ fn record_denial(egress: &EgressGrant, counts: &SandboxEgress, log: &SandboxLog,
     egress.count_denial();
     counts.denials.log(log, || {
         let of_component = || egress.links.suggestion(log.component(), destination, |component| egress.client.has_instances(component));
-        let advice = || links::bucket_suggestion(egress.buckets.keys(), destination).or_else(of_component);
+        let advice = || links::data_link_suggestion(egress.data_links.keys(), destination).or_else(of_component);
         match Some(denied).filter(|denied| **denied == EgressDenial::NoRule).and_then(|_| advice()) {
             Some(advice) => format!("E0313: outbound HTTP to {destination} denied: no rule of `{}` allows it; {advice}", log.component()),
             None => denial_text(log.component(), egress.client.egress(), destination, denied),

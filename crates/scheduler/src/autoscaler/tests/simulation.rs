@@ -115,7 +115,7 @@ impl SimulatedTraffic {
     fn report(&mut self) {
         let (in_flight_1s, finished) = self.average(1.0);
         let (in_flight_10s, _) = self.average(10.0);
-        let load = LoadTotals { in_flight_1s, in_flight_10s, waiting: self.queue.len() as f64, finished, pressure: 0.0 };
+        let load = LoadTotals { in_flight_1s, in_flight_10s, waiting: self.queue.len() as f64, finished, ..LoadTotals::default() };
         let now_size = self.size();
         let now = Timestamp((self.time * 1_000.0) as u64);
         let Some(resize) = recommend_size(&self.scale, now_size, 1_000, &load, &mut self.history, now) else { return };

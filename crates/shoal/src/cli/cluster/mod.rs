@@ -10,6 +10,8 @@ pub mod member;
 pub mod node;
 pub mod node_details;
 mod output_args;
+pub mod queue;
+pub mod queue_objects;
 pub mod resources;
 pub mod secret;
 mod secret_values;

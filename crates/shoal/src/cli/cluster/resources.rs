@@ -84,9 +84,12 @@ pub async fn namespaces(query: &ListQuery, session: &Session) -> Result<Listing,
     let configs = client.configs(None).await?.items.into_iter().map(|config| config.namespace);
     let secrets = client.secrets(None).await?.items.into_iter().map(|secret| secret.namespace);
     let mut found = count_objects(apps, configs, secrets);
-    // An older server has no stores.
+    // An older server has no stores and queues.
     for store in client.stores(None).await.into_iter().flat_map(|stores| stores.items) {
         found.entry(store.namespace).or_default();
+    }
+    for queue in client.queues(None).await.into_iter().flat_map(|queues| queues.items) {
+        found.entry(queue.namespace).or_default();
     }
     let records: BTreeMap<Name, NamespaceView> =
         client.namespaces().await?.items.into_iter().map(|record| (record.name.clone(), record)).collect();
@@ -196,7 +199,8 @@ async fn explain_undeclared(name: &Name, client: &Client) -> Failure {
     let secrets =
         client.secrets(Some(name)).await.into_iter().flat_map(|found| found.items).map(|secret| format!("secret/{}", secret.name));
     let stores = client.stores(Some(name)).await.into_iter().flat_map(|found| found.items).map(|store| format!("store/{}", store.name));
-    undeclared_failure(name, &apps.chain(configs).chain(secrets).chain(stores).collect::<Vec<_>>())
+    let queues = client.queues(Some(name)).await.into_iter().flat_map(|found| found.items).map(|queue| format!("queue/{}", queue.name));
+    undeclared_failure(name, &apps.chain(configs).chain(secrets).chain(stores).chain(queues).collect::<Vec<_>>())
 }
 
 fn undeclared_failure(name: &Name, contents: &[String]) -> Failure {

@@ -3,7 +3,7 @@
 use std::{
     fs::File,
     io::{self, IsTerminal, Read},
-    path::PathBuf,
+    path::{Path, PathBuf},
     time::Duration,
 };
 
@@ -125,7 +125,7 @@ pub async fn run(args: StoreArgs, session: &Session) -> Outcome {
         }
         StoreCommand::Set(args) => {
             let bucket = parse_bucket(&args.bucket, session)?;
-            let value = read_value(&args)?;
+            let value = read_input(("value", VALUE_BYTES_MAX), args.value.as_deref(), args.from_file.as_deref())?;
             session.client().await?.set_key(&bucket, checked(&args.key)?, value, args.ttl.map(age::millis)).await?;
             session.terminal.print(format!("{bucket}: `{}` set", sanitize_line(&args.key)));
             Ok(Exit::Done)
@@ -212,23 +212,24 @@ fn checked(key: &str) -> Result<&str, Failure> {
     storage::check_key(key).map(|()| key).map_err(|error| Failure::usage(error.to_string(), ""))
 }
 
-fn read_value(args: &SetArgs) -> Result<Vec<u8>, Failure> {
+/// Reads `what`, of at most `bytes_max`, from an argument, a file or standard input.
+pub(super) fn read_input((what, bytes_max): (&str, usize), text: Option<&str>, file: Option<&Path>) -> Result<Vec<u8>, Failure> {
     let unreadable =
-        |from: &str, error| Failure::new(Exit::Error, format!("cannot read the value from {from}: {}", io_error_text(&error)), "");
+        |from: &str, error| Failure::new(Exit::Error, format!("cannot read the {what} from {from}: {}", io_error_text(&error)), "");
     let mut value = Vec::new();
-    let mut read = |from: &mut dyn Read| from.take(VALUE_BYTES_MAX as u64 + 1).read_to_end(&mut value);
-    match (&args.value, &args.from_file) {
-        (Some(text), _) => return Ok(text.clone().into_bytes()),
+    let mut read = |from: &mut dyn Read| from.take(bytes_max as u64 + 1).read_to_end(&mut value);
+    match (text, file) {
+        (Some(text), _) => return Ok(text.into()),
         (None, Some(path)) => {
             File::open(path).and_then(|mut file| read(&mut file)).map_err(|error| unreadable(&path.display().to_string(), error))?
         }
         (None, None) if io::stdin().is_terminal() => {
-            return Err(Failure::usage("no value was given", "write it after the key, pipe it in, or use --from-file"));
+            return Err(Failure::usage(format!("no {what} was given"), "write it as the last argument, pipe it in, or use --from-file"));
         }
         (None, None) => read(&mut io::stdin()).map_err(|error| unreadable("standard input", error))?,
     };
-    if value.len() > VALUE_BYTES_MAX {
-        return Err(Failure::new(Exit::Error, format!("a value has at most {VALUE_BYTES_MAX} bytes"), "split the data over several keys"));
+    if value.len() > bytes_max {
+        return Err(Failure::new(Exit::Error, format!("a {what} has at most {bytes_max} bytes"), "split the data into several parts"));
     }
     Ok(value)
 }

@@ -14,7 +14,7 @@ use super::resources::{self, parse_name};
 use crate::cli::{
     failure::Failure,
     list_query::ListQuery,
-    output::{age::age, format::Listing, sanitize::sanitize_line, stores as views, table::indented, views::TableShape},
+    output::{age::age, format::Listing, stores as views, table::indented, views::TableShape},
     session::Session,
     target::Kind,
 };
@@ -54,15 +54,7 @@ pub async fn describe(name: &str, session: &Session, now: Timestamp) -> Result<S
     let store = find(name, session).await?;
     let mut text = resources::header(&store.name, &store.namespace);
     let _ = writeln!(text, "Created:     {} ({} ago)", store.created_at, age(store.created_at.0, now));
-    let copies = match &store.storage {
-        Some(storage) => {
-            let role = |name: &String| if storage.leader.as_ref() == Some(name) { format!("{name} (leader)") } else { name.clone() };
-            let learners = storage.learners.iter().map(|name| format!("{name} (no vote)"));
-            storage.voters.iter().map(role).chain(learners).collect::<Vec<_>>().join(", ")
-        }
-        None => "no majority of the servers answers; `shoal member list` shows them".to_owned(),
-    };
-    let _ = writeln!(text, "Copies:      {}", sanitize_line(&copies));
+    let _ = writeln!(text, "Copies:      {}", views::copies(store.storage.as_ref()));
     let _ = write!(text, "\nBuckets:\n{}", indented(&views::buckets(&[store], TableShape::plain(now)).render(None)));
     Ok(text)
 }

@@ -11,6 +11,7 @@ pub mod log_lines;
 pub mod pending;
 pub mod plan_text;
 pub mod progress;
+pub mod queues;
 #[cfg(test)]
 pub mod samples;
 pub mod sanitize;

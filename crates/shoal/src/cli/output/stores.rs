@@ -1,6 +1,6 @@
 //! Tables of stores and of their keys.
 
-use api::v1::{KeyView, StoreView};
+use api::v1::{KeyView, StorageStatus, StoreView};
 use model::{
     id::{AppId, Timestamp},
     quantity::Bytes,
@@ -20,13 +20,13 @@ pub fn stores(stores: &[StoreView], shape: TableShape) -> Table {
         let names: Vec<&str> = store.buckets.iter().map(|bucket| bucket.name.as_str()).collect();
         let usual = [
             store.name.to_string(),
-            status(store).to_owned(),
+            status(store.storage.as_ref()),
             names.join(","),
             count(store.buckets.iter().map(|bucket| bucket.keys).sum()),
             size(store.buckets.iter().map(|bucket| bucket.bytes).sum(), Bytes(store.buckets.iter().map(|bucket| bucket.max_bytes.0).sum())),
             age(store.created_at.0, shape.now),
         ];
-        shape.row(&mut table, Some(&id(store)), usual, servers(store));
+        shape.row(&mut table, Some(&id(store)), usual, servers(store.storage.as_ref()));
     }
     table
 }
@@ -38,12 +38,12 @@ pub fn buckets(stores: &[StoreView], shape: TableShape) -> Table {
         let ttl = bucket.ttl.map_or_else(|| "-".to_owned(), |ttl| ttl.to_string());
         let usual = [
             format!("{}/{}", store.name, bucket.name),
-            status(store).to_owned(),
+            status(store.storage.as_ref()),
             count(bucket.keys),
             size(bucket.bytes, bucket.max_bytes),
             ttl,
         ];
-        shape.row(&mut table, Some(&id(store)), usual, servers(store));
+        shape.row(&mut table, Some(&id(store)), usual, servers(store.storage.as_ref()));
     }
     table
 }
@@ -58,26 +58,33 @@ pub fn keys(keys: &[KeyView], now: Timestamp) -> Table {
     table
 }
 
-pub fn status(store: &StoreView) -> &'static str {
-    if store.storage.is_some() { "ready" } else { "no majority" }
+pub(super) fn status(storage: Option<&StorageStatus>) -> String {
+    if storage.is_some() { "ready" } else { "no majority" }.to_owned()
 }
 
 fn id(store: &StoreView) -> AppId {
     AppId { namespace: store.namespace.clone(), name: store.name.clone() }
 }
 
-fn servers(store: &StoreView) -> [String; 2] {
-    let storage = store.storage.as_ref();
+/// The servers that hold the data, in a sentence.
+pub fn copies(storage: Option<&StorageStatus>) -> String {
+    let Some(storage) = storage else { return "no majority of the servers answers; `shoal member list` shows them".to_owned() };
+    let role = |name: &String| if storage.leader.as_ref() == Some(name) { format!("{name} (leader)") } else { name.clone() };
+    let learners = storage.learners.iter().map(|name| format!("{name} (no vote)"));
+    sanitize_line(&storage.voters.iter().map(role).chain(learners).collect::<Vec<_>>().join(", "))
+}
+
+pub(super) fn servers(storage: Option<&StorageStatus>) -> [String; 2] {
     [storage.and_then(|storage| storage.leader.clone()), storage.map(|storage| storage.voters.join(","))]
         .map(|names| names.map_or_else(|| "-".to_owned(), |names| sanitize_line(&names)))
 }
 
-fn count(number: Option<u64>) -> String {
+pub(super) fn count(number: Option<u64>) -> String {
     number.map_or_else(|| "-".to_owned(), |number| number.to_string())
 }
 
 /// `3Ki of 64Mi`, rounded up.
-fn size(bytes: Option<u64>, max: Bytes) -> String {
+pub(super) fn size(bytes: Option<u64>, max: Bytes) -> String {
     let rounded = |bytes: u64| Bytes(bytes.next_multiple_of(if bytes < 10 << 20 { 1 << 10 } else { 1 << 20 })).to_string();
     format!("{} of {max}", bytes.map_or_else(|| "-".to_owned(), rounded))
 }

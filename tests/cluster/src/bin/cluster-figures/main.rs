@@ -5,6 +5,7 @@ mod begin;
 mod etcd;
 mod failover;
 mod lost;
+mod queue;
 mod store;
 mod transfer;
 mod writes;
@@ -24,7 +25,8 @@ const USAGE: &str = "usage: cluster-figures WHAT COUNT
   begin ROUNDS        three empty directories to a quorum that answers
   store SECONDS       64 clients that write and read keys of a Store, beside etcd
   store-apply SECONDS `apply` while a Store gets 5,000 writes a second
-  store-kill KILLS    the gap in writes to a Store when its leader is killed, beside etcd";
+  store-kill KILLS    the gap in writes to a Store when its leader is killed, beside etcd
+  queue SECONDS       64 clients that publish messages, and a component that consumes them";
 
 /// One result table: title, method, column heads, rows.
 pub struct Table {
@@ -52,6 +54,7 @@ async fn main() -> ExitCode {
         "begin" => begin::measure(count).await,
         "store" => store::throughput(Duration::from_secs(count.into())).await,
         "store-apply" => store::apply_beside_writes(Duration::from_secs(count.into())).await,
+        "queue" => queue::throughput(Duration::from_secs(count.into())).await,
         "store-kill" => store::killed_leaders(count).await,
         _ => {
             eprintln!("{USAGE}");

@@ -8,26 +8,19 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 use model::quantity::Millis;
 use serde_json::{Value, json};
 
+use super::{
+    DataRequest, Parameters, clip, content, empty, error_response, invalid, json_response, method_not_allowed, percent_decode, problem,
+    with_etag,
+};
 use crate::{
-    command::{Condition, Refusal, Write, Written},
+    command::{Condition, Write, Written},
     error::StoreError,
     keyvalue::{Item, KeyValue, ListQuery, Page},
     limits::{KEY_BYTES_MAX, WAIT_MAX},
 };
 
-/// A request to a bucket.
-#[derive(Debug)]
-pub struct BucketRequest<'a> {
-    pub method: &'a Method,
-    /// Percent-encoded, without the leading `/`; empty for the bucket itself.
-    pub key: &'a str,
-    pub query: &'a str,
-    pub headers: &'a HeaderMap,
-    pub body: Bytes,
-}
-
 /// Answers `request` from `bucket`. Errors become responses.
-pub async fn serve(bucket: &dyn KeyValue, request: BucketRequest<'_>) -> Response<Bytes> {
+pub async fn serve(bucket: &dyn KeyValue, request: DataRequest<'_>) -> Response<Bytes> {
     let is_head = request.method == Method::HEAD;
     let mut response = dispatch(bucket, request).await.unwrap_or_else(|error| error_response(&error));
     if is_head {
@@ -37,19 +30,8 @@ pub async fn serve(bucket: &dyn KeyValue, request: BucketRequest<'_>) -> Respons
     response
 }
 
-/// The error in the JSON form of the API.
-pub fn error_response(error: &StoreError) -> Response<Bytes> {
-    let mut response = problem(error.status(), error.code(), &error.to_string(), &error.help());
-    match error {
-        StoreError::Refused(Refusal::ConditionFailed { found: Some(version) }) => return with_etag(response, *version),
-        StoreError::Unavailable(_) => drop(response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"))),
-        _ => {}
-    }
-    response
-}
-
-async fn dispatch(bucket: &dyn KeyValue, request: BucketRequest<'_>) -> Result<Response<Bytes>, StoreError> {
-    let key = percent_decode(request.key)?;
+async fn dispatch(bucket: &dyn KeyValue, request: DataRequest<'_>) -> Result<Response<Bytes>, StoreError> {
+    let key = percent_decode(request.path)?;
     let parameters = |known| Parameters::parse(request.query, known);
     let write = match (request.method.as_str(), key.is_empty()) {
         ("GET" | "HEAD", true) => return list(bucket, &parameters(&["prefix", "cursor", "limit", "values", "since", "wait"])?).await,
@@ -74,11 +56,7 @@ async fn dispatch(bucket: &dyn KeyValue, request: BucketRequest<'_>) -> Result<R
         ("DELETE", true) if parameters(&["all"])?.flag("all")? => Write::Clear,
         ("DELETE", true) => return Err(invalid("name a key in the path, or delete all keys with ?all=true")),
         ("PUT" | "POST", true) => return Err(invalid("name a key in the path")),
-        (other, _) => {
-            let mut response = problem(StatusCode::METHOD_NOT_ALLOWED, "E0408", &format!("a bucket does not take {other}"), "");
-            response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET, HEAD, PUT, POST, DELETE"));
-            return Ok(response);
-        }
+        (other, _) => return Ok(method_not_allowed("bucket", other, "GET, HEAD, PUT, POST, DELETE")),
     };
     let written = bucket.write(vec![write]).await?.pop().ok_or_else(|| StoreError::InDoubt("the answer is empty".to_owned()))?;
     Ok(match written {
@@ -88,6 +66,7 @@ async fn dispatch(bucket: &dyn KeyValue, request: BucketRequest<'_>) -> Result<R
         Written::Deleted { existed: false } => missing_key(&key),
         Written::Added { version, sum } => with_etag(content(StatusCode::OK, "text/plain", sum.to_string().into()), version),
         Written::Cleared { keys } => json_response(StatusCode::OK, &json!({"deleted": keys})),
+        Written::Published { .. } | Written::Messages { .. } => return Err(StoreError::InDoubt("the answer is about a topic".to_owned())),
     })
 }
 
@@ -164,99 +143,6 @@ fn version_of(tag: &str) -> Option<u64> {
     tag.trim().trim_start_matches("W/").trim_matches('"').parse().ok()
 }
 
-/// The parameters of a query.
-struct Parameters(Vec<(String, String)>);
-
-impl Parameters {
-    /// Refuses unknown names: a mistyped `ttl` would keep a value for ever.
-    fn parse(query: &str, known: &[&str]) -> Result<Self, StoreError> {
-        let pair = |pair: &str| {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            if !known.contains(&name) {
-                let takes = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-                return Err(invalid(format!(
-                    "unknown parameter `{}`: this request takes {takes}; a `?` in a key is written %3F",
-                    clip(name)
-                )));
-            }
-            Ok((name.to_owned(), percent_decode(&value.replace('+', " "))?))
-        };
-        query.split('&').filter(|pair| !pair.is_empty()).map(pair).collect::<Result<_, _>>().map(Self)
-    }
-
-    fn text(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
-    }
-
-    fn parsed<T: std::str::FromStr>(&self, name: &str, expected: &str) -> Result<Option<T>, StoreError> {
-        let parse = |text: &str| text.trim().parse().map_err(|_| invalid(format!("`{name}` is `{}`, and must be {expected}", clip(text))));
-        self.text(name).map(parse).transpose()
-    }
-
-    fn flag(&self, name: &str) -> Result<bool, StoreError> {
-        match self.text(name) {
-            Some("" | "1") => Ok(true),
-            Some("0") => Ok(false),
-            _ => Ok(self.parsed(name, "true or false")?.unwrap_or(false)),
-        }
-    }
-
-    fn ttl_ms(&self) -> Result<Option<u64>, StoreError> {
-        match self.parsed("ttl", "a duration like 60s")? {
-            Some(Millis(0)) => Err(invalid("`ttl` must be longer than 0; leave it out to keep the value")),
-            ttl => Ok(ttl.map(|ttl| ttl.0)),
-        }
-    }
-}
-
-fn percent_decode(text: &str) -> Result<String, StoreError> {
-    let wrong = || invalid(format!("`{}` is not percent-encoded UTF-8; a `%` is written %25", clip(text)));
-    let mut pieces = text.split('%');
-    let mut bytes = pieces.next().unwrap_or_default().as_bytes().to_vec();
-    for piece in pieces {
-        let (digits, rest) = piece.split_at_checked(2).ok_or_else(wrong)?;
-        bytes.extend(data_encoding::HEXUPPER_PERMISSIVE.decode(digits.as_bytes()).map_err(|_| wrong())?);
-        bytes.extend(rest.as_bytes());
-    }
-    String::from_utf8(bytes).map_err(|_| wrong())
-}
-
-/// A caller's text for a message.
-fn clip(text: &str) -> String {
-    text.chars().take(80).flat_map(char::escape_debug).collect()
-}
-
-fn invalid(message: impl Into<String>) -> StoreError {
-    StoreError::Invalid(message.into())
-}
-
 fn missing_key(key: &str) -> Response<Bytes> {
     problem(StatusCode::NOT_FOUND, "E0402", &format!("the key `{}` does not exist", clip(key)), "")
-}
-
-fn problem(status: StatusCode, code: &str, message: &str, help: &str) -> Response<Bytes> {
-    json_response(status, &json!({"error": {"code": code, "message": message, "help": help}}))
-}
-
-fn json_response(status: StatusCode, value: &Value) -> Response<Bytes> {
-    content(status, "application/json", value.to_string().into())
-}
-
-fn content(status: StatusCode, kind: &'static str, body: Bytes) -> Response<Bytes> {
-    let mut response = empty(status).map(|_| body);
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
-    // A browser must not take a stored value for a page.
-    response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    response
-}
-
-fn empty(status: StatusCode) -> Response<Bytes> {
-    let mut response = Response::new(Bytes::new());
-    *response.status_mut() = status;
-    response
-}
-
-fn with_etag(mut response: Response<Bytes>, version: u64) -> Response<Bytes> {
-    response.headers_mut().insert(header::ETAG, HeaderValue::try_from(format!("\"{version}\"")).expect("digits are a header value"));
-    response
 }

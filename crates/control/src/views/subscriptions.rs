@@ -1,0 +1,60 @@
+//! Which components consume which topics.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::{
+    id::{ComponentId, Name},
+    queue::TopicId,
+};
+use state::{State, TopicRecord};
+use storage::command::TopicSettings;
+
+use crate::admission::parse_revision::ParseRevision;
+
+/// A topic with its consumers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Subscriptions {
+    pub settings: TopicSettings,
+    /// Each with the messages that one of its instances handles at once.
+    pub consumers: BTreeMap<ComponentId, u32>,
+}
+
+impl Subscriptions {
+    /// The consumers as the storage group knows them.
+    pub fn names(&self) -> BTreeSet<String> {
+        self.consumers.keys().map(consumer_name).collect()
+    }
+}
+
+/// `APP/COMPONENT`. Part of the format of the storage group.
+pub fn consumer_name(component: &ComponentId) -> String {
+    format!("{}/{}", component.app.name, component.component)
+}
+
+pub fn settings_of(topic: &TopicRecord) -> TopicSettings {
+    TopicSettings { id: topic.id, retention_ms: topic.limits.retention_ms, max_bytes: topic.limits.max_bytes }
+}
+
+/// All topics. A component consumes from the moment its revision is wanted, so it misses nothing that is published during its rollout.
+pub fn of_all_topics(state: &State, parsed: ParseRevision<'_>) -> Vec<Subscriptions> {
+    let namespaces: BTreeSet<&Name> = state.queues().map(|queue| &queue.id.namespace).collect();
+    if namespaces.is_empty() {
+        return Vec::new();
+    }
+    let all = state.queues().flat_map(|queue| queue.topics.values());
+    let mut topics: BTreeMap<u64, Subscriptions> =
+        all.map(|topic| (topic.id, Subscriptions { settings: settings_of(topic), consumers: BTreeMap::new() })).collect();
+    let apps = state.apps().filter(|app| !app.is_deleting && namespaces.contains(&app.id.namespace));
+    let revisions = apps.flat_map(|app| [Some(app.wanted), app.serving].into_iter().filter_map(|number| state.revision(&app.id, number?)));
+    // Most apps have no triggers. Skips parsing them.
+    for app in revisions.filter(|revision| revision.frozen.canonical.contains("\"triggers\"")).filter_map(parsed) {
+        for (name, component) in &app.spec.components {
+            let Some(trigger) = component.message_trigger() else { continue };
+            let topic = state.topic(&TopicId::new(&app.metadata.namespace, &trigger.from, &trigger.topic));
+            if let Some(topic) = topic.and_then(|topic| topics.get_mut(&topic.id)) {
+                topic.consumers.insert(app.id().component(name.clone()), trigger.max_in_flight.min(component.resources.max_in_flight));
+            }
+        }
+    }
+    topics.into_values().collect()
+}

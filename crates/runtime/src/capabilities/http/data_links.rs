@@ -1,0 +1,84 @@
+//! Requests that are answered in the process, without a connection: those to linked buckets and Queues, and `http://shoal.internal/app`.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::{Bytes, BytesMut};
+use http::{Method, Request, Response, StatusCode, header};
+use http_body_util::{BodyExt, Full};
+use model::id::Name;
+use storage::{
+    KeyValue, StoreError,
+    http::{DataRequest, bucket, error_response, topic},
+    limits::{BODY_BYTES_MAX, VALUE_BYTES_MAX},
+    queue::Topics,
+};
+use tokio::sync::Semaphore;
+use wasmtime_wasi_http::{Error, WasiBody};
+
+use crate::capabilities::retained_memory::QueuedBytes;
+
+/// The link name under which a guest asks about its own app.
+pub(super) const OWN_APP_LINK: &str = "shoal";
+
+#[derive(Clone)]
+pub(super) enum DataLink {
+    Bucket(Arc<dyn KeyValue>),
+    Queue(Arc<dyn Topics>),
+    /// The ready instances of each component.
+    OwnApp(BTreeMap<Name, u32>),
+}
+
+/// `in_flight` limits the requests of the sandbox, and with them the values that the host holds for it.
+pub(super) async fn call(
+    link: DataLink,
+    request: Request<WasiBody>,
+    in_flight: Arc<Semaphore>,
+    queued: [QueuedBytes; 2],
+) -> Result<(Response<WasiBody>, Box<dyn Future<Output = Result<(), Error>> + Send>), Error> {
+    let permit = in_flight.acquire_owned().await.map_err(|_| Error::ConnectionLimitReached)?;
+    drop(queued);
+    let (head, mut body) = request.into_parts();
+    let mut value = BytesMut::new();
+    let mut bytes = 0;
+    // Reads a body that is too large to its end, so that the guest gets the response instead of a broken pipe.
+    while let Some(frame) = body.frame().await {
+        let Ok(data) = frame?.into_data() else { continue };
+        bytes += data.len();
+        if bytes <= VALUE_BYTES_MAX {
+            value.extend_from_slice(&data);
+        }
+    }
+    let path = head.uri.path().strip_prefix('/').unwrap_or_default();
+    let request = DataRequest {
+        method: &head.method,
+        path,
+        query: head.uri.query().unwrap_or_default(),
+        headers: &head.headers,
+        body: value.freeze(),
+    };
+    let too_large =
+        |what, most| error_response(&StoreError::TooLarge(format!("a {what} has at most {most} bytes, and this one has {bytes}")));
+    let response = match link {
+        DataLink::Bucket(_) if bytes > VALUE_BYTES_MAX => too_large("value", VALUE_BYTES_MAX),
+        DataLink::Queue(_) if bytes > BODY_BYTES_MAX => too_large("message", BODY_BYTES_MAX),
+        DataLink::Bucket(linked) => bucket::serve(&*linked, request).await,
+        DataLink::Queue(linked) => topic::serve(&*linked, request).await,
+        DataLink::OwnApp(instances) => own_app(&instances, &request),
+    };
+    let hold_permit = move |never| {
+        let _ = &permit;
+        match never {}
+    };
+    Ok((response.map(|body| Full::new(body).map_err(hold_permit).boxed_unsync()), Box::new(async { Ok(()) })))
+}
+
+fn own_app(instances: &BTreeMap<Name, u32>, request: &DataRequest<'_>) -> Response<Bytes> {
+    let (status, kind, body) = if (request.method, request.path) == (&Method::GET, "app") {
+        // Names need no escaping in JSON.
+        let components: Vec<String> = instances.iter().map(|(name, count)| format!(r#""{name}":{{"instances":{count}}}"#)).collect();
+        (StatusCode::OK, "application/json", format!(r#"{{"components":{{{}}}}}"#, components.join(",")))
+    } else {
+        (StatusCode::NOT_FOUND, "text/plain", "only GET http://shoal.internal/app is answered here\n".to_owned())
+    };
+    Response::builder().status(status).header(header::CONTENT_TYPE, kind).body(body.into()).expect("its parts are constants")
+}

@@ -1,0 +1,180 @@
+//! Queues and their messages in the API.
+
+use std::sync::Arc;
+
+use api::v1::{
+    DeadLetterView, DeleteStoreQuery, List, MessageCount, MessageList, MessageQuery, MessageView, PublishAnswer, PublishRequest, QueueView,
+    RetryRequest, WriteAnswer,
+};
+use axum::{
+    Extension,
+    extract::{Path, State},
+};
+use control::{
+    admission::{caller::Caller, principal, store_access, stores::DataKind},
+    views::object_views,
+};
+use data_encoding::BASE64;
+use model::queue::TopicId;
+use state::QueueRecord;
+use storage::{
+    command::Written,
+    limits::{PAGE_BYTES, PAGE_ITEMS_MAX},
+    queue::{Message, NewMessage},
+    wire::{Change, Target},
+};
+
+use super::{apps::Selection, stores::delete_object, values::object_id};
+use crate::{
+    api_error::ApiError,
+    clock,
+    context::ServerContext,
+    extract::{Json, JsonResponse, Query},
+    limits::{READ_BARRIER_MAX, STORAGE_BARRIER_MAX},
+};
+
+/// The namespace, the Queue and the topic.
+type TopicPath = Path<(String, String, String)>;
+
+pub(crate) async fn list(
+    State(context): State<Arc<ServerContext>>,
+    Extension(caller): Extension<Caller>,
+    Query(selection): Query<Selection>,
+) -> Result<JsonResponse<List<QueueView>>, ApiError> {
+    let namespace = principal::listed_namespace(&caller.principal, selection.namespace)?;
+    let state = context.state();
+    let records = state.queues().filter(|record| namespace.as_ref().is_none_or(|namespace| record.id.namespace == *namespace));
+    Ok(JsonResponse(List { resource_version: state.index(), items: views(&context, records.collect()).await, next: None }))
+}
+
+pub(crate) async fn read(
+    State(context): State<Arc<ServerContext>>,
+    Extension(caller): Extension<Caller>,
+    Path(names): Path<(String, String)>,
+) -> Result<JsonResponse<QueueView>, ApiError> {
+    let id = object_id(&caller, names)?;
+    let state = context.state();
+    let view = views(&context, state.queue(&id).into_iter().collect()).await.pop();
+    view.map(JsonResponse).ok_or_else(|| ApiError::not_found(&format!("queue `{id}`")))
+}
+
+async fn views(context: &ServerContext, records: Vec<&QueueRecord>) -> Vec<QueueView> {
+    if records.is_empty() {
+        return Vec::new();
+    }
+    let member = &context.stores.member;
+    let stored = member.current_within(STORAGE_BARRIER_MAX).await.ok().map(|consensus| (consensus.state(), member.status(&consensus)));
+    let stored = stored.as_ref().map(|(stored, status)| (&stored.0, status, clock::now()));
+    records.into_iter().map(|record| object_views::queue(record, stored)).collect()
+}
+
+pub(crate) async fn delete(
+    State(context): State<Arc<ServerContext>>,
+    Extension(caller): Extension<Caller>,
+    Path(names): Path<(String, String)>,
+    Query(query): Query<DeleteStoreQuery>,
+) -> Result<JsonResponse<WriteAnswer>, ApiError> {
+    delete_object(&context, &caller, (DataKind::Queue, object_id(&caller, names)?), query).await
+}
+
+pub(crate) async fn peek(
+    State(context): State<Arc<ServerContext>>,
+    Extension(caller): Extension<Caller>,
+    path: TopicPath,
+    Query(query): Query<MessageQuery>,
+) -> Result<JsonResponse<MessageList>, ApiError> {
+    let topic = topic_id(&caller, path)?;
+    crate::forward::wait_for_current_state(&context.replica, Some(caller)).await?;
+    let state = context.state();
+    let settings = store_access::topic_settings(&state, &topic)?;
+    let stored = context.stores.member.current_within(READ_BARRIER_MAX).await?.state();
+    let limit = query.limit.map_or(PAGE_ITEMS_MAX, |limit| PAGE_ITEMS_MAX.min(limit as usize));
+    let mut page = MessageList { items: Vec::new(), more: false };
+    let mut bytes = 0;
+    for (id, message) in stored.0.messages(settings.id, query.after.unwrap_or(0)) {
+        page.more = page.items.len() >= limit || bytes >= PAGE_BYTES as u64;
+        if page.more {
+            break;
+        }
+        bytes += message.bytes();
+        page.items.push(message_view(id, message, state.queue(&topic.queue)));
+    }
+    Ok(JsonResponse(page))
+}
+
+fn message_view(id: u64, message: &Message, queue: Option<&QueueRecord>) -> MessageView {
+    let text = str::from_utf8(&message.body).ok();
+    MessageView {
+        id,
+        published_at: message.at.into(),
+        due_at: message.due.map(Into::into),
+        headers: message.headers.iter().cloned().collect(),
+        size: message.body.len() as u64,
+        body: text.map(str::to_owned),
+        body_base64: text.is_none().then(|| BASE64.encode(&message.body)),
+        dead_letter: message.dead_letter.as_ref().map(|origin| DeadLetterView {
+            topic: queue
+                .into_iter()
+                .flat_map(|queue| &queue.topics)
+                .find(|(_, topic)| topic.id == origin.topic)
+                .map(|(name, _)| name.clone()),
+            id: origin.id,
+            consumer: origin.consumer.clone(),
+            attempts: origin.attempts,
+            reason: origin.reason.clone(),
+        }),
+    }
+}
+
+pub(crate) async fn publish(
+    State(context): State<Arc<ServerContext>>,
+    Extension(caller): Extension<Caller>,
+    path: TopicPath,
+    Json(request): Json<PublishRequest>,
+) -> Result<JsonResponse<PublishAnswer>, ApiError> {
+    let topic = context.store_client.target(Target::Topic(topic_id(&caller, path)?));
+    let body = match (request.body, request.body_base64) {
+        (Some(_), Some(_)) => return Err(ApiError::new("E0408", "a message has `body` or `bodyBase64`, not both", "")),
+        (None, Some(text)) => {
+            BASE64.decode(text.as_bytes()).map_err(|error| ApiError::new("E0408", format!("`bodyBase64`: {error}"), ""))?
+        }
+        (text, None) => text.unwrap_or_default().into_bytes(),
+    };
+    let key = request.key.filter(|key| !key.is_empty());
+    let key = key.or_else(|| caller.idempotency_key.as_ref().map(|key| format!("{:?} {key:?}", caller.principal.name)));
+    let message = NewMessage {
+        headers: request.headers.into_iter().map(|(name, value)| (name.to_ascii_lowercase(), value)).collect(),
+        body: body.into(),
+        delay_ms: request.delay_ms,
+        key: key.map(|key| NewMessage::hash_key(key.as_bytes())),
+    };
+    let (id, duplicate) = topic.publish(message).await?;
+    Ok(JsonResponse(PublishAnswer { id, duplicate }))
+}
+
+pub(crate) async fn retry(
+    State(context): State<Arc<ServerContext>>,
+    Extension(caller): Extension<Caller>,
+    path: TopicPath,
+    Json(RetryRequest { ids }): Json<RetryRequest>,
+) -> Result<JsonResponse<MessageCount>, ApiError> {
+    change_messages(&context, topic_id(&caller, path)?, Change::Redrive { ids }).await
+}
+
+pub(crate) async fn purge(
+    State(context): State<Arc<ServerContext>>,
+    Extension(caller): Extension<Caller>,
+    path: TopicPath,
+) -> Result<JsonResponse<MessageCount>, ApiError> {
+    change_messages(&context, topic_id(&caller, path)?, Change::Purge).await
+}
+
+async fn change_messages(context: &ServerContext, topic: TopicId, change: Change) -> Result<JsonResponse<MessageCount>, ApiError> {
+    let written = context.store_client.target(Target::Topic(topic)).change(change).await?;
+    Ok(JsonResponse(MessageCount { messages: if let [Written::Messages { count }] = written[..] { count } else { 0 } }))
+}
+
+fn topic_id(caller: &Caller, Path((namespace, queue, topic)): TopicPath) -> Result<TopicId, ApiError> {
+    let topic = topic.parse().map_err(|error: model::id::InvalidId| ApiError::new("E0408", error.to_string(), ""))?;
+    Ok(TopicId { queue: object_id(caller, (namespace, queue))?, topic })
+}

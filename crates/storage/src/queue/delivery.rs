@@ -1,0 +1,89 @@
+//! A message as a request to its consumer, and what the response means for it.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{HeaderName, HeaderValue, Request, StatusCode, header};
+use model::queue::MessageTrigger;
+
+use super::message::{Delivery, Settlement};
+use crate::limits::{REASON_BYTES_MAX, RETRY_AFTER_MAX, RETRY_DELAY_MAX};
+
+/// `ce-type` of a message whose publisher gave none.
+const DEFAULT_TYPE: &str = "dev.shoal.message";
+
+/// What came of a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Answer {
+    /// Of the component, or of the host after a trap or a timeout. `text` is the start of its body.
+    Response { status: StatusCode, retry_after: Option<Duration>, text: String },
+    /// The response ended in an error.
+    Interrupted,
+    /// No instance took the request.
+    NotDelivered,
+}
+
+/// The `POST` in the binary mode of CloudEvents 1.0. `time` is when the message was published, in the form of RFC 3339.
+///
+/// # Errors
+/// `host` or the path of the trigger is not part of a URL.
+pub fn request(trigger: &MessageTrigger, host: &str, delivery: &Delivery, time: &str) -> Result<Request<Bytes>, http::Error> {
+    let Delivery { id, message, .. } = delivery;
+    let mut request = Request::post(format!("http://{host}{}", trigger.path))
+        .header("ce-specversion", "1.0")
+        .header("ce-id", *id)
+        .header("ce-source", format!("/queues/{}/{}", trigger.from, trigger.topic))
+        .header("ce-time", time)
+        .header(header::CONTENT_LENGTH, message.body.len());
+    for (name, value) in &message.headers {
+        request = request.header(name, value);
+    }
+    if let Some(origin) = &message.dead_letter {
+        request = request
+            .header("ce-deadletterconsumer", percent_encode(&origin.consumer))
+            .header("ce-deadletterreason", percent_encode(&origin.reason));
+    }
+    let mut request = request.body(message.body.clone())?;
+    request.headers_mut().entry(HeaderName::from_static("ce-type")).or_insert(HeaderValue::from_static(DEFAULT_TYPE));
+    Ok(request)
+}
+
+/// What happens to `delivery` after `answer`.
+pub fn settlement(trigger: &MessageTrigger, delivery: &Delivery, answer: &Answer) -> Settlement {
+    let attempt = delivery.attempt;
+    let (is_transient, retry_after, reason) = match answer {
+        Answer::Response { status, .. } if status.is_success() => return Settlement::Done,
+        // The message is not at fault, so it keeps its attempts.
+        Answer::NotDelivered => return Settlement::Retry { attempt: attempt.saturating_sub(1), delay_ms: backoff_ms(delivery.id, 1) },
+        Answer::Interrupted => (true, None, "the response was interrupted".to_owned()),
+        Answer::Response { status, retry_after, text } => {
+            let is_transient = status.is_server_error() || [408, 425, 429].contains(&status.as_u16());
+            let words: Vec<&str> =
+                text.split(|letter: char| letter.is_whitespace() || letter.is_control()).filter(|word| !word.is_empty()).collect();
+            (
+                is_transient,
+                *retry_after,
+                format!("status {}{}{}", status.as_u16(), if words.is_empty() { "" } else { ": " }, words.join(" ")),
+            )
+        }
+    };
+    if is_transient && attempt <= trigger.retries {
+        let asked = retry_after.map(|pause| pause.min(RETRY_AFTER_MAX).as_millis() as u64);
+        return Settlement::Retry { attempt, delay_ms: asked.unwrap_or_else(|| backoff_ms(delivery.id, attempt)) };
+    }
+    Settlement::Fail { attempt, reason: reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].to_owned() }
+}
+
+/// One second, doubled with each attempt, ± 20 % by the id: messages that failed together come back apart.
+fn backoff_ms(id: u64, attempt: u32) -> u64 {
+    let pause = (1_000_u64 << attempt.saturating_sub(1).min(20)).min(RETRY_DELAY_MAX.as_millis() as u64);
+    let jitter = (id.wrapping_add(attempt.into()).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) % 401;
+    pause * (800 + jitter) / 1_000
+}
+
+/// As CloudEvents asks for text in a header.
+fn percent_encode(text: &str) -> String {
+    let encode =
+        |byte: u8| if byte.is_ascii_graphic() && !b"\"%".contains(&byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") };
+    text.bytes().map(encode).collect()
+}

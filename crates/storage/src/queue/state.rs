@@ -1,0 +1,109 @@
+//! The part of [`Storage`] that is about topics: operations that involve two of them, and reads.
+
+use std::collections::BTreeSet;
+
+use model::id::Timestamp;
+
+use super::{
+    message::{DeadLetter, Message, NewMessage, Settlement},
+    topic::{Topic, TopicHead, TopicStats},
+};
+use crate::{
+    command::{Refusal, TopicSettings, Written},
+    limits::DEAD_LETTER_FULL_DELAY_MS,
+    machine::Storage,
+};
+
+impl Storage {
+    /// Creates the topic at its first use.
+    pub(crate) fn topic_mut(&mut self, settings: TopicSettings) -> Result<&mut Topic, Refusal> {
+        let TopicSettings { id, retention_ms, max_bytes } = settings;
+        if self.dropped.contains(&id) {
+            return Err(Refusal::Deleted);
+        }
+        if !self.topics.contains_key(&id) {
+            self.topics.insert_mut(id, Topic::with_head(TopicHead { retention_ms, max_bytes, ..TopicHead::default() }));
+        }
+        Ok(self.topics.get_mut(&id).expect("it was just created"))
+    }
+
+    pub(crate) fn publish(&mut self, now: Timestamp, topic: TopicSettings, message: &NewMessage) -> Result<Written, Refusal> {
+        self.topic_mut(topic)?.publish(now, topic.max_bytes, message)
+    }
+
+    /// Returns false for a message that is not pending: it was delivered twice, or has expired.
+    pub(crate) fn settle(
+        &mut self,
+        now: Timestamp,
+        (topic, consumer, id): (u64, &str, u64),
+        settlement: &Settlement,
+        dead_letter: Option<TopicSettings>,
+    ) -> bool {
+        let source = self.topics.get(&topic).filter(|source| source.consumers.get(consumer).is_some_and(|pending| pending.contains(id)));
+        let Some(message) = source.and_then(|source| source.messages.get(&id)) else { return false };
+        let retry = match (settlement, dead_letter) {
+            (Settlement::Retry { attempt, delay_ms }, _) => Some((*attempt, *delay_ms)),
+            (Settlement::Fail { attempt, reason }, Some(target)) => {
+                let origin = DeadLetter { topic, id, consumer: consumer.to_owned(), attempts: *attempt, reason: reason.clone() };
+                let letter = Message { at: now, due: None, dead_letter: Some(Box::new(origin)), ..message.clone() };
+                let moved = self.topic_mut(target).and_then(|dead| dead.append(letter, target.max_bytes, None));
+                moved.is_err().then_some((*attempt, DEAD_LETTER_FULL_DELAY_MS))
+            }
+            (Settlement::Done | Settlement::Fail { .. }, _) => None,
+        };
+        let source = self.topics.get_mut(&topic).expect("it was just read");
+        let counters = &mut source.head.counters;
+        match (retry, settlement, dead_letter) {
+            (Some(_), ..) => counters.retried += 1,
+            (None, Settlement::Fail { .. }, Some(_)) => counters.dead_lettered += 1,
+            (None, Settlement::Fail { .. }, None) => counters.dropped += 1,
+            (None, ..) => counters.handled += 1,
+        }
+        match retry.zip(source.consumers.get_mut(consumer)) {
+            Some(((attempts, delay_ms), pending)) => pending.insert(id, Some((Timestamp(now.0.saturating_add(delay_ms)), attempts))),
+            None => source.finish(consumer, id),
+        }
+        true
+    }
+
+    /// Returns how many were given back. A letter stays if its topic is full or deleted, or if that has other consumers and no longer its own.
+    pub(crate) fn redrive(&mut self, now: Timestamp, topic: u64, ids: &[u64]) -> u64 {
+        let mut give_back = |id: u64| {
+            let mut message = self.topics.get(&topic)?.messages.get(&id)?.clone();
+            let origin = message.dead_letter.take()?;
+            let source = self.topics.get_mut(&origin.topic)?;
+            if !source.consumers.is_empty() && !source.consumers.contains_key(&origin.consumer) {
+                return None;
+            }
+            source.append(Message { at: now, ..message }, source.head.max_bytes, Some(&origin.consumer)).ok()?;
+            self.topics.get_mut(&topic).map(|dead| dead.remove(id))
+        };
+        ids.iter().filter_map(|id| give_back(*id)).count() as u64
+    }
+
+    pub fn topic_stats(&self, topic: u64, now: Timestamp) -> TopicStats {
+        self.topics.get(&topic).map(|topic| topic.stats(now)).unwrap_or_default()
+    }
+
+    /// The messages of `topic` with ids above `after`, oldest first.
+    pub fn messages(&self, topic: u64, after: u64) -> impl Iterator<Item = (u64, &Message)> {
+        let messages = self.topics.get(&topic).into_iter().flat_map(move |topic| topic.messages.range(after.saturating_add(1)..));
+        messages.map(|(id, message)| (*id, message))
+    }
+
+    /// The ids of the topics that were used.
+    pub fn topic_ids(&self) -> impl Iterator<Item = u64> {
+        self.topics.keys().copied()
+    }
+
+    /// Whether [`Command::ConfigureTopic`](crate::command::Command::ConfigureTopic) with these values would change something.
+    pub fn needs_configuration(&self, settings: TopicSettings, consumers: &BTreeSet<String>, as_of: u64) -> bool {
+        let differs = |topic: &Topic| {
+            let head = topic.head;
+            let is_same =
+                (head.retention_ms, head.max_bytes) == (settings.retention_ms, settings.max_bytes) && topic.consumers.keys().eq(consumers);
+            !is_same && as_of >= head.configured_as_of
+        };
+        !self.dropped.contains(&settings.id) && self.topics.get(&settings.id).is_none_or(differs)
+    }
+}

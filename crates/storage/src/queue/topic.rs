@@ -1,0 +1,274 @@
+//! One topic: its messages, and which of them each consumer still has to handle.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::id::Timestamp;
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    deduplication::RecentKeys,
+    message::{Delivery, Message, NewMessage},
+};
+use crate::{
+    command::{Refusal, TopicSettings, Written},
+    limits::{DEDUPLICATION_KEY_BYTES, DEDUPLICATION_MS, PAGE_SCAN_MAX},
+};
+
+#[derive(Clone, Default)]
+pub(crate) struct Topic {
+    pub(crate) head: TopicHead,
+    /// A message stays while a consumer has it pending, or while there is no consumer.
+    pub(crate) messages: RedBlackTreeMapSync<u64, Message>,
+    /// By `APP/COMPONENT`.
+    pub(crate) consumers: BTreeMap<String, Pending>,
+    pub(crate) keys: RecentKeys,
+    bytes: u64,
+    /// Sum of the checksums of all messages.
+    checksum: u64,
+}
+
+/// Stored in snapshots: fields never change.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct TopicHead {
+    pub(crate) last_id: u64,
+    pub(crate) retention_ms: Option<u64>,
+    pub(crate) max_bytes: u64,
+    /// The index of the control plane that the consumers are from.
+    pub(crate) configured_as_of: u64,
+    pub(crate) counters: TopicCounters,
+}
+
+/// Messages since the topic was created. Stored in snapshots: fields never change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct TopicCounters {
+    pub published: u64,
+    /// Deliveries that a consumer answered with success.
+    pub handled: u64,
+    /// Deliveries that failed and are tried again.
+    pub retried: u64,
+    /// Moved to a dead-letter topic.
+    pub dead_lettered: u64,
+    /// Failed for good without a dead-letter topic.
+    pub dropped: u64,
+    /// Deleted by `retention`.
+    pub expired: u64,
+}
+
+impl TopicCounters {
+    /// Each with its name in the API.
+    pub fn named(self) -> [(&'static str, u64); 6] {
+        let Self { published, handled, retried, dead_lettered, dropped, expired } = self;
+        [
+            ("published", published),
+            ("handled", handled),
+            ("retried", retried),
+            ("deadLettered", dead_lettered),
+            ("dropped", dropped),
+            ("expired", expired),
+        ]
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct TopicStats {
+    pub messages: u64,
+    pub bytes: u64,
+    pub counters: TopicCounters,
+    pub consumers: BTreeMap<String, ConsumerStats>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct ConsumerStats {
+    /// Messages that are due and not settled, also those in flight.
+    pub lag: u64,
+    /// Messages that wait for their delay or for a retry.
+    pub delayed: u64,
+}
+
+/// The messages that one consumer has not handled.
+#[derive(Clone, Default)]
+pub(crate) struct Pending {
+    /// Due at once. No clock is asked about these, so the clocks of two leaders may differ.
+    pub(crate) ready: RedBlackTreeSetSync<u64>,
+    /// The others, each with its time and its failed attempts.
+    pub(crate) delayed: RedBlackTreeMapSync<u64, (Timestamp, u32)>,
+    by_time: RedBlackTreeSetSync<(Timestamp, u64)>,
+}
+
+impl Pending {
+    pub(crate) fn insert(&mut self, id: u64, delay: Option<(Timestamp, u32)>) {
+        self.remove(id);
+        let Some((due, attempts)) = delay else { return self.ready.insert_mut(id) };
+        self.delayed.insert_mut(id, (due, attempts));
+        self.by_time.insert_mut((due, id));
+    }
+
+    fn remove(&mut self, id: u64) {
+        match self.delayed.get(&id).copied() {
+            Some((due, _)) => drop((self.delayed.remove_mut(&id), self.by_time.remove_mut(&(due, id)))),
+            None => drop(self.ready.remove_mut(&id)),
+        }
+    }
+
+    pub(crate) fn contains(&self, id: u64) -> bool {
+        self.ready.contains(&id) || self.delayed.contains_key(&id)
+    }
+
+    fn delayed_until(&self, now: Timestamp) -> impl Iterator<Item = u64> {
+        self.by_time.iter().take_while(move |(due, _)| *due <= now).map(|(_, id)| *id)
+    }
+
+    fn stats(&self, now: Timestamp) -> ConsumerStats {
+        let due = match self.by_time.last() {
+            Some((last, _)) if *last <= now => self.by_time.size(),
+            _ => self.delayed_until(now).take(PAGE_SCAN_MAX).count(),
+        };
+        ConsumerStats { lag: (self.ready.size() + due) as u64, delayed: (self.delayed.size() - due) as u64 }
+    }
+}
+
+impl Topic {
+    /// An empty topic whose first message has the id `last_id + 1`.
+    pub(crate) fn with_head(head: TopicHead) -> Self {
+        Self { head, ..Self::default() }
+    }
+
+    pub(crate) fn publish(&mut self, now: Timestamp, max_bytes: u64, new: &NewMessage) -> Result<Written, Refusal> {
+        if let Some(id) = new.key.and_then(|key| self.keys.get(&key, now)) {
+            return Ok(Written::Published { id, duplicate: true });
+        }
+        let due = (new.delay_ms > 0).then(|| Timestamp(now.0.saturating_add(new.delay_ms)));
+        let message = Message { at: now, due, headers: new.headers.clone(), body: new.body.clone(), dead_letter: None };
+        let id = self.append(message, max_bytes, None)?;
+        if let Some(key) = new.key {
+            self.keys.insert(id, key, Timestamp(now.0.saturating_add(DEDUPLICATION_MS)));
+            if self.keys.count() > 1_024 + max_bytes / DEDUPLICATION_KEY_BYTES {
+                self.keys.remove_oldest();
+            }
+        }
+        Ok(Written::Published { id, duplicate: false })
+    }
+
+    /// Adds `message` for all consumers, or for `only` one.
+    pub(crate) fn append(&mut self, message: Message, max_bytes: u64, only: Option<&str>) -> Result<u64, Refusal> {
+        let needed_bytes = self.bytes + message.bytes();
+        if needed_bytes > max_bytes {
+            return Err(Refusal::TopicFull { needed_bytes, max_bytes });
+        }
+        self.head.last_id += 1;
+        self.head.counters.published += 1;
+        let id = self.head.last_id;
+        for (_, pending) in self.consumers.iter_mut().filter(|(name, _)| only.is_none_or(|only| only == *name)) {
+            pending.insert(id, message.due.map(|due| (due, 0)));
+        }
+        self.insert(id, message);
+        Ok(id)
+    }
+
+    pub(crate) fn insert(&mut self, id: u64, message: Message) {
+        self.bytes += message.bytes();
+        self.checksum = self.checksum.wrapping_add(checksum(id, &message));
+        self.messages.insert_mut(id, message);
+    }
+
+    /// Removes the message for all consumers.
+    pub(crate) fn remove(&mut self, id: u64) {
+        let Some(message) = self.messages.get(&id) else { return };
+        self.bytes -= message.bytes();
+        self.checksum = self.checksum.wrapping_sub(checksum(id, message));
+        self.messages.remove_mut(&id);
+        self.consumers.values_mut().for_each(|pending| pending.remove(id));
+    }
+
+    /// Ends the message for `consumer`, and removes it after the last one.
+    pub(crate) fn finish(&mut self, consumer: &str, id: u64) {
+        if self.consumers.iter().all(|(name, pending)| name == consumer || !pending.contains(id)) {
+            self.remove(id);
+        } else if let Some(pending) = self.consumers.get_mut(consumer) {
+            pending.remove(id);
+        }
+    }
+
+    /// Returns how many messages there were.
+    pub(crate) fn purge(&mut self) -> u64 {
+        let count = self.messages.size() as u64;
+        let consumers = self.consumers.keys().map(|name| (name.clone(), Pending::default())).collect();
+        *self = Self { consumers, keys: self.keys.clone(), ..Self::with_head(self.head) };
+        count
+    }
+
+    /// A new consumer gets the messages that the topic holds. Those of a removed one stay if it was the last.
+    pub(crate) fn configure(&mut self, settings: TopicSettings, consumers: &BTreeSet<String>, as_of: u64) {
+        if as_of < self.head.configured_as_of {
+            return;
+        }
+        self.head = TopicHead { retention_ms: settings.retention_ms, max_bytes: settings.max_bytes, configured_as_of: as_of, ..self.head };
+        for name in consumers {
+            self.consumers.entry(name.clone()).or_insert_with(|| {
+                let mut pending = Pending::default();
+                self.messages.iter().for_each(|(id, message)| pending.insert(*id, message.due.map(|due| (due, 0))));
+                pending
+            });
+        }
+        let before = self.consumers.len();
+        self.consumers.retain(|name, _| consumers.contains(name));
+        if (1..before).contains(&self.consumers.len()) {
+            let is_handled = |id: &u64| self.consumers.values().all(|pending| !pending.contains(*id));
+            let handled: Vec<u64> = self.messages.keys().copied().filter(is_handled).collect();
+            handled.into_iter().for_each(|id| self.remove(id));
+        }
+    }
+
+    fn oldest_expiry(&self) -> Option<(Timestamp, u64)> {
+        let (id, message) = self.messages.first()?;
+        Some((Timestamp(message.at.0.saturating_add(self.head.retention_ms?)), *id))
+    }
+
+    pub(crate) fn next_expiry(&self) -> Option<Timestamp> {
+        self.oldest_expiry().map(|(at, _)| at).into_iter().chain(self.keys.next_expiry()).min()
+    }
+
+    /// Removes one message or idempotency key whose time is over, if there is one.
+    pub(crate) fn expire_one(&mut self, now: Timestamp) -> bool {
+        if let Some((_, id)) = self.oldest_expiry().filter(|(at, _)| *at <= now) {
+            self.remove(id);
+            self.head.counters.expired += 1;
+            return true;
+        }
+        self.keys.next_expiry().filter(|at| *at <= now).map(|_| self.keys.remove_oldest()).is_some()
+    }
+
+    /// The ids that are due for `consumer`: retries first, so that a backlog does not starve them, then the oldest.
+    pub(crate) fn due(&self, consumer: &str, now: Timestamp) -> impl Iterator<Item = u64> {
+        self.consumers.get(consumer).into_iter().flat_map(move |pending| pending.delayed_until(now).chain(pending.ready.iter().copied()))
+    }
+
+    pub(crate) fn delivery(&self, consumer: &str, id: u64) -> Option<Delivery> {
+        let failed = self.consumers.get(consumer)?.delayed.get(&id).map_or(0, |(_, attempts)| *attempts);
+        Some(Delivery { id, attempt: failed.saturating_add(1), message: self.messages.get(&id)?.clone() })
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(crate) fn stats(&self, now: Timestamp) -> TopicStats {
+        let consumers = self.consumers.iter().map(|(name, pending)| (name.clone(), pending.stats(now))).collect();
+        TopicStats { messages: self.messages.size() as u64, bytes: self.bytes, counters: self.head.counters, consumers }
+    }
+
+    /// What the hash of the state covers. Part of the format.
+    pub(crate) fn hashed(&self) -> impl Iterator<Item = u64> {
+        let TopicCounters { published, handled, retried, dead_lettered, dropped, expired } = self.head.counters;
+        let pending = self.consumers.values().flat_map(|pending| [pending.ready.size() as u64, pending.delayed.size() as u64]);
+        let sums = [self.head.last_id, self.head.configured_as_of, self.bytes, self.checksum, self.keys.count()];
+        sums.into_iter().chain([published, handled, retried, dead_lettered, dropped, expired]).chain(pending)
+    }
+}
+
+/// Part of the format.
+fn checksum(id: u64, message: &Message) -> u64 {
+    let head = [id, message.at.0, message.due.map_or(0, |due| due.0)].map(u64::to_le_bytes);
+    crc32c::crc32c_append(crc32c::crc32c(head.as_flattened()), &message.body).into()
+}

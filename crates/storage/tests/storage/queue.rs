@@ -1,0 +1,201 @@
+//! What commands do to topics, who gets which message, and what an answer means.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use http::StatusCode;
+use model::{id::Timestamp, queue::MessageTrigger};
+use proptest::{prelude::*, test_runner::RngSeed};
+use storage::{
+    Storage,
+    command::{Batch, Command, Operation, Outcome, Refusal, Session, TopicSettings, Written},
+    queue::{
+        Delivery, Leases, Message, NewMessage, Pull, Settlement,
+        delivery::{Answer, settlement},
+    },
+};
+
+pub const ORDERS: TopicSettings = TopicSettings { id: 1, retention_ms: None, max_bytes: 1 << 20 };
+pub const DEAD: TopicSettings = TopicSettings { id: 2, retention_ms: Some(1_000_000), max_bytes: 500 };
+
+/// Records its commands, and restores its state from a snapshot after each.
+#[derive(Default)]
+pub struct Fixture {
+    pub log: Vec<Command>,
+    storage: Storage,
+    leases: Leases,
+    now: u64,
+}
+
+impl Fixture {
+    fn apply(&mut self, command: Command) -> Option<Outcome> {
+        let outcome = self.storage.apply(&command).pop().map(|(_, outcome)| outcome);
+        self.log.push(command);
+        let restored = Storage::restore(&mut self.storage.records().map(Ok)).expect("a snapshot opens");
+        assert!(restored.records().eq(self.storage.records()));
+        self.storage = restored;
+        outcome
+    }
+
+    pub fn operate(&mut self, operation: Operation) -> Outcome {
+        let batch = Batch { session: Session { id: [9; 16], sequence: self.log.len() as u64 + 1 }, operations: vec![(0, operation)] };
+        self.apply(Command::Batch { at: Timestamp(self.now), batch }).expect("an outcome")
+    }
+
+    pub fn consumers(&mut self, names: &[&str], as_of: u64) {
+        self.apply(Command::ConfigureTopic { topic: ORDERS, consumers: names.iter().map(ToString::to_string).collect(), as_of });
+    }
+
+    pub fn publish(&mut self, message: NewMessage) -> Outcome {
+        self.operate(Operation::Publish { topic: ORDERS, message })
+    }
+
+    pub fn settle(&mut self, consumer: &str, id: u64, settlement: Settlement) {
+        self.operate(Operation::Settle { topic: ORDERS.id, consumer: consumer.to_owned(), id, settlement, dead_letter: Some(DEAD) });
+    }
+
+    /// The ids and attempts that the worker `puller` gets.
+    fn pull(&mut self, consumer: &str, puller: u8, holding: &[u64], free: u32) -> Vec<(u64, u32)> {
+        let pull = Pull { puller: [puller; 16], holding: holding.iter().copied().collect(), free };
+        self.leases.take(&self.storage, (ORDERS.id, consumer), &pull, Timestamp(self.now)).iter().map(|one| (one.id, one.attempt)).collect()
+    }
+
+    fn ids(&self, topic: TopicSettings) -> Vec<u64> {
+        self.storage.messages(topic.id, 0).map(|(id, _)| id).collect()
+    }
+
+    fn with_messages(consumers: &[&str], count: usize) -> Self {
+        let mut fixture = Self::default();
+        fixture.consumers(consumers, 5);
+        (0..count).for_each(|_| drop(fixture.publish(NewMessage::default())));
+        fixture
+    }
+}
+
+pub fn fail() -> Settlement {
+    Settlement::Fail { attempt: 3, reason: "status 400".to_owned() }
+}
+
+#[test]
+fn a_message_is_leased_to_one_worker_until_that_stops_pulling() {
+    let mut topic = Fixture::with_messages(&["a"], 3);
+    assert_eq!(topic.pull("a", 1, &[], 2), [(1, 1), (2, 1)]);
+    assert_eq!(topic.pull("a", 2, &[], 5), [(3, 1)]);
+    assert_eq!(topic.pull("a", 2, &[], 5), [(3, 1)], "the answer was lost");
+    topic.now = 3_000;
+    assert_eq!(topic.pull("a", 1, &[1, 2], 0), []);
+    topic.now = 6_000;
+    assert_eq!(topic.pull("a", 3, &[], 5), [(3, 1)]);
+}
+
+#[test]
+fn a_message_stays_until_every_consumer_is_done() {
+    let mut topic = Fixture::with_messages(&["a", "b"], 2);
+    topic.settle("a", 1, Settlement::Done);
+    topic.settle("a", 2, Settlement::Done);
+    topic.settle("b", 1, Settlement::Done);
+    assert_eq!((topic.ids(ORDERS), topic.pull("a", 1, &[], 5), topic.pull("b", 1, &[], 5)), (vec![2], vec![], vec![(2, 1)]));
+    topic.consumers(&["a"], 4);
+    assert_eq!(topic.ids(ORDERS), [2], "a lagging leader removes no consumer");
+    topic.consumers(&["a"], 6);
+    assert!(topic.ids(ORDERS).is_empty());
+    topic.publish(NewMessage::default());
+    topic.consumers(&[], 7);
+    topic.consumers(&["c"], 8);
+    assert_eq!(topic.pull("c", 1, &[], 5), [(3, 1)], "the messages of the last consumer stay");
+}
+
+#[test]
+fn delays_and_retries_come_at_their_time_and_before_a_backlog() {
+    let mut topic = Fixture::with_messages(&["a"], 2);
+    topic.publish(NewMessage { delay_ms: 500, ..NewMessage::default() });
+    topic.settle("a", 2, Settlement::Retry { attempt: 1, delay_ms: 1_000 });
+    assert_eq!(topic.pull("a", 1, &[], 5), [(1, 1)]);
+    topic.now = 1_000;
+    assert_eq!(topic.pull("a", 1, &[], 5), [(3, 1), (2, 2), (1, 1)]);
+}
+
+#[test]
+fn a_repeated_key_is_dropped_for_two_minutes() {
+    let mut topic = Fixture::with_messages(&["a"], 0);
+    let message = NewMessage { key: Some([1; 16]), ..NewMessage::default() };
+    for (now, id, duplicate) in [(0, 1, false), (119_999, 1, true), (120_000, 2, false), (120_001, 2, true)] {
+        topic.now = now;
+        assert_eq!(topic.publish(message.clone()), Outcome::Written(vec![Written::Published { id, duplicate }]));
+        topic.settle("a", id, Settlement::Done);
+    }
+    topic.apply(Command::Expire { at: Timestamp(240_000) });
+    assert_eq!(topic.storage.next_expiry(), None);
+}
+
+#[test]
+fn a_dead_letter_goes_back_to_its_own_consumer_and_waits_for_room() {
+    let mut topic = Fixture::with_messages(&["a", "b"], 2);
+    topic.settle("b", 1, Settlement::Done);
+    topic.settle("b", 2, Settlement::Done);
+    topic.settle("a", 1, fail());
+    topic.settle("a", 1, fail());
+    topic.settle("a", 2, fail());
+    assert_eq!((topic.ids(ORDERS), topic.ids(DEAD)), (vec![2], vec![1]), "the dead-letter topic has room for one");
+    assert_eq!(
+        topic.operate(Operation::Redrive { topic: DEAD.id, ids: vec![1, 7] }),
+        Outcome::Written(vec![Written::Messages { count: 1 }])
+    );
+    topic.now = 60_000;
+    assert_eq!((topic.pull("a", 1, &[], 5), topic.pull("b", 1, &[], 5), topic.ids(DEAD)), (vec![(2, 4), (3, 1)], vec![], vec![]));
+}
+
+#[test]
+fn a_dropped_topic_takes_no_message() {
+    let mut topic = Fixture::with_messages(&[], 1);
+    topic.apply(Command::DropTopic { topic: ORDERS.id });
+    assert_eq!(topic.publish(NewMessage::default()), Outcome::Refused(Refusal::Deleted));
+}
+
+#[test]
+fn the_status_decides_about_a_message() {
+    let trigger: MessageTrigger =
+        serde_json::from_str(r#"{"from": "q", "topic": "t", "path": "/", "maxInFlight": 1, "retries": 20}"#).unwrap();
+    let message = Message { at: Timestamp(0), due: None, headers: Vec::new(), body: Default::default(), dead_letter: None };
+    let decide = |attempt, answer| settlement(&trigger, &Delivery { id: 7, attempt, message: message.clone() }, &answer);
+    let response =
+        |status, retry_after| Answer::Response { status: StatusCode::from_u16(status).unwrap(), retry_after, text: "no\r\n way".into() };
+    assert_eq!(decide(1, response(204, None)), Settlement::Done);
+    assert_eq!(decide(1, response(302, None)), Settlement::Fail { attempt: 1, reason: "status 302: no way".into() });
+    assert_eq!(decide(21, response(500, None)), Settlement::Fail { attempt: 21, reason: "status 500: no way".into() });
+    assert_eq!(decide(2, response(429, Some(Duration::from_secs(7)))), Settlement::Retry { attempt: 2, delay_ms: 7_000 });
+    assert!(matches!(decide(21, Answer::NotDelivered), Settlement::Retry { attempt: 20, .. }));
+    for (attempt, seconds) in [(1, 1), (2, 2), (5, 16), (20, 300)] {
+        let Settlement::Retry { delay_ms, .. } = decide(attempt, Answer::Interrupted) else { panic!("attempt {attempt} is retried") };
+        assert!((800 * seconds..=1_200 * seconds).contains(&delay_ms), "{delay_ms} ms after attempt {attempt}");
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 64, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn each_consumer_gets_exactly_what_it_has_not_finished(steps in prop::collection::vec((0..4_u8, 0..2_usize, 1..8_u64), 0..40)) {
+        let mut topic = Fixture::with_messages(&["a", "b"], 0);
+        let mut open = [BTreeSet::new(), BTreeSet::new()];
+        let mut last = 0;
+        for (step, consumer, id) in steps {
+            match step {
+                0 | 1 => {
+                    last += 1;
+                    topic.publish(NewMessage { delay_ms: step.into(), ..NewMessage::default() });
+                    open.iter_mut().for_each(|ids| ids.extend([last]));
+                }
+                2 => topic.settle(["a", "b"][consumer], id, Settlement::Retry { attempt: 1, delay_ms: id }),
+                _ => {
+                    topic.settle(["a", "b"][consumer], id, Settlement::Done);
+                    open[consumer].remove(&id);
+                }
+            }
+        }
+        topic.now = 100;
+        prop_assert_eq!(topic.ids(ORDERS), open[0].union(&open[1]).copied().collect::<Vec<_>>());
+        for (name, ids) in ["a", "b"].into_iter().zip(open) {
+            prop_assert_eq!(topic.pull(name, 1, &[], 100).into_iter().map(|(id, _)| id).collect::<BTreeSet<_>>(), ids);
+        }
+    }
+}
