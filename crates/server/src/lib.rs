@@ -18,6 +18,7 @@ mod clock;
 mod consensus_network;
 mod context;
 mod credentials;
+mod dashboard;
 mod deadline;
 mod disk_full;
 mod divergence;

@@ -16,6 +16,7 @@ use crate::{
     api_error::ApiError,
     context::ServerContext,
     credentials::ServerCredentials,
+    dashboard,
     error::RunError,
     listener::{
         allowed_hosts::AllowedHosts, deferred_router::DeferredRouter, local::serve, local_client::LocalClient, tls_listener::TlsListener,
@@ -84,7 +85,7 @@ impl ListenerRoutes {
     }
 
     pub(crate) fn install_routes(&self, context: &Arc<ServerContext>) {
-        self.public.install(routes::public(context));
+        self.public.install(routes::public(context).route("/", dashboard::route()));
         self.node.install(routes::node(context));
         self.metrics.install(routes::metrics(context));
     }

@@ -121,7 +121,8 @@ impl<'a> Readiness<'a> {
         match missing {
             None => {
                 let ReadyInfo { api, http, https, peer, node, .. } = &ready;
-                tracing::info!(api, http, https, peer, node.name = node, "the node is ready");
+                let dashboard = api.as_ref().map(|api| format!("{api}/"));
+                tracing::info!(api, dashboard, http, https, peer, node.name = node, "the node is ready");
                 if begins_for_others {
                     join_instructions::print_instructions(reader, &ready, self.node);
                 }

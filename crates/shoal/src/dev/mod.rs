@@ -260,11 +260,12 @@ fn server_options(args: &DevArgs, data_directory: PathBuf, ports: &mut Ports, te
 
 fn print_addresses(ready: &ReadyInfo, data: &Path, took: Duration, terminal: &Terminal) {
     terminal.hint(terminal.err(Style::Success, &format!("ready in {:.2}s", took.as_secs_f64())));
-    ready.api.iter().for_each(|api| terminal.hint(format!("  API      {api}")));
-    ready.http.iter().for_each(|http| terminal.hint(format!("  gateway  {http}")));
-    ready.https.iter().for_each(|https| terminal.hint(format!("           {https}")));
-    ready.metrics.iter().for_each(|metrics| terminal.hint(format!("  metrics  {metrics}")));
-    terminal.hint(format!("  data     {}", data.display()));
+    ready.api.iter().for_each(|api| terminal.hint(format!("  API        {api}")));
+    ready.api.iter().for_each(|api| terminal.hint(format!("  dashboard  {api}/")));
+    ready.http.iter().for_each(|http| terminal.hint(format!("  gateway    {http}")));
+    ready.https.iter().for_each(|https| terminal.hint(format!("             {https}")));
+    ready.metrics.iter().for_each(|metrics| terminal.hint(format!("  metrics    {metrics}")));
+    terminal.hint(format!("  data       {}", data.display()));
     terminal.hint(format!("Ctrl-C stops it; {}", usage_hint(data)));
 }
 

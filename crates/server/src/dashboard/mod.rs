@@ -1,0 +1,57 @@
+//! The dashboard at `/`: one static page that reads the public API with the token of its user. The page contains no state of the cluster,
+//! so it needs no authentication.
+
+use std::sync::LazyLock;
+
+use axum::{
+    extract::Request,
+    http::{StatusCode, header},
+    response::{IntoResponse, Response},
+    routing::{MethodRouter, get},
+};
+use data_encoding::BASE64;
+use sha2::{Digest, Sha256};
+
+use crate::{api_error::ApiError, listener::request_source::RequestSource};
+
+const PAGE: &str = include_str!("index.html");
+
+/// Starts with the login form. A first request without a token would be logged as a refused call.
+static LOGIN_PAGE: LazyLock<String> = LazyLock::new(|| PAGE.replacen("<body>", "<body data-needs-token>", 1));
+
+/// Allows the page's own script and style, and requests to this server. Trusted Types make the browser reject `innerHTML`.
+static POLICY: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "default-src 'none'; script-src '{}'; style-src '{}'; connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; \
+         frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'",
+        inline_hash("<script type=\"module\">", "</script>"),
+        inline_hash("<style>", "</style>"),
+    )
+});
+
+pub(crate) fn route() -> MethodRouter {
+    get(page).fallback(|request: Request| async move {
+        let message = format!("/ does not take {}", request.method());
+        ApiError::new("E0408", message, "/openapi.json lists what there is").status(StatusCode::METHOD_NOT_ALLOWED)
+    })
+}
+
+async fn page(request: Request) -> Response {
+    let is_owner = matches!(request.extensions().get(), Some(RequestSource::Socket | RequestSource::Loopback));
+    let headers = [
+        (header::CONTENT_TYPE, "text/html; charset=utf-8"),
+        (header::CONTENT_SECURITY_POLICY, POLICY.as_str()),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::X_FRAME_OPTIONS, "DENY"),
+        (header::REFERRER_POLICY, "no-referrer"),
+        // The page changes with the version of the server.
+        (header::CACHE_CONTROL, "no-store"),
+    ];
+    (headers, if is_owner { PAGE } else { LOGIN_PAGE.as_str() }).into_response()
+}
+
+/// The hash of the text between two tags of the page, as a source of a Content-Security-Policy.
+fn inline_hash(open: &str, close: &str) -> String {
+    let (text, _) = PAGE.split_once(open).and_then(|(_, rest)| rest.split_once(close)).expect("the page has one script and one style");
+    format!("sha256-{}", BASE64.encode(&Sha256::digest(text)))
+}
