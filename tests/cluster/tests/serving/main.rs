@@ -2,6 +2,7 @@
 
 mod bad_input;
 mod certificates;
+mod dashboard;
 mod databases;
 mod egress;
 mod health;
