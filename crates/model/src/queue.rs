@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     id::{InvalidId, Name, ObjectId},
     kinds::{
-        Metadata, PROVIDER,
+        common::{Metadata, PROVIDER},
         shape::{Shape, record, record_of},
     },
     limits::{MESSAGE_RETRIES_MAX, MESSAGES_IN_FLIGHT_MAX},

@@ -107,7 +107,7 @@ impl<S: BackendService> Consumer<S> {
             Ok(_) => line.into_iter().for_each(|text| self.log(text)),
             Err(_) => sleep(PULL_WAIT).await,
         }
-        self.progress.send_modify(|progress| drop(progress.holding.take(&delivery.id)));
+        self.progress.send_modify(|progress| _ = progress.holding.remove(&delivery.id));
     }
 
     async fn deliver(&self, delivery: &Delivery) -> Answer {

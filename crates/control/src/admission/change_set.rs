@@ -172,7 +172,7 @@ fn put_queue(state: &State, queue: &Queue) -> (ObjectDifference, Option<Change>)
     let before = known.map(|known| Queue { metadata: metadata(&known.id, &known.metadata, known.version), spec: known.spec() });
     let changes = differences(before.as_ref().map_or(Value::Null, manifest::queue_to_value), manifest::queue_to_value(queue));
     let version = known.map(|known| known.version).unwrap_or_default();
-    (ObjectDifference { kind: "Queue", name: queue.id().to_string(), version, changes }, Some(Change::PutQueue(queues::put_queue(queue))))
+    (ObjectDifference { kind: "Queue", name: queue.id().to_string(), version, changes }, Some(Change::PutQueue(stores::put_queue(queue))))
 }
 
 /// E0414 while a server cannot read `limits`.

@@ -12,7 +12,7 @@ pub mod documents;
 pub mod limits;
 pub mod links;
 pub mod objects;
-mod parse_revision;
+pub(crate) mod parse_revision;
 pub mod permissions;
 pub mod plan_preview;
 pub mod principal;

@@ -58,16 +58,6 @@ record! {
 }
 
 record! {
-    /// Redis, Valkey or NATS outside the cluster.
-    pub PROVIDER "Provider" {
-        /// `redis://host:port` or `nats://host:port`.
-        "url": Shape::Text; required(),
-        /// The Secret with its credentials.
-        "secret": Shape::Name,
-    }
-}
-
-record! {
     /// Sealed values.
     pub SECRET "SecretSpec" {
         /// What the values are.

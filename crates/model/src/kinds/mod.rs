@@ -4,21 +4,19 @@
 
 mod app;
 mod cluster;
+pub(crate) mod common;
 mod data;
 mod grants;
 pub(crate) mod shape;
 
 pub use app::{APP_SPEC, Build, COMPONENT, QUEUE, RESOURCES};
 pub use cluster::QUOTA;
-pub use data::{PROVIDER, SECRET};
+pub use common::{METADATA, Metadata};
+pub use data::SECRET;
 pub use grants::SecretReference;
 pub use shape::{Field, Record, Shape};
 
-use std::collections::BTreeMap;
-
 use shape::record;
-
-use crate::id::{Index, Name};
 
 /// The `apiVersion` of every document.
 pub const API_VERSION: &str = "shoal.dev/v1";
@@ -86,24 +84,6 @@ pub static KINDS: &[Kind] = &[
 /// The kind called `name`, in any case.
 pub fn find(name: &str) -> Option<&'static Kind> {
     KINDS.iter().find(|kind| kind.name.eq_ignore_ascii_case(name))
-}
-
-record! {
-    /// Name, namespace, labels and the like.
-    pub METADATA "Metadata" as Metadata {
-        /// The object's name: lower-case letters, digits and `-`.
-        "name": Shape::Name; required() => name: Name,
-        /// The namespace it lives in.
-        "namespace": Shape::Name; default("default") => namespace: Name,
-        /// Words to select by.
-        "labels": Shape::Map(&Shape::Raw) => #[serde(default)] labels: BTreeMap<String, String>,
-        /// Words for tools.
-        "annotations": Shape::Map(&Shape::Raw) => #[serde(default)] annotations: BTreeMap<String, String>,
-        /// A protected object is not deleted until this is taken back.
-        "protected": Shape::Boolean; default("false") => #[serde(default)] protected: bool,
-        /// When set, the write happens only if the object still has this version.
-        "resourceVersion": Shape::Integer { min: 0, max: u64::MAX } => optional resource_version: Option<Index>,
-    }
 }
 
 record! {

@@ -30,7 +30,7 @@ struct NodeSocket {
 
 /// The cluster's sockets on one port. An unspecified address stands for all addresses of this machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(in crate::capabilities) struct PortPolicy {
+pub(crate) struct PortPolicy {
     /// Require a rule that names the address.
     pub(super) restricted: Vec<IpAddr>,
     /// Never reachable.

@@ -33,7 +33,7 @@ use crate::limits;
 /// Connector of one component. Each connection is opened in a task of the main runtime, because the requesting guest
 /// may be slow or gone.
 #[derive(Clone)]
-pub(in crate::capabilities) struct Connector(Arc<ConnectorInner>);
+pub(crate) struct Connector(Arc<ConnectorInner>);
 
 struct ConnectorInner {
     egress: Arc<Egress>,
@@ -47,7 +47,7 @@ struct ConnectorInner {
 
 /// Why a connection failed.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::capabilities) enum ConnectError {
+pub(crate) enum ConnectError {
     #[error("the destination is denied")]
     Denied(EgressDenial),
     #[error("the name cannot be resolved")]
@@ -79,13 +79,13 @@ impl Connector {
     }
 
     /// Looks `name` up in a task of the main runtime.
-    pub(in crate::capabilities) fn resolve(&self, name: String) -> AbortOnDropHandle<Result<Vec<IpAddr>, ConnectError>> {
+    pub(crate) fn resolve(&self, name: String) -> AbortOnDropHandle<Result<Vec<IpAddr>, ConnectError>> {
         let inner = Arc::clone(&self.0);
         AbortOnDropHandle::new(self.0.executor.spawn(async move { inner.resolve(&name).await }))
     }
 
     /// Whether a socket may connect to `address`, which the host of `destination` is or resolved to.
-    pub(in crate::capabilities) async fn check_address(&self, destination: &Destination, address: IpAddr) -> Result<(), ConnectError> {
+    pub(crate) async fn check_address(&self, destination: &Destination, address: IpAddr) -> Result<(), ConnectError> {
         let verdict = destination.decide(&self.0.egress);
         if verdict == Verdict::Denied {
             let cluster = self.0.http_context.cluster.policy_for_port(destination.port);
@@ -96,12 +96,12 @@ impl Connector {
     }
 
     /// Counts a socket as a connection of the component and of the node; none if either has too many.
-    pub(in crate::capabilities) fn try_reserve(&self) -> Option<[OwnedSemaphorePermit; 2]> {
+    pub(crate) fn try_reserve(&self) -> Option<[OwnedSemaphorePermit; 2]> {
         let own = Arc::clone(&self.0.connections).try_acquire_owned().ok()?;
         Some([own, Arc::clone(&self.0.http_context.connections).try_acquire_owned().ok()?])
     }
 
-    pub(in crate::capabilities) fn executor(&self) -> &Handle {
+    pub(crate) fn executor(&self) -> &Handle {
         &self.0.executor
     }
 }

@@ -13,16 +13,16 @@ use super::cluster::PortPolicy;
 
 /// Scheme, host and port of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::capabilities) struct Destination {
-    pub(in crate::capabilities) scheme: Scheme,
+pub(crate) struct Destination {
+    pub(crate) scheme: Scheme,
     /// A name, or an IP address without brackets.
-    pub(in crate::capabilities) host: String,
-    pub(in crate::capabilities) port: u16,
+    pub(crate) host: String,
+    pub(crate) port: u16,
 }
 
 /// Why a request was denied.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::capabilities) enum EgressDenial {
+pub(crate) enum EgressDenial {
     /// No rule matches.
     NoRule,
     /// A rule matches the name, but none of its addresses is allowed.
@@ -48,7 +48,7 @@ pub(in crate::capabilities) enum EgressDenial {
 
 impl Destination {
     /// None unless `uri` has a scheme and a host and no user name or password.
-    pub(in crate::capabilities) fn from_uri(uri: &Uri) -> Option<Self> {
+    pub(crate) fn from_uri(uri: &Uri) -> Option<Self> {
         let scheme = match uri.scheme() {
             Some(scheme) if *scheme == uri::Scheme::HTTP => Scheme::Http,
             Some(scheme) if *scheme == uri::Scheme::HTTPS => Scheme::Https,
@@ -72,12 +72,12 @@ impl Destination {
     }
 
     /// The verdict of the rules before name resolution.
-    pub(in crate::capabilities) fn decide(&self, egress: &Egress) -> Verdict {
+    pub(crate) fn decide(&self, egress: &Egress) -> Verdict {
         egress.decide(self.scheme, &self.host, self.port)
     }
 
     /// The host as an IP address, if it is one.
-    pub(in crate::capabilities) fn address(&self) -> Option<IpAddr> {
+    pub(crate) fn address(&self) -> Option<IpAddr> {
         self.host.parse().ok()
     }
 
@@ -92,7 +92,7 @@ impl Destination {
     }
 
     /// The denial when no rule matches. Reports blocked addresses at once, because a rule would not help.
-    pub(in crate::capabilities) fn denial_without_rule(&self, cluster: &PortPolicy, is_own: impl Fn(IpAddr) -> bool) -> EgressDenial {
+    pub(crate) fn denial_without_rule(&self, cluster: &PortPolicy, is_own: impl Fn(IpAddr) -> bool) -> EgressDenial {
         let closed = self.known_addresses().into_iter().find(|address| cluster.blocks(*address, &is_own));
         closed.map_or(EgressDenial::NoRule, |address| EgressDenial::Blocked { address })
     }
@@ -101,7 +101,7 @@ impl Destination {
     ///
     /// # Errors
     /// None is allowed.
-    pub(in crate::capabilities) fn check_addresses(
+    pub(crate) fn check_addresses(
         &self,
         verdict: &Verdict,
         addresses: &[IpAddr],
@@ -142,7 +142,7 @@ impl Destination {
 
     /// Rules that would allow the request; none when no rule can. Rules for names do not apply to loopback addresses,
     /// so `localhost` gets rules for its addresses.
-    pub(in crate::capabilities) fn suggested_rules(&self, denied: &EgressDenial) -> BTreeSet<EgressRule> {
+    pub(crate) fn suggested_rules(&self, denied: &EgressDenial) -> BTreeSet<EgressRule> {
         let addresses = match denied {
             EgressDenial::NoRule => self.known_addresses(),
             EgressDenial::Address { address, others, .. } => std::iter::once(address).chain(others).copied().collect(),

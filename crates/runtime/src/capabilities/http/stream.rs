@@ -14,7 +14,7 @@ use hyper_util::{
 use tokio::{net::TcpStream, sync::OwnedSemaphorePermit};
 use tokio_rustls::client::TlsStream;
 
-pub(in crate::capabilities) struct EgressStream {
+pub(crate) struct EgressStream {
     transport: Transport,
     /// Released when the connection closes.
     _permits: [OwnedSemaphorePermit; 2],

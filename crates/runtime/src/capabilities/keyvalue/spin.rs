@@ -4,9 +4,8 @@ use storage::{StoreError, command::Write};
 use wasmtime::component::{Accessor, ComponentType, FutureReader, Linker, Lower, Resource, StreamReader};
 
 use super::{
-    Store,
     bucket::{Bucket, BucketHandle, error_text},
-    define_blocking, define_resource, open,
+    resources::{Store, define_blocking, define_resource, open},
 };
 use crate::capabilities::host_state::HostState;
 

@@ -8,9 +8,8 @@ use storage::{
 use wasmtime::component::{ComponentType, Linker, LinkerInstance, Lower, Resource};
 
 use super::{
-    Store,
     bucket::{Bucket, BucketHandle, error_text},
-    define_blocking, define_resource, open,
+    resources::{Store, define_blocking, define_resource, open},
 };
 use crate::capabilities::host_state::HostState;
 

@@ -21,7 +21,7 @@ use crate::{
     logs::SandboxLog,
 };
 
-pub(in crate::capabilities) struct TcpEgress {
+pub(crate) struct TcpEgress {
     egress: Arc<EgressGrant>,
     /// Oldest first.
     resolved: Mutex<VecDeque<Resolved>>,
@@ -45,7 +45,7 @@ pub(super) enum LookupError {
 const NAME_BYTES_MAX: usize = 254;
 
 impl TcpEgress {
-    pub(in crate::capabilities) fn new(egress: Arc<EgressGrant>) -> Self {
+    pub(crate) fn new(egress: Arc<EgressGrant>) -> Self {
         Self { egress, resolved: Mutex::default() }
     }
 
