@@ -369,6 +369,27 @@ pub struct AssignedRoute {
     pub https: Https,
 }
 
+impl AssignedRoute {
+    /// `route` of `component`, without its certificate.
+    pub fn of(component: &ComponentId, revision: RevisionNumber, route: &model::route::Route) -> Self {
+        Self {
+            component: component.clone(),
+            revision,
+            host: route.host.clone(),
+            path: route.path.clone(),
+            exact: route.exact,
+            methods: route.methods.clone(),
+            headers: route.headers.clone(),
+            rewrite: route.rewrite.clone(),
+            timeout: route.timeout,
+            idle_timeout: route.idle_timeout,
+            max_body: route.max_body,
+            certificate: None,
+            https: route.https(),
+        }
+    }
+}
+
 /// A report of a worker: the complete status, sent on every change and every few seconds as a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use model::id::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::queue::{NewMessage, Settlement};
+use crate::queue::message::{NewMessage, Settlement};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {

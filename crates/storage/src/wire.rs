@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use http::{HeaderName, HeaderValue};
 use model::{
     id::{ComponentId, Name, RevisionNumber},
     queue::TopicId,
@@ -14,7 +15,7 @@ use crate::{
     command::{Session, Write, Written},
     error::StoreError,
     keyvalue::{Entry, Item, ListQuery, Page, check_writes},
-    limits::{MESSAGE_BYTES_MAX, REASON_BYTES_MAX, WRITES_MAX},
+    limits::{BODY_BYTES_MAX, DELAY_MAX, HEADER_BYTES_MAX, MESSAGE_BYTES_MAX, REASON_BYTES_MAX, WRITES_MAX},
     queue::{Delivery, NewMessage, Pull, Settlement, TopicStats},
 };
 
@@ -59,7 +60,7 @@ impl Change {
     pub fn check(&self) -> Result<(), StoreError> {
         match self {
             Self::Keys(writes) => check_writes(writes),
-            Self::Publish(message) => message.check(),
+            Self::Publish(message) => check_message(message),
             Self::Settle { settlement: Settlement::Fail { reason, .. }, .. } if reason.len() > REASON_BYTES_MAX => {
                 Err(StoreError::TooLarge(format!("a reason has at most {REASON_BYTES_MAX} bytes")))
             }
@@ -68,6 +69,26 @@ impl Change {
             }
             Self::Settle { .. } | Self::Redrive { .. } | Self::Purge => Ok(()),
         }
+    }
+}
+
+/// Refuses a message that exceeds a limit, or has a header that cannot be delivered.
+fn check_message(message: &NewMessage) -> Result<(), StoreError> {
+    if message.body.len() > BODY_BYTES_MAX {
+        return Err(StoreError::TooLarge(format!("a message has at most {BODY_BYTES_MAX} bytes, and this one has {}", message.body.len())));
+    }
+    if message.bytes() - message.body.len() > HEADER_BYTES_MAX {
+        return Err(StoreError::TooLarge(format!("the headers of a message have at most {HEADER_BYTES_MAX} bytes")));
+    }
+    if u128::from(message.delay_ms) > DELAY_MAX.as_millis() {
+        return Err(StoreError::Invalid("`delay` is at most 365d".to_owned()));
+    }
+    let is_valid = |(name, value): &&(String, String)| {
+        NewMessage::keeps_header(name) && HeaderName::from_lowercase(name.as_bytes()).is_ok() && HeaderValue::from_str(value).is_ok()
+    };
+    match message.headers.iter().find(|header| !is_valid(header)) {
+        Some((name, _)) => Err(StoreError::Invalid(format!("a message cannot carry this header `{}`", name.escape_debug()))),
+        None => Ok(()),
     }
 }
 

@@ -129,3 +129,36 @@ pub(crate) fn begin(
     let last = copy.last() + 1;
     copy.start_group(&config, first, last).map(drop)
 }
+
+#[cfg(test)]
+mod tests {
+    use model::{queue::TopicId, store::BucketId};
+
+    use super::*;
+    use crate::founding::replicated_state::ReplicatedState;
+
+    /// Reads a copy of a log that a release wrote.
+    fn read<M: StateMachine>(name: &str, empty: M) -> M {
+        let copy = tempfile::tempdir().unwrap();
+        for file in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/formats/stores").join(name)).unwrap() {
+            let file = file.unwrap();
+            fs::copy(file.path(), copy.path().join(file.file_name())).unwrap();
+        }
+        RecoveredState::from_member_dir(copy.path(), empty).unwrap().machine().clone()
+    }
+
+    #[test]
+    fn the_logs_of_the_first_release_with_stores_open() {
+        let state = read("control", ReplicatedState::default()).0;
+        let stored = read("storage", ReplicatedStorage::default()).0;
+        let namespace = model::id::Name::default_namespace();
+        let bucket = state.bucket(&BucketId::parse("orders/done", &namespace).unwrap()).unwrap().id;
+        let values = ["größe", "milk", "gone"].map(|key| stored.get(bucket, key, Default::default()).map(|entry| entry.value));
+        assert_eq!(values, [Some("value".into()), Some("1".into()), None]);
+        for (topic, body) in [("orders/placed", "later"), ("orders/dead", "bad 0 400")] {
+            let id = state.topic(&TopicId::parse(topic, &namespace).unwrap()).unwrap().id;
+            assert_eq!(stored.messages(id, 0).map(|(_, message)| &message.body).collect::<Vec<_>>(), [body]);
+        }
+        expect_test::expect![""].assert_eq(&format!("{}\n{}", Digest(state.hash()), Digest(stored.hash())));
+    }
+}

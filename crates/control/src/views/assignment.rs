@@ -311,27 +311,12 @@ fn routes_of(state: &State, record: &AppRecord, number: RevisionNumber, sources:
     };
     let routes = app.spec.components.iter().flat_map(|(name, component)| {
         let id = record.id.component(name.clone());
-        component.routes.iter().map(move |from| AssignedRoute { certificate: certificate(from), ..route(&id, revision.number, from) })
+        component
+            .routes
+            .iter()
+            .map(move |from| AssignedRoute { certificate: certificate(from), ..AssignedRoute::of(&id, revision.number, from) })
     });
     routes.collect()
-}
-
-fn route(component: &ComponentId, revision: RevisionNumber, route: &Route) -> AssignedRoute {
-    AssignedRoute {
-        component: component.clone(),
-        revision,
-        host: route.host.clone(),
-        path: route.path.clone(),
-        exact: route.exact,
-        methods: route.methods.clone(),
-        headers: route.headers.clone(),
-        rewrite: route.rewrite.clone(),
-        timeout: route.timeout,
-        idle_timeout: route.idle_timeout,
-        max_body: route.max_body,
-        certificate: None,
-        https: route.https(),
-    }
 }
 
 #[cfg(test)]

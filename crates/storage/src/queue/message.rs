@@ -3,15 +3,11 @@
 use std::fmt;
 
 use bytes::Bytes;
-use http::{HeaderName, HeaderValue};
 use model::id::Timestamp;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::{
-    error::StoreError,
-    limits::{BODY_BYTES_MAX, DELAY_MAX, ENTRY_OVERHEAD_BYTES, HEADER_BYTES_MAX},
-};
+use crate::limits::ENTRY_OVERHEAD_BYTES;
 
 /// What a publisher sends.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -85,30 +81,6 @@ impl NewMessage {
 
     pub fn bytes(&self) -> usize {
         header_bytes(&self.headers) + self.body.len()
-    }
-
-    /// # Errors
-    /// It exceeds a limit, or has a header that cannot be delivered.
-    pub fn check(&self) -> Result<(), StoreError> {
-        if self.body.len() > BODY_BYTES_MAX {
-            return Err(StoreError::TooLarge(format!(
-                "a message has at most {BODY_BYTES_MAX} bytes, and this one has {}",
-                self.body.len()
-            )));
-        }
-        if header_bytes(&self.headers) > HEADER_BYTES_MAX {
-            return Err(StoreError::TooLarge(format!("the headers of a message have at most {HEADER_BYTES_MAX} bytes")));
-        }
-        if u128::from(self.delay_ms) > DELAY_MAX.as_millis() {
-            return Err(StoreError::Invalid("`delay` is at most 365d".to_owned()));
-        }
-        let is_valid = |(name, value): &&(String, String)| {
-            Self::keeps_header(name) && HeaderName::from_lowercase(name.as_bytes()).is_ok() && HeaderValue::from_str(value).is_ok()
-        };
-        match self.headers.iter().find(|header| !is_valid(header)) {
-            Some((name, _)) => Err(StoreError::Invalid(format!("a message cannot carry this header `{}`", name.escape_debug()))),
-            None => Ok(()),
-        }
     }
 }
 

@@ -5,7 +5,7 @@ pub mod delivery;
 
 mod deduplication;
 mod leases;
-mod message;
+pub(crate) mod message;
 pub(crate) mod state;
 pub(crate) mod topic;
 

@@ -171,3 +171,15 @@ async fn a_disk_that_fills_stops_writes_of_data_before_the_control_plane() {
     std::fs::remove_file(other_file).expect("removed");
     node.shoal(&["store", "set", "data/notes", "b", "written"]).expect(0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_of_the_first_release_with_stores_is_restored() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../formats/stores/all.backup");
+    offline(&["snapshot", "restore", file], &directory.path().join("data")).expect(0);
+    let node = Node::start_in(directory, &["--name", "node-a"]).await;
+    assert_eq!(node.shoal(&["store", "get", "orders/done", "größe"]).expect(0).out, "value");
+    assert!(node.shoal(&["queue", "peek", "orders/dead"]).expect(0).out.contains("status 400: cannot handle bad"));
+    node.shoal(&["queue", "retry", "orders/dead"]).expect(0);
+    assert_eq!(node.shoal(&["queue", "peek", "orders/placed", "-o", "name"]).expect(0).out.lines().count(), 2);
+}
