@@ -3,6 +3,7 @@
 //! Owns starting, finding and killing processes and the load on them. Must never look inside a process: tests observe the network, the command line
 //! and `/proc`.
 
+pub mod browser;
 pub mod call_recorder;
 pub mod clients;
 pub mod cluster;
