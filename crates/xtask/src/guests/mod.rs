@@ -7,6 +7,7 @@ mod target;
 mod toolchain;
 
 use std::{
+    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
     time::SystemTime,
@@ -22,8 +23,12 @@ use toolchain::{Origin, Toolchain};
 const HOST_ONLY: [&str; 5] =
     ["RUSTFLAGS", "CARGO_ENCODED_RUSTFLAGS", "CARGO_BUILD_TARGET", "CARGO_BUILD_RUSTFLAGS", "RUSTC_WORKSPACE_WRAPPER"];
 
+/// Extensions of the files that go into a guest: code, and what it embeds.
+const SOURCES: [&str; 9] = ["rs", "toml", "lock", "html", "css", "js", "json", "svg", "gz"];
+
 const USAGE: &str = "usage: cargo xtask guests [--toolchain rustup|debian | --languages] [NAME…]
   builds sample-apps/ for wasm32-wasip2 and prints the paths of the components
+  NAME          a directory of sample-apps/, like `hello` or `drones`, or one component of an app, like `drones-api`
   --languages   build those in JavaScript and Python instead, with tools from npm and PyPI in the user's cache; skips what cannot be had
   --toolchain   use this compiler and build even when nothing changed; without it rustup's is tried first";
 
@@ -84,11 +89,11 @@ fn parse(arguments: &[String]) -> Result<(Selection, Vec<String>)> {
 fn build(root: &Path, names: &[String], origin: Option<Origin>) -> Result<Vec<PathBuf>> {
     let apps = root.join("sample-apps");
     let guests = select(&apps, names)?;
-    let outputs: Vec<PathBuf> = guests.iter().map(|name| output(&apps, name)).collect();
+    let outputs: Vec<PathBuf> = guests.iter().map(|(name, directory)| output(&apps, name, directory)).collect();
     if origin.is_some() || !are_fresh(&apps, &outputs)? {
         let toolchain = Toolchain::find(origin)?;
         let start = SystemTime::now();
-        compile(&apps, &guests, &toolchain)?;
+        compile(&apps, &guests.into_iter().map(|(name, _)| name).collect::<Vec<_>>(), &toolchain)?;
         for output in &outputs {
             ensure!(output.is_file(), "the build went through, but {} is missing", output.display());
             // A source that changes during the build is newer than this time.
@@ -99,26 +104,58 @@ fn build(root: &Path, names: &[String], origin: Option<Origin>) -> Result<Vec<Pa
 }
 
 /// Path of the component of the guest `name`. Libraries have underscores in their file name where the package has hyphens; programs keep hyphens.
-fn output(apps: &Path, name: &str) -> PathBuf {
-    let is_library = apps.join(name).join("src/lib.rs").is_file();
+fn output(apps: &Path, name: &str, directory: &Path) -> PathBuf {
+    let is_library = directory.join("src/lib.rs").is_file();
     let stem = if is_library { name.replace('-', "_") } else { name.to_owned() };
     apps.join(format!("target/{TARGET}/release/{stem}.wasm"))
 }
 
-/// The guests to build: `names`, or every directory of `apps` with a `Cargo.toml`.
-fn select(apps: &Path, names: &[String]) -> Result<Vec<String>> {
-    let mut known = Vec::new();
-    for entry in fs::read_dir(apps).with_context(|| format!("listing {}", apps.display()))? {
-        let entry = entry?;
-        if entry.path().join("Cargo.toml").is_file() {
-            known.push(entry.file_name().to_string_lossy().into_owned());
+/// Package and directory of the guests to build: those of `names`, or all.
+fn select(apps: &Path, names: &[String]) -> Result<Vec<(String, PathBuf)>> {
+    let known = discover(apps)?;
+    if names.is_empty() {
+        return Ok(known.into_iter().collect());
+    }
+    let mut selected = Vec::new();
+    for name in names {
+        let before = selected.len();
+        let matching = known.iter().filter(|(package, directory)| *package == name || directory.parent() == Some(&apps.join(name)));
+        selected.extend(matching.map(|(package, directory)| (package.clone(), directory.clone())));
+        if selected.len() == before {
+            bail!("there is no guest `{name}` in sample-apps/; there are {}", known.into_keys().collect::<Vec<_>>().join(", "));
         }
     }
-    known.sort();
-    if let Some(unknown) = names.iter().find(|name| !known.contains(name)) {
-        bail!("there is no guest `{unknown}` in sample-apps/; there are {}", known.join(", "));
+    Ok(selected)
+}
+
+/// A directory with a `Cargo.toml` is a guest. An app of several components has them one level down, as packages `APP-COMPONENT`; a library
+/// there that is no `cdylib` is code that they share.
+fn discover(apps: &Path) -> Result<BTreeMap<String, PathBuf>> {
+    let mut guests = BTreeMap::new();
+    for (app, directory) in subdirectories(apps)? {
+        if directory.join("Cargo.toml").is_file() {
+            guests.insert(app, directory);
+            continue;
+        }
+        for (component, directory) in subdirectories(&directory)? {
+            let manifest = fs::read_to_string(directory.join("Cargo.toml"));
+            if manifest.is_ok_and(|text| text.contains("cdylib") || directory.join("src/main.rs").is_file()) {
+                guests.insert(format!("{app}-{component}"), directory);
+            }
+        }
     }
-    Ok(if names.is_empty() { known } else { names.to_vec() })
+    Ok(guests)
+}
+
+fn subdirectories(directory: &Path) -> Result<Vec<(String, PathBuf)>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(directory).with_context(|| format!("listing {}", directory.display()))? {
+        let entry = entry?;
+        if entry.path().is_dir() {
+            found.push((entry.file_name().to_string_lossy().into_owned(), entry.path()));
+        }
+    }
+    Ok(found)
 }
 
 /// Runs cargo in `apps`, without the [`HOST_ONLY`] variables.
@@ -158,7 +195,7 @@ fn newest_source(directory: &Path) -> Result<SystemTime> {
     let mut newest = SystemTime::UNIX_EPOCH;
     for entry in fs::read_dir(directory).with_context(|| format!("listing {}", directory.display()))? {
         let (path, kind) = entry.and_then(|entry| Ok((entry.path(), entry.file_type()?)))?;
-        let is_source = path.extension().is_some_and(|extension| ["rs", "toml", "lock"].iter().any(|known| extension == *known));
+        let is_source = path.extension().is_some_and(|extension| SOURCES.iter().any(|known| extension == *known));
         if kind.is_dir() && !path.ends_with("target") {
             newest = newest.max(newest_source(&path)?);
         } else if kind.is_file() && is_source {
@@ -198,8 +235,24 @@ mod tests {
             fs::create_dir(apps.path().join(name)).unwrap();
             fs::write(apps.path().join(name).join("Cargo.toml"), "").unwrap();
         }
-        assert_eq!(select(apps.path(), &[]).unwrap(), ["echo", "hello"]);
+        assert_eq!(packages(apps.path(), &[]), ["echo", "hello"]);
         let error = select(apps.path(), &["helo".into()]).unwrap_err().to_string();
         assert_eq!(error, "there is no guest `helo` in sample-apps/; there are echo, hello");
+    }
+
+    #[test]
+    fn app_name_selects_its_components() {
+        let apps = tempfile::tempdir().unwrap();
+        for (directory, manifest) in [("shop/web", "cdylib"), ("shop/api", "cdylib"), ("shop/shared", ""), ("shop-p3", "")] {
+            fs::create_dir_all(apps.path().join(directory)).unwrap();
+            fs::write(apps.path().join(directory).join("Cargo.toml"), manifest).unwrap();
+        }
+        assert_eq!(packages(apps.path(), &[]), ["shop-api", "shop-p3", "shop-web"]);
+        assert_eq!(packages(apps.path(), &["shop".into()]), ["shop-api", "shop-web"]);
+        assert_eq!(packages(apps.path(), &["shop-web".into()]), ["shop-web"]);
+    }
+
+    fn packages(apps: &Path, names: &[String]) -> Vec<String> {
+        select(apps, names).unwrap().into_iter().map(|(package, _)| package).collect()
     }
 }
