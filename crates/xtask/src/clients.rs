@@ -3,7 +3,7 @@
 
 use std::{
     io::{BufRead, BufReader, Read, Write},
-    net::TcpStream,
+    net::{TcpStream, ToSocketAddrs},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -12,13 +12,13 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 /// Timeout of a response on a slow, busy machine.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Limit of the bytes of a body.
-const ANSWER_BYTES_MAX: u64 = 1 << 20;
+const ANSWER_BYTES_MAX: u64 = 8 << 20;
 
 /// State shared by all clients.
 #[derive(Default)]
@@ -49,11 +49,6 @@ impl Clients {
             let (url, host, shared) = (self.url.clone(), self.host.clone(), Arc::clone(&self.shared));
             self.threads.push(std::thread::spawn(move || work(&gateway, &host, &url, &shared)));
         }
-    }
-
-    /// Number of clients.
-    pub fn count(&self) -> usize {
-        self.threads.len()
     }
 
     /// Number of responses 200, and of failures.
@@ -101,6 +96,13 @@ fn work(gateway: &str, host: &str, path: &str, shared: &Shared) {
 pub struct Answer {
     pub status: u16,
     pub body: String,
+    pub keeps_open: bool,
+}
+
+struct Head {
+    status: u16,
+    /// None for chunked encoding.
+    length: Option<u64>,
     keeps_open: bool,
 }
 
@@ -110,43 +112,71 @@ pub struct Connection(BufReader<TcpStream>);
 impl Connection {
     /// Connects to `url`, which is `http://HOST:PORT`.
     pub fn open(url: &str) -> Result<Self> {
+        Self::open_with_timeout(url, ANSWER_TIMEOUT)
+    }
+
+    /// The same with a timeout for connecting and for each read.
+    pub fn open_with_timeout(url: &str, timeout: Duration) -> Result<Self> {
         let address = url.trim_start_matches("http://").trim_end_matches('/');
-        let stream = TcpStream::connect(address).with_context(|| format!("connecting to {address}"))?;
-        stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
+        let mut addresses = address.to_socket_addrs().with_context(|| format!("resolving {address}"))?;
+        let stream = addresses.find_map(|one| TcpStream::connect_timeout(&one, timeout).ok());
+        let stream = stream.with_context(|| format!("{address} accepts no connection"))?;
+        stream.set_read_timeout(Some(timeout))?;
         stream.set_nodelay(true)?;
         Ok(Self(BufReader::new(stream)))
     }
 
     /// `GET path` for `host`.
     pub fn get(&mut self, host: &str, path: &str) -> Result<Answer> {
-        self.0.get_mut().write_all(format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n\r\n").as_bytes())?;
-        let head = self.line()?;
-        let status = head.strip_prefix("HTTP/1.1 ").and_then(|rest| rest.get(..3)?.parse().ok());
-        let status = status.with_context(|| format!("{host} answered with something that is not HTTP: {head:.80}"))?;
-        let (mut length, mut keeps_open) = (None, true);
+        self.send(&format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n\r\n"))
+    }
+
+    /// `POST path` for `host`.
+    pub fn post(&mut self, host: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Result<Answer> {
+        let headers: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+        self.send(&format!("POST {path} HTTP/1.1\r\nHost: {host}\r\n{headers}Content-Length: {}\r\n\r\n{body}", body.len()))
+    }
+
+    /// `GET path` for a response without end; [`Self::read_chunk`] reads its body.
+    pub fn subscribe(&mut self, host: &str, path: &str) -> Result<()> {
+        let head = self.exchange_heads(&format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n\r\n"))?;
+        ensure!(head.status == 200 && head.length.is_none(), "{path} answered {} instead of a stream", head.status);
+        Ok(())
+    }
+
+    /// Appends one chunk to `body`: a hexadecimal length, the bytes and an empty line. False for the last chunk, which is empty.
+    pub fn read_chunk(&mut self, body: &mut Vec<u8>) -> Result<bool> {
+        let bytes = u64::from_str_radix(self.line()?.trim(), 16).context("reading the length of a chunk")?;
+        self.take(bytes, body)?;
+        self.line()?;
+        Ok(bytes > 0)
+    }
+
+    fn send(&mut self, request: &str) -> Result<Answer> {
+        let head = self.exchange_heads(request)?;
+        let mut body = Vec::new();
+        match head.length {
+            Some(bytes) => self.take(bytes, &mut body)?,
+            None => while self.read_chunk(&mut body)? {},
+        }
+        Ok(Answer { status: head.status, body: String::from_utf8_lossy(&body).into_owned(), keeps_open: head.keeps_open })
+    }
+
+    fn exchange_heads(&mut self, request: &str) -> Result<Head> {
+        self.0.get_mut().write_all(request.as_bytes())?;
+        let line = self.line()?;
+        let status = line.strip_prefix("HTTP/1.1 ").and_then(|rest| rest.get(..3)?.parse().ok());
+        let status = status.with_context(|| format!("the answer is not HTTP: {line:.80}"))?;
+        let mut head = Head { status, length: None, keeps_open: true };
         loop {
             let line = self.line()?.to_ascii_lowercase();
             match line.split_once(": ") {
-                None => break,
-                Some(("content-length", bytes)) => length = Some(bytes.parse()?),
-                Some(("connection", "close")) => keeps_open = false,
+                None => return Ok(head),
+                Some(("content-length", bytes)) => head.length = Some(bytes.parse()?),
+                Some(("connection", "close")) => head.keeps_open = false,
                 Some(_) => {}
             }
         }
-        let mut body = Vec::new();
-        match length {
-            Some(bytes) => self.take(bytes, &mut body)?,
-            // Chunked encoding: a hexadecimal length, the bytes and an empty line; the last chunk is empty.
-            None => loop {
-                let bytes = u64::from_str_radix(self.line()?.trim(), 16).context("reading the length of a piece")?;
-                self.take(bytes, &mut body)?;
-                self.line()?;
-                if bytes == 0 {
-                    break;
-                }
-            },
-        }
-        Ok(Answer { status, body: String::from_utf8_lossy(&body).into_owned(), keeps_open })
     }
 
     fn line(&mut self) -> Result<String> {

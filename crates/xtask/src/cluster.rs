@@ -88,6 +88,34 @@ impl Cluster {
         Ok(nodes)
     }
 
+    /// Waits until every node votes in the group that holds the Store `store`, so that its data survives one loss.
+    pub fn wait_for_storage_votes(&self, store: &str) -> Result<()> {
+        let start = Instant::now();
+        while self.storage_group(store)?["voters"].as_array().map_or(0, Vec::len) < self.nodes.len() {
+            ensure!(
+                start.elapsed() < START_TIMEOUT,
+                "not every node held `{store}` after {START_TIMEOUT:?}:\n{}",
+                self.nodes[0].log_tail()
+            );
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        Ok(())
+    }
+
+    /// Kills the node that leads the group of `store`, or the first one during an election. Returns its name.
+    pub fn kill_storage_leader(&mut self, store: &str) -> Result<String> {
+        let group = self.storage_group(store)?;
+        let mut node = self.nodes.remove(self.nodes.iter().position(|node| group["leader"] == node.name.as_str()).unwrap_or(0));
+        node.server.kill()?;
+        node.server.wait()?;
+        Ok(node.name.clone())
+    }
+
+    fn storage_group(&self, store: &str) -> Result<Value> {
+        let shown = self.nodes[0].shoal(&["get", "store", store, "-o", "json"]).output().context("asking for the Store")?;
+        Ok(serde_json::from_slice::<Value>(&shown.stdout).unwrap_or_default()["status"]["storage"].clone())
+    }
+
     /// Stops the newest node first, so that the leader can transfer leadership as long as possible.
     pub fn stop(mut self) -> Result<()> {
         while let Some(node) = self.nodes.pop() {

@@ -7,6 +7,7 @@ mod cluster;
 mod conformance;
 mod demo;
 mod embed;
+mod fleet;
 mod fuzz;
 mod guests;
 mod package;
@@ -23,7 +24,8 @@ use anyhow::{Result, bail};
 /// The output of `--help`.
 const HELP: &str = "usage: cargo xtask COMMAND
 
-  demo [--once]    build, start three nodes, show apps that grow and shrink with load; runs until Ctrl-C
+  demo [--once]    build, start three nodes, deploy the drone tracker and fly drones; runs until Ctrl-C
+  fleet --url URL  fly drones against the tracker and check that no report is lost; `fleet --help` says more
   test [ARGS]      check the toolchain, build guests and binary, run every test; ARGS go to cargo test
   guests [NAME…]   build sample-apps/ for wasm32-wasip2, also where rustup cannot install the target
   package          build an archive that runs a node on a machine without Rust; `package --help` says more
@@ -55,6 +57,7 @@ fn main() -> ExitCode {
 fn dispatch(root: &Path, name: &str, rest: &[String]) -> Result<()> {
     match name {
         "demo" => demo::run(root, rest),
+        "fleet" => fleet::run(root, rest),
         "test" => test::run(root, rest),
         "guests" => guests::command(root, rest),
         "package" => package::run(root, rest),

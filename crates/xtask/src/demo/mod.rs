@@ -1,36 +1,33 @@
-//! `cargo xtask demo`: from a clean checkout to a cluster of three nodes that serves requests and scales with load. Uses the binary as a user does
-//! and must never access its internals.
+//! `cargo xtask demo`: from a clean checkout to the drone tracker on a cluster of three nodes. Uses the binary as a user does and must never access
+//! its internals.
 
-mod growth;
+mod scenes;
 mod tour;
 
 use std::{fs, path::Path, time::Instant};
 
 use anyhow::{Result, bail};
 
-use crate::{cluster::Cluster, guests, process, signals::Waiter};
+use crate::{cluster::Cluster, fleet::Options, guests, process};
 
 const USAGE: &str = "usage: cargo xtask demo [--once]
-  --once   stop as soon as everything was shown
+  --once   play a rush hour and the loss of a machine in the terminal, check the result, and stop
 SHOAL_BINARY names a program that is built already";
 
-/// The deployed guests; building the others would take minutes.
-const GUESTS: [&str; 2] = ["hello", "slow"];
+/// The directory of the app in `sample-apps`; building the other guests would take minutes.
+const APP: &str = "drones";
 
-/// The manifest of both apps.
-const MANIFEST: &str = "sample-apps/scaled.yaml";
-
-/// Builds, starts and deploys, sends requests, and waits for Ctrl-C.
+/// Builds, starts and deploys, and flies drones until Ctrl-C.
 ///
 /// # Errors
-/// A build fails, the cluster does not start or exits, a request fails, or the number of instances does not follow the load.
+/// A build fails, the cluster does not start or exits, a report is lost, or the number of instances does not follow the load.
 pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let once = match arguments {
         [] => false,
         [flag] if flag == "--once" => true,
         _ => bail!(USAGE),
     };
-    guests::build_named(root, &GUESTS)?;
+    guests::build_named(root, &[APP])?;
     let target = process::target_directory(root);
     let shoal = match std::env::var_os("SHOAL_BINARY") {
         Some(built) => built.into(),
@@ -44,14 +41,14 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let start = Instant::now();
     let mut cluster = Cluster::start(&shoal, &directory, once)?;
     println!("three nodes are one cluster after {:.1} s, and all of them vote", start.elapsed().as_secs_f64());
-    let manifest = root.join(MANIFEST);
-    print!("{}", cluster.apply(&manifest)?);
-    tour::show_balance(&cluster, "hello")?;
-    growth::show(&cluster)?;
-    if !once {
-        println!("{}", tour::help(&cluster, &manifest)?);
-        // Not earlier: child processes would inherit the blocked signals.
-        tour::watch(&mut cluster, &Waiter::new())?;
+    print!("{}", cluster.apply(&root.join("sample-apps").join(APP).join("app.yaml"))?);
+    cluster.wait_for_storage_votes("fleet")?;
+    let gateways: Vec<String> = cluster.nodes.iter().map(|node| node.http.clone()).collect();
+    let options = Options::new(root, &gateways)?;
+    if once {
+        scenes::play(&mut cluster, options)?;
+    } else {
+        tour::run(&mut cluster, options)?;
     }
     cluster.stop()?;
     println!("stopped");
