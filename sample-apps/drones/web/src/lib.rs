@@ -2,12 +2,15 @@
 
 use drones_shared::{
     http::{self, ErrorCode, Failure, Incoming, Method, Request, Response},
-    is_id, random_token, sleep_ms,
+    is_id, now_ms, random_token, sleep_ms,
 };
 use serde_json::{Value, json};
 use wasip3::wit_bindgen::StreamWriter;
 
 const FRAME_INTERVAL_MS: u64 = 200;
+
+/// A stream without a current frame for this time ends. This node may be cut off, and the client's next stream may reach another one.
+const STALE_STREAM_MS: u64 = 2_000;
 
 /// The browser enforces that the page asks no other host and runs no inline script.
 const POLICY: (&str, &str) = ("content-security-policy", "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'");
@@ -58,17 +61,25 @@ async fn route(request: Request) -> Result<Response, Failure> {
 /// Sends frames of the cache until the client disconnects. The first has all drones, the others have the changes.
 async fn events(mut client: StreamWriter<u8>) {
     let mut since = 0;
+    let mut current_at = now_ms();
     loop {
         let event = match http::get("cache", &format!("/?since={since}")).await {
             // A body that broke off with the cache's machine must not count as delivered.
-            Ok(frame) if frame.status == 200 && serde_json::from_slice::<Value>(&frame.body).is_ok() => {
+            Ok(frame)
+                if frame.status == 200
+                    && let Ok(fields) = serde_json::from_slice::<Value>(&frame.body) =>
+            {
+                if fields["stale"] == false {
+                    current_at = now_ms();
+                }
                 since = frame.etag.trim_matches('"').parse().unwrap_or(0);
                 [b"data: ", frame.body.as_slice(), b"\n\n"].concat()
             }
             // A comment, because only a write shows that the client has gone.
             _ => b": waiting for the cache\n\n".to_vec(),
         };
-        if !client.write_all(event).await.is_empty() {
+        let is_stale = now_ms() > current_at + STALE_STREAM_MS;
+        if !client.write_all(event).await.is_empty() || is_stale {
             return;
         }
         sleep_ms(FRAME_INTERVAL_MS).await;
