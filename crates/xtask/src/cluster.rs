@@ -106,7 +106,7 @@ impl Cluster {
     pub fn kill_storage_leader(&mut self, store: &str) -> Result<String> {
         let group = self.storage_group(store)?;
         let mut node = self.nodes.remove(self.nodes.iter().position(|node| group["leader"] == node.name.as_str()).unwrap_or(0));
-        node.server.kill()?;
+        node.processes()?.into_iter().for_each(signals::kill);
         node.server.wait()?;
         Ok(node.name.clone())
     }
@@ -175,6 +175,12 @@ impl Node {
 
     fn ready_value(&self, key: &str, inner: &str) -> Result<String> {
         Ok(self.ready[key][inner].as_str().with_context(|| format!("the ready file has no `{key}.{inner}`"))?.to_owned())
+    }
+
+    /// The supervisor and its children. Killing all of them is like a power loss; without its supervisor alone a node stops gracefully.
+    pub fn processes(&self) -> Result<[u32; 3]> {
+        let supervisor = self.server.id();
+        Ok([supervisor, process::child(supervisor, "control-plane")?, process::child(supervisor, "worker")?])
     }
 
     /// A command of `shoal` against this node.

@@ -50,6 +50,14 @@ pub fn terminate(id: u32) {
     }
 }
 
+/// Sends SIGKILL to the process `id`.
+pub fn kill(id: u32) {
+    if let Ok(id) = i32::try_from(id) {
+        // SAFETY: kill takes two numbers.
+        unsafe { libc::kill(id, libc::SIGKILL) };
+    }
+}
+
 /// Makes the kernel send SIGTERM to the calling process when its parent dies; for `pre_exec`.
 pub fn end_with_parent() -> std::io::Result<()> {
     // SAFETY: prctl with these numbers touches no memory.

@@ -9,14 +9,14 @@ use crate::{
     fleet::{Fleet, Options, View, now_ms},
 };
 
-const DRONES: usize = 96;
-const CALM_DRONES: usize = 20;
+const DRONES: usize = 60;
+const CALM_DRONES: usize = 10;
 
 /// More than any machine manages, so every connection always has a request in flight.
 const RUSH_RATE: f64 = 100.0;
 
 /// The drones pause at this lag, which a slow machine works off in a few seconds.
-const LAG_MAX: u64 = 1_000;
+const LAG_MAX: u64 = 300;
 
 /// Timeout of a scene on a slow, busy machine.
 const SCENE_TIMEOUT: Duration = Duration::from_secs(90);
@@ -30,14 +30,15 @@ const SCALED: [(&str, u64); 2] = [("api", 2), ("processor", 1)];
 /// # Errors
 /// A scene does not reach its state in time, or a report is lost.
 pub fn play(cluster: &mut Cluster, options: Options) -> Result<()> {
-    let fleet = Fleet::launch(Options { drones: DRONES, rate: 0.5, ..options })?;
+    let fleet = Fleet::launch(Options { drones: DRONES, rate: 1.0, ..options })?;
+    fleet.set_load(CALM_DRONES, 1.0);
     let mut stage = Stage { fleet, start: Instant::now(), printed: Instant::now() };
     println!("\n{:>6} {:>10} {:>6} {:>5}  {:<10} processor", "time", "reports/s", "lag", "lost", "api");
-    stage.until("every drone appears on the page", |_, view| view.reported_at.len() == DRONES)?;
+    stage.until("the first drones appear on the page", |_, view| view.reported_at.len() >= CALM_DRONES)?;
 
     stage.until("rush hour: api and processor scale up", |fleet, view| {
         fleet.set_load(if view.lag < LAG_MAX { DRONES } else { 0 }, RUSH_RATE);
-        SCALED.iter().all(|(name, min)| view.instances.get(*name).is_some_and(|count| count > min))
+        view.reported_at.len() == DRONES && SCALED.iter().all(|(name, min)| view.instances.get(*name).is_some_and(|count| count > min))
     })?;
 
     stage.fleet.set_load(CALM_DRONES, 1.0);

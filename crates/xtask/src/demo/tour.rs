@@ -73,14 +73,14 @@ fn help(cluster: &Cluster) -> Result<String> {
          {shoal} queue ls\n  {shoal} store ls fleet/positions\n  \
          {shoal} scale drones/processor=0    the dots stop and the lag grows; with =3 they catch up\n\n\
          Then break it: the dots go on, and lost reports stay 0.\n  \
-         kill -9 {control:<8} the control plane of {leader}, which leads: another one takes over, and it comes back\n  \
-         kill -9 {whole:<8} all of {leader}: its instances move to the other nodes\n\n\
+         kill -9 {control:<24} the control plane of {leader}, which leads: another one takes over, and it comes back\n  \
+         kill -9 {whole:<24} all of {leader}, like a power loss: its instances move to the other nodes\n\n\
          {calm} drones fly, and {rush} in the rush hour of every minute. Ctrl-C checks that no report was lost and stops everything.\n\n  \
          http://drones.localhost:{port}/\n",
         port = other.http.rsplit(':').next().unwrap_or_default().trim_end_matches('/'),
         api = other.api,
         control = process::child(leader.server.id(), "control-plane")?,
-        whole = leader.server.id(),
+        whole = leader.processes()?.map(|id| id.to_string()).join(" "),
         leader = leader.name,
         calm = CALM.0,
         rush = RUSH.0,

@@ -16,6 +16,9 @@ use super::{
 /// The queue drops repeats for this time.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// Until any report was accepted, a wrong URL is more likely than an outage.
+const FIRST_DELIVERY_TIMEOUT: Duration = Duration::from_secs(20);
+
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
@@ -99,13 +102,12 @@ fn deliver(drone: &mut Drone, gateways: &mut Gateways, control: &Control) -> Res
                 control.accepted.fetch_add(1, Relaxed);
                 break;
             }
-            Ok(answer) if matches!(answer.status, 408 | 429 | 500..) => format!("{}: {}", answer.status, answer.body),
-            // A gateway that has just started may not have the route yet.
-            Ok(answer) if answer.status == 404 && control.accepted.load(Relaxed) > 0 => format!("404: {}", answer.body),
+            // 404: a gateway may not have the route yet.
+            Ok(answer) if matches!(answer.status, 404 | 408 | 429 | 500..) => format!("{}: {}", answer.status, answer.body.trim()),
             Ok(answer) => bail!("the API rejected a report with {}: {}", answer.status, answer.body.trim()),
             Err(error) => format!("{error:#}"),
         };
-        let timeout = if control.accepted.load(Relaxed) > 0 { DELIVERY_TIMEOUT } else { DELIVERY_TIMEOUT / 6 };
+        let timeout = if control.accepted.load(Relaxed) > 0 { DELIVERY_TIMEOUT } else { FIRST_DELIVERY_TIMEOUT };
         if start.elapsed() > timeout {
             bail!("no gateway accepted a report for {timeout:?}; the last attempt: {failure}");
         }
