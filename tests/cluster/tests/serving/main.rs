@@ -3,6 +3,7 @@
 mod bad_input;
 mod certificates;
 mod databases;
+mod drones;
 mod egress;
 mod health;
 mod https;
