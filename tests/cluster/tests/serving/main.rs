@@ -4,6 +4,7 @@ mod bad_input;
 mod certificates;
 mod dashboard;
 mod databases;
+mod drones;
 mod egress;
 mod health;
 mod https;
