@@ -84,8 +84,8 @@ const OTHER_INTERFACES: [(&str, &[&str], &str); 8] = [
 
 /// Planned packages, with a description for error messages.
 const PLANNED_PACKAGES: [(&str, &str); 6] = [
-    ("wasi:messaging", "queues are"),
-    ("shoal:messaging", "queues are"),
+    ("wasi:messaging", "queues are reached over HTTP; this interface is"),
+    ("shoal:messaging", "queues are reached over HTTP; this interface is"),
     ("wasi:blobstore", "blob stores are"),
     ("wasi:tls", "TLS from inside a component is"),
     ("wasi:sql", "databases are"),
@@ -102,10 +102,16 @@ pub fn is_key_value(name: &str) -> bool {
     Interface::parse(name).is_some_and(|interface| interface.package == "wasi:keyvalue" || interface.name == "key-value")
 }
 
-/// True for an interface of Spin that this host does not offer. Spin's SDKs for JavaScript and Python import all of
-/// them into every component, so there they are linked to functions that trap.
+/// True for an interface of Spin that this host does not offer, or one of a release candidate of WASI 0.3. Spin's SDKs for
+/// JavaScript and Python import all of them into every component, so there they are linked to functions that trap.
 pub fn is_stubbed(name: &str) -> bool {
-    Interface::parse(name).is_some_and(|interface| is_of_spin(&interface) && !is_interface_offered(&interface))
+    let is_candidate = wasi_03_version(name).is_some_and(|version| !version.prerelease.is_empty());
+    is_candidate || Interface::parse(name).is_some_and(|interface| is_of_spin(&interface) && !is_interface_offered(&interface))
+}
+
+/// True for a component of one of these SDKs.
+fn imports_all_of_spin(inspection: &Inspection) -> bool {
+    inspection.imports.iter().any(|import| import.interface().is_some_and(|one| is_of_spin(&one)) && inspection.is_runtime_import(import))
 }
 
 /// True for interfaces that are linked for every component, because every language runtime imports them.
@@ -121,7 +127,8 @@ pub fn incompatibilities(inspection: &Inspection, component: &Component, name: &
         return vec![prerelease_problem(inspection, name, &version)];
     }
     let mut problems = Vec::new();
-    let is_linked = |import: &Import| is_import_offered(import) || is_stubbed(&import.name) && inspection.is_runtime_import(import);
+    let has_stubs = imports_all_of_spin(inspection);
+    let is_linked = |import: &Import| is_import_offered(import) || has_stubs && is_stubbed(&import.name);
     let mut missing: Vec<&Import> = inspection.imports.iter().filter(|import| !is_linked(import)).collect();
     while let Some(first) = missing.first().copied() {
         // One change of the manifest or one rebuild fixes all imports of a package.
@@ -206,7 +213,8 @@ fn wasi_03_version(name: &str) -> Option<Version> {
 
 /// The release candidate of WASI 0.3 that the component targets.
 fn wasi_03_prerelease(inspection: &Inspection) -> Option<Version> {
-    let names = inspection.imports.iter().map(|import| &import.name).chain(inspection.exports.iter().map(|export| &export.name));
+    let imports = if imports_all_of_spin(inspection) { &[][..] } else { &inspection.imports };
+    let names = imports.iter().map(|import| &import.name).chain(inspection.exports.iter().map(|export| &export.name));
     names.filter_map(|name| wasi_03_version(name)).find(|version| !version.prerelease.is_empty())
 }
 

@@ -32,6 +32,11 @@ pub(crate) fn reached_limit(error: &wasmtime::Error) -> Option<String> {
     if text.contains("store handle limit exceeded") {
         return Some(format!("more than {} handles", limits::HANDLES_MAX));
     }
-    text.contains("fuel allocated for hostcalls has been exhausted")
-        .then(|| format!("more than {} bytes copied by one call of the host", limits::HOST_CALL_BYTES_MAX))
+    text.contains("fuel allocated for hostcalls has been exhausted").then(|| {
+        format!(
+            "more than {} bytes copied by one call of the host, or {} with `links.store`",
+            limits::HOST_CALL_BYTES_MAX,
+            limits::HOST_CALL_WITH_BUCKETS_BYTES_MAX
+        )
+    })
 }

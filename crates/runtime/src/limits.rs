@@ -126,6 +126,9 @@ pub(crate) const FAILURES_WINDOW: Duration = Duration::from_secs(60);
 /// Bytes that the host copies for one call: four times the largest body frame or header map.
 pub(crate) const HOST_CALL_BYTES_MAX: usize = 256 << 10;
 
+/// The same for a component with links to buckets: twice the largest value, so that one that is a little too large gets an error instead of a trap.
+pub(crate) const HOST_CALL_WITH_BUCKETS_BYTES_MAX: usize = 2 * storage::limits::VALUE_BYTES_MAX;
+
 /// Handles per guest: a request with headers and streams needs about ten.
 pub(crate) const HANDLES_MAX: usize = 10_000;
 

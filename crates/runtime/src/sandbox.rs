@@ -23,9 +23,10 @@ pub(crate) struct Sandbox {
 impl Sandbox {
     /// Creates an empty sandbox.
     pub(crate) fn new(engine: &Engine, host: HostState, slot: Slot) -> Self {
+        let call_bytes = if host.has_buckets() { limits::HOST_CALL_WITH_BUCKETS_BYTES_MAX } else { limits::HOST_CALL_BYTES_MAX };
         let mut store = Store::new(engine, host);
         store.limiter(|host| &mut host.memory);
-        store.set_hostcall_fuel(limits::HOST_CALL_BYTES_MAX);
+        store.set_hostcall_fuel(call_bytes);
         store.set_max_component_handles(limits::HANDLES_MAX);
         store.set_epoch_deadline(1);
         store.epoch_deadline_async_yield_and_update(1);

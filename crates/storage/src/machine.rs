@@ -3,7 +3,7 @@
 use std::fmt;
 
 use model::id::Timestamp;
-use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
+use rpds::RedBlackTreeMapSync;
 use sha2::{Digest as _, Sha256};
 
 use crate::{
@@ -21,13 +21,13 @@ use crate::{
 pub struct Storage {
     /// The last version that was given out.
     pub(crate) revision: u64,
-    /// The revision at the last recovery or dropped bucket. Watches from before it may have seen keys that are gone without a trace.
+    /// The revision at the last recovery. Watches from before it may have seen writes that were lost.
     pub(crate) recovered_at: u64,
     /// By id. A bucket that was never written to is missing.
     pub(crate) buckets: RedBlackTreeMapSync<u64, Bucket>,
     pub(crate) topics: RedBlackTreeMapSync<u64, Topic>,
-    /// Buckets and topics that take no writes any more: a lagging server may still propose some.
-    pub(crate) dropped: RedBlackTreeSetSync<u64>,
+    /// Buckets and topics that take no writes any more: a lagging server may still propose some. Each with the revision of its end.
+    pub(crate) dropped: RedBlackTreeMapSync<u64, u64>,
     pub(crate) sessions: Sessions,
 }
 
@@ -38,13 +38,12 @@ impl Storage {
             Command::Expire { at } => self.expire(*at),
             Command::DropBucket { bucket } => {
                 self.buckets.remove_mut(bucket);
-                self.dropped.insert_mut(*bucket);
                 self.revision += 1;
-                self.recovered_at = self.revision;
+                self.dropped.insert_mut(*bucket, self.revision);
             }
             Command::DropTopic { topic } => {
                 self.topics.remove_mut(topic);
-                self.dropped.insert_mut(*topic);
+                self.dropped.insert_mut(*topic, self.revision);
             }
             Command::ConfigureTopic { topic, consumers, as_of } => {
                 if let Ok(stored) = self.topic_mut(*topic) {
@@ -80,12 +79,17 @@ impl Storage {
         Ok(vec![Written::Messages { count }])
     }
 
+    /// A new bucket may have the name of a dropped one, whose watchers must list again.
+    fn bucket(&self, id: u64) -> Bucket {
+        self.buckets.get(&id).cloned().unwrap_or_else(|| Bucket::empty_since(self.dropped.values().copied().max().unwrap_or(0)))
+    }
+
     /// Works on a copy, which a refusal discards.
     fn write(&mut self, at: Timestamp, settings: BucketSettings, writes: &[Write]) -> Result<Vec<Written>, Refusal> {
-        if self.dropped.contains(&settings.id) {
+        if self.dropped.contains_key(&settings.id) {
             return Err(Refusal::Deleted);
         }
-        let mut bucket = self.buckets.get(&settings.id).cloned().unwrap_or_default();
+        let mut bucket = self.bucket(settings.id);
         let bytes_before = bucket.usage().bytes;
         let mut revision = self.revision;
         let mut context = WriteContext { at, ttl_ms: settings.ttl_ms, revision: &mut revision };
@@ -125,7 +129,7 @@ impl Storage {
         self.revision = after(self.revision);
         self.recovered_at = self.revision;
         // The control plane may have gone back too, and then has buckets that were dropped here.
-        self.dropped = RedBlackTreeSetSync::default();
+        self.dropped = RedBlackTreeMapSync::default();
         for id in self.topic_ids().collect::<Vec<_>>() {
             let head = &mut self.topics.get_mut(&id).expect("it was just listed").head;
             head.last_id = after(head.last_id);
@@ -140,8 +144,7 @@ impl Storage {
     /// # Errors
     /// The changes after `query.since` are no longer known.
     pub fn list(&self, bucket: u64, query: &ListQuery, now: Timestamp) -> Result<Page, StoreError> {
-        let empty = Bucket::default();
-        let bucket = self.buckets.get(&bucket).unwrap_or(&empty);
+        let bucket = self.bucket(bucket);
         match query.since {
             None => Ok(bucket.keys(query, now, self.revision)),
             Some(since) if since < bucket.compacted.max(self.recovered_at) || since > self.revision => Err(StoreError::Compacted(since)),

@@ -44,6 +44,7 @@ enum Record<'a> {
     },
     Dropped {
         id: u64,
+        revision: u64,
     },
     Topic {
         id: u64,
@@ -85,7 +86,7 @@ impl Storage {
         let header = Record::Header { revision: self.revision, recovered_at: self.recovered_at };
         let buckets = self.buckets.iter().flat_map(|(id, bucket)| bucket_records(*id, bucket));
         let topics = self.topics.iter().flat_map(|(id, topic)| topic_records(*id, topic));
-        let dropped = self.dropped.iter().map(|id| Record::Dropped { id: *id });
+        let dropped = self.dropped.iter().map(|(id, revision)| Record::Dropped { id: *id, revision: *revision });
         let sessions = self.sessions.iter().map(|batch| Record::Session(Cow::Borrowed(batch)));
         let records =
             std::iter::once(header).chain(buckets).chain(topics).chain(dropped).chain(sessions).chain([Record::End { hash: self.hash() }]);
@@ -110,7 +111,7 @@ impl Storage {
                     storage.restored_bucket(current)?.insert(&key, Entry { value, version, expires_at });
                 }
                 Record::Tombstone { key, version } => storage.restored_bucket(current)?.add_tombstone(key.into(), version),
-                Record::Dropped { id } => storage.dropped.insert_mut(id),
+                Record::Dropped { id, revision } => storage.dropped.insert_mut(id, revision),
                 Record::Topic { id, head } => {
                     storage.topics.insert_mut(id, Topic::with_head(head));
                     current = Some(id);

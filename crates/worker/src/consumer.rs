@@ -78,7 +78,14 @@ pub async fn run<S: BackendService>(context: Arc<ConsumerContext<S>>, program: A
             progress if is_done(progress) => return,
             progress => Pull { puller, holding: progress.holding.clone(), free: u32::try_from(free(progress)).unwrap_or(u32::MAX) },
         };
-        let Ok(Ok(deliveries)) = timeout(PULL_MAX, consumer.context.transport.pull(&(target.clone(), pull))).await else {
+        let request = (target.clone(), pull);
+        let mut closing = capacity.clone();
+        let pulled = tokio::select! {
+            pulled = timeout(PULL_MAX, consumer.context.transport.pull(&request)) => pulled,
+            // A consumer that stops takes no more messages: it may not be allowed to settle them.
+            () = async { while closing.changed().await.is_ok() {} }, if request.1.free > 0 => continue,
+        };
+        let Ok(Ok(deliveries)) = pulled else {
             sleep(PULL_RETRY_PAUSE).await;
             continue;
         };

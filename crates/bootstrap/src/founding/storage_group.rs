@@ -161,6 +161,7 @@ mod tests {
         }
         expect_test::expect![[r#"
             sha256:ebf66f3958dbe3df5947f45297d45795c6c6ea132c66766f9e365e18578d684c
-            sha256:c03a62276f768111036b9457d78e3b685576bcdf7816c7ea7a31ca7ea4d0457e"#]].assert_eq(&format!("{}\n{}", Digest(state.hash()), Digest(stored.hash())));
+            sha256:c03a62276f768111036b9457d78e3b685576bcdf7816c7ea7a31ca7ea4d0457e"#]]
+        .assert_eq(&format!("{}\n{}", Digest(state.hash()), Digest(stored.hash())));
     }
 }

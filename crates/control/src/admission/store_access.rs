@@ -100,7 +100,9 @@ pub fn resolve(
         _ => return Err(StoreError::Denied("a worker reaches data only over the links of its components".to_owned())),
     };
     let mut placements = state.placements_of(&component.app);
-    if !placements.any(|placement| placement.node == node && placement.revision == revision && placement.instance.component == *component) {
+    // A consumer settles its last messages after the next revision has taken over.
+    let is_own = |placed| placed == revision || matches!(target, Target::Trigger { .. });
+    if !placements.any(|placement| placement.node == node && is_own(placement.revision) && placement.instance.component == *component) {
         return Err(StoreError::Denied(format!("{revision} of component `{component}` is no longer placed on this node")));
     }
     let app = state.revision(&component.app, revision).and_then(parsed);

@@ -68,6 +68,10 @@ impl Grants {
 }
 
 impl HostState {
+    pub(crate) fn has_buckets(&self) -> bool {
+        !self.keyvalue.is_empty()
+    }
+
     pub(crate) fn build(grants: &Grants, memory: MemoryLimit, log: SandboxLog) -> Self {
         Self {
             table: io::Io::build(&grants.io, &log),

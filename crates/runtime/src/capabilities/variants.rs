@@ -28,7 +28,11 @@ fn stub_spin_interfaces(linker: &mut Linker<HostState>, engine: &Engine, compone
         let mut stubs = linker.instance(name)?;
         for (item, export) in interface.exports(engine) {
             let called = format!("`{item}` of `{name}`");
-            let trap = move || format_err!("the component called {called}; of Spin's interfaces this host has variables and key-value");
+            let trap = move || {
+                format_err!(
+                    "the component called {called}, which nothing provides; of Spin's interfaces this host has variables and key-value"
+                )
+            };
             match export.ty {
                 ComponentItem::ComponentFunc(function) if function.async_() => {
                     stubs.func_new_concurrent(item, move |_, _, _, _| Box::pin(std::future::ready(Err(trap()))))?;

@@ -168,7 +168,10 @@ async fn reports_host_limits_separately_from_traps() {
     }
     let bench = TestRuntime::with_long_timeouts();
     let error = bench.program_from_wat(include_str!("host_call.wat")).probe().await.unwrap_err();
-    assert_eq!(error, SandboxError::HostLimit { reason: "more than 262144 bytes copied by one call of the host".into() });
+    assert_eq!(
+        error,
+        SandboxError::HostLimit { reason: "more than 262144 bytes copied by one call of the host, or 2097152 with `links.store`".into() }
+    );
     let error = fetch(&bench.sample("hostile"), "/trap").await.unwrap_err();
     assert!(matches!(error, SandboxError::Trap { .. }), "{error:?}");
 }

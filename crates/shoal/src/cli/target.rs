@@ -35,8 +35,8 @@ impl Kind {
         (Self::Route, &["routes", "route"]),
         (Self::Config, &["configs", "config", "cfg"]),
         (Self::Secret, &["secrets", "secret", "sec"]),
-        (Self::Store, &["stores", "store"]),
-        (Self::Queue, &["queues", "queue"]),
+        (Self::Store, &["stores", "store", "buckets", "bucket"]),
+        (Self::Queue, &["queues", "queue", "topics", "topic"]),
         (Self::Namespace, &["namespaces", "namespace", "ns"]),
         (Self::Member, &["members", "member"]),
     ];

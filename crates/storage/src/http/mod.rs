@@ -50,7 +50,7 @@ impl Parameters {
             if !known.contains(&name) {
                 let takes = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
                 return Err(invalid(format!(
-                    "unknown parameter `{}`: this request takes {takes}; a `?` in a key is written %3F",
+                    "unknown parameter `{}`: this request takes {takes}; a `?` in the path is written %3F",
                     clip(name)
                 )));
             }

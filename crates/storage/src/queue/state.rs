@@ -18,7 +18,7 @@ impl Storage {
     /// Creates the topic at its first use.
     pub(crate) fn topic_mut(&mut self, settings: TopicSettings) -> Result<&mut Topic, Refusal> {
         let TopicSettings { id, retention_ms, max_bytes } = settings;
-        if self.dropped.contains(&id) {
+        if self.dropped.contains_key(&id) {
             return Err(Refusal::Deleted);
         }
         if !self.topics.contains_key(&id) {
@@ -104,6 +104,6 @@ impl Storage {
                 (head.retention_ms, head.max_bytes) == (settings.retention_ms, settings.max_bytes) && topic.consumers.keys().eq(consumers);
             !is_same && as_of >= head.configured_as_of
         };
-        !self.dropped.contains(&settings.id) && self.topics.get(&settings.id).is_none_or(differs)
+        !self.dropped.contains_key(&settings.id) && self.topics.get(&settings.id).is_none_or(differs)
     }
 }

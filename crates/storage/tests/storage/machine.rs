@@ -149,3 +149,16 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_dropped_bucket_ends_only_the_watches_that_may_have_been_its_own() {
+    let mut bucket = Fixture::new(BUCKET);
+    bucket.write(vec![Write::set("a", "1")]).unwrap();
+    bucket.storage.apply(&Command::DropBucket { bucket: 99 });
+    assert!(bucket.list(&since(1)).is_ok());
+    bucket.storage.apply(&Command::DropBucket { bucket: BUCKET.id });
+    assert_eq!(bucket.write(vec![Write::set("a", "2")]), Err(StoreError::Refused(Refusal::Deleted)));
+    bucket.settings.id += 1;
+    bucket.write(vec![Write::set("b", "1")]).unwrap();
+    assert_eq!(bucket.list(&since(1)), Err(StoreError::Compacted(1)));
+}

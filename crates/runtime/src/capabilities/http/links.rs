@@ -58,7 +58,9 @@ impl LinkTable {
             return Some(format!("it has no link `{name}`, but {}: did you mean {}?", all.join(", "), url(near)));
         }
         let line = self.links_line(component, name, "COMPONENT");
-        Some(format!("no component `{name}` of the app runs; to link another one under this name, replace COMPONENT:\n  {line}"))
+        Some(format!(
+            "no component `{name}` of the app runs, and a bucket or a Queue needs `links.store` or `links.queue`; to link another component under this name, replace COMPONENT:\n  {line}"
+        ))
     }
 
     /// The `links` of the manifest with one more entry.
@@ -171,7 +173,7 @@ mod tests {
         check("http://users.internal/", Some(line));
         check("http://users/", Some(line));
         check("http://apo.internal/", Some("it has no link `apo`, but `api`: did you mean http://api.internal/?"));
-        let line = "no component `mail` of the app runs; to link another one under this name, replace COMPONENT:\n  \
+        let line = "no component `mail` of the app runs, and a bucket or a Queue needs `links.store` or `links.queue`; to link another component under this name, replace COMPONENT:\n  \
                     links: {http: {api: {to: api}, mail: {to: COMPONENT}}}";
         check("http://mail.internal/", Some(line));
         for external in ["http://apo/", "http://mail/", "http://metadata.google.internal/", "http://api.example/"] {

@@ -24,6 +24,12 @@ pub(super) struct LinkedBuckets {
     denials: DenialLog,
 }
 
+impl LinkedBuckets {
+    pub(super) fn is_empty(&self) -> bool {
+        self.links.is_empty()
+    }
+}
+
 impl Capability for KeyValues {
     type Grant = Arc<Links>;
     type State = LinkedBuckets;

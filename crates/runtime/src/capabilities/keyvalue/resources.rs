@@ -1,14 +1,48 @@
 //! What the interfaces of WASI and Spin share: opening a bucket, and resources in the table of the sandbox.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
+use storage::{
+    Entry, KeyValue, ListQuery, Page, StoreError, StoreFuture,
+    command::{Write, Written},
+};
 use wasmtime::{
     StoreContextMut,
     component::{ComponentNamedList, Lift, LinkerInstance, Lower, Resource, ResourceType},
 };
 
 use super::{LinkedBuckets, bucket::Bucket};
-use crate::capabilities::host_state::HostState;
+use crate::{
+    capabilities::{denial_log::DenialLog, host_state::HostState},
+    logs::SandboxLog,
+};
+
+/// Logs why a write was denied: the interfaces have no place for the reason.
+struct LoggedBucket {
+    bucket: Arc<dyn KeyValue>,
+    log: SandboxLog,
+    denials: DenialLog,
+}
+
+impl KeyValue for LoggedBucket {
+    fn get(&self, key: String) -> StoreFuture<'_, Option<Entry>> {
+        self.bucket.get(key)
+    }
+
+    fn list(&self, query: ListQuery, wait: Duration) -> StoreFuture<'_, Page> {
+        self.bucket.list(query, wait)
+    }
+
+    fn write(&self, writes: Vec<Write>) -> StoreFuture<'_, Vec<Written>> {
+        Box::pin(async move {
+            let written = self.bucket.write(writes).await;
+            if let Err(error @ StoreError::Denied(_)) = &written {
+                self.denials.log(&self.log, || format!("{}: {error}", error.code()));
+            }
+            written
+        })
+    }
+}
 
 /// Opens the bucket of the link `name`; none without such a link. The empty name is `default`.
 pub(super) fn open(host: &mut HostState, name: &str) -> wasmtime::Result<Option<Resource<Bucket>>> {
@@ -27,7 +61,11 @@ pub(super) fn open(host: &mut HostState, name: &str) -> wasmtime::Result<Option<
         });
         return Ok(None);
     };
-    Ok(Some(host.table.push(Bucket::new(Arc::clone(bucket)))?))
+    Ok(Some(host.table.push(Bucket::new(Arc::new(LoggedBucket {
+        bucket: Arc::clone(bucket),
+        log: host.log.clone(),
+        denials: DenialLog::default(),
+    })))?))
 }
 
 pub(super) type Store<'a> = StoreContextMut<'a, HostState>;
