@@ -17,6 +17,7 @@ async fn main(request: Request<Body>) -> Result<Response<Body>, Error> {
     let outcome = match request.uri().path() {
         "/draft" => with_draft(label),
         "/draft2" => with_draft2(label),
+        "/large" => with_large_values(label),
         _ => with_spin(label),
     };
     Ok(Response::new(outcome.unwrap_or_else(|error| format!("error: {error}")).into()))
@@ -65,4 +66,12 @@ fn with_spin(label: &str) -> Result<String, Error> {
     let undefined = matches!(variables::get("other"), Err(variables::Error::Undefined(_)));
     let same = config::store::get("greeting")?.as_deref() == Some(&greeting);
     Ok(format!("{greeting}, in config {same}, undefined {undefined}, exists {}, keys {:?}", store.exists("greeting")?, store.get_keys()?))
+}
+
+fn with_large_values(label: &str) -> Result<String, Error> {
+    let store = key_value::Store::open(label)?;
+    store.set("large", &vec![7; 1 << 20])?;
+    let bytes = store.get("large")?.unwrap_or_default().len();
+    store.delete("large")?;
+    Ok(format!("{bytes} bytes, one more is refused: {}", store.set("large", &vec![7; bytes + 1]).is_err()))
 }

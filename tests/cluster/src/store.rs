@@ -19,7 +19,10 @@ pub const KEYS: &str = "/v1/namespaces/default/stores/data/buckets/notes/keys";
 
 /// An app of the sample `name` on every node, at `NAME.localhost`. `fields` are further fields of its component.
 pub fn app(name: &str, fields: &str) -> String {
-    let component = format!("source: {}, scale: {{perNode: true}}, routes: [{{host: {name}.localhost}}], {fields}", guest(name).display());
+    let component = format!(
+        "source: {}, scale: {{perNode: true}}, routes: [{{host: {name}.localhost}}], {fields}",
+        guest(&name.replace('-', "_")).display()
+    );
     format!("apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: {name}}}\nspec: {{components: {{web: {{{component}}}}}}}\n")
 }
 

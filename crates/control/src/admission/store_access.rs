@@ -172,7 +172,7 @@ mod tests {
         let shop = app("shop", "web: {source: \"SOURCE\", links: {store: {users: {to: data, bucket: users}}}}");
         let component: ComponentId = "shop/web".parse().unwrap();
         let revision = RevisionNumber(1);
-        let place = PlanStep::Place { instance: InstanceId { component: component.clone(), ordinal: 0 }, revision, node: FOUNDER };
+        let place = PlanStep::Place { instance: InstanceId { component: component.clone(), ordinal: 1 }, revision, node: FOUNDER };
         let mut state = cluster(SCHEMA);
         state.apply(Index(3), &Command::user(Timestamp(3), "ann", Change::PutStore(store))).unwrap();
         state.apply(Index(4), &Command::user(Timestamp(4), "ann", Change::Deploy(Deploy::of(&shop).unwrap()))).unwrap();
@@ -184,7 +184,7 @@ mod tests {
         let link = |name: &str| Target::Link { component: component.clone(), revision, name: name.parse().unwrap() };
         let code = |caller, target: &Target, access| resolve(&state, &parsed, caller, target, access).err().map(|error| error.code());
         let worker = StoreCaller::Worker(FOUNDER);
-        assert_eq!(code(worker, &link("users"), Access::Read), None);
+        assert_eq!(resolve(&state, &parsed, worker, &link("users"), Access::Read).err(), None);
         assert_eq!(code(worker, &link("users"), Access::Write), Some("E0421"));
         assert_eq!(code(worker, &link("other"), Access::Read), Some("E0421"));
         assert_eq!(code(StoreCaller::Worker(NodeId(9)), &link("users"), Access::Read), Some("E0421"));

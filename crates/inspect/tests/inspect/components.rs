@@ -90,9 +90,6 @@ fn rejects_unknown_imports_with_help() {
             E0204 component `web` imports `acme:billing/ledger@1.2.0`, and nothing provides it
               spec.components.web: `acme:billing` is not a package of this host
               help: compose it with the component that exports it: `wac plug ./web.wasm --plug other.wasm -o composed.wasm`
-            E0204 component `web` imports `wasi:keyvalue/store@0.2.0-draft`, and nothing provides it
-              spec.components.web: key-value stores are not supported yet; it also imports `wasi:keyvalue/atomics@0.2.0-draft`
-              help: build the component without `wasi:keyvalue`; the manifest cannot grant it yet
         "#]],
     );
     check(
@@ -113,7 +110,7 @@ fn rejects_unknown_imports_with_help() {
               help: the host has monotonic-clock, wall-clock of `wasi:clocks@0.2.12`
             E0204 component `web` imports `wasi:config/runtime@0.2.0-draft`, and nothing provides it
               spec.components.web: the host has `wasi:config/store@0.2.0-rc.1`
-              help: build the component against `wasi:config/store@0.2.0-rc.1`
+              help: build the component without `wasi:config/runtime`
             E0204 component `web` imports `wasi:threads/spawn@0.1.0`, and nothing provides it
               spec.components.web: `wasi:threads` is not supported
               help: build the component without `wasi:threads`

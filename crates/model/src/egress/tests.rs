@@ -93,7 +93,7 @@ fn invalid_egress_rule_error_shows_syntax() {
     expect![[r#"
         `` is not a destination: write https://
         `api.example` is not a destination: write https://api.example
-        `ftp://api.example` is not a destination: it starts with https:// or http://
+        `ftp://api.example` is not a destination: it starts with https:// or http://, or with tcp:// for a database
         `https://` is not a destination: write a host like api.example, *.example for every host below it, or 0.0.0.0/0 for every IPv4 address
         `https://:443` is not a destination: write a host like api.example, *.example for every host below it, or 0.0.0.0/0 for every IPv4 address
         `https://*` is not a destination: write a host like api.example, *.example for every host below it, or 0.0.0.0/0 for every IPv4 address

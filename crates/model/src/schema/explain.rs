@@ -157,12 +157,12 @@ mod tests {
         check(
             "queue.spec.topics.retention",
             expect![[r#"
-            queue.spec.topics.retention
+                queue.spec.topics.retention
 
-              Age at which a message goes.
+                  Age at which a message is deleted, handled or not. Left out, it stays until every consumer has handled it.
 
-              type:     a duration like 30s
-        "#]],
+                  type:     a duration like 30s
+            "#]],
         );
     }
 

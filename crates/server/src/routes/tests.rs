@@ -18,7 +18,7 @@ enum AuditTrail {
 }
 
 /// Every endpoint that is not a plain read.
-const AUDITED: [(&str, &str, AuditTrail); 27] = [
+const AUDITED: [(&str, &str, AuditTrail); 31] = [
     ("DELETE", "/v1/namespaces/{namespace}/apps/{app}", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/apps/{app}/undo", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/apps/{app}/scale", AuditTrail::Change),
@@ -44,6 +44,10 @@ const AUDITED: [(&str, &str, AuditTrail); 27] = [
     ("DELETE", "/v1/namespaces/{namespace}/stores/{name}/buckets/{bucket}/keys", AuditTrail::Nothing("keys are data of apps")),
     ("PUT", "/v1/namespaces/{namespace}/stores/{name}/buckets/{bucket}/keys/{*key}", AuditTrail::Nothing("keys are data of apps")),
     ("DELETE", "/v1/namespaces/{namespace}/stores/{name}/buckets/{bucket}/keys/{*key}", AuditTrail::Nothing("keys are data of apps")),
+    ("DELETE", "/v1/namespaces/{namespace}/queues/{name}", AuditTrail::Change),
+    ("POST", "/v1/namespaces/{namespace}/queues/{name}/topics/{topic}/messages", AuditTrail::Nothing("messages are data of apps")),
+    ("DELETE", "/v1/namespaces/{namespace}/queues/{name}/topics/{topic}/messages", AuditTrail::Nothing("messages are data of apps")),
+    ("POST", "/v1/namespaces/{namespace}/queues/{name}/topics/{topic}/messages/retry", AuditTrail::Nothing("messages are data of apps")),
     ("GET", "/v1/snapshot", AuditTrail::Intent),
     ("GET", "/v1/secrets", AuditTrail::Nothing("it shows no value")),
 ];
@@ -73,7 +77,7 @@ fn openapi_contains_every_endpoint_and_resolves_references() {
     let endpoints = public_endpoints();
     let document = openapi::document(endpoints.iter().map(|endpoint| &endpoint.operation));
     for Endpoint { operation: asked, .. } in &endpoints {
-        let operation = &document["paths"][asked.path][asked.method.as_str().to_lowercase()];
+        let operation = &document["paths"][asked.path.replace("{*", "{")][asked.method.as_str().to_lowercase()];
         assert_eq!(operation["summary"], asked.summary, "{} {}", asked.method, asked.path);
     }
     let text = document.to_string();

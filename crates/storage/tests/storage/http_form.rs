@@ -55,7 +55,37 @@ fn sets_reads_and_deletes_with_conditions() {
         "POST /n?add=5",
         "POST /n?add=-7",
     ];
-    check(&requests, expect![[r#""#]]);
+    check(
+        &requests,
+        expect![[r#"
+        GET /user/1
+          404 - "E0402" "the key `user/1` does not exist"
+        PUT /user/1 if-none-match:* =ann
+          201 "1"
+        PUT /user%2F1 if-none-match:* =bob
+          412 "1" "E0403" "the condition does not hold: the key has version 1"
+        GET /user/1
+          200 "1" ann
+        HEAD /user/1
+          200 "1"
+        GET /user/1 if-none-match:"1"
+          304 "1"
+        PUT /user/1 if-match:"1" =bob
+          204 "2"
+        PUT /user/1 if-match:"1" =eve
+          412 "2" "E0403" "the condition does not hold: the key has version 2"
+        DELETE /user/1 if-match:2
+          204 -
+        DELETE /user/1
+          404 - "E0402" "the key `user/1` does not exist"
+        PUT /user/1 if-match:* =ann
+          412 - "E0403" "the condition does not hold: the key does not exist"
+        POST /n?add=5
+          200 "4" 5
+        POST /n?add=-7
+          200 "5" -2
+    "#]],
+    );
 }
 
 #[test]
@@ -72,7 +102,31 @@ fn lists_keys_and_changes() {
         "DELETE /?all=true",
         "GET /?since=4",
     ];
-    check(&requests, expect![[r#""#]]);
+    check(
+        &requests,
+        expect![[r#"
+        PUT /a%20b?ttl=1m =1
+          201 "1"
+        PUT /a+%C3%BC =BINARY
+          201 "2"
+        PUT /b =3
+          201 "3"
+        GET /?limit=2
+          200 - {"revision":3,"items":[{"key":"a b","version":1,"size":1,"expiresAtMs":61000},{"key":"a+ü","version":2,"size":2}],"cursor":"a+ü"}
+        GET /?cursor=a%2B%C3%BC
+          200 - {"revision":3,"items":[{"key":"b","version":3,"size":1}]}
+        GET /?prefix=a&values=true
+          200 - {"revision":3,"items":[{"key":"a b","version":1,"size":1,"expiresAtMs":61000,"value":"1"},{"key":"a+ü","version":2,"size":2,"valueBase64":"/wA="}]}
+        DELETE /b
+          204 -
+        GET /?since=2&wait=1s
+          200 - {"revision":4,"items":[{"key":"b","version":4,"deleted":true}]}
+        DELETE /?all=true
+          200 - {"deleted":2}
+        GET /?since=4
+          410 - "E0428" "the changes since revision 4 are no longer kept"
+    "#]],
+    );
 }
 
 #[test]
@@ -92,5 +146,35 @@ fn refuses_what_it_would_have_to_ignore() {
         "GET /?limit=0",
         "GET /",
     ];
-    check(&requests, expect![[r#""#]]);
+    check(
+        &requests,
+        expect![[r#"
+        PUT /a?tll=1m =1
+          400 - "E0408" "unknown parameter `tll`: this request takes ttl; a `?` in the path is written %3F"
+        PUT /a?ttl=60 =1
+          400 - "E0408" "`ttl` is `60`, and must be a duration like 60s"
+        PUT /a?ttl=0s =1
+          400 - "E0408" "`ttl` must be longer than 0; leave it out to keep the value"
+        PUT /a if-match:abc =1
+          400 - "E0408" "`If-Match` takes one ETag of this store, or *"
+        PUT /a if-none-match:"1" =1
+          400 - "E0408" "a write takes one of `If-Match: ETAG`, `If-Match: *` and `If-None-Match: *`"
+        PUT /100% =1
+          400 - "E0408" "`100%` is not percent-encoded UTF-8; a `%` is written %25"
+        PUT / =1
+          400 - "E0408" "name a key in the path"
+        POST /a =1
+          400 - "E0408" "POST adds to a number and needs ?add=1; PUT sets a value"
+        PATCH /a
+          405 - "E0408" "a bucket does not take PATCH"
+        DELETE /
+          400 - "E0408" "name a key in the path, or delete all keys with ?all=true"
+        GET /?wait=1s
+          400 - "E0408" "`wait` needs `since`: the `revision` of a list"
+        GET /?limit=0
+          400 - "E0408" "`limit` is `0`, and must be a whole number above 0"
+        GET /
+          200 - {"revision":0,"items":[]}
+    "#]],
+    );
 }

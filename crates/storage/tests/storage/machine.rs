@@ -85,7 +85,7 @@ fn a_watch_that_would_miss_a_deletion_is_refused() {
     assert_eq!(bucket.list(&since(6_001)), Err(StoreError::Compacted(6_001)), "a revision of another cluster");
     bucket.storage.mark_recovered(model::id::Timestamp(0));
     assert_eq!(bucket.list(&since(6_000)), Err(StoreError::Compacted(6_000)));
-    assert!(matches!(bucket.write(vec![Write::set("a", "")]).unwrap()[0], Written::Set { version: 1_000_000_000_001, .. }));
+    assert!(matches!(bucket.write(vec![Write::set("a", "")]).unwrap()[0], Written::Set { version: 1_000_000_006_001, .. }));
 }
 
 fn any_write() -> impl Strategy<Value = Write> {

@@ -57,11 +57,13 @@ async fn shows_changes_live_with_problems_first() {
     until_shown(&browser, "summary", "No apps yet").await;
     browser.screenshot("dashboard-empty").await;
 
-    node.apply(&format!("{}---\n{}", store::notes(), app("crash", ""))).expect(0);
+    node.apply(&format!("{}---\n{}---\n{}", store::notes(), cluster_tests::queue::QUEUE, app("crash", ""))).expect(0);
     until_shown(&browser, "summary", "All apps are healthy").await;
     until_shown(&browser, "nodes", "notes/web").await;
     until_shown(&browser, "events", "RolloutDone notes").await;
     until_shown(&browser, "stores", "notes: 0 keys").await;
+    node.shoal(&["queue", "publish", "shop/orders", "one"]).expect(0);
+    until_shown(&browser, "queues", "orders: 1 message").await;
     let link = format!("http://notes.localhost:{}/", node.http.rsplit_once(':').unwrap().1);
     browser.wait_for(&format!("document.querySelector('#routes a[href=\"{link}\"]') !== null")).await;
     crash(&node).await;

@@ -18,7 +18,7 @@ async fn a_message_is_delivered_retried_and_dead_lettered() {
     let cluster = Cluster::start(1, 1).await;
     let [server, worker] = &cluster.nodes[..] else { panic!("two nodes") };
     let applied = server.apply(&orders("{replicas: 2}", "retries: 1")).expect(0);
-    assert!(applied.out.contains("queue/shop created") && applied.out.contains("consume the topic shop/orders"), "{applied:?}");
+    assert!(applied.err.contains("queue/shop created") && applied.err.contains("consume the topic shop/orders"), "{applied:?}");
     let post = async |target: &str, headers: &[(&str, &str)], body: &str| {
         let answer = queue::request(&worker.http, "POST", target, headers, body).await.expect("an answer");
         (answer.status, serde_json::from_str::<Value>(&answer.body).unwrap_or_else(|_| panic!("{answer:?}")))

@@ -13,7 +13,7 @@ async fn a_write_through_one_node_is_read_and_watched_through_another() {
     let cluster = Cluster::start(1, 1).await;
     let [server, worker] = &cluster.nodes[..] else { panic!("two nodes") };
     let applied = server.apply(&notes()).expect(0);
-    assert!(applied.out.contains("store/data created") && applied.out.contains("write the bucket data/notes"), "{applied:?}");
+    assert!(applied.err.contains("store/data created") && applied.err.contains("write the bucket data/notes"), "{applied:?}");
     let call = async |node: &Node, method, target: &str, headers: &[(&str, &str)], body: &str| {
         store::request(&node.http, method, target, headers, body).await.expect("an answer")
     };
@@ -65,6 +65,7 @@ async fn components_of_wasi_and_spin_share_a_bucket() {
     assert_eq!(get("keyvalue-p3", "/").await, r#"hi, keys ["greeting", "user:ü", "visits"], found [true, false], exists false"#);
     assert_eq!(node.shoal(&["store", "get", "data/notes", "visits"]).expect(0).out, "2");
 
+    assert_eq!(get("keyvalue", "/large").await, "1048576 bytes, one more is refused: true");
     assert!(get("keyvalue", "/spin?my_cache").await.contains("NoSuchStore"));
     let line = "links: {store: {my-cache: {to: STORE, bucket: BUCKET, access: write}}}";
     eventually("the line that links it", || async { node.shoal(&["logs", "keyvalue"]).out.contains(line).then_some(()) }).await;

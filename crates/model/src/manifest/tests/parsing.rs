@@ -253,13 +253,6 @@ fn reports_errors_in_defaults_once() {
               |
             5 |   defaults: {evn: {A: 1}, scale: {replicas: x}, triggers: {messages: {from: a, topic: b}}}
               |                                             ^ expected a whole number
-
-            error[E0107]: `spec.defaults.triggers` is not supported yet
-             --> app.yaml:5:49
-              |
-            5 |   defaults: {evn: {A: 1}, scale: {replicas: x}, triggers: {messages: {from: a, topic: b}}}
-              |                                                 ^^^^^^^^ not in effect in this version
-              = help: remove it
         "#]],
     );
 }

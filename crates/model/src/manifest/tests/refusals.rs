@@ -33,7 +33,7 @@ fn unknown_field_error_suggests_similar_name() {
               |
             6 |     web: {source: ./a.wasm, rotues: [], replicas: 2, image: x, quux: 1}
               |                                                                ^^^^ not a field of this
-              = help: the fields are source, build, env, config, secrets, args, files, routes, scale, resources, reuse, health, links, egress, placement
+              = help: the fields are source, build, env, config, secrets, args, files, routes, scale, resources, reuse, health, links, triggers, egress, placement
         "#]],
     );
     check(
@@ -130,7 +130,7 @@ fn reports_non_ascii_spaces() {
 fn help_never_suggests_unsupported_fields() {
     for (component, expected) in [
         ("{source: ./a.wasm, livenessProbe: {}}", "write `health`"),
-        ("{source: ./a.wasm, trigers: {}}", "`triggers` is not supported yet"),
+        ("{source: ./a.wasm, trigers: {}}", "did you mean `triggers`?"),
         ("{source: ./a.wasm, replicas: 3}", "write scale: {replicas: …}"),
         ("{source: ./a.wasm, image: x}", "write `source`"),
     ] {
@@ -143,7 +143,7 @@ fn help_never_suggests_unsupported_fields() {
         ("batch/v1", "Job", "Job is not supported yet"),
         ("shoal.dev/v1", "job", "`Job` is a kind that is not supported yet"),
         ("shoal.dev/v1", "app", "did you mean `App`?"),
-        ("shoal.dev/v1", "Function", "the kinds are App, Secret, Config, Namespace"),
+        ("shoal.dev/v1", "Function", "the kinds are App, Store, Queue, Secret, Config, Namespace"),
     ] {
         let refused = outcome(&document(version, kind), None, &[]);
         assert!(refused.contains(expected), "{refused}");

@@ -50,13 +50,6 @@ fn rejects_unsupported_fields_unless_default() {
               |                                  ^^^ only its default `100m` is in effect
               = help: remove it
 
-            error[E0107]: `egress.allow[1]` of component `web`: tcp:// is not supported yet
-              --> app.yaml:10:45
-               |
-            10 |       egress: {allow: ["https://a.com:443", "tcp://a.com:5432"]}
-               |                                             ^^^^^^^^^^^^^^^^^^ not in effect in this version
-               = help: allow http:// and https:// only
-
             error[E0107]: `routes[0].compress` of component `web` is not supported yet
               --> app.yaml:13:30
                |
@@ -117,7 +110,7 @@ fn validates_values_of_unsupported_fields() {
               |
             6 |     web: {source: ./a.wasm, links: {http: {api: {too: api}}, wasi:keyvalue: {a: {to: b, bucket: c, access: all}}}}
               |                                                              ^^^^^^^^^^^^^ not in effect in this version
-              = help: remove it
+              = help: write `store` in its place
 
             error[E0106]: `links.wasi:keyvalue.a.access` of component `web` is `all`, and it must be one of read, write
              --> app.yaml:6:108
@@ -136,13 +129,6 @@ fn validates_then_rejects_unsupported_kinds() {
     check(
         text,
         expect![[r#"
-            error[E0107]: the kind `Queue` is not supported yet
-             --> app.yaml:2:7
-              |
-            2 | kind: Queue
-              |       ^^^^^ not in effect in this version
-              = help: remove the document
-
             error[E0106]: `spec.topics.positions.maxBytes`: `256Mb` is not a size
              --> app.yaml:4:54
               |
@@ -197,48 +183,34 @@ fn large_manifest_reports_unsupported_fields() {
            |
         18 |         wasi:keyvalue: {tracks: {to: tracks, bucket: tracks, access: read}}
            |         ^^^^^^^^^^^^^ not in effect in this version
-           = help: remove it
+           = help: write `store` in its place
 
         error[E0107]: `links.shoal:messaging` of component `api` is not supported yet
           --> app.yaml:19:9
            |
         19 |         shoal:messaging: {telemetry: {to: telemetry, topics: [positions]}}
            |         ^^^^^^^^^^^^^^^ not in effect in this version
-           = help: remove it
+           = help: write `queue` in its place
 
-        error[E0107]: `triggers` of component `processor` is not supported yet
-          --> app.yaml:27:7
+        error[E0107]: `triggers.messages.group` of component `processor` is not supported yet
+          --> app.yaml:27:64
            |
         27 |       triggers: {messages: {from: telemetry, topic: positions, group: processors, maxInFlight: 32, retries: 5, deadLetter: dead}}
-           |       ^^^^^^^^ not in effect in this version
-           = help: remove it
+           |                                                                ^^^^^ not in effect in this version
+           = help: remove it: the instances of a component share its messages, and every component gets each message
 
         error[E0107]: `links.wasi:keyvalue` of component `processor` is not supported yet
           --> app.yaml:28:15
            |
         28 |       links: {wasi:keyvalue: {tracks: {to: tracks, bucket: tracks, access: write}}}
            |               ^^^^^^^^^^^^^ not in effect in this version
-           = help: remove it
+           = help: write `store` in its place
 
         error[E0107]: `scale.target.queueLag` of component `processor` is not supported yet
           --> app.yaml:29:41
            |
         29 |       scale: {min: 1, max: 30, target: {queueLag: 500}}
            |                                         ^^^^^^^^ not in effect in this version
-           = help: remove it
-
-        error[E0107]: the kind `Queue` is not supported yet
-          --> app.yaml:32:7
-           |
-        32 | kind: Queue
-           |       ^^^^^ not in effect in this version
-           = help: remove the document
-
-        error[E0107]: the kind `Store` is not supported yet
-          --> app.yaml:37:7
-           |
-        37 | kind: Store
-           |       ^^^^^ not in effect in this version
-           = help: remove the document
+           = help: remove it: the lag of `triggers.messages` scales the component by itself
     "#]].assert_eq(&outcome(text, None, &[]));
 }

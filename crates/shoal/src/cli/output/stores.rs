@@ -107,6 +107,10 @@ mod tests {
         );
         let all: Vec<StoreView> =
             serde_json::from_value(json!([ready, store("shop", json!({"name": "carts", "maxBytes": 4_096}), json!(null))])).unwrap();
-        expect![[r#""#]].assert_eq(&buckets(&all, TableShape::plain(Timestamp(0))).render(None));
+        expect![[r#"
+            BUCKET            STATUS        KEYS   SIZE          TTL
+            fleet/positions   ready         2      2Ki of 64Mi   1m
+            shop/carts        no majority   -      - of 4Ki      -"#]]
+        .assert_eq(&buckets(&all, TableShape::plain(Timestamp(0))).render(None));
     }
 }
