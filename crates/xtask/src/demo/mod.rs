@@ -32,8 +32,9 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let shoal = match std::env::var_os("SHOAL_BINARY") {
         Some(built) => built.into(),
         None => {
-            process::run(process::cargo().args(["build", "--package", "shoal"]).current_dir(root))?;
-            target.join("debug/shoal")
+            // Without optimizations two cores manage a hundred reports a second, and the map stands still.
+            process::run(process::cargo().args(["build", "--release", "--package", "shoal"]).current_dir(root))?;
+            target.join("release/shoal")
         }
     };
     let directory = target.join("demo");
