@@ -123,7 +123,9 @@ impl Network {
 
     async fn forward(&self, dialed: TcpStream, port: u16, to: usize, target: &str) -> io::Result<()> {
         let network = self.clone();
-        let from = tokio::task::spawn_blocking(move || network.node_of_port(port)).await.unwrap_or(UNKNOWN_NODE);
+        let ports = (port, dialed.local_addr()?.port());
+        // A connection of an unidentified server would pass through every partition. Its dialer tries again.
+        let from = tokio::task::spawn_blocking(move || network.node_of_socket(ports)).await?.ok_or(io::ErrorKind::NotFound)?;
         let target = TcpStream::connect(target).await?;
         dialed.set_nodelay(true)?;
         target.set_nodelay(true)?;
@@ -142,33 +144,32 @@ impl Network {
         }
     }
 
-    /// The node whose process owns the socket with this port.
-    fn node_of_port(&self, port: u16) -> usize {
-        let Some(inode) = inode_of(port) else { return UNKNOWN_NODE };
-        let link = format!("socket:[{inode}]");
+    /// The node whose process owns the socket between these ports. None if no owner is found: the socket was closed, or `/proc` changed while it was
+    /// read.
+    fn node_of_socket(&self, ports: (u16, u16)) -> Option<usize> {
+        let link = format!("socket:[{}]", inode_of(ports)?);
         let holds = |pid: Pid| {
             let Ok(files) = fs::read_dir(format!("/proc/{}/fd", pid.as_raw_nonzero())) else { return false };
             files.filter_map(|file| fs::read_link(file.ok()?.path()).ok()).any(|found| found.to_str() == Some(&link))
         };
-        let proxies = self.proxies().clone();
-        let found = node::children_of(rustix::process::getpid()).into_iter().find_map(|supervisor| {
-            let line = node::command_line(supervisor);
-            let number = proxies.iter().position(|proxy| line.contains(&format!("--advertise-peer\0{proxy}")))?;
-            let processes = [vec![supervisor], node::children_of(supervisor)].concat();
-            processes.into_iter().any(holds).then_some(number)
-        });
-        found.unwrap_or(UNKNOWN_NODE)
+        let test = rustix::process::getpid();
+        let mut supervisors = node::children_of(test).into_iter();
+        let supervisor = supervisors.find(|supervisor| holds(*supervisor) || node::children_of(*supervisor).into_iter().any(holds));
+        let owner = supervisor.or_else(|| holds(test).then_some(test))?;
+        let line = node::command_line(owner);
+        Some(self.proxies().iter().position(|proxy| line.contains(&format!("--advertise-peer\0{proxy}\0"))).unwrap_or(UNKNOWN_NODE))
     }
 }
 
-/// The inode of the established socket on 127.0.0.1 with this port.
-fn inode_of(port: u16) -> Option<u64> {
+/// The inode of the established socket on 127.0.0.1 from the first port to the second. The kernel gives sockets with different targets the same
+/// local port.
+fn inode_of((local, remote): (u16, u16)) -> Option<u64> {
     const ESTABLISHED: &str = "01";
     let table = fs::read_to_string("/proc/net/tcp").ok()?;
-    let local = format!("0100007F:{port:04X}");
+    let [local, remote] = [local, remote].map(|port| format!("0100007F:{port:04X}"));
     table.lines().skip(1).find_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
-        (fields.get(1) == Some(&local.as_str()) && fields.get(3) == Some(&ESTABLISHED)).then(|| fields.get(9)?.parse().ok())?
+        (fields.get(1..4) == Some(&[local.as_str(), remote.as_str(), ESTABLISHED])).then(|| fields.get(9)?.parse().ok())?
     })
 }
 
@@ -191,5 +192,33 @@ async fn copy(
             return to.shutdown().await;
         }
         to.write_all(&chunk[..count]).await?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{net::SocketAddr, os::fd::AsFd};
+
+    use tokio::net::TcpSocket;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn tells_apart_sockets_with_the_same_local_port() {
+        let mut local = SocketAddr::from(([127, 0, 0, 1], 0));
+        let mut open = Vec::new();
+        for _ in 0..2 {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let socket = TcpSocket::new_v4().unwrap();
+            socket.set_reuseaddr(true).unwrap();
+            socket.bind(local).unwrap();
+            local = socket.local_addr().unwrap();
+            open.push((socket.connect(listener.local_addr().unwrap()).await.unwrap(), listener));
+        }
+        for (stream, _) in &open {
+            let ports = (local.port(), stream.peer_addr().unwrap().port());
+            let found = crate::eventually("the socket in the table", || async { inode_of(ports) }).await;
+            assert_eq!(found, rustix::fs::fstat(stream.as_fd()).unwrap().st_ino);
+        }
     }
 }
