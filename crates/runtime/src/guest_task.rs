@@ -14,8 +14,8 @@ use tokio::{
 use tokio_util::{sync::PollSemaphore, task::TaskTracker};
 
 use crate::{
-    background_pool::BackgroundPool, epoch_ticker::EpochTicker, error::SandboxError, meter::CpuMeter, metrics::Counters, sandbox::Sandbox,
-    streaming_budget::StreamingBudget,
+    background_pool::BackgroundPool, epoch_ticker::EpochTicker, error::SandboxError, io_budget::IoBudget, meter::CpuMeter,
+    metrics::Counters, sandbox::Sandbox,
 };
 
 /// The executors for guests.
@@ -33,8 +33,8 @@ pub(crate) struct GuestShare {
     /// Limits guests of the program in the queue of the background pool, so that a thousand of them delay others no
     /// longer than a few.
     background_permits: Arc<Semaphore>,
-    /// Processor time for streaming that the program may use inline.
-    streaming: StreamingBudget,
+    /// Processor time for I/O that the program may use inline.
+    io: IoBudget,
 }
 
 /// A running guest with its sandbox. Dropping it ends both: at once when it runs inline, at its next turn in the
@@ -71,7 +71,7 @@ enum GuestLocation {
 
 enum BackgroundOutcome {
     Ended(Result<(), SandboxError>),
-    /// The guest may run inline again: it has a new request, or it streams.
+    /// The guest may run inline again: it has a new request, or it is I/O-bound.
     Return(GuestFuture),
 }
 
@@ -91,7 +91,7 @@ impl GuestShare {
         Arc::new(Self {
             executors: Arc::clone(executors),
             background_permits: Arc::new(Semaphore::new(processors)),
-            streaming: StreamingBudget::new(processors),
+            io: IoBudget::new(processors),
         })
     }
 
@@ -147,7 +147,7 @@ impl GuestTask {
 
     /// Whether it needs too much processor time to run inline: for this request, or typically for its component.
     fn belongs_in_background(&self) -> bool {
-        self.meter.is_heavy(&self.share.streaming) || (self.meter.request_nanos() == 0 && self.meter.metrics().is_cpu_heavy())
+        self.meter.is_heavy(&self.share.io) || (self.meter.request_nanos() == 0 && self.meter.metrics().is_cpu_heavy())
     }
 
     /// Moves the guest to the background pool. False when there is no pool or no tokio runtime.
@@ -157,7 +157,7 @@ impl GuestTask {
         let GuestLocation::Inline(work) = std::mem::replace(&mut self.location, GuestLocation::Ended) else {
             panic!("only an inline guest can move")
         };
-        // A streaming guest may move several times, but counts once.
+        // An I/O-bound guest may move several times, but counts once.
         if self.meter.record_background_move() {
             let metrics = self.meter.metrics();
             metrics.count(&metrics.moved_to_background);
@@ -285,7 +285,7 @@ impl BackgroundGuest {
         let _runtime = self.origin.enter();
         // The component's average is only a guess until the request itself has used enough time.
         let is_light =
-            (self.meter.exceeds_heavy_threshold() || !self.meter.metrics().is_cpu_heavy()) && !self.meter.is_heavy(&self.share.streaming);
+            (self.meter.exceeds_heavy_threshold() || !self.meter.metrics().is_cpu_heavy()) && !self.meter.is_heavy(&self.share.io);
         match &mut self.work {
             Some(_) if is_light => Poll::Ready(Ok(self.work.take().expect("checked by the match"))),
             Some(work) => self.share.poll_turn(&self.meter, work, context, Err),

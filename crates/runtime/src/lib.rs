@@ -20,6 +20,7 @@ mod guest_task;
 mod handler;
 mod host_limit;
 mod instance_memory;
+mod io_budget;
 mod limits;
 mod links;
 mod logs;
@@ -36,7 +37,6 @@ mod runtime;
 mod sandbox;
 mod settings;
 mod shared_state;
-mod streaming_budget;
 
 pub use body::SandboxBody;
 pub use component_metrics::{ComponentMetrics, ComponentMetricsSnapshot, RequestUsage};

@@ -92,13 +92,17 @@ pub(crate) const HEAVY_CPU_NANOS: u64 = 2_000_000;
 /// copy.
 pub(crate) const CPU_NANOS_PER_BYTE: u64 = 32;
 
-/// Streaming guests of one program may use this fraction (1/16) of the processors inline. Others keep 94 %, and a large
-/// download on a busy node is many times faster than in the background pool.
-pub(crate) const STREAMING_CPU_DIVISOR: u64 = 16;
+/// A turn shorter than this ended because the guest waits: one that computes is interrupted after a whole tick at the
+/// earliest.
+pub(crate) const IO_TURN_NANOS: u64 = 500_000;
 
-/// Maximum saved streaming budget: on two processors, what accrues in a quarter of a second, the time a guest waits for
+/// I/O-bound guests of one program may use this fraction (1/16) of the processors inline. Others keep 94 %, and a large
+/// download on a busy node is many times faster than in the background pool.
+pub(crate) const IO_CPU_DIVISOR: u64 = 16;
+
+/// Maximum saved I/O budget: on two processors, what accrues in a quarter of a second, the time a guest waits for
 /// its turn in the background pool of a busy node.
-pub(crate) const STREAMING_BUDGET_NANOS_MAX: u64 = 32_000_000;
+pub(crate) const IO_BUDGET_NANOS_MAX: u64 = 32_000_000;
 
 /// Turns up to this length are charged by the monotonic clock: ten times a light turn, and a tenth of a heavy request,
 /// so that time lost to preemption does not matter.

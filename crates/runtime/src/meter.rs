@@ -16,9 +16,9 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::{
     component_metrics::ComponentMetrics,
+    io_budget::{IoBudget, IoUsage},
     limits,
     logs::SandboxLog,
-    streaming_budget::{StreamingBudget, cpu_allowance_nanos},
 };
 
 /// The processor time of one sandbox. All fields in nanoseconds unless stated otherwise.
@@ -30,10 +30,14 @@ pub(crate) struct CpuMeter {
     allowed_nanos: AtomicU64,
     /// Total usage at the start of the current request.
     begun_nanos: AtomicU64,
-    /// Total usage when the guest last started a request or paid for streaming.
+    /// Total usage when the guest last started a request or paid for I/O.
     settled_nanos: AtomicU64,
     /// Bytes transferred between guest and client since then.
     moved_bytes: AtomicU64,
+    /// Usage since then in turns that ended in waiting.
+    io_turn_nanos: AtomicU64,
+    /// Usage since then that is not heavy. Grows with the requests of a shared sandbox.
+    light_nanos: AtomicU64,
     /// Usage that was added to the metrics.
     reported_nanos: AtomicU64,
     /// The current request is included in the component's average.
@@ -55,6 +59,8 @@ impl CpuMeter {
             begun_nanos: zero(),
             settled_nanos: zero(),
             moved_bytes: zero(),
+            io_turn_nanos: zero(),
+            light_nanos: AtomicU64::new(limits::HEAVY_CPU_NANOS),
             reported_nanos: zero(),
             recorded: zero(),
             was_in_background: AtomicBool::new(false),
@@ -67,12 +73,19 @@ impl CpuMeter {
     pub(crate) fn measure<T>(&self, work: impl FnOnce() -> T) -> T {
         let turn = TurnTimer::begin();
         let done = work();
-        let used = self.used_nanos.load(Relaxed) + turn.end();
+        self.charge(turn.end());
+        done
+    }
+
+    fn charge(&self, turn: Turn) {
+        let used = self.used_nanos.load(Relaxed) + turn.cpu_nanos;
         self.used_nanos.store(used, Relaxed);
+        if turn.elapsed_nanos < limits::IO_TURN_NANOS {
+            self.io_turn_nanos.store(self.io_turn_nanos.load(Relaxed) + turn.cpu_nanos, Relaxed);
+        }
         if used - self.reported_nanos.load(Relaxed) >= limits::CPU_REPORT_NANOS {
             self.report_cpu(used);
         }
-        done
     }
 
     /// Resets the limit, because the guest has sent a part of its response.
@@ -92,7 +105,6 @@ impl CpuMeter {
     }
 
     /// Starts the next request of a reused sandbox.
-    #[allow(dead_code, reason = "for reused sandboxes")]
     pub(crate) fn begin_request(&self) {
         self.record_request();
         self.reset_budget();
@@ -100,6 +112,14 @@ impl CpuMeter {
         self.settle();
         self.recorded.store(0, Relaxed);
         self.was_in_background.store(false, Relaxed);
+    }
+
+    /// Starts a request beside `in_flight` others. Their time cannot be told apart, so what they have not used of a
+    /// light request's time stays available.
+    pub(crate) fn begin_concurrent_request(&self, in_flight: u32) {
+        let unused = self.light_nanos.load(Relaxed).saturating_sub(self.unsettled_nanos());
+        self.begin_request();
+        self.light_nanos.fetch_add(unused.min(u64::from(in_flight) * limits::HEAVY_CPU_NANOS), Relaxed);
     }
 
     pub(crate) fn is_exhausted(&self) -> bool {
@@ -120,13 +140,13 @@ impl CpuMeter {
         self.used_nanos.load(Relaxed) - self.begun_nanos.load(Relaxed)
     }
 
-    /// Whether the guest has used too much processor time to run inline, after subtracting what `streams` pays for.
-    pub(crate) fn is_heavy(&self, streams: &StreamingBudget) -> bool {
+    /// Whether the guest has used too much processor time to run inline, after subtracting what `budget` pays for.
+    pub(crate) fn is_heavy(&self, budget: &IoBudget) -> bool {
         let owed = self.unsettled_nanos();
-        if owed <= limits::HEAVY_CPU_NANOS {
+        if owed <= self.light_nanos.load(Relaxed) {
             return false;
         }
-        let is_paid = streams.try_spend(owed, self.moved_bytes.load(Relaxed), read_clock(ClockId::Monotonic));
+        let is_paid = budget.try_spend(owed, self.io_usage(), read_clock(ClockId::Monotonic));
         if is_paid {
             self.settle();
         }
@@ -135,26 +155,32 @@ impl CpuMeter {
 
     /// Whether the current request alone shows that it is heavy.
     pub(crate) fn exceeds_heavy_threshold(&self) -> bool {
-        self.request_nanos() > limits::HEAVY_CPU_NANOS
+        self.request_nanos() > self.light_nanos.load(Relaxed)
     }
 
     fn unsettled_nanos(&self) -> u64 {
         self.used_nanos.load(Relaxed) - self.settled_nanos.load(Relaxed)
     }
 
+    fn io_usage(&self) -> IoUsage {
+        IoUsage { bytes: self.moved_bytes.load(Relaxed), turn_nanos: self.io_turn_nanos.load(Relaxed) }
+    }
+
     fn settle(&self) {
         self.settled_nanos.store(self.used_nanos.load(Relaxed), Relaxed);
         self.moved_bytes.store(0, Relaxed);
+        self.io_turn_nanos.store(0, Relaxed);
+        self.light_nanos.store(limits::HEAVY_CPU_NANOS, Relaxed);
     }
 
     /// Adds the current request to the component's average, once.
     fn record_request(&self) {
         if self.recorded.swap(1, Relaxed) == 0 {
             let owed = self.unsettled_nanos();
-            // Streaming does not predict the cost of the next request.
-            let computed = owed.saturating_sub(cpu_allowance_nanos(self.moved_bytes.load(Relaxed)));
+            // I/O does not predict the cost of the next request.
+            let computed = owed.saturating_sub(self.io_usage().cpu_allowance_nanos());
             // Recorded at once and with the maximum, not with the value just above the threshold.
-            self.metrics.record_request_cpu(if owed > limits::HEAVY_CPU_NANOS && computed > 0 { u64::MAX } else { computed });
+            self.metrics.record_request_cpu(if owed > self.light_nanos.load(Relaxed) && computed > 0 { u64::MAX } else { computed });
         }
     }
 
@@ -207,6 +233,14 @@ struct TurnTimer {
     reading: ClockReading,
 }
 
+/// The length of a turn.
+#[derive(Debug, Clone, Copy)]
+struct Turn {
+    elapsed_nanos: u64,
+    /// The charged time.
+    cpu_nanos: u64,
+}
+
 /// A reading of both clocks.
 #[derive(Debug, Clone, Copy)]
 struct ClockReading {
@@ -226,15 +260,14 @@ impl TurnTimer {
         Self { begin_nanos, reading: last.unwrap_or_else(|| ClockReading::now(begin_nanos)) }
     }
 
-    /// The charged time in nanoseconds: for a long turn the thread's processor time since the reading, at most the
-    /// elapsed time.
-    fn end(self) -> u64 {
+    /// A long turn is charged the thread's processor time since the reading, at most the elapsed time.
+    fn end(self) -> Turn {
         let end_nanos = read_clock(ClockId::Monotonic);
-        let took_nanos = end_nanos - self.begin_nanos;
-        if took_nanos <= limits::SHORT_TURN_NANOS {
-            return took_nanos;
+        let elapsed_nanos = end_nanos - self.begin_nanos;
+        if elapsed_nanos <= limits::SHORT_TURN_NANOS {
+            return Turn { elapsed_nanos, cpu_nanos: elapsed_nanos };
         }
-        took_nanos.min(ClockReading::now(end_nanos).thread_nanos - self.reading.thread_nanos)
+        Turn { elapsed_nanos, cpu_nanos: elapsed_nanos.min(ClockReading::now(end_nanos).thread_nanos - self.reading.thread_nanos) }
     }
 }
 
@@ -366,9 +399,44 @@ mod tests {
     }
 
     fn use_heavy_cpu(meter: &CpuMeter) {
-        while !meter.exceeds_heavy_threshold() {
-            meter.measure(|| std::hint::black_box((0..1_000).sum::<u64>()));
+        meter.charge(turn(2_100));
+    }
+
+    fn turn(micros: u64) -> Turn {
+        Turn { elapsed_nanos: micros * 1_000, cpu_nanos: micros * 1_000 }
+    }
+
+    #[test]
+    fn guests_that_mostly_wait_are_not_heavy() {
+        let preempted = Turn { elapsed_nanos: 2_000_000, cpu_nanos: 100_000 };
+        let cases = [
+            ("an event stream", vec![turn(100); 100], false),
+            ("a start and some queries", [vec![turn(900)], vec![turn(300); 10]].concat(), false),
+            ("a loop", vec![turn(1_000); 3], true),
+            ("a loop after a query", vec![turn(300), turn(1_000), turn(1_000)], true),
+            ("a loop on a busy machine", vec![preempted; 21], true),
+        ];
+        for (what, turns, expected) in cases {
+            let (meter, budget) = (meter(Duration::from_secs(1)).0, IoBudget::new(2));
+            let became_heavy = turns.into_iter().any(|turn| {
+                meter.charge(turn);
+                meter.is_heavy(&budget)
+            });
+            assert_eq!(became_heavy, expected, "{what}");
         }
+    }
+
+    #[test]
+    fn each_concurrent_request_adds_the_time_of_a_light_one() {
+        let (meter, budget) = (meter(Duration::from_secs(1)).0, IoBudget::new(2));
+        (1..16).for_each(|in_flight| meter.begin_concurrent_request(in_flight));
+        meter.charge(turn(32_000));
+        assert!(!meter.is_heavy(&budget), "sixteen requests of 2 ms");
+        meter.charge(turn(1_000));
+        assert!(meter.is_heavy(&budget));
+        (0..100).for_each(|_| meter.begin_concurrent_request(1));
+        meter.charge(turn(4_100));
+        assert!(meter.is_heavy(&budget), "finished requests leave no time behind");
     }
 
     /// Each request transfers 32 KB, worth half of its processor time.

@@ -325,7 +325,7 @@ impl DriverRun {
         };
         warm.count(&self.pool.policy, shared_sandbox);
         if self.metered.swap(true, Relaxed) {
-            shared_sandbox.meter.begin_request();
+            shared_sandbox.meter.begin_concurrent_request(shared_sandbox.in_flight());
         }
         let call = ConcurrentCall::start(service, accessor, request, answer)?;
         let task = call.task();
