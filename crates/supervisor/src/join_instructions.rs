@@ -76,8 +76,8 @@ pub fn print_instructions(reader: OutputTarget, ready: &ReadyInfo, node: &Node) 
             let (message, help) = match accepts_other_machines(node) {
                 true => ("other machines can join this cluster; these print what to run there", None),
                 false => (
-                    "only nodes on this machine can join this cluster, since --peer is on loopback; these print what to run",
-                    Some("to let other machines join, start this server with   --peer 0.0.0.0:7071"),
+                    "only nodes on this machine can join this cluster, since its peer address is on loopback; these print what to run",
+                    Some("to let other machines join, start this server with   --peer 0.0.0.0:7071   and advertise no loopback address"),
                 ),
             };
             tracing::info!(
@@ -97,7 +97,13 @@ fn accepts_other_machines(node: &Node) -> bool {
 }
 
 fn is_reachable_by_others(peer: Option<SocketAddr>, advertised: Option<&str>) -> bool {
-    advertised.is_some() || peer.is_some_and(|peer| !peer.ip().is_loopback())
+    advertised.map_or_else(|| peer.is_some_and(|peer| !peer.ip().is_loopback()), |address| !is_loopback(address))
+}
+
+/// Whether a host, with or without a port, is this machine alone.
+fn is_loopback(address: &str) -> bool {
+    let ip = address.parse::<SocketAddr>().map(|address| address.ip()).or_else(|_| address.trim_matches(['[', ']']).parse());
+    ip.map_or_else(|_| address.split(':').next() == Some("localhost"), |ip| ip.is_loopback())
 }
 
 /// The command that creates a join token for `role`, valid in any directory.
@@ -131,6 +137,10 @@ mod tests {
         check("127.0.0.1:7071", None, false);
         check("[::1]:7071", None, false);
         check("127.0.0.1:7071", Some("tunnel.example"), true);
+        check("127.0.0.1:7071", Some("10.0.0.5:9000"), true);
+        for advertised in ["127.0.0.1", "127.0.0.1:9000", "::1", "[::1]", "localhost:7071"] {
+            check("0.0.0.0:7071", Some(advertised), false);
+        }
     }
 
     #[test]
