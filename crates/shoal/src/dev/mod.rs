@@ -42,7 +42,7 @@ const DEFAULT_LOG_FILTER: &str = "warn,server::startup_probe=error,chunked_wal::
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The data directory is --data-dir or SHOAL_DATA_DIR [default: ./.shoal]; the next start continues with it, on the same ports."
+    after_help = "The data directory is --data-dir or SHOAL_DATA_DIR [default: ./.shoal]; the next start continues with it, and with the ports that no flag selected."
 )]
 pub struct DevArgs {
     /// A manifest, a component or a directory (its app.yaml, else served as a web site) [default: ./app.yaml if it
