@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt};
 use model::{
     app::Component,
     id::{AppId, ComponentId, Name, ObjectId},
-    manifest::Document,
+    manifest::{Document, near},
     problem::Problem,
     quantity::Bytes,
     queue::{Queue, Topic, TopicId},
@@ -23,14 +23,14 @@ use crate::admission::{
     parse_revision::ParseRevision,
 };
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DataKind {
     Store,
     Queue,
 }
 
 /// A bucket of a Store, or a topic of a Queue.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Part {
     pub kind: DataKind,
     pub object: ObjectId,
@@ -125,7 +125,7 @@ fn requested(request: &ValidatedRequest) -> impl Iterator<Item = (usize, DataKin
 }
 
 /// What `component` uses, each with the fields that name the object and the part.
-fn used_parts(component: &Component, namespace: &Name) -> Vec<(Part, [String; 2])> {
+pub(crate) fn used_parts(component: &Component, namespace: &Name) -> Vec<(Part, [String; 2])> {
     let mut used = Vec::new();
     let mut add = |kind, object: &Name, name: &Name, at: &str, fields: [&str; 2]| {
         let part = Part { kind, object: ObjectId { namespace: namespace.clone(), name: object.clone() }, name: name.clone() };
@@ -166,7 +166,10 @@ pub fn unresolved_links(state: &State, request: &ValidatedRequest) -> Vec<(usize
                     }
                     None => {
                         let content = format!("metadata: {{name: {}}}, spec: {{{noun}s: {{{}: {{}}}}}}", part.object.name, part.name);
-                        (object_field, kind, format!("add the document   {{apiVersion: shoal.dev/v1, kind: {kind}, {content}}}"))
+                        let known = object_names(state, request, &part);
+                        let near = near(part.object.name.as_str(), known.iter().map(Name::as_str));
+                        let add = near.map_or_else(|| "add".to_owned(), |near| format!("did you mean `{near}`? Otherwise add"));
+                        (object_field, kind, format!("{add} the document   {{apiVersion: shoal.dev/v1, kind: {kind}, {content}}}"))
                     }
                 };
                 let problem = Problem::new("E0402", format!("component `{name}` uses the {part}, which does not exist"));
@@ -178,6 +181,16 @@ pub fn unresolved_links(state: &State, request: &ValidatedRequest) -> Vec<(usize
         }
     }
     problems
+}
+
+/// The names of the objects of the kind and the namespace of `part`, stored or in `request`.
+fn object_names(state: &State, request: &ValidatedRequest, part: &Part) -> Vec<Name> {
+    let stored: Vec<ObjectId> = match part.kind {
+        DataKind::Store => state.stores().map(|store| store.id.clone()).collect(),
+        DataKind::Queue => state.queues().map(|queue| queue.id.clone()).collect(),
+    };
+    let requested = requested(request).filter(|(_, kind, ..)| *kind == part.kind).map(|(_, _, id, _)| id);
+    requested.chain(stored).filter(|id| id.namespace == part.object.namespace).map(|id| id.name).collect()
 }
 
 /// The parts that `request` removes or makes smaller, each with the index of its document and its new `maxBytes`.

@@ -1,5 +1,6 @@
 //! `shoal why`: the reasons why an app or a request does not work, as steps with their state.
 
+pub mod data;
 pub mod links;
 pub mod recent_requests;
 

@@ -11,16 +11,17 @@ use axum::{
     extract::{RawQuery, State},
 };
 use control::admission::{caller::Caller, principal};
-use control::views::why::{self, WhySubject, links};
+use control::views::why::{self, WhySubject, data::UsedData, links};
 use futures_util::future::join_all;
 use model::id::{Name, NodeId};
 use tokio::time::timeout;
 
 use crate::{
     api_error::ApiError,
+    clock,
     context::ServerContext,
     extract::{JsonResponse, Query},
-    limits::{RECENT_REQUESTS_WAIT_MAX, WORKER_ANSWER_MAX},
+    limits::{RECENT_REQUESTS_WAIT_MAX, STORAGE_BARRIER_MAX, WORKER_ANSWER_MAX},
     worker_client::WorkerNode,
 };
 
@@ -45,7 +46,7 @@ pub(crate) async fn why(
                 step.text = with_node_names(&step.text, |node| context.peers.name(node.0));
             }
             if let Some(component) = answer.component.clone() {
-                add_failures(&context, &mut answer, &component.into()).await;
+                add_observations(&context, &mut answer, &component.into()).await;
             }
             // A route may use a host of this form.
             let is_routed = answer.steps.iter().any(|step| step.name == "host" && step.state == WhyState::Passes);
@@ -58,7 +59,7 @@ pub(crate) async fn why(
         (None, Some(subject), None) => {
             let may = |namespace: &Name| principal::check_namespace(&caller.principal, namespace);
             let (mut answer, subject) = why::of_app(&context.state_view(), subject, may)?;
-            add_failures(&context, &mut answer, &subject).await;
+            add_observations(&context, &mut answer, &subject).await;
             Ok(JsonResponse(answer))
         }
         (None, None, Some(request)) => {
@@ -79,8 +80,8 @@ fn with_node_names(text: &str, name: impl Fn(NodeId) -> String) -> String {
     text.split(' ').map(named).collect::<Vec<_>>().join(" ")
 }
 
-/// Adds the results of the latest requests to `answer`, from the logs of the workers.
-async fn add_failures(context: &ServerContext, answer: &mut WhyAnswer, subject: &WhySubject) {
+/// Adds to `answer` the results of the latest requests, from the logs of the workers, and the state of the Stores and Queues in use.
+async fn add_observations(context: &ServerContext, answer: &mut WhyAnswer, subject: &WhySubject) {
     let serving = context.state().app(&subject.app).and_then(|record| record.serving);
     let Some(serving) = serving else { return };
     why::recent_requests::add_failed_requests(
@@ -89,6 +90,9 @@ async fn add_failures(context: &ServerContext, answer: &mut WhyAnswer, subject: 
         serving,
         &query_logs(context, &subject.log_query(), RECENT_REQUESTS_WAIT_MAX).await,
     );
+    let Some(used) = UsedData::of(&context.state_view(), subject) else { return };
+    let stored = context.stores.member.current_within(STORAGE_BARRIER_MAX).await.map(|consensus| consensus.state());
+    used.explain(answer, &context.state(), stored.as_ref().map(|stored| &stored.0).map_err(ToString::to_string), clock::now());
 }
 
 /// Queries the logs of all workers that answer within `patience`: any gateway may have received the request.

@@ -43,6 +43,10 @@ async fn a_message_is_delivered_retried_and_dead_lettered() {
     until_logged(server, "message 3 of shop/orders failed at attempt 2 (status 500: cannot handle broken) and goes to shop/dead").await;
     let peeked = server.shoal(&["queue", "peek", "shop/dead"]).expect(0).out;
     assert!(peeked.contains("status 400: cannot handle poison") && peeked.contains("broken 0 500"), "{peeked}");
+    let why = server.shoal(&["why", "orders/consumer"]).expect(0).out;
+    assert!(why.contains("consumes shop/orders: lag 0, 1 delayed") && why.ends_with("shop/dead holds 2 messages\n"), "{why}");
+    let mistyped = server.apply(&orders("{replicas: 2}", "").replace("from: shop", "from: shpo"));
+    assert!(mistyped.code != 0 && mistyped.err.contains("did you mean `shop`? Otherwise add the document"), "{mistyped:?}");
     let metrics = raw::get(&server.metrics, "localhost", "/metrics").await.expect("metrics").body;
     assert!(metrics.contains("shoal_queue_messages{namespace=\"default\",queue=\"shop\",topic=\"dead\"} 2\n"), "{metrics}");
 

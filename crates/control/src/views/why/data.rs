@@ -1,0 +1,148 @@
+//! `shoal why` for the Stores and Queues that an app uses: a missing majority, full buckets and topics, lag and failed messages.
+
+use std::collections::BTreeSet;
+
+use api::v1::{WhyAnswer, WhyState, WhyStep};
+use model::{
+    id::{ComponentId, Timestamp},
+    queue::{MessageTrigger, TopicId},
+};
+use state::State;
+use storage::Storage;
+
+use super::{WhySubject, step};
+use crate::{
+    admission::stores::{Part, used_parts},
+    views::{state_view::StateView, subscriptions::consumer_name},
+};
+
+/// A bucket or topic is reported from this share of its `maxBytes`.
+const FULL_PERCENT_MIN: u64 = 90;
+
+/// What the components of a subject use.
+#[derive(Debug, Default)]
+pub struct UsedData {
+    parts: BTreeSet<Part>,
+    triggers: Vec<(ComponentId, MessageTrigger)>,
+}
+
+impl UsedData {
+    /// Of the revision that has the traffic. None if it uses no Store and no Queue.
+    pub fn of(state_view: &StateView, subject: &WhySubject) -> Option<Self> {
+        let state = &state_view.state;
+        let app = state_view.apps.get(state.revision(&subject.app, state.app(&subject.app)?.serving?)?)?;
+        let mut used = Self::default();
+        for (name, component) in &app.spec.components {
+            if subject.component.as_ref().is_none_or(|asked| asked == name) {
+                used.parts.extend(used_parts(component, &subject.app.namespace).into_iter().map(|(part, _)| part));
+                used.triggers.extend(component.message_trigger().map(|trigger| (subject.app.component(name.clone()), trigger.clone())));
+            }
+        }
+        (!used.parts.is_empty()).then_some(used)
+    }
+
+    /// Adds the steps to `answer`. `storage` is the current data, or why it cannot be read.
+    pub fn explain(&self, answer: &mut WhyAnswer, state: &State, storage: Result<&Storage, String>, now: Timestamp) {
+        let steps: Vec<WhyStep> = match storage {
+            Ok(storage) => {
+                let full = self.parts.iter().filter_map(|part| nearly_full(state, storage, part));
+                full.chain(self.triggers.iter().flat_map(|(id, trigger)| messages(state, storage, id, trigger, now))).collect()
+            }
+            Err(reason) => {
+                let found = step("storage", WhyState::Blocks, format!("its Stores and Queues do not answer: {reason}"));
+                let help = "they need a majority of the servers: `shoal get nodes` shows which are missing".to_owned();
+                vec![WhyStep { code: Some("E0422".to_owned()), help: Some(help), ..found }]
+            }
+        };
+        if let Some(problem) = steps.iter().find(|step| step.state != WhyState::Passes).filter(|_| answer.works) {
+            answer.works = problem.state != WhyState::Blocks;
+            answer.verdict = format!("{}; {}", answer.verdict, problem.text);
+        }
+        answer.steps.extend(steps);
+    }
+}
+
+fn nearly_full(state: &State, storage: &Storage, part: &Part) -> Option<WhyStep> {
+    let max_bytes = *part.kind.parts(state, &part.object)?.get(&part.name)?;
+    let percent = (100 * part.usage(state, storage).1).checked_div(max_bytes.0)?;
+    let text = format!("the {part} is {percent} % full: writes that do not fit get 507");
+    let help = format!("raise its `maxBytes` of {max_bytes}, or delete {}", part.kind.words()[2]);
+    (percent >= FULL_PERCENT_MIN).then(|| WhyStep { help: Some(help), ..step("storage", WhyState::Warns, text) })
+}
+
+/// The lag of the consumer `id`, and the messages that failed for good.
+fn messages(state: &State, storage: &Storage, id: &ComponentId, trigger: &MessageTrigger, now: Timestamp) -> Vec<WhyStep> {
+    let namespace = &id.app.namespace;
+    let stats_of = |topic| Some(storage.topic_stats(state.topic(&TopicId::new(namespace, &trigger.from, topic))?.id, now));
+    let Some(stats) = stats_of(&trigger.topic) else { return Vec::new() };
+    let topic = format!("{}/{}", trigger.from, trigger.topic);
+    let own = stats.consumers.get(&consumer_name(id)).copied().unwrap_or_default();
+    let text = format!("{id} consumes {topic}: lag {}, {} delayed or waiting for a retry", own.lag, own.delayed);
+    let failed = match &trigger.dead_letter {
+        Some(dead) => stats_of(dead).map(|stats| stats.messages).filter(|count| *count > 0).map(|count| {
+            let dead = format!("{}/{dead}", trigger.from);
+            let help = format!("`shoal queue peek {dead}{}` shows why they failed", namespace.within());
+            (format!("the dead-letter topic {dead} holds {}", counted(count)), help)
+        }),
+        None => (stats.counters.dropped > 0).then(|| {
+            let help = format!("set `triggers.messages.deadLetter` of component `{}` to keep them", id.component);
+            (format!("consumers of {topic} have dropped {} after failures", counted(stats.counters.dropped)), help)
+        }),
+    };
+    let failed = failed.map(|(text, help)| WhyStep { help: Some(help), ..step("messages", WhyState::Warns, text) });
+    [step("messages", WhyState::Passes, text)].into_iter().chain(failed).collect()
+}
+
+fn counted(messages: u64) -> String {
+    format!("{messages} {}", if messages == 1 { "message" } else { "messages" })
+}
+
+#[cfg(test)]
+mod tests {
+    use state::command::{Change, PutQueue, TopicLimits};
+    use storage::{
+        command::{Batch, Command, Operation, Session},
+        queue::NewMessage,
+    };
+
+    use super::*;
+    use crate::views::{
+        fixture::{deploy, state_view, user_command},
+        subscriptions::settings_of,
+    };
+
+    #[test]
+    fn reports_lag_full_topics_and_a_missing_majority() {
+        let id = TopicId::new(&"default".parse().unwrap(), &"shop".parse().unwrap(), &"orders".parse().unwrap());
+        let topics = [(id.topic.clone(), TopicLimits { retention_ms: None, max_bytes: 1 << 20 })].into();
+        let queue = PutQueue { id: id.queue.clone(), metadata: Default::default(), topics, expected_version: None };
+        let trigger = "triggers: {messages: {from: shop, topic: orders}}";
+        let view = state_view(&[user_command(Change::PutQueue(queue)), deploy("mail", trigger)]);
+        let app = view.apps.get(view.state.revision(&"mail".parse().unwrap(), model::id::RevisionNumber(1)).unwrap()).unwrap();
+        let (name, component) = app.spec.components.first_key_value().unwrap();
+        let used = UsedData {
+            parts: used_parts(component, &id.queue.namespace).into_iter().map(|(part, _)| part).collect(),
+            triggers: vec![(app.id().component(name.clone()), component.message_trigger().unwrap().clone())],
+        };
+        let explain = |storage: Result<&Storage, String>| {
+            let mut answer = WhyAnswer { subject: String::new(), works: true, verdict: "runs".to_owned(), steps: vec![], component: None };
+            used.explain(&mut answer, &view.state, storage, Timestamp(0));
+            (answer.works, answer.verdict, answer.steps.pop().unwrap().text)
+        };
+        let lag = |lag| format!("mail/web consumes shop/orders: lag {lag}, 0 delayed or waiting for a retry");
+
+        let topic = settings_of(view.state.topic(&id).unwrap());
+        let mut storage = Storage::default();
+        storage.apply(&Command::ConfigureTopic { topic, consumers: ["mail/web".to_owned()].into(), as_of: 1 });
+        assert_eq!(explain(Ok(&storage)), (true, "runs".to_owned(), lag(0)));
+
+        let publish = Operation::Publish { topic, message: NewMessage { body: vec![0; 250_000].into(), ..NewMessage::default() } };
+        let operations = (0..4).map(|number| (number, publish.clone())).collect();
+        storage.apply(&Command::Batch { at: Timestamp(0), batch: Batch { session: Session { id: [1; 16], sequence: 1 }, operations } });
+        let full = "runs; the topic `shop/orders` is 95 % full: writes that do not fit get 507";
+        assert_eq!(explain(Ok(&storage)), (true, full.to_owned(), lag(4)));
+
+        let silent = "its Stores and Queues do not answer: no leader";
+        assert_eq!(explain(Err("no leader".to_owned())), (false, format!("runs; {silent}"), silent.to_owned()));
+    }
+}
