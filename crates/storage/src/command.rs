@@ -176,7 +176,7 @@ pub enum Refusal {
 }
 
 impl Command {
-    /// Whether it deletes the whole content of a bucket or a topic.
+    /// Whether it may delete the whole content of a bucket or a topic.
     pub fn frees_many(&self) -> bool {
         let clears = |(_, operation): &(u32, Operation)| match operation {
             Operation::Write { writes, .. } => writes.contains(&Write::Clear),
@@ -184,7 +184,7 @@ impl Command {
         };
         match self {
             Self::Batch { batch, .. } => batch.operations.iter().any(clears),
-            other => matches!(other, Self::DropBucket { .. } | Self::DropTopic { .. }),
+            other => matches!(other, Self::DropBucket { .. } | Self::DropTopic { .. } | Self::ConfigureTopic { .. }),
         }
     }
 }

@@ -98,6 +98,7 @@ fn a_message_stays_until_every_consumer_is_done() {
     assert_eq!(topic.ids(ORDERS), [2], "a lagging leader removes no consumer");
     topic.consumers(&["a"], 6);
     assert!(topic.ids(ORDERS).is_empty());
+    assert_eq!(topic.storage.topic_stats(ORDERS.id, Timestamp(0)).counters.dropped, 1, "the backlog of the removed consumer");
     topic.publish(NewMessage::default());
     topic.consumers(&[], 7);
     topic.consumers(&["c"], 8);
@@ -149,6 +150,20 @@ fn a_dropped_topic_takes_no_message() {
     let mut topic = Fixture::with_messages(&[], 1);
     topic.apply(Command::DropTopic { topic: ORDERS.id });
     assert_eq!(topic.publish(NewMessage::default()), Outcome::Refused(Refusal::Deleted));
+}
+
+#[test]
+fn a_new_topic_repeats_no_id_of_a_dropped_or_lost_one() {
+    let mut topic = Fixture::with_messages(&[], 3);
+    topic.apply(Command::DropTopic { topic: ORDERS.id });
+    let first_id = |topic: &mut Fixture, id| {
+        let settings = TopicSettings { id, ..ORDERS };
+        topic.operate(Operation::Publish { topic: settings, message: NewMessage::default() });
+        topic.ids(settings)[0]
+    };
+    assert_eq!(first_id(&mut topic, 8), 4);
+    topic.storage.mark_recovered(Timestamp(1));
+    assert!(first_id(&mut topic, 9) > 1_000_000);
 }
 
 #[test]

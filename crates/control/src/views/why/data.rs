@@ -86,7 +86,7 @@ fn messages(state: &State, storage: &Storage, id: &ComponentId, trigger: &Messag
         }),
         None => (stats.counters.dropped > 0).then(|| {
             let help = format!("set `triggers.messages.deadLetter` of component `{}` to keep them", id.component);
-            (format!("consumers of {topic} have dropped {} after failures", counted(stats.counters.dropped)), help)
+            (format!("the topic {topic} has dropped {} that a consumer did not handle", counted(stats.counters.dropped)), help)
         }),
     };
     let failed = failed.map(|(text, help)| WhyStep { help: Some(help), ..step("messages", WhyState::Warns, text) });
