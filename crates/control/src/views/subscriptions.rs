@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    id::{ComponentId, Name},
+    id::{ComponentId, Name, RevisionNumber},
     queue::TopicId,
 };
-use state::{State, TopicRecord};
+use state::{AppRecord, Rollout, State, TopicRecord};
 use storage::command::TopicSettings;
 
 use crate::admission::parse_revision::ParseRevision;
@@ -35,7 +35,7 @@ pub fn settings_of(topic: &TopicRecord) -> TopicSettings {
     TopicSettings { id: topic.id, retention_ms: topic.limits.retention_ms, max_bytes: topic.limits.max_bytes }
 }
 
-/// All topics. A component consumes from the moment its revision is wanted, so it misses nothing that is published during its rollout.
+/// All topics.
 pub fn of_all_topics(state: &State, parsed: ParseRevision<'_>) -> Vec<Subscriptions> {
     let namespaces: BTreeSet<&Name> = state.queues().map(|queue| &queue.id.namespace).collect();
     if namespaces.is_empty() {
@@ -45,7 +45,7 @@ pub fn of_all_topics(state: &State, parsed: ParseRevision<'_>) -> Vec<Subscripti
     let mut topics: BTreeMap<u64, Subscriptions> =
         all.map(|topic| (topic.id, Subscriptions { settings: settings_of(topic), consumers: BTreeMap::new() })).collect();
     let apps = state.apps().filter(|app| !app.is_deleting && namespaces.contains(&app.id.namespace));
-    let revisions = apps.flat_map(|app| [Some(app.wanted), app.serving].into_iter().filter_map(|number| state.revision(&app.id, number?)));
+    let revisions = apps.flat_map(|app| consuming_revisions(app).into_iter().filter_map(|number| state.revision(&app.id, number?)));
     // Most apps have no triggers. Skips parsing them.
     for app in revisions.filter(|revision| revision.frozen.canonical.contains("\"triggers\"")).filter_map(parsed) {
         for (name, component) in &app.spec.components {
@@ -57,4 +57,29 @@ pub fn of_all_topics(state: &State, parsed: ParseRevision<'_>) -> Vec<Subscripti
         }
     }
     topics.into_values().collect()
+}
+
+/// A component consumes from the moment its revision is wanted, so it misses nothing that is published during its rollout. If that fails beside a
+/// serving revision, it stops: it would never handle a message, and keep all of them until the topic is full.
+fn consuming_revisions(app: &AppRecord) -> [Option<RevisionNumber>; 2] {
+    let is_abandoned = matches!(app.rollout, Rollout::Failed { .. }) && app.serving.is_some();
+    [Some(app.wanted).filter(|_| !is_abandoned), app.serving]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::views::fixture::{deploy, state_view};
+
+    #[test]
+    fn a_failed_revision_consumes_only_while_no_other_serves() {
+        let app = state_view(&[deploy("shop", "env: {}")]).state.apps().next().expect("an app").clone();
+        let [first, second] = [1, 2].map(|number| Some(RevisionNumber(number)));
+        let failed = Rollout::Failed { code: String::new(), message: String::new() };
+        for (rollout, serving, expected) in
+            [(Rollout::Progressing, first, [second, first]), (failed.clone(), first, [None, first]), (failed, None, [second, None])]
+        {
+            assert_eq!(consuming_revisions(&AppRecord { rollout, serving, wanted: RevisionNumber(2), ..app.clone() }), expected);
+        }
+    }
 }
