@@ -14,6 +14,7 @@ use http_body_util::{BodyExt, Full};
 use logs::LogStore;
 use model::{links::LINK_DOMAIN, queue::MessageTrigger};
 use storage::{
+    StoreError,
     limits::{PULL_WAIT, REASON_BYTES_MAX},
     queue::{
         Delivery, Pull, Settlement,
@@ -70,6 +71,7 @@ pub async fn run<S: BackendService>(context: Arc<ConsumerContext<S>>, program: A
     let is_done = |progress: &Progress| is_stopping() && progress.holding.is_empty();
     let mut progress = consumer.progress.subscribe();
     let mut handlers = JoinSet::new();
+    let mut is_missing_topic_logged = false;
     loop {
         // Without room it still pulls now and then, which renews its leases.
         let _ = timeout(PULL_WAIT, progress.wait_for(|progress| free(progress) > 0 || is_done(progress))).await.is_ok();
@@ -85,10 +87,16 @@ pub async fn run<S: BackendService>(context: Arc<ConsumerContext<S>>, program: A
             // A consumer that stops takes no more messages: it may not be allowed to settle them.
             () = async { while closing.changed().await.is_ok() {} }, if request.1.free > 0 => continue,
         };
+        if let Ok(Err(StoreError::NotFound(reason))) = &pulled
+            && !std::mem::replace(&mut is_missing_topic_logged, true)
+        {
+            consumer.log(format!("it gets no messages: {reason}; add that topic to its Queue"));
+        }
         let Ok(Ok(deliveries)) = pulled else {
             sleep(PULL_RETRY_PAUSE).await;
             continue;
         };
+        is_missing_topic_logged = false;
         consumer.progress.send_modify(|progress| {
             progress.holding.extend(deliveries.iter().map(|delivery| delivery.id));
             progress.in_flight += deliveries.len();
@@ -126,7 +134,7 @@ impl<S: BackendService> Consumer<S> {
         request.extensions_mut().insert(DeliveryAttempt(delivery.attempt));
         let request = request.map(|body| Full::new(body).map_err(|never| match never {}).boxed());
         let (head, mut body) = self.context.gateway.call(Link { to: component.clone(), depth: 0 }, request).await.into_parts();
-        if head.status == StatusCode::SERVICE_UNAVAILABLE && is_from_gateway(&head.headers) {
+        if is_cluster_failure(head.status, &head.headers) {
             return Answer::NotDelivered;
         }
         let mut start = Vec::new();
@@ -173,9 +181,10 @@ impl<S: BackendService> Consumer<S> {
     }
 }
 
-/// Whether a gateway made the response, and not the component (RFC 9209).
-fn is_from_gateway(headers: &HeaderMap) -> bool {
-    headers.get("proxy-status").and_then(|status| status.to_str().ok()).is_some_and(|status| status.contains("error="))
+/// Whether a gateway found no instance or lost its node. A component can pass on the `Proxy-Status` of other proxies, but not that of Shoal.
+fn is_cluster_failure(status: StatusCode, headers: &HeaderMap) -> bool {
+    let text = headers.get("proxy-status").and_then(|value| value.to_str().ok()).unwrap_or_default();
+    text.starts_with("shoal; error=") && (status == StatusCode::SERVICE_UNAVAILABLE || text.contains("E0515"))
 }
 
 /// Seconds, or a date.
@@ -183,4 +192,23 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(header::RETRY_AFTER)?.to_str().ok()?.trim();
     let until = || Time::of_http_date(text).map(|time| Duration::from_millis(time.0.millis_since(now())));
     text.parse().ok().map(Duration::from_secs).or_else(until)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_failures_of_the_cluster_cost_no_attempt() {
+        for (status, proxy_status, expected) in [
+            (503, "shoal; error=destination_unavailable; details=\"E0503\"", true),
+            (502, "shoal; error=connection_terminated; details=\"E0515\"", true),
+            (504, "shoal; error=http_response_timeout; details=\"E0305\"", false),
+            (503, "cdn; error=destination_unavailable", false),
+            (503, "", false),
+        ] {
+            let headers = HeaderMap::from_iter([(header::HeaderName::from_static("proxy-status"), proxy_status.parse().unwrap())]);
+            assert_eq!(is_cluster_failure(StatusCode::from_u16(status).unwrap(), &headers), expected, "{status} {proxy_status}");
+        }
+    }
 }
