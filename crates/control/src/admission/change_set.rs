@@ -116,10 +116,14 @@ pub fn build(key: &ClusterKey, state: &State, request: &ValidatedRequest) -> Res
     let scaled = request.apps.iter().map(|one| (one.document, frozen::scales(&one.app)));
     problems.extend(scaled.filter_map(|(number, scale)| Some((number, scaling::unsupported_scale(state, &scale)?))));
     problems.extend(request.apps.iter().filter_map(|one| Some((one.document, compatibility::unsupported_field(state, &one.app)?))));
-    problems.extend(links::unresolved_links(state, request));
-    problems.extend(stores::unresolved_links(state, request));
+    problems.extend(unresolved_links(state, request));
     change_set.changes.extend(deploy_changes(state, request));
     if problems.is_empty() { Ok(change_set) } else { Err(ErrorDetail::problems(problems)) }
+}
+
+/// The links and triggers in `request` that lead to nothing, each with the index of its document.
+pub fn unresolved_links(state: &State, request: &ValidatedRequest) -> Vec<(usize, Problem)> {
+    [links::unresolved_links(state, request), stores::unresolved_links(state, request)].concat()
 }
 
 /// The changes of the apps in `request`.

@@ -160,7 +160,7 @@ async fn compute_plan(context: Arc<ServerContext>, caller: Caller, text: Bytes) 
 /// already done under the same idempotency key.
 ///
 /// # Errors
-/// E0211 for every new permission.
+/// E0211 for every new permission; E0402 before that for links that lead to nothing, since nobody should accept a typo.
 async fn check_permissions(
     context: &ServerContext,
     caller: &Caller,
@@ -177,6 +177,10 @@ async fn check_permissions(
     // A new leader may not have applied the earlier write yet.
     context.replica.consensus.read_barrier(READ_BARRIER_MAX).await.map_err(|error| ApiError::no_leader(&chain(&error)))?;
     let state = context.state();
+    let unresolved = change_set::unresolved_links(&state, validated);
+    if !unresolved.is_empty() {
+        return Err(ApiError::problems(unresolved));
+    }
     let done =
         ChangeRequest::from_documents(caller, by, clock::now(), change_set::deploy_changes(&state, validated)).applied_documents(&state);
     add_inspections(context, stored, permissions::replaced_artifacts(&state, &validated.apps, &parsed)).await;
