@@ -36,6 +36,7 @@ mod recovery;
 mod settings;
 mod start;
 mod thread;
+mod ticks;
 mod transfer;
 
 pub use openraft::{AsyncRuntime, Instant, TokioRuntime};

@@ -30,6 +30,7 @@ use crate::{
     settings::{Config, MemberIdentity, Tuning},
     snapshot::{DiskSnapshotStore, SnapshotStore, Snapshots},
     thread::ConsensusThread,
+    ticks::pause_ticks_while_alone,
 };
 
 /// Directory of the snapshots, inside the data directory.
@@ -133,6 +134,7 @@ impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
         // Stops with openraft.
         drop(R::spawn(publish_metrics::<M, R>(raft.metrics(), shared.clone(), published, status.clone())));
         drop(R::spawn(compact_log::<M, R>(raft.clone(), shared.clone(), tuning.log_entries_kept)));
+        drop(R::spawn(pause_ticks_while_alone::<M, R>(raft.clone())));
         let changing: Arc<tokio::sync::Mutex<()>> = Arc::default();
         drop(R::spawn(finish_joint_changes::<M, R>(raft.clone(), changing.clone(), leadership.clone(), membership.clone())));
         let receiver = MessageHandler {
