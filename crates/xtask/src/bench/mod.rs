@@ -130,8 +130,8 @@ fn parse(arguments: &[String]) -> Result<Options> {
     while let Some(argument) = rest.next() {
         let mut value = || rest.next().context(USAGE);
         match argument.as_str() {
-            "all" | "requests" | "cluster" => options.selection.clone_from(argument),
-            name if SINGLE.iter().any(|(known, _)| *known == name) => options.selection.clone_from(argument),
+            "all" | "requests" => options.selection.clone_from(argument),
+            name if NAMED_ONLY.contains(&name) || SINGLE.iter().any(|(known, _)| *known == name) => options.selection.clone_from(argument),
             "--rounds" => options.rounds = value()?.parse::<usize>().context(USAGE)?.clamp(1, 100_000),
             "--seconds" => options.seconds = value()?.parse::<u64>().context(USAGE)?.clamp(1, 600),
             "--against" => options.against = Some(value()?.into()),
@@ -155,4 +155,17 @@ fn build(root: &Path) -> Result<PathBuf> {
     ensure!(built.success(), "building the release binary failed");
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
     Ok(root.join(target).join("release/shoal"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn accepts_every_benchmark_of_the_usage() {
+        let (_, rest) = USAGE.split_once('[').unwrap();
+        for name in rest.split_once(']').unwrap().0.split('|') {
+            assert!(parse(&[name.to_owned()]).is_ok_and(|options| options.selection == name), "{name}");
+        }
+    }
 }

@@ -46,6 +46,9 @@ const ANSWERS: [(&str, &str); 3] = [
     ("hello_p3", "Hello from Shoal on WASI 0.3! You asked for /\n"),
 ];
 
+/// Title of the subject that all others are compared to.
+const WASMTIME_TITLE: &str = "`hello` on `wasmtime serve`, its defaults";
+
 /// Title suffix for apps on the older program.
 const OLD: &str = ", older program";
 
@@ -59,55 +62,67 @@ struct Subject {
     runs: Vec<Run>,
 }
 
-/// Measures `bench`, and `old` in the same rounds if it is given.
+/// Measures `bench`, and `old` in the same rounds if it is given. Each round starts all servers anew: the same program can be half as fast after a
+/// restart.
 pub fn measure(bench: &Bench, old: Option<&Bench>, rounds: usize, seconds: u64) -> Result<Section> {
     let wasmtime_binary = find_wasmtime()?;
+    let background = BackgroundLoad::start()?;
+    let mut subjects = measure_round(bench, old, &wasmtime_binary, seconds)?;
+    for _ in 1..rounds {
+        for (subject, again) in subjects.iter_mut().zip(measure_round(bench, old, &wasmtime_binary, seconds)?) {
+            subject.runs.extend(again.runs);
+        }
+    }
+    let mut section = Section::new(
+        "CPU per request",
+        &format!(
+            "User and system time of all processes, divided by the number of requests. A fresh sandbox per request unless reused. Plain hyper sends \
+             the same response as the guest. {CONNECTIONS} keep-alive connections, wrk with one thread on the same machine; medians of {rounds} \
+             alternating starts; {}",
+            background.finish()?
+        ),
+        &["what", "CPU µs per request", "× `wasmtime serve` 48.0.2", "× plain hyper", "× older program", "requests/s", "p99 ms"],
+    );
+    let cpu_of = |title: &str| subjects.iter().find(|subject| subject.title == title).map(Subject::cpu_micros);
+    for subject in &subjects {
+        section.row(subject.row([WASMTIME_TITLE, &plain_title(subject.guest), &format!("{}{OLD}", subject.title)].map(cpu_of)));
+    }
+    Ok(section)
+}
+
+fn plain_title(guest: &str) -> String {
+    format!("plain hyper with the answer of `{guest}`")
+}
+
+/// Starts all servers, and measures each subject once after a warm-up.
+fn measure_round(bench: &Bench, old: Option<&Bench>, wasmtime_binary: &Path, seconds: u64) -> Result<Vec<Subject>> {
     let server = bench.start()?;
     let mut apps = deploy(bench, &server, "")?;
     let old = old.map(|old| Ok::<_, anyhow::Error>((old, old.start()?))).transpose()?;
     if let Some((old, server)) = &old {
         apps.extend(deploy(old, server, OLD)?);
     }
-    let wasmtime = |guest: &str, flags: &[&str]| Baseline::wasmtime(&wasmtime_binary, &bench.guests.join(format!("{guest}.wasm")), flags);
+    let wasmtime = |guest: &str, flags: &[&str]| Baseline::wasmtime(wasmtime_binary, &bench.guests.join(format!("{guest}.wasm")), flags);
     let wasmtime_servers = [wasmtime("hello", &[])?, wasmtime("hello", &REUSE)?, wasmtime("lean", &REUSE)?];
-    let mut on_wasmtime = [
-        wasmtime_servers[0].subject("hello", "`hello` on `wasmtime serve`, its defaults"),
+    let on_wasmtime = [
+        wasmtime_servers[0].subject("hello", WASMTIME_TITLE),
         wasmtime_servers[1].subject("hello", "`hello` on `wasmtime serve`, each sandbox for 1,000 requests"),
         wasmtime_servers[2].subject("lean", "`lean` on `wasmtime serve`, each sandbox for 1,000 requests"),
     ];
     let binary = bench.shoal.with_file_name("plain-hyper");
     let plain_servers = ANSWERS.map(|(guest, body)| Ok::<_, anyhow::Error>((guest, Baseline::plain(&binary, body)?)));
     let plain_servers = plain_servers.into_iter().collect::<Result<Vec<_>>>()?;
-    let plain_subject =
-        |(guest, baseline): &(&'static str, Baseline)| baseline.subject(guest, &format!("plain hyper with the answer of `{guest}`"));
-    let mut on_plain: Vec<Subject> = plain_servers.iter().map(plain_subject).collect();
+    let plain_subject = |(guest, baseline): &(&'static str, Baseline)| baseline.subject(guest, &plain_title(guest));
+    let on_plain: Vec<Subject> = plain_servers.iter().map(plain_subject).collect();
     for subject in apps.iter().chain(&on_plain) {
         subject.check_answer()?;
     }
-    let background = BackgroundLoad::start()?;
-    // The first round is a warm-up.
-    for round in 0..=rounds {
-        for subject in apps.iter_mut().chain(&mut on_wasmtime).chain(&mut on_plain) {
-            let run = load(subject.process, &subject.address, &subject.host, seconds)?;
-            subject.runs.extend((round > 0).then_some(run));
-        }
+    let mut subjects: Vec<Subject> = apps.into_iter().chain(on_wasmtime).chain(on_plain).collect();
+    for subject in &mut subjects {
+        load(subject.process, &subject.address, &subject.host, 1)?;
+        subject.runs.push(load(subject.process, &subject.address, &subject.host, seconds)?);
     }
-    let mut section = Section::new(
-        "CPU per request",
-        &format!(
-            "user + system time of all processes over the number of requests; a fresh sandbox per request unless reused; plain hyper says the same as the guest; \
-             keep-alive, {CONNECTIONS} connections, wrk with one thread on the same machine; medians of interleaved rounds; {}",
-            background.finish()?
-        ),
-        &["what", "CPU µs per request", "× `wasmtime serve` 48.0.2", "× plain hyper", "× older program", "requests/s", "p99 ms"],
-    );
-    let of_wasmtime = on_wasmtime[0].cpu_micros();
-    for subject in apps.iter().chain(&on_wasmtime).chain(&on_plain) {
-        let same = on_plain.iter().find(|plain| plain.guest == subject.guest).expect("every guest has an answer");
-        let older = apps.iter().find(|older| older.title.strip_suffix(OLD) == Some(&subject.title));
-        section.row(subject.row([Some(of_wasmtime), Some(same.cpu_micros()), older.map(Subject::cpu_micros)]));
-    }
-    Ok(section)
+    Ok(subjects)
 }
 
 /// Deploys all apps to `server`; `of` is appended to their titles.
