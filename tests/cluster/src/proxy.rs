@@ -5,12 +5,13 @@
 
 use std::{
     collections::BTreeSet,
-    fs, io,
+    fs,
+    io::{self, Write},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
-use rustix::process::Pid;
+use rustix::process::{Pid, geteuid};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{
@@ -48,6 +49,15 @@ struct Faults {
 }
 
 impl Network {
+    /// Whether directions can be blocked; prints `SKIPPED` if not. Servers hold keys, so only root sees which sockets they own.
+    pub fn can_partition() -> bool {
+        let is_root = geteuid().is_root();
+        if !is_root {
+            let _ = writeln!(io::stderr(), "SKIPPED: only root can partition the network between servers");
+        }
+        is_root
+    }
+
     /// Adds a proxy to the server that listens at `target` now or later. Returns the address that the server must advertise: the proxy identifies its
     /// processes by this flag.
     pub async fn add_proxy(&self, target: String) -> String {
@@ -147,6 +157,9 @@ impl Network {
     /// The node whose process owns the socket between these ports. None if no owner is found: the socket was closed, or `/proc` changed while it was
     /// read.
     fn node_of_socket(&self, ports: (u16, u16)) -> Option<usize> {
+        if !geteuid().is_root() {
+            return Some(UNKNOWN_NODE);
+        }
         let link = format!("socket:[{}]", inode_of(ports)?);
         let holds = |pid: Pid| {
             let Ok(files) = fs::read_dir(format!("/proc/{}/fd", pid.as_raw_nonzero())) else { return false };

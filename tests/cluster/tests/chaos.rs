@@ -8,7 +8,9 @@ use cluster_tests::{
     disk::Disk,
     eventually, guest,
     load::Load,
-    node, raw,
+    node,
+    proxy::Network,
+    raw,
     session::{Session, members},
 };
 use http::{Method, StatusCode};
@@ -137,6 +139,9 @@ async fn resumed_stale_leader_serves_no_stale_reads() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn loses_no_writes_during_network_partitions() {
+    if !Network::can_partition() {
+        return;
+    }
     let (cluster, network) = Cluster::behind_proxies(3).await;
     let clients = Clients::start(&workload(&cluster));
     clients.acknowledged(20).await;
@@ -166,6 +171,9 @@ async fn loses_no_writes_during_network_partitions() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn worker_switches_away_from_a_partitioned_server() {
+    if !Network::can_partition() {
+        return;
+    }
     let (mut cluster, network) = Cluster::behind_proxies(3).await;
     // The worker joins through the first server and prefers it.
     cluster.join_worker("node-d").await;

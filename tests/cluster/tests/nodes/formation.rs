@@ -270,6 +270,9 @@ enum Partition {
 
 /// Checks that three servers form one cluster while messages from `sender` to `receiver` are blocked for a while.
 async fn check_formation(sender: usize, receiver: usize, when: Partition) {
+    if !Network::can_partition() {
+        return;
+    }
     let (mut machines, network, proxies) = Machines::behind_proxies(3).await;
     let peers: Vec<String> = machines.machines.iter().map(|machine| machine.peer.clone()).collect();
     let apis: Vec<String> = machines.machines.iter().map(|machine| machine.api.clone()).collect();
