@@ -92,8 +92,8 @@ pub(crate) const HEAVY_CPU_NANOS: u64 = 2_000_000;
 /// copy.
 pub(crate) const CPU_NANOS_PER_BYTE: u64 = 32;
 
-/// A turn shorter than this ended because the guest waits: one that computes is interrupted after a whole tick at the
-/// earliest.
+/// A turn shorter than this counts as one that ended in waiting. A guest that computes runs for a whole tick, unless the
+/// long turn of another one interrupts both.
 pub(crate) const IO_TURN_NANOS: u64 = 500_000;
 
 /// I/O-bound guests of one program may use this fraction (1/16) of the processors inline. Others keep 94 %, and a large

@@ -5,7 +5,7 @@ use expect_test::expect;
 use model::id::Timestamp;
 use storage::{
     Storage,
-    command::{BucketSettings, Command, Condition, Operation, Write},
+    command::{BucketSettings, Command, Condition, Operation, TopicSettings, Write},
     queue::{NewMessage, Settlement},
     wire,
 };
@@ -37,6 +37,7 @@ fn commands() -> Vec<Command> {
     ];
     commands.extend(topic_commands());
     commands.extend([Command::DropBucket { bucket: 9 }, batch(160, (8, 1), small, vec![Write::set("a", "1")])]);
+    commands.push(Command::ConfigureTopic { topic: TopicSettings { id: 4, ..queue::ORDERS }, consumers: Default::default(), as_of: 6 });
     commands
 }
 
@@ -84,6 +85,7 @@ fn commands_keep_their_bytes() {
         0303
         0209
         00a008080808080808080808080808080808010100000901fbe803fb90010100016101310000
+        040400fc000010000006
     "#]]
     .assert_eq(&lines(commands().iter().map(|command| wire::encode(command).to_vec())));
 }
@@ -109,6 +111,7 @@ fn commands_keep_their_meaning_and_snapshots_their_bytes() {
         0b0101fb840301
         07020201fc40420f00fbf40100020000000000
         0802000000000101020162030a73746174757320343030
+        07040a00fc0000100006000000000000
         060309
         06090a
         0401010101010101010101010101010101010101000003000101000200020303
@@ -120,7 +123,7 @@ fn commands_keep_their_meaning_and_snapshots_their_bytes() {
         04070707070707070707070707070707070107010000020007010301
         04090909090909090909090909090909090a1001000105fb0b03fbf401
         0408080808080808080808080808080808011101000104
-        053edd8f978e4cd1bbd53734425624a70b0ae6ab79128d60011532def30b2ab03d
+        05c88658b63df4c7a86b54e3a699f2ece045df7c2bc4bcd1a90c55a4f6fff00c18
     "#]]
     .assert_eq(&lines(storage.records()));
 }
