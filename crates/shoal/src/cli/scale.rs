@@ -52,7 +52,9 @@ pub async fn run(args: ScaleArgs, session: &Session) -> Outcome {
         let object = client.scale(&app, &ScaleRequest { components, by: session.by() }).await?;
         session.terminal.hint(format!("{} {} ({})", object.app, apply::outcome_word(object.outcome), object.revision));
         for component in was_auto {
-            session.terminal.hint(format!("autoscaling of {app}/{component} is off; apply its manifest to switch it on again"));
+            session
+                .terminal
+                .hint(format!("autoscaling of {app}/{component} is off until you apply a manifest with   scale: {{min: N, max: N}}"));
         }
         scaled.push((object, names));
     }

@@ -27,4 +27,7 @@ async fn idle_component_answers_through_every_gateway() {
     }
     let explained = cluster.nodes[0].shoal(&["why", "hello"]).expect(0).out;
     assert!(explained.contains("idle"), "{explained}");
+    let scaled = cluster.nodes[0].shoal(&["scale", "hello/web=0"]).expect(0).err;
+    assert!(scaled.contains("is off until you apply a manifest with   scale:"), "{scaled}");
+    eventually("a stopped app", || async { cluster.nodes[0].shoal(&["get", "apps"]).out.contains("stopped").then_some(()) }).await;
 }

@@ -12,6 +12,7 @@ use api::{
 use model::{
     app::AppSpec,
     id::{AppId, RevisionNumber, Timestamp},
+    scale::Scale,
 };
 
 use crate::cli::output::table::Table;
@@ -49,6 +50,7 @@ impl TableShape {
 pub fn app_status(app: &AppView) -> &'static str {
     let status = &app.status;
     let complete = status.components.iter().all(|component| component.ready >= component.wanted);
+    let is_stopped = |component: &ComponentStatus| app.scale.get(&component.name) == Some(&Scale::Fixed { instances: 0 });
     match status.rollout.phase {
         _ if status.deleting => "deleting",
         RolloutPhase::Failed => "failed",
@@ -58,6 +60,7 @@ pub fn app_status(app: &AppView) -> &'static str {
         RolloutPhase::Done if complete && !status.components.is_empty() && status.components.iter().all(|component| component.idle) => {
             "idle"
         }
+        RolloutPhase::Done if !status.components.is_empty() && status.components.iter().all(is_stopped) => "stopped",
         RolloutPhase::Done if complete => "ready",
         RolloutPhase::Done => "degraded",
     }
