@@ -8,8 +8,10 @@ use api::{
     time::Time,
     v1::{LogLine, LogStream},
 };
+use bytes::Bytes;
 use gateway::{BackendService, DeliveryAttempt, Link, LinkService};
-use http::{HeaderMap, StatusCode, header};
+use http::{HeaderMap, Response, StatusCode, header};
+use http_body::Body;
 use http_body_util::{BodyExt, Full};
 use logs::LogStore;
 use model::{links::LINK_DOMAIN, queue::MessageTrigger};
@@ -90,7 +92,7 @@ pub async fn run<S: BackendService>(context: Arc<ConsumerContext<S>>, program: A
         if let Ok(Err(StoreError::NotFound(reason))) = &pulled
             && !std::mem::replace(&mut is_missing_topic_logged, true)
         {
-            consumer.log(format!("it gets no messages: {reason}; add that topic to its Queue"));
+            consumer.log(format!("it gets no messages: {reason}; add that topic to its Queue"), None);
         }
         let Ok(Ok(deliveries)) = pulled else {
             sleep(PULL_RETRY_PAUSE).await;
@@ -109,7 +111,7 @@ pub async fn run<S: BackendService>(context: Arc<ConsumerContext<S>>, program: A
 
 impl<S: BackendService> Consumer<S> {
     async fn handle(self: Arc<Self>, delivery: Delivery) {
-        let answer = self.deliver(&delivery).await;
+        let (answer, request_id) = self.deliver(&delivery).await;
         let settlement = delivery::settlement(&self.trigger, &delivery, &answer);
         // Room that no instance has must not be filled again at once.
         if answer == Answer::NotDelivered {
@@ -119,21 +121,31 @@ impl<S: BackendService> Consumer<S> {
         let line = self.log_text(delivery.id, &settlement);
         // A message that is not settled is delivered again.
         match self.subscription.change(Change::Settle { id: delivery.id, settlement }).await {
-            Ok(_) => line.into_iter().for_each(|text| self.log(text)),
+            Ok(_) => line.into_iter().for_each(|text| self.log(text, request_id.clone())),
             Err(_) => sleep(PULL_WAIT).await,
         }
         self.progress.send_modify(|progress| _ = progress.holding.remove(&delivery.id));
     }
 
-    async fn deliver(&self, delivery: &Delivery) -> Answer {
+    /// Also returns the id of the request.
+    async fn deliver(&self, delivery: &Delivery) -> (Answer, Option<String>) {
         let component = &self.program.component;
         let host = format!("{}.{LINK_DOMAIN}", component.component);
         let Ok(mut request) = delivery::request(&self.trigger, &host, delivery, &Time(delivery.message.at).to_string()) else {
-            return Answer::Response { status: StatusCode::BAD_REQUEST, retry_after: None, text: "no request can carry it".to_owned() };
+            return (
+                Answer::Response { status: StatusCode::BAD_REQUEST, retry_after: None, text: "no request can carry it".to_owned() },
+                None,
+            );
         };
         request.extensions_mut().insert(DeliveryAttempt(delivery.attempt));
         let request = request.map(|body| Full::new(body).map_err(|never| match never {}).boxed());
-        let (head, mut body) = self.context.gateway.call(Link { to: component.clone(), depth: 0 }, request).await.into_parts();
+        let response = self.context.gateway.call(Link { to: component.clone(), depth: 0 }, request).await;
+        let request_id = response.headers().get("x-request-id").and_then(|id| id.to_str().ok()).map(str::to_owned);
+        (self.read_answer(response).await, request_id)
+    }
+
+    async fn read_answer(&self, response: Response<impl Body<Data = Bytes> + Unpin>) -> Answer {
+        let (head, mut body) = response.into_parts();
         if is_cluster_failure(head.status, &head.headers) {
             return Answer::NotDelivered;
         }
@@ -166,7 +178,7 @@ impl<S: BackendService> Consumer<S> {
         Some(format!("message {id} of {from}/{topic} failed at attempt {attempt} ({reason}) and {fate}"))
     }
 
-    fn log(&self, text: String) {
+    fn log(&self, text: String, request_id: Option<String>) {
         let AssignedProgram { component, revision, .. } = &*self.program;
         let line = LogLine {
             at: Time(now()),
@@ -174,7 +186,7 @@ impl<S: BackendService> Consumer<S> {
             revision: *revision,
             node: String::new(),
             stream: LogStream::Host,
-            request_id: None,
+            request_id,
             text,
         };
         self.context.logs.push_line(line);
