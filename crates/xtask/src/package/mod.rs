@@ -15,7 +15,7 @@ use anyhow::{Context, Result, bail};
 use crate::process;
 
 const USAGE: &str = "usage: cargo xtask package [--binary FILE]
-  builds the program (an hour and a half on two cores) and packs it with its service, completions and an installer
+  builds the program (an hour and a half on two cores) and packs it with its service, completions, manual and an installer
   --binary   pack this program instead of building one";
 
 /// Files of the archive besides the program and its completions, as paths in the repository.
@@ -30,6 +30,9 @@ const FILES: [&str; 9] = [
     "deploy/docker/Dockerfile",
     "LICENSE",
 ];
+
+/// The manual, at the same paths as in the repository, so that its links work.
+const MANUAL: [&str; 2] = ["docs", "deploy/systemd"];
 
 /// Builds the archive and prints its path.
 ///
@@ -69,6 +72,7 @@ fn stage(root: &Path, binary: &Path, directory: &Path) -> Result<()> {
     for file in FILES.map(Path::new) {
         copy(&root.join(file), Path::new(file.file_name().unwrap_or_default()))?;
     }
+    process::run(Command::new("cp").args(["--recursive", "--parents"]).args(MANUAL).arg(directory).current_dir(root))?;
     for shell in ["bash", "zsh", "fish"] {
         let text = process::output(Command::new(binary).args(["--quiet", "completions", shell]))?;
         fs::write(directory.join(format!("completions/shoal.{shell}")), text)?;
@@ -117,6 +121,7 @@ mod tests {
         fs::write(&binary, PROGRAM).unwrap();
         fs::set_permissions(&binary, fs::Permissions::from_mode(0o755)).unwrap();
         stage(&process::root(), &binary, &staged).unwrap();
+        assert!(["docs/operate/forming.md", "deploy/systemd/README.md"].iter().all(|page| staged.join(page).is_file()));
         process::run(Command::new(staged.join("install.sh")).env("DESTDIR", &system)).unwrap();
         let installed = files_below(&system);
         assert_eq!(installed.len(), 7, "{installed:?}");
