@@ -80,6 +80,14 @@ impl Cluster {
         cluster
     }
 
+    /// Stops all nodes. Unlike after a drop, the processor time of their children then counts as that of this program.
+    pub async fn stop(mut self) {
+        self.nodes.iter().for_each(Node::terminate);
+        for node in &mut self.nodes {
+            node.wait_for_exit().await;
+        }
+    }
+
     /// Starts the first server.
     pub async fn bootstrap() -> Self {
         Self::bootstrap_with(temporary_directory(), &[]).await

@@ -21,9 +21,7 @@ pub async fn measure(rounds: u32) -> Table {
         }
         spans.push(start.elapsed().as_secs_f64());
         eprintln!("round {}: {:.2} s", round + 1, spans.last().copied().unwrap_or_default());
-        for node in cluster.nodes {
-            node.stop().await;
-        }
+        cluster.stop().await;
     }
     Table {
         title: "Three empty directories to a quorum that answers",
@@ -46,9 +44,7 @@ pub async fn idle(settle: Duration) -> Table {
         vec![role.to_owned(), format!("{:.1}", anonymous_mebibytes(node))]
     };
     let rows = cluster.nodes.iter().enumerate().map(row).collect();
-    for node in cluster.nodes {
-        node.stop().await;
-    }
+    cluster.stop().await;
     Table {
         title: "Idle control planes",
         how: format!("three servers without apps that nobody has asked for {} s; RssAnon of each control plane", settle.as_secs()),

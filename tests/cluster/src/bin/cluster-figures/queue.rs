@@ -63,6 +63,7 @@ pub async fn throughput(span: Duration) -> Table {
     let mut spans = publish(&cluster, span).await;
     queue::until_messages(node, "orders", 0).await;
     rows.push(row("published and settled by `hello`", spans.len(), start.elapsed(), &mut spans));
+    cluster.stop().await;
     Table {
         title: "Messages through a Queue",
         how: format!(

@@ -123,7 +123,7 @@ pub async fn throughput(span: Duration) -> Table {
     let cluster = cluster_with_store().await;
     let processes: Vec<Pid> = cluster.nodes.iter().filter_map(|node| node.child("control-plane")).collect();
     let mut rows = throughput_rows("Store", &cluster.apis(), shoal_client, &processes, span).await;
-    drop(cluster);
+    cluster.stop().await;
     let etcd = Etcd::start().await;
     rows.extend(throughput_rows("etcd", &etcd.addresses, etcd_client, &etcd.processes(), span).await);
     Table {
@@ -173,6 +173,7 @@ pub async fn apply_beside_writes(span: Duration) -> Table {
             (term() - before).to_string(),
         ]);
     }
+    cluster.stop().await;
     Table {
         title: "`apply` while a Store is written to",
         how: format!(
@@ -225,7 +226,7 @@ pub async fn killed_leaders(kills: u32) -> Table {
             lost += u32::from(!shoal_client(address).call(&key, false).await);
         }
     }
-    drop(cluster);
+    cluster.stop().await;
     let mut rows = vec![row("Store", std::mem::take(&mut gaps), lost.to_string())];
     let mut etcd = Etcd::start().await;
     for round in 0..kills {

@@ -69,9 +69,7 @@ pub async fn measure(span: Duration) -> Table {
             figures.failed.to_string(),
         ]);
     }
-    for node in cluster.nodes {
-        node.stop().await;
-    }
+    cluster.stop().await;
     Table {
         title: "Small writes to a cluster",
         how: format!(
