@@ -80,6 +80,13 @@ pub const LOCAL_FIRST_PER_PROCESSOR: u32 = 4;
 /// time of one request.
 pub const REFUSED_BACKOFF: Duration = Duration::from_millis(50);
 
+/// Length of the queue of a revision that has a route, but whose settings have not arrived yet: routes and endpoints come
+/// in two streams, in either order. The default of `queue.length`.
+pub const UNLISTED_QUEUE_LENGTH: u32 = 1024;
+
+/// How long a request waits in that queue. The default of `queue.wait`.
+pub const UNLISTED_QUEUE_WAIT: Duration = Duration::from_secs(5);
+
 /// Consecutive failures until a node is ejected; the default of Envoy.
 pub const EJECTION_FAILURES: u32 = 5;
 

@@ -18,7 +18,10 @@ use model::{
     path,
 };
 
-use crate::{host, limits::LINK_TIMEOUT};
+use crate::{
+    host,
+    limits::{LINK_TIMEOUT, UNLISTED_QUEUE_LENGTH, UNLISTED_QUEUE_WAIT},
+};
 
 /// One route of a component. Host in lower case, path starting with `/`, as the model produces them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -345,7 +348,7 @@ impl TableBuilder {
     }
 
     /// Adds a route. A component without [`Instances`] is served by other nodes, with the queue settings of
-    /// [`crate::RemoteEndpoints`]; without those its requests are answered 503.
+    /// [`crate::RemoteEndpoints`]; until those arrive its requests wait in a queue of the default size.
     ///
     /// Fails when host, path, method or header cannot occur in a request; the table then stays unchanged.
     pub fn route(&mut self, mut rule: RouteRule) -> Result<(), TableError> {
@@ -417,8 +420,8 @@ impl TableBuilder {
         let instances = &mut self.table.instances;
         *self.targets.entry((component.clone(), revision)).or_insert_with(|| {
             let component = component.clone();
-            let queue_wait = Duration::ZERO;
-            instances.push(Instances { component, revision, queue_length: 0, queue_wait, endpoints: Vec::new() });
+            let (queue_length, queue_wait) = (UNLISTED_QUEUE_LENGTH, UNLISTED_QUEUE_WAIT);
+            instances.push(Instances { component, revision, queue_length, queue_wait, endpoints: Vec::new() });
             instances.len() - 1
         })
     }

@@ -172,3 +172,16 @@ async fn queues_requests_of_an_unlisted_revision_until_the_next_table() {
     handle.publish(table(2, Some(1)));
     assert!(answer(early).await.ends_with("hello"));
 }
+
+/// Goal: no request fails in a rollout when the routes change before the control plane lists the new revision.
+#[tokio::test]
+async fn queues_requests_of_a_revision_that_is_not_listed_yet() {
+    let handle = start();
+    handle.set_remote_endpoints(listed(1, 9));
+    handle.publish(table(2, None));
+    let early = send_request(&handle);
+    wait_for_queued(&handle, 1).await;
+    handle.set_remote_endpoints(listed(2, 9));
+    handle.publish(table(2, Some(1)));
+    assert!(answer(early).await.ends_with("hello"));
+}

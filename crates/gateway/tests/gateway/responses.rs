@@ -19,6 +19,13 @@ async fn each_refusal_has_its_own_status_and_code() {
     builder.route(only).expect("a valid route");
     let mut absent = rule("hello/absent", 1);
     absent.host = "absent.localhost".to_owned();
+    builder.instances(gateway::Instances {
+        component: absent.component.clone(),
+        revision: absent.revision,
+        queue_length: 0,
+        queue_wait: crate::support::DEADLINE,
+        endpoints: Vec::new(),
+    });
     builder.route(absent).expect("a valid route");
     let bench = Bench::with(BenchOptions { table: builder.build(), ..BenchOptions::default() });
 
