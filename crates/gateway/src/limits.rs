@@ -87,6 +87,9 @@ pub const UNLISTED_QUEUE_LENGTH: u32 = 1024;
 /// How long a request waits in that queue. The default of `queue.wait`.
 pub const UNLISTED_QUEUE_WAIT: Duration = Duration::from_secs(5);
 
+/// Hosts that the 404 for `localhost` names: as many as are read in one line.
+pub const LOCAL_HOSTS_NAMED_MAX: usize = 10;
+
 /// Consecutive failures until a node is ejected; the default of Envoy.
 pub const EJECTION_FAILURES: u32 = 5;
 

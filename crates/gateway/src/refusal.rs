@@ -25,6 +25,9 @@ pub(crate) enum Refusal {
     Connect,
     #[error("no route for this host and path")]
     NoRoute,
+    /// As `NoRoute`, for a client on this machine that asked for `localhost`: the hosts under it that have routes.
+    #[error("no route for this host and path; on this port there are: {}", .0.join(", "))]
+    NoLocalRoute(Vec<String>),
     #[error("the method is not allowed here")]
     MethodNotAllowed(Vec<Method>),
     #[error("protocol upgrades (WebSocket) are not supported")]
@@ -141,7 +144,7 @@ impl Refusal {
     /// `E05xx`, or `E03xx` when the node has no capacity; `shoal explain` has a page for each.
     pub(crate) fn code(&self) -> &'static str {
         match self {
-            Self::NoRoute => "E0501",
+            Self::NoRoute | Self::NoLocalRoute(_) => "E0501",
             Self::MethodNotAllowed(_) | Self::Connect => "E0502",
             Self::NoEndpoint { .. } | Self::ScaledTo0 => "E0503",
             Self::QueueFull | Self::QueueWait { .. } => "E0504",
@@ -180,7 +183,7 @@ impl Refusal {
             Self::TooManyHeaders | Self::HeadTooLarge => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
             Self::HeadTimeout | Self::BodyIdle { .. } => StatusCode::REQUEST_TIMEOUT,
             Self::Connect | Self::MethodNotAllowed(_) => StatusCode::METHOD_NOT_ALLOWED,
-            Self::NoRoute => StatusCode::NOT_FOUND,
+            Self::NoRoute | Self::NoLocalRoute(_) => StatusCode::NOT_FOUND,
             // Keeps method and body, which 301 does not.
             Self::HttpsOnly { .. } => StatusCode::PERMANENT_REDIRECT,
             Self::Upgrade => StatusCode::NOT_IMPLEMENTED,

@@ -15,6 +15,7 @@ use tower::Service;
 use crate::{
     exchange::Exchange,
     forwarded_headers,
+    limits::LOCAL_HOSTS_NAMED_MAX,
     live_table::{Backend, LiveTable},
     normalize,
     refusal::{BadRequest, Refusal},
@@ -44,6 +45,7 @@ where
         let found = find_route(&exchange.connection.gateway.publisher.live(), &address, &request);
         let (route, backend) = match found {
             Ok(found) => found,
+            Err(Refusal::NoRoute) => return Either::Left(ready(Err(no_route(&address, &exchange)))),
             Err(refusal) => return Either::Left(ready(Err(refusal))),
         };
         let _ = exchange.component.set(backend.component.clone());
@@ -68,6 +70,18 @@ pub(crate) fn find_route<B>(live: &LiveTable, address: &HostAndPath, request: &R
         RouteMatch::MethodNotAllowed(methods) => Err(Refusal::MethodNotAllowed(methods)),
         RouteMatch::NotFound => Err(Refusal::NoRoute),
     }
+}
+
+/// Someone who opens `localhost` on this machine learns the names under it. Nobody else learns any host.
+fn no_route(address: &HostAndPath, exchange: &Exchange) -> Refusal {
+    let is_local = exchange.client.is_loopback() && ["localhost", "127.0.0.1", "[::1]"].contains(&&*address.host);
+    if !is_local {
+        return Refusal::NoRoute;
+    }
+    let live = exchange.connection.gateway.publisher.live();
+    let hosts = live.table.host_patterns().into_iter().filter(|host| host.ends_with(".localhost"));
+    let hosts: Vec<String> = hosts.take(LOCAL_HOSTS_NAMED_MAX).map(str::to_owned).collect();
+    if hosts.is_empty() { Refusal::NoRoute } else { Refusal::NoLocalRoute(hosts) }
 }
 
 /// Refuses a plain HTTP `request` with a redirect when `route` requires HTTPS. A node without TLS serves it, because it

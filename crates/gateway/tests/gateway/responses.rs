@@ -42,6 +42,11 @@ async fn each_refusal_has_its_own_status_and_code() {
     };
     let other = "GET /x HTTP/1.1\r\nHost: other.localhost\r\n\r\n".to_owned();
     check(other, "404 E0501", "destination_not_found", "E0501: no route for this host and path").await;
+    let local = |host: &str| format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n");
+    for host in ["localhost:8080", "127.0.0.1", "[::1]:8080"] {
+        let named = "E0501: no route for this host and path; on this port there are: absent.localhost, hello.localhost";
+        check(local(host), "404 E0501", "destination_not_found", named).await;
+    }
     let delete = "DELETE / HTTP/1.1\r\nHost: hello.localhost\r\n\r\n".to_owned();
     let reply = check(delete, "405 E0502", "http_request_error", "E0502: the method is not allowed here").await;
     assert_eq!(reply.header("allow"), Some("GET, HEAD, POST"));
