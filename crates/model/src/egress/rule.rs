@@ -164,10 +164,17 @@ impl FromStr for EgressRule {
         let port = match (port, scheme.default_port()) {
             (Some(port), _) => port_of(port).ok_or_else(|| wrong("a port is 1 to 65535".into()))?,
             (None, Some(port)) => port,
-            (None, None) => return Err(wrong(format!("write the port: {}:5432", clip(text)))),
+            (None, None) => return Err(wrong(format!("write the port: {}:{}", clip(text), likely_port(host)))),
         };
         Ok(Self { scheme, target: target(host).map_err(wrong)?, port })
     }
+}
+
+/// The usual port of the server that `host` seems to be.
+fn likely_port(host: &str) -> u16 {
+    const PORTS: [(&str, u16); 6] = [("redis", 6379), ("valkey", 6379), ("mysql", 3306), ("maria", 3306), ("mongo", 27017), ("nats", 4222)];
+    let host = host.to_ascii_lowercase();
+    PORTS.iter().find(|(name, _)| host.contains(name)).map_or(5432, |(_, port)| *port)
 }
 
 /// How to write a destination that has no scheme.

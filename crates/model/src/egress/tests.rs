@@ -81,6 +81,7 @@ fn invalid_egress_rule_error_shows_syntax() {
         "https://ä.example",
         "https://[fe80::1%eth0]",
         "tcp://db.example",
+        "tcp://redis",
         "*",
         "*.example",
         "localhost:3000",
@@ -125,6 +126,7 @@ fn invalid_egress_rule_error_shows_syntax() {
         `https://ä.example` is not a destination: a host has letters, digits, `-` and dots; international names as xn--…
         `https://[fe80::1%eth0]` is not a destination: a host has letters, digits, `-` and dots; international names as xn--…
         `tcp://db.example` is not a destination: write the port: tcp://db.example:5432
+        `tcp://redis` is not a destination: write the port: tcp://redis:6379
         `*` is not a destination: write a host like https://api.example, https://*.example for every host below it, or https://0.0.0.0/0 for every IPv4 address
         `*.example` is not a destination: write https://*.example
         `localhost:3000` is not a destination: write http://127.0.0.1:3000 or http://[::1]:3000
