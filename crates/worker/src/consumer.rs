@@ -118,7 +118,7 @@ impl<S: BackendService> Consumer<S> {
             sleep(PULL_RETRY_PAUSE).await;
         }
         self.progress.send_modify(|progress| progress.in_flight -= 1);
-        let line = self.log_text(delivery.id, &settlement);
+        let line = self.log_text(delivery.id, &answer, &settlement);
         // A message that is not settled is delivered again.
         match self.subscription.change(Change::Settle { id: delivery.id, settlement }).await {
             Ok(_) => line.into_iter().for_each(|text| self.log(text, request_id.clone())),
@@ -168,14 +168,18 @@ impl<S: BackendService> Consumer<S> {
         }
     }
 
-    fn log_text(&self, id: u64, settlement: &Settlement) -> Option<String> {
-        let Settlement::Fail { attempt, reason } = settlement else { return None };
+    /// The log line for a failed attempt.
+    fn log_text(&self, id: u64, answer: &Answer, settlement: &Settlement) -> Option<String> {
         let MessageTrigger { from, topic, dead_letter, .. } = &self.trigger;
-        let fate = match dead_letter {
-            Some(dead) => format!("goes to {from}/{dead}"),
-            None => "is dropped; `deadLetter` in `triggers.messages` would keep it".to_owned(),
+        let (attempt, fate) = match (settlement, dead_letter) {
+            (Settlement::Done, _) => return None,
+            (Settlement::Retry { attempt, delay_ms }, _) => (attempt, format!("comes again in {:.1} s", *delay_ms as f64 / 1_000.0)),
+            (Settlement::Fail { attempt, .. }, Some(dead)) => (attempt, format!("goes to {from}/{dead}")),
+            (Settlement::Fail { attempt, .. }, None) => {
+                (attempt, "is dropped; `deadLetter` in `triggers.messages` would keep it".to_owned())
+            }
         };
-        Some(format!("message {id} of {from}/{topic} failed at attempt {attempt} ({reason}) and {fate}"))
+        Some(format!("message {id} of {from}/{topic} failed at attempt {attempt} ({}) and {fate}", answer.failure()?))
     }
 
     fn log(&self, text: String, request_id: Option<String>) {

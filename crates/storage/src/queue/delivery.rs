@@ -23,6 +23,22 @@ pub enum Answer {
     NotDelivered,
 }
 
+impl Answer {
+    /// Why the attempt failed, in one line; none after success, or if there was no attempt.
+    pub fn failure(&self) -> Option<String> {
+        let (status, text) = match self {
+            Self::Response { status, text, .. } if !status.is_success() => (status, text),
+            Self::Interrupted => return Some("the response was interrupted".to_owned()),
+            Self::Response { .. } | Self::NotDelivered => return None,
+        };
+        let words: Vec<&str> =
+            text.split(|letter: char| letter.is_whitespace() || letter.is_control()).filter(|word| !word.is_empty()).collect();
+        let mut reason = format!("status {}{}{}", status.as_u16(), if words.is_empty() { "" } else { ": " }, words.join(" "));
+        reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
+        Some(reason)
+    }
+}
+
 /// The `POST` in the binary mode of CloudEvents 1.0. `time` is when the message was published, in the form of RFC 3339.
 ///
 /// # Errors
@@ -51,27 +67,20 @@ pub fn request(trigger: &MessageTrigger, host: &str, delivery: &Delivery, time: 
 /// What happens to `delivery` after `answer`.
 pub fn settlement(trigger: &MessageTrigger, delivery: &Delivery, answer: &Answer) -> Settlement {
     let attempt = delivery.attempt;
-    let (is_transient, retry_after, reason) = match answer {
+    let (is_transient, retry_after) = match answer {
         Answer::Response { status, .. } if status.is_success() => return Settlement::Done,
         // The message is not at fault, so it keeps its attempts.
         Answer::NotDelivered => return Settlement::Retry { attempt: attempt.saturating_sub(1), delay_ms: backoff_ms(delivery.id, 1) },
-        Answer::Interrupted => (true, None, "the response was interrupted".to_owned()),
-        Answer::Response { status, retry_after, text } => {
-            let is_transient = status.is_server_error() || [408, 425, 429].contains(&status.as_u16());
-            let words: Vec<&str> =
-                text.split(|letter: char| letter.is_whitespace() || letter.is_control()).filter(|word| !word.is_empty()).collect();
-            (
-                is_transient,
-                *retry_after,
-                format!("status {}{}{}", status.as_u16(), if words.is_empty() { "" } else { ": " }, words.join(" ")),
-            )
+        Answer::Interrupted => (true, None),
+        Answer::Response { status, retry_after, .. } => {
+            (status.is_server_error() || [408, 425, 429].contains(&status.as_u16()), *retry_after)
         }
     };
     if is_transient && attempt <= trigger.retries {
         let asked = retry_after.map(|pause| pause.min(RETRY_AFTER_MAX).as_millis() as u64);
         return Settlement::Retry { attempt, delay_ms: asked.unwrap_or_else(|| backoff_ms(delivery.id, attempt)) };
     }
-    Settlement::Fail { attempt, reason: reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].to_owned() }
+    Settlement::Fail { attempt, reason: answer.failure().unwrap_or_default() }
 }
 
 /// One second, doubled with each attempt, ± 20 % by the id: messages that failed together come back apart.

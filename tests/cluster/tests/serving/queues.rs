@@ -40,9 +40,12 @@ async fn a_message_is_delivered_retried_and_dead_lettered() {
         assert_eq!(server.shoal(&["store", "get", "data/notes", name]).expect(0).out, "1");
     }
     until_logged(server, "once: attempt 1 of /queues/shop/orders 1 order.placed text/plain").await;
+    until_logged(server, "message 3 of shop/orders failed at attempt 1 (status 500: cannot handle broken) and comes again in ").await;
     until_logged(server, "message 3 of shop/orders failed at attempt 2 (status 500: cannot handle broken) and goes to shop/dead").await;
     let lines = server.shoal(&["logs", "orders", "-o", "json"]).expect(0).out;
-    let failure: Value = serde_json::from_str(lines.lines().find(|line| line.contains("message 3 of")).expect("a line")).expect("JSON");
+    let failure: Value =
+        serde_json::from_str(lines.lines().find(|line| line.contains("message 3 of shop/orders failed at attempt 2")).expect("a line"))
+            .expect("JSON");
     let of_request = server.shoal(&["logs", "orders", "--request", failure["requestId"].as_str().expect("an id")]).expect(0).out;
     assert!(of_request.contains("broken: attempt 2") && of_request.contains("goes to shop/dead"), "{of_request}");
     let peeked = server.shoal(&["queue", "peek", "shop/dead"]).expect(0).out;
