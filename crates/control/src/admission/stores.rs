@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use model::{
-    app::Component,
+    app::{App, Component},
     id::{AppId, ComponentId, Name, ObjectId},
     manifest::{Document, near},
     problem::Problem,
@@ -107,21 +107,20 @@ pub fn put_queue(queue: &Queue) -> PutQueue {
 
 /// The Stores and Queues of `request`: the index of the document, the object, and its parts with their `maxBytes`.
 fn requested(request: &ValidatedRequest) -> impl Iterator<Item = (usize, DataKind, ObjectId, BTreeMap<Name, Bytes>)> {
-    request.values.iter().filter_map(|(number, document)| match document {
-        Document::Store(store) => Some((
-            *number,
-            DataKind::Store,
-            store.id(),
-            store.spec.buckets.iter().map(|(name, one)| (name.clone(), one.max_bytes)).collect(),
-        )),
-        Document::Queue(queue) => Some((
-            *number,
-            DataKind::Queue,
-            queue.id(),
-            queue.spec.topics.iter().map(|(name, one)| (name.clone(), one.max_bytes)).collect(),
-        )),
+    request.values.iter().filter_map(|(number, document)| declared(document).map(|(kind, id, parts)| (*number, kind, id, parts)))
+}
+
+/// The Store or Queue that `document` is, and its parts with their `maxBytes`.
+fn declared(document: &Document) -> Option<(DataKind, ObjectId, BTreeMap<Name, Bytes>)> {
+    match document {
+        Document::Store(store) => {
+            Some((DataKind::Store, store.id(), store.spec.buckets.iter().map(|(name, one)| (name.clone(), one.max_bytes)).collect()))
+        }
+        Document::Queue(queue) => {
+            Some((DataKind::Queue, queue.id(), queue.spec.topics.iter().map(|(name, one)| (name.clone(), one.max_bytes)).collect()))
+        }
         _ => None,
-    })
+    }
 }
 
 /// What `component` uses, each with the fields that name the object and the part.
@@ -178,6 +177,32 @@ pub fn unresolved_links(state: &State, request: &ValidatedRequest) -> Vec<(usize
                     problem.at(format!("spec.components.{name}.{field}")).label(format!("no such {missing}")).help(help),
                 ));
             }
+        }
+    }
+    problems
+}
+
+/// For a check without a server: the links and triggers of `app` to a part that an object among `documents` lacks, or to a name close to
+/// that of such an object. Any other name may exist in the cluster.
+pub fn mistyped_links<'a>(app: &App, documents: impl Iterator<Item = &'a Document>) -> Vec<Problem> {
+    let objects: Vec<_> = documents.filter_map(declared).filter(|(_, id, _)| id.namespace == app.metadata.namespace).collect();
+    let mut problems = Vec::new();
+    for (name, component) in &app.spec.components {
+        for (part, _) in used_parts(component, &app.metadata.namespace) {
+            let of_kind = || objects.iter().filter(|(kind, ..)| *kind == part.kind);
+            let [kind, ..] = part.kind.words();
+            let help = match of_kind().find(|(_, id, _)| *id == part.object) {
+                Some((.., parts)) if parts.contains_key(&part.name) => continue,
+                Some((.., parts)) => {
+                    format!("the {kind} `{}` has: {}", part.object.name, parts.keys().map(Name::as_str).collect::<Vec<_>>().join(", "))
+                }
+                None => match near(part.object.name.as_str(), of_kind().map(|(_, id, _)| id.name.as_str())) {
+                    Some(near) => format!("did you mean the {kind} `{near}`? Otherwise `{}` must exist in the cluster", part.object.name),
+                    None => continue,
+                },
+            };
+            problems
+                .push(Problem::new("E0402", format!("component `{name}` uses the {part}, which these files do not declare")).help(help));
         }
     }
     problems

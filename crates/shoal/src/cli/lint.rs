@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use control::admission::stores::mistyped_links;
 use model::manifest;
 
 use super::{
@@ -32,7 +33,8 @@ pub fn run(args: &LintArgs, session: &Session) -> Outcome {
     let apps = format!("{apps}{objects}");
     let mut warnings = documents.plaintext_secrets();
     for app in documents.apps.iter().map(|loaded| &loaded.app) {
-        warnings.extend(manifest::warnings(app, &[]).into_iter().map(|warning| (app.id(), warning)));
+        let mistyped = mistyped_links(app, documents.objects.iter().map(|object| &object.document));
+        warnings.extend(manifest::warnings(app, &[]).into_iter().chain(mistyped).map(|warning| (app.id(), warning)));
     }
     for (object, warning) in &warnings {
         session.terminal.hint(plan_text::warning(object, warning, session.terminal.err_color));

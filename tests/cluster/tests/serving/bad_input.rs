@@ -266,3 +266,24 @@ impl Drop for Unmount {
         let _ = Command::new("umount").arg("--lazy").arg(&self.0).status();
     }
 }
+
+#[test]
+fn lint_warns_about_mistyped_queues_and_topics() {
+    let directory = tempfile::tempdir().unwrap();
+    fs::copy(guest("hello"), directory.path().join("hello.wasm")).unwrap();
+    let lint = |trigger: &str| {
+        let manifest = format!(
+            "apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: shop}}\n\
+             spec: {{components: {{mailer: {{source: ./hello.wasm, triggers: {{messages: {trigger}}}}}}}}}\n---\n\
+             apiVersion: shoal.dev/v1\nkind: Queue\nmetadata: {{name: orders}}\nspec: {{topics: {{placed: {{}}}}}}\n"
+        );
+        let file = directory.path().join("app.yaml");
+        fs::write(&file, manifest).unwrap();
+        CommandOutput::from(Command::new(cluster_tests::binary()).args(["lint", "-f"]).arg(&file).output().unwrap()).expect(0)
+    };
+    assert!(lint("{from: ordrs, topic: placed}").err.contains("did you mean the Queue `orders`?"));
+    assert!(lint("{from: orders, topic: paid}").err.contains("the Queue `orders` has: placed"));
+    for trigger in ["{from: orders, topic: placed}", "{from: elsewhere, topic: paid}"] {
+        assert!(lint(trigger).out.contains("nothing wrong"), "{trigger}");
+    }
+}
