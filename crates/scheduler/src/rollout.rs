@@ -38,6 +38,9 @@ use crate::{
 
 type Pending = BTreeMap<InstanceId, PendingReason>;
 
+/// Ends the reason for stopping an instance that others have replaced.
+pub const REPLACED: &str = ", and other instances replaced it";
+
 /// Returns the steps for `app` in the order to apply them. Any prefix is a valid plan.
 pub fn plan_app(state: &State, observed: &ObservedState, now: Timestamp, app: &AppRecord, capacity: &mut FreeCapacity) -> Vec<PlanStep> {
     let mut planner = AppPlanner::new(state, observed, now, app);

@@ -88,6 +88,7 @@ impl ServerContext {
             state,
             observed,
             reports,
+            quiet: self.loads.reports.known_quiet(now),
             now,
             apps: self.apps.clone(),
             gateway_port: self.settings.gateway_port,

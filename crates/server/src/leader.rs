@@ -107,6 +107,7 @@ impl QuietNodes {
         let quiet = inputs.loads.reports.quiet_nodes(self.listening_since, now);
         let has_news = quiet != self.quiet;
         self.quiet = quiet;
+        inputs.loads.reports.set_known_quiet(self.in_state(&inputs.replica.state(), &BTreeSet::new()).0, now);
         has_news
     }
 

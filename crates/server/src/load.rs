@@ -5,7 +5,10 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use api::{load::LoadReport, peer::LOADS_PATH};
+use api::{
+    load::LoadReport,
+    peer::{LOADS_PATH, QUIET_NODES_HEADER},
+};
 use axum::{body::Body, http::Request};
 use consensus::Leadership;
 use control::views::load::LoadReports;
@@ -74,8 +77,12 @@ impl LoadForwarder {
         let body = serde_json::to_vec(reports).expect("load reports have string keys only");
         let request = Request::post(LOADS_PATH).header("content-type", "application/json").body(Body::from(body));
         let request = request.expect("a constant path is one");
-        if let Err(error) = self.peers.request(leader, Lane::Calls, request, LOADS_SENT_MAX).await {
-            tracing::debug!(node.id = leader, error = %chain(&error), "cannot send load reports to the leader");
+        match self.peers.request(leader, Lane::Calls, request, LOADS_SENT_MAX).await {
+            Ok(response) => {
+                let quiet = response.headers().get(QUIET_NODES_HEADER).and_then(|ids| ids.to_str().ok()).unwrap_or_default();
+                self.reports.set_known_quiet(quiet.split(',').filter_map(|id| id.parse().ok().map(NodeId)).collect(), clock::now());
+            }
+            Err(error) => tracing::debug!(node.id = leader, error = %chain(&error), "cannot send load reports to the leader"),
         }
     }
 }

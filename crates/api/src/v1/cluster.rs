@@ -68,6 +68,9 @@ pub struct NodeView {
     /// Labels for `placement.nodeSelector`, including zone and region.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
+    /// It has not reported for a second and is not silent yet. Its instances are started on other nodes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub quiet: bool,
     /// So many nodes are silent at once that the network may be the cause. Instances are then only replaced if none is
     /// left.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

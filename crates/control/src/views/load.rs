@@ -22,6 +22,8 @@ pub struct LoadReports {
     nodes: Mutex<BTreeMap<NodeId, Received>>,
     /// Idle nodes report too.
     heard: Mutex<BTreeMap<NodeId, Timestamp>>,
+    /// The nodes that the leader found quiet, and when this server learned it.
+    known_quiet: Mutex<(Timestamp, BTreeSet<NodeId>)>,
     changes: watch::Sender<u64>,
 }
 
@@ -84,6 +86,17 @@ impl LoadReports {
         heard.iter().filter(|(_, at)| missing((**at).max(since)) > QUIET_AFTER.as_millis()).map(|(node, _)| *node).collect()
     }
 
+    /// Takes the nodes that the leader finds quiet: only it receives all reports.
+    pub fn set_known_quiet(&self, nodes: BTreeSet<NodeId>, now: Timestamp) {
+        *self.known_quiet.lock().unwrap_or_else(PoisonError::into_inner) = (now, nodes);
+    }
+
+    /// The nodes that the leader found quiet; none if it has not said so lately.
+    pub fn known_quiet(&self, now: Timestamp) -> BTreeSet<NodeId> {
+        let (at, nodes) = &*self.known_quiet.lock().unwrap_or_else(PoisonError::into_inner);
+        if u128::from(now.millis_since(*at)) <= LOAD_REPORT_AGE_MAX.as_millis() { nodes.clone() } else { BTreeSet::new() }
+    }
+
     /// Increases with every report that is not idle.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
@@ -95,6 +108,14 @@ mod tests {
     use api::load::ComponentLoad;
 
     use super::*;
+
+    #[test]
+    fn forgets_quiet_nodes_without_word_from_the_leader() {
+        let loads = LoadReports::default();
+        loads.set_known_quiet([NodeId(2)].into(), Timestamp(5_000));
+        assert_eq!(loads.known_quiet(Timestamp(7_000)), [NodeId(2)].into());
+        assert_eq!(loads.known_quiet(Timestamp(7_001)), [].into());
+    }
 
     #[test]
     fn sums_newest_load_report_per_node() {

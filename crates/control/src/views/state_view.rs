@@ -1,6 +1,9 @@
 //! Apps, instances and nodes as the API shows them, from the state and the last reports.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use api::{
     node::{Phase, Wanted},
@@ -12,7 +15,7 @@ use api::{
 };
 use model::{
     app::{App, Https, Route},
-    id::{AppId, ComponentId, Generation, InstanceId, Timestamp},
+    id::{AppId, ComponentId, Generation, InstanceId, NodeId, Timestamp},
     object::Limits,
     quantity::{Bytes, CpuMillis},
     scale::Scale,
@@ -36,6 +39,10 @@ use crate::views::{
 /// Tools parse the part before the semicolon.
 const SILENT_NODE_MESSAGE: &str = "its node is silent; it may well still serve";
 
+const REPLACED_MESSAGE: &str = "its node is silent; other instances replaced it";
+
+const QUIET_NODE_MESSAGE: &str = "its node is quiet: it has not reported for a second and may be lost";
+
 const NO_REPORT_MESSAGE: &str = "its node has not reported to this server yet";
 
 /// The certificate of a `tls` Secret, if it can be opened.
@@ -46,6 +53,8 @@ pub struct StateView {
     pub state: State,
     pub observed: ObservedState,
     pub reports: WorkerReports,
+    /// Nodes that send no load reports, as far as this server knows. Their instances are being replaced.
+    pub quiet: BTreeSet<NodeId>,
     pub now: Timestamp,
     pub apps: Arc<AppCache>,
     /// For URLs.
@@ -189,7 +198,10 @@ impl StateView {
         let state = self.reports.node_state(placement.node, self.now);
         let silent = state == NodeState::Silent;
         let live = self.live_phase(placement);
-        let (phase, code, message) = phase(placement, live, state);
+        let (phase, code, mut message) = phase(placement, live, state);
+        if phase == InstancePhase::Ready && self.is_quiet(placement.node) {
+            QUIET_NODE_MESSAGE.clone_into(&mut message);
+        }
         let compiling = match live {
             Some(Phase::Compiling { since: Some(since), bytes }) if !silent => Some(CompilingView { since: *since, bytes: *bytes }),
             _ => None,
@@ -207,6 +219,11 @@ impl StateView {
             placed: self.placement_reason(placement),
             compiling,
         }
+    }
+
+    /// Whether `node` is quiet and not yet silent.
+    fn is_quiet(&self, node: NodeId) -> bool {
+        self.quiet.contains(&node) && self.reports.node_state(node, self.now) == NodeState::Ready
     }
 
     /// Why the scheduler chose this node.
@@ -251,6 +268,7 @@ impl StateView {
             leaving: seen.is_some_and(|seen| seen.leaving),
             version: node.release.clone(),
             labels: labels(node),
+            quiet: self.is_quiet(node.id),
             silent_together: silent.contains(&node.id) && reports::is_mass_silence(silent.len(), self.state.worker_count()),
         }
     }
@@ -332,6 +350,9 @@ fn phase(placement: &Placement, live: Option<&Phase>, node: NodeState) -> (Insta
     let plain = |phase| (phase, None, String::new());
     let unknown = |why: &str| (InstancePhase::Unknown, None, why.to_owned());
     match (live, &placement.phase) {
+        _ if node == NodeState::Silent && placement.stopping.as_ref().is_some_and(|why| why.ends_with(scheduler::rollout::REPLACED)) => {
+            unknown(REPLACED_MESSAGE)
+        }
         _ if node == NodeState::Silent => unknown(SILENT_NODE_MESSAGE),
         (None, PlacementPhase::Preparing | PlacementPhase::Ready | PlacementPhase::Draining) if node == NodeState::Unknown => {
             unknown(NO_REPORT_MESSAGE)
@@ -453,7 +474,7 @@ fn conditions(record: &AppRecord, rollout: &RolloutView, instances: &[InstanceVi
 
 #[cfg(test)]
 mod tests {
-    use model::id::{Index, NodeId, PlacementId, RevisionNumber};
+    use model::id::{Index, PlacementId, RevisionNumber};
 
     use super::*;
     use crate::views::fixture;
@@ -499,6 +520,16 @@ mod tests {
         let ready = InstanceView { phase: InstancePhase::Ready, ..view.instance(placement) };
         let found = components(record, &app, &[ready.clone(), ready], 1);
         assert_eq!((found[0].ready, found[0].wanted), (1, 1));
+    }
+
+    #[test]
+    fn says_that_an_instance_on_a_silent_node_was_replaced() {
+        let message = |stopping: Option<&str>| {
+            phase(&Placement { stopping: stopping.map(str::to_owned), ..placed(PlacementPhase::Ready) }, None, NodeState::Silent).2
+        };
+        assert_eq!(message(Some("its node does not report, and other instances replaced it")), REPLACED_MESSAGE);
+        assert_eq!(message(Some("`web` is scaled to 0")), SILENT_NODE_MESSAGE);
+        assert_eq!(message(None), SILENT_NODE_MESSAGE);
     }
 
     /// A recorded `Ready` is shown only if the node still reports it.

@@ -235,6 +235,8 @@ fn instances(app: &AppView, asked: &WhySubject) -> Vec<WhyStep> {
     let asked = app.status.instances.iter().filter(|instance| matches(&instance.instance, asked));
     let steps = asked.map(|instance| {
         let state = match instance.phase {
+            // A ready instance has a message when its node is quiet.
+            InstancePhase::Ready if instance.wanted == Wanted::Run && !instance.message.is_empty() => WhyState::Warns,
             InstancePhase::Ready | InstancePhase::Stopped => WhyState::Passes,
             InstancePhase::Failed => WhyState::Blocks,
             // A message means that the start waits for something and needs intervention.

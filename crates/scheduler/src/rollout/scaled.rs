@@ -18,7 +18,7 @@ use state::{
     command::{PlacementPhase, PlanStep},
 };
 
-use super::{AppPlanner, Pending};
+use super::{AppPlanner, Pending, REPLACED};
 use crate::{capacity::FreeCapacity, limits::STEPS_PER_PLAN_MAX, pending::PendingReason, placement::Candidates};
 
 impl<'a> AppPlanner<'a> {
@@ -162,7 +162,7 @@ impl<'a> AppPlanner<'a> {
                     () if self.observed.leaving.contains(&placement.node) => "stops",
                     () => "does not report",
                 };
-                let rest = if is_replaced { ", and other instances replaced it" } else { "" };
+                let rest = if is_replaced { REPLACED } else { "" };
                 self.stop(placement, format!("its node {why}{rest}"));
             }
             while staying.len() > size {

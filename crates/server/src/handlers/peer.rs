@@ -152,16 +152,17 @@ pub(crate) async fn report(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Forwarded load reports, for the leader.
+/// Forwarded load reports, for the leader. The response names the quiet nodes, so that the sender can show them too.
 pub(crate) async fn loads(
     State(context): State<Arc<ServerContext>>,
     Extension(from): Extension<PeerCaller>,
     Json(reports): Json<Vec<LoadReport>>,
-) -> Result<StatusCode, ApiError> {
+) -> Result<(StatusCode, [(&'static str, String); 1]), ApiError> {
     from.server()?;
     let now = clock::now();
     reports.into_iter().for_each(|report| context.loads.reports.report(report, now));
-    Ok(StatusCode::NO_CONTENT)
+    let quiet: Vec<String> = context.loads.reports.known_quiet(now).iter().map(|node| node.0.to_string()).collect();
+    Ok((StatusCode::NO_CONTENT, [(api::peer::QUIET_NODES_HEADER, quiet.join(","))]))
 }
 
 pub(crate) async fn member(

@@ -8,3 +8,4 @@ mod join_commands;
 mod joining;
 mod members;
 mod missed_rollout;
+mod quiet;

@@ -232,6 +232,7 @@ pub fn nodes(nodes: &[NodeView], shape: TableShape) -> Table {
             NodeAvailability::Drained => format!("{state}, drained"),
             NodeAvailability::Cordoned => format!("{state}, cordoned"),
             NodeAvailability::Active if node.leaving && node.state == NodeState::Ready => "stopping".to_owned(),
+            NodeAvailability::Active if node.quiet => format!("{state}, quiet"),
             NodeAvailability::Active => state.to_owned(),
         };
         let usual = [
