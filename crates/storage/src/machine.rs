@@ -26,8 +26,7 @@ pub struct Storage {
     /// By id. A bucket that was never written to is missing.
     pub(crate) buckets: RedBlackTreeMapSync<u64, Bucket>,
     pub(crate) topics: RedBlackTreeMapSync<u64, Topic>,
-    /// Buckets and topics that take no writes any more: a lagging server may still propose some. Each with the revision of its end, which
-    /// no id of its messages exceeds.
+    /// Buckets and topics that take no writes any more: a lagging server may still propose some. Each with the revision of its end.
     pub(crate) dropped: RedBlackTreeMapSync<u64, u64>,
     pub(crate) sessions: Sessions,
 }
@@ -43,7 +42,6 @@ impl Storage {
                 self.dropped.insert_mut(*bucket, self.revision);
             }
             Command::DropTopic { topic } => {
-                self.revision = self.revision.max(self.topics.get(topic).map_or(0, |topic| topic.head.last_id));
                 self.topics.remove_mut(topic);
                 self.dropped.insert_mut(*topic, self.revision);
             }
@@ -83,11 +81,7 @@ impl Storage {
 
     /// A new bucket may have the name of a dropped one, whose watchers must list again.
     fn bucket(&self, id: u64) -> Bucket {
-        self.buckets.get(&id).cloned().unwrap_or_else(|| Bucket::empty_since(self.last_dropped_at()))
-    }
-
-    pub(crate) fn last_dropped_at(&self) -> u64 {
-        self.dropped.values().copied().max().unwrap_or(0)
+        self.buckets.get(&id).cloned().unwrap_or_else(|| Bucket::empty_since(self.dropped.values().copied().max().unwrap_or(0)))
     }
 
     /// Works on a copy, which a refusal discards.

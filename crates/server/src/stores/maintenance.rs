@@ -79,34 +79,16 @@ async fn reconcile_members(member: &StorageMember, consensus: &StorageConsensus)
 async fn configure_topics(member: &StorageMember, consensus: &StorageConsensus) -> Duration {
     member.leases.lock().unwrap_or_else(PoisonError::into_inner).remove_expired(clock::now());
     let (index, topics) = member.subscriptions();
-    // The message ids of a new topic continue above those of dropped ones.
-    if deleted_topic(member, consensus).is_some() {
-        return STORAGE_FOUNDING_CHECK_EVERY;
-    }
     for topic in topics.iter().filter(|_| member.is_established()) {
         let consumers = topic.names();
-        if !consensus.state().0.needs_configuration(topic.settings, &consumers, index.0) {
-            continue;
-        }
-        let before = consensus.state().0.topic_stats(topic.settings.id, clock::now()).consumers;
-        if let Err(error) =
-            consensus.propose(Command::ConfigureTopic { topic: topic.settings, consumers: consumers.clone(), as_of: index.0 }).await
+        if consensus.state().0.needs_configuration(topic.settings, &consumers, index.0)
+            && let Err(error) = consensus.propose(Command::ConfigureTopic { topic: topic.settings, consumers, as_of: index.0 }).await
         {
             tracing::debug!(error = %chain(&error), "cannot change the consumers of a topic yet");
             return STORAGE_REOPEN_PAUSE;
         }
-        for (consumer, stats) in before.iter().filter(|(name, _)| !consumers.is_empty() && !consumers.contains(*name)) {
-            if let messages @ 1.. = stats.lag + stats.delayed {
-                tracing::warn!(consumer, messages, "a consumer was removed from a topic before it had handled its messages");
-            }
-        }
     }
     STORAGE_MAINTENANCE_EVERY
-}
-
-fn deleted_topic(member: &StorageMember, consensus: &StorageConsensus) -> Option<u64> {
-    let state = member.replica.state();
-    consensus.state().0.topic_ids().find(|id| is_deleted(&state, *id))
 }
 
 /// Removes a deleted bucket or topic, or what has expired.
@@ -116,12 +98,11 @@ async fn remove_data(member: &StorageMember, consensus: &StorageConsensus) -> Du
         let stored = consensus.state();
         let state = member.replica.state();
         let deleted = stored.0.bucket_ids().find(|id| is_deleted(&state, *id)).map(|bucket| Command::DropBucket { bucket });
-        let deleted = deleted_topic(member, consensus).map(|topic| Command::DropTopic { topic }).or(deleted);
+        let deleted = deleted.or_else(|| stored.0.topic_ids().find(|id| is_deleted(&state, *id)).map(|topic| Command::DropTopic { topic }));
         deleted.or_else(|| stored.0.next_expiry().filter(|at| *at <= now).map(|_| Command::Expire { at: now }))
     };
     let Some(command) = command else { return STORAGE_MAINTENANCE_EVERY };
     match consensus.propose(command).await {
-        Ok(_) if deleted_topic(member, consensus).is_some() => Duration::ZERO,
         Ok(_) if consensus.state().0.next_expiry().is_some_and(|at| at <= now) => Duration::ZERO,
         Ok(_) => STORAGE_MAINTENANCE_EVERY,
         Err(error) => {

@@ -47,7 +47,8 @@ pub fn request(trigger: &MessageTrigger, host: &str, delivery: &Delivery, time: 
     let Delivery { id, message, .. } = delivery;
     let mut request = Request::post(format!("http://{host}{}", trigger.path))
         .header("ce-specversion", "1.0")
-        .header("ce-id", *id)
+        // A topic that is deleted and created again counts from 1 again, under the same source.
+        .header("ce-id", format!("{id}-{}", message.at.0))
         .header("ce-source", format!("/queues/{}/{}", trigger.from, trigger.topic))
         .header("ce-time", time)
         .header(header::CONTENT_LENGTH, message.body.len());

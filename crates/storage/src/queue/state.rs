@@ -22,9 +22,7 @@ impl Storage {
             return Err(Refusal::Deleted);
         }
         if !self.topics.contains_key(&id) {
-            // It may have the name of a dropped or lost topic, and consumers tell messages apart by name and id.
-            let last_id = self.last_dropped_at().max(self.recovered_at);
-            self.topics.insert_mut(id, Topic::with_head(TopicHead { last_id, retention_ms, max_bytes, ..TopicHead::default() }));
+            self.topics.insert_mut(id, Topic::with_head(TopicHead { retention_ms, max_bytes, ..TopicHead::default() }));
         }
         Ok(self.topics.get_mut(&id).expect("it was just created"))
     }

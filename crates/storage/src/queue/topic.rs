@@ -49,7 +49,7 @@ pub struct TopicCounters {
     pub retried: u64,
     /// Moved to a dead-letter topic.
     pub dead_lettered: u64,
-    /// Failed for good without a dead-letter topic, or deleted with the only consumer that had not handled them.
+    /// Failed for good without a dead-letter topic.
     pub dropped: u64,
     /// Deleted by `retention`.
     pub expired: u64,
@@ -216,7 +216,6 @@ impl Topic {
         if (1..before).contains(&self.consumers.len()) {
             let is_handled = |id: &u64| self.consumers.values().all(|pending| !pending.contains(*id));
             let handled: Vec<u64> = self.messages.keys().copied().filter(is_handled).collect();
-            self.head.counters.dropped += handled.len() as u64;
             handled.into_iter().for_each(|id| self.remove(id));
         }
     }

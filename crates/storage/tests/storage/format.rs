@@ -5,7 +5,7 @@ use expect_test::expect;
 use model::id::Timestamp;
 use storage::{
     Storage,
-    command::{BucketSettings, Command, Condition, Operation, TopicSettings, Write},
+    command::{BucketSettings, Command, Condition, Operation, Write},
     queue::{NewMessage, Settlement},
     wire,
 };
@@ -34,10 +34,10 @@ fn commands() -> Vec<Command> {
         batch(130, (6, 1), small, vec![Write::set("a", "1"), Write::set("b", "2")]),
         batch(130, (7, 1), small, vec![Write::set("a", "1"), Write::Clear]),
         Command::Expire { at: Timestamp(150) },
+        Command::DropBucket { bucket: 9 },
+        batch(160, (8, 1), small, vec![Write::set("a", "1")]),
     ];
     commands.extend(topic_commands());
-    commands.extend([Command::DropBucket { bucket: 9 }, batch(160, (8, 1), small, vec![Write::set("a", "1")])]);
-    commands.push(Command::ConfigureTopic { topic: TopicSettings { id: 4, ..queue::ORDERS }, consumers: Default::default(), as_of: 6 });
     commands
 }
 
@@ -72,6 +72,8 @@ fn commands_keep_their_bytes() {
         008206060606060606060606060606060606010100000901fbe803fb9001020001610131000000016201320000
         008207070707070707070707070707070707010100000901fbe803fb9001020001610131000003
         0196
+        0209
+        00a008080808080808080808080808080808010100000901fbe803fb90010100016101310000
         0000090909090909090909090909090909090101000401
         040100fc00001000020161016205
         000009090909090909090909090909090909030100010100fc00001000010763652d7479706501740178000103030303030303030303030303030303
@@ -83,9 +85,6 @@ fn commands_keep_their_bytes() {
         000009090909090909090909090909090909090100020101620202030a73746174757320343030010201fc40420f00fbf401
         0000090909090909090909090909090909090a0100010201fc40420f00fbf40100000000
         0303
-        0209
-        00a008080808080808080808080808080808010100000901fbe803fb90010100016101310000
-        040400fc000010000006
     "#]]
     .assert_eq(&lines(commands().iter().map(|command| wire::encode(command).to_vec())));
 }
@@ -111,8 +110,7 @@ fn commands_keep_their_meaning_and_snapshots_their_bytes() {
         0b0101fb840301
         07020201fc40420f00fbf40100020000000000
         0802000000000101020162030a73746174757320343030
-        07040a00fc0000100006000000000000
-        060309
+        06030a
         06090a
         0401010101010101010101010101010101010101000003000101000200020303
         04020202020202020202020202020202020102010000030004010101020602
@@ -121,9 +119,9 @@ fn commands_keep_their_meaning_and_snapshots_their_bytes() {
         0405050505050505050505050505050505010501000103
         0406060606060606060606060606060606010601000101fb0403fb9001
         04070707070707070707070707070707070107010000020007010301
-        04090909090909090909090909090909090a1001000105fb0b03fbf401
-        0408080808080808080808080808080808011101000104
-        05c88658b63df4c7a86b54e3a699f2ece045df7c2bc4bcd1a90c55a4f6fff00c18
+        0408080808080808080808080808080808010801000104
+        04090909090909090909090909090909090a1101000105fb0b03fbf401
+        053edd8f978e4cd1bbd53734425624a70b0ae6ab79128d60011532def30b2ab03d
     "#]]
     .assert_eq(&lines(storage.records()));
 }

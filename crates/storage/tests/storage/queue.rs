@@ -10,7 +10,7 @@ use storage::{
     command::{Batch, Command, Operation, Outcome, Refusal, Session, TopicSettings, Written},
     queue::{
         Delivery, Leases, Message, NewMessage, Pull, Settlement,
-        delivery::{Answer, settlement},
+        delivery::{self, Answer, settlement},
     },
 };
 
@@ -98,7 +98,6 @@ fn a_message_stays_until_every_consumer_is_done() {
     assert_eq!(topic.ids(ORDERS), [2], "a lagging leader removes no consumer");
     topic.consumers(&["a"], 6);
     assert!(topic.ids(ORDERS).is_empty());
-    assert_eq!(topic.storage.topic_stats(ORDERS.id, Timestamp(0)).counters.dropped, 1, "the backlog of the removed consumer");
     topic.publish(NewMessage::default());
     topic.consumers(&[], 7);
     topic.consumers(&["c"], 8);
@@ -153,20 +152,6 @@ fn a_dropped_topic_takes_no_message() {
 }
 
 #[test]
-fn a_new_topic_repeats_no_id_of_a_dropped_or_lost_one() {
-    let mut topic = Fixture::with_messages(&[], 3);
-    topic.apply(Command::DropTopic { topic: ORDERS.id });
-    let first_id = |topic: &mut Fixture, id| {
-        let settings = TopicSettings { id, ..ORDERS };
-        topic.operate(Operation::Publish { topic: settings, message: NewMessage::default() });
-        topic.ids(settings)[0]
-    };
-    assert_eq!(first_id(&mut topic, 8), 4);
-    topic.storage.mark_recovered(Timestamp(1));
-    assert!(first_id(&mut topic, 9) > 1_000_000);
-}
-
-#[test]
 fn the_status_decides_about_a_message() {
     let trigger: MessageTrigger =
         serde_json::from_str(r#"{"from": "q", "topic": "t", "path": "/", "maxInFlight": 1, "retries": 20}"#).unwrap();
@@ -213,4 +198,15 @@ proptest! {
             prop_assert_eq!(topic.pull(name, 1, &[], 100).into_iter().map(|(id, _)| id).collect::<BTreeSet<_>>(), ids);
         }
     }
+}
+
+#[test]
+fn event_ids_differ_between_topics_of_one_name() {
+    let trigger: MessageTrigger =
+        serde_json::from_str(r#"{"from": "shop", "topic": "orders", "path": "/", "maxInFlight": 1, "retries": 1}"#).unwrap();
+    let event_id = |at: u64, attempt: u32| {
+        let message = Message { at: Timestamp(at), due: None, headers: Vec::new(), body: Default::default(), dead_letter: None };
+        delivery::request(&trigger, "mailer.internal", &Delivery { id: 1, attempt, message }, "now").unwrap().headers()["ce-id"].clone()
+    };
+    assert_eq!([event_id(5_000, 1), event_id(5_000, 2), event_id(9_000, 1)], ["1-5000", "1-5000", "1-9000"]);
 }

@@ -39,7 +39,8 @@ async fn a_message_is_delivered_retried_and_dead_lettered() {
     for name in ["once", "flaky"] {
         assert_eq!(server.shoal(&["store", "get", "data/notes", name]).expect(0).out, "1");
     }
-    until_logged(server, "once: attempt 1 of /queues/shop/orders 1 order.placed text/plain").await;
+    until_logged(server, "once: attempt 1 of /queues/shop/orders 1-").await;
+    until_logged(server, " order.placed text/plain").await;
     until_logged(server, "message 3 of shop/orders failed at attempt 1 (status 500: cannot handle broken) and comes again in ").await;
     until_logged(server, "message 3 of shop/orders failed at attempt 2 (status 500: cannot handle broken) and goes to shop/dead").await;
     let lines = server.shoal(&["logs", "orders", "-o", "json"]).expect(0).out;
