@@ -107,6 +107,7 @@ where
     let since = Instant::now();
     loop {
         let endpoint = permit.endpoint().clone();
+        let endpoints_before = routed.backend.endpoints.len();
         let mut request = clone_request(&routed, body.as_ref());
         if attempts.has_next() && others_may_have_capacity(&routed, &endpoint, &tried) {
             request.request.headers_mut().insert(NO_WAIT_HEADER, HeaderValue::from_static("1"));
@@ -133,20 +134,23 @@ where
             is_replayable: !is_client_fault && body.as_ref().is_none_or(ReplayBody::is_replayable),
             is_same_node,
         };
-        // All nodes with an instance are unreachable: another node starts one soon, or they come back.
-        let all_unreachable = error.kind == CallErrorKind::Unreachable
-            && routed.backend.endpoints.all_tried(&tried)
+        // The node is lost or restarts, or this gateway's table is outdated: an instance or a new table follows soon.
+        let is_absent = matches!(error.kind, CallErrorKind::Unreachable | CallErrorKind::Gone)
+            && error.retry == Retry::Unread
+            && failed.is_replayable
             && since.elapsed() < routed.backend.queue_wait();
-        if all_unreachable && error.retry == Retry::Unread && failed.is_replayable {
+        if is_absent && routed.backend.endpoints.all_tried(&tried) {
             tokio::time::sleep(REFUSED_BACKOFF).await;
             permit = wait_for_permit(&mut routed).await?;
             continue;
         }
-        if !attempts.should_retry(error.retry, failed) {
+        // An outdated table may name more nodes without an instance than a request has attempts.
+        let is_free_attempt = is_absent && error.kind == CallErrorKind::Gone;
+        if !is_free_attempt && !attempts.should_retry(error.retry, failed) {
             return Err(Refusal::Failed(error));
         }
         tracing::debug!(request.id = %routed.exchange.id, error = %error, "retrying the request");
-        permit = next_permit(&mut routed, &tried, error).await?;
+        permit = next_permit(&mut routed, &tried, endpoints_before, error).await?;
         routed.backend.component.metrics.sent_again.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -194,15 +198,22 @@ fn record_failure(routed: &RoutedRequest, endpoint: &Arc<EndpointState>, error: 
 }
 
 /// A permit for a request that failed at the endpoints `tried`: at another endpoint, or through the queue.
-async fn next_permit(routed: &mut RoutedRequest, tried: &[Arc<EndpointState>], error: CallError) -> Result<Permit, Refusal> {
+/// `endpoints_before` is their number at the start of the last attempt.
+async fn next_permit(
+    routed: &mut RoutedRequest,
+    tried: &[Arc<EndpointState>],
+    endpoints_before: usize,
+    error: CallError,
+) -> Result<Permit, Refusal> {
     let backend = &routed.backend;
     if let Some(permit) = backend.component.permit_at(backend.endpoints.pick_untried(tried, clock::now())) {
         return Ok(permit);
     }
     if backend.endpoints.len() <= tried.len() {
         match error.kind {
-            // All of them refused, and each has a full queue of its own.
-            CallErrorKind::Overloaded => return Err(Refusal::Failed(error)),
+            // All of them refused, and each has a full queue of its own. If endpoints have left meanwhile, the last one may
+            // have been asked not to queue the request, or a new revision is about to take over.
+            CallErrorKind::Overloaded if backend.endpoints.len() >= endpoints_before => return Err(Refusal::Failed(error)),
             // The table is outdated or a connection is closing: a new table or connection follows within milliseconds.
             CallErrorKind::Gone | CallErrorKind::Unreachable => tokio::time::sleep(REFUSED_BACKOFF).await,
             _ => {}

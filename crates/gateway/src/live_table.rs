@@ -276,9 +276,10 @@ impl Registry {
         let mut endpoints: Vec<_> = nodes.into_iter().filter(|node| node.instances > 0).map(endpoint).collect();
         endpoints.sort_by_key(|endpoint| endpoint.target.location);
         let is_listed = max_in_flight > 0;
-        // A route may still lead to an unlisted component until the next table: its requests stay queued.
-        let queue = if is_listed { Some(QueueLimits { length: queue_length, wait: queue_wait }) } else { before.queue };
         let has_length = |queue: QueueLimits| queue.length > 0;
+        // A route may still lead to an unlisted component until the next table: its requests wait, also if it had no queue.
+        let kept = before.queue.filter(|queue| has_length(*queue) || before.is_scaled_to_0);
+        let queue = if is_listed { Some(QueueLimits { length: queue_length, wait: queue_wait }) } else { kept };
         // The queue length is fixed per revision: 0 after a larger value means scaled to 0.
         let is_scaled_to_0 = !queue.is_some_and(has_length) && (before.is_scaled_to_0 || before.queue.is_some_and(has_length));
         set.replace(RemoteNodes { endpoints: endpoints.into(), is_listed, queue, is_scaled_to_0 });

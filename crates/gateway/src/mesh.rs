@@ -259,7 +259,8 @@ async fn acquire_permit(gateway: &GatewayState, call: &CallHeader, wait_until: O
     let serving = || gateway.publisher.live().serving(&key).cloned();
     let Some(backend) = serving() else {
         let withdrawn = gateway.publisher.live().withdrawn(&key).cloned().ok_or("E0503")?;
-        return withdrawn.component.permit_at(withdrawn.endpoints.pick_local(clock::now())).ok_or("E0504");
+        // Without room it is gone, not overloaded: the sender should wait for its next table.
+        return withdrawn.component.permit_at(withdrawn.endpoints.pick_local(clock::now())).ok_or("E0503");
     };
     if let Some(permit) = backend.component.try_admit(&backend.endpoints, EndpointScope::Local, clock::now()) {
         return Ok(permit);

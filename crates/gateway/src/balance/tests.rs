@@ -163,14 +163,16 @@ async fn reports_no_instance_when_it_never_had_a_queue() {
 /// Goal: no request fails in a rollout when the control plane removes the old revision before the routes change.
 #[tokio::test]
 async fn queues_requests_of_an_unlisted_revision_until_the_next_table() {
-    let handle = start();
-    handle.set_remote_endpoints(listed(1, 9));
-    handle.publish(table(1, None));
-    handle.set_remote_endpoints(unlisted(1));
-    let early = send_request(&handle);
-    wait_for_queued(&handle, 1).await;
-    handle.publish(table(2, Some(1)));
-    assert!(answer(early).await.ends_with("hello"));
+    for queue_length in [9, 0] {
+        let handle = start();
+        handle.set_remote_endpoints(listed(1, queue_length));
+        handle.publish(table(1, None));
+        handle.set_remote_endpoints(unlisted(1));
+        let early = send_request(&handle);
+        wait_for_queued(&handle, 1).await;
+        handle.publish(table(2, Some(1)));
+        assert!(answer(early).await.ends_with("hello"));
+    }
 }
 
 /// Goal: no request fails in a rollout when the routes change before the control plane lists the new revision.

@@ -190,6 +190,13 @@ async fn a_withdrawn_instance_serves_for_a_grace_period() {
     let (edge, there) = pair(Stub { gate: Some(Semaphore::new(0)), ..Stub::default() }, 100).await;
     there.handle.publish(table(&[], |_| {}));
     assert_eq!(edge.get("/who").await.body, "hello/web.1 r1");
+    // The gateway would otherwise wait for a newer table.
+    edge.handle.set_remote_endpoints(
+        ready_on(&[(1, false)])
+            .into_iter()
+            .map(|remote| gateway::RemoteEndpoints { queue_wait: std::time::Duration::ZERO, ..remote })
+            .collect(),
+    );
     with_deadline("the end of its grace", async { while edge.get("/who").await.status == 200 {} }).await;
     assert_eq!(edge.get("/who").await.status_and_code(), "503 E0503");
 }

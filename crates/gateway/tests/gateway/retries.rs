@@ -2,7 +2,7 @@
 
 use std::{
     collections::HashMap,
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
 };
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use http::{Request, Response, Uri};
 use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::http2::SendRequest;
 use model::id::{NodeId, RevisionNumber};
+use tokio::sync::Semaphore;
 
 use crate::support::{Bench, BenchOptions, DEADLINE, StubBody, get, one_endpoint, table, wait_until};
 
@@ -24,6 +25,10 @@ pub enum FakeNode {
     Full {
         taken: usize,
     },
+    /// Refuses for lack of room when the test adds a permit.
+    FullLater(Arc<Semaphore>),
+    /// Has no instance.
+    Gone,
     /// Cannot be reached.
     Unreachable,
     /// Closes the connection after reading the whole request.
@@ -51,14 +56,19 @@ impl FakeNodes {
     }
 
     pub async fn answer(&self, node: NodeId, local: LocalRequest) -> Result<Response<StubBody>, CallError> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner).push(format!("{node} {}", local.request.method()));
         let does = self.nodes.lock().unwrap_or_else(PoisonError::into_inner).get(&node).cloned().expect("the test knows all nodes");
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner).push(format!("{node} {}", local.request.method()));
         let error = |kind, code, retry| Err(CallError { kind, code, message: "set by the test".to_owned(), retry });
         match does {
             FakeNode::Full { taken } => {
                 read(local.request.into_body(), taken).await;
                 error(CallErrorKind::Overloaded, "E0504", Retry::Unread)
             }
+            FakeNode::FullLater(gate) => {
+                gate.acquire().await.expect("it is never closed").forget();
+                error(CallErrorKind::Overloaded, "E0504", Retry::Unread)
+            }
+            FakeNode::Gone => error(CallErrorKind::Gone, "E0503", Retry::Unread),
             FakeNode::Unreachable => error(CallErrorKind::Unreachable, "E0515", Retry::Unread),
             FakeNode::BreaksOff => {
                 read(local.request.into_body(), usize::MAX).await;
@@ -188,6 +198,34 @@ async fn returns_503_when_every_node_is_full() {
     let bench = bench(FakeNode::Full { taken: 0 }, FakeNode::Full { taken: 0 });
     assert_eq!(bench.ask(&post("data")).await.status_and_code(), "503 E0504 queue-full");
     assert_eq!(bench.stub.nodes.seen(), ["node-1 POST", "node-2 POST"]);
+}
+
+/// Goal: a gateway whose table names only nodes that no longer have an instance waits for a newer one.
+#[tokio::test]
+async fn waits_for_a_new_table_when_every_instance_is_gone() {
+    let bench = bench(FakeNode::Gone, FakeNode::Gone);
+    (3..=4).for_each(|node| bench.stub.nodes.set(node, FakeNode::Gone));
+    bench.stub.nodes.set(5, FakeNode::Echo);
+    bench.handle.set_remote_endpoints(ready_on(&[(1, false), (2, false), (3, false), (4, false)]));
+    let mut client = bench.connect().await;
+    client.send(post("data")).await;
+    wait_until("more refusals than nodes", || bench.stub.nodes.seen().len() > 5).await;
+    bench.handle.set_remote_endpoints(ready_on(&[(5, false)]));
+    assert!(client.reply().await.body.starts_with("node-5 POST 4 "));
+}
+
+/// Goal: a request that a node was asked not to queue is queued when the node that it was meant for has left.
+#[tokio::test]
+async fn queues_a_refused_request_when_the_other_node_has_left() {
+    let gate = Arc::new(Semaphore::new(0));
+    let bench = bench(FakeNode::FullLater(gate.clone()), FakeNode::Echo);
+    let mut client = bench.connect().await;
+    client.send(get("/x")).await;
+    wait_until("the first attempt", || bench.stub.nodes.seen().len() == 1).await;
+    bench.handle.set_remote_endpoints(ready_on(&[(1, false)]));
+    bench.stub.nodes.set(1, FakeNode::Echo);
+    gate.add_permits(1);
+    assert_eq!(client.reply().await.body, "node-1 GET 0 7");
 }
 
 /// Goal: a component without local instances has a queue here, and a node that becomes ready serves the queued
