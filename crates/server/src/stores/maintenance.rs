@@ -81,11 +81,20 @@ async fn configure_topics(member: &StorageMember, consensus: &StorageConsensus) 
     let (index, topics) = member.subscriptions();
     for topic in topics.iter().filter(|_| member.is_established()) {
         let consumers = topic.names();
-        if consensus.state().0.needs_configuration(topic.settings, &consumers, index.0)
-            && let Err(error) = consensus.propose(Command::ConfigureTopic { topic: topic.settings, consumers, as_of: index.0 }).await
+        if !consensus.state().0.needs_configuration(topic.settings, &consumers, index.0) {
+            continue;
+        }
+        let before = consensus.state().0.topic_stats(topic.settings.id, clock::now()).consumers;
+        if let Err(error) =
+            consensus.propose(Command::ConfigureTopic { topic: topic.settings, consumers: consumers.clone(), as_of: index.0 }).await
         {
             tracing::debug!(error = %chain(&error), "cannot change the consumers of a topic yet");
             return STORAGE_REOPEN_PAUSE;
+        }
+        for (consumer, stats) in before.iter().filter(|(name, _)| !consumers.is_empty() && !consumers.contains(*name)) {
+            if let messages @ 1.. = stats.lag + stats.delayed {
+                tracing::warn!(consumer, messages, "a consumer was removed from a topic before it had handled its messages");
+            }
         }
     }
     STORAGE_MAINTENANCE_EVERY
