@@ -142,6 +142,7 @@ where
         if is_absent && routed.backend.endpoints.all_tried(&tried) {
             tokio::time::sleep(REFUSED_BACKOFF).await;
             permit = wait_for_permit(&mut routed).await?;
+            routed.backend.component.metrics.sent_again.fetch_add(1, Ordering::Relaxed);
             continue;
         }
         // An outdated table may name more nodes without an instance than a request has attempts.
