@@ -23,7 +23,7 @@ pub(crate) struct GuestExecutors {
     pub(crate) ticker: EpochTicker,
     counters: Arc<Counters>,
     tasks: TaskTracker,
-    /// Started for the first guest that needs it; none when the system has no more threads.
+    /// Started for the first guest that needs it; none when it is disabled or the system has no more threads.
     background: OnceLock<Option<BackgroundPool>>,
 }
 
@@ -76,8 +76,9 @@ enum BackgroundOutcome {
 }
 
 impl GuestExecutors {
-    pub(crate) fn new(ticker: EpochTicker, counters: Arc<Counters>, tasks: TaskTracker) -> Self {
-        Self { ticker, counters, tasks, background: OnceLock::new() }
+    pub(crate) fn new(ticker: EpochTicker, counters: Arc<Counters>, tasks: TaskTracker, background_pool: bool) -> Self {
+        let background = if background_pool { OnceLock::new() } else { OnceLock::from(None) };
+        Self { ticker, counters, tasks, background }
     }
 
     fn background(&self) -> Option<&Handle> {

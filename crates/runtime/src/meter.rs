@@ -323,7 +323,7 @@ mod tests {
 
     fn share() -> Arc<GuestShare> {
         let ticker = EpochTicker::start(Duration::from_millis(1)).unwrap();
-        GuestShare::new(&Arc::new(GuestExecutors::new(ticker, Arc::new(Counters::new(1)), TaskTracker::new())))
+        GuestShare::new(&Arc::new(GuestExecutors::new(ticker, Arc::new(Counters::new(1)), TaskTracker::new(), true)))
     }
 
     fn use_up(meter: &CpuMeter) {
@@ -384,9 +384,14 @@ mod tests {
             of.begin_request();
             let _ = given.send(());
         };
-        let work = async move { GuestExit { result: Ok(()), sandbox: None, on_exit: Some(Box::new(on_exit)) } };
+        let (may_end, waiting) = tokio::sync::oneshot::channel::<()>();
+        let work = async move {
+            let _ = waiting.await;
+            GuestExit { result: Ok(()), sandbox: None, on_exit: Some(Box::new(on_exit)) }
+        };
         let mut guest = GuestTask::new(work, Arc::clone(&meter), &share());
         assert!(Pin::new(&mut guest).poll(&mut Context::from_waker(Waker::noop())).is_pending() && guest.is_in_background());
+        drop(may_end);
         tokio::time::timeout(Duration::from_secs(60), taken).await.expect("in time").expect("it is returned");
         drop(guest);
         assert_eq!(meter.recorded.load(Relaxed), 0, "the next request has just started");

@@ -85,7 +85,7 @@ impl Runtime {
         let counters = Arc::new(Counters::new(settings.slots));
         let ticker = EpochTicker::start(settings.tick).map_err(StartError::Ticker)?;
         let tasks = TaskTracker::new();
-        let executors = Arc::new(GuestExecutors::new(ticker, counters.clone(), tasks.clone()));
+        let executors = Arc::new(GuestExecutors::new(ticker, counters.clone(), tasks.clone(), settings.background_pool));
         let wasi_02 = LinkedEngine::start(EngineKind::Wasi02, settings, &executors)?;
         let cluster = Arc::new(ClusterSockets::new(settings));
         let host_context = Arc::new(HostContext::new(Arc::clone(&cluster), tasks.clone()));

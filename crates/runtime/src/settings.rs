@@ -17,6 +17,9 @@ pub struct Settings {
     pub slot_memory_bytes_max: usize,
     /// Epoch interval, after which a computing guest yields.
     pub tick: Duration,
+    /// Whether guests that compute move to the background pool. Without it, where a guest runs does not depend on
+    /// measured time.
+    pub background_pool: bool,
     /// Time limit for work after a complete response.
     pub after_response: Duration,
     /// Idle timeout of reusable sandboxes.
@@ -130,6 +133,7 @@ impl Machine {
             codes: limits::CODES_DEFAULT,
             slot_memory_bytes_max: limits::SLOT_MEMORY_BYTES_MAX,
             tick: limits::TICK,
+            background_pool: true,
             after_response: limits::AFTER_RESPONSE,
             reuse_idle_timeout: limits::REUSE_IDLE_TIMEOUT,
             allocator: Allocator::Pool,
@@ -205,6 +209,7 @@ mod tests {
             codes: 1_000,
             slot_memory_bytes_max: 1,
             tick: limits::TICK,
+            background_pool: true,
             after_response: limits::AFTER_RESPONSE,
             reuse_idle_timeout: limits::REUSE_IDLE_TIMEOUT,
             allocator: Allocator::Pool,

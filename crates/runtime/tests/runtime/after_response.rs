@@ -28,7 +28,7 @@ async fn disconnect_frees_slot_immediately() {
 /// The body has no reader and never ends.
 #[tokio::test]
 async fn limits_time_after_response() {
-    let bench = TestRuntime::new();
+    let bench = TestRuntime::with_after_response_limit();
     let program = bench.sample("echo");
     let (_sender, body) = Channel::<Bytes, std::io::Error>::new(1);
     let request = http::Request::head("/").header("host", "x").body(body).unwrap();
@@ -42,7 +42,7 @@ async fn limits_time_after_response() {
 /// One such guest per slot, then a request to another program.
 #[tokio::test]
 async fn limits_guests_working_after_response() {
-    let bench = TestRuntime::with_long_timeouts();
+    let bench = TestRuntime::new();
     let program = bench.sample("echo");
     let answer = async || {
         let (sender, body) = Channel::<Bytes, std::io::Error>::new(1);

@@ -5,7 +5,7 @@ use std::{fs, os::unix::fs::PermissionsExt, sync::Arc};
 use model::id::Digest;
 use runtime::{ComponentMetrics, EngineKind, OpenError, ProgramConfig, SandboxError, Settings, code_store::CodeStore, compile::Compiled};
 
-use crate::support::{TestRuntime, compiled, config, handler, sample};
+use crate::support::{TestRuntime, compiled, config, handler, sample, settings};
 
 const EMPTY_HANDLER: &str = r#"(func (export "handle") (param i32 i32))"#;
 
@@ -90,7 +90,7 @@ fn rejects_component_without_http_handler() {
 /// One component with the memories of five composed parts, one with the table of a large server.
 #[tokio::test]
 async fn starts_large_components() {
-    let bench = TestRuntime::with_settings(Settings { slots: 16, ..Settings::for_this_machine() });
+    let bench = TestRuntime::with_settings(Settings { slots: 16, ..settings() });
     let parts = "(core module $part (memory 1) (table 10 funcref))".to_owned() + &"(core instance (instantiate $part))".repeat(5);
     let composed = handler(EMPTY_HANDLER).replacen("(core module", &format!("{parts} (core module"), 1);
     bench.program_from_wat(&composed).probe().await.unwrap();

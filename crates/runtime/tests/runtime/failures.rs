@@ -67,16 +67,25 @@ async fn rejects_start_above_memory_limit() {
 
 /// Both guests run on the same thread.
 #[tokio::test(flavor = "current_thread")]
-async fn times_out_endless_loop_without_blocking_others() {
+async fn endless_loop_does_not_block_others() {
     let bench = TestRuntime::new();
-    let spinning = bench.sample_with("crash", ProgramConfig { timeout: Duration::from_millis(500), ..config() });
+    let spinning = bench.sample("crash");
     let hello = bench.sample("hello");
-    let spin = tokio::spawn(async move { fetch(&spinning, "/?how=loop").await });
+    let mut spin = Box::pin(fetch(&spinning, "/?how=loop"));
     for _ in 0..5 {
-        assert_eq!(fetch(&hello, "/").await.unwrap().0, 200);
+        tokio::select! {
+            biased;
+            ended = &mut spin => panic!("the loop ended first: {ended:?}"),
+            answer = fetch(&hello, "/") => assert_eq!(answer.unwrap().0, 200),
+        }
     }
-    assert!(!spin.is_finished(), "the other requests were handled first");
-    let error = spin.await.unwrap().unwrap_err();
+}
+
+#[tokio::test]
+async fn times_out_endless_loop() {
+    let bench = TestRuntime::with_background_pool();
+    let spinning = bench.sample_with("crash", ProgramConfig { timeout: Duration::from_millis(500), ..config() });
+    let error = fetch(&spinning, "/?how=loop").await.unwrap_err();
     assert_eq!((&error, error.code()), (&SandboxError::Timeout { after: Duration::from_millis(500) }, "E0306"));
     assert_eq!(
         bench.lines.of(LogSource::Host),

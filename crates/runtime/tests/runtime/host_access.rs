@@ -190,16 +190,16 @@ async fn closes_outbound_connection_with_sandbox() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let bench = TestRuntime::new();
-    let config = ProgramConfig { timeout: Duration::from_millis(300), ..config_with_egress(&[format!("http://{address}")]) };
-    let caller = bench.sample_with("caller", config);
+    let caller = bench.sample_with("caller", config_with_egress(&[format!("http://{address}")]));
     let asked = tokio::spawn(async move { fetch(&caller, &format!("/?url=http://{address}/")).await });
     let (mut stream, _) = listener.accept().await.unwrap();
-    let error = asked.await.unwrap().unwrap_err();
-    assert!(matches!(error, SandboxError::Timeout { .. }), "{error:?}");
-    let mut rest = Vec::new();
+    let mut line = [0; 16];
+    stream.read_exact(&mut line).await.unwrap();
+    assert_eq!(&line, b"GET / HTTP/1.1\r\n");
+    asked.abort();
+    assert!(asked.await.unwrap_err().is_cancelled());
     // The connection may be closed or reset.
-    let _ = stream.read_to_end(&mut rest).await;
-    assert!(rest.starts_with(b"GET / HTTP/1.1\r\n"));
+    let _ = tokio::time::timeout(Duration::from_secs(20), stream.read_to_end(&mut Vec::new())).await.expect("the connection ends");
     assert_eq!(bench.live_sandboxes(), 0);
 }
 

@@ -31,7 +31,7 @@ async fn poll_once(request: &mut Request) -> bool {
 
 #[tokio::test]
 async fn limits_memory_of_all_sandboxes_of_instance() {
-    let bench = TestRuntime::with_long_timeouts();
+    let bench = TestRuntime::new();
     let (program, metrics) = hostile_program(&bench, Duration::ZERO);
     let sleeper = start_sleeping_request(&program, 0).await;
     let first_bytes = metrics.read().memory_held_bytes;
@@ -49,7 +49,7 @@ async fn limits_memory_of_all_sandboxes_of_instance() {
 
 #[tokio::test]
 async fn reports_instance_memory_exhaustion() {
-    let bench = TestRuntime::with_long_timeouts();
+    let bench = TestRuntime::new();
     let (program, _) = hostile_program(&bench, Duration::ZERO);
     let error = fetch(&program, "/memory").await.unwrap_err();
     let SandboxError::InstanceMemory { limit_bytes, held_bytes } = error else { panic!("{error:?}") };
@@ -60,7 +60,7 @@ async fn reports_instance_memory_exhaustion() {
 /// One sandbox grows first, so that the following ones reserve all the memory.
 #[tokio::test]
 async fn requests_wait_for_memory_in_fifo_order() {
-    let bench = TestRuntime::with_long_timeouts();
+    let bench = TestRuntime::new();
     let (program, metrics) = hostile_program(&bench, Duration::from_secs(600));
     fetch(&program, "/grow").await.unwrap();
     let first = start_sleeping_request(&program, 0).await;
@@ -80,7 +80,7 @@ async fn requests_wait_for_memory_in_fifo_order() {
 
 #[tokio::test]
 async fn times_out_waiting_for_instance_memory() {
-    let bench = TestRuntime::with_long_timeouts();
+    let bench = TestRuntime::new();
     let (program, metrics) = hostile_program(&bench, Duration::ZERO);
     fetch(&program, "/grow").await.unwrap();
     let _first = start_sleeping_request(&program, 0).await;
@@ -95,7 +95,7 @@ async fn times_out_waiting_for_instance_memory() {
 /// As when a configuration value changes: the first program still has a request that holds all the memory.
 #[tokio::test]
 async fn programs_of_one_revision_share_instance_memory() {
-    let bench = TestRuntime::with_long_timeouts();
+    let bench = TestRuntime::new();
     let limits =
         ProgramConfig { instance_memory_bytes: 8 * MIB, queue_wait: Duration::ZERO, timeout: Duration::from_secs(600), ..config() };
     let before = bench.sample_with("hostile", limits.clone());
@@ -113,7 +113,7 @@ async fn programs_of_one_revision_share_instance_memory() {
 /// in parallel.
 #[tokio::test]
 async fn releases_unused_memory_when_response_begins() {
-    let bench = TestRuntime::with_long_timeouts();
+    let bench = TestRuntime::new();
     let limits = ProgramConfig { memory_bytes: 4 * MIB, instance_memory_bytes: 8 * MIB, queue_wait: Duration::ZERO, ..config() };
     let program = bench.sample_with("hostile", limits);
     assert_eq!(fetch(&program, "/grow").await.unwrap().0, 200);
@@ -128,7 +128,7 @@ async fn releases_unused_memory_when_response_begins() {
 /// The wait counts towards the timeout of the request.
 #[tokio::test]
 async fn zero_timeout_does_not_wait_for_memory() {
-    let bench = TestRuntime::with_long_timeouts();
+    let bench = TestRuntime::new();
     let (program, _) = hostile_program(&bench, Duration::from_secs(600));
     fetch(&program, "/grow").await.unwrap();
     let _first = start_sleeping_request(&program, 0).await;

@@ -200,7 +200,7 @@ async fn timeout_drains_sandbox() {
 
 #[tokio::test]
 async fn limits_work_after_disconnect() {
-    let bench = TestRuntime::new();
+    let bench = TestRuntime::with_after_response_limit();
     let program = bench.sample("keeper");
     let mut left = Box::pin(fetch(&program, "/sleep?ms=60000"));
     assert!(futures_util::poll!(&mut left).is_pending());

@@ -8,7 +8,7 @@ use http_body_util::{BodyExt, Channel};
 use model::app::{Reuse, ReuseMode};
 use runtime::{ComponentMetrics, LogSource, Program, ProgramConfig, SandboxError, Settings};
 
-use crate::support::{SLOTS, TestRuntime, config, fetch, get, next, read, request_context};
+use crate::support::{SLOTS, TestRuntime, config, fetch, get, next, read, request_context, settings};
 
 pub fn reuse_with_mode(mode: ReuseMode) -> Reuse {
     Reuse { mode: Some(mode), ..Reuse::default() }
@@ -102,7 +102,7 @@ async fn runs_requests_concurrently_in_one_sandbox() {
 /// Another sandbox handles the next request while the first one computes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn busy_sandbox_gets_no_second_request() {
-    let bench = TestRuntime::new();
+    let bench = TestRuntime::with_background_pool();
     let program = bench.sample("keeper");
     assert_eq!(fetch_number(&program, "/count").await, 1);
     let busy = tokio::spawn({
@@ -218,7 +218,7 @@ async fn cpu_time_limit_applies_per_request() {
 /// The requests arrive before the limit is used up, and each resets it.
 #[tokio::test]
 async fn limits_cpu_time_between_requests() {
-    let bench = TestRuntime::with_long_timeouts();
+    let bench = TestRuntime::new();
     let reuse = Reuse { sandboxes: Some(1), max_requests: 0, ..reuse_with_mode(ReuseMode::Concurrent) };
     let program = bench.sample_with("keeper", ProgramConfig { cpu_time: Duration::from_millis(200), ..config_with_reuse(reuse) });
     assert_eq!(fetch(&program, "/linger").await.unwrap().1, "computes on");
@@ -255,11 +255,7 @@ async fn evicts_oldest_idle_sandbox_when_slots_are_exhausted() {
 
 #[tokio::test]
 async fn ends_idle_sandboxes_after_timeout() {
-    let bench = TestRuntime::with_settings(Settings {
-        slots: SLOTS,
-        reuse_idle_timeout: Duration::from_millis(50),
-        ..Settings::for_this_machine()
-    });
+    let bench = TestRuntime::with_settings(Settings { reuse_idle_timeout: Duration::from_millis(50), ..settings() });
     for mode in [ReuseMode::Serial, ReuseMode::Concurrent] {
         let program = bench.sample_with("keeper", config_with_reuse(reuse_with_mode(mode)));
         assert_eq!(fetch_number(&program, "/count").await, 1);

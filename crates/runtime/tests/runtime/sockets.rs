@@ -41,7 +41,7 @@ async fn outcome(program: &Arc<Program>, path: String) -> String {
 #[tokio::test]
 async fn connects_by_name_and_address_and_frees_closed_sockets() {
     let port = server().await;
-    let bench = TestRuntime::with_long_timeouts();
+    let bench = TestRuntime::new();
     let program = guest(&bench, &[format!("tcp://127.0.0.1:{port}")]);
     for version in VERSIONS {
         // More than a sandbox may have open.
@@ -57,7 +57,7 @@ async fn denies_what_no_rule_allows_and_logs_the_line() {
     let other = server().await;
     let check = async |rule: String, action: String, logged: String| {
         for version in VERSIONS {
-            let bench = TestRuntime::with_long_timeouts();
+            let bench = TestRuntime::new();
             let outcome = outcome(&guest(&bench, std::slice::from_ref(&rule)), format!("{version}{action}")).await;
             let lines = bench.lines.of(LogSource::Host).join("\n");
             assert!(outcome.starts_with("error") && lines.contains(&logged), "{version}{action} under {rule}: {outcome}\n{lines}");
@@ -78,7 +78,7 @@ async fn denies_what_no_rule_allows_and_logs_the_line() {
 async fn limits_open_sockets_also_when_only_their_streams_are_kept() {
     let port = server().await;
     for version in VERSIONS {
-        let bench = TestRuntime::with_long_timeouts();
+        let bench = TestRuntime::new();
         let program = guest(&bench, &[format!("tcp://127.0.0.1:{port}")]);
         for _ in 0..2 {
             assert_eq!(outcome(&program, format!("{version}flood/127.0.0.1:{port}")).await, "32 open", "{version}");

@@ -54,14 +54,24 @@ impl CapturedRecords {
     }
 }
 
+/// Guests run inline. With the background pool, even a light guest moves when a busy machine charges it 2 ms, and its
+/// sandbox then ends a moment after its request.
+pub fn settings() -> Settings {
+    Settings { slots: SLOTS, after_response: Duration::from_secs(600), background_pool: false, ..Settings::for_this_machine() }
+}
+
 impl TestRuntime {
     pub fn new() -> Self {
-        Self::with_settings(Settings { slots: SLOTS, after_response: AFTER_RESPONSE, ..Settings::for_this_machine() })
+        Self::with_settings(settings())
     }
 
-    /// With a time limit that no test reaches.
-    pub fn with_long_timeouts() -> Self {
-        Self::with_settings(Settings { slots: SLOTS, after_response: Duration::from_secs(600), ..Settings::for_this_machine() })
+    /// With the time limit [`AFTER_RESPONSE`].
+    pub fn with_after_response_limit() -> Self {
+        Self::with_settings(Settings { after_response: AFTER_RESPONSE, ..settings() })
+    }
+
+    pub fn with_background_pool() -> Self {
+        Self::with_settings(Settings { background_pool: true, ..settings() })
     }
 
     pub fn with_settings(settings: Settings) -> Self {

@@ -72,7 +72,9 @@ fn connections_run_on_executor_of_program() {
     for _ in 0..4 {
         main.block_on(get(&client, &server.url("127.0.0.1"))).unwrap();
     }
-    assert_eq!(server.connections.load(SeqCst), *server.open.borrow(), "no connection was closed");
+    // In this order, because a spare connection may still arrive.
+    let accepted = server.connections.load(SeqCst);
+    assert!(accepted <= *server.open.borrow(), "a connection was closed");
 }
 
 #[tokio::test]
@@ -178,11 +180,11 @@ async fn limits_requests_in_flight() {
     let options = Some(RequestOptions { connect_timeout: Some(Duration::from_millis(50)), ..RequestOptions::default() });
     let one = Arc::new(Semaphore::new(1));
     let request = || Request::get(server.url("127.0.0.1")).body(body("")).unwrap();
-    let held = client.send((request(), None), options, Arc::clone(&one), [(), ()]).await.ok().unwrap();
+    let held = client.send((request(), None), None, Arc::clone(&one), [(), ()]).await.ok().unwrap();
     let second = client.send((request(), None), options, Arc::clone(&one), [(), ()]).await;
     assert!(matches!(failed(second), Error::ConnectionLimitReached), "the first body still holds the permit");
     drop(held);
-    assert!(client.send((request(), None), options, one, [(), ()]).await.is_ok());
+    assert!(client.send((request(), None), None, one, [(), ()]).await.is_ok());
 }
 
 /// The body has no known length; it is empty if it ends without a frame.

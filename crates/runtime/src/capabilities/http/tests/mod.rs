@@ -57,8 +57,8 @@ impl Server {
         let count = Arc::clone(&connections);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                count.fetch_add(1, SeqCst);
                 opened.send_modify(|open| *open += 1);
+                count.fetch_add(1, SeqCst);
                 let answer = answer.clone();
                 let opened = Arc::clone(&opened);
                 tokio::spawn(async move {
