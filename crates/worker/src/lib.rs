@@ -260,6 +260,7 @@ where
     let api = worker.mesh_api(&agent, registry, usage.reader(), opened.subscribe(), started_at);
     tasks.spawn(mesh_server::serve_socket(mesh_socket, api.clone()));
     let port = MeshServer::new(&worker.identity, api.clone().router(), server.mesh(), stop.clone());
+    let gateway_connections = port.gateway_connections();
     listen_for_nodes(&mut tasks, (mesh, port), (metrics, api)).map_err(io("listen for other machines"))?;
 
     tasks.spawn(readiness::report_when_ready(worker.supervisor.clone(), agent.status.clone(), opened.subscribe(), started_at));
@@ -267,6 +268,7 @@ where
     tasks.spawn(drain_on_stop(worker.control_plane.clone(), worker.supervisor.clone()));
     let opening = GatewayOpening { status: agent.status, gate, opened, events: worker.events.clone(), started_at };
     let result = run_gateway(server, opening.open_when_ready(before), &mut tasks, stop).await;
+    gateway_connections.wait_until_closed().await;
     tasks.shutdown().await;
     Tracing::end(tracing).await;
     result

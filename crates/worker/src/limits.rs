@@ -121,6 +121,9 @@ pub const DRAIN_CHECK_EVERY: Duration = Duration::from_millis(20);
 /// Drain timeout of a worker that exits; the supervisor kills it after 35 s.
 pub const WORKER_DRAIN_MAX: Duration = Duration::from_secs(30);
 
+/// How long a drained worker waits for other gateways to receive the rest of their responses.
+pub const MESH_CLOSE_MAX: Duration = Duration::from_secs(2);
+
 /// How long guests may go on after their responses when the worker exits: after the drain, and before the supervisor
 /// kills it.
 pub const FINISH_WAIT_MAX: Duration = Duration::from_secs(3);

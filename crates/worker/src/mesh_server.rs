@@ -18,14 +18,15 @@ use tokio::{
     task::{AbortHandle, JoinSet},
     time::timeout,
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tower::ServiceExt;
 use transport::{Accepted, Acceptor, Caller, Protocol, Role, SharedMemberList, VerifiedPeer};
 
 use crate::{
     limits::{
-        GATEWAY_CONNECTIONS_MAX, GATEWAY_HEAD_BYTES_MAX, MESH_CONNECTIONS_MAX, MESH_HANDSHAKES_MAX, MESH_HEADER_MAX, MESH_KEEP_ALIVE_EVERY,
-        MESH_KEEP_ALIVE_MAX, METRICS_CONNECTION_LIFE_MAX, METRICS_CONNECTIONS_MAX, METRICS_HEADER_MAX, RETRY_WAIT_MIN,
+        GATEWAY_CONNECTIONS_MAX, GATEWAY_HEAD_BYTES_MAX, MESH_CLOSE_MAX, MESH_CONNECTIONS_MAX, MESH_HANDSHAKES_MAX, MESH_HEADER_MAX,
+        MESH_KEEP_ALIVE_EVERY, MESH_KEEP_ALIVE_MAX, METRICS_CONNECTION_LIFE_MAX, METRICS_CONNECTIONS_MAX, METRICS_HEADER_MAX,
+        RETRY_WAIT_MIN,
     },
     mesh_api::MeshApi,
     worker_identity::WorkerIdentity,
@@ -52,6 +53,22 @@ pub struct MeshServer<S> {
     pub gateway: MeshService<S>,
     /// The worker stops accepting connections.
     pub stop: CancellationToken,
+    gateway_connections: GatewayConnections,
+}
+
+/// The open connections of other gateways.
+#[derive(Clone, Default)]
+pub struct GatewayConnections(TaskTracker);
+
+impl GatewayConnections {
+    /// Waits until they have closed after the stop. A drained request only means that its response is in the send buffer
+    /// of its connection.
+    pub async fn wait_until_closed(&self) {
+        self.0.close();
+        if timeout(MESH_CLOSE_MAX, self.0.wait()).await.is_err() {
+            tracing::debug!(connections = self.0.len(), "connections of other gateways did not close in time");
+        }
+    }
 }
 
 /// An authenticated connection of another node.
@@ -84,7 +101,19 @@ impl ConnectionLimits {
 impl<S: BackendService> MeshServer<S> {
     /// Accepts nodes that `identity` knows until `stop`: `router` serves control planes, `gateway` serves gateways.
     pub fn new(identity: &WorkerIdentity, router: Router, gateway: MeshService<S>, stop: CancellationToken) -> Self {
-        Self { acceptor: identity.acceptor(), known: identity.known(), router, gateway, stop }
+        Self {
+            acceptor: identity.acceptor(),
+            known: identity.known(),
+            router,
+            gateway,
+            stop,
+            gateway_connections: GatewayConnections::default(),
+        }
+    }
+
+    /// The connections that the worker waits for before it exits.
+    pub fn gateway_connections(&self) -> GatewayConnections {
+        self.gateway_connections.clone()
     }
 
     /// Accepts connections until `stop`, then drains them. When too many handshakes are pending, the oldest is aborted.
@@ -164,6 +193,7 @@ impl<S: BackendService> MeshServer<S> {
         if accepted.protocol != Protocol::Http2 {
             return Err("gateways speak HTTP/2 with each other".into());
         }
+        let _open = self.gateway_connections.0.token();
         let Self { known, gateway, stop, .. } = self;
         let mut builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
         builder
