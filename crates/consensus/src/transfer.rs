@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use openraft::AsyncRuntime;
+use openraft::{AsyncRuntime, async_runtime::watch::WatchReceiver};
 
 use crate::{
     errors::TransferError,
@@ -27,7 +27,7 @@ impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
             Some(id) if id == own || !self.0.membership.borrow().is_voter(id) => return Err(TransferError::InvalidTarget { id }),
             // After the request this member no longer leads, so an unresponsive target would leave the group without a
             // leader until an election.
-            Some(id) if !self.is_voter_responsive(id) => return Err(TransferError::Unresponsive { id }),
+            Some(id) if !self.wait_until_responsive(id).await => return Err(TransferError::Unresponsive { id }),
             Some(id) => id,
             None => self.most_up_to_date_voter().ok_or(TransferError::NoCandidate)?,
         };
@@ -81,8 +81,13 @@ impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
         others.max_by_key(|one| one.matched).map(|one| one.id)
     }
 
-    fn is_voter_responsive(&self, id: u64) -> bool {
-        self.progress().into_iter().any(|one| one.id == id && self.is_recent(one.last_response_age))
+    /// False after one response timeout. A leader that was just elected has not heard from every voter yet.
+    async fn wait_until_responsive(&self, id: u64) -> bool {
+        let mut metrics = self.0.raft.metrics();
+        let is_responsive = || self.progress().into_iter().any(|one| one.id == id && self.is_recent(one.last_response_age));
+        let heard = async { while !is_responsive() && metrics.changed().await.is_ok() {} };
+        let _ = R::timeout(self.response_timeout(), heard).await;
+        is_responsive()
     }
 
     fn is_recent(&self, response_age: Option<Duration>) -> bool {
