@@ -35,7 +35,17 @@ pub struct DataDirectory {
     /// Held shared by every child, so that the next supervisor can wait for them.
     children: File,
     /// Held exclusively by the supervisor.
-    _lock: File,
+    _lock: ExclusiveLock,
+}
+
+/// Unlocks on drop: after a mere close, a child between fork and exec would still hold the lock.
+#[derive(Debug)]
+struct ExclusiveLock(File);
+
+impl Drop for ExclusiveLock {
+    fn drop(&mut self) {
+        let _ = rustix::fs::flock(&self.0, FlockOperation::Unlock);
+    }
 }
 
 impl DataDirectory {
@@ -137,7 +147,7 @@ pub fn first_unknown_entry(path: &Path, known: impl Fn(&str) -> bool) -> io::Res
     Ok(names.into_iter().filter(|name| !is_harmless(name) && !known(name)).min())
 }
 
-fn lock(path: &Path) -> Result<File, StartError> {
+fn lock(path: &Path) -> Result<ExclusiveLock, StartError> {
     let file_path = path.join("lock");
     let attempt = |source| StartError::File { attempt: "lock", path: file_path.clone(), source };
     let mut file = open_lock(&file_path).map_err(attempt)?;
@@ -152,7 +162,7 @@ fn lock(path: &Path) -> Result<File, StartError> {
     }
     // Only for the error message of a second server; on a full disk the process id is missing there.
     let _ = file.set_len(0).and_then(|()| file.rewind()).and_then(|()| writeln!(file, "{}", std::process::id()));
-    Ok(file)
+    Ok(ExclusiveLock(file))
 }
 
 /// Fails when the disk at `path` has too little free space for the log.
