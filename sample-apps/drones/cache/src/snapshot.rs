@@ -76,7 +76,8 @@ impl Snapshot {
         if self.drained.1 < self.positions.current_at {
             self.settled_at = self.drained.0;
         }
-        if self.lag == Some(0) {
+        // The lag omits reports that wait for a retry.
+        if topic["messages"] == 0 {
             self.drained = (asked_at, at);
         }
         self.published.retain(|(time, _)| time + RATE_WINDOW_MS >= at);
