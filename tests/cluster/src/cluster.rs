@@ -52,6 +52,11 @@ impl Cluster {
         cluster
     }
 
+    /// Starts servers whose leader does not change when a busy machine stalls them for a second.
+    pub async fn with_stable_leader(servers: usize) -> Self {
+        Self::start_with(servers, &["--profile", "wan"]).await
+    }
+
     /// Starts servers that reach each other only through the proxies of the returned network.
     pub async fn behind_proxies(servers: usize) -> (Self, Network) {
         let network = Network::default();

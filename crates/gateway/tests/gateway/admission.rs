@@ -168,7 +168,7 @@ async fn swaps_tables_under_load_without_failed_requests() {
         }
     };
     let clients: Vec<_> = (0..8).map(|_| tokio::spawn(client(bench.clone(), stop.clone()))).collect();
-    for revision in 2..200 {
+    for revision in 2..=200 {
         // Every third table has no instance: requests are queued.
         let endpoints = if revision % 3 == 0 { Vec::new() } else { one_endpoint(4) };
         let mut rule = crate::support::rule("hello/web", revision);
@@ -181,7 +181,6 @@ async fn swaps_tables_under_load_without_failed_requests() {
         bench.handle.publish(builder.build());
         tokio::task::yield_now().await;
     }
-    bench.handle.publish(table_of(200, &one_endpoint(100), |_| {}));
     let before = bench.calls();
     wait_until("requests under the last table", || bench.calls() > before + 100).await;
     stop.store(true, Ordering::Relaxed);

@@ -52,7 +52,7 @@ async fn drain_answers_requests_sent_before_it() {
 
 #[tokio::test]
 async fn drain_accepts_new_connections_for_the_minimum() {
-    let limits = Limits { drain_min: Duration::from_secs(1), drain_idle: Duration::ZERO, ..Limits::standard() };
+    let limits = Limits { drain_min: Duration::from_secs(3), drain_idle: Duration::ZERO, ..Limits::standard() };
     let bench = gated(limits);
     let address = bench.address();
     bench.handle.drain();
@@ -145,6 +145,7 @@ async fn a_stalled_client_does_not_block_instance_stop() {
     let bench = Bench::with(BenchOptions { stub, ..BenchOptions::default() });
     let mut raw = bench.connect().await;
     raw.send(get("/stream")).await;
+    wait_until("a request in flight", || bench.calls() == 1).await;
     // Until all buffers between component and client are full.
     while tokio::time::timeout(Duration::from_millis(50), sender.send(vec![b'x'; 1 << 20].into())).await.is_ok() {}
     bench.handle.publish(table_of(2, &one_endpoint(100), |_| {}));

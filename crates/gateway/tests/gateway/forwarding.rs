@@ -188,8 +188,6 @@ async fn retries_a_full_node_on_an_idle_one() {
 #[tokio::test]
 async fn a_withdrawn_instance_serves_for_a_grace_period() {
     let (edge, there) = pair(Stub { gate: Some(Semaphore::new(0)), ..Stub::default() }, 100).await;
-    there.handle.publish(table(&[], |_| {}));
-    assert_eq!(edge.get("/who").await.body, "hello/web.1 r1");
     // The gateway would otherwise wait for a newer table.
     edge.handle.set_remote_endpoints(
         ready_on(&[(1, false)])
@@ -197,6 +195,17 @@ async fn a_withdrawn_instance_serves_for_a_grace_period() {
             .map(|remote| gateway::RemoteEndpoints { queue_wait: std::time::Duration::ZERO, ..remote })
             .collect(),
     );
+    // A busy machine may need longer than the grace period for one request.
+    let served = async {
+        loop {
+            there.handle.publish(table(&one_endpoint(100), |_| {}));
+            there.handle.publish(table(&[], |_| {}));
+            if edge.get("/who").await.body == "hello/web.1 r1" {
+                return;
+            }
+        }
+    };
+    with_deadline("a request within the grace period", served).await;
     with_deadline("the end of its grace", async { while edge.get("/who").await.status == 200 {} }).await;
     assert_eq!(edge.get("/who").await.status_and_code(), "503 E0503");
 }

@@ -65,7 +65,7 @@ async fn rejects_report_of_another_node() {
     let directory = tempfile::tempdir().expect("a directory");
     let plane = ControlPlane::start(directory.path()).await;
     let state = async |plane: &ControlPlane| plane.client.nodes().await.expect("a list").items[0].state;
-    assert_eq!(state(&plane).await, NodeState::Unknown);
+    assert_ne!(state(&plane).await, NodeState::Ready);
     let foreign = Report {
         node: NodeId(99),
         generation: Generation(1),

@@ -238,10 +238,19 @@ mod tests {
         "hello/web".parse().expect("a component")
     }
 
-    async fn seen_after(subjects: &[(WatchedPath, PathBuf)], change: impl FnOnce()) -> Changes {
+    /// Waits for the changes `expected`. On a busy machine events arrive late, and split one burst into several.
+    async fn expect_changes(watch: &mut FileWatch, expected: &str) {
+        let seen = async { while watch.changed().await.to_string() != expected {} };
+        tokio::time::timeout(Duration::from_secs(20), seen).await.expect(expected);
+    }
+
+    /// Everything that `change` does is reported at once, as `expected`.
+    async fn check(subjects: &[(WatchedPath, PathBuf)], expected: &str, change: impl FnOnce()) {
         let mut watch = FileWatch::start(subjects).expect("files can be watched");
         change();
-        tokio::time::timeout(Duration::from_secs(20), watch.changed()).await.expect("the change is seen")
+        let noted = watch.seen.wait_for(|noted| noted.changes.to_string() == expected);
+        drop(tokio::time::timeout(Duration::from_secs(20), noted).await.expect(expected));
+        assert_eq!(watch.changed().await.to_string(), expected);
     }
 
     #[tokio::test]
@@ -255,21 +264,18 @@ mod tests {
             (WatchedPath::Component(web()), at("out/a.wasm")),
             (WatchedPath::Sources(web()), at("./src")),
         ];
-        let changes = seen_after(&subjects, || std::fs::write(at("app.yaml"), "2").expect("written")).await;
-        assert_eq!(changes.to_string(), "manifest");
-        let changes = seen_after(&subjects, || {
+        check(&subjects, "manifest", || std::fs::write(at("app.yaml"), "2").expect("written")).await;
+        check(&subjects, "manifest, sources of hello/web", || {
             std::fs::write(at("new.yaml"), "3").expect("written");
             std::fs::rename(at("new.yaml"), at("app.yaml")).expect("renamed, as editors do");
             std::fs::write(at("src/deep/main.rs"), "fn main() {}").expect("written");
         })
         .await;
-        assert_eq!(changes.to_string(), "manifest, sources of hello/web");
+        // A web site is a directory.
         let site = [(WatchedPath::Component(web()), at("src"))];
-        let changes = seen_after(&site, || std::fs::write(at("src/deep/index.html"), "hello").expect("written")).await;
-        assert_eq!(changes.to_string(), "component hello/web", "a web site is a directory");
+        check(&site, "component hello/web", || std::fs::write(at("src/deep/index.html"), "hello").expect("written")).await;
         std::fs::create_dir(at("out")).expect("made");
-        let changes = seen_after(&subjects, || std::fs::write(at("out/a.wasm"), "code").expect("written")).await;
-        assert_eq!(changes.to_string(), "component hello/web");
+        check(&subjects, "component hello/web", || std::fs::write(at("out/a.wasm"), "code").expect("written")).await;
     }
 
     /// Detects a file whose directory is created later, and a directory that a build recreates.
@@ -280,20 +286,22 @@ mod tests {
         std::fs::create_dir_all(at("site")).expect("made");
         let subjects =
             [(WatchedPath::Other("db/new/password".to_owned()), at("db/new/password")), (WatchedPath::Component(web()), at("site"))];
-        let mut watch = FileWatch::start(&subjects).expect("files can be watched");
-        let mut next =
-            async || tokio::time::timeout(Duration::from_secs(20), watch.changed()).await.expect("the change is seen").to_string();
+        let mut watch = FileWatch::start(&subjects[..1]).expect("files can be watched");
         std::fs::create_dir_all(at("db/new")).expect("made");
         std::fs::write(at("db/new/password"), "").expect("written");
-        assert_eq!(next().await, "db/new/password");
+        expect_changes(&mut watch, "db/new/password").await;
         std::fs::write(at("db/new/password"), "open-sesame").expect("written");
-        assert_eq!(next().await, "db/new/password", "later writes are detected");
+        expect_changes(&mut watch, "db/new/password").await;
+
+        let mut watch = FileWatch::start(&subjects[1..]).expect("files can be watched");
         std::fs::remove_dir_all(at("site")).expect("removed");
-        assert_eq!(next().await, "component hello/web");
+        expect_changes(&mut watch, "component hello/web").await;
         std::fs::create_dir(at("site")).expect("made");
-        assert_eq!(next().await, "component hello/web");
+        expect_changes(&mut watch, "component hello/web").await;
         std::fs::write(at("site/index.html"), "hello").expect("written");
-        assert_eq!(next().await, "component hello/web", "the new directory is watched");
+        expect_changes(&mut watch, "component hello/web").await;
+
+        let mut watch = FileWatch::start(&subjects).expect("files can be watched");
         std::fs::create_dir(at("other")).expect("made");
         std::fs::write(at("db/other"), "").expect("written");
         assert!(tokio::time::timeout(DEBOUNCE * 4, watch.changed()).await.is_err(), "other files are not watched");

@@ -18,16 +18,16 @@ fn name(node: &Node) -> String {
     node.ready()["node"].as_str().expect("a node has a name").to_owned()
 }
 
-/// The node of the only instance; `None` while there are several or none.
-fn node_of_instance(node: &Node) -> Option<String> {
-    let output = node.shoal(&["get", "instances", "-o", "json"]).expect(0).out;
-    let instances: serde_json::Value = serde_json::from_str(&output).expect("JSON");
-    let instances = instances["items"].as_array().or(instances.as_array()).expect("a list");
-    let wanted: Vec<_> = instances.iter().filter(|instance| instance["wanted"] == "run").collect();
-    match wanted.as_slice() {
-        [one] => Some(one["node"].as_str().expect("an instance has a node").to_owned()),
-        _ => None,
-    }
+/// The node of the only instance. There are two while a stalled node is being replaced.
+async fn node_of_instance(node: &Node) -> String {
+    eventually("one instance", || async {
+        let output = node.shoal(&["get", "instances", "-o", "json"]).expect(0).out;
+        let instances: serde_json::Value = serde_json::from_str(&output).expect("JSON");
+        let instances = instances["items"].as_array().or(instances.as_array()).expect("a list");
+        let wanted: Vec<_> = instances.iter().filter(|instance| instance["wanted"] == "run").collect();
+        (wanted.len() == 1).then(|| wanted[0]["node"].as_str().expect("an instance has a node").to_owned())
+    })
+    .await
 }
 
 async fn finish(loads: Vec<Load>) {
@@ -42,7 +42,7 @@ async fn finish(loads: Vec<Load>) {
 async fn cluster_with_one_instance() -> (Cluster, Node, Vec<Load>) {
     let mut cluster = Cluster::start(3, 0).await;
     cluster.nodes[0].apply(&keeper()).expect(0);
-    let owner_name = node_of_instance(&cluster.nodes[0]).expect("one instance");
+    let owner_name = node_of_instance(&cluster.nodes[0]).await;
     let index = cluster.nodes.iter().position(|node| name(node) == owner_name).expect("the node is in the cluster");
     let owner = cluster.nodes.remove(index);
     let loads: Vec<Load> = cluster.nodes.iter().map(|node| Load::start(&node.http, HOST, 2)).collect();
@@ -57,20 +57,20 @@ async fn drain_moves_instances_without_failed_requests() {
     let cluster = Cluster::start(3, 0).await;
     let first = &cluster.nodes[0];
     first.apply(&keeper()).expect(0);
-    let before = node_of_instance(first).expect("one instance");
+    let before = node_of_instance(first).await;
     let loads: Vec<Load> = cluster.nodes.iter().map(|node| Load::start(&node.http, HOST, 2)).collect();
     for load in &loads {
         load.answered(50).await;
     }
     let output = first.shoal(&["node", "drain", &before]).expect(0);
     assert!(output.out.contains(&format!("node/{before} runs no instances")), "{output:?}");
-    let after = node_of_instance(first).expect("one instance");
+    let after = node_of_instance(first).await;
     assert_ne!(after, before);
     assert!(first.shoal(&["get", "nodes"]).out.contains("ready, drained"));
 
     first.shoal(&["node", "uncordon", &before]).expect(0);
     first.shoal(&["node", "cordon", &after]).expect(0);
-    assert_eq!(node_of_instance(first).as_ref(), Some(&after), "a cordoned node keeps its instances");
+    assert_eq!(node_of_instance(first).await, after, "a cordoned node keeps its instances");
     finish(loads).await;
     let output = first.shoal(&["node", "drain", "nowhere"]).expect(6);
     assert!(output.err.contains("E0402"), "{output:?}");
@@ -81,7 +81,7 @@ async fn stopping_node_hands_over_its_instances_first() {
     let (cluster, stops, loads) = cluster_with_one_instance().await;
     let before = name(&stops);
     assert_eq!(stops.stop().await, 0);
-    let after = eventually("the instance elsewhere", || async { node_of_instance(&cluster.nodes[0]) }).await;
+    let after = node_of_instance(&cluster.nodes[0]).await;
     assert_ne!(after, before);
     finish(loads).await;
 }
@@ -99,7 +99,11 @@ async fn replaces_instances_of_a_lost_node_while_requests_wait() {
         // A response whose head was sent already breaks off with the node.
         assert_eq!((counts.bad_status.load(Relaxed), counts.refused.load(Relaxed)), (0, 0), "{counts:?}");
     }
-    let instances = || cluster.nodes[0].shoal(&["get", "instances"]).out;
-    assert!(instances().lines().any(|line| line.contains("ready") && !line.contains(&before)), "{}", instances());
+    // A ready instance serves before its node has reported it.
+    eventually("a ready instance elsewhere", || async {
+        let instances = cluster.nodes[0].shoal(&["get", "instances"]).out;
+        instances.lines().any(|line| line.contains("ready") && !line.contains(&before)).then_some(())
+    })
+    .await;
     eventually("the event", || async { cluster.nodes[0].shoal(&["events"]).out.contains("NodeSilent").then_some(()) }).await;
 }

@@ -168,7 +168,8 @@ fn roles(server: &Node) -> Option<Vec<String>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn promotes_a_fourth_server_to_voter_on_request() {
-    let cluster = Cluster::start(4, 1).await;
+    let mut cluster = Cluster::with_stable_leader(4).await;
+    cluster.join_worker("node-e").await;
     assert_eq!(roles(&cluster.nodes[0]).expect("a list"), ["voter", "voter", "voter", "learner"]);
     let promote = |index: usize, name: &str| cluster.nodes[index].shoal(&["member", "promote", name]);
     // Requests to any server work, also to the promoted one.
@@ -190,8 +191,10 @@ async fn promotes_a_fourth_server_to_voter_on_request() {
     cluster.until_members(4, 4).await;
     // Each attempt is logged: a learner that is unreachable for a moment is promoted again.
     assert!(promotions() > before, "the audit log has the promotion");
-    let output = cluster.nodes[0].shoal(&["member", "list"]).expect(0);
-    assert!(output.err.contains("tolerates the loss of 1 member"), "four voters tolerate one loss: {output:?}");
+    eventually("four voters that tolerate one loss", || async {
+        cluster.nodes[0].shoal(&["member", "list"]).err.contains("tolerates the loss of 1 member").then_some(())
+    })
+    .await;
     assert!(promote(0, "node-d").expect(0).out.contains("node-d votes already"));
 }
 

@@ -25,8 +25,8 @@ async fn idle_component_answers_through_every_gateway() {
         let answer = raw::get(&node.http, HOST, "/").await.expect("an answer");
         assert_eq!(answer.status, 200, "{answer:?}");
     }
-    let explained = cluster.nodes[0].shoal(&["why", "hello"]).expect(0).out;
-    assert!(explained.contains("idle"), "{explained}");
+    // A slow request counts as load for a moment.
+    eventually("the explanation", || async { cluster.nodes[0].shoal(&["why", "hello"]).out.contains("idle").then_some(()) }).await;
     let scaled = cluster.nodes[0].shoal(&["scale", "hello/web=0"]).expect(0).err;
     assert!(scaled.contains("is off until you apply a manifest with   scale:"), "{scaled}");
     eventually("a stopped app", || async { cluster.nodes[0].shoal(&["get", "apps"]).out.contains("stopped").then_some(()) }).await;

@@ -87,7 +87,7 @@ async fn metrics_report_leadership_quorum_and_certificate_expiry() {
     let (now, day) = (std::time::UNIX_EPOCH.elapsed().unwrap().as_secs(), 24 * 3600);
     for node in &cluster.nodes {
         for (series, expected) in [("shoal_member_has_leader", 1), ("shoal_member_votes", 1), ("shoal_members_voting", 3)] {
-            assert_eq!(metric(node, series).await, Some(expected), "{series}");
+            eventually(series, || async { (metric(node, series).await == Some(expected)).then_some(()) }).await;
         }
         assert!(metric(node, "shoal_member_elections_total").await >= Some(1) && metric(node, "shoal_member_term").await >= Some(1));
         for role in ["server", "worker"] {

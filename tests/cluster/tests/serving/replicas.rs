@@ -31,12 +31,16 @@ fn keeper(replicas: usize, route: &str, extra: &str) -> String {
     )
 }
 
-/// Names of the nodes that run an instance.
-fn placed(node: &Node) -> Vec<String> {
-    let output = node.shoal(&["get", "instances", "-o", "json"]).expect(0).out;
-    let instances: serde_json::Value = serde_json::from_str(&output).expect("JSON");
-    let instances = instances["items"].as_array().or(instances.as_array()).expect("a list");
-    instances.iter().map(|instance| instance["node"].as_str().expect("an instance has a node").to_owned()).collect()
+/// Names of the nodes that run the `count` instances. There is one more while a stalled node is being replaced.
+async fn placed(node: &Node, count: usize) -> Vec<String> {
+    eventually("the instances", || async {
+        let output = node.shoal(&["get", "instances", "-o", "json"]).expect(0).out;
+        let instances: serde_json::Value = serde_json::from_str(&output).expect("JSON");
+        let instances = instances["items"].as_array().or(instances.as_array()).expect("a list");
+        let nodes = instances.iter().map(|instance| instance["node"].as_str().expect("an instance has a node").to_owned());
+        (instances.len() == count).then(|| nodes.collect())
+    })
+    .await
 }
 
 async fn until_answered(node: &Node) {
@@ -55,7 +59,7 @@ async fn one_instance_answers_through_every_gateway() {
     let secret = format!("---\napiVersion: shoal.dev/v1\nkind: Secret\nmetadata: {{name: web}}\nspec: {{type: tls, data: {data}}}\n");
     let route = "maxBody: 64Mi, tls: {secret: web}, https: both";
     cluster.nodes[0].apply(&format!("{}{secret}", keeper(1, route, ""))).expect(0);
-    assert_eq!(placed(&cluster.nodes[0]).len(), 1);
+    placed(&cluster.nodes[0], 1).await;
 
     for node in &cluster.nodes {
         until_answered(node).await;
@@ -105,8 +109,7 @@ async fn worker_failure_fails_no_get_and_repeats_no_post() {
     let recorder = CallRecorder::start().await;
     let cluster = Cluster::start(3, 0).await;
     cluster.nodes[0].apply_with_permissions(&keeper(2, "path: /", &recorder.egress())).expect(0);
-    let running = placed(&cluster.nodes[0]);
-    assert_eq!(running.len(), 2);
+    let running = placed(&cluster.nodes[0], 2).await;
     let name = |node: &Node| node.ready()["node"].as_str().expect("a node has a name").to_owned();
     let victim = cluster.nodes.iter().find(|node| name(node) == running[0]).expect("the node is in the cluster");
     let gateways: Vec<&Node> = cluster.nodes.iter().filter(|node| name(node) != running[0]).collect();

@@ -141,7 +141,7 @@ async fn graceful_shutdown_completes_accepted_requests() {
     let mut node = Node::start().await;
     node.apply(&hello().replace(&guest("hello").display().to_string(), &guest("slow").display().to_string())).expect(0);
     let address = node.http.clone();
-    let request = tokio::spawn(async move { raw::get(&address, "hello.localhost", "/?ms=1500").await });
+    let request = tokio::spawn(async move { raw::get(&address, "hello.localhost", "/?ms=6000").await });
     until_in_flight(&node).await;
     node.terminate();
     eventually("a refusal of new connections", || async {

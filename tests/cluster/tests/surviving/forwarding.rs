@@ -6,7 +6,6 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use cluster_tests::{
     cluster::Cluster,
-    eventually,
     node::Node,
     raw,
     session::{Put, path},
@@ -82,24 +81,20 @@ impl Drop for Stopped {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn does_not_forward_a_forwarded_call_again() {
-    let cluster = Cluster::start(3, 0).await;
-    eventually("a follower that refuses and a leader that does not", || async {
-        let leader = cluster.leader().await;
-        let (follower, by) = (&cluster.nodes[(leader + 1) % 3], &cluster.nodes[(leader + 2) % 3]);
-        let (status, error) = forward_write(by, follower, "twice", 10_000).await;
-        assert_eq!((status, error["code"].as_str()), (503, Some("E0422")), "the call was forwarded again, or executed by a follower");
-        assert!(error["message"].as_str().is_some_and(|text| text.contains("forwarded request does not lead")), "{error}");
-        // Another server may lead by now.
-        (forward_write(by, &cluster.nodes[leader], "once", 10_000).await.0 == 200).then_some(())
-    })
-    .await;
+    let cluster = Cluster::with_stable_leader(3).await;
+    let leader = cluster.leader().await;
+    let (follower, by) = (&cluster.nodes[(leader + 1) % 3], &cluster.nodes[(leader + 2) % 3]);
+    let (status, error) = forward_write(by, follower, "twice", 10_000).await;
+    assert_eq!((status, error["code"].as_str()), (503, Some("E0422")), "the call was forwarded again, or executed by a follower");
+    assert!(error["message"].as_str().is_some_and(|text| text.contains("forwarded request does not lead")), "{error}");
+    assert_eq!(forward_write(by, &cluster.nodes[leader], "once", 10_000).await.0, 200);
     let configs = cluster.nodes[0].shoal(&["get", "configs", "-o", "name"]).expect(0).out;
     assert!(configs.contains("once") && !configs.contains("twice"), "{configs}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_honors_the_remaining_deadline() {
-    let cluster = Cluster::start(3, 0).await;
+    let cluster = Cluster::with_stable_leader(3).await;
     let leader = cluster.leader().await;
     let others = || cluster.nodes.iter().enumerate().filter(|(number, _)| *number != leader).map(|(_, node)| node);
     assert_eq!(forward_write(&cluster.nodes[(leader + 1) % 3], &cluster.nodes[leader], "before", 10_000).await.0, 200);
@@ -114,7 +109,7 @@ async fn leader_honors_the_remaining_deadline() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn follower_honors_the_remaining_deadline() {
-    let cluster = Cluster::start(3, 0).await;
+    let cluster = Cluster::with_stable_leader(3).await;
     let leader = cluster.leader().await;
     let follower = &cluster.nodes[(leader + 1) % 3];
     // Forwarding to the leader works.

@@ -116,7 +116,7 @@ async fn data_survives_a_power_cut_of_all_servers_a_recovery_and_a_restore() {
     let mut cluster = Cluster::start(3, 0).await;
     cluster.nodes[0].apply(STORE).expect(0);
     cluster.nodes[1].shoal(&["store", "set", "data/notes", "a", "before the cut"]).expect(0);
-    assert_eq!(store::status(&cluster.nodes[2]).expect("a status")["storage"]["voters"].as_array().map(Vec::len), Some(3));
+    store::until_voters(&cluster, 3).await;
     let peer = |node: &Node| node.ready()["peer"].as_str().expect("an address").to_owned();
     let stopped: Vec<_> = cluster.nodes.drain(..).map(|node| (name(&node), peer(&node), node.cut_power())).collect();
     let mut starts = JoinSet::new();
