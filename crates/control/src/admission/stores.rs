@@ -1,6 +1,9 @@
 //! Admission of Stores and Queues, and of the links and triggers that use them: these need their bucket or topic, and one in use stays.
 
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use model::{
     app::{App, Component},
@@ -188,6 +191,8 @@ pub fn mistyped_links<'a>(app: &App, documents: impl Iterator<Item = &'a Documen
     let objects: Vec<_> = documents.filter_map(declared).filter(|(_, id, _)| id.namespace == app.metadata.namespace).collect();
     let mut problems = Vec::new();
     for (name, component) in &app.spec.components {
+        // One mistyped name stands for all parts that the component uses of it.
+        let mut mistyped = BTreeSet::new();
         for (part, _) in used_parts(component, &app.metadata.namespace) {
             let of_kind = || objects.iter().filter(|(kind, ..)| *kind == part.kind);
             let [kind, ..] = part.kind.words();
@@ -197,8 +202,10 @@ pub fn mistyped_links<'a>(app: &App, documents: impl Iterator<Item = &'a Documen
                     format!("the {kind} `{}` has: {}", part.object.name, parts.keys().map(Name::as_str).collect::<Vec<_>>().join(", "))
                 }
                 None => match near(part.object.name.as_str(), of_kind().map(|(_, id, _)| id.name.as_str())) {
-                    Some(near) => format!("did you mean the {kind} `{near}`? Otherwise `{}` must exist in the cluster", part.object.name),
-                    None => continue,
+                    Some(near) if mistyped.insert((part.kind, part.object.clone())) => {
+                        format!("did you mean the {kind} `{near}`? Otherwise `{}` must exist in the cluster", part.object.name)
+                    }
+                    _ => continue,
                 },
             };
             problems

@@ -281,7 +281,8 @@ fn lint_warns_about_mistyped_queues_and_topics() {
         fs::write(&file, manifest).unwrap();
         CommandOutput::from(Command::new(cluster_tests::binary()).args(["lint", "-f"]).arg(&file).output().unwrap()).expect(0)
     };
-    assert!(lint("{from: ordrs, topic: placed}").err.contains("did you mean the Queue `orders`?"));
+    let warnings = lint("{from: ordrs, topic: placed, deadLetter: failed}").err;
+    assert_eq!(warnings.matches("did you mean the Queue `orders`?").count(), 1, "{warnings}");
     assert!(lint("{from: orders, topic: paid}").err.contains("the Queue `orders` has: placed"));
     for trigger in ["{from: orders, topic: placed}", "{from: elsewhere, topic: paid}"] {
         assert!(lint(trigger).out.contains("nothing wrong"), "{trigger}");

@@ -105,7 +105,9 @@ async fn until_issued_by(node: &Node, authority: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rotates_the_cluster_ca_under_traffic() {
-    let mut cluster = Cluster::start(3, 1).await;
+    // Each new leader waits again for the server that is down.
+    let mut cluster = Cluster::with_stable_leader(3).await;
+    cluster.join_worker("node-d").await;
     cluster.nodes[0].apply(&hello(&guest("hello"), "")).expect(0);
     let before = authority(&cluster.nodes[0]).expect("a cluster has an authority");
     assert!(before["rotation"].is_null() && before["notAfter"].as_str().is_some_and(|end| end > "2030"), "{before}");
