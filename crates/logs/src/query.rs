@@ -4,6 +4,7 @@ use std::{
     collections::VecDeque,
     io::{BufRead, BufReader, Read},
     sync::Arc,
+    time::Duration,
 };
 
 use api::{limits::KEEP_ALIVE, v1::LogEntry};
@@ -11,7 +12,7 @@ use bytes::Bytes;
 use model::id::Timestamp;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 
 use crate::{
@@ -58,7 +59,7 @@ async fn stream(snapshot: Snapshot, filter: Arc<LogFilter>, slot: OwnedSemaphore
         }
     }
     drop((dropped_report, slot));
-    if filter.follow { follow(follower, &filter, chunks).await } else { Some(()) }
+    if filter.follow { follow(follower, &filter, chunks, KEEP_ALIVE).await } else { Some(()) }
 }
 
 /// Sends `lines` as fast as they are read. If the future is dropped, `lines` contains the unsent ones.
@@ -86,10 +87,12 @@ async fn slot_expired(slots: &Semaphore) {
     }
 }
 
-async fn follow(mut follower: Follower, filter: &LogFilter, chunks: mpsc::Sender<Bytes>) -> Option<()> {
+/// Sends new lines, and an empty one when it has sent nothing for `keep_alive`, also while other components log.
+async fn follow(mut follower: Follower, filter: &LogFilter, chunks: mpsc::Sender<Bytes>, keep_alive: Duration) -> Option<()> {
+    let mut sent_at = Instant::now();
     loop {
         let next = tokio::select! {
-            next = timeout(KEEP_ALIVE, follower.next()) => next,
+            next = timeout_at(sent_at + keep_alive, follower.next()) => next,
             () = chunks.closed() => return None,
         };
         let mut line = match next {
@@ -108,6 +111,7 @@ async fn follow(mut follower: Follower, filter: &LogFilter, chunks: mpsc::Sender
         };
         line.push(b'\n');
         chunks.send(line.into()).await.ok()?;
+        sent_at = Instant::now();
     }
 }
 

@@ -13,7 +13,7 @@ use axum::{
 };
 use futures_util::stream;
 use serde::Serialize;
-use tokio::{sync::watch, time::timeout};
+use tokio::{sync::watch, time::timeout_at};
 
 use crate::{
     limits::{RECOMPUTE_CHEAP, RECOMPUTE_PAUSE_FACTOR, RECOMPUTE_PAUSE_MAX},
@@ -49,11 +49,8 @@ where
     L: Serialize,
     F: FnMut() -> NextLines<L> + Send + 'static,
 {
-    let mut applied = replica.consensus.applied_index();
-    applied.mark_changed();
-    let source = LineSource { replica, applied, reported, produce, has_more: false, ended: false, pause: Duration::ZERO };
-    let pieces = stream::unfold(source, |mut source| async move {
-        let piece = source.next().await?;
+    let pieces = stream::unfold(LineSource::new(replica, reported, produce), |mut source| async move {
+        let piece = source.next(KEEP_ALIVE).await?;
         Some((Ok::<_, Infallible>(piece), source))
     });
     let mut response = Response::new(Body::from_stream(pieces));
@@ -62,13 +59,21 @@ where
 }
 
 impl<F> LineSource<F> {
-    async fn next<L: Serialize>(&mut self) -> Option<Bytes>
+    fn new(replica: Replica, reported: Option<watch::Receiver<u64>>, produce: F) -> Self {
+        let mut applied = replica.consensus.applied_index();
+        applied.mark_changed();
+        Self { replica, applied, reported, produce, has_more: false, ended: false, pause: Duration::ZERO }
+    }
+
+    /// The next lines, or an empty one after `keep_alive`, also when changes arrive that produce nothing.
+    async fn next<L: Serialize>(&mut self, keep_alive: Duration) -> Option<Bytes>
     where
         F: FnMut() -> NextLines<L>,
     {
+        let deadline = tokio::time::Instant::now() + keep_alive;
         while !self.ended {
             if !std::mem::take(&mut self.has_more) {
-                match timeout(KEEP_ALIVE, self.wait_for_change()).await {
+                match timeout_at(deadline, self.wait_for_change()).await {
                     Ok(false) => return None,
                     Ok(true) => {}
                     Err(_) => return Some(Bytes::from_static(b"\n")),
@@ -125,4 +130,21 @@ fn json_line(line: &impl Serialize) -> Vec<u8> {
     let mut text = serde_json::to_vec(line).expect("wire types have string keys only");
     text.push(b'\n');
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::fixture;
+
+    /// Goal: the worker of a busy cluster keeps its stream while its own assignment stays the same.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn sends_keep_alives_while_changes_produce_nothing() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let context = fixture::leading_context(directory.path()).await;
+        let mut source = LineSource::new(context.replica.clone(), None, || NextLines::<()>::Nothing);
+        let piece = fixture::while_writing(&context, source.next(Duration::from_millis(300))).await;
+        assert_eq!(piece.expect("the stream goes on"), "\n");
+        context.replica.consensus.shutdown().await;
+    }
 }

@@ -1,6 +1,10 @@
 //! Streams object changes as server-sent events, from the ring of changes in the state. `control::views` selects what the caller may read.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use api::v1::{ObjectEvent, Position};
 use axum::response::sse::Event;
@@ -52,6 +56,7 @@ pub(crate) fn events(context: &Arc<ServerContext>, watch: WatchRequest) -> impl 
 
 impl Watcher {
     async fn next(&mut self) -> Option<ObjectEvent> {
+        let silent_since = Instant::now();
         loop {
             if let Some(event) = self.pending.pop() {
                 return Some(event);
@@ -73,19 +78,21 @@ impl Watcher {
                 }
             }
             let caught_up = self.at.index >= state.index();
-            if self.pending.is_empty() && caught_up && (!self.bookmark_sent || !self.wait_for_change().await?) {
+            if self.pending.is_empty() && caught_up && (!self.bookmark_sent || !self.wait_for_change(silent_since).await?) {
                 self.bookmark_sent = true;
                 return Some(ObjectEvent::Bookmark { at: self.at });
             }
         }
     }
 
-    /// Waits for a change: `false` after a timeout, `None` when the process stops.
-    async fn wait_for_change(&mut self) -> Option<bool> {
+    /// Waits for a change: `false` when a bookmark is due, `None` when the process stops. Changes of other objects do not
+    /// delay the bookmark.
+    async fn wait_for_change(&mut self, silent_since: Instant) -> Option<bool> {
+        let Some(left) = self.bookmark_after.checked_sub(silent_since.elapsed()) else { return Some(false) };
         let changed = tokio::select! {
             biased;
             () = self.context.replica.stop.cancelled() => return None,
-            changed = timeout(self.bookmark_after, self.applied.changed()) => changed,
+            changed = timeout(left, self.applied.changed()) => changed,
         };
         match changed {
             Ok(Ok(())) => Some(true),

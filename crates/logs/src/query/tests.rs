@@ -190,6 +190,26 @@ async fn follow_returns_each_line_once() {
     assert_eq!(received, ["hello/web before", "hello/web after", "hello/web last"]);
 }
 
+/// Goal: a client that follows a quiet app on a busy node does not take the connection for dead.
+#[tokio::test]
+async fn follow_sends_keep_alives_while_other_apps_log() {
+    let fixture = Fixture::new(1 << 20);
+    let filter: Arc<LogFilter> = Arc::new(LogQuery { follow: true, ..query("hello") }.try_into().unwrap());
+    let follower = fixture.store().snapshot(filter.clone()).await.unwrap().follower;
+    let (sender, mut chunks) = mpsc::channel(1);
+    let other_app = async {
+        loop {
+            fixture.store().push_line(line("other/web", 1, None, "not asked for"));
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::select! {
+        _ = follow(follower, &filter, sender, Duration::from_millis(300)) => panic!("the stream ended"),
+        () = other_app => {}
+        chunk = timeout(DEADLINE, chunks.recv()) => assert_eq!(chunk.expect("a keep-alive").unwrap(), "\n"),
+    }
+}
+
 #[tokio::test]
 async fn keeps_long_lines_and_truncates_at_the_limit() {
     let mut fixture = Fixture::new(1 << 20);

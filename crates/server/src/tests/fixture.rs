@@ -184,6 +184,19 @@ pub(super) async fn write_entries(context: &ServerContext, count: usize) {
     }
 }
 
+/// Awaits `future` while the Config `tick` changes without pause.
+pub(crate) async fn while_writing<T>(context: &ServerContext, future: impl Future<Output = T>) -> T {
+    let writing = async {
+        loop {
+            write_entries(context, 1).await;
+        }
+    };
+    tokio::select! {
+        output = within(future) => output,
+        never = writing => never,
+    }
+}
+
 /// Writes an entry that must succeed.
 pub(crate) async fn write(context: &ServerContext, command: Command) -> Applied {
     context.replica.consensus.propose(command).await.expect("it leads").1.expect("it is in order")

@@ -184,11 +184,11 @@ async fn last_event_id_overrides_after_parameter() {
 }
 
 /// The events that the local owner receives for Configs.
-fn config_events(context: &Arc<ServerContext>, silence_max: Duration) -> std::pin::Pin<Box<dyn Stream<Item = ObjectEvent> + Send>> {
+fn events_of(kind: &str, context: &Arc<ServerContext>, silence_max: Duration) -> std::pin::Pin<Box<dyn Stream<Item = ObjectEvent> + Send>> {
     let principal = Principal { name: "ana".to_owned(), role: ApiRole::Admin, namespace: None };
     let caller =
         Caller { principal: principal.clone(), by_token: false, token: None, source_address: String::new(), idempotency_key: None };
-    let selection = WatchSelection { kinds: vec!["Config".to_owned()], namespace: None, principal };
+    let selection = WatchSelection { kinds: vec![kind.to_owned()], namespace: None, principal };
     let at = Position::after(context.state().index());
     watch::events(context, watch::WatchRequest { caller, selection, at, bookmark_after: silence_max }).boxed()
 }
@@ -197,7 +197,7 @@ fn config_events(context: &Arc<ServerContext>, silence_max: Duration) -> std::pi
 async fn slow_watcher_gets_compacted_event_and_ends() {
     let directory = tempfile::tempdir().expect("a directory");
     let context = fixture::leading_context(directory.path()).await;
-    let mut slow = config_events(&context, Duration::MAX);
+    let mut slow = events_of("Config", &context, Duration::MAX);
     assert!(matches!(within(slow.next()).await, Some(ObjectEvent::Bookmark { .. })));
     fixture::write_entries(&context, 1).await;
     assert!(matches!(within(slow.next()).await, Some(ObjectEvent::Added(_))));
@@ -216,7 +216,7 @@ async fn slow_watcher_gets_compacted_event_and_ends() {
 async fn idle_watcher_gets_bookmarks() {
     let directory = tempfile::tempdir().expect("a directory");
     let context = fixture::leading_context(directory.path()).await;
-    let mut idle = config_events(&context, Duration::from_millis(1));
+    let mut idle = events_of("Config", &context, Duration::from_millis(1));
     let mut last = None;
     for _ in 0..3 {
         let Some(ObjectEvent::Bookmark { at }) = within(idle.next()).await else { panic!("nothing has changed") };
@@ -229,5 +229,16 @@ async fn idle_watcher_gets_bookmarks() {
     let (index, _) = context.replica.consensus.propose(command).await.expect("it leads");
     within(async { while !matches!(idle.next().await, Some(ObjectEvent::Bookmark { at }) if at >= Position::after(Index(index))) {} })
         .await;
+    context.replica.consensus.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watcher_gets_bookmarks_while_other_kinds_change() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let context = fixture::leading_context(directory.path()).await;
+    let mut apps = events_of("App", &context, Duration::from_millis(300));
+    for _ in 0..2 {
+        assert!(matches!(fixture::while_writing(&context, apps.next()).await, Some(ObjectEvent::Bookmark { .. })));
+    }
     context.replica.consensus.shutdown().await;
 }
