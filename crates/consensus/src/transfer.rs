@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use openraft::{AsyncRuntime, async_runtime::watch::WatchReceiver};
+use openraft::{AsyncRuntime, Instant, async_runtime::watch::WatchReceiver};
 
 use crate::{
     errors::TransferError,
@@ -17,7 +17,8 @@ use crate::{
 
 impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
     /// Transfers leadership to `to`, or to the most up-to-date voter. Returns when another member leads. This member
-    /// rejects proposals from the start; if no member takes over within `within`, an election follows.
+    /// rejects proposals meanwhile; if no member takes over within `within`, an election follows. A named target
+    /// must answer a heartbeat first.
     pub async fn transfer_leadership(&self, to: Option<u64>, within: Duration) -> Result<(), TransferError> {
         let own = self.0.identity.node_id;
         if !self.0.leadership.borrow().is_leading() {
@@ -27,8 +28,7 @@ impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
             Some(id) if id == own || !self.0.membership.borrow().is_voter(id) => return Err(TransferError::InvalidTarget { id }),
             // After the request this member no longer leads, so an unresponsive target would leave the group without a
             // leader until an election.
-            Some(id) if !self.wait_until_responsive(id).await => return Err(TransferError::Unresponsive { id }),
-            Some(id) => id,
+            Some(id) => self.wait_for_response(id).await.map(|()| id)?,
             None => self.most_up_to_date_voter().ok_or(TransferError::NoCandidate)?,
         };
         let mut leadership = self.leadership();
@@ -81,13 +81,20 @@ impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
         others.max_by_key(|one| one.matched).map(|one| one.id)
     }
 
-    /// False after one response timeout. A leader that was just elected has not heard from every voter yet.
-    async fn wait_until_responsive(&self, id: u64) -> bool {
+    /// Waits up to one response timeout until `id` answers a new heartbeat. Earlier answers prove nothing: it may just have
+    /// stopped, and a leader that was just elected has none yet.
+    async fn wait_for_response(&self, id: u64) -> Result<(), TransferError> {
+        let start = R::Instant::now();
         let mut metrics = self.0.raft.metrics();
-        let is_responsive = || self.progress().into_iter().any(|one| one.id == id && self.is_recent(one.last_response_age));
-        let heard = async { while !is_responsive() && metrics.changed().await.is_ok() {} };
-        let _ = R::timeout(self.response_timeout(), heard).await;
-        is_responsive()
+        let has_answered =
+            || self.progress().iter().any(|one| one.id == id && one.last_response_age.is_some_and(|age| age <= start.elapsed()));
+        let leads = || self.0.leadership.borrow().is_leading();
+        let answered = async { while leads() && !has_answered() && metrics.changed().await.is_ok() {} };
+        let _ = R::timeout(self.response_timeout(), answered).await;
+        if !leads() {
+            return Err(TransferError::NotLeader { leader: self.known_leader() });
+        }
+        if has_answered() { Ok(()) } else { Err(TransferError::Unresponsive { id }) }
     }
 
     fn is_recent(&self, response_age: Option<Duration>) -> bool {

@@ -31,6 +31,8 @@ use crate::{
     stores,
 };
 
+const WHO_COULD_LEAD: &str = "`shoal member list` shows who could lead";
+
 /// How a node is removed.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -169,18 +171,26 @@ pub(crate) async fn transfer(
     let object = request.to.as_ref().map_or_else(|| "leadership".to_owned(), |name| format!("member/{name}"));
     audit::record_intent_or_log(&context.write_queue, &caller, ExternalAction::Transfer, object).await?;
     let outcome = context.replica.consensus.transfer_leadership(to, TRANSFER_MAX).await;
+    let target = request.to.as_deref().unwrap_or("the server");
     outcome.map_err(|error| match error {
         TransferError::NotLeader { .. } | TransferError::Failed { .. } => ApiError::no_leader(&chain(&error)),
         TransferError::Timeout { .. } => ApiError::in_doubt(&format!("{}; the reachable servers elect a leader", chain(&error))),
-        TransferError::NoCandidate | TransferError::InvalidTarget { .. } | TransferError::Unresponsive { .. } => {
-            ApiError::new("E0407", format!("leadership was not transferred: {}", chain(&error)), "`shoal member list` shows who could lead")
-        }
+        TransferError::NoCandidate => not_transferred(&chain(&error)),
+        TransferError::InvalidTarget { .. } => not_transferred(&format!("{target} has no vote")),
+        TransferError::Unresponsive { .. } => not_transferred(&format!("{target} does not respond")),
     })?;
     let state = context.state();
     let leader = context.membership.overview(&state).leader.filter(|leader| *leader != context.replica.node);
-    let name = leader.and_then(|id| state.node(id)).map(|node| node.name.clone()).or(request.to);
+    let name = leader.and_then(|id| state.node(id)).map(|node| node.name.clone()).or_else(|| request.to.clone());
     let name = name.unwrap_or_else(|| "another server".to_owned());
+    if request.to.is_some() && name != target {
+        return Err(ApiError::new("E0407", format!("{target} did not take over; {name} was elected instead"), WHO_COULD_LEAD));
+    }
     Ok(JsonResponse(MemberAnswer { message: format!("{name} leads"), node: name }))
+}
+
+fn not_transferred(reason: &str) -> ApiError {
+    ApiError::new("E0407", format!("leadership was not transferred: {reason}"), WHO_COULD_LEAD)
 }
 
 fn find_server(state: &ClusterState, name: &str) -> Result<NodeRecord, ApiError> {

@@ -260,6 +260,19 @@ async fn worker_finds_the_servers_that_replaced_its_first_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn refuses_a_transfer_to_a_server_that_just_stopped() {
+    let mut cluster = Cluster::with_stable_leader(3).await;
+    let leader = cluster.leader().await;
+    let stopped = cluster.nodes.remove((leader + 1) % 3);
+    let name = stopped.ready()["node"].as_str().expect("a name").to_owned();
+    let leader = cluster.leader().await;
+    let _disk = stopped.cut_power();
+    let refused = cluster.nodes[leader].shoal(&["member", "transfer", &name]);
+    assert!(refused.code != 0 && refused.err.contains(&format!("{name} does not respond")), "{refused:?}");
+    assert_eq!(cluster.leader().await, leader);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn transfers_leadership_through_any_server() {
     let cluster = Cluster::with_stable_leader(3).await;
     for turn in 0..6 {
