@@ -217,7 +217,9 @@ impl LeaderLoop {
                 }
             }
             Err(error) => {
-                if !std::mem::replace(&mut loop_state.write_failed, true) {
+                // After a transfer or an election the next leader plans.
+                let is_deposed = matches!(error, consensus::ProposeError::NotLeader { .. });
+                if !is_deposed && !std::mem::replace(&mut loop_state.write_failed, true) {
                     tracing::error!(error = %chain(&error), "cannot write the plan; retrying");
                 }
                 // Waits for the next tick: immediate retries do not free a full disk.
