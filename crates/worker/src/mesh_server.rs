@@ -26,7 +26,7 @@ use crate::{
     limits::{
         GATEWAY_CONNECTIONS_MAX, GATEWAY_HEAD_BYTES_MAX, MESH_CLOSE_MAX, MESH_CONNECTIONS_MAX, MESH_HANDSHAKES_MAX, MESH_HEADER_MAX,
         MESH_KEEP_ALIVE_EVERY, MESH_KEEP_ALIVE_MAX, METRICS_CONNECTION_LIFE_MAX, METRICS_CONNECTIONS_MAX, METRICS_HEADER_MAX,
-        RETRY_WAIT_MIN,
+        RETRY_WAIT_MIN, WORKER_DRAIN_MAX,
     },
     mesh_api::MeshApi,
     worker_identity::WorkerIdentity,
@@ -220,7 +220,8 @@ impl<S: BackendService> MeshServer<S> {
             ended = &mut connection => return Ok(ended?),
             () = stop.cancelled() => connection.as_mut().graceful_shutdown(),
         }
-        Ok(connection.await?)
+        // The gateway aborts its requests at the same time, so nothing is left to wait for.
+        Ok(timeout(WORKER_DRAIN_MAX, connection).await??)
     }
 }
 

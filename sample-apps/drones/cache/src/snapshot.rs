@@ -31,7 +31,7 @@ pub struct Snapshot {
     lag: Option<u64>,
     /// Times with the number of messages published until then.
     published: VecDeque<(u64, u64)>,
-    /// Start and end of the last request that found the queue without lag.
+    /// Start and end of the last request that found the topic empty.
     drained: (u64, u64),
     /// The positions have every report that was accepted before this time and will ever arrive.
     settled_at: u64,
