@@ -8,6 +8,7 @@ use std::{
     time::SystemTime,
 };
 
+use model::Code;
 use tokio::sync::watch;
 
 use crate::{
@@ -102,7 +103,7 @@ impl CertificateStore {
                 let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
                 let why = error.to_string();
                 if state.unreadable.as_ref() != Some(&why) {
-                    tracing::error!(error.code = "E0513", directory = %self.directory.display(), error = why, "cannot read the certificate directory; the loaded certificates stay in use");
+                    tracing::error!(error.code = Code::E0513.as_str(), directory = %self.directory.display(), error = why, "cannot read the certificate directory; the loaded certificates stay in use");
                     state.unreadable = Some(why);
                 }
             }
@@ -171,7 +172,13 @@ impl StoreState {
                     } else {
                         "no certificate is in use for this name"
                     };
-                    tracing::error!(error.code = "E0513", certificate.name = name, error = why, instead, "a certificate cannot be used");
+                    tracing::error!(
+                        error.code = Code::E0513.as_str(),
+                        certificate.name = name,
+                        error = why,
+                        instead,
+                        "a certificate cannot be used"
+                    );
                 }
                 self.broken.insert(name, why);
             }

@@ -5,6 +5,8 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
+use model::Code;
+
 use crate::certificate::CertificateInfo;
 
 /// The warnings that were logged for each certificate.
@@ -62,13 +64,13 @@ fn log_validity(name: &str, info: &CertificateInfo, status: ValidityStatus) {
     let expires = timestamp(info.not_after);
     match status {
         ValidityStatus::Expired => {
-            tracing::warn!(error.code = "E0513", certificate.name = name, certificate.expires = %expires, "a certificate in use has expired; clients refuse it");
+            tracing::warn!(error.code = Code::E0513.as_str(), certificate.name = name, certificate.expires = %expires, "a certificate in use has expired; clients refuse it");
         }
         ValidityStatus::ExpiresSoon => {
             tracing::warn!(certificate.name = name, certificate.expires = %expires, "a certificate in use expires soon");
         }
         ValidityStatus::NotYetValid => {
-            tracing::warn!(error.code = "E0513", certificate.name = name, certificate.begins = %begins, "a certificate in use is not valid yet; check the clock");
+            tracing::warn!(error.code = Code::E0513.as_str(), certificate.name = name, certificate.begins = %begins, "a certificate in use is not valid yet; check the clock");
         }
         ValidityStatus::Valid => {}
     }

@@ -3,7 +3,10 @@
 use std::{net::IpAddr, time::SystemTime};
 
 use http::{Method, StatusCode};
-use model::id::{ComponentId, RevisionNumber};
+use model::{
+    Code,
+    id::{ComponentId, RevisionNumber},
+};
 
 use crate::trace::RequestTrace;
 
@@ -50,7 +53,7 @@ pub struct AccessRecord<'a> {
     /// The client: the connected peer, or the address that trusted proxies report.
     pub peer: IpAddr,
     /// Why it failed: `E05xx` of the gateway or `E03xx` of the backend service; `None` when it succeeded.
-    pub error: Option<&'static str>,
+    pub error: Option<Code>,
 }
 
 /// An access log that drops all records.

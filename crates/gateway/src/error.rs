@@ -1,5 +1,7 @@
 //! Why a request to an instance failed. Must never build a response: `refusal.rs` maps these errors to status and code.
 
+use model::Code;
+
 /// Any error.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -11,7 +13,7 @@ pub struct CallError {
     /// Determines the response.
     pub kind: CallErrorKind,
     /// `E03xx`.
-    pub code: &'static str,
+    pub code: Code,
     /// One sentence.
     pub message: String,
     /// Whether the request may be retried.
@@ -22,7 +24,7 @@ impl CallError {
     /// The error of a request whose instance was stopped before it answered.
     pub(crate) fn instance_stopped() -> Self {
         let message = "the instance was stopped before it responded".to_owned();
-        Self { kind: CallErrorKind::Timeout, code: "E0512", message, retry: Retry::No }
+        Self { kind: CallErrorKind::Timeout, code: Code::E0512, message, retry: Retry::No }
     }
 }
 

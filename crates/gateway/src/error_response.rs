@@ -50,7 +50,7 @@ fn text(refusal: &Refusal, exchange: &Exchange) -> String {
 
 fn json(refusal: &Refusal, exchange: &Exchange) -> String {
     let details = serde_json::json!({ "requestId": &**exchange.id.text() });
-    let error = serde_json::json!({ "code": refusal.code(), "message": refusal.message(), "help": "", "details": details });
+    let error = serde_json::json!({ "code": refusal.code().as_str(), "message": refusal.message(), "help": "", "details": details });
     serde_json::json!({ "error": error }).to_string()
 }
 

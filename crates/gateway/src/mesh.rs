@@ -19,7 +19,10 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Ur
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::Full;
 use hyper::body::Incoming;
-use model::id::{ComponentId, RevisionNumber};
+use model::{
+    Code,
+    id::{ComponentId, RevisionNumber},
+};
 use pin_project_lite::pin_project;
 use tokio::{
     sync::{Notify, futures::OwnedNotified},
@@ -95,10 +98,10 @@ pub fn error_from_response(status: StatusCode, headers: &HeaderMap) -> Option<Ca
         (None, Some(value)) => (value, Retry::No),
         (None, None) => return None,
     };
-    let code = value.to_str().ok().and_then(model::codes::find).map_or("E0510", |known| known.code);
+    let code = value.to_str().ok().and_then(Code::parse).unwrap_or(Code::E0510);
     let kind = match (status, code) {
         (StatusCode::GATEWAY_TIMEOUT, _) => CallErrorKind::Timeout,
-        (StatusCode::SERVICE_UNAVAILABLE, "E0503" | "E0512") => CallErrorKind::Gone,
+        (StatusCode::SERVICE_UNAVAILABLE, Code::E0503 | Code::E0512) => CallErrorKind::Gone,
         (StatusCode::SERVICE_UNAVAILABLE, _) => CallErrorKind::Overloaded,
         _ => CallErrorKind::Failed,
     };
@@ -141,7 +144,7 @@ impl FromStr for CallHeader {
 #[derive(Debug)]
 enum MeshError {
     /// The request was not read.
-    Refused(&'static str),
+    Refused(Code),
     /// An instance had accepted it.
     Failed(CallError),
 }
@@ -163,7 +166,7 @@ impl MeshError {
         };
         let mut response = Response::new(ResponseBody::Own { inner: Full::default() });
         *response.status_mut() = status;
-        response.headers_mut().insert(name, HeaderValue::from_static(code));
+        response.headers_mut().insert(name, HeaderValue::from_static(code.as_str()));
         response
     }
 }
@@ -212,7 +215,7 @@ async fn handle<S: BackendService>(
     let gateway = &connection.gateway;
     let method = request.method().clone();
     let call = request.headers().get(CALL_HEADER).and_then(|value| value.to_str().ok()).and_then(|text| text.parse::<CallHeader>().ok());
-    let call = call.ok_or_else(|| call_error(CallErrorKind::Failed, "E0507", "the call header is missing or invalid"))?;
+    let call = call.ok_or_else(|| call_error(CallErrorKind::Failed, Code::E0507, "the call header is missing or invalid"))?;
     let deadline = Instant::now() + call.timeout;
     let may_wait = !request.headers().contains_key(NO_WAIT_HEADER);
     let permit = acquire_permit(gateway, &call, may_wait.then_some(deadline)).await.map_err(MeshError::Refused)?;
@@ -222,7 +225,7 @@ async fn handle<S: BackendService>(
         biased;
         answered = backend.oneshot(request) => answered,
         () = aborted(gateway, &endpoint) => Err(CallError::instance_stopped()),
-        () = tokio::time::sleep_until(deadline) => Err(call_error(CallErrorKind::Timeout, "E0505", "the component did not answer in time")),
+        () = tokio::time::sleep_until(deadline) => Err(call_error(CallErrorKind::Timeout, Code::E0505, "the component did not answer in time")),
     };
     let mut response = answered.map_err(|error| {
         let is_unread = error.retry == Retry::Unread && exchange.bytes_in.load(Ordering::Relaxed) == 0;
@@ -248,36 +251,36 @@ async fn handle<S: BackendService>(
     Ok(response)
 }
 
-fn call_error(kind: CallErrorKind, code: &'static str, message: &str) -> CallError {
+fn call_error(kind: CallErrorKind, code: Code, message: &str) -> CallError {
     CallError { kind, code, message: message.to_owned(), retry: Retry::No }
 }
 
 /// A permit at a local instance, or the error code of the refusal. Queues until `wait_until`; without it, refuses at
 /// once.
-async fn acquire_permit(gateway: &GatewayState, call: &CallHeader, wait_until: Option<Instant>) -> Result<Permit, &'static str> {
+async fn acquire_permit(gateway: &GatewayState, call: &CallHeader, wait_until: Option<Instant>) -> Result<Permit, Code> {
     let key = (call.component.clone(), call.revision);
     let serving = || gateway.publisher.live().serving(&key).cloned();
     let Some(backend) = serving() else {
-        let withdrawn = gateway.publisher.live().withdrawn(&key).cloned().ok_or("E0503")?;
+        let withdrawn = gateway.publisher.live().withdrawn(&key).cloned().ok_or(Code::E0503)?;
         // Without room it is gone, not overloaded: the sender should wait for its next table.
-        return withdrawn.component.permit_at(withdrawn.endpoints.pick_local(clock::now())).ok_or("E0503");
+        return withdrawn.component.permit_at(withdrawn.endpoints.pick_local(clock::now())).ok_or(Code::E0503);
     };
     if let Some(permit) = backend.component.try_admit(&backend.endpoints, EndpointScope::Local, clock::now()) {
         return Ok(permit);
     }
-    let deadline = wait_until.ok_or("E0504")?;
+    let deadline = wait_until.ok_or(Code::E0504)?;
     let since = Instant::now();
     // Subscribed before the second look at the table, so that no table published in between is missed.
     let mut changes = gateway.publisher.changes();
     let mut ticket: Option<QueueTicket> = None;
     loop {
         // Without a local instance the sender should retry on another node.
-        let backend = serving().ok_or("E0503")?;
+        let backend = serving().ok_or(Code::E0503)?;
         let mut queued = match ticket.take() {
             Some(ticket) => ticket,
             None => match backend.component.admit(call.revision, EndpointScope::Local, backend.queue_length()) {
                 Admission::Granted(permit) => return Ok(permit),
-                Admission::QueueFull => return Err("E0504"),
+                Admission::QueueFull => return Err(Code::E0504),
                 Admission::Queued(ticket) => {
                     gateway.publisher.count_queued(&ticket);
                     ticket
@@ -291,7 +294,7 @@ async fn acquire_permit(gateway: &GatewayState, call: &CallHeader, wait_until: O
                 return Ok(permit);
             }
             _ = changes.changed() => ticket = Some(queued),
-            () = tokio::time::sleep_until((since + backend.queue_wait()).min(deadline)) => return Err("E0504"),
+            () = tokio::time::sleep_until((since + backend.queue_wait()).min(deadline)) => return Err(Code::E0504),
         }
     }
 }
@@ -408,14 +411,14 @@ mod tests {
         let check = |failure_there: MeshError, kind: CallErrorKind, code: &str, retry: Retry| {
             let response = failure_there.into_response::<Full<Bytes>>();
             let here = error_from_response(response.status(), response.headers()).expect("a failure");
-            assert_eq!((here.kind, here.code, here.retry), (kind, code, retry));
+            assert_eq!((here.kind, here.code.as_str(), here.retry), (kind, code, retry));
         };
-        check(MeshError::Refused("E0503"), CallErrorKind::Gone, "E0503", Retry::Unread);
-        check(MeshError::Refused("E0504"), CallErrorKind::Overloaded, "E0504", Retry::Unread);
-        check(MeshError::Refused("E0308"), CallErrorKind::Overloaded, "E0308", Retry::Unread);
+        check(MeshError::Refused(Code::E0503), CallErrorKind::Gone, "E0503", Retry::Unread);
+        check(MeshError::Refused(Code::E0504), CallErrorKind::Overloaded, "E0504", Retry::Unread);
+        check(MeshError::Refused(Code::E0308), CallErrorKind::Overloaded, "E0308", Retry::Unread);
         check(CallError::instance_stopped().into(), CallErrorKind::Timeout, "E0512", Retry::No);
-        check(call_error(CallErrorKind::Failed, "E0304", "trap").into(), CallErrorKind::Failed, "E0304", Retry::No);
-        check(call_error(CallErrorKind::Overloaded, "E0311", "memory").into(), CallErrorKind::Overloaded, "E0311", Retry::No);
+        check(call_error(CallErrorKind::Failed, Code::E0304, "trap").into(), CallErrorKind::Failed, "E0304", Retry::No);
+        check(call_error(CallErrorKind::Overloaded, Code::E0311, "memory").into(), CallErrorKind::Overloaded, "E0311", Retry::No);
         assert!(error_from_response(StatusCode::SERVICE_UNAVAILABLE, &HeaderMap::new()).is_none(), "the component's own answer");
     }
 }

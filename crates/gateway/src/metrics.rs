@@ -11,7 +11,7 @@ use std::{
 
 use arc_swap::ArcSwap;
 use certificates::CertificateSet;
-use model::id::ComponentId;
+use model::{Code, id::ComponentId};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, NoLabelSet},
@@ -28,9 +28,23 @@ use crate::{
 };
 
 /// Error codes of responses that the gateway makes itself.
-const REFUSAL_CODES: [&str; 16] = [
-    "E0308", "E0311", "E0501", "E0502", "E0503", "E0504", "E0505", "E0506", "E0507", "E0508", "E0509", "E0510", "E0511", "E0512", "E0514",
-    "E0515",
+const REFUSAL_CODES: [Code; 16] = [
+    Code::E0308,
+    Code::E0311,
+    Code::E0501,
+    Code::E0502,
+    Code::E0503,
+    Code::E0504,
+    Code::E0505,
+    Code::E0506,
+    Code::E0507,
+    Code::E0508,
+    Code::E0509,
+    Code::E0510,
+    Code::E0511,
+    Code::E0512,
+    Code::E0514,
+    Code::E0515,
 ];
 
 /// TLS versions, each with full and resumed handshakes.
@@ -91,7 +105,7 @@ impl Metrics {
     }
 
     /// Counts a response that the gateway made itself.
-    pub(crate) fn count_refusal(&self, code: &str) {
+    pub(crate) fn count_refusal(&self, code: Code) {
         if let Some(at) = REFUSAL_CODES.iter().position(|known| *known == code) {
             self.inner.refused[at].fetch_add(1, Ordering::Relaxed);
         }
@@ -201,7 +215,7 @@ impl Metrics {
     fn encode_gateway(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let mut refused = encoder.encode_descriptor("gateway_refused", "Error responses of the gateway", None, MetricType::Counter)?;
         for (code, counter) in REFUSAL_CODES.iter().zip(&self.inner.refused) {
-            let labels = [("reason", *code)];
+            let labels = [("reason", code.as_str())];
             refused.encode_family(&labels)?.encode_counter::<NoLabelSet, _, f64>(&counter.load(Ordering::Relaxed), None)?;
         }
         let by_listener =

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use http::{HeaderValue, Method, StatusCode};
-use model::path::PathError;
+use model::{Code, path::PathError};
 
 use crate::error::{CallError, CallErrorKind};
 
@@ -142,33 +142,33 @@ impl RefusalReason {
 
 impl Refusal {
     /// `E05xx`, or `E03xx` when the node has no capacity; `shoal explain` has a page for each.
-    pub(crate) fn code(&self) -> &'static str {
+    pub(crate) fn code(&self) -> Code {
         match self {
-            Self::NoRoute | Self::NoLocalRoute(_) => "E0501",
-            Self::MethodNotAllowed(_) | Self::Connect => "E0502",
-            Self::NoEndpoint { .. } | Self::ScaledTo0 => "E0503",
-            Self::QueueFull | Self::QueueWait { .. } => "E0504",
-            Self::Timeout { .. } => "E0505",
-            Self::BodyTooLarge { .. } => "E0506",
-            Self::BadRequest(_) => "E0507",
-            Self::Upgrade => "E0508",
-            Self::UriTooLong | Self::TooManyHeaders | Self::HeadTooLarge => "E0509",
-            Self::BodyIdle { .. } | Self::HeadTimeout => "E0511",
-            Self::Draining => "E0512",
-            Self::HttpsOnly { .. } => "E0514",
+            Self::NoRoute | Self::NoLocalRoute(_) => Code::E0501,
+            Self::MethodNotAllowed(_) | Self::Connect => Code::E0502,
+            Self::NoEndpoint { .. } | Self::ScaledTo0 => Code::E0503,
+            Self::QueueFull | Self::QueueWait { .. } => Code::E0504,
+            Self::Timeout { .. } => Code::E0505,
+            Self::BodyTooLarge { .. } => Code::E0506,
+            Self::BadRequest(_) => Code::E0507,
+            Self::Upgrade => Code::E0508,
+            Self::UriTooLong | Self::TooManyHeaders | Self::HeadTooLarge => Code::E0509,
+            Self::BodyIdle { .. } | Self::HeadTimeout => Code::E0511,
+            Self::Draining => Code::E0512,
+            Self::HttpsOnly { .. } => Code::E0514,
             Self::Failed(error) => match error.kind {
-                CallErrorKind::Failed => "E0510",
-                CallErrorKind::Timeout => "E0505",
+                CallErrorKind::Failed => Code::E0510,
+                CallErrorKind::Timeout => Code::E0505,
                 // The code of the backend service is more exact and reveals nothing about the guest.
                 CallErrorKind::Overloaded => error.code,
-                CallErrorKind::Gone => "E0503",
-                CallErrorKind::Unreachable => "E0515",
+                CallErrorKind::Gone => Code::E0503,
+                CallErrorKind::Unreachable => Code::E0515,
             },
         }
     }
 
     /// The code for the access log: that of the backend service is more exact than the one in the response.
-    pub(crate) fn logged_code(&self) -> &'static str {
+    pub(crate) fn logged_code(&self) -> Code {
         match self {
             Self::Failed(error) => error.code,
             other => other.code(),
@@ -230,9 +230,9 @@ impl Refusal {
             Self::Failed(error) => match error.kind {
                 CallErrorKind::Failed => RefusalReason::Failed,
                 CallErrorKind::Timeout => RefusalReason::Timeout,
-                CallErrorKind::Overloaded if error.code == "E0311" => RefusalReason::InstanceMemory,
+                CallErrorKind::Overloaded if error.code == Code::E0311 => RefusalReason::InstanceMemory,
                 // The queue of another node.
-                CallErrorKind::Overloaded if error.code == "E0504" => RefusalReason::QueueFull,
+                CallErrorKind::Overloaded if error.code == Code::E0504 => RefusalReason::QueueFull,
                 CallErrorKind::Overloaded => RefusalReason::NoSandbox,
                 CallErrorKind::Gone => RefusalReason::Gone,
                 CallErrorKind::Unreachable => RefusalReason::Unreachable,
@@ -245,7 +245,7 @@ impl Refusal {
     pub(crate) fn details(&self) -> String {
         match self.reason() {
             Some(reason @ (RefusalReason::QueueFull | RefusalReason::QueueWait)) => format!("{} {}", self.code(), reason.label()),
-            _ => self.code().to_owned(),
+            _ => self.code().into(),
         }
     }
 
@@ -266,10 +266,7 @@ impl Refusal {
     /// The message for the client, without text of the guest.
     pub(crate) fn message(&self) -> String {
         match self {
-            Self::Failed(CallError { kind: CallErrorKind::Overloaded, code, .. }) => {
-                let title = model::codes::find(code).map_or("no room", |known| known.title);
-                format!("overloaded: {title}")
-            }
+            Self::Failed(CallError { kind: CallErrorKind::Overloaded, code, .. }) => format!("overloaded: {}", code.title()),
             Self::Failed(error) => error.kind.message().to_owned(),
             other => other.to_string(),
         }

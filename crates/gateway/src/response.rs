@@ -14,6 +14,7 @@ use bytes::Bytes;
 use http::{HeaderMap, Method, Response, StatusCode, Version, header};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::Full;
+use model::Code;
 use pin_project_lite::pin_project;
 use tokio::time::Instant;
 use tower::Service;
@@ -40,7 +41,7 @@ impl<S, B> Service<ReceivedRequest> for HandleErrors<S>
 where
     S: Service<ReceivedRequest, Response = Response<GuestBody<B>>, Error = Refusal>,
 {
-    type Response = (ClientResponse<B>, Option<&'static str>);
+    type Response = (ClientResponse<B>, Option<Code>);
     type Error = Infallible;
     type Future = HandleErrorsFuture<S::Future>;
 
@@ -69,7 +70,7 @@ impl<F, B> Future for HandleErrorsFuture<F>
 where
     F: Future<Output = Result<Response<GuestBody<B>>, Refusal>>,
 {
-    type Output = Result<(ClientResponse<B>, Option<&'static str>), Infallible>;
+    type Output = Result<(ClientResponse<B>, Option<Code>), Infallible>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.project();
@@ -94,7 +95,7 @@ pub(crate) fn reject_informational<B>(response: Response<B>) -> Result<Response<
         return Ok(response);
     }
     let message = format!("the component answered with the informational status {}", response.status());
-    Err(Refusal::Failed(CallError { kind: CallErrorKind::Failed, code: "E0307", message, retry: Retry::No }))
+    Err(Refusal::Failed(CallError { kind: CallErrorKind::Failed, code: Code::E0307, message, retry: Retry::No }))
 }
 
 #[derive(Debug, Clone)]
@@ -104,7 +105,7 @@ pub(crate) struct RecordAccess<S> {
 
 impl<S, B> Service<ReceivedRequest> for RecordAccess<S>
 where
-    S: Service<ReceivedRequest, Response = (ClientResponse<B>, Option<&'static str>), Error = Infallible>,
+    S: Service<ReceivedRequest, Response = (ClientResponse<B>, Option<Code>), Error = Infallible>,
     B: Body<Data = Bytes>,
     B::Error: Into<BoxError>,
 {
@@ -136,7 +137,7 @@ pin_project! {
 
 impl<F, B> Future for RecordAccessFuture<F, B>
 where
-    F: Future<Output = Result<(ClientResponse<B>, Option<&'static str>), Infallible>>,
+    F: Future<Output = Result<(ClientResponse<B>, Option<Code>), Infallible>>,
     B: Body<Data = Bytes>,
     B::Error: Into<BoxError>,
 {
@@ -288,7 +289,7 @@ struct Recorder {
     exchange: Arc<Exchange>,
     status: StatusCode,
     bytes_out: u64,
-    error: Option<&'static str>,
+    error: Option<Code>,
 }
 
 impl Recorder {

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use http::Response;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::Full;
+use model::Code;
 use pin_project_lite::pin_project;
 
 use crate::{
@@ -99,11 +100,11 @@ pub(crate) enum GuestBodyError {
 
 impl GuestBodyError {
     /// The error code in the access log.
-    pub(crate) fn code(&self) -> &'static str {
+    pub(crate) fn code(&self) -> Code {
         match self {
-            Self::Idle { .. } => "E0511",
-            Self::Broken(error) => error.downcast_ref::<CallError>().map_or("E0510", |error| error.code),
-            Self::InstanceStopped => "E0512",
+            Self::Idle { .. } => Code::E0511,
+            Self::Broken(error) => error.downcast_ref::<CallError>().map_or(Code::E0510, |error| error.code),
+            Self::InstanceStopped => Code::E0512,
         }
     }
 }

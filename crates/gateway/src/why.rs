@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use certificates::CertificateSet;
 use http::{HeaderMap, Method, Uri, uri::Scheme};
 use model::{
+    Code,
     app::Https,
     id::{ComponentId, RevisionNumber},
     path,
@@ -69,13 +70,13 @@ pub(crate) fn why(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, u
     let mut answer = WhyAnswer { steps: Vec::new(), ok: false, code: None, component: None, revision: None };
     match walk(live, tls, method, url, &mut answer) {
         Ok(()) => answer.ok = true,
-        Err(code) => answer.code = Some(code.to_owned()),
+        Err(code) => answer.code = Some(code.into()),
     }
     answer
 }
 
-fn walk(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, url: &str, answer: &mut WhyAnswer) -> Result<(), &'static str> {
-    let ParsedUrl { uri, host, path } = answer.step("request", "E0507", parse_url(url))?;
+fn walk(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, url: &str, answer: &mut WhyAnswer) -> Result<(), Code> {
+    let ParsedUrl { uri, host, path } = answer.step("request", Code::E0507, parse_url(url))?;
     let is_https = uri.scheme() == Some(&Scheme::HTTPS);
     if is_https {
         // The TLS handshake comes before routing.
@@ -85,20 +86,20 @@ fn walk(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, url: &str, 
         true => Ok((format!("some route names `{host}`"), ())),
         false => Err(format!("no route names `{host}`; known hosts: {}", list(&live.table.host_patterns()))),
     };
-    answer.step("host", "E0501", known)?;
+    answer.step("host", Code::E0501, known)?;
     let headers = HeaderMap::new();
     let found = match live.table.find(RouteQuery { host: &host, path: &path, method, headers: &headers }) {
         RouteMatch::Route(route) => Ok((describe(route), route)),
         RouteMatch::MethodNotAllowed(methods) => {
             answer.note("route", false, format!("`{path}` is routed, but not for {method}: {methods:?} only"));
-            return Err("E0502");
+            return Err(Code::E0502);
         }
         RouteMatch::NotFound => {
             let known = list(&live.table.paths(&host));
             Err(format!("no route of this host matches `{path}` (header matches are ignored here); known paths: {known}"))
         }
     };
-    let route = answer.step("route", "E0501", found)?;
+    let route = answer.step("route", Code::E0501, found)?;
     if !is_https && route.rule.https == Https::Redirect {
         check_tls(tls, (&uri, &host), answer)?;
     }
@@ -106,8 +107,8 @@ fn walk(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, url: &str, 
     answer.component = Some(backend.component.id.clone());
     answer.revision = Some(backend.revision);
     answer.note("revision", true, format!("`{}` serves {} here", backend.component.id, backend.revision));
-    let full = answer.step("endpoints", "E0503", endpoints(backend))?;
-    answer.step("queue", "E0504", queue(backend, full))
+    let full = answer.step("endpoints", Code::E0503, endpoints(backend))?;
+    answer.step("queue", Code::E0504, queue(backend, full))
 }
 
 impl WhyAnswer {
@@ -115,7 +116,7 @@ impl WhyAnswer {
         self.steps.push(WhyStep { step: step.to_owned(), ok, message });
     }
 
-    fn step<T>(&mut self, step: &str, code: &'static str, found: Result<(String, T), String>) -> Result<T, &'static str> {
+    fn step<T>(&mut self, step: &str, code: Code, found: Result<(String, T), String>) -> Result<T, Code> {
         match found {
             Ok((message, value)) => {
                 self.note(step, true, message);
@@ -136,12 +137,12 @@ struct ParsedUrl {
 }
 
 /// Whether a certificate matches a request that uses TLS or is redirected to it.
-fn check_tls(tls: Option<TlsInfo<'_>>, (uri, host): (&Uri, &str), answer: &mut WhyAnswer) -> Result<(), &'static str> {
+fn check_tls(tls: Option<TlsInfo<'_>>, (uri, host): (&Uri, &str), answer: &mut WhyAnswer) -> Result<(), Code> {
     let is_https = uri.scheme() == Some(&Scheme::HTTPS);
     let Some(TlsInfo { ports, certificates, is_proxied }) = tls else {
         let none = "this node has no TLS listener; start it with --https".to_owned();
         let over_http = "the route redirects to HTTPS, but this node has no TLS listener: the request is served over HTTP".to_owned();
-        return answer.step("https", "E0513", if is_https { Err(none) } else { Ok((over_http, ())) });
+        return answer.step("https", Code::E0513, if is_https { Err(none) } else { Ok((over_http, ())) });
     };
     if !is_https {
         let authority = uri.authority().map_or("", |authority| authority.as_str());
@@ -155,7 +156,7 @@ fn check_tls(tls: Option<TlsInfo<'_>>, (uri, host): (&Uri, &str), answer: &mut W
         None if is_proxied => Ok((format!("{missing}: the proxy in front must have one"), ())),
         None => Err(format!("{missing}: TLS is refused")),
     };
-    answer.step("certificate", "E0513", shown)
+    answer.step("certificate", Code::E0513, shown)
 }
 
 fn parse_url(url: &str) -> Result<(String, ParsedUrl), String> {

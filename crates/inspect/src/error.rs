@@ -1,6 +1,6 @@
 //! Errors for files that are not components, with help. Does not know what the host offers.
 
-use model::{id::Name, problem::Problem};
+use model::{Code, id::Name, problem::Problem};
 
 use crate::limits;
 
@@ -124,18 +124,18 @@ impl InspectError {
         };
         match self {
             Self::NotWasm(NotWasm::Text) => {
-                problem("E0201", "the text format", "parse it first: `wasm-tools parse x.wat -o x.wasm`".to_owned())
+                problem(Code::E0201, "the text format", "parse it first: `wasm-tools parse x.wat -o x.wasm`".to_owned())
             }
-            Self::NotWasm(_) => problem("E0201", "not WebAssembly", "name the `.wasm` file your build makes".to_owned()),
-            Self::Truncated { .. } => problem("E0201", "truncated", "build or copy it again".to_owned()),
+            Self::NotWasm(_) => problem(Code::E0201, "not WebAssembly", "name the `.wasm` file your build makes".to_owned()),
+            Self::Truncated { .. } => problem(Code::E0201, "truncated", "build or copy it again".to_owned()),
             Self::Invalid { .. } => {
-                problem("E0201", "not valid", "build it again; `wasm-tools validate x.wasm` shows the details".to_owned())
+                problem(Code::E0201, "not valid", "build it again; `wasm-tools validate x.wasm` shows the details".to_owned())
             }
-            Self::CoreModule(kind) => problem("E0202", kind.label(), kind.help()),
+            Self::CoreModule(kind) => problem(Code::E0202, kind.label(), kind.help()),
             Self::TooLarge { .. } => {
-                problem("E0208", "too large", "leave out debug information: `wasm-tools strip x.wasm -o y.wasm`".to_owned())
+                problem(Code::E0208, "too large", "leave out debug information: `wasm-tools strip x.wasm -o y.wasm`".to_owned())
             }
-            Self::TooMany { .. } => problem("E0201", "beyond the limits", "split it into several components".to_owned()),
+            Self::TooMany { .. } => problem(Code::E0201, "beyond the limits", "split it into several components".to_owned()),
         }
     }
 }

@@ -2,6 +2,7 @@
 //! compare it with the linked interfaces.
 
 use model::{
+    Code,
     app::{Component, Reuse, ReuseMode, Source},
     id::Name,
     problem::Problem,
@@ -225,14 +226,14 @@ fn prerelease_problem(inspection: &Inspection, name: &Name, version: &Version) -
     };
     let message = format!("component `{name}` is made for WASI {version}, a release candidate, and this host supports only releases");
     let help = "build it for the final WASI 0.3.0 with a newer toolchain, or for WASI 0.2";
-    Problem::new("E0203", message).at(format!("spec.components.{name}.source")).label(label).help(help)
+    Problem::new(Code::E0203, message).at(format!("spec.components.{name}.source")).label(label).help(help)
 }
 
 /// Concurrent requests in one sandbox need a reentrant handler, which only WASI 0.3 has. A WASI 0.2 component without
 /// `mode` gets a fresh sandbox per request, so its other `reuse` settings would have no effect.
 fn reuse_problem(inspection: &Inspection, component: &Component, name: &Name) -> Option<Problem> {
     let reuse = component.reuse.as_ref()?;
-    let problem = |field: &str, message: String| Problem::new("E0210", message).at(format!("spec.components.{name}.{field}"));
+    let problem = |field: &str, message: String| Problem::new(Code::E0210, message).at(format!("spec.components.{name}.{field}"));
     let help = "write   reuse: {mode: serial}   for one request after the other, or remove `reuse` for a fresh sandbox per request";
     match (reuse.mode, inspection.handler) {
         (Some(ReuseMode::Concurrent), Handler::Http02 | Handler::Command | Handler::None) => {
@@ -259,7 +260,7 @@ fn imports_problem(imports: &[&Import], component: &Component, name: &Name) -> P
     if !others.is_empty() {
         label = format!("{label}; it also imports {}", others.join(", "));
     }
-    Problem::new("E0204", message).at(format!("spec.components.{name}")).label(label).help(help)
+    Problem::new(Code::E0204, message).at(format!("spec.components.{name}")).label(label).help(help)
 }
 
 /// Label and help for a missing import.
@@ -325,5 +326,5 @@ fn handler_problem(inspection: &Inspection, name: &Name, field: &str) -> Problem
             (label, format!("export `wasi:http/incoming-handler@{WASI_02}` (in Rust `#[wstd::http_server]`), or remove `{field}`"))
         }
     };
-    Problem::new("E0205", message).at(format!("spec.components.{name}.{field}")).label(label).help(help)
+    Problem::new(Code::E0205, message).at(format!("spec.components.{name}.{field}")).label(label).help(help)
 }

@@ -2,6 +2,7 @@
 //! reports what exceeds the limits.
 
 use model::{
+    Code,
     app::{Component, Resources},
     id::Name,
     limits::SANDBOX_MEMORY_MAX,
@@ -58,7 +59,8 @@ impl SandboxRequirements {
         ];
         let too_many = counts.into_iter().filter(|(_, has, most)| *has > u64::from(*most)).map(|(what, has, most)| {
             let message = format!("component `{name}` has {has} {what}, and a sandbox holds {most}");
-            let problem = Problem::new("E0303", message).at(format!("spec.components.{name}.source")).label("does not fit into a sandbox");
+            let problem =
+                Problem::new(Code::E0303, message).at(format!("spec.components.{name}.source")).label("does not fit into a sandbox");
             problem.help("no setting raises this limit: remove unused code (`wasm-opt -O`) or split the component")
         });
         let too_large = (self.memory_bytes > component.resources.memory.0).then(|| self.memory_problem(&component.resources, name));
@@ -70,7 +72,7 @@ impl SandboxRequirements {
         // Rounded up to the unit in which it is configured.
         let asked = Bytes(self.memory_bytes.div_ceil(1 << 20).saturating_mul(1 << 20));
         let message = format!("component `{name}` begins with {asked} of memory, and `resources.memory` allows {memory}");
-        let problem = Problem::new("E0303", message)
+        let problem = Problem::new(Code::E0303, message)
             .at(format!("spec.components.{name}.resources.memory"))
             .label("too little to start the component");
         let enough = asked.0.checked_next_power_of_two().map(Bytes).filter(|enough| *enough <= SANDBOX_MEMORY_MAX);

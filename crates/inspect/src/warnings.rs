@@ -1,6 +1,6 @@
 //! Warnings about a component that can run, but probably not as its author expects.
 
-use model::{app::Component, id::Name, problem::Problem};
+use model::{Code, app::Component, id::Name, problem::Problem};
 
 use crate::{host_interfaces, inspection::Inspection, permission};
 
@@ -12,12 +12,12 @@ pub fn of(inspection: &Inspection, component: &Component, name: &Name) -> Vec<Pr
     if let Some(import) = own().find(|import| host_interfaces::is_key_value(&import.name)).filter(|_| component.links.store.is_empty()) {
         let message = format!("component `{name}` imports `{import}` and has no link to a bucket, so it can open none");
         let help = "under the name that it opens, add   links: {store: {default: {to: STORE, bucket: BUCKET, access: write}}}";
-        warnings.push(Problem::new("E0204", message).at(at("")).help(help));
+        warnings.push(Problem::new(Code::E0204, message).at(at("")).help(help));
     }
     if component.egress.allows_tcp() && !permission::reuses_sandbox(component, Some(inspection)) && component.reuse.is_none() {
         let message = format!("component `{name}` gets a fresh sandbox per request, so it opens its TCP connections again for each");
         let help = "to keep connections between requests, write   reuse: {mode: serial}";
-        warnings.push(Problem::new("E0210", message).at(at(".egress.allow")).help(help));
+        warnings.push(Problem::new(Code::E0210, message).at(at(".egress.allow")).help(help));
     }
     warnings
 }

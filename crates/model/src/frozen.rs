@@ -1,7 +1,11 @@
 //! What of an app enters the replicated log: the canonical JSON, opaque to `apply`, and a frozen spec with only what `apply` and the scheduler read.
 //! Owns the frozen shapes, which are bincode-encoded and so only ever grow new versions; must never parse text inside `apply`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::OnceLock,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -16,18 +20,33 @@ use crate::{
 };
 
 /// An app as the log holds it. Both halves are made by [`freeze`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Frozen {
     /// Canonical JSON with every default filled in.
     pub canonical: String,
     /// What decisions read.
     pub spec: AppSpecV1,
+    #[serde(skip)]
+    derived: OnceLock<Derived>,
+}
+
+/// What decisions read beyond the frozen spec. Parsed from the canonical JSON on first use, and never stored.
+#[derive(Debug, Clone, Default)]
+struct Derived {
+    has_links: bool,
+    has_triggers: bool,
+    placements: BTreeMap<Name, Constraints>,
 }
 
 impl Frozen {
+    /// From its halves.
+    pub fn new(canonical: String, spec: AppSpecV1) -> Self {
+        Self { canonical, spec, derived: OnceLock::new() }
+    }
+
     /// The artifacts it names: the sources of components and of files. Other texts that look like a digest, in a variable for example, are not artifacts.
     pub fn artifacts(&self) -> BTreeSet<Digest> {
-        // What decisions read is there also where the rest is of a program that this one does not know.
+        // The spec is readable also when the JSON is of a newer release.
         let mut digests: BTreeSet<Digest> = self.spec.components.iter().map(|component| component.digest).collect();
         if let Ok(outline) = serde_json::from_str::<Outline>(&self.canonical) {
             let components = outline.spec.components.into_values();
@@ -37,12 +56,48 @@ impl Frozen {
         digests
     }
 
-    /// The constraints on nodes of the components that have any. It parses text: call it once per decision.
-    pub fn placements(&self) -> BTreeMap<Name, Constraints> {
-        // Most apps have none, and are not parsed.
-        let outline = self.canonical.contains("\"nodeSelector\":").then(|| serde_json::from_str::<Outline>(&self.canonical).ok()).flatten();
-        let components = outline.into_iter().flat_map(|outline| outline.spec.components);
-        components.map(|(name, component)| (name, component.placement)).filter(|(_, placement)| !placement.is_any()).collect()
+    /// The constraints on nodes of the components that have any.
+    pub fn placements(&self) -> &BTreeMap<Name, Constraints> {
+        &self.derived().placements
+    }
+
+    /// Whether a component has a link.
+    pub fn has_links(&self) -> bool {
+        self.derived().has_links
+    }
+
+    /// Whether a component has a trigger.
+    pub fn has_triggers(&self) -> bool {
+        self.derived().has_triggers
+    }
+
+    fn derived(&self) -> &Derived {
+        self.derived.get_or_init(|| {
+            let app = serde_json::from_str::<App>(&self.canonical).ok();
+            let components = || app.iter().flat_map(|app| app.spec.components.values());
+            // From the outline, which also reads an app of a newer release.
+            let outline = serde_json::from_str::<Outline>(&self.canonical).ok();
+            let placements = outline.into_iter().flat_map(|outline| outline.spec.components).map(|(name, one)| (name, one.placement));
+            Derived {
+                has_links: components().any(|component| !component.links.is_empty()),
+                has_triggers: components().any(|component| component.triggers.is_some()),
+                placements: placements.filter(|(_, placement)| !placement.is_any()).collect(),
+            }
+        })
+    }
+}
+
+impl PartialEq for Frozen {
+    fn eq(&self, other: &Self) -> bool {
+        self.canonical == other.canonical && self.spec == other.spec
+    }
+}
+
+impl Eq for Frozen {}
+
+impl fmt::Debug for Frozen {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("Frozen").field("canonical", &self.canonical).field("spec", &self.spec).finish()
     }
 }
 
@@ -85,7 +140,7 @@ pub struct ComponentSpecV1 {
     pub name: Name,
     /// Its artifact.
     pub digest: Digest,
-    /// Always 1: how many instances run is no part of a revision. Logs written before 0.2 have it too.
+    /// Always 1: how many instances run is no part of a revision. Stored logs have it.
     pub replicas: u32,
     /// Bytes booked per instance.
     pub instance_memory_bytes: u64,
@@ -255,7 +310,7 @@ pub fn freeze(app: &App) -> Result<Frozen, Name> {
         })
         .collect::<Result<_, Name>>()?;
     let canonical = serde_json::to_string(&app).expect("an app's canonical form has string keys only");
-    Ok(Frozen { canonical, spec: AppSpecV1 { components } })
+    Ok(Frozen::new(canonical, AppSpecV1 { components }))
 }
 
 fn certificates(component: &Component) -> Vec<CertificateUseV1> {
@@ -344,8 +399,19 @@ mod tests {
         let frozen = freeze(&named).expect("sources are digests");
         assert!(frozen.canonical.contains(&three.to_string()), "it is there, and no artifact");
         assert_eq!(frozen.artifacts(), BTreeSet::from([one, two]));
-        let unreadable = Frozen { canonical: "{}".into(), ..frozen };
+        let unreadable = Frozen::new("{}".into(), frozen.spec);
         assert_eq!(unreadable.artifacts(), BTreeSet::from([one]), "of a program that is not known what runs is kept");
+    }
+
+    #[test]
+    fn derives_links_and_triggers_from_fields_not_from_text() {
+        let check = |fields: &str, expected: (bool, bool)| {
+            let frozen = freeze(&app(&format!("{DIGEST}\n      {fields}"))).expect("the source is a digest");
+            assert_eq!((frozen.has_links(), frozen.has_triggers()), expected, "{fields}");
+        };
+        check("config: {links: a, triggers: b}", (false, false));
+        check("links: {http: {api: {to: other/api}}}", (true, false));
+        check("triggers: {messages: {from: orders, topic: new}}", (false, true));
     }
 
     #[test]

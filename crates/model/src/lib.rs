@@ -6,7 +6,7 @@
 #![warn(missing_docs)]
 
 pub mod app;
-pub mod codes;
+mod codes;
 pub mod difference;
 pub mod egress;
 pub mod frozen;
@@ -33,3 +33,5 @@ pub mod text;
 
 mod tree;
 mod yaml;
+
+pub use codes::Code;

@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::Code;
+
 /// One thing wrong with an input.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -46,10 +48,9 @@ pub struct Span {
 pub struct Problems(pub Vec<Problem>);
 
 impl Problem {
-    /// A problem of the whole input. `code` must be one of [`crate::codes::CODES`].
-    pub fn new(code: &str, message: impl Into<String>) -> Self {
-        debug_assert!(crate::codes::find(code).is_some(), "{code} has no page");
-        Self { code: code.to_owned(), message: message.into(), path: String::new(), label: String::new(), help: String::new(), span: None }
+    /// A problem of the whole input.
+    pub fn new(code: Code, message: impl Into<String>) -> Self {
+        Self { code: code.into(), message: message.into(), path: String::new(), label: String::new(), help: String::new(), span: None }
     }
 
     /// The same, about the field at `path`.

@@ -110,7 +110,7 @@ mod tests {
     }
 
     fn unmet() -> Problem {
-        Problem::new("E0204", "component `api` imports `wasi:keyvalue/store@0.2.0-draft`, and nothing provides it")
+        Problem::new(crate::Code::E0204, "component `api` imports `wasi:keyvalue/store@0.2.0-draft`, and nothing provides it")
             .label("this import has no entry under `links`")
             .help("add   links: {wasi:keyvalue: {tracks: {to: tracks}}}")
     }
@@ -150,7 +150,7 @@ mod tests {
 
     #[test]
     fn escapes_control_characters() {
-        let problem = Problem::new("E0106", "`\u{1b}[2J` is not a name").at("metadata.name");
+        let problem = Problem::new(crate::Code::E0106, "`\u{1b}[2J` is not a name").at("metadata.name");
         let text = render(&problem.into(), |_| None, false);
         expect![[r#"
             error[E0106]: `�[2J` is not a name

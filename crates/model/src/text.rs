@@ -3,7 +3,10 @@
 
 use thiserror::Error;
 
-use crate::problem::{Problem, Span};
+use crate::{
+    Code,
+    problem::{Problem, Span},
+};
 
 /// What to do about a character that [`false_space`] finds.
 pub(crate) const FALSE_SPACE_HELP: &str = "replace it by an ordinary space; text that was copied from a web page has such characters";
@@ -135,7 +138,7 @@ impl DecodeError {
             }
             Self::WebAssembly | Self::Binary => None,
         };
-        Problem::new("E0207", format!("cannot read {file}: {self}")).help(self.help(file)).span(span)
+        Problem::new(Code::E0207, format!("cannot read {file}: {self}")).help(self.help(file)).span(span)
     }
 }
 

@@ -6,7 +6,7 @@ use std::{collections::HashMap, sync::Arc};
 use serde_saphyr::granit_parser::{self, ErrorKind, Event, Marker, Parser, ScalarStyle, ScanError, Span as ParserSpan, StrInput};
 
 use crate::{
-    limits,
+    Code, limits,
     problem::Problem,
     text,
     tree::{Entry, Node, Place, Scalar, Style, Value},
@@ -27,7 +27,7 @@ pub(crate) fn read(text: &str, file: &str) -> Read {
         let message = format!("{file} has {} bytes, and a manifest has at most {}", text.len(), limits::MANIFEST_BYTES_MAX);
         reader
             .problems
-            .push(Problem::new("E0108", message).help("split it into several files; data belongs into files beside the manifest"));
+            .push(Problem::new(Code::E0108, message).help("split it into several files; data belongs into files beside the manifest"));
     } else {
         reader.run();
     }
@@ -115,7 +115,7 @@ impl<'a> Reader<'a> {
                     documents += 1;
                     if documents > limits::MANIFEST_DOCUMENTS_MAX {
                         let message = format!("{} holds more than {} documents", self.file, limits::MANIFEST_DOCUMENTS_MAX);
-                        return self.problems.push(Problem::new("E0108", message).help("split it into several files"));
+                        return self.problems.push(Problem::new(Code::E0108, message).help("split it into several files"));
                     }
                     Ok(())
                 }
@@ -125,7 +125,7 @@ impl<'a> Reader<'a> {
                     Err(Stop)
                 }
             };
-            let too_large = self.problems.last().is_some_and(|problem| problem.code == "E0108");
+            let too_large = self.problems.last().is_some_and(|problem| problem.code == Code::E0108);
             if outcome.is_err() && (too_large || !self.next_document()) {
                 return;
             }
@@ -164,10 +164,10 @@ impl<'a> Reader<'a> {
                     self.spend(cost, &place)?;
                     self.add(node, cost)
                 }
-                None => self.stop(Problem::new("E0101", "an alias stands inside the value it repeats"), &place),
+                None => self.stop(Problem::new(Code::E0101, "an alias stands inside the value it repeats"), &place),
             },
             Event::UnresolvedAlias(name) => {
-                self.stop(Problem::new("E0101", format!("`*{name}` repeats a value that nothing before it names `&{name}`")), &place)
+                self.stop(Problem::new(Code::E0101, format!("`*{name}` repeats a value that nothing before it names `&{name}`")), &place)
             }
             Event::DocumentEnd => {
                 self.anchors.clear();
@@ -225,11 +225,11 @@ impl<'a> Reader<'a> {
             }
             Content::Map { seen, key, skip, .. } => {
                 let Value::Scalar(scalar) = node.value else {
-                    return self.stop(Problem::new("E0101", "a key is a list or a map, and keys are text"), &node.place);
+                    return self.stop(Problem::new(Code::E0101, "a key is a list or a map, and keys are text"), &node.place);
                 };
                 if let Some(line) = seen.insert(scalar.text.clone(), node.place.line) {
                     *skip = true;
-                    let problem = Problem::new("E0104", format!("the key `{}` stands here twice", scalar.text))
+                    let problem = Problem::new(Code::E0104, format!("the key `{}` stands here twice", scalar.text))
                         .label(format!("first set on line {line}"))
                         .help("keep one of them")
                         .span(Some(node.place.span()));
@@ -258,7 +258,7 @@ impl<'a> Reader<'a> {
         } else {
             return Ok(());
         };
-        let problem = Problem::new("E0108", format!("{} has more than {what}", self.file)).label("reading stopped here");
+        let problem = Problem::new(Code::E0108, format!("{} has more than {what}", self.file)).label("reading stopped here");
         self.stop(problem.help("write fewer aliases or levels; a manifest needs ten levels and seldom an alias"), place)
     }
 
@@ -268,7 +268,7 @@ impl<'a> Reader<'a> {
         }
         let place = self.place(&span.tag_span().unwrap_or(*span));
         self.stop(
-            Problem::new("E0101", "YAML tags mean nothing in a manifest").help("remove the tag; quote a value to make it text"),
+            Problem::new(Code::E0101, "YAML tags mean nothing in a manifest").help("remove the tag; quote a value to make it text"),
             &place,
         )
     }
@@ -296,7 +296,7 @@ impl<'a> Reader<'a> {
             lines.collect::<Vec<_>>().into_iter().rev().take(2).find_map(|(index, text)| Some((index, text::false_space(text)?)))?;
         let number = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         let place = Place { file: self.file.clone(), line: number(index + 1), column: number(before + 1), width: 1 };
-        let problem = Problem::new("E0101", format!("{} is not YAML: {name} stands where YAML needs a space", self.file));
+        let problem = Problem::new(Code::E0101, format!("{} is not YAML: {name} stands where YAML needs a space", self.file));
         Some(problem.label("this is no space").help(text::FALSE_SPACE_HELP).span(Some(place.span())))
     }
 
@@ -321,10 +321,10 @@ impl<'a> Reader<'a> {
         if matches!(error.kind(), ErrorKind::RecursionLimitExceeded) {
             let message = format!("{} has more than {} levels of nesting", self.file, limits::MANIFEST_DEPTH_MAX);
             let help = "write fewer levels; a manifest needs ten";
-            return Problem::new("E0108", message).label("reading stopped here").help(help).span(Some(place.span()));
+            return Problem::new(Code::E0108, message).label("reading stopped here").help(help).span(Some(place.span()));
         }
         let message = format!("{} is not YAML: {}", self.file, error.info());
-        Problem::new("E0101", message).label("reading stopped here").help(help).span(Some(place.span()))
+        Problem::new(Code::E0101, message).label("reading stopped here").help(help).span(Some(place.span()))
     }
 }
 

@@ -13,7 +13,7 @@ use std::{
     time::SystemTime,
 };
 
-use model::id::Digest;
+use model::{Code, id::Digest};
 
 use crate::{
     compile::Compiled,
@@ -61,8 +61,8 @@ pub struct CodeStoreError {
 
 impl CodeStoreError {
     /// The error code, see docs/reference/errors.
-    pub fn code(&self) -> &'static str {
-        "E0406"
+    pub fn code(&self) -> Code {
+        Code::E0406
     }
 }
 

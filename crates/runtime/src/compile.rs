@@ -1,6 +1,8 @@
 //! Compiles components to machine code. Runs in its own process, never in one that serves requests: hostile input can
 //! use unlimited time and memory.
 
+use model::Code;
+
 use crate::{
     engine::{self, EngineKind},
     limits,
@@ -36,11 +38,11 @@ pub enum CompileError {
 
 impl CompileError {
     /// The error code, see docs/reference/errors.
-    pub fn code(&self) -> &'static str {
+    pub fn code(&self) -> Code {
         match self {
-            Self::Invalid { .. } => "E0201",
-            Self::CoreModule => "E0202",
-            Self::Failed { .. } => "E0301",
+            Self::Invalid { .. } => Code::E0201,
+            Self::CoreModule => Code::E0202,
+            Self::Failed { .. } => Code::E0301,
         }
     }
 }

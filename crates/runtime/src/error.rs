@@ -2,6 +2,8 @@
 
 use std::{io, path::PathBuf, time::Duration};
 
+use model::Code;
+
 /// The engine of a node cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -95,13 +97,13 @@ pub enum OpenError {
 
 impl OpenError {
     /// The error code, see docs/reference/errors.
-    pub fn code(&self) -> &'static str {
+    pub fn code(&self) -> Code {
         match self {
-            Self::Read { .. } | Self::Unprotected { .. } | Self::Damaged { .. } | Self::Incompatible { .. } => "E0302",
-            Self::Import { .. } => "E0204",
-            Self::Files { .. } => "E0212",
-            Self::Handler { .. } => "E0205",
-            Self::TooLarge { .. } | Self::Engine { .. } => "E0303",
+            Self::Read { .. } | Self::Unprotected { .. } | Self::Damaged { .. } | Self::Incompatible { .. } => Code::E0302,
+            Self::Import { .. } => Code::E0204,
+            Self::Files { .. } => Code::E0212,
+            Self::Handler { .. } => Code::E0205,
+            Self::TooLarge { .. } | Self::Engine { .. } => Code::E0303,
         }
     }
 }
@@ -211,19 +213,19 @@ impl SandboxError {
     }
 
     /// The error code, see docs/reference/errors.
-    pub fn code(&self) -> &'static str {
+    pub fn code(&self) -> Code {
         match self {
-            Self::Start { .. } => "E0303",
-            Self::Trap { .. } | Self::Exit { .. } => "E0304",
-            Self::Memory { .. } => "E0305",
-            Self::Timeout { .. } => "E0306",
-            Self::NoResponse | Self::GuestError { .. } | Self::BadResponse { .. } => "E0307",
-            Self::SlotsExhausted { .. } | Self::Busy { .. } => "E0308",
-            Self::CpuTime { .. } => "E0310",
-            Self::InstanceMemory { .. } => "E0311",
-            Self::HostLimit { .. } => "E0312",
-            Self::Ended { .. } => "E0314",
-            Self::BadRequest { .. } => "E0507",
+            Self::Start { .. } => Code::E0303,
+            Self::Trap { .. } | Self::Exit { .. } => Code::E0304,
+            Self::Memory { .. } => Code::E0305,
+            Self::Timeout { .. } => Code::E0306,
+            Self::NoResponse | Self::GuestError { .. } | Self::BadResponse { .. } => Code::E0307,
+            Self::SlotsExhausted { .. } | Self::Busy { .. } => Code::E0308,
+            Self::CpuTime { .. } => Code::E0310,
+            Self::InstanceMemory { .. } => Code::E0311,
+            Self::HostLimit { .. } => Code::E0312,
+            Self::Ended { .. } => Code::E0314,
+            Self::BadRequest { .. } => Code::E0507,
         }
     }
 }

@@ -104,7 +104,7 @@ impl<'a> AppPlanner<'a> {
     fn new(state: &'a State, observed: &'a ObservedState, now: Timestamp, app: &'a AppRecord) -> Self {
         let sizes = app.scale.keys().map(|name| (name, app.replicas.get(name).copied().unwrap_or_default())).collect();
         let active = app.active_revisions().filter_map(|number| state.revision(&app.id, number));
-        let constraints = active.map(|revision| (revision.number, revision.frozen.placements())).collect();
+        let constraints = active.map(|revision| (revision.number, revision.frozen.placements().clone())).collect();
         Self { state, observed, now, app, running: BTreeMap::new(), sizes, constraints, steps: Vec::new() }
     }
 

@@ -6,13 +6,16 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use consensus::ProposeError;
-use model::problem::{Problem, chain};
+use model::{
+    Code,
+    problem::{Problem, chain},
+};
 use state::Refused;
 
 use crate::{artifacts::UploadError, listener::error_response};
 
 /// The code of requests that need a leader.
-pub(crate) const NO_LEADER: &str = "E0422";
+pub(crate) const NO_LEADER: Code = Code::E0422;
 
 #[derive(Debug, Clone)]
 pub(crate) struct ApiError {
@@ -22,8 +25,13 @@ pub(crate) struct ApiError {
 
 impl ApiError {
     /// The code determines the HTTP status.
-    pub(crate) fn new(code: &str, message: impl Into<String>, help: impl Into<String>) -> Self {
+    pub(crate) fn new(code: Code, message: impl Into<String>, help: impl Into<String>) -> Self {
         ErrorDetail::new(code, message, help).into()
+    }
+
+    /// The code, the message and the remedy of `problem`, without its place.
+    pub(crate) fn of_problem(Problem { code, message, help, .. }: Problem) -> Self {
+        ErrorDetail { code, message, help, details: Default::default() }.into()
     }
 
     /// Overrides the status.
@@ -57,7 +65,7 @@ impl ApiError {
     /// `E0431`: it is unknown whether the change was done.
     pub(crate) fn in_doubt(why: &str) -> Self {
         let help = "check whether it was done, or send it again with the same Idempotency-Key";
-        Self::new("E0431", format!("it may or may not have been done: {why}"), help)
+        Self::new(Code::E0431, format!("it may or may not have been done: {why}"), help)
     }
 
     /// `problems` must not be empty.
@@ -80,17 +88,18 @@ impl From<ProposeError> for ApiError {
             ProposeError::Unknown => Self::in_doubt("leadership changed, or a majority was unreachable, during the write"),
             // The last entry may be kept or truncated when the log is read again.
             ProposeError::Failed { .. } => Self::in_doubt(&chain(&error)),
-            ProposeError::Storage { .. } => Self::new("E0406", message, "free disk space under the data directory; nothing was changed"),
-            ProposeError::TooLarge { .. } | ProposeError::Encode { .. } => Self::new("E0405", message, "split the app"),
-            ProposeError::Stopped => Self::new("E0407", message, "try again in a moment"),
+            ProposeError::Storage { .. } => {
+                Self::new(Code::E0406, message, "free disk space under the data directory; nothing was changed")
+            }
+            ProposeError::TooLarge { .. } | ProposeError::Encode { .. } => Self::new(Code::E0405, message, "split the app"),
+            ProposeError::Stopped => Self::new(Code::E0407, message, "try again in a moment"),
         }
     }
 }
 
 impl From<Refused> for ApiError {
     fn from(refused: Refused) -> Self {
-        let problem = refused.problem();
-        Self::new(&problem.code, problem.message, problem.help)
+        Self::of_problem(refused.problem())
     }
 }
 

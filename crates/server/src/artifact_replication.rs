@@ -17,6 +17,7 @@ use control::admission::{
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use http_body_util::BodyExt;
 use model::{
+    Code,
     app::App,
     id::{Digest, NodeId},
     problem::chain,
@@ -120,7 +121,7 @@ impl ArtifactReplicator {
         }
         let message =
             format!("artifact {digest} is on {} of the servers, and a majority must have it: {}", replicated + 1, reasons.join("; "));
-        Err(ApiError::new("E0407", message, "nothing was changed; `shoal member list` shows which servers answer"))
+        Err(ApiError::new(Code::E0407, message, "nothing was changed; `shoal member list` shows which servers answer"))
     }
 
     async fn ask_to_fetch(&self, other: u64, digest: Digest) -> (u64, Result<(), String>) {

@@ -8,6 +8,7 @@ use bootstrap::founding::audit_progress;
 use consensus::Leadership;
 use control::admission::{caller::Caller, proposal::ChangeRequest};
 use control::membership::joining::RateLimitedCounter;
+use model::Code;
 use state::{
     AuditEntry, AuditOutcome,
     command::{ExternalAction, RecordIntent},
@@ -41,7 +42,7 @@ pub(crate) async fn record_intent_or_log(
     object: String,
 ) -> Result<(), ApiError> {
     match record_intent(write_queue, caller, action, object.clone()).await {
-        Err(refused) if refused.code() == "E0406" => {
+        Err(refused) if refused.code() == Code::E0406 => {
             let by = &caller.principal.name;
             let from = &caller.source_address;
             let verb = action.verb();

@@ -19,7 +19,10 @@ use control::admission::{
     caller::Caller,
     principal::{self, RequiredAccess},
 };
-use model::id::{Timestamp, TokenId};
+use model::{
+    Code,
+    id::{Timestamp, TokenId},
+};
 use state::State as ClusterState;
 use transport::{ApiToken, TokenHash};
 
@@ -42,7 +45,7 @@ pub(crate) const LOCAL_OWNER: &str = "local owner";
 pub(crate) fn authenticate(source: RequestSource, headers: &HeaderMap, state: &ClusterState, now: Timestamp) -> Result<Caller, ApiError> {
     if source == RequestSource::Server {
         let forwarded = headers.get(PRINCIPAL_HEADER).and_then(|value| serde_json::from_slice::<ForwardedCaller>(value.as_bytes()).ok());
-        let forwarded = forwarded.ok_or_else(|| ApiError::new("E0408", "a forwarded request has no valid principal", ""))?;
+        let forwarded = forwarded.ok_or_else(|| ApiError::new(Code::E0408, "a forwarded request has no valid principal", ""))?;
         let ForwardedCaller { principal, by_token, token, from } = forwarded;
         let caller = Caller { principal, by_token, token, source_address: from, idempotency_key: idempotency_key(headers)? };
         // The forwarding server may not have applied the revocation of the token yet.
@@ -93,7 +96,7 @@ pub(crate) fn encode_caller(caller: &Caller) -> Vec<u8> {
 fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, ApiError> {
     let Some(value) = headers.get(IDEMPOTENCY_HEADER) else { return Ok(None) };
     let text = value.to_str().ok().filter(|text| !text.is_empty() && text.len() <= IDEMPOTENCY_KEY_BYTES_MAX);
-    let wrong = || ApiError::new("E0408", "the Idempotency-Key is empty, too long or not text", "send a random one, such as a UUID");
+    let wrong = || ApiError::new(Code::E0408, "the Idempotency-Key is empty, too long or not text", "send a random one, such as a UUID");
     text.map(|text| Some(text.to_owned())).ok_or_else(wrong)
 }
 
@@ -144,7 +147,7 @@ pub(crate) fn token_revoked() -> ApiError {
 }
 
 fn unauthorized(why: &str, help: &str) -> ApiError {
-    ApiError::new("E0423", why, help).status(StatusCode::UNAUTHORIZED)
+    ApiError::new(Code::E0423, why, help).status(StatusCode::UNAUTHORIZED)
 }
 
 /// Authenticates and authorizes a request, runs `next`, and ends a streamed response together with its token.
@@ -186,7 +189,7 @@ where
 
 /// Other refusals, such as a permission that is not accepted yet, are normal operation and not logged.
 fn is_authorization_error(error: &ApiError) -> bool {
-    matches!(error.code(), "E0421" | "E0423")
+    matches!(Code::parse(error.code()), Some(Code::E0421 | Code::E0423))
 }
 
 /// Assigns the connection to the authenticated caller.
@@ -227,9 +230,9 @@ mod tests {
 
     #[test]
     fn only_authorization_errors_are_logged_as_warnings() {
-        let warns = |code: &str| is_authorization_error(&ApiError::new(code, "", ""));
-        assert!(warns("E0421") && warns("E0423"));
-        assert!(!warns("E0211") && !warns("E0404"), "a missing flag is not an authorization error");
+        let warns = |code: Code| is_authorization_error(&ApiError::new(code, "", ""));
+        assert!(warns(Code::E0421) && warns(Code::E0423));
+        assert!(!warns(Code::E0211) && !warns(Code::E0404), "a missing flag is not an authorization error");
     }
 
     #[test]

@@ -7,6 +7,7 @@ use consensus::{Leadership, ProposeError};
 use control::admission::proposal::{ChangeRequest, PendingReply, WriteOutcome, prepare, resolve};
 use control::views::live_reports::LiveReports;
 use model::{
+    Code,
     id::{AppId, Timestamp},
     problem::chain,
 };
@@ -74,7 +75,7 @@ impl WriteQueue {
     fn enqueue(&self, item: QueuedWrite) {
         let (item, why) = match self.0.try_send(item) {
             Ok(()) => return,
-            Err(TrySendError::Full(item)) => (item, ApiError::new("E0407", "the write queue is full", "try again in a moment")),
+            Err(TrySendError::Full(item)) => (item, ApiError::new(Code::E0407, "the write queue is full", "try again in a moment")),
             Err(TrySendError::Closed(item)) => (item, ApiError::from(ProposeError::Stopped)),
         };
         // The client may have disconnected.

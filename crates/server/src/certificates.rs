@@ -7,6 +7,7 @@ use bootstrap::founding::{
     node_facts,
 };
 use model::{
+    Code,
     id::{NodeId, Timestamp},
     problem::chain,
 };
@@ -30,7 +31,7 @@ pub(crate) async fn renew_certificate(context: &ServerContext, request: RenewReq
     };
     if listed != Some(key.digest().to_bytes()) {
         let message = format!("{node} requested a certificate for a key that is not its own");
-        return Err(ApiError::new("E0421", message, "").status(StatusCode::FORBIDDEN));
+        return Err(ApiError::new(Code::E0421, message, "").status(StatusCode::FORBIDDEN));
     }
     let node_introduction = node_facts::introduction_of(&state, node).unwrap_or_else(|| context.settings.introduction.clone());
     issue_certificate(context, node, role, &key, &node_introduction, clock::now())
@@ -45,7 +46,7 @@ pub(crate) fn renew_own(context: &ServerContext, request: &CertificateRequest) -
 
 pub(crate) fn public_key(request: &[u8]) -> Result<PublicKey, ApiError> {
     PublicKey::from_request(request)
-        .map_err(|error| ApiError::new("E0408", format!("the certificate request cannot be used: {}", chain(&error)), ""))
+        .map_err(|error| ApiError::new(Code::E0408, format!("the certificate request cannot be used: {}", chain(&error)), ""))
 }
 
 pub(crate) fn transport_role(role: WireRole) -> Role {
@@ -63,7 +64,7 @@ pub(crate) fn issue_certificate(
     introduction: &Introduction,
     now: Timestamp,
 ) -> Result<Certified, ApiError> {
-    let failed = |why: String| ApiError::new("E0407", format!("no certificate can be made for {node}: {why}"), "try again in a moment");
+    let failed = |why: String| ApiError::new(Code::E0407, format!("no certificate can be made for {node}: {why}"), "try again in a moment");
     let state = context.state();
     let cluster = state.cluster().ok_or_else(|| failed("the cluster is not initialized yet".into()))?;
     let authority =

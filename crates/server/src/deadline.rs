@@ -9,6 +9,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use control::admission::request_target;
+use model::Code;
 use tokio::time::timeout;
 
 use crate::{api_error::ApiError, limits::HANDLER_MAX};
@@ -40,7 +41,7 @@ async fn run_with_deadline(path: MatchedPath, request: Request, next: Next) -> R
     match changes {
         true => ApiError::in_doubt(&message).into_response(),
         false => {
-            ApiError::new("E0407", message, "the disk may be slow, or a majority of the servers unreachable; try again").into_response()
+            ApiError::new(Code::E0407, message, "the disk may be slow, or a majority of the servers unreachable; try again").into_response()
         }
     }
 }

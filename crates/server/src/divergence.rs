@@ -16,6 +16,7 @@ use consensus::{Checkpoint, Leadership, Membership};
 use control::membership::divergence::{DivergenceStatus, OwnCheckpoints};
 use data_encoding::HEXLOWER;
 use model::{
+    Code,
     id::{Index, NodeId},
     problem::chain,
 };
@@ -113,7 +114,7 @@ impl DivergenceDetector {
                 DivergenceStatus::Agreed(at) => self.end_dispute(at),
                 DivergenceStatus::NoMajority(sentence) => {
                     self.metrics.divergences.inc();
-                    tracing::error!(code = "E0618", "{sentence}");
+                    tracing::error!(code = Code::E0618.as_str(), "{sentence}");
                 }
                 DivergenceStatus::Halt(at, sentence) => {
                     self.halt(at, sentence);
@@ -125,7 +126,7 @@ impl DivergenceDetector {
 
     /// Stops consensus on this server, whose state differed from the majority at the checkpoint `at`.
     fn halt(&self, at: Index, sentence: String) {
-        tracing::error!(code = "E0618", "{sentence}");
+        tracing::error!(code = Code::E0618.as_str(), "{sentence}");
         // Keeps the earliest checkpoint that differed.
         let first = self.diverged_at.borrow().map_or(at, |before| before.min(at));
         if let Err(error) = divergence_record::write(&self.data, self.group, first) {
@@ -174,7 +175,7 @@ impl DivergenceDetector {
             // A hash that arrives after the comparison is dropped.
             Ok(Applied::StateHashReported { .. }) => Ok(()),
             Ok(other) => unreachable!("a state hash is answered by `StateHashReported`, not {other:?}"),
-            Err(refused) => Err(ApiError::new("E0408", refused.to_string(), "")),
+            Err(refused) => Err(ApiError::new(Code::E0408, refused.to_string(), "")),
         }
     }
 

@@ -3,6 +3,7 @@
 use std::io;
 
 use bootstrap::founding::first_entry::FirstEntryError;
+use model::Code;
 use tokio::task::JoinError;
 
 use crate::artifacts::is_disk_full;
@@ -73,7 +74,7 @@ impl RunError {
     pub fn help(&self) -> &'static str {
         match self {
             Self::Log(consensus::OpenError::Version { .. }) => "start the version of shoal that wrote it",
-            Self::Log(_) if self.code() == "E0607" => "free some space",
+            Self::Log(_) if self.code() == Code::E0607 => "free some space",
             Self::Log(_) => {
                 "start the latest version of shoal that ran on this data directory; if it is this one, keep a copy of the directory; then, where other servers are \
                  left, start this one with   --join HOST --token-file FILE --replace NAME   on an empty directory, and a server that was alone from a \
@@ -84,16 +85,16 @@ impl RunError {
     }
 
     /// The error code, such as `E0406`.
-    pub fn code(&self) -> &'static str {
+    pub fn code(&self) -> Code {
         match self {
-            Self::Log(consensus::OpenError::Log { source, .. }) if is_disk_full(source) => "E0607",
+            Self::Log(consensus::OpenError::Log { source, .. }) if is_disk_full(source) => Code::E0607,
             Self::Log(consensus::OpenError::Entry { .. } | consensus::OpenError::Gap { .. } | consensus::OpenError::Version { .. }) => {
-                "E0603"
+                Code::E0603
             }
-            Self::Io { source, .. } if is_disk_full(source) => "E0607",
-            Self::Identity { .. } => "E0609",
-            Self::Diverged { .. } => "E0618",
-            Self::Log(_) | Self::LogFailed { .. } | Self::TaskEnded { .. } | Self::Io { .. } | Self::Join { .. } => "E0406",
+            Self::Io { source, .. } if is_disk_full(source) => Code::E0607,
+            Self::Identity { .. } => Code::E0609,
+            Self::Diverged { .. } => Code::E0618,
+            Self::Log(_) | Self::LogFailed { .. } | Self::TaskEnded { .. } | Self::Io { .. } | Self::Join { .. } => Code::E0406,
         }
     }
 }

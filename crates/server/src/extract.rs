@@ -9,7 +9,7 @@ use axum::{
 };
 use control::admission::{caller::Caller, principal};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
-use model::id::AppId;
+use model::{Code, id::AppId};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::timeout;
 
@@ -31,24 +31,24 @@ pub(crate) async fn read_json_body(request: Request, bytes_max: usize) -> Result
     let kind = request.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     // Browsers send this content type to another site only after a CORS preflight, which rejects forms of foreign pages.
     if !kind.split(';').next().unwrap_or_default().trim().eq_ignore_ascii_case("application/json") {
-        let error = ApiError::new("E0408", "the Content-Type is not JSON", "send `Content-Type: application/json`");
+        let error = ApiError::new(Code::E0408, "the Content-Type is not JSON", "send `Content-Type: application/json`");
         return Err(error.status(StatusCode::UNSUPPORTED_MEDIA_TYPE));
     }
-    let late = |_| ApiError::new("E0408", format!("the body was not complete within {} s", BODY_IDLE_MAX.as_secs()), "");
+    let late = |_| ApiError::new(Code::E0408, format!("the body was not complete within {} s", BODY_IDLE_MAX.as_secs()), "");
     let whole = timeout(BODY_IDLE_MAX, Limited::new(request.into_body(), bytes_max).collect()).await.map_err(late)?;
     whole.map(|whole| whole.to_bytes()).map_err(|error| body_error(&*error, bytes_max))
 }
 
 pub(crate) fn parse_json<T: DeserializeOwned>(text: &[u8]) -> Result<T, ApiError> {
-    let wrong = |error| ApiError::new("E0408", format!("the body cannot be read: {error}"), "/openapi.json describes its format");
+    let wrong = |error| ApiError::new(Code::E0408, format!("the body cannot be read: {error}"), "/openapi.json describes its format");
     serde_json::from_slice(text).map_err(wrong)
 }
 
 fn body_error(error: &(dyn std::error::Error + Send + Sync + 'static), bytes_max: usize) -> ApiError {
     if error.is::<LengthLimitError>() {
-        return ApiError::new("E0409", format!("the body has more than {bytes_max} bytes"), "send fewer documents at once");
+        return ApiError::new(Code::E0409, format!("the body has more than {bytes_max} bytes"), "send fewer documents at once");
     }
-    ApiError::new("E0408", format!("the body was interrupted: {error}"), "send it again")
+    ApiError::new(Code::E0408, format!("the body was interrupted: {error}"), "send it again")
 }
 
 pub(crate) struct Query<T>(pub(crate) T);
@@ -58,7 +58,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Query<T> {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
         let query = axum::extract::Query::<T>::try_from_uri(&parts.uri);
-        let wrong = |error| ApiError::new("E0408", format!("the query cannot be read: {error}"), "/openapi.json lists the parameters");
+        let wrong = |error| ApiError::new(Code::E0408, format!("the query cannot be read: {error}"), "/openapi.json lists the parameters");
         query.map(|axum::extract::Query(query)| Self(query)).map_err(wrong)
     }
 }
@@ -71,8 +71,8 @@ impl<S: Send + Sync> FromRequestParts<S> for AppPath {
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
         let names = Path::<(String, String)>::from_request_parts(parts, state).await;
-        let Path((namespace, name)) = names.map_err(|error| ApiError::new("E0408", error.to_string(), ""))?;
-        let wrong = |error: model::id::InvalidId| ApiError::new("E0408", error.to_string(), "");
+        let Path((namespace, name)) = names.map_err(|error| ApiError::new(Code::E0408, error.to_string(), ""))?;
+        let wrong = |error: model::id::InvalidId| ApiError::new(Code::E0408, error.to_string(), "");
         let namespace = namespace.parse().map_err(wrong)?;
         // Here and not in each handler, so that every path with an app is checked against the caller's namespace.
         if let Some(caller) = parts.extensions.get::<Caller>() {
@@ -90,8 +90,8 @@ impl<S: Send + Sync, T: std::str::FromStr<Err = model::id::InvalidId>> FromReque
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
         let text = Path::<String>::from_request_parts(parts, state).await;
-        let Path(text) = text.map_err(|error| ApiError::new("E0408", error.to_string(), ""))?;
-        text.parse().map(Self).map_err(|error| ApiError::new("E0408", error.to_string(), ""))
+        let Path(text) = text.map_err(|error| ApiError::new(Code::E0408, error.to_string(), ""))?;
+        text.parse().map(Self).map_err(|error| ApiError::new(Code::E0408, error.to_string(), ""))
     }
 }
 

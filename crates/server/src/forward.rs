@@ -18,7 +18,7 @@ use control::admission::{
     caller::Caller,
     request_target::{Consistency, RequestTarget, is_write, request_target, strip_consistency},
 };
-use model::problem::chain;
+use model::{Code, problem::chain};
 use tokio::time::{Instant, timeout_at};
 use transport::Delivery;
 
@@ -174,7 +174,7 @@ async fn wait_for_current_state_within(replica: &Replica, caller: Option<Caller>
 
 /// A request without a body that this server sends to the leader for `caller`.
 pub(crate) fn request_on_behalf_of(caller: &Caller, method: Method, path: &str) -> Result<Request, ApiError> {
-    let wrong = |_| ApiError::new("E0408", "cannot forward the request", "");
+    let wrong = |_| ApiError::new(Code::E0408, "cannot forward the request", "");
     let passed = HeaderValue::from_bytes(&authentication::encode_caller(caller)).map_err(|_| wrong(()))?;
     let mut request = Request::builder().method(method).uri(format!("{FORWARD_PATH}{path}")).header(PRINCIPAL_HEADER, passed);
     if let Some(key) = &caller.idempotency_key {
@@ -187,10 +187,10 @@ pub(crate) fn request_on_behalf_of(caller: &Caller, method: Method, path: &str) 
 fn forwarded_request(request: Request, left: Duration) -> Result<Request, ApiError> {
     let (mut parts, body) = request.into_parts();
     let target = format!("{FORWARD_PATH}{}", parts.uri.path_and_query().map_or("/", |text| text.as_str()));
-    parts.uri = Uri::try_from(target).map_err(|error| ApiError::new("E0408", format!("cannot forward the request: {error}"), ""))?;
+    parts.uri = Uri::try_from(target).map_err(|error| ApiError::new(Code::E0408, format!("cannot forward the request: {error}"), ""))?;
     let caller = parts.extensions.get::<Caller>().expect("the middleware has authenticated the request");
     let caller = HeaderValue::from_bytes(&authentication::encode_caller(caller));
-    let caller = caller.map_err(|_| ApiError::new("E0408", "the name of the caller cannot be forwarded", ""))?;
+    let caller = caller.map_err(|_| ApiError::new(Code::E0408, "the name of the caller cannot be forwarded", ""))?;
     parts.headers.insert(PRINCIPAL_HEADER, caller);
     parts.headers.insert(DEADLINE_HEADER, HeaderValue::from(u64::try_from(left.as_millis()).unwrap_or(u64::MAX)));
     parts.headers.remove(header::AUTHORIZATION);

@@ -67,6 +67,7 @@ use bootstrap::founding::{
 use consensus::Consensus;
 use control::membership::joining::RateLimitedCounter;
 use control::views::{app_cache::AppCache, live_reports::LiveReports};
+use futures_util::future::BoxFuture;
 use model::{id::Index, problem::chain};
 use tokio::{io::AsyncReadExt, net::UnixStream, sync::mpsc, task::JoinSet, time::timeout};
 use tokio_util::sync::CancellationToken;
@@ -104,9 +105,16 @@ pub const FOUNDER: model::id::NodeId = state::FOUNDER;
 
 /// Serves until `stop`, or until the supervisor exits and closes its link; then drains requests for at most 30 s.
 ///
+/// Boxed and never inlined: the code of an `async fn` is generated in the crate that polls it, with the optimization level of that crate.
+///
 /// # Errors
 /// It cannot start, or its log fails.
-pub async fn run(config: Config, stop: CancellationToken) -> Result<(), RunError> {
+#[inline(never)]
+pub fn run(config: Config, stop: CancellationToken) -> BoxFuture<'static, Result<(), RunError>> {
+    Box::pin(run_until_stopped(config, stop))
+}
+
+async fn run_until_stopped(config: Config, stop: CancellationToken) -> Result<(), RunError> {
     let started = clock::Started::now();
     let Config { settings, api, api_socket, control, peer, metrics, supervisor_link } = config;
     let io = |attempt: &str| {

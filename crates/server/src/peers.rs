@@ -12,7 +12,7 @@ use axum::body::Body;
 use bootstrap::founding::discovery::Discovered;
 use http_body_util::{BodyExt, Limited};
 use hyper::{Request, Response, body::Incoming};
-use model::{id::NodeId, problem::chain};
+use model::{Code, id::NodeId, problem::chain};
 use serde::{Serialize, de::DeserializeOwned};
 use state::{NodeRecord, State};
 use tokio::time::timeout;
@@ -153,7 +153,7 @@ impl Peers {
         request: Request<Body>,
         within: Duration,
     ) -> Result<A, ApiError> {
-        let unavailable = |_, why: String| ApiError::new("E0407", why, "try again in a moment");
+        let unavailable = |_, why: String| ApiError::new(Code::E0407, why, "try again in a moment");
         self.exchange(node, lane, request, within, unavailable).await
     }
 
@@ -198,7 +198,7 @@ impl Peers {
             return serde_json::from_slice(bytes).map_err(|error| unavailable(error.to_string()));
         }
         Err(match serde_json::from_slice::<ErrorBody>(&bytes) {
-            Ok(ErrorBody { error }) => ApiError::new(&error.code, error.message, error.help).status(head.status),
+            Ok(ErrorBody { error }) => ApiError::from(error).status(head.status),
             Err(_) => unavailable(format!("status {}", head.status)),
         })
     }

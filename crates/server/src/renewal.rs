@@ -5,7 +5,7 @@ use std::sync::Arc;
 use api::peer::{CertificateRequest, Certified, Introduction, MEMBER_PATH, MemberRequest, NodeRole, RENEW_PATH, RenewRequest};
 use bootstrap::founding::node_facts::{self, updated_facts};
 use consensus::Leadership;
-use model::{id::NodeId, problem::chain};
+use model::{Code, id::NodeId, problem::chain};
 use serde_json::Value;
 use state::{
     Command,
@@ -111,7 +111,7 @@ async fn renew_certificate(context: &ServerContext) -> Result<(), ApiError> {
         Leadership::Unknown => return Err(ApiError::no_leader("no server leads at the moment")),
     };
     let unusable =
-        |error: &dyn std::error::Error| ApiError::new("E0407", format!("the new certificate cannot be used: {}", chain(error)), "");
+        |error: &dyn std::error::Error| ApiError::new(Code::E0407, format!("the new certificate cannot be used: {}", chain(error)), "");
     let renewed = context.identity.renew(&certified.certificate, certified.authorities.as_ref(), &context.settings.identity_directory());
     renewed.map_err(|error| unusable(&error))?;
     tracing::info!("renewed the certificate of this server");

@@ -18,6 +18,7 @@ use axum::{
 };
 use control::admission::principal::{KEYS_PATH, MESSAGES_PATH};
 use http_body_util::Limited;
+use model::Code;
 use tower::ServiceExt;
 use transport::Caller;
 
@@ -384,7 +385,7 @@ pub(crate) fn peer(context: &Arc<ServerContext>) -> Router {
                     public.oneshot(request).await
                 }
                 (_, Err(error)) => return error.into_response(),
-                (Err(_), _) => return ApiError::new("E0408", "the forwarded path is not valid", "").into_response(),
+                (Err(_), _) => return ApiError::new(Code::E0408, "the forwarded path is not valid", "").into_response(),
             }
         } else {
             own.oneshot(request).await
@@ -411,11 +412,11 @@ fn router(context: &Arc<ServerContext>, endpoints: Vec<Endpoint>, is_public: boo
     }
     router
         .fallback(|request: Request| async move {
-            ApiError::new("E0402", format!("there is no {}", request.uri().path()), "/openapi.json lists what there is").into_response()
+            ApiError::new(Code::E0402, format!("there is no {}", request.uri().path()), "/openapi.json lists what there is").into_response()
         })
         .method_not_allowed_fallback(|request: Request| async move {
             let message = format!("{} does not take {}", request.uri().path(), request.method());
-            ApiError::new("E0408", message, "/openapi.json lists what there is").status(StatusCode::METHOD_NOT_ALLOWED)
+            ApiError::new(Code::E0408, message, "/openapi.json lists what there is").status(StatusCode::METHOD_NOT_ALLOWED)
         })
         .with_state(context.clone())
 }

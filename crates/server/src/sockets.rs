@@ -7,7 +7,7 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
-use model::problem::chain;
+use model::{Code, problem::chain};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use transport::ClientAuth;
@@ -118,7 +118,7 @@ fn starting_response(path: &str) -> Response {
         _ => {
             // The same code as without a leader: nothing was done, so the client may retry here or on another server.
             let message = format!("the control plane starts: it waits for {waits_for}");
-            ApiError::new("E0422", message, "try again in a moment").into_response()
+            ApiError::new(Code::E0422, message, "try again in a moment").into_response()
         }
     }
 }

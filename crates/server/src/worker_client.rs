@@ -19,7 +19,7 @@ use axum::{
 };
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
-use model::{id::NodeId, problem::chain};
+use model::{Code, id::NodeId, problem::chain};
 use state::State;
 use tokio::time::timeout;
 
@@ -83,7 +83,7 @@ impl WorkerClient {
     pub(crate) async fn stream(&self, worker: &WorkerNode, path: &str, query: &str) -> Result<Body, ApiError> {
         let uri = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
         let builder = Request::builder().method(Method::GET).uri(uri);
-        let wrong = |error| ApiError::new("E0408", format!("cannot forward the query: {error}"), "");
+        let wrong = |error| ApiError::new(Code::E0408, format!("cannot forward the query: {error}"), "");
         let late = |_| unavailable(worker, "no answer in time");
         let (status, body) = if worker.id == self.node {
             let request = builder.body(empty()).map_err(wrong)?;
@@ -102,9 +102,9 @@ impl WorkerClient {
         let whole = timeout(WORKER_ANSWER_MAX, Limited::new(body, WORKER_ANSWER_BYTES_MAX).collect()).await.map_err(late)?;
         let whole = whole.map_err(|error| unavailable(worker, &error.to_string()))?.to_bytes();
         Err(match serde_json::from_slice::<ErrorBody>(&whole) {
-            Ok(ErrorBody { error }) => ApiError::new(&error.code, error.message, error.help).status(status),
+            Ok(ErrorBody { error }) => ApiError::from(error).status(status),
             Err(_) => {
-                ApiError::new("E0407", format!("the worker of {} answered {status}", worker.name), "").status(StatusCode::BAD_GATEWAY)
+                ApiError::new(Code::E0407, format!("the worker of {} answered {status}", worker.name), "").status(StatusCode::BAD_GATEWAY)
             }
         })
     }
@@ -112,5 +112,5 @@ impl WorkerClient {
 
 fn unavailable(worker: &WorkerNode, why: &str) -> ApiError {
     let message = format!("the worker of node {} does not answer: {why}", worker.name);
-    ApiError::new("E0407", message, "the worker is restarted automatically; try again in a moment")
+    ApiError::new(Code::E0407, message, "the worker is restarted automatically; try again in a moment")
 }

@@ -1,11 +1,16 @@
-//! The `shoal` program: [`cli`] has the commands, [`dev`] the development loop. The crate `supervisor` has the
-//! processes of a node.
+//! The `shoal` program: [`dispatch`] parses the command line. The commands that need the code of a node are here; the crate `cli` has the others,
+//! and the crate `supervisor` the processes of a node.
 
-mod cli;
+mod command_aliases;
 mod dev;
+mod dispatch;
+mod doctor;
+mod recover;
+mod server;
+mod snapshot;
 
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    cli::run()
+    dispatch::run()
 }

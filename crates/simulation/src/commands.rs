@@ -8,6 +8,7 @@ use std::{
 };
 
 use model::{
+    Code,
     frozen::{AppSpecV1, ComponentSpecV1, Frozen, RouteKeyV1},
     id::{Digest, Index, InstanceId, NodeId, ObjectId, Timestamp},
 };
@@ -199,7 +200,7 @@ fn deploy(random: &mut Random) -> Change {
     Change::Deploy(Deploy {
         app: id(app),
         identity: Digest::of(canonical.as_bytes()),
-        frozen: Frozen { canonical, spec: AppSpecV1 { components } },
+        frozen: Frozen::new(canonical, AppSpecV1 { components }),
         protected: false,
         expected_version: None,
     })
@@ -264,7 +265,7 @@ fn observe(state: &State, random: &mut Random) -> CommandV1 {
     for placement in state.placements_on(node) {
         let phase = match (placement.should_run(), random.below(10)) {
             (_, 0) => PlacementPhase::Preparing,
-            (true, 1) => PlacementPhase::Failed { code: "E0301".to_owned(), message: "by chance".to_owned() },
+            (true, 1) => PlacementPhase::Failed { code: Code::E0301.into(), message: "by chance".to_owned() },
             (true, _) => PlacementPhase::Ready,
             (false, 1..4) => PlacementPhase::Draining,
             (false, _) => PlacementPhase::Stopped,

@@ -1,7 +1,7 @@
 //! Why a call to a bucket or a topic failed, with its error code, HTTP status and remedy.
 
 use http::StatusCode;
-use model::quantity::Bytes;
+use model::{Code, quantity::Bytes};
 use serde::{Deserialize, Serialize};
 
 use crate::{command::Refusal, limits::ENTRY_OVERHEAD_BYTES};
@@ -33,18 +33,18 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    pub fn code(&self) -> &'static str {
+    pub fn code(&self) -> Code {
         match self {
-            Self::NotFound(_) | Self::Refused(Refusal::Deleted) => "E0402",
-            Self::Denied(_) => "E0421",
-            Self::Invalid(_) | Self::Refused(Refusal::NotANumber | Refusal::Overflow) => "E0408",
-            Self::TooLarge(_) => "E0409",
-            Self::Refused(Refusal::ConditionFailed { .. }) => "E0403",
-            Self::Refused(Refusal::BucketFull { .. } | Refusal::TopicFull { .. }) => "E0432",
-            Self::Compacted(_) => "E0428",
-            Self::DiskFull => "E0406",
-            Self::Unavailable(_) => "E0422",
-            Self::InDoubt(_) => "E0431",
+            Self::NotFound(_) | Self::Refused(Refusal::Deleted) => Code::E0402,
+            Self::Denied(_) => Code::E0421,
+            Self::Invalid(_) | Self::Refused(Refusal::NotANumber | Refusal::Overflow) => Code::E0408,
+            Self::TooLarge(_) => Code::E0409,
+            Self::Refused(Refusal::ConditionFailed { .. }) => Code::E0403,
+            Self::Refused(Refusal::BucketFull { .. } | Refusal::TopicFull { .. }) => Code::E0432,
+            Self::Compacted(_) => Code::E0428,
+            Self::DiskFull => Code::E0406,
+            Self::Unavailable(_) => Code::E0422,
+            Self::InDoubt(_) => Code::E0431,
         }
     }
 

@@ -10,7 +10,7 @@ use std::{
     time::Instant,
 };
 
-use model::id::Digest;
+use model::{Code, id::Digest};
 use runtime::{
     code_store::CodeStore,
     compile::{self, Threads},
@@ -85,13 +85,13 @@ pub fn run(config: &CompileConfig) -> anyhow::Result<ExitCode> {
 
 fn compile_artifact(config: &CompileConfig, data: &Path) -> CompileOutput {
     let start = Instant::now();
-    let failed = |code: &str, message: String, passing| CompileOutput::Failed { code: code.to_owned(), message, passing };
+    let failed = |code: Code, message: String, passing| CompileOutput::Failed { code: code.into(), message, passing };
     let wasm = match read_artifact(&worker::Directories::new(data).artifact(config.digest)) {
         Ok(wasm) => wasm,
-        Err(error) => return failed("E0301", format!("reading artifact {}: {error}", config.digest), true),
+        Err(error) => return failed(Code::E0301, format!("reading artifact {}: {error}", config.digest), true),
     };
     if Digest::of(&wasm) != config.digest {
-        return failed("E0209", format!("the file of artifact {} holds other bytes", config.digest), true);
+        return failed(Code::E0209, format!("the file of artifact {} holds other bytes", config.digest), true);
     }
     let threads = if config.every_core { Threads::EveryCore } else { Threads::One };
     let code = match compile::compile(&wasm, threads) {
@@ -102,7 +102,7 @@ fn compile_artifact(config: &CompileConfig, data: &Path) -> CompileOutput {
     let stored = CodeStore::new(worker::Directories::new(data).code()).put(&config.digest, &code);
     match stored.map_err(anyhow::Error::from).and_then(|path| make_readable(config, &path).map_err(anyhow::Error::from)) {
         Ok(()) => CompileOutput::Compiled { millis: u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX) },
-        Err(error) => failed("E0406", format!("{error:#}"), true),
+        Err(error) => failed(Code::E0406, format!("{error:#}"), true),
     }
 }
 

@@ -5,7 +5,7 @@ use std::{io, process::Stdio, sync::Arc, time::Instant};
 
 use certificates::CertificateBundle;
 use futures_util::StreamExt;
-use model::id::Digest;
+use model::{Code, id::Digest};
 use tokio::{
     io::{AsyncRead, AsyncReadExt},
     net::{UnixStream, unix::OwnedReadHalf},
@@ -79,7 +79,7 @@ async fn handle_messages(
                         continue;
                     }
                     ToSupervisor::Compile { digest } if compiles.len() >= COMPILES_WAITING_MAX => {
-                        failed(digest, "E0301", "too many components wait to be compiled".into(), true)
+                        failed(digest, Code::E0301, "too many components wait to be compiled".into(), true)
                     }
                     ToSupervisor::Compile { digest } => {
                         let node = node.clone();
@@ -114,11 +114,11 @@ async fn next_certificates(certificates: &mut Option<watch::Receiver<Arc<Certifi
 
 async fn compile(node: &Node, digest: Digest) -> ToWorker {
     let Ok(_permit) = node.compiles.acquire().await else {
-        return failed(digest, "E0301", "the supervisor is stopping".into(), true);
+        return failed(digest, Code::E0301, "the supervisor is stopping".into(), true);
     };
     // The compile process reports an unreadable directory with more detail.
     if let Ok(Some(full)) = node.code().full_reason(Instant::now()) {
-        return failed(digest, "E0405", full, true);
+        return failed(digest, Code::E0405, full, true);
     }
     match tokio::time::timeout(COMPILE_WAIT_MAX, run_child(node, digest)).await {
         Ok(Ok(answer)) => {
@@ -127,8 +127,8 @@ async fn compile(node: &Node, digest: Digest) -> ToWorker {
             }
             answer
         }
-        Ok(Err(error)) => failed(digest, "E0301", format!("starting the compiler: {error}"), true),
-        Err(_) => failed(digest, "E0309", format!("compiling took longer than {} s", COMPILE_WAIT_MAX.as_secs()), false),
+        Ok(Err(error)) => failed(digest, Code::E0301, format!("starting the compiler: {error}"), true),
+        Err(_) => failed(digest, Code::E0309, format!("compiling took longer than {} s", COMPILE_WAIT_MAX.as_secs()), false),
     }
 }
 
@@ -145,7 +145,9 @@ async fn run_child(node: &Node, digest: Digest) -> io::Result<ToWorker> {
             tracing::info!(artifact = %digest.short(), took.ms = millis, "compiled an artifact");
             Ok(ToWorker::Compiled { digest, millis })
         }
-        Ok(CompileOutput::Failed { code, message, passing }) => Ok(failed(digest, &code, message, passing)),
+        Ok(CompileOutput::Failed { code, message, passing }) => {
+            Ok(failed(digest, Code::parse(&code).unwrap_or(Code::E0301), message, passing))
+        }
         Err(_) => {
             tracing::warn!(artifact = %digest, status = %status, words = errors, "a compile process exited without a result");
             Ok(explain_exit(digest, status))
@@ -158,13 +160,13 @@ async fn run_child(node: &Node, digest: Digest) -> io::Result<ToWorker> {
 fn explain_exit(digest: Digest, status: std::process::ExitStatus) -> ToWorker {
     use std::os::unix::process::ExitStatusExt;
     match status.signal() {
-        Some(libc::SIGXCPU) => failed(digest, "E0309", "compiling took too much processor time".into(), false),
-        Some(libc::SIGABRT | libc::SIGSEGV) => failed(digest, "E0309", "compiling took too much memory".into(), false),
-        Some(libc::SIGXFSZ) => failed(digest, "E0309", "the code is too large".into(), false),
+        Some(libc::SIGXCPU) => failed(digest, Code::E0309, "compiling took too much processor time".into(), false),
+        Some(libc::SIGABRT | libc::SIGSEGV) => failed(digest, Code::E0309, "compiling took too much memory".into(), false),
+        Some(libc::SIGXFSZ) => failed(digest, Code::E0309, "the code is too large".into(), false),
         Some(libc::SIGKILL) => {
-            failed(digest, "E0301", "the compiler was killed from outside, probably because the machine is out of memory".into(), true)
+            failed(digest, Code::E0301, "the compiler was killed from outside, probably because the machine is out of memory".into(), true)
         }
-        _ => failed(digest, "E0301", format!("the compiler crashed ({status})"), false),
+        _ => failed(digest, Code::E0301, format!("the compiler crashed ({status})"), false),
     }
 }
 
@@ -178,9 +180,9 @@ async fn read_output(from: Option<impl AsyncRead + Unpin>) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-fn failed(digest: Digest, code: &str, message: String, passing: bool) -> ToWorker {
-    tracing::warn!(artifact = %digest.short(), error.code = code, error = message, "cannot compile an artifact");
-    ToWorker::Failed { digest, code: code.to_owned(), message, passing }
+fn failed(digest: Digest, code: Code, message: String, passing: bool) -> ToWorker {
+    tracing::warn!(artifact = %digest.short(), error.code = code.as_str(), error = message, "cannot compile an artifact");
+    ToWorker::Failed { digest, code: code.into(), message, passing }
 }
 
 #[cfg(test)]

@@ -237,7 +237,7 @@ mod tests {
         let path = directory.path().join("data");
         let first = DataDirectory::open(&path).unwrap();
         let error = DataDirectory::open(&path).unwrap_err();
-        assert_eq!(error.code(), "E0602");
+        assert_eq!(error.code(), Some(model::Code::E0602));
         assert!(error.to_string().contains(&std::process::id().to_string()), "{error}");
         drop(first);
         DataDirectory::open(&path).unwrap();
@@ -248,11 +248,11 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("format"), "1\n").unwrap();
         let error = DataDirectory::open(directory.path()).unwrap_err();
-        assert_eq!(error.code(), "E0603");
+        assert_eq!(error.code(), Some(model::Code::E0603));
         assert_eq!(fs::read_to_string(directory.path().join("format")).unwrap(), "1\n");
         fs::remove_file(directory.path().join("format")).unwrap();
         fs::create_dir(directory.path().join("control")).unwrap();
-        assert_eq!(DataDirectory::open(directory.path()).unwrap_err().code(), "E0603", "data without a format version");
+        assert_eq!(DataDirectory::open(directory.path()).unwrap_err().code(), Some(model::Code::E0603), "data without a format version");
     }
 
     #[test]

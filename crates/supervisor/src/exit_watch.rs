@@ -118,7 +118,7 @@ mod tests {
         let set = |policy| unsafe { libc::sched_setscheduler(id, policy, &parameters) } == 0;
         assert!(set(libc::SCHED_IDLE), "lowering is always allowed");
         if !set(libc::SCHED_OTHER) {
-            eprintln!("SKIPPED: this user may not raise a priority");
+            test_support::skip("this user may not raise a priority");
             return;
         }
         assert!(set(libc::SCHED_IDLE));

@@ -69,7 +69,7 @@ impl Node {
             if !serves_with_full_disk(&full, options.kind, options.peer.is_some() && Enrollment::read(&directory.path)?.is_some()) {
                 return Err(full);
             }
-            tracing::warn!(error.code = full.code(), error = %full, "the disk is too full for the log; the gateway serves its last assignment");
+            tracing::warn!(error.code = full.code().map(model::Code::as_str), error = %full, "the disk is too full for the log; the gateway serves its last assignment");
         }
         if let Some(path) = &options.ready_file {
             // The file is of the last run, and other programs wait for the new one.

@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn chown_follows_no_link_and_skips_hard_links() {
         let Some(user) = crate::sandbox_process::worker_user() else {
-            eprintln!("SKIPPED: only root can give files away");
+            test_support::skip("only root can give files away");
             return;
         };
         let place = tempfile::tempdir().unwrap();

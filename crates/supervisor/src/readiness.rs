@@ -5,6 +5,7 @@ use std::{path::Path, time::Duration};
 
 use api::peer_credentials::ShortPath;
 use hyper_util::rt::TokioIo;
+use model::Code;
 use tokio::{
     sync::mpsc,
     time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout},
@@ -130,7 +131,7 @@ impl<'a> Readiness<'a> {
             }
             Some(why) => {
                 tracing::error!(
-                    error.code = "E0617",
+                    error.code = Code::E0617.as_str(),
                     node.name = ready.node,
                     missing = why,
                     "the node serves in part; what is missing is tried again and again"

@@ -277,7 +277,7 @@ mod tests {
     #[test]
     fn worker_may_read_trust_roots_in_linked_directory() {
         if crate::landlock_support::LandlockSupport::of_this_kernel() == crate::landlock_support::LandlockSupport::Missing {
-            eprintln!("SKIPPED: this kernel has no Landlock");
+            test_support::skip("this kernel has no Landlock");
             return;
         }
         let directory = tempfile::tempdir().unwrap();
@@ -350,7 +350,7 @@ mod tests {
     #[test]
     fn separate_user_id_protects_control_plane_log() {
         let Some(user) = worker_user() else {
-            eprintln!("SKIPPED: only root can become another user");
+            test_support::skip("only root can become another user");
             return;
         };
         let everything = vec![FileRule { path: "/".into(), allowed: FileAccess::Write }];
@@ -361,7 +361,7 @@ mod tests {
     fn landlock_protects_control_plane_log() {
         let probe = std::thread::spawn(|| restrict_files(&[FileRule { path: "/".into(), allowed: FileAccess::Write }]));
         if !matches!(probe.join().unwrap(), Ok(RulesetStatus::FullyEnforced | RulesetStatus::PartiallyEnforced)) {
-            eprintln!("SKIPPED: this kernel has no Landlock");
+            test_support::skip("this kernel has no Landlock");
             return;
         }
         check_separation(|data| Hardening { user: None, rules: worker_rules(data) });

@@ -274,7 +274,7 @@ mod tests {
         let address = taken.local_addr().unwrap();
         let error = bind_tcp(address, "--http").unwrap_err();
         let text = error.to_string();
-        assert_eq!(error.code(), "E0601");
+        assert_eq!(error.code(), Some(model::Code::E0601));
         for word in [address.to_string(), "--http".into(), format!("process {}", std::process::id())] {
             assert!(text.contains(&word), "`{word}` is not in {text}");
         }

@@ -3,7 +3,7 @@
 use std::{io, net::SocketAddr, path::PathBuf};
 
 use bootstrap::founding::membership_check::MembershipProblem;
-use model::problem::Problem;
+use model::{Code, problem::Problem};
 use rustix::io::Errno;
 
 /// A node does not start.
@@ -130,24 +130,24 @@ impl StartError {
         Self::Identity { why: model::problem::chain(&error), remedy }
     }
 
-    /// The error code; empty for system errors without a page.
-    pub fn code(&self) -> &'static str {
-        match self {
-            Self::PortInUse { .. } => "E0601",
-            Self::Locked { .. } | Self::Orphans { .. } => "E0602",
-            Self::Format { .. } | Self::Foreign { .. } => "E0603",
-            Self::Join { .. } | Self::Identity { .. } => "E0609",
-            Self::Form(error) => error.code(),
-            Self::Bound { .. } => "E0621",
-            Self::SystemLimit { .. } => "E0606",
-            Self::DiskFull { .. } => "E0607",
-            Self::Certificates(_) => "E0608",
-            Self::Unfit { .. } | Self::Removed { .. } => "E0611",
-            Self::Restore { .. } => "E0612",
-            Self::Recover { .. } => "E0613",
-            Self::ChildFails { .. } | Self::NotReady { .. } => "E0617",
-            Self::Bind { .. } | Self::File { .. } | Self::Network { .. } | Self::Host { .. } => "",
-        }
+    /// The error code; none for system errors without a page.
+    pub fn code(&self) -> Option<Code> {
+        Some(match self {
+            Self::PortInUse { .. } => Code::E0601,
+            Self::Locked { .. } | Self::Orphans { .. } => Code::E0602,
+            Self::Format { .. } | Self::Foreign { .. } => Code::E0603,
+            Self::Join { .. } | Self::Identity { .. } => Code::E0609,
+            Self::Form(error) => error.code()?,
+            Self::Bound { .. } => Code::E0621,
+            Self::SystemLimit { .. } => Code::E0606,
+            Self::DiskFull { .. } => Code::E0607,
+            Self::Certificates(_) => Code::E0608,
+            Self::Unfit { .. } | Self::Removed { .. } => Code::E0611,
+            Self::Restore { .. } => Code::E0612,
+            Self::Recover { .. } => Code::E0613,
+            Self::ChildFails { .. } | Self::NotReady { .. } => Code::E0617,
+            Self::Bind { .. } | Self::File { .. } | Self::Network { .. } | Self::Host { .. } => return None,
+        })
     }
 
     /// The error for the command line, with its help; none without a code.
@@ -161,7 +161,6 @@ impl StartError {
             Self::Format { .. } => "use the version of shoal that wrote it, or an empty directory".to_owned(),
             Self::Foreign { .. } => "name an empty directory, or one that is yet to be made, with   --data-dir DIR".to_owned(),
             Self::Join { remedy, .. } => remedy.clone(),
-            Self::Form(error) if error.code().is_empty() => return None,
             Self::Form(error) => error.help(),
             Self::Bound { .. } => {
                 "start it with --expect, --peers and --token-file as before, or give it an empty directory with   --data-dir DIR".to_owned()
@@ -178,7 +177,7 @@ impl StartError {
             }
             _ => return None,
         };
-        Some(Problem::new(self.code(), self.to_string()).help(help))
+        Some(Problem::new(self.code()?, self.to_string()).help(help))
     }
 }
 

@@ -114,7 +114,7 @@ mod tests {
         let enough = SystemLimits { maps: needs.maps, files: needs.files };
         assert!(check(needs, enough).is_ok());
         let error = check(needs, SystemLimits { maps: needs.maps - 1, ..enough }).unwrap_err();
-        assert_eq!(error.code(), "E0606");
+        assert_eq!(error.code(), Some(model::Code::E0606));
         assert!(error.problem().unwrap().help.contains("vm.max_map_count"));
         let error = check(needs, SystemLimits { files: needs.files - 1, ..enough }).unwrap_err();
         assert!(error.problem().unwrap().help.contains("LimitNOFILE"));

@@ -76,7 +76,7 @@ fn write_record(record: &AccessRecord<'_>, node: &str, line: &mut Vec<u8>) {
     out.number(r#"","status":"#, u64::from(record.status.as_u16()));
     if let Some(code) = record.error {
         out.raw(r#","code":"#);
-        out.text(code);
+        out.text(code.as_str());
     }
     out.number(r#","requestBytes":"#, record.bytes_in);
     out.number(r#","responseBytes":"#, record.bytes_out);

@@ -8,7 +8,10 @@ use std::{
 };
 
 use api::node::{AssignedFile, AssignedProgram, AssignmentPart};
-use model::id::{Digest, PlacementId};
+use model::{
+    Code,
+    id::{Digest, PlacementId},
+};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     task::{JoinHandle, JoinSet},
@@ -457,7 +460,7 @@ impl<E: Engine> RunningAgent<E> {
             self.retry_later(job);
         } else {
             self.failures.remove(&job);
-            let failed = PlacementState::Failed { code: failure.code.into_owned(), message: failure.message };
+            let failed = PlacementState::Failed { code: failure.code.into(), message: failure.message };
             self.state.advance(&concerned, &states_of_job(&job).0, &failed);
         }
     }
@@ -541,7 +544,7 @@ async fn run<E: Engine>(job: &Job, jobs: &Jobs<E>) -> Result<JobOutput<Arc<Progr
         Job::Fetch(digest) => jobs.fetch(*digest).await.map(|()| JobOutput::Fetched),
         Job::Compile(digest) => jobs.compile(*digest).await.map(|()| JobOutput::Compiled),
         Job::Start(key) | Job::Reload(key) => {
-            Err(JobError::new(RetryPolicy::Limited, "E0302", format!("{} {} is not assigned any more", key.component, key.revision)))
+            Err(JobError::new(RetryPolicy::Limited, Code::E0302, format!("{} {} is not assigned any more", key.component, key.revision)))
         }
     }
 }

@@ -14,7 +14,7 @@ use http::{HeaderMap, Response, StatusCode, header};
 use http_body::Body;
 use http_body_util::{BodyExt, Full};
 use logs::LogStore;
-use model::{links::LINK_DOMAIN, queue::MessageTrigger};
+use model::{Code, links::LINK_DOMAIN, queue::MessageTrigger};
 use storage::{
     StoreError,
     limits::{PULL_WAIT, REASON_BYTES_MAX},
@@ -200,7 +200,7 @@ impl<S: BackendService> Consumer<S> {
 /// Whether a gateway found no instance or lost its node. A component can pass on the `Proxy-Status` of other proxies, but not that of Shoal.
 fn is_cluster_failure(status: StatusCode, headers: &HeaderMap) -> bool {
     let text = headers.get("proxy-status").and_then(|value| value.to_str().ok()).unwrap_or_default();
-    text.starts_with("shoal; error=") && (status == StatusCode::SERVICE_UNAVAILABLE || text.contains("E0515"))
+    text.starts_with("shoal; error=") && (status == StatusCode::SERVICE_UNAVAILABLE || text.contains(Code::E0515.as_str()))
 }
 
 /// Seconds, or a date.

@@ -1,9 +1,10 @@
 //! The interface between the agent and the sandbox runtime.
 
-use std::{borrow::Cow, sync::Arc};
+use std::sync::Arc;
 
 use api::node::AssignedProgram;
 use model::{
+    Code,
     health::HttpCheck,
     id::{ComponentId, Digest},
 };
@@ -84,7 +85,7 @@ pub enum CheckOutcome {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct JobError {
-    pub code: Cow<'static, str>,
+    pub code: Code,
     pub message: String,
     pub retry: RetryPolicy,
 }
@@ -103,14 +104,14 @@ pub enum RetryPolicy {
 }
 
 impl JobError {
-    pub fn new(again: RetryPolicy, code: impl Into<Cow<'static, str>>, message: impl ToString) -> Self {
-        Self { code: code.into(), message: message.to_string(), retry: again }
+    pub fn new(again: RetryPolicy, code: Code, message: impl ToString) -> Self {
+        Self { code, message: message.to_string(), retry: again }
     }
 }
 
 impl From<MissingSecret> for JobError {
     fn from(missing: MissingSecret) -> Self {
         let again = if matches!(missing, MissingSecret::NotReceived { .. }) { RetryPolicy::Always } else { RetryPolicy::Never };
-        Self::new(again, "E0303", missing)
+        Self::new(again, Code::E0303, missing)
     }
 }

@@ -15,6 +15,7 @@ use gateway::{CallError, CallErrorKind, EndpointLocation, LocalRequest, Retry};
 use http::{HeaderMap, HeaderValue, Response};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt, combinators::MapErr};
+use model::Code;
 use pin_project_lite::pin_project;
 use runtime::{Program, RequestContext, RequestUsage, SandboxBody, SandboxError, Scheme, Trace};
 use tokio::time::Instant;
@@ -90,7 +91,7 @@ impl<E: Engine<Program: RequestHandler>> InstanceService<E> {
         let key = ProgramKey { component: target.component.clone(), revision: target.revision };
         let Some(found) = self.programs.find(&key) else {
             let message = format!("{}.{ordinal} of {} is not on this node any more", key.component, key.revision);
-            return Box::pin(ready(Err(CallError { kind: CallErrorKind::Gone, code: "E0503", message, retry: Retry::Unread })));
+            return Box::pin(ready(Err(CallError { kind: CallErrorKind::Gone, code: Code::E0503, message, retry: Retry::Unread })));
         };
         let span = self.spans.as_ref().and_then(|spans| spans.sandbox(request.trace, target, ordinal));
         let usage = span.as_ref().map(|span| span.usage().clone());
@@ -192,11 +193,7 @@ fn open_error(failure: JobError) -> CallError {
         RetryPolicy::Never => (CallErrorKind::Failed, Retry::No),
         _ => (CallErrorKind::Overloaded, Retry::Unread),
     };
-    let code = match failure.code {
-        std::borrow::Cow::Borrowed(code) => code,
-        std::borrow::Cow::Owned(_) => "E0302",
-    };
-    CallError { kind, code, message: failure.message, retry }
+    CallError { kind, code: failure.code, message: failure.message, retry }
 }
 
 impl RequestHandler for Program {
@@ -281,12 +278,12 @@ mod tests {
             assert_eq!((error.kind, error.code, error.retry), (kind, code, retry), "{error}");
         };
         let after = Duration::from_secs(1);
-        check(SandboxError::Timeout { after }, CallErrorKind::Timeout, "E0306", Retry::No);
-        check(SandboxError::SlotsExhausted { slots: 4 }, CallErrorKind::Overloaded, "E0308", Retry::Unread);
-        check(SandboxError::InstanceMemory { limit_bytes: 2, held_bytes: 1 }, CallErrorKind::Overloaded, "E0311", Retry::Broken);
-        check(SandboxError::CpuTime { limit: after }, CallErrorKind::Failed, "E0310", Retry::No);
-        check(SandboxError::HostLimit { reason: "handles".into() }, CallErrorKind::Failed, "E0312", Retry::No);
-        check(SandboxError::Ended { reason: "another request trapped" }, CallErrorKind::Failed, "E0314", Retry::Broken);
-        check(SandboxError::Memory { limit_bytes: 1, wanted_bytes: 2 }, CallErrorKind::Failed, "E0305", Retry::No);
+        check(SandboxError::Timeout { after }, CallErrorKind::Timeout, Code::E0306, Retry::No);
+        check(SandboxError::SlotsExhausted { slots: 4 }, CallErrorKind::Overloaded, Code::E0308, Retry::Unread);
+        check(SandboxError::InstanceMemory { limit_bytes: 2, held_bytes: 1 }, CallErrorKind::Overloaded, Code::E0311, Retry::Broken);
+        check(SandboxError::CpuTime { limit: after }, CallErrorKind::Failed, Code::E0310, Retry::No);
+        check(SandboxError::HostLimit { reason: "handles".into() }, CallErrorKind::Failed, Code::E0312, Retry::No);
+        check(SandboxError::Ended { reason: "another request trapped" }, CallErrorKind::Failed, Code::E0314, Retry::Broken);
+        check(SandboxError::Memory { limit_bytes: 1, wanted_bytes: 2 }, CallErrorKind::Failed, Code::E0305, Retry::No);
     }
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt, path::Path, sync::Arc, time::Instant};
 
 use api::node::AssignedFile;
 use http::StatusCode;
-use model::{id::Digest, problem::chain};
+use model::{Code, id::Digest, problem::chain};
 use tokio::sync::Semaphore;
 
 use crate::{
@@ -139,9 +139,9 @@ impl<E: Engine> Jobs<E> {
         }
         match laid_out {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(error @ GuestFilesError::InvalidPath { .. })) => Err(JobError::new(RetryPolicy::Never, "E0212", error)),
-            Ok(Err(error @ GuestFilesError::Write { .. })) => Err(JobError::new(RetryPolicy::Always, "E0406", chain(&error))),
-            Err(error) => Err(JobError::new(RetryPolicy::Limited, "E0406", error)),
+            Ok(Err(error @ GuestFilesError::InvalidPath { .. })) => Err(JobError::new(RetryPolicy::Never, Code::E0212, error)),
+            Ok(Err(error @ GuestFilesError::Write { .. })) => Err(JobError::new(RetryPolicy::Always, Code::E0406, chain(&error))),
+            Err(error) => Err(JobError::new(RetryPolicy::Limited, Code::E0406, error)),
         }
     }
 
@@ -153,11 +153,11 @@ impl<E: Engine> Jobs<E> {
         match self.control_plane.fetch(digest, path).await {
             Ok(()) => Ok(()),
             Err(ControlPlaneError::Refused { status: StatusCode::NOT_FOUND, .. }) => {
-                Err(JobError::new(RetryPolicy::Never, "E0206", format!("artifact {digest} is not in the cluster")))
+                Err(JobError::new(RetryPolicy::Never, Code::E0206, format!("artifact {digest} is not in the cluster")))
             }
             // A full disk and an unreachable control plane may both recover, and the retry delay grows.
-            Err(error @ ControlPlaneError::Write { .. }) => Err(JobError::new(RetryPolicy::Always, "E0406", chain(&error))),
-            Err(error) => Err(JobError::new(RetryPolicy::Always, "E0407", chain(&error))),
+            Err(error @ ControlPlaneError::Write { .. }) => Err(JobError::new(RetryPolicy::Always, Code::E0406, chain(&error))),
+            Err(error) => Err(JobError::new(RetryPolicy::Always, Code::E0407, chain(&error))),
         }
     }
 
@@ -174,19 +174,20 @@ impl<E: Engine> Jobs<E> {
                 Ok(())
             }
             Err(CompileError::Failed { code, message, passing }) => {
+                let code = Code::parse(&code).unwrap_or(Code::E0301);
                 // An artifact with a wrong digest is no use for a retry either.
-                if !passing || code == "E0209" {
+                if !passing || code == Code::E0209 {
                     remove_artifact(&path).await;
                 }
                 Err(JobError::new(if passing { RetryPolicy::Limited } else { RetryPolicy::Never }, code, message))
             }
-            Err(error @ CompileError::SupervisorGone) => Err(JobError::new(RetryPolicy::Always, "E0407", error)),
+            Err(error @ CompileError::SupervisorGone) => Err(JobError::new(RetryPolicy::Always, Code::E0407, error)),
         }
     }
 }
 
 fn shutting_down() -> JobError {
-    JobError::new(RetryPolicy::Limited, "E0302", "the worker is shutting down")
+    JobError::new(RetryPolicy::Limited, Code::E0302, "the worker is shutting down")
 }
 
 async fn remove_artifact(path: &std::path::Path) {

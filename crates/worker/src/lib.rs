@@ -75,6 +75,7 @@ use api::peer::Introduction;
 use api::store_client::StoreClient;
 use consumer::ConsumerContext;
 use control_plane_transport::ControlPlaneTransport;
+use futures_util::future::LocalBoxFuture;
 use model::id::Generation;
 use prometheus_client::registry::Registry;
 use serde::{Deserialize, Serialize};
@@ -185,7 +186,14 @@ pub struct Config {
 }
 
 /// Serves until `stop` or until the supervisor is gone; then drains for 30 s at most.
-pub async fn run(config: Config, stop: CancellationToken) -> Result<(), RunError> {
+///
+/// Boxed and never inlined: the code of an `async fn` is generated in the crate that polls it, with the optimization level of that crate.
+#[inline(never)]
+pub fn run(config: Config, stop: CancellationToken) -> LocalBoxFuture<'static, Result<(), RunError>> {
+    Box::pin(run_sandboxes(config, stop))
+}
+
+async fn run_sandboxes(config: Config, stop: CancellationToken) -> Result<(), RunError> {
     let directories = Directories::new(&config.settings.data);
     let logs = LogConfig::new(directories.logs(), config.settings.node.clone(), config.settings.guest_log);
     let logs = Arc::new(LogStore::start(logs).map_err(|source| RunError::Io { attempt: "open the logs", source })?);

@@ -16,7 +16,7 @@ use axum::{
 };
 use futures_util::{StreamExt, stream};
 use logs::{LogFilter, LogStore};
-use model::quantity::Millis;
+use model::{Code, quantity::Millis};
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 
@@ -58,10 +58,10 @@ impl MeshApi {
 async fn logs(State(mesh): State<MeshApi>, Query(query): Query<LogQuery>) -> Response {
     let filter = match LogFilter::try_from(query) {
         Ok(filter) => filter,
-        Err(error) => return refusal(StatusCode::BAD_REQUEST, "E0408", error.to_string()),
+        Err(error) => return refusal(StatusCode::BAD_REQUEST, Code::E0408, error.to_string()),
     };
     let Some(chunks) = mesh.logs.query(filter).await else {
-        return refusal(StatusCode::SERVICE_UNAVAILABLE, "E0405", "too many log queries wait on this node".into());
+        return refusal(StatusCode::SERVICE_UNAVAILABLE, Code::E0405, "too many log queries wait on this node".into());
     };
     let chunks = stream::unfold(chunks, |mut chunks| async move { Some((chunks.recv().await?, chunks)) });
     let body = Body::from_stream(chunks.map(Ok::<Bytes, Infallible>));
@@ -72,17 +72,17 @@ async fn metrics(State(mesh): State<MeshApi>) -> Response {
     let mut text = String::new();
     match prometheus_client::encoding::text::encode(&mut text, &mesh.registry) {
         Ok(()) => ([(CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], text).into_response(),
-        Err(error) => refusal(StatusCode::INTERNAL_SERVER_ERROR, "E0407", error.to_string()),
+        Err(error) => refusal(StatusCode::INTERNAL_SERVER_ERROR, Code::E0407, error.to_string()),
     }
 }
 
 async fn why(State(mesh): State<MeshApi>, Query(query): Query<WhyQuery>) -> Response {
     let Some(url) = query.url else {
-        return refusal(StatusCode::BAD_REQUEST, "E0408", "a worker explains URLs only: set `url`".into());
+        return refusal(StatusCode::BAD_REQUEST, Code::E0408, "a worker explains URLs only: set `url`".into());
     };
     let method = query.method.as_deref().map_or(Ok(Method::GET), |method| Method::from_bytes(method.as_bytes()));
     let Ok(method) = method else {
-        return refusal(StatusCode::BAD_REQUEST, "E0408", "`method` is not a method".into());
+        return refusal(StatusCode::BAD_REQUEST, Code::E0408, "`method` is not a method".into());
     };
     Json(explain(url.clone(), mesh.gateway.why(&method, &url))).into_response()
 }
@@ -130,7 +130,7 @@ fn explain(subject: String, walk: gateway::WhyAnswer) -> WhyAnswer {
     WhyAnswer { subject, verdict, works, steps: steps.collect(), component }
 }
 
-fn refusal(status: StatusCode, code: &str, message: String) -> Response {
-    let error = ErrorDetail { code: code.to_owned(), message, help: String::new(), details: Details::default() };
+fn refusal(status: StatusCode, code: Code, message: String) -> Response {
+    let error = ErrorDetail { code: code.into(), message, help: String::new(), details: Details::default() };
     (status, Json(ErrorBody { error })).into_response()
 }

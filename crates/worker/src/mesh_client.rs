@@ -17,7 +17,7 @@ use http::{HeaderMap, Response};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use model::{id::NodeId, problem::chain};
+use model::{Code, id::NodeId, problem::chain};
 use tokio::{sync::oneshot, time::Instant};
 use transport::{Channel, ChannelConfig, ChannelError, Delivery, Dialer, ExpectedPeer, FlowControl, NodeIdentity, Role, empty_body};
 
@@ -125,7 +125,7 @@ fn call_error(error: &ChannelError) -> CallError {
 }
 
 fn unreachable(message: String, retry: Retry) -> CallError {
-    CallError { kind: CallErrorKind::Unreachable, code: "E0515", message, retry }
+    CallError { kind: CallErrorKind::Unreachable, code: Code::E0515, message, retry }
 }
 
 /// An upload to another node. Fails when the caller drops the request, which cancels it there.

@@ -17,7 +17,7 @@ use std::{
 
 use api::node::AssignedProgram;
 use arc_swap::{ArcSwap, ArcSwapOption};
-use model::{health::HttpCheck, id::Digest};
+use model::{Code, health::HttpCheck, id::Digest};
 use tokio::sync::Notify;
 
 use crate::{
@@ -159,7 +159,7 @@ impl<E: Engine> Programs<E> {
         }
         let programs = self.clone();
         let opened = self.opening.run(key, move || async move { programs.reopen(&slot).await }).await;
-        opened.unwrap_or_else(|| Err(JobError::new(RetryPolicy::Limited, "E0302", "opening the code was cancelled")))
+        opened.unwrap_or_else(|| Err(JobError::new(RetryPolicy::Limited, Code::E0302, "opening the code was cancelled")))
     }
 
     async fn reopen(self: &Arc<Self>, slot: &ProgramSlot<E>) -> Result<Arc<E::Program>, JobError> {
@@ -194,7 +194,7 @@ impl<E: Engine> Programs<E> {
         }
         let programs = self.clone();
         let opened = self.opening_codes.run(digest, move || async move { programs.open_or_recompile(digest, again).await }).await;
-        opened.unwrap_or_else(|| Err(JobError::new(RetryPolicy::Limited, "E0302", "opening the code was cancelled")))
+        opened.unwrap_or_else(|| Err(JobError::new(RetryPolicy::Limited, Code::E0302, "opening the code was cancelled")))
     }
 
     async fn open_or_recompile(&self, digest: Digest, again: bool) -> Result<Arc<E::Code>, JobError> {
@@ -225,7 +225,7 @@ impl<E: Engine> Programs<E> {
         while self.codes_open() >= most {
             let Some(digest) = self.least_recently_used() else {
                 let message = format!("all {most} code files that may be open at once have requests in flight");
-                return Err(JobError::new(RetryPolicy::Limited, "E0308", message));
+                return Err(JobError::new(RetryPolicy::Limited, Code::E0308, message));
             };
             self.slots().iter().filter(|slot| slot.assigned.digest == digest).for_each(|slot| slot.unload());
             // Requests that begin meanwhile keep their program; its code does not count any more.

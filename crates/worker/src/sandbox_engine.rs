@@ -20,12 +20,13 @@ use http::{
 use http_body_util::{BodyExt, Empty};
 use logs::LogStore;
 use model::{
+    Code,
     health::HttpCheck,
     id::{ComponentId, Digest, Name, RevisionNumber},
     problem::chain,
 };
 use runtime::{
-    Code, ComponentMetrics, ComponentMetricsSnapshot, InstanceMemories, LogRecord, LogSink, LogSource, OpenError, Program, ProgramConfig,
+    ComponentMetrics, ComponentMetricsSnapshot, InstanceMemories, LogRecord, LogSink, LogSource, OpenError, Program, ProgramConfig,
     RequestContext, Runtime, SandboxError, Scheme, Settings, StartError, code_store::CodeStore,
 };
 use storage::{KeyValue, queue::Topics, wire::Target};
@@ -114,7 +115,7 @@ impl SandboxEngine {
 }
 
 impl Engine for SandboxEngine {
-    type Code = Code;
+    type Code = runtime::Code;
     type Program = Program;
 
     fn codes_max(&self) -> usize {
@@ -125,9 +126,9 @@ impl Engine for SandboxEngine {
         self.code.path(&digest).is_some()
     }
 
-    async fn open(&self, digest: Digest, again: bool) -> Result<Code, JobError> {
+    async fn open(&self, digest: Digest, again: bool) -> Result<runtime::Code, JobError> {
         let Some(path) = self.code.path(&digest) else {
-            return Err(JobError::new(RetryPolicy::Recompile, "E0302", format!("the code of artifact {digest} is gone")));
+            return Err(JobError::new(RetryPolicy::Recompile, Code::E0302, format!("the code of artifact {digest} is gone")));
         };
         let runtime = self.runtime.clone();
         let open = move || {
@@ -136,7 +137,7 @@ impl Engine for SandboxEngine {
         };
         match tokio::task::spawn_blocking(open).await {
             Ok(opened) => opened,
-            Err(error) => Err(JobError::new(RetryPolicy::Limited, "E0302", error)),
+            Err(error) => Err(JobError::new(RetryPolicy::Limited, Code::E0302, error)),
         }
     }
 
@@ -161,7 +162,7 @@ impl Engine for SandboxEngine {
         (figures.sandboxes_live, figures.slots)
     }
 
-    fn program(&self, code: &Code, assigned: &AssignedProgram, secrets: &SecretValues) -> Result<Arc<Program>, JobError> {
+    fn program(&self, code: &runtime::Code, assigned: &AssignedProgram, secrets: &SecretValues) -> Result<Arc<Program>, JobError> {
         let with = |own: &BTreeMap<String, String>| {
             let secrets = secrets.iter().map(|(name, value)| (name.clone(), value.reveal().to_owned()));
             own.iter().map(|(name, value)| (name.clone(), value.clone())).chain(secrets).collect()
@@ -288,7 +289,7 @@ mod tests {
     fn noexec_file_system_is_named_in_the_error() {
         let error = || OpenError::Incompatible { path: "code/x.code".into(), reason: "Permission denied".into() };
         let failure = open_error(&error(), true);
-        assert_eq!((failure.code.as_ref(), failure.retry), ("E0302", RetryPolicy::Limited));
+        assert_eq!((failure.code.as_str(), failure.retry), ("E0302", RetryPolicy::Limited));
         assert!(failure.message.contains("mounted with `noexec`"), "{}", failure.message);
         assert_eq!(open_error(&error(), false).retry, RetryPolicy::Recompile);
     }

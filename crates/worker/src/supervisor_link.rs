@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use futures_util::StreamExt;
 use gateway::{CertificatePair, CertificateSet};
-use model::id::Digest;
+use model::{Code, id::Digest};
 use serde::{Deserialize, Serialize};
 use tokio::{
     io::{AsyncWrite, AsyncWriteExt},
@@ -303,7 +303,7 @@ fn handle_message(waiting: &mut PendingCompiles, signals: &Signals, line: &str) 
 fn load_certificates(pairs: &[CertificatePair], broken: Vec<String>) -> CertificateSet {
     let (set, refused) = CertificateSet::load(pairs);
     for (name, error) in refused {
-        tracing::error!(error.code = "E0513", certificate.name = name, error = %error, "a certificate cannot be used");
+        tracing::error!(error.code = Code::E0513.as_str(), certificate.name = name, error = %error, "a certificate cannot be used");
     }
     tracing::info!(certificates = set.certificates().len(), certificates.broken = broken.len(), "applied new certificates");
     set.with_broken(broken)

@@ -95,7 +95,7 @@ impl RequestHandler for Echo {
         let name = Bytes::from(self.name.clone());
         let broken = |error: gateway::BodyError| CallError {
             kind: CallErrorKind::Failed,
-            code: "E0510",
+            code: model::Code::E0510,
             message: error.to_string(),
             retry: Retry::No,
         };
@@ -143,7 +143,7 @@ impl Engine for StubEngine {
 
     async fn open(&self, digest: Digest, _: bool) -> Result<Digest, JobError> {
         self.opened.fetch_add(1, Ordering::Relaxed);
-        if self.has_code(digest) { Ok(digest) } else { Err(JobError::new(RetryPolicy::Recompile, "E0302", "it is gone")) }
+        if self.has_code(digest) { Ok(digest) } else { Err(JobError::new(RetryPolicy::Recompile, model::Code::E0302, "it is gone")) }
     }
 
     fn program(&self, _: &Digest, assigned: &AssignedProgram, secrets: &SecretValues) -> Result<Arc<Echo>, JobError> {
@@ -165,7 +165,11 @@ impl Engine for StubEngine {
     }
 
     async fn probe(&self, program: &Arc<Echo>) -> Result<(), JobError> {
-        if program.name.starts_with("broken/web") { Err(JobError::new(RetryPolicy::Never, "E0303", "it does not start")) } else { Ok(()) }
+        if program.name.starts_with("broken/web") {
+            Err(JobError::new(RetryPolicy::Never, model::Code::E0303, "it does not start"))
+        } else {
+            Ok(())
+        }
     }
 
     async fn check(&self, _: &Arc<Echo>, _: u32, _: &HttpCheck) -> CheckOutcome {

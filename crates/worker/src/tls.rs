@@ -5,6 +5,7 @@ use std::{net::TcpListener, sync::Arc, time::SystemTime};
 
 use certificates::{CertificateSet, CertificateWarnings};
 use gateway::TlsConfig;
+use model::Code;
 use tokio::{sync::watch, task::JoinSet, time::timeout};
 
 use crate::{
@@ -61,7 +62,7 @@ fn merged_certificates(
     let routes = for_routes.borrow_and_update().clone();
     let (set, refused) = from_directory.borrow_and_update().with_route_certificates(&routes);
     for (name, error) in refused {
-        tracing::error!(error.code = "E0513", certificate.name = name, error = %error, "the certificate of a route cannot be used");
+        tracing::error!(error.code = Code::E0513.as_str(), certificate.name = name, error = %error, "the certificate of a route cannot be used");
     }
     Arc::new(set)
 }

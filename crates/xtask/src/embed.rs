@@ -13,9 +13,9 @@ use crate::guests;
 /// The guest in sample-apps/.
 const GUEST: &str = "static";
 /// The built component.
-const COMPONENT: &str = "crates/shoal/embedded/static.wasm";
+const COMPONENT: &str = "crates/cli/embedded/static.wasm";
 /// The digest of its sources.
-const DIGEST: &str = "crates/shoal/embedded/static.sources";
+const DIGEST: &str = "crates/cli/embedded/static.sources";
 
 /// Builds the guest and copies it to the path that the program embeds.
 ///

@@ -27,6 +27,13 @@ pub fn cargo() -> Command {
     command
 }
 
+/// Builds the program `name` without optimizations, from what the tests have compiled, and returns its path.
+pub fn build_debug(root: &Path, name: &str) -> Result<PathBuf> {
+    // There are no examples. The flag turns on the features of development dependencies, which the tests have.
+    run(cargo().args(["build", "--workspace", "--examples", "--bin", name]).current_dir(root))?;
+    Ok(target_directory(root).join("debug").join(name))
+}
+
 /// The rustc of [`cargo()`].
 pub fn rustc() -> OsString {
     std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into())

@@ -11,9 +11,7 @@ use crate::process;
 /// # Errors
 /// It does not build or does not start.
 pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
-    process::run(process::cargo().args(["build", "--quiet", "--package", "simulation", "--bin", "simulation"]).current_dir(root))?;
-    let program = process::target_directory(root).join("debug/simulation");
-    let program = if program.is_absolute() { program } else { root.join(program) };
+    let program = process::build_debug(root, "simulation")?;
     let status = Command::new(&program).args(arguments).current_dir(root).status();
     let status = status.with_context(|| format!("starting {}", program.display()))?;
     // The simulation has printed its errors.

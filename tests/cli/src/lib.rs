@@ -123,7 +123,7 @@ fn binary() -> PathBuf {
         path.pop();
     }
     path.push("shoal");
-    assert!(path.is_file(), "{} is missing: run `cargo build --package shoal`", path.display());
+    assert!(path.is_file(), "{} is missing: run the test through `cargo xtask test --test PROGRAM`", path.display());
     path
 }
 

@@ -24,37 +24,43 @@ pub struct Cluster {
     tokens: tempfile::TempDir,
     /// Peer address of the first server, for `--join`.
     pub peer: String,
+    /// The flags that set the Raft timeouts of its servers.
+    timeouts: &'static [&'static str],
 }
 
+/// Election timeouts of 1.5 to 3 s.
+const STABLE_LEADER: &[&str] = &["--profile", "wan"];
+
 impl Cluster {
-    /// Starts `servers` servers and `workers` workers. Three servers vote where there are at least three, else one.
+    /// Starts `servers` servers and `workers` workers. Three servers vote where there are at least three, else one. The leader does not
+    /// change when a busy machine stalls it for a second.
     pub async fn start(servers: usize, workers: usize) -> Self {
-        let mut cluster = Self::bootstrap().await;
-        for number in 1..servers {
-            cluster.join_server(&node_name(number)).await;
-        }
+        let mut cluster = Self::start_with(servers, &[]).await;
         for number in servers..servers + workers {
             cluster.join_worker(&node_name(number)).await;
         }
-        let voters = if servers >= 3 { 3 } else { 1 };
-        cluster.until_members(servers, voters).await;
         cluster
     }
 
-    /// Starts `servers` servers with additional flags.
+    /// Starts `servers` servers as [`Self::start`] does, with additional flags.
     pub async fn start_with(servers: usize, flags: &[&str]) -> Self {
-        let mut cluster = Self::bootstrap_with(temporary_directory(), flags).await;
+        Self::start_servers(servers, STABLE_LEADER, flags).await
+    }
+
+    /// Starts servers with the default timeouts, for tests and figures whose subject is elections.
+    pub async fn with_fast_elections(servers: usize) -> Self {
+        Self::start_servers(servers, &[], &[]).await
+    }
+
+    async fn start_servers(servers: usize, timeouts: &'static [&'static str], flags: &[&str]) -> Self {
+        let mut cluster = Self::bootstrap_with(temporary_directory(), &[timeouts, flags].concat()).await;
+        cluster.timeouts = timeouts;
         for number in 1..servers {
             let node = cluster.joining_with(temporary_directory(), &node_name(number), flags).await;
             cluster.nodes.push(node);
         }
         cluster.until_members(servers, if servers >= 3 { 3 } else { 1 }).await;
         cluster
-    }
-
-    /// Starts servers whose leader does not change when a busy machine stalls them for a second.
-    pub async fn with_stable_leader(servers: usize) -> Self {
-        Self::start_with(servers, &["--profile", "wan"]).await
     }
 
     /// Starts servers that reach each other only through the proxies of the returned network.
@@ -101,7 +107,7 @@ impl Cluster {
     /// Wraps the running servers of a cluster, without join tokens.
     pub fn from_nodes(nodes: Vec<Node>) -> Self {
         let peer = nodes.first().and_then(|node| node.ready()["peer"].as_str()).unwrap_or_default().to_owned();
-        Self { nodes, tokens: temporary_directory(), peer }
+        Self { nodes, tokens: temporary_directory(), peer, timeouts: &[] }
     }
 
     async fn bootstrap_with(directory: TempDir, flags: &[&str]) -> Self {
@@ -114,7 +120,7 @@ impl Cluster {
             std::fs::write(tokens.path().join(role), token).expect("a token is written");
         }
         let peer = ready["peer"].as_str().expect("a server has a peer address").to_owned();
-        Self { nodes: vec![first], tokens, peer }
+        Self { nodes: vec![first], tokens, peer, timeouts: &[] }
     }
 
     /// Starts a server that joins.
@@ -131,7 +137,7 @@ impl Cluster {
     async fn joining_with(&self, directory: TempDir, name: &str, flags: &[&str]) -> Node {
         let token = self.token("server");
         let own = ["--name", name, "--join", &self.peer, "--token-file", token.to_str().expect("a temporary path is text")];
-        let flags = [own.as_slice(), flags].concat();
+        let flags = [own.as_slice(), self.timeouts, flags].concat();
         Node::start_in(directory, &flags).await
     }
 

@@ -23,6 +23,7 @@ pub mod tls;
 use std::{
     future::Future,
     net::TcpListener,
+    os::{linux::net::SocketAddrExt as _, unix::net as unix},
     path::PathBuf,
     sync::atomic::{AtomicU16, Ordering},
     time::{Duration, Instant},
@@ -49,8 +50,13 @@ pub async fn eventually<T, F: Future<Output = Option<T>>>(what: &str, mut probe:
 pub fn free_address() -> String {
     static NEXT: AtomicU16 = AtomicU16::new(20_000);
     loop {
-        let address = format!("127.0.0.1:{}", NEXT.fetch_add(1, Ordering::Relaxed));
+        let port = NEXT.fetch_add(1, Ordering::Relaxed);
+        // The abstract socket reserves the port among test programs until this one ends, also while its node is stopped.
+        let name = unix::SocketAddr::from_abstract_name(format!("shoal-test-port-{port}")).expect("the name is short");
+        let Ok(reservation) = unix::UnixDatagram::bind_addr(&name) else { continue };
+        let address = format!("127.0.0.1:{port}");
         if TcpListener::bind(&address).is_ok() {
+            std::mem::forget(reservation);
             return address;
         }
     }
@@ -75,6 +81,6 @@ pub fn binary() -> PathBuf {
         path.pop();
     }
     path.push("shoal");
-    assert!(path.is_file(), "{} is missing: run `cargo build --package shoal`", path.display());
+    assert!(path.is_file(), "{} is missing: run the test through `cargo xtask test --test PROGRAM`", path.display());
     path
 }

@@ -5,8 +5,7 @@
 
 use std::{
     collections::BTreeSet,
-    fs,
-    io::{self, Write},
+    fs, io,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -53,7 +52,7 @@ impl Network {
     pub fn can_partition() -> bool {
         let is_root = geteuid().is_root();
         if !is_root {
-            let _ = writeln!(io::stderr(), "SKIPPED: only root can partition the network between servers");
+            test_support::skip("only root can partition the network between servers");
         }
         is_root
     }

@@ -65,7 +65,7 @@ async fn until_replaced(cluster: &Cluster, lost: usize) {
 #[tokio::test(flavor = "multi_thread")]
 async fn keeps_acknowledged_writes_when_the_leader_is_killed() {
     let kills = std::env::var("SHOAL_TEST_KILLS").ok().and_then(|text| text.parse().ok()).unwrap_or(DEFAULT_KILLS);
-    let cluster = Cluster::start(3, 0).await;
+    let cluster = Cluster::with_fast_elections(3).await;
     deploy_hello(&cluster).await;
     let loads: Vec<_> = cluster.nodes.iter().map(|node| Load::paced(&node.http, "hello.localhost", 2, PAUSE)).collect();
     let clients = Clients::start(&workload(&cluster));
@@ -88,7 +88,7 @@ async fn keeps_acknowledged_writes_when_the_leader_is_killed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn serves_during_node_loss_and_rejoins_at_new_addresses() {
-    let mut cluster = Cluster::start(3, 0).await;
+    let mut cluster = Cluster::with_fast_elections(3).await;
     deploy_hello(&cluster).await;
     let clients = Clients::start(&workload(&cluster));
     for _ in 0..2 {
@@ -115,7 +115,7 @@ async fn serves_during_node_loss_and_rejoins_at_new_addresses() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn resumed_stale_leader_serves_no_stale_reads() {
-    let cluster = Cluster::start(3, 0).await;
+    let cluster = Cluster::with_fast_elections(3).await;
     let clients = Clients::start(&workload(&cluster));
     let mut completed = 0;
     for _ in 0..3 {

@@ -1,7 +1,10 @@
 //! Client methods for the cluster: members, tokens, configs, secrets, the audit log.
 
 use http::Method;
-use model::id::{Index, Name};
+use model::{
+    Code,
+    id::{Index, Name},
+};
 
 use super::{
     error::ClientError,
@@ -128,7 +131,7 @@ impl Client {
     /// The settings of a namespace. `None` if it has none.
     pub async fn namespace(&self, name: &Name) -> Result<Option<NamespaceView>, ClientError> {
         match self.get(&format!("/v1/namespaces/{name}")).await {
-            Err(error) if error.code() == "E0402" => Ok(None),
+            Err(error) if error.code() == Code::E0402 => Ok(None),
             other => other.map(Some),
         }
     }

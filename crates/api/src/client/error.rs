@@ -3,13 +3,14 @@
 use std::{io, path::PathBuf, time::Duration};
 
 use http::StatusCode;
+use model::Code;
 use transport::DialError;
 
 use super::server_address::Server;
 use crate::v1::{ErrorBody, ErrorDetail};
 
 /// The server does not know whether the write took effect.
-pub(super) const IN_DOUBT: &str = "E0431";
+pub(super) const IN_DOUBT: Code = Code::E0431;
 
 /// Longer lines are HTML pages.
 const ERROR_LINE_BYTES_MAX: usize = 200;
@@ -106,15 +107,16 @@ pub enum ClientError {
 impl ClientError {
     /// The error code: from the server, or for the connection error.
     pub fn code(&self) -> &str {
-        match self {
-            Self::Unreachable { .. } | Self::NoneReachable { .. } | Self::Broken { .. } | Self::Deadline { .. } => "E0605",
+        let code = match self {
+            Self::Unreachable { .. } | Self::NoneReachable { .. } | Self::Broken { .. } | Self::Deadline { .. } => Code::E0605,
             Self::InDoubt { .. } => IN_DOUBT,
-            Self::Untrusted { .. } => "E0610",
-            Self::Refused { error, .. } => &error.code,
-            Self::Unreadable { .. } | Self::Address { .. } => "E0408",
-            Self::File { .. } => "E0207",
-            Self::TooLarge { .. } => "E0208",
-        }
+            Self::Untrusted { .. } => Code::E0610,
+            Self::Refused { error, .. } => return &error.code,
+            Self::Unreadable { .. } | Self::Address { .. } => Code::E0408,
+            Self::File { .. } => Code::E0207,
+            Self::TooLarge { .. } => Code::E0208,
+        };
+        code.as_str()
     }
 
     /// Whether the call may have taken effect without a response.

@@ -97,7 +97,7 @@ mod tests {
     #[tokio::test]
     async fn refuses_listener_of_another_user() {
         if !rustix::process::geteuid().is_root() {
-            eprintln!("SKIPPED: only root can become another user");
+            test_support::skip("only root can become another user");
             return;
         }
         // The kernel assigns a socket to the user of the creating thread.

@@ -7,7 +7,10 @@ use std::{
 };
 
 use http::{HeaderValue, Method, StatusCode};
-use model::id::{AppId, Digest, Name};
+use model::{
+    Code,
+    id::{AppId, Digest, Name},
+};
 use serde::{Serialize, de::DeserializeOwned};
 use transport::AuthorityDigest;
 
@@ -292,7 +295,7 @@ impl Client {
 /// The error for a `HEAD` request without a body. A caller that may not query artifacts can still call `whoami`.
 fn forbidden(asked: &Principal) -> ErrorDetail {
     let message = format!("{} may only read, and deploying takes the role deployer", asked.name);
-    ErrorDetail::new("E0421", message, "ask an admin for a token:   shoal token create --role deployer NAME")
+    ErrorDetail::new(Code::E0421, message, "ask an admin for a token:   shoal token create --role deployer NAME")
 }
 
 fn app_path(app: &AppId, rest: &str) -> String {

@@ -11,6 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Method, StatusCode};
+use model::Code;
 use tokio::time::{Instant, sleep};
 use transport::AuthorityDigest;
 
@@ -29,7 +30,7 @@ use crate::{
 };
 
 /// The server has no leader. Nothing was written.
-const NO_LEADER: &str = "E0422";
+const NO_LEADER: Code = Code::E0422;
 
 /// The pause before a retry. A new leader or a restart takes less than a second.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -216,7 +217,9 @@ fn retry_delay(method: &Method, answer: &Answer) -> Option<Duration> {
     if answer.status != StatusCode::SERVICE_UNAVAILABLE {
         return None;
     }
-    answer.retry_after.filter(|_| method.is_safe() || matches!(error_code(answer).as_deref(), Some(NO_LEADER | IN_DOUBT)))
+    answer
+        .retry_after
+        .filter(|_| method.is_safe() || matches!(error_code(answer).as_deref().and_then(Code::parse), Some(NO_LEADER | IN_DOUBT)))
 }
 
 fn error_code(answer: &Answer) -> Option<String> {
@@ -226,7 +229,7 @@ fn error_code(answer: &Answer) -> Option<String> {
 /// Whether a write may have taken effect.
 fn is_in_doubt(ended: &CallResult) -> bool {
     match ended {
-        Ok((_, answer)) => !answer.status.is_success() && error_code(answer).as_deref() == Some(IN_DOUBT),
+        Ok((_, answer)) => !answer.status.is_success() && error_code(answer).as_deref() == Some(IN_DOUBT.as_str()),
         Err(error) => error.may_have_taken_effect(),
     }
 }

@@ -110,7 +110,7 @@ mod tests {
         let table = proc_net::find(canonical(from), canonical(to)).unwrap();
         let asked = sock_diag::query(canonical(from), canonical(to)).ok();
         if asked.is_none() && table.is_some() {
-            eprintln!("SKIPPED: this kernel answers by its table only");
+            test_support::skip("this kernel answers by its table only");
         }
         [asked.or(table), table]
     }
@@ -131,7 +131,7 @@ mod tests {
     #[test]
     fn distinguishes_other_users() {
         if !rustix::process::geteuid().is_root() {
-            eprintln!("SKIPPED: only root can become another user");
+            test_support::skip("only root can become another user");
             return;
         }
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();

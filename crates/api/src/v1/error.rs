@@ -1,6 +1,6 @@
 //! The error body of all responses.
 
-use model::problem::Problem;
+use model::{Code, problem::Problem};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -30,15 +30,15 @@ pub struct ErrorDetail {
 
 impl ErrorDetail {
     /// An error with a code, a message and a remedy.
-    pub fn new(code: &str, message: impl Into<String>, help: impl Into<String>) -> Self {
-        Self { code: code.to_owned(), message: message.into(), help: help.into(), details: Details::default() }
+    pub fn new(code: Code, message: impl Into<String>, help: impl Into<String>) -> Self {
+        Self { code: code.into(), message: message.into(), help: help.into(), details: Details::default() }
     }
 
     /// `E0402`: the object does not exist. `what` is its kind and name.
     pub fn not_found(what: &str) -> Self {
         let kind = what.split(' ').next().filter(|kind| ["app", "config", "secret", "store", "queue", "node", "namespace"].contains(kind));
         let help = kind.map(|kind| format!("`shoal get {kind}s -A` lists what does")).unwrap_or_default();
-        Self::new("E0402", format!("{what} does not exist"), help)
+        Self::new(Code::E0402, format!("{what} does not exist"), help)
     }
 
     /// The problems of the documents of a request; not empty.
@@ -48,9 +48,9 @@ impl ErrorDetail {
             1 => first.message.clone(),
             count => format!("{} (and {} more)", first.message, count - 1),
         };
-        let mut error = Self::new(&first.code, message, first.help.clone());
-        error.details.problems = problems.into_iter().map(|(document, problem)| DocumentProblem { document, problem }).collect();
-        error
+        let (code, help) = (first.code.clone(), first.help.clone());
+        let problems = problems.into_iter().map(|(document, problem)| DocumentProblem { document, problem }).collect();
+        Self { code, message, help, details: Details { problems } }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::{io, path::PathBuf};
 
+use model::Code;
 use transport::{AuthorityDigest, TokenError};
 
 #[derive(Debug, thiserror::Error)]
@@ -31,12 +32,12 @@ pub enum FormationError {
 }
 
 impl FormationError {
-    /// Empty for errors without a code.
-    pub fn code(&self) -> &'static str {
+    /// None for errors of the system.
+    pub fn code(&self) -> Option<Code> {
         match self {
-            Self::Token(_) | Self::NoToken | Self::OtherBinding { .. } => "E0619",
-            Self::Refused(refusal) => refusal.code(),
-            Self::File { .. } | Self::Listen(_) | Self::Credentials { .. } => "",
+            Self::Token(_) | Self::NoToken | Self::OtherBinding { .. } => Some(Code::E0619),
+            Self::Refused(refusal) => Some(refusal.code()),
+            Self::File { .. } | Self::Listen(_) | Self::Credentials { .. } => None,
         }
     }
 
@@ -69,10 +70,10 @@ pub enum FormationRefusal {
 }
 
 impl FormationRefusal {
-    pub fn code(&self) -> &'static str {
+    pub fn code(&self) -> Code {
         match self {
-            Self::NotListed { .. } | Self::DuplicateAddress { .. } => "E0620",
-            Self::PeerInCluster { .. } => "E0621",
+            Self::NotListed { .. } | Self::DuplicateAddress { .. } => Code::E0620,
+            Self::PeerInCluster { .. } => Code::E0621,
         }
     }
 

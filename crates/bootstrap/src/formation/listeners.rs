@@ -22,7 +22,7 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use model::quantity::Millis;
+use model::{Code, quantity::Millis};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -191,7 +191,7 @@ async fn respond(machine: &FormingNode, door: ListenerKind, request: Request<Inc
             let message = format!("this server has no cluster yet: it waits for {}", waits.join("; "));
             refusal(
                 StatusCode::SERVICE_UNAVAILABLE,
-                "E0622",
+                Code::E0622,
                 message,
                 "it forms one with the other machines of --peers; fix what it waits for",
             )
@@ -202,17 +202,17 @@ async fn respond(machine: &FormingNode, door: ListenerKind, request: Request<Inc
 /// Answers a machine that proves to have the same formation token.
 async fn answer_peer(machine: &FormingNode, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Response<Full<Bytes>>> {
     let proof = request.headers().get(PROOF_HEADER).and_then(|proof| proof.to_str().ok()).unwrap_or_default().to_owned();
-    let malformed = |why: String| refusal(StatusCode::BAD_REQUEST, "E0408", format!("a formation request {why}"), "");
+    let malformed = |why: String| refusal(StatusCode::BAD_REQUEST, Code::E0408, format!("a formation request {why}"), "");
     let body = Limited::new(request.into_body(), MESSAGE_BYTES_MAX).collect().await;
     let body = body.map_err(|error| malformed(format!("was interrupted: {error}")))?.to_bytes();
     if !machine.token.request_proof(machine.shown_authority, &body).matches(&proof) {
         let message = "the two machines have different formation tokens";
-        return Err(refusal(StatusCode::FORBIDDEN, "E0619", message.to_owned(), "give every machine the same token"));
+        return Err(refusal(StatusCode::FORBIDDEN, Code::E0619, message.to_owned(), "give every machine the same token"));
     }
     let question: FormRequest = serde_json::from_slice(&body).map_err(|error| malformed(format!("is invalid: {error}")))?;
     let answer = machine.answer(&question).map_err(|error| {
         tracing::error!(error = %error, "this machine cannot bind itself to the cluster");
-        refusal(StatusCode::INTERNAL_SERVER_ERROR, "E0607", error.to_string(), "")
+        refusal(StatusCode::INTERNAL_SERVER_ERROR, Code::E0607, error.to_string(), "")
     })?;
     let answer = serde_json::to_vec(&answer).expect("an answer holds text only");
     let proof = machine.token.response_proof(machine.shown_authority, &body, &answer).to_string();
@@ -222,8 +222,8 @@ async fn answer_peer(machine: &FormingNode, request: Request<Incoming>) -> Resul
     Ok(response)
 }
 
-fn refusal(status: StatusCode, code: &str, message: String, help: &str) -> Response<Full<Bytes>> {
-    let error = ErrorDetail { code: code.to_owned(), message, help: help.to_owned(), details: Details::default() };
+fn refusal(status: StatusCode, code: Code, message: String, help: &str) -> Response<Full<Bytes>> {
+    let error = ErrorDetail { code: code.into(), message, help: help.to_owned(), details: Details::default() };
     json(status, &ErrorBody { error })
 }
 

@@ -8,6 +8,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use model::Code;
 use transport::AuthorityDigest;
 
 use crate::formation::{
@@ -192,11 +193,11 @@ fn peer_wait_reason(own: OwnStatus<'_>, founds: bool, seen: &PeerStatus, names: 
 
 impl FormationWait {
     /// The code of a configuration error. `None` if the wait can end without an operator.
-    pub fn code(&self) -> Option<&'static str> {
+    pub fn code(&self) -> Option<Code> {
         match self.reason {
-            WaitReason::OtherToken => Some("E0619"),
-            WaitReason::OtherPeers(_) | WaitReason::DuplicateName(_) => Some("E0620"),
-            WaitReason::BoundToOtherCluster(_) => Some("E0621"),
+            WaitReason::OtherToken => Some(Code::E0619),
+            WaitReason::OtherPeers(_) | WaitReason::DuplicateName(_) => Some(Code::E0620),
+            WaitReason::BoundToOtherCluster(_) => Some(Code::E0621),
             WaitReason::Unreachable(_) | WaitReason::OwnAddress | WaitReason::Binding | WaitReason::Founding => None,
         }
     }

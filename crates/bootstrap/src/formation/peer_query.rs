@@ -7,7 +7,7 @@ use api::{
     client::{ClientError, ProvenMessage},
     peer::{FormAnswer, FormRequest},
 };
-use model::problem::chain;
+use model::{Code, problem::chain};
 use tokio::net::TcpStream;
 use transport::{AuthorityDigest, DialError};
 
@@ -56,8 +56,8 @@ fn parse_answer(answer: &[u8]) -> ProbeResult {
 /// Servers of a cluster reject the request with their own codes. A forming machine rejects a wrong token.
 fn refusal_status(error: &ClientError) -> ProbeResult {
     match error {
-        ClientError::Refused { error, .. } if error.code == "E0619" => ProbeResult::OtherToken,
-        ClientError::Refused { error, .. } if matches!(error.code.as_str(), "E0621" | "E0422") => ProbeResult::InCluster,
+        ClientError::Refused { error, .. } if error.code == Code::E0619 => ProbeResult::OtherToken,
+        ClientError::Refused { error, .. } if matches!(Code::parse(&error.code), Some(Code::E0621 | Code::E0422)) => ProbeResult::InCluster,
         other => ProbeResult::Unreachable(chain(other)),
     }
 }

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use api::{peer::Introduction, v1::ErrorDetail};
+use model::Code;
 use state::State;
 
 /// Rejects a node from another machine if it or an existing node advertises a loopback address. `source` is the remote
@@ -12,7 +13,7 @@ use state::State;
 /// `E0609` with the flag to set.
 pub fn check(state: &State, node: &Introduction, source: Option<IpAddr>) -> Result<(), ErrorDetail> {
     let Some(source) = source else { return Ok(()) };
-    let refused = |message: String, help: String| Err(ErrorDetail::new("E0609", message, help));
+    let refused = |message: String, help: String| Err(ErrorDetail::new(Code::E0609, message, help));
     for (address, flag) in [(&node.peer, "--advertise-peer"), (&node.mesh, "--advertise-mesh")] {
         if let Some(address) = address.as_deref().filter(|address| is_loopback(address)) {
             let message = format!("{} would be known as {address}, which other machines cannot reach", node.name);

@@ -4,6 +4,7 @@
 use api::v1::{Change as Difference, ErrorDetail, Outcome, PlannedValue, Principal, ValueAnswer};
 use inspect::Inspection;
 use model::{
+    Code,
     app::Metadata,
     difference, frozen,
     id::{Index, Name, ObjectId},
@@ -187,7 +188,7 @@ fn unsupported_limits(state: &State, namespace: &Namespace) -> Option<Problem> {
     }
     let message = format!("not every server can read `limits` of the Namespace `{}` yet", namespace.metadata.name);
     let help = "start every server with the version of shoal that this one runs, one after the other, then apply it again";
-    Some(Problem::new("E0414", message).at("spec.limits").label("newer than a server").help(help))
+    Some(Problem::new(Code::E0414, message).at("spec.limits").label("newer than a server").help(help))
 }
 
 fn put_namespace(state: &State, namespace: &Namespace) -> (ObjectDifference, Option<Change>) {

@@ -1,6 +1,6 @@
 //! Checks that every node supports the fields that an app sets.
 
-use model::{app::App, id::Name, manifest::Document, problem::Problem};
+use model::{Code, app::App, id::Name, manifest::Document, problem::Problem};
 use state::{
     State,
     command::{LINKS_SCHEMA, PLACEMENT_SCHEMA, STORE_SCHEMA},
@@ -34,7 +34,7 @@ pub fn unsupported_kind(state: &State, document: &Document) -> Option<Problem> {
         server.release
     );
     let help = "start every server with the version of shoal that this one runs, one after the other, then apply it again";
-    Some(Problem::new("E0414", message).at("kind").label("newer than a server").help(help))
+    Some(Problem::new(Code::E0414, message).at("kind").label("newer than a server").help(help))
 }
 
 /// E0414 for `field` of `component` while a node reads less than `schema`.
@@ -43,7 +43,7 @@ pub(crate) fn schema_problem(state: &State, component: &Name, field: &str, schem
     let message =
         format!("`{field}` of component `{component}` needs every node to be new enough, and {} runs shoal {}", node.name, node.release);
     let help = "start every node with the version of shoal that this server runs, one after the other, then apply it again";
-    Some(Problem::new("E0414", message).at(format!("spec.components.{component}.{field}")).label("newer than a node").help(help))
+    Some(Problem::new(Code::E0414, message).at(format!("spec.components.{component}.{field}")).label("newer than a node").help(help))
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use api::{limits::CONFLICT_TRIES_MAX, v1::ErrorDetail};
+use model::Code;
 
 /// The retry budget of one request. The default allows none.
 #[derive(Debug, Clone, Default)]
@@ -22,7 +23,8 @@ impl ConflictRetry {
     /// comes from the version that this server read itself.
     pub fn should_retry(&self, refused: &ErrorDetail) -> bool {
         let mut problems = refused.details.problems.iter();
-        self.retries_left > 0 && problems.any(|found| found.problem.code == "E0403" && self.unversioned_documents.contains(&found.document))
+        self.retries_left > 0
+            && problems.any(|found| found.problem.code == Code::E0403 && self.unversioned_documents.contains(&found.document))
     }
 
     pub fn count_retry(&mut self) {
@@ -39,7 +41,8 @@ mod tests {
     #[test]
     fn retries_conflicts_of_unversioned_documents_up_to_limit() {
         let check = |any_version: &[usize], problems: &[(usize, &str)], expected: usize| {
-            let refusals = problems.iter().map(|(document, code)| (*document, Problem::new(code, "no"))).collect();
+            let refusals =
+                problems.iter().map(|(document, code)| (*document, Problem::new(Code::parse(code).expect("a code"), "no"))).collect();
             let mut tries = ConflictRetry::of(any_version.iter().copied());
             let refused = ErrorDetail::problems(refusals);
             let mut made = 1;

@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use api::v1::{API_VERSION, ArtifactFacts, ErrorDetail, KIND_APP, put_scale};
 use inspect::{InspectError, Inspection, host_interfaces};
 use model::{
+    Code,
     app::App,
     id::{Digest, Index, Name},
     limits::{FILE_BYTES_MAX, FILES_BYTES_MAX},
@@ -80,7 +81,7 @@ pub struct ParsedRequest(Vec<Result<Document, Vec<Problem>>>);
 pub fn parse_documents(documents: Vec<Value>) -> Result<ParsedRequest, ErrorDetail> {
     if documents.is_empty() || documents.len() > DOCUMENTS_MAX {
         let message = format!("a request of {} documents: send 1 to {DOCUMENTS_MAX}", documents.len());
-        return Err(ErrorDetail::new("E0408", message, ""));
+        return Err(ErrorDetail::new(Code::E0408, message, ""));
     }
     Ok(ParsedRequest(documents.into_iter().map(parse_document).collect()))
 }
@@ -124,7 +125,7 @@ impl ParsedRequest {
             let metadata = document.metadata();
             if names.insert((kind, metadata.namespace.clone(), metadata.name.clone()), number).is_some() {
                 let message = format!("the {} `{}` stands here twice", kind.to_lowercase(), metadata.name);
-                problems.push((number, Problem::new("E0104", message).at("metadata.name")));
+                problems.push((number, Problem::new(Code::E0104, message).at("metadata.name")));
             }
             match document {
                 Document::App(mut app) => {
@@ -143,7 +144,7 @@ impl ParsedRequest {
 /// Parses one document. The default kind is App.
 fn parse_document(mut document: Value) -> Result<Document, Vec<Problem>> {
     let Some(fields) = document.as_object_mut() else {
-        return Err(vec![Problem::new("E0103", "a document is not a JSON object")]);
+        return Err(vec![Problem::new(Code::E0103, "a document is not a JSON object")]);
     };
     fields.remove("status");
     // The API returns the complete scale next to the spec.
@@ -151,7 +152,7 @@ fn parse_document(mut document: Value) -> Result<Document, Vec<Problem>> {
         put_scale(spec, &scale);
     }
     if let Some(found) = fields.remove("apiVersion").filter(|found| found != API_VERSION) {
-        let problem = Problem::new("E0110", format!("unsupported apiVersion {found}: this server supports `{API_VERSION}`"));
+        let problem = Problem::new(Code::E0110, format!("unsupported apiVersion {found}: this server supports `{API_VERSION}`"));
         return Err(vec![problem.at("apiVersion")]);
     }
     let kind = fields.remove("kind").unwrap_or_else(|| KIND_APP.into());
@@ -163,8 +164,10 @@ fn parse_document(mut document: Value) -> Result<Document, Vec<Problem>> {
         Some("Queue") => manifest::queue_from_canonical(document).map(Document::Queue),
         Some("Namespace") => manifest::namespace_from_canonical(document).map(Document::Namespace),
         _ => {
-            let problem =
-                Problem::new("E0110", format!("unknown kind {kind}: this server supports App, Config, Secret, Store, Queue and Namespace"));
+            let problem = Problem::new(
+                Code::E0110,
+                format!("unknown kind {kind}: this server supports App, Config, Secret, Store, Queue and Namespace"),
+            );
             return Err(vec![problem.at("kind")]);
         }
     };
@@ -182,7 +185,8 @@ fn validate_components(
         let at = format!("spec.components.{name}.source");
         let Some(digest) = component.source.digest() else {
             let problem =
-                Problem::new("E0206", format!("the source of component `{name}` is a file path, and a server accepts only digests")).at(at);
+                Problem::new(Code::E0206, format!("the source of component `{name}` is a file path, and a server accepts only digests"))
+                    .at(at);
             refuse(problem.help("upload the file, and send its digest"));
             continue;
         };
@@ -194,7 +198,10 @@ fn validate_components(
             None => {
                 let message = format!("the source of component `{name}` is {digest}, which was never uploaded");
                 refuse(
-                    Problem::new("E0206", message).at(at).label("unknown artifact").help("name the file, so that `shoal apply` uploads it"),
+                    Problem::new(Code::E0206, message)
+                        .at(at)
+                        .label("unknown artifact")
+                        .help("name the file, so that `shoal apply` uploads it"),
                 );
             }
         }
@@ -217,21 +224,26 @@ fn validate_files(name: &Name, component: &model::app::Component, sources: Artif
                 total += size;
                 if size > FILE_BYTES_MAX.0 {
                     let message = format!("`files[{index}]` of component `{name}` has {size} bytes, and at most {FILE_BYTES_MAX} fit");
-                    refuse(Problem::new("E0212", message).at(at).label("too large").help("serve large data from outside the component"));
+                    refuse(
+                        Problem::new(Code::E0212, message).at(at).label("too large").help("serve large data from outside the component"),
+                    );
                 }
             }
             None if sources.declared.is_some() => {}
             None => {
                 let message = format!("`files[{index}]` of component `{name}` is {digest}, which was never uploaded");
                 refuse(
-                    Problem::new("E0206", message).at(at).label("unknown artifact").help("name the file, so that `shoal apply` uploads it"),
+                    Problem::new(Code::E0206, message)
+                        .at(at)
+                        .label("unknown artifact")
+                        .help("name the file, so that `shoal apply` uploads it"),
                 );
             }
         }
     }
     if total > FILES_BYTES_MAX.0 {
         let message = format!("the files of component `{name}` have {total} bytes together, and at most {FILES_BYTES_MAX} fit");
-        let problem = Problem::new("E0212", message).at(format!("spec.components.{name}.files")).label("too large");
+        let problem = Problem::new(Code::E0212, message).at(format!("spec.components.{name}.files")).label("too large");
         refuse(problem.help("serve large data from outside the component"));
     }
 }

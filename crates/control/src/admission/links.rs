@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
+    Code,
     id::{AppId, ComponentId},
     problem::Problem,
 };
@@ -25,7 +26,7 @@ pub fn unresolved_links(state: &State, request: &ValidatedRequest) -> Vec<(usize
                 }
                 let message = format!("the link `{link}` of component `{name}` leads to `{}`, which does not exist", target.to);
                 let help = "apply the app that has it first, or both together";
-                let problem = Problem::new("E0402", message).at(format!("spec.components.{name}.links.http.{link}.to"));
+                let problem = Problem::new(Code::E0402, message).at(format!("spec.components.{name}.links.http.{link}.to"));
                 problems.push((one.document, problem.label("no such component").help(help)));
             }
         }
@@ -50,7 +51,7 @@ pub fn incoming_links(state: &State, parsed: ParseRevision<'_>, app: &AppId) -> 
     let others = state.apps().filter(|record| record.id.namespace == app.namespace && record.id != *app && !record.is_deleting);
     let revisions = others.filter_map(|record| state.revision(&record.id, record.wanted));
     // Most apps have no links. Skips parsing them.
-    let linking = revisions.filter(|revision| revision.frozen.canonical.contains("\"links\""));
+    let linking = revisions.filter(|revision| revision.frozen.has_links());
     let mut found: BTreeMap<ComponentId, BTreeSet<ComponentId>> = BTreeMap::new();
     for (id, other) in linking.filter_map(|revision| Some((&revision.app, parsed(revision)?))) {
         for (name, component) in &other.spec.components {
@@ -74,7 +75,7 @@ pub fn broken_link_warnings(after: &State, parsed: ParseRevision<'_>, app: &AppI
         (!from.is_empty()).then(|| {
             let message = format!("component `{}` is removed, and calls over links to it fail: those of {}", to.component, from.join(", "));
             let help = "apply these apps with links to another component, or keep this one";
-            Problem::new("E0402", message).at("spec.components").help(help)
+            Problem::new(Code::E0402, message).at("spec.components").help(help)
         })
     });
     broken.collect()

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use api::v1::{Direction, ErrorDetail, PermissionChange};
 use inspect::permission::{self, Permission};
 use model::{
+    Code,
     app::App,
     id::{Digest, Name, RevisionNumber},
     problem::Problem,
@@ -82,7 +83,7 @@ fn refusal(component: &Name, gained: &Permission) -> Problem {
         Permission::ReuseSandbox => "reuse",
         Permission::CallInterface(_) => "source",
     };
-    let problem = Problem::new("E0211", format!("component `{component}` gains a permission: {gained}"));
+    let problem = Problem::new(Code::E0211, format!("component `{component}` gains a permission: {gained}"));
     problem.at(format!("spec.components.{component}.{field}")).label("new").help("accept it with --accept-permissions, or take it out")
 }
 

@@ -5,7 +5,7 @@ use api::{
     v1::{ApiRole, ErrorDetail, Principal},
 };
 use http::Method;
-use model::id::Name;
+use model::{Code, id::Name};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequiredAccess {
@@ -77,7 +77,7 @@ pub fn authorize(principal: &Principal, needs: RequiredAccess, what: &str) -> Re
     let has = role_name(principal.role);
     let least = role_name(least);
     let message = format!("{} has the role {has}, and needs the role {least} to {what}", principal.name);
-    Err(ErrorDetail::new("E0421", message, format!("ask an admin for a token:   shoal token create --role {least} NAME")))
+    Err(ErrorDetail::new(Code::E0421, message, format!("ask an admin for a token:   shoal token create --role {least} NAME")))
 }
 
 /// Checks that `principal` has access to `namespace`.
@@ -88,7 +88,7 @@ pub fn check_namespace(principal: &Principal, namespace: &Name) -> Result<(), Er
     match &principal.namespace {
         Some(only) if only != namespace => {
             let message = format!("the token of {} is for namespace `{only}`, not for `{namespace}`", principal.name);
-            Err(ErrorDetail::new("E0421", message, format!("use a token for `{namespace}`, or   -n {only}")))
+            Err(ErrorDetail::new(Code::E0421, message, format!("use a token for `{namespace}`, or   -n {only}")))
         }
         _ => Ok(()),
     }
@@ -98,7 +98,7 @@ pub fn check_namespace(principal: &Principal, namespace: &Name) -> Result<(), Er
 pub fn cluster_scope_denied(principal: &Principal, what: &str, help: &str) -> ErrorDetail {
     let only = principal.namespace.as_ref().map_or_else(String::new, Name::to_string);
     let message = format!("the token of {} is for namespace `{only}` alone, and {what} may be of another", principal.name);
-    ErrorDetail::new("E0421", message, help)
+    ErrorDetail::new(Code::E0421, message, help)
 }
 
 /// The namespace of a listing: the requested one, or that of the token.

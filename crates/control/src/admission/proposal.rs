@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use api::v1::ErrorDetail;
 use model::{
+    Code,
     id::{Index, Name, RevisionNumber, Timestamp},
     problem::Problem,
 };
@@ -288,7 +289,7 @@ fn revision_conflicts(state: &State, request: &ChangeRequest) -> Vec<(usize, Pro
     });
     let problem = |deploy: &Deploy| {
         let message = format!("the app `{}` was changed by another request while its permissions were checked", deploy.app);
-        Problem::new("E0403", message).help("apply it again")
+        Problem::new(Code::E0403, message).help("apply it again")
     };
     changed.map(|((number, _, deploy), _)| (request.document(number), problem(deploy))).collect()
 }

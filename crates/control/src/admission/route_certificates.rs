@@ -10,6 +10,7 @@ use api::{
 use certificates::CertificateInfo;
 use data_encoding::BASE64;
 use model::{
+    Code,
     app::{App, Route},
     id::{ComponentId, ObjectId, Timestamp},
     manifest::Document,
@@ -117,7 +118,7 @@ impl<'a> CertificateChecker<'a> {
         if let Some(CertificateProblem::Expired(at)) =
             requested.facts.as_ref().filter(|_| requested.is_changed).and_then(|facts| self.expiry_problem(facts))
         {
-            let problem = Problem::new("E0513", format!("the certificate of the Secret `{id}` expired at {}", date(at)));
+            let problem = Problem::new(Code::E0513, format!("the certificate of the Secret `{id}` expired at {}", date(at)));
             return Some(problem.at("spec.data").help("give one that is valid"));
         }
         let facts = requested.facts.as_ref().filter(|_| requested.is_changed)?;
@@ -134,7 +135,7 @@ impl<'a> CertificateChecker<'a> {
             let answers = format!("`{component}` answers for `{host}` with the certificate of the Secret `{id}`");
             let help = format!("give a certificate that has `{host}`, or first let the app name another Secret");
             return Some(
-                Problem::new("E0513", format!("{answers}, and the new one is for {}", shown_hosts(facts))).at("spec.data").help(help),
+                Problem::new(Code::E0513, format!("{answers}, and the new one is for {}", shown_hosts(facts))).at("spec.data").help(help),
             );
         }
         None
@@ -172,20 +173,20 @@ impl<'a> CertificateChecker<'a> {
         let problem = match self.certificate_problem(&requested, route, requested.is_changed || !is_so)? {
             CertificateProblem::WrongType(kind) => {
                 let message = format!("the Secret `{id}` is of type {} and has no certificate for `{}`", kind.as_str(), route.host);
-                Problem::new("E0513", message).help(format!("name one of type {}", SecretType::Tls.as_str()))
+                Problem::new(Code::E0513, message).help(format!("name one of type {}", SecretType::Tls.as_str()))
             }
             CertificateProblem::HostNotCovered(facts) => {
                 let refused = facts.describe_invalid_names().map(|names| format!("; clients refuse {names}")).unwrap_or_default();
                 let message =
                     format!("the certificate of the Secret `{id}` is for {}, and not for `{}`{refused}", shown_hosts(&facts), route.host);
-                Problem::new("E0513", message).help("name a Secret whose certificate has this host")
+                Problem::new(Code::E0513, message).help("name a Secret whose certificate has this host")
             }
             // Reported for the Secret in the same request.
             CertificateProblem::Expired(_) if requested.is_changed => return None,
             CertificateProblem::Expired(at) => {
                 let message = format!("the certificate of the Secret `{id}` expired at {}", date(at));
                 let typed = format!("{}{}", id.name, id.namespace.within());
-                Problem::new("E0513", message).help(format!("renew it: shoal secret set {typed} --cert FILE --key FILE"))
+                Problem::new(Code::E0513, message).help(format!("renew it: shoal secret set {typed} --cert FILE --key FILE"))
             }
         };
         Some(problem.at(at))

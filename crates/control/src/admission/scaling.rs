@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use api::v1::ErrorDetail;
 use model::{
+    Code,
     app::App,
     frozen::{self, ScaleV1},
     id::Name,
@@ -27,7 +28,7 @@ pub fn requested_scale(state: &State, app: &App, components: &BTreeMap<Name, Sca
     for (name, scale) in components {
         let Some(component) = scaled.spec.components.get_mut(name) else {
             let known: Vec<_> = app.spec.components.keys().map(|name| format!("`{name}`")).collect();
-            let problem = Problem::new("E0402", format!("app `{}` has no component `{name}`", app.id()));
+            let problem = Problem::new(Code::E0402, format!("app `{}` has no component `{name}`", app.id()));
             return Err(ErrorDetail::problems(vec![(0, problem.help(format!("name one of {}", known.join(", "))))]));
         };
         component.scale = scale.clone();

@@ -6,6 +6,7 @@ use api::node::SecretText;
 use certificates::{Certificate, CertificatePair, PrivateKeyPem};
 use data_encoding::{BASE64, HEXLOWER};
 use model::{
+    Code,
     id::ObjectId,
     object::{TLS_CERTIFICATE, TLS_KEY},
     problem::Problem,
@@ -78,7 +79,7 @@ pub fn type_problem(id: &ObjectId, kind: SecretKind, data: &EncodedValues) -> Op
         return None;
     }
     let text = |key: &str| data.get(key).and_then(|value| String::from_utf8(BASE64.decode(value.as_bytes()).ok()?).ok());
-    let problem = |why: String| Problem::new("E0513", format!("the Secret `{id}` of type tls cannot be used: {why}")).at("spec.data");
+    let problem = |why: String| Problem::new(Code::E0513, format!("the Secret `{id}` of type tls cannot be used: {why}")).at("spec.data");
     let (Some(chain), Some(private)) = (text(TLS_CERTIFICATE), text(TLS_KEY)) else {
         return Some(problem(format!("it needs `{TLS_CERTIFICATE}` and `{TLS_KEY}`, both PEM")).help("give both"));
     };

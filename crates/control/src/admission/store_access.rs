@@ -185,10 +185,10 @@ mod tests {
         let code = |caller, target: &Target, access| resolve(&state, &parsed, caller, target, access).err().map(|error| error.code());
         let worker = StoreCaller::Worker(FOUNDER);
         assert_eq!(resolve(&state, &parsed, worker, &link("users"), Access::Read).err(), None);
-        assert_eq!(code(worker, &link("users"), Access::Write), Some("E0421"));
-        assert_eq!(code(worker, &link("other"), Access::Read), Some("E0421"));
-        assert_eq!(code(StoreCaller::Worker(NodeId(9)), &link("users"), Access::Read), Some("E0421"));
-        assert_eq!(code(worker, &Target::Bucket(bucket.clone()), Access::Read), Some("E0421"));
+        assert_eq!(code(worker, &link("users"), Access::Write), Some(model::Code::E0421));
+        assert_eq!(code(worker, &link("other"), Access::Read), Some(model::Code::E0421));
+        assert_eq!(code(StoreCaller::Worker(NodeId(9)), &link("users"), Access::Read), Some(model::Code::E0421));
+        assert_eq!(code(worker, &Target::Bucket(bucket.clone()), Access::Read), Some(model::Code::E0421));
         assert_eq!(code(StoreCaller::Api, &Target::Bucket(bucket), Access::Write), None);
     }
 }

@@ -6,6 +6,7 @@ use std::{
 };
 
 use model::{
+    Code,
     app::{App, Component},
     id::{AppId, ComponentId, Name, ObjectId},
     manifest::{Document, near},
@@ -174,7 +175,7 @@ pub fn unresolved_links(state: &State, request: &ValidatedRequest) -> Vec<(usize
                         (object_field, kind, format!("{add} the document   {{apiVersion: shoal.dev/v1, kind: {kind}, {content}}}"))
                     }
                 };
-                let problem = Problem::new("E0402", format!("component `{name}` uses the {part}, which does not exist"));
+                let problem = Problem::new(Code::E0402, format!("component `{name}` uses the {part}, which does not exist"));
                 problems.push((
                     one.document,
                     problem.at(format!("spec.components.{name}.{field}")).label(format!("no such {missing}")).help(help),
@@ -208,8 +209,9 @@ pub fn mistyped_links<'a>(app: &App, documents: impl Iterator<Item = &'a Documen
                     _ => continue,
                 },
             };
-            problems
-                .push(Problem::new("E0402", format!("component `{name}` uses the {part}, which these files do not declare")).help(help));
+            problems.push(
+                Problem::new(Code::E0402, format!("component `{name}` uses the {part}, which these files do not declare")).help(help),
+            );
         }
     }
     problems
@@ -246,14 +248,13 @@ pub fn use_problem(state: &State, parsed: ParseRevision<'_>, part: &Part, replac
     let apps = state.apps().filter(|app| app.id.namespace == *namespace && !app.is_deleting && !is_replaced(&app.id));
     let revisions = apps.flat_map(|app| [Some(app.wanted), app.serving].into_iter().filter_map(|number| state.revision(&app.id, number?)));
     // Most apps have neither. Skips parsing them.
-    let revisions =
-        revisions.filter(|revision| ["\"links\"", "\"triggers\""].iter().any(|field| revision.frozen.canonical.contains(field)));
+    let revisions = revisions.filter(|revision| revision.frozen.has_links() || revision.frozen.has_triggers());
     let component: ComponentId = revisions.filter_map(parsed).find_map(|app| {
         let mut components = app.spec.components.iter();
         let found = components.find(|(_, component)| used_parts(component, namespace).iter().any(|(used, _)| used == part));
         found.map(|(name, _)| app.id().component(name.clone()))
     })?;
-    let problem = Problem::new("E0417", format!("the {part} is still in use by component `{component}`"));
+    let problem = Problem::new(Code::E0417, format!("the {part} is still in use by component `{component}`"));
     Some(
         problem
             .at(part.list_path())
@@ -269,9 +270,9 @@ pub fn data_problem(part: &Part, (count, bytes): (u64, u64), max_bytes: Option<B
         let message = format!("the {part} is missing in the manifest, and removing it would delete its {content}: it holds {count}");
         let clear = if part.kind == DataKind::Store { format!("shoal store rm {id} --all") } else { format!("shoal queue purge {id}") };
         let help = format!("put the {noun} back, or empty it first:   {clear}{}", part.object.namespace.within());
-        return (count > 0).then(|| Problem::new("E0417", message).at(part.list_path()).help(help));
+        return (count > 0).then(|| Problem::new(Code::E0417, message).at(part.list_path()).help(help));
     };
-    let problem = Problem::new("E0417", format!("the {part} holds {bytes} bytes, more than its new `maxBytes` of {max_bytes}"));
+    let problem = Problem::new(Code::E0417, format!("the {part} holds {bytes} bytes, more than its new `maxBytes` of {max_bytes}"));
     (bytes > max_bytes.0)
         .then(|| problem.at(format!("{}.{}.maxBytes", part.list_path(), part.name)).help(format!("delete {content} first")))
 }

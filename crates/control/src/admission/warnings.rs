@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
+    Code,
     app::{App, Https, Route},
     manifest,
     problem::Problem,
@@ -39,7 +40,7 @@ pub fn of(app: &App, known: &ClusterFacts) -> Vec<Problem> {
             let what = format!("`https: redirect` of `{host}` in `routes` of component `{name}` redirects to HTTPS without a certificate");
             let message = format!("{what}: node {node} has no certificate for this host");
             let help = "name one with   tls: {secret: NAME}   or put it into the --cert-dir of every node";
-            warnings.push(Problem::new("E0513", message).at(format!("spec.components.{name}.routes[{index}].https")).help(help));
+            warnings.push(Problem::new(Code::E0513, message).at(format!("spec.components.{name}.routes[{index}].https")).help(help));
         }
     }
     warnings

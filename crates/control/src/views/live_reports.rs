@@ -203,7 +203,7 @@ mod tests {
             egress: Vec::new(),
             imports: Vec::new(),
         };
-        let frozen = Frozen { canonical: String::new(), spec: AppSpecV1 { components: vec![component] } };
+        let frozen = Frozen::new(String::new(), AppSpecV1 { components: vec![component] });
         let app: AppId = "hello".parse().expect("an app");
         let deploy = Deploy { app, frozen, identity: Digest([4; 32]), protected: false, expected_version: None };
         let instance = "hello/web.1".parse().expect("an instance");

@@ -47,7 +47,7 @@ pub fn of_all_topics(state: &State, parsed: ParseRevision<'_>) -> Vec<Subscripti
     let apps = state.apps().filter(|app| !app.is_deleting && namespaces.contains(&app.id.namespace));
     let revisions = apps.flat_map(|app| consuming_revisions(app).into_iter().filter_map(|number| state.revision(&app.id, number?)));
     // Most apps have no triggers. Skips parsing them.
-    for app in revisions.filter(|revision| revision.frozen.canonical.contains("\"triggers\"")).filter_map(parsed) {
+    for app in revisions.filter(|revision| revision.frozen.has_triggers()).filter_map(parsed) {
         for (name, component) in &app.spec.components {
             let Some(trigger) = component.message_trigger() else { continue };
             let topic = state.topic(&TopicId::new(&app.metadata.namespace, &trigger.from, &trigger.topic));

@@ -11,6 +11,7 @@ use api::{
     v1::{AccessLine, AppView, ComponentStatus, ErrorDetail, InstancePhase, LogEntry, RolloutPhase, Waiting, WhyAnswer, WhyState, WhyStep},
 };
 use model::{
+    Code,
     frozen::ScaleV1,
     id::{AppId, ComponentId, InstanceId, Name},
     scale::Scale,
@@ -122,7 +123,7 @@ fn find_app(
         readings.push(WhySubject { app: component.app, component: Some(component.component), ordinal: None });
     }
     if readings.is_empty() {
-        return Err(ErrorDetail::new("E0408", format!("`{text}` names no app"), "write APP, APP/COMPONENT or APP/COMPONENT.NUMBER"));
+        return Err(ErrorDetail::new(Code::E0408, format!("`{text}` names no app"), "write APP, APP/COMPONENT or APP/COMPONENT.NUMBER"));
     }
     // Checks access first: the answer must not reveal whether an app of another namespace exists.
     let first = readings.first().map_or(Ok(()), |subject| may(&subject.app.namespace));
@@ -264,8 +265,8 @@ fn step(name: &str, state: WhyState, text: String) -> WhyStep {
 fn codes(line: &AccessLine) -> (Option<String>, String) {
     let exact = line.code.as_deref().filter(|code| code.starts_with("E03"));
     let shown = match (exact, line.status) {
-        (Some(_), 500) => "E0510",
-        (Some(_), 504) => "E0505",
+        (Some(_), 500) => Code::E0510,
+        (Some(_), 504) => Code::E0505,
         _ => return (line.code.clone(), String::new()),
     };
     (Some(shown.to_owned()), format!(", details: {}", exact.unwrap_or_default()))
@@ -278,7 +279,7 @@ fn codes(line: &AccessLine) -> (Option<String>, String) {
 pub fn log_query(request: &str) -> Result<String, ErrorDetail> {
     let plain = request.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'));
     if request.is_empty() || request.len() > REQUEST_ID_BYTES_MAX || !plain {
-        return Err(ErrorDetail::new("E0408", "this is not a request id", "take it from the `X-Request-Id` header of the response"));
+        return Err(ErrorDetail::new(Code::E0408, "this is not a request id", "take it from the `X-Request-Id` header of the response"));
     }
     Ok(format!("request={request}&access=true"))
 }

@@ -16,7 +16,7 @@ fn encodes_metrics_as_text() {
     component.metrics.record_request(StatusCode::OK, Duration::from_secs(60), 0, 5);
     component.metrics.record_request(StatusCode::from_u16(299).expect("a status"), Duration::from_millis(2), 0, 0);
     component.metrics.record_request(StatusCode::from_u16(799).expect("a status"), Duration::from_millis(2), 0, 0);
-    metrics.count_refusal("E0501");
+    metrics.count_refusal(model::Code::E0501);
     metrics.count_ejection();
     component.metrics.forwarded.fetch_add(2, Ordering::Relaxed);
     component.metrics.sent_again.fetch_add(1, Ordering::Relaxed);

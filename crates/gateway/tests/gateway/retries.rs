@@ -62,17 +62,17 @@ impl FakeNodes {
         match does {
             FakeNode::Full { taken } => {
                 read(local.request.into_body(), taken).await;
-                error(CallErrorKind::Overloaded, "E0504", Retry::Unread)
+                error(CallErrorKind::Overloaded, model::Code::E0504, Retry::Unread)
             }
             FakeNode::FullLater(gate) => {
                 gate.acquire().await.expect("it is never closed").forget();
-                error(CallErrorKind::Overloaded, "E0504", Retry::Unread)
+                error(CallErrorKind::Overloaded, model::Code::E0504, Retry::Unread)
             }
-            FakeNode::Gone => error(CallErrorKind::Gone, "E0503", Retry::Unread),
-            FakeNode::Unreachable => error(CallErrorKind::Unreachable, "E0515", Retry::Unread),
+            FakeNode::Gone => error(CallErrorKind::Gone, model::Code::E0503, Retry::Unread),
+            FakeNode::Unreachable => error(CallErrorKind::Unreachable, model::Code::E0515, Retry::Unread),
             FakeNode::BreaksOff => {
                 read(local.request.into_body(), usize::MAX).await;
-                error(CallErrorKind::Unreachable, "E0515", Retry::Broken)
+                error(CallErrorKind::Unreachable, model::Code::E0515, Retry::Broken)
             }
             FakeNode::Echo => {
                 let method = local.request.method().clone();
@@ -109,7 +109,7 @@ async fn hop(mut connection: SendRequest<StubBody>, local: LocalRequest) -> Resu
     let request = Request::from_parts(parts, body.map_err(BoxError::from).boxed_unsync());
     let response = connection.send_request(request).await.map_err(|error| {
         let kind = CallErrorKind::Unreachable;
-        let code = "E0515";
+        let code = model::Code::E0515;
         CallError { kind, code, message: error.to_string(), retry: Retry::Broken }
     })?;
     match error_from_response(response.status(), response.headers()) {

@@ -140,10 +140,10 @@ async fn answer(stub: Arc<Stub>, local: LocalRequest) -> Result<Response<StubBod
             });
             Response::new(body.boxed_unsync())
         }
-        "/trap" => return fail(CallErrorKind::Failed, "E0304", "wasm trap: the guest's secret"),
-        "/late" => return fail(CallErrorKind::Timeout, "E0306", "epoch deadline"),
-        "/busy" => return fail(CallErrorKind::Overloaded, "E0308", "no slot"),
-        "/full" => return fail(CallErrorKind::Overloaded, "E0311", "the instance's memory"),
+        "/trap" => return fail(CallErrorKind::Failed, model::Code::E0304, "wasm trap: the guest's secret"),
+        "/late" => return fail(CallErrorKind::Timeout, model::Code::E0306, "epoch deadline"),
+        "/busy" => return fail(CallErrorKind::Overloaded, model::Code::E0308, "no slot"),
+        "/full" => return fail(CallErrorKind::Overloaded, model::Code::E0311, "the instance's memory"),
         "/switch" => Response::builder().status(101).body(text("")).expect("a response"),
         "/forge" => forged(),
         "/forge-trailers" => Response::new(forged_trailers()),
@@ -238,7 +238,7 @@ impl AccessLog for RecordedLog {
         let status = record.status.as_u16();
         let bytes_in = record.bytes_in;
         let bytes_out = record.bytes_out;
-        let error = record.error.unwrap_or("-");
+        let error = record.error.map_or("-", model::Code::as_str);
         assert!(!record.request_id.is_empty());
         let line = format!("{method} {host} {path} {component}.{instance} {status} in={bytes_in} out={bytes_out} {error}");
         self.lines.lock().expect("the lock is not poisoned").push(line);

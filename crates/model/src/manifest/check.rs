@@ -15,6 +15,7 @@ use super::{
     wording::near,
 };
 use crate::{
+    Code,
     app::{App, Component, FileMount, Resources, Source},
     frozen::RouteKeyV1,
     id::Name,
@@ -34,7 +35,7 @@ pub(super) fn app(app: &App) -> Vec<Finding> {
     let components = &app.spec.components;
     if components.is_empty() {
         // Without its name: a manifest that forgot `metadata` has none.
-        let problem = Problem::new("E0105", "the App has no component");
+        let problem = Problem::new(Code::E0105, "the App has no component");
         check.add(problem.help("add   components: {web: {source: ./app.wasm}}"), "spec.components".to_owned());
     }
     if components.len() > limits::COMPONENTS_PER_APP_MAX {
@@ -44,7 +45,7 @@ pub(super) fn app(app: &App) -> Vec<Finding> {
             components.len(),
             limits::COMPONENTS_PER_APP_MAX
         );
-        check.add(Problem::new("E0106", message).help("split it into several apps"), "spec.components".to_owned());
+        check.add(Problem::new(Code::E0106, message).help("split it into several apps"), "spec.components".to_owned());
     }
     for (name, component) in components {
         check.component(name.as_str(), component);
@@ -62,28 +63,28 @@ pub(super) fn canonical(app: &App) -> Vec<Problem> {
         let path = |field: &str| component_path(name.as_str(), field);
         if let Source::File(file) = &component.source {
             let problem =
-                Problem::new("E0106", format!("the source of component `{name}` is the file `{file}`, and a server reads no files"));
+                Problem::new(Code::E0106, format!("the source of component `{name}` is the file `{file}`, and a server reads no files"));
             problems.push(problem.at(path("source")).help("upload the file and send its digest: sha256:…"));
         }
         for (index, file) in component.files.iter().enumerate() {
             if let Source::File(from) = &file.source {
                 let message = format!("`files[{index}]` of component `{name}` is the file `{from}`, and a server reads no files");
-                let problem = Problem::new("E0106", message).at(path(&format!("files[{index}].from")));
+                let problem = Problem::new(Code::E0106, message).at(path(&format!("files[{index}].from")));
                 problems.push(problem.help("upload the file and send its digest: sha256:…"));
             }
         }
         problems.extend(memory_conflict(&path("resources"), &component.resources, None, None));
         if component.resources.cpu != defaults.cpu {
             let message = format!("`resources.cpu` of component `{name}` is not supported yet");
-            problems.push(Problem::new("E0107", message).at(path("resources.cpu")).help("leave it at its default"));
+            problems.push(Problem::new(Code::E0107, message).at(path("resources.cpu")).help("leave it at its default"));
         }
         if !component.egress.allow.is_sorted_by(|one, other| one < other) {
-            let problem = Problem::new("E0106", format!("`egress.allow` of component `{name}` is not in canonical form"));
+            let problem = Problem::new(Code::E0106, format!("`egress.allow` of component `{name}` is not in canonical form"));
             problems.push(problem.at(path("egress.allow")).help("sorted and once each"));
         }
         for (index, route) in component.routes.iter().enumerate() {
             if !is_canonical(route) {
-                let problem = Problem::new("E0106", format!("`routes[{index}]` of component `{name}` is not in canonical form"));
+                let problem = Problem::new(Code::E0106, format!("`routes[{index}]` of component `{name}` is not in canonical form"));
                 let help =
                     "host and header names in lower case, methods in upper case, sorted and once each; no `https` that follows from `tls`";
                 problems.push(problem.at(path(&format!("routes[{index}]"))).help(help));
@@ -102,7 +103,7 @@ pub(super) fn doubled_headers(values: &Json) -> Vec<Finding> {
             for (header, _) in entries(&route["headers"]) {
                 let Some(first) = seen.insert(header.to_ascii_lowercase(), header) else { continue };
                 let problem = Problem::new(
-                    "E0104",
+                    Code::E0104,
                     format!("`{}` and `{}` are one header in a route of component `{name}`", clip(first), clip(header)),
                 );
                 let path = component_path(name, &format!("routes[{index}].headers.{header}"));
@@ -126,12 +127,12 @@ impl Check {
     fn component(&mut self, name: &str, component: &Component) {
         let path = |field: &str| component_path(name, field);
         if matches!(&component.source, Source::File(file) if file.trim().is_empty()) {
-            let problem = Problem::new("E0106", format!("the source of component `{name}` names no file"));
+            let problem = Problem::new(Code::E0106, format!("the source of component `{name}` names no file"));
             self.add(problem.help("write the file's path: source: ./app.wasm"), path("source"));
         }
         for (key, value) in &component.env {
             if key.is_empty() || key.contains(['=', '\0']) {
-                let problem = Problem::new("E0106", format!("`{}` cannot name an environment variable", key.replace('\0', "\\0")));
+                let problem = Problem::new(Code::E0106, format!("`{}` cannot name an environment variable", key.replace('\0', "\\0")));
                 self.add_key(problem.help("a name has no `=`"), path(&format!("env.{key}")));
             }
             self.reject_nul(value, &format!("env.{key}"), name);
@@ -142,19 +143,22 @@ impl Check {
         self.secrets(name, component);
         let values = component.config.len();
         if component.config_from.is_some() && values > 0 || component.config.contains_key("config") && values > 1 {
-            let problem = Problem::new("E0112", format!("`config` of component `{name}` names a Config and holds values too"));
+            let problem = Problem::new(Code::E0112, format!("`config` of component `{name}` names a Config and holds values too"));
             let help = "put the values into that Config, also those of `defaults`; a value cannot be called `config`";
             self.add(problem.help(help), path("config"));
         }
         if values == 1 && component.config.contains_key("config") {
             let problem = Problem::new(
-                "E0106",
+                Code::E0106,
                 format!("`config` of component `{name}` holds nothing but the key `config`, which means a reference"),
             );
             self.add(problem.help("give the key another name"), path("config"));
         }
         if component.config.contains_key("") {
-            self.add(Problem::new("E0106", format!("a key in `config` of component `{name}` is empty")).help("name it"), path("config"));
+            self.add(
+                Problem::new(Code::E0106, format!("a key in `config` of component `{name}` is empty")).help("name it"),
+                path("config"),
+            );
         }
         self.settings_size(name, component);
         self.resources(&path("resources"), &component.resources);
@@ -170,7 +174,7 @@ impl Check {
         if component.routes.len() > limits::ROUTES_PER_COMPONENT_MAX {
             let message =
                 format!("component `{name}` has {} routes, and at most {} fit", component.routes.len(), limits::ROUTES_PER_COMPONENT_MAX);
-            self.add(Problem::new("E0106", message).help("use a shorter path prefix or a wildcard host"), path("routes"));
+            self.add(Problem::new(Code::E0106, message).help("use a shorter path prefix or a wildcard host"), path("routes"));
         }
         for (index, route) in component.routes.iter().enumerate() {
             self.route(name, &path(&format!("routes[{index}]")), route);
@@ -190,7 +194,7 @@ impl Check {
                 if auto.min > auto.max {
                     let message = format!("`scale.min` of component `{name}` is {}, above its `max` of {}", auto.min, auto.max);
                     let help = format!("write `max: {}` or more, or a lower `min`", auto.min);
-                    self.add(Problem::new("E0106", message).help(help), join(path, "min"));
+                    self.add(Problem::new(Code::E0106, message).help(help), join(path, "min"));
                 }
                 let wrong = match auto.concurrency {
                     Concurrency::Requests(requests) if requests == 0 || requests > component.resources.max_in_flight => {
@@ -226,7 +230,7 @@ impl Check {
         if rules.len() > limits::EGRESS_RULES_MAX {
             let message =
                 format!("`egress.allow` of component `{name}` has {} rules, and at most {} fit", rules.len(), limits::EGRESS_RULES_MAX);
-            self.add(Problem::new("E0106", message).help("use *.SUFFIX or a network"), component_path(name, "egress.allow"));
+            self.add(Problem::new(Code::E0106, message).help("use *.SUFFIX or a network"), component_path(name, "egress.allow"));
         }
     }
 
@@ -246,7 +250,7 @@ impl Check {
                     || "write the name of a component of this app, or APP/COMPONENT".to_owned(),
                     |name| format!("did you mean `{name}`?"),
                 );
-                let problem = Problem::new("E0106", message).label("not a component").help(help);
+                let problem = Problem::new(Code::E0106, message).label("not a component").help(help);
                 self.add(problem, component_path(name.as_str(), &format!("links.http.{link}.to")));
             }
         }
@@ -255,7 +259,7 @@ impl Check {
     fn files(&mut self, name: &str, component: &Component) {
         if component.files.len() > limits::FILES_PER_COMPONENT_MAX {
             let (count, most) = (component.files.len(), limits::FILES_PER_COMPONENT_MAX);
-            let problem = Problem::new("E0212", format!("component `{name}` has {count} files, and at most {most} fit"));
+            let problem = Problem::new(Code::E0212, format!("component `{name}` has {count} files, and at most {most} fit"));
             self.add(problem.help("pack them into fewer, or build them into the component"), component_path(name, "files"));
         }
         let mut seen: BTreeMap<&str, usize> = BTreeMap::new();
@@ -266,21 +270,23 @@ impl Check {
             let FileMount { source, to } = file;
             let path = |field: &str| component_path(name, &format!("files[{index}].{field}"));
             if let Err(help) = file_path(to) {
-                let problem = Problem::new("E0106", format!("`{}` in `files` of component `{name}` is no path of a file", clip(to)));
+                let problem = Problem::new(Code::E0106, format!("`{}` in `files` of component `{name}` is no path of a file", clip(to)));
                 self.add(problem.label("invalid").help(help), path("to"));
             }
             if matches!(source, Source::File(from) if from.trim().is_empty() || from.contains('\0') || from.starts_with("sha256:")) {
-                let problem = Problem::new("E0106", format!("`files[{index}].from` of component `{name}` names no file")).label("invalid");
+                let problem =
+                    Problem::new(Code::E0106, format!("`files[{index}].from` of component `{name}` names no file")).label("invalid");
                 self.add(problem.help("write the path of a file or directory beside the manifest"), path("from"));
             }
             if let Some(first) = seen.insert(to.trim_end_matches('/'), index) {
-                let problem = Problem::new("E0106", format!("`files[{index}]` of component `{name}` stands where `files[{first}]` stands"));
+                let problem =
+                    Problem::new(Code::E0106, format!("`files[{index}]` of component `{name}` stands where `files[{first}]` stands"));
                 self.add(problem.label("taken").help("give one of them another `to`"), path("to"));
             }
             let inside = to.match_indices('/').skip(1).map(|(end, _)| &to[..end]).find(|above| stored.contains(above));
             if inside.is_some() || to.ends_with('/') && is_file(file) {
                 let what = inside.map_or("a directory".to_owned(), |above| format!("inside the file {above}"));
-                let problem = Problem::new("E0106", format!("`files[{index}]` of component `{name}` stands at `{}`, {what}", clip(to)));
+                let problem = Problem::new(Code::E0106, format!("`files[{index}]` of component `{name}` stands at `{}`, {what}", clip(to)));
                 self.add(problem.help("name the path of a file"), path("to"));
             }
         }
@@ -292,7 +298,7 @@ impl Check {
         if bytes > limits::SETTINGS_BYTES_MAX {
             let message =
                 format!("env, config and args of component `{name}` have {bytes} bytes, and at most {} fit", limits::SETTINGS_BYTES_MAX);
-            self.add(Problem::new("E0106", message).help("build large data into the component"), component_path(name, "env"));
+            self.add(Problem::new(Code::E0106, message).help("build large data into the component"), component_path(name, "env"));
         }
     }
 
@@ -301,24 +307,24 @@ impl Check {
         if component.secrets.len() > limits::SECRETS_PER_COMPONENT_MAX {
             let message = format!("component `{name}` has {} secrets", component.secrets.len());
             let help = format!("at most {} fit", limits::SECRETS_PER_COMPONENT_MAX);
-            self.add(Problem::new("E0106", message).help(help), path("secrets"));
+            self.add(Problem::new(Code::E0106, message).help(help), path("secrets"));
         }
         for (key, reference) in &component.secrets {
             let taken = [("env", &component.env), ("config", &component.config)].into_iter().find(|(_, texts)| texts.contains_key(key));
             if let Some((field, _)) = taken {
-                let problem = Problem::new("E0112", format!("`{key}` of component `{name}` is a secret and stands in `{field}` too"));
+                let problem = Problem::new(Code::E0112, format!("`{key}` of component `{name}` is a secret and stands in `{field}` too"));
                 self.add_key(problem.help("keep one of them"), path(&format!("secrets.{key}")));
             }
             if key.is_empty() || key.contains(['=', '\0']) {
-                let problem = Problem::new("E0106", format!("`{}` cannot name an environment variable", key.replace('\0', "\\0")));
+                let problem = Problem::new(Code::E0106, format!("`{}` cannot name an environment variable", key.replace('\0', "\\0")));
                 self.add_key(problem.help("a name has no `=`"), path(&format!("secrets.{key}")));
             }
             if !super::objects::is_data_key(&reference.key) {
-                let problem = Problem::new("E0106", format!("`{}` is not a key of a Secret", clip(&reference.key)));
+                let problem = Problem::new(Code::E0106, format!("`{}` is not a key of a Secret", clip(&reference.key)));
                 self.add(problem.help(super::objects::DATA_KEY_HELP), path(&format!("secrets.{key}.key")));
             }
             if reference.version == Some(0) {
-                let problem = Problem::new("E0106", format!("`secrets.{key}` of component `{name}` names version 0"));
+                let problem = Problem::new(Code::E0106, format!("`secrets.{key}` of component `{name}` names version 0"));
                 self.add(problem.help("versions count from 1"), path(&format!("secrets.{key}.version")));
             }
         }
@@ -326,14 +332,14 @@ impl Check {
 
     fn reject_nul(&mut self, value: &str, field: &str, name: &str) {
         if value.contains('\0') {
-            let problem = Problem::new("E0106", format!("`{}` of component `{name}` holds a zero byte", field.replace('\0', "\\0")));
+            let problem = Problem::new(Code::E0106, format!("`{}` of component `{name}` holds a zero byte", field.replace('\0', "\\0")));
             self.add(problem.help("remove it"), component_path(name, field));
         }
     }
 
     fn route(&mut self, component: &str, path: &str, route: &Route) {
         let mut wrong = |field: &str, message: String, help: &str| {
-            let problem = Problem::new("E0106", format!("{message} in a route of component `{component}`"));
+            let problem = Problem::new(Code::E0106, format!("{message} in a route of component `{component}`"));
             self.add(problem.label("invalid").help(help), format!("{path}.{field}"));
         };
         if let Err(help) = host(&route.host) {
@@ -377,7 +383,7 @@ impl Check {
             reserved(name).map(|help| (format!("the header `{name}` cannot be matched"), help))
         };
         if let Some((message, help)) = wrong {
-            let problem = Problem::new("E0106", format!("{message} in a route of component `{component}`")).label("invalid");
+            let problem = Problem::new(Code::E0106, format!("{message} in a route of component `{component}`")).label("invalid");
             self.add_key(problem.help(help), format!("{path}.headers.{name}"));
         }
     }
@@ -390,7 +396,7 @@ impl Check {
                 if let Some(owner) = owners.insert(RouteKeyV1::of(route), format!("`routes[{index}]` of component `{name}`")) {
                     let message =
                         format!("`routes[{index}]` of component `{name}` matches the same as {owner}: {}{}", route.host, route.path);
-                    let problem = Problem::new("E0401", message).label("the same host, path, methods and headers");
+                    let problem = Problem::new(Code::E0401, message).label("the same host, path, methods and headers");
                     let place = if route.host.is_empty() { "" } else { ".host" };
                     self.add(
                         problem.help("give one of them another host or path"),

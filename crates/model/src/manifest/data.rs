@@ -6,6 +6,7 @@ use super::{
     operation::is_request_target,
 };
 use crate::{
+    Code,
     app::Component,
     id::Name,
     limits::{BUCKET_BYTES_MIN, BUCKETS_MAX, MESSAGE_RETRIES_MAX, MESSAGES_IN_FLIGHT_MAX, STORAGE_BYTES_MAX},
@@ -47,17 +48,18 @@ impl Check {
     fn parts<'a>(&mut self, words: &Words, name: &Name, parts: impl ExactSizeIterator<Item = (&'a Name, Option<Millis>, Bytes)>) {
         let Words { kind, part, lifetime, without_lifetime } = words;
         if !(1..=BUCKETS_MAX).contains(&parts.len()) {
-            let problem = Problem::new("E0106", format!("the {kind} `{name}` has {} {part}s", parts.len()));
+            let problem = Problem::new(Code::E0106, format!("the {kind} `{name}` has {} {part}s", parts.len()));
             self.add(problem.help(format!("declare 1 to {BUCKETS_MAX}:   {part}s: {{NAME: {{}}}}")), format!("spec.{part}s"));
         }
         for (own, kept_for, max_bytes) in parts {
             if !(BUCKET_BYTES_MIN..=STORAGE_BYTES_MAX).contains(&max_bytes) {
-                let problem = Problem::new("E0106", format!("`maxBytes` of the {part} `{name}/{own}` is {max_bytes}"));
+                let problem = Problem::new(Code::E0106, format!("`maxBytes` of the {part} `{name}/{own}` is {max_bytes}"));
                 let help = format!("write {BUCKET_BYTES_MIN} to {STORAGE_BYTES_MAX}");
                 self.add(problem.label("out of range").help(help), format!("spec.{part}s.{own}.maxBytes"));
             }
             if kept_for == Some(Millis(0)) {
-                let problem = Problem::new("E0106", format!("`{lifetime}` of the {part} `{name}/{own}` is 0, so it would keep nothing"));
+                let problem =
+                    Problem::new(Code::E0106, format!("`{lifetime}` of the {part} `{name}/{own}` is 0, so it would keep nothing"));
                 self.add(problem.help(format!("remove `{lifetime}` to keep {without_lifetime}")), format!("spec.{part}s.{own}.{lifetime}"));
             }
         }
@@ -72,7 +74,7 @@ impl Check {
                 () if kind == "queue" && links.store.contains_key(link) => "store",
                 () => continue,
             };
-            let problem = Problem::new("E0104", format!("component `{name}` has two links called `{link}`"));
+            let problem = Problem::new(Code::E0104, format!("component `{name}` has two links called `{link}`"));
             let problem = problem.label(format!("also under `{other}`")).help(format!("rename one: both would be http://{link}.internal/"));
             self.add_key(problem, component_path(name, &format!("links.{kind}.{link}")));
         }
@@ -80,13 +82,13 @@ impl Check {
 
     pub(super) fn queues(&mut self, name: &str, component: &Component) {
         for (link, _) in component.links.queue.iter().filter(|(_, link)| link.topics.is_empty()) {
-            let problem = Problem::new("E0106", format!("the link `{link}` of component `{name}` has no topics"));
+            let problem = Problem::new(Code::E0106, format!("the link `{link}` of component `{name}` has no topics"));
             self.add(problem.help("list the topics that it publishes to"), component_path(name, &format!("links.queue.{link}.topics")));
         }
         let Some(MessageTrigger { topic, path, max_in_flight, retries, dead_letter, .. }) = component.message_trigger() else { return };
         let at = component_path(name, "triggers.messages");
         if !is_request_target(path) {
-            let problem = Problem::new("E0106", format!("`{}` is not a path for the messages of component `{name}`", clip(path)));
+            let problem = Problem::new(Code::E0106, format!("`{}` is not a path for the messages of component `{name}`", clip(path)));
             self.add(
                 problem.label("invalid").help("write a path like /messages, in visible ASCII; anything else as %XX"),
                 join(&at, "path"),
@@ -94,7 +96,7 @@ impl Check {
         }
         if dead_letter.as_ref() == Some(topic) {
             let message = format!("`deadLetter` of component `{name}` is the topic that it consumes, so a failed message would never end");
-            self.add(Problem::new("E0106", message).help("name another topic of the Queue"), join(&at, "deadLetter"));
+            self.add(Problem::new(Code::E0106, message).help("name another topic of the Queue"), join(&at, "deadLetter"));
         }
         let is_allowed = (1..=MESSAGES_IN_FLIGHT_MAX).contains(max_in_flight);
         self.outside(join(&at, "maxInFlight"), max_in_flight.to_string(), is_allowed, format!("1 to {MESSAGES_IN_FLIGHT_MAX}"));

@@ -14,6 +14,7 @@ use super::{
     wording::near,
 };
 use crate::{
+    Code,
     app::App,
     id::AppId,
     kinds::{KINDS, KUBERNETES, Kind, Metadata, Support, shape::Shape},
@@ -151,11 +152,11 @@ fn kind(document: &Node) -> Result<&'static Kind, Box<Problem>> {
     let words = document.entries().iter().map(|entry| (entry.key.as_str(), &entry.key_place));
     let mut words = words.chain(document.text().map(|text| (text, &document.place)));
     if let Some((name, place)) = words.find_map(|(word, place)| Some((false_space(word)?.1, place))) {
-        let problem = Problem::new("E0101", format!("{name} stands where YAML needs a space")).label("not an ordinary space");
+        let problem = Problem::new(Code::E0101, format!("{name} stands where YAML needs a space")).label("not an ordinary space");
         return Err(problem.help(FALSE_SPACE_HELP).span(Some(place.span())).into());
     }
     let Value::Map(_) = &document.value else {
-        let problem = Problem::new("E0103", format!("the document must be a map, and this is {}", super::wording::found(document)));
+        let problem = Problem::new(Code::E0103, format!("the document must be a map, and this is {}", super::wording::found(document)));
         return Err(problem.help("a manifest starts with   apiVersion: shoal.dev/v1").span(Some(document.place.span())).into());
     };
     let text = |field: &str| document.get(field).and_then(Node::text).unwrap_or_default();
@@ -167,12 +168,12 @@ fn kind(document: &Node) -> Result<&'static Kind, Box<Problem>> {
     }
     for (field, line) in [("apiVersion", example), ("kind", "kind: App")] {
         if document.get(field).is_none_or(Node::is_null) {
-            let problem = Problem::new("E0105", format!("the document has no `{field}`")).label(format!("`{field}` is missing here"));
+            let problem = Problem::new(Code::E0105, format!("the document has no `{field}`")).label(format!("`{field}` is missing here"));
             return Err(problem.at(field).help(format!("add   {line}")).span(at(field)).into());
         }
     }
     if version != crate::kinds::API_VERSION {
-        let problem = Problem::new("E0110", format!("`{version}` is not an apiVersion of shoal")).label("unknown");
+        let problem = Problem::new(Code::E0110, format!("`{version}` is not an apiVersion of shoal")).label("unknown");
         return Err(problem.at("apiVersion").help(format!("write {example}")).span(at("apiVersion")).into());
     }
     crate::kinds::find(name).filter(|kind| kind.name == name).ok_or_else(|| {
@@ -183,7 +184,7 @@ fn kind(document: &Node) -> Result<&'static Kind, Box<Problem>> {
             Some(Kind { name, .. }) => format!("did you mean `{name}`?"),
             None => format!("the kinds are {}", built().collect::<Vec<_>>().join(", ")),
         };
-        Problem::new("E0110", format!("`{name}` is not a kind of shoal")).at("kind").label("unknown").help(help).span(at("kind")).into()
+        Problem::new(Code::E0110, format!("`{name}` is not a kind of shoal")).at("kind").label("unknown").help(help).span(at("kind")).into()
     })
 }
 
@@ -204,16 +205,16 @@ fn kubernetes(version: &str, kind: &str) -> Option<Problem> {
         (None, Some(kind)) => format!("shoal has its own {}: apiVersion: {}", kind.name, crate::kinds::API_VERSION),
         (None, None) => format!("shoal runs WebAssembly components, declared as   kind: App, apiVersion: {}", crate::kinds::API_VERSION),
     };
-    Some(Problem::new("E0109", format!("{named} is a Kubernetes kind, and shoal has its own")).help(help))
+    Some(Problem::new(Code::E0109, format!("{named} is a Kubernetes kind, and shoal has its own")).help(help))
 }
 
 fn refuse_kind(kind: &Kind, document: &Node) -> Problem {
     let span = document.entry("kind").map(|entry| entry.node.place.span());
     let problem = match kind.support {
-        Support::ReadOnly => Problem::new("E0106", format!("a {} is written by the cluster only", kind.name))
+        Support::ReadOnly => Problem::new(Code::E0106, format!("a {} is written by the cluster only", kind.name))
             .label("read-only")
             .help(format!("remove the document; `shoal get {}s` shows them", kind.name.to_lowercase())),
-        _ => Problem::new("E0107", format!("the kind `{}` is not supported yet", kind.name))
+        _ => Problem::new(Code::E0107, format!("the kind `{}` is not supported yet", kind.name))
             .label("not in effect in this version")
             .help("remove the document"),
     };
@@ -229,7 +230,7 @@ fn merge_defaults(document: &mut Node, problems: &mut Vec<Problem>) {
     if copies > limits::MANIFEST_NODES_MAX {
         let message = format!("`spec.defaults` written out for {} components has {copies} values", components.len());
         let problem =
-            Problem::new("E0108", message).help(format!("at most {} are read; say less in `defaults`", limits::MANIFEST_NODES_MAX));
+            Problem::new(Code::E0108, message).help(format!("at most {} are read; say less in `defaults`", limits::MANIFEST_NODES_MAX));
         problems.push(problem.at("spec.defaults").span(Some(defaults.place.span())));
         return;
     }
@@ -253,7 +254,7 @@ fn walk(document: &Node, kind: &Kind, problems: &mut Vec<Problem>) -> Json {
             "metadata" => Shape::Record(&crate::kinds::METADATA),
             "spec" => Shape::Record(kind.spec),
             "<<" => {
-                let problem = Problem::new("E0102", "unknown field `<<` in the document");
+                let problem = Problem::new(Code::E0102, "unknown field `<<` in the document");
                 walk.report(merge_key(problem, ""), &entry.key, &entry.key_place);
                 continue;
             }
@@ -263,7 +264,7 @@ fn walk(document: &Node, kind: &Kind, problems: &mut Vec<Problem>) -> Json {
                     None if kind.spec.field(key).is_some() => format!("write spec: {{{key}: …}}"),
                     None => "a document has apiVersion, kind, metadata and spec".to_owned(),
                 };
-                walk.report(Problem::new("E0102", format!("unknown field `{key}` in the document")).help(help), key, &entry.key_place);
+                walk.report(Problem::new(Code::E0102, format!("unknown field `{key}` in the document")).help(help), key, &entry.key_place);
                 continue;
             }
         };
@@ -273,7 +274,7 @@ fn walk(document: &Node, kind: &Kind, problems: &mut Vec<Problem>) -> Json {
     }
     let is_needed = |field: &str| field == "metadata" || kind.spec.fields.iter().any(|field| field.required);
     for field in ["metadata", "spec"].into_iter().filter(|field| document.get(field).is_none() && is_needed(field)) {
-        let problem = Problem::new("E0105", format!("the {} has no `{field}`", kind.name)).label(format!("`{field}` is missing here"));
+        let problem = Problem::new(Code::E0105, format!("the {} has no `{field}`", kind.name)).label(format!("`{field}` is missing here"));
         walk.report(problem.help(format!("add   {field}: {{…}}")), field, &document.place);
     }
     problems.append(&mut walk.problems);

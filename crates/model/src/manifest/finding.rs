@@ -1,7 +1,7 @@
 //! Collects the problems of an object. Must never know where a field stands in a file.
 
 use super::wording::object;
-use crate::{kinds::Metadata, limits, problem::Problem, selector::is_label_key};
+use crate::{Code, kinds::Metadata, limits, problem::Problem, selector::is_label_key};
 
 /// A problem, and what of its field is to be marked.
 pub(super) struct Finding {
@@ -38,15 +38,15 @@ impl Check {
         let bytes: usize = metadata.labels.iter().chain(&metadata.annotations).map(|(key, value)| key.len() + value.len()).sum();
         if bytes > limits::METADATA_BYTES_MAX {
             let message = format!("labels and annotations have {bytes} bytes, and at most {} fit", limits::METADATA_BYTES_MAX);
-            self.add(Problem::new("E0106", message).help("keep data in `config`"), "metadata".to_owned());
+            self.add(Problem::new(Code::E0106, message).help("keep data in `config`"), "metadata".to_owned());
         }
         for key in metadata.labels.keys().filter(|key| !is_label_key(key)) {
-            let problem = Problem::new("E0106", format!("`{key}` is not a label key"));
+            let problem = Problem::new(Code::E0106, format!("`{key}` is not a label key"));
             self.add_key(problem.help("use letters, digits, `-`, `_`, `.` and `/`"), format!("metadata.labels.{key}"));
         }
         for (key, value) in &metadata.labels {
             if value.len() > 63 || value.chars().any(|any| any.is_control() || any == ',' || any == '=') {
-                let problem = Problem::new("E0106", format!("the label `{key}` has a value that cannot be selected by"));
+                let problem = Problem::new(Code::E0106, format!("the label `{key}` has a value that cannot be selected by"));
                 self.add(problem.help("at most 63 bytes, without `,` and `=`"), format!("metadata.labels.{key}"));
             }
         }
@@ -55,7 +55,7 @@ impl Check {
     /// Reports that `value` at `path` is not in `range`, unless it is.
     pub(super) fn outside(&mut self, path: String, value: String, is_inside: bool, range: String) {
         if !is_inside {
-            let problem = Problem::new("E0106", format!("{} is {value}", object(&path))).label("out of range");
+            let problem = Problem::new(Code::E0106, format!("{} is {value}", object(&path))).label("out of range");
             self.add(problem.help(format!("write {range}")), path);
         }
     }

@@ -36,6 +36,7 @@ pub use warnings::{open_secret, warnings};
 pub use wording::near;
 
 use crate::{
+    Code,
     app::App,
     limits,
     problem::{Problem, Problems},
@@ -98,7 +99,7 @@ pub fn merge_overlays(bases: &[File<'_>], overlays: &[File<'_>], vars: &BTreeMap
     for file in bases {
         let read = yaml::read(file.text, file.name);
         if read.documents.is_empty() && read.problems.is_empty() {
-            let problem = Problem::new("E0101", format!("{} holds no document", file.name));
+            let problem = Problem::new(Code::E0101, format!("{} holds no document", file.name));
             problems.push(problem.help("a manifest starts with   apiVersion: shoal.dev/v1"));
         }
         trees.extend(read.documents);
@@ -135,7 +136,7 @@ fn finish(trees: Vec<Node>, files: &[&str], vars: &BTreeMap<String, String>, mut
             if let Some(other) = names.insert((document.kind(), document.id()), span.clone()) {
                 let message = format!("the {} `{}` stands here twice", document.kind(), document.id());
                 let label = other.map(|other| format!("also named at {}:{}", other.file, other.line)).unwrap_or_default();
-                let problem = Problem::new("E0104", message).at("metadata.name").label(label).span(span);
+                let problem = Problem::new(Code::E0104, message).at("metadata.name").label(label).span(span);
                 problems.push(problem.help("give one of them another name"));
             }
             parsed.documents.push(document);
@@ -148,7 +149,7 @@ fn finish(trees: Vec<Node>, files: &[&str], vars: &BTreeMap<String, String>, mut
     let cut = problems.len().saturating_sub(limits::PROBLEMS_MAX);
     if cut > 0 {
         problems.truncate(limits::PROBLEMS_MAX);
-        problems.push(Problem::new("E0108", format!("{cut} more problems are not shown")).help("mend those above first"));
+        problems.push(Problem::new(Code::E0108, format!("{cut} more problems are not shown")).help("mend those above first"));
     }
     Problems(problems).into_result(parsed)
 }
@@ -160,7 +161,9 @@ fn finish(trees: Vec<Node>, files: &[&str], vars: &BTreeMap<String, String>, mut
 pub fn from_canonical(value: serde_json::Value) -> Result<App, Problems> {
     let app: App = serde_json::from_value(value).map_err(|error| {
         let message = format!("the body is not an App in canonical form: {error}");
-        Problems::from(Problem::new("E0103", message).help("send what `shoal apply` sends: every default filled in, quantities as numbers"))
+        Problems::from(
+            Problem::new(Code::E0103, message).help("send what `shoal apply` sends: every default filled in, quantities as numbers"),
+        )
     })?;
     Problems(check::canonical(&app)).into_result(app)
 }

@@ -8,6 +8,7 @@ use super::{
     resources::memory_conflict,
 };
 use crate::{
+    Code,
     app::Resources,
     id::DEFAULT_NAMESPACE,
     limits,
@@ -37,7 +38,7 @@ pub(super) fn secret(secret: &Secret) -> Vec<Finding> {
     data(&mut check, &name, &secret.spec.data, limits::SECRET_BYTES_MAX, limits::SECRET_BYTES_MAX);
     if secret.spec.kind == SecretType::Tls {
         for key in [TLS_CERTIFICATE, TLS_KEY].into_iter().filter(|key| !secret.spec.data.contains_key(*key)) {
-            let problem = Problem::new("E0105", format!("the {name} is of type tls and has no `{key}`"));
+            let problem = Problem::new(Code::E0105, format!("the {name} is of type tls and has no `{key}`"));
             check.add(problem.help(format!("add   {key}: {{fromFile: ./FILE.pem}}")), "spec.data".to_owned());
         }
     }
@@ -50,18 +51,18 @@ pub(super) fn namespace(namespace: &Namespace) -> Vec<Finding> {
     check.metadata(&namespace.metadata);
     let (name, spec) = (&namespace.metadata.name, &namespace.spec);
     if namespace.metadata.namespace.as_str() != DEFAULT_NAMESPACE {
-        let problem = Problem::new("E0106", format!("the Namespace `{name}` lies in no namespace"));
+        let problem = Problem::new(Code::E0106, format!("the Namespace `{name}` lies in no namespace"));
         check.add(problem.help("remove `namespace`"), "metadata.namespace".to_owned());
     }
     for (index, text) in spec.hosts.iter().flatten().enumerate() {
         if let Err(help) = host(text) {
-            let problem = Problem::new("E0106", format!("`{}` is not a host", clip(text)));
+            let problem = Problem::new(Code::E0106, format!("`{}` is not a host", clip(text)));
             check.add(problem.label("invalid").help(help), format!("spec.hosts[{index}]"));
         }
     }
     for (index, text) in spec.interfaces.iter().flatten().enumerate() {
         if !is_interface(text) {
-            let problem = Problem::new("E0106", format!("`{}` is not an interface", clip(text)));
+            let problem = Problem::new(Code::E0106, format!("`{}` is not an interface", clip(text)));
             let help = "write wasi:keyvalue/store, or wasi:keyvalue for the whole package";
             check.add(problem.label("invalid").help(help), format!("spec.interfaces.allowed[{index}]"));
         }
@@ -78,7 +79,7 @@ pub(super) fn namespace(namespace: &Namespace) -> Vec<Finding> {
         ("spec.interfaces.allowed", spec.interfaces.as_ref().map_or(0, |names| names.len())),
     ];
     for (path, count) in counts.into_iter().filter(|(_, count)| *count > limits::CEILING_ENTRIES_MAX) {
-        let problem = Problem::new("E0106", format!("`{path}` has {count} entries"));
+        let problem = Problem::new(Code::E0106, format!("`{path}` has {count} entries"));
         check.add(problem.help(format!("at most {} fit; use wildcards", limits::CEILING_ENTRIES_MAX)), path.to_owned());
     }
     check.findings
@@ -130,11 +131,11 @@ pub fn namespace_from_canonical(value: serde_json::Value) -> Result<Namespace, P
     let read: Namespace = canonical("Namespace", value)?;
     let mut problems: Vec<Problem> = namespace(&read).into_iter().map(|finding| finding.problem).collect();
     if read.spec.egress.as_ref().is_some_and(|rules| !rules.is_sorted_by(|one, other| one < other)) {
-        let problem = Problem::new("E0106", format!("`egress` of the Namespace `{}` is not in canonical form", read.metadata.name));
+        let problem = Problem::new(Code::E0106, format!("`egress` of the Namespace `{}` is not in canonical form", read.metadata.name));
         problems.push(problem.at("spec.egress").help("sorted and once each"));
     }
     if read.spec.limits.resources().cpu != Resources::default().cpu {
-        let problem = Problem::new("E0107", "`spec.limits.cpu` is not supported yet");
+        let problem = Problem::new(Code::E0107, "`spec.limits.cpu` is not supported yet");
         problems.push(problem.at("spec.limits.cpu").help("leave it at its default"));
     }
     Problems(problems).into_result(read)
@@ -147,7 +148,7 @@ fn canonical<T: DeserializeOwned>(kind: &str, value: serde_json::Value) -> Resul
             "Secret" => format!("the body is not a {kind} in canonical form"),
             _ => format!("the body is not a {kind} in canonical form: {error}"),
         };
-        Problems::from(Problem::new("E0103", message).help("send what `shoal apply` sends"))
+        Problems::from(Problem::new(Code::E0103, message).help("send what `shoal apply` sends"))
     })
 }
 
@@ -155,7 +156,7 @@ fn canonical<T: DeserializeOwned>(kind: &str, value: serde_json::Value) -> Resul
 fn unread<'a>(kind: &'a str, data: &'a std::collections::BTreeMap<String, ValueSource>) -> impl Iterator<Item = Problem> + 'a {
     data.iter().filter(|(_, value)| value.text().is_none()).map(move |(key, _)| {
         let problem =
-            Problem::new("E0106", format!("`{}` of the {kind} stands in a file or a variable, and a server reads none", clip(key)));
+            Problem::new(Code::E0106, format!("`{}` of the {kind} stands in a file or a variable, and a server reads none", clip(key)));
         problem.at(format!("spec.data.{key}")).help("read it and send the value")
     })
 }
@@ -164,20 +165,20 @@ fn data(check: &mut Check, name: &str, data: &std::collections::BTreeMap<String,
     for (key, value) in data {
         let path = format!("spec.data.{key}");
         if !is_data_key(key) {
-            let problem = Problem::new("E0106", format!("`{}` is not a key of the {name}", clip(key)));
+            let problem = Problem::new(Code::E0106, format!("`{}` is not a key of the {name}", clip(key)));
             check.add_key(problem.label("invalid").help(DATA_KEY_HELP), path.clone());
         }
         match value {
             ValueSource::Text(text) if text.len() > one => {
-                let problem = Problem::new("E0106", format!("`{}` of the {name} has {} bytes", clip(key), text.len()));
+                let problem = Problem::new(Code::E0106, format!("`{}` of the {name} has {} bytes", clip(key), text.len()));
                 check.add(problem.help(format!("a value has at most {one} bytes")), path);
             }
             ValueSource::Text(text) if text.contains('\0') => {
-                let problem = Problem::new("E0106", format!("`{}` of the {name} holds a zero byte", clip(key)));
+                let problem = Problem::new(Code::E0106, format!("`{}` of the {name} holds a zero byte", clip(key)));
                 check.add(problem.help("remove it"), path);
             }
             ValueSource::Missing {} => {
-                let problem = Problem::new("E0105", format!("`{}` of the {name} has no value", clip(key)));
+                let problem = Problem::new(Code::E0105, format!("`{}` of the {name} has no value", clip(key)));
                 check.add(problem.help("write the value, {fromFile: ./FILE} or {fromEnv: VARIABLE}"), path);
             }
             ValueSource::Text(_) | ValueSource::File { .. } | ValueSource::Env { .. } => {}
@@ -185,7 +186,7 @@ fn data(check: &mut Check, name: &str, data: &std::collections::BTreeMap<String,
     }
     let bytes: usize = data.iter().map(|(key, value)| key.len() + value.text().map_or(0, str::len)).sum();
     if bytes > all {
-        let problem = Problem::new("E0106", format!("the {name} has {bytes} bytes"));
+        let problem = Problem::new(Code::E0106, format!("the {name} has {bytes} bytes"));
         check.add(problem.help(format!("at most {all} fit; split it")), "spec.data".to_owned());
     }
 }

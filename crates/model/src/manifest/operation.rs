@@ -5,6 +5,7 @@ use super::{
     finding::{Check, clip},
 };
 use crate::{
+    Code,
     app::Component,
     health::HttpCheck,
     limits::{COUNT_MAX, HEALTH_INTERVAL_MIN, IDLE_TIMEOUT_MAX, NODE_SELECTOR_MAX, PATH_BYTES_MAX, TIMEOUT_MAX},
@@ -27,7 +28,7 @@ impl Check {
         if !is_request_target(path) {
             let message = format!("`{}` is not a path for the health check of component `{name}`", clip(path));
             let help = "write a path like /health, in visible ASCII; anything else as %XX";
-            self.add(Problem::new("E0106", message).label("invalid").help(help), join(&at, "path"));
+            self.add(Problem::new(Code::E0106, message).label("invalid").help(help), join(&at, "path"));
         }
         let intervals = HEALTH_INTERVAL_MIN..=IDLE_TIMEOUT_MAX;
         let range = format!("{HEALTH_INTERVAL_MIN} to {IDLE_TIMEOUT_MAX}");
@@ -49,10 +50,10 @@ impl Check {
         if labels.len() > NODE_SELECTOR_MAX {
             let message =
                 format!("`placement.nodeSelector` of component `{name}` has {} labels, and at most {NODE_SELECTOR_MAX} fit", labels.len());
-            self.add(Problem::new("E0106", message).help("give the nodes one label that stands for the others"), at.clone());
+            self.add(Problem::new(Code::E0106, message).help("give the nodes one label that stands for the others"), at.clone());
         }
         for key in labels.keys().filter(|key| !is_label_key(key)) {
-            let problem = Problem::new("E0106", format!("`{}` is not a label key", clip(key)));
+            let problem = Problem::new(Code::E0106, format!("`{}` is not a label key", clip(key)));
             self.add_key(problem.help("use letters, digits, `-`, `_`, `.` and `/`"), join(&at, key));
         }
     }

@@ -2,6 +2,7 @@
 
 use super::wording::near;
 use crate::{
+    Code,
     problem::Problem,
     tree::{self, Node},
 };
@@ -14,7 +15,7 @@ pub(super) fn merge(base: &mut [Node], over: Vec<Node>, problems: &mut Vec<Probl
             [index] => tree::merge(&mut base[*index], document),
             [] => problems.push(unmatched(base, &document)),
             [_, ..] => {
-                let problem = Problem::new("E0105", "the overlay's document fits several documents below it");
+                let problem = Problem::new(Code::E0105, "the overlay's document fits several documents below it");
                 problems.push(problem.help("name one: kind: App, metadata: {name: NAME}").span(Some(document.place.span())));
             }
         }
@@ -41,6 +42,6 @@ fn unmatched(base: &[Node], over: &Node) -> Problem {
         Some(near) => format!("did you mean `{near}`?"),
         None => format!("the documents below it are {}", names.join(", ")),
     };
-    let problem = Problem::new("E0106", format!("the overlay's document `{}` fits no document below it", name(over)));
+    let problem = Problem::new(Code::E0106, format!("the overlay's document `{}` fits no document below it", name(over)));
     problem.at("metadata.name").label("nothing to lay it on").help(help).span(Some(place.span()))
 }

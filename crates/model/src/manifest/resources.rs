@@ -12,6 +12,7 @@ use super::{
     wording::object,
 };
 use crate::{
+    Code,
     app::{App, Resources},
     limits::{COUNT_MAX, INSTANCE_MEMORY_MAX, SANDBOX_MEMORY_MAX, SANDBOX_MEMORY_MIN, TIMEOUT_MAX},
     object::Limits,
@@ -95,7 +96,7 @@ pub(super) fn memory_conflict(
     }
     let wrong = |field: &str, value: Bytes| {
         let path = join(path, field);
-        Problem::new("E0106", format!("{} is {value}", object(&path))).at(path)
+        Problem::new(Code::E0106, format!("{} is {value}", object(&path))).at(path)
     };
     Some(match (memory_from, instance_memory_from) {
         (Some(from), None) => {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use super::{field_path::join, wording::near};
 use crate::{
-    limits,
+    Code, limits,
     problem::{Problem, Span},
     tree::{Node, Place, Style, Value},
 };
@@ -55,7 +55,7 @@ fn declared(document: &Node, given: &BTreeMap<String, String>, problems: &mut Ve
     for entry in vars.entries() {
         if !is_name(&entry.key) {
             let message = format!("`{}` cannot name a variable", entry.key);
-            let problem = Problem::new("E0106", message).help("use letters, digits, `_` and `-`").at(join("spec.vars", &entry.key));
+            let problem = Problem::new(Code::E0106, message).help("use letters, digits, `_` and `-`").at(join("spec.vars", &entry.key));
             problems.push(problem.span(Some(entry.key_place.span())));
         }
         let default = entry.node.get("default").filter(|default| !default.is_null()).and_then(Node::text);
@@ -64,7 +64,7 @@ fn declared(document: &Node, given: &BTreeMap<String, String>, problems: &mut Ve
             let message = format!("the variable `{}` has no value", entry.key);
             let help = format!("give it one: --var {name}=VALUE, or {name}: {{default: VALUE}}", name = entry.key);
             let problem =
-                Problem::new("E0111", message).label("no default, and none was given").help(help).at(join("spec.vars", &entry.key));
+                Problem::new(Code::E0111, message).label("no default, and none was given").help(help).at(join("spec.vars", &entry.key));
             problems.push(problem.span(Some(entry.key_place.span())));
         }
         known.insert(entry.key.clone(), value.map(str::to_owned));
@@ -129,7 +129,7 @@ impl Substitution<'_> {
             let after = &rest[at + OPEN.len()..];
             let name = after.split_once('}').map(|(name, _)| name).filter(|name| is_name(name));
             let Some(name) = name else {
-                let problem = Problem::new("E0106", "`${var.` opens a variable whose name does not end");
+                let problem = Problem::new(Code::E0106, "`${var.` opens a variable whose name does not end");
                 self.problems.push(problem.help("write ${var.NAME}, or $${var. for the text itself").at(path).span(Some(place.span())));
                 return None;
             };
@@ -152,7 +152,7 @@ impl Substitution<'_> {
                     Some(near) => format!("did you mean ${{var.{near}}}?"),
                     None => format!("declare it: spec: {{vars: {{{name}: {{default: VALUE}}}}}}"),
                 };
-                let problem = Problem::new("E0111", format!("the variable `{name}` is not declared under `spec.vars`"));
+                let problem = Problem::new(Code::E0111, format!("the variable `{name}` is not declared under `spec.vars`"));
                 self.problems.push(problem.label("not declared").help(help).at(path).span(Some(place.span())));
                 None
             }
@@ -161,7 +161,8 @@ impl Substitution<'_> {
 
     fn too_long<T>(&mut self, place: &Place, path: &str) -> Option<T> {
         let message = format!("with its variables written out the document has more than {} bytes", limits::MANIFEST_EXPANDED_BYTES_MAX);
-        self.problems.push(Problem::new("E0108", message).help("use shorter values or fewer of them").at(path).span(Some(place.span())));
+        self.problems
+            .push(Problem::new(Code::E0108, message).help("use shorter values or fewer of them").at(path).span(Some(place.span())));
         None
     }
 }

@@ -11,6 +11,7 @@ use super::{
     wording::{found, near, object},
 };
 use crate::{
+    Code,
     egress::EgressRule,
     id::{Digest, InvalidId, Name},
     kinds::{
@@ -104,7 +105,7 @@ impl Walk {
         let is_refused = |entry: &Entry| is_merge_key(entry) || false_space(&entry.key).is_some();
         for entry in entries.iter().filter(|entry| !is_refused(entry)) {
             if let Err(invalid) = entry.key.parse::<Name>() {
-                let problem = Problem::new("E0106", format!("`{}` cannot name an entry of {}", entry.key, object(path)));
+                let problem = Problem::new(Code::E0106, format!("`{}` cannot name an entry of {}", entry.key, object(path)));
                 self.report(problem.label("not a name").help(name_help(&entry.key, &invalid)), &join(path, &entry.key), &entry.key_place);
             }
         }
@@ -115,9 +116,11 @@ impl Walk {
     /// Refuses a key that no map can have: a merge key, and one with a character that YAML does not take for a space.
     fn refuse_key(&mut self, entry: &Entry, path: &str) -> bool {
         let problem = if is_merge_key(entry) {
-            merge_key(Problem::new("E0102", format!("unknown field `<<` in {}", object(path))), path)
+            merge_key(Problem::new(Code::E0102, format!("unknown field `<<` in {}", object(path))), path)
         } else if let Some((_, name)) = false_space(&entry.key) {
-            Problem::new("E0101", format!("{name} stands where YAML needs a space")).label("not an ordinary space").help(FALSE_SPACE_HELP)
+            Problem::new(Code::E0101, format!("{name} stands where YAML needs a space"))
+                .label("not an ordinary space")
+                .help(FALSE_SPACE_HELP)
         } else {
             return false;
         };
@@ -176,7 +179,7 @@ impl Walk {
         match text.parse::<Name>() {
             Ok(name) => Some(name.as_str().into()),
             Err(invalid) => {
-                let problem = Problem::new("E0106", format!("`{text}` is not a name for {}", object(path))).label("not a name");
+                let problem = Problem::new(Code::E0106, format!("`{text}` is not a name for {}", object(path))).label("not a name");
                 self.report(problem.help(name_help(text, &invalid)), path, &node.place);
                 None
             }
@@ -191,7 +194,7 @@ impl Walk {
             Ok(number) if (min..=max).contains(&number) => Some(number.into()),
             _ => {
                 let bounds = if max == u64::MAX { format!("at least {min}") } else { format!("{min} to {max}") };
-                let problem = Problem::new("E0106", format!("{} is {text}, and it must be {bounds}", object(path)));
+                let problem = Problem::new(Code::E0106, format!("{} is {text}, and it must be {bounds}", object(path)));
                 self.report(problem.label("out of range").help(format!("write a whole number, {bounds}")), path, &node.place);
                 None
             }
@@ -217,7 +220,7 @@ impl Walk {
             Shape::WordOr(_, record) => format!("{} or {}", words.join(", "), example(record)),
             _ => format!("one of {}", words.join(", ")),
         };
-        let problem = Problem::new("E0106", format!("{} is `{text}`, and it must be {choice}", object(path)));
+        let problem = Problem::new(Code::E0106, format!("{} is `{text}`, and it must be {choice}", object(path)));
         let help = near(text, words.iter().copied()).map_or_else(|| format!("write {choice}"), |word| format!("did you mean `{word}`?"));
         self.report(problem.label("not one of the words").help(help), path, &node.place);
         None
@@ -225,7 +228,7 @@ impl Walk {
 
     /// Rejects a record without a field: it would mean the same as leaving it out, which its author hardly intended.
     fn refuse_empty(&mut self, record: &Record, node: &Node, path: &str) -> Option<Json> {
-        let problem = Problem::new("E0105", format!("{} is empty", object(path))).label("no field set");
+        let problem = Problem::new(Code::E0105, format!("{} is empty", object(path))).label("no field set");
         let key = path.rsplit('.').next().unwrap_or(path);
         self.report(problem.help(format!("write   {key}: {}   or leave it out", example(record))), path, &node.place);
         None
@@ -235,7 +238,7 @@ impl Walk {
         match http_syntax::method(&text.to_ascii_uppercase()) {
             Ok(()) => Some(text.into()),
             Err(help) => {
-                let problem = Problem::new("E0106", format!("{} is `{text}`, which no route can take", object(path)));
+                let problem = Problem::new(Code::E0106, format!("{} is `{text}`, which no route can take", object(path)));
                 self.report(problem.label("invalid").help(help), path, &node.place);
                 None
             }
@@ -244,7 +247,7 @@ impl Walk {
 
     fn source(&mut self, text: &str, node: &Node, path: &str) -> Option<Json> {
         if let Some((scheme @ ("http" | "https" | "oci"), _)) = text.split_once("://") {
-            let problem = Problem::new("E0107", format!("{}: a source from {scheme}:// is not supported yet", object(path)));
+            let problem = Problem::new(Code::E0107, format!("{}: a source from {scheme}:// is not supported yet", object(path)));
             self.report(
                 problem.label("not in effect in this version").help("download it and write the file's path: source: ./app.wasm"),
                 path,
@@ -256,7 +259,7 @@ impl Walk {
             return self.parsed(text.parse::<Digest>().map(|digest| digest.to_string().into()), node, path);
         }
         if text.trim().is_empty() || text.contains('\0') {
-            let problem = Problem::new("E0106", format!("{} names no file", object(path)));
+            let problem = Problem::new(Code::E0106, format!("{} names no file", object(path)));
             self.report(problem.help("write the file's path: source: ./app.wasm"), path, &node.place);
             return None;
         }
@@ -275,7 +278,7 @@ impl Walk {
             Err(invalid) => {
                 let message = invalid.to_string();
                 let (what, rule) = message.split_once(": ").unwrap_or((&message, ""));
-                let problem = Problem::new("E0106", format!("{}: {what}", object(path)));
+                let problem = Problem::new(Code::E0106, format!("{}: {what}", object(path)));
                 self.report(problem.label("invalid").help(rule), path, &node.place);
                 None
             }
@@ -283,7 +286,7 @@ impl Walk {
     }
 
     fn wrong_type<T>(&mut self, shape: Shape, node: &Node, path: &str) -> Option<T> {
-        let problem = Problem::new("E0103", format!("{} must be {}, and this is {}", object(path), shape.called(), found(node)));
+        let problem = Problem::new(Code::E0103, format!("{} must be {}, and this is {}", object(path), shape.called(), found(node)));
         if let Value::Scalar(Scalar { text, style: Style::Plain }) = &node.value
             && let Some((_, name)) = false_space(text)
             && (shape.record().is_some() || shape.is_map())
@@ -322,7 +325,7 @@ impl Walk {
 
     fn unknown(&mut self, record: &Record, entry: &Entry, path: &str) {
         let key = entry.key.as_str();
-        let problem = Problem::new("E0102", format!("unknown field `{key}` in {}", object(path)));
+        let problem = Problem::new(Code::E0102, format!("unknown field `{key}` in {}", object(path)));
         // Advice must not lead to a field that is refused next.
         let in_effect = |field: &&Field| !field.later;
         let has_it = |field: &&Field| field.shape.record().and_then(|inner| inner.field(key)).is_some_and(|inner| !inner.later);
@@ -351,13 +354,13 @@ impl Walk {
     }
 
     fn missing(&mut self, field: &Field, place: &Place, path: &str) {
-        let problem = Problem::new("E0105", format!("{} has no `{}`", object(path), field.name));
+        let problem = Problem::new(Code::E0105, format!("{} has no `{}`", object(path), field.name));
         let label = format!("`{}` is missing here", field.name);
         self.report(problem.label(label).help(format!("add   {}", line_of(field))), &join(path, field.name), place);
     }
 
     fn refuse_unsupported(&mut self, field: &Field, entry: &Entry, path: &str) {
-        let problem = Problem::new("E0107", format!("{} is not supported yet", object(path)));
+        let problem = Problem::new(Code::E0107, format!("{} is not supported yet", object(path)));
         let label = match field.default {
             Some(default) => format!("only its default `{default}` is in effect"),
             None => "not in effect in this version".to_owned(),
@@ -374,7 +377,7 @@ impl Walk {
         let mut uses: Vec<&Entry> = record.exclusive.iter().filter_map(|group| used(group)).collect();
         uses.sort_by_key(|entry| (entry.key_place.line, entry.key_place.column));
         if let [first, second, ..] = uses.as_slice() {
-            let problem = Problem::new("E0112", format!("`{}` and `{}` of {} exclude each other", first.key, second.key, object(path)));
+            let problem = Problem::new(Code::E0112, format!("`{}` and `{}` of {} exclude each other", first.key, second.key, object(path)));
             let label = format!("`{}` is set on line {}", first.key, first.key_place.line);
             self.report(problem.label(label).help("keep one of them"), &join(path, &second.key), &second.key_place);
         }

@@ -1,7 +1,7 @@
 //! What a manifest may say and better would not: what does nothing, and secrets in it. Owns the words of these warnings; must never refuse anything.
 
 use super::field_path::component_path;
-use crate::{app::App, egress::NoEffect, object::Secret, problem::Problem};
+use crate::{Code, app::App, egress::NoEffect, object::Secret, problem::Problem};
 
 /// Rules of `app` without effect. `closed` are the cluster's own sockets, each a `HOST:PORT`; none where no server was asked.
 pub fn warnings(app: &App, closed: &[String]) -> Vec<Problem> {
@@ -18,7 +18,7 @@ pub fn warnings(app: &App, closed: &[String]) -> Vec<Problem> {
                 }
             };
             let message = format!("`{rule}` in `egress.allow` of component `{name}` has no effect: {why}");
-            warnings.push(Problem::new("E0313", message).at(component_path(name.as_str(), "egress.allow")).help(help));
+            warnings.push(Problem::new(Code::E0313, message).at(component_path(name.as_str(), "egress.allow")).help(help));
         }
     }
     warnings
@@ -31,5 +31,5 @@ pub fn open_secret(secret: &Secret) -> Option<Problem> {
     let message = format!("values of the Secret `{}` stand in the manifest: {}", secret.metadata.name, open.join(", "));
     let help =
         format!("write   {first}: {{fromFile: ./FILE}}   or   {first}: {{fromEnv: VARIABLE}}   and change a value that others have seen");
-    Some(Problem::new("E0113", message).at("spec.data").help(help))
+    Some(Problem::new(Code::E0113, message).at("spec.data").help(help))
 }

@@ -35,7 +35,7 @@ async fn cpu_time_limit_ends_guest_before_response() {
     let bench = TestRuntime::with_background_pool();
     let (program, metrics) = hostile_program(&bench);
     let error = fetch(&program, "/loop").await.unwrap_err();
-    assert_eq!((&error, error.code()), (&cpu_time_error(), "E0310"));
+    assert_eq!((&error, error.code()), (&cpu_time_error(), model::Code::E0310));
     assert_eq!(bench.lines.of(LogSource::Host), [CPU_TIME_LOG_LINE]);
     assert_eq!(bench.live_sandboxes_after_shutdown().await, 0);
     let read = metrics.read();
@@ -177,7 +177,7 @@ async fn reports_host_limits_separately_from_traps() {
         let bench = TestRuntime::with_background_pool();
         let program = bench.sample_with("hostile", config());
         let error = fetch(&program, &format!("/{how}")).await.unwrap_err();
-        assert_eq!((&error, error.code()), (&SandboxError::HostLimit { reason: expected.into() }, "E0312"), "{how}");
+        assert_eq!((&error, error.code()), (&SandboxError::HostLimit { reason: expected.into() }, model::Code::E0312), "{how}");
         let host = bench.lines.of(LogSource::Host);
         let line = format!("the component reached a limit of the host that no setting raises: {expected}\n");
         assert!(host.len() == 1 && host[0].starts_with(&line), "{how}: {host:?}");

@@ -62,8 +62,8 @@ fn rejects_damaged_code_file() {
         TestRuntime::new().runtime.open(&path).map(drop).map_err(|error| error.code())
     };
     assert_eq!(check(&bytes, 0o400), Ok(()));
-    assert_eq!(check(&bytes[..bytes.len() / 2], 0o400), Err("E0302"));
-    assert_eq!(check(&bytes, 0o644), Err("E0302"));
+    assert_eq!(check(&bytes[..bytes.len() / 2], 0o400), Err(model::Code::E0302));
+    assert_eq!(check(&bytes, 0o644), Err(model::Code::E0302));
     let missing = TestRuntime::new().runtime.open(&directory.path().join("missing")).err().unwrap();
     assert!(matches!(missing, OpenError::Read { .. }), "{missing:?}");
 }

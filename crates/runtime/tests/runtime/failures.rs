@@ -43,7 +43,7 @@ async fn logs_panic_message() {
 #[tokio::test]
 async fn reports_guest_exit_as_failure() {
     let (error, host) = crash("exit", config()).await;
-    assert_eq!((&error, error.code()), (&SandboxError::Exit { code: 1 }, "E0304"));
+    assert_eq!((&error, error.code()), (&SandboxError::Exit { code: 1 }, model::Code::E0304));
     assert_eq!(host, ["the component ended itself with exit code 1"]);
 }
 
@@ -86,7 +86,7 @@ async fn times_out_endless_loop() {
     let bench = TestRuntime::with_background_pool();
     let spinning = bench.sample_with("crash", ProgramConfig { timeout: Duration::from_millis(500), ..config() });
     let error = fetch(&spinning, "/?how=loop").await.unwrap_err();
-    assert_eq!((&error, error.code()), (&SandboxError::Timeout { after: Duration::from_millis(500) }, "E0306"));
+    assert_eq!((&error, error.code()), (&SandboxError::Timeout { after: Duration::from_millis(500) }, model::Code::E0306));
     assert_eq!(
         bench.lines.of(LogSource::Host),
         [
@@ -115,7 +115,7 @@ async fn trap_before_response_head_is_an_error() {
 async fn reports_guest_without_response() {
     let bench = TestRuntime::new();
     let error = fetch(&bench.program_from_wat(&handler(r#"(func (export "handle") (param i32 i32))"#)), "/").await.unwrap_err();
-    assert_eq!((&error, error.code()), (&SandboxError::NoResponse, "E0307"));
+    assert_eq!((&error, error.code()), (&SandboxError::NoResponse, model::Code::E0307));
     assert_eq!(bench.lines.of(LogSource::Host), ["the component returned without sending a response"]);
 }
 
@@ -126,7 +126,7 @@ async fn rejects_content_length_without_body() {
     let program = bench.sample("hostile");
     let error = fetch(&program, "/length-without-body").await.unwrap_err();
     let reason = "its `content-length` is 100, and its body has 0 bytes".to_owned();
-    assert_eq!((&error, error.code()), (&SandboxError::BadResponse { reason }, "E0307"));
+    assert_eq!((&error, error.code()), (&SandboxError::BadResponse { reason }, model::Code::E0307));
     let mut request = get("/length-without-body");
     *request.method_mut() = http::Method::HEAD;
     assert_eq!(program.handle(request, request_context("request-1")).await.unwrap().headers()["content-length"], "100");

@@ -85,7 +85,7 @@ async fn times_out_waiting_for_instance_memory() {
     fetch(&program, "/grow").await.unwrap();
     let _first = start_sleeping_request(&program, 0).await;
     let error = fetch(&program, "/").await.unwrap_err();
-    assert_eq!((&error, error.code()), (&SandboxError::InstanceMemory { limit_bytes: 8 * MIB, held_bytes: 8 * MIB }, "E0311"));
+    assert_eq!((&error, error.code()), (&SandboxError::InstanceMemory { limit_bytes: 8 * MIB, held_bytes: 8 * MIB }, model::Code::E0311));
     assert_eq!(bench.runtime.metrics().instance_memory_refusals, 1);
     assert_eq!(metrics.read().memory_denials, 2, "one denied allocation, one timed out request");
     let host = bench.lines.of(LogSource::Host);
@@ -103,7 +103,7 @@ async fn programs_of_one_revision_share_instance_memory() {
     fetch(&before, "/grow").await.unwrap();
     let held = start_sleeping_request(&before, 0).await;
     let error = fetch(&after, "/").await.unwrap_err();
-    assert_eq!((&error, error.code()), (&SandboxError::InstanceMemory { limit_bytes: 8 * MIB, held_bytes: 8 * MIB }, "E0311"));
+    assert_eq!((&error, error.code()), (&SandboxError::InstanceMemory { limit_bytes: 8 * MIB, held_bytes: 8 * MIB }, model::Code::E0311));
     assert_eq!((before.held_bytes(0), after.held_bytes(0)), (8 * MIB, 8 * MIB));
     drop(held);
     assert_eq!(fetch(&after, "/").await.unwrap().0, 200);

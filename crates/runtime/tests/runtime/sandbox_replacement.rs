@@ -106,7 +106,7 @@ async fn trap_fails_every_request_in_sandbox() {
     let line = lines.iter().find(|line| line.text.contains("trapped")).expect("a line about it");
     assert_eq!(line.request_id.as_deref(), Some("request-4"), "{lines:?}");
     assert!(matches!(&trapped, SandboxError::Trap { backtrace, .. } if backtrace.contains("keeper.wasm")), "{trapped:?}");
-    assert_eq!((waited.code(), trapped.code()), ("E0314", "E0304"), "{waited}");
+    assert_eq!((waited.code(), trapped.code()), (model::Code::E0314, model::Code::E0304), "{waited}");
     let broken = loop {
         match next(&mut body).await {
             Some(Ok(_)) => {}

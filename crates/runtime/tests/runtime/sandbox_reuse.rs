@@ -144,7 +144,7 @@ async fn times_out_waiting_for_sandbox() {
             answer = fetch(&program, "/count") => answer.unwrap_err(),
             answer = &mut busy => panic!("{answer:?}"),
         };
-        assert_eq!((&error, error.code()), (&SandboxError::Busy { sandboxes: 1 }, "E0308"), "{mode:?}");
+        assert_eq!((&error, error.code()), (&SandboxError::Busy { sandboxes: 1 }, model::Code::E0308), "{mode:?}");
     }
 }
 
@@ -210,7 +210,7 @@ async fn cpu_time_limit_applies_per_request() {
             assert_eq!(fetch(&program, "/burn?ms=40").await.unwrap().0, 200, "{mode:?}");
         }
         let error = fetch(&program, "/burn?ms=600000").await.unwrap_err();
-        assert_eq!((&error, error.code()), (&SandboxError::CpuTime { limit: Duration::from_millis(200) }, "E0310"), "{mode:?}");
+        assert_eq!((&error, error.code()), (&SandboxError::CpuTime { limit: Duration::from_millis(200) }, model::Code::E0310), "{mode:?}");
         assert_eq!(fetch_number(&program, "/count").await, 1, "the next request gets another sandbox");
     }
 }

@@ -148,7 +148,7 @@ impl TestCluster {
             components.iter().map(|component| (&component.name, component.memory, &component.routes, &component.label)).collect();
         let identity = Digest::of(format!("{version} {but_scale:?}").as_bytes());
         let spec = AppSpecV1 { components: components.iter().map(component).collect() };
-        let frozen = Frozen { canonical: canonical(version, components), spec };
+        let frozen = Frozen::new(canonical(version, components), spec);
         self.request(Change::Deploy(Deploy { app: app.clone(), frozen, identity, protected: false, expected_version: None }))
     }
 

@@ -237,7 +237,7 @@ mod tests {
         let digest = Digest::of(name);
         let stored = artifacts.store(&digest, stream::iter(pieces)).await;
         assert_eq!(artifacts.size(&digest).is_some(), stored.is_ok(), "a file exists only for a complete upload");
-        assert_eq!(stored.map_err(|error| error.code()), expected);
+        assert_eq!(stored.map_err(|error| error.code().as_str()), expected);
         let left = fs::read_dir(directory.path().join("tmp")).expect("the directory for partial uploads").count();
         assert_eq!(left, 0, "no partial upload is left");
     }

@@ -5,7 +5,7 @@ use std::{fs, io, path::PathBuf};
 use api::limits::ARTIFACT_BYTES_MAX;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
-use model::id::Digest;
+use model::{Code, id::Digest};
 use sha2::Digest as _;
 use tokio::{
     io::{AsyncWrite, AsyncWriteExt},
@@ -41,14 +41,14 @@ pub enum UploadError {
 }
 
 impl UploadError {
-    pub fn code(&self) -> &'static str {
+    pub fn code(&self) -> Code {
         match self {
-            Self::TooLarge => "E0409",
-            Self::Mismatch { .. } => "E0209",
-            Self::Interrupted { .. } => "E0408",
-            Self::Storage(_) => "E0406",
-            Self::Full { .. } => "E0405",
-            Self::Busy => "E0407",
+            Self::TooLarge => Code::E0409,
+            Self::Mismatch { .. } => Code::E0209,
+            Self::Interrupted { .. } => Code::E0408,
+            Self::Storage(_) => Code::E0406,
+            Self::Full { .. } => Code::E0405,
+            Self::Busy => Code::E0407,
         }
     }
 

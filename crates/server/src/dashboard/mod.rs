@@ -10,6 +10,7 @@ use axum::{
     routing::{MethodRouter, get},
 };
 use data_encoding::BASE64;
+use model::Code;
 use sha2::{Digest, Sha256};
 
 use crate::{api_error::ApiError, listener::request_source::RequestSource};
@@ -32,7 +33,7 @@ static POLICY: LazyLock<String> = LazyLock::new(|| {
 pub(crate) fn route() -> MethodRouter {
     get(page).fallback(|request: Request| async move {
         let message = format!("/ does not take {}", request.method());
-        ApiError::new("E0408", message, "/openapi.json lists what there is").status(StatusCode::METHOD_NOT_ALLOWED)
+        ApiError::new(Code::E0408, message, "/openapi.json lists what there is").status(StatusCode::METHOD_NOT_ALLOWED)
     })
 }
 

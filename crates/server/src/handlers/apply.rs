@@ -27,6 +27,7 @@ use control::admission::{
 };
 use control::views::state_view;
 use model::{
+    Code,
     id::{AppId, Digest, RevisionNumber},
     problem::chain,
 };
@@ -121,7 +122,7 @@ pub(crate) async fn plan(
     let runtime = Handle::current();
     // The plan finishes and keeps its permit even if the client disconnects.
     let large = spawn_blocking(move || (runtime.block_on(compute_plan(context, caller, text)), permit).0);
-    large.await.map_err(|error| ApiError::new("E0407", format!("the plan was aborted: {error}"), "try again"))?
+    large.await.map_err(|error| ApiError::new(Code::E0407, format!("the plan was aborted: {error}"), "try again"))?
 }
 
 async fn compute_plan(context: Arc<ServerContext>, caller: Caller, text: Bytes) -> Result<Response, ApiError> {
@@ -195,7 +196,7 @@ async fn load_artifacts(context: &ServerContext, documents: &documents::ParsedRe
     let mut stored = StoredArtifacts::default();
     for digest in documents.component_artifacts().collect::<BTreeSet<_>>() {
         let inspection = context.artifacts.local.inspection(&digest).await;
-        let inspection = inspection.map_err(|error| ApiError::new("E0406", format!("cannot read artifact {digest}: {error}"), ""))?;
+        let inspection = inspection.map_err(|error| ApiError::new(Code::E0406, format!("cannot read artifact {digest}: {error}"), ""))?;
         stored.inspections.extend(inspection.map(|inspection| (digest, inspection)));
         stored.sizes.extend(context.artifacts.local.size(&digest).map(|size| (digest, size)));
     }

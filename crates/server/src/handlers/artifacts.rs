@@ -13,7 +13,7 @@ use axum::{
 use control::admission::caller::Caller;
 use control::views::assignment;
 use futures_util::StreamExt;
-use model::id::Digest;
+use model::{Code, id::Digest};
 use tokio_util::io::ReaderStream;
 
 use super::{node::Worker, peer::PeerCaller};
@@ -82,7 +82,7 @@ pub(crate) async fn send_to_worker(
     if !needs.unwrap_or(false) {
         // Another server may have sent the worker a placement that is not applied here yet; the worker retries.
         let message = format!("artifact {digest} is not assigned to {node} in the state of this server");
-        return Err(ApiError::new("E0407", message, "the worker retries automatically"));
+        return Err(ApiError::new(Code::E0407, message, "the worker retries automatically"));
     }
     context.artifacts.fetch(&digest).await;
     send_artifact(&context, digest).await
@@ -104,7 +104,7 @@ pub(crate) async fn fetch(
     IdPath(digest): IdPath<Digest>,
 ) -> Result<StatusCode, ApiError> {
     let server = from.server()?;
-    let failed = |why| ApiError::new("E0407", format!("artifact {digest} cannot be fetched from {}: {why}", server.node), "");
+    let failed = |why| ApiError::new(Code::E0407, format!("artifact {digest} cannot be fetched from {}: {why}", server.node), "");
     context.artifacts.fetch_from(server.node.0, &digest).await.map_err(failed)?;
     Ok(StatusCode::CREATED)
 }
@@ -112,7 +112,7 @@ pub(crate) async fn fetch(
 async fn send_artifact(context: &ServerContext, digest: Digest) -> Result<Response, ApiError> {
     let unreadable = |error: io::Error| match error.kind() {
         io::ErrorKind::NotFound => unknown_artifact(&digest),
-        _ => ApiError::new("E0406", format!("cannot read artifact {digest}: {error}"), ""),
+        _ => ApiError::new(Code::E0406, format!("cannot read artifact {digest}: {error}"), ""),
     };
     let file = tokio::fs::File::open(context.artifacts.local.path(&digest)).await.map_err(unreadable)?;
     let size = file.metadata().await.map_err(unreadable)?.len();
@@ -121,6 +121,6 @@ async fn send_artifact(context: &ServerContext, digest: Digest) -> Result<Respon
 }
 
 fn unknown_artifact(digest: &Digest) -> ApiError {
-    let error = ApiError::new("E0206", format!("artifact {digest} is not stored on this server"), "upload it with `shoal apply`");
+    let error = ApiError::new(Code::E0206, format!("artifact {digest} is not stored on this server"), "upload it with `shoal apply`");
     error.status(StatusCode::NOT_FOUND)
 }

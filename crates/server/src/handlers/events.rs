@@ -9,7 +9,10 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use control::admission::{caller::Caller, principal};
-use model::id::{AppId, Name};
+use model::{
+    Code,
+    id::{AppId, Name},
+};
 
 use crate::{
     api_error::ApiError,
@@ -23,11 +26,10 @@ pub(crate) async fn events(
     Extension(caller): Extension<Caller>,
     Query(query): Query<EventQuery>,
 ) -> Result<Response, ApiError> {
-    let app: Option<AppId> = query
-        .app
-        .map(|app| app.parse())
-        .transpose()
-        .map_err(|error: model::id::InvalidId| ApiError::new("E0408", error.to_string(), "write `app` as NAME or NAMESPACE/NAME"))?;
+    let app: Option<AppId> =
+        query.app.map(|app| app.parse()).transpose().map_err(|error: model::id::InvalidId| {
+            ApiError::new(Code::E0408, error.to_string(), "write `app` as NAME or NAMESPACE/NAME")
+        })?;
     if let Some(app) = &app {
         principal::check_namespace(&caller.principal, &app.namespace)?;
     }

@@ -11,6 +11,7 @@ use bootstrap::founding::{
 };
 use control::membership::joining;
 use model::{
+    Code,
     id::{InvalidId, TokenId},
     problem::chain,
 };
@@ -70,7 +71,7 @@ pub(crate) async fn join(
 fn parse_join_token(context: &ServerContext, text: &str) -> Result<JoinTokenProof, ApiError> {
     let wrong = |why: String| {
         count_rejected_join(context, &why);
-        ApiError::new("E0423", why, "make another token with   shoal join-token create server|worker")
+        ApiError::new(Code::E0423, why, "make another token with   shoal join-token create server|worker")
     };
     let token: JoinToken = text.parse().map_err(|error| wrong(format!("the join token cannot be read: {error}")))?;
     let id: TokenId = token.id.to_string().parse().map_err(|error: InvalidId| wrong(error.to_string()))?;
@@ -94,7 +95,7 @@ async fn reject_before_writing(context: &ServerContext, command: &Command) -> Re
 fn reject_replacing_live_node(context: &ServerContext, newcomer: &Introduction, name: &str, keys: NodeKeys) -> Result<(), ApiError> {
     if *name != newcomer.name {
         let message = format!("{} cannot replace {name}: the new server needs the same name", newcomer.name);
-        return Err(ApiError::new("E0408", message, "leave --name out, or give the name of the lost server"));
+        return Err(ApiError::new(Code::E0408, message, "leave --name out, or give the name of the lost server"));
     }
     let state = context.state();
     // A node with these keys is the newcomer itself, whose first response was lost.
@@ -102,7 +103,7 @@ fn reject_replacing_live_node(context: &ServerContext, newcomer: &Introduction, 
     match joining::liveness(node, context.membership.last_seen(node)) {
         Some(why) => {
             let message = format!("{name} cannot be replaced: {why}");
-            Err(ApiError::new("E0407", message, "stop the node that is replaced; the join is retried automatically"))
+            Err(ApiError::new(Code::E0407, message, "stop the node that is replaced; the join is retried automatically"))
         }
         None => Ok(()),
     }
@@ -120,7 +121,7 @@ fn requested_keys(request: &JoinRequest) -> Result<Vec<(Role, PublicKey)>, ApiEr
     let read = request.requests.iter().take(3).map(|one| Ok((transport_role(one.role), public_key(&one.request)?)));
     let keys: Vec<_> = read.collect::<Result<_, ApiError>>()?;
     let distinct = keys.len() == 1 || (keys.len() == 2 && keys[0].0 != keys[1].0);
-    if distinct { Ok(keys) } else { Err(ApiError::new("E0408", "a node joins with one key for each of its roles", "")) }
+    if distinct { Ok(keys) } else { Err(ApiError::new(Code::E0408, "a node joins with one key for each of its roles", "")) }
 }
 
 fn node_keys_of(keys: &[(Role, PublicKey)]) -> NodeKeys {

@@ -13,7 +13,7 @@ use axum::{
 };
 use consensus::{MembershipError, TransferError};
 use control::admission::{caller::Caller, proposal::ChangeRequest};
-use model::problem::chain;
+use model::{Code, problem::chain};
 use serde::Deserialize;
 use state::{
     NodeRecord, State as ClusterState,
@@ -124,7 +124,7 @@ async fn remove_from_cluster(
     let membership = context.replica.consensus.membership().borrow().clone();
     if node.is_server() && context.state().servers().count() == 1 {
         let message = format!("{} is the last server: removing it would destroy the cluster", node.name);
-        return Err(ApiError::new("E0413", message, "join another server first, or stop this one and delete its data directory"));
+        return Err(ApiError::new(Code::E0413, message, "join another server first, or stop this one and delete its data directory"));
     }
     if membership.member(node.id.0).is_some() {
         let leads = node.id == context.replica.node;
@@ -156,7 +156,7 @@ fn reject_silent_node(context: &ServerContext, node: &NodeRecord) -> Result<(), 
         return Ok(());
     }
     let message = format!("{} is silent: it is unknown whether it still runs its instances", node.name);
-    Err(ApiError::new("E0404", message, "start it again or, if it is lost for good, remove it with --lost"))
+    Err(ApiError::new(Code::E0404, message, "start it again or, if it is lost for good, remove it with --lost"))
 }
 
 pub(crate) async fn transfer(
@@ -184,13 +184,13 @@ pub(crate) async fn transfer(
     let name = leader.and_then(|id| state.node(id)).map(|node| node.name.clone()).or_else(|| request.to.clone());
     let name = name.unwrap_or_else(|| "another server".to_owned());
     if request.to.is_some() && name != target {
-        return Err(ApiError::new("E0407", format!("{target} did not take over; {name} was elected instead"), WHO_COULD_LEAD));
+        return Err(ApiError::new(Code::E0407, format!("{target} did not take over; {name} was elected instead"), WHO_COULD_LEAD));
     }
     Ok(JsonResponse(MemberAnswer { message: format!("{name} leads"), node: name }))
 }
 
 fn not_transferred(reason: &str) -> ApiError {
-    ApiError::new("E0407", format!("leadership was not transferred: {reason}"), WHO_COULD_LEAD)
+    ApiError::new(Code::E0407, format!("leadership was not transferred: {reason}"), WHO_COULD_LEAD)
 }
 
 fn find_server(state: &ClusterState, name: &str) -> Result<NodeRecord, ApiError> {
@@ -203,17 +203,17 @@ fn membership_error(name: &str, what: &str, error: &MembershipError) -> ApiError
     match error {
         MembershipError::NotLeader { .. } => ApiError::no_leader(&chain(error)),
         MembershipError::LastVoter { .. } => {
-            ApiError::new("E0413", message, "join another server first and wait until it votes: `shoal member list`")
+            ApiError::new(Code::E0413, message, "join another server first and wait until it votes: `shoal member list`")
         }
         MembershipError::WouldLoseQuorum { .. } => {
-            ApiError::new("E0407", message, "start the other members first, or free their disks; `shoal member list` shows them")
+            ApiError::new(Code::E0407, message, "start the other members first, or free their disks; `shoal member list` shows them")
         }
         MembershipError::StillLeader { .. } => {
-            ApiError::new("E0407", message, "nothing was changed; `shoal member list` shows who could lead")
+            ApiError::new(Code::E0407, message, "nothing was changed; `shoal member list` shows who could lead")
         }
-        MembershipError::UnknownMember { .. } => ApiError::new("E0402", message, ""),
+        MembershipError::UnknownMember { .. } => ApiError::new(Code::E0402, message, ""),
         MembershipError::Unknown | MembershipError::Failed { .. } => ApiError::in_doubt(&message),
-        _ => ApiError::new("E0407", message, "try again in a moment"),
+        _ => ApiError::new(Code::E0407, message, "try again in a moment"),
     }
 }
 

@@ -10,7 +10,10 @@ use api::{
 use axum::{Extension, body::Body, extract::State, http::StatusCode, response::Response};
 use control::views::assignment;
 use futures_util::StreamExt;
-use model::id::{Digest, NodeId};
+use model::{
+    Code,
+    id::{Digest, NodeId},
+};
 use scheduler::ObservedState;
 use state::{NodeRecord, Placement};
 
@@ -87,14 +90,14 @@ pub(crate) async fn load(
     Json(report): Json<LoadReport>,
 ) -> Result<StatusCode, ApiError> {
     if report.node != node {
-        return Err(ApiError::new("E0403", format!("the load report of {} came from {node}", report.node), ""));
+        return Err(ApiError::new(Code::E0403, format!("the load report of {} came from {node}", report.node), ""));
     }
     let is_plausible = |load: &ComponentLoad| {
         let figures = [load.in_flight_1s, load.in_flight_10s, load.finished, load.pressure];
         figures.iter().all(|figure| (0.0..=LOAD_FIGURE_MAX).contains(figure))
     };
     if report.components.len() > REPORTED_PLACEMENTS_MAX || !report.components.iter().all(is_plausible) {
-        return Err(ApiError::new("E0405", "a load report has too many components or invalid figures", ""));
+        return Err(ApiError::new(Code::E0405, "a load report has too many components or invalid figures", ""));
     }
     if node != context.replica.node {
         quorum_contact::require_contact(&context)?;
@@ -110,10 +113,10 @@ pub(crate) async fn report(
 ) -> Result<JsonResponse<ReportAnswer>, ApiError> {
     if report.node != node {
         let message = format!("the report of {} came from {node}", report.node);
-        return Err(ApiError::new("E0403", message, "restart the worker: its assignment belongs to another cluster"));
+        return Err(ApiError::new(Code::E0403, message, "restart the worker: its assignment belongs to another cluster"));
     }
     if report.placements.len() > REPORTED_PLACEMENTS_MAX {
-        return Err(ApiError::new("E0405", format!("a report has more than {REPORTED_PLACEMENTS_MAX} placements"), ""));
+        return Err(ApiError::new(Code::E0405, format!("a report has more than {REPORTED_PLACEMENTS_MAX} placements"), ""));
     }
     let leaves = report.leaving;
     let contact = quorum_contact::require_contact(&context);
@@ -159,7 +162,7 @@ pub(crate) async fn renew(
     Json(request): Json<RenewRequest>,
 ) -> Result<JsonResponse<Certified>, ApiError> {
     if request.request.role != NodeRole::Worker {
-        return Err(ApiError::new("E0421", "a worker renews its own certificate only", "").status(StatusCode::FORBIDDEN));
+        return Err(ApiError::new(Code::E0421, "a worker renews its own certificate only", "").status(StatusCode::FORBIDDEN));
     }
     certificates::renew_certificate(&context, RenewRequest { node: Some(node), ..request }).await.map(JsonResponse)
 }

@@ -8,6 +8,7 @@ use axum::{
     extract::{Path, State},
 };
 use control::admission::{caller::Caller, proposal::ChangeRequest};
+use model::Code;
 use state::command::{Availability, Change, LINKS_SCHEMA, SetAvailability};
 
 use crate::{
@@ -27,11 +28,11 @@ pub(crate) async fn set_availability(
     let node = state.node_named(&name).ok_or_else(|| ApiError::not_found(&format!("node `{name}`")))?;
     if !node.is_worker() {
         let message = format!("{name} runs no instances: it has no worker");
-        return Err(ApiError::new("E0408", message, "`shoal get nodes` shows which nodes do"));
+        return Err(ApiError::new(Code::E0408, message, "`shoal get nodes` shows which nodes do"));
     }
     if state.cluster().map_or(0, |cluster| cluster.schema) < LINKS_SCHEMA {
         let message = "not every server supports cordoned and drained nodes yet".to_owned();
-        return Err(ApiError::new("E0414", message, "upgrade all servers to the version of this one, one after the other"));
+        return Err(ApiError::new(Code::E0414, message, "upgrade all servers to the version of this one, one after the other"));
     }
     let (availability, words) = match request.availability {
         NodeAvailability::Active => (Availability::Active, "gets instances again"),

@@ -16,7 +16,7 @@ use axum::{Extension, body::Bytes, extract::State, http::StatusCode};
 use bootstrap::founding::{discovery::PeerAddresses, membership_check::redact_for_unauthenticated, node_facts};
 use consensus::Leadership;
 use control::admission::caller::Caller;
-use model::{id::NodeId, problem::chain};
+use model::{Code, id::NodeId, problem::chain};
 use state::command::ExternalAction;
 use transport::{Caller as Peer, NodeIdentity, Role};
 
@@ -39,7 +39,7 @@ impl PeerCaller {
     pub(crate) fn server(self) -> Result<NodeIdentity, ApiError> {
         match self.0 {
             Peer::Node(peer) if peer.identity.role == Role::Server => Ok(peer.identity),
-            _ => Err(ApiError::new("E0421", "only servers may ask for this", "").status(StatusCode::FORBIDDEN)),
+            _ => Err(ApiError::new(Code::E0421, "only servers may ask for this", "").status(StatusCode::FORBIDDEN)),
         }
     }
 
@@ -55,7 +55,7 @@ impl PeerCaller {
             _ if JOIN_PATHS.contains(&path) => Ok(()),
             // Reveals to a server that forms a cluster only that one exists.
             _ if path == FORM_PATH => {
-                Err(ApiError::new("E0621", "this server belongs to a cluster already", "").status(StatusCode::CONFLICT))
+                Err(ApiError::new(Code::E0621, "this server belongs to a cluster already", "").status(StatusCode::CONFLICT))
             }
             Peer::Anonymous => self.node().map(drop),
             Peer::Node(_) if path.starts_with("/node/") => self.worker().map(drop),
@@ -69,7 +69,8 @@ impl PeerCaller {
         match self.0 {
             Peer::Node(peer) if !context.peers.admits(&peer) => {
                 let message = format!("{} was removed from the cluster", peer.identity.node);
-                Err(ApiError::new("E0421", message, "join again with a token and an empty data directory").status(StatusCode::FORBIDDEN))
+                Err(ApiError::new(Code::E0421, message, "join again with a token and an empty data directory")
+                    .status(StatusCode::FORBIDDEN))
             }
             _ => Ok(()),
         }
@@ -78,14 +79,14 @@ impl PeerCaller {
     pub(crate) fn worker(self) -> Result<NodeIdentity, ApiError> {
         match self.0 {
             Peer::Node(peer) if peer.identity.role == Role::Worker => Ok(peer.identity),
-            _ => Err(ApiError::new("E0421", "only workers may ask for this", "").status(StatusCode::FORBIDDEN)),
+            _ => Err(ApiError::new(Code::E0421, "only workers may ask for this", "").status(StatusCode::FORBIDDEN)),
         }
     }
 
     pub(crate) fn node(self) -> Result<NodeIdentity, ApiError> {
         match self.0 {
             Peer::Node(peer) => Ok(peer.identity),
-            Peer::Anonymous => Err(ApiError::new("E0421", "only nodes may ask for this", "").status(StatusCode::FORBIDDEN)),
+            Peer::Anonymous => Err(ApiError::new(Code::E0421, "only nodes may ask for this", "").status(StatusCode::FORBIDDEN)),
         }
     }
 }
@@ -114,7 +115,7 @@ pub(crate) async fn renew(
     // A server may forward the request of a worker; a worker may only ask for itself.
     let node = request.node.unwrap_or(caller.node);
     if caller.role != Role::Server && (node != caller.node || role != caller.role) {
-        return Err(ApiError::new("E0421", "a worker renews its own certificate only", "").status(StatusCode::FORBIDDEN));
+        return Err(ApiError::new(Code::E0421, "a worker renews its own certificate only", "").status(StatusCode::FORBIDDEN));
     }
     certificates::renew_certificate(&context, RenewRequest { node: Some(node), ..request }).await.map(JsonResponse)
 }
@@ -126,9 +127,9 @@ pub(crate) async fn consensus(
 ) -> Result<Bytes, ApiError> {
     let caller = from.server()?;
     let message = axum::body::to_bytes(body, CONSENSUS_BYTES_MAX).await;
-    let message = message.map_err(|error| ApiError::new("E0408", format!("a consensus message was interrupted: {error}"), ""))?;
+    let message = message.map_err(|error| ApiError::new(Code::E0408, format!("a consensus message was interrupted: {error}"), ""))?;
     let answer = context.replica.consensus.handle_message(caller.node.0, message).await;
-    answer.map_err(|error| ApiError::new("E0408", format!("a consensus message of {} was rejected: {error}", caller.node), ""))
+    answer.map_err(|error| ApiError::new(Code::E0408, format!("a consensus message of {} was rejected: {error}", caller.node), ""))
 }
 
 pub(crate) async fn cluster_key(
@@ -220,7 +221,8 @@ pub(crate) async fn report_state_hash(
     if context.replica.other_leader()?.is_some() {
         return Err(ApiError::no_leader("the server that was asked does not lead"));
     }
-    let report = divergence::parse_hash(node, &request).ok_or_else(|| ApiError::new("E0408", "the hash of a state is not 32 bytes", ""))?;
+    let report =
+        divergence::parse_hash(node, &request).ok_or_else(|| ApiError::new(Code::E0408, "the hash of a state is not 32 bytes", ""))?;
     context.divergence.propose_hash(report).await.map(|()| StatusCode::NO_CONTENT)
 }
 

@@ -15,7 +15,7 @@ use control::{
     views::object_views,
 };
 use data_encoding::BASE64;
-use model::queue::TopicId;
+use model::{Code, queue::TopicId};
 use state::QueueRecord;
 use storage::{
     command::Written,
@@ -134,9 +134,9 @@ pub(crate) async fn publish(
 ) -> Result<JsonResponse<PublishAnswer>, ApiError> {
     let topic = context.store_client.target(Target::Topic(topic_id(&caller, path)?));
     let body = match (request.body, request.body_base64) {
-        (Some(_), Some(_)) => return Err(ApiError::new("E0408", "a message has `body` or `bodyBase64`, not both", "")),
+        (Some(_), Some(_)) => return Err(ApiError::new(Code::E0408, "a message has `body` or `bodyBase64`, not both", "")),
         (None, Some(text)) => {
-            BASE64.decode(text.as_bytes()).map_err(|error| ApiError::new("E0408", format!("`bodyBase64`: {error}"), ""))?
+            BASE64.decode(text.as_bytes()).map_err(|error| ApiError::new(Code::E0408, format!("`bodyBase64`: {error}"), ""))?
         }
         (text, None) => text.unwrap_or_default().into_bytes(),
     };
@@ -175,6 +175,6 @@ async fn change_messages(context: &ServerContext, topic: TopicId, change: Change
 }
 
 fn topic_id(caller: &Caller, Path((namespace, queue, topic)): TopicPath) -> Result<TopicId, ApiError> {
-    let topic = topic.parse().map_err(|error: model::id::InvalidId| ApiError::new("E0408", error.to_string(), ""))?;
+    let topic = topic.parse().map_err(|error: model::id::InvalidId| ApiError::new(Code::E0408, error.to_string(), ""))?;
     Ok(TopicId { queue: object_id(caller, (namespace, queue))?, topic })
 }

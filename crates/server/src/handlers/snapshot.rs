@@ -20,7 +20,7 @@ use bootstrap::founding::{replicated_state::ReplicatedState, storage_group::Repl
 use bytes::Bytes;
 use control::admission::caller::Caller;
 use futures_util::stream;
-use model::id::Digest;
+use model::{Code, id::Digest};
 use tokio::{
     runtime::Handle,
     sync::{
@@ -50,15 +50,16 @@ pub(crate) async fn save(
     if query.keys && (caller.by_token || source != RequestSource::Socket) {
         let help = "run the command on a server, as the user of the server, with   --data-dir DIR   or save without --with-keys";
         let refused =
-            ApiError::new("E0421", "the cluster key is only sent to the owner of a server's data directory, over its socket", help);
+            ApiError::new(Code::E0421, "the cluster key is only sent to the owner of a server's data directory, over its socket", help);
         return Err(refused.status(StatusCode::FORBIDDEN));
     }
     if query.keys {
         peer::record_key_export(&context).await?;
     }
-    let permit = SENDING.try_acquire().map_err(|_| ApiError::new("E0407", "other snapshots are being sent", "try again in a moment"))?;
+    let permit =
+        SENDING.try_acquire().map_err(|_| ApiError::new(Code::E0407, "other snapshots are being sent", "try again in a moment"))?;
     let export =
-        context.replica.consensus.export_state().ok_or_else(|| ApiError::new("E0407", "the log is empty", "try again in a moment"))?;
+        context.replica.consensus.export_state().ok_or_else(|| ApiError::new(Code::E0407, "the log is empty", "try again in a moment"))?;
     // A backup without the data of its Stores would look complete, so it is refused.
     let has_data = export.machine().0.has_stores_or_queues();
     let stored = if has_data { context.stores.member.current_within(READ_BARRIER_MAX).await?.export_state() } else { None };

@@ -8,7 +8,7 @@ use axum::{
     extract::State,
 };
 use control::admission::store_access::StoreCaller;
-use model::id::NodeId;
+use model::{Code, id::NodeId};
 use serde::de::DeserializeOwned;
 use storage::{limits::MESSAGE_BYTES_MAX, wire};
 
@@ -62,9 +62,9 @@ pub(crate) async fn consensus(
 ) -> Result<Bytes, ApiError> {
     let caller = from.server()?;
     let message = read_body(body, CONSENSUS_BYTES_MAX).await?;
-    let log = context.stores.member.open_log().ok_or_else(|| ApiError::new("E0407", "the log of the stores is not open yet", ""))?;
+    let log = context.stores.member.open_log().ok_or_else(|| ApiError::new(Code::E0407, "the log of the stores is not open yet", ""))?;
     let answer = log.handle_message(caller.node.0, message).await;
-    answer.map_err(|error| ApiError::new("E0408", format!("a consensus message of {} was rejected: {error}", caller.node), ""))
+    answer.map_err(|error| ApiError::new(Code::E0408, format!("a consensus message of {} was rejected: {error}", caller.node), ""))
 }
 
 pub(crate) async fn remove(State(context): State<Arc<ServerContext>>, Json(node): Json<NodeId>) -> Result<JsonResponse<()>, ApiError> {
@@ -72,9 +72,11 @@ pub(crate) async fn remove(State(context): State<Arc<ServerContext>>, Json(node)
 }
 
 async fn message<T: DeserializeOwned>(body: Body) -> Result<T, ApiError> {
-    wire::decode(&read_body(body, MESSAGE_BYTES_MAX).await?).map_err(|message| ApiError::new("E0408", message, ""))
+    wire::decode(&read_body(body, MESSAGE_BYTES_MAX).await?).map_err(|message| ApiError::new(Code::E0408, message, ""))
 }
 
 async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
-    axum::body::to_bytes(body, bytes_max).await.map_err(|error| ApiError::new("E0408", format!("a message was interrupted: {error}"), ""))
+    axum::body::to_bytes(body, bytes_max)
+        .await
+        .map_err(|error| ApiError::new(Code::E0408, format!("a message was interrupted: {error}"), ""))
 }

@@ -21,6 +21,7 @@ use control::{
 };
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use model::{
+    Code,
     id::{Digest, ObjectId},
     store::BucketId,
 };
@@ -106,7 +107,7 @@ pub(super) async fn delete_object(
     for name in kind.parts(&state, &id).unwrap_or_default().into_keys() {
         let part = Part { kind, object: id.clone(), name };
         if let Some(problem) = stores::use_problem(&state, &|revision| context.apps.get(revision), &part, &[]) {
-            return Err(ApiError::new(&problem.code, problem.message, problem.help));
+            return Err(ApiError::of_problem(problem));
         }
         if !query.with_data
             && let (count @ 1.., _) = usage(context, &state, &part).await?
@@ -114,7 +115,7 @@ pub(super) async fn delete_object(
             let [kind, _, content] = kind.words();
             let message = format!("deleting the {kind} `{id}` would delete its {content}: the {part} holds {count}");
             let command = format!("shoal delete {} {} --with-data{}", kind.to_lowercase(), id.name, id.namespace.within());
-            return Err(ApiError::new("E0417", message, format!("to delete it with all data:   {command}")));
+            return Err(ApiError::new(Code::E0417, message, format!("to delete it with all data:   {command}")));
         }
     }
     let delete = DeleteObject { id, expected_version: query.expect };
@@ -150,7 +151,7 @@ pub(crate) async fn keys(
     request: Request,
 ) -> Result<Response, ApiError> {
     let store = object_id(&caller, (path.namespace, path.name))?;
-    let bucket = path.bucket.parse().map_err(|error: model::id::InvalidId| ApiError::new("E0408", error.to_string(), ""))?;
+    let bucket = path.bucket.parse().map_err(|error: model::id::InvalidId| ApiError::new(Code::E0408, error.to_string(), ""))?;
     let (head, body) = request.into_parts();
     let body = Limited::new(body, VALUE_BYTES_MAX).collect().await.map_err(|error| match error.is::<LengthLimitError>() {
         true => StoreError::TooLarge(format!("a value has at most {VALUE_BYTES_MAX} bytes")),

@@ -10,6 +10,7 @@ use axum::{Extension, extract::State};
 use bootstrap::founding::latency_check::Profile;
 use control::admission::{caller::Caller, proposal::ChangeRequest};
 use model::{
+    Code,
     id::{Timestamp, TokenId},
     quantity::Millis,
 };
@@ -159,7 +160,7 @@ fn check_token_name(name: &str) -> Result<(), ApiError> {
     let wrong = || {
         let message =
             format!("`{}` is not a valid token name: 1 to {TOKEN_NAME_BYTES_MAX} bytes without control characters", name.escape_debug());
-        ApiError::new("E0408", message, "use the name of its user, such as ana or ci")
+        ApiError::new(Code::E0408, message, "use the name of its user, such as ana or ci")
     };
     is_fit.then_some(()).ok_or_else(wrong)
 }
@@ -172,7 +173,7 @@ fn join_role(role: JoinRole) -> Role {
 }
 
 fn token_id(id: &transport::TokenId) -> Result<TokenId, ApiError> {
-    id.to_string().parse().map_err(|error: model::id::InvalidId| ApiError::new("E0408", error.to_string(), ""))
+    id.to_string().parse().map_err(|error: model::id::InvalidId| ApiError::new(Code::E0408, error.to_string(), ""))
 }
 
 /// The expiry of a token created at `now` for `ttl` milliseconds.
@@ -180,7 +181,7 @@ fn token_expiry(now: Timestamp, ttl: u64, longest: u128) -> Result<Timestamp, Ap
     if ttl == 0 || u128::from(ttl) > longest {
         let longest = Millis(u64::try_from(longest).unwrap_or(u64::MAX));
         let message = format!("a lifetime of {} is not valid: it must be {} to {longest}", Millis(ttl), Millis(1));
-        return Err(ApiError::new("E0408", message, "set a duration with --ttl, such as 1h or 30d"));
+        return Err(ApiError::new(Code::E0408, message, "set a duration with --ttl, such as 1h or 30d"));
     }
     Ok(Timestamp(now.0.saturating_add(ttl)))
 }

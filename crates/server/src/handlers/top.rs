@@ -11,6 +11,7 @@ use axum::{Extension, extract::State, http::Method};
 use control::admission::{caller::Caller, principal};
 use control::views::state_view::StateView;
 use futures_util::future::{join, join_all};
+use model::Code;
 use state::NodeRecord;
 
 use crate::{
@@ -65,7 +66,8 @@ fn with_namespace(what: &str, parameters: &TopQuery) -> String {
 
 async fn query_worker(context: &ServerContext, worker: &WorkerNode, query: &str) -> Result<WorkerFigures, ApiError> {
     let figures = context.worker_client.read(worker, FIGURES_PATH, query).await?;
-    serde_json::from_slice(&figures).map_err(|error| ApiError::new("E0407", format!("cannot parse the usage of the worker: {error}"), ""))
+    serde_json::from_slice(&figures)
+        .map_err(|error| ApiError::new(Code::E0407, format!("cannot parse the usage of the worker: {error}"), ""))
 }
 
 /// Queries all workers and returns the answers that arrive.

@@ -17,6 +17,7 @@ use control::admission::{
 };
 use data_encoding::BASE64;
 use model::{
+    Code,
     id::{Index, Name, ObjectId},
     object::SecretType,
 };
@@ -218,13 +219,13 @@ fn write_answer(written: &WriteOutcome) -> WriteAnswer {
 }
 
 fn namespace_name(caller: &Caller, text: &str) -> Result<Name, ApiError> {
-    let name: Name = text.parse().map_err(|error: model::id::InvalidId| ApiError::new("E0408", error.to_string(), ""))?;
+    let name: Name = text.parse().map_err(|error: model::id::InvalidId| ApiError::new(Code::E0408, error.to_string(), ""))?;
     principal::check_namespace(&caller.principal, &name)?;
     Ok(name)
 }
 
 pub(super) fn object_id(caller: &Caller, (namespace, name): (String, String)) -> Result<ObjectId, ApiError> {
-    let wrong = |error: model::id::InvalidId| ApiError::new("E0408", error.to_string(), "");
+    let wrong = |error: model::id::InvalidId| ApiError::new(Code::E0408, error.to_string(), "");
     let namespace: Name = namespace.parse().map_err(wrong)?;
     principal::check_namespace(&caller.principal, &namespace)?;
     Ok(ObjectId { namespace, name: name.parse().map_err(wrong)? })
@@ -232,7 +233,7 @@ pub(super) fn object_id(caller: &Caller, (namespace, name): (String, String)) ->
 
 /// Rejects values that are not base64. The message must not contain the value.
 fn check_base64(request: &SecretRequest) -> Result<(), ApiError> {
-    let wrong = |key: &str| ApiError::new("E0408", format!("the value of `{key}` is not base64"), "`shoal secret set` encodes it");
+    let wrong = |key: &str| ApiError::new(Code::E0408, format!("the value of `{key}` is not base64"), "`shoal secret set` encodes it");
     request.data.iter().try_for_each(|(key, value)| BASE64.decode(value.as_bytes()).map(drop).map_err(|_| wrong(key)))
 }
 
@@ -240,5 +241,5 @@ fn parse_secret_kind(text: &str) -> Result<SecretKind, ApiError> {
     let known = SecretType::ALL.into_iter().find(|kind| kind.as_str() == text);
     known
         .map(SecretKind::from)
-        .ok_or_else(|| ApiError::new("E0408", format!("`{text}` is not a type of secret"), "one of opaque, tls, registry, apiKeys"))
+        .ok_or_else(|| ApiError::new(Code::E0408, format!("`{text}` is not a type of secret"), "one of opaque, tls, registry, apiKeys"))
 }

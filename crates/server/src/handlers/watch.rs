@@ -15,6 +15,7 @@ use axum::{
 use control::admission::{caller::Caller, principal};
 use control::views::watch_events::WatchSelection;
 use futures_util::StreamExt;
+use model::Code;
 use state::OBJECT_KINDS;
 
 use crate::{
@@ -38,7 +39,7 @@ pub(crate) async fn watch(
         None => query.after.unwrap_or(Position::after(state.index())),
     };
     if let Err(compacted) = state.changes_after(at.index) {
-        let error = ApiError::new("E0428", compacted.to_string(), "list again, and watch from the `resourceVersion` of that list");
+        let error = ApiError::new(Code::E0428, compacted.to_string(), "list again, and watch from the `resourceVersion` of that list");
         return Err(error.status(StatusCode::GONE));
     }
     let selection = WatchSelection { kinds, namespace, principal: caller.principal.clone() };
@@ -50,7 +51,7 @@ pub(crate) async fn watch(
 fn last_event_id(headers: &HeaderMap) -> Result<Option<Position>, ApiError> {
     let Some(value) = headers.get("last-event-id") else { return Ok(None) };
     let position = value.to_str().unwrap_or_default().parse();
-    position.map(Some).map_err(|error: api::v1::InvalidPosition| ApiError::new("E0408", error.to_string(), ""))
+    position.map(Some).map_err(|error: api::v1::InvalidPosition| ApiError::new(Code::E0408, error.to_string(), ""))
 }
 
 fn parse_kinds(text: &str) -> Result<Vec<String>, ApiError> {
@@ -58,7 +59,7 @@ fn parse_kinds(text: &str) -> Result<Vec<String>, ApiError> {
     let known = |kind: &str| match OBJECT_KINDS.contains(&kind) {
         true => Ok(kind.to_owned()),
         false => Err(ApiError::new(
-            "E0408",
+            Code::E0408,
             format!("`{kind}` is not a kind that can be watched"),
             format!("one of {}", OBJECT_KINDS.join(", ")),
         )),

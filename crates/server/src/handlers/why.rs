@@ -13,7 +13,10 @@ use axum::{
 use control::admission::{caller::Caller, principal};
 use control::views::why::{self, WhySubject, data::UsedData, links};
 use futures_util::future::join_all;
-use model::id::{Name, NodeId};
+use model::{
+    Code,
+    id::{Name, NodeId},
+};
 use tokio::time::timeout;
 
 use crate::{
@@ -40,7 +43,7 @@ pub(crate) async fn why(
         (Some(url), None, None) => {
             let worker = gateway_worker(&context)?;
             let answer = context.worker_client.read(&worker, WHY_PATH, query.as_deref().unwrap_or_default()).await?;
-            let unread = |error| ApiError::new("E0407", format!("the worker's answer cannot be read: {error}"), "");
+            let unread = |error| ApiError::new(Code::E0407, format!("the worker's answer cannot be read: {error}"), "");
             let mut answer: WhyAnswer = serde_json::from_slice(&answer).map_err(unread)?;
             for step in answer.steps.iter_mut().filter(|step| step.name == "endpoints") {
                 step.text = with_node_names(&step.text, |node| context.peers.name(node.0));
@@ -66,7 +69,7 @@ pub(crate) async fn why(
             let entries = query_logs(&context, &why::log_query(request)?, 2 * WORKER_ANSWER_MAX).await;
             Ok(JsonResponse(why::of_request(request, &entries)))
         }
-        _ => Err(ApiError::new("E0408", "ask about exactly one of `url`, `app` and `request`", "")),
+        _ => Err(ApiError::new(Code::E0408, "ask about exactly one of `url`, `app` and `request`", "")),
     }
 }
 
@@ -108,7 +111,7 @@ async fn query_logs(context: &ServerContext, query: &str, patience: Duration) ->
 /// The worker whose gateway is asked about a URL, preferably the local one. All gateways have the same routes.
 fn gateway_worker(context: &ServerContext) -> Result<WorkerNode, ApiError> {
     let workers = context.worker_client.workers(&context.state());
-    workers.into_iter().next().ok_or_else(|| ApiError::new("E0402", "no node of the cluster has a gateway", "join a worker"))
+    workers.into_iter().next().ok_or_else(|| ApiError::new(Code::E0402, "no node of the cluster has a gateway", "join a worker"))
 }
 
 #[cfg(test)]

@@ -8,11 +8,12 @@ use axum::{
     http::{HeaderMap, Method, StatusCode, header},
     response::Response,
 };
+use model::Code;
 
 use crate::listener::error_response::{json_error, status_of};
 
 /// The code for an unknown host name or a cross-site request.
-const HOST_REJECTED: &str = "E0410";
+const HOST_REJECTED: Code = Code::E0410;
 
 /// Host names under which the API is served, without ports.
 #[derive(Debug, Clone)]
@@ -61,7 +62,7 @@ impl AllowedHosts {
 
 fn host_error(what: &str) -> (StatusCode, ErrorDetail) {
     let help = "use `localhost` or the address it listens on";
-    (status_of(HOST_REJECTED), ErrorDetail::new(HOST_REJECTED, format!("the API is not served under {what}"), help))
+    (status_of(HOST_REJECTED.as_str()), ErrorDetail::new(HOST_REJECTED, format!("the API is not served under {what}"), help))
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
     response::Response,
 };
+use model::Code;
 
 /// The response with `detail` as its body; a 503 has a Retry-After header.
 pub fn json_error(status: StatusCode, detail: ErrorDetail) -> Response {
@@ -21,16 +22,17 @@ pub fn json_error(status: StatusCode, detail: ErrorDetail) -> Response {
 
 /// The default status for `code`.
 pub fn status_of(code: &str) -> StatusCode {
+    let Some(code) = Code::parse(code) else { return StatusCode::UNPROCESSABLE_ENTITY };
     match code {
-        "E0402" => StatusCode::NOT_FOUND,
-        "E0401" | "E0403" | "E0430" => StatusCode::CONFLICT,
-        "E0211" | "E0404" | "E0421" => StatusCode::FORBIDDEN,
-        "E0406" => StatusCode::INSUFFICIENT_STORAGE,
-        "E0407" | "E0422" | "E0431" => StatusCode::SERVICE_UNAVAILABLE,
-        "E0423" => StatusCode::UNAUTHORIZED,
-        "E0408" => StatusCode::BAD_REQUEST,
-        "E0208" | "E0409" => StatusCode::PAYLOAD_TOO_LARGE,
-        "E0410" => StatusCode::MISDIRECTED_REQUEST,
+        Code::E0402 => StatusCode::NOT_FOUND,
+        Code::E0401 | Code::E0403 | Code::E0430 => StatusCode::CONFLICT,
+        Code::E0211 | Code::E0404 | Code::E0421 => StatusCode::FORBIDDEN,
+        Code::E0406 => StatusCode::INSUFFICIENT_STORAGE,
+        Code::E0407 | Code::E0422 | Code::E0431 => StatusCode::SERVICE_UNAVAILABLE,
+        Code::E0423 => StatusCode::UNAUTHORIZED,
+        Code::E0408 => StatusCode::BAD_REQUEST,
+        Code::E0208 | Code::E0409 => StatusCode::PAYLOAD_TOO_LARGE,
+        Code::E0410 => StatusCode::MISDIRECTED_REQUEST,
         _ => StatusCode::UNPROCESSABLE_ENTITY,
     }
 }

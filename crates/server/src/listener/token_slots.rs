@@ -8,7 +8,7 @@ use std::{
 use api::v1::ErrorDetail;
 use axum::{body::Body, http::header, response::Response};
 use futures_util::StreamExt;
-use model::id::TokenId;
+use model::{Code, id::TokenId};
 
 use crate::listener::error_response;
 
@@ -55,8 +55,8 @@ impl TokenSlots {
         }
         let Some(slot) = self.try_acquire(token) else {
             let message = "this token has too many open watches and log streams";
-            let detail = ErrorDetail::new("E0407", message, "close some of them, or use a token for each program");
-            return error_response::json_error(error_response::status_of("E0407"), detail);
+            let detail = ErrorDetail::new(Code::E0407, message, "close some of them, or use a token for each program");
+            return error_response::json_error(error_response::status_of(&detail.code), detail);
         };
         let over = async move {
             over.await;

@@ -8,7 +8,7 @@ use control::membership::{
     storage_group::{is_deleted, next_step},
     voters::{MemberGroup, MembershipStep, ReplicationStatus},
 };
-use model::{id::NodeId, problem::chain};
+use model::{Code, id::NodeId, problem::chain};
 use storage::command::Command;
 use tokio::time::{Instant, sleep};
 
@@ -135,7 +135,9 @@ pub(crate) async fn remove_server(member: &StorageMember, node: NodeId) -> Resul
             None => Err(ApiError::no_leader("no server leads the stores")),
         };
         match outcome {
-            Err(error) if [NO_LEADER, "E0407"].contains(&error.code()) && Instant::now() < until => sleep(STORAGE_MAINTENANCE_EVERY).await,
+            Err(error) if matches!(Code::parse(error.code()), Some(NO_LEADER | Code::E0407)) && Instant::now() < until => {
+                sleep(STORAGE_MAINTENANCE_EVERY).await
+            }
             ended => return ended,
         }
     }
@@ -151,9 +153,13 @@ pub(crate) async fn remove_as_leader(member: &StorageMember, node: NodeId) -> Re
             let message = format!("{} cannot leave the servers that hold the data of Stores: {}", member.peers.name(node.0), chain(&error));
             Err(match error {
                 MembershipError::LastVoter { .. } => {
-                    ApiError::new("E0413", message, "wait until another server votes: `shoal store ls -o wide`")
+                    ApiError::new(Code::E0413, message, "wait until another server votes: `shoal store ls -o wide`")
                 }
-                _ => ApiError::new("E0407", message, "start the other servers first, or free their disks; `shoal member list` shows them"),
+                _ => ApiError::new(
+                    Code::E0407,
+                    message,
+                    "start the other servers first, or free their disks; `shoal member list` shows them",
+                ),
             })
         }
     }

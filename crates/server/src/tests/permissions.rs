@@ -98,7 +98,7 @@ async fn files_must_be_uploaded_and_within_limits() {
 #[tokio::test(flavor = "multi_thread")]
 async fn other_local_users_need_a_token() {
     if !rustix::process::geteuid().is_root() {
-        eprintln!("SKIPPED: only root can become another user");
+        test_support::skip("only root can become another user");
         return;
     }
     let directory = tempfile::tempdir().expect("a directory");

@@ -2,14 +2,13 @@
 
 use std::{path::PathBuf, process::Stdio, time::Instant};
 
-use model::id::ComponentId;
-use tokio::process::Command;
-
-use crate::cli::{
+use cli::{
     failure::{Exit, Failure},
     output::style::Style,
     terminal::Terminal,
 };
+use model::id::ComponentId;
+use tokio::process::Command;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BuildCommand {

@@ -6,9 +6,8 @@ use std::{
     path::Path,
 };
 
-use model::problem::Problem;
-
-use crate::cli::failure::{Exit, Failure};
+use cli::failure::{Exit, Failure};
+use model::{Code, problem::Problem};
 
 /// Deletes `directory` if it is a data directory without a running node.
 ///
@@ -31,7 +30,7 @@ pub fn wipe(directory: &Path) -> Result<(), Failure> {
     }
     let lock = fs::OpenOptions::new().create(true).truncate(false).write(true).open(directory.join("lock")).map_err(failed)?;
     if rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive).is_err() {
-        let problem = Problem::new("E0602", format!("a node runs on {shown}, so --fresh does not delete it"));
+        let problem = Problem::new(Code::E0602, format!("a node runs on {shown}, so --fresh does not delete it"));
         return Err(Failure::from_problem(problem.help("stop it first, or name another directory with --data-dir")));
     }
     fs::remove_dir_all(directory).map_err(failed)

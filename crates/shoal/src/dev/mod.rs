@@ -16,22 +16,21 @@ use std::{
 
 use api::client::Server;
 use clap::Args;
-use model::id::{ComponentId, Index};
-
-use self::{file_watch::Changes, object_watch::ObjectWatch, ports::Ports, project::Project};
-use crate::cli::{
-    apply,
+use cli::{
+    commands::apply,
     discovery::{API_SOCKET, DEV_DATA_DIRECTORY},
-    documents::FileArgs,
     failure::{Exit, Failure, Outcome},
     inline_logs::{self, AccessFilter},
+    input::{documents::FileArgs, manifests::shell_quoted},
     interrupt,
-    manifests::shell_quoted,
     output::{style::Style, urls},
-    server,
     session::{self, Session},
     terminal::Terminal,
 };
+use model::id::{ComponentId, Index};
+
+use self::{file_watch::Changes, object_watch::ObjectWatch, ports::Ports, project::Project};
+use crate::server;
 use supervisor::{LogFormat, LogOptions, NodeAttributes, NodeKind, Profile, ReadyInfo, RetentionOptions, RunningNode, ServerOptions};
 
 /// Longer than the compilation of the largest known component.

@@ -5,19 +5,24 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use cli::{
+    failure::{Exit, Failure},
+    input::{
+        desired_objects::DesiredObjects,
+        documents::{Documents, FileArgs},
+        manifests::DEFAULT_MANIFEST,
+        static_site, temporary_app,
+    },
+    session::Session,
+};
 use model::{
     app::Source,
     id::{AppId, ComponentId, Digest, Name},
 };
 
-use super::{build::BuildCommand, file_watch::Changes, file_watch::WatchedPath};
-use crate::cli::{
-    desired_objects::DesiredObjects,
-    documents::{Documents, FileArgs},
-    failure::{Exit, Failure},
-    manifests::DEFAULT_MANIFEST,
-    session::Session,
-    static_site, temporary_app,
+use super::{
+    build::BuildCommand,
+    file_watch::{Changes, WatchedPath},
 };
 
 #[derive(Debug)]

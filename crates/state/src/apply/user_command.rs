@@ -180,6 +180,6 @@ fn request_hash(change: &Change) -> [u8; 32] {
 fn audit_outcome(applied: &Result<Applied, Refused>) -> AuditOutcome {
     match applied {
         Ok(_) => AuditOutcome::Done,
-        Err(refused) => AuditOutcome::Refused { code: refused.code().to_owned(), message: truncated(&refused.to_string()) },
+        Err(refused) => AuditOutcome::Refused { code: refused.code().into(), message: truncated(&refused.to_string()) },
     }
 }

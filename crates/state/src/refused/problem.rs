@@ -1,18 +1,18 @@
 //! User-visible details of an error: code, field of the manifest, and remedy.
 
-use model::{id::AppId, problem::Problem};
+use model::{Code, id::AppId, problem::Problem};
 
 use super::{JoinTokenError, Refused};
 use crate::namespace_policy::PolicyViolation;
 
 impl Refused {
     /// Like `E0401`.
-    pub fn code(&self) -> &'static str {
+    pub fn code(&self) -> Code {
         match self {
-            Self::RouteCollision(_) => "E0401",
-            Self::HostTaken(_) => "E0419",
-            Self::CertificateConflict(_) => "E0420",
-            Self::UnsupportedReplicas { .. } => "E0107",
+            Self::RouteCollision(_) => Code::E0401,
+            Self::HostTaken(_) => Code::E0419,
+            Self::CertificateConflict(_) => Code::E0420,
+            Self::UnsupportedReplicas { .. } => Code::E0107,
             Self::UnknownApp { .. }
             | Self::UnknownRevision { .. }
             | Self::UnknownComponent { .. }
@@ -20,24 +20,24 @@ impl Refused {
             | Self::UnknownNode { .. }
             | Self::UnknownObject { .. }
             | Self::MissingReference { .. }
-            | Self::UnknownToken { .. } => "E0402",
+            | Self::UnknownToken { .. } => Code::E0402,
             Self::AlreadyWanted { .. }
             | Self::Conflict { .. }
             | Self::Deleting { .. }
             | Self::TokenExists { .. }
-            | Self::ObjectConflict { .. } => "E0403",
-            Self::Protected { .. } | Self::ObjectProtected { .. } => "E0404",
-            Self::LimitReached { .. } | Self::TooManyIdempotencyKeys { .. } => "E0405",
-            Self::Invalid { .. } => "E0408",
-            Self::NameTaken { .. } | Self::KeyTaken { .. } => "E0411",
-            Self::JoinDenied { .. } | Self::ReplacementLacksRole { .. } => "E0412",
-            Self::LastServer { .. } => "E0413",
-            Self::SchemaTooOld { .. } => "E0414",
-            Self::AlreadyFounded { .. } | Self::NotFounded { .. } => "E0415",
-            Self::IdempotencyKeyReused { .. } => "E0416",
-            Self::InUse { .. } => "E0417",
-            Self::PolicyViolated { .. } => "E0418",
-            Self::RotationInProgress { .. } => "E0430",
+            | Self::ObjectConflict { .. } => Code::E0403,
+            Self::Protected { .. } | Self::ObjectProtected { .. } => Code::E0404,
+            Self::LimitReached { .. } | Self::TooManyIdempotencyKeys { .. } => Code::E0405,
+            Self::Invalid { .. } => Code::E0408,
+            Self::NameTaken { .. } | Self::KeyTaken { .. } => Code::E0411,
+            Self::JoinDenied { .. } | Self::ReplacementLacksRole { .. } => Code::E0412,
+            Self::LastServer { .. } => Code::E0413,
+            Self::SchemaTooOld { .. } => Code::E0414,
+            Self::AlreadyFounded { .. } | Self::NotFounded { .. } => Code::E0415,
+            Self::IdempotencyKeyReused { .. } => Code::E0416,
+            Self::InUse { .. } => Code::E0417,
+            Self::PolicyViolated { .. } => Code::E0418,
+            Self::RotationInProgress { .. } => Code::E0430,
         }
     }
 
@@ -65,7 +65,7 @@ impl Refused {
             Self::HostTaken(at) => format!("held by the namespace `{}`", at.holder),
             _ => String::new(),
         };
-        Problem { code: self.code().to_owned(), message: self.to_string(), path, label, help: self.help(), span: None }
+        Problem { code: self.code().into(), message: self.to_string(), path, label, help: self.help(), span: None }
     }
 
     fn help(&self) -> String {

@@ -311,7 +311,7 @@ fn deploy() {
     check_change(
         Change::Deploy(Deploy {
             app: "team/hello".parse().expect("an app"),
-            frozen: Frozen { canonical: "{}".into(), spec: AppSpecV1 { components: vec![component] } },
+            frozen: Frozen::new("{}".into(), AppSpecV1 { components: vec![component] }),
             identity: Digest([9; 32]),
             protected: true,
             expected_version: Some(Index(300)),
@@ -484,7 +484,7 @@ fn scales() {
         6c6f0301610001620103016302010646fb60eafb60ea                     lo..a..b...c...F.`..`.
     "#]],
     );
-    let frozen = Frozen { canonical: "{}".into(), spec: AppSpecV1 { components: Vec::new() } };
+    let frozen = Frozen::new("{}".into(), AppSpecV1 { components: Vec::new() });
     let deploy = Deploy { app: app(), frozen, identity: Digest([2; 32]), protected: false, expected_version: None };
     check_change(
         Change::DeployScaled(DeployScaled { deploy, scale }),

@@ -318,7 +318,7 @@ fn putting_a_namespace_without_limits_clears_them() {
     assert_eq!(put(seven()), (PutOutcome::Unchanged, kept, Some(7)));
     assert_eq!(put(namespace("team", NamespacePolicy::default())), (PutOutcome::Changed, String::new(), None));
     let long = support::namespace_with_limits("team", NamespacePolicy::default(), &"l".repeat(TEXT_BYTES_MAX + 1));
-    assert_eq!(cluster.request(long).map_err(|refused| refused.code()), Err("E0405"));
+    assert_eq!(cluster.request(long).map_err(|refused| refused.code()), Err(model::Code::E0405));
 }
 
 #[test]

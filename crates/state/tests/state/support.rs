@@ -119,7 +119,7 @@ impl TestApp {
         let canonical = format!("{} {} {:?}", self.version, self.replicas, self.routes);
         Change::Deploy(Deploy {
             app: app(&self.app),
-            frozen: Frozen { canonical, spec: AppSpecV1 { components: vec![component] } },
+            frozen: Frozen::new(canonical, AppSpecV1 { components: vec![component] }),
             identity,
             protected: self.protected,
             expected_version: self.expected_version,

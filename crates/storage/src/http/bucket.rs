@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use data_encoding::BASE64;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
-use model::quantity::Millis;
+use model::{Code, quantity::Millis};
 use serde_json::{Value, json};
 
 use super::{
@@ -144,5 +144,5 @@ fn version_of(tag: &str) -> Option<u64> {
 }
 
 fn missing_key(key: &str) -> Response<Bytes> {
-    problem(StatusCode::NOT_FOUND, "E0402", &format!("the key `{}` does not exist", clip(key)), "")
+    problem(StatusCode::NOT_FOUND, Code::E0402, &format!("the key `{}` does not exist", clip(key)), "")
 }

@@ -5,7 +5,7 @@ pub mod topic;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
-use model::quantity::Millis;
+use model::{Code, quantity::Millis};
 use serde_json::{Value, json};
 
 use crate::{command::Refusal, error::StoreError};
@@ -34,7 +34,7 @@ pub fn error_response(error: &StoreError) -> Response<Bytes> {
 
 fn method_not_allowed(what: &str, method: &str, allowed: &'static str) -> Response<Bytes> {
     let mut response =
-        problem(StatusCode::METHOD_NOT_ALLOWED, "E0408", &format!("a {what} does not take {method}"), &format!("it takes {allowed}"));
+        problem(StatusCode::METHOD_NOT_ALLOWED, Code::E0408, &format!("a {what} does not take {method}"), &format!("it takes {allowed}"));
     response.headers_mut().insert(header::ALLOW, HeaderValue::from_static(allowed));
     response
 }
@@ -105,8 +105,8 @@ fn invalid(message: impl Into<String>) -> StoreError {
     StoreError::Invalid(message.into())
 }
 
-fn problem(status: StatusCode, code: &str, message: &str, help: &str) -> Response<Bytes> {
-    json_response(status, &json!({"error": {"code": code, "message": message, "help": help}}))
+fn problem(status: StatusCode, code: Code, message: &str, help: &str) -> Response<Bytes> {
+    json_response(status, &json!({"error": {"code": code.as_str(), "message": message, "help": help}}))
 }
 
 fn json_response(status: StatusCode, value: &Value) -> Response<Bytes> {

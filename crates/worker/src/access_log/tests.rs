@@ -26,7 +26,7 @@ fn expected_line(record: &AccessRecord<'_>) -> String {
         protocol: record.tls.map_or(record.protocol.to_owned(), |tls| format!("{} {tls}", record.protocol)),
         trace_id: Some(String::from_utf8(record.trace.context.trace_id_digits().to_vec()).unwrap()),
         status: record.status.as_u16(),
-        code: record.error.map(str::to_owned),
+        code: record.error.map(String::from),
         request_bytes: record.bytes_in,
         response_bytes: record.bytes_out,
         duration_micros: record.duration_us,
@@ -64,7 +64,7 @@ fn line_equals_serialized_api_entry() {
     };
     check(&full);
     check(&AccessRecord { component: Some(&team), revision: None, instance: None, ..full.clone() });
-    check(&AccessRecord { component: None, error: Some("E0502"), status: StatusCode::NOT_FOUND, ..full.clone() });
+    check(&AccessRecord { component: None, error: Some(model::Code::E0502), status: StatusCode::NOT_FOUND, ..full.clone() });
     check(&AccessRecord { protocol: "HTTP/2", tls: Some("TLSv1.3"), peer: "2001:db8::1".parse().unwrap(), ..full.clone() });
     for wild in ["", "\"", "\\", "tab\there", "line\nend", "\u{1}\u{1f}\u{7f}", "caf\u{e9} \u{1f980}", "</script>", "\u{2028}"] {
         check(&AccessRecord { request_id: wild, host: wild, path: wild, ..full.clone() });

@@ -12,7 +12,10 @@ use std::{
 };
 
 use gateway::RequestTrace;
-use model::id::{ComponentId, RevisionNumber};
+use model::{
+    Code,
+    id::{ComponentId, RevisionNumber},
+};
 use runtime::RequestUsage;
 use tokio::sync::mpsc;
 
@@ -81,7 +84,7 @@ impl Spans {
             started_at: record.time,
             took: Duration::from_micros(record.duration_us),
             attributes,
-            error: is_failed.then_some(record.error.unwrap_or("")),
+            error: is_failed.then_some(record.error.map_or("", Code::as_str)),
         });
     }
 
@@ -111,9 +114,9 @@ impl Spans {
 
 impl SandboxSpan {
     /// Marks the span as failed with `code`.
-    pub fn failed(&mut self, code: &'static str) {
+    pub fn failed(&mut self, code: Code) {
         if let Some(span) = &mut self.span {
-            span.error = Some(code);
+            span.error = Some(code.as_str());
         }
     }
 

@@ -66,7 +66,7 @@ fn record<'a>(target: &'a Target, trace: RequestTrace, status: u16, error: Optio
         bytes_out: 5,
         duration_us: 1_500,
         peer: IpAddr::from([127, 0, 0, 1]),
-        error,
+        error: error.and_then(model::Code::parse),
     }
 }
 
@@ -83,7 +83,7 @@ async fn sandbox_span_is_child_of_request_span() {
     let task = tokio::spawn(exporter.run(stop.clone()));
     let target = target();
     let mut sandbox = spans.sandbox(trace(true), &target, 2).unwrap();
-    sandbox.failed("E0303");
+    sandbox.failed(model::Code::E0303);
     drop(sandbox);
     spans.request(&record(&target, trace(true), 500, Some("E0303")));
     spans.request(&record(&target, trace(false), 200, None));

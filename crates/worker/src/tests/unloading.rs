@@ -109,7 +109,7 @@ async fn failed_recompile_is_cached_briefly() {
     node.sweep();
     node.engine.code.lock().unwrap().clear();
     let failure = node.open(&key).await.err().expect("the artifact does not exist");
-    assert_eq!((failure.code.as_ref(), failure.retry), ("E0206", RetryPolicy::Never));
+    assert_eq!((failure.code.as_str(), failure.retry), ("E0206", RetryPolicy::Never));
     let opened = node.opened();
     assert_eq!(node.open(&key).await.err(), Some(failure));
     assert_eq!(node.opened(), opened, "the second request gets the same error");
@@ -128,7 +128,7 @@ async fn evicts_least_recently_used_code_but_none_in_use() {
     assert!(loaded(&first) && loaded(&third) && !loaded(&second), "two artifacts may be open, and the second is least recently used");
     let other = node.open(&third).await.unwrap();
     let failure = node.open(&second).await.err().expect("both artifacts have requests");
-    assert_eq!((failure.code.as_ref(), failure.retry), ("E0308", RetryPolicy::Limited));
+    assert_eq!((failure.code.as_str(), failure.retry), ("E0308", RetryPolicy::Limited));
     assert!(failure.message.contains("all 2 code files"), "{failure}");
     drop((held, other));
 }

@@ -21,10 +21,7 @@ pub mod server;
 mod step;
 mod wrk;
 
-use std::{
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 
@@ -148,7 +145,7 @@ fn build(root: &Path) -> Result<PathBuf> {
         return Ok(binary.into());
     }
     crate::guests::run(root)?;
-    let built = Command::new(env!("CARGO"))
+    let built = crate::process::cargo()
         .args(["build", "--release", "--package", "shoal", "--package", "cluster-tests", "--bins"])
         .current_dir(root)
         .status()?;

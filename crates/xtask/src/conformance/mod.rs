@@ -34,10 +34,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     };
     let shoal = match std::env::var_os("SHOAL_BINARY") {
         Some(path) => PathBuf::from(path),
-        None => {
-            process::run(process::cargo().args(["build", "--package", "shoal"]).current_dir(root))?;
-            process::target_directory(root).join("debug/shoal")
-        }
+        None => process::build_debug(root, "shoal")?,
     };
     let bench = Bench { guests: PathBuf::from(directory).canonicalize()?, shoal };
     let server = bench.start()?;

@@ -56,7 +56,21 @@ fn check_file(file: &File) -> Vec<Offence> {
             }
         }
     }
+    for line in error_codes_as_text(file) {
+        offences.push(offence(line, "error-code", "an error code as text: use `model::Code`".to_owned()));
+    }
     offences
+}
+
+/// The lines of product code with a string that is an error code.
+fn error_codes_as_text(file: &File) -> Vec<usize> {
+    let is_test = ["/tests", "/samples.rs", "crates/xtask/"].iter().any(|part| file.path.contains(part));
+    if is_test || !file.path.starts_with("crates/") {
+        return Vec::new();
+    }
+    let product = &file.text[..file.text.find("#[cfg(test)]\nmod tests {").unwrap_or(file.text.len())];
+    let is_code = |rest: &[u8]| rest.len() > 6 && rest[2..6].iter().all(u8::is_ascii_digit) && rest[6] == b'"';
+    product.match_indices("\"E").filter(|(at, _)| is_code(&product.as_bytes()[*at..])).map(|(at, _)| line_at(product, at)).collect()
 }
 
 #[cfg(test)]
@@ -80,6 +94,16 @@ mod tests {
                 crates/gateway/src/a.rs:8: left-over: `#[ignore`: a test that does not run proves nothing
             "#]],
         );
+    }
+
+    #[test]
+    fn rejects_error_codes_as_text_outside_tests() {
+        let text = "//! Owns a.\nfn a() { b == \"E0515\" }\n\n#[cfg(test)]\nmod tests { \"E0515\" }\n";
+        let expected = expect![[r#"
+            crates/worker/src/a.rs:2: error-code: an error code as text: use `model::Code`
+        "#]];
+        check_text("crates/worker/src/a.rs", text, expected);
+        check_text("crates/worker/src/a/tests.rs", text, expect![""]);
     }
 
     #[test]

@@ -13,7 +13,7 @@ const LAYERS: [(&str, &[&str]); 7] = [
     ("foundation", &["state", "storage", "inspect", "certificates", "transport", "procfs"]),
     ("engines", &["scheduler", "consensus", "runtime", "gateway", "api"]),
     ("control", &["bootstrap", "control", "logs"]),
-    ("services", &["server", "worker"]),
+    ("services", &["server", "worker", "cli"]),
     ("node", &["supervisor"]),
     ("binaries", &["shoal", "simulation"]),
 ];
@@ -30,12 +30,12 @@ const OWNERS: [(&str, &[&str]); 13] = [
     ("codeq", &["consensus"]),
     ("bincode", &["consensus", "state", "storage"]),
     ("wasmparser", &["inspect"]),
-    ("axum", &["server", "worker", "shoal"]),
+    ("axum", &["server", "worker"]),
     ("rustls*", &["certificates", "transport", "gateway", "runtime"]),
     ("serde-saphyr", &["model"]),
-    ("clap*", &["shoal", "supervisor"]),
+    ("clap*", &["cli", "shoal", "supervisor"]),
     ("landlock", &["supervisor"]),
-    ("anyhow", &["shoal", "supervisor", "xtask"]),
+    ("anyhow", &["cli", "shoal", "supervisor", "xtask"]),
 ];
 
 /// Crates that decide, and libraries that must not come along with them by any way.

@@ -64,7 +64,7 @@ fn as_documented(line: &str) -> String {
 async fn printed_join_commands_form_a_cluster() {
     let tried = Command::new("script").args(["--quiet", "--return", "--command", "true", "/dev/null"]).stdin(Stdio::null()).output();
     if !tried.is_ok_and(|tried| tried.status.success()) {
-        eprintln!("SKIPPED: a terminal needs `script` of util-linux and a pty");
+        test_support::skip("a terminal needs `script` of util-linux and a pty");
         return;
     }
     let directory = tempfile::tempdir().expect("a temporary directory");

@@ -168,7 +168,7 @@ fn roles(server: &Node) -> Option<Vec<String>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn promotes_a_fourth_server_to_voter_on_request() {
-    let mut cluster = Cluster::with_stable_leader(4).await;
+    let mut cluster = Cluster::start(4, 0).await;
     cluster.join_worker("node-e").await;
     assert_eq!(roles(&cluster.nodes[0]).expect("a list"), ["voter", "voter", "voter", "learner"]);
     let promote = |index: usize, name: &str| cluster.nodes[index].shoal(&["member", "promote", name]);

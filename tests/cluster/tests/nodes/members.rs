@@ -113,7 +113,7 @@ async fn loses_no_acknowledged_token_when_the_leader_is_killed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stopping_leader_transfers_leadership_and_can_be_removed() {
-    let mut cluster = Cluster::with_stable_leader(3).await;
+    let mut cluster = Cluster::start(3, 0).await;
     let leader = cluster.leader().await;
     let mut stopped = cluster.nodes.remove(leader);
     let name = stopped.ready()["node"].as_str().expect("a name").to_owned();
@@ -169,7 +169,7 @@ async fn stopping_leader_transfers_leadership_before_its_worker_drains() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn removes_the_leader_through_any_server() {
-    let mut cluster = Cluster::with_stable_leader(4).await;
+    let mut cluster = Cluster::start(4, 0).await;
     cluster.nodes[0].apply(&hello(&guest("hello"), "")).expect(0);
     for (asked, left) in [("the leader", 3), ("a follower", 2)] {
         let leader = cluster.leader().await;
@@ -261,7 +261,7 @@ async fn worker_finds_the_servers_that_replaced_its_first_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn refuses_a_transfer_to_a_server_that_just_stopped() {
-    let mut cluster = Cluster::with_stable_leader(3).await;
+    let mut cluster = Cluster::start(3, 0).await;
     let leader = cluster.leader().await;
     let stopped = cluster.nodes.remove((leader + 1) % 3);
     let name = stopped.ready()["node"].as_str().expect("a name").to_owned();
@@ -274,7 +274,7 @@ async fn refuses_a_transfer_to_a_server_that_just_stopped() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn transfers_leadership_through_any_server() {
-    let cluster = Cluster::with_stable_leader(3).await;
+    let cluster = Cluster::start(3, 0).await;
     for turn in 0..6 {
         let leader = cluster.leader().await;
         // Requests go to the leader, to a follower, and to the next leader in turn.

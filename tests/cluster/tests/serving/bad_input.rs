@@ -237,7 +237,7 @@ async fn full_disk_rejects_writes_and_loses_none() {
     fs::create_dir(&data).unwrap();
     let mount = Command::new("mount").args(["-t", "tmpfs", "-o", "size=96m", "shoal-test"]).arg(&data).output().unwrap();
     if !mount.status.success() {
-        eprintln!("SKIPPED: a file system of its own needs the right to mount: {}", String::from_utf8_lossy(&mount.stderr));
+        test_support::skip(format!("a file system of its own needs the right to mount: {}", String::from_utf8_lossy(&mount.stderr)));
         return;
     }
     let _unmount = Unmount(data.clone());

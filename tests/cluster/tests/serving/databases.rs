@@ -2,7 +2,6 @@
 
 use std::{
     fs,
-    io::Write,
     os::unix::process::CommandExt,
     path::PathBuf,
     process::{Child, Command, Stdio},
@@ -31,7 +30,7 @@ fn find_program(name: &str, package: &str) -> Option<PathBuf> {
     let found = versions.chain(std::env::split_paths(&path)).map(|directory| directory.join(name)).find(|program| program.is_file());
     if found.is_none() {
         // Past the test harness, which hides the output of passing tests.
-        let _ = writeln!(std::io::stderr(), "SKIPPED: there is no {name}; on Debian: apt-get install {package}");
+        test_support::skip(format!("there is no {name}; on Debian: apt-get install {package}"));
     }
     found
 }

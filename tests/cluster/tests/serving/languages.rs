@@ -19,7 +19,7 @@ async fn javascript_and_python_components_run_with_default_limits() {
     let is_built = |name: &str| samples.join(format!("target/languages/{name}.wasm")).is_file();
     let (built, missing): (Vec<_>, Vec<_>) = APPS.into_iter().partition(|(name, _)| is_built(name));
     for (name, _) in missing {
-        eprintln!("SKIPPED: {name} is not built; `cargo xtask guests --languages` does that");
+        test_support::skip(format!("{name} is not built; `cargo xtask guests --languages` does that"));
     }
     if built.is_empty() {
         return;

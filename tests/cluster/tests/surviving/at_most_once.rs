@@ -114,7 +114,7 @@ fn violations(sent: &[Sent], recorder: &CallRecorder) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn fails_no_get_and_repeats_no_post_during_operations_and_kills() {
     let recorder = CallRecorder::start().await;
-    let mut cluster = Cluster::start(3, 0).await;
+    let mut cluster = Cluster::with_fast_elections(3).await;
     cluster.nodes[0].apply_with_permissions(&keeper(&recorder, 1)).expect(0);
     for gateway in gateways(&cluster) {
         eventually("an answer of every gateway", || async {

@@ -106,7 +106,7 @@ async fn until_issued_by(node: &Node, authority: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn rotates_the_cluster_ca_under_traffic() {
     // Each new leader waits again for the server that is down.
-    let mut cluster = Cluster::with_stable_leader(3).await;
+    let mut cluster = Cluster::start(3, 0).await;
     cluster.join_worker("node-d").await;
     cluster.nodes[0].apply(&hello(&guest("hello"), "")).expect(0);
     let before = authority(&cluster.nodes[0]).expect("a cluster has an authority");

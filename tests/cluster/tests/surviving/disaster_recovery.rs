@@ -212,7 +212,7 @@ async fn rejects_lost_servers_that_join_the_recovered_cluster() {
 #[tokio::test(flavor = "multi_thread")]
 async fn rejects_a_server_without_its_log_until_it_is_replaced() {
     // A new leader does not know what the server had acknowledged.
-    let mut cluster = Cluster::with_stable_leader(3).await;
+    let mut cluster = Cluster::start(3, 0).await;
     cluster.nodes[0].apply(&hello(&guest("hello"), "")).expect(0);
     let leader = cluster.leader().await;
     let wiped = cluster.nodes.remove((leader + 1) % 3);

@@ -81,7 +81,7 @@ impl Drop for Stopped {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn does_not_forward_a_forwarded_call_again() {
-    let cluster = Cluster::with_stable_leader(3).await;
+    let cluster = Cluster::start(3, 0).await;
     let leader = cluster.leader().await;
     let (follower, by) = (&cluster.nodes[(leader + 1) % 3], &cluster.nodes[(leader + 2) % 3]);
     let (status, error) = forward_write(by, follower, "twice", 10_000).await;
@@ -94,7 +94,7 @@ async fn does_not_forward_a_forwarded_call_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_honors_the_remaining_deadline() {
-    let cluster = Cluster::with_stable_leader(3).await;
+    let cluster = Cluster::start(3, 0).await;
     let leader = cluster.leader().await;
     let others = || cluster.nodes.iter().enumerate().filter(|(number, _)| *number != leader).map(|(_, node)| node);
     assert_eq!(forward_write(&cluster.nodes[(leader + 1) % 3], &cluster.nodes[leader], "before", 10_000).await.0, 200);
@@ -109,7 +109,7 @@ async fn leader_honors_the_remaining_deadline() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn follower_honors_the_remaining_deadline() {
-    let cluster = Cluster::with_stable_leader(3).await;
+    let cluster = Cluster::start(3, 0).await;
     let leader = cluster.leader().await;
     let follower = &cluster.nodes[(leader + 1) % 3];
     // Forwarding to the leader works.

@@ -37,7 +37,7 @@ async fn publish(ledger: Arc<Ledger>, address: String, client: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_accepted_message_is_handled_while_leaders_and_a_machine_are_killed() {
-    let mut cluster = Cluster::start(3, 0).await;
+    let mut cluster = Cluster::with_fast_elections(3).await;
     cluster.nodes[0].apply(&orders("{replicas: 3}", "retries: 20")).expect(0);
     let ledger = Arc::new(Ledger::default());
     let mut clients = JoinSet::new();

@@ -62,7 +62,7 @@ fn offline(arguments: &[&str], data: &std::path::Path) -> CommandOutput {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_write_is_applied_once_while_leaders_are_killed() {
-    let cluster = Cluster::start(3, 0).await;
+    let cluster = Cluster::with_fast_elections(3).await;
     cluster.nodes[0].apply(&store::notes()).expect(0);
     let ledger = Arc::new(Ledger::default());
     let mut clients = JoinSet::new();
@@ -113,7 +113,7 @@ async fn data_follows_the_servers_as_they_come_and_go() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_survives_a_power_cut_of_all_servers_a_recovery_and_a_restore() {
-    let mut cluster = Cluster::start(3, 0).await;
+    let mut cluster = Cluster::with_fast_elections(3).await;
     cluster.nodes[0].apply(STORE).expect(0);
     cluster.nodes[1].shoal(&["store", "set", "data/notes", "a", "before the cut"]).expect(0);
     store::until_voters(&cluster, 3).await;
@@ -151,7 +151,7 @@ async fn data_survives_a_power_cut_of_all_servers_a_recovery_and_a_restore() {
 async fn a_disk_that_fills_stops_writes_of_data_before_the_control_plane() {
     let (disk, directory) = Disk::with_bytes(320 << 20);
     if !disk.is_mounted() {
-        return println!("SKIPPED: free space cannot be limited without the permission to mount");
+        return test_support::skip("free space cannot be limited without the permission to mount");
     }
     let node = Node::start_in(directory, &[]).await;
     node.apply(STORE).expect(0);

@@ -14,7 +14,7 @@ const WRITES: u64 = 60;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn watch_survives_server_failures_without_gaps_or_duplicates() {
-    let cluster = Cluster::start(3, 0).await;
+    let cluster = Cluster::with_fast_elections(3).await;
     let servers: Vec<_> = cluster.nodes.iter().map(|node| node.api.parse().expect("an address")).collect();
     let client = Client::with_servers(servers).with_patience(Duration::from_secs(60));
     let (namespace, name) = ("default".parse().expect("a name"), "counter".parse().expect("a name"));

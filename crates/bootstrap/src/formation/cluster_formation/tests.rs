@@ -109,7 +109,7 @@ async fn three_machines_form_one_cluster() {
         data: bound[1].data.path().to_owned(),
         clock: Arc::new(SystemClock),
     };
-    assert_eq!(FormingNode::new(config).expect_err("it is bound").code(), "E0619");
+    assert_eq!(FormingNode::new(config).expect_err("it is bound").code(), Some(model::Code::E0619));
 }
 
 #[tokio::test]
@@ -140,7 +140,7 @@ async fn fails_when_machine_is_not_in_peer_list() {
     let token = FormationToken::create();
     let _others = (bound[0].open("a", &token, &peers), bound[1].open("b", &token, &peers));
     let refused = next_action(&mut TestMachine::new().open("c", &token, &peers)).await.expect_err("it is none of them");
-    assert_eq!(refused.code(), "E0620");
+    assert_eq!(refused.code(), Some(model::Code::E0620));
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use api::v1::{WhyAnswer, WhyState, WhyStep};
 use model::{
+    Code,
     id::{ComponentId, Timestamp},
     queue::{MessageTrigger, TopicId},
 };
@@ -51,7 +52,7 @@ impl UsedData {
             Err(reason) => {
                 let found = step("storage", WhyState::Blocks, format!("its Stores and Queues do not answer: {reason}"));
                 let help = "they need a majority of the servers: `shoal get nodes` shows which are missing".to_owned();
-                vec![WhyStep { code: Some("E0422".to_owned()), help: Some(help), ..found }]
+                vec![WhyStep { code: Some(Code::E0422.into()), help: Some(help), ..found }]
             }
         };
         if let Some(problem) = steps.iter().find(|step| step.state != WhyState::Passes).filter(|_| answer.works) {

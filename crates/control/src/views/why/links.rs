@@ -47,7 +47,7 @@ fn links(state_view: &StateView, name: &Name, namespace: &Name) -> Vec<(Componen
     let records = state_view.state.apps().filter(|record| record.id.namespace == *namespace && !record.is_deleting);
     let revisions = records.filter_map(|record| state_view.state.revision(&record.id, record.wanted));
     // Most apps have no links. Skips parsing them.
-    let linking = revisions.filter(|revision| revision.frozen.canonical.contains("\"links\""));
+    let linking = revisions.filter(|revision| revision.frozen.has_links());
     let apps = linking.filter_map(|revision| state_view.apps.get(revision));
     let of_app = |app: &model::app::App| {
         let id = app.id();

@@ -6,7 +6,10 @@ use std::{
 };
 
 use api::v1::{AccessLine, LogEntry, WhyAnswer, WhyState, WhyStep};
-use model::id::{ComponentId, RevisionNumber};
+use model::{
+    Code,
+    id::{ComponentId, RevisionNumber},
+};
 
 use super::{WhySubject, codes, step};
 use crate::views::limits::REQUESTS_SAMPLED_MAX;
@@ -24,10 +27,10 @@ enum RequestFailure {
 
 impl RequestFailure {
     fn of(line: &AccessLine) -> Option<Self> {
-        match line.code.as_deref() {
+        match line.code.as_deref().and_then(Code::parse) {
             _ if line.status < 500 => None,
-            Some("E0504") => Some(Self::Refused),
-            Some("E0308" | "E0311" | "E0503" | "E0512" | "E0515") => Some(Self::NoInstance),
+            Some(Code::E0504) => Some(Self::Refused),
+            Some(Code::E0308 | Code::E0311 | Code::E0503 | Code::E0512 | Code::E0515) => Some(Self::NoInstance),
             _ => Some(Self::Failed),
         }
     }

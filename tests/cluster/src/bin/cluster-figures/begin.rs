@@ -36,7 +36,7 @@ pub async fn measure(rounds: u32) -> Table {
 }
 
 pub async fn idle(settle: Duration) -> Table {
-    let cluster = Cluster::start(3, 0).await;
+    let cluster = Cluster::with_fast_elections(3).await;
     tokio::time::sleep(settle).await;
     let leader = cluster.leader().await;
     let row = |(index, node): (usize, &Node)| {

@@ -39,7 +39,7 @@ pub enum Target {
 }
 
 pub async fn measure(killed: Target, kills: u32) -> Table {
-    let mut cluster = Cluster::start(3, 0).await;
+    let mut cluster = Cluster::with_fast_elections(3).await;
     cluster.nodes[0].apply(&hello(&guest("hello"), "")).expect(0);
     let mut spans = Vec::new();
     let mut requests = 0;

@@ -51,7 +51,7 @@ struct Client {
 
 /// Kills the leader `kills` times while clients write at least [`WRITES`] acknowledged versions.
 pub async fn measure(kills: u32) -> Table {
-    let cluster = Cluster::start(3, 0).await;
+    let cluster = Cluster::with_fast_elections(3).await;
     let counters = Arc::new(Counters::default());
     let mut clients = JoinSet::new();
     for number in 0..CLIENTS {

@@ -37,7 +37,7 @@ async fn publish(cluster: &Cluster, span: Duration) -> Vec<f64> {
 }
 
 pub async fn throughput(span: Duration) -> Table {
-    let cluster = Cluster::start(3, 0).await;
+    let cluster = Cluster::with_fast_elections(3).await;
     let node = &cluster.nodes[0];
     node.apply(&QUEUE.replace("orders: {}", "orders: {maxBytes: 512Mi}")).expect(0);
     queue::until_messages(node, "orders", 0).await;

@@ -63,7 +63,7 @@ fn etcd_client(address: &str) -> Client {
 }
 
 async fn cluster_with_store() -> Cluster {
-    let cluster = Cluster::start(3, 0).await;
+    let cluster = Cluster::with_fast_elections(3).await;
     cluster.nodes[0].apply(STORE).expect(0);
     store::until_voters(&cluster, 3).await;
     cluster

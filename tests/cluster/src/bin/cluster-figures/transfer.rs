@@ -20,7 +20,7 @@ const BEFORE: usize = 10;
 const TRANSFER_MAX: Duration = Duration::from_secs(10);
 
 pub async fn measure(count: u32) -> Table {
-    let cluster = Cluster::start(3, 0).await;
+    let cluster = Cluster::with_fast_elections(3).await;
     let mut pauses = Vec::new();
     let mut refused = 0;
     let mut value = 1;

@@ -41,7 +41,7 @@ const WARM_UP: Duration = Duration::from_secs(2);
 const FLUSHES: &str = "syscalls:sys_enter_fdatasync,syscalls:sys_enter_fsync";
 
 pub async fn measure(span: Duration) -> Table {
-    let cluster = Cluster::start(3, 0).await;
+    let cluster = Cluster::with_fast_elections(3).await;
     cluster.until_all_answer().await;
     let leader = cluster.leader().await;
     let flushes = flushes_per_second(&cluster.nodes[leader].data()).expect("the data directory takes a file");

@@ -1,0 +1,347 @@
+//! `shoal apply`: uploads the artifacts, writes the objects and waits for the rollouts.
+
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+
+use api::{
+    client::ClientError,
+    limits::JSON_BYTES_MAX,
+    v1::{ApplyAnswer, ApplyRequest, DocumentProblem, LogQuery, ObjectAnswer, Outcome as Written},
+};
+use clap::Args;
+use futures_util::{StreamExt, stream};
+use model::{
+    Code,
+    id::{AppId, Index, Name},
+};
+use tokio::time::Instant;
+
+use super::plan::PlanFile;
+use crate::{
+    failure::{Exit, Failure, Outcome},
+    input::{desired_objects::DesiredObjects, manifests::ManifestArgs, sources},
+    output::{age::parse_span, log_lines, plan_text, sanitize::sanitize_line, style::Style},
+    rollout_watch::{self, ExpectedRollout, RolloutEnd},
+    session::{self, Session},
+    terminal::Terminal,
+    verdict::Verdict,
+};
+
+/// Enough for a backtrace, few enough to keep the reason in sight.
+const LOG_LINES_ON_FAILURE: u32 = 20;
+
+/// The most documents that a server accepts in one request.
+const DOCUMENTS_PER_REQUEST_MAX: usize = 500;
+
+/// Rollouts watched at the same time.
+const CONCURRENT_WATCHES_MAX: usize = 16;
+
+#[derive(Debug, Args)]
+pub struct ApplyArgs {
+    #[command(flatten)]
+    manifests: ManifestArgs,
+    /// Write and return, without waiting for the rollout.
+    #[arg(long)]
+    detach: bool,
+    /// How long to wait until the rollout has succeeded or failed.
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_span)]
+    timeout: Duration,
+    /// Reject the apply unless the app still has this version (0: does not exist); `plan -o wide` prints it.
+    #[arg(long, value_name = "N")]
+    check_index: Option<u64>,
+    /// Accept permissions that the apps gain; `plan` lists them. On a terminal the command asks instead.
+    #[arg(long)]
+    accept_permissions: bool,
+    /// Apply exactly what `plan --out` wrote, and only if nothing changed since.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["files", "named", "check_index"])]
+    plan: Option<PathBuf>,
+}
+
+pub async fn run(args: ApplyArgs, session: &Session) -> Outcome {
+    let mut desired = match &args.plan {
+        Some(path) => PlanFile::read(path)?.desired_objects()?,
+        None => DesiredObjects {
+            expected_version: args.check_index.map(Index),
+            ..DesiredObjects::load(&args.manifests.files()?, session).await?
+        },
+    };
+    desired.accept_permissions = args.accept_permissions;
+    let answer = write(&desired, session).await?;
+    let terminal = &session.terminal;
+    for value in &answer.values {
+        let line = format!("{}/{} {}", value.kind.to_lowercase(), value.name, outcome_word(value.outcome));
+        if args.detach || answer.objects.is_empty() { terminal.print(line) } else { terminal.hint(line) }
+    }
+    for object in &answer.objects {
+        terminal.hint(format!("{} {} ({})", object.app, outcome_word(object.outcome), object.revision));
+    }
+    if args.detach {
+        for object in &answer.objects {
+            terminal.print(format!("app/{} {} ({})", object.app, outcome_word(object.outcome), object.revision));
+        }
+        if let Some(object) = answer.objects.first() {
+            terminal.hint(format!("next: shoal rollout status app/{}{}", object.app.name, session.namespace_flag(&object.app.namespace)));
+        }
+        return Ok(Exit::Done);
+    }
+    wait_and_hint_next(&answer, args.timeout, session).await
+}
+
+/// Uploads missing artifacts and writes all objects, in several requests when one would be too large.
+///
+/// # Errors
+/// The problems that the server reports, located in the user's files. Nothing of the rejected request was written.
+pub async fn write(desired: &DesiredObjects, session: &Session) -> Result<ApplyAnswer, Failure> {
+    sources::upload(&desired.artifacts, session).await?;
+    let mut answer = ApplyAnswer { index: Index(0), objects: Vec::new(), values: Vec::new(), permissions: BTreeMap::new() };
+    for (first, batch) in batches(&desired.canonical) {
+        let mut request = ApplyRequest {
+            documents: batch.to_vec(),
+            expect: desired.expected_version,
+            by: session.by(),
+            accept_permissions: desired.accept_permissions,
+        };
+        let client = session.client().await?;
+        let send = async |accepted: bool| {
+            request.accept_permissions = accepted;
+            client.apply(&request).await
+        };
+        let written =
+            send_with_permission_prompt(send, desired.accept_permissions, |gained| confirm_permissions(gained, &session.terminal))
+                .await
+                .map_err(|error| {
+                    if first > 0 {
+                        session.terminal.hint(format!("wrote the first {first} of {} documents", desired.canonical.len()));
+                    }
+                    desired.failure_from(error, first)
+                })?;
+        answer.index = written.index;
+        answer.objects.extend(written.objects);
+        answer.values.extend(written.values);
+        answer.permissions.extend(written.permissions);
+        if desired.canonical.len() > batch.len() {
+            session.terminal.live(&format!(
+                "wrote {} of {} documents",
+                answer.objects.len() + answer.values.len(),
+                desired.canonical.len()
+            ));
+        }
+    }
+    for (object, warning) in answer.objects.iter().flat_map(|object| object.warnings.iter().map(move |warning| (object, warning))) {
+        session.terminal.hint(plan_text::warning(&object.app, warning, session.terminal.err_color));
+    }
+    // The first apply of an app accepts its permissions without a question, so they are at least shown.
+    for (app, change) in answer.permissions.iter().flat_map(|(app, changes)| changes.iter().map(move |change| (app, change))) {
+        session.terminal.hint(format!("{app}: {}", sanitize_line(&plan_text::permission(change, false))));
+    }
+    Ok(answer)
+}
+
+/// Splits the documents into requests, each with the number of its first document.
+fn batches(documents: &[serde_json::Value]) -> Vec<(usize, &[serde_json::Value])> {
+    let mut batches = Vec::new();
+    let mut first = 0;
+    let mut bytes = 0;
+    for (number, document) in documents.iter().enumerate() {
+        let size = document.to_string().len();
+        if number - first >= DOCUMENTS_PER_REQUEST_MAX || (number > first && bytes + size > JSON_BYTES_MAX / 2) {
+            batches.push((first, &documents[first..number]));
+            (first, bytes) = (number, 0);
+        }
+        bytes += size;
+    }
+    batches.push((first, &documents[first..]));
+    batches
+}
+
+/// Calls `send` with whether permissions are accepted. When gained permissions are the only problem, asks `accept`
+/// about them. Another client may change the app in the meantime, so an answer is valid only for the permissions that
+/// were shown.
+async fn send_with_permission_prompt<A>(
+    mut send: impl AsyncFnMut(bool) -> Result<A, ClientError>,
+    accepted: bool,
+    accept: impl Fn(&[DocumentProblem]) -> bool,
+) -> Result<A, ClientError> {
+    let mut shown = Vec::new();
+    loop {
+        let error = match send(accepted).await {
+            Err(error) if !accepted => error,
+            ended => return ended,
+        };
+        let gained = gained_permissions(&error);
+        match gained {
+            [] => return Err(error),
+            gained if gained == shown => return send(true).await,
+            gained if accept(gained) => shown = gained.to_vec(),
+            _ => return Err(error),
+        }
+    }
+}
+
+/// The gained permissions in `error`, when it contains no other problem.
+fn gained_permissions(error: &ClientError) -> &[DocumentProblem] {
+    match error {
+        ClientError::Refused { error, .. } if error.details.problems.iter().all(|found| found.problem.code == Code::E0211) => {
+            &error.details.problems
+        }
+        _ => &[],
+    }
+}
+
+fn confirm_permissions(gained: &[DocumentProblem], terminal: &Terminal) -> bool {
+    if !terminal.interactive {
+        return false;
+    }
+    for found in gained {
+        terminal.eprint(format!("{} {}", terminal.err(Style::Warning, "+"), sanitize_line(&found.problem.message)));
+    }
+    terminal.confirm("Accept these permissions?")
+}
+
+/// Waits for the rollouts of `answer`, prints each result and a next command. Returns the worst exit code.
+pub async fn wait_and_hint_next(answer: &ApplyAnswer, timeout: Duration, session: &Session) -> Outcome {
+    let exit = wait_for_rollouts(answer, timeout, session).await?;
+    if let Some(object) = answer.objects.first() {
+        session.terminal.hint(format!("next: {}", next_command(exit, &object.app, &session.default_namespace())));
+    }
+    Ok(exit)
+}
+
+/// The command to run after a rollout that ended with `exit`. `usual` is the namespace that a command uses without
+/// `-n`.
+fn next_command(exit: Exit, app: &AppId, usual: &Name) -> String {
+    let command = if exit == Exit::Done { "logs -f" } else { "why" };
+    format!("shoal {command} {}{}", app.name, session::within(&app.namespace, usual))
+}
+
+/// Waits for the rollouts of `answer` and prints each result. Returns the worst exit code.
+pub async fn wait_for_rollouts(answer: &ApplyAnswer, timeout: Duration, session: &Session) -> Outcome {
+    let since = Instant::now();
+    let deadline = since + timeout;
+    let waiting = answer.objects.iter().map(|object| {
+        let expected = ExpectedRollout { app: object.app.clone(), revision: object.revision, min_index: answer.index, since };
+        async move { rollout_watch::until_verdict(session, &expected, deadline).await }
+    });
+    let mut exit = Exit::Done;
+    let mut done = 0;
+    // Each watch has its own connection, which limits how many run at once.
+    let mut ends = stream::iter(waiting).buffered(CONCURRENT_WATCHES_MAX);
+    for object in &answer.objects {
+        let Some(ended) = ends.next().await else { break };
+        let ended = ended?;
+        print_verdict(object, &ended, session).await;
+        done += u32::from(ended.verdict.exit() == Exit::Done);
+        exit = exit.worse(ended.verdict.exit());
+    }
+    if let [_, _, ..] = answer.objects.as_slice() {
+        session.terminal.print(format!("{done} of {} apps are done", answer.objects.len()));
+    }
+    Ok(exit)
+}
+
+async fn print_verdict(object: &ObjectAnswer, ended: &RolloutEnd, session: &Session) {
+    let terminal = &session.terminal;
+    if matches!(ended.verdict, Verdict::Failed { .. }) {
+        print_last_log_lines(&object.app, session).await;
+    }
+    if let (Verdict::Done { .. }, Some(app)) = (&ended.verdict, &ended.app) {
+        app.status.urls.iter().for_each(|url| terminal.print(url));
+    }
+    let sentence = match (&ended.verdict, object.outcome) {
+        (Verdict::Done { ready, .. }, Written::Unchanged) => format!("{} {} is unchanged: {ready} ready", object.app, object.revision),
+        (verdict, _) => verdict.sentence(&object.app, object.revision, ended.took),
+    };
+    let style = if ended.verdict.exit() == Exit::Done { Style::Success } else { Style::Error };
+    terminal.print(terminal.out(style, &sentence));
+}
+
+/// Prints the last log lines of an app that failed. A log that cannot be read is no second failure.
+async fn print_last_log_lines(app: &AppId, session: &Session) {
+    let query = LogQuery { app: Some(app.clone()), tail: Some(LOG_LINES_ON_FAILURE), ..LogQuery::default() };
+    let Ok(client) = session.client().await else { return };
+    let Ok(mut lines) = client.logs(&query).await else { return };
+    let shape = log_lines::LogLineFormat { color: session.terminal.err_color, ..log_lines::LogLineFormat::default() };
+    while let Ok(Some(entry)) = lines.next().await {
+        session.terminal.eprint(log_lines::text(&entry, shape));
+    }
+}
+
+pub fn outcome_word(outcome: Written) -> &'static str {
+    match outcome {
+        Written::Created => "created",
+        Written::Changed => "changed",
+        Written::Scaled => "scaled",
+        Written::Unchanged => "unchanged",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use api::v1::ErrorDetail;
+    use model::problem::Problem;
+
+    use super::*;
+
+    #[test]
+    fn next_command_names_a_namespace_other_than_the_default() {
+        let check = |exit, app: &str, usual: &str, expected: &str| {
+            let app = app.parse().expect("an app");
+            let usual = usual.parse().expect("a namespace");
+            assert_eq!(next_command(exit, &app, &usual), expected);
+        };
+        check(Exit::Done, "hello", "default", "shoal logs -f hello");
+        check(Exit::Done, "team/hello", "default", "shoal logs -f hello -n team");
+        check(Exit::Failed, "team/hello", "team", "shoal why hello");
+        check(Exit::Failed, "hello", "team", "shoal why hello -n default");
+    }
+
+    #[tokio::test]
+    async fn asks_again_when_the_gained_permissions_changed() {
+        // The permissions with which the server rejects each attempt.
+        let check = async |accepted: bool, rejections: &[&[&str]], asked: &[&str], tries: &[bool], done: bool| {
+            let mut answers = rejections.iter();
+            let mut sent = Vec::new();
+            let shown = RefCell::new(Vec::new());
+            let send = async |accepted: bool| {
+                sent.push(accepted);
+                match answers.next().filter(|_| !accepted) {
+                    Some(gained) => Err(refused(gained)),
+                    None => Ok(()),
+                }
+            };
+            let accept = |gained: &[DocumentProblem]| {
+                let words: Vec<_> = gained.iter().map(|found| found.problem.message.as_str()).collect();
+                shown.borrow_mut().push(words.join("+"));
+                !words.contains(&"no")
+            };
+            assert_eq!(send_with_permission_prompt(send, accepted, accept).await.is_ok(), done, "{rejections:?}");
+            assert_eq!(
+                (shown.into_inner(), sent.as_slice()),
+                (asked.iter().map(ToString::to_string).collect::<Vec<_>>(), tries),
+                "{rejections:?}"
+            );
+        };
+        check(false, &[], &[], &[false], true).await;
+        check(true, &[&["a"]], &[], &[true], true).await;
+        check(false, &[&["a"], &["a"]], &["a"], &[false, false, true], true).await;
+        check(false, &[&["a"], &["a", "b"], &["a", "b"]], &["a", "a+b"], &[false, false, false, true], true).await;
+        check(false, &[&["a"], &["a", "no"]], &["a", "a+no"], &[false, false], false).await;
+        check(false, &[&["a"]], &["a"], &[false, false], true).await;
+    }
+
+    fn refused(gained: &[&str]) -> ClientError {
+        let problems = gained.iter().map(|gained| (0, Problem::new(Code::E0211, *gained))).collect();
+        ClientError::Refused { status: http::StatusCode::CONFLICT, error: Box::new(ErrorDetail::problems(problems)) }
+    }
+
+    #[test]
+    fn splits_documents_into_batches_by_count_and_size() {
+        let sizes =
+            |documents: &[serde_json::Value]| batches(documents).iter().map(|(first, batch)| (*first, batch.len())).collect::<Vec<_>>();
+        assert_eq!(sizes(&vec![serde_json::json!({}); 3]), [(0, 3)]);
+        assert_eq!(sizes(&vec![serde_json::json!({}); 1_001]), [(0, 500), (500, 500), (1_000, 1)]);
+        let large = serde_json::json!({ "a": "x".repeat(JSON_BYTES_MAX / 3) });
+        assert_eq!(sizes(&vec![large; 3]), [(0, 1), (1, 1), (2, 1)]);
+    }
+}

@@ -1,0 +1,249 @@
+//! `shoal secret`: sets, lists and deletes secrets. Values come from a file, standard input or a prompt without echo,
+//! and are never printed.
+
+use std::path::PathBuf;
+
+use api::v1::{SecretRequest, SecretView};
+use clap::{Args, Subcommand, ValueEnum};
+use model::id::{Index, ObjectId};
+
+use super::{
+    resources,
+    secret_values::{SecretData, SecretSources, parse_key_and_file},
+};
+use crate::{
+    commands::output_args::ListOutputArgs,
+    failure::{Exit, Failure, Outcome},
+    input::{confirm::require_confirmation, target::Kind},
+    output::{
+        cluster as views,
+        format::{Listing, values},
+    },
+    session::Session,
+};
+
+/// The keys of a `tls` secret, named as in Kubernetes.
+const TLS_KEYS: [&str; 2] = ["tls.crt", "tls.key"];
+
+#[derive(Debug, Args)]
+pub struct SecretArgs {
+    #[command(subcommand)]
+    what: SecretCommand,
+}
+
+impl SecretArgs {
+    pub fn is_read_only(&self) -> bool {
+        matches!(self.what, SecretCommand::List { .. })
+    }
+}
+
+#[derive(Debug, Subcommand)]
+enum SecretCommand {
+    /// Set all values of a secret, which makes a new version.
+    #[command(after_help = SET_EXAMPLES)]
+    Set(SetArgs),
+    /// List secrets with version and age, without their values.
+    #[command(visible_alias = "ls")]
+    List {
+        /// All namespaces.
+        #[arg(short = 'A', long)]
+        all_namespaces: bool,
+        #[command(flatten)]
+        output: ListOutputArgs,
+    },
+    /// Delete a secret with all its versions.
+    #[command(visible_alias = "remove")]
+    Rm {
+        /// The secret.
+        name: String,
+        /// Do not ask for confirmation; required without a terminal.
+        #[arg(short, long)]
+        yes: bool,
+    },
+}
+
+const SET_EXAMPLES: &str = "Examples:
+  shoal secret set db password                         prompts for the value of this key, without echo
+  pass show db | shoal secret set db password          one value from standard input
+  printf 'ana\\nhunter2' | shoal secret set db user password   one line per key
+  shoal secret set db --from-file ca=./ca.pem
+  shoal secret set shop --type tls --cert shop.crt --key shop.key";
+
+#[derive(Debug, Args)]
+struct SetArgs {
+    /// The secret.
+    name: String,
+    /// Keys of the values that are read from standard input.
+    #[arg(value_name = "KEY")]
+    keys: Vec<String>,
+    /// A value from a file, byte for byte with the final line feed; `-` is standard input. `NAME KEY < FILE` strips
+    /// that line feed.
+    #[arg(long, value_name = "KEY=FILE", value_parser = parse_key_and_file)]
+    from_file: Vec<(String, PathBuf)>,
+    /// The type [default: opaque, or the current type].
+    #[arg(long = "type", value_name = "TYPE", value_enum)]
+    kind: Option<SecretKind>,
+    /// The certificate chain in PEM, for --type tls.
+    #[arg(long, value_name = "FILE", requires = "key")]
+    cert: Option<PathBuf>,
+    /// The private key in PEM, for --type tls.
+    #[arg(long, value_name = "FILE", requires = "cert")]
+    key: Option<PathBuf>,
+    /// Do not ask before existing values that are not named are removed.
+    #[arg(short, long)]
+    yes: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum SecretKind {
+    /// Any values.
+    Opaque,
+    /// A certificate and its key, for routes.
+    Tls,
+    /// Credentials for a registry.
+    Registry,
+    /// API keys of callers.
+    #[value(name = "apiKeys")]
+    ApiKeys,
+}
+
+impl SecretKind {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Opaque => "opaque",
+            Self::Tls => "tls",
+            Self::Registry => "registry",
+            Self::ApiKeys => "apiKeys",
+        }
+    }
+}
+
+pub async fn run(args: SecretArgs, session: &Session) -> Outcome {
+    match args.what {
+        SecretCommand::Set(args) => set(args, session).await,
+        SecretCommand::List { all_namespaces, output } => {
+            let namespace = (!all_namespaces).then(|| session.namespace());
+            let secrets = session.client().await?.secrets(namespace.as_ref()).await?.items;
+            let names = secrets.iter().map(|secret| format!("secret/{}", secret.name)).collect();
+            let shape = crate::output::views::TableShape { namespaces: all_namespaces, ..output.shape() };
+            let listing = Listing { table: views::secrets(&secrets, shape), objects: values(&secrets), names, single: false };
+            let there = namespace.map(|namespace| format!(" in namespace {namespace}")).unwrap_or_default();
+            let within = session.namespace_flag(&session.namespace());
+            output.print(&listing, &format!("no secrets{there}; next: shoal secret set NAME KEY{within}"), session)
+        }
+        SecretCommand::Rm { name, yes } => {
+            let name = name.strip_prefix("secret/").unwrap_or(&name);
+            // Without a secret there is nothing to confirm. The deletion reports other errors.
+            if !yes && let Some(missing) = resources::secret(name, session).await.err().filter(|failure| failure.exit == Exit::NotFound) {
+                return Err(missing);
+            }
+            require_confirmation(
+                &session.terminal,
+                yes,
+                &format!("secret {name} is not deleted"),
+                &format!("Delete secret {name} with all its versions?"),
+            )?;
+            let id = ObjectId { namespace: session.namespace(), name: resources::parse_name(Kind::Secret, name)? };
+            resources::delete(Kind::Secret, &id, session).await?;
+            session.terminal.print(format!("secret/{name} deleted"));
+            Ok(Exit::Done)
+        }
+    }
+}
+
+async fn set(args: SetArgs, session: &Session) -> Outcome {
+    let name = resources::parse_name(Kind::Secret, args.name.strip_prefix("secret/").unwrap_or(&args.name))?;
+    let (kind, sources) = value_sources(&args)?;
+    sources.check()?;
+    // Checks that the server answers before a secret value is typed.
+    let before = resources::find_secret(&name, session).await?;
+    if session.terminal.interactive && sources.keys.len() > 1 {
+        session.terminal.hint(format!("the arguments after `{name}` are names of keys; type the value of each here"));
+    }
+    let values = sources.read(session.terminal.interactive)?;
+    let lost = removed_keys(before.as_ref(), &values);
+    if !lost.is_empty() {
+        let lost = lost.join(", ");
+        let question = format!("A new version has only the values named here: {lost} of secret {name} would be removed. Continue?");
+        require_confirmation(&session.terminal, args.yes, &format!("secret {name} is not changed: {lost} would be removed"), &question)?;
+    }
+    let request = secret_request(kind, before.as_ref(), values);
+    session.client().await?.put_secret(&session.namespace(), &name, &request).await?;
+    session.terminal.print(format!("secret/{name} {}", if before.is_none() { "created" } else { "changed" }));
+    let typed = format!("{name}{}", session.namespace_flag(&session.namespace()));
+    session.terminal.hint(next_hint(&typed, before.is_none()));
+    Ok(Exit::Done)
+}
+
+/// The requested type and the source of each value.
+fn value_sources(args: &SetArgs) -> Result<(Option<SecretKind>, SecretSources), Failure> {
+    let mut sources = SecretSources { keys: args.keys.clone(), files: args.from_file.clone() };
+    let mut kind = args.kind;
+    if let (Some(cert), Some(key)) = (&args.cert, &args.key) {
+        if kind.is_some_and(|kind| kind != SecretKind::Tls) {
+            return Err(Failure::usage("--cert and --key are for --type tls", "use --from-file KEY=FILE for other values"));
+        }
+        kind = Some(SecretKind::Tls);
+        sources.files.extend(TLS_KEYS.map(str::to_owned).into_iter().zip([cert.clone(), key.clone()]));
+    }
+    Ok((kind, sources))
+}
+
+/// Existing keys that the new version would remove.
+fn removed_keys<'a>(before: Option<&'a SecretView>, values: &SecretData) -> Vec<&'a str> {
+    let keys = before.map(|before| before.keys.as_slice()).unwrap_or_default();
+    keys.iter().filter(|key| !values.contains_key(*key)).map(String::as_str).collect()
+}
+
+/// The request succeeds only if the secret did not change since it was read.
+fn secret_request(kind: Option<SecretKind>, before: Option<&SecretView>, data: SecretData) -> SecretRequest {
+    let kind = kind.map(|kind| kind.name().to_owned()).or_else(|| before.map(|before| before.kind.clone()));
+    SecretRequest { kind, data, expect: Some(before.map_or(Index(0), |before| before.version)) }
+}
+
+/// The next command; `typed` is the secret as a command takes it.
+fn next_hint(typed: &str, created: bool) -> String {
+    if created { format!("next: shoal describe secret {typed}") } else { "components that use it get the new values".to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use serde_json::json;
+
+    use super::*;
+
+    #[derive(Debug, Parser)]
+    struct TestCli {
+        #[command(flatten)]
+        args: SetArgs,
+    }
+
+    fn set_args(words: &[&str]) -> SetArgs {
+        TestCli::try_parse_from([&["set"], words].concat()).expect("a command line").args
+    }
+
+    #[test]
+    fn cert_and_key_make_a_tls_secret() {
+        let (kind, sources) = value_sources(&set_args(&["shop", "--cert", "a.crt", "--key", "a.key"])).expect("valid arguments");
+        assert_eq!(kind, Some(SecretKind::Tls));
+        assert_eq!(sources.files, [("tls.crt".to_owned(), "a.crt".into()), ("tls.key".to_owned(), "a.key".into())]);
+        assert!(super::value_sources(&set_args(&["shop", "--type", "opaque", "--cert", "a", "--key", "b"])).is_err());
+        assert!(TestCli::try_parse_from(["set", "shop", "--cert", "a.crt"]).is_err(), "--cert requires --key");
+    }
+
+    #[test]
+    fn request_expects_the_version_that_was_read() {
+        let before: SecretView = serde_json::from_value(json!({"namespace": "default", "name": "db", "type": "registry",
+            "keys": ["password", "user"], "version": 71, "versions": []}))
+        .expect("valid API JSON");
+        let data = SecretData::from([("password".to_owned(), "eA==".to_owned())]);
+        assert_eq!(removed_keys(Some(&before), &data), ["user"]);
+        assert!(removed_keys(None, &data).is_empty());
+        let changed = secret_request(None, Some(&before), data.clone());
+        assert_eq!((changed.kind.as_deref(), changed.expect), (Some("registry"), Some(Index(71))));
+        let created = secret_request(Some(SecretKind::ApiKeys), None, data);
+        assert_eq!((created.kind.as_deref(), created.expect), (Some("apiKeys"), Some(Index(0))));
+        assert!(!format!("{created:?}").contains("eA=="), "no value is shown");
+    }
+}

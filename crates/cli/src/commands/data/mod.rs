@@ -1,0 +1,6 @@
+//! Commands about the data of Stores and Queues.
+
+pub mod queue;
+pub mod queue_objects;
+pub mod store;
+pub mod store_objects;

@@ -1,0 +1,213 @@
+//! `shoal queue`: lists topics with their lag, and shows, publishes, retries and deletes messages.
+
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+
+use api::v1::{MessageQuery, PublishRequest, RetryRequest};
+use clap::{Args, Subcommand};
+use data_encoding::BASE64;
+use model::queue::TopicId;
+use storage::limits::{BODY_BYTES_MAX, WRITES_MAX};
+
+use super::{queue_objects, store::read_input};
+use crate::{
+    commands::output_args::ListOutputArgs,
+    failure::{Exit, Failure, Outcome},
+    input::confirm::require_confirmation,
+    output::{
+        age::{self, parse_span},
+        format::{Listing, values},
+        queues as views,
+        views::TableShape,
+    },
+    session::Session,
+};
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct QueueArgs {
+    #[command(subcommand)]
+    what: QueueCommand,
+}
+
+const EXAMPLES: &str = "A Queue is created by `shoal apply`; `shoal explain queue` shows its fields.
+
+Examples:
+  shoal queue ls                                   all topics, their consumers and the lag
+  shoal queue publish shop/orders '{\"order\": 7}' --delay 30s
+  shoal queue peek shop/dead                       what failed, and why
+  shoal queue retry shop/dead                      try all of it again
+  shoal queue purge shop/dead";
+
+#[derive(Debug, Subcommand)]
+enum QueueCommand {
+    /// List topics with their consumers.
+    #[command(visible_alias = "list")]
+    Ls {
+        /// Only the topics of this queue.
+        queue: Option<String>,
+        /// All namespaces.
+        #[arg(short = 'A', long, conflicts_with = "queue")]
+        all_namespaces: bool,
+        #[command(flatten)]
+        output: ListOutputArgs,
+    },
+    /// Show the oldest messages of a topic, which stay in it; `-o json` has their whole bodies.
+    Peek {
+        #[arg(value_name = "QUEUE/TOPIC")]
+        topic: String,
+        /// How many.
+        #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
+        limit: u32,
+        /// Only those after this id.
+        #[arg(long, value_name = "ID")]
+        after: Option<u64>,
+        #[command(flatten)]
+        output: ListOutputArgs,
+    },
+    /// Publish a message.
+    #[command(visible_alias = "send")]
+    Publish(PublishArgs),
+    /// Give dead letters back to the components that failed on them.
+    Retry {
+        /// The dead-letter topic.
+        #[arg(value_name = "QUEUE/TOPIC")]
+        topic: String,
+        /// The messages [default: all].
+        #[arg(value_name = "ID")]
+        ids: Vec<u64>,
+    },
+    /// Delete all messages of a topic.
+    Purge {
+        #[arg(value_name = "QUEUE/TOPIC")]
+        topic: String,
+        /// Do not ask for confirmation; required without a terminal.
+        #[arg(short, long)]
+        yes: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+struct PublishArgs {
+    #[arg(value_name = "QUEUE/TOPIC")]
+    topic: String,
+    /// The body [default: standard input, byte for byte].
+    #[arg(allow_negative_numbers = true)]
+    body: Option<String>,
+    /// Read the body from a file.
+    #[arg(long, value_name = "FILE", conflicts_with = "body")]
+    from_file: Option<PathBuf>,
+    /// [default: application/json for JSON, else text/plain or application/octet-stream]
+    #[arg(long, value_name = "TYPE")]
+    content_type: Option<String>,
+    /// Deliver it after this time.
+    #[arg(long, value_name = "TIME", value_parser = parse_span)]
+    delay: Option<Duration>,
+    /// An idempotency key: a message with the same one is dropped for two minutes.
+    #[arg(long)]
+    key: Option<String>,
+}
+
+pub async fn run(args: QueueArgs, session: &Session) -> Outcome {
+    match args.what {
+        QueueCommand::Ls { queue, all_namespaces, output } => list(queue.as_deref(), all_namespaces, &output, session).await,
+        QueueCommand::Peek { topic, limit, after, output } => peek(&parse_topic(&topic, session)?, (limit, after), &output, session).await,
+        QueueCommand::Publish(args) => publish(args, session).await,
+        QueueCommand::Retry { topic, ids } => retry(&parse_topic(&topic, session)?, ids, session).await,
+        QueueCommand::Purge { topic, yes } => {
+            let topic = parse_topic(&topic, session)?;
+            let question = format!("Delete all messages of {topic}?");
+            require_confirmation(&session.terminal, yes, &format!("the messages of {topic} are not deleted"), &question)?;
+            let deleted = session.client().await?.purge_topic(&topic).await?.messages;
+            session.terminal.print(format!("{topic}: {} deleted", messages(deleted)));
+            Ok(Exit::Done)
+        }
+    }
+}
+
+async fn list(queue: Option<&str>, all_namespaces: bool, output: &ListOutputArgs, session: &Session) -> Outcome {
+    let queues = match queue {
+        Some(name) => vec![queue_objects::find(name, session).await?],
+        None => session.client().await?.queues((!all_namespaces).then(|| session.namespace()).as_ref()).await?.items,
+    };
+    let topics = queues.iter().flat_map(|queue| queue.topics.iter().map(move |topic| (queue, topic)));
+    let (names, objects) = topics
+        .map(|(queue, topic)| {
+            let mut object = serde_json::json!(topic);
+            object["queue"] = queue.name.as_str().into();
+            object["namespace"] = queue.namespace.as_str().into();
+            (format!("{}/{}", queue.name, topic.name), object)
+        })
+        .unzip();
+    let table = views::topics(&queues, TableShape { namespaces: all_namespaces, ..output.shape() });
+    output.print(&Listing { table, objects, names, single: false }, "no queues; `shoal explain queue` shows how to declare one", session)
+}
+
+async fn peek(topic: &TopicId, (limit, mut after): (u32, Option<u64>), output: &ListOutputArgs, session: &Session) -> Outcome {
+    let mut items = Vec::new();
+    let mut more = true;
+    while more && items.len() < limit as usize {
+        let page = session.client().await?.topic_messages(topic, &MessageQuery { after, limit: Some(limit - items.len() as u32) }).await?;
+        after = page.items.last().map(|message| message.id);
+        more = page.more;
+        items.extend(page.items);
+    }
+    let names = items.iter().map(|message| message.id.to_string()).collect();
+    let listing = Listing { table: views::messages(&items, age::now()), objects: values(&items), names, single: false };
+    let exit = output.print(&listing, &format!("no messages in {topic}"), session)?;
+    if let Some(after) = after.filter(|_| more) {
+        session.terminal.hint(format!("there are more:   shoal queue peek {topic} --after {after}{}", topic.queue.namespace.within()));
+    }
+    Ok(exit)
+}
+
+async fn publish(args: PublishArgs, session: &Session) -> Outcome {
+    let topic = parse_topic(&args.topic, session)?;
+    let body = read_input(("body", BODY_BYTES_MAX), args.body.as_deref(), args.from_file.as_deref())?;
+    let guessed = match str::from_utf8(&body) {
+        Ok(text) if serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok() => "application/json",
+        Ok(_) => "text/plain; charset=utf-8",
+        Err(_) => "application/octet-stream",
+    };
+    let request = PublishRequest {
+        body: None,
+        body_base64: Some(BASE64.encode(&body)),
+        headers: BTreeMap::from([("content-type".to_owned(), args.content_type.unwrap_or_else(|| guessed.to_owned()))]),
+        delay_ms: args.delay.map_or(0, |delay| age::millis(delay).0),
+        key: args.key.clone(),
+    };
+    let answer = session.client().await?.publish(&topic, &request).await?;
+    let what = if answer.duplicate && args.key.is_some() { "has this key already; nothing was published" } else { "published" };
+    session.terminal.print(format!("{topic}: message {} {what}", answer.id));
+    Ok(Exit::Done)
+}
+
+async fn retry(topic: &TopicId, mut ids: Vec<u64>, session: &Session) -> Outcome {
+    let client = session.client().await?;
+    // Listed first: a message that fails again at once must not be retried for ever.
+    let mut more = ids.is_empty();
+    while more {
+        let page = client.topic_messages(topic, &MessageQuery { after: ids.last().copied(), limit: None }).await?;
+        ids.extend(page.items.iter().map(|message| message.id));
+        more = page.more;
+    }
+    let mut moved = 0;
+    for ids in ids.chunks(WRITES_MAX) {
+        moved += client.retry_messages(topic, &RetryRequest { ids: ids.to_vec() }).await?.messages;
+    }
+    session.terminal.print(format!("{topic}: {} given back", messages(moved)));
+    match (ids.len() as u64).saturating_sub(moved) {
+        0 => Ok(Exit::Done),
+        left => {
+            let help = "only a dead letter can be, while its topic has room and still has its consumer; `shoal queue peek` shows them";
+            Err(Failure::new(Exit::Error, format!("{} of {topic} could not be given back", messages(left)), help))
+        }
+    }
+}
+
+fn messages(count: u64) -> String {
+    format!("{count} {}", if count == 1 { "message" } else { "messages" })
+}
+
+fn parse_topic(text: &str, session: &Session) -> Result<TopicId, Failure> {
+    TopicId::parse(text, &session.namespace()).map_err(|error| Failure::usage(error.to_string(), "`shoal queue ls` lists the topics"))
+}

@@ -1,0 +1,329 @@
+//! `shoal delete`: deletes apps, configs, secrets, stores, queues and namespaces, and waits until the apps are gone, so that their
+//! names can be used again.
+
+use std::{collections::BTreeMap, path::Path, time::Duration};
+
+use api::v1::{DeleteAnswer, DeleteStoreQuery};
+use clap::Args;
+use model::{
+    app::{App, Metadata},
+    id::{AppId, ComponentId, ObjectId},
+    manifest::Document,
+};
+use tokio::time::Instant;
+
+use super::{cluster::resources, list_query::ListQuery, listing};
+use crate::{
+    failure::{Exit, Failure, Outcome},
+    input::{
+        confirm::require_confirmation,
+        documents::{Documents, FileArgs},
+        manifests::shell_quoted,
+        target::{self, Kind, Target},
+    },
+    output::{
+        age::{self, parse_span},
+        views::TableShape,
+    },
+    rollout_watch,
+    session::Session,
+    terminal::Terminal,
+};
+
+#[derive(Debug, Args)]
+pub struct DeleteArgs {
+    /// app, config, secret, store, queue or namespace; KIND/NAME works too.
+    #[arg(value_name = "KIND")]
+    kind: Option<String>,
+    /// The names.
+    #[arg(value_name = "NAME")]
+    names: Vec<String>,
+    #[command(flatten)]
+    files: FileArgs,
+    /// Do not ask for confirmation; required without a terminal.
+    #[arg(short, long)]
+    yes: bool,
+    /// Return without waiting until the apps are gone. Objects that the apps use are not deleted then.
+    #[arg(long)]
+    detach: bool,
+    /// Delete stores and queues although they hold keys or messages. The data cannot be brought back, except from a snapshot.
+    #[arg(long)]
+    with_data: bool,
+    /// How long to wait until the apps are gone: their requests may take five minutes.
+    #[arg(long, value_name = "TIME", default_value = "6m", value_parser = parse_span)]
+    timeout: Duration,
+}
+
+/// Deletes apps first, because the other objects may be in use by them. A missing object does not keep the others from
+/// being deleted.
+pub async fn run(args: DeleteArgs, session: &Session) -> Outcome {
+    let targets = delete_targets(&args, session)?;
+    let terminal = &session.terminal;
+    let list = targets.iter().map(DeleteTarget::display_name).collect::<Vec<_>>().join(", ");
+    let everything = if targets.iter().all(|one| matches!(one, DeleteTarget::App(_))) {
+        "revisions"
+    } else if args.with_data {
+        "stored data"
+    } else {
+        "versions"
+    };
+    let are = if targets.len() == 1 { "is" } else { "are" };
+    if !args.yes && args.kind.is_some() {
+        check_any_exists(&targets, session).await?;
+    }
+    require_confirmation(terminal, args.yes, &format!("{list} {are} not deleted"), &format!("Delete {list} with all {everything}?"))?;
+    let (apps, objects): (Vec<_>, Vec<_>) = targets.iter().partition(|one| matches!(one, DeleteTarget::App(_)));
+    let mut results = DeleteResults { total: targets.len(), by_manifest: args.kind.is_none(), not_found: Vec::new(), exit: Exit::Done };
+    let mut leaving = Vec::new();
+    let mut linked_from = BTreeMap::new();
+    for one in &apps {
+        if let (DeleteTarget::App(app), Some((instances, linking))) =
+            (one, results.record(one, one.delete(args.with_data, session).await, terminal)?)
+        {
+            leaving.push((app, instances));
+            linked_from.insert(app, linking);
+        }
+    }
+    broken_link_warnings(&linked_from).iter().for_each(|warning| terminal.hint(warning));
+    if !objects.is_empty() && results.exit != Exit::Done {
+        terminal.hint(format!("{} not deleted: the apps have to be deleted first", names_with_verb(&objects)));
+        return Ok(results.exit);
+    }
+    if args.detach {
+        leaving.iter().for_each(|(app, instances)| terminal.print(format!("app/{app} deleted{}", stopping_suffix(*instances))));
+    } else {
+        let gone = wait_until_deleted(&leaving, Instant::now() + args.timeout, session).await?;
+        results.exit = results.exit.worse(gone);
+    }
+    if !objects.is_empty() && (results.exit != Exit::Done || args.detach && !leaving.is_empty()) {
+        let message = format!("{} not deleted yet: apps that still exist may use them", names_with_verb(&objects));
+        return Err(Failure::new(Exit::TimedOut, message, "run the same command again to continue"));
+    }
+    for object in objects {
+        if results.record(object, object.delete(args.with_data, session).await, terminal)?.is_some() {
+            terminal.print(format!("{} deleted", object.display_name()));
+        }
+    }
+    let exit = results.finish(terminal)?;
+    if let (true, Exit::Done, [(app, _), ..]) = (args.detach, exit, leaving.as_slice()) {
+        terminal.hint(format!("next: {}", wait_command(app, session)));
+    }
+    Ok(exit)
+}
+
+/// Without an existing object there is nothing to confirm. The deletion reports other errors.
+///
+/// # Errors
+/// E0402 when none of the named objects exists.
+async fn check_any_exists(targets: &[DeleteTarget], session: &Session) -> Result<(), Failure> {
+    let mut missing = Ok(());
+    for one in targets {
+        let (kind, name) = match one {
+            DeleteTarget::App(app) => (Kind::App, &app.name),
+            DeleteTarget::Object(kind, id) => (*kind, &id.name),
+        };
+        let shape = TableShape::plain(age::now());
+        let query = ListQuery { kind, name: Some(name.to_string()), all_namespaces: false, selector: None, shape };
+        match listing::list(&query, session).await {
+            Err(failure) if failure.exit == Exit::NotFound => missing = missing.and(Err(failure)),
+            _ => return Ok(()),
+        }
+    }
+    missing
+}
+
+/// A warning for each deleted app that remaining components still link to.
+fn broken_link_warnings(linked_from: &BTreeMap<&AppId, Vec<ComponentId>>) -> Vec<String> {
+    let warnings = linked_from.iter().filter_map(|(app, linking)| {
+        let stay = linking.iter().filter(|component| !linked_from.contains_key(&component.app));
+        let stay: Vec<String> = stay.map(|component| format!("`{component}`")).collect();
+        (!stay.is_empty()).then(|| {
+            let help = format!("apply `{}` again, or remove the links from these components", app.name);
+            format!("warning: calls over links to the deleted app `{app}` fail: those of {}\n  = help: {help}", stay.join(", "))
+        })
+    });
+    warnings.collect()
+}
+
+/// `, 2 still stopping`, or an empty text.
+fn stopping_suffix(instances: usize) -> String {
+    if instances == 0 { String::new() } else { format!(", {instances} still stopping") }
+}
+
+fn wait_command(app: &AppId, session: &Session) -> String {
+    format!("shoal wait app/{}{} --for deleted", app.name, session.namespace_flag(&app.namespace))
+}
+
+/// The results of one `shoal delete`.
+struct DeleteResults {
+    /// How many objects to delete.
+    total: usize,
+    /// Objects from a manifest may be gone already, so that a second run completes the first.
+    by_manifest: bool,
+    not_found: Vec<(String, Failure)>,
+    exit: Exit,
+}
+
+impl DeleteResults {
+    /// Records the result of one deletion; returns it if it succeeded.
+    fn record<T>(&mut self, one: &DeleteTarget, ended: Result<T, Failure>, terminal: &Terminal) -> Result<Option<T>, Failure> {
+        match ended {
+            Ok(done) => return Ok(Some(done)),
+            Err(failure) if self.by_manifest && failure.exit == Exit::NotFound => self.not_found.push((one.display_name(), failure)),
+            Err(failure) if self.total > 1 && failure.exit != Exit::Unreachable => {
+                terminal.eprint(failure.render(terminal.err_color));
+                self.exit = self.exit.worse(failure.exit);
+            }
+            Err(failure) => return Err(failure),
+        }
+        Ok(None)
+    }
+
+    /// When no object of a manifest exists, it is probably the wrong manifest or the wrong cluster.
+    fn finish(mut self, terminal: &Terminal) -> Outcome {
+        if self.not_found.len() == self.total && !self.not_found.is_empty() {
+            return Err(self.not_found.swap_remove(0).1);
+        }
+        self.not_found.iter().for_each(|(name, _)| terminal.hint(format!("{name} did not exist")));
+        Ok(self.exit)
+    }
+}
+
+/// Waits until the last instance of each app has stopped. Only then is the name free and nothing uses the app's configs
+/// and secrets.
+async fn wait_until_deleted(apps: &[(&AppId, usize)], deadline: Instant, session: &Session) -> Outcome {
+    let terminal = &session.terminal;
+    let mut exit = Exit::Done;
+    for (app, instances) in apps {
+        if *instances > 0 {
+            terminal.hint(format!("app/{app} is being deleted{}", stopping_suffix(*instances)));
+        }
+    }
+    for (app, _) in apps {
+        match rollout_watch::until_deleted(session, app, deadline).await? {
+            None => terminal.print(format!("app/{app} deleted")),
+            Some(why) => {
+                let message = format!("app/{app} still exists: {why}");
+                let failure = Failure::new(Exit::TimedOut, message, format!("the deletion continues; {}", wait_command(app, session)));
+                terminal.eprint(failure.render(terminal.err_color));
+                exit = exit.worse(Exit::TimedOut);
+            }
+        }
+    }
+    Ok(exit)
+}
+
+/// Formats `config/a, secret/b are`.
+fn names_with_verb(objects: &[&DeleteTarget]) -> String {
+    let names: Vec<String> = objects.iter().map(|one| one.display_name()).collect();
+    format!("{} {}", names.join(", "), if names.len() == 1 { "is" } else { "are" })
+}
+
+enum DeleteTarget {
+    App(AppId),
+    /// A config, a secret or a namespace.
+    Object(Kind, ObjectId),
+}
+
+impl DeleteTarget {
+    /// The object of a manifest; none for an app.
+    fn from_document(document: &Document) -> Option<Self> {
+        let Metadata { namespace, name, .. } = document.metadata().clone();
+        let kind = match document {
+            Document::App(_) => return None,
+            Document::Config(_) => Kind::Config,
+            Document::Secret(_) => Kind::Secret,
+            Document::Store(_) => Kind::Store,
+            Document::Queue(_) => Kind::Queue,
+            Document::Namespace(_) => Kind::Namespace,
+        };
+        Some(Self::Object(kind, ObjectId { namespace, name }))
+    }
+
+    fn display_name(&self) -> String {
+        match self {
+            Self::App(app) => app.to_string(),
+            Self::Object(kind, id) => format!("{}/{}", kind.singular(), id.name),
+        }
+    }
+
+    /// Deletes the object. Returns how many instances still have to stop, and which components link to the app.
+    async fn delete(&self, with_data: bool, session: &Session) -> Result<(usize, Vec<ComponentId>), Failure> {
+        match self {
+            Self::App(app) => {
+                let DeleteAnswer { instances, linked_from, .. } = session.client().await?.delete(app, &session.by()).await?;
+                Ok((instances, linked_from))
+            }
+            Self::Object(Kind::Store, id) => {
+                let client = session.client().await?;
+                let expect = Some(client.store(id).await?.version);
+                client.delete_store(id, &DeleteStoreQuery { expect, with_data }).await?;
+                Ok(Default::default())
+            }
+            Self::Object(Kind::Queue, id) => {
+                let client = session.client().await?;
+                let expect = Some(client.queue(id).await?.version);
+                client.delete_queue(id, &DeleteStoreQuery { expect, with_data }).await?;
+                Ok(Default::default())
+            }
+            Self::Object(kind, id) => resources::delete(*kind, id, session).await.map(|()| Default::default()),
+        }
+    }
+}
+
+fn delete_targets(args: &DeleteArgs, session: &Session) -> Result<Vec<DeleteTarget>, Failure> {
+    let Some(kind) = &args.kind else {
+        let documents = Documents::load(&args.files, session.globals.namespace.as_ref())?;
+        // Apps first: a config or secret in use cannot be deleted.
+        let apps = documents.apps.iter().map(|loaded| DeleteTarget::App(App::id(&loaded.app)));
+        return Ok(apps.chain(documents.objects.iter().rev().filter_map(|object| DeleteTarget::from_document(&object.document))).collect());
+    };
+    if !args.files.files.is_empty() {
+        return Err(Failure::usage("both -f and a name were given", "give one of them"));
+    }
+    if args.names.is_empty() && Kind::parse(kind).is_err() && Path::new(kind).is_file() {
+        return Err(Failure::usage(format!("`{kind}` is a file"), format!("shoal delete -f {}", shell_quoted(Path::new(kind)))));
+    }
+    let (kind, names) = target::kind_and_names(kind, &args.names)?;
+    match kind {
+        Kind::App | Kind::Config | Kind::Secret | Kind::Store | Kind::Queue | Kind::Namespace => {}
+        Kind::Node | Kind::Member => {
+            let message = format!("a {} is removed, not deleted", kind.singular());
+            return Err(Failure::usage(message, format!("shoal {} remove NAME", kind.singular())));
+        }
+        _ => {
+            let message = format!("a {} is not deleted by itself", kind.singular());
+            return Err(Failure::usage(
+                message,
+                "apps, configs, secrets, stores, queues and namespaces are; change the manifest and apply it",
+            ));
+        }
+    }
+    if names.is_empty() {
+        let kind = kind.singular();
+        return Err(Failure::usage(format!("which {kind}?"), format!("shoal delete {kind} NAME")));
+    }
+    let one = |name: &String| match kind {
+        Kind::App => Target::app(name, &session.namespace()).map(DeleteTarget::App),
+        _ => resources::parse_name(kind, name).map(|name| DeleteTarget::Object(kind, ObjectId { namespace: session.namespace(), name })),
+    };
+    names.iter().map(one).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warns_about_links_to_deleted_apps() {
+        let id = |text: &str| text.parse::<AppId>().expect("an id");
+        let linking = |texts: &[&str]| texts.iter().map(|text| text.parse().expect("a component")).collect::<Vec<ComponentId>>();
+        let shop = id("shop");
+        let front = id("front");
+        let warnings = broken_link_warnings(&[(&shop, linking(&["front/web", "mail/api"])), (&front, Vec::new())].into());
+        let expected = "warning: calls over links to the deleted app `shop` fail: those of `mail/api`\n  \
+                        = help: apply `shop` again, or remove the links from these components";
+        assert_eq!(warnings, [expected]);
+        assert_eq!(broken_link_warnings(&[(&shop, linking(&["front/web"])), (&front, Vec::new())].into()), Vec::<String>::new());
+    }
+}

@@ -1,0 +1,27 @@
+//! `shoal diff`: prints the fields that differ between manifests and the cluster. The server compares.
+
+use clap::Args;
+
+use super::plan;
+use crate::{
+    failure::{Exit, Outcome},
+    input::{desired_objects::DesiredObjects, manifests::ManifestArgs},
+    output::plan_text,
+    session::Session,
+};
+
+#[derive(Debug, Args)]
+pub struct DiffArgs {
+    #[command(flatten)]
+    manifests: ManifestArgs,
+}
+
+pub async fn run(args: DiffArgs, session: &Session) -> Outcome {
+    let desired = DesiredObjects::load(&args.manifests.files()?, session).await?;
+    let answer = plan::request_plan(&desired, session).await?;
+    if !answer.has_changes() {
+        return Ok(Exit::Done);
+    }
+    session.terminal.print(plan_text::diff(&answer, session.terminal.out_color));
+    Ok(Exit::Changes)
+}

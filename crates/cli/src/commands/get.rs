@@ -1,0 +1,284 @@
+//! `shoal get`: lists objects, and follows changes with `-w`.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use api::{
+    client::{Watch, WatchOutput},
+    v1::{ComponentUsage, Condition, ObjectQuery, TopKind, TopQuery, TopView},
+};
+use clap::Args;
+use model::{
+    id::{AppId, ComponentId, Name},
+    selector::Selector,
+};
+use serde_json::Value;
+use tokio::time::timeout;
+
+use super::{list_query::ListQuery, listing, top_views};
+use crate::{
+    failure::{Exit, Failure, Outcome},
+    input::target::{self, Kind},
+    output::{
+        age,
+        format::{Format, Listing},
+        usage,
+        views::TableShape,
+    },
+    session::Session,
+    terminal::Terminal,
+    verdict,
+};
+
+/// An election takes about as long.
+const MEMBERS_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The list is already printed, so the usage of the workers must not delay the command.
+const USAGE_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Args)]
+#[command(after_help = "Kinds: apps, components, instances, revisions, nodes, events, routes, configs, secrets, namespaces, members.")]
+pub struct GetArgs {
+    /// apps, components, instances, revisions, nodes, events, routes, configs, secrets, namespaces, members; KIND/NAME
+    /// works too.
+    #[arg(value_name = "KIND")]
+    kind: String,
+    /// One object or several: an app, APP/COMPONENT, APP/COMPONENT.N, a node.
+    #[arg(value_name = "NAME")]
+    names: Vec<String>,
+    /// All namespaces.
+    #[arg(short = 'A', long)]
+    all_namespaces: bool,
+    /// Only objects with these labels, and parts of such apps: KEY=VALUE, KEY!=VALUE, KEY, !KEY.
+    #[arg(short = 'l', long, value_name = "LABELS")]
+    selector: Option<Selector>,
+    /// wide, json, yaml, name or custom-columns=TITLE:.path,…
+    #[arg(short, long, value_name = "FORM")]
+    output: Option<Format>,
+    /// Keep watching and print changes.
+    #[arg(short, long)]
+    watch: bool,
+}
+
+impl GetArgs {
+    pub fn watches(&self) -> bool {
+        self.watch
+    }
+}
+
+pub async fn run(args: GetArgs, session: &Session) -> Outcome {
+    let (kind, names) = target::kind_and_names(&args.kind, &args.names)?;
+    let mut more = names.into_iter();
+    let first = more.next();
+    let more: Vec<String> = more.collect();
+    let format = args.output.unwrap_or_default();
+    let shape = TableShape { wide: format == Format::Wide, namespaces: args.all_namespaces, now: age::now() };
+    let mut query = ListQuery { kind, name: first, all_namespaces: args.all_namespaces, selector: args.selector, shape };
+    let terminal = &session.terminal;
+    // Opened before the list, so that no change is missed.
+    let watch = match args.watch {
+        true => Some(start_watch(kind, session).await?),
+        false => None,
+    };
+    let mut seen = list_all(&query, &more, session).await?;
+    let text = if args.watch && format == Format::Json { seen.json_lines() } else { seen.text(&format, terminal.width) };
+    if !text.is_empty() {
+        terminal.print(text);
+    } else if !args.watch {
+        terminal.hint(empty_hint(&query, &session.namespace()));
+    }
+    let mut stuck = Vec::new();
+    print_stuck(&seen, &format, &mut stuck, terminal);
+    let Some(mut watch) = watch else {
+        if kind == Kind::App && matches!(format, Format::Table | Format::Wide) {
+            print_errors(&seen, &query, session).await;
+        }
+        return Ok(Exit::Done);
+    };
+    let mut is_away = false;
+    loop {
+        let event = match kind {
+            // Leadership is not an object that can be watched, so members are polled.
+            Kind::Member => timeout(MEMBERS_POLL_INTERVAL, watch.next()).await.ok().transpose()?,
+            _ => Some(watch.next().await?),
+        };
+        if event == Some(WatchOutput::Compacted) {
+            watch = start_watch(kind, session).await?;
+        }
+        query.shape.now = age::now();
+        let now = match list_all(&query, &more, session).await {
+            // The watch sends a heartbeat every few seconds, so the next list contains the missed changes.
+            Err(failure) if failure.exit == Exit::Unreachable => {
+                if !std::mem::replace(&mut is_away, true) {
+                    terminal.hint("no leader answers; retrying");
+                }
+                continue;
+            }
+            listed => listed?,
+        };
+        is_away = false;
+        if kind == Kind::Member {
+            seen.copy_fields(&now, &["behind", "heard"]);
+        }
+        let news = now.changes_since(&seen, &format, terminal.width);
+        if !news.is_empty() {
+            terminal.print(news);
+        }
+        print_stuck(&now, &format, &mut stuck, terminal);
+        seen = now;
+    }
+}
+
+fn empty_hint(query: &ListQuery, namespace: &Name) -> String {
+    let everywhere = query.all_namespaces || matches!(query.kind, Kind::Node | Kind::Namespace | Kind::Member);
+    let labels = if query.selector.is_some() { " with these labels" } else { "" };
+    let within = if everywhere { String::new() } else { format!(" in namespace {namespace}") };
+    format!("no {}s{labels}{within}", query.kind.singular())
+}
+
+/// Prints errors of apps whose instances are ready. Does not wait for slow workers.
+async fn print_errors(listing: &Listing, query: &ListQuery, session: &Session) {
+    let Ok(client) = session.client().await else { return };
+    let question = TopQuery { kind: TopKind::Apps, namespace: (!query.all_namespaces).then(|| session.namespace()) };
+    let Ok(Ok(used)) = timeout(USAGE_TIMEOUT, client.top(&question)).await else { return };
+    let apps: BTreeSet<AppId> = listing.objects.iter().filter_map(app_id).collect();
+    for line in error_lines(&used, &apps, |app| session.namespace_flag(&app.namespace)) {
+        session.terminal.hint(line);
+    }
+}
+
+fn app_id(object: &Value) -> Option<AppId> {
+    let text = |field: &str| object.pointer(field).and_then(Value::as_str);
+    let namespace = text("/metadata/namespace").unwrap_or(Name::default_namespace().as_str()).parse().ok()?;
+    Some(AppId { namespace, name: text("/metadata/name")?.parse().ok()? })
+}
+
+/// One line for each component of `apps` with errors since its workers started to count. `within` is the `-n` option
+/// for the next command.
+fn error_lines(used: &TopView, apps: &BTreeSet<AppId>, within: impl Fn(&AppId) -> String) -> Vec<String> {
+    let line = |usage: ComponentUsage| {
+        let ComponentId { app, component } = &usage.component;
+        let trouble = top_views::error_summary(&usage.counts).filter(|_| apps.contains(app))?;
+        let since = age::age(usage.since.0, used.at.0);
+        Some(format!("{}/{component}: {trouble} in {since}; next: shoal why {}{}", app.name, app.name, within(app)))
+    };
+    usage::sum_over_nodes(&used.components).into_iter().filter_map(line).collect()
+}
+
+/// Prints deletions that wait for a silent node, and the number of silent nodes, unless `previous` has the same line.
+fn print_stuck(listing: &Listing, format: &Format, previous: &mut Vec<String>, terminal: &Terminal) {
+    if !matches!(format, Format::Table | Format::Wide) {
+        return;
+    }
+    let stuck: Vec<String> = stuck_deletions(listing).into_iter().chain(silent_together(listing)).collect();
+    stuck.iter().filter(|line| !previous.contains(line)).for_each(|line| terminal.hint(line));
+    *previous = stuck;
+}
+
+/// Only apps have conditions.
+fn stuck_deletions(listing: &Listing) -> Vec<String> {
+    let of = |(name, object): (&String, &Value)| {
+        let conditions: Vec<Condition> = serde_json::from_value(object.pointer("/status/conditions")?.clone()).ok()?;
+        verdict::stuck_deletion(&conditions).map(|words| format!("{name} {words}"))
+    };
+    listing.names.iter().zip(&listing.objects).filter_map(of).collect()
+}
+
+/// The server sets `silentTogether` when too many nodes are silent at once to move their instances.
+fn silent_together(listing: &Listing) -> Option<String> {
+    let count = listing.objects.iter().filter(|object| object["silentTogether"] == true).count();
+    let stay =
+        "their instances are not moved, unless a component has no other instance; `shoal node remove NAME --lost` for each that is lost";
+    (count > 1).then(|| format!("{count} nodes are silent at the same time: {stay}"))
+}
+
+/// Starts a watch of the objects that lists of `kind` depend on.
+async fn start_watch(kind: Kind, session: &Session) -> Result<Watch, Failure> {
+    let question = ObjectQuery { kind: watched_kinds(kind).map(str::to_owned), ..ObjectQuery::default() };
+    let mut watch = session.client().await?.watch(question);
+    // The first message is the start position.
+    watch.next().await?;
+    Ok(watch)
+}
+
+/// None watches all kinds.
+fn watched_kinds(kind: Kind) -> Option<&'static str> {
+    match kind {
+        Kind::App | Kind::Component | Kind::Instance | Kind::Revision | Kind::Route => Some("App,Revision,Instance,Node"),
+        Kind::Node | Kind::Member => Some("Node"),
+        Kind::Config => Some("Config"),
+        Kind::Secret => Some("Secret"),
+        Kind::Store => Some("Store"),
+        Kind::Queue => Some("Queue"),
+        Kind::Namespace | Kind::Event => None,
+    }
+}
+
+/// The objects of `query` and of each further name.
+async fn list_all(query: &ListQuery, more: &[String], session: &Session) -> Result<Listing, Failure> {
+    let mut listing = listing::list(query, session).await?;
+    for name in more {
+        let other = ListQuery { name: Some(name.clone()), ..query.clone() };
+        listing = listing.merge(listing::list(&other, session).await?);
+    }
+    Ok(listing)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::output::{samples, views};
+
+    #[test]
+    fn reports_ready_apps_with_errors() {
+        let usage = |component: &str, errors: u64| json!({"component": component, "node": "one", "since": "2026-01-01T00:00:00.000Z", "requests": 9, "errors": errors});
+        let used = json!({"at": "2026-01-01T00:03:12.000Z", "components": [usage("hello/web", 4), usage("team/shop/web", 0), usage("team/cart/api", 1)]});
+        let used: TopView = serde_json::from_value(used).expect("valid API JSON");
+        let apps = |objects: Value| objects.as_array().expect("a list").iter().filter_map(app_id).collect::<BTreeSet<_>>();
+        let all = apps(json!([{"metadata": {"name": "hello"}}, {"metadata": {"name": "shop", "namespace": "team"}},
+                              {"metadata": {"name": "cart", "namespace": "team"}}]));
+        let lines = error_lines(&used, &all, |app| format!(" -n {}", app.namespace));
+        let expected = [
+            "hello/web: 4 answers with 5xx in 3m12s; next: shoal why hello -n default",
+            "cart/api: 1 answers with 5xx in 3m12s; next: shoal why cart -n team",
+        ];
+        assert_eq!(lines, expected);
+        let one = apps(json!([{"metadata": {"name": "shop", "namespace": "team"}}]));
+        assert!(error_lines(&used, &one, |_| String::new()).is_empty(), "other apps were not requested");
+    }
+
+    #[test]
+    fn empty_list_mentions_the_selector() {
+        let shape = TableShape::plain(age::now());
+        let all = ListQuery { kind: Kind::App, name: None, all_namespaces: false, selector: None, shape };
+        let selected = ListQuery { selector: "a=b".parse().ok(), ..all.clone() };
+        let hint = |query| empty_hint(query, &Name::default_namespace());
+        assert_eq!(hint(&all), "no apps in namespace default");
+        assert_eq!(hint(&selected), "no apps with these labels in namespace default");
+    }
+
+    #[test]
+    fn reports_number_of_silent_nodes() {
+        let listing = |objects: &[Value]| {
+            let table = views::nodes(&[], TableShape::plain(age::now()));
+            Listing { table, objects: objects.to_vec(), names: Vec::new(), single: false }
+        };
+        let silent = json!({"name": "b", "silentTogether": true});
+        let ready = json!({"name": "a"});
+        let line = silent_together(&listing(&[ready.clone(), silent.clone(), silent])).expect("two are silent at the same time");
+        assert!(line.starts_with("2 nodes are silent at the same time: their instances are not moved"), "{line}");
+        assert_eq!(silent_together(&listing(&[ready])), None);
+    }
+
+    #[test]
+    fn reports_deletion_that_waits_for_silent_node() {
+        let condition = |reason: &str| json!([{"type": "Deleting", "status": true, "reason": reason, "message": "waits for b"}]);
+        let apps = [("stuck", "NodeSilent"), ("going", "Deleted")]
+            .map(|(name, reason)| samples::app(name, json!({"deleting": true, "conditions": condition(reason)})));
+        let names = apps.iter().map(|app| format!("app/{}", app.metadata.name)).collect();
+        let objects = apps.iter().map(listing::app_object).collect();
+        let listing = Listing { table: views::apps(&apps, TableShape::plain(age::now())), objects, names, single: false };
+        assert_eq!(stuck_deletions(&listing), ["app/stuck waits for b"]);
+    }
+}

@@ -1,0 +1,173 @@
+//! Requests objects of one kind and formats them as a listing.
+
+use api::v1::{AppView, EventQuery, EventView, RevisionView};
+use model::{
+    app::App,
+    id::{AppId, InstanceId, Name},
+};
+use serde_json::{Value, json};
+
+use super::{cluster::resources, list_query::ListQuery};
+use crate::{
+    failure::Failure,
+    input::target::{Kind, Target},
+    output::{
+        format::{Listing, values},
+        pending,
+        views::{self, TableShape},
+    },
+    session::Session,
+};
+
+/// # Errors
+/// E0402 when the named object does not exist.
+pub async fn list(query: &ListQuery, session: &Session) -> Result<Listing, Failure> {
+    let shape = query.shape;
+    match query.kind {
+        Kind::Node => nodes(query, session).await,
+        Kind::Event => events(query, session).await,
+        Kind::Config => resources::configs(query, session).await,
+        Kind::Secret => resources::secrets(query, session).await,
+        Kind::Store => super::data::store_objects::list(query, session).await,
+        Kind::Queue => super::data::queue_objects::list(query, session).await,
+        Kind::Namespace => resources::namespaces(query, session).await,
+        Kind::Member => resources::members(query, session).await,
+        Kind::App => {
+            let apps = apps(query, session).await?;
+            let names = apps.iter().map(|app| format!("app/{}", app.metadata.name)).collect();
+            let objects = apps.iter().map(app_object).collect();
+            Ok(Listing { table: views::apps(&apps, shape), objects, names, single: query.name.is_some() })
+        }
+        Kind::Component => {
+            let mut apps = apps(query, session).await?;
+            if let Some(component) = parse_target(query, session)?.component {
+                apps.iter_mut().for_each(|app| app.status.components.retain(|found| found.name == component));
+                require_found(apps.iter().any(|app| !app.status.components.is_empty()), query)?;
+            }
+            let parts = apps.iter().flat_map(|app| app.status.components.iter().map(|component| (app.id(), component)));
+            let (names, objects) =
+                parts.map(|(app, component)| (format!("component/{}/{}", app.name, component.name), with_app(&app, component))).unzip();
+            Ok(Listing { table: views::components(&apps, shape), objects, names, single: is_part(query) })
+        }
+        Kind::Instance => {
+            let wanted = parse_target(query, session)?;
+            let is_wanted = |instance: &InstanceId| {
+                wanted.component.as_ref().is_none_or(|component| instance.component.component == *component)
+                    && wanted.ordinal.is_none_or(|ordinal| instance.ordinal == ordinal)
+            };
+            let mut instances = Vec::new();
+            let mut waits = Vec::new();
+            for app in apps(query, session).await? {
+                waits.extend(pending::without_instance(&app).filter(|wait| is_wanted(&wait.instance)).cloned());
+                instances.extend(app.status.instances.into_iter().filter(|view| is_wanted(&view.instance)));
+            }
+            require_found(wanted.component.is_none() || !instances.is_empty() || !waits.is_empty(), query)?;
+            let names = instances.iter().map(|view| format!("instance/{}", view.instance)).collect();
+            let table = views::instances(&instances, &waits, shape);
+            Ok(Listing { table, objects: values(&instances), names, single: wanted.ordinal.is_some() })
+        }
+        Kind::Revision => {
+            let revisions = revisions(query, session).await?;
+            let names = revisions.iter().map(|view| format!("revision/{}.{}", view.app.name, view.number)).collect();
+            Ok(Listing { table: views::revisions(&revisions, shape), objects: values(&revisions), names, single: false })
+        }
+        Kind::Route => {
+            let apps = apps(query, session).await?;
+            let routes = views::routes_of(&apps);
+            let names = routes.iter().map(|view| format!("route/{}{}", view.route.host, view.route.path)).collect();
+            Ok(Listing { table: views::routes(&routes, &apps, shape), objects: values(&routes), names, single: false })
+        }
+    }
+}
+
+/// An app in the form in which it can be applied again, with its status.
+pub fn app_object(app: &AppView) -> Value {
+    let spec = app.spec_with_scale();
+    let canonical = json!({"metadata": app.metadata, "spec": spec});
+    // A newer server may send unknown fields; then its own form is printed. An accepted spec is printed even if it
+    // would be rejected today.
+    let mut object = match serde_json::from_value::<App>(canonical) {
+        Ok(known) => model::manifest::to_value(&known, &app.limits),
+        Err(_) => json!({"apiVersion": app.api_version, "kind": app.kind, "metadata": app.metadata, "spec": spec}),
+    };
+    object["status"] = json!(app.status);
+    object
+}
+
+async fn apps(query: &ListQuery, session: &Session) -> Result<Vec<AppView>, Failure> {
+    let client = session.client().await?;
+    if query.name.is_some() {
+        return Ok(vec![client.app(&parse_target(query, session)?.app).await?]);
+    }
+    let namespace = (!query.all_namespaces).then(|| session.namespace());
+    let mut apps = client.apps(namespace.as_ref()).await?.items;
+    apps.retain(|app| query.selects(&app.metadata.labels));
+    Ok(apps)
+}
+
+async fn revisions(query: &ListQuery, session: &Session) -> Result<Vec<RevisionView>, Failure> {
+    let mut all = Vec::new();
+    for app in apps(query, session).await? {
+        let mut revisions = session.client().await?.revisions(&app.id()).await?.items;
+        revisions.sort_by_key(|view| std::cmp::Reverse(view.number));
+        all.extend(revisions);
+    }
+    Ok(all)
+}
+
+async fn nodes(query: &ListQuery, session: &Session) -> Result<Listing, Failure> {
+    let mut nodes = session.client().await?.nodes().await?.items;
+    nodes.retain(|node| query.selects(&node.labels));
+    if let Some(name) = &query.name {
+        nodes.retain(|node| node.name == *name);
+        require_found(!nodes.is_empty(), query)?;
+    }
+    let names = nodes.iter().map(|node| format!("node/{}", node.name)).collect();
+    Ok(Listing { table: views::nodes(&nodes, query.shape), objects: values(&nodes), names, single: query.name.is_some() })
+}
+
+async fn events(query: &ListQuery, session: &Session) -> Result<Listing, Failure> {
+    let wanted = match &query.name {
+        Some(name) => vec![Some(Target::app(name, &session.namespace())?)],
+        None if query.selector.is_some() => apps(query, session).await?.iter().map(|app| Some(app.id())).collect(),
+        None => vec![None],
+    };
+    let mut events = Vec::new();
+    for app in wanted {
+        let question = EventQuery { app: app.map(|app| app.to_string()), ..EventQuery::default() };
+        events.extend(session.client().await?.events(&question).await?.items);
+    }
+    events.sort_by_key(|event| event.sequence);
+    Ok(events_listing(&events, query.shape))
+}
+
+pub fn events_listing(events: &[EventView], shape: TableShape) -> Listing {
+    let names = events.iter().map(|event| format!("event/{}", event.sequence)).collect();
+    Listing { table: views::events(events, shape), objects: values(events), names, single: false }
+}
+
+/// The named app, component or instance; a placeholder app when none is named.
+fn parse_target(query: &ListQuery, session: &Session) -> Result<Target, Failure> {
+    match &query.name {
+        Some(name) => Target::parse(name, &session.namespace()),
+        None => {
+            Ok(Target { app: AppId { namespace: session.namespace(), name: Name::default_namespace() }, component: None, ordinal: None })
+        }
+    }
+}
+
+fn is_part(query: &ListQuery) -> bool {
+    query.name.as_ref().is_some_and(|name| name.contains('/'))
+}
+
+fn require_found(found: bool, query: &ListQuery) -> Result<(), Failure> {
+    if found { Ok(()) } else { Err(resources::not_found(query.kind, query.name.as_deref().unwrap_or_default())) }
+}
+
+fn with_app<T: serde::Serialize>(app: &AppId, part: &T) -> Value {
+    let mut object = json!({"app": app});
+    if let (Value::Object(into), Value::Object(fields)) = (&mut object, json!(part)) {
+        into.extend(fields);
+    }
+    object
+}

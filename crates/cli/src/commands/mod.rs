@@ -1,0 +1,30 @@
+//! One module per command, with its arguments and its `run`, and what several commands share.
+
+pub mod apply;
+pub mod cluster;
+pub mod completions;
+pub mod data;
+pub mod delete;
+pub mod describe;
+pub mod diff;
+pub mod events;
+pub mod explain;
+pub mod get;
+pub mod http;
+pub mod inspect;
+pub mod lint;
+mod list_query;
+mod listing;
+pub mod logs;
+pub mod new;
+mod output_args;
+pub mod plan;
+pub mod rollout;
+pub mod run;
+pub mod scale;
+pub mod schema;
+pub mod top;
+mod top_views;
+pub mod version;
+pub mod wait;
+pub mod why;

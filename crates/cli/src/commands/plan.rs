@@ -1,0 +1,206 @@
+//! `shoal plan`: shows what an apply would do, and writes plan files for `apply --plan`.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
+
+use api::v1::{Direction, PlanAnswer, PlanRequest};
+use clap::Args;
+use model::{
+    Code,
+    id::{AppId, Digest, Index},
+    manifest::Document,
+    problem::Problem,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    failure::{Exit, Failure, Outcome},
+    input::{
+        artifact::Artifact,
+        desired_objects::DesiredObjects,
+        manifests::{self, ManifestArgs, shell_quoted},
+        sources,
+    },
+    output::plan_text,
+    session::Session,
+};
+
+/// The format version of the plan file.
+const PLAN_FILE_VERSION: u32 = 1;
+
+#[derive(Debug, Args)]
+pub struct PlanArgs {
+    #[command(flatten)]
+    manifests: ManifestArgs,
+    /// Write the plan to a file, for `apply --plan`.
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
+    /// json for programs, wide to include versions.
+    #[arg(short, long, value_name = "FORMAT", value_parser = ["json", "wide"])]
+    output: Option<String>,
+}
+
+/// The documents to write, with the version that each app must still have.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct PlanFile {
+    version: u32,
+    /// The log index that it was planned on.
+    index: Index,
+    documents: Vec<serde_json::Value>,
+    sources: BTreeMap<Digest, PathBuf>,
+}
+
+pub async fn run(args: PlanArgs, session: &Session) -> Outcome {
+    let files = args.manifests.files()?;
+    let desired = DesiredObjects::load(&files, session).await?;
+    let answer = request_plan(&desired, session).await?;
+    let terminal = &session.terminal;
+    let wide = args.output.as_deref() == Some("wide");
+    if args.output.as_deref() == Some("json") {
+        terminal.print(serde_json::to_string_pretty(&answer).expect("an answer has string keys only"));
+    } else {
+        terminal.print(plan_text::plan(&answer, plan_text::PlanFormat { color: terminal.out_color, wide }));
+    }
+    for (object, warning) in answer.objects.iter().flat_map(|object| object.warnings.iter().map(move |warning| (object, warning))) {
+        terminal.hint(plan_text::warning(&object.app, warning, terminal.err_color));
+    }
+    if let Some(path) = &args.out {
+        if desired.documents.objects.iter().any(|object| matches!(object.document, Document::Secret(_))) {
+            let message = "a plan file cannot contain secret values, and the manifests have some";
+            return Err(Failure::new(Exit::Error, message, "apply the Secrets by themselves first, and plan the rest"));
+        }
+        PlanFile::new(&desired, &answer).write(path)?;
+        terminal.hint(format!("next: shoal apply --plan {}{}", shell_quoted(path), accept_flag(&answer)));
+    } else if let (Some(typed), true) = (manifests::command_arguments(&files), answer.has_changes()) {
+        let expect = match answer.objects.as_slice() {
+            [object] if wide => format!(" --check-index {}", object.version),
+            _ => String::new(),
+        };
+        let within = session.namespace_flag(&session.namespace());
+        terminal.hint(format!("next: shoal apply{typed}{expect}{}{within}", accept_flag(&answer)));
+    }
+    Ok(if answer.has_changes() { Exit::Changes } else { Exit::Done })
+}
+
+/// The flag for an apply in which an existing app gains permissions. The first apply of an app needs none.
+fn accept_flag(answer: &PlanAnswer) -> &'static str {
+    let mut known = answer.objects.iter().filter(|object| object.version != Index(0));
+    let gains = known.any(|object| object.permissions.iter().any(|change| change.direction == Direction::Gained));
+    if gains { " --accept-permissions" } else { "" }
+}
+
+/// # Errors
+/// The problems that the server reports, located in the user's files.
+pub async fn request_plan(desired: &DesiredObjects, session: &Session) -> Result<PlanAnswer, Failure> {
+    let request = PlanRequest {
+        documents: desired.canonical.clone(),
+        expect: desired.expected_version,
+        artifacts: sources::facts(&desired.artifacts),
+    };
+    session.client().await?.plan(&request).await.map_err(|error| desired.failure(error))
+}
+
+impl PlanFile {
+    fn new(desired: &DesiredObjects, answer: &PlanAnswer) -> Self {
+        let mut documents = desired.canonical.clone();
+        for document in &mut documents {
+            let version = version_of(document, answer);
+            document["metadata"]["resourceVersion"] = serde_json::json!(version);
+        }
+        let absolute = |artifact: &Artifact| std::path::absolute(&artifact.path).unwrap_or_else(|_| artifact.path.clone());
+        let sources = desired.artifacts.iter().map(|(digest, artifact)| (*digest, absolute(artifact))).collect();
+        Self { version: PLAN_FILE_VERSION, index: answer.index, documents, sources }
+    }
+
+    fn write(&self, path: &Path) -> Result<(), Failure> {
+        let text = serde_json::to_string_pretty(self).expect("a plan has string keys only");
+        std::fs::write(path, text + "\n")
+            .map_err(|error| Failure::new(Exit::Error, format!("cannot write {}: {error}", path.display()), ""))
+    }
+
+    /// Reads a file of `plan --out`.
+    pub fn read(path: &Path) -> Result<Self, Failure> {
+        let invalid = |what: String, help: &str| Failure::new(Exit::Error, format!("{}: {what}", path.display()), help);
+        let text = std::fs::read_to_string(path).map_err(|error| invalid(format!("cannot read it: {error}"), ""))?;
+        let file: Self =
+            serde_json::from_str(&text).map_err(|error| invalid(format!("not a plan: {error}"), "write one with `shoal plan --out`"))?;
+        let known = file.version == PLAN_FILE_VERSION;
+        if known {
+            Ok(file)
+        } else {
+            Err(invalid(format!("a plan of version {}", file.version), "write it again with this version of shoal"))
+        }
+    }
+
+    /// # Errors
+    /// E0207 for a component file that cannot be read, E0209 for one that changed.
+    pub fn desired_objects(self) -> Result<DesiredObjects, Failure> {
+        let mut desired = DesiredObjects { canonical: self.documents, ..DesiredObjects::default() };
+        for (digest, path) in self.sources {
+            let shown = path.display();
+            let bytes = std::fs::read(&path).map_err(|error| {
+                Failure::from_problem(
+                    Problem::new(Code::E0207, format!("cannot read `{shown}`, a component of the plan: {error}")).help("plan again"),
+                )
+            })?;
+            if Digest::of(&bytes) != digest {
+                let message = format!("`{shown}` is not the component that was planned: it changed since");
+                return Err(Failure::from_problem(Problem::new(Code::E0209, message).help("plan again")));
+            }
+            let size = bytes.len() as u64;
+            let facts = api::v1::ArtifactFacts { digest, size, language: None, imports: Vec::new(), exports: Vec::new() };
+            desired.artifacts.insert(digest, Artifact { path, facts });
+        }
+        Ok(desired)
+    }
+}
+
+/// The version that the object of `document` had when it was planned.
+fn version_of(document: &serde_json::Value, answer: &PlanAnswer) -> Option<Index> {
+    let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
+    let namespace = text(&document["metadata"]["namespace"]);
+    let name = text(&document["metadata"]["name"]);
+    let id: AppId = format!("{namespace}/{name}").parse().ok()?;
+    match document["kind"].as_str() {
+        None | Some("App") => answer.objects.iter().find(|object| object.app == id).map(|object| object.version),
+        Some(kind) => answer.values.iter().find(|value| value.kind == kind && value.name == id.to_string()).map(|value| value.version),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn next_command_accepts_gained_permissions() {
+        let check = |version: u64, direction: &str, expected: &str| {
+            let permission = serde_json::json!({"component": "web", "direction": direction, "what": "reach https://a.example:443"});
+            let object = serde_json::json!({"app": "hello", "outcome": "changed", "version": version, "revision": 2, "changes": [],
+                "placements": [], "stops": [], "compile": [], "permissions": [permission]});
+            let answer = serde_json::json!({"index": 9, "objects": [object], "waits": []});
+            assert_eq!(accept_flag(&serde_json::from_value(answer).expect("valid API JSON")), expected, "{version} {direction}");
+        };
+        check(7, "gained", " --accept-permissions");
+        check(7, "lost", "");
+        check(0, "gained", "");
+    }
+
+    #[test]
+    fn rejects_plan_after_component_changed() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let wasm = directory.path().join("a.wasm");
+        let plan = directory.path().join("p.json");
+        std::fs::write(&wasm, b"one").expect("written");
+        let sources = BTreeMap::from([(Digest::of(b"one"), wasm.clone())]);
+        PlanFile { version: 1, index: Index(3), documents: Vec::new(), sources }.write(&plan).expect("written");
+        assert!(PlanFile::read(&plan).and_then(PlanFile::desired_objects).is_ok());
+        std::fs::write(&wasm, b"two").expect("written");
+        let failure = PlanFile::read(&plan).and_then(PlanFile::desired_objects).expect_err("another component");
+        assert!(failure.render(false).contains("E0209"), "{}", failure.render(false));
+        std::fs::write(&plan, r#"{"version": 9, "index": 1, "documents": [], "sources": {}}"#).expect("written");
+        assert!(PlanFile::read(&plan).is_err());
+    }
+}

@@ -1,0 +1,152 @@
+//! `shoal rollout`: status, history and undo.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use api::v1::{ApplyAnswer, RevisionView, UndoRequest};
+use clap::{Args, Subcommand};
+use model::{Code, id::RevisionNumber, problem::Problem};
+use tokio::time::Instant;
+
+use super::apply;
+use crate::{
+    failure::{Exit, Failure, Outcome},
+    input::target::Target,
+    output::{
+        age::{self, parse_span},
+        format::{Format, Listing},
+        plan_text,
+        sanitize::sanitize_line,
+        style::Style,
+        views::{self, TableShape},
+    },
+    rollout_watch::{self, ExpectedRollout},
+    session::Session,
+};
+
+#[derive(Debug, Args)]
+pub struct RolloutArgs {
+    #[command(subcommand)]
+    what: RolloutCommand,
+}
+
+impl RolloutArgs {
+    pub fn is_read_only(&self) -> bool {
+        matches!(self.what, RolloutCommand::History { .. })
+    }
+
+    /// Whether it changes nothing, even if it keeps watching.
+    pub fn is_non_mutating(&self) -> bool {
+        matches!(self.what, RolloutCommand::History { .. } | RolloutCommand::Status { .. })
+    }
+}
+
+#[derive(Debug, Subcommand)]
+enum RolloutCommand {
+    /// Show the progress until the rollout has succeeded or failed.
+    Status {
+        /// The app.
+        #[arg(value_name = "app/NAME")]
+        app: String,
+        /// How long to wait until it has succeeded or failed.
+        #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_span)]
+        timeout: Duration,
+    },
+    /// List the revisions, newest first, or show the changes of one.
+    History {
+        /// The app.
+        #[arg(value_name = "app/NAME")]
+        app: String,
+        /// Show what this revision changed, field by field.
+        #[arg(long, value_name = "N", value_parser = parse_revision)]
+        revision: Option<RevisionNumber>,
+        /// wide, json, yaml, name or custom-columns=TITLE:.path,…
+        #[arg(short, long, value_name = "FORM")]
+        output: Option<Format>,
+    },
+    /// Return to an earlier revision, as a new one; the scale does not change.
+    Undo {
+        /// The app.
+        #[arg(value_name = "app/NAME")]
+        app: String,
+        /// The revision to return to [default: the last one that served before].
+        #[arg(long, value_name = "N", value_parser = parse_revision)]
+        to: Option<RevisionNumber>,
+        /// Write and return, without waiting for the rollout.
+        #[arg(long)]
+        detach: bool,
+        /// How long to wait until it has succeeded or failed.
+        #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_span)]
+        timeout: Duration,
+    },
+}
+
+fn parse_revision(text: &str) -> Result<RevisionNumber, String> {
+    text.parse().map_err(|_| format!("`{text}` is not the number of a revision; write it like 3 or r3"))
+}
+
+pub async fn run(args: RolloutArgs, session: &Session) -> Outcome {
+    match args.what {
+        RolloutCommand::Status { app, timeout } => status(&app, timeout, session).await,
+        RolloutCommand::History { app, revision, output } => history(&app, revision, &output.unwrap_or_default(), session).await,
+        RolloutCommand::Undo { app, to, detach, timeout } => undo(&app, to, detach, timeout, session).await,
+    }
+}
+
+async fn status(app: &str, timeout: Duration, session: &Session) -> Outcome {
+    let id = Target::app(app, &session.namespace())?;
+    let view = session.client().await?.app(&id).await?;
+    let expected = ExpectedRollout { app: id.clone(), revision: view.status.wanted, min_index: Default::default(), since: Instant::now() };
+    let ended = rollout_watch::until_verdict(session, &expected, Instant::now() + timeout).await?;
+    let style = if ended.verdict.exit() == Exit::Done { Style::Success } else { Style::Error };
+    session.terminal.print(session.terminal.out(style, &ended.verdict.sentence(&id, expected.revision, ended.took)));
+    Ok(ended.verdict.exit())
+}
+
+async fn history(app: &str, revision: Option<RevisionNumber>, format: &Format, session: &Session) -> Outcome {
+    let id = Target::app(app, &session.namespace())?;
+    let mut revisions = session.client().await?.revisions(&id).await?.items;
+    revisions.sort_by_key(|view| std::cmp::Reverse(view.number));
+    let terminal = &session.terminal;
+    if let Some(number) = revision {
+        let found = revisions.iter().find(|view| view.number == number).ok_or_else(|| {
+            let problem = Problem::new(Code::E0402, format!("app `{id}` has no revision {number}"));
+            Failure::from_problem(problem.help(format!(
+                "`shoal rollout history app/{}{}` lists them",
+                id.name,
+                session.namespace_flag(&id.namespace)
+            )))
+        })?;
+        terminal.print(revision_text(found, terminal.out_color));
+        return Ok(Exit::Done);
+    }
+    let shape = TableShape { wide: *format == Format::Wide, ..TableShape::plain(age::now()) };
+    let names = revisions.iter().map(|view| format!("revision/{}.{}", id.name, view.number)).collect();
+    let objects = revisions.iter().map(|view| serde_json::json!(view)).collect();
+    let listing = Listing { table: views::revisions(&revisions, shape), objects, names, single: false };
+    terminal.print(listing.text(format, terminal.width));
+    Ok(Exit::Done)
+}
+
+fn revision_text(view: &RevisionView, color: bool) -> String {
+    let mut lines =
+        vec![format!("{} {} by {} at {}{}", view.app, view.number, sanitize_line(&view.by), view.at, sanitize_line(&note(view)))];
+    lines.extend(view.components.iter().map(|component| format!("  {} {}", component.name, component.digest)));
+    lines.extend(view.changes.iter().flat_map(|change| plan_text::change(change, color)).map(|line| format!("  {line}")));
+    lines.join("\n")
+}
+
+fn note(view: &RevisionView) -> String {
+    if view.note.is_empty() { String::new() } else { format!(" ({})", view.note) }
+}
+
+async fn undo(app: &str, to: Option<RevisionNumber>, detach: bool, timeout: Duration, session: &Session) -> Outcome {
+    let id = Target::app(app, &session.namespace())?;
+    let request = UndoRequest { to, by: session.by() };
+    let object = session.client().await?.undo(&id, &request).await?;
+    session.terminal.hint(format!("{} is rolled back as {}; the scale does not change", object.app, object.revision));
+    let answer = ApplyAnswer { index: object.version, objects: vec![object], values: Vec::new(), permissions: BTreeMap::new() };
+    if detach {
+        return Ok(Exit::Done);
+    }
+    apply::wait_and_hint_next(&answer, timeout, session).await
+}

@@ -1,0 +1,95 @@
+//! `shoal wait`: waits until apps are ready or deleted.
+
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use model::id::{AppId, Index};
+use tokio::time::Instant;
+
+use crate::{
+    failure::{Exit, Outcome},
+    input::target::{Kind, Target},
+    output::{age::parse_span, style::Style},
+    rollout_watch::{self, ExpectedRollout},
+    session::Session,
+};
+
+#[derive(Debug, Args)]
+pub struct WaitArgs {
+    /// The apps; `app NAME` works too.
+    #[arg(value_name = "app/NAME", required = true)]
+    apps: Vec<String>,
+    /// What to wait for.
+    #[arg(long = "for", value_enum, value_name = "WHAT", default_value = "ready")]
+    goal: Goal,
+    /// How long to wait.
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_span)]
+    timeout: Duration,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Goal {
+    Ready,
+    Deleted,
+}
+
+/// Waits for one app after the other within one deadline.
+pub async fn run(args: WaitArgs, session: &Session) -> Outcome {
+    let deadline = Instant::now() + args.timeout;
+    let mut exit = Exit::Done;
+    for text in names(&args.apps) {
+        let app = Target::app(text, &session.namespace())?;
+        let ended = match args.goal {
+            Goal::Ready => until_ready(&app, deadline, session).await?,
+            Goal::Deleted => until_deleted(&app, deadline, session).await?,
+        };
+        exit = exit.worse(ended);
+    }
+    Ok(exit)
+}
+
+/// Accepts `app a b`, as other commands do, and `a app/b`.
+fn names(words: &[String]) -> &[String] {
+    match words {
+        [kind, names @ ..] if !names.is_empty() && Kind::parse(kind).is_ok_and(|kind| kind == Kind::App) => names,
+        names => names,
+    }
+}
+
+async fn until_ready(id: &AppId, deadline: Instant, session: &Session) -> Outcome {
+    let view = session.client().await?.app(id).await?;
+    let expected = ExpectedRollout { app: id.clone(), revision: view.status.wanted, min_index: Index::default(), since: Instant::now() };
+    let ended = rollout_watch::until_verdict(session, &expected, deadline).await?;
+    let style = if ended.verdict.exit() == Exit::Done { Style::Success } else { Style::Error };
+    session.terminal.print(session.terminal.out(style, &ended.verdict.sentence(id, expected.revision, ended.took)));
+    Ok(ended.verdict.exit())
+}
+
+/// An app that does not exist counts as deleted.
+async fn until_deleted(id: &AppId, deadline: Instant, session: &Session) -> Outcome {
+    match rollout_watch::until_deleted(session, id, deadline).await? {
+        None => {
+            session.terminal.print(format!("{id} is gone"));
+            Ok(Exit::Done)
+        }
+        Some(why) => {
+            session.terminal.print(format!("{id} is still there: {why}"));
+            Ok(Exit::TimedOut)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn accepts_kind_before_names() {
+        for (typed, expected) in
+            [("app big", "big"), ("apps a b", "a b"), ("a app/b", "a app/b"), ("app", "app"), ("app/app b", "app/app b")]
+        {
+            let words: Vec<String> = typed.split(' ').map(str::to_owned).collect();
+            assert_eq!(names(&words).join(" "), expected, "{typed}");
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! The objects that a command writes or plans, from manifests to canonical JSON.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
+
+use api::client::ClientError;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use model::{
+    id::{Index, Name},
+    object::Limits,
+};
+
+use super::{
+    artifact::Artifacts,
+    documents::{Documents, FileArgs},
+    read_values, sources,
+};
+use crate::{
+    failure::Failure,
+    output::plan_text,
+    session::{self, Session},
+};
+
+/// Namespaces requested at the same time.
+const NAMESPACE_REQUESTS_MAX: usize = 16;
+
+/// What to write: canonical JSON, the files behind it and the manifests it came from.
+#[derive(Default)]
+pub struct DesiredObjects {
+    /// One per object. Secrets contain their values.
+    pub canonical: Vec<serde_json::Value>,
+    /// The files of the components by digest.
+    pub artifacts: Artifacts,
+    /// The manifests, to locate problems in them; empty when the objects did not come from YAML.
+    pub documents: Documents,
+    /// The app must still have this version.
+    pub expected_version: Option<Index>,
+    /// Accepts permissions that the apps gain.
+    pub accept_permissions: bool,
+}
+
+/// Documents may contain secret values, so only their number is shown.
+impl fmt::Debug for DesiredObjects {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("DesiredObjects")
+            .field("documents", &self.documents)
+            .field("expect", &self.expected_version)
+            .finish_non_exhaustive()
+    }
+}
+
+impl DesiredObjects {
+    /// Loads everything that `args` names and checks it locally.
+    ///
+    /// # Errors
+    /// The problems of all documents and components together.
+    pub async fn load(args: &FileArgs, session: &Session) -> Result<Self, Failure> {
+        let documents = Documents::load(args, session.globals.namespace.as_ref())?;
+        for (secret, warning) in documents.plaintext_secrets() {
+            session.terminal.hint(plan_text::warning(&secret, &warning, session.terminal.err_color));
+        }
+        Self::resolve(documents, session).await
+    }
+
+    /// Resolves the components of `documents`. Asks the server first for the limits of their namespaces, because the
+    /// checks need them.
+    ///
+    /// # Errors
+    /// The problems of all components together.
+    pub async fn resolve(mut documents: Documents, session: &Session) -> Result<Self, Failure> {
+        read_values::read(&mut documents)?;
+        let limits = namespace_limits(documents.namespaces_without_limits(), session).await?;
+        documents.apply_limits(limits)?;
+        let artifacts = sources::resolve(&mut documents)?;
+        Ok(Self { canonical: documents.canonical(), artifacts, documents, expected_version: None, accept_permissions: false })
+    }
+
+    /// Converts an error of the server into a failure that locates each problem in the user's files.
+    pub fn failure(&self, error: ClientError) -> Failure {
+        self.failure_from(error, 0)
+    }
+
+    /// As [`Self::failure`], for a request whose first document has the number `first`.
+    pub fn failure_from(&self, error: ClientError, first: usize) -> Failure {
+        match error {
+            ClientError::Refused { error, .. } if !error.details.problems.is_empty() => {
+                self.documents.failure(error.details.problems.into_iter().map(|found| (first + found.document, found.problem)).collect())
+            }
+            ClientError::Refused { error, .. } => session::refused(*error),
+            other => other.into(),
+        }
+    }
+}
+
+/// The default limits that the server reports for these namespaces.
+async fn namespace_limits(homes: BTreeSet<Name>, session: &Session) -> Result<BTreeMap<Name, Limits>, Failure> {
+    if homes.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let client = session.client().await?;
+    let asked = homes.into_iter().map(|home| async move {
+        let found = client.namespace(&home).await?;
+        Ok::<_, Failure>((home, found.map(|found| found.spec.limits).unwrap_or_default()))
+    });
+    stream::iter(asked).buffer_unordered(NAMESPACE_REQUESTS_MAX).try_collect().await
+}

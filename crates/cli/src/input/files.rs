@@ -1,0 +1,306 @@
+//! `files` of a component: expands directories to one entry per file, reads and hashes them. Never follows a link out
+//! of the manifest's directory, so that a foreign manifest cannot upload the user's files.
+
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use api::v1::ArtifactFacts;
+use model::{
+    Code,
+    app::{Component, FileMount, Source},
+    id::{Digest, Name},
+    limits::{FILE_BYTES_MAX, FILES_BYTES_MAX, FILES_PER_COMPONENT_MAX},
+    problem::Problem,
+};
+
+use super::artifact::{Artifact, Artifacts};
+use crate::{failure::io_error_text, output::views::bytes};
+
+/// Deeper directories are a mistake or a mount loop.
+const DEPTH_MAX: usize = 32;
+
+/// Replaces the local files and directories of `component` by one entry per file, and adds the contents to `artifacts`.
+///
+/// # Errors
+/// E0212 for each entry that cannot be used.
+pub fn expand(component: &mut Component, name: &Name, directory: &Path, artifacts: &mut Artifacts) -> Result<(), Vec<Problem>> {
+    if component.files.iter().all(|file| file.source.digest().is_some()) {
+        return Ok(());
+    }
+    let problem_at = |index: usize, message: String, help: &str| {
+        let problem = Problem::new(Code::E0212, format!("`files[{index}]` of component `{name}`: {message}"));
+        problem.at(format!("spec.components.{name}.files[{index}].from")).label("cannot be used").help(help)
+    };
+    let mut reading = FileCollector::default();
+    let mut problems = Vec::new();
+    for (index, FileMount { source, to }) in component.files.iter().enumerate() {
+        let read = match source {
+            Source::Digest { .. } => reading.insert(to.clone(), source.clone()),
+            Source::File(from) => reading.read_entry(from, to, directory),
+        };
+        if let Err(FileError { message, help }) = read {
+            problems.push(problem_at(index, message, help));
+            if reading.is_full() {
+                break;
+            }
+        }
+    }
+    if !problems.is_empty() {
+        return Err(problems);
+    }
+    component.files = reading.entries.into_iter().map(|(to, source)| FileMount { source, to }).collect();
+    artifacts.extend(reading.artifacts.into_iter().map(|artifact| (artifact.facts.digest, artifact)));
+    Ok(())
+}
+
+/// Reads the text file `from` in `directory`, of at most `bytes_max` bytes.
+///
+/// # Errors
+/// The message and how to fix it.
+pub fn read_text(from: &str, directory: &Path, bytes_max: usize) -> Result<String, (String, &'static str)> {
+    let path: PathBuf = directory.join(from).components().collect();
+    let read = || {
+        let root = fs::canonicalize(directory).map_err(|error| unreadable(directory, &error))?;
+        check_inside(&path, &root)?;
+        let metadata = fs::metadata(&path).map_err(|error| unreadable(&path, &error))?;
+        if !metadata.is_file() {
+            return Err(file_error(&path, "is not a file".to_owned()));
+        }
+        if metadata.len() > bytes_max as u64 {
+            return Err(file_error(&path, format!("has {}; the limit for a value is {}", bytes(metadata.len()), bytes(bytes_max as u64))));
+        }
+        let bytes = fs::read(&path).map_err(|error| unreadable(&path, &error))?;
+        model::text::decode(bytes).map_err(|error| FileError { message: format!("{}: {error}", path.display()), help: "save it as UTF-8" })
+    };
+    read().map_err(|FileError { message, help }| (message, help))
+}
+
+pub(super) struct FileError {
+    pub(super) message: String,
+    pub(super) help: &'static str,
+}
+
+/// The files of one component that were read so far.
+#[derive(Default)]
+pub(super) struct FileCollector {
+    /// By the path in the guest.
+    pub(super) entries: BTreeMap<String, Source>,
+    pub(super) artifacts: Vec<Artifact>,
+    total: u64,
+}
+
+impl FileCollector {
+    fn is_full(&self) -> bool {
+        self.total > FILES_BYTES_MAX.0 || self.entries.len() > FILES_PER_COMPONENT_MAX
+    }
+
+    /// Reads the file or directory `from`, which the guest sees at `to`.
+    fn read_entry(&mut self, from: &str, to: &str, directory: &Path) -> Result<(), FileError> {
+        let path: PathBuf = directory.join(from).components().collect();
+        let metadata = fs::metadata(&path).map_err(|error| unreadable(&path, &error))?;
+        let root = fs::canonicalize(directory).map_err(|error| unreadable(directory, &error))?;
+        if metadata.is_dir() {
+            check_inside(&path, &root)?;
+            return self.read_directory(&path, to.trim_end_matches('/'), &root, 0);
+        }
+        match path.file_name().and_then(|file| file.to_str()) {
+            Some(file) if to.ends_with('/') => self.read_file(&path, format!("{to}{file}"), &root),
+            _ => self.read_file(&path, to.to_owned(), &root),
+        }
+    }
+
+    fn read_directory(&mut self, path: &Path, to: &str, root: &Path, depth: usize) -> Result<(), FileError> {
+        if depth > DEPTH_MAX {
+            return Err(file_error(path, format!("is nested deeper than {DEPTH_MAX} directories")));
+        }
+        let listed = fs::read_dir(path).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        let mut entries = listed.map_err(|error| unreadable(path, &error))?;
+        entries.sort_by_key(fs::DirEntry::file_name);
+        for entry in entries {
+            let path = entry.path();
+            let name = entry.file_name().into_string().map_err(|_| file_error(&path, "has a name that is not UTF-8".to_owned()))?;
+            let kind = entry.file_type().map_err(|error| unreadable(&path, &error))?;
+            let to = format!("{to}/{name}");
+            if kind.is_dir() {
+                self.read_directory(&path, &to, root, depth + 1)?;
+            } else {
+                self.read_file(&path, to, root)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn read_file(&mut self, path: &Path, to: String, root: &Path) -> Result<(), FileError> {
+        check_inside(path, root)?;
+        let metadata = fs::metadata(path).map_err(|error| unreadable(path, &error))?;
+        if !metadata.is_file() {
+            // A linked directory could be a loop.
+            let what = if metadata.is_dir() { "is a link to a directory" } else { "is neither a file nor a directory" };
+            return Err(file_error(path, what.to_owned()));
+        }
+        if metadata.len() > FILE_BYTES_MAX.0 {
+            return Err(file_error(path, format!("has {}; the limit for a file is {FILE_BYTES_MAX}", bytes(metadata.len()))));
+        }
+        self.total += metadata.len();
+        if self.total > FILES_BYTES_MAX.0 {
+            return Err(file_error(path, format!("exceeds the limit of {FILES_BYTES_MAX} for all files of a component")));
+        }
+        let content = fs::read(path).map_err(|error| unreadable(path, &error))?;
+        let digest = Digest::of(&content);
+        let facts = ArtifactFacts { digest, size: metadata.len(), language: None, imports: Vec::new(), exports: Vec::new() };
+        self.insert(to, Source::Digest { digest, from: path.display().to_string() })?;
+        self.artifacts.push(Artifact { path: path.to_owned(), facts });
+        Ok(())
+    }
+
+    fn insert(&mut self, to: String, source: Source) -> Result<(), FileError> {
+        let below = format!("{to}/");
+        let inside = self.entries.range(below.clone()..).next().map(|(path, _)| path).filter(|path| path.starts_with(&below));
+        let around = to.match_indices('/').skip(1).find_map(|(end, _)| self.entries.get_key_value(&to[..end])).map(|(path, _)| path);
+        if let Some(other) = inside.or(around) {
+            return Err(FileError { message: format!("{to} and {other} cannot both be files"), help: "give one of them another `to`" });
+        }
+        if self.entries.insert(to.clone(), source).is_some() {
+            return Err(FileError { message: format!("{to} is taken by another entry"), help: "give one of them another `to`" });
+        }
+        if self.entries.len() > FILES_PER_COMPONENT_MAX {
+            let message = format!("a component may have {FILES_PER_COMPONENT_MAX} files");
+            return Err(FileError { message, help: "name a smaller directory, or build them into the component" });
+        }
+        Ok(())
+    }
+}
+
+/// Checks that `path` is below `root` after its links are resolved.
+fn check_inside(path: &Path, root: &Path) -> Result<(), FileError> {
+    let real = fs::canonicalize(path).map_err(|error| unreadable(path, &error))?;
+    if real.starts_with(root) {
+        return Ok(());
+    }
+    let message = format!("{} leads out of the manifest's directory", path.display());
+    Err(FileError { message, help: "copy it next to the manifest: an apply uploads only files from there" })
+}
+
+pub(super) fn unreadable(path: &Path, error: &io::Error) -> FileError {
+    FileError { message: format!("cannot read {}: {}", path.display(), io_error_text(error)), help: "the path is relative to the manifest" }
+}
+
+fn file_error(path: &Path, what: String) -> FileError {
+    FileError { message: format!("{} {what}", path.display()), help: "files are for configuration and small assets; leave it out" }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use expect_test::{Expect, expect};
+    use model::manifest::{Document, parse};
+
+    use super::*;
+
+    /// Expands `files` in a directory with test files.
+    #[track_caller]
+    fn check(files: &str, expected: Expect) {
+        let place = tempfile::tempdir().expect("a temporary directory");
+        let root = place.path().join("app");
+        let write = |path: &str, text: &[u8]| {
+            let path = root.join(path);
+            fs::create_dir_all(path.parent().expect("a file is in a directory")).expect("created");
+            fs::write(path, text).expect("written");
+        };
+        write("a.conf", b"a");
+        write("site/index.html", b"html");
+        write("site/css/main.css", b"css");
+        write("big/large", &vec![0; usize::try_from(FILE_BYTES_MAX.0).expect("small") + 1]);
+        write("links/own", b"own");
+        fs::write(place.path().join("outside"), b"secret").expect("written");
+        symlink(root.join("a.conf"), root.join("links/inside")).expect("linked");
+        symlink(place.path().join("outside"), root.join("out")).expect("linked");
+        fs::create_dir(root.join("circle")).expect("created");
+        symlink(root.join("circle"), root.join("circle/again")).expect("linked");
+        let text = format!(
+            "apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: a}}\nspec: {{components: {{web: {{source: ./a.wasm, files: {files}}}}}}}\n"
+        );
+        let mut documents = parse(&text, "app.yaml", &BTreeMap::new()).expect("a valid manifest");
+        let Document::App(app) = &mut documents[0] else { panic!("an app was read") };
+        let (name, component) = app.spec.components.iter_mut().next().expect("one component");
+        let mut artifacts = Artifacts::new();
+        let lines: Vec<String> = match expand(component, name, &root, &mut artifacts) {
+            Ok(()) => component.files.iter().map(|file| format!("{} {}\n", file.to, file.source.digest().expect("read").short())).collect(),
+            Err(problems) => {
+                assert!(artifacts.is_empty(), "unusable files are not uploaded");
+                problems.iter().map(|problem| format!("{} {}\n  {}\n", problem.code, problem.message, problem.path)).collect()
+            }
+        };
+        expected.assert_eq(&lines.concat().replace(&root.display().to_string(), "DIR"));
+    }
+
+    #[test]
+    fn expands_directories_to_one_entry_per_file() {
+        check(
+            "[{from: ./a.conf, to: /etc/app.conf}, {from: site, to: /www}, {from: a.conf, to: /etc/}]",
+            expect![[r#"
+            /etc/a.conf ca978112ca1b
+            /etc/app.conf ca978112ca1b
+            /www/css/main.css 36e64f19f57a
+            /www/index.html e5e239560bc1
+        "#]],
+        );
+        check(
+            "[{from: ./site/, to: /}, {from: links, to: /links/}]",
+            expect![[r#"
+            /css/main.css 36e64f19f57a
+            /index.html e5e239560bc1
+            /links/inside ca978112ca1b
+            /links/own 5b3975651c3c
+        "#]],
+        );
+    }
+
+    #[test]
+    fn collects_errors_of_all_entries() {
+        check(
+            "[{from: nothing, to: /a}, {from: big, to: /b}, {from: circle, to: /c}]",
+            expect![[r#"
+            E0212 `files[0]` of component `web`: cannot read DIR/nothing: no such file
+              spec.components.web.files[0].from
+            E0212 `files[1]` of component `web`: DIR/big/large has 16.0Mi; the limit for a file is 16Mi
+              spec.components.web.files[1].from
+            E0212 `files[2]` of component `web`: DIR/circle/again is a link to a directory
+              spec.components.web.files[2].from
+        "#]],
+        );
+        check(
+            "[{from: out, to: /a}, {from: ../outside, to: /b}, {from: /etc/hostname, to: /c}, {from: .., to: /d}]",
+            expect![[r#"
+            E0212 `files[0]` of component `web`: DIR/out leads out of the manifest's directory
+              spec.components.web.files[0].from
+            E0212 `files[1]` of component `web`: DIR/../outside leads out of the manifest's directory
+              spec.components.web.files[1].from
+            E0212 `files[2]` of component `web`: /etc/hostname leads out of the manifest's directory
+              spec.components.web.files[2].from
+            E0212 `files[3]` of component `web`: DIR/.. leads out of the manifest's directory
+              spec.components.web.files[3].from
+        "#]],
+        );
+        check(
+            "[{from: site, to: /www}, {from: a.conf, to: /www/index.html}]",
+            expect![[r#"
+            E0212 `files[1]` of component `web`: /www/index.html is taken by another entry
+              spec.components.web.files[1].from
+        "#]],
+        );
+        check(
+            "[{from: a.conf, to: /x}, {from: a.conf, to: /x/y}, {from: a.conf, to: /x-y}, {from: site, to: /www}, {from: a.conf, to: /www/css}]",
+            expect![[r#"
+            E0212 `files[1]` of component `web`: /x/y and /x cannot both be files
+              spec.components.web.files[1].from
+            E0212 `files[4]` of component `web`: /www/css and /www/css/main.css cannot both be files
+              spec.components.web.files[4].from
+        "#]],
+        );
+    }
+}

@@ -1,0 +1,127 @@
+//! Resolves `fromFile` and `fromEnv` of Configs and Secrets into texts before they are sent. Errors never contain a
+//! value.
+
+use model::{
+    Code,
+    limits::{CONFIG_VALUE_BYTES_MAX, SECRET_BYTES_MAX},
+    manifest::Document,
+    object::{SecretType, ValueSource},
+    problem::Problem,
+};
+
+use super::{
+    documents::{Documents, LoadedObject},
+    files,
+};
+use crate::failure::Failure;
+
+/// # Errors
+/// E0207 for each value that cannot be read, located in the manifest.
+pub fn read(documents: &mut Documents) -> Result<(), Failure> {
+    let mut problems = Vec::new();
+    for (number, object) in documents.objects.iter_mut().enumerate() {
+        let LoadedObject { document, directory, .. } = object;
+        let drops_line_end = matches!(document, Document::Secret(secret) if secret.spec.kind != SecretType::Tls);
+        let (kind, name, bytes_max) = match document {
+            Document::Config(config) => ("Config", config.metadata.name.clone(), CONFIG_VALUE_BYTES_MAX),
+            Document::Secret(secret) => ("Secret", secret.metadata.name.clone(), SECRET_BYTES_MAX),
+            Document::App(_) | Document::Store(_) | Document::Queue(_) | Document::Namespace(_) => continue,
+        };
+        let data = match document {
+            Document::Config(config) => &mut config.spec.data,
+            Document::Secret(secret) => &mut secret.spec.data,
+            Document::App(_) | Document::Store(_) | Document::Queue(_) | Document::Namespace(_) => continue,
+        };
+        for (key, given) in data {
+            let read = match given {
+                ValueSource::Text(_) | ValueSource::Missing {} => continue,
+                ValueSource::File { from_file } => {
+                    files::read_text(from_file, directory, bytes_max).map(|text| if drops_line_end { strip_line_end(text) } else { text })
+                }
+                ValueSource::Env { from_env } => read_env(from_env),
+            };
+            match read {
+                Ok(text) => *given = ValueSource::Text(text),
+                Err((why, help)) => {
+                    let problem = Problem::new(Code::E0207, format!("the value `{key}` of the {kind} `{name}`: {why}"));
+                    problems.push((number, problem.at(format!("spec.data.{key}")).label("cannot be read").help(help)));
+                }
+            }
+        }
+    }
+    if problems.is_empty() { Ok(()) } else { Err(documents.failure(problems)) }
+}
+
+/// Strips the line end that editors and `echo` append to a password, as `shoal secret set` does. PEM files keep theirs.
+fn strip_line_end(mut text: String) -> String {
+    if !text.starts_with("-----BEGIN ") && text.ends_with('\n') {
+        text.pop();
+        if text.ends_with('\r') {
+            text.pop();
+        }
+    }
+    text
+}
+
+fn read_env(name: &str) -> Result<String, (String, &'static str)> {
+    match std::env::var(name) {
+        Ok(text) => Ok(text),
+        Err(std::env::VarError::NotPresent) => Err((format!("there is no environment variable {name}"), "set it where `shoal` runs")),
+        Err(std::env::VarError::NotUnicode(_)) => Err((format!("the environment variable {name} is not UTF-8"), "put it into a file")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::input::documents::FileArgs;
+
+    fn load(manifest: &str) -> (tempfile::TempDir, Documents) {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("a.yaml");
+        std::fs::write(&path, manifest).expect("written");
+        let documents = Documents::load(&FileArgs::single(path), None).expect("a valid manifest");
+        (directory, documents)
+    }
+
+    const SECRET: &str = "apiVersion: shoal.dev/v1\nkind: Secret\nmetadata: {name: db}\nspec: {data: {password: {fromFile: FILE}}}\n";
+
+    #[test]
+    fn reads_value_from_file() {
+        let (directory, mut documents) = load(&SECRET.replace("FILE", "./password"));
+        std::fs::write(directory.path().join("password"), "hunter2").expect("written");
+        read(&mut documents).expect("readable");
+        assert_eq!(documents.canonical()[0]["spec"]["data"]["password"], "hunter2");
+        assert!(!format!("{documents:?}").contains("hunter2"), "a value is not shown");
+    }
+
+    #[test]
+    fn strips_final_line_end_of_secrets() {
+        let config = SECRET.replace("kind: Secret", "kind: Config");
+        let tls =
+            SECRET.replace("spec: {", "spec: {type: tls, ").replace("password: {fromFile: FILE}", "tls.crt: {fromFile: FILE}, tls.key: k");
+        for (manifest, key, text, expected) in [
+            (SECRET, "password", "open-sesame\n", "open-sesame"),
+            (SECRET, "password", "open-sesame\r\n", "open-sesame"),
+            (SECRET, "password", "two\nlines\n\n", "two\nlines\n"),
+            (SECRET, "password", "none", "none"),
+            (SECRET, "password", "-----BEGIN OPENSSH PRIVATE KEY-----\n", "-----BEGIN OPENSSH PRIVATE KEY-----\n"),
+            (&tls, "tls.crt", "chain\n", "chain\n"),
+            (&config, "password", "banner\n", "banner\n"),
+        ] {
+            let (directory, mut documents) = load(&manifest.replace("FILE", "./value"));
+            std::fs::write(directory.path().join("value"), text).expect("written");
+            read(&mut documents).expect("readable");
+            assert_eq!(documents.canonical()[0]["spec"]["data"][key], expected, "{text:?} of {manifest}");
+        }
+    }
+
+    #[test]
+    fn rejects_missing_files_and_files_outside_the_directory() {
+        for (file, expected) in [("./nothing", "nothing"), ("/etc/hostname", "leads out of the manifest's directory")] {
+            let (_directory, mut documents) = load(&SECRET.replace("FILE", file));
+            let message = read(&mut documents).expect_err("unreadable").render(false);
+            assert!(message.contains("E0207") && message.contains("a.yaml:4:") && message.contains(expected), "{message}");
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Reads, hashes and inspects component files, and uploads those that the server lacks.
+
+use std::path::PathBuf;
+
+use api::{limits::ARTIFACT_BYTES_MAX, v1::ArtifactFacts};
+use model::{Code, app::Source, id::Name, problem::Problem};
+
+use super::{
+    artifact::{Artifact, Artifacts},
+    documents::Documents,
+    files, static_site,
+};
+use crate::{
+    failure::{Failure, io_error_text},
+    output::views,
+    session::Session,
+};
+
+/// Reads all sources and files, replaces them by their digests and checks the imports.
+///
+/// # Errors
+/// E0201 to E0212 for all components together, located in the manifest.
+pub fn resolve(documents: &mut Documents) -> Result<Artifacts, Failure> {
+    let mut artifacts = Artifacts::new();
+    let mut problems = Vec::new();
+    for index in 0..documents.apps.len() {
+        let number = documents.objects.len() + index;
+        let loaded = &mut documents.apps[index];
+        for (name, component) in &mut loaded.app.spec.components {
+            let site = static_site::expand(component, name, &loaded.directory, &mut artifacts);
+            let files = files::expand(component, name, &loaded.directory, &mut artifacts);
+            for wrong in [site, files].into_iter().filter_map(Result::err) {
+                problems.extend(wrong.into_iter().map(|problem| (number, problem)));
+            }
+            let Source::File(file) = &component.source else { continue };
+            // Removes the `./` that joining leaves in the middle.
+            let path: PathBuf = loaded.directory.join(file).components().collect();
+            match read(&path, file, name) {
+                Ok((artifact, unmet)) => {
+                    let unmet = unmet(component, name);
+                    problems.extend(unmet.into_iter().map(|problem| (number, problem)));
+                    let digest = artifact.facts.digest;
+                    component.source = Source::Digest { digest, from: file.clone() };
+                    artifacts.insert(digest, artifact);
+                }
+                Err(problem) => problems.push((number, *problem)),
+            }
+        }
+    }
+    if problems.is_empty() { Ok(artifacts) } else { Err(documents.failure(problems)) }
+}
+
+/// Uploads missing artifacts. Returns the number of bytes sent.
+pub async fn upload(artifacts: &Artifacts, session: &Session) -> Result<u64, Failure> {
+    let client = session.client().await?;
+    let mut sent_total = 0;
+    for artifact in artifacts.values() {
+        if client.has_artifact(&artifact.facts.digest).await? {
+            continue;
+        }
+        let name = artifact.path.display();
+        let total = artifact.facts.size;
+        let terminal = session.terminal.clone();
+        let label = name.to_string();
+        let progress = move |sent, all| terminal.live(&format!("uploading {label}  {}/{}", views::bytes(sent), views::bytes(all)));
+        client.put_artifact(&artifact.facts.digest, &static_site::readable(artifact)?, progress).await?;
+        session.terminal.hint(format!("uploaded {name} ({}, {})", views::bytes(total), artifact.facts.digest.short()));
+        sent_total += total;
+    }
+    Ok(sent_total)
+}
+
+pub fn facts(artifacts: &Artifacts) -> Vec<ArtifactFacts> {
+    artifacts.values().map(|artifact| artifact.facts.clone()).collect()
+}
+
+type ImportCheck = Box<dyn Fn(&model::app::Component, &Name) -> Vec<Problem>>;
+
+fn read(path: &std::path::Path, shown: &str, name: &Name) -> Result<(Artifact, ImportCheck), Box<Problem>> {
+    let at = format!("spec.components.{name}.source");
+    let unreadable = |error: std::io::Error| {
+        let help = "build the component first, or correct the path: it is relative to the manifest";
+        let message = format!("cannot read `{shown}`, the source of component `{name}`: {}", io_error_text(&error));
+        Box::new(Problem::new(Code::E0207, message).at(&at).label(io_error_text(&error)).help(help))
+    };
+    let size = std::fs::metadata(path).map_err(unreadable)?.len();
+    if size > ARTIFACT_BYTES_MAX {
+        let message =
+            format!("`{shown}` has {}, more than the {} an artifact may have", views::bytes(size), views::bytes(ARTIFACT_BYTES_MAX));
+        let problem = Problem::new(Code::E0208, message).at(&at).label("too large");
+        return Err(Box::new(problem.help("leave out debug information: `wasm-tools strip x.wasm -o y.wasm`")));
+    }
+    let bytes = std::fs::read(path).map_err(unreadable)?;
+    let inspection = ::inspect::inspect(&bytes).map_err(|error| Box::new(error.problem(name)))?;
+    let facts = ArtifactFacts {
+        digest: inspection.digest,
+        size: inspection.size,
+        language: inspection.language.clone(),
+        imports: inspection.imports.iter().map(ToString::to_string).collect(),
+        exports: inspection.exports.iter().map(ToString::to_string).collect(),
+    };
+    let unmet: ImportCheck = Box::new(move |component, name| ::inspect::host_interfaces::incompatibilities(&inspection, component, name));
+    Ok((Artifact { path: path.to_owned(), facts }, unmet))
+}

@@ -1,0 +1,359 @@
+//! The command line: parses it, runs the command and returns the exit code. Rules of the cluster belong to the server.
+
+use std::{io::Write as _, process::ExitCode};
+
+use clap::{CommandFactory, Parser, Subcommand};
+use cli::{
+    commands::{
+        apply, cluster, completions, data, delete, describe, diff, events, explain, get, http, inspect, lint, logs, new, plan, rollout,
+        run, scale, schema, top, version, wait, why,
+    },
+    context,
+    failure::{Exit, Failure, Outcome},
+    globals::Globals,
+    session::Session,
+    terminal::Terminal,
+};
+
+use crate::{
+    command_aliases::{self, AliasMatch},
+    dev, doctor, recover, server, snapshot,
+};
+
+/// Runs WebAssembly components the way Kubernetes runs containers.
+#[derive(Debug, Parser)]
+#[command(name = "shoal", version, args_override_self = true, arg_required_else_help = true, subcommand_required = true)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Cli {
+    #[command(flatten)]
+    globals: Globals,
+    #[command(subcommand)]
+    command: Command,
+}
+
+const EXAMPLES: &str = "Examples:
+  shoal dev app.yaml                    one local node, watching your sources
+  shoal apply -f app.yaml               deploy it, and wait until it runs or has failed
+  shoal get apps                        what runs
+  shoal logs -f hello --access          its log and its requests
+  shoal top apps                        what it uses
+  shoal why http://hello.localhost/     from host to instance, step by step
+  shoal explain E0204                   what an error means and how to fix it";
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Run a local node and an app, and rebuild when sources change.
+    Dev(dev::DevArgs),
+    /// Create a small project: a component, its manifest and a test.
+    New(new::NewArgs),
+    /// Run a node: control plane, gateway and sandboxes.
+    Server(server::ServerArgs),
+    /// Run a node that only runs instances, for a control plane elsewhere.
+    Worker(server::WorkerArgs),
+    /// Run a component as a temporary app until Ctrl-C.
+    Run(run::RunArgs),
+    /// Deploy manifests, and wait until the rollout has succeeded or failed.
+    Apply(apply::ApplyArgs),
+    /// Show what an apply would do; exit code 2 when there are changes.
+    Plan(plan::PlanArgs),
+    /// Check manifests and components without a server.
+    Lint(lint::LintArgs),
+    /// Show only the changed fields; exit code 2 when there are any.
+    Diff(diff::DiffArgs),
+    /// List apps, components, instances, revisions, nodes, events, routes, configs, secrets, stores, queues, namespaces or members.
+    Get(get::GetArgs),
+    /// Show everything about one object.
+    Describe(describe::DescribeArgs),
+    /// Delete apps, configs, secrets, stores, queues and namespaces.
+    Delete(delete::DeleteArgs),
+    /// Set the number of instances of a component.
+    Scale(scale::ScaleArgs),
+    /// Wait until an app is ready or deleted.
+    Wait(wait::WaitArgs),
+    /// Show component logs and, with --access, answered requests.
+    Logs(logs::LogsArgs),
+    /// List events.
+    Events(events::EventsArgs),
+    /// Show the current resource usage of nodes, apps and instances.
+    Top(top::TopArgs),
+    /// Show the status and history of a rollout, or undo it.
+    Rollout(rollout::RolloutArgs),
+    /// Explain why an app, a URL or a request does not work.
+    Why(why::WhyArgs),
+    /// Send a request to a component through the gateway.
+    Http(http::HttpArgs),
+    /// Save a cluster and your token for it.
+    Login(context::login::LoginArgs),
+    /// List saved clusters, and select the one that commands use.
+    Context(context::ContextArgs),
+    /// Show your identity and role on the server.
+    Whoami(cluster::whoami::WhoamiArgs),
+    /// Manage secrets, whose values only components can read.
+    Secret(cluster::secret::SecretArgs),
+    /// List, read, set and delete the keys of stores.
+    Store(data::store::StoreArgs),
+    /// List topics with their lag, and show, publish, retry and delete messages.
+    Queue(data::queue::QueueArgs),
+    /// Manage the servers that store the cluster state: voters, learners and the leader.
+    Member(cluster::member::MemberArgs),
+    /// Show or rotate the authority that signs the nodes' certificates.
+    Ca(cluster::ca::CaArgs),
+    /// Manage the nodes of the cluster.
+    Node(cluster::node::NodeArgs),
+    /// Manage tokens with which nodes join.
+    JoinToken(cluster::join_token::JoinTokenArgs),
+    /// Create the token with which several servers form a cluster.
+    FormationToken(cluster::formation_token::FormationTokenArgs),
+    /// Manage API tokens of people and programs.
+    Token(cluster::token::TokenArgs),
+    /// List requested changes with their authors.
+    Audit(cluster::audit::AuditArgs),
+    /// Save the state of the cluster to a file, or restore it.
+    Snapshot(snapshot::SnapshotArgs),
+    /// Restart the cluster from the server on this machine after most servers are lost for good.
+    Recover(recover::RecoverArgs),
+    /// Check whether this machine and its network are fit for a cluster.
+    Doctor(doctor::DoctorArgs),
+    /// Show size, language, imports and exports of a .wasm file.
+    Inspect(inspect::InspectArgs),
+    /// Explain a manifest field or an error code.
+    Explain(explain::ExplainArgs),
+    /// Print the JSON schema of manifests, for editors.
+    Schema(schema::SchemaArgs),
+    /// Print a completion script for a shell.
+    Completions(completions::CompletionsArgs),
+    /// Show the version of this program and, if one answers, of the server.
+    Version(version::VersionArgs),
+}
+
+impl Command {
+    fn is_namespaced(&self) -> bool {
+        matches!(
+            self,
+            Self::Run(_)
+                | Self::Apply(_)
+                | Self::Plan(_)
+                | Self::Diff(_)
+                | Self::Get(_)
+                | Self::Describe(_)
+                | Self::Delete(_)
+                | Self::Scale(_)
+                | Self::Wait(_)
+                | Self::Logs(_)
+                | Self::Events(_)
+                | Self::Top(_)
+                | Self::Rollout(_)
+                | Self::Why(_)
+                | Self::Http(_)
+                | Self::Secret(_)
+                | Self::Store(_)
+                | Self::Queue(_)
+        )
+    }
+
+    /// Whether it only reads once, so that a stale answer is acceptable.
+    fn is_read_only(&self) -> bool {
+        match self {
+            Self::Get(args) => !args.watches(),
+            Self::Top(args) => !args.watches(),
+            Self::Events(args) => !args.watches(),
+            Self::Member(args) => args.is_read_only(),
+            Self::Node(args) => args.is_read_only(),
+            Self::Secret(args) => args.is_read_only(),
+            Self::Token(args) => args.is_read_only(),
+            Self::JoinToken(args) => args.is_read_only(),
+            Self::Ca(args) => args.is_read_only(),
+            Self::Rollout(args) => args.is_read_only(),
+            Self::Describe(_) | Self::Why(_) | Self::Whoami(_) | Self::Audit(_) => true,
+            _ => false,
+        }
+    }
+
+    /// Whether it changes nothing, even if it keeps watching.
+    fn is_non_mutating(&self) -> bool {
+        match self {
+            Self::Plan(_) | Self::Diff(_) | Self::Get(_) | Self::Top(_) | Self::Events(_) | Self::Wait(_) | Self::Logs(_) => true,
+            Self::Snapshot(_) | Self::Version(_) | Self::Doctor(_) => true,
+            Self::Rollout(args) => args.is_non_mutating(),
+            _ => self.is_read_only(),
+        }
+    }
+}
+
+/// Subcommands with which the supervisor starts its own processes. Hidden from help and completions.
+#[derive(Debug, Parser)]
+#[command(name = "shoal internal")]
+struct Internal {
+    #[command(subcommand)]
+    command: supervisor::InternalCommand,
+}
+
+pub fn run() -> ExitCode {
+    if std::env::args_os().nth(1).is_some_and(|word| word == "internal") {
+        return match Internal::try_parse_from(std::env::args_os().skip(1)) {
+            Ok(internal) => {
+                supervisor::internal(internal.command).unwrap_or_else(|error| report_end(&Terminal::detect(false), Err(error.into())))
+            }
+            Err(error) => print_clap_error(&error),
+        };
+    }
+    let typed: Vec<_> = std::env::args_os().collect();
+    let parsed = Cli::try_parse_from(&typed).or_else(|error| {
+        match command_aliases::find(&error, &typed, |word| Cli::command().find_subcommand(word).is_some()) {
+            Some(AliasMatch::Replacement(words)) => Cli::try_parse_from(words).map_err(|error| print_clap_error(&error)),
+            Some(AliasMatch::Suggestion(failure)) => Err(report_end(&Terminal::detect(false), Err(failure))),
+            None => Err(print_clap_error(&error)),
+        }
+    });
+    let cli = match parsed {
+        Ok(cli) => cli,
+        Err(ended) => return ended,
+    };
+    let terminal = Terminal::detect(cli.globals.quiet);
+    match cli.command {
+        Command::Server(args) => run_node(server::server_options(args, &cli.globals), &terminal),
+        Command::Worker(args) => run_node(server::worker_options(args, &cli.globals), &terminal),
+        command => {
+            let terminal = std::sync::Arc::new(terminal);
+            match Session::new(cli.globals, terminal.clone()) {
+                Ok(session) => {
+                    let session = if command.is_non_mutating() { session.non_mutating() } else { session };
+                    let session = if command.is_read_only() { session.accept_stale() } else { session };
+                    run_async(command, session)
+                }
+                Err(failure) => report_end(&terminal, Err(failure)),
+            }
+        }
+    }
+}
+
+fn run_async(command: Command, mut session: Session) -> ExitCode {
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    let ended = match runtime {
+        Ok(runtime) => runtime.block_on(async {
+            if command.is_namespaced() {
+                session.adopt_token_namespace().await;
+            }
+            let ended = dispatch(command, &session).await.map(|exit| session.downgrade_if_stale(exit));
+            context::authority_pin::update(&session).await;
+            ended
+        }),
+        Err(error) => Err(anyhow::Error::new(error).context("starting the threads of the command").into()),
+    };
+    report_end(&session.terminal, ended)
+}
+
+async fn dispatch(command: Command, session: &Session) -> Outcome {
+    match command {
+        Command::Dev(args) => dev::run(args, session).await,
+        Command::New(args) => new::run(&args, session),
+        Command::Run(args) => run::run(args, session).await,
+        Command::Apply(args) => apply::run(args, session).await,
+        Command::Plan(args) => plan::run(args, session).await,
+        Command::Lint(args) => lint::run(&args, session),
+        Command::Diff(args) => diff::run(args, session).await,
+        Command::Get(args) => get::run(args, session).await,
+        Command::Describe(args) => describe::run(args, session).await,
+        Command::Delete(args) => delete::run(args, session).await,
+        Command::Scale(args) => scale::run(args, session).await,
+        Command::Wait(args) => wait::run(args, session).await,
+        Command::Logs(args) => logs::run(args, session).await,
+        Command::Events(args) => events::run(args, session).await,
+        Command::Top(args) => top::run(args, session).await,
+        Command::Rollout(args) => rollout::run(args, session).await,
+        Command::Why(args) => why::run(args, session).await,
+        Command::Http(args) => http::run(args, session).await,
+        Command::Login(args) => context::login::run(args, session).await,
+        Command::Context(args) => context::run(args, session),
+        Command::Whoami(args) => cluster::whoami::run(args, session).await,
+        Command::Secret(args) => cluster::secret::run(args, session).await,
+        Command::Store(args) => data::store::run(args, session).await,
+        Command::Queue(args) => data::queue::run(args, session).await,
+        Command::Member(args) => cluster::member::run(args, session).await,
+        Command::Ca(args) => cluster::ca::run(args, session).await,
+        Command::Node(args) => cluster::node::run(args, session).await,
+        Command::JoinToken(args) => cluster::join_token::run(args, session).await,
+        Command::FormationToken(args) => cluster::formation_token::run(args, session),
+        Command::Token(args) => cluster::token::run(args, session).await,
+        Command::Audit(args) => cluster::audit::run(args, session).await,
+        Command::Snapshot(args) => snapshot::run(args, session).await,
+        Command::Recover(args) => recover::run(args, session).await,
+        Command::Doctor(args) => doctor::run(args, session).await,
+        Command::Inspect(args) => inspect::run(&args, session),
+        Command::Explain(args) => explain::run(&args, session),
+        Command::Schema(args) => schema::run(&args, session),
+        Command::Completions(args) => completions::run(&args, &mut Cli::command(), session),
+        Command::Version(args) => version::run(args, session).await,
+        Command::Server(_) | Command::Worker(_) => unreachable!("nodes are started by `run_node`"),
+    }
+}
+
+/// A node creates its own runtime.
+fn run_node(options: Result<supervisor::ServerOptions, Failure>, terminal: &Terminal) -> ExitCode {
+    match options.and_then(|options| supervisor::run_server(options).map_err(Failure::from)) {
+        Ok(code) => code,
+        Err(failure) => report_end(terminal, Err(failure)),
+    }
+}
+
+fn report_end(terminal: &Terminal, ended: Outcome) -> ExitCode {
+    match ended {
+        Ok(exit) => exit.into(),
+        Err(failure) => {
+            terminal.eprint(failure.render(terminal.err_color));
+            failure.exit.into()
+        }
+    }
+}
+
+/// Help and version go to stdout with exit code 0; other errors are an invalid command line.
+fn print_clap_error(error: &clap::Error) -> ExitCode {
+    let printed = error.print().and_then(|()| std::io::stdout().flush());
+    if let (Err(lost), false) = (printed, error.use_stderr()) {
+        return Terminal::detect(false).output_failed(&lost).into();
+    }
+    if error.use_stderr() { Exit::Usage.into() } else { Exit::Done.into() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clap_definitions_are_valid() {
+        Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn read_only_commands_accept_stale_answers() {
+        let reads = |words: &str| Cli::try_parse_from(words.split(' ')).expect("a command").command.is_read_only();
+        for words in
+            ["secret list", "token ls", "join-token ls", "ca show", "rollout history app/a", "member ls", "node ls", "get apps", "audit"]
+        {
+            assert!(reads(&format!("shoal {words}")), "{words}");
+        }
+        for words in
+            ["secret rm a", "node rm a", "token revoke a", "ca rotate", "rollout status app/a", "rollout undo app/a", "get apps -w"]
+        {
+            assert!(!reads(&format!("shoal {words}")), "{words}");
+        }
+    }
+
+    #[test]
+    fn mutating_commands_are_not_sent_to_other_projects() {
+        let looks = |words: &str| Cli::try_parse_from(words.split(' ')).expect("a command").command.is_non_mutating();
+        for words in ["get apps -w", "plan -f a.yaml", "logs -f hello", "rollout status app/a", "wait app/a", "secret list", "version"] {
+            assert!(looks(&format!("shoal {words}")), "{words}");
+        }
+        for words in ["delete app a", "apply -f a.yaml", "run a.wasm", "rollout undo app/a", "scale a/b=1", "secret rm a", "http a/b GET /"]
+        {
+            assert!(!looks(&format!("shoal {words}")), "{words}");
+        }
+    }
+
+    #[test]
+    fn last_of_repeated_flags_wins() {
+        let parsed = Cli::try_parse_from(["shoal", "server", "--http", "127.0.0.1:1", "--http", "127.0.0.1:2"]);
+        assert!(parsed.is_ok(), "{parsed:?}");
+    }
+}

@@ -1,0 +1,117 @@
+//! Probes the local disk, the system limits and the servers. Leaves no files behind.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use api::{
+    client::{Client, Server},
+    v1::ClusterView,
+};
+use bootstrap::founding::latency_check::{measure_disk_writes, measure_round_trip};
+use cli::{context::resolve::ResolvedCluster, discovery::io_reason, failure::io_error_text, output::age, session::error_chain};
+use rustix::process::{Resource, getrlimit};
+use supervisor::LandlockSupport;
+
+use super::checks::{Disk, ServerProbe, ServerResponse, SystemProbe};
+
+/// The number of sandboxes that the supervisor plans for a full-size worker.
+const FULL_WORKER_SLOTS: u32 = 1_000;
+
+/// Measures in `directory`, or in the nearest parent that exists.
+pub fn disk(directory: &Path) -> Disk {
+    let directory = nearest_existing(directory);
+    let free = rustix::fs::statvfs(&directory).map(|found| found.f_bavail.saturating_mul(found.f_frsize));
+    let writes = measure_disk_writes(&directory).map_err(|error| io_error_text(&error));
+    Disk { writes, free: free.map_err(|error| error.to_string()), directory }
+}
+
+fn nearest_existing(directory: &Path) -> PathBuf {
+    let absolute = std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned());
+    absolute.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new("/")).to_owned()
+}
+
+pub fn system() -> SystemProbe {
+    let maps = fs::read_to_string("/proc/sys/vm/max_map_count").ok().and_then(|text| text.trim().parse().ok());
+    let settings = runtime::Settings { slots: FULL_WORKER_SLOTS, ..runtime::Settings::for_this_machine() };
+    SystemProbe {
+        // The supervisor raises the soft limit to the hard limit.
+        files: getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX),
+        maps: maps.unwrap_or(u64::MAX),
+        required: settings.system_requirements(),
+        file_rules: LandlockSupport::of_this_kernel(),
+    }
+}
+
+/// Probes every named server. Of guessed addresses, only those that answer are reported.
+pub async fn servers(resolved: &ResolvedCluster, guessed: bool) -> Vec<ServerProbe> {
+    let mut found = Vec::new();
+    for server in &resolved.addresses {
+        let answer = probe_server(resolved, server).await;
+        if answer.is_ok() || !guessed {
+            found.push(ServerProbe { address: server.to_string(), answer });
+        }
+    }
+    found
+}
+
+async fn probe_server(resolved: &ResolvedCluster, server: &Server) -> Result<ServerResponse, String> {
+    let before = Instant::now();
+    let (version, date) = client(resolved, server).version_and_date().await.map_err(|error| error_chain(&error))?;
+    let took = before.elapsed();
+    let here = age::now();
+    // The header has whole seconds; half a second is the expected remainder.
+    let ahead =
+        |date: api::time::Time| i64::try_from(date.millis() + 500).ok().zip(i64::try_from(here.0).ok()).map(|(there, here)| there - here);
+    Ok(ServerResponse { took, ahead_ms: date.and_then(ahead), version: version.version })
+}
+
+/// The cluster as the first server reports it that answers, and whether a leader confirmed it. None when no server
+/// answers or access is denied.
+pub async fn cluster(resolved: &ResolvedCluster) -> Option<(ClusterView, bool)> {
+    for server in &resolved.addresses {
+        let stale = Arc::new(AtomicBool::new(false));
+        let noted = stale.clone();
+        let client = client(resolved, server).allow_stale(move |_| noted.store(true, Ordering::Relaxed));
+        if let Ok(cluster) = client.cluster().await {
+            return Some((cluster, !stale.load(Ordering::Relaxed)));
+        }
+    }
+    None
+}
+
+fn client(resolved: &ResolvedCluster, server: &Server) -> Client {
+    let client = Client::new(server.clone());
+    match &resolved.token {
+        Some(token) => client.with_token(token.clone()),
+        None => client,
+    }
+}
+
+pub async fn members(cluster: &ClusterView) -> Vec<(String, Result<Duration, String>)> {
+    let mut found = Vec::new();
+    for member in &cluster.members {
+        found.push((member.name.clone(), measure_round_trip(&member.address).await.map_err(|error| io_reason(&error))));
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disk_probe_leaves_no_files() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let found = disk(&directory.path().join("not/yet/there"));
+        assert_eq!(found.directory, directory.path());
+        assert!(found.writes.is_ok_and(|writes| writes.count > 0) && found.free.is_ok_and(|free| free > 0));
+        assert_eq!(fs::read_dir(directory.path()).expect("readable").count(), 0);
+    }
+}

@@ -1,0 +1,103 @@
+//! `shoal doctor`: checks whether this machine and its network are fit for a cluster.
+
+mod checks;
+mod measure;
+
+use std::path::PathBuf;
+
+use clap::Args;
+use cli::{
+    discovery::SYSTEM_DATA_DIRECTORY,
+    failure::{Exit, Outcome},
+    output::style::{Style, paint},
+    session::{self, Session},
+};
+use serde_json::json;
+
+use self::checks::{CheckResult, Measurements, Profile, Status};
+
+#[derive(Debug, Args)]
+#[command(after_help = "The disk is measured in --data-dir or SHOAL_DATA_DIR; exit code 1 when something is broken.")]
+pub struct DoctorArgs {
+    /// The Raft timeouts that disk and network latency are compared with.
+    #[arg(long, value_enum, default_value = "lan")]
+    profile: Profile,
+    /// Print JSON.
+    #[arg(short, long, value_name = "FORMAT", value_parser = ["json"])]
+    output: Option<String>,
+}
+
+pub async fn run(args: DoctorArgs, session: &Session) -> Outcome {
+    let directory =
+        session::data_directory(&session.globals).or_else(|| Some(PathBuf::from(SYSTEM_DATA_DIRECTORY)).filter(|path| path.is_dir()));
+    let disk = match &directory {
+        Some(directory) => {
+            session.terminal.live("measuring the disk …");
+            let directory = directory.clone();
+            tokio::task::spawn_blocking(move || measure::disk(&directory)).await.ok()
+        }
+        None => None,
+    };
+    let resolved = session.resolve_cluster()?;
+    session.terminal.live("contacting servers …");
+    // Without a named server the addresses are guesses, and a missing one is no problem.
+    let guessed = !resolved.is_one_cluster && resolved.addresses.len() > 1;
+    let servers = measure::servers(&resolved, guessed).await;
+    let (members, leads) = match measure::cluster(&resolved).await {
+        Some((cluster, leads)) => (measure::members(&cluster).await, leads),
+        None => (Vec::new(), true),
+    };
+    let measured = Measurements { disk, system: measure::system(), servers, members, leaderless: !leads };
+    let lines = checks::evaluate(&measured, args.profile, env!("CARGO_PKG_VERSION"));
+    let terminal = &session.terminal;
+    if args.output.is_some() {
+        terminal.print(format!("{:#}", json!({ "checks": lines })));
+    } else {
+        terminal.print(text(&lines, terminal.out_color));
+        if measured.disk.is_none() {
+            terminal.hint("the disk was not measured; next, on a node: shoal doctor --data-dir DIR");
+        }
+        if measured.servers.is_empty() {
+            terminal.hint("no server was checked: none was named, and none answers on this machine");
+        }
+    }
+    Ok(if lines.iter().any(|line| line.status == Status::Broken) { Exit::Error } else { Exit::Done })
+}
+
+/// One line for each check, with its remedy below.
+fn text(lines: &[CheckResult], color: bool) -> String {
+    let width = lines.iter().map(|line| line.check.chars().count()).max().unwrap_or(0);
+    let one = |line: &CheckResult| {
+        let (word, style) = match line.status {
+            Status::Ok => ("ok     ", Style::Success),
+            Status::Warning => ("warning", Style::Warning),
+            Status::Broken => ("broken ", Style::Error),
+        };
+        let mut text = format!("{}  {:<width$}  {}", paint(color, style, word), line.check, line.found);
+        if !line.remedy.is_empty() {
+            text.push_str(&format!("\n         = help: {}", line.remedy));
+        }
+        text
+    };
+    lines.iter().map(one).collect::<Vec<_>>().join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn prints_status_and_remedy_per_check() {
+        let line =
+            |status, check: &str, remedy: &str| CheckResult { status, check: check.into(), found: "found".into(), remedy: remedy.into() };
+        let lines =
+            [line(Status::Ok, "disk space", ""), line(Status::Warning, "clock", "set it"), line(Status::Broken, "server", "start it")];
+        expect_test::expect![[r#"
+            ok       disk space  found
+            warning  clock       found
+                     = help: set it
+            broken   server      found
+                     = help: start it"#]]
+        .assert_eq(&text(&lines, false));
+    }
+}

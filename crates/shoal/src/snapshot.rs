@@ -1,0 +1,238 @@
+//! `shoal snapshot`: saves the cluster state to a file, and restores a data directory from it.
+
+use std::{
+    fs,
+    io::{self, Write as _},
+    path::{Path, PathBuf},
+};
+
+use api::{client::Download, v1::SnapshotQuery};
+use bootstrap::backup::{BackupError, BackupInfo, BackupReader};
+use clap::{Args, Subcommand};
+use cli::{
+    failure::{Exit, Failure, Outcome, io_error_text},
+    input::{confirm::require_confirmation, manifests::shell_quoted},
+    output::views::bytes,
+    reconnect,
+    session::{self, Session},
+    terminal::Terminal,
+};
+use model::{Code, problem::Problem};
+use supervisor::{RestoreOptions, Restored};
+
+#[derive(Debug, Args)]
+pub struct SnapshotArgs {
+    #[command(subcommand)]
+    what: SnapshotCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum SnapshotCommand {
+    /// Save the state of the cluster to a file. Protect the file like the cluster.
+    Save {
+        /// The file to write.
+        file: PathBuf,
+        /// Include the artifacts, so that an empty cluster can run the restored apps.
+        #[arg(long)]
+        with_artifacts: bool,
+        /// Include the cluster's key, with which the file's secrets can be read. Only on a server's own machine.
+        #[arg(long)]
+        with_keys: bool,
+        /// Overwrite an existing file without asking.
+        #[arg(short, long)]
+        yes: bool,
+    },
+    /// Create the data directory of a single server from a file; start it with `shoal server` afterwards.
+    Restore {
+        /// The file.
+        file: PathBuf,
+        /// A copy of control/cluster.key from any server of that cluster; not needed for a file that was saved with
+        /// --with-keys.
+        #[arg(long, value_name = "FILE")]
+        key_file: Option<PathBuf>,
+        /// Reject a file without artifacts; existing ones are always restored.
+        #[arg(long)]
+        with_artifacts: bool,
+    },
+}
+
+pub async fn run(args: SnapshotArgs, session: &Session) -> Outcome {
+    match args.what {
+        SnapshotCommand::Save { file, with_artifacts, with_keys, yes } => {
+            save_command(&file, SnapshotQuery { artifacts: with_artifacts, keys: with_keys }, yes, session).await
+        }
+        SnapshotCommand::Restore { file, key_file, with_artifacts } => {
+            restore(&file, &RestoreOptions { key: key_file.as_deref(), with_artifacts }, session)
+        }
+    }
+}
+
+async fn save_command(file: &Path, query: SnapshotQuery, yes: bool, session: &Session) -> Outcome {
+    if file.exists() {
+        require_confirmation(
+            &session.terminal,
+            yes,
+            &format!("{} is not overwritten", file.display()),
+            &format!("Overwrite {}?", file.display()),
+        )?;
+    }
+    let mut download = reconnect::open_stream(session, async |client| client.snapshot(&query).await).await?;
+    let SavedSnapshot { size, about } = save(&mut download, file, &session.terminal).await?;
+    let artifacts = about.artifacts.map(|count| format!(", {count} artifacts")).unwrap_or_default();
+    session.terminal.print(format!(
+        "{} saved: {}{artifacts}, entry {}, state {}",
+        file.display(),
+        bytes(size),
+        about.index,
+        about.state_hash
+    ));
+    if !about.missing.is_empty() {
+        let list: Vec<String> = about.missing.iter().map(ToString::to_string).collect();
+        session
+            .terminal
+            .eprint(format!("warning: these artifacts of apps are on no server and therefore not in the file: {}", list.join(", ")));
+    }
+    if about.format == bootstrap::backup::FORMAT_WITH_STORES {
+        session.terminal.hint("it contains the data of all stores and queues, not encrypted: protect the file like the data");
+    }
+    session.terminal.hint(if about.with_keys {
+        "it contains the key of the cluster, which decrypts all secrets and signs certificates: protect the file"
+    } else {
+        "restoring it requires the key of the cluster: keep a copy of control/cluster.key of a server, apart from this file"
+    });
+    Ok(Exit::Done)
+}
+
+fn restore(file: &Path, terms: &RestoreOptions<'_>, session: &Session) -> Outcome {
+    let Some(data) = session::data_directory(&session.globals) else {
+        return Err(Failure::usage("no data directory is named", "name an empty one:   --data-dir DIR"));
+    };
+    session.terminal.live("restoring …");
+    let restored = tokio::task::block_in_place(|| supervisor::restore(file, &data, terms))?;
+    let Restored { info: about, state_hash, artifacts, missing, nodes, .. } = restored;
+    session.terminal.print(format!("{} restored: entry {}, state {state_hash}, {artifacts} artifacts", data.display(), about.index));
+    if !missing.is_empty() {
+        let count = missing.len();
+        session.terminal.eprint(format!("warning: {count} artifacts of apps are not in the file: apply those apps again"));
+    }
+    session.terminal.hint(format!("next: shoal server --data-dir {}", shell_quoted(&data)));
+    let listed =
+        format!("it will be the only server; {nodes} previous nodes are still listed: shoal get nodes, shoal node remove --lost NAME");
+    session.terminal.hint(listed);
+    Ok(Exit::Done)
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct SavedSnapshot {
+    size: u64,
+    about: BackupInfo,
+}
+
+async fn save(download: &mut Download, file: &Path, terminal: &Terminal) -> Result<SavedSnapshot, Failure> {
+    let mut partial = PartialFile::create(file)?;
+    while let Some(piece) = download.next().await? {
+        partial.write(&piece)?;
+        let of = download.size().map(|size| format!(" of {}", bytes(size))).unwrap_or_default();
+        terminal.live(&format!("saving … {}{of}", bytes(partial.size)));
+    }
+    partial.finish()
+}
+
+/// A temporary file next to the target; removed unless it is complete.
+struct PartialFile {
+    file: fs::File,
+    path: PathBuf,
+    target: PathBuf,
+    size: u64,
+}
+
+impl PartialFile {
+    fn create(target: &Path) -> Result<Self, Failure> {
+        let mut name = target.file_name().unwrap_or_default().to_owned();
+        name.push(format!(".{}.part", std::process::id()));
+        let path = target.with_file_name(name);
+        let mut options = fs::OpenOptions::new();
+        std::os::unix::fs::OpenOptionsExt::mode(options.write(true).create_new(true), 0o600);
+        let file = options.open(&path).map_err(|error| write_failure(&path, &error))?;
+        Ok(Self { file, path, target: target.to_owned(), size: 0 })
+    }
+
+    fn write(&mut self, piece: &[u8]) -> Result<(), Failure> {
+        self.file.write_all(piece).map_err(|error| write_failure(&self.path, &error))?;
+        self.size += piece.len() as u64;
+        Ok(())
+    }
+
+    /// Verifies the file, flushes it and renames it to the target.
+    fn finish(self) -> Result<SavedSnapshot, Failure> {
+        self.file.sync_all().map_err(|error| write_failure(&self.path, &error))?;
+        let about = verify(&self.path).map_err(|error| {
+            let problem = Problem::new(Code::E0612, format!("the snapshot is incomplete: {error}"));
+            Failure::from_problem(problem.help("try again; nothing was saved"))
+        })?;
+        let place = || -> io::Result<()> {
+            fs::rename(&self.path, &self.target)?;
+            let directory = self.target.parent().filter(|path| !path.as_os_str().is_empty()).unwrap_or(Path::new("."));
+            fs::File::open(directory)?.sync_all()
+        };
+        place().map_err(|error| write_failure(&self.target, &error))?;
+        Ok(SavedSnapshot { size: self.size, about })
+    }
+}
+
+/// Reads the whole file and verifies its checksums.
+fn verify(path: &Path) -> Result<BackupInfo, BackupError> {
+    let mut reader = BackupReader::open(fs::File::open(path)?)?;
+    while reader.next_part()?.is_some() {}
+    Ok(reader.about().clone())
+}
+
+impl Drop for PartialFile {
+    fn drop(&mut self) {
+        // After the rename there is nothing to remove.
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+fn write_failure(path: &Path, error: &io::Error) -> Failure {
+    Failure::new(Exit::Error, format!("cannot write {}: {}", path.display(), io_error_text(error)), "")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn saves_complete_snapshot_or_none() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let names = || fs::read_dir(directory.path()).expect("readable").count();
+        let target = directory.path().join("state.snapshot");
+        let about = BackupInfo {
+            format: bootstrap::backup::FORMAT,
+            cluster: "c".into(),
+            index: 7,
+            state_hash: model::id::Digest::of(b"state"),
+            saved_at: 1,
+            release: "0.1.0".into(),
+            artifacts: None,
+            missing: Vec::new(),
+            with_keys: false,
+        };
+        let mut writer = bootstrap::backup::BackupWriter::begin(Vec::new(), &about).expect("written to memory");
+        writer.part(&bootstrap::backup::PartKind::State, b"state".as_slice()).expect("written to memory");
+        let file = writer.finish().expect("written to memory");
+        let written = |bytes: &[u8]| {
+            let mut partial = PartialFile::create(&target).expect("created");
+            partial.write(&bytes[..9]).and_then(|()| partial.write(&bytes[9..])).expect("written");
+            partial
+        };
+        drop(written(&file));
+        assert_eq!(names(), 0, "an interrupted download leaves no file");
+        let torn = written(&file[..file.len() - 1]).finish().expect_err("incomplete");
+        assert!(torn.render(false).starts_with("error[E0612]") && names() == 0, "{}", torn.render(false));
+        assert_eq!(written(&file).finish().expect("complete"), SavedSnapshot { size: file.len() as u64, about });
+        assert_eq!((fs::read(&target).expect("there"), names()), (file, 1));
+        let mode = std::os::unix::fs::MetadataExt::mode(&fs::metadata(&target).expect("there"));
+        assert_eq!(mode & 0o777, 0o600);
+    }
+}
