@@ -318,12 +318,17 @@ fn handler_problem(inspection: &Inspection, name: &Name, field: &str) -> Problem
     let (label, help) = match inspection.handler {
         Handler::Command => (
             "a program that runs once (`wasi:cli/run`)".to_owned(),
-            format!("answer requests instead of running once (in Rust `#[wstd::http_server]`), or remove `{field}`"),
+            "answer requests instead of running once (in Rust `#[wstd::http_server]`)".to_owned(),
         ),
         Handler::Http02 | Handler::Http03 | Handler::None => {
             let exports: Vec<String> = inspection.exports.iter().take(4).map(|export| format!("`{export}`")).collect();
             let label = if exports.is_empty() { "it exports nothing".to_owned() } else { format!("it exports {}", exports.join(", ")) };
-            (label, format!("export `wasi:http/incoming-handler@{WASI_02}` (in Rust `#[wstd::http_server]`), or remove `{field}`"))
+            (
+                label,
+                format!(
+                    "export `wasi:http/incoming-handler@{WASI_02}` (in Rust `#[wstd::http_server]`); messages of a Queue arrive as requests too"
+                ),
+            )
         }
     };
     Problem::new(Code::E0205, message).at(format!("spec.components.{name}.{field}")).label(label).help(help)

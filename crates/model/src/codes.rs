@@ -143,6 +143,13 @@ codes! {
     E0622 "cluster not formed yet"
 }
 
+impl Code {
+    /// Whether it is in the group about running components.
+    pub fn is_of_guest(self) -> bool {
+        (Self::E0301..Self::E0401).contains(&self)
+    }
+}
+
 impl fmt::Display for Code {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.pad(self.as_str())

@@ -34,15 +34,15 @@ record! {
         /// When a request is tried again.
         "retry": record_of!(RETRY); later(),
         /// How many requests a client may make.
-        "rateLimit": record_of!(RATE_LIMIT); later(),
+        "rateLimit": record_of!(RATE_LIMIT); later() instead("remove it, and limit in a proxy in front; `resources.maxInFlight` and `resources.queue` bound the load of all clients together"),
         /// Keep a client on one instance.
         "sticky": Shape::Word(&["cookie"]); later(),
         /// Keep requests with the same value on one instance: `header:NAME`, `cookie:NAME` or `query:NAME`.
         "hashBy": Shape::Text; later(),
         /// Who may call it.
-        "auth": record_of!(AUTH); later(),
+        "auth": record_of!(AUTH); later() instead("remove it, and check the key or token in the component, with a value from `secrets`"),
         /// Compress answers; never event streams.
-        "compress": Shape::Boolean; default("false") later(),
+        "compress": Shape::Boolean; default("false") later() instead("remove it, and compress in the component or in a proxy in front"),
         /// Breaks ties between overlapping routes and orders shedding; higher first.
         "priority": Shape::Integer { min: 0, max: 1_000 }; default("0") later(),
         /// Its certificate.
@@ -98,7 +98,7 @@ record! {
         /// The Secret that holds it.
         "secret": Shape::Name => secret: Name,
         /// The issuer in the Cluster that gets it.
-        "acme": Shape::Name; later(),
+        "acme": Shape::Name; later() instead("write   tls: {secret: NAME}   and store the certificate of an ACME client with   shoal secret set NAME --type tls --cert FILE --key FILE"),
     }
 }
 

@@ -183,7 +183,7 @@ record! {
         "memory": Shape::Size; default("64Mi"),
         /// Hard sum over one instance's sandboxes; what the scheduler books.
         "instanceMemory": Shape::Size; default("256Mi"),
-        /// Booked by the scheduler, and a fair share when the node is busy.
+        /// What an instance counts against `quota.cpu` of its namespace. The scheduler reserves no processor time.
         "cpu": Shape::Cpu; default("100m") later(),
         /// Requests one instance answers at once.
         "maxInFlight": Shape::AT_LEAST_ONE; default("100"),

@@ -216,7 +216,12 @@ fn refuse_kind(kind: &Kind, document: &Node) -> Problem {
             .help(format!("remove the document; `shoal get {}s` shows them", kind.name.to_lowercase())),
         _ => Problem::new(Code::E0107, format!("the kind `{}` is not supported yet", kind.name))
             .label("not in effect in this version")
-            .help("remove the document"),
+            .help(match kind.name {
+                "Job" => {
+                    "remove the document; give the work to a component with `triggers.messages`, and start it with   shoal queue publish"
+                }
+                _ => "remove the document",
+            }),
     };
     problem.at("kind").span(span)
 }

@@ -1,9 +1,21 @@
 //! What a manifest may say and better would not: what does nothing, and secrets in it. Owns the words of these warnings; must never refuse anything.
 
-use super::field_path::component_path;
-use crate::{Code, app::App, egress::NoEffect, object::Secret, problem::Problem};
+use std::collections::BTreeSet;
 
-/// Rules of `app` without effect. `closed` are the cluster's own sockets, each a `HOST:PORT`; none where no server was asked.
+use super::field_path::component_path;
+use crate::{
+    Code,
+    app::{App, Https, Route},
+    egress::NoEffect,
+    id::Name,
+    object::Secret,
+    problem::Problem,
+};
+
+/// Issuers of certificates ask below it, over plain HTTP.
+const ACME_CHALLENGE_PATH: &str = "/.well-known/acme-challenge";
+
+/// Rules of `app` without effect, and routes that lack the TLS of their host. `closed` are the cluster's own sockets, each a `HOST:PORT`; none where no server was asked.
 pub fn warnings(app: &App, closed: &[String]) -> Vec<Problem> {
     let mut warnings = Vec::new();
     for (name, component) in &app.spec.components {
@@ -21,7 +33,31 @@ pub fn warnings(app: &App, closed: &[String]) -> Vec<Problem> {
             warnings.push(Problem::new(Code::E0313, message).at(component_path(name.as_str(), "egress.allow")).help(help));
         }
     }
+    warnings.extend(plain_routes_of_secured_hosts(app));
     warnings
+}
+
+/// `tls` is set per route, so the other routes of its host still answer plain HTTP.
+fn plain_routes_of_secured_hosts(app: &App) -> Vec<Problem> {
+    let routes =
+        || app.spec.components.iter().flat_map(|(name, one)| one.routes.iter().enumerate().map(move |(index, route)| (name, index, route)));
+    let secured: BTreeSet<&str> =
+        routes().filter(|(.., route)| route.https() == Https::Redirect).map(|(.., route)| route.host.as_str()).collect();
+    let plain = routes().filter(|(.., route)| {
+        route.tls.is_none()
+            && route.https.is_none()
+            && !route.path.starts_with(ACME_CHALLENGE_PATH)
+            && secured.contains(route.host.as_str())
+    });
+    let warning = |(name, index, route): (&Name, usize, &Route)| {
+        let message = format!(
+            "`{}{}` of component `{name}` answers plain HTTP, while another route of this host redirects to HTTPS",
+            route.host, route.path
+        );
+        let help = "add   https: redirect   to this route";
+        Problem::new(Code::E0513, message).at(component_path(name.as_str(), &format!("routes[{index}]"))).help(help)
+    };
+    plain.map(warning).collect()
 }
 
 /// Which values of `secret` stand in its manifest. To be asked before the others are read and put beside them.

@@ -209,3 +209,19 @@ fn rejects_colliding_routes() {
     "#]],
     );
 }
+
+#[test]
+fn warns_about_a_plain_route_of_a_host_with_tls() {
+    let check = |second: &str, expected: &[&str]| {
+        let text = hello(&format!("{{source: ./hello.wasm, routes: [{{host: a.test, tls: {{secret: a}}}}, {{{second}}}]}}"));
+        let documents = parse(&text, "app.yaml", &vars(&[])).expect("nothing is refused");
+        let [Document::App(app)] = documents.as_slice() else { panic!("{text} is one app") };
+        let found: Vec<_> = warnings(app, &[]).into_iter().map(|one| format!("{} {}", one.code, one.path)).collect();
+        assert_eq!(found, expected, "{second}");
+    };
+    check("host: a.test, path: /api", &["E0513 spec.components.web.routes[1]"]);
+    check("host: a.test, path: /api, https: redirect", &[]);
+    check("host: a.test, path: /.well-known/acme-challenge", &[]);
+    check("host: a.test, path: /api, tls: {secret: a}", &[]);
+    check("host: b.test", &[]);
+}
