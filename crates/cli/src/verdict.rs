@@ -23,9 +23,6 @@ use crate::{
 /// Around the node name in the reason of a server that reports no cause.
 const SILENT_NODE_WAITS: (&str, &str) = ("waits for ", ", which does not report");
 
-/// The message of an instance on a silent node. An instance whose node has not reported yet has the same phase.
-const SILENT_NODE: &str = "its node is silent";
-
 /// The reason of a deletion that waits for a silent node.
 const NODE_SILENT: &str = "NodeSilent";
 
@@ -114,7 +111,7 @@ fn instances_on_silent_nodes(app: &AppView) -> BTreeMap<&InstanceId, &str> {
     });
     let of_silent = |instance: &&InstanceView| {
         let is_desired = instance.wanted == Wanted::Run && instance.revision == app.status.wanted;
-        is_desired && instance.phase == InstancePhase::Unknown && instance.message.starts_with(SILENT_NODE)
+        is_desired && instance.is_on_silent_node()
     };
     let instances = app.status.instances.iter().filter(of_silent).map(|instance| (&instance.instance, instance.node.as_str()));
     waits.chain(instances).collect()

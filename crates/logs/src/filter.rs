@@ -1,6 +1,6 @@
 //! Selects log lines for a query. Pure. Must never know where a line is stored.
 
-use api::v1::{LogEntry, LogQuery};
+use api::v1::{HEALTH_CHECK_REQUEST_ID, LogEntry, LogQuery};
 use model::id::{AppId, ComponentId, Name, Timestamp};
 
 use crate::{file_key::LogKind, limits::QUERY_LINES_MAX};
@@ -26,6 +26,7 @@ pub struct LogFilter {
     request: Option<String>,
     status: Option<std::ops::RangeInclusive<u16>>,
     access: bool,
+    no_health_checks: bool,
     pub(crate) tail: usize,
     pub(crate) follow: bool,
 }
@@ -45,6 +46,7 @@ impl TryFrom<LogQuery> for LogFilter {
             grep: query.grep,
             request: query.request,
             access: query.access,
+            no_health_checks: query.no_health_checks,
             tail: query.tail.map_or(QUERY_LINES_MAX, |tail| (tail as usize).min(QUERY_LINES_MAX)),
             follow: query.follow,
         })
@@ -93,6 +95,7 @@ impl LogFilter {
             && self.selects_component(component)
             && self.since.is_none_or(|since| at.0 >= since)
             && self.request.as_deref().is_none_or(|pattern| request == Some(pattern))
+            && !(self.no_health_checks && kind == LogKind::Lines && request == Some(HEALTH_CHECK_REQUEST_ID))
             && self.grep.as_deref().is_none_or(|pattern| matches_text(entry, text, pattern))
     }
 }

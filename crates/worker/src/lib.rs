@@ -45,6 +45,7 @@ mod persistence;
 mod precompile;
 mod programs;
 mod readiness;
+mod recent_counts;
 mod routing_table;
 mod run_error;
 mod sandbox_engine;
@@ -265,7 +266,7 @@ where
     let agent = worker.start_agent(certificates, endpoints.clone(), secret_handoff, &mut tasks);
     tasks.spawn(triggers::run(agent.status.clone(), Arc::new(consumers)));
     let opened = watch::Sender::new(false);
-    let api = worker.mesh_api(&agent, registry, usage.reader(), opened.subscribe(), started_at);
+    let api = worker.mesh_api(&agent, registry, usage.start(agent.status.clone(), &mut tasks), opened.subscribe(), started_at);
     tasks.spawn(mesh_server::serve_socket(mesh_socket, api.clone()));
     let port = MeshServer::new(&worker.identity, api.clone().router(), server.mesh(), stop.clone());
     let gateway_connections = port.gateway_connections();

@@ -216,7 +216,7 @@ impl Engine for SandboxEngine {
         let Ok(request) = request.body(Empty::<Bytes>::new()) else {
             return CheckOutcome::Failed { how: "which is not a path".to_owned() };
         };
-        let request_id = "health-check".into();
+        let request_id = api::v1::HEALTH_CHECK_REQUEST_ID.into();
         let call =
             RequestContext { request_id, scheme: Scheme::Http, timeout: Some(timeout), ordinal, trace: None, usage: None, is_check: true };
         let how = match program.handle(request, call).await {

@@ -1,7 +1,10 @@
 //! Resource usage of this worker, collected from the gateway, the engine and the logs. Rates are computed by the
 //! caller.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard},
+};
 
 use api::{
     mesh::{FiguresQuery, WorkerFigures},
@@ -10,8 +13,15 @@ use api::{
 };
 use logs::LogStore;
 use model::id::{ComponentId, InstanceId};
+use tokio::{sync::watch, task::JoinSet};
 
-use crate::{assignment_state::AssignmentState, clock::now, engine::Engine, programs::Programs};
+use crate::{
+    assignment_state::{AgentStatus, AssignmentState},
+    clock::now,
+    engine::Engine,
+    programs::Programs,
+    recent_counts::{SAMPLE_INTERVAL, Samples},
+};
 
 /// Where the counters are.
 pub struct UsageSources<E: Engine> {
@@ -22,6 +32,7 @@ pub struct UsageSources<E: Engine> {
     pub engine: Arc<E>,
     pub programs: Arc<Programs<E>>,
     pub logs: Arc<LogStore>,
+    samples: Mutex<Samples>,
 }
 
 /// Reads the usage that a query asks for, limited to what the assignment names.
@@ -35,11 +46,28 @@ impl<E: Engine> UsageSources<E> {
         programs: Arc<Programs<E>>,
         logs: Arc<LogStore>,
     ) -> Self {
-        Self { node: node.to_owned(), since: Time(now()), traffic, gateway, engine, programs, logs }
+        let since = Time(now());
+        Self { node: node.to_owned(), since, traffic, gateway, engine, programs, logs, samples: Mutex::new(Samples::new(since)) }
     }
 
-    pub fn reader(self) -> UsageReader {
-        Arc::new(move |query, state| self.read(query, state))
+    /// Starts to sample the counters.
+    pub fn start(self, status: watch::Receiver<AgentStatus>, tasks: &mut JoinSet<()>) -> UsageReader {
+        let sources = Arc::new(self);
+        tasks.spawn(sources.clone().sample(status));
+        Arc::new(move |query, state| sources.read(query, state))
+    }
+
+    async fn sample(self: Arc<Self>, status: watch::Receiver<AgentStatus>) {
+        loop {
+            tokio::time::sleep(SAMPLE_INTERVAL).await;
+            let state = status.borrow().assignment.clone();
+            let totals = self.components(&FiguresQuery::default(), &state, self.traffic.stats());
+            self.samples().push(Time(now()), totals.into_iter().map(|usage| (usage.component, usage.counts)).collect());
+        }
+    }
+
+    fn samples(&self) -> MutexGuard<'_, Samples> {
+        self.samples.lock().expect("no holder of the samples panics")
     }
 
     fn read(&self, query: &FiguresQuery, state: &AssignmentState) -> WorkerFigures {
@@ -88,8 +116,11 @@ impl<E: Engine> UsageSources<E> {
         for (component, (counts, _)) in &mut found {
             counts.log_lines_dropped = self.logs.dropped_of(component);
         }
-        let usage =
-            |(component, (counts, latency))| ComponentUsage { component, node: self.node.clone(), since: self.since, counts, latency };
+        let samples = self.samples();
+        let usage = |(component, (counts, latency))| {
+            let recent = Some(samples.recent(&component, counts));
+            ComponentUsage { component, node: self.node.clone(), since: self.since, counts, latency, recent }
+        };
         found.into_iter().map(usage).collect()
     }
 

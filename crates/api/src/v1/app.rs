@@ -197,6 +197,33 @@ pub struct InstanceView {
     /// The current compilation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compiling: Option<CompilingView>,
+    /// Why its phase is `unknown`. Servers of 0.1 omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<UnknownCause>,
+}
+
+/// Why the phase of an instance is not known.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum UnknownCause {
+    /// Its node has stopped reporting.
+    SilentNode,
+    /// Its node has not reported to this server yet.
+    NoReport,
+    /// A cause that this version does not know.
+    #[serde(other)]
+    Other,
+}
+
+impl InstanceView {
+    /// Whether its node has stopped reporting.
+    pub fn is_on_silent_node(&self) -> bool {
+        match self.cause {
+            Some(cause) => cause == UnknownCause::SilentNode,
+            // The only sign that a server of 0.1 gives.
+            None => self.phase == InstancePhase::Unknown && self.message.starts_with("its node is silent"),
+        }
+    }
 }
 
 /// A compilation in progress.
@@ -267,7 +294,7 @@ pub struct Waiting {
     pub instance: InstanceId,
     /// The reason as text.
     pub reason: String,
-    /// The cause. Servers before 0.2 omit it.
+    /// The cause. Early servers of 0.1 omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<WaitCause>,
     /// The node that it waits for, if any.

@@ -148,7 +148,7 @@ pub struct EventQuery {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VersionView {
-    /// Supported API versions.
+    /// The release of its program.
     pub version: String,
     /// Versions of the API it speaks.
     pub api: Vec<String>,

@@ -6,6 +6,9 @@ use utoipa::ToSchema;
 
 use crate::time::Time;
 
+/// The request id of what a component writes during a health check.
+pub const HEALTH_CHECK_REQUEST_ID: &str = "health-check";
+
 /// The query of `GET /v1/logs`. Absent fields do not filter.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -40,6 +43,9 @@ pub struct LogQuery {
     /// Only access lines with this status: `404`, `5xx`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub status: Option<String>,
+    /// Leave out what components wrote during health checks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_health_checks: bool,
 }
 
 /// A line of the response.

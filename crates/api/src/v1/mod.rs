@@ -18,14 +18,14 @@ mod why;
 
 pub use app::{
     AppStatus, AppView, CompilingView, ComponentStatus, Condition, InstancePhase, InstanceView, RevisionComponent, RevisionView,
-    RolloutPhase, RolloutView, Unserved, WaitCause, Waiting, WatchEvent, put_scale,
+    RolloutPhase, RolloutView, UnknownCause, Unserved, WaitCause, Waiting, WatchEvent, put_scale,
 };
 pub use apply::{ApplyAnswer, ApplyRequest, DeleteAnswer, ObjectAnswer, ScaleRequest, UndoRequest};
 pub use authority::{AuthorityView, HolderView, RetiredView, RotationView};
 pub use change::{Change, Direction, Outcome, PermissionChange};
 pub use cluster::{AvailabilityRequest, EventQuery, EventView, List, NodeAvailability, NodeState, NodeView, ReadyView, VersionView};
 pub use error::{Details, DocumentProblem, ErrorBody, ErrorDetail};
-pub use log::{AccessLine, LogEntry, LogLine, LogQuery, LogStream};
+pub use log::{AccessLine, HEALTH_CHECK_REQUEST_ID, LogEntry, LogLine, LogQuery, LogStream};
 pub use member::{
     ApiRole, ApiTokenRequest, ApiTokenView, AuditQuery, AuditView, ClusterView, JoinRole, JoinTokenRequest, JoinTokenView, MemberAnswer,
     MemberRole, MemberView, NewApiToken, NewJoinToken, Principal, SnapshotQuery, TransferRequest,
@@ -41,7 +41,8 @@ pub use queue::{
 };
 pub use store::{BucketView, DeleteStoreQuery, KeyList, KeyQuery, KeyView, StorageStatus, StoreView};
 pub use top::{
-    ComponentCounts, ComponentUsage, InstanceUsage, LatencyBucket, NodeUsage, ProcessUsage, TopKind, TopQuery, TopView, WorkerUsage,
+    ComponentCounts, ComponentUsage, InstanceUsage, LatencyBucket, NodeUsage, ProcessUsage, RecentCounts, TopKind, TopQuery, TopView,
+    WorkerUsage,
 };
 pub use watch::{InvalidPosition, ObjectChange, ObjectEvent, ObjectQuery, Position};
 pub use why::{WhyAnswer, WhyQuery, WhyState, WhyStep};

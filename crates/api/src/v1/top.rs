@@ -130,6 +130,21 @@ pub struct ComponentUsage {
     /// Request latencies, from the end of the request headers to the end of the response. Empty buckets are omitted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub latency: Vec<LatencyBucket>,
+    /// What the counters grew by in the last one to two minutes. Workers of 0.1 omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recent: Option<RecentCounts>,
+}
+
+/// The growth of the counters of a component.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RecentCounts {
+    /// The start of the period.
+    #[schema(value_type = String, format = DateTime)]
+    pub since: Time,
+    /// The growth.
+    #[serde(flatten)]
+    pub counts: ComponentCounts,
 }
 
 /// A bucket of the latency histogram.
@@ -187,6 +202,12 @@ macro_rules! counts {
             pub fn and(self, other: Self) -> Self {
                 let sum = Self { $($name: self.$name.saturating_add(other.$name),)* };
                 Self { memory_peak_bytes: self.memory_peak_bytes.max(other.memory_peak_bytes), ..sum }
+            }
+
+            /// What each value grew by since the reading `before`.
+            #[must_use]
+            pub fn growth_since(self, before: Self) -> Self {
+                Self { $($name: self.$name.saturating_sub(before.$name),)* }
             }
         }
     };
@@ -249,6 +270,7 @@ mod tests {
             since: "2026-11-21T05:10:21.042Z".parse().expect("a time"),
             counts: ComponentCounts { traps: 1, ..ComponentCounts::default() },
             latency: Vec::new(),
+            recent: None,
         };
         let text = serde_json::to_string(&usage).expect("plain data");
         expect_test::expect![[r#"{"component":"hello/web","node":"one","since":"2026-11-21T05:10:21.042Z","traps":1}"#]].assert_eq(&text);

@@ -1,9 +1,11 @@
 //! `shoal get`: lists objects, and follows changes with `-w`.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use api::{
     client::{Watch, WatchOutput},
+    time::Time,
+    v1::RecentCounts,
     v1::{ComponentUsage, Condition, ObjectQuery, TopKind, TopQuery, TopView},
 };
 use clap::Args;
@@ -140,28 +142,32 @@ async fn print_errors(listing: &Listing, query: &ListQuery, session: &Session) {
     let Ok(client) = session.client().await else { return };
     let question = TopQuery { kind: TopKind::Apps, namespace: (!query.all_namespaces).then(|| session.namespace()) };
     let Ok(Ok(used)) = timeout(USAGE_TIMEOUT, client.top(&question)).await else { return };
-    let apps: BTreeSet<AppId> = listing.objects.iter().filter_map(app_id).collect();
+    let apps: BTreeMap<AppId, Option<Time>> = listing.objects.iter().filter_map(app_and_creation).collect();
     for line in error_lines(&used, &apps, |app| session.namespace_flag(&app.namespace)) {
         session.terminal.hint(line);
     }
 }
 
-fn app_id(object: &Value) -> Option<AppId> {
+fn app_and_creation(object: &Value) -> Option<(AppId, Option<Time>)> {
     let text = |field: &str| object.pointer(field).and_then(Value::as_str);
     let namespace = text("/metadata/namespace").unwrap_or(Name::default_namespace().as_str()).parse().ok()?;
-    Some(AppId { namespace, name: text("/metadata/name")?.parse().ok()? })
+    Some((AppId { namespace, name: text("/metadata/name")?.parse().ok()? }, text("/status/createdAt").and_then(|time| time.parse().ok())))
 }
 
-/// One line for each component of `apps` with errors since its workers started to count. `within` is the `-n` option
+/// One line for each component of `apps` with recent errors. `within` is the `-n` option
 /// for the next command.
-fn error_lines(used: &TopView, apps: &BTreeSet<AppId>, within: impl Fn(&AppId) -> String) -> Vec<String> {
+fn error_lines(used: &TopView, apps: &BTreeMap<AppId, Option<Time>>, within: impl Fn(&AppId) -> String) -> Vec<String> {
     let line = |usage: ComponentUsage| {
         let ComponentId { app, component } = &usage.component;
-        let trouble = top_views::error_summary(&usage.counts).filter(|_| apps.contains(app))?;
-        let since = age::age(usage.since.0, used.at.0);
+        let (created, trouble) = (*apps.get(app)?, top_views::error_summary(&usage.counts)?);
+        let since = age::age(created.map_or(usage.since, |created| created.max(usage.since)).0, used.at.0);
         Some(format!("{}/{component}: {trouble} in {since}; next: shoal why {}{}", app.name, app.name, within(app)))
     };
-    usage::sum_over_nodes(&used.components).into_iter().filter_map(line).collect()
+    let recent = |usage: &ComponentUsage| match usage.recent {
+        Some(RecentCounts { since, counts }) => ComponentUsage { since, counts, ..usage.clone() },
+        None => usage.clone(),
+    };
+    usage::sum_over_nodes(&used.components.iter().map(recent).collect::<Vec<_>>()).into_iter().filter_map(line).collect()
 }
 
 /// Prints deletions that wait for a silent node, and the number of silent nodes, unless `previous` has the same line.
@@ -235,7 +241,7 @@ mod tests {
         let usage = |component: &str, errors: u64| json!({"component": component, "node": "one", "since": "2026-01-01T00:00:00.000Z", "requests": 9, "errors": errors});
         let used = json!({"at": "2026-01-01T00:03:12.000Z", "components": [usage("hello/web", 4), usage("team/shop/web", 0), usage("team/cart/api", 1)]});
         let used: TopView = serde_json::from_value(used).expect("valid API JSON");
-        let apps = |objects: Value| objects.as_array().expect("a list").iter().filter_map(app_id).collect::<BTreeSet<_>>();
+        let apps = |objects: Value| objects.as_array().expect("a list").iter().filter_map(app_and_creation).collect::<BTreeMap<_, _>>();
         let all = apps(json!([{"metadata": {"name": "hello"}}, {"metadata": {"name": "shop", "namespace": "team"}},
                               {"metadata": {"name": "cart", "namespace": "team"}}]));
         let lines = error_lines(&used, &all, |app| format!(" -n {}", app.namespace));
@@ -246,6 +252,21 @@ mod tests {
         assert_eq!(lines, expected);
         let one = apps(json!([{"metadata": {"name": "shop", "namespace": "team"}}]));
         assert!(error_lines(&used, &one, |_| String::new()).is_empty(), "other apps were not requested");
+    }
+
+    #[test]
+    fn reports_only_recent_errors_and_no_time_before_the_app() {
+        let check = |recent_traps: u64, created: &str, expected: &[&str]| {
+            let recent = json!({"since": "2026-01-01T00:05:00.000Z", "traps": recent_traps});
+            let usage =
+                json!({"component": "hello/web", "node": "one", "since": "2026-01-01T00:00:00.000Z", "traps": 563, "recent": recent});
+            let used = serde_json::from_value(json!({"at": "2026-01-01T00:06:18.000Z", "components": [usage]})).expect("valid API JSON");
+            let app = json!({"metadata": {"name": "hello"}, "status": {"createdAt": format!("2026-01-01T00:{created}.000Z")}});
+            assert_eq!(error_lines(&used, &app_and_creation(&app).into_iter().collect(), |_| String::new()), expected);
+        };
+        check(0, "00:00", &[]);
+        check(8, "00:00", &["hello/web: 8 traps in 1m18s; next: shoal why hello"]);
+        check(8, "06:10", &["hello/web: 8 traps in 8s; next: shoal why hello"]);
     }
 
     #[test]

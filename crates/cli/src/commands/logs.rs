@@ -44,6 +44,9 @@ pub struct LogsArgs {
     /// Only requests answered with this status: 404, 5xx; implies --access.
     #[arg(long, value_name = "STATUS")]
     status: Option<String>,
+    /// Leave out what the component wrote during health checks.
+    #[arg(long)]
+    no_health_checks: bool,
     /// Print the time before each line.
     #[arg(short, long)]
     timestamps: bool,
@@ -187,6 +190,7 @@ fn query(args: &LogsArgs, session: &Session) -> Result<LogQuery, Failure> {
         access: args.access || args.status.is_some(),
         request: args.request.clone(),
         status: args.status.clone(),
+        no_health_checks: args.no_health_checks,
     })
 }
 

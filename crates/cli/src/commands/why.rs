@@ -8,7 +8,7 @@ use crate::{
     failure::{Exit, Failure, Outcome},
     input::target::Target,
     output::{
-        sanitize::sanitize,
+        sanitize::{sanitize, sanitize_colors},
         style::{Style, paint},
         urls::Url,
     },
@@ -95,7 +95,12 @@ fn text(answer: &WhyAnswer, color: bool) -> String {
             WhyState::Blocks => (Style::Error, "stop"),
         };
         let code = step.code.as_ref().map(|code| format!(" [{code}]")).unwrap_or_default();
-        lines.push(format!("  {:<width$}  {}  {}{code}", step.name, paint(color, style, &format!("{word:<4}")), sanitize(&step.text)));
+        lines.push(format!(
+            "  {:<width$}  {}  {}{code}",
+            step.name,
+            paint(color, style, &format!("{word:<4}")),
+            sanitize_colors(&step.text, color)
+        ));
         lines.extend(step.help.iter().map(|help| format!("  {:<width$}        = help: {}", "", sanitize(help))));
     }
     lines.push(paint(color, if answer.works { Style::Success } else { Style::Error }, &answer.verdict));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::v1::{AccessLine, LogEntry, LogLine, LogStream};
 
 use super::{
-    sanitize::sanitize,
+    sanitize::{sanitize, sanitize_colors},
     style::{Style, paint},
     table::shorten,
 };
@@ -81,31 +81,6 @@ fn access_line(line: &AccessLine, shape: LogLineFormat) -> String {
         line.client,
         paint(shape.color, Style::Dim, &line.request_id),
     )
-}
-
-/// Keeps the colors of a guest's text if `color` is set, and replaces all other control characters.
-fn sanitize_colors(text: &str, color: bool) -> String {
-    let mut pieces = text.split('\x1b');
-    let mut out = sanitize(pieces.next().unwrap_or_default());
-    for piece in pieces {
-        let parameters = piece.strip_prefix('[').and_then(|rest| rest.split_once('m'));
-        match parameters.filter(|(codes, _)| codes.bytes().all(|byte| byte.is_ascii_digit() || matches!(byte, b';' | b':'))) {
-            Some((codes, rest)) => {
-                if color {
-                    out.push_str(&format!("\x1b[{codes}m"));
-                }
-                out.push_str(&sanitize(rest));
-            }
-            None => {
-                out.push(char::REPLACEMENT_CHARACTER);
-                out.push_str(&sanitize(piece));
-            }
-        }
-    }
-    if out.contains('\x1b') {
-        out.push_str("\x1b[0m");
-    }
-    out
 }
 
 /// Formats `1234567` as `1,234,567`.

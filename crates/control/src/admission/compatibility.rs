@@ -33,7 +33,7 @@ pub fn unsupported_kind(state: &State, document: &Document) -> Option<Problem> {
         server.name,
         server.release
     );
-    let help = "start every server with the version of shoal that this one runs, one after the other, then apply it again";
+    let help = concat!("upgrade every server to shoal ", env!("CARGO_PKG_VERSION"), ", one after the other, then apply it again");
     Some(Problem::new(Code::E0414, message).at("kind").label("newer than a server").help(help))
 }
 
@@ -42,7 +42,7 @@ pub(crate) fn schema_problem(state: &State, component: &Name, field: &str, schem
     let node = state.nodes().find(|node| node.schema < schema)?;
     let message =
         format!("`{field}` of component `{component}` needs every node to be new enough, and {} runs shoal {}", node.name, node.release);
-    let help = "start every node with the version of shoal that this server runs, one after the other, then apply it again";
+    let help = concat!("upgrade every node to shoal ", env!("CARGO_PKG_VERSION"), ", one after the other, then apply it again");
     Some(Problem::new(Code::E0414, message).at(format!("spec.components.{component}.{field}")).label("newer than a node").help(help))
 }
 

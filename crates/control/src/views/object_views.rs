@@ -111,7 +111,7 @@ fn about(described: &ObjectMetadata) -> About {
     About { labels, annotations, protected }
 }
 
-/// The audit log after the entry `after`. Shows removed nodes by name, although the log has only their id.
+/// The audit log after the entry `after`. Shows nodes by name, although the log has only their id.
 pub fn audit(state: &State, after: u64) -> Vec<AuditView> {
     let mut names: BTreeMap<String, String> =
         state.nodes().map(|node| (format!("node/{}", node.id), format!("node/{}", node.name))).collect();
@@ -139,8 +139,9 @@ pub fn audit(state: &State, after: u64) -> Vec<AuditView> {
 }
 
 fn view(entry: &AuditEntry, names: &BTreeMap<String, String>) -> AuditView {
-    // Only removals log an id. Elsewhere `node/node-2` can be the name of another node.
-    let name = names.get(&entry.object).filter(|_| entry.verb == "remove" && entry.outcome != AuditOutcome::Begun);
+    // Only these log an id. Elsewhere `node/node-2` can be the name of another node.
+    let has_id = matches!(entry.verb.as_str(), "remove" | "drain" | "cordon" | "uncordon") && entry.outcome != AuditOutcome::Begun;
+    let name = names.get(&entry.object).filter(|_| has_id);
     AuditView {
         sequence: entry.sequence,
         at: entry.at.into(),
@@ -192,6 +193,8 @@ mod tests {
         };
         apply(&mut state, CommandV1::Join(Join { at: Timestamp(1), join_token: admission, node }));
         let id = state.node_named("two").expect("it joined").id;
+        let drain = state::command::SetAvailability { node: id, availability: state::command::Availability::Drained };
+        apply(&mut state, user_command(Change::SetAvailability(drain)));
         apply(
             &mut state,
             user_command(Change::RecordIntent(RecordIntent { action: ExternalAction::RemoveMember, object: "node/two".into() })),
@@ -199,6 +202,6 @@ mod tests {
         apply(&mut state, user_command(Change::RemoveNode(RemoveNode { node: id, lost: true })));
         let entries: Vec<String> =
             audit(&state, 2).into_iter().map(|view| format!("{} {} {}", view.verb, view.object, view.outcome)).collect();
-        assert_eq!(entries, ["remove node/two begun", "remove node/two done"]);
+        assert_eq!(entries, ["drain node/two done", "remove node/two begun", "remove node/two done"]);
     }
 }

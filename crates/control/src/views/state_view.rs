@@ -10,7 +10,7 @@ use api::{
     v1::{
         API_VERSION, AppStatus, AppView, CertificateView, Change, CompilingView, ComponentStatus, Condition, EventView, InstancePhase,
         InstanceView, KIND_APP, NodeAvailability, NodeState, NodeView, RevisionComponent, RevisionView, RolloutPhase, RolloutView,
-        Unserved, WaitCause, Waiting,
+        UnknownCause, Unserved, WaitCause, Waiting,
     },
 };
 use model::{
@@ -36,7 +36,7 @@ use crate::views::{
     reports::{self, WorkerReports},
 };
 
-/// Tools parse the part before the semicolon.
+/// The command line of 0.1 reads the part before the semicolon.
 const SILENT_NODE_MESSAGE: &str = "its node is silent; it may well still serve";
 
 const REPLACED_MESSAGE: &str = "its node is silent; other instances replaced it";
@@ -218,6 +218,7 @@ impl StateView {
             message: if message.is_empty() { placement.stopping.clone().unwrap_or_default() } else { message },
             placed: self.placement_reason(placement),
             compiling,
+            cause: (phase == InstancePhase::Unknown).then_some(if silent { UnknownCause::SilentNode } else { UnknownCause::NoReport }),
         }
     }
 

@@ -263,13 +263,13 @@ fn step(name: &str, state: WhyState, text: String) -> WhyStep {
 
 /// The error code in the response, and the more precise one from the log, if any.
 fn codes(line: &AccessLine) -> (Option<String>, String) {
-    let exact = line.code.as_deref().filter(|code| code.starts_with("E03"));
+    let exact = line.code.as_deref().filter(|code| Code::parse(code).is_some_and(Code::is_of_guest));
     let shown = match (exact, line.status) {
         (Some(_), 500) => Code::E0510,
         (Some(_), 504) => Code::E0505,
         _ => return (line.code.clone(), String::new()),
     };
-    (Some(shown.to_owned()), format!(", details: {}", exact.unwrap_or_default()))
+    (Some(shown.into()), format!(", details: {}", exact.unwrap_or_default()))
 }
 
 /// The log query for `request`.

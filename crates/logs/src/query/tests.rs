@@ -127,6 +127,10 @@ async fn filters_select_matching_lines() {
     fixture.check(with_access, &["hello/web third", "b 503"]).await;
     fixture.check(LogQuery { status: Some("5xx".into()), ..query("hello") }, &["b 503"]).await;
     fixture.check(LogQuery { status: Some("404".into()), ..LogQuery::default() }, &["c 404"]).await;
+
+    fixture.store().push_line(line("hello/web", 50, Some(api::v1::HEALTH_CHECK_REQUEST_ID), "checked"));
+    fixture.check(LogQuery { tail: Some(1), ..query("hello") }, &["hello/web checked"]).await;
+    fixture.check(LogQuery { tail: Some(1), no_health_checks: true, ..query("hello") }, &["hello/web third"]).await;
 }
 
 #[tokio::test]
