@@ -104,7 +104,7 @@ mod tests {
                 "{warnings:?}"
             );
         };
-        check("{host: a.test}, {host: a.test, path: /x, tls: {secret: a}}", &[]);
+        check("{host: a.test}, {host: a.test, path: /x, tls: {secret: a}, https: both}", &[]);
         check("{host: b.test, https: redirect}", &[]);
         let at = "spec.components.web.routes[1].https";
         check("{host: a.test}, {host: a.test, path: /x, https: redirect}, {host: a.test, path: /y, https: redirect}", &[at]);

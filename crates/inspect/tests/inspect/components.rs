@@ -189,14 +189,14 @@ fn rejects_wasi_03_release_candidates() {
     check(
         &made_for("0.4.0"),
         expect![[r#"
-        Http03
-        E0204 component `web` imports `wasi:http/types@0.4.0`, and nothing provides it
-          spec.components.web: version 0.4.0, and the host has 0.2.12 and 0.3.0
-          help: build the component against `wasi:http/types@0.2.12`
-        E0205 component `web` has routes, but exports no `wasi:http/incoming-handler` or `wasi:http/handler`
-          spec.components.web.routes: it exports `wasi:http/handler@0.4.0`
-          help: export `wasi:http/incoming-handler@0.2.12` (in Rust `#[wstd::http_server]`), or remove `routes`
-    "#]],
+            Http03
+            E0204 component `web` imports `wasi:http/types@0.4.0`, and nothing provides it
+              spec.components.web: version 0.4.0, and the host has 0.2.12 and 0.3.0
+              help: build the component against `wasi:http/types@0.2.12`
+            E0205 component `web` has routes, but exports no `wasi:http/incoming-handler` or `wasi:http/handler`
+              spec.components.web.routes: it exports `wasi:http/handler@0.4.0`
+              help: export `wasi:http/incoming-handler@0.2.12` (in Rust `#[wstd::http_server]`); messages of a Queue arrive as requests too
+        "#]],
     );
 }
 
@@ -225,7 +225,7 @@ fn rejects_routes_without_http_handler() {
             None
             E0205 component `web` has routes, but exports no `wasi:http/incoming-handler` or `wasi:http/handler`
               spec.components.web.routes: it exports nothing
-              help: export `wasi:http/incoming-handler@0.2.12` (in Rust `#[wstd::http_server]`), or remove `routes`
+              help: export `wasi:http/incoming-handler@0.2.12` (in Rust `#[wstd::http_server]`); messages of a Queue arrive as requests too
         "#]],
     );
     check_bytes(
@@ -241,7 +241,7 @@ fn rejects_routes_without_http_handler() {
             Command
             E0205 component `web` has routes, but exports no `wasi:http/incoming-handler` or `wasi:http/handler`
               spec.components.web.routes: a program that runs once (`wasi:cli/run`)
-              help: answer requests instead of running once (in Rust `#[wstd::http_server]`), or remove `routes`
+              help: answer requests instead of running once (in Rust `#[wstd::http_server]`)
         "#]],
     );
     check(
@@ -250,7 +250,7 @@ fn rejects_routes_without_http_handler() {
             None
             E0205 component `web` has routes, but exports no `wasi:http/incoming-handler` or `wasi:http/handler`
               spec.components.web.routes: it exports `wasi:http/incoming-handler@0.1.0`
-              help: export `wasi:http/incoming-handler@0.2.12` (in Rust `#[wstd::http_server]`), or remove `routes`
+              help: export `wasi:http/incoming-handler@0.2.12` (in Rust `#[wstd::http_server]`); messages of a Queue arrive as requests too
         "#]],
     );
 }

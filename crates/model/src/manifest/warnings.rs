@@ -41,8 +41,10 @@ pub fn warnings(app: &App, closed: &[String]) -> Vec<Problem> {
 fn plain_routes_of_secured_hosts(app: &App) -> Vec<Problem> {
     let routes =
         || app.spec.components.iter().flat_map(|(name, one)| one.routes.iter().enumerate().map(move |(index, route)| (name, index, route)));
-    let secured: BTreeSet<&str> =
-        routes().filter(|(.., route)| route.https() == Https::Redirect).map(|(.., route)| route.host.as_str()).collect();
+    let secured: BTreeSet<&str> = routes()
+        .filter(|(.., route)| route.tls.is_some() && route.https() == Https::Redirect)
+        .map(|(.., route)| route.host.as_str())
+        .collect();
     let plain = routes().filter(|(.., route)| {
         route.tls.is_none()
             && route.https.is_none()

@@ -205,8 +205,8 @@ mod tests {
             &[("runtime", &["wasmtime", "wasmtime-wasi"]), ("worker", &["wasmtime-wasi"]), ("gateway", &["axum", "anyhow"])],
             &[],
             expect![[r#"
-                crates/gateway/Cargo.toml: owner: `anyhow` is used only in shoal, supervisor, xtask
-                crates/gateway/Cargo.toml: owner: `axum` is used only in server, worker, shoal
+                crates/gateway/Cargo.toml: owner: `anyhow` is used only in cli, shoal, supervisor, xtask
+                crates/gateway/Cargo.toml: owner: `axum` is used only in server, worker
                 crates/worker/Cargo.toml: owner: `wasmtime-wasi` is used only in runtime
             "#]],
         );

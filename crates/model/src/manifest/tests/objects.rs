@@ -412,14 +412,14 @@ fn rejects_invalid_config_and_secret_references() {
                |
             11 |       routes: [{host: a.com, tls: {acme: le}}, {host: b.com, tls: {secret: s, acme: le}}, {host: c.com, tls: on}]
                |                                    ^^^^ not in effect in this version
-               = help: remove it
+               = help: write   tls: {secret: NAME}   and store the certificate of an ACME client with   shoal secret set NAME --type tls --cert FILE --key FILE
 
             error[E0107]: `routes[1].tls.acme` of component `web` is not supported yet
               --> app.yaml:11:79
                |
             11 |       routes: [{host: a.com, tls: {acme: le}}, {host: b.com, tls: {secret: s, acme: le}}, {host: c.com, tls: on}]
                |                                                                               ^^^^ not in effect in this version
-               = help: remove it
+               = help: write   tls: {secret: NAME}   and store the certificate of an ACME client with   shoal secret set NAME --type tls --cert FILE --key FILE
 
             error[E0112]: `secret` and `acme` of `routes[1].tls` of component `web` exclude each other
               --> app.yaml:11:79

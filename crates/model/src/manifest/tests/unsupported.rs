@@ -55,14 +55,14 @@ fn rejects_unsupported_fields_unless_default() {
                |
             13 |       routes: [{host: a.com, compress: true, tls: {acme: le}}]
                |                              ^^^^^^^^ only its default `false` is in effect
-               = help: remove it
+               = help: remove it, and compress in the component or in a proxy in front
 
             error[E0107]: `routes[0].tls.acme` of component `web` is not supported yet
               --> app.yaml:13:52
                |
             13 |       routes: [{host: a.com, compress: true, tls: {acme: le}}]
                |                                                    ^^^^ not in effect in this version
-               = help: remove it
+               = help: write   tls: {secret: NAME}   and store the certificate of an ACME client with   shoal secret set NAME --type tls --cert FILE --key FILE
         "#]],
     );
 }
@@ -169,14 +169,14 @@ fn large_manifest_reports_unsupported_fields() {
            |
         10 |       routes: [{host: "${var.host}", path: /, compress: true}]
            |                                               ^^^^^^^^ only its default `false` is in effect
-           = help: remove it
+           = help: remove it, and compress in the component or in a proxy in front
 
         error[E0107]: `routes[0].auth` of component `api` is not supported yet
           --> app.yaml:15:86
            |
         15 |       routes: [{host: "${var.host}", path: /v1, methods: [GET, POST], maxBody: 16Ki, auth: {apiKeys: {secret: drone-keys}}}]
            |                                                                                      ^^^^ not in effect in this version
-           = help: remove it
+           = help: remove it, and check the key or token in the component, with a value from `secrets`
 
         error[E0107]: `links.wasi:keyvalue` of component `api` is not supported yet
           --> app.yaml:18:9
