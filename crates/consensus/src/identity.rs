@@ -1,10 +1,6 @@
 //! The file `identity`: the group and member that a data directory belongs to.
 
-use std::{
-    fs::{self, File},
-    io::{self, Write},
-    path::Path,
-};
+use std::{fs, io, path::Path};
 
 use serde::{Deserialize, Serialize};
 
@@ -48,12 +44,7 @@ pub(crate) fn read_identity(directory: &Path) -> io::Result<Option<MemberIdentit
 pub(crate) fn write_identity(directory: &Path, identity: MemberIdentity) -> io::Result<()> {
     let stored = Stored::V1 { group: identity.group, node_id: identity.node_id };
     let bytes = frame::encode(Schema::Identity, &stored).map_err(io::Error::other)?;
-    let aside = directory.join(format!("{NAME}.part"));
-    let mut file = File::create(&aside)?;
-    file.write_all(&bytes)?;
-    file.sync_all()?;
-    fs::rename(aside, directory.join(NAME))?;
-    File::open(directory)?.sync_all()
+    atomic_file::write(&directory.join(NAME), &bytes)
 }
 
 fn name(identity: MemberIdentity) -> String {

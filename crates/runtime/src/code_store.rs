@@ -5,15 +5,16 @@
 //! can write the directory.
 
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, File},
     io::{self, Read, Write},
-    os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt},
+    os::unix::fs::{FileExt, MetadataExt, PermissionsExt},
     path::{Path, PathBuf},
     process,
     time::SystemTime,
 };
 
 use model::{Code, id::Digest};
+use atomic_file::AtomicFile;
 
 use crate::{
     compile::Compiled,
@@ -82,20 +83,7 @@ impl CodeStore {
     pub fn put(&self, digest: &Digest, code: &Compiled) -> Result<PathBuf, CodeStoreError> {
         let name = code_file_name(digest, engine::compatibility_key(code.kind));
         let path = self.directory.join(&name);
-        let temporary = self.directory.join(format!("{name}.{}{TEMPORARY_SUFFIX}", process::id()));
-        let failed = |attempt, path: &Path| {
-            let path = path.to_owned();
-            move |source| CodeStoreError { attempt, path, source }
-        };
-        let written = write(&temporary, code)
-            .map_err(failed("writing the code file", &temporary))
-            .and_then(|()| fs::rename(&temporary, &path).map_err(failed("renaming the code file", &path)));
-        if let Err(error) = written {
-            // The first error is reported; `remove_leftovers` removes the rest.
-            let _ = fs::remove_file(&temporary);
-            return Err(error);
-        }
-        File::open(&self.directory).and_then(|directory| directory.sync_all()).map_err(failed("syncing", &self.directory))?;
+        write(&path, code).map_err(|source| CodeStoreError { attempt: "writing the code file", path: path.clone(), source })?;
         Ok(path)
     }
 
@@ -233,11 +221,11 @@ fn host_bytes_in(trailer: &[u8; TRAILER_BYTES]) -> u32 {
 }
 
 fn write(path: &Path, code: &Compiled) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    let mut file = AtomicFile::with_suffix(path, &format!(".{}{TEMPORARY_SUFFIX}", process::id()))?;
     file.write_all(&code.bytes)?;
     file.write_all(&trailer_of(&code.bytes, code.host_bytes))?;
-    file.set_permissions(fs::Permissions::from_mode(0o400))?;
-    file.sync_all()
+    file.as_file().set_permissions(fs::Permissions::from_mode(0o400))?;
+    file.commit()
 }
 
 fn trailer_of(code: &[u8], host_bytes: u32) -> [u8; TRAILER_BYTES] {

@@ -188,17 +188,7 @@ fn check_format(path: &Path) -> Result<(), StartError> {
 }
 
 fn write_format(file: &Path) -> io::Result<()> {
-    write_atomically(file, format!("{FORMAT}\n").as_bytes())
-}
-
-/// Writes a temporary file, flushes it and renames it to `file`: it is complete or missing, also after a power failure.
-pub fn write_atomically(file: &Path, bytes: &[u8]) -> io::Result<()> {
-    let aside = file.with_extension("new");
-    let mut out = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&aside)?;
-    out.write_all(bytes)?;
-    out.sync_all()?;
-    fs::rename(&aside, file)?;
-    File::open(file.parent().unwrap_or(Path::new(".")))?.sync_all()
+    atomic_file::write(file, format!("{FORMAT}\n").as_bytes())
 }
 
 fn wait_for_orphans(path: &Path) -> Result<File, StartError> {

@@ -8,7 +8,7 @@ use model::id::{Digest, NodeId};
 use serde::{Deserialize, Serialize};
 use transport::ClusterId;
 
-use super::{data_directory::write_atomically, options::ServerOptions, start_error::StartError};
+use super::{options::ServerOptions, start_error::StartError};
 
 /// The membership of a node, below its data directory.
 pub const FILE: &str = "node.json";
@@ -74,7 +74,7 @@ impl Enrollment {
     pub fn write(&self, data: &Path) -> Result<(), StartError> {
         let path = data.join(FILE);
         let text = serde_json::to_vec(self).expect("the membership has text and numbers only");
-        write_atomically(&path, &text).map_err(|source| StartError::File { attempt: "write", path, source })
+        atomic_file::write(&path, &text).map_err(|source| StartError::File { attempt: "write", path, source })
     }
 
     /// The servers that a worker tries first: those at the time of its join, and the one in its options.

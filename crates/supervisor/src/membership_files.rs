@@ -73,8 +73,7 @@ fn remove(path: &Path) -> Result<(), StartError> {
 
 /// Returns once the names in a directory are on disk.
 fn fsync_directory(directory: &Path) -> Result<(), StartError> {
-    let synced = fs::File::open(directory).and_then(|directory| directory.sync_all());
-    synced.map_err(|source| StartError::File { attempt: "write", path: directory.to_owned(), source })
+    atomic_file::sync(directory).map_err(|source| StartError::File { attempt: "write", path: directory.to_owned(), source })
 }
 
 /// Lets a worker with its own user id read its identity.

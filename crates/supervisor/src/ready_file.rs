@@ -1,26 +1,15 @@
 //! The ready file, with the addresses of a node. Written when the node is ready or degraded, and again when a degraded
 //! node is ready; removed by the next start.
 
-use std::{
-    fs::{self, OpenOptions},
-    io::{self, Write},
-    os::unix::fs::OpenOptionsExt,
-    path::Path,
-};
+use std::{fs, io, path::Path};
 
 use super::options::ReadyInfo;
 
 /// Writes `ready` as JSON to `path` with mode 0600, by a temporary file and a rename.
 pub fn write(path: &Path, ready: &ReadyInfo) -> io::Result<()> {
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(".new");
-    let aside = path.with_file_name(name);
-    remove(&aside)?;
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&aside)?;
-    serde_json::to_writer(&mut file, ready)?;
-    file.write_all(b"\n")?;
-    file.sync_all()?;
-    fs::rename(&aside, path)
+    let mut text = serde_json::to_vec(ready)?;
+    text.push(b'\n');
+    atomic_file::write(path, &text)
 }
 
 /// Removes the file at `path`, if there is one.

@@ -1,9 +1,9 @@
 //! Files with keys and certificates: atomic replacement, and mode 600 for private ones.
 
 use std::{
-    fs::{self, File, OpenOptions},
-    io::{self, Read, Write},
-    os::unix::fs::{OpenOptionsExt, PermissionsExt},
+    fs::File,
+    io::{self, Read},
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
 };
 
@@ -35,9 +35,9 @@ pub(crate) fn read(path: &Path, max: u64) -> Result<Vec<u8>, FileError> {
     read_open(open(path)?, path, max)
 }
 
-/// Atomically replaces a file of mode 600: writes and syncs a new one, renames it, and syncs the directory.
+/// Atomically replaces a file of mode 600.
 pub(crate) fn write_private(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
-    write(path, bytes).map_err(failed("write", path))
+    atomic_file::write(path, bytes).map_err(failed("write", path))
 }
 
 pub(crate) fn pem(label: &str, der: &[u8]) -> String {
@@ -62,22 +62,6 @@ fn read_open(file: File, path: &Path, max: u64) -> Result<Vec<u8>, FileError> {
         return Err(FileError::TooLarge { path: path.to_owned(), max });
     }
     Ok(bytes)
-}
-
-fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let aside = path.with_extension("new");
-    // Left by an interrupted write, possibly with another mode.
-    if let Err(error) = fs::remove_file(&aside)
-        && error.kind() != io::ErrorKind::NotFound
-    {
-        return Err(error);
-    }
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&aside)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(&aside, path)?;
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(directory)?.sync_all()
 }
 
 fn failed(attempt: &'static str, path: &Path) -> impl FnOnce(io::Error) -> FileError {

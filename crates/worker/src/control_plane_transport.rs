@@ -151,11 +151,8 @@ impl ServerFiles {
         std::fs::read(&self.servers).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
     }
 
-    /// Writes a temporary file and renames it.
     fn write(&self, list: &ServerList) -> io::Result<()> {
-        let aside = self.servers.with_extension("new");
-        std::fs::write(&aside, serde_json::to_vec(list)?)?;
-        std::fs::rename(&aside, &self.servers)
+        atomic_file::write(&self.servers, &serde_json::to_vec(list)?)
     }
 }
 

@@ -67,7 +67,9 @@ impl GuestFiles {
             // Another task may have installed the same list meanwhile.
             let renamed = fs::rename(&aside, &directory).or_else(|error| if directory.is_dir() { Ok(()) } else { Err(error) });
             // The directory entry must be on disk too: `is_installed` checks only the name.
-            renamed.and_then(|()| fsync(&self.root)).map_err(|source| GuestFilesError::Write { path: directory.clone(), source })
+            renamed
+                .and_then(|()| atomic_file::sync(&self.root))
+                .map_err(|source| GuestFilesError::Write { path: directory.clone(), source })
         });
         if let Err(error) = remove_directory(&aside) {
             tracing::warn!(path = %aside.display(), error = %error, "cannot remove a temporary directory");
@@ -126,18 +128,15 @@ fn write_files(directory: &Path, list: &[AssignedFile], artifacts: &BTreeMap<Dig
             return Err(GuestFilesError::InvalidPath { path: file.to.clone() });
         }
         fs::copy(artifact, &path).map_err(write(&path))?;
-        fs::set_permissions(&path, fs::Permissions::from_mode(FILE_MODE)).and_then(|()| fsync(&path)).map_err(write(&path))?;
+        fs::set_permissions(&path, fs::Permissions::from_mode(FILE_MODE)).and_then(|()| atomic_file::sync(&path)).map_err(write(&path))?;
     }
     // The deepest first: a read-only directory accepts no changes, and its content must be on disk before its name is.
     for path in directories.iter().rev() {
-        fs::set_permissions(path, fs::Permissions::from_mode(DIRECTORY_MODE)).and_then(|()| fsync(path)).map_err(write(path))?;
+        fs::set_permissions(path, fs::Permissions::from_mode(DIRECTORY_MODE))
+            .and_then(|()| atomic_file::sync(path))
+            .map_err(write(path))?;
     }
     Ok(())
-}
-
-/// Returns once the file or directory at `path` is on disk: after a power failure a list is complete or missing.
-fn fsync(path: &Path) -> io::Result<()> {
-    fs::File::open(path)?.sync_all()
 }
 
 /// `to` below the directory, if it is absolute and normal.

@@ -3,12 +3,13 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs::{self, File},
+    fs,
     io::{self, BufWriter},
     path::{Path, PathBuf},
 };
 
 use api::node::{AssignedApp, AssignedProgram, AssignedRoute, Assignment, AssignmentPart};
+use atomic_file::AtomicFile;
 use model::{
     id::{AppId, Digest, Generation, NodeId, RevisionNumber},
     problem::chain,
@@ -108,14 +109,11 @@ pub fn save(path: &Path, state: &AssignmentState) -> Result<(), PersistError> {
 
 /// Writes `value` to a temporary file and renames it to `path`: a crash leaves the old file or the new one.
 pub fn write_json(path: &Path, value: &impl Serialize) -> Result<(), PersistError> {
-    let aside = path.with_extension("json.new");
     let write = || {
         // Serialized while it is written: a full node would need several megabytes of memory for the text.
-        let mut out = BufWriter::with_capacity(WRITE_BUFFER_BYTES, File::create(&aside)?);
+        let mut out = BufWriter::with_capacity(WRITE_BUFFER_BYTES, AtomicFile::create(path)?);
         serde_json::to_writer(&mut out, value)?;
-        out.into_inner()?.sync_all()?;
-        fs::rename(&aside, path)?;
-        File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
+        out.into_inner()?.commit()
     };
     write().map_err(|source| PersistError::Io { path: path.to_owned(), source })
 }

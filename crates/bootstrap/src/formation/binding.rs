@@ -1,12 +1,7 @@
 //! The persisted binding of a machine to the cluster that is being formed. Once written, the machine founds or joins
 //! this cluster and no other. It is removed after the machine has joined.
 
-use std::{
-    fs::{self, File, OpenOptions},
-    io::{self, Write},
-    os::unix::fs::OpenOptionsExt,
-    path::Path,
-};
+use std::{fs, io, path::Path};
 
 use serde::{Deserialize, Serialize};
 use transport::{AuthorityDigest, TokenId};
@@ -60,14 +55,8 @@ impl ClusterBinding {
     }
 
     fn write_to(&self, path: &Path) -> io::Result<()> {
-        let aside = path.with_extension("new");
-        let directory = path.parent().unwrap_or(Path::new("."));
-        fs::create_dir_all(directory)?;
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&aside)?;
-        file.write_all(&serde_json::to_vec(self)?)?;
-        file.sync_all()?;
-        fs::rename(&aside, path)?;
-        File::open(directory)?.sync_all()
+        fs::create_dir_all(path.parent().unwrap_or(Path::new(".")))?;
+        atomic_file::write(path, &serde_json::to_vec(self)?)
     }
 
     /// Removes the file after the machine has joined.

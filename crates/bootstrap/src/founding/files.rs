@@ -60,11 +60,7 @@ pub(super) fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T
     }
 }
 
-/// Writes `value` as JSON to a temporary file, flushes and renames it.
+/// Replaces the file `path` by `value` as JSON.
 pub(crate) fn write_atomic(path: &Path, value: &impl Serialize) -> io::Result<()> {
-    let aside = path.with_extension("new");
-    fs::write(&aside, serde_json::to_vec(value)?)?;
-    fs::File::open(&aside)?.sync_all()?;
-    fs::rename(&aside, path)?;
-    fs::File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
+    atomic_file::write(path, &serde_json::to_vec(value)?)
 }

@@ -57,7 +57,7 @@ impl Recovery {
         let file = data.join(FILE);
         fs::remove_file(&file)?;
         // Flushed: if the file returned after a power failure, the group would be recovered twice.
-        file.parent().map_or(Ok(()), |control| fs::File::open(control)?.sync_all())
+        file.parent().map_or(Ok(()), atomic_file::sync)
     }
 }
 

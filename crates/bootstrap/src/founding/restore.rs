@@ -2,12 +2,12 @@
 
 use std::{
     collections::BTreeSet,
-    fs::{self, File},
+    fs,
     io::{self, Read, Write},
-    os::unix::fs::OpenOptionsExt,
     path::Path,
 };
 
+use atomic_file::AtomicFile;
 use consensus::{RecoverError, RecoveredState};
 use model::id::{Digest, NodeId};
 use sha2::{Digest as _, Sha256};
@@ -97,7 +97,6 @@ pub fn restore(from: impl Read, data: &Path, options: &RestoreOptions<'_>) -> Re
             PartKind::Info => return Err(damaged("it has two descriptions")),
         }
     }
-    File::open(control.join("artifacts"))?.sync_all()?;
     let about = reader.about().clone();
     let recovered = recovered.ok_or_else(|| damaged("it has no state"))?;
     let state_hash = Digest(recovered.machine().0.hash());
@@ -151,9 +150,7 @@ fn parse_key(bytes: Zeroizing<Vec<u8>>) -> Result<ClusterKey, RestoreError> {
 
 /// Verifies the digest before the rename.
 fn store_artifact<R: Read>(mut part: BackupPart<'_, R>, directory: &Path, digest: &Digest) -> Result<(), RestoreError> {
-    let path = directory.join(format!("{}.wasm", digest.hex()));
-    let aside = directory.join("restoring");
-    let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&aside)?;
+    let mut file = AtomicFile::create(&directory.join(format!("{}.wasm", digest.hex())))?;
     let mut sum = Sha256::new();
     let mut buffer = vec![0; 64 << 10];
     loop {
@@ -167,8 +164,7 @@ fn store_artifact<R: Read>(mut part: BackupPart<'_, R>, directory: &Path, digest
     if Digest(sum.finalize().into()) != *digest {
         return Err(damaged(&format!("artifact {digest} does not match its digest")));
     }
-    file.sync_all()?;
-    Ok(fs::rename(aside, path)?)
+    Ok(file.commit()?)
 }
 
 fn damaged(what: &str) -> RestoreError {

@@ -91,7 +91,7 @@ pub fn remove_abandoned(data: &Path, current: Index) -> io::Result<()> {
     fs::create_dir_all(directory(data, current))?;
     // A power failure must not lose the new directories with the log in them.
     for parent in [data.join(DIRECTORY), data.join("control")] {
-        fs::File::open(parent)?.sync_all()?;
+        atomic_file::sync(&parent)?;
     }
     for entry in fs::read_dir(data.join(DIRECTORY))? {
         let entry = entry?;

@@ -9,7 +9,7 @@ use super::offence::Offence;
 
 /// From the bottom up; a crate may know only crates of layers below its own.
 const LAYERS: [(&str, &[&str]); 7] = [
-    ("domain", &["model"]),
+    ("domain", &["model", "atomic_file"]),
     ("foundation", &["state", "storage", "inspect", "certificates", "transport", "procfs"]),
     ("engines", &["scheduler", "consensus", "runtime", "gateway", "api"]),
     ("control", &["bootstrap", "control", "logs"]),
