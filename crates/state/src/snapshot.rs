@@ -102,6 +102,8 @@ enum RecordV1<'a> {
     /// Only once a Store or a Queue has existed.
     StorageGroup(StorageGroup),
     Queue(Cow<'a, QueueRecord>),
+    /// Only in a cluster that was restored as a drill.
+    Drill,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -169,7 +171,16 @@ impl State {
         let stores =
             self.stores.values().map(|row| RecordV1::Store(Cow::Borrowed(row))).chain(self.storage_group.map(RecordV1::StorageGroup));
         let queues = self.queues.values().map(|row| RecordV1::Queue(Cow::Borrowed(row)));
-        attestations.chain(authorities).chain(limits).chain(unserved).chain(scales).chain(availability).chain(stores).chain(queues)
+        let drill = self.is_drill.then_some(RecordV1::Drill);
+        attestations
+            .chain(authorities)
+            .chain(limits)
+            .chain(unserved)
+            .chain(scales)
+            .chain(availability)
+            .chain(stores)
+            .chain(queues)
+            .chain(drill)
     }
 
     fn rotated_authorities(&self) -> impl Iterator<Item = &Authorities> {
@@ -300,6 +311,7 @@ impl SnapshotRestore {
             RecordV1::Store(row) => load(&mut state.stores, row),
             RecordV1::Queue(row) => load(&mut state.queues, row),
             RecordV1::StorageGroup(group) => state.storage_group.replace(group).is_some(),
+            RecordV1::Drill => std::mem::replace(&mut state.is_drill, true),
             RecordV1::Event(event) => {
                 state.events.load(event.sequence, event.into_owned());
                 false
@@ -429,6 +441,7 @@ fn rank(record: &RecordV1<'_>) -> u8 {
         RecordV1::Store(_) => 20,
         RecordV1::StorageGroup(_) => 21,
         RecordV1::Queue(_) => 22,
+        RecordV1::Drill => 23,
         RecordV1::End(_) => u8::MAX,
     }
 }

@@ -43,6 +43,7 @@ pub struct State {
     pub(crate) idempotency: IdempotencyCache,
     pub(crate) reported_hashes: ReportedHashes,
     pub(crate) authorities: Arc<Authorities>,
+    pub(crate) is_drill: bool,
     pub(crate) indexes: Indexes,
     pub(crate) watch_cache: WatchCache,
     /// Set by [`State::dry_run`]. Neither hashed nor part of a snapshot.
@@ -79,6 +80,7 @@ impl State {
             idempotency: IdempotencyCache::empty(),
             reported_hashes: ReportedHashes::empty(),
             authorities: Arc::default(),
+            is_drill: false,
             indexes: Indexes::empty(),
             watch_cache: WatchCache::since(Index(0)),
             is_dry_run: false,
@@ -94,6 +96,12 @@ impl State {
     /// The index of the last applied entry; 0 before the first.
     pub fn index(&self) -> Index {
         self.index
+    }
+
+    /// Whether the cluster was restored to test a backup. Its components have the secrets of the original and repeat its
+    /// messages, so they get no egress.
+    pub fn is_drill(&self) -> bool {
+        self.is_drill
     }
 
     /// All apps, those being deleted included, ordered by id.

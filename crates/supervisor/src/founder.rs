@@ -61,6 +61,13 @@ pub fn founder_enrollment(node: &Node, authority: AuthorityDigest, sources: &[Ip
 
 /// The only server of a cluster that was restored into its directory.
 pub fn resume_recovery(node: &Node, recovery: &Recovery) -> Result<Enrollment, StartError> {
+    if let Some(join) = &node.options.join {
+        return Err(StartError::Join {
+            address: join.address.clone(),
+            why: "this data directory has a restored snapshot, which begins a new cluster".to_owned(),
+            remedy: "start it without --join, --token-file and --replace; the other machines join this one".to_owned(),
+        });
+    }
     let data = &node.directory.path;
     let sources = addresses::of_founder(node);
     let begun = cluster::certify_restored(data, recovery, &introduction(node, &sources), node.options.kind.has_worker(), SystemClock.now());

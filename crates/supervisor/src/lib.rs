@@ -29,6 +29,7 @@ mod node;
 mod offline;
 mod openat;
 mod options;
+mod other_cluster;
 mod readiness;
 mod ready_file;
 mod removal_watch;

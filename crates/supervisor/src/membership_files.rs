@@ -43,9 +43,11 @@ pub fn archive_state(data: &Path) -> Result<(), StartError> {
         fsync_directory(&data.join("control"))?;
     }
     remove(&data.join("worker/assignment.json"))?;
+    remove(&data.join("worker/endpoints.json"))?;
     fsync_directory(&data.join("worker"))?;
-    // It belongs to the archived state, and no later write replaces it.
+    // They belong to the archived state, and no later write replaces them.
     remove(&data.join("control/disputed.json"))?;
+    remove(&data.join("control/recovery.json"))?;
     fsync_directory(&data.join("control"))?;
     remove(&data.join(FILE))?;
     fsync_directory(data)?;

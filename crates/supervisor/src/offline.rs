@@ -54,6 +54,7 @@ fn remedy(error: &RestoreError) -> &'static str {
             "restore it without --with-artifacts and apply the apps again, or take a snapshot that was saved with them"
         }
         RestoreError::WrongKey(_) | RestoreError::Key(_) => "give the control/cluster.key of a server of the cluster that was saved",
+        RestoreError::Authority(_) => "check the clock of this machine, and restore again",
         RestoreError::Write(_) => "free space, or restore into another directory with   --data-dir DIR",
         RestoreError::File(_) | RestoreError::State(_) | RestoreError::Damaged { .. } => "take another snapshot; nothing was restored",
     }

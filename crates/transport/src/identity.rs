@@ -11,13 +11,29 @@ use crate::text::{self, InvalidText};
 /// it.
 pub(crate) const DOMAIN: &str = "shoal.internal";
 
-/// 128 random bits.
+/// Half of a [`ClusterId`], in bytes.
+const HALF: usize = 8;
+
+/// 128 random bits; see [`ClusterId::for_restore`] for the exception.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId([u8; 16]);
 
 impl ClusterId {
     pub fn random() -> Self {
         Self(text::random())
+    }
+
+    /// The id of a cluster that is restored from a snapshot of this one: 64 random bits, then the first 64 of this id. The machines
+    /// of this cluster recognize their successor by it. It grants nothing, because the authority is another.
+    pub fn for_restore(self) -> Self {
+        let mut bytes = Self::random().0;
+        bytes[HALF..].copy_from_slice(&self.0[..HALF]);
+        Self(bytes)
+    }
+
+    /// Whether [`ClusterId::for_restore`] of `origin` made this id.
+    pub fn is_restored_from(self, origin: Self) -> bool {
+        self != origin && self.0[HALF..] == origin.0[..HALF]
     }
 
     /// From its stored form.
@@ -173,6 +189,14 @@ mod tests {
         check("node-7.server.a4dqobyha4dqobyha4dqobyha4shoal.internal", None);
         check("authority.a4dqobyha4dqobyha4dqobyha4.shoal.internal", None);
         check("", None);
+    }
+
+    #[test]
+    fn restored_id_names_only_its_origin() {
+        let origin = ClusterId::random();
+        let [one, other] = [origin.for_restore(), origin.for_restore()];
+        assert!(one != other && one.is_restored_from(origin) && other.is_restored_from(origin));
+        assert!(!origin.is_restored_from(one) && !one.is_restored_from(other) && !one.is_restored_from(ClusterId::random()));
     }
 
     #[test]

@@ -12,7 +12,10 @@ use transport::{
 };
 
 pub use crate::founding::files::{FoundingAuthority, identity_dir};
-use crate::founding::{limits::KEY_WAIT_MAX, recovery::Recovery};
+use crate::founding::{
+    limits::KEY_WAIT_MAX,
+    recovery::{Recovery, RestoredCluster},
+};
 
 #[derive(Debug, thiserror::Error)]
 pub enum FoundingError {
@@ -66,6 +69,12 @@ pub fn create_cluster(data: &Path, node: &Introduction, works: bool, now: Timest
     Ok(NewCluster { cluster, worker_key })
 }
 
+/// Creates the id and the authority of a cluster that is restored from a snapshot of `origin`. Neither cluster accepts a
+/// certificate of the other.
+pub(crate) fn create_restored_authority(origin: ClusterId, now: Timestamp) -> Result<Authority, FoundingError> {
+    Ok(Authority::create(origin.for_restore(), now)?)
+}
+
 /// Issues certificates for the only server of a restored cluster.
 ///
 /// # Errors
@@ -78,11 +87,18 @@ pub fn certify_restored(
     now: Timestamp,
 ) -> Result<NewCluster, FoundingError> {
     let key = ClusterKey::read(&data.join("control/cluster.key"))?;
-    let none = || FoundingError::File(io::Error::new(io::ErrorKind::NotFound, "control/recovery.json names no authority"));
-    let kept = recovery.authority.as_ref().ok_or_else(none)?;
-    let authority = open_authority(&kept.certificate, &kept.key, &key)?;
+    let authority = match &recovery.restored {
+        Some(restored) => open_authority(&restored.authority.certificate, &restored.authority.key, &key)?,
+        // Shoal 0.1 restored the directory, with the identity of the saved cluster.
+        None => {
+            let authority = create_restored_authority(recovery.cluster, now)?;
+            let restored = Some(RestoredCluster { authority: FoundingAuthority::of(&authority, &key), is_drill: false });
+            Recovery { cluster: authority.cluster(), restored, ..recovery.clone() }.write(data).map_err(FoundingError::File)?;
+            authority
+        }
+    };
     let worker_key = issue_certificates(data, &authority, recovery.node, node, works, now)?;
-    Ok(NewCluster { cluster: recovery.cluster, worker_key })
+    Ok(NewCluster { cluster: authority.cluster(), worker_key })
 }
 
 /// Returns the key digest of the worker, if there is one.
@@ -167,9 +183,8 @@ const KEY_BYTES: usize = 32;
 mod tests {
     use super::*;
 
-    #[test]
-    fn server_certificate_names_advertised_hosts() {
-        let node = Introduction {
+    fn introduction() -> Introduction {
+        Introduction {
             name: "a".into(),
             peer: Some("10.0.0.1:7071".into()),
             mesh: Some("[fd00::1]:7072".into()),
@@ -181,7 +196,31 @@ mod tests {
             cpu_millis: 0,
             release: String::new(),
             schema: 1,
+        }
+    }
+
+    #[test]
+    fn directory_restored_by_an_earlier_release_gets_a_new_identity_once() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let data = directory.path();
+        fs::create_dir(data.join("control")).expect("a directory");
+        ClusterKey::random().write(&data.join("control/cluster.key")).expect("written");
+        let origin = ClusterId::random();
+        let file = serde_json::json!({"cluster": origin, "group": ClusterId::random(), "node": NodeId(1_000_000_000),
+            "authority": {"certificate": [1], "key": [2]}});
+        fs::write(data.join("control/recovery.json"), file.to_string()).expect("written");
+        let certify = || {
+            let recovery = Recovery::read(data).expect("readable").expect("a recovery");
+            certify_restored(data, &recovery, &introduction(), true, Timestamp(1_800_000_000_000)).expect("certified").cluster
         };
+        let first = certify();
+        assert!(first.is_restored_from(origin));
+        assert_eq!(certify(), first);
+    }
+
+    #[test]
+    fn server_certificate_names_advertised_hosts() {
+        let node = introduction();
         assert_eq!(advertised_hosts(&node), ["10.0.0.1", "127.0.0.1", "::1", "a.example", "fd00::1", "localhost"]);
         assert_eq!(names_for_role(Role::Server, &node), advertised_hosts(&node));
         assert_eq!(

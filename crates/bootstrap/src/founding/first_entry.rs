@@ -7,13 +7,17 @@ use consensus::{Consensus, Leadership, Peer};
 use model::{id::NodeId, problem::chain};
 use state::{
     Applied, Command,
-    command::{CommandV1, FoundCluster, NodeKeys, Recover, SealedBytes},
+    command::{CommandV1, FoundCluster, NodeKeys, Recover, Restore, SealedBytes},
 };
 use tokio::time::timeout;
 use transport::{Clock, ClusterId, SystemClock};
 
 use crate::founding::{
-    files::FoundingAuthority, limits::LEADERSHIP_WAIT_MAX, node_facts::facts, recovery::Recovery, replicated_state::ReplicatedState,
+    files::FoundingAuthority,
+    limits::LEADERSHIP_WAIT_MAX,
+    node_facts::facts,
+    recovery::{Recovery, RestoredCluster},
+    replicated_state::ReplicatedState,
 };
 
 /// The only server of a group.
@@ -91,7 +95,7 @@ pub async fn write_founding(
     }
 }
 
-/// Writes the first entry of a recovered group, if `data` contains a recovery.
+/// Writes the first entry of a recovered group or a restored cluster, if `data` contains a recovery.
 ///
 /// # Errors
 /// The group elects no leader, the entry cannot be written, or the recovery file cannot be read or removed.
@@ -111,8 +115,21 @@ pub async fn write_recovery(consensus: &Consensus<ReplicatedState>, first: &Firs
     let leads = timeout(LEADERSHIP_WAIT_MAX, leadership.wait_for(Leadership::is_leading)).await;
     leads.map_err(|_| failed("the new group has no leader".into()))?.map_err(|_| failed("the log is closed".into()))?;
     let recover = Recover { at: SystemClock.now(), node: recovery.node, facts: facts(first.introduction, first.keys) };
-    let proposed = consensus.propose(Command::V1(CommandV1::Recover(recover))).await;
-    match proposed.map_err(|error| failed(chain(&error)))?.1 {
+    let command = match recovery.restored.clone() {
+        Some(RestoredCluster { authority, is_drill }) => CommandV1::Restore(Restore {
+            recover,
+            cluster: recovery.cluster.to_bytes(),
+            ca_certificate: authority.certificate,
+            ca_key: SealedBytes(authority.key),
+            is_drill,
+        }),
+        None => CommandV1::Recover(recover),
+    };
+    match consensus.propose(Command::V1(command)).await.map_err(|error| failed(chain(&error)))?.1 {
+        Ok(Applied::Recovered { node, .. }) if recovery.restored.is_some() => {
+            let drill = recovery.restored.is_some_and(|restored| restored.is_drill);
+            tracing::warn!(node.id = node.0, cluster.id = %recovery.cluster, drill, "a snapshot was restored as a new cluster");
+        }
         Ok(Applied::Recovered { node, retired }) => {
             tracing::warn!(node.id = node.0, servers.retired = retired, "the group of servers was recovered with this one");
         }

@@ -26,14 +26,23 @@ const FILE: &str = "control/recovery.json";
 /// A recovered group whose first entry is not written yet.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Recovery {
-    /// Unchanged.
+    /// New after a restore, else unchanged.
     pub cluster: ClusterId,
     /// New.
     pub group: ClusterId,
     /// The only server.
     pub node: NodeId,
-    /// For a server without an identity.
-    pub authority: Option<FoundingAuthority>,
+    /// `None` for a surviving server, whose cluster continues.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored: Option<RestoredCluster>,
+}
+
+/// What a restored cluster does not take from its snapshot.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct RestoredCluster {
+    pub authority: FoundingAuthority,
+    /// See [`State::is_drill`].
+    pub is_drill: bool,
 }
 
 impl Recovery {
@@ -149,9 +158,8 @@ impl SurvivingServer {
 
     /// The last index in the storage log of this server, and its keys and messages; `None` for a cluster without Stores and Queues.
     pub fn stored(&self) -> Option<(u64, u64)> {
-        let count = |ReplicatedStorage(stored): &ReplicatedStorage| {
-            let messages = stored.topic_ids().map(|topic| stored.topic_stats(topic, Default::default()).messages);
-            stored.bucket_ids().map(|bucket| stored.usage(bucket).keys).chain(messages).sum()
+        let count = |stored: &ReplicatedStorage| {
+            stored.0.bucket_ids().map(|bucket| stored.0.usage(bucket).keys).sum::<u64>() + stored.message_count()
         };
         let copy = self.stored.as_ref().map_or((0, 0), |stored| (stored.last(), count(stored.machine())));
         self.recovered.machine().0.has_stores_or_queues().then_some(copy)
@@ -179,7 +187,7 @@ impl SurvivingServer {
     /// A file cannot be written.
     pub fn begin_new_group(self) -> Result<Recovery, SurvivorError> {
         let group = ClusterId::random();
-        let recovery = Recovery { cluster: self.cluster, group, node: self.node, authority: None };
+        let recovery = Recovery { cluster: self.cluster, group, node: self.node, restored: None };
         recovery.write(&self.data)?;
         membership_check::remove_watermark(&self.data)?;
         begin(self.recovered, self.stored, &self.data, &recovery)?;

@@ -1,4 +1,4 @@
-//! Restores a cluster from a backup into an empty data directory.
+//! Restores a backup into an empty data directory, as a new cluster: the saved one may still run.
 
 use std::{
     collections::BTreeSet,
@@ -11,15 +11,15 @@ use atomic_file::AtomicFile;
 use consensus::{RecoverError, RecoveredState};
 use model::id::{Digest, NodeId};
 use sha2::{Digest as _, Sha256};
-use transport::{ClusterId, ClusterKey, SealError};
+use transport::{Authority, AuthorityDigest, Clock as _, ClusterId, ClusterKey, SealError, SystemClock};
 use zeroize::Zeroizing;
 
 use crate::{
     backup::{BackupError, BackupInfo, BackupPart, BackupReader, FORMAT_WITH_STORES, PartKind},
     founding::{
-        cluster::{FoundingError, open_authority},
+        cluster::{FoundingError, create_restored_authority, open_authority},
         files::FoundingAuthority,
-        recovery::{self, Recovery},
+        recovery::{self, Recovery, RestoredCluster},
         replicated_state::ReplicatedState,
         storage_group::ReplicatedStorage,
     },
@@ -42,6 +42,8 @@ pub enum RestoreError {
     NoKey,
     #[error("the cluster key that was given is not the one of this cluster")]
     WrongKey(#[source] FoundingError),
+    #[error("cannot create the authority of the restored cluster")]
+    Authority(#[source] FoundingError),
     #[error("cannot use the cluster key")]
     Key(#[from] SealError),
     #[error("cannot write below the data directory")]
@@ -54,6 +56,8 @@ pub struct RestoreOptions<'a> {
     pub key: Option<&'a Path>,
     /// Rejects a file without artifacts. Artifacts in the file are always restored.
     pub with_artifacts: bool,
+    /// See [`state::State::is_drill`].
+    pub is_drill: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,7 +70,12 @@ pub struct Restored {
     pub artifacts: u64,
     /// Artifacts that apps reference and the file lacks.
     pub missing: Vec<Digest>,
+    /// Nodes of the saved cluster, which are no members of this one.
     pub nodes: usize,
+    /// Messages in Queues. The saved cluster may have handled them since.
+    pub messages: u64,
+    /// The new authority, which clients pin.
+    pub authority: AuthorityDigest,
 }
 
 /// Restores the cluster in `from` into the empty directory `data`.
@@ -113,34 +122,35 @@ pub fn restore(from: impl Read, data: &Path, options: &RestoreOptions<'_>) -> Re
         Some(path) => ClusterKey::read(path)?,
         None => found_key.ok_or(RestoreError::NoKey)?,
     };
+    let authority = new_authority(&recovered.machine().0, &key)?;
     let restored = Restored {
         state_hash,
         node: NodeId(recovery::first_free_index(&recovered.machine().0, recovered.last())),
         artifacts: artifacts.len() as u64,
         missing: recovered.machine().0.artifacts().into_iter().filter(|digest| !artifacts.contains(digest)).collect(),
         nodes: recovered.machine().0.nodes().count(),
+        messages: stored.as_ref().map_or(0, |stored| stored.machine().message_count()),
+        authority: authority.digest(),
         info: about,
     };
-    write_cluster(recovered, stored, data, &key, restored.node)?;
+    key.write(&control.join("cluster.key"))?;
+    let recovery = Recovery {
+        cluster: authority.cluster(),
+        group: ClusterId::random(),
+        node: restored.node,
+        restored: Some(RestoredCluster { authority: FoundingAuthority::of(&authority, &key), is_drill: options.is_drill }),
+    };
+    recovery::begin(recovered, stored, data, &recovery)?;
+    // Last, so that an interrupted restore does not start.
+    recovery.write(data)?;
     Ok(restored)
 }
 
-/// Writes the verified state. The recovery file comes last, so that an interrupted restore does not start.
-fn write_cluster(
-    recovered: RecoveredState<ReplicatedState>,
-    stored: Option<RecoveredState<ReplicatedStorage>>,
-    data: &Path,
-    key: &ClusterKey,
-    node: NodeId,
-) -> Result<(), RestoreError> {
-    let cluster = recovered.machine().0.cluster().cloned().ok_or_else(|| damaged("its state has no cluster"))?;
-    let authority = FoundingAuthority { certificate: cluster.ca_certificate.clone(), key: cluster.ca_key.0.clone() };
-    open_authority(&authority.certificate, &authority.key, key).map_err(RestoreError::WrongKey)?;
-    key.write(&data.join("control/cluster.key"))?;
-    let cluster = ClusterId::from_bytes(cluster.id);
-    let recovery = Recovery { cluster, group: ClusterId::random(), node, authority: Some(authority) };
-    recovery::begin(recovered, stored, data, &recovery)?;
-    Ok(recovery.write(data)?)
+/// The authority of the restored cluster. The saved one only proves that `key` opens the secrets.
+fn new_authority(saved: &state::State, key: &ClusterKey) -> Result<Authority, RestoreError> {
+    let cluster = saved.cluster().ok_or_else(|| damaged("its state has no cluster"))?;
+    open_authority(&cluster.ca_certificate, &cluster.ca_key.0, key).map_err(RestoreError::WrongKey)?;
+    create_restored_authority(ClusterId::from_bytes(cluster.id), SystemClock.now()).map_err(RestoreError::Authority)
 }
 
 fn parse_key(bytes: Zeroizing<Vec<u8>>) -> Result<ClusterKey, RestoreError> {

@@ -31,6 +31,13 @@ const FREED_APART_AFTER: std::time::Duration = std::time::Duration::from_secs(1)
 #[derive(Debug, Clone, Default)]
 pub struct ReplicatedStorage(pub Storage);
 
+impl ReplicatedStorage {
+    /// The messages of all topics.
+    pub(crate) fn message_count(&self) -> u64 {
+        self.0.topic_ids().map(|topic| self.0.topic_stats(topic, Default::default()).messages).sum()
+    }
+}
+
 impl StateMachine for ReplicatedStorage {
     type Command = Command;
     type Response = Outcomes;

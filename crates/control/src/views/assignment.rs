@@ -247,7 +247,7 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         args: spec.args.clone(),
         resources: spec.resources.clone(),
         reuse: spec.reuse.clone(),
-        egress: spec.egress.clone(),
+        egress: if state.is_drill() { Default::default() } else { spec.egress.clone() },
         links: spec.links.http.iter().map(|(name, link)| (name.clone(), link.to.of(&component.app))).collect(),
         stores: spec.links.store.keys().cloned().collect(),
         queues: spec.links.queue.keys().cloned().collect(),

@@ -63,7 +63,14 @@ pub fn of_app(
     }
     let mut answer = walk(subject, &app, &parsed);
     answer.steps.extend(components(&app, &parsed).filter_map(|component| size(state_view, &parsed.app, component)));
+    answer.steps.extend(state_view.state.is_drill().then(drill_step));
     Ok((answer, parsed))
+}
+
+/// Explains denied calls that the manifest allows.
+fn drill_step() -> WhyStep {
+    let text = "this cluster is a restore drill: all egress of components is denied".to_owned();
+    WhyStep { help: Some("to use the backup for real, restore it without --drill".to_owned()), ..step("drill", WhyState::Warns, text) }
 }
 
 /// The number of instances and why the autoscaler chose it.

@@ -56,7 +56,12 @@ impl State {
             CommandV1::ReportStateHash(attest) => Ok(self.report_state_hash(attest)),
             CommandV1::Recover(recover) => {
                 let applied = self.recover_group(recover);
-                self.audit_recovery(recover, &applied);
+                self.audit_recovery(recover, "recover", &applied);
+                applied
+            }
+            CommandV1::Restore(restore) => {
+                let applied = self.restore_cluster(restore);
+                self.audit_recovery(&restore.recover, "restore", &applied);
                 applied
             }
             CommandV1::ConfirmAuthority(confirm) => Ok(self.confirm_authority(confirm)),

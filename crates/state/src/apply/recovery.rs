@@ -1,18 +1,22 @@
-//! Recovery of a group of servers with one of them. Indexes and ids continue at the next recovery step, so that lost
-//! ones are never reused.
+//! Recovery of a group of servers with one of them, and a restored snapshot that becomes a new cluster. Indexes and ids
+//! continue at the next recovery step, so that lost ones are never reused.
+
+use std::sync::Arc;
 
 use model::id::{Index, NodeId, PlacementId, Timestamp};
 
 use crate::{
     applied::Applied,
-    command::{NodeKeys, Recover},
+    command::{NodeKeys, RESTORE_SCHEMA, Recover, Restore},
     event::EventKind,
-    limits::{RECOVERY_STEP, truncated},
+    limits::{AUTHORITY_BYTES_MAX, RECOVERY_STEP, truncated},
     record::NodeRecord,
     refused::Refused,
     state::State,
     watch_cache::WatchCache,
 };
+
+use super::apps::refuse_above;
 
 /// The index after which a recovered group continues, for the last index `last`.
 pub fn recovery_start_index(last: Index) -> Index {
@@ -50,6 +54,45 @@ impl State {
         self.record_event(*at, EventKind::ClusterRecovered, None, "cluster".to_owned(), message);
         self.raise_schema(*at);
         Ok(Applied::Recovered { node: *node, retired })
+    }
+
+    pub(super) fn restore_cluster(&mut self, restore: &Restore) -> Result<Applied, Refused> {
+        let Restore { recover, cluster: id, ca_certificate, ca_key, is_drill } = restore;
+        let what = || "restoring a snapshot".to_owned();
+        refuse_above(what(), "bytes of certificate", ca_certificate.len() as u64, AUTHORITY_BYTES_MAX as u64)?;
+        refuse_above(what(), "bytes of sealed key", ca_key.0.len() as u64, AUTHORITY_BYTES_MAX as u64)?;
+        if recover.facts.schema < RESTORE_SCHEMA {
+            return Err(Refused::SchemaTooOld {
+                name: truncated(&recover.facts.name),
+                reads: recover.facts.schema,
+                writes: RESTORE_SCHEMA,
+            });
+        }
+        let applied = self.recover_group(recover)?;
+        // A server that stopped before it noted the first entry writes it again.
+        if self.cluster().is_some_and(|cluster| cluster.id == *id) {
+            return Ok(applied);
+        }
+        let earlier: Vec<NodeRecord> = self.nodes.values().filter(|node| node.id != recover.node).cloned().collect();
+        for node in &earlier {
+            self.forget_node(recover.at, node, "belongs to the cluster that was saved");
+        }
+        let tokens: Vec<_> = self.join_tokens.values().map(|token| token.id.clone()).collect();
+        tokens.iter().for_each(|token| self.join_tokens.remove(token));
+        let index = self.index;
+        if let Some(cluster) = self.cluster.get_mut(&()) {
+            cluster.id = *id;
+            cluster.ca_certificate.clone_from(ca_certificate);
+            cluster.ca_key = ca_key.clone();
+            cluster.version = index;
+        }
+        // Retired authorities count for known keys, and a rotation trusts two.
+        self.authorities = Arc::default();
+        self.is_drill = *is_drill;
+        let drill = if *is_drill { "; it is a drill, whose components have no egress" } else { "" };
+        let message = format!("a snapshot was restored as a new cluster, without the earlier nodes and join tokens{drill}");
+        self.record_event(recover.at, EventKind::ClusterRecovered, None, "cluster".to_owned(), message);
+        Ok(applied)
     }
 
     /// Adds a server that is not in the state. It replaces a node with the same name.

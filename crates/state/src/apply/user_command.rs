@@ -86,8 +86,8 @@ impl State {
         self.record_audit(entry);
     }
 
-    /// Records a recovery, accepted or refused. It is started with access to the data directory, not by a request.
-    pub(super) fn audit_recovery(&mut self, recover: &Recover, applied: &Result<Applied, Refused>) {
+    /// Records a recovery or a restore, accepted or refused. It is started with access to the data directory, not by a request.
+    pub(super) fn audit_recovery(&mut self, recover: &Recover, verb: &str, applied: &Result<Applied, Refused>) {
         let entry = AuditEntry {
             sequence: 0,
             index: self.index,
@@ -95,7 +95,7 @@ impl State {
             by: truncated(&format!("node/{}", recover.facts.name)),
             token: None,
             from: truncated(&recover.facts.addresses.peer),
-            verb: "recover".to_owned(),
+            verb: verb.to_owned(),
             object: "cluster".to_owned(),
             outcome: audit_outcome(applied),
         };

@@ -23,7 +23,7 @@ pub use self::{
     intent::{ExternalAction, RecordIntent},
     nodes::{
         Availability, FoundCluster, Join, JoinTokenProof, Locality, NodeAddresses, NodeFacts, NodeKeys, NodeRole, Recover, RemoveNode,
-        SealedBytes, SetAvailability, UpdateNode,
+        Restore, SealedBytes, SetAvailability, UpdateNode,
     },
     plan::{NodeEvent, NodeEventKind, PlacementPhase, Plan, PlanStep, RecordEvents, UpdateStatus},
     state_hash::ReportStateHash,
@@ -51,6 +51,9 @@ pub const PLACEMENT_SCHEMA: u32 = 8;
 
 /// The first schema with Stores, Queues, links to them, triggers and `tcp` rules.
 pub const STORE_SCHEMA: u32 = 9;
+
+/// The first schema in which a restored snapshot becomes a cluster of its own.
+pub const RESTORE_SCHEMA: u32 = 10;
 
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,6 +91,8 @@ pub enum CommandV1 {
     ConfirmAuthority(ConfirmAuthority),
     /// Written from schema 9 on.
     StorageGroup(StorageGroupStep),
+    /// Makes a restored snapshot a new cluster. Written by its only server, which raises the schema to 10 or more with it.
+    Restore(Restore),
 }
 
 /// A request of a user.

@@ -106,14 +106,29 @@ pub struct Locality {
     pub region: String,
 }
 
-/// Recovers the group with one server, from a snapshot or from the data of that server. The first entry afterwards; the
-/// other servers lose their role.
+/// Recovers the group with one server. The first entry afterwards; the other servers lose their role.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recover {
     pub at: Timestamp,
     /// The id that the server had, or an unused one.
     pub node: NodeId,
     pub facts: NodeFacts,
+}
+
+/// The first entry after a snapshot was restored. The cluster of the snapshot may still run, so this one gets another id and
+/// authority, and keeps none of its nodes and join tokens.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restore {
+    /// The only server.
+    pub recover: Recover,
+    /// The new id.
+    pub cluster: [u8; 16],
+    /// The certificate of the new authority: DER.
+    pub ca_certificate: Vec<u8>,
+    /// The key of the new authority.
+    pub ca_key: SealedBytes,
+    /// See [`crate::State::is_drill`].
+    pub is_drill: bool,
 }
 
 /// Updates the facts of a node. Name and keys cannot change.

@@ -11,7 +11,7 @@ use state::command::{
     ApiRole, Change, Command, CommandV1, ConfirmAuthority, CreateApiToken, CreateJoinToken, DeleteApp, DeleteNamespace, DeleteObject,
     Deploy, DeployScaled, ExternalAction, FoundCluster, Join, JoinTokenProof, Locality, NamespacePolicy, NodeAddresses, NodeEvent,
     NodeEventKind, NodeFacts, NodeKeys, NodeRole, ObjectMetadata, PlacementPhase, Plan, PlanStep, PutConfig, PutLimits, PutNamespace,
-    PutSecret, RecordEvents, RecordIntent, Recover, RemoveNode, ReportStateHash, RevokeApiToken, RevokeJoinToken, RotateAuthority,
+    PutSecret, RecordEvents, RecordIntent, Recover, RemoveNode, ReportStateHash, Restore, RevokeApiToken, RevokeJoinToken, RotateAuthority,
     RotationPhase, SealedBytes, SecretKind, SetScale, Undo, UpdateNode, UpdateStatus, UserCommand,
 };
 
@@ -126,6 +126,21 @@ fn recover() {
         0101010101010101010102020202020202020202020202020202020202020202 ................................
         0202020202020202020203703a31036d3a3203693a33017a017201016b0176fc ...........p:1.m:2.i:3.z.r..k.v.
         00000040fbd00705302e312e3001                                     ...@....0.1.0.
+    "#]],
+    );
+}
+
+#[test]
+fn restore() {
+    let recover = Recover { at: Timestamp(1_000), node: NodeId(3), facts: facts() };
+    check(
+        CommandV1::Restore(Restore { recover, cluster: [7; 16], ca_certificate: vec![8], ca_key: SealedBytes(vec![9]), is_drill: true }),
+        expect![[r#"
+        000cfbe803030161010101010101010101010101010101010101010101010101 .......a........................
+        0101010101010101010102020202020202020202020202020202020202020202 ................................
+        0202020202020202020203703a31036d3a3203693a33017a017201016b0176fc ...........p:1.m:2.i:3.z.r..k.v.
+        00000040fbd00705302e312e3001070707070707070707070707070707070108 ...@....0.1.0...................
+        010901                                                           ...
     "#]],
     );
 }

@@ -5,8 +5,11 @@ use model::{
     id::{Index, NodeId, Timestamp},
 };
 use state::{
-    Applied, AuditOutcome, FOUNDER, Refused, State,
-    command::{Change, Command, CommandV1, NodeAddresses, NodeFacts, NodeKeys, NodeRole, PlanStep, Recover},
+    Applied, AuditOutcome, Authorities, FOUNDER, Refused, State,
+    command::{
+        Change, Command, CommandV1, NodeAddresses, NodeFacts, NodeKeys, NodeRole, PlanStep, RESTORE_SCHEMA, Recover, Restore,
+        RotateAuthority, SealedBytes,
+    },
     limits::{INSTANCES_MAX, RECOVERY_STEP},
 };
 
@@ -139,4 +142,74 @@ fn refuses_recovery_with_invalid_facts() {
     assert_eq!(refused(FOUNDER, worker("a")), "E0408 recovering the group: its first node is a server");
     assert!(refused(FOUNDER, facts("b")).starts_with("E0411"), "another name");
     assert!(refused(NodeId(2), facts("z")).contains("an id above all others"));
+}
+
+/// The entry of the server `name`, which makes the state the cluster `[id; 16]`.
+fn restoring(cluster: &Cluster, name: &str, id: u8, is_drill: bool) -> Restore {
+    let node = NodeId(state::recovery_start_index(cluster.state.index()).0);
+    let facts = NodeFacts { keys: facts(&format!("new {id}")).keys, schema: RESTORE_SCHEMA, ..facts(name) };
+    let recover = Recover { at: Timestamp(5), node, facts };
+    Restore { recover, cluster: [id; 16], ca_certificate: vec![id], ca_key: SealedBytes(vec![id, id]), is_drill }
+}
+
+/// Applies `restore`, and continues with a snapshot of the result.
+fn restore(cluster: &mut Cluster, restore: &Restore) -> Result<Applied, Refused> {
+    let index = Index(restore.recover.node.0).max(cluster.state.index()).next();
+    let applied = cluster.state.apply(index, &Command::V1(CommandV1::Restore(restore.clone())));
+    let read = State::restore(&mut cluster.state.records().map(Ok)).expect("every invariant holds");
+    assert_eq!(read.hash(), cluster.state.hash());
+    cluster.state = read;
+    applied
+}
+
+#[test]
+fn restored_cluster_keeps_no_node_join_token_or_authority() {
+    for name in ["a", "d", "z"] {
+        let mut cluster = group();
+        cluster.deploy(test_app("hello", 1, 1, &[])).expect("deploys");
+        let revision = cluster.app("hello").wanted;
+        cluster.apply_steps(vec![PlanStep::Place { instance: "hello/web.1".parse().expect("an instance"), node: FOUNDER, revision }]);
+        assert_eq!(cluster.state.placements().count(), 1);
+        let rotate = RotateAuthority { after: Index(0), certificate: vec![77], cross: vec![78], key: SealedBytes(vec![79]) };
+        cluster.request(Change::RotateAuthority(rotate)).expect("a rotation begins");
+        let entry = restoring(&cluster, name, 42, false);
+        restore(&mut cluster, &entry).expect("restores");
+        let state = &cluster.state;
+        assert_eq!(state.nodes().map(|node| node.id).collect::<Vec<_>>(), [entry.recover.node], "{name}");
+        assert_eq!((state.placements().count(), state.join_tokens().count(), state.apps_count()), (0, 0, 1));
+        let record = state.cluster().expect("a cluster");
+        assert_eq!((record.id, &record.ca_certificate, &record.ca_key), (entry.cluster, &entry.ca_certificate, &entry.ca_key));
+        assert_eq!((record.schema, state.authorities()), (RESTORE_SCHEMA, &Authorities::default()));
+        assert_eq!(state.audit_after(0).last().expect("an entry").verb, "restore");
+        cluster.apply(CommandV1::Join(joining(worker("e"), "workers"))).expect_err("the token is of the saved cluster");
+    }
+}
+
+#[test]
+fn repeated_restore_keeps_what_the_new_cluster_has() {
+    let mut cluster = group();
+    let entry = restoring(&cluster, "z", 42, false);
+    restore(&mut cluster, &entry).expect("restores");
+    cluster.request(Change::CreateJoinToken(join_token("new", NodeRole::Worker))).expect("makes a token");
+    restore(&mut cluster, &entry).expect("restores");
+    assert_eq!(cluster.state.join_tokens().count(), 1);
+}
+
+#[test]
+fn drill_lasts_until_the_next_restore() {
+    let mut cluster = group();
+    for (id, is_drill) in [(42, true), (43, false)] {
+        let entry = restoring(&cluster, "z", id, is_drill);
+        restore(&mut cluster, &entry).expect("restores");
+        assert_eq!(cluster.state.is_drill(), is_drill);
+    }
+}
+
+#[test]
+fn refuses_restore_that_older_servers_could_join() {
+    let mut cluster = group();
+    let mut entry = restoring(&cluster, "z", 42, false);
+    entry.recover.facts.schema = RESTORE_SCHEMA - 1;
+    assert!(matches!(restore(&mut cluster, &entry), Err(Refused::SchemaTooOld { .. })));
+    assert_eq!(cluster.state.nodes().count(), 4);
 }
