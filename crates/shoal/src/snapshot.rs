@@ -7,6 +7,7 @@ use std::{
 };
 
 use api::{client::Download, v1::SnapshotQuery};
+use atomic_file::AtomicFile;
 use bootstrap::backup::{BackupError, BackupInfo, BackupReader};
 use clap::{Args, Subcommand};
 use cli::{
@@ -42,7 +43,7 @@ enum SnapshotCommand {
         #[arg(short, long)]
         yes: bool,
     },
-    /// Create the data directory of a single server from a file; start it with `shoal server` afterwards.
+    /// Create the data directory of a new cluster with one server from a file; start it with `shoal server` afterwards.
     Restore {
         /// The file.
         file: PathBuf,
@@ -53,6 +54,9 @@ enum SnapshotCommand {
         /// Reject a file without artifacts; existing ones are always restored.
         #[arg(long)]
         with_artifacts: bool,
+        /// Test the file while its cluster runs: components get no egress, so they reach no database or service of it.
+        #[arg(long)]
+        drill: bool,
     },
 }
 
@@ -61,8 +65,8 @@ pub async fn run(args: SnapshotArgs, session: &Session) -> Outcome {
         SnapshotCommand::Save { file, with_artifacts, with_keys, yes } => {
             save_command(&file, SnapshotQuery { artifacts: with_artifacts, keys: with_keys }, yes, session).await
         }
-        SnapshotCommand::Restore { file, key_file, with_artifacts } => {
-            restore(&file, &RestoreOptions { key: key_file.as_deref(), with_artifacts }, session)
+        SnapshotCommand::Restore { file, key_file, with_artifacts, drill } => {
+            restore(&file, &RestoreOptions { key: key_file.as_deref(), with_artifacts, is_drill: drill }, session)
         }
     }
 }
@@ -109,17 +113,34 @@ fn restore(file: &Path, terms: &RestoreOptions<'_>, session: &Session) -> Outcom
     };
     session.terminal.live("restoring …");
     let restored = tokio::task::block_in_place(|| supervisor::restore(file, &data, terms))?;
-    let Restored { info: about, state_hash, artifacts, missing, nodes, .. } = restored;
+    let Restored { info: about, state_hash, artifacts, missing, nodes, messages, authority, .. } = restored;
     session.terminal.print(format!("{} restored: entry {}, state {state_hash}, {artifacts} artifacts", data.display(), about.index));
     if !missing.is_empty() {
         let count = missing.len();
         session.terminal.eprint(format!("warning: {count} artifacts of apps are not in the file: apply those apps again"));
     }
+    session.terminal.eprint(format!(
+        "it is a new cluster with the authority {authority}: the {nodes} nodes and the join tokens of the saved one are not part of it"
+    ));
+    if let Some(notice) = first_start_notice(messages, terms.is_drill) {
+        session.terminal.eprint(notice);
+    }
     session.terminal.hint(format!("next: shoal server --data-dir {}", shell_quoted(&data)));
-    let listed =
-        format!("it will be the only server; {nodes} previous nodes are still listed: shoal get nodes, shoal node remove --lost NAME");
-    session.terminal.hint(listed);
+    if !terms.is_drill {
+        session.terminal.hint("then start the other machines with   --join HOST --token-file FILE --replace NAME   and a new join token");
+    }
     Ok(Exit::Done)
+}
+
+/// What the components do once the server starts; the queues hold `messages`.
+fn first_start_notice(messages: u64, is_drill: bool) -> Option<String> {
+    let repeated = format!("queues hold {messages} messages, which are delivered again if they were handled after the snapshot");
+    match (is_drill, messages) {
+        (true, 0) => Some("it is a drill: components have no egress".to_owned()),
+        (true, _) => Some(format!("it is a drill: components have no egress; {repeated}")),
+        (false, 0) => None,
+        (false, _) => Some(format!("warning: {repeated}; to test the file without egress, restore it with --drill")),
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -140,42 +161,30 @@ async fn save(download: &mut Download, file: &Path, terminal: &Terminal) -> Resu
 
 /// A temporary file next to the target; removed unless it is complete.
 struct PartialFile {
-    file: fs::File,
-    path: PathBuf,
-    target: PathBuf,
+    file: AtomicFile,
     size: u64,
 }
 
 impl PartialFile {
     fn create(target: &Path) -> Result<Self, Failure> {
-        let mut name = target.file_name().unwrap_or_default().to_owned();
-        name.push(format!(".{}.part", std::process::id()));
-        let path = target.with_file_name(name);
-        let mut options = fs::OpenOptions::new();
-        std::os::unix::fs::OpenOptionsExt::mode(options.write(true).create_new(true), 0o600);
-        let file = options.open(&path).map_err(|error| write_failure(&path, &error))?;
-        Ok(Self { file, path, target: target.to_owned(), size: 0 })
+        let file = AtomicFile::with_suffix(target, &format!(".{}.part", std::process::id()));
+        Ok(Self { file: file.map_err(|error| write_failure(target, &error))?, size: 0 })
     }
 
     fn write(&mut self, piece: &[u8]) -> Result<(), Failure> {
-        self.file.write_all(piece).map_err(|error| write_failure(&self.path, &error))?;
+        self.file.write_all(piece).map_err(|error| write_failure(self.file.target(), &error))?;
         self.size += piece.len() as u64;
         Ok(())
     }
 
     /// Verifies the file, flushes it and renames it to the target.
     fn finish(self) -> Result<SavedSnapshot, Failure> {
-        self.file.sync_all().map_err(|error| write_failure(&self.path, &error))?;
-        let about = verify(&self.path).map_err(|error| {
+        let about = verify(self.file.temporary_path()).map_err(|error| {
             let problem = Problem::new(Code::E0612, format!("the snapshot is incomplete: {error}"));
             Failure::from_problem(problem.help("try again; nothing was saved"))
         })?;
-        let place = || -> io::Result<()> {
-            fs::rename(&self.path, &self.target)?;
-            let directory = self.target.parent().filter(|path| !path.as_os_str().is_empty()).unwrap_or(Path::new("."));
-            fs::File::open(directory)?.sync_all()
-        };
-        place().map_err(|error| write_failure(&self.target, &error))?;
+        let target = self.file.target().to_owned();
+        self.file.commit().map_err(|error| write_failure(&target, &error))?;
         Ok(SavedSnapshot { size: self.size, about })
     }
 }
@@ -185,13 +194,6 @@ fn verify(path: &Path) -> Result<BackupInfo, BackupError> {
     let mut reader = BackupReader::open(fs::File::open(path)?)?;
     while reader.next_part()?.is_some() {}
     Ok(reader.about().clone())
-}
-
-impl Drop for PartialFile {
-    fn drop(&mut self) {
-        // After the rename there is nothing to remove.
-        let _ = fs::remove_file(&self.path);
-    }
 }
 
 fn write_failure(path: &Path, error: &io::Error) -> Failure {

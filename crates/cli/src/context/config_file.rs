@@ -5,10 +5,11 @@ use std::{
     collections::BTreeMap,
     fmt, fs,
     io::{self, Write as _},
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _},
+    os::unix::fs::{DirBuilderExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
 };
 
+use atomic_file::AtomicFile;
 use model::id::Name;
 use serde::{Deserialize, Serialize};
 use transport::AuthorityDigest;
@@ -86,13 +87,9 @@ impl Contexts {
         let write = || -> io::Result<()> {
             let directory = path.parent().unwrap_or(Path::new("."));
             fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-            let temporary = path.with_extension(format!("toml.{}", std::process::id()));
-            let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-            // An existing file keeps its mode when it is opened.
-            file.set_permissions(fs::Permissions::from_mode(0o600))?;
+            let mut file = AtomicFile::with_suffix(path, &format!(".{}", std::process::id()))?;
             file.write_all(text.as_bytes())?;
-            file.sync_all()?;
-            fs::rename(&temporary, path)
+            file.commit()
         };
         write().map_err(|error| io_failure("write", path, &error))
     }
