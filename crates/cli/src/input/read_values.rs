@@ -54,10 +54,11 @@ pub fn read(documents: &mut Documents) -> Result<(), Failure> {
 
 /// Strips the line end that editors and `echo` append to a password, as `shoal secret set` does. PEM files keep theirs.
 fn strip_line_end(mut text: String) -> String {
-    if !text.starts_with("-----BEGIN ") && text.ends_with('\n') {
-        text.pop();
-        if text.ends_with('\r') {
-            text.pop();
+    if !text.starts_with("-----BEGIN ") {
+        for end in ['\n', '\r'] {
+            if text.ends_with(end) {
+                text.pop();
+            }
         }
     }
     text
@@ -104,6 +105,7 @@ mod tests {
             (SECRET, "password", "open-sesame\n", "open-sesame"),
             (SECRET, "password", "open-sesame\r\n", "open-sesame"),
             (SECRET, "password", "two\nlines\n\n", "two\nlines\n"),
+            (SECRET, "password", "open-sesame\r", "open-sesame"),
             (SECRET, "password", "none", "none"),
             (SECRET, "password", "-----BEGIN OPENSSH PRIVATE KEY-----\n", "-----BEGIN OPENSSH PRIVATE KEY-----\n"),
             (&tls, "tls.crt", "chain\n", "chain\n"),

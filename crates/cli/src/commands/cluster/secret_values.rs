@@ -91,14 +91,16 @@ impl SecretSources {
 
 /// One key takes all of `input` without the final line end; several keys take one line each.
 fn split_lines(keys: &[String], input: &[u8]) -> Result<SecretData, Failure> {
-    let input = input.strip_suffix(b"\n").map_or(input, |rest| rest.strip_suffix(b"\r").unwrap_or(rest));
+    let line_end = if input.contains(&b'\n') { b'\n' } else { b'\r' };
+    let input = input.strip_suffix(b"\n").unwrap_or(input);
+    let input = input.strip_suffix(b"\r").unwrap_or(input);
     if input.is_empty() {
         return Err(empty_input());
     }
     if let [key] = keys {
         return Ok(SecretData::from([(key.clone(), BASE64.encode(input))]));
     }
-    let lines: Vec<&[u8]> = input.split(|byte| *byte == b'\n').map(|line| line.strip_suffix(b"\r").unwrap_or(line)).collect();
+    let lines: Vec<&[u8]> = input.split(|byte| *byte == line_end).map(|line| line.strip_suffix(b"\r").unwrap_or(line)).collect();
     if lines.len() != keys.len() {
         let message = format!("standard input has {} lines for {} keys", lines.len(), keys.len());
         return Err(Failure::usage(message, "write one line for each key, in the same order, or use --from-file KEY=FILE"));
@@ -184,6 +186,8 @@ mod tests {
         check(&["a"], "one\n", Some(&["one"]));
         check(&["a"], "one\r\n", Some(&["one"]));
         check(&["a"], "two\nlines\n\n", Some(&["two\nlines\n"]));
+        check(&["a"], "one\r", Some(&["one"]));
+        check(&["a", "b"], "x\ry\r", Some(&["x", "y"]));
         check(&["a"], "", None);
         check(&["a"], "\n", None);
         check(&["b", "a"], "x\r\ny\n", Some(&["x", "y"]));

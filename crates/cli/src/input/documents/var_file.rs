@@ -13,6 +13,9 @@ use std::collections::BTreeMap;
 
 use self::interpolation::{MessageAndHelp, Variables};
 
+/// A line ends with one of them, or with CR LF, as in a manifest.
+const LINE_ENDS: [char; 2] = ['\n', '\r'];
+
 /// Does not contain the invalid text: it may be a part of a secret.
 #[derive(Debug, PartialEq, Eq)]
 pub struct EnvFileError {
@@ -39,7 +42,7 @@ pub fn parse(text: &str, known: &mut BTreeMap<String, String>, environment: &dyn
             }
             length = taken;
         }
-        line += rest[..length].matches('\n').count();
+        line += line_count(&rest[..length]);
         rest = &rest[length..];
     }
     Ok(())
@@ -47,7 +50,13 @@ pub fn parse(text: &str, known: &mut BTreeMap<String, String>, environment: &dyn
 
 /// Includes the line end.
 fn line_length(text: &str) -> usize {
-    text.find('\n').map_or(text.len(), |at| at + 1)
+    let Some(at) = text.find(LINE_ENDS) else { return text.len() };
+    if text[at..].starts_with("\r\n") { at + 2 } else { at + 1 }
+}
+
+/// The number of line ends.
+fn line_count(text: &str) -> usize {
+    text.matches(LINE_ENDS).count() - text.matches("\r\n").count()
 }
 
 fn is_blank_or_comment(line: &str) -> bool {
@@ -106,7 +115,7 @@ fn parse_quoted(text: &str, quote: char) -> Result<Option<(String, usize)>, Mess
             if is_blank_or_comment(&text[at..end]) {
                 return Ok(Some((value, end)));
             }
-            if !text[..at].contains('\n') {
+            if !text[..at].contains(LINE_ENDS) {
                 return Ok(None);
             }
             // The closing quote belongs to a later line.
@@ -209,6 +218,19 @@ mod tests {
         ] {
             assert_eq!(pairs(line), [("A".to_owned(), expected.to_owned())], "{line:?}");
         }
+    }
+
+    #[test]
+    fn reads_every_kind_of_line_end() {
+        let lines = ["# production", "A=1 # one", "", "B='x' # two", "HOME_OF", "C=\"y\"", "D=${A}"];
+        let expected = pairs(&lines.join("\n"));
+        assert_eq!(expected.len(), 5);
+        for end in ["\n", "\r", "\r\n"] {
+            assert_eq!(pairs(&(lines.join(end) + end)), expected, "{end:?}");
+            assert_eq!(read(&["# a", "A='x", "y'", "", "no pair"].join(end)).expect_err("an error").line, 5, "{end:?}");
+            assert_eq!(read(&["A=\"x", "B=\"y\""].join(end)).expect_err("not closed").line, 1, "{end:?}");
+        }
+        assert_eq!(pairs("# a\rA=1\nB=2\r\nC=3").len(), 3);
     }
 
     #[test]
