@@ -37,7 +37,7 @@ struct Request {
 impl Metrics {
     /// Counts a response. `route` is the pattern of the path, which keeps the number of labels small.
     pub(crate) fn count_request(&self, method: &Method, route: Option<&str>, status: StatusCode) {
-        let known = [Method::GET, Method::HEAD, Method::POST, Method::PUT, Method::DELETE].contains(method);
+        let known = [Method::GET, Method::HEAD, Method::POST, Method::PUT, Method::PATCH, Method::DELETE].contains(method);
         let method = if known { method.to_string() } else { "other".to_owned() };
         let label = Request { method, route: route.unwrap_or("none").to_owned(), code: status.as_u16().into() };
         self.requests.get_or_create(&label).inc();

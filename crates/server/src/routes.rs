@@ -14,7 +14,7 @@ use axum::{
     http::{Method, StatusCode},
     middleware::{Next, from_fn_with_state},
     response::{IntoResponse, Response},
-    routing::{MethodRouter, delete, get, head, post, put},
+    routing::{MethodRouter, delete, get, head, patch, post, put},
 };
 use control::admission::principal::{KEYS_PATH, MESSAGES_PATH};
 use http_body_util::Limited;
@@ -222,6 +222,9 @@ fn value_endpoints() -> Vec<Endpoint> {
             .response(Content::List(shape::<v1::SecretView>())),
         Endpoint::new(Method::PUT, SECRET, "Set all values of a secret: a new version", put(values::put_secret))
             .request(Content::Json(shape::<v1::SecretRequest>()))
+            .response(Content::Json(shape::<v1::WriteAnswer>())),
+        Endpoint::new(Method::PATCH, SECRET, "Set and remove some values of a secret: a new version", patch(values::patch_secret))
+            .request(Content::Json(shape::<v1::SecretPatch>()))
             .response(Content::Json(shape::<v1::WriteAnswer>())),
         Endpoint::new(Method::DELETE, SECRET, "Delete a secret with all its versions", delete(values::delete_secret))
             .query(shape::<values::Expectation>())

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::v1::{
     ApiTokenRequest, ApiTokenView, AuditQuery, AuditView, AuthorityView, AvailabilityRequest, ClusterView, ConfigRequest, ConfigView,
-    JoinTokenRequest, JoinTokenView, List, MemberAnswer, NamespaceView, NewApiToken, NewJoinToken, Principal, SecretRequest, SecretView,
+    JoinTokenRequest, JoinTokenView, List, MemberAnswer, NamespaceView, NewApiToken, NewJoinToken, Principal, SecretPatch, SecretRequest, SecretView,
     TransferRequest, WriteAnswer,
 };
 
@@ -149,6 +149,12 @@ impl Client {
     /// Replaces all values of a secret, as a new version.
     pub async fn put_secret(&self, namespace: &Name, name: &Name, request: &SecretRequest) -> Result<WriteAnswer, ClientError> {
         self.put(&object_path(namespace, "secrets", name), request).await
+    }
+
+    /// Sets and removes some values of a secret, as a new version. Servers before 0.2.0 answer with status 405.
+    pub async fn patch_secret(&self, namespace: &Name, name: &Name, patch: &SecretPatch) -> Result<WriteAnswer, ClientError> {
+        let body = serde_json::to_vec(patch).expect("wire types have string keys only");
+        self.call(Method::PATCH, &object_path(namespace, "secrets", name), Some(body)).await
     }
 
     /// Deletes a secret with all its versions.

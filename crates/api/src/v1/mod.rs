@@ -31,7 +31,7 @@ pub use member::{
     MemberRole, MemberView, NewApiToken, NewJoinToken, Principal, SnapshotQuery, TransferRequest,
 };
 pub use objects::{
-    About, CertificateView, ConfigRequest, ConfigView, NamespaceView, PlannedValue, SecretRequest, SecretVersionView, SecretView,
+    About, CertificateView, ConfigRequest, ConfigView, NamespaceView, PlannedValue, SecretPatch, SecretRequest, SecretVersionView, SecretView,
     ValueAnswer, WriteAnswer,
 };
 pub use plan::{ArtifactFacts, CompileNeed, PlanAnswer, PlanRequest, PlannedFile, PlannedObject, PlannedPlacement};

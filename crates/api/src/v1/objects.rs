@@ -1,6 +1,6 @@
 //! Views and requests for Config, Secret and Namespace. Never contain a secret value.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
     id::{Index, Name},
@@ -191,6 +191,33 @@ pub struct SecretRequest {
 impl std::fmt::Debug for SecretRequest {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         out.debug_struct("SecretRequest").field("kind", &self.kind).field("keys", &self.data.keys()).finish_non_exhaustive()
+    }
+}
+
+/// `PATCH /v1/namespaces/{namespace}/secrets/{name}`: creates a new version from the newest one, or the secret. Keys that are not
+/// named keep their values.
+#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct SecretPatch {
+    /// `opaque`, `tls`, `registry` or `apiKeys`. Default: the current type, or `opaque`.
+    #[serde(rename = "type", default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<String>,
+    /// The values to add or replace, in base64.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub data: BTreeMap<String, String>,
+    /// The keys that the new version does not have.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub remove: BTreeSet<String>,
+    /// Reject the request unless the object has this version (0: must not exist).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub expect: Option<Index>,
+}
+
+impl std::fmt::Debug for SecretPatch {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut shown = out.debug_struct("SecretPatch");
+        shown.field("kind", &self.kind).field("keys", &self.data.keys()).field("remove", &self.remove).finish_non_exhaustive()
     }
 }
 

@@ -4,7 +4,7 @@ use api::{
     client::Token,
     node::{AssignedApp, AssignmentPart},
     peer::JoinRequest,
-    v1::{ApplyRequest, NewApiToken, NewJoinToken, PlanRequest, SecretRequest},
+    v1::{ApplyRequest, NewApiToken, NewJoinToken, PlanRequest, SecretPatch, SecretRequest},
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -26,6 +26,7 @@ fn secret() -> Value {
 
 #[test]
 fn debug_output_hides_secrets() {
+    shown::<SecretPatch>(json!({"data": {"key": CANARY}}));
     shown::<SecretRequest>(json!({"type": "opaque", "data": {"key": CANARY}}));
     shown::<ApplyRequest>(json!({"documents": [secret()], "by": "ana"}));
     shown::<PlanRequest>(json!({"documents": [secret()]}));

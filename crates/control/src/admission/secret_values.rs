@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use api::node::SecretText;
+use api::{
+    node::SecretText,
+    v1::{ErrorDetail, SecretPatch},
+};
 use certificates::{Certificate, CertificatePair, PrivateKeyPem};
 use data_encoding::{BASE64, HEXLOWER};
 use model::{
@@ -66,6 +69,40 @@ pub fn open(key: &ClusterKey, record: &SecretRecord, number: u64) -> Option<Zero
     serde_json::from_slice::<EncodedValues>(&opened).ok().map(|values| Zeroizing::new(SecretValues(values)))
 }
 
+/// The values of the newest version of `known`, changed by `patch`. Removing a key that is missing is no error, so that a request
+/// can be repeated.
+///
+/// # Errors
+/// The patch is empty or contradicts itself, or no value would remain.
+pub fn patched(
+    key: &ClusterKey,
+    id: &ObjectId,
+    known: Option<&SecretRecord>,
+    patch: &SecretPatch,
+) -> Result<Zeroizing<SecretValues>, ErrorDetail> {
+    let invalid = |why: &str, help: &str| ErrorDetail::new(Code::E0408, format!("the Secret `{id}` is not changed: {why}"), help);
+    if patch.data.is_empty() && patch.remove.is_empty() {
+        return Err(invalid("the request names no key", "give `data` or `remove`"));
+    }
+    if let Some(both) = patch.remove.iter().find(|name| patch.data.contains_key(*name)) {
+        return Err(invalid(&format!("the key `{both}` is set and removed"), "name each key once"));
+    }
+    let mut values = match known {
+        Some(record) => (record.versions.last().and_then(|newest| open(key, record, newest.number)))
+            .ok_or_else(|| invalid("its values cannot be decrypted", "replace all of them:   shoal secret set --replace"))?,
+        None if patch.data.is_empty() => return Err(ErrorDetail::not_found(&format!("secret `{id}`"))),
+        None => Zeroizing::default(),
+    };
+    for name in patch.remove.iter().chain(patch.data.keys()) {
+        drop(values.0.remove(name).map(Zeroizing::new));
+    }
+    values.0.extend(patch.data.clone());
+    if values.0.is_empty() {
+        return Err(invalid("no key would remain", "delete it:   shoal secret rm NAME"));
+    }
+    Ok(values)
+}
+
 /// The text values of a version, as guests receive them.
 pub fn text_values(key: &ClusterKey, record: &SecretRecord, number: u64) -> BTreeMap<String, SecretText> {
     let Some(values) = open(key, record, number) else { return BTreeMap::new() };
@@ -125,6 +162,33 @@ mod tests {
         assert_eq!(text_values(&key, &both, 1)["password"].reveal(), "one");
         assert!(open(&key, &record(vec![second, first]), 1).is_none(), "a version is not another one");
         assert!(open(&ClusterKey::random(), &both, 1).is_none());
+    }
+
+    #[test]
+    fn patch_keeps_the_keys_that_it_does_not_name() {
+        let key = ClusterKey::random();
+        let id: ObjectId = "team/db".parse().expect("an id");
+        let pairs = |text: &str| -> EncodedValues {
+            text.split_whitespace().filter_map(|pair| pair.split_once('=')).map(|(name, value)| (name.into(), value.into())).collect()
+        };
+        let stored = record(vec![seal(&key, &id, None, &pairs("a=1 b=2"))]);
+        let foreign = record(vec![seal(&ClusterKey::random(), &id, None, &pairs("a=1"))]);
+        let check = |known: Option<&SecretRecord>, data: &str, remove: &str, expected: Result<&str, &str>| {
+            let remove = remove.split_whitespace().map(str::to_owned).collect();
+            match (patched(&key, &id, known, &SecretPatch { data: pairs(data), remove, ..SecretPatch::default() }), expected) {
+                (Ok(values), Ok(expected)) => assert_eq!(values.0, pairs(expected)),
+                (Err(error), Err(expected)) => assert!(error.message.contains(expected), "{}", error.message),
+                (found, _) => panic!("{:?} instead of {expected:?}", found.map(|values| values.0.clone())),
+            }
+        };
+        check(Some(&stored), "b=3 c=4", "", Ok("a=1 b=3 c=4"));
+        check(Some(&stored), "c=4", "a missing", Ok("b=2 c=4"));
+        check(None, "c=4", "", Ok("c=4"));
+        check(None, "", "a", Err("secret `team/db`"));
+        check(Some(&stored), "", "a b", Err("no key would remain"));
+        check(Some(&stored), "a=3", "a", Err("set and removed"));
+        check(Some(&stored), "", "", Err("names no key"));
+        check(Some(&foreign), "c=4", "", Err("cannot be decrypted"));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::v1::{AuditQuery, AuditView, ConfigRequest, ConfigView, List, NamespaceView, SecretRequest, SecretView, WriteAnswer};
+use api::v1::{AuditQuery, AuditView, ConfigRequest, ConfigView, List, NamespaceView, SecretPatch, SecretRequest, SecretView, WriteAnswer};
 use axum::{
     Extension,
     extract::{Path, State},
@@ -21,7 +21,7 @@ use model::{
     id::{Index, Name, ObjectId},
     object::SecretType,
 };
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use state::{
     Applied, ConfigRecord, NamespaceRecord, SecretRecord,
     command::{Change, DeleteNamespace, DeleteObject, PutConfig, PutSecret, SecretKind},
@@ -119,21 +119,54 @@ pub(crate) async fn put_secret(
 ) -> Result<JsonResponse<WriteAnswer>, ApiError> {
     let id = object_id(&caller, names)?;
     let asked = (id.to_string(), &request.data, &request.kind, request.expect);
-    let key = caller.idempotency_key.as_ref().map(|key| secret_values::idempotency_key(&context.cluster_key, key, &asked));
-    let caller = Caller { idempotency_key: key, ..caller };
-    let mut tries = ConflictRetry::of(request.expect.is_none().then_some(0));
+    let caller = bound_to_values(&context, caller, &asked);
+    write_secret(&context, &caller, request.expect, |state| next_version(&context, state, &id, &request)).await
+}
+
+pub(crate) async fn patch_secret(
+    State(context): State<Arc<ServerContext>>,
+    Extension(caller): Extension<Caller>,
+    Path(names): Path<(String, String)>,
+    Json(patch): Json<SecretPatch>,
+) -> Result<JsonResponse<WriteAnswer>, ApiError> {
+    let id = object_id(&caller, names)?;
+    let caller = bound_to_values(&context, caller, &(id.to_string(), &patch));
+    let merged = |state: &state::State| {
+        let mut values = secret_values::patched(&context.cluster_key, &id, state.secret(&id), &patch)?;
+        let mut request = SecretRequest { kind: patch.kind.clone(), data: std::mem::take(&mut values.0), expect: patch.expect };
+        let version = next_version(&context, state, &id, &request);
+        // Zeroizes the values that were decrypted.
+        values.0 = std::mem::take(&mut request.data);
+        version
+    };
+    write_secret(&context, &caller, patch.expect, merged).await
+}
+
+/// Makes the idempotency key of `caller` depend on `asked`, because the log cannot compare sealed values.
+fn bound_to_values(context: &ServerContext, caller: Caller, asked: &impl Serialize) -> Caller {
+    let key = caller.idempotency_key.as_ref().map(|key| secret_values::idempotency_key(&context.cluster_key, key, asked));
+    Caller { idempotency_key: key, ..caller }
+}
+
+/// Writes the version that `build` makes from a state. Without `expect` it is built again after a concurrent write.
+async fn write_secret(
+    context: &ServerContext,
+    caller: &Caller,
+    expect: Option<Index>,
+    build: impl Fn(&state::State) -> Result<PutSecret, ApiError>,
+) -> Result<JsonResponse<WriteAnswer>, ApiError> {
+    let mut tries = ConflictRetry::of(expect.is_none().then_some(0));
     loop {
-        let change = Change::PutSecret(next_version(&context, &id, &request)?);
-        match context.write_queue.write(ChangeRequest::change(&caller, "", clock::now(), change)).await {
+        let change = Change::PutSecret(build(&context.state())?);
+        match context.write_queue.write(ChangeRequest::change(caller, "", clock::now(), change)).await {
             Err(refused) if tries.should_retry(refused.detail()) => tries.count_retry(),
             ended => return ended.map(|written| JsonResponse(write_answer(&written))),
         }
     }
 }
 
-/// The new version of a secret, based on its current one.
-fn next_version(context: &ServerContext, id: &ObjectId, request: &SecretRequest) -> Result<PutSecret, ApiError> {
-    let state = context.state();
+/// The version of a secret that follows its newest one in `state`.
+fn next_version(context: &ServerContext, state: &state::State, id: &ObjectId, request: &SecretRequest) -> Result<PutSecret, ApiError> {
     let known = state.secret(id);
     let kind = match request.kind.as_deref() {
         None => known.map_or(SecretKind::Opaque, |known| known.kind),
@@ -144,7 +177,7 @@ fn next_version(context: &ServerContext, id: &ObjectId, request: &SecretRequest)
         return Err(ApiError::problems(vec![(0, problem)]));
     }
     let parsed = |revision: &_| context.apps.get(revision);
-    CertificateChecker { state: &state, parsed: &parsed, key: &context.cluster_key, now: clock::now() }.check_secret(
+    CertificateChecker { state, parsed: &parsed, key: &context.cluster_key, now: clock::now() }.check_secret(
         id,
         kind,
         &request.data,

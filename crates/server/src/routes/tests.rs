@@ -18,7 +18,7 @@ enum AuditTrail {
 }
 
 /// Every endpoint that is not a plain read.
-const AUDITED: [(&str, &str, AuditTrail); 31] = [
+const AUDITED: [(&str, &str, AuditTrail); 32] = [
     ("DELETE", "/v1/namespaces/{namespace}/apps/{app}", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/apps/{app}/undo", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/apps/{app}/scale", AuditTrail::Change),
@@ -38,6 +38,7 @@ const AUDITED: [(&str, &str, AuditTrail); 31] = [
     ("PUT", "/v1/namespaces/{namespace}/configs/{name}", AuditTrail::Change),
     ("DELETE", "/v1/namespaces/{namespace}/configs/{name}", AuditTrail::Change),
     ("PUT", "/v1/namespaces/{namespace}/secrets/{name}", AuditTrail::Change),
+    ("PATCH", "/v1/namespaces/{namespace}/secrets/{name}", AuditTrail::Change),
     ("DELETE", "/v1/namespaces/{namespace}/secrets/{name}", AuditTrail::Change),
     ("DELETE", "/v1/namespaces/{name}", AuditTrail::Change),
     ("DELETE", "/v1/namespaces/{namespace}/stores/{name}", AuditTrail::Change),

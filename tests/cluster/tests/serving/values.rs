@@ -1,6 +1,6 @@
 //! Configs, Secrets and Namespaces with the real binary: how guests receive values and updates, and that secrets leak nowhere else.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, process::Stdio};
 
 use bytes::Bytes;
 use cluster_tests::{
@@ -59,6 +59,33 @@ fn files_containing(directory: &Path, text: &str) -> Vec<String> {
         }
     }
     found
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sets_and_unsets_single_keys_of_a_secret() {
+    let node = Node::start().await;
+    let from_file = |key: &str, value: &str| format!("--from-file={key}={}", node.write(key, value).display());
+    let keys = || {
+        let secret: serde_json::Value = serde_json::from_str(&node.shoal(&["get", "secret", "db", "-o", "json"]).expect(0).out).unwrap();
+        secret["keys"].as_array().unwrap().iter().map(|key| key.as_str().unwrap()).collect::<Vec<_>>().join(" ")
+    };
+    let start = |key| node.command(&["secret", "set", "db", &from_file(key, "one")]).stdout(Stdio::null()).spawn().unwrap();
+    for mut command in ["a", "b", "c", "d", "password"].map(start) {
+        assert!(command.wait().unwrap().success());
+    }
+    assert_eq!(keys(), "a b c d password");
+    run(&node, "apply", &format!("{}---\n{}", app(), config("blue"))).expect(0);
+    until_served(&node, "env PASSWORD=one").await;
+    node.shoal(&["secret", "set", "db", &from_file("password", "two")]).expect(0);
+    node.shoal(&["secret", "unset", "db", "a", "b"]).expect(0);
+    until_served(&node, "env PASSWORD=two").await;
+    for (key, code) in [("password", "E0417"), ("a", "E0402")] {
+        let refused = node.shoal(&["secret", "unset", "db", "c", key]);
+        assert!(refused.code != 0 && refused.err.contains(code), "{refused:?}");
+    }
+    assert_eq!(keys(), "c d password");
+    let replaced = node.shoal(&["secret", "set", "db", "--yes", &from_file("password", "three")]).expect(0);
+    assert_eq!((keys().as_str(), replaced.err.contains("removed: c, d")), ("password", true), "{replaced:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

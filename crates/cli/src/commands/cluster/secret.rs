@@ -1,11 +1,19 @@
-//! `shoal secret`: sets, lists and deletes secrets. Values come from a file, standard input or a prompt without echo,
+//! `shoal secret`: sets and removes values, lists and deletes secrets. Values come from a file, standard input or a prompt without echo,
 //! and are never printed.
 
 use std::path::PathBuf;
 
-use api::v1::{SecretRequest, SecretView};
+use api::{
+    client::ClientError,
+    v1::{SecretPatch, SecretRequest, SecretView},
+};
 use clap::{Args, Subcommand, ValueEnum};
-use model::id::{Index, ObjectId};
+use http::StatusCode;
+use model::{
+    Code,
+    id::{Index, Name, ObjectId},
+    problem::Problem,
+};
 
 use super::{
     resources,
@@ -39,9 +47,11 @@ impl SecretArgs {
 
 #[derive(Debug, Subcommand)]
 enum SecretCommand {
-    /// Set all values of a secret, which makes a new version.
+    /// Add or change values of a secret, which makes a new version. Its other keys stay.
     #[command(after_help = SET_EXAMPLES)]
     Set(SetArgs),
+    /// Remove keys of a secret, which makes a new version.
+    Unset(UnsetArgs),
     /// List secrets with version and age, without their values.
     #[command(visible_alias = "ls")]
     List {
@@ -89,7 +99,19 @@ struct SetArgs {
     /// The private key in PEM, for --type tls.
     #[arg(long, value_name = "FILE", requires = "cert")]
     key: Option<PathBuf>,
-    /// Do not ask before existing values that are not named are removed.
+    /// Replace the whole secret: remove the keys that are not named here.
+    #[arg(short, long, visible_alias = "replace")]
+    yes: bool,
+}
+
+#[derive(Debug, Args)]
+struct UnsetArgs {
+    /// The secret.
+    name: String,
+    /// The keys to remove.
+    #[arg(value_name = "KEY", required = true)]
+    keys: Vec<String>,
+    /// Do not ask for confirmation on a terminal.
     #[arg(short, long)]
     yes: bool,
 }
@@ -121,6 +143,7 @@ impl SecretKind {
 pub async fn run(args: SecretArgs, session: &Session) -> Outcome {
     match args.what {
         SecretCommand::Set(args) => set(args, session).await,
+        SecretCommand::Unset(args) => unset(args, session).await,
         SecretCommand::List { all_namespaces, output } => {
             let namespace = (!all_namespaces).then(|| session.namespace());
             let secrets = session.client().await?.secrets(namespace.as_ref()).await?.items;
@@ -161,18 +184,59 @@ async fn set(args: SetArgs, session: &Session) -> Outcome {
         session.terminal.hint(format!("the arguments after `{name}` are names of keys; type the value of each here"));
     }
     let values = sources.read(session.terminal.interactive)?;
-    let lost = removed_keys(before.as_ref(), &values);
-    if !lost.is_empty() {
-        let lost = lost.join(", ");
-        let question = format!("A new version has only the values named here: {lost} of secret {name} would be removed. Continue?");
-        require_confirmation(&session.terminal, args.yes, &format!("secret {name} is not changed: {lost} would be removed"), &question)?;
-    }
+    let others = unnamed_keys(before.as_ref(), &values).join(", ");
     let request = secret_request(kind, before.as_ref(), values);
-    session.client().await?.put_secret(&session.namespace(), &name, &request).await?;
+    let patch = SecretPatch { kind: kind.map(|kind| kind.name().to_owned()), data: request.data.clone(), ..SecretPatch::default() };
+    if args.yes || !try_patch(&name, &patch, session).await? {
+        if !args.yes && !others.is_empty() {
+            let help = format!("upgrade the servers, or name every key; --replace removes {others}");
+            return Err(cannot_patch(&name, help));
+        }
+        session.client().await?.put_secret(&session.namespace(), &name, &request).await?;
+    }
     session.terminal.print(format!("secret/{name} {}", if before.is_none() { "created" } else { "changed" }));
+    match (others.is_empty(), args.yes) {
+        (true, _) => {}
+        (false, true) => session.terminal.eprint(format!("removed: {others}")),
+        (false, false) => session.terminal.hint(format!("kept: {others}")),
+    }
     let typed = format!("{name}{}", session.namespace_flag(&session.namespace()));
     session.terminal.hint(next_hint(&typed, before.is_none()));
     Ok(Exit::Done)
+}
+
+async fn unset(args: UnsetArgs, session: &Session) -> Outcome {
+    let before = resources::secret(args.name.strip_prefix("secret/").unwrap_or(&args.name), session).await?;
+    let name = &before.name;
+    if let Some(missing) = args.keys.iter().find(|key| !before.keys.contains(key)) {
+        let problem = Problem::new(Code::E0402, format!("secret {name} has no key `{missing}`"));
+        return Err(Failure::from_problem(problem.help(format!("nothing was changed; its keys are {}", before.keys.join(", ")))));
+    }
+    let keys = args.keys.join(", ");
+    // A script has named each key, and keys in use are refused.
+    let is_confirmed = args.yes || !session.terminal.interactive;
+    require_confirmation(&session.terminal, is_confirmed, "nothing was changed", &format!("Remove {keys} from secret {name}?"))?;
+    let patch = SecretPatch { remove: args.keys.into_iter().collect(), ..SecretPatch::default() };
+    if !try_patch(name, &patch, session).await? {
+        return Err(cannot_patch(name, "upgrade the servers, or give the keys that stay to   shoal secret set --replace".to_owned()));
+    }
+    session.terminal.print(format!("secret/{name} changed"));
+    session.terminal.hint(format!("removed: {keys}"));
+    Ok(Exit::Done)
+}
+
+/// Returns false if the server, or the leader behind it, is too old for a patch.
+async fn try_patch(name: &Name, patch: &SecretPatch, session: &Session) -> Result<bool, Failure> {
+    match session.client().await?.patch_secret(&session.namespace(), name, patch).await {
+        Ok(_) => Ok(true),
+        Err(ClientError::Refused { status: StatusCode::METHOD_NOT_ALLOWED, .. }) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn cannot_patch(name: &Name, help: String) -> Failure {
+    let message = format!("secret {name} is not changed: a server is older than 0.2.0, and can only replace all values of a secret");
+    Failure::from_problem(Problem::new(Code::E0414, message).help(help))
 }
 
 /// The requested type and the source of each value.
@@ -189,13 +253,13 @@ fn value_sources(args: &SetArgs) -> Result<(Option<SecretKind>, SecretSources), 
     Ok((kind, sources))
 }
 
-/// Existing keys that the new version would remove.
-fn removed_keys<'a>(before: Option<&'a SecretView>, values: &SecretData) -> Vec<&'a str> {
+/// Existing keys that `values` do not have.
+fn unnamed_keys<'a>(before: Option<&'a SecretView>, values: &SecretData) -> Vec<&'a str> {
     let keys = before.map(|before| before.keys.as_slice()).unwrap_or_default();
     keys.iter().filter(|key| !values.contains_key(*key)).map(String::as_str).collect()
 }
 
-/// The request succeeds only if the secret did not change since it was read.
+/// Replaces all values. The request succeeds only if the secret did not change since it was read.
 fn secret_request(kind: Option<SecretKind>, before: Option<&SecretView>, data: SecretData) -> SecretRequest {
     let kind = kind.map(|kind| kind.name().to_owned()).or_else(|| before.map(|before| before.kind.clone()));
     SecretRequest { kind, data, expect: Some(before.map_or(Index(0), |before| before.version)) }
@@ -238,8 +302,8 @@ mod tests {
             "keys": ["password", "user"], "version": 71, "versions": []}))
         .expect("valid API JSON");
         let data = SecretData::from([("password".to_owned(), "eA==".to_owned())]);
-        assert_eq!(removed_keys(Some(&before), &data), ["user"]);
-        assert!(removed_keys(None, &data).is_empty());
+        assert_eq!(unnamed_keys(Some(&before), &data), ["user"]);
+        assert!(unnamed_keys(None, &data).is_empty());
         let changed = secret_request(None, Some(&before), data.clone());
         assert_eq!((changed.kind.as_deref(), changed.expect), (Some("registry"), Some(Index(71))));
         let created = secret_request(Some(SecretKind::ApiKeys), None, data);
