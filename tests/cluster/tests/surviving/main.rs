@@ -10,5 +10,6 @@ mod follow;
 mod forwarding;
 mod queues;
 mod recovery;
+mod restored_copy;
 mod stores;
 mod watch;
