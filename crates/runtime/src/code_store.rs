@@ -13,8 +13,8 @@ use std::{
     time::SystemTime,
 };
 
-use model::{Code, id::Digest};
 use atomic_file::AtomicFile;
+use model::{Code, id::Digest};
 
 use crate::{
     compile::Compiled,

@@ -20,16 +20,20 @@ use super::{
     form, founder, join,
     membership_files::{archive_state, reject_bound, reject_other_kind},
     node::Node,
-    other_cluster::{self, NO_TOKEN},
-    removal_watch,
+    other_cluster, removal_watch,
     start_error::StartError,
 };
+
+/// The remedy for a token of another cluster.
+const NO_TOKEN: &str =
+    "leave the token out: this node is already a member of a cluster; to join another one, name an empty directory with   --data-dir DIR";
 
 /// The membership of this node, existing or new. Retries while no server answers.
 ///
 /// # Errors
 /// The node is no member and has no way to become one, its token is invalid, or a file cannot be written.
 pub async fn enroll(node: &Node) -> Result<Enrollment, StartError> {
+    other_cluster::leave_if_restored(node).await?;
     let data = &node.directory.path;
     if let Some(enrolled) = Enrollment::read(data)? {
         reject_other_kind(data, node.options.kind.has_control_plane())?;
@@ -81,7 +85,7 @@ async fn check_existing(node: &Node, enrolled: &Enrollment) -> Result<Option<Mem
         let role = if node.options.kind.has_control_plane() { Role::Server } else { Role::Worker };
         let credentials = Credentials::read(&identity_dir(data, role)).map_err(StartError::identity)?;
         if credentials.authorities().find(&token.authority).is_none() {
-            return other_cluster::check_move(enrolled, join, &token).await.map(Some);
+            return Err(refused(format!("this data directory belongs to cluster {}, and the token is for another", enrolled.cluster)));
         }
     }
     // A node that is founding or recovering its cluster has no older state.

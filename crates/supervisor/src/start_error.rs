@@ -205,7 +205,7 @@ fn remedy(name: &str, unfit: &MembershipProblem) -> String {
         MembershipProblem::Removed { .. } => format!(
             "delete its data directory, which has the secrets of the cluster if it was a server; or, to let it come back, {again} {name}"
         ),
-        MembershipProblem::LogTooOld { .. } | MembershipProblem::GroupReplaced { .. } | MembershipProblem::ClusterRestored { .. } => {
+        MembershipProblem::LogTooOld { .. } | MembershipProblem::GroupReplaced { .. } => {
             format!("{again} {name}   (the old log is kept in control/log.before)")
         }
     }

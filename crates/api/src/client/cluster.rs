@@ -13,8 +13,8 @@ use super::{
 };
 use crate::v1::{
     ApiTokenRequest, ApiTokenView, AuditQuery, AuditView, AuthorityView, AvailabilityRequest, ClusterView, ConfigRequest, ConfigView,
-    JoinTokenRequest, JoinTokenView, List, MemberAnswer, NamespaceView, NewApiToken, NewJoinToken, Principal, SecretPatch, SecretRequest, SecretView,
-    TransferRequest, WriteAnswer,
+    JoinTokenRequest, JoinTokenView, List, MemberAnswer, NamespaceView, NewApiToken, NewJoinToken, Principal, SecretPatch, SecretRequest,
+    SecretView, TransferRequest, WriteAnswer,
 };
 
 impl Client {

@@ -31,8 +31,8 @@ pub use member::{
     MemberRole, MemberView, NewApiToken, NewJoinToken, Principal, SnapshotQuery, TransferRequest,
 };
 pub use objects::{
-    About, CertificateView, ConfigRequest, ConfigView, NamespaceView, PlannedValue, SecretPatch, SecretRequest, SecretVersionView, SecretView,
-    ValueAnswer, WriteAnswer,
+    About, CertificateView, ConfigRequest, ConfigView, NamespaceView, PlannedValue, SecretPatch, SecretRequest, SecretVersionView,
+    SecretView, ValueAnswer, WriteAnswer,
 };
 pub use plan::{ArtifactFacts, CompileNeed, PlanAnswer, PlanRequest, PlannedFile, PlannedObject, PlannedPlacement};
 pub use queue::{

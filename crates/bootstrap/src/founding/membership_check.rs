@@ -93,9 +93,6 @@ pub enum MembershipProblem {
     /// A recovered group continues without this server.
     #[error("the group of servers was recovered without this server, as {by} reports: the log of this server is outdated")]
     GroupReplaced { by: String },
-    /// The node was told to join a cluster that was restored from a snapshot of its own.
-    #[error("the cluster at {by} was restored from a snapshot of this node's cluster")]
-    ClusterRestored { by: String },
     #[error("this node was removed from the cluster, as reported by {by}")]
     Removed { by: String },
 }

@@ -177,11 +177,7 @@ fn next_version(context: &ServerContext, state: &state::State, id: &ObjectId, re
         return Err(ApiError::problems(vec![(0, problem)]));
     }
     let parsed = |revision: &_| context.apps.get(revision);
-    CertificateChecker { state, parsed: &parsed, key: &context.cluster_key, now: clock::now() }.check_secret(
-        id,
-        kind,
-        &request.data,
-    )?;
+    CertificateChecker { state, parsed: &parsed, key: &context.cluster_key, now: clock::now() }.check_secret(id, kind, &request.data)?;
     Ok(PutSecret {
         id: id.clone(),
         metadata: None,
