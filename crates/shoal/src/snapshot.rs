@@ -120,7 +120,7 @@ fn restore(file: &Path, terms: &RestoreOptions<'_>, session: &Session) -> Outcom
         session.terminal.eprint(format!("warning: {count} artifacts of apps are not in the file: apply those apps again"));
     }
     session.terminal.eprint(format!(
-        "it is a new cluster with the authority {authority}: the {nodes} nodes and the join tokens of the saved one are not part of it"
+        "it is a new cluster with the authority {authority}: the nodes ({nodes}) and join tokens of the saved one are not in it"
     ));
     if let Some(notice) = first_start_notice(messages, terms.is_drill) {
         session.terminal.eprint(notice);

@@ -67,7 +67,7 @@ async fn sets_and_unsets_single_keys_of_a_secret() {
     let from_file = |key: &str, value: &str| format!("--from-file={key}={}", node.write(key, value).display());
     let keys = || {
         let secret: serde_json::Value = serde_json::from_str(&node.shoal(&["get", "secret", "db", "-o", "json"]).expect(0).out).unwrap();
-        secret["keys"].as_array().unwrap().iter().map(|key| key.as_str().unwrap()).collect::<Vec<_>>().join(" ")
+        secret["status"]["keys"].as_array().unwrap().iter().map(|key| key.as_str().unwrap()).collect::<Vec<_>>().join(" ")
     };
     let start = |key| node.command(&["secret", "set", "db", &from_file(key, "one")]).stdout(Stdio::null()).spawn().unwrap();
     for mut command in ["a", "b", "c", "d", "password"].map(start) {
