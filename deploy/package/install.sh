@@ -2,26 +2,65 @@
 # Installs Shoal as a service of systemd and starts it; run again, it replaces the program. `shoal-uninstall` removes what it wrote.
 # With DESTDIR set it writes the files below that directory and starts nothing.
 set -eu
-cd "$(dirname "$0")"
 root=${DESTDIR:-}
 
+usage() {
+    echo "usage: install.sh [--no-start]"
+    echo "  installs the program and its service, and starts the node; a new node founds a cluster of one"
+    echo "  --no-start   only install: for a machine that will form or join a cluster (docs/operate/install.md)"
+}
+
+start=yes
+for argument in "$@"; do
+    case $argument in
+        --no-start) start= ;;
+        -h | --help)
+            usage
+            exit 0
+            ;;
+        *)
+            usage >&2
+            exit 64
+            ;;
+    esac
+done
+
 if [ -z "$root" ] && [ "$(id -u)" -ne 0 ]; then
-    echo "error: only root may install a service: sudo $0" >&2
-    echo "  = help: without root, this is a node for trying things out: $PWD/shoal dev" >&2
+    echo "error: only root may install a service: sudo $0 $*" >&2
+    echo "  = help: without root, this is a node for trying things out: $(dirname "$0")/shoal dev" >&2
     exit 1
 fi
+cd "$(dirname "$0")"
 if ! ./shoal --version > /dev/null; then
-    echo "error: this program does not run here; it was built for $(uname -s) on another processor or with a newer glibc" >&2
+    needed=$(grep -ao 'GLIBC_2\.[0-9]*' shoal | cut -d. -f2 | sort -n | tail -n 1)
+    present=$(getconf GNU_LIBC_VERSION 2> /dev/null || echo "no glibc")
+    echo "error: this program does not run here: it needs glibc 2.${needed:-0} or later and the processor in the name of its archive" >&2
+    echo "  = note: this machine has $present on $(uname -m)" >&2
+    echo "  = help: build the package on this system or an older one, or use the container image" >&2
     exit 1
 fi
 
 install -D -m 755 shoal "$root/usr/local/bin/shoal"
 install -D -m 755 uninstall.sh "$root/usr/local/sbin/shoal-uninstall"
 install -D -m 644 shoal.service "$root/etc/systemd/system/shoal.service"
+install -D -m 644 shoal.sysusers "$root/etc/sysusers.d/shoal.conf"
 install -D -m 644 60-shoal.conf "$root/etc/sysctl.d/60-shoal.conf"
 install -D -m 644 completions/shoal.bash "$root/usr/local/share/bash-completion/completions/shoal"
 install -D -m 644 completions/shoal.zsh "$root/usr/local/share/zsh/site-functions/_shoal"
 install -D -m 644 completions/shoal.fish "$root/usr/local/share/fish/vendor_completions.d/shoal.fish"
+[ -d "$root/etc/shoal" ] || install -d -m 755 "$root/etc/shoal"
+
+# The drop-ins of release 0.1 replace the command line, and so cancel each other. Unchanged ones are known by their checksum.
+for file in "$root"/etc/systemd/system/shoal.service.d/*.conf; do
+    [ -f "$file" ] || continue
+    case $(cksum < "$file") in
+        "2154875947 319") install -m 644 tls.conf "$file" ;;
+        "472188390 617") install -m 644 form.conf "$file" ;;
+        *) if grep -q '^ExecStart=' "$file"; then
+            echo "warning: $file replaces the command line; its flags override /etc/shoal/shoal.env and other drop-ins" >&2
+        fi ;;
+    esac
+done
 if [ -n "$root" ]; then
     exit 0
 fi
@@ -31,8 +70,19 @@ if [ ! -d /run/systemd/system ]; then
     echo "  shoal server --data-dir /var/lib/shoal --http 0.0.0.0:80"
     exit 0
 fi
+systemd-sysusers /etc/sysusers.d/shoal.conf
 sysctl --quiet --load=/etc/sysctl.d/60-shoal.conf || echo "warning: the kernel refused a setting of /etc/sysctl.d/60-shoal.conf" >&2
 systemctl daemon-reload
+if [ -z "$start" ]; then
+    # Not enabled either: the next boot would found a cluster.
+    if systemctl --quiet is-active shoal; then
+        echo "installed; the running node keeps its program until: sudo systemctl restart shoal"
+    else
+        echo "installed; the node is not started"
+        echo "next: name its cluster in /etc/shoal/shoal.env, then: sudo systemctl enable --now shoal     ($PWD/docs/operate/install.md)"
+    fi
+    exit 0
+fi
 systemctl --quiet enable shoal
 if ! systemctl restart shoal; then
     echo "error: the node does not start; see why: journalctl -u shoal" >&2

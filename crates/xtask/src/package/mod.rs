@@ -19,11 +19,12 @@ const USAGE: &str = "usage: cargo xtask package [--binary FILE]
   --binary   pack this program instead of building one";
 
 /// Files of the archive besides the program and its completions, as paths in the repository.
-const FILES: [&str; 9] = [
+const FILES: [&str; 10] = [
     "deploy/package/install.sh",
     "deploy/package/uninstall.sh",
     "deploy/package/README.md",
     "deploy/systemd/shoal.service",
+    "deploy/systemd/shoal.sysusers",
     "deploy/systemd/60-shoal.conf",
     "deploy/systemd/tls.conf",
     "deploy/systemd/form.conf",
@@ -32,7 +33,7 @@ const FILES: [&str; 9] = [
 ];
 
 /// The manual, at the same paths as in the repository, so that its links work.
-const MANUAL: [&str; 2] = ["docs", "deploy/systemd"];
+const MANUAL: [&str; 3] = ["docs", "deploy/systemd", "deploy/package/README.md"];
 
 /// Builds the archive and prints its path.
 ///
