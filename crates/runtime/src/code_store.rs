@@ -192,7 +192,9 @@ pub(crate) fn verify(path: &Path) -> Result<FileIdentity, OpenError> {
     if metadata.permissions().mode() & 0o222 != 0 {
         return unprotected("it can be written; code files have mode 0400");
     }
-    if metadata.uid() != 0 && metadata.uid() != rustix::process::geteuid().as_raw() {
+    // The supervisor makes the directory its own, and compile processes have its user.
+    let is_compiler = |user| path.parent().and_then(|directory| fs::metadata(directory).ok()).is_some_and(|found| found.uid() == user);
+    if metadata.uid() != 0 && metadata.uid() != rustix::process::geteuid().as_raw() && !is_compiler(metadata.uid()) {
         return unprotected("it belongs to another user");
     }
     let mut bytes = Vec::with_capacity(usize::try_from(metadata.len()).unwrap_or(0));

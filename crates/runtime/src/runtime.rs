@@ -130,7 +130,7 @@ impl Runtime {
         }
     }
 
-    /// Maps a verified file.
+    /// Maps a verified file, or copies it where its file system forbids to execute it (`noexec`, a security module).
     fn load(&self, path: &Path) -> Result<Code, OpenError> {
         // wasmtime rejects code of another engine.
         let kind = code_store::kind_of_file(path).unwrap_or(EngineKind::Wasi02);
@@ -138,8 +138,18 @@ impl Runtime {
         // SAFETY: the compiler wrote this file: this process has verified its checksum, and only the compile process
         // can write it, which never changes a file with its final name. wasmtime rejects code of other versions or
         // settings.
-        let component = unsafe { Component::deserialize_file(engine, path) }.map_err(|error| load_error(path, &error))?;
-        let host_bytes = code_store::host_bytes(path).map_err(|source| OpenError::Read { path: path.to_owned(), source })?;
+        let mapped = unsafe { Component::deserialize_file(engine, path) };
+        let unreadable = |source| OpenError::Read { path: path.to_owned(), source };
+        let component = match mapped {
+            Ok(component) => component,
+            // An error that is not of the file system comes again.
+            Err(_) => {
+                let bytes = std::fs::read(path).map_err(unreadable)?;
+                // SAFETY: the same file, as above.
+                unsafe { Component::deserialize(engine, &bytes) }.map_err(|error| load_error(path, &error))?
+            }
+        };
+        let host_bytes = code_store::host_bytes(path).map_err(unreadable)?;
         Ok(Code { component, kind, host_bytes })
     }
 

@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    path::Path,
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
 };
 
@@ -133,7 +132,7 @@ impl Engine for SandboxEngine {
         let runtime = self.runtime.clone();
         let open = move || {
             let opened = if again { runtime.open_cached(&path) } else { runtime.open(&path) };
-            opened.map_err(|error| open_error(&error, is_noexec(&path)))
+            opened.map_err(|error| open_error(&error))
         };
         match tokio::task::spawn_blocking(open).await {
             Ok(opened) => opened,
@@ -188,7 +187,7 @@ impl Engine for SandboxEngine {
             metrics: self.figures(&assigned.component),
             instances: self.instances(&assigned.component, assigned.revision),
         };
-        self.runtime.program(code, config).map_err(|error| open_error(&error, false))
+        self.runtime.program(code, config).map_err(|error| open_error(&error))
     }
 
     fn held_bytes(&self, program: &Program, ordinal: u32) -> u64 {
@@ -236,18 +235,9 @@ impl Engine for SandboxEngine {
     }
 }
 
-/// Whether the file system that `path` is on was mounted with `noexec`.
-fn is_noexec(path: &Path) -> bool {
-    rustix::fs::statvfs(path).is_ok_and(|found| found.f_flag.contains(rustix::fs::StatVfsMountFlags::NOEXEC))
-}
-
-/// Maps `error` to a retry policy. The engine refuses valid code on a file system with `noexec`.
-fn open_error(error: &OpenError, is_noexec: bool) -> JobError {
+/// Maps `error` to a retry policy.
+fn open_error(error: &OpenError) -> JobError {
     let again = match error {
-        OpenError::Read { .. } | OpenError::Incompatible { .. } if is_noexec => {
-            let message = "the data directory is on a file system that is mounted with `noexec`, and components run from there: mount it without, or choose another --data-dir";
-            return JobError::new(RetryPolicy::Limited, error.code(), message);
-        }
         // A new code file repairs these.
         OpenError::Read { .. } | OpenError::Unprotected { .. } | OpenError::Damaged { .. } | OpenError::Incompatible { .. } => {
             RetryPolicy::Recompile
@@ -278,30 +268,5 @@ impl LogSink for GuestLogSink {
             request_id: line.request_id.map(|id| id.as_ref().to_owned()),
             text: line.text,
         });
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn noexec_file_system_is_named_in_the_error() {
-        let error = || OpenError::Incompatible { path: "code/x.code".into(), reason: "Permission denied".into() };
-        let failure = open_error(&error(), true);
-        assert_eq!((failure.code.as_str(), failure.retry), ("E0302", RetryPolicy::Limited));
-        assert!(failure.message.contains("mounted with `noexec`"), "{}", failure.message);
-        assert_eq!(open_error(&error(), false).retry, RetryPolicy::Recompile);
-    }
-
-    #[test]
-    fn detects_noexec_mount() {
-        let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap();
-        let options =
-            |place: &str| mounts.lines().rev().find(|line| line.split(' ').nth(1) == Some(place)).and_then(|line| line.split(' ').nth(3));
-        for place in ["/", "/proc"] {
-            let expected = options(place).is_some_and(|options| options.split(',').any(|option| option == "noexec"));
-            assert_eq!(is_noexec(Path::new(place)), expected, "{place}");
-        }
     }
 }
