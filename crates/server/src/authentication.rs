@@ -54,7 +54,9 @@ pub(crate) fn authenticate(source: RequestSource, headers: &HeaderMap, state: &C
     let key = idempotency_key(headers)?;
     let from = match source {
         RequestSource::Tls(address) => address.ip().to_string(),
-        RequestSource::Socket | RequestSource::Loopback | RequestSource::OtherUser(_) | RequestSource::Server => String::new(),
+        RequestSource::Socket | RequestSource::Loopback | RequestSource::OtherUser(_) | RequestSource::Proxy | RequestSource::Server => {
+            String::new()
+        }
     };
     match bearer_token(headers)? {
         Some(token) => verify_token(&token, state, now).map(|(token, principal)| Caller {
@@ -73,6 +75,9 @@ pub(crate) fn authenticate(source: RequestSource, headers: &HeaderMap, state: &C
             Ok(caller)
         }
         None if matches!(source, RequestSource::OtherUser(_)) => Err(other_user_error(source)),
+        None if source == RequestSource::Proxy => {
+            Err(unauthorized("the request came through a proxy, and has no token", "send one; an admin makes it with   shoal token create"))
+        }
         None => Err(unauthorized("the request has no token", "log in with   shoal login URL   or set SHOAL_TOKEN")),
     }
 }

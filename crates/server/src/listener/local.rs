@@ -49,6 +49,7 @@ async fn serve_with_slots<L: Listener>(
                     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
                         // Not as a layer, which would copy the routes for every connection and request.
                         if let Some(source) = source {
+                            let source = source.of_request(request.headers());
                             request.extensions_mut().insert(source);
                         }
                         let waiting = known.begin_request();
