@@ -6,8 +6,8 @@ use clap::Args;
 
 #[derive(Debug, Clone, Args)]
 pub struct Globals {
-    /// The server: https://HOST:PORT, http://HOST:PORT or unix:PATH [env: SHOAL_SERVER, with SHOAL_TOKEN and
-    /// SHOAL_CA_DIGEST].
+    /// The server: https://HOST:PORT (or several, with commas), http://HOST:PORT or unix:PATH [env: SHOAL_SERVER, with
+    /// SHOAL_TOKEN and SHOAL_CA_DIGEST].
     #[arg(long, global = true, value_name = "URL", help_heading = "Global options")]
     pub server: Option<String>,
     /// The data directory of a node on this machine, to use its socket [env: SHOAL_DATA_DIR].

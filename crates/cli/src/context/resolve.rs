@@ -83,32 +83,39 @@ impl ConnectionOptions {
             (None, None) => self.server_variable.as_ref(),
             (server, _) => server.as_ref(),
         };
-        let Some(text) = server.filter(|text| text.starts_with("https://")) else {
+        // The path of a socket may contain a comma.
+        let list: Vec<&str> = match server {
+            Some(text) if !text.starts_with("unix:") => text.split(',').map(str::trim).collect(),
+            _ => Vec::new(),
+        };
+        let is_one_cluster = list.len() > 1;
+        if is_one_cluster && !list.iter().all(|text| text.starts_with("https://")) {
+            let help = "write them as https://10.0.0.1:7070,https://10.0.0.2:7070";
+            return Err(Failure::usage("in a list of servers every address must begin with https://", help));
+        }
+        if !list.first().is_some_and(|text| text.starts_with("https://")) {
             let directory = match (&self.data_directory, server) {
                 (None, None) => self.data_directory_variable.as_ref(),
                 (directory, _) => directory.as_ref(),
             };
             let addresses = discovery::candidate_servers(server.map(String::as_str), directory.map(PathBuf::as_path))?;
             return Ok(ResolvedCluster { context: None, addresses, is_one_cluster: false, token: None });
-        };
-        let known = contexts.find_by_server(text);
+        }
+        let known = list.iter().find_map(|text| contexts.find_by_server(text));
         let authority = match &self.authority_variable {
             Some(digest) => Some(self::parse_authority(digest, "SHOAL_CA_DIGEST")?),
             None => known.and_then(|(_, context)| context.ca_digest),
         };
         let Some(authority) = authority else {
+            let text = list.join(" ");
             let help = format!("log in first: shoal login {text}; or set SHOAL_CA_DIGEST");
             return Err(Failure::usage(format!("{text} cannot be trusted: the digest of its cluster's authority is not known"), help));
         };
         // A saved token belongs to the cluster that it was saved for, not to an authority from a variable.
         let token = known.filter(|(_, context)| context.ca_digest == Some(authority)).and_then(|(_, context)| context.token.as_ref());
         let token = token.map(|secret| self::parse_token(&secret.0, "the saved token")).transpose()?;
-        Ok(ResolvedCluster {
-            context: None,
-            addresses: vec![discovery::parse_pinned_server(text, authority)?],
-            is_one_cluster: false,
-            token,
-        })
+        let addresses = list.iter().map(|text| discovery::parse_pinned_server(text, authority)).collect::<Result<_, _>>()?;
+        Ok(ResolvedCluster { context: None, addresses, is_one_cluster, token })
     }
 }
 
@@ -224,6 +231,18 @@ mod tests {
         let unknown = ConnectionOptions { server: text("https://10.9.9.9:7070"), ..ConnectionOptions::default() };
         let refused = unknown.resolve(&contexts(None)).expect_err("not known").render(false);
         assert!(refused.contains("shoal login https://10.9.9.9:7070"), "{refused}");
+    }
+
+    #[test]
+    fn server_may_be_a_list() {
+        let options = |list: &str| ConnectionOptions { server_variable: text(list), ..ConnectionOptions::default() };
+        let list = options("https://10.0.0.3:7070, https://10.0.0.2:7070");
+        check(&list, None, ("https://10.0.0.3:7070 https://10.0.0.2:7070", None, Some("shoal_token_1")));
+        assert!(list.resolve(&contexts(None)).is_ok_and(|resolved| resolved.is_one_cluster));
+        check(&options("unix:a,b/api.sock"), None, ("unix:a,b/api.sock", None, None));
+        for mixed in ["https://10.0.0.1:7070,http://10.0.0.2:7070", "https://10.0.0.1:7070,"] {
+            assert!(options(mixed).resolve(&contexts(None)).is_err(), "{mixed}");
+        }
     }
 
     #[test]
