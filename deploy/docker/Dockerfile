@@ -1,14 +1,15 @@
 # One Shoal node in a container, with the program of `cargo xtask package`. Build it in the directory that makes:
-#   docker build -t shoal target/package/shoal-0.1.0-x86_64-linux
+#   docker build -t shoal target/package/shoal-0.2.0-x86_64-linux
 
 # The program needs glibc and nothing else, and none older than that of the machine on which it was built.
 FROM debian:trixie-slim
 COPY shoal /usr/local/bin/shoal
 RUN useradd --system --create-home --home-dir /var/lib/shoal shoal
-USER shoal
+# No USER: the entry point changes to `shoal`, and the worker to a user that cannot read the keys of the cluster.
+COPY entrypoint.sh /usr/local/bin/shoal-entrypoint
 VOLUME /var/lib/shoal
 EXPOSE 8080 8443
 STOPSIGNAL SIGTERM
-# The API stays inside the container, where its owner needs no token: `docker exec shoal shoal get apps`.
-ENTRYPOINT ["shoal"]
+# The API stays inside the container, where root needs no token: `docker exec shoal shoal get apps`.
+ENTRYPOINT ["shoal-entrypoint"]
 CMD ["server", "--data-dir", "/var/lib/shoal", "--http", "0.0.0.0:8080", "--api", "127.0.0.1:7070"]

@@ -20,6 +20,7 @@ if [ -z "$root" ] && [ -d /run/systemd/system ]; then
 fi
 rm -f "$root/usr/local/bin/shoal" \
     "$root/etc/systemd/system/shoal.service" \
+    "$root/etc/sysusers.d/shoal.conf" \
     "$root/etc/sysctl.d/60-shoal.conf" \
     "$root/usr/local/share/bash-completion/completions/shoal" \
     "$root/usr/local/share/zsh/site-functions/_shoal" \
@@ -29,9 +30,13 @@ if [ -z "$root" ] && [ -d /run/systemd/system ]; then
     systemctl daemon-reload
 fi
 
-# With a user of its own, systemd keeps the data in `private` and a link to it.
+if [ -d "$root/etc/shoal" ] && ! rmdir "$root/etc/shoal" 2> /dev/null; then
+    echo "your settings stay in /etc/shoal; a new installation uses them"
+fi
+
+# Under the unit of release 0.1, systemd keeps the data in `private` and a link to it.
 if [ "${1:-}" = --data ]; then
     rm -rf "$root/var/lib/shoal" "$root/var/lib/private/shoal"
 elif [ -e "$root/var/lib/shoal" ]; then
-    echo "the node's data stays in /var/lib/shoal; to remove it: sudo rm -r /var/lib/shoal /var/lib/private/shoal"
+    echo "the node's data stays in /var/lib/shoal; to remove it: sudo rm -rf /var/lib/shoal /var/lib/private/shoal"
 fi

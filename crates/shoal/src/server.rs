@@ -38,14 +38,14 @@ pub struct ServerArgs {
     #[arg(long, env = "SHOAL_PEERS", value_name = "HOST[:PORT],…", value_delimiter = ',', requires = "expect")]
     peers: Vec<String>,
     /// Run only the control plane: no gateway, no instances.
-    #[arg(long)]
+    #[arg(long, env = "SHOAL_NO_WORKER", value_parser = clap::builder::BoolishValueParser::new())]
     no_worker: bool,
     /// Raft timeouts: `lan` with 100 ms heartbeats, `cloud` for several zones or network disks, `wan` for several
     /// regions.
     #[arg(long, env = "SHOAL_PROFILE", value_enum, default_value = "lan")]
     profile: ProfileArg,
     /// Take over the name and the role of this lost server, with a new id.
-    #[arg(long, value_name = "NODE", requires = "join", conflicts_with = "expect")]
+    #[arg(long, env = "SHOAL_REPLACE", value_name = "NODE", requires = "join", conflicts_with = "expect")]
     replace: Option<String>,
     /// The API address for others [default: the address it listens on].
     #[arg(long, env = "SHOAL_ADVERTISE_API", value_name = "HOST[:PORT]")]
@@ -64,7 +64,7 @@ pub struct WorkerArgs {
     #[arg(long, env = "SHOAL_JOIN", value_name = "HOST[:PORT]", value_parser = parse_host)]
     join: String,
     /// Take over the name and the role of this lost worker, with a new id.
-    #[arg(long, value_name = "NODE")]
+    #[arg(long, env = "SHOAL_REPLACE", value_name = "NODE")]
     replace: Option<String>,
     #[command(flatten)]
     node: CommonNodeArgs,
@@ -83,9 +83,9 @@ enum ProfileArg {
 /// Flags of servers and workers.
 #[derive(Debug, Args)]
 pub struct CommonNodeArgs {
-    /// A file with the token that lets this node into the cluster; not needed after it has joined [env:
-    /// SHOAL_JOIN_TOKEN, the token itself].
-    #[arg(long, value_name = "FILE")]
+    /// A file with the token that lets this node into the cluster; not needed after it has joined. Without it,
+    /// SHOAL_JOIN_TOKEN may hold the token itself.
+    #[arg(long, env = "SHOAL_JOIN_TOKEN_FILE", value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// The address of this node's worker for control planes of other nodes, always with TLS; port 0 selects a free
     /// port.
@@ -107,6 +107,9 @@ pub struct CommonNodeArgs {
     /// A label to select the node by; can be repeated.
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = parse_label)]
     labels: Vec<(String, String)>,
+    /// Several labels at once; --label overrides them.
+    #[arg(long = "labels", env = "SHOAL_LABELS", value_name = "KEY=VALUE,…", value_delimiter = ',', value_parser = parse_label)]
+    label_list: Vec<(String, String)>,
     /// The address of the gateway; port 0 selects a free port.
     #[arg(long, env = "SHOAL_HTTP", value_name = "ADDRESS", default_value = "0.0.0.0:8080", value_parser = parse_listen_address)]
     http: SocketAddr,
@@ -253,14 +256,14 @@ impl CommonNodeArgs {
         let upkeep = RetentionOptions::default();
         ServerOptions {
             kind: part,
-            join: join.map(|address| JoinOptions { address, token, replaces: None }),
+            join: join.map(|address| JoinOptions { address, token: token.clone(), replaces: None }),
             form: None,
             peer: None,
             mesh: part.has_worker().then_some(self.mesh),
             attributes: NodeAttributes {
                 zone: self.zone,
                 region: self.region,
-                labels: self.labels.into_iter().collect(),
+                labels: self.label_list.into_iter().chain(self.labels).collect(),
                 advertise_peer: self.advertise.clone(),
                 advertise_mesh: self.advertise_mesh.or_else(|| self.advertise.clone()),
                 advertise_api: self.advertise,
@@ -273,6 +276,7 @@ impl CommonNodeArgs {
             https: self.https.or(self.cert_dir.is_some().then_some(DEFAULT_HTTPS)),
             advertise_https: self.advertise_https,
             certificate_directory: self.cert_dir,
+            token,
             token_file: self.token_file,
             metrics: self.metrics,
             ready_file: self.ready_file,
@@ -364,6 +368,14 @@ mod tests {
         assert_eq!(read(), Ok(None));
         std::fs::write(&file, "a token\n").expect("written");
         assert_eq!(read(), Ok(Some("a token".to_owned())), "the server rejects the token of another cluster later");
+    }
+
+    /// Goal: drop-ins of a service need no command line of their own.
+    #[test]
+    fn every_flag_has_a_variable() {
+        let command = ServerArgs::augment_args(clap::Command::new("server"));
+        let without: Vec<_> = command.get_arguments().filter(|flag| flag.get_env().is_none()).filter_map(clap::Arg::get_long).collect();
+        assert_eq!(without, ["label", "log"], "these have SHOAL_LABELS and SHOAL_LOG");
     }
 
     #[test]

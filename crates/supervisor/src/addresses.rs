@@ -168,7 +168,17 @@ mod tests {
         let node = model::id::NodeId(5);
         let name = "b".to_owned();
         let servers = Vec::new();
-        Enrollment { cluster, group: None, node, name, servers, source: None, worker_key: None, since: EnrollmentOrigin::Existing }
+        Enrollment {
+            cluster,
+            group: None,
+            node,
+            name,
+            servers,
+            source: None,
+            worker_key: None,
+            beginning: None,
+            since: EnrollmentOrigin::Existing,
+        }
     }
 
     #[test]

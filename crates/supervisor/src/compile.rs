@@ -19,6 +19,7 @@ use rustix::process::{Resource, Rlimit, Signal};
 use serde::{Deserialize, Serialize};
 
 use super::{
+    capabilities,
     limits::{CODE_BYTES_MAX, COMPILE_ADDRESS_BYTES_MAX, COMPILE_CPU_GRACE_SECONDS, COMPILE_CPU_SECONDS_MAX, COMPILE_NICE},
     node::Node,
     options::LogOptions,
@@ -90,6 +91,10 @@ fn compile_artifact(config: &CompileConfig, data: &Path) -> CompileOutput {
         Ok(wasm) => wasm,
         Err(error) => return failed(Code::E0301, format!("reading artifact {}: {error}", config.digest), true),
     };
+    // Not earlier: the artifact belongs to the user of the worker.
+    if let Err(error) = capabilities::drop_all() {
+        return failed(Code::E0301, format!("dropping the capabilities of the compile process: {error}"), true);
+    }
     if Digest::of(&wasm) != config.digest {
         return failed(Code::E0209, format!("the file of artifact {} holds other bytes", config.digest), true);
     }

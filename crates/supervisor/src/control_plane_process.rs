@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use serde::{Deserialize, Serialize};
 
-use super::{addresses, child_main, node::Node, options::LogOptions, sockets::InheritedDescriptors, system_limits};
+use super::{addresses, capabilities, child_main, node::Node, options::LogOptions, sockets::InheritedDescriptors, system_limits};
 
 /// The configuration of a control plane process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +39,7 @@ impl ControlPlaneConfig {
 /// Runs the control plane until SIGTERM or until the supervisor is gone.
 pub fn run(config: ControlPlaneConfig, mut inherited: InheritedDescriptors) -> anyhow::Result<ExitCode> {
     system_limits::set_non_dumpable();
+    capabilities::drop_all()?;
     let _children_lock = inherited.fd("children-lock")?;
     let heartbeats = inherited.unix_stream("pulse")?;
     let config_of_server = server::Config {

@@ -72,8 +72,8 @@ impl DataDirectory {
         };
         let data =
             openat::open(&self.path).and_then(|data| openat::set_mode(&data, passage).map(|()| data)).map_err(attempt("use", "."))?;
-        openat::create_directory(&data, "control", 0o700).map_err(attempt("make", "control"))?;
-        openat::create_directory(&data, "code", passage).map_err(attempt("make", "code"))?;
+        let control = openat::create_directory(&data, "control", 0o700).map_err(attempt("make", "control"))?;
+        let code = openat::create_directory(&data, "code", passage).map_err(attempt("make", "code"))?;
         let of_worker = openat::create_directory(&data, "worker", 0o700).map_err(attempt("make", "worker"))?;
         openat::create_directory(&of_worker, "logs", 0o700).map_err(attempt("make", "worker/logs"))?;
         openat::create_directory(&of_worker, "incoming", 0o700).map_err(attempt("make", "worker/incoming"))?;
@@ -81,6 +81,14 @@ impl DataDirectory {
         openat::open_existing(&of_worker, "identity").map_err(attempt("use", "worker/identity"))?;
         if let Some(user) = worker {
             openat::chown_tree(&of_worker, user).map_err(attempt("give away", "worker"))?;
+            // The worker trusts code of the directory's owner.
+            openat::take(&code).map_err(attempt("take over", "code"))?;
+            if !rustix::process::geteuid().is_root() {
+                // The control plane has no capabilities. It needs the files that root has restored or recovered, and the
+                // way to the socket of the worker.
+                openat::take_tree(&control).map_err(attempt("take over", "control"))?;
+                openat::let_own_group_pass(&of_worker).map_err(attempt("share", "worker"))?;
+            }
         }
         self.prepare_code(worker.is_some())
     }

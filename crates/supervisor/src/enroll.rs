@@ -7,26 +7,22 @@
 use bootstrap::{
     formation::{ClusterBinding, with_port},
     founding::{
-        cluster::identity_dir,
         membership_check::{self, MembershipProblem, StartupContext},
         recovery::Recovery,
     },
 };
 use model::problem::chain;
-use transport::{Credentials, JoinToken, Role};
+use transport::FormationToken;
 
 use super::{
-    enrollment::Enrollment,
+    contradiction,
+    enrollment::{Beginning, Enrollment},
     form, founder, join,
     membership_files::{archive_state, reject_bound, reject_other_kind},
     node::Node,
     other_cluster, removal_watch,
     start_error::StartError,
 };
-
-/// The remedy for a token of another cluster.
-const NO_TOKEN: &str =
-    "leave the token out: this node is already a member of a cluster; to join another one, name an empty directory with   --data-dir DIR";
 
 /// The membership of this node, existing or new. Retries while no server answers.
 ///
@@ -37,6 +33,7 @@ pub async fn enroll(node: &Node) -> Result<Enrollment, StartError> {
     let data = &node.directory.path;
     if let Some(enrolled) = Enrollment::read(data)? {
         reject_other_kind(data, node.options.kind.has_control_plane())?;
+        contradiction::reject(node, &enrolled).await?;
         if node.options.form.is_some() {
             tracing::info!(cluster.id = %enrolled.cluster, "this data directory already belongs to a cluster: --expect and --peers are ignored");
         }
@@ -53,6 +50,7 @@ pub async fn enroll(node: &Node) -> Result<Enrollment, StartError> {
     }
     let restored =
         Recovery::read(data).map_err(|source| StartError::File { attempt: "read", path: data.join("control/recovery.json"), source })?;
+    let beginning = beginning(node, restored.is_some());
     let enrolled = match (restored, &node.options.join, &node.options.form) {
         (Some(recovery), ..) => founder::resume_recovery(node, &recovery)?,
         (None, Some(join), _) => {
@@ -67,6 +65,7 @@ pub async fn enroll(node: &Node) -> Result<Enrollment, StartError> {
             return Err(StartError::Join { address: String::new(), why, remedy });
         }
     };
+    let enrolled = Enrollment { beginning, ..enrolled };
     enrolled.write(data)?;
     join::remove_pending_keys(node);
     // The node is a member now: the bond to a cluster in formation ends.
@@ -74,20 +73,20 @@ pub async fn enroll(node: &Node) -> Result<Enrollment, StartError> {
     Ok(enrolled)
 }
 
-/// Checks an existing member. A token in its options must be of the same cluster. Returns why it is no member any more,
-/// when it may join again.
+/// How the cluster begins on a node that is no member yet; none when it joins.
+fn beginning(node: &Node, is_restored: bool) -> Option<Beginning> {
+    match (&node.options.join, &node.options.form) {
+        _ if is_restored => Some(Beginning::Restored),
+        (Some(_), _) => None,
+        (None, Some(form)) => Some(Beginning::Formed { token: form.token.as_ref()?.parse::<FormationToken>().ok()?.id() }),
+        (None, None) => Some(Beginning::Alone),
+    }
+}
+
+/// Checks an existing member. Returns why it is no member any more, when it may join again.
 async fn check_existing(node: &Node, enrolled: &Enrollment) -> Result<Option<MembershipProblem>, StartError> {
     let data = &node.directory.path;
     let join = node.options.join.as_ref();
-    if let Some((join, token)) = join.and_then(|join| Some((join, join.token.as_ref()?))) {
-        let refused = |why: String| StartError::Join { address: join.address.clone(), why, remedy: NO_TOKEN.to_owned() };
-        let token: JoinToken = token.parse().map_err(|error| refused(format!("{error}")))?;
-        let role = if node.options.kind.has_control_plane() { Role::Server } else { Role::Worker };
-        let credentials = Credentials::read(&identity_dir(data, role)).map_err(StartError::identity)?;
-        if credentials.authorities().find(&token.authority).is_none() {
-            return Err(refused(format!("this data directory belongs to cluster {}, and the token is for another", enrolled.cluster)));
-        }
-    }
     // A node that is founding or recovering its cluster has no older state.
     let begins = ["founding.json", "recovery.json"].iter().any(|name| data.join("control").join(name).exists());
     if begins {

@@ -6,7 +6,7 @@ use api::peer::ServerAddress;
 use bootstrap::formation::with_port;
 use model::id::{Digest, NodeId};
 use serde::{Deserialize, Serialize};
-use transport::ClusterId;
+use transport::{ClusterId, TokenId};
 
 use super::{options::ServerOptions, start_error::StartError};
 
@@ -31,9 +31,24 @@ pub struct Enrollment {
     pub source: Option<IpAddr>,
     /// The digest of its worker's key, if it has a worker.
     pub worker_key: Option<Digest>,
+    /// None for a node that has joined, and in files of release 0.1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub beginning: Option<Beginning>,
     /// How the node became a member.
     #[serde(skip)]
     pub since: EnrollmentOrigin,
+}
+
+/// How a cluster began on this node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Beginning {
+    /// The node has founded it alone.
+    Alone,
+    /// With `--expect`, and the formation token of this id.
+    Formed { token: TokenId },
+    /// From a snapshot.
+    Restored,
 }
 
 /// How a node became a member.

@@ -55,6 +55,7 @@ pub fn founder_enrollment(node: &Node, authority: AuthorityDigest, sources: &[Ip
         servers: Vec::new(),
         source: addresses::saved_by_founder(sources),
         worker_key,
+        beginning: None,
         since: EnrollmentOrigin::Founded,
     })
 }
@@ -76,5 +77,15 @@ pub fn resume_recovery(node: &Node, recovery: &Recovery) -> Result<Enrollment, S
     let group = Some(recovery.group);
     let name = node.options.name.clone();
     let source = addresses::saved_by_founder(&sources);
-    Ok(Enrollment { cluster, group, node: recovery.node, name, servers: Vec::new(), source, worker_key, since: EnrollmentOrigin::Joined })
+    Ok(Enrollment {
+        cluster,
+        group,
+        node: recovery.node,
+        name,
+        servers: Vec::new(),
+        source,
+        worker_key,
+        beginning: None,
+        since: EnrollmentOrigin::Joined,
+    })
 }

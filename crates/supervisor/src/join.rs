@@ -111,7 +111,17 @@ pub async fn join_cluster(node: &Node, joining: &JoinParameters<'_>) -> Result<E
     tracing::info!(node.id = answer.node.0, cluster.id = %cluster, "joined the cluster");
     let group = Some(group).filter(|group| *group != cluster);
     let name = node.options.name.clone();
-    Ok(Enrollment { cluster, group, node: answer.node, name, servers: answer.servers, source, worker_key, since: EnrollmentOrigin::Joined })
+    Ok(Enrollment {
+        cluster,
+        group,
+        node: answer.node,
+        name,
+        servers: answer.servers,
+        source,
+        worker_key,
+        beginning: None,
+        since: EnrollmentOrigin::Joined,
+    })
 }
 
 /// Downloads the cluster key from a server, beginning with the one that admitted this node. Retries without end,

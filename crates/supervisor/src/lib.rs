@@ -5,11 +5,13 @@
 //! `sandbox_process.rs` (privileges that a worker drops).
 
 mod addresses;
+mod capabilities;
 mod child;
 mod child_main;
 mod code_directory;
 mod compile;
 mod compile_pool;
+mod contradiction;
 mod control_plane_process;
 mod data_directory;
 mod discovery;

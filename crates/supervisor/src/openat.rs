@@ -80,10 +80,41 @@ pub fn set_mode(directory: &OwnedFd, mode: u32) -> io::Result<()> {
 /// # Errors
 /// The directories are nested too deeply, or the file system has no owners.
 pub fn chown_tree(directory: &OwnedFd, user: UserId) -> io::Result<()> {
-    chown_below(directory, user, DEPTH_MAX)
+    chown_below(directory, Owner::from(user), DEPTH_MAX)
 }
 
-fn chown_below(directory: &OwnedFd, user: UserId, depth_left: usize) -> io::Result<()> {
+/// Gives `directory` itself to the user of this process.
+pub fn take(directory: &OwnedFd) -> io::Result<()> {
+    chown(directory, Owner::current())
+}
+
+/// Gives `directory` and everything in it to the user of this process, as [`chown_tree`] does.
+pub fn take_tree(directory: &OwnedFd) -> io::Result<()> {
+    chown_below(directory, Owner::current(), DEPTH_MAX)
+}
+
+/// Lets the group of this process reach names in `directory`, which belongs to another user.
+pub fn let_own_group_pass(directory: &OwnedFd) -> io::Result<()> {
+    fs::fchown(directory, None, Some(rustix::process::getegid()))?;
+    set_mode(directory, 0o710)
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Owner(Uid, Gid);
+
+impl Owner {
+    fn current() -> Self {
+        Self(rustix::process::geteuid(), rustix::process::getegid())
+    }
+}
+
+impl From<UserId> for Owner {
+    fn from(UserId(user): UserId) -> Self {
+        Self(Uid::from_raw(user), Gid::from_raw(user))
+    }
+}
+
+fn chown_below(directory: &OwnedFd, user: Owner, depth_left: usize) -> io::Result<()> {
     chown(directory, user)?;
     for entry in Dir::read_from(directory)? {
         let entry = entry?;
@@ -120,7 +151,7 @@ pub fn chown_file(path: &Path, user: UserId) -> io::Result<()> {
     if fs::fstat(&found)?.st_nlink != 1 {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "it has several hard links"));
     }
-    chown(&found, user)
+    chown(&found, user.into())
 }
 
 /// Gives the directory `path` and everything in it to the user.
@@ -131,11 +162,11 @@ pub fn chown_directory(path: &Path, user: UserId) -> io::Result<()> {
     chown_tree(&fs::openat(CWD, path, DIRECTORY, Mode::empty()).map_err(not_a_directory)?, user)
 }
 
-fn chown(found: impl AsFd, UserId(user): UserId) -> io::Result<()> {
-    if fs::fstat(&found)?.st_uid == user {
+fn chown(found: impl AsFd, Owner(user, group): Owner) -> io::Result<()> {
+    if fs::fstat(&found)?.st_uid == user.as_raw() {
         return Ok(());
     }
-    Ok(fs::chownat(&found, "", Some(Uid::from_raw(user)), Some(Gid::from_raw(user)), AtFlags::EMPTY_PATH)?)
+    Ok(fs::chownat(&found, "", Some(user), Some(group), AtFlags::EMPTY_PATH)?)
 }
 
 fn not_a_directory(error: Errno) -> io::Error {

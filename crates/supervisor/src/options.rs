@@ -111,6 +111,8 @@ pub struct ServerOptions {
     pub advertise_https: Option<u16>,
     /// The directory of certificates and keys, besides those in Secrets; only the supervisor reads it.
     pub certificate_directory: Option<PathBuf>,
+    /// The join token or formation token, also without `join` and `form`.
+    pub token: Option<String>,
     /// The file of the token, which may lie in the data directory. It is not read again.
     pub token_file: Option<PathBuf>,
     /// The address for Prometheus metrics, if any.

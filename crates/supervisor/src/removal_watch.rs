@@ -130,6 +130,7 @@ mod tests {
             servers: vec![server(1, "joined:1"), server(5, "own:1"), server(9, "")],
             source: None,
             worker_key: None,
+            beginning: None,
             since: EnrollmentOrigin::Existing,
         };
         assert_eq!(known_servers(data, &enrollment, Some("configured")), ["configured:7071", "joined:1"]);

@@ -15,6 +15,8 @@ use rustix::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::capabilities;
+
 /// The user name for workers, if the system has it.
 const WORKER_USER: &str = "shoal-worker";
 
@@ -61,9 +63,9 @@ pub struct Hardening {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MissingProtection(pub Vec<String>);
 
-/// The user id for workers; none without root, which is needed to change it.
+/// The user id for workers; none without root or the capabilities that are needed to change it.
 pub fn worker_user() -> Option<UserId> {
-    if !rustix::process::geteuid().is_root() {
+    if !capabilities::can_change_user() {
         return None;
     }
     let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
@@ -156,13 +158,13 @@ impl Hardening {
         }
         if let Some(user) = self.user {
             if let Err(error) = become_user(user) {
-                missing.0.push(format!("still runs as root: {error}"));
+                missing.0.push(format!("still runs as the user of the control plane: {error}"));
             }
         } else if rustix::process::geteuid().is_root() {
             missing.0.push("still runs as root".into());
         }
         match restrict_files(&self.rules) {
-            // Only root can change the user id. Most nodes run without root, and the file rules are then enough.
+            // A node of an ordinary user cannot change the user id; `shoal doctor` reports that.
             Ok(RulesetStatus::FullyEnforced) => {}
             Ok(RulesetStatus::PartiallyEnforced) => missing.0.push("this kernel enforces only a part of the Landlock rules".into()),
             Ok(RulesetStatus::NotEnforced) if self.user.is_some() => {

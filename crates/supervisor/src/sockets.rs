@@ -69,7 +69,7 @@ impl Sockets {
             Ok::<_, StartError>(WorkerSockets {
                 http: bind_tcp(options.http, "--http")?,
                 https: if_given(options.https, "--https")?,
-                mesh_socket: bind_unix(directory, "worker/mesh.sock", worker)?,
+                mesh_socket: bind_unix(directory, "worker/mesh.sock", None)?,
                 mesh: if_given(options.mesh, "--mesh")?,
             })
         };

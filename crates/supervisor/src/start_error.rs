@@ -55,6 +55,9 @@ pub enum StartError {
     /// The node is bound to a cluster in formation, and its options do not name it.
     #[error("cannot begin a cluster: this data directory is bound to one that is being formed with others, whose authority is {authority}")]
     Bound { authority: transport::AuthorityDigest },
+    /// The options ask for another cluster than the one of the data directory.
+    #[error("cannot use {flags} with the data directory {}: {why}", path.display())]
+    Contradiction { flags: String, path: PathBuf, why: String },
     /// The identity of the node cannot be created, read or written.
     #[error("cannot use the identity of this node: {why}")]
     Identity { why: String, remedy: &'static str },
@@ -138,7 +141,7 @@ impl StartError {
             Self::Format { .. } | Self::Foreign { .. } => Code::E0603,
             Self::Join { .. } | Self::Identity { .. } => Code::E0609,
             Self::Form(error) => error.code()?,
-            Self::Bound { .. } => Code::E0621,
+            Self::Bound { .. } | Self::Contradiction { .. } => Code::E0621,
             Self::SystemLimit { .. } => Code::E0606,
             Self::DiskFull { .. } => Code::E0607,
             Self::Certificates(_) => Code::E0608,
@@ -165,6 +168,11 @@ impl StartError {
             Self::Bound { .. } => {
                 "start it with --expect, --peers and --token-file as before, or give it an empty directory with   --data-dir DIR".to_owned()
             }
+            Self::Contradiction { flags, path, .. } => format!(
+                "to keep this cluster, leave out {flags}; other machines can join it. To give it up with all its apps and data, stop the \
+                 node, run   mv {0} {0}.alone   and start it again",
+                path.display()
+            ),
             Self::Unfit { name, unfit } | Self::Removed { name, unfit } => remedy(name, unfit),
             Self::Identity { remedy, .. }
             | Self::Restore { remedy, .. }

@@ -6,7 +6,7 @@ use api::peer::Introduction;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    addresses, child_main, exit_watch,
+    addresses, capabilities, child_main, exit_watch,
     node::Node,
     options::LogOptions,
     sandbox_process::{self, Hardening, UserId},
@@ -75,6 +75,7 @@ pub fn run(config: WorkerConfig, mut inherited: InheritedDescriptors) -> anyhow:
     let mut rules = sandbox_process::worker_rules(Node::child_data_directory());
     rules.extend(sandbox_process::trust_rules(|name| std::env::var_os(name)));
     let missing = Hardening { user: config.user, rules }.apply();
+    capabilities::drop_all()?;
     match missing.0.as_slice() {
         [] => tracing::debug!(user.id = config.user.map(|user| user.0), "the worker cannot reach the data of the control plane"),
         missing => tracing::warn!(

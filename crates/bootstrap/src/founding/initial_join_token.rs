@@ -24,6 +24,9 @@ use crate::founding::{
 
 const FILE: &str = "control/invitation.json";
 
+/// Who has created the token, in the audit log.
+pub(crate) const CREATOR: &str = "formation";
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct InitialJoinToken {
@@ -78,7 +81,7 @@ pub async fn write_to_log(consensus: &Consensus<ReplicatedState>, first: &FirstS
         uses: Some(initial_token.uses),
         note: "for the servers that formed the cluster".to_owned(),
     };
-    let proposed = consensus.propose(Command::user(at, "formation", Change::CreateJoinToken(create))).await;
+    let proposed = consensus.propose(Command::user(at, CREATOR, Change::CreateJoinToken(create))).await;
     match proposed.map(|(_, answer)| answer) {
         Ok(Ok(Applied::TokenCreated { .. }) | Err(Refused::TokenExists { .. })) => {}
         // Another server leads only if it has joined with this token.

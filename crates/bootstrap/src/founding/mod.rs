@@ -17,6 +17,7 @@ pub mod node_facts;
 pub mod recovery;
 pub mod replicated_state;
 pub mod restore;
+pub mod server_history;
 pub mod storage_group;
 
 mod files;

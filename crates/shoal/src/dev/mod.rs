@@ -246,6 +246,7 @@ fn server_options(args: &DevArgs, data_directory: PathBuf, ports: &mut Ports, te
         https: (args.https.is_some() || args.cert_dir.is_some()).then(|| free("--https", args.https, ports::HTTPS)),
         advertise_https: None,
         certificate_directory: args.cert_dir.clone(),
+        token: None,
         token_file: None,
         metrics: args.metrics,
         ready_file: args.ready_file.clone(),

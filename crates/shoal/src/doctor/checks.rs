@@ -47,6 +47,7 @@ impl From<Profile> for supervisor::Profile {
 pub struct Measurements {
     /// None when this machine has no data directory.
     pub disk: Option<Disk>,
+    pub layout: Option<Layout>,
     pub system: SystemProbe,
     /// API servers.
     pub servers: Vec<ServerProbe>,
@@ -63,6 +64,14 @@ pub struct Disk {
     pub writes: Result<DiskLatency, String>,
     /// Free bytes.
     pub free: Result<u64, String>,
+}
+
+/// The mount and the owners of a data directory.
+#[derive(Debug, Clone, Copy)]
+pub struct Layout {
+    pub is_noexec: bool,
+    /// The user ids of the control plane and the worker; none before the first start.
+    pub users: Option<(u32, u32)>,
 }
 
 /// Limits of the operating system.
@@ -126,6 +135,7 @@ pub fn evaluate(measured: &Measurements, profile: Profile, own_version: &str) ->
         lines.push(check_disk_writes(disk, profile));
         lines.push(check_free_space(disk));
     }
+    lines.extend(measured.layout.iter().flat_map(check_layout));
     lines.extend(check_system(&measured.system));
     for server in &measured.servers {
         lines.extend(check_server(server, own_version));
@@ -185,6 +195,24 @@ fn check_free_space(disk: &Disk) -> CheckResult {
             CheckResult::new(status, "disk space", format!("{} free at {}", bytes(*free), disk.directory.display()), remedy)
         }
     }
+}
+
+fn check_layout(layout: &Layout) -> Vec<CheckResult> {
+    let code = if layout.is_noexec {
+        let found = "the data directory is mounted with noexec: components run, but their code is copied into memory";
+        CheckResult::new(Status::Warning, "code", found, "to save that memory, mount it without noexec")
+    } else {
+        CheckResult::new(Status::Ok, "code", "compiled code is mapped from the data directory", "")
+    };
+    let users = layout.users.map(|(control_plane, worker)| {
+        if control_plane == worker {
+            let found = format!("the worker has the user id of the control plane, {worker}: an escape from it gives access to the cluster");
+            CheckResult::new(Status::Warning, "worker user", found, "start the node with the shipped systemd unit or image, or as root")
+        } else {
+            CheckResult::new(Status::Ok, "worker user", format!("{worker}; the keys of the cluster belong to {control_plane}"), "")
+        }
+    });
+    std::iter::once(code).chain(users).collect()
 }
 
 fn check_system(system: &SystemProbe) -> Vec<CheckResult> {
@@ -281,6 +309,7 @@ mod tests {
         let answer = ServerResponse { took: Duration::from_micros(1_900), ahead_ms: Some(-800), version: "0.1.0".to_owned() };
         Measurements {
             disk: Some(Disk { directory: "/data".into(), writes: Ok(writes), free: Ok(40 << 30) }),
+            layout: Some(Layout { is_noexec: false, users: Some((997, 60_772)) }),
             system: SystemProbe { files: u64::MAX, maps: u64::MAX, required, file_rules: LandlockSupport::Full },
             servers: vec![ServerProbe { address: "https://10.0.0.1:7070".to_owned(), answer: Ok(answer) }],
             members: vec![("two".to_owned(), Ok(Duration::from_micros(320)))],
@@ -304,6 +333,8 @@ mod tests {
         expect![[r#"
             disk writes: fsync p50 0.41 ms, p99 2.13 ms over 200 writes in /data
             disk space: 40Gi free at /data
+            code: compiled code is mapped from the data directory
+            worker user: 60772; the keys of the cluster belong to 997
             landlock: the kernel restricts workers to their own files
             server https://10.0.0.1:7070: answers in 1.90 ms
             clock of https://10.0.0.1:7070: the same as here
@@ -365,6 +396,12 @@ mod tests {
             lines.iter().any(|line| line.status == Status::Warning && line.found.contains("version 0.1.0, this program 0.2.0")),
             "{lines:#?}"
         );
+    }
+
+    #[test]
+    fn reports_noexec_and_a_shared_user() {
+        let measured = Measurements { layout: Some(Layout { is_noexec: true, users: Some((1_000, 1_000)) }), ..healthy() };
+        assert_eq!(["code", "worker user"].map(|check| check_result(&measured, Profile::Lan, check).0), [Status::Warning; 2]);
     }
 
     #[test]

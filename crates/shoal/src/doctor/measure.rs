@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -19,7 +20,7 @@ use cli::{context::resolve::ResolvedCluster, discovery::io_reason, failure::io_e
 use rustix::process::{Resource, getrlimit};
 use supervisor::LandlockSupport;
 
-use super::checks::{Disk, ServerProbe, ServerResponse, SystemProbe};
+use super::checks::{Disk, Layout, ServerProbe, ServerResponse, SystemProbe};
 
 /// The number of sandboxes that the supervisor plans for a full-size worker.
 const FULL_WORKER_SLOTS: u32 = 1_000;
@@ -30,6 +31,23 @@ pub fn disk(directory: &Path) -> Disk {
     let free = rustix::fs::statvfs(&directory).map(|found| found.f_bavail.saturating_mul(found.f_frsize));
     let writes = measure_disk_writes(&directory).map_err(|error| io_error_text(&error));
     Disk { writes, free: free.map_err(|error| error.to_string()), directory }
+}
+
+/// How the node in `directory` runs its components, or would.
+pub fn layout(directory: &Path) -> Layout {
+    let code = nearest_existing(&directory.join("code"));
+    let mount = as_node_sees(directory, &code).and_then(|path| rustix::fs::statvfs(path).ok()).or_else(|| rustix::fs::statvfs(&code).ok());
+    let owner = |name| fs::metadata(directory.join(name)).ok().map(|found| found.uid());
+    Layout {
+        is_noexec: mount.is_some_and(|found| found.f_flag.contains(rustix::fs::StatVfsMountFlags::NOEXEC)),
+        users: owner("control").zip(owner("worker")),
+    }
+}
+
+/// `path` under the mounts of the node that has locked `directory`: a service has its own.
+fn as_node_sees(directory: &Path, path: &Path) -> Option<PathBuf> {
+    let supervisor: u32 = fs::read_to_string(directory.join("lock")).ok()?.trim().parse().ok()?;
+    Some(format!("/proc/{supervisor}/root{}", path.canonicalize().ok()?.display()).into())
 }
 
 fn nearest_existing(directory: &Path) -> PathBuf {

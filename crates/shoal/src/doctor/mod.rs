@@ -47,7 +47,8 @@ pub async fn run(args: DoctorArgs, session: &Session) -> Outcome {
         Some((cluster, leads)) => (measure::members(&cluster).await, leads),
         None => (Vec::new(), true),
     };
-    let measured = Measurements { disk, system: measure::system(), servers, members, leaderless: !leads };
+    let layout = directory.as_deref().map(measure::layout);
+    let measured = Measurements { disk, layout, system: measure::system(), servers, members, leaderless: !leads };
     let lines = checks::evaluate(&measured, args.profile, env!("CARGO_PKG_VERSION"));
     let terminal = &session.terminal;
     if args.output.is_some() {

@@ -19,7 +19,7 @@ const USAGE: &str = "usage: cargo xtask package [--binary FILE]
   --binary   pack this program instead of building one";
 
 /// Files of the archive besides the program and its completions, as paths in the repository.
-const FILES: [&str; 10] = [
+const FILES: [&str; 11] = [
     "deploy/package/install.sh",
     "deploy/package/uninstall.sh",
     "deploy/package/README.md",
@@ -29,6 +29,7 @@ const FILES: [&str; 10] = [
     "deploy/systemd/tls.conf",
     "deploy/systemd/form.conf",
     "deploy/docker/Dockerfile",
+    "deploy/docker/entrypoint.sh",
     "LICENSE",
 ];
 
@@ -123,9 +124,9 @@ mod tests {
         fs::set_permissions(&binary, fs::Permissions::from_mode(0o755)).unwrap();
         stage(&process::root(), &binary, &staged).unwrap();
         assert!(["docs/operate/forming.md", "deploy/systemd/README.md"].iter().all(|page| staged.join(page).is_file()));
-        process::run(Command::new(staged.join("install.sh")).env("DESTDIR", &system)).unwrap();
+        process::run(Command::new(staged.join("install.sh")).arg("--no-start").env("DESTDIR", &system)).unwrap();
         let installed = files_below(&system);
-        assert_eq!(installed.len(), 7, "{installed:?}");
+        assert_eq!(installed.len(), 8, "{installed:?}");
         let unit = fs::read_to_string(system.join("etc/systemd/system/shoal.service")).unwrap();
         let program = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/")?.split(' ').next()).unwrap();
         assert!(system.join(program).is_file(), "the unit starts a missing program");
@@ -133,6 +134,28 @@ mod tests {
         fs::write(system.join("var/lib/shoal/format"), "1").unwrap();
         process::run(Command::new(system.join("usr/local/sbin/shoal-uninstall")).arg("--data").env("DESTDIR", &system)).unwrap();
         assert_eq!(files_below(&system), Vec::<String>::new());
+    }
+
+    #[test]
+    fn install_renews_unchanged_drop_ins_and_warns_about_others() {
+        let directory = tempfile::tempdir().unwrap();
+        let [binary, staged, system] = ["program", "staged", "system"].map(|name| directory.path().join(name));
+        fs::write(&binary, PROGRAM).unwrap();
+        fs::set_permissions(&binary, fs::Permissions::from_mode(0o755)).unwrap();
+        stage(&process::root(), &binary, &staged).unwrap();
+        let drop_ins = system.join("etc/systemd/system/shoal.service.d");
+        fs::create_dir_all(&drop_ins).unwrap();
+        let shipped = "# A drop-in for shoal.service: TLS on port 443 beside HTTP on port 80. See deploy/systemd/README.md.\n[Service]\nExecStart=\n\
+            ExecStart=/usr/local/bin/shoal server --data-dir /var/lib/shoal --http 0.0.0.0:80 --https 0.0.0.0:443 --cert-dir \
+            /etc/shoal/certificates --api 127.0.0.1:7070\nSupplementaryGroups=shoal-certificates\n";
+        let edited = shipped.replace(":443", ":8443");
+        fs::write(drop_ins.join("tls.conf"), shipped).unwrap();
+        fs::write(drop_ins.join("own.conf"), &edited).unwrap();
+        let output = Command::new(staged.join("install.sh")).env("DESTDIR", &system).output().unwrap();
+        let warnings = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() && warnings.lines().count() == 1 && warnings.contains("own.conf replaces"), "{warnings}");
+        assert_eq!(fs::read(drop_ins.join("tls.conf")).unwrap(), fs::read(staged.join("tls.conf")).unwrap());
+        assert_eq!(fs::read_to_string(drop_ins.join("own.conf")).unwrap(), edited);
     }
 
     #[test]

@@ -143,8 +143,16 @@ async fn until_waiting_for(api: &str, words: &str) {
     .await;
 }
 
+/// Makes `node.json` of the stopped node in `directory` one of release 0.1, which did not record how a cluster began.
+pub fn forget_beginning(directory: &Path) {
+    let path = directory.join("data/node.json");
+    let mut file: serde_json::Value = serde_json::from_slice(&fs::read(&path).expect("a member")).expect("JSON");
+    file.as_object_mut().expect("an object").remove("beginning").expect("it was recorded");
+    fs::write(path, file.to_string()).expect("written");
+}
+
 /// Runs a command that must fail.
-async fn run_expecting_failure(command: Command) -> CommandOutput {
+pub async fn run_expecting_failure(command: Command) -> CommandOutput {
     let mut command = command;
     let output = tokio::task::spawn_blocking(move || CommandOutput::from(command.stdin(Stdio::null()).output().expect("shoal runs")));
     let output = tokio::time::timeout(DEADLINE, output).await.expect("the command exits in time").expect("the task does not panic");
@@ -188,6 +196,31 @@ async fn three_empty_servers_form_one_cluster_and_a_wiped_one_founds_no_second()
         assert!(output.err.contains("E0621") && output.err.contains("shoal join-token create server"), "{output:?}");
         assert!(!empty.path().join("data/node.json").exists());
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn last_server_keeps_its_formation_flags_and_refuses_another_token() {
+    let mut machines = Machines::new(2);
+    let flags = machines.flags(0, &machines.peers());
+    let mut cluster = machines.start_all().await;
+    cluster.until_members(2, 1).await;
+    cluster.nodes[0].shoal(&["node", "remove", "node-b", "--yes"]).expect(0);
+    let stopped = cluster.nodes.remove(0).cut_power();
+    let stopped = start_in(stopped, &flags).await.cut_power();
+
+    let token = machines.token.path().join("token");
+    fs::remove_file(&token).expect("removed");
+    make_token(&token);
+    let mut command = node::node_command("server", &stopped.path().join("data"), &stopped.path().join("ready.json"));
+    command.args(["--mesh", "127.0.0.1:0"]).args(&flags);
+    let output = run_expecting_failure(command).await;
+    assert!(output.err.contains("E0621") && output.err.contains("was formed with another one"), "{output:?}");
+
+    // Without the list of members, which may be outdated, only the log shows that the cluster was formed.
+    fs::remove_file(&token).expect("removed");
+    forget_beginning(stopped.path());
+    let _ = fs::remove_file(stopped.path().join("data/control/identity/members.json"));
+    drop(start_in(stopped, &flags).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,6 +4,7 @@ mod addresses;
 mod deletion;
 mod draining;
 mod formation;
+mod installation;
 mod join_commands;
 mod joining;
 mod members;
