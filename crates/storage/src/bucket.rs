@@ -132,6 +132,11 @@ impl Bucket {
         Some(key)
     }
 
+    /// Returns false if it is empty. Leaves no tombstone.
+    pub(crate) fn remove_first(&mut self) -> bool {
+        self.entries.first().map(|(key, _)| key.clone()).and_then(|key| self.remove(&key)).is_some()
+    }
+
     /// Takes the entry of `key` out of the sums and indexes, and returns the stored key.
     fn unindex(&mut self, key: &str) -> Option<Arc<str>> {
         let (key, entry) = self.entries.get_key_value(key)?;

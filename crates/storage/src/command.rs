@@ -20,6 +20,20 @@ pub enum Command {
     DropTopic { topic: u64 },
     /// Sets the limits and the consumers of a topic, unless it has those of a later state of the control plane than `as_of`.
     ConfigureTopic { topic: TopicSettings, consumers: BTreeSet<String>, as_of: u64 },
+    /// As `Batch`. Also, a dead letter has a trail, with which it keeps its id and ends in a ring, and purged and redriven messages are counted.
+    BatchV2 { at: Timestamp, batch: Batch },
+    /// As `ConfigureTopic`. Also counts the messages that a removed consumer leaves, and those that a further one starts with.
+    ConfigureTopicV2 { topic: TopicSettings, consumers: BTreeSet<String>, as_of: u64 },
+}
+
+/// The first schema of the cluster in which all servers read [`Command::BatchV2`] and [`Command::ConfigureTopicV2`].
+pub const COMMANDS_V2_SCHEMA: u32 = 10;
+
+/// Which form of a command is applied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CommandVersion {
+    V1,
+    V2,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,7 +62,7 @@ pub enum Operation {
         topic: TopicSettings,
         message: NewMessage,
     },
-    /// Ends one delivery of the message `id` to `consumer`.
+    /// Ends one delivery of the message `id` to `consumer`. A second result counts the message if a ring of dead-letter topics ended it.
     Settle {
         topic: u64,
         consumer: String,
@@ -176,16 +190,27 @@ pub enum Refusal {
 }
 
 impl Command {
-    /// Whether it may delete the whole content of a bucket or a topic.
-    pub fn frees_many(&self) -> bool {
-        let clears = |(_, operation): &(u32, Operation)| match operation {
-            Operation::Write { writes, .. } => writes.contains(&Write::Clear),
-            other => matches!(other, Operation::Purge { .. }),
-        };
+    /// The newest form of the command that all servers of a cluster with `schema` read.
+    #[must_use]
+    pub fn for_schema(self, schema: u32) -> Self {
         match self {
-            Self::Batch { batch, .. } => batch.operations.iter().any(clears),
-            other => matches!(other, Self::DropBucket { .. } | Self::DropTopic { .. } | Self::ConfigureTopic { .. }),
+            _ if schema < COMMANDS_V2_SCHEMA => self,
+            Self::Batch { at, batch } => Self::BatchV2 { at, batch },
+            Self::ConfigureTopic { topic, consumers, as_of } => Self::ConfigureTopicV2 { topic, consumers, as_of },
+            other => other,
         }
+    }
+
+    /// The time of the leader that proposed it.
+    pub fn time(&self) -> Option<Timestamp> {
+        match self {
+            Self::Batch { at, .. } | Self::BatchV2 { at, .. } | Self::Expire { at } => Some(*at),
+            Self::DropBucket { .. } | Self::DropTopic { .. } | Self::ConfigureTopic { .. } | Self::ConfigureTopicV2 { .. } => None,
+        }
+    }
+
+    pub(crate) fn version(&self) -> CommandVersion {
+        if matches!(self, Self::BatchV2 { .. } | Self::ConfigureTopicV2 { .. }) { CommandVersion::V2 } else { CommandVersion::V1 }
     }
 }
 

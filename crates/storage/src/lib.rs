@@ -11,6 +11,7 @@ pub mod wire;
 
 mod bucket;
 mod error;
+mod garbage;
 mod keyvalue;
 mod machine;
 mod sessions;
@@ -19,6 +20,7 @@ mod snapshot;
 pub use crate::{
     bucket::BucketUsage,
     error::StoreError,
+    garbage::Garbage,
     keyvalue::{Entry, Item, KeyValue, ListQuery, Page, StoreFuture, check_key, check_writes},
     machine::Storage,
     snapshot::RestoreError,

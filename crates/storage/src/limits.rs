@@ -38,6 +38,12 @@ pub const TOMBSTONE_BYTES_MAX: u64 = 1 << 20;
 /// Entries that one command expires: a few milliseconds of the consensus thread. Part of the format.
 pub const EXPIRED_PER_COMMAND_MAX: usize = 1_000;
 
+/// Entries from which a removed bucket or topic is freed on another thread: fewer take a few milliseconds.
+pub const FREED_APART_ENTRIES_MIN: u64 = 10_000;
+
+/// Entries that are freed between two pauses: about a millisecond.
+pub const FREED_PER_STEP: usize = 500;
+
 /// Bytes of answers kept for batches that are sent again: 50,000 single writes, ten seconds at full load, while a client retries for five. Part of the format.
 pub const SESSION_BYTES_MAX: u64 = 16 << 20;
 

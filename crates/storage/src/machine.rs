@@ -8,7 +8,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{
     bucket::{Bucket, BucketUsage, WriteContext},
-    command::{Batch, BucketSettings, Command, Operation, Outcome, Outcomes, Refusal, Write, Written},
+    command::{Batch, BucketSettings, Command, CommandVersion, Operation, Outcome, Outcomes, Refusal, Write, Written},
     error::StoreError,
     keyvalue::{Entry, ListQuery, Page},
     limits::{EXPIRED_PER_COMMAND_MAX, RECOVERY_STEP},
@@ -34,7 +34,7 @@ pub struct Storage {
 impl Storage {
     pub fn apply(&mut self, command: &Command) -> Outcomes {
         match command {
-            Command::Batch { at, batch } => return self.apply_batch(*at, batch),
+            Command::Batch { at, batch } | Command::BatchV2 { at, batch } => return self.apply_batch(*at, batch, command.version()),
             Command::Expire { at } => self.expire(*at),
             Command::DropBucket { bucket } => {
                 self.buckets.remove_mut(bucket);
@@ -45,36 +45,36 @@ impl Storage {
                 self.topics.remove_mut(topic);
                 self.dropped.insert_mut(*topic, self.revision);
             }
-            Command::ConfigureTopic { topic, consumers, as_of } => {
+            Command::ConfigureTopic { topic, consumers, as_of } | Command::ConfigureTopicV2 { topic, consumers, as_of } => {
                 if let Ok(stored) = self.topic_mut(*topic) {
-                    stored.configure(*topic, consumers, *as_of);
+                    stored.configure(*topic, consumers, *as_of, command.version());
                 }
             }
         }
         Vec::new()
     }
 
-    fn apply_batch(&mut self, at: Timestamp, batch: &Batch) -> Outcomes {
+    fn apply_batch(&mut self, at: Timestamp, batch: &Batch, version: CommandVersion) -> Outcomes {
         if let Some(outcomes) = self.sessions.duplicate(batch.session) {
             return outcomes;
         }
         let apply = |(position, operation): &(u32, Operation)| {
-            (*position, self.operate(at, operation).map_or_else(Outcome::Refused, Outcome::Written))
+            (*position, self.operate(at, operation, version).map_or_else(Outcome::Refused, Outcome::Written))
         };
         let outcomes: Outcomes = batch.operations.iter().map(apply).collect();
         self.sessions.record(batch.session, outcomes.clone());
         outcomes
     }
 
-    fn operate(&mut self, at: Timestamp, operation: &Operation) -> Result<Vec<Written>, Refusal> {
+    fn operate(&mut self, at: Timestamp, operation: &Operation, version: CommandVersion) -> Result<Vec<Written>, Refusal> {
         let count = match operation {
             Operation::Write { bucket, writes } => return self.write(at, *bucket, writes),
             Operation::Publish { topic, message } => return Ok(vec![self.publish(at, *topic, message)?]),
             Operation::Settle { topic, consumer, id, settlement, dead_letter } => {
-                self.settle(at, (*topic, consumer, *id), settlement, *dead_letter).into()
+                return Ok(self.settle(at, (*topic, consumer, *id), settlement, *dead_letter, version));
             }
-            Operation::Redrive { topic, ids } => self.redrive(at, *topic, ids),
-            Operation::Purge { topic } => self.topics.get_mut(topic).map_or(0, Topic::purge),
+            Operation::Redrive { topic, ids } => self.redrive(at, *topic, ids, version),
+            Operation::Purge { topic } => self.topics.get_mut(topic).map_or(0, |topic| topic.purge(version)),
         };
         Ok(vec![Written::Messages { count }])
     }

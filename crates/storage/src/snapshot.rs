@@ -12,7 +12,7 @@ use crate::{
     machine::Storage,
     queue::{
         Message,
-        topic::{Pending, Topic, TopicHead},
+        topic::{BulkCounters, Pending, Topic, TopicHead},
     },
     sessions::LastBatch,
 };
@@ -67,6 +67,8 @@ enum Record<'a> {
         id: u64,
         delay: Option<(Timestamp, u32)>,
     },
+    /// After its topic, unless all are 0: servers of 0.1 do not read it.
+    BulkCounters(BulkCounters),
 }
 
 /// Why records are not a valid state.
@@ -118,7 +120,8 @@ impl Storage {
                 }
                 Record::Message { id, message } => storage.restored_topic(current)?.insert(id, message.into_owned()),
                 Record::IdempotencyKey { id, key, until } => storage.restored_topic(current)?.keys.insert(id, key, until),
-                Record::Consumer { name } => drop(storage.restored_topic(current)?.consumers.insert(name.into_owned(), Pending::default())),
+                Record::Consumer { name } => storage.restored_topic(current)?.add_consumer(name.into_owned(), Pending::default()),
+                Record::BulkCounters(counters) => storage.restored_topic(current)?.bulk_counters = counters,
                 Record::Pending { id, delay } => {
                     // Consumers come in the order of their names.
                     let consumer = storage.restored_topic(current)?.consumers.values_mut().next_back();
@@ -154,7 +157,8 @@ fn topic_records(id: u64, topic: &Topic) -> impl Iterator<Item = Record<'_>> {
         let delayed = pending.delayed.iter().map(|(id, delay)| Record::Pending { id: *id, delay: Some(*delay) });
         std::iter::once(Record::Consumer { name: Cow::Borrowed(name) }).chain(ready).chain(delayed)
     });
-    std::iter::once(Record::Topic { id, head: topic.head }).chain(messages).chain(keys).chain(consumers)
+    let counters = topic.bulk_counters.if_used().map(Record::BulkCounters);
+    std::iter::once(Record::Topic { id, head: topic.head }).chain(counters).chain(messages).chain(keys).chain(consumers)
 }
 
 fn bucket_records(id: u64, bucket: &Bucket) -> impl Iterator<Item = Record<'_>> {

@@ -121,7 +121,7 @@ impl<S: BackendService> Consumer<S> {
         let line = self.log_text(delivery.id, &answer, &settlement);
         // A message that is not settled is delivered again.
         match self.subscription.change(Change::Settle { id: delivery.id, settlement }).await {
-            Ok(_) => line.into_iter().for_each(|text| self.log(text, request_id.clone())),
+            Ok(written) => line.into_iter().for_each(|text| self.log(text + delivery::ring_note(&written), request_id.clone())),
             Err(_) => sleep(PULL_WAIT).await,
         }
         self.progress.send_modify(|progress| _ = progress.holding.remove(&delivery.id));
@@ -131,7 +131,9 @@ impl<S: BackendService> Consumer<S> {
     async fn deliver(&self, delivery: &Delivery) -> (Answer, Option<String>) {
         let component = &self.program.component;
         let host = format!("{}.{LINK_DOMAIN}", component.component);
-        let Ok(mut request) = delivery::request(&self.trigger, &host, delivery, &Time(delivery.message.at).to_string()) else {
+        let Ok(mut request) =
+            delivery::request(&self.trigger, &host, delivery, &Time(delivery.message.arrival(delivery.id).at).to_string())
+        else {
             return (
                 Answer::Response { status: StatusCode::BAD_REQUEST, retry_after: None, text: "no request can carry it".to_owned() },
                 None,

@@ -61,7 +61,8 @@ pub struct TopicView {
     /// Their bytes, as counted against `maxBytes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
-    /// Messages since it was created: `published`, `handled`, `retried`, `deadLettered`, `dropped` and `expired`.
+    /// Messages since it was created: `published`, `handled`, `retried`, `deadLettered`, `dropped` and `expired`; `purged`, `redriven`
+    /// and `replayed` if there are any.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub totals: BTreeMap<String, u64>,
     /// The components that get its messages.
@@ -153,7 +154,7 @@ pub struct PublishRequest {
     pub body: Option<String>,
     /// Or as bytes.
     pub body_base64: Option<String>,
-    /// `content-type`, `content-encoding`, `traceparent`, `tracestate`, and CloudEvents attributes such as `ce-type`.
+    /// `content-type`, `content-encoding`, `traceparent`, `tracestate`, and CloudEvents attributes such as `ce-type` and `ce-id`.
     pub headers: BTreeMap<String, String>,
     /// Milliseconds until it is delivered.
     pub delay_ms: u64,

@@ -19,6 +19,7 @@ pub mod replicated_state;
 pub mod restore;
 pub mod server_history;
 pub mod storage_group;
+mod storage_replica;
 
 mod files;
 mod limits;

@@ -4,11 +4,12 @@
 use std::{
     fs, io,
     path::{Path, PathBuf},
+    time::Instant,
 };
 
 use consensus::{Config, GroupId, MemberIdentity, Peer, Profile, RecoverError, RecoveredState, RestoreError, StateMachine};
 use model::{
-    id::{Digest, Index, NodeId},
+    id::{Digest, Index, NodeId, Timestamp},
     problem::chain,
 };
 use state::State;
@@ -18,18 +19,22 @@ use storage::{
 };
 use transport::{Clock, ClusterId, SystemClock};
 
+use super::storage_replica::ReplicaState;
+
 /// Below the data directory; it has one directory per generation.
 const DIRECTORY: &str = "control/storage";
 
-/// Data of this size takes tens of milliseconds to free.
-const FREED_APART_BYTES: u64 = 32 << 20;
-
-/// By then no reader has the state from before a command.
-const FREED_APART_AFTER: std::time::Duration = std::time::Duration::from_secs(1);
-
 /// Adapts [`Storage`] to the state machine interface of `consensus`.
 #[derive(Debug, Clone, Default)]
-pub struct ReplicatedStorage(pub Storage);
+// Fields are dropped in order, and the second must outlive the first.
+pub struct ReplicatedStorage(pub Storage, pub(crate) ReplicaState);
+
+impl ReplicatedStorage {
+    /// The time of the leader, from that of the last command. It is behind by the way of that command, never ahead, and 0 before the first one.
+    pub fn leader_time(&self) -> Timestamp {
+        self.1.leader_time(Instant::now())
+    }
+}
 
 impl ReplicatedStorage {
     /// The messages of all topics.
@@ -43,9 +48,7 @@ impl StateMachine for ReplicatedStorage {
     type Response = Outcomes;
 
     fn apply(&mut self, _: u64, command: &Command) -> Outcomes {
-        if command.frees_many() && self.0.bytes() >= FREED_APART_BYTES {
-            free_later(self.0.clone());
-        }
+        let _removed = self.1.observe(&self.0, command);
         self.0.apply(command)
     }
 
@@ -54,7 +57,7 @@ impl StateMachine for ReplicatedStorage {
     }
 
     fn restore(records: &mut dyn Iterator<Item = io::Result<Vec<u8>>>) -> Result<Self, RestoreError> {
-        Storage::restore(records).map(Self).map_err(|error| match error {
+        Storage::restore(records).map(|storage| Self(storage, ReplicaState::default())).map_err(|error| match error {
             storage::RestoreError::Read(source) => RestoreError::Read { source },
             error => RestoreError::State { reason: chain(&error) },
         })
@@ -67,16 +70,6 @@ impl StateMachine for ReplicatedStorage {
     fn size_bytes(&self) -> u64 {
         self.0.bytes()
     }
-}
-
-/// Keeps the last reference to `before` on a thread of its own: freeing a million entries on the consensus thread would cause an election.
-fn free_later(before: Storage) {
-    let free = move || {
-        std::thread::sleep(FREED_APART_AFTER);
-        drop(before);
-    };
-    // Without a thread the memory is freed here.
-    let _ = std::thread::Builder::new().name("storage-free".to_owned()).spawn(free);
 }
 
 /// The log and the snapshots of the group `generation`.

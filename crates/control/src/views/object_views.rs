@@ -53,13 +53,15 @@ pub fn queue(record: &QueueRecord, stored: Option<(&Storage, &StorageStatus, Tim
     let topics = record.spec().topics.into_iter().zip(record.topics.values()).map(|((name, spec), topic)| {
         let stats = stored.map(|(storage, _, now)| storage.topic_stats(topic.id, now));
         let consumers = stats.iter().flat_map(|stats| &stats.consumers);
+        let bulk = stored.into_iter().flat_map(|(storage, ..)| storage.bulk_counters(topic.id).named()).filter(|(_, count)| *count > 0);
+        let totals = stats.iter().flat_map(|stats| stats.counters.named()).chain(bulk);
         TopicView {
             name,
             retention: spec.retention,
             max_bytes: spec.max_bytes,
             messages: stats.as_ref().map(|stats| stats.messages),
             bytes: stats.as_ref().map(|stats| stats.bytes),
-            totals: stats.iter().flat_map(|stats| stats.counters.named()).map(|(name, count)| (name.to_owned(), count)).collect(),
+            totals: totals.map(|(name, count)| (name.to_owned(), count)).collect(),
             consumers: consumers
                 .map(|(name, stats)| ConsumerView { component: name.clone(), lag: stats.lag, delayed: stats.delayed })
                 .collect(),

@@ -81,6 +81,13 @@ fn group_gauges(context: &ServerContext, page: &mut String) {
 /// Nothing in a cluster without Stores and Queues.
 fn store_gauges(context: &ServerContext, page: &mut String) {
     let state = context.state();
+    // Also after the last Queue was deleted.
+    if context.stores.member.is_established() {
+        let deleted = context.stores.member.deleted_messages.load(std::sync::atomic::Ordering::Relaxed);
+        let name = "shoal_queue_deleted_messages";
+        let help = "Messages that were deleted with their topic while this server led the storage group";
+        let _ = write!(page, "# HELP {name} {help}.\n# TYPE {name} counter\n{name}_total {deleted}\n");
+    }
     if !state.has_stores_or_queues() {
         return;
     }
@@ -129,7 +136,8 @@ fn topic_metrics(state: &state::State, stored: &storage::Storage, page: &mut Str
     for (queue, name, topic) in state.queues().flat_map(|queue| queue.topics.iter().map(move |(name, topic)| (queue, name, topic))) {
         let labels = format!("namespace=\"{}\",queue=\"{}\",topic=\"{name}\"", queue.id.namespace, queue.id.name);
         let stats = stored.topic_stats(topic.id, crate::clock::now());
-        events.extend(stats.counters.named().map(|(event, count)| (format!("{labels},event=\"{event}\""), count)));
+        let totals = stats.counters.named().into_iter().chain(stored.bulk_counters(topic.id).named());
+        events.extend(totals.map(|(event, count)| (format!("{labels},event=\"{event}\""), count)));
         for (consumer, stats) in &stats.consumers {
             lag.push((format!("{labels},consumer=\"{consumer}\""), stats.lag));
             delayed.push((format!("{labels},consumer=\"{consumer}\""), stats.delayed));

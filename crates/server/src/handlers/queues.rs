@@ -108,7 +108,7 @@ fn message_view(id: u64, message: &Message, queue: Option<&QueueRecord>) -> Mess
         id,
         published_at: message.at.into(),
         due_at: message.due.map(Into::into),
-        headers: message.headers.iter().cloned().collect(),
+        headers: message.published_headers().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         size: message.body.len() as u64,
         body: text.map(str::to_owned),
         body_base64: text.is_none().then(|| BASE64.encode(&message.body)),
@@ -143,7 +143,7 @@ pub(crate) async fn publish(
     let key = request.key.filter(|key| !key.is_empty());
     let key = key.or_else(|| caller.idempotency_key.as_ref().map(|key| format!("{:?} {key:?}", caller.principal.name)));
     let message = NewMessage {
-        headers: request.headers.into_iter().map(|(name, value)| (name.to_ascii_lowercase(), value)).collect(),
+        headers: NewMessage::stored_headers(request.headers.into_iter().map(|(name, value)| (name.to_ascii_lowercase(), value))),
         body: body.into(),
         delay_ms: request.delay_ms,
         key: key.map(|key| NewMessage::hash_key(key.as_bytes())),

@@ -51,8 +51,7 @@ pub(crate) async fn pull_as_leader(State(context): State<Arc<ServerContext>>, bo
 
 pub(crate) async fn propose(State(context): State<Arc<ServerContext>>, body: Body) -> Result<Bytes, ApiError> {
     let batch = message(body).await?;
-    let outcomes = async { service::propose_as_leader(&context.stores.member.consensus()?, batch).await };
-    Ok(wire::encode(&outcomes.await))
+    Ok(wire::encode(&service::propose_as_leader(&context.stores.member, batch).await))
 }
 
 pub(crate) async fn consensus(

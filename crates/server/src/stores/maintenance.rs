@@ -1,6 +1,10 @@
 //! The duties of the storage leader: members, the consumers of topics, and expired or deleted data.
 
-use std::{collections::BTreeSet, sync::PoisonError, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::{PoisonError, atomic::Ordering},
+    time::Duration,
+};
 
 use api::peer::STORAGE_REMOVE_PATH;
 use consensus::{MembershipError, Peer};
@@ -85,9 +89,8 @@ async fn configure_topics(member: &StorageMember, consensus: &StorageConsensus) 
             continue;
         }
         let before = consensus.state().0.topic_stats(topic.settings.id, clock::now()).consumers;
-        if let Err(error) =
-            consensus.propose(Command::ConfigureTopic { topic: topic.settings, consumers: consumers.clone(), as_of: index.0 }).await
-        {
+        let command = Command::ConfigureTopic { topic: topic.settings, consumers: consumers.clone(), as_of: index.0 };
+        if let Err(error) = consensus.propose(command.for_schema(member.schema())).await {
             tracing::debug!(error = %chain(&error), "cannot change the consumers of a topic yet");
             return STORAGE_REOPEN_PAUSE;
         }
@@ -111,7 +114,13 @@ async fn remove_data(member: &StorageMember, consensus: &StorageConsensus) -> Du
         deleted.or_else(|| stored.0.next_expiry().filter(|at| *at <= now).map(|_| Command::Expire { at: now }))
     };
     let Some(command) = command else { return STORAGE_MAINTENANCE_EVERY };
-    match consensus.propose(command).await {
+    let messages = if let Command::DropTopic { topic } = command { consensus.state().0.topic_stats(topic, now).messages } else { 0 };
+    let proposed = consensus.propose(command).await;
+    if proposed.is_ok() && messages > 0 {
+        member.deleted_messages.fetch_add(messages, Ordering::Relaxed);
+        tracing::warn!(messages, "a topic was deleted with its messages");
+    }
+    match proposed {
         Ok(_) if consensus.state().0.next_expiry().is_some_and(|at| at <= now) => Duration::ZERO,
         Ok(_) => STORAGE_MAINTENANCE_EVERY,
         Err(error) => {

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError, atomic::AtomicU64},
     time::Duration,
 };
 
@@ -37,6 +37,8 @@ pub(crate) struct StorageMember {
     pub(crate) apps: Arc<AppCache>,
     /// Used while this server leads.
     pub(super) leases: Mutex<Leases>,
+    /// Messages that were deleted with their topic while this server led.
+    pub(crate) deleted_messages: AtomicU64,
     /// With the index of the state that they are from.
     subscriptions: Mutex<(Index, Arc<[Subscriptions]>)>,
     /// The open log with its generation.
@@ -52,6 +54,7 @@ impl StorageMember {
             peers,
             apps,
             leases: Mutex::default(),
+            deleted_messages: AtomicU64::default(),
             subscriptions: Mutex::default(),
             open: ArcSwapOption::empty(),
             leaving: Mutex::default(),
@@ -105,6 +108,11 @@ impl StorageMember {
     /// Whether the cluster may have stored data.
     pub(crate) fn is_established(&self) -> bool {
         self.replica.consensus.state().0.storage_group().is_some_and(|group| group.is_established)
+    }
+
+    /// The schema that all servers read.
+    pub(crate) fn schema(&self) -> u32 {
+        self.replica.consensus.state().0.cluster().map_or(0, |cluster| cluster.schema)
     }
 
     /// The log of the established group.

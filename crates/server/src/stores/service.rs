@@ -8,7 +8,7 @@ use consensus::{Leadership, ProposeError};
 use control::admission::store_access::{self, Resource, StoreCaller};
 use http_body_util::{BodyExt, Limited};
 use hyper::Request;
-use model::{problem::chain, store::Access};
+use model::{id::Timestamp, problem::chain, store::Access};
 use serde::{Serialize, de::DeserializeOwned};
 use storage::{
     ListQuery, Page, StoreError, StoreFuture,
@@ -67,7 +67,7 @@ impl StoreService {
     async fn propose(&self, batch: Batch) -> Result<Outcomes, StoreError> {
         let consensus = self.member.consensus()?;
         while_leader_is(&consensus, async |known| match known {
-            Leadership::Leading { .. } => propose_as_leader(&consensus, batch).await,
+            Leadership::Leading { .. } => propose_as_leader(&self.member, batch).await,
             Leadership::Following { leader, .. } => self.forward(leader.id, (Lane::StoreWrites, STORAGE_PROPOSE_PATH), &batch).await,
             Leadership::Unknown => Err(no_leader()),
         })
@@ -98,7 +98,7 @@ impl StoreService {
         let buckets = self.resolve(caller, &batch.requests, Access::Read).await?;
         let consensus = self.member.current().await?;
         let stored = consensus.state();
-        let now = clock::now();
+        let now = leader_time(&consensus);
         let mut results = Vec::new();
         let mut bytes = 0;
         for (bucket, (_, read)) in buckets.into_iter().zip(&batch.requests) {
@@ -190,8 +190,8 @@ pub(super) fn no_leader() -> StoreError {
     StoreError::Unavailable("no server leads the storage group".to_owned())
 }
 
-pub(crate) async fn propose_as_leader(consensus: &StorageConsensus, batch: Batch) -> Result<Outcomes, StoreError> {
-    let proposed = consensus.propose(Command::Batch { at: clock::now(), batch }).await;
+pub(crate) async fn propose_as_leader(member: &StorageMember, batch: Batch) -> Result<Outcomes, StoreError> {
+    let proposed = member.consensus()?.propose(Command::Batch { at: clock::now(), batch }.for_schema(member.schema())).await;
     proposed.map(|(_, outcomes)| outcomes).map_err(|error| match error {
         ProposeError::NotLeader { .. } | ProposeError::Stopped => StoreError::Unavailable(chain(&error)),
         ProposeError::Unknown | ProposeError::Failed { .. } => StoreError::InDoubt(chain(&error)),
@@ -200,13 +200,18 @@ pub(crate) async fn propose_as_leader(consensus: &StorageConsensus, batch: Batch
     })
 }
 
+/// The time by which keys expire. Writes are judged by the clock of the leader, so reads must not use that of another server.
+fn leader_time(consensus: &StorageConsensus) -> Timestamp {
+    if consensus.leadership().borrow().is_leading() { clock::now() } else { consensus.state().leader_time() }
+}
+
 /// The first page of changes that is not empty, or an empty one after `wait`.
 async fn watch(consensus: &StorageConsensus, bucket: u64, mut query: ListQuery, wait: Duration) -> Result<Page, StoreError> {
     let until = Instant::now() + wait.min(STORE_WATCH_ATTEMPT_MAX);
     let mut applied = consensus.applied_index();
     loop {
         applied.mark_unchanged();
-        let page = consensus.state().0.list(bucket, &query, clock::now())?;
+        let page = consensus.state().0.list(bucket, &query, leader_time(consensus))?;
         if !page.items.is_empty() || query.since.is_none() || Instant::now() >= until {
             return Ok(page);
         }

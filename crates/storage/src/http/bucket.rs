@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use data_encoding::BASE64;
-use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use model::{Code, quantity::Millis};
 use serde_json::{Value, json};
 
@@ -13,7 +13,7 @@ use super::{
     with_etag,
 };
 use crate::{
-    command::{Condition, Write, Written},
+    command::{Condition, Refusal, Write, Written},
     error::StoreError,
     keyvalue::{Item, KeyValue, ListQuery, Page},
     limits::{KEY_BYTES_MAX, WAIT_MAX},
@@ -34,10 +34,24 @@ async fn dispatch(bucket: &dyn KeyValue, request: DataRequest<'_>) -> Result<Res
     let key = percent_decode(request.path)?;
     let parameters = |known| Parameters::parse(request.query, known);
     let write = match (request.method.as_str(), key.is_empty()) {
-        ("GET" | "HEAD", true) => return list(bucket, &parameters(&["prefix", "cursor", "limit", "values", "since", "wait"])?).await,
+        ("GET" | "HEAD", true) => {
+            let parameters = parameters(&["prefix", "cursor", "limit", "values", "since", "wait"])?;
+            return match failed_precondition(request.headers, None, StatusCode::NOT_MODIFIED) {
+                Some(response) => Ok(response),
+                None => list(bucket, &parameters).await,
+            };
+        }
         ("GET" | "HEAD", false) => {
             parameters(&[])?;
             return get(bucket, key, request.headers).await;
+        }
+        // RFC 9110, 14.5: the piece must not be taken for the whole value.
+        ("PUT", false) if request.headers.contains_key(header::CONTENT_RANGE) => {
+            return Err(invalid("a value is written whole: send it without `Content-Range`"));
+        }
+        ("PUT" | "POST" | "DELETE", false) if is_weak_match(request.headers) => {
+            let message = "the condition does not hold: a weak ETag never matches in `If-Match`";
+            return Ok(problem(StatusCode::PRECONDITION_FAILED, Code::E0403, message, "send the version of the key without `W/`"));
         }
         ("PUT", false) => {
             let ttl_ms = parameters(&["ttl"])?.ttl_ms()?;
@@ -53,7 +67,12 @@ async fn dispatch(bucket: &dyn KeyValue, request: DataRequest<'_>) -> Result<Res
             parameters(&[])?;
             Write::Delete { key: key.clone(), condition: condition(request.headers)? }
         }
-        ("DELETE", true) if parameters(&["all"])?.flag("all")? => Write::Clear,
+        ("DELETE", true) if parameters(&["all"])?.flag("all")? => {
+            match failed_precondition(request.headers, None, StatusCode::PRECONDITION_FAILED) {
+                Some(response) => return Ok(response),
+                None => Write::Clear,
+            }
+        }
         ("DELETE", true) => return Err(invalid("name a key in the path, or delete all keys with ?all=true")),
         ("PUT" | "POST", true) => return Err(invalid("name a key in the path")),
         (other, _) => return Ok(method_not_allowed("bucket", other, "GET, HEAD, PUT, POST, DELETE")),
@@ -72,11 +91,8 @@ async fn dispatch(bucket: &dyn KeyValue, request: DataRequest<'_>) -> Result<Res
 
 async fn get(bucket: &dyn KeyValue, key: String, headers: &HeaderMap) -> Result<Response<Bytes>, StoreError> {
     let Some(entry) = bucket.get(key.clone()).await? else { return Ok(missing_key(&key)) };
-    let mut known = headers.get_all(header::IF_NONE_MATCH).iter().filter_map(|tags| tags.to_str().ok()).flat_map(|tags| tags.split(','));
-    let response = match known.any(|tag| tag.trim() == "*" || version_of(tag) == Some(entry.version)) {
-        true => empty(StatusCode::NOT_MODIFIED),
-        false => content(StatusCode::OK, "application/octet-stream", entry.value),
-    };
+    let failed = failed_precondition(headers, Some(entry.version), StatusCode::NOT_MODIFIED);
+    let response = failed.unwrap_or_else(|| content(StatusCode::OK, "application/octet-stream", entry.value));
     Ok(with_etag(response, entry.version))
 }
 
@@ -138,9 +154,33 @@ fn condition(headers: &HeaderMap) -> Result<Condition, StoreError> {
     }
 }
 
-/// Accepts the `version` of a list, which has no quotes, and a tag that a proxy has weakened.
+/// The response if a condition does not hold for an existing key with `version`, or for the bucket itself, which has no ETag (RFC 9110, 13.2.2).
+/// `on_match` is the status if `If-None-Match` matches.
+fn failed_precondition(headers: &HeaderMap, version: Option<u64>, on_match: StatusCode) -> Option<Response<Bytes>> {
+    let matches = |tag: &str| tag == "*" || version.is_some() && version_of(tag) == version;
+    let status = if headers.contains_key(header::IF_MATCH) && !tags(headers, header::IF_MATCH).any(matches) {
+        StatusCode::PRECONDITION_FAILED
+    } else {
+        tags(headers, header::IF_NONE_MATCH).any(|tag| matches(tag.trim_start_matches("W/"))).then_some(on_match)?
+    };
+    Some(match version {
+        _ if status == StatusCode::NOT_MODIFIED => empty(status),
+        Some(_) => error_response(&StoreError::Refused(Refusal::ConditionFailed { found: version })),
+        None => problem(status, Code::E0403, "the condition does not hold: the bucket exists and has no ETag", "only a key has a version"),
+    })
+}
+
+fn tags(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
+    headers.get_all(name).into_iter().filter_map(|tags| tags.to_str().ok()).flat_map(|tags| tags.split(',')).map(str::trim)
+}
+
+fn is_weak_match(headers: &HeaderMap) -> bool {
+    headers.contains_key(header::IF_MATCH) && tags(headers, header::IF_MATCH).all(|tag| tag.starts_with("W/"))
+}
+
+/// Of a strong tag. Accepts the `version` of a list, which has no quotes.
 fn version_of(tag: &str) -> Option<u64> {
-    tag.trim().trim_start_matches("W/").trim_matches('"').parse().ok()
+    tag.trim_matches('"').parse().ok()
 }
 
 fn missing_key(key: &str) -> Response<Bytes> {

@@ -37,8 +37,9 @@ async fn dispatch(topics: &dyn Topics, request: DataRequest<'_>) -> Result<Respo
 
 fn message(request: DataRequest<'_>) -> Result<NewMessage, StoreError> {
     let delay: Option<Millis> = Parameters::parse(request.query, &["delay"])?.parsed("delay", "a duration like 30s")?;
-    let kept = request.headers.iter().filter(|(name, _)| NewMessage::keeps_header(name.as_str()));
-    let headers = kept.map(|(name, value)| (name.to_string(), String::from_utf8_lossy(value.as_bytes()).into_owned())).collect();
+    let sent = request.headers.iter().map(|(name, value)| (name.to_string(), String::from_utf8_lossy(value.as_bytes()).into_owned()));
+    let mut headers = NewMessage::stored_headers(sent);
+    headers.retain(|(name, _)| NewMessage::keeps_header(name));
     // An empty key would make all messages of a careless publisher the same.
     let key = request.headers.get("idempotency-key").filter(|key| !key.is_empty()).map(|key| NewMessage::hash_key(key.as_bytes()));
     Ok(NewMessage { headers, body: request.body, delay_ms: delay.map_or(0, |delay| delay.0), key })

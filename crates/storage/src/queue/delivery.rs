@@ -6,8 +6,14 @@ use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Request, StatusCode, header};
 use model::queue::MessageTrigger;
 
-use super::message::{Delivery, Settlement};
-use crate::limits::{REASON_BYTES_MAX, RETRY_AFTER_MAX, RETRY_DELAY_MAX};
+use super::{
+    headers::IDENTITY,
+    message::{Delivery, Settlement},
+};
+use crate::{
+    command::Written,
+    limits::{REASON_BYTES_MAX, RETRY_AFTER_MAX, RETRY_DELAY_MAX},
+};
 
 /// `ce-type` of a message whose publisher gave none.
 const DEFAULT_TYPE: &str = "dev.shoal.message";
@@ -39,7 +45,7 @@ impl Answer {
     }
 }
 
-/// The `POST` in the binary mode of CloudEvents 1.0. `time` is when the message was published, in the form of RFC 3339.
+/// The `POST` in the binary mode of CloudEvents 1.0. `time` is that of [`Message::arrival`](super::Message::arrival), in the form of RFC 3339.
 ///
 /// # Errors
 /// `host` or the path of the trigger is not part of a URL.
@@ -47,12 +53,8 @@ pub fn request(trigger: &MessageTrigger, host: &str, delivery: &Delivery, time: 
     let Delivery { id, message, .. } = delivery;
     let mut request = Request::post(format!("http://{host}{}", trigger.path))
         .header("ce-specversion", "1.0")
-        // A topic that is deleted and created again counts from 1 again, under the same source.
-        .header("ce-id", format!("{id}-{}", message.at.0))
-        .header("ce-source", format!("/queues/{}/{}", trigger.from, trigger.topic))
-        .header("ce-time", time)
         .header(header::CONTENT_LENGTH, message.body.len());
-    for (name, value) in &message.headers {
+    for (name, value) in message.published_headers() {
         request = request.header(name, value);
     }
     if let Some(origin) = &message.dead_letter {
@@ -61,8 +63,20 @@ pub fn request(trigger: &MessageTrigger, host: &str, delivery: &Delivery, time: 
             .header("ce-deadletterreason", percent_encode(&origin.reason));
     }
     let mut request = request.body(message.body.clone())?;
-    request.headers_mut().entry(HeaderName::from_static("ce-type")).or_insert(HeaderValue::from_static(DEFAULT_TYPE));
+    let headers = request.headers_mut();
+    headers.entry(HeaderName::from_static("ce-type")).or_insert(HeaderValue::from_static(DEFAULT_TYPE));
+    let of_queue = [message.arrival(*id).to_string(), format!("/queues/{}/{}", trigger.from, trigger.topic), time.to_owned()];
+    for ((attribute, _, extension), value) in IDENTITY.into_iter().zip(of_queue) {
+        let value = HeaderValue::try_from(value)?;
+        headers.entry(HeaderName::from_static(attribute)).or_insert(value.clone());
+        headers.insert(HeaderName::from_static(extension), value);
+    }
     Ok(request)
+}
+
+/// What the log line of a failed message lacks after its settlement gave `written`; usually nothing.
+pub fn ring_note(written: &[Written]) -> &'static str {
+    if written.len() > 1 { "; it has gone there before, so it is dropped to end the ring of dead-letter topics" } else { "" }
 }
 
 /// What happens to `delivery` after `answer`.

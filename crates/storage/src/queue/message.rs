@@ -12,7 +12,7 @@ use crate::limits::ENTRY_OVERHEAD_BYTES;
 /// What a publisher sends.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NewMessage {
-    /// Those for which [`NewMessage::keeps_header`] holds.
+    /// Those of [`NewMessage::stored_headers`] for which [`NewMessage::keeps_header`] holds.
     pub headers: Vec<(String, String)>,
     pub body: Bytes,
     pub delay_ms: u64,
@@ -67,7 +67,7 @@ pub struct Delivery {
 }
 
 impl NewMessage {
-    /// Whether a message keeps the header `name`, in lower case: what describes its body, its trace, and the CloudEvents attributes of its publisher.
+    /// Whether a message keeps the stored header `name`: what describes its body, its trace, and the CloudEvents attributes of its publisher.
     pub fn keeps_header(name: &str) -> bool {
         match name.strip_prefix("ce-") {
             Some(attribute) => !["id", "source", "time", "specversion"].contains(&attribute) && !attribute.starts_with("deadletter"),

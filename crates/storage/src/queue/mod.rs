@@ -4,6 +4,7 @@
 pub mod delivery;
 
 mod deduplication;
+mod headers;
 mod leases;
 pub(crate) mod message;
 pub(crate) mod state;
@@ -12,9 +13,10 @@ pub(crate) mod topic;
 use model::id::Name;
 
 pub use self::{
+    headers::Arrival,
     leases::{Leases, Pull},
     message::{DeadLetter, Delivery, Message, NewMessage, Settlement},
-    topic::{ConsumerStats, TopicCounters, TopicStats},
+    topic::{BulkCounters, ConsumerStats, TopicCounters, TopicStats},
 };
 use crate::keyvalue::StoreFuture;
 

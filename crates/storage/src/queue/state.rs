@@ -6,10 +6,10 @@ use model::id::Timestamp;
 
 use super::{
     message::{DeadLetter, Message, NewMessage, Settlement},
-    topic::{Topic, TopicHead, TopicStats},
+    topic::{BulkCounters, Topic, TopicHead, TopicStats},
 };
 use crate::{
-    command::{Refusal, TopicSettings, Written},
+    command::{CommandVersion, Refusal, TopicSettings, Written},
     limits::DEAD_LETTER_FULL_DELAY_MS,
     machine::Storage,
 };
@@ -31,21 +31,29 @@ impl Storage {
         self.topic_mut(topic)?.publish(now, topic.max_bytes, message)
     }
 
-    /// Returns false for a message that is not pending: it was delivered twice, or has expired.
+    /// Counts 0 for a message that is not pending: it was delivered twice, or has expired.
     pub(crate) fn settle(
         &mut self,
         now: Timestamp,
         (topic, consumer, id): (u64, &str, u64),
         settlement: &Settlement,
         dead_letter: Option<TopicSettings>,
-    ) -> bool {
+        version: CommandVersion,
+    ) -> Vec<Written> {
         let source = self.topics.get(&topic).filter(|source| source.consumers.get(consumer).is_some_and(|pending| pending.contains(id)));
-        let Some(message) = source.and_then(|source| source.messages.get(&id)) else { return false };
+        let Some(message) = source.and_then(|source| source.messages.get(&id)) else { return vec![Written::Messages { count: 0 }] };
+        let ends_in_ring = version == CommandVersion::V2
+            && matches!(settlement, Settlement::Fail { .. })
+            && dead_letter.is_some_and(|target| message.has_gone(topic, target.id));
+        let dead_letter = dead_letter.filter(|_| !ends_in_ring);
         let retry = match (settlement, dead_letter) {
             (Settlement::Retry { attempt, delay_ms }, _) => Some((*attempt, *delay_ms)),
             (Settlement::Fail { attempt, reason }, Some(target)) => {
                 let origin = DeadLetter { topic, id, consumer: consumer.to_owned(), attempts: *attempt, reason: reason.clone() };
-                let letter = Message { at: now, due: None, dead_letter: Some(Box::new(origin)), ..message.clone() };
+                let mut letter = Message { at: now, due: None, dead_letter: Some(Box::new(origin)), ..message.clone() };
+                if version == CommandVersion::V2 {
+                    letter.extend_trail(topic, message.arrival(id));
+                }
                 let moved = self.topic_mut(target).and_then(|dead| dead.append(letter, target.max_bytes, None));
                 moved.is_err().then_some((*attempt, DEAD_LETTER_FULL_DELAY_MS))
             }
@@ -63,11 +71,11 @@ impl Storage {
             Some(((attempts, delay_ms), pending)) => pending.insert(id, Some((Timestamp(now.0.saturating_add(delay_ms)), attempts))),
             None => source.finish(consumer, id),
         }
-        true
+        vec![Written::Messages { count: 1 }; if ends_in_ring { 2 } else { 1 }]
     }
 
     /// Returns how many were given back. A letter stays if its topic is full or deleted, or if that has other consumers and no longer its own.
-    pub(crate) fn redrive(&mut self, now: Timestamp, topic: u64, ids: &[u64]) -> u64 {
+    pub(crate) fn redrive(&mut self, now: Timestamp, topic: u64, ids: &[u64], version: CommandVersion) -> u64 {
         let mut give_back = |id: u64| {
             let mut message = self.topics.get(&topic)?.messages.get(&id)?.clone();
             let origin = message.dead_letter.take()?;
@@ -75,7 +83,11 @@ impl Storage {
             if !source.consumers.is_empty() && !source.consumers.contains_key(&origin.consumer) {
                 return None;
             }
+            if version == CommandVersion::V2 {
+                message.return_to(origin.topic);
+            }
             source.append(Message { at: now, ..message }, source.head.max_bytes, Some(&origin.consumer)).ok()?;
+            source.bulk_counters.redriven += u64::from(version == CommandVersion::V2);
             self.topics.get_mut(&topic).map(|dead| dead.remove(id))
         };
         ids.iter().filter_map(|id| give_back(*id)).count() as u64
@@ -83,6 +95,11 @@ impl Storage {
 
     pub fn topic_stats(&self, topic: u64, now: Timestamp) -> TopicStats {
         self.topics.get(&topic).map(|topic| topic.stats(now)).unwrap_or_default()
+    }
+
+    /// Not part of [`TopicStats`], which workers of 0.1 read.
+    pub fn bulk_counters(&self, topic: u64) -> BulkCounters {
+        self.topics.get(&topic).map(|topic| topic.bulk_counters).unwrap_or_default()
     }
 
     /// The messages of `topic` with ids above `after`, oldest first.

@@ -11,7 +11,7 @@ use super::{
     message::{Delivery, Message, NewMessage},
 };
 use crate::{
-    command::{Refusal, TopicSettings, Written},
+    command::{CommandVersion, Refusal, TopicSettings, Written},
     limits::{DEDUPLICATION_KEY_BYTES, DEDUPLICATION_MS, PAGE_SCAN_MAX},
 };
 
@@ -22,7 +22,10 @@ pub(crate) struct Topic {
     pub(crate) messages: RedBlackTreeMapSync<u64, Message>,
     /// By `APP/COMPONENT`.
     pub(crate) consumers: BTreeMap<String, Pending>,
+    /// All messages while there is no consumer, so that the first one does not take time for each.
+    unclaimed: Pending,
     pub(crate) keys: RecentKeys,
+    pub(crate) bulk_counters: BulkCounters,
     bytes: u64,
     /// Sum of the checksums of all messages.
     checksum: u64,
@@ -49,7 +52,7 @@ pub struct TopicCounters {
     pub retried: u64,
     /// Moved to a dead-letter topic.
     pub dead_lettered: u64,
-    /// Failed for good without a dead-letter topic.
+    /// Failed for good without a dead-letter topic or in a ring of them, or left by a removed consumer.
     pub dropped: u64,
     /// Deleted by `retention`.
     pub expired: u64,
@@ -67,6 +70,27 @@ impl TopicCounters {
             ("dropped", dropped),
             ("expired", expired),
         ]
+    }
+}
+
+/// Messages that operators deleted or had delivered again, since the topic was created. Stored in snapshots: fields never change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct BulkCounters {
+    pub purged: u64,
+    /// Dead letters that were given back to this topic.
+    pub redriven: u64,
+    /// Held for other consumers when a new one started with them.
+    pub replayed: u64,
+}
+
+impl BulkCounters {
+    /// Each with its name in the API.
+    pub fn named(self) -> [(&'static str, u64); 3] {
+        [("purged", self.purged), ("redriven", self.redriven), ("replayed", self.replayed)]
+    }
+
+    pub(crate) fn if_used(self) -> Option<Self> {
+        (self != Self::default()).then_some(self)
     }
 }
 
@@ -115,6 +139,14 @@ impl Pending {
         self.ready.contains(&id) || self.delayed.contains_key(&id)
     }
 
+    fn count(&self) -> u64 {
+        (self.ready.size() + self.delayed.size()) as u64
+    }
+
+    fn ids(&self) -> impl Iterator<Item = u64> {
+        self.ready.iter().chain(self.delayed.keys()).copied()
+    }
+
     fn delayed_until(&self, now: Timestamp) -> impl Iterator<Item = u64> {
         self.by_time.iter().take_while(move |(due, _)| *due <= now).map(|(_, id)| *id)
     }
@@ -160,7 +192,7 @@ impl Topic {
         self.head.counters.published += 1;
         let id = self.head.last_id;
         for (_, pending) in self.consumers.iter_mut().filter(|(name, _)| only.is_none_or(|only| only == *name)) {
-            pending.insert(id, message.due.map(|due| (due, 0)));
+            pending.insert(id, first_delay(&message));
         }
         self.insert(id, message);
         Ok(id)
@@ -169,6 +201,9 @@ impl Topic {
     pub(crate) fn insert(&mut self, id: u64, message: Message) {
         self.bytes += message.bytes();
         self.checksum = self.checksum.wrapping_add(checksum(id, &message));
+        if self.consumers.is_empty() {
+            self.unclaimed.insert(id, first_delay(&message));
+        }
         self.messages.insert_mut(id, message);
     }
 
@@ -178,7 +213,17 @@ impl Topic {
         self.bytes -= message.bytes();
         self.checksum = self.checksum.wrapping_sub(checksum(id, message));
         self.messages.remove_mut(&id);
-        self.consumers.values_mut().for_each(|pending| pending.remove(id));
+        self.consumers.values_mut().chain([&mut self.unclaimed]).for_each(|pending| pending.remove(id));
+    }
+
+    /// Removes the oldest message, or else idempotency key. Returns false if there is neither.
+    pub(crate) fn remove_first(&mut self) -> bool {
+        match self.messages.first() {
+            Some((&id, _)) => self.remove(id),
+            None if self.keys.count() > 0 => self.keys.remove_oldest(),
+            None => return false,
+        }
+        true
     }
 
     /// Ends the message for `consumer`, and removes it after the last one.
@@ -191,33 +236,82 @@ impl Topic {
     }
 
     /// Returns how many messages there were.
-    pub(crate) fn purge(&mut self) -> u64 {
+    pub(crate) fn purge(&mut self, version: CommandVersion) -> u64 {
         let count = self.messages.size() as u64;
+        if version == CommandVersion::V2 {
+            self.bulk_counters.purged += count;
+        }
         let consumers = self.consumers.keys().map(|name| (name.clone(), Pending::default())).collect();
-        *self = Self { consumers, keys: self.keys.clone(), ..Self::with_head(self.head) };
+        *self = Self { consumers, keys: self.keys.clone(), bulk_counters: self.bulk_counters, ..Self::with_head(self.head) };
         count
     }
 
     /// A new consumer gets the messages that the topic holds. Those of a removed one stay if it was the last.
-    pub(crate) fn configure(&mut self, settings: TopicSettings, consumers: &BTreeSet<String>, as_of: u64) {
+    pub(crate) fn configure(&mut self, settings: TopicSettings, consumers: &BTreeSet<String>, as_of: u64, version: CommandVersion) {
         if as_of < self.head.configured_as_of {
             return;
         }
         self.head = TopicHead { retention_ms: settings.retention_ms, max_bytes: settings.max_bytes, configured_as_of: as_of, ..self.head };
-        for name in consumers {
-            self.consumers.entry(name.clone()).or_insert_with(|| {
-                let mut pending = Pending::default();
-                self.messages.iter().for_each(|(id, message)| pending.insert(*id, message.due.map(|due| (due, 0))));
-                pending
-            });
+        if consumers.is_empty() {
+            self.unclaimed = self.all_pending();
+            self.consumers.clear();
+            return;
         }
-        let before = self.consumers.len();
-        self.consumers.retain(|name, _| consumers.contains(name));
-        if (1..before).contains(&self.consumers.len()) {
-            let is_handled = |id: &u64| self.consumers.values().all(|pending| !pending.contains(*id));
-            let handled: Vec<u64> = self.messages.keys().copied().filter(is_handled).collect();
-            handled.into_iter().for_each(|id| self.remove(id));
+        let added: Vec<&String> = consumers.iter().filter(|name| !self.consumers.contains_key(*name)).collect();
+        if version == CommandVersion::V2 && !self.consumers.is_empty() {
+            self.bulk_counters.replayed += (added.len() * self.messages.size()) as u64;
         }
+        for name in added {
+            self.add_consumer(name.clone(), self.all_pending());
+        }
+        let removed: Vec<Pending> = self.consumers.extract_if(.., |name, _| !consumers.contains(name)).map(|(_, left)| left).collect();
+        let left: u64 = removed.iter().map(Pending::count).sum();
+        if version == CommandVersion::V2 {
+            self.head.counters.dropped += left;
+        }
+        self.remove_abandoned(&removed, left);
+    }
+
+    pub(crate) fn add_consumer(&mut self, name: String, pending: Pending) {
+        self.unclaimed = Pending::default();
+        self.consumers.insert(name, pending);
+    }
+
+    /// Every message, as for a new consumer. Starts from the longest backlog, whose memory it shares.
+    fn all_pending(&self) -> Pending {
+        let Some(longest) = self.consumers.values().max_by_key(|pending| pending.count()) else { return self.unclaimed.clone() };
+        let mut all = longest.clone();
+        for (id, delay) in &longest.delayed {
+            let first = self.messages.get(id).and_then(first_delay);
+            if first != Some(*delay) {
+                all.insert(*id, first);
+            }
+        }
+        // A consumer has handled the oldest ones, so this ends early.
+        let missing = self.messages.iter().filter(|(id, _)| !longest.contains(**id));
+        missing
+            .take(self.messages.size().saturating_sub(longest.count() as usize))
+            .for_each(|(id, message)| all.insert(*id, first_delay(message)));
+        all
+    }
+
+    /// Removes the messages that only the `removed` consumers had pending, `left` in all. Takes time for those or for the others, whichever are fewer.
+    fn remove_abandoned(&mut self, removed: &[Pending], left: u64) {
+        if self.consumers.values().any(|pending| pending.count() == self.messages.size() as u64) {
+            return;
+        }
+        if left <= self.consumers.values().map(Pending::count).sum() {
+            for id in removed.iter().flat_map(Pending::ids) {
+                if self.consumers.values().all(|pending| !pending.contains(id)) {
+                    self.remove(id);
+                }
+            }
+            return;
+        }
+        let before = std::mem::take(&mut self.messages);
+        (self.bytes, self.checksum) = (0, 0);
+        let kept: BTreeSet<u64> = self.consumers.values().flat_map(Pending::ids).collect();
+        kept.into_iter().filter_map(|id| Some((id, before.get(&id)?))).for_each(|(id, message)| self.insert(id, message.clone()));
     }
 
     fn oldest_expiry(&self) -> Option<(Timestamp, u64)> {
@@ -262,9 +356,15 @@ impl Topic {
     pub(crate) fn hashed(&self) -> impl Iterator<Item = u64> {
         let TopicCounters { published, handled, retried, dead_lettered, dropped, expired } = self.head.counters;
         let pending = self.consumers.values().flat_map(|pending| [pending.ready.size() as u64, pending.delayed.size() as u64]);
+        let bulk = self.bulk_counters.if_used().into_iter().flat_map(|counters| counters.named().map(|(_, count)| count));
         let sums = [self.head.last_id, self.head.configured_as_of, self.bytes, self.checksum, self.keys.count()];
-        sums.into_iter().chain([published, handled, retried, dead_lettered, dropped, expired]).chain(pending)
+        sums.into_iter().chain([published, handled, retried, dead_lettered, dropped, expired]).chain(pending).chain(bulk)
     }
+}
+
+/// The time and the failed attempts with which a consumer starts on `message`.
+fn first_delay(message: &Message) -> Option<(Timestamp, u32)> {
+    message.due.map(|due| (due, 0))
 }
 
 /// Part of the format.

@@ -127,6 +127,20 @@ fn commands_keep_their_meaning_and_snapshots_their_bytes() {
 }
 
 #[test]
+fn second_versions_of_commands_keep_their_bytes_and_their_meaning() {
+    let mut topic = queue::Fixture::with_messages(&["a"], 1);
+    topic.operate(Operation::Purge { topic: queue::ORDERS.id });
+    topic.publish(NewMessage::default());
+    topic.consumers(&["a", "b"], 6);
+    topic.settle("a", 2, queue::fail());
+    topic.operate(Operation::Redrive { topic: queue::DEAD.id, ids: vec![1] });
+    topic.settle("b", 2, queue::fail());
+    topic.publish(NewMessage::default());
+    topic.consumers(&["a"], 7);
+    expect![[""]].assert_eq(&lines(topic.log[..2].iter().map(|command| wire::encode(command).to_vec()).chain(topic.storage.records())));
+}
+
+#[test]
 fn a_snapshot_without_one_of_its_entries_is_refused() {
     let mut storage = Storage::default();
     storage.apply(&commands()[0]);

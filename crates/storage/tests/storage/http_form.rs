@@ -89,6 +89,27 @@ fn sets_reads_and_deletes_with_conditions() {
 }
 
 #[test]
+fn no_request_ignores_a_condition_or_a_range() {
+    let requests = [
+        "PUT /a =whole",
+        "PUT /a content-range:bytes =piece",
+        "PUT /a if-match:W/\"1\" =weak",
+        "DELETE /a if-match:W/\"1\"",
+        "GET /a if-match:\"2\"",
+        "GET /a if-match:W/\"1\"",
+        "GET /a if-match:\"2\",\"1\"",
+        "GET /a if-match:* if-none-match:W/\"1\"",
+        "GET /b if-match:\"1\"",
+        "GET / if-match:\"1\"",
+        "GET / if-none-match:*",
+        "DELETE /?all=true if-match:\"1\"",
+        "DELETE /?all=true if-none-match:*",
+        "DELETE /?all=true if-match:*",
+    ];
+    check(&requests, expect![[""]]);
+}
+
+#[test]
 fn lists_keys_and_changes() {
     let requests = [
         "PUT /a%20b?ttl=1m =1",

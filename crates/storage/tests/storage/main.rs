@@ -1,5 +1,6 @@
 //! Tests of the stored data through its public interface.
 
+mod dead_letters;
 mod format;
 mod http_form;
 mod machine;

@@ -1,18 +1,24 @@
 //! What commands do to topics, who gets which message, and what an answer means.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use http::StatusCode;
 use model::{id::Timestamp, queue::MessageTrigger};
 use proptest::{prelude::*, test_runner::RngSeed};
 use storage::{
     Storage,
-    command::{Batch, Command, Operation, Outcome, Refusal, Session, TopicSettings, Written},
+    command::{Batch, COMMANDS_V2_SCHEMA, Command, Operation, Outcome, Refusal, Session, TopicSettings, Write, Written},
+    limits::{FREED_APART_ENTRIES_MIN, FREED_PER_STEP},
     queue::{
-        Delivery, Leases, Message, NewMessage, Pull, Settlement,
+        BulkCounters, Delivery, Leases, Message, NewMessage, Pull, Settlement,
         delivery::{self, Answer, settlement},
     },
 };
+
+use crate::support::BUCKET;
 
 pub const ORDERS: TopicSettings = TopicSettings { id: 1, retention_ms: None, max_bytes: 1 << 20 };
 pub const DEAD: TopicSettings = TopicSettings { id: 2, retention_ms: Some(1_000_000), max_bytes: 500 };
@@ -21,13 +27,16 @@ pub const DEAD: TopicSettings = TopicSettings { id: 2, retention_ms: Some(1_000_
 #[derive(Default)]
 pub struct Fixture {
     pub log: Vec<Command>,
-    storage: Storage,
+    pub storage: Storage,
+    /// Of the cluster.
+    pub schema: u32,
     leases: Leases,
-    now: u64,
+    pub now: u64,
 }
 
 impl Fixture {
-    fn apply(&mut self, command: Command) -> Option<Outcome> {
+    pub fn apply(&mut self, command: Command) -> Option<Outcome> {
+        let command = command.for_schema(self.schema);
         let outcome = self.storage.apply(&command).pop().map(|(_, outcome)| outcome);
         self.log.push(command);
         let restored = Storage::restore(&mut self.storage.records().map(Ok)).expect("a snapshot opens");
@@ -59,12 +68,12 @@ impl Fixture {
         self.leases.take(&self.storage, (ORDERS.id, consumer), &pull, Timestamp(self.now)).iter().map(|one| (one.id, one.attempt)).collect()
     }
 
-    fn ids(&self, topic: TopicSettings) -> Vec<u64> {
+    pub fn ids(&self, topic: TopicSettings) -> Vec<u64> {
         self.storage.messages(topic.id, 0).map(|(id, _)| id).collect()
     }
 
-    fn with_messages(consumers: &[&str], count: usize) -> Self {
-        let mut fixture = Self::default();
+    pub fn with_messages(consumers: &[&str], count: usize) -> Self {
+        let mut fixture = Self { schema: COMMANDS_V2_SCHEMA, ..Self::default() };
         fixture.consumers(consumers, 5);
         (0..count).for_each(|_| drop(fixture.publish(NewMessage::default())));
         fixture
@@ -102,6 +111,51 @@ fn a_message_stays_until_every_consumer_is_done() {
     topic.consumers(&[], 7);
     topic.consumers(&["c"], 8);
     assert_eq!(topic.pull("c", 1, &[], 5), [(3, 1)], "the messages of the last consumer stay");
+}
+
+#[test]
+fn what_operators_delete_or_repeat_is_counted_once_all_servers_can() {
+    for (schema, expected) in [(COMMANDS_V2_SCHEMA - 1, [0, 0, 0, 0]), (COMMANDS_V2_SCHEMA, [3, 5, 1, 4])] {
+        let mut topic = Fixture::with_messages(&[], 4);
+        topic.schema = schema;
+        topic.consumers(&["a", "b"], 6);
+        topic.settle("a", 1, fail());
+        topic.consumers(&["a", "b", "c"], 7);
+        topic.consumers(&["b", "c"], 8);
+        topic.consumers(&[], 9);
+        topic.operate(Operation::Redrive { topic: DEAD.id, ids: vec![1] });
+        topic.operate(Operation::Purge { topic: ORDERS.id });
+        let BulkCounters { purged, redriven, replayed } = topic.storage.bulk_counters(ORDERS.id);
+        assert_eq!([topic.storage.topic_stats(ORDERS.id, Timestamp(0)).counters.dropped, purged, redriven, replayed], expected);
+    }
+}
+
+#[test]
+fn only_large_removals_leave_garbage() {
+    let mut storage = Fixture::with_messages(&["a", "b"], 0).storage;
+    let batch =
+        |sequence, operations| Command::Batch { at: Timestamp(0), batch: Batch { session: Session { id: [1; 16], sequence }, operations } };
+    let configure =
+        |names: &[&str]| Command::ConfigureTopic { topic: ORDERS, consumers: names.iter().map(ToString::to_string).collect(), as_of: 6 };
+    let removals = [
+        batch(3, vec![(0, Operation::Purge { topic: ORDERS.id })]),
+        batch(3, vec![(0, Operation::Write { bucket: BUCKET, writes: vec![Write::Clear] })]).for_schema(COMMANDS_V2_SCHEMA),
+        Command::DropTopic { topic: ORDERS.id },
+        Command::DropBucket { bucket: BUCKET.id },
+        configure(&["a"]),
+    ];
+    assert!(removals.iter().all(|command| storage.garbage_of(command).is_none()));
+    let publish = Operation::Publish { topic: TopicSettings { max_bytes: 1 << 30, ..ORDERS }, message: NewMessage::default() };
+    storage.apply(&batch(1, vec![(0, publish); FREED_APART_ENTRIES_MIN as usize]));
+    let writes = (0..FREED_APART_ENTRIES_MIN).map(|key| Write::set(key.to_string(), "")).collect();
+    storage.apply(&batch(2, vec![(0, Operation::Write { bucket: BUCKET, writes })]));
+    assert!(storage.garbage_of(&configure(&["a", "b", "c"])).is_none());
+    let hash = storage.hash();
+    for command in &removals {
+        let mut garbage = storage.garbage_of(command).expect("a large removal");
+        assert_eq!(std::iter::from_fn(|| garbage.free_some().then_some(())).count(), FREED_APART_ENTRIES_MIN as usize / FREED_PER_STEP);
+    }
+    assert_eq!(storage.hash(), hash);
 }
 
 #[test]
@@ -197,6 +251,49 @@ proptest! {
         for (name, ids) in ["a", "b"].into_iter().zip(open) {
             prop_assert_eq!(topic.pull(name, 1, &[], 100).into_iter().map(|(id, _)| id).collect::<BTreeSet<_>>(), ids);
         }
+    }
+
+    #[test]
+    fn consumers_come_and_go_with_the_right_messages(steps in prop::collection::vec((0..7_u8, 0..8_usize, 1..8_u64), 0..50)) {
+        const NAMES: [&str; 3] = ["a", "b", "c"];
+        let mut topic = Fixture::with_messages(&[], 0);
+        // The failed attempts by consumer and id.
+        let mut open: BTreeMap<&str, BTreeMap<u64, u32>> = BTreeMap::new();
+        let mut held = BTreeSet::new();
+        let mut last = 0;
+        for (step, pick, id) in steps {
+            let name = NAMES[pick % 3];
+            match step {
+                0 | 1 => {
+                    last += 1;
+                    topic.publish(NewMessage { delay_ms: step.into(), ..NewMessage::default() });
+                    held.insert(last);
+                    open.values_mut().for_each(|ids| ids.extend([(last, 0)]));
+                }
+                2 => {
+                    topic.settle(name, id, Settlement::Retry { attempt: 1, delay_ms: id });
+                    open.get_mut(name).and_then(|ids| ids.get_mut(&id)).into_iter().for_each(|failed| *failed = 1);
+                }
+                3 => {
+                    let names: Vec<&str> = (0..3).filter(|bit| pick >> bit & 1 == 1).map(|bit| NAMES[bit]).collect();
+                    topic.consumers(&names, 5);
+                    open = names.into_iter().map(|name| (name, open.remove(name).unwrap_or_else(|| held.iter().map(|id| (*id, 0)).collect()))).collect();
+                }
+                _ => {
+                    topic.settle(name, id, Settlement::Done);
+                    open.get_mut(name).and_then(|ids| ids.remove(&id));
+                }
+            }
+            held.retain(|id| open.is_empty() || open.values().any(|ids| ids.contains_key(id)));
+            prop_assert_eq!(topic.ids(ORDERS), held.iter().copied().collect::<Vec<_>>());
+        }
+        topic.now = 100;
+        for (name, ids) in open {
+            prop_assert_eq!(topic.pull(name, 1, &[], 100).into_iter().map(|(id, attempt)| (id, attempt - 1)).collect::<BTreeMap<_, _>>(), ids);
+        }
+        let mut replayed = Storage::default();
+        topic.log.iter().for_each(|command| drop(replayed.apply(command)));
+        prop_assert!(replayed.records().eq(topic.storage.records()), "a server that restored no snapshot has the same state");
     }
 }
 
