@@ -108,6 +108,8 @@ codes! {
     E0430 "a rotation is under way"
     E0431 "not known whether it was done"
     E0432 "bucket or topic full"
+    E0433 "a change affects stored messages or keys"
+    E0434 "ring of dead-letter topics"
     E0501 "no route"
     E0502 "method not allowed"
     E0503 "no instance ready in time"

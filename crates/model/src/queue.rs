@@ -50,7 +50,7 @@ record! {
     pub TOPIC "Topic" as Topic {
         /// Age at which a message is deleted, handled or not. Left out, it stays until every consumer has handled it.
         "retention": Shape::Duration => optional retention: Option<Millis>,
-        /// Most bytes it holds; each message counts 384 bytes beside its data. All buckets and topics of a cluster have 1Gi together.
+        /// Most bytes it holds, with an overhead per message. All buckets and topics of a cluster have 1Gi together.
         "maxBytes": Shape::Size; default("64Mi") => max_bytes: Bytes,
     }
 }

@@ -47,9 +47,9 @@ record! {
 record! {
     /// A bucket.
     pub BUCKET "Bucket" as Bucket {
-        /// Time to live: a key is deleted this long after it was set. Left out, keys stay.
+        /// Time to live: a key is deleted this long after it was set. Left out, keys stay. A change holds for keys that are set afterwards.
         "ttl": Shape::Duration => optional ttl: Option<Millis>,
-        /// Most bytes it holds; each key counts 384 bytes beside its data. All buckets and topics of a cluster have 1Gi together.
+        /// Most bytes it holds, with an overhead per key. All buckets and topics of a cluster have 1Gi together.
         "maxBytes": Shape::Size; default("64Mi") => max_bytes: Bytes,
     }
 }

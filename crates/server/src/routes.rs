@@ -96,6 +96,7 @@ fn app_endpoints() -> Vec<Endpoint> {
         Endpoint::new(Method::GET, REVISIONS, "List an app's revisions, the newest first", get(apps::revisions))
             .response(Content::List(shape::<v1::RevisionView>())),
         Endpoint::new(Method::POST, UNDO, "Go back to an earlier revision", post(apps::undo))
+            .query(shape::<v1::DataCheck>())
             .request(Content::Json(shape::<v1::UndoRequest>()))
             .response(Content::Json(shape::<v1::ObjectAnswer>())),
         Endpoint::new(Method::POST, SCALE, "Scale components", post(apps::scale))
@@ -114,6 +115,7 @@ fn write_endpoints() -> Vec<Endpoint> {
             .request(Content::Json(shape::<v1::PlanRequest>()))
             .response(Content::Json(shape::<v1::PlanAnswer>())),
         Endpoint::new(Method::POST, "/v1/apply", "Apply documents: all of them or none", post(apply::apply))
+            .query(shape::<v1::DataCheck>())
             .request(Content::Json(shape::<v1::ApplyRequest>()))
             .response(Content::Json(shape::<v1::ApplyAnswer>())),
     ]

@@ -8,6 +8,7 @@ use api::{
     v1::{WhyAnswer, WhyState},
 };
 use control::admission::{
+    dead_letter_rings,
     documents::ValidatedApp,
     links,
     warnings::{self, ClusterFacts},
@@ -34,10 +35,13 @@ pub(crate) async fn warnings_by_app(
         hosts_without_certificate(worker_client, after, &warnings::hosts_needing_gateway_certificate(apps)).await;
     let known = ClusterFacts { server_sockets: server_sockets(after), hosts_without_certificate };
     let removed = links::removed_components(before, apps);
+    let may_form_ring = apps.iter().any(|one| dead_letter_rings::has_dead_letters(&one.app));
+    let consuming = if may_form_ring { dead_letter_rings::consuming_apps(after, &|revision| cache.get(revision)) } else { Vec::new() };
     let about = |one: &ValidatedApp| {
         let id = one.app.id();
         let broken = links::broken_link_warnings(after, &|revision| cache.get(revision), &id, &removed);
-        let warnings = warnings::of(&one.app, &known).into_iter().chain(warnings::of_artifacts(one)).chain(broken).collect();
+        let rings = dead_letter_rings::warnings(&one.app, consuming.iter().map(AsRef::as_ref));
+        let warnings = warnings::of(&one.app, &known).into_iter().chain(warnings::of_artifacts(one)).chain(broken).chain(rings).collect();
         (id, warnings)
     };
     apps.iter().map(about).collect()

@@ -30,9 +30,9 @@ use crate::{
     limits::{CALL_MAX, JSON_BYTES_MAX},
     time::Time,
     v1::{
-        AppView, ApplyAnswer, ApplyRequest, DeleteAnswer, ErrorDetail, EventQuery, EventView, InstanceView, List, LogEntry, LogQuery,
-        NodeView, ObjectAnswer, PlanAnswer, PlanRequest, Principal, ReadyView, RevisionView, ScaleRequest, TopQuery, TopView, UndoRequest,
-        VersionView, WatchEvent, WhyAnswer, WhyQuery,
+        AppView, ApplyAnswer, ApplyRequest, DataCheck, DeleteAnswer, ErrorDetail, EventQuery, EventView, InstanceView, List, LogEntry,
+        LogQuery, NodeView, ObjectAnswer, PlanAnswer, PlanRequest, Principal, ReadyView, RevisionView, ScaleRequest, TopQuery, TopView,
+        UndoRequest, VersionView, WatchEvent, WhyAnswer, WhyQuery,
     },
 };
 
@@ -178,7 +178,12 @@ impl Client {
 
     /// Applies documents.
     pub async fn apply(&self, request: &ApplyRequest) -> Result<ApplyAnswer, ClientError> {
-        self.post("/v1/apply", request).await
+        self.apply_with(request, DataCheck::default()).await
+    }
+
+    /// As [`Self::apply`]. A server of 0.1 ignores `check`.
+    pub async fn apply_with(&self, request: &ApplyRequest, check: DataCheck) -> Result<ApplyAnswer, ClientError> {
+        self.post(&query::append("/v1/apply", &check), request).await
     }
 
     /// All apps, or those of one namespace, in several pages. Apps that change meanwhile may be missing or outdated.
@@ -217,7 +222,12 @@ impl Client {
 
     /// Rolls back to an earlier revision.
     pub async fn undo(&self, app: &AppId, request: &UndoRequest) -> Result<ObjectAnswer, ClientError> {
-        self.post(&app_path(app, "/undo"), request).await
+        self.undo_with(app, request, DataCheck::default()).await
+    }
+
+    /// As [`Self::undo`]. A server of 0.1 ignores `check`.
+    pub async fn undo_with(&self, app: &AppId, request: &UndoRequest, check: DataCheck) -> Result<ObjectAnswer, ClientError> {
+        self.post(&query::append(&app_path(app, "/undo"), &check), request).await
     }
 
     /// The app, then every change until it is deleted.

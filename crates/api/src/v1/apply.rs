@@ -43,6 +43,15 @@ impl fmt::Debug for ApplyRequest {
     }
 }
 
+/// The query of an apply or an undo.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DataCheck {
+    /// Reject the change with E0433 if it deletes or repeats messages, or if a new `ttl` misses keys. Otherwise these are warnings.
+    #[serde(default)]
+    pub refuse_data_changes: bool,
+}
+
 /// The result of an apply.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
@@ -126,4 +135,8 @@ pub struct DeleteAnswer {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>)]
     pub linked_from: Vec<ComponentId>,
+    /// The messages that its consumers leave unhandled.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(schema_with = crate::schema::problems)]
+    pub warnings: Vec<Problem>,
 }

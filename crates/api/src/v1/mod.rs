@@ -20,7 +20,7 @@ pub use app::{
     AppStatus, AppView, CompilingView, ComponentStatus, Condition, InstancePhase, InstanceView, RevisionComponent, RevisionView,
     RolloutPhase, RolloutView, UnknownCause, Unserved, WaitCause, Waiting, WatchEvent, put_scale,
 };
-pub use apply::{ApplyAnswer, ApplyRequest, DeleteAnswer, ObjectAnswer, ScaleRequest, UndoRequest};
+pub use apply::{ApplyAnswer, ApplyRequest, DataCheck, DeleteAnswer, ObjectAnswer, ScaleRequest, UndoRequest};
 pub use authority::{AuthorityView, HolderView, RetiredView, RotationView};
 pub use change::{Change, Direction, Outcome, PermissionChange};
 pub use cluster::{AvailabilityRequest, EventQuery, EventView, List, NodeAvailability, NodeState, NodeView, ReadyView, VersionView};

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::problem::Problem;
 use model::{
     id::{Index, Name},
     object::NamespaceSpec,
@@ -61,6 +62,10 @@ pub struct ValueAnswer {
     /// Its new version.
     #[schema(value_type = u64)]
     pub version: Index,
+    /// What the change does to stored messages or keys.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(schema_with = crate::schema::problems)]
+    pub warnings: Vec<Problem>,
 }
 
 /// The preview of an apply for a Config, a Secret or a Namespace.
@@ -78,6 +83,10 @@ pub struct PlannedValue {
     pub version: Index,
     /// The changed fields. Secret values are not shown.
     pub changes: Vec<Change>,
+    /// What the change would do to stored messages or keys.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(schema_with = crate::schema::problems)]
+    pub warnings: Vec<Problem>,
 }
 
 /// Configuration values for components.

@@ -15,7 +15,7 @@ use model::{
 };
 use tokio::time::Instant;
 
-use super::plan::PlanFile;
+use super::{data::announce, plan::PlanFile};
 use crate::{
     failure::{Exit, Failure, Outcome},
     input::{desired_objects::DesiredObjects, manifests::ManifestArgs, sources},
@@ -51,6 +51,9 @@ pub struct ApplyArgs {
     /// Accept permissions that the apps gain; `plan` lists them. On a terminal the command asks instead.
     #[arg(long)]
     accept_permissions: bool,
+    /// Do not ask before a change that deletes or repeats messages; it is still reported.
+    #[arg(short, long)]
+    yes: bool,
     /// Apply exactly what `plan --out` wrote, and only if nothing changed since.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["files", "named", "check_index"])]
     plan: Option<PathBuf>,
@@ -65,6 +68,7 @@ pub async fn run(args: ApplyArgs, session: &Session) -> Outcome {
         },
     };
     desired.accept_permissions = args.accept_permissions;
+    desired.confirm_data_changes = !args.yes;
     let answer = write(&desired, session).await?;
     let terminal = &session.terminal;
     for value in &answer.values {
@@ -103,7 +107,8 @@ pub async fn write(desired: &DesiredObjects, session: &Session) -> Result<ApplyA
         let client = session.client().await?;
         let send = async |accepted: bool| {
             request.accept_permissions = accepted;
-            client.apply(&request).await
+            let apply = async |check| client.apply_with(&request, check).await;
+            announce::send_announced(apply, desired.confirm_data_changes, &session.terminal).await
         };
         let written =
             send_with_permission_prompt(send, desired.accept_permissions, |gained| confirm_permissions(gained, &session.terminal))
@@ -127,7 +132,10 @@ pub async fn write(desired: &DesiredObjects, session: &Session) -> Result<ApplyA
         }
     }
     for (object, warning) in answer.objects.iter().flat_map(|object| object.warnings.iter().map(move |warning| (object, warning))) {
-        session.terminal.hint(plan_text::warning(&object.app, warning, session.terminal.err_color));
+        // The others were announced before the write.
+        if warning.code != Code::E0433 {
+            announce::warn_about_app(&object.app, warning, &session.terminal);
+        }
     }
     // The first apply of an app accepts its permissions without a question, so they are at least shown.
     for (app, change) in answer.permissions.iter().flat_map(|(app, changes)| changes.iter().map(move |change| (app, change))) {

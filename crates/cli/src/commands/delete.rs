@@ -12,7 +12,7 @@ use model::{
 };
 use tokio::time::Instant;
 
-use super::{cluster::resources, list_query::ListQuery, listing};
+use super::{cluster::resources, data::announce, list_query::ListQuery, listing};
 use crate::{
     failure::{Exit, Failure, Outcome},
     input::{
@@ -71,15 +71,18 @@ pub async fn run(args: DeleteArgs, session: &Session) -> Outcome {
     if !args.yes && args.kind.is_some() {
         check_any_exists(&targets, session).await?;
     }
+    let is_announced = announce_data_loss(&targets, &args, session).await?;
     require_confirmation(terminal, args.yes, &format!("{list} {are} not deleted"), &format!("Delete {list} with all {everything}?"))?;
     let (apps, objects): (Vec<_>, Vec<_>) = targets.iter().partition(|one| matches!(one, DeleteTarget::App(_)));
     let mut results = DeleteResults { total: targets.len(), by_manifest: args.kind.is_none(), not_found: Vec::new(), exit: Exit::Done };
     let mut leaving = Vec::new();
     let mut linked_from = BTreeMap::new();
     for one in &apps {
-        if let (DeleteTarget::App(app), Some((instances, linking))) =
-            (one, results.record(one, one.delete(args.with_data, session).await, terminal)?)
+        if let (DeleteTarget::App(app), Some(answer)) =
+            (one, results.record(one, one.delete(args.with_data, session).await, terminal)?.flatten())
         {
+            let DeleteAnswer { instances, linked_from: linking, warnings, .. } = answer;
+            warnings.iter().filter(|_| !is_announced).for_each(|warning| announce::warn(warning, terminal));
             leaving.push((app, instances));
             linked_from.insert(app, linking);
         }
@@ -109,6 +112,26 @@ pub async fn run(args: DeleteArgs, session: &Session) -> Outcome {
         terminal.hint(format!("next: {}", wait_command(app, session)));
     }
     Ok(exit)
+}
+
+/// Says which messages and keys are deleted, and returns whether there are any.
+async fn announce_data_loss(targets: &[DeleteTarget], args: &DeleteArgs, session: &Session) -> Result<bool, Failure> {
+    let (mut apps, mut queues, mut stores) = (Vec::new(), Vec::new(), Vec::new());
+    for one in targets {
+        match one {
+            DeleteTarget::App(app) => apps.push(app),
+            DeleteTarget::Object(Kind::Queue, id) if args.with_data => queues.push(id),
+            DeleteTarget::Object(Kind::Store, id) if args.with_data => stores.push(id),
+            DeleteTarget::Object(..) => {}
+        }
+    }
+    let warnings = match announce::of_deletion(&apps, &queues, &stores, session).await {
+        Err(failure) if failure.exit == Exit::Unreachable && (args.yes || session.terminal.interactive) => return Err(failure),
+        // The deletion reports other errors, and a server without Queues has no messages.
+        other => other.unwrap_or_default(),
+    };
+    warnings.iter().for_each(|warning| announce::warn(warning, &session.terminal));
+    Ok(!warnings.is_empty())
 }
 
 /// Without an existing object there is nothing to confirm. The deletion reports other errors.
@@ -247,26 +270,23 @@ impl DeleteTarget {
         }
     }
 
-    /// Deletes the object. Returns how many instances still have to stop, and which components link to the app.
-    async fn delete(&self, with_data: bool, session: &Session) -> Result<(usize, Vec<ComponentId>), Failure> {
+    /// Deletes the object. Returns the answer for an app.
+    async fn delete(&self, with_data: bool, session: &Session) -> Result<Option<DeleteAnswer>, Failure> {
         match self {
-            Self::App(app) => {
-                let DeleteAnswer { instances, linked_from, .. } = session.client().await?.delete(app, &session.by()).await?;
-                Ok((instances, linked_from))
-            }
+            Self::App(app) => Ok(Some(session.client().await?.delete(app, &session.by()).await?)),
             Self::Object(Kind::Store, id) => {
                 let client = session.client().await?;
                 let expect = Some(client.store(id).await?.version);
                 client.delete_store(id, &DeleteStoreQuery { expect, with_data }).await?;
-                Ok(Default::default())
+                Ok(None)
             }
             Self::Object(Kind::Queue, id) => {
                 let client = session.client().await?;
                 let expect = Some(client.queue(id).await?.version);
                 client.delete_queue(id, &DeleteStoreQuery { expect, with_data }).await?;
-                Ok(Default::default())
+                Ok(None)
             }
-            Self::Object(kind, id) => resources::delete(*kind, id, session).await.map(|()| Default::default()),
+            Self::Object(kind, id) => resources::delete(*kind, id, session).await.map(|()| None),
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use control::admission::stores::mistyped_links;
+use control::admission::{dead_letter_rings, stores::mistyped_links};
 use model::manifest;
 
 use crate::{
@@ -36,7 +36,8 @@ pub fn run(args: &LintArgs, session: &Session) -> Outcome {
     let mut warnings = documents.plaintext_secrets();
     for app in documents.apps.iter().map(|loaded| &loaded.app) {
         let mistyped = mistyped_links(app, documents.objects.iter().map(|object| &object.document));
-        warnings.extend(manifest::warnings(app, &[]).into_iter().chain(mistyped).map(|warning| (app.id(), warning)));
+        let rings = dead_letter_rings::warnings(app, documents.apps.iter().map(|loaded| &loaded.app));
+        warnings.extend(manifest::warnings(app, &[]).into_iter().chain(mistyped).chain(rings).map(|warning| (app.id(), warning)));
     }
     for (object, warning) in &warnings {
         session.terminal.hint(plan_text::warning(object, warning, session.terminal.err_color));

@@ -15,6 +15,7 @@ use model::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::data::announce;
 use crate::{
     failure::{Exit, Failure, Outcome},
     input::{
@@ -65,8 +66,9 @@ pub async fn run(args: PlanArgs, session: &Session) -> Outcome {
         terminal.print(plan_text::plan(&answer, plan_text::PlanFormat { color: terminal.out_color, wide }));
     }
     for (object, warning) in answer.objects.iter().flat_map(|object| object.warnings.iter().map(move |warning| (object, warning))) {
-        terminal.hint(plan_text::warning(&object.app, warning, terminal.err_color));
+        announce::warn_about_app(&object.app, warning, terminal);
     }
+    answer.values.iter().flat_map(|value| &value.warnings).for_each(|warning| announce::warn(warning, terminal));
     if let Some(path) = &args.out {
         if desired.documents.objects.iter().any(|object| matches!(object.document, Document::Secret(_))) {
             let message = "a plan file cannot contain secret values, and the manifests have some";

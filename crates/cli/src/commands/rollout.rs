@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use model::{Code, id::RevisionNumber, problem::Problem};
 use tokio::time::Instant;
 
-use super::apply;
+use super::{apply, data::announce};
 use crate::{
     failure::{Exit, Failure, Outcome},
     input::target::Target,
@@ -74,6 +74,9 @@ enum RolloutCommand {
         /// Write and return, without waiting for the rollout.
         #[arg(long)]
         detach: bool,
+        /// Do not ask before a change that deletes or repeats messages; it is still reported.
+        #[arg(short, long)]
+        yes: bool,
         /// How long to wait until it has succeeded or failed.
         #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_span)]
         timeout: Duration,
@@ -88,7 +91,7 @@ pub async fn run(args: RolloutArgs, session: &Session) -> Outcome {
     match args.what {
         RolloutCommand::Status { app, timeout } => status(&app, timeout, session).await,
         RolloutCommand::History { app, revision, output } => history(&app, revision, &output.unwrap_or_default(), session).await,
-        RolloutCommand::Undo { app, to, detach, timeout } => undo(&app, to, detach, timeout, session).await,
+        RolloutCommand::Undo { app, to, detach, yes, timeout } => undo(&app, to, (!detach).then_some(timeout), yes, session).await,
     }
 }
 
@@ -139,14 +142,14 @@ fn note(view: &RevisionView) -> String {
     if view.note.is_empty() { String::new() } else { format!(" ({})", view.note) }
 }
 
-async fn undo(app: &str, to: Option<RevisionNumber>, detach: bool, timeout: Duration, session: &Session) -> Outcome {
+/// Waits for the rollout if there is a `timeout`.
+async fn undo(app: &str, to: Option<RevisionNumber>, timeout: Option<Duration>, yes: bool, session: &Session) -> Outcome {
     let id = Target::app(app, &session.namespace())?;
     let request = UndoRequest { to, by: session.by() };
-    let object = session.client().await?.undo(&id, &request).await?;
+    let client = session.client().await?;
+    let object = announce::send_announced(async |check| client.undo_with(&id, &request, check).await, !yes, &session.terminal).await?;
     session.terminal.hint(format!("{} is rolled back as {}; the scale does not change", object.app, object.revision));
     let answer = ApplyAnswer { index: object.version, objects: vec![object], values: Vec::new(), permissions: BTreeMap::new() };
-    if detach {
-        return Ok(Exit::Done);
-    }
+    let Some(timeout) = timeout else { return Ok(Exit::Done) };
     apply::wait_and_hint_next(&answer, timeout, session).await
 }

@@ -39,6 +39,8 @@ pub struct DesiredObjects {
     pub expected_version: Option<Index>,
     /// Accepts permissions that the apps gain.
     pub accept_permissions: bool,
+    /// On a terminal, asks before a change that affects stored messages or keys.
+    pub confirm_data_changes: bool,
 }
 
 /// Documents may contain secret values, so only their number is shown.
@@ -74,7 +76,14 @@ impl DesiredObjects {
         let limits = namespace_limits(documents.namespaces_without_limits(), session).await?;
         documents.apply_limits(limits)?;
         let artifacts = sources::resolve(&mut documents)?;
-        Ok(Self { canonical: documents.canonical(), artifacts, documents, expected_version: None, accept_permissions: false })
+        Ok(Self {
+            canonical: documents.canonical(),
+            artifacts,
+            documents,
+            expected_version: None,
+            accept_permissions: false,
+            confirm_data_changes: false,
+        })
     }
 
     /// Converts an error of the server into a failure that locates each problem in the user's files.

@@ -63,8 +63,13 @@ pub fn diff(answer: &PlanAnswer, color: bool) -> String {
 }
 
 pub fn warning(app: &AppId, warning: &Problem, color: bool) -> String {
+    bare_warning(&Problem { message: format!("{app}: {}", warning.message), ..warning.clone() }, color)
+}
+
+/// For a warning that names its object.
+pub fn bare_warning(warning: &Problem, color: bool) -> String {
     let help = if warning.help.is_empty() { String::new() } else { format!("\n  = help: {}", sanitize(&warning.help)) };
-    format!("{}: {app}: {}{help}", paint(color, Style::Warning, &format!("warning[{}]", warning.code)), sanitize(&warning.message))
+    format!("{}: {}{help}", paint(color, Style::Warning, &format!("warning[{}]", warning.code)), sanitize(&warning.message))
 }
 
 /// One line for an added or removed field, two for a replaced value.

@@ -37,7 +37,7 @@ pub fn queues(queues: &[QueueView], shape: TableShape) -> Table {
 
 /// One row per consumer of a topic, or one for a topic without any.
 pub fn topics(queues: &[QueueView], shape: TableShape) -> Table {
-    let wide = ["retention", "published", "handled", "retried", "dead-lettered", "dropped", "expired"];
+    let wide = ["retention", "published", "handled", "retried", "dead-lettered", "dropped", "expired", "purged", "redriven", "replayed"];
     let mut table = shape.table(&["topic", "status", "messages", "size", "consumer", "lag", "delayed"], &wide);
     for (queue, topic) in queues.iter().flat_map(|queue| queue.topics.iter().map(move |topic| (queue, topic))) {
         for consumer in topic.consumers.iter().map(Some).chain(topic.consumers.is_empty().then_some(None)) {
@@ -50,7 +50,7 @@ pub fn topics(queues: &[QueueView], shape: TableShape) -> Table {
                 count(consumer.map(|consumer| consumer.lag)),
                 count(consumer.map(|consumer| consumer.delayed)),
             ];
-            let total = |name: &str| count(topic.totals.get(name).copied());
+            let total = |name: &str| count(topic.messages.map(|_| topic.totals.get(name).copied().unwrap_or(0)));
             let retention = topic.retention.map_or_else(|| "-".to_owned(), |retention| retention.to_string());
             let wide = [
                 retention,
@@ -60,6 +60,9 @@ pub fn topics(queues: &[QueueView], shape: TableShape) -> Table {
                 total("deadLettered"),
                 total("dropped"),
                 total("expired"),
+                total("purged"),
+                total("redriven"),
+                total("replayed"),
             ];
             shape.row(&mut table, Some(&id(queue)), usual, wide);
         }

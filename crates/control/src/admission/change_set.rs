@@ -299,6 +299,7 @@ impl ChangeSet {
             name: named.name.clone(),
             outcome,
             version,
+            warnings: Vec::new(),
         });
         done.collect()
     }
@@ -311,6 +312,7 @@ impl ChangeSet {
             outcome,
             version: named.version,
             changes: named.changes.clone(),
+            warnings: Vec::new(),
         });
         planned.collect()
     }

@@ -8,6 +8,8 @@ pub mod caller;
 pub mod change_set;
 mod compatibility;
 pub mod conflict_retry;
+pub mod data_changes;
+pub mod dead_letter_rings;
 pub mod documents;
 pub mod limits;
 pub mod links;

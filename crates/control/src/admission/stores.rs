@@ -114,6 +114,11 @@ fn requested(request: &ValidatedRequest) -> impl Iterator<Item = (usize, DataKin
     request.values.iter().filter_map(|(number, document)| declared(document).map(|(kind, id, parts)| (*number, kind, id, parts)))
 }
 
+/// The index of the document of a Store or a Queue.
+pub fn document_of(request: &ValidatedRequest, kind: DataKind, id: &ObjectId) -> Option<usize> {
+    requested(request).find(|(_, of, object, _)| (*of, object) == (kind, id)).map(|(number, ..)| number)
+}
+
 /// The Store or Queue that `document` is, and its parts with their `maxBytes`.
 fn declared(document: &Document) -> Option<(DataKind, ObjectId, BTreeMap<Name, Bytes>)> {
     match document {

@@ -61,9 +61,14 @@ pub fn of_all_topics(state: &State, parsed: ParseRevision<'_>) -> Vec<Subscripti
 
 /// A component consumes from the moment its revision is wanted, so it misses nothing that is published during its rollout. If that fails beside a
 /// serving revision, it stops: it would never handle a message, and keep all of them until the topic is full.
-fn consuming_revisions(app: &AppRecord) -> [Option<RevisionNumber>; 2] {
+pub(crate) fn consuming_revisions(app: &AppRecord) -> [Option<RevisionNumber>; 2] {
     let is_abandoned = matches!(app.rollout, Rollout::Failed { .. }) && app.serving.is_some();
     [Some(app.wanted).filter(|_| !is_abandoned), app.serving]
+}
+
+/// The revision that consumes once the rollout has ended.
+pub(crate) fn lasting_revision(app: &AppRecord) -> Option<RevisionNumber> {
+    consuming_revisions(app).into_iter().flatten().next()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::{
 
 use api::{
     limits::JSON_BYTES_MAX,
-    v1::{ApplyAnswer, ApplyRequest, ObjectAnswer, Outcome, PermissionChange, PlanRequest},
+    v1::{ApplyAnswer, ApplyRequest, DataCheck, ObjectAnswer, Outcome, PermissionChange, PlanRequest},
 };
 use axum::{
     Extension,
@@ -33,11 +33,12 @@ use model::{
 };
 use tokio::{runtime::Handle, sync::Semaphore, task::spawn_blocking};
 
+use super::data_warnings::DataWarnings;
 use crate::{
     api_error::ApiError,
     clock,
     context::ServerContext,
-    extract::{self, Json, JsonResponse},
+    extract::{self, Json, JsonResponse, Query},
     limits::{LARGE_PLANS_MAX, PLAN_BYTES_SMALL, READ_BARRIER_MAX},
     warnings,
 };
@@ -48,6 +49,7 @@ pub(crate) static LARGE_PLANS: Semaphore = Semaphore::const_new(LARGE_PLANS_MAX)
 pub(crate) async fn apply(
     State(context): State<Arc<ServerContext>>,
     Extension(caller): Extension<Caller>,
+    Query(check): Query<DataCheck>,
     Json(request): Json<ApplyRequest>,
 ) -> Result<JsonResponse<ApplyAnswer>, ApiError> {
     let ApplyRequest { documents, expect, by, accept_permissions } = request;
@@ -62,7 +64,7 @@ pub(crate) async fn apply(
     loop {
         let revisions =
             if accept_permissions { None } else { Some(check_permissions(&context, &caller, &by, &validated, &mut stored).await?) };
-        match write_documents(&context, &caller, &by, &validated, revisions).await {
+        match write_documents(&context, &caller, &by, &validated, revisions, check).await {
             // The retry checks everything again, including permissions: another write may have changed what is gained.
             Err(refused) if retry.should_retry(refused.detail()) => retry.count_retry(),
             ended => return ended.map(JsonResponse),
@@ -78,6 +80,7 @@ async fn write_documents(
     by: &str,
     validated: &ValidatedRequest,
     revisions: Option<Vec<Option<RevisionNumber>>>,
+    check: DataCheck,
 ) -> Result<ApplyAnswer, ApiError> {
     context.artifacts.replicate(&validated.apps).await?;
     if validated.has_secrets() {
@@ -92,14 +95,22 @@ async fn write_documents(
     let parsed = |revision: &_| context.apps.get(revision);
     CertificateChecker { state: &state, parsed: &parsed, key: &context.cluster_key, now }
         .check(validated, &change_request.applied_documents(&state))?;
+    let data = DataWarnings::of_request(context, &change_request, &app_ids(validated)).await;
+    data.refuse_if(check, Some(validated))?;
     let written = context.write_queue.write(change_request).await?;
     let mut warnings = warnings::warnings_by_app(&context.worker_client, &context.apps, &validated.apps, &state, &context.state()).await;
     let state_view = context.state_view();
-    let values = change_set.value_answers(&written.applied);
+    let mut values = change_set.value_answers(&written.applied);
+    values.iter_mut().for_each(|value| value.warnings = data.of_object(&value.kind, &value.name));
     let mut objects = plan_preview::object_answers(&written.applied, |app| state_view.urls_of(app));
     objects.iter_mut().for_each(|object| object.warnings = warnings.remove(&object.app).unwrap_or_default());
+    objects.iter_mut().for_each(|object| object.warnings.extend(data.of_app(&object.app)));
     let permissions = initial_permissions(&validated.apps, &objects);
     Ok(ApplyAnswer { index: written.index, objects, values, permissions })
+}
+
+fn app_ids(validated: &ValidatedRequest) -> Vec<AppId> {
+    validated.apps.iter().map(|one| one.app.id()).collect()
 }
 
 /// The permissions of each app that this apply created.
@@ -143,6 +154,7 @@ async fn compute_plan(context: Arc<ServerContext>, caller: Caller, text: Bytes) 
     let plan = scheduler::plan(&decision.state, &observed, now);
     add_inspections(&context, &mut stored, permissions::replaced_artifacts(&before, &validated.apps, &parsed)).await;
     let mut warnings = warnings::warnings_by_app(&context.worker_client, &context.apps, &validated.apps, &before, &decision.state).await;
+    let data = DataWarnings::between(&context, &before, &decision.state, &app_ids(&validated)).await;
     let plan_context = PlanContext {
         before: &before,
         after: &decision.state,
@@ -154,6 +166,8 @@ async fn compute_plan(context: Arc<ServerContext>, caller: Caller, text: Bytes) 
     let mut answer = plan_preview::plan_answer(plan_context, &validated.apps, &decision.applied, &plan);
     answer.values = change_set.planned_values(&decision.applied);
     answer.objects.iter_mut().for_each(|object| object.warnings = warnings.remove(&object.app).unwrap_or_default());
+    answer.objects.iter_mut().for_each(|object| object.warnings.extend(data.of_app(&object.app)));
+    answer.values.iter_mut().for_each(|value| value.warnings = data.of_object(&value.kind, &value.name));
     Ok(JsonResponse(answer).into_response())
 }
 

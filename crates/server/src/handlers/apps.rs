@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::v1::{AppView, DeleteAnswer, List, ObjectAnswer, RevisionView, ScaleRequest, UndoRequest, WatchEvent};
+use api::v1::{AppView, DataCheck, DeleteAnswer, List, ObjectAnswer, RevisionView, ScaleRequest, UndoRequest, WatchEvent};
 use axum::{Extension, extract::State, response::Response};
 use control::admission::{
     caller::Caller,
@@ -19,6 +19,7 @@ use state::{
 };
 use utoipa::ToSchema;
 
+use super::data_warnings::DataWarnings;
 use crate::{
     api_error::ApiError,
     clock,
@@ -111,11 +112,12 @@ pub(crate) async fn delete(
     Query(By { by }): Query<By>,
 ) -> Result<JsonResponse<DeleteAnswer>, ApiError> {
     let change_request = ChangeRequest::change(&caller, &by, clock::now(), Change::DeleteApp(DeleteApp { app: app.clone() }));
+    let warnings = DataWarnings::of_request(&context, &change_request, std::slice::from_ref(&app)).await.of_app(&app);
     let written = context.write_queue.write(change_request).await?;
     let state = context.state();
     let instances = state.placements_of(&app).count();
     let linked_from = links::incoming_links(&state, &|revision| context.apps.get(revision), &app).into_keys().collect();
-    Ok(JsonResponse(DeleteAnswer { index: written.index, app, instances, linked_from }))
+    Ok(JsonResponse(DeleteAnswer { index: written.index, app, instances, linked_from, warnings }))
 }
 
 pub(crate) async fn revisions(
@@ -131,17 +133,20 @@ pub(crate) async fn undo(
     State(context): State<Arc<ServerContext>>,
     Extension(caller): Extension<Caller>,
     AppPath(app): AppPath,
+    Query(check): Query<DataCheck>,
     Json(request): Json<UndoRequest>,
 ) -> Result<JsonResponse<ObjectAnswer>, ApiError> {
     let now = clock::now();
     let change_request = ChangeRequest::change(&caller, &request.by, now, Change::Undo(Undo { app: app.clone(), to: request.to }));
     check_certificates_for_undo(&context, &app, &change_request, now)?;
+    let data = DataWarnings::of_request(&context, &change_request, std::slice::from_ref(&app)).await;
+    data.refuse_if(check, None)?;
     let written = context.write_queue.write(change_request).await?;
     let state_view = context.state_view();
     plan_preview::object_answers(&written.applied, |app| state_view.urls_of(app))
         .into_iter()
         .next()
-        .map(JsonResponse)
+        .map(|answer| JsonResponse(ObjectAnswer { warnings: data.of_app(&app), ..answer }))
         .ok_or_else(|| unknown_app(&app))
 }
 

@@ -5,6 +5,7 @@ pub(crate) mod apps;
 pub(crate) mod artifacts;
 pub(crate) mod authority;
 pub(crate) mod cluster;
+mod data_warnings;
 pub(crate) mod events;
 pub(crate) mod health;
 pub(crate) mod join;

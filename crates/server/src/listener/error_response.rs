@@ -25,7 +25,7 @@ pub fn status_of(code: &str) -> StatusCode {
     let Some(code) = Code::parse(code) else { return StatusCode::UNPROCESSABLE_ENTITY };
     match code {
         Code::E0402 => StatusCode::NOT_FOUND,
-        Code::E0401 | Code::E0403 | Code::E0430 => StatusCode::CONFLICT,
+        Code::E0401 | Code::E0403 | Code::E0430 | Code::E0433 => StatusCode::CONFLICT,
         Code::E0211 | Code::E0404 | Code::E0421 => StatusCode::FORBIDDEN,
         Code::E0406 => StatusCode::INSUFFICIENT_STORAGE,
         Code::E0407 | Code::E0422 | Code::E0431 => StatusCode::SERVICE_UNAVAILABLE,

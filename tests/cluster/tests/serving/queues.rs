@@ -2,10 +2,11 @@
 
 use cluster_tests::{
     cluster::Cluster,
-    eventually,
+    eventually, guest,
     node::Node,
-    queue::{self, QUEUE, orders, until_messages},
+    queue::{self, MESSAGES, QUEUE, orders, until_messages},
     raw,
+    store::STORE,
 };
 use serde_json::{Value, json};
 
@@ -58,8 +59,15 @@ async fn a_message_is_delivered_retried_and_dead_lettered() {
     let metrics = raw::get(&server.metrics, "localhost", "/metrics").await.expect("metrics").body;
     assert!(metrics.contains("shoal_queue_messages{namespace=\"default\",queue=\"shop\",topic=\"dead\"} 2\n"), "{metrics}");
 
-    assert_eq!(server.shoal(&["queue", "retry", "shop/dead"]).expect(0).out, "shop/dead: 2 messages given back\n");
-    until_logged(server, "poison: attempt 1 of /queues/shop/orders 6").await;
+    let retried = server.shoal(&["queue", "retry", "shop/dead"]).expect(0);
+    assert_eq!(retried.out, "shop/dead: 2 messages given back\n");
+    assert!(retried.err.contains("2 messages to be delivered again"), "{retried:?}");
+    eventually("the dead letter under its first id", || async {
+        let logs = server.shoal(&["logs", "orders"]).out;
+        let events: Vec<&str> = logs.lines().filter_map(|line| line.split("poison: attempt 1 of /queues/shop/orders 4-").nth(1)).collect();
+        matches!(events[..], [first, again] if first == again).then_some(())
+    })
+    .await;
     assert!(server.shoal(&["queue", "retry", "shop/orders", "5"]).expect(1).err.contains("only a dead letter"));
 }
 
@@ -102,6 +110,95 @@ async fn messages_wait_for_a_consumer_and_are_deleted_only_on_request() {
     assert!(node.shoal(&["delete", "queue", "shop", "--with-data", "--yes"]).expect(7).err.contains("still in use by component"));
     node.shoal(&["delete", "app", "orders", "--yes"]).expect(0);
     assert!(node.shoal(&["delete", "queue", "shop", "--yes"]).expect(7).err.contains("--with-data"));
+    let unconfirmed = node.shoal(&["delete", "queue", "shop", "--with-data"]);
+    assert!(unconfirmed.code != 0 && unconfirmed.err.contains("deleting the topic `shop/dead` deletes 1 message"), "{unconfirmed:?}");
+    assert!(node.shoal(&["queue", "purge", "shop/dead"]).err.contains("shop/dead holds 1 message"));
     assert_eq!(node.shoal(&["queue", "purge", "shop/dead", "--yes"]).expect(0).out, "shop/dead: 1 message deleted\n");
+    assert_eq!(until_messages(&node, "dead", 0).await["totals"]["purged"], 1);
     node.shoal(&["delete", "queue", "shop", "--yes"]).expect(0);
+}
+
+/// The Queue, the Store, and the app `shop` with `consumers` of the topic `orders`, of which only `mail` and `mailer` run.
+fn shop(consumers: &[&str]) -> String {
+    let source = guest("orders");
+    let component = |name: &&str| {
+        let replicas = u8::from(name.starts_with("mail"));
+        format!("    {name}: {{scale: {{replicas: {replicas}}}, triggers: {{messages: {{from: shop, topic: orders}}}}}}\n")
+    };
+    let defaults = format!("{{source: {}, links: {{store: {{done: {{to: data, bucket: notes, access: write}}}}}}}}", source.display());
+    let components: String = consumers.iter().map(component).collect();
+    format!(
+        "{QUEUE}---\n{STORE}---\napiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: shop}}\nspec:\n  defaults: {defaults}\n  components:\n{components}"
+    )
+}
+
+async fn until_lags(node: &Node, expected: &[(&str, u64)]) -> Value {
+    let expected: Value =
+        expected.iter().map(|(name, lag)| json!({"component": format!("shop/{name}"), "lag": lag, "delayed": 0})).collect();
+    eventually("the lag of the consumers", || async { queue::topic(node, "orders").filter(|topic| topic["consumers"] == expected) }).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_say_beforehand_how_many_messages_they_delete_or_repeat() {
+    let node = Node::start().await;
+    let run = |words: &[&str], manifest: &str| {
+        let path = node.write("shop.yaml", manifest);
+        node.shoal(&[words, &["-q", "-f", path.to_str().expect("a temporary path is text")]].concat()).err
+    };
+    let said_once = |err: String, text: &str| assert_eq!(err.matches(text).count(), 1, "{text} in {err}");
+    node.apply(&shop(&["mail", "stats"])).expect(0);
+    until_lags(&node, &[("mail", 0), ("stats", 0)]).await;
+    for _ in 0..2 {
+        node.shoal(&["queue", "publish", "shop/orders", "order"]).expect(0);
+    }
+    until_lags(&node, &[("mail", 0), ("stats", 2)]).await;
+
+    let apply = ["apply", "--accept-permissions"];
+    for words in [&["plan"][..], &apply] {
+        let repeats = "`shop/mailer` starts with 2 messages that the topic `shop/orders` holds, also 2 that `shop/mail` has handled";
+        said_once(run(words, &shop(&["mailer", "stats"])), repeats);
+    }
+    assert_eq!(until_lags(&node, &[("mailer", 0), ("stats", 2)]).await["totals"]["replayed"], 2);
+    let undone = node.shoal(&["rollout", "undo", "shop", "-q"]).expect(0);
+    said_once(undone.err, "`shop/mail` starts with 2 messages");
+    until_lags(&node, &[("mail", 0), ("stats", 2)]).await;
+
+    said_once(run(&["plan"], &QUEUE.replace("orders: {}", "orders: {retention: 1ms}")), "`retention: 1ms` deletes 2 messages");
+    said_once(run(&apply, &STORE.replace("notes: {}", "notes: {ttl: 1h}")), "does not change the expiry of 1 key");
+    node.apply(&shop(&["audit"]).replace("kind: App\nmetadata: {name: shop}", "kind: App\nmetadata: {name: other}")).expect(0);
+    eventually("a third consumer", || async { queue::topic(&node, "orders").filter(|topic| topic["consumers"][2].is_object()) }).await;
+    said_once(node.shoal(&["delete", "app", "other", "--yes", "-q"]).expect(0).err, "`other/audit` drops 2 messages");
+    assert_eq!(until_lags(&node, &[("mail", 0), ("stats", 2)]).await["totals"]["dropped"], 2);
+    for words in [&["plan"][..], &apply] {
+        said_once(run(words, &shop(&["mail"])), "removing the consumer `shop/stats` drops 2 messages of the topic `shop/orders`");
+    }
+    assert_eq!(until_messages(&node, "orders", 0).await["totals"]["dropped"], 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_keeps_its_identity_and_ends_in_a_ring() {
+    let node = Node::start().await;
+    let back = format!(
+        "    back: {{source: {}, triggers: {{messages: {{from: shop, topic: dead, deadLetter: orders}}}}}}\n",
+        guest("orders").display()
+    );
+    let ring = orders("{replicas: 1}", "") + &back;
+    let path = node.write("ring.yaml", &ring);
+    for warned in [node.shoal(&["lint", "-f", path.to_str().expect("a temporary path is text")]), node.apply(&ring)] {
+        assert!(warned.code == 0 && warned.err.contains("E0434") && warned.err.contains("dead -> orders -> dead"), "{warned:?}");
+    }
+    let headers = json!({"ce-specversion": "1.0", "ce-id": "order-7", "CE-Source": "/checkout", "ce-time": "2026-01-02T03:04:05Z"});
+    let request = http::Request::post(MESSAGES).header("host", "localhost").header("content-type", "application/json");
+    let request = request.body(json!({"body": "bad 0 400", "headers": headers}).to_string().into()).expect("a request");
+    let answer = raw::send(&node.api, request).await.expect("an answer");
+    assert_eq!(answer.status, 200, "{answer:?}");
+
+    until_logged(&node, "it is dropped to end the ring of dead-letter topics").await;
+    let totals = &until_messages(&node, "orders", 0).await["totals"];
+    assert_eq!([&totals["published"], &totals["deadLettered"], &totals["dropped"]], [2, 1, 1]);
+    until_messages(&node, "dead", 0).await;
+    eventually("three deliveries", || async {
+        (node.shoal(&["logs", "orders"]).out.matches("bad: attempt 1 of /checkout order-7 ").count() == 3).then_some(())
+    })
+    .await;
 }

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use api::v1::{MessageQuery, PublishRequest, RetryRequest};
 use clap::{Args, Subcommand};
+use control::admission::data_changes::counted;
 use data_encoding::BASE64;
 use model::queue::TopicId;
 use storage::limits::{BODY_BYTES_MAX, WRITES_MAX};
@@ -115,6 +116,10 @@ pub async fn run(args: QueueArgs, session: &Session) -> Outcome {
         QueueCommand::Retry { topic, ids } => retry(&parse_topic(&topic, session)?, ids, session).await,
         QueueCommand::Purge { topic, yes } => {
             let topic = parse_topic(&topic, session)?;
+            let topics = session.client().await?.queue(&topic.queue).await?.topics;
+            if let Some(known) = topics.iter().find(|known| known.name == topic.topic && known.messages != Some(0)) {
+                session.terminal.eprint(format!("{topic} holds {}", counted(known.messages, "message")));
+            }
             let question = format!("Delete all messages of {topic}?");
             require_confirmation(&session.terminal, yes, &format!("the messages of {topic} are not deleted"), &question)?;
             let deleted = session.client().await?.purge_topic(&topic).await?.messages;
@@ -190,6 +195,9 @@ async fn retry(topic: &TopicId, mut ids: Vec<u64>, session: &Session) -> Outcome
         ids.extend(page.items.iter().map(|message| message.id));
         more = page.more;
     }
+    if !ids.is_empty() {
+        session.terminal.eprint(format!("{topic}: {} to be delivered again", messages(ids.len() as u64)));
+    }
     let mut moved = 0;
     for ids in ids.chunks(WRITES_MAX) {
         moved += client.retry_messages(topic, &RetryRequest { ids: ids.to_vec() }).await?.messages;
@@ -205,7 +213,7 @@ async fn retry(topic: &TopicId, mut ids: Vec<u64>, session: &Session) -> Outcome
 }
 
 fn messages(count: u64) -> String {
-    format!("{count} {}", if count == 1 { "message" } else { "messages" })
+    counted(Some(count), "message")
 }
 
 fn parse_topic(text: &str, session: &Session) -> Result<TopicId, Failure> {

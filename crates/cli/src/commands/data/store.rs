@@ -9,6 +9,7 @@ use std::{
 
 use api::v1::{KeyQuery, KeyView};
 use clap::{Args, Subcommand};
+use control::admission::data_changes::counted;
 use model::store::BucketId;
 use storage::limits::VALUE_BYTES_MAX;
 
@@ -133,6 +134,10 @@ pub async fn run(args: StoreArgs, session: &Session) -> Outcome {
         }
         StoreCommand::Rm { bucket, all: true, yes, .. } => {
             let bucket = parse_bucket(&bucket, session)?;
+            let buckets = session.client().await?.store(&bucket.store).await?.buckets;
+            if let Some(known) = buckets.iter().find(|known| known.name == bucket.bucket && known.keys != Some(0)) {
+                session.terminal.eprint(format!("{bucket} holds {}", counted(known.keys, "key")));
+            }
             require_confirmation(
                 &session.terminal,
                 yes,

@@ -1,0 +1,123 @@
+//! Says how many messages or keys a command deletes or repeats, before it does. `-q` does not hide that.
+
+use std::collections::BTreeSet;
+
+use api::{
+    client::ClientError,
+    v1::{DataCheck, QueueView},
+};
+use control::admission::data_changes::{counted, dropped_backlog};
+use model::{
+    Code,
+    id::{AppId, Name, ObjectId},
+    problem::Problem,
+    queue::TopicId,
+};
+
+use crate::{failure::Failure, output::plan_text, session::Session, terminal::Terminal};
+
+/// Sends a change so that the server refuses it if it affects stored data. Then shows how, and sends it again; with `ask`, on a terminal, only after a
+/// yes.
+///
+/// # Errors
+/// Those of `send`; E0433 after a no.
+pub async fn send_announced<A>(
+    send: impl AsyncFn(DataCheck) -> Result<A, ClientError>,
+    ask: bool,
+    terminal: &Terminal,
+) -> Result<A, ClientError> {
+    let (status, error) = match send(DataCheck { refuse_data_changes: true }).await {
+        Err(ClientError::Refused { status, error }) if error.code == Code::E0433 => (status, error),
+        ended => return ended,
+    };
+    error.details.problems.iter().for_each(|found| warn(&found.problem, terminal));
+    if ask && terminal.interactive && !terminal.confirm("Continue?") {
+        return Err(ClientError::Refused { status, error });
+    }
+    send(DataCheck::default()).await
+}
+
+pub fn warn(warning: &Problem, terminal: &Terminal) {
+    terminal.eprint(plan_text::bare_warning(warning, terminal.err_color));
+}
+
+/// Prints a warning about `app`. `-q` hides it, unless messages are at stake.
+pub fn warn_about_app(app: &AppId, warning: &Problem, terminal: &Terminal) {
+    let text = plan_text::warning(app, warning, terminal.err_color);
+    if warning.code == Code::E0433 || warning.code == Code::E0434 { terminal.eprint(text) } else { terminal.hint(text) }
+}
+
+/// The warnings about deleting `apps` in this order, and then `queues` and `stores` with their data.
+///
+/// # Errors
+/// Those of reading the Queues and Stores.
+pub async fn of_deletion(apps: &[&AppId], queues: &[&ObjectId], stores: &[&ObjectId], session: &Session) -> Result<Vec<Problem>, Failure> {
+    let mut warnings = Vec::new();
+    let mut deletes = |what: String, count, noun| {
+        let message = format!("deleting {what} deletes {}", counted(count, noun));
+        warnings.extend((count != Some(0)).then(|| Problem::new(Code::E0433, message).help("only a snapshot brings them back")));
+    };
+    let mut backlogs = Vec::new();
+    let namespaces: BTreeSet<&Name> = apps.iter().map(|app| &app.namespace).chain(queues.iter().map(|id| &id.namespace)).collect();
+    for namespace in namespaces {
+        for queue in session.client().await?.queues(Some(namespace)).await?.items {
+            if queues.iter().any(|id| id.namespace == queue.namespace && id.name == queue.name) {
+                queue
+                    .topics
+                    .iter()
+                    .for_each(|topic| deletes(format!("the topic `{}/{}`", queue.name, topic.name), topic.messages, "message"));
+            } else {
+                backlogs.extend(dropped_backlogs(&queue, apps));
+            }
+        }
+    }
+    for namespace in stores.iter().map(|id| &id.namespace).collect::<BTreeSet<_>>() {
+        let listed = session.client().await?.stores(Some(namespace)).await?.items;
+        for store in listed.iter().filter(|store| stores.iter().any(|id| id.namespace == store.namespace && id.name == store.name)) {
+            store.buckets.iter().for_each(|bucket| deletes(format!("the bucket `{}/{}`", store.name, bucket.name), bucket.keys, "key"));
+        }
+    }
+    backlogs.append(&mut warnings);
+    Ok(backlogs)
+}
+
+/// The messages of the last consumers of a topic stay in it.
+fn dropped_backlogs(queue: &QueueView, apps: &[&AppId]) -> Vec<Problem> {
+    let mut warnings = Vec::new();
+    for topic in &queue.topics {
+        let id = TopicId::new(&queue.namespace, &queue.name, &topic.name);
+        let mut staying: Vec<_> = topic.consumers.iter().collect();
+        for app in apps.iter().filter(|app| app.namespace == queue.namespace) {
+            let leaving: Vec<_> = staying.extract_if(.., |one| one.component.split('/').next() == Some(app.name.as_str())).collect();
+            let lagging = leaving.iter().filter(|one| one.lag + one.delayed > 0 && !staying.is_empty());
+            warnings.extend(lagging.map(|one| dropped_backlog(&id, &one.component, Some(one.lag + one.delayed))));
+        }
+    }
+    warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_the_last_consumers_keep_their_backlog() {
+        let consumers =
+            [("a/one", 1), ("a/two", 0), ("ab/web", 2)].map(|(name, lag)| json!({"component": name, "lag": lag, "delayed": lag}));
+        let time = "2026-01-01T00:00:00Z";
+        let queue = json!({"namespace": "default", "name": "q", "topics": [{"name": "t", "maxBytes": 1, "consumers": consumers}],
+            "version": 1, "createdAt": time, "changedAt": time});
+        let queue: QueueView = serde_json::from_value(queue).expect("valid API JSON");
+        let check = |apps: &[&str], expected: &[&str]| {
+            let apps: Vec<AppId> = apps.iter().map(|app| app.parse().expect("an app")).collect();
+            let warnings = dropped_backlogs(&queue, &apps.iter().collect::<Vec<_>>());
+            assert_eq!(warnings.len(), expected.len(), "{warnings:?}");
+            assert!(warnings.iter().zip(expected).all(|(warning, text)| warning.message.contains(text)), "{warnings:?}");
+        };
+        check(&["a"], &["`a/one` drops 2 messages"]);
+        check(&["ab", "a"], &["`ab/web` drops 4 messages"]);
+        check(&["team/a", "c"], &[]);
+    }
+}
