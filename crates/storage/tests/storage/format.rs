@@ -137,7 +137,23 @@ fn second_versions_of_commands_keep_their_bytes_and_their_meaning() {
     topic.settle("b", 2, queue::fail());
     topic.publish(NewMessage::default());
     topic.consumers(&["a"], 7);
-    expect![[""]].assert_eq(&lines(topic.log[..2].iter().map(|command| wire::encode(command).to_vec()).chain(topic.storage.records())));
+    expect![[r#"
+        060100fc0000100001016105
+        050009090909090909090909090909090909020100010100fc0000100000000000
+        000000
+        07010400fc0000100007040000020100
+        0c010101
+        08030000011463652d646561646c657474657272657472796f6603322d300000
+        08040000000000
+        0a0161
+        0b0300
+        0b0400
+        07020201fc40420f00fbf40100020000000000
+        08020000011263652d646561646c6574746572747261696c05313a322d30000101020162030a73746174757320343030
+        0409090909090909090909090909090909090701000001040400
+        055eedbe9e7409437541aff8c41d2b226be0e73f3274ea57400c9d2e13345572f9
+    "#]]
+    .assert_eq(&lines(topic.log[..2].iter().map(|command| wire::encode(command).to_vec()).chain(topic.storage.records())));
 }
 
 #[test]

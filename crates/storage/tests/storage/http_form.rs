@@ -106,7 +106,39 @@ fn no_request_ignores_a_condition_or_a_range() {
         "DELETE /?all=true if-none-match:*",
         "DELETE /?all=true if-match:*",
     ];
-    check(&requests, expect![[""]]);
+    check(
+        &requests,
+        expect![[r#"
+        PUT /a =whole
+          201 "1"
+        PUT /a content-range:bytes =piece
+          400 - "E0408" "a value is written whole: send it without `Content-Range`"
+        PUT /a if-match:W/"1" =weak
+          412 - "E0403" "the condition does not hold: a weak ETag never matches in `If-Match`"
+        DELETE /a if-match:W/"1"
+          412 - "E0403" "the condition does not hold: a weak ETag never matches in `If-Match`"
+        GET /a if-match:"2"
+          412 "1" "E0403" "the condition does not hold: the key has version 1"
+        GET /a if-match:W/"1"
+          412 "1" "E0403" "the condition does not hold: the key has version 1"
+        GET /a if-match:"2","1"
+          200 "1" whole
+        GET /a if-match:* if-none-match:W/"1"
+          304 "1"
+        GET /b if-match:"1"
+          404 - "E0402" "the key `b` does not exist"
+        GET / if-match:"1"
+          412 - "E0403" "the condition does not hold: the bucket exists and has no ETag"
+        GET / if-none-match:*
+          304 -
+        DELETE /?all=true if-match:"1"
+          412 - "E0403" "the condition does not hold: the bucket exists and has no ETag"
+        DELETE /?all=true if-none-match:*
+          412 - "E0403" "the condition does not hold: the bucket exists and has no ETag"
+        DELETE /?all=true if-match:*
+          200 - {"deleted":1}
+    "#]],
+    );
 }
 
 #[test]
