@@ -125,11 +125,7 @@ async fn announce_data_loss(targets: &[DeleteTarget], args: &DeleteArgs, session
             DeleteTarget::Object(..) => {}
         }
     }
-    let warnings = match announce::of_deletion(&apps, &queues, &stores, session).await {
-        Err(failure) if failure.exit == Exit::Unreachable && (args.yes || session.terminal.interactive) => return Err(failure),
-        // The deletion reports other errors, and a server without Queues has no messages.
-        other => other.unwrap_or_default(),
-    };
+    let warnings = announce::look_up(announce::of_deletion(&apps, &queues, &stores, session), args.yes, &session.terminal).await?;
     warnings.iter().for_each(|warning| announce::warn(warning, &session.terminal));
     Ok(!warnings.is_empty())
 }

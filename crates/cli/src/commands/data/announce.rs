@@ -14,7 +14,12 @@ use model::{
     queue::TopicId,
 };
 
-use crate::{failure::Failure, output::plan_text, session::Session, terminal::Terminal};
+use crate::{
+    failure::{Exit, Failure},
+    output::plan_text,
+    session::Session,
+    terminal::Terminal,
+};
 
 /// Sends a change so that the server refuses it if it affects stored data. Then shows how, and sends it again; with `ask`, on a terminal, only after a
 /// yes.
@@ -45,6 +50,17 @@ pub fn warn(warning: &Problem, terminal: &Terminal) {
 pub fn warn_about_app(app: &AppId, warning: &Problem, terminal: &Terminal) {
     let text = plan_text::warning(app, warning, terminal.err_color);
     if warning.code == Code::E0433 || warning.code == Code::E0434 { terminal.eprint(text) } else { terminal.hint(text) }
+}
+
+/// Reads what a command is about to delete. Finds nothing after an error that the command reports itself, or at a server without Stores and Queues.
+///
+/// # Errors
+/// No server answers, and the command would go on to wait for one again.
+pub async fn look_up<T>(read: impl Future<Output = Result<Vec<T>, Failure>>, yes: bool, terminal: &Terminal) -> Result<Vec<T>, Failure> {
+    match read.await {
+        Err(failure) if failure.exit == Exit::Unreachable && (yes || terminal.interactive) => Err(failure),
+        other => Ok(other.unwrap_or_default()),
+    }
 }
 
 /// The warnings about deleting `apps` in this order, and then `queues` and `stores` with their data.

@@ -9,7 +9,7 @@ use data_encoding::BASE64;
 use model::queue::TopicId;
 use storage::limits::{BODY_BYTES_MAX, WRITES_MAX};
 
-use super::{queue_objects, store::read_input};
+use super::{announce, queue_objects, store::read_input};
 use crate::{
     commands::output_args::ListOutputArgs,
     failure::{Exit, Failure, Outcome},
@@ -116,7 +116,8 @@ pub async fn run(args: QueueArgs, session: &Session) -> Outcome {
         QueueCommand::Retry { topic, ids } => retry(&parse_topic(&topic, session)?, ids, session).await,
         QueueCommand::Purge { topic, yes } => {
             let topic = parse_topic(&topic, session)?;
-            let topics = session.client().await?.queue(&topic.queue).await?.topics;
+            let topics = async { Ok(session.client().await?.queue(&topic.queue).await?.topics) };
+            let topics = announce::look_up(topics, yes, &session.terminal).await?;
             if let Some(known) = topics.iter().find(|known| known.name == topic.topic && known.messages != Some(0)) {
                 session.terminal.eprint(format!("{topic} holds {}", counted(known.messages, "message")));
             }

@@ -13,7 +13,7 @@ use control::admission::data_changes::counted;
 use model::store::BucketId;
 use storage::limits::VALUE_BYTES_MAX;
 
-use super::store_objects;
+use super::{announce, store_objects};
 use crate::{
     commands::output_args::ListOutputArgs,
     failure::{Exit, Failure, Outcome, io_error_text},
@@ -134,7 +134,8 @@ pub async fn run(args: StoreArgs, session: &Session) -> Outcome {
         }
         StoreCommand::Rm { bucket, all: true, yes, .. } => {
             let bucket = parse_bucket(&bucket, session)?;
-            let buckets = session.client().await?.store(&bucket.store).await?.buckets;
+            let buckets = async { Ok(session.client().await?.store(&bucket.store).await?.buckets) };
+            let buckets = announce::look_up(buckets, yes, &session.terminal).await?;
             if let Some(known) = buckets.iter().find(|known| known.name == bucket.bucket && known.keys != Some(0)) {
                 session.terminal.eprint(format!("{bucket} holds {}", counted(known.keys, "key")));
             }
