@@ -28,6 +28,8 @@ pub const STORE_WRITE_PATH: &str = "/node/v1/storage/write";
 pub const STORE_READ_PATH: &str = "/node/v1/storage/read";
 /// A pull of messages for a component.
 pub const PULL_PATH: &str = "/node/v1/storage/pull";
+/// Waits until some of a worker's idle consumers have messages.
+pub const WATCH_MESSAGES_PATH: &str = "/node/v1/storage/watch-messages";
 /// `POST`, JSON of [`crate::peer::RenewRequest`]; answers [`crate::peer::Certified`].
 pub const RENEW_PATH: &str = "/node/v1/renew";
 /// `GET`, followed by `/DIGEST`: the bytes of the artifact.
@@ -276,6 +278,9 @@ pub struct AssignedProgram {
     /// The health check, if its instances are checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
+    /// The health check of an idle consumer, which it must pass before it gets a message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub idle_health: Option<Health>,
     /// Its instances on this node.
     pub placements: Vec<AssignedPlacement>,
 }

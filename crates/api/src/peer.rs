@@ -21,6 +21,8 @@ pub const STORAGE_CONSENSUS_PATH: &str = "/peer/v1/storage/consensus";
 pub const STORAGE_PROPOSE_PATH: &str = "/peer/v1/storage/propose";
 /// A pull of messages for the leader of the storage group.
 pub const STORAGE_PULL_PATH: &str = "/peer/v1/storage/pull";
+/// A watch of idle consumers for the leader of the storage group.
+pub const STORAGE_WATCH_PATH: &str = "/peer/v1/storage/watch-messages";
 /// Removes a server from the storage group, at its leader.
 pub const STORAGE_REMOVE_PATH: &str = "/peer/v1/storage/remove";
 /// `GET`, the cluster key, for servers only: 32 bytes.

@@ -147,7 +147,7 @@ pub fn pending_summary(app: &AppView) -> String {
     let unknown = status.instances.iter().filter(|instance| instance.phase == InstancePhase::Unknown);
     parts.extend(unknown.map(|instance| format!("{} on {}: {}", instance.instance, instance.node, instance.message)));
     if parts.is_empty() && status.rollout.phase == RolloutPhase::Done && !status.routed {
-        parts.push("a gateway does not route to the new revision yet".to_owned());
+        parts.push("a gateway or a topic does not route to the new revision yet".to_owned());
     }
     if parts.is_empty() {
         parts.push(if status.rollout.message.is_empty() { "the rollout has not ended".to_owned() } else { status.rollout.message.clone() });
@@ -292,7 +292,7 @@ mod tests {
         check(
             json!({"routed": false}),
             expect![[r#"
-            on its way: a gateway does not route to the new revision yet
+            on its way: a gateway or a topic does not route to the new revision yet
         "#]],
         );
         check(

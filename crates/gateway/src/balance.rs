@@ -55,7 +55,7 @@ where
     fn call(&mut self, routed: RoutedRequest) -> Self::Future {
         let idle = routed.route.rule.idle_timeout;
         let now = clock::micros(routed.exchange.started);
-        let permit = routed.backend.component.try_admit(&routed.backend.endpoints, EndpointScope::Any, now);
+        let permit = routed.backend.component.try_admit(&routed.backend.endpoints, scope(&routed.request), now);
         match permit {
             Some(permit) if permit.endpoint().is_local() => {
                 let call = self.inner.call(admit(routed, &permit));
@@ -256,7 +256,7 @@ async fn wait_in_queue(routed: &mut RoutedRequest, since: Instant) -> Result<Per
                 ticket.set_revision(backend.revision);
                 ticket
             }
-            None => match backend.component.admit(backend.revision, EndpointScope::Any, backend.queue_length()) {
+            None => match backend.component.admit(backend.revision, scope(&routed.request), backend.queue_length()) {
                 Admission::Granted(permit) => return Ok(permit),
                 Admission::QueueFull => {
                     return Err(if backend.endpoints.is_empty() { no_endpoint(backend, since) } else { Refusal::QueueFull });
@@ -283,6 +283,10 @@ async fn wait_in_queue(routed: &mut RoutedRequest, since: Instant) -> Result<Per
             () = tokio::time::sleep_until(since + backend.queue_wait()) => return Err(queue_timeout(backend, since)),
         }
     }
+}
+
+fn scope<B>(request: &Request<B>) -> EndpointScope {
+    if request.extensions().get::<crate::request::LocalOnly>().is_some() { EndpointScope::Local } else { EndpointScope::Any }
 }
 
 fn queue_timeout(backend: &Backend, since: Instant) -> Refusal {

@@ -4,8 +4,13 @@
 use bytes::Bytes;
 use http::{HeaderValue, Response, header};
 use http_body_util::Full;
+use model::Code;
 
 use crate::{exchange::Exchange, headers::PROXY_STATUS, refusal::Refusal};
+
+/// Marks a response as the gateway's own, with the code that the access log has. An extension of the response, which no guest can set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ErrorCode(pub Code);
 
 /// The response for `refusal`. `X-Request-Id` is added to every response later.
 pub(crate) fn build(refusal: &Refusal, exchange: &Exchange) -> Response<Full<Bytes>> {
@@ -14,6 +19,7 @@ pub(crate) fn build(refusal: &Refusal, exchange: &Exchange) -> Response<Full<Byt
         if as_json { (json(refusal, exchange), "application/json") } else { (text(refusal, exchange), "text/plain; charset=utf-8") };
     let mut response = Response::new(Full::new(Bytes::from(body)));
     *response.status_mut() = refusal.status();
+    response.extensions_mut().insert(ErrorCode(refusal.logged_code()));
     let headers = response.headers_mut();
     let error = refusal.proxy_error().map(|error| format!(" error={error};")).unwrap_or_default();
     let status = format!("shoal;{error} details=\"{}\"", refusal.details());

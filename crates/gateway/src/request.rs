@@ -84,6 +84,10 @@ pub struct LocalRequest {
     pub depth: u8,
 }
 
+/// Keeps a request from other nodes. An extension of the request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LocalOnly;
+
 /// The target of a request from a component. An extension of the request, in place of a route.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Link {

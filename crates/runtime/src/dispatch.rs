@@ -15,7 +15,7 @@ use crate::{
     logs::SandboxLog,
     pending_response::{PendingResponse, StartedRequest},
     program::Program,
-    request::RequestContext,
+    request::{OwnSandbox, RequestContext},
     reuse::{self, policy::SandboxMode},
 };
 
@@ -36,7 +36,10 @@ impl Program {
             self.metrics.count(&self.metrics.requests);
         }
         let limit = context.timeout.map_or(self.timeout, |timeout| timeout.min(self.timeout));
-        let begun = match self.reuse.policy.mode {
+        let own = request.extensions().get::<OwnSandbox>();
+        while own.is_some_and(|own| own.evicts_idle) && self.reuse.evict_oldest() {}
+        let mode = if own.is_some() { SandboxMode::Fresh } else { self.reuse.policy.mode };
+        let begun = match mode {
             SandboxMode::Fresh => self.handle_fresh(request, context, limit),
             SandboxMode::Serial | SandboxMode::Concurrent => reuse::handle(self, request, context, limit),
         };
@@ -86,6 +89,9 @@ impl Program {
     {
         let response_context = ResponseContext::new(request.method(), Arc::clone(self), context.request_id);
         let mut sandbox = self.create_sandbox(Some(reservation), log.clone())?;
+        if let Some(own) = request.extensions().get::<OwnSandbox>() {
+            own.started.get_or_init(|| ());
+        }
         sandbox.store.data_mut().begin_request(context.trace);
         let (sender, answer) = oneshot::channel();
         let meter = self.meter(log);

@@ -48,6 +48,6 @@ pub use memory_budget::InstanceMemories;
 pub use metrics::{Histogram, PoolMetrics, RuntimeMetrics};
 pub use program::Program;
 pub use program_config::ProgramConfig;
-pub use request::{RequestContext, Scheme, Trace};
+pub use request::{OwnSandbox, RequestContext, Scheme, Trace};
 pub use runtime::{Code, Runtime};
 pub use settings::{Allocator, DirtyPages, Settings, SystemRequirements};

@@ -1,6 +1,9 @@
 //! The context of a request: client, trace, instance and time limit.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use http::HeaderValue;
 use wasmtime::component::GuestTaskId;
@@ -24,6 +27,15 @@ pub struct RequestContext {
     pub usage: Option<Arc<RequestUsage>>,
     /// True for a health check, which is not counted as a request.
     pub is_check: bool,
+}
+
+/// Gives a request a new sandbox for itself, whatever its program reuses. An extension of the request.
+#[derive(Debug, Clone, Default)]
+pub struct OwnSandbox {
+    /// Ends the idle sandboxes of the program first, which hold memory of its instances.
+    pub evicts_idle: bool,
+    /// Set once the request has its sandbox.
+    pub started: Arc<OnceLock<()>>,
 }
 
 /// A W3C trace context. Outgoing requests of the guest propagate it.

@@ -259,5 +259,11 @@ pub const STORAGE_BARRIER_MAX: Duration = Duration::from_secs(1);
 /// How long a server that left the storage group is not added again: its removal from the control plane follows.
 pub const STORAGE_REMOVAL_HOLD: Duration = Duration::from_secs(30);
 
+/// Pause of a loop over all consumers, as a multiple of its last run: a thousand of them take a tenth of a processor at most.
+pub const CONSUMER_SCAN_PAUSE_FACTOR: u32 = 10;
+
+/// How often a stream looks again at something that announces no change to it.
+pub const STREAM_RECHECK_EVERY: Duration = Duration::from_millis(20);
+
 /// How often a waiting pull looks for messages whose delay or lease has ended.
 pub const DELAYED_CHECK_EVERY: Duration = Duration::from_millis(200);

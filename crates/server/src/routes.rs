@@ -299,7 +299,7 @@ fn queue_endpoints() -> Vec<Endpoint> {
 fn peer_endpoints() -> Vec<Endpoint> {
     use api::peer::{
         ARTIFACTS_PATH, CLUSTER_KEY_PATH, JOIN_PATH, LOADS_PATH, MEMBER_PATH, RENEW_PATH, REPORT_PATH, STORAGE_CONSENSUS_PATH,
-        STORAGE_PROPOSE_PATH, STORAGE_PULL_PATH, STORAGE_REMOVE_PATH,
+        STORAGE_PROPOSE_PATH, STORAGE_PULL_PATH, STORAGE_REMOVE_PATH, STORAGE_WATCH_PATH,
     };
     const ARTIFACT: &str = "/peer/v1/artifacts/{digest}";
     debug_assert!(ARTIFACT.starts_with(ARTIFACTS_PATH));
@@ -313,6 +313,7 @@ fn peer_endpoints() -> Vec<Endpoint> {
             .request(Content::Bytes),
         Endpoint::new(Method::POST, STORAGE_PROPOSE_PATH, "A forwarded batch of writes", post(storage_protocol::propose)),
         Endpoint::new(Method::POST, STORAGE_PULL_PATH, "A forwarded pull of messages", post(storage_protocol::pull_as_leader)),
+        Endpoint::new(Method::POST, STORAGE_WATCH_PATH, "A forwarded watch of idle consumers", post(storage_protocol::watch_as_leader)),
         Endpoint::new(Method::POST, STORAGE_REMOVE_PATH, "Remove a server from the storage group", post(storage_protocol::remove)),
         Endpoint::new(Method::GET, CLUSTER_KEY_PATH, "The cluster key", get(peer::cluster_key)),
         Endpoint::new(Method::POST, REPORT_PATH, "A forwarded worker report", post(peer::report)),
@@ -329,7 +330,7 @@ fn node_endpoints() -> Vec<Endpoint> {
     use api::{
         endpoints::ENDPOINTS_PATH,
         load::LOAD_PATH,
-        node::{ASSIGNMENTS_PATH, PULL_PATH, RENEW_PATH, REPORT_PATH, STORE_READ_PATH, STORE_WRITE_PATH},
+        node::{ASSIGNMENTS_PATH, PULL_PATH, RENEW_PATH, REPORT_PATH, STORE_READ_PATH, STORE_WRITE_PATH, WATCH_MESSAGES_PATH},
     };
     vec![
         Endpoint::new(Method::GET, ASSIGNMENTS_PATH, "The assignment, and each newer one", get(node::assignments)),
@@ -339,6 +340,7 @@ fn node_endpoints() -> Vec<Endpoint> {
         Endpoint::new(Method::POST, RENEW_PATH, "Renew a certificate with the same key", post(node::renew)),
         Endpoint::new(Method::POST, STORE_WRITE_PATH, "A batch of writes to stores", post(storage_protocol::write)),
         Endpoint::new(Method::POST, PULL_PATH, "A pull of messages", post(storage_protocol::pull)),
+        Endpoint::new(Method::POST, WATCH_MESSAGES_PATH, "A watch of idle consumers", post(storage_protocol::watch_messages)),
         Endpoint::new(Method::POST, STORE_READ_PATH, "A batch of reads from stores", post(storage_protocol::read)),
         Endpoint::new(Method::GET, "/node/v1/artifacts/{digest}", "An artifact's bytes", get(artifacts::send_to_worker)),
     ]

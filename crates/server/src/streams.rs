@@ -16,7 +16,7 @@ use serde::Serialize;
 use tokio::{sync::watch, time::timeout_at};
 
 use crate::{
-    limits::{RECOMPUTE_CHEAP, RECOMPUTE_PAUSE_FACTOR, RECOMPUTE_PAUSE_MAX},
+    limits::{RECOMPUTE_CHEAP, RECOMPUTE_PAUSE_FACTOR, RECOMPUTE_PAUSE_MAX, STREAM_RECHECK_EVERY},
     listener::token_slots::NDJSON,
     replica::Replica,
 };
@@ -27,6 +27,8 @@ pub(crate) enum NextLines<L> {
     Lines(Vec<L>),
     /// Lines, followed by more as soon as the client has read them.
     More(Vec<L>),
+    /// Lines that may be outdated soon without a change of the state or a report.
+    Provisional(Vec<L>),
     /// The last line.
     Last(L),
 }
@@ -37,6 +39,7 @@ struct LineSource<F> {
     reported: Option<watch::Receiver<u64>>,
     produce: F,
     has_more: bool,
+    is_provisional: bool,
     ended: bool,
     /// The pause after an expensive evaluation, so that streams do not occupy a whole processor.
     pause: Duration,
@@ -62,7 +65,7 @@ impl<F> LineSource<F> {
     fn new(replica: Replica, reported: Option<watch::Receiver<u64>>, produce: F) -> Self {
         let mut applied = replica.consensus.applied_index();
         applied.mark_changed();
-        Self { replica, applied, reported, produce, has_more: false, ended: false, pause: Duration::ZERO }
+        Self { replica, applied, reported, produce, has_more: false, is_provisional: false, ended: false, pause: Duration::ZERO }
     }
 
     /// The next lines, or an empty one after `keep_alive`, also when changes arrive that produce nothing.
@@ -86,9 +89,10 @@ impl<F> LineSource<F> {
             } else {
                 Duration::ZERO
             };
+            self.is_provisional = matches!(next, NextLines::Provisional(_));
             let lines = match next {
                 NextLines::Nothing => continue,
-                NextLines::Lines(lines) => lines,
+                NextLines::Lines(lines) | NextLines::Provisional(lines) => lines,
                 NextLines::More(lines) => {
                     self.has_more = true;
                     lines
@@ -122,6 +126,7 @@ impl<F> LineSource<F> {
             () = self.replica.stop.cancelled() => false,
             changed = self.applied.changed() => changed.is_ok(),
             changed = reported => changed.is_ok(),
+            () = tokio::time::sleep(STREAM_RECHECK_EVERY), if self.is_provisional => true,
         }
     }
 }

@@ -85,3 +85,12 @@ pub const LEASE_MS: u64 = 4_000;
 
 /// Messages that one worker holds for one component. Each pull names them all.
 pub const LEASED_MAX: usize = 4_096;
+
+/// Crashes of its worker from which a message is suspected to be their cause. One crash hits all messages of a node, and says nothing about any.
+pub const CRASHES_SUSPECT: u32 = 2;
+
+/// Crashes of its worker after which a message has failed: three more, each as the only suspect on its node.
+pub const CRASHES_MAX: u32 = 5;
+
+/// How long a crash counts against a message, in milliseconds: longer than its turn among other suspects takes.
+pub const CRASH_MEMORY_MS: u64 = 3_600_000;

@@ -1,6 +1,6 @@
 //! Messages between a client of the stores and a server. Nodes of two versions exchange them: variants are only appended.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue};
@@ -9,14 +9,14 @@ use model::{
     queue::TopicId,
     store::BucketId,
 };
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::DeserializeOwned};
 
 use crate::{
     command::{Session, Write, Written},
     error::StoreError,
     keyvalue::{Entry, Item, ListQuery, Page, check_writes},
     limits::{BODY_BYTES_MAX, DELAY_MAX, HEADER_BYTES_MAX, MESSAGE_BYTES_MAX, REASON_BYTES_MAX, WRITES_MAX},
-    queue::{Delivery, NewMessage, Pull, Settlement, TopicStats},
+    queue::{Delivery, NewMessage, Pull, Settlement, TopicStats, WorkerProcess},
 };
 
 /// How a client names a bucket or a topic.
@@ -93,12 +93,53 @@ fn check_message(message: &NewMessage) -> Result<(), StoreError> {
 }
 
 /// A pull of a worker, with its [`Target::Trigger`].
-pub type PullRequest = (Arc<Target>, Pull);
+pub type PullRequest = (Arc<Target>, Pull, Trailer<PullOptions>);
 
-/// A pull that a server has authorized, for the leader: the topic, the consumer, and the pull.
-pub type LeaderPull = (u64, String, Pull);
+/// A pull that a server has authorized, for the leader: the topic, the consumer, the pull, its process and whether it may wait.
+pub type LeaderPull = (u64, String, Pull, Trailer<(WorkerProcess, bool)>);
 
-pub type PullAnswer = Result<Vec<Delivery>, StoreError>;
+pub type PullAnswer = Result<(Vec<Delivery>, Trailer<PullNotes>), StoreError>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PullOptions {
+    /// New at each start of a worker.
+    pub process: [u8; 16],
+    /// Whether the pull waits for messages. One without options does.
+    pub may_wait: bool,
+}
+
+/// Reaches a worker only if its server and the leader both answer watches.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PullNotes {
+    /// The id of the topic, for a watch.
+    pub topic: u64,
+    /// By message: how often a worker crashed while it held it, if ever.
+    pub crashes: BTreeMap<u64, u32>,
+}
+
+/// A consumer that waits for messages, with the id of its topic. A watch names many, and is answered with those that should pull.
+pub type Watched = (u64, ComponentId);
+
+pub type WatchAnswer = Result<Vec<Watched>, StoreError>;
+
+/// The end of a message, which nodes before 0.2.0 neither send nor read. Nothing may follow it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Trailer<T>(pub Option<T>);
+
+impl<T: Serialize> Serialize for Trailer<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match &self.0 {
+            Some(value) => value.serialize(serializer),
+            None => serializer.serialize_unit(),
+        }
+    }
+}
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Trailer<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Ok(Self(T::deserialize(deserializer).ok()))
+    }
+}
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct WriteBatch {

@@ -324,7 +324,7 @@ fn placements_of(part: &AppAssignment) -> impl Iterator<Item = (&Arc<AssignedPro
 /// Whether two programs differ only in their placements and health checks.
 pub fn is_same_program(one: &AssignedProgram, other: &AssignedProgram) -> bool {
     // Placements change without a new program, and the clone is small.
-    let own = |program: &AssignedProgram| AssignedProgram { placements: Vec::new(), health: None, ..program.clone() };
+    let own = |program: &AssignedProgram| AssignedProgram { placements: Vec::new(), health: None, idle_health: None, ..program.clone() };
     own(one) == own(other)
 }
 

@@ -9,7 +9,7 @@ use std::{
 };
 
 use api::{
-    node::{KnownServer, ReportAnswer},
+    node::{KnownServer, PULL_PATH, ReportAnswer, WATCH_MESSAGES_PATH},
     peer::{ServerAddress, ServerList},
 };
 use bytes::Bytes;
@@ -70,6 +70,8 @@ struct ServersState {
     /// Counts the servers that were tried.
     current: usize,
     channel: Option<(usize, Channel)>,
+    /// A second connection to the same server, for requests that wait for messages.
+    pull_channel: Option<(usize, Channel)>,
 }
 
 impl Servers {
@@ -81,7 +83,7 @@ impl Servers {
         let mut seen = BTreeSet::new();
         all.retain(|address| seen.insert(address.clone()));
         let addresses = all.into_iter().map(|address| (ExpectedPeer::AnyServer, address)).collect();
-        Self { dialer, files, state: Mutex::new(ServersState { addresses, current: 0, channel: None }) }
+        Self { dialer, files, state: Mutex::new(ServersState { addresses, current: 0, channel: None, pull_channel: None }) }
     }
 
     fn state(&self) -> MutexGuard<'_, ServersState> {
@@ -101,11 +103,24 @@ impl Servers {
         Ok(channel)
     }
 
+    /// As [`Self::channel`], for pulls.
+    fn pull_channel(&self) -> io::Result<(usize, Channel)> {
+        let (number, main) = self.channel()?;
+        let mut state = self.state();
+        if let Some(channel) = state.pull_channel.as_ref().filter(|(known, _)| *known == number) {
+            return Ok(channel.clone());
+        }
+        let listed = state.addresses.iter().find(|(_, address)| address == main.to()).cloned();
+        let (expected, address) = listed.unwrap_or_else(|| (ExpectedPeer::AnyServer, main.to().to_owned()));
+        Ok(state.pull_channel.insert((number, Channel::new(ChannelConfig::new(self.dialer.clone(), address, expected)))).clone())
+    }
+
     /// Closes the connection with this number: the next request uses the next server.
     fn try_next_server(&self, number: usize) {
         let mut state = self.state();
         if state.channel.as_ref().is_some_and(|(current, _)| *current == number) {
             state.channel = None;
+            state.pull_channel = None;
             state.current = state.current.wrapping_add(1);
         }
     }
@@ -171,7 +186,9 @@ impl ControlPlaneTransport {
                 Ok(ControlPlaneResponse { response, server: ServerHandle { _driver: Some(driver), server: None } })
             }
             Self::Servers(servers) => {
-                let (number, channel) = servers.channel()?;
+                // Pulls wait at the server, and must not take the streams of reports and Store calls.
+                let is_pull = [PULL_PATH, WATCH_MESSAGES_PATH].contains(&request.uri().path());
+                let (number, channel) = if is_pull { servers.pull_channel() } else { servers.channel() }?;
                 let request = request.map(|body| body.map_err(|never| match never {}).boxed_unsync());
                 let answer = channel.request(request, CONTROL_WAIT_MAX / 2).await;
                 let response = answer.inspect_err(|_| servers.try_next_server(number)).map_err(io::Error::other)?;

@@ -40,6 +40,7 @@ pub fn place(component: &str, revision: u64, placement: u64, wanted: Wanted) -> 
         files: Vec::new(),
         secrets: Vec::new(),
         health: None,
+        idle_health: None,
         placements: vec![AssignedPlacement { placement: PlacementId(placement), ordinal: placement as u32, wanted }],
     }
 }

@@ -256,7 +256,7 @@ where
     let service = InstanceService::new(programs.clone(), mesh_client.clone(), spans.clone());
     let (server, gateway) = bind_gateway(Listeners { http, tls }, &settings, service, logs.clone(), (traffic.clone(), spans))?;
     engine.set_links(Arc::new(GatewayLinks { gateway: server.links(), endpoints: endpoints.subscribe() }));
-    let consumers = ConsumerContext { transport, stores, gateway: server.links(), logs: logs.clone() };
+    let consumers = ConsumerContext::new((transport, stores), server.links(), programs.clone(), logs.clone(), &mut registry);
     let usage = UsageSources::new(&settings.node, (traffic.clone(), gateway.clone()), engine.clone(), programs.clone(), logs.clone());
 
     let worker =
@@ -264,7 +264,7 @@ where
     let reader = EndpointWatcher { identity: worker.identity.clone(), gateway: worker.gateway.clone(), mesh_client, endpoints };
     let endpoints = worker.follow_endpoints(reader, &mut tasks);
     let agent = worker.start_agent(certificates, endpoints.clone(), secret_handoff, &mut tasks);
-    tasks.spawn(triggers::run(agent.status.clone(), Arc::new(consumers)));
+    let consumers_ended = triggers::spawn(agent.status.clone(), consumers, (worker.supervisor.clone(), stop.clone()), &mut tasks);
     let opened = watch::Sender::new(false);
     let api = worker.mesh_api(&agent, registry, usage.start(agent.status.clone(), &mut tasks), opened.subscribe(), started_at);
     tasks.spawn(mesh_server::serve_socket(mesh_socket, api.clone()));
@@ -277,7 +277,7 @@ where
     tasks.spawn(drain_on_stop(worker.control_plane.clone(), worker.supervisor.clone()));
     let opening = GatewayOpening { status: agent.status, gate, opened, events: worker.events.clone(), started_at };
     let result = run_gateway(server, opening.open_when_ready(before), &mut tasks, stop).await;
-    gateway_connections.wait_until_closed().await;
+    tokio::join!(gateway_connections.wait_until_closed(), consumers_ended.cancelled());
     tasks.shutdown().await;
     Tracing::end(tracing).await;
     result

@@ -252,3 +252,18 @@ pub const PULL_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// How long a pull may take: its wait at the leader and as much again. Shorter than a lease.
 pub const PULL_MAX: Duration = Duration::from_secs(2);
+
+/// Pulls that wait at a server for the next message of a busy consumer. Further consumers share a watch.
+pub const PULLS_WAITING_MAX: usize = 128;
+
+/// Pulls under way that are answered at once. With the waiting ones fewer than the 200 streams of a server before 0.2.0.
+pub const PULLS_IMMEDIATE_MAX: usize = 64;
+
+/// Shortest time between two watches of idle consumers. Each lasts a second at most, so about fifty are open.
+pub const WATCH_PAUSE: Duration = Duration::from_millis(20);
+
+/// Messages of one consumer whose next attempt is known to need isolation. A forgotten one shares a sandbox once more.
+pub const ISOLATED_MAX: usize = 1_024;
+
+/// How long a worker that exits takes to give back the messages that outlasted its drain. Passes beside [`MESH_CLOSE_MAX`].
+pub const GIVE_BACK_MAX: Duration = Duration::from_secs(1);

@@ -1,7 +1,7 @@
 //! Sends the batches of the store client, and pulls of messages, to a control plane.
 
 use api::{
-    node::{PULL_PATH, STORE_READ_PATH, STORE_WRITE_PATH},
+    node::{PULL_PATH, STORE_READ_PATH, STORE_WRITE_PATH, WATCH_MESSAGES_PATH},
     store_client::StoreTransport,
 };
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use storage::{
     StoreError, StoreFuture,
     command::Written,
     limits::MESSAGE_BYTES_MAX,
-    wire::{self, PullAnswer, PullRequest, ReadBatch, ReadResult, WriteBatch},
+    wire::{self, PullAnswer, PullRequest, ReadBatch, ReadResult, WatchAnswer, Watched, WriteBatch},
 };
 
 use crate::control_plane_transport::{ControlPlaneResponse, ControlPlaneTransport};
@@ -28,9 +28,14 @@ impl StoreTransport for ControlPlaneTransport {
 }
 
 impl ControlPlaneTransport {
-    /// One attempt, which waits for messages.
+    /// One attempt, which may wait for messages.
     pub async fn pull(&self, request: &PullRequest) -> PullAnswer {
         exchange(self, PULL_PATH, wire::encode(request)).await
+    }
+
+    /// Waits until some of `consumers` should pull, or for a second.
+    pub async fn watch_messages(&self, consumers: &[Watched]) -> WatchAnswer {
+        exchange(self, WATCH_MESSAGES_PATH, wire::encode(&consumers)).await
     }
 }
 

@@ -229,7 +229,9 @@ fn programs(state: &State, node: NodeId, app: &AppId, sources: &impl AssignmentS
         placements.filter(|placement| placement.should_run()).any(|placement| !placement.is_parked())
     };
     for program in programs.values_mut().filter(|program| program.health.is_some()) {
-        program.health = program.health.take().filter(|_| has_load(program));
+        if !has_load(program) {
+            program.idle_health = program.health.take().filter(|_| program.trigger.is_some());
+        }
     }
     programs.into_values().collect()
 }
@@ -255,6 +257,7 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         files: files.collect::<Option<_>>()?,
         secrets: secret_uses(state, &component.app, spec),
         health: spec.health.clone(),
+        idle_health: None,
         placements: Vec::new(),
     })
 }

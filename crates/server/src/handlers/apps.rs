@@ -26,6 +26,7 @@ use crate::{
     context::ServerContext,
     extract::{AppPath, Json, JsonResponse, Query},
     limits::{APPS_PER_PAGE_MAX, PAGE_BYTES},
+    stores::subscribing,
     streams::{self, NextLines},
 };
 
@@ -96,12 +97,16 @@ pub(crate) async fn watch(State(context): State<Arc<ServerContext>>, AppPath(id)
     Ok(streams::lines(context.replica.clone(), Some(context.live.changes()), move || {
         let state_view = context.state_view();
         let index = state_view.state.index();
-        let Some(app) = state_view.app(&id) else { return NextLines::Last(WatchEvent::Deleted { index }) };
-        if last.as_ref() == Some(&app) {
-            return NextLines::Nothing;
+        let Some(mut app) = state_view.app(&id) else { return NextLines::Last(WatchEvent::Deleted { index }) };
+        // Messages are traffic too: whoever waits for this app must not publish before its topics know it.
+        let awaits_topics = app.status.routed && !subscribing::is_subscribed(&context.stores.member, &state_view.state, &id);
+        app.status.routed &= !awaits_topics;
+        let mut lines = Vec::new();
+        if last.as_ref() != Some(&app) {
+            last = Some(app.clone());
+            lines.push(WatchEvent::Status { index, app: Box::new(app) });
         }
-        last = Some(app.clone());
-        NextLines::Lines(vec![WatchEvent::Status { index, app: Box::new(app) }])
+        if awaits_topics { NextLines::Provisional(lines) } else { NextLines::Lines(lines) }
     }))
 }
 

@@ -42,7 +42,19 @@ pub(crate) async fn pull(
     Extension(Worker(node)): Extension<Worker>,
     body: Body,
 ) -> Result<Bytes, ApiError> {
-    Ok(wire::encode(&context.stores.pull(StoreCaller::Worker(node), message(body).await?).await))
+    Ok(wire::encode(&context.stores.pull(node, message(body).await?).await))
+}
+
+pub(crate) async fn watch_messages(
+    State(context): State<Arc<ServerContext>>,
+    Extension(Worker(node)): Extension<Worker>,
+    body: Body,
+) -> Result<Bytes, ApiError> {
+    Ok(wire::encode(&context.stores.watch_messages(node, message(body).await?).await))
+}
+
+pub(crate) async fn watch_as_leader(State(context): State<Arc<ServerContext>>, body: Body) -> Result<Bytes, ApiError> {
+    Ok(wire::encode(&context.stores.watch_as_leader(&message(body).await?).await))
 }
 
 pub(crate) async fn pull_as_leader(State(context): State<Arc<ServerContext>>, body: Body) -> Result<Bytes, ApiError> {

@@ -43,6 +43,10 @@ pub const ANONYMOUS_BODY_BYTES_MAX: usize = 64 << 10;
 /// Connections of nodes: 5,000 workers that all use the same server, one per lane of other servers, and those that are being replaced.
 pub const MEMBER_CONNECTIONS_MAX: usize = 8_192;
 
+/// Concurrent requests on the connection of a node. A follower forwards the waiting pulls of all its workers on one, and a worker before
+/// 0.2.0 sends one pull per consumer beside its reports.
+pub const MEMBER_STREAMS_MAX: u32 = 65_536;
+
 /// Pause after a failed accept: usually the process has no free file descriptor for a moment.
 pub const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 

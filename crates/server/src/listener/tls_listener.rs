@@ -26,7 +26,7 @@ use crate::listener::{
     connection_slots::{ConnectionOwner, ConnectionSlots},
     limits::{
         ACCEPT_BACKOFF, ANONYMOUS_STREAMS_MAX, ANONYMOUS_WINDOW_BYTES, API_ANONYMOUS_CONNECTIONS_MAX, API_ANONYMOUS_TIME_MAX,
-        CONNECTIONS_MAX, HANDSHAKES_MAX, HEADER_READ_MAX, KEEP_ALIVE_EVERY, KEEP_ALIVE_MAX, MEMBER_CONNECTIONS_MAX,
+        CONNECTIONS_MAX, HANDSHAKES_MAX, HEADER_READ_MAX, KEEP_ALIVE_EVERY, KEEP_ALIVE_MAX, MEMBER_CONNECTIONS_MAX, MEMBER_STREAMS_MAX,
         PEER_ANONYMOUS_CONNECTIONS_MAX, PEER_ANONYMOUS_TIME_MAX, WINDOW_BYTES,
     },
     request_source::RequestSource,
@@ -184,6 +184,8 @@ async fn serve_requests(
     is_bounded: bool,
     stop: CancellationToken,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+    // Only a certificate of a node makes the owner known before the first request.
+    let is_node = owner.is_known();
     let service = hyper::service::service_fn(move |mut request: hyper::Request<Incoming>| {
         add_extensions(request.extensions_mut());
         let waiting = owner.begin_request();
@@ -211,6 +213,8 @@ async fn serve_requests(
             builder.initial_stream_window_size(window).initial_connection_window_size(window);
             if is_bounded {
                 builder.max_concurrent_streams(ANONYMOUS_STREAMS_MAX);
+            } else if is_node {
+                builder.max_concurrent_streams(MEMBER_STREAMS_MAX);
             }
             let connection = builder.serve_connection(io, service);
             tokio::pin!(connection);

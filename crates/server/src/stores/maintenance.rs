@@ -16,7 +16,10 @@ use model::{Code, id::NodeId, problem::chain};
 use storage::command::Command;
 use tokio::time::{Instant, sleep};
 
-use super::member::{StorageConsensus, StorageMember};
+use super::{
+    member::{StorageConsensus, StorageMember},
+    subscribing::again_on_change,
+};
 use crate::{
     api_error::{ApiError, NO_LEADER},
     clock,
@@ -29,7 +32,7 @@ pub(super) async fn run(member: &StorageMember, consensus: &StorageConsensus) {
     tokio::join!(
         while_leading(consensus, || reconcile_members(member, consensus)),
         while_leading(consensus, || remove_data(member, consensus)),
-        while_leading(consensus, || configure_topics(member, consensus))
+        while_leading(consensus, || again_on_change(member, configure_topics(member, consensus)))
     );
 }
 

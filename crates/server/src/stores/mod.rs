@@ -1,10 +1,11 @@
 //! The data of Stores and Queues: a second Raft group among the servers, with its own log, thread and connections. Nothing runs until the first of them exists.
 //!
 //! `member` is this server's handle to the group, `lifecycle` creates and opens it, `maintenance` has the duties of its leader, `service` answers
-//! reads and writes, and `dispatch` hands messages to workers.
+//! reads and writes, `subscribing` tells when a topic has a new consumer, and `dispatch` hands messages to workers.
 
 pub(crate) mod dispatch;
 pub(crate) mod lifecycle;
 pub(crate) mod maintenance;
 pub(crate) mod member;
 pub(crate) mod service;
+pub(crate) mod subscribing;

@@ -1,10 +1,13 @@
 //! Which worker has which message. Only in the memory of the leader: after a change of leader, open messages may be delivered again.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use serde::{Deserialize, Serialize};
 
-use super::message::Delivery;
+use super::{
+    crashes::{Admission, Crashes, Subscription},
+    message::Delivery,
+};
 use crate::{
     limits::{ANSWER_BYTES, LEASE_MS, LEASED_MAX, WRITES_MAX},
     machine::Storage,
@@ -22,8 +25,19 @@ pub struct Pull {
     pub free: u32,
 }
 
+/// The process that pulls.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkerProcess {
+    pub node: u64,
+    /// New at each start.
+    pub id: [u8; 16],
+}
+
 #[derive(Debug, Default)]
-pub struct Leases(HashMap<(u64, String), HashMap<[u8; 16], Lease>>);
+pub struct Leases {
+    by_subscription: HashMap<Subscription, HashMap<[u8; 16], Lease>>,
+    crashes: Crashes,
+}
 
 #[derive(Debug)]
 struct Lease {
@@ -31,36 +45,104 @@ struct Lease {
     renewed_at: Timestamp,
 }
 
-impl Lease {
-    /// A clock that was set back ends a lease instead of extending it.
-    fn is_valid(&self, now: Timestamp) -> bool {
-        now.0.abs_diff(self.renewed_at.0) < LEASE_MS
-    }
+/// A clock that was set back ends a lease instead of extending it.
+fn is_valid(renewed_at: Timestamp, now: Timestamp) -> bool {
+    now.0.abs_diff(renewed_at.0) < LEASE_MS
 }
 
 impl Leases {
     /// Renews the leases of `pull`, and leases messages to it that are due and that no other worker has.
     pub fn take(&mut self, storage: &Storage, (topic, consumer): (u64, &str), pull: &Pull, now: Timestamp) -> Vec<Delivery> {
-        let leases = self.0.entry((topic, consumer.to_owned())).or_default();
-        leases.retain(|puller, lease| *puller != pull.puller && lease.is_valid(now));
-        let is_free = |id: &u64| !pull.holding.contains(id) && leases.values().all(|lease| !lease.ids.contains(id));
-        let most = (pull.free as usize).min(WRITES_MAX).min(LEASED_MAX.saturating_sub(pull.holding.len()));
-        let due =
-            storage.topics.get(&topic).into_iter().flat_map(|topic| topic.due(consumer, now).filter(is_free).map(move |id| (topic, id)));
-        let mut bytes = 0;
-        let fits = |delivery: &Delivery| {
-            let has_room = bytes < ANSWER_BYTES as u64;
-            bytes += delivery.message.bytes();
-            has_room
-        };
-        let deliveries: Vec<Delivery> = due.take(most).filter_map(|(topic, id)| topic.delivery(consumer, id)).take_while(fits).collect();
-        let ids = pull.holding.iter().copied().chain(deliveries.iter().map(|delivery| delivery.id)).collect();
-        leases.insert(pull.puller, Lease { ids, renewed_at: now });
-        deliveries
+        let leases = self.by_subscription.entry((topic, consumer.to_owned())).or_default();
+        lease(leases, storage, (topic, consumer), pull, None, now)
+    }
+
+    /// Notes that `process` is the worker of its node. The messages of an earlier one are free at once, and count a crash.
+    pub fn observe(&mut self, process: WorkerProcess, now: Timestamp) {
+        for (subscription, puller) in self.crashes.observe(process.node, process.id, now) {
+            self.by_subscription.entry(subscription).or_default().remove(&puller);
+        }
+    }
+
+    /// As [`Self::take`] for a process that was [observed](Self::observe). Also returns the crashes of those messages that had any.
+    pub fn take_for(
+        &mut self,
+        process: WorkerProcess,
+        storage: &Storage,
+        (topic, consumer): (u64, &str),
+        pull: &Pull,
+        now: Timestamp,
+    ) -> (Vec<Delivery>, BTreeMap<u64, u32>) {
+        // A pull may still wait when its process has ended.
+        if !self.crashes.is_current(process.node, process.id) {
+            return Default::default();
+        }
+        let subscription = (topic, consumer.to_owned());
+        let holder = (process.node, pull.puller);
+        self.crashes.hold(holder, &subscription, &pull.holding, now);
+        let admission = self.crashes.admission(process.node, &subscription, |at| is_valid(at, now));
+        let leases = self.by_subscription.entry(subscription.clone()).or_default();
+        let deliveries = lease(leases, storage, (topic, consumer), pull, Some(admission), now);
+        if !deliveries.is_empty() {
+            self.crashes.hold(holder, &subscription, &leases[&pull.puller].ids, now);
+        }
+        let crashes = self.crashes.of(&subscription, deliveries.iter().map(|delivery| delivery.id));
+        (deliveries, crashes)
+    }
+
+    /// Whether a pull from `node` would get a message.
+    pub fn has_free(&self, node: u64, storage: &Storage, (topic, consumer): (u64, &str), now: Timestamp) -> bool {
+        let mut due = storage.topics.get(&topic).into_iter().flat_map(|topic| topic.due(consumer, now)).peekable();
+        if due.peek().is_none() {
+            return false;
+        }
+        let subscription = (topic, consumer.to_owned());
+        let leases = self.by_subscription.get(&subscription).into_iter().flat_map(HashMap::values);
+        let is_leased = |id: u64| leases.clone().any(|lease| is_valid(lease.renewed_at, now) && lease.ids.contains(&id));
+        let mut admission = self.crashes.admission(node, &subscription, |at| is_valid(at, now));
+        admission.is_open() && due.any(|id| !is_leased(id) && admission.admit(id))
     }
 
     /// Forgets the leases of consumers that no longer pull.
     pub fn remove_expired(&mut self, now: Timestamp) {
-        self.0.retain(|_, leases| leases.values().any(|lease| lease.is_valid(now)));
+        self.by_subscription.retain(|_, leases| leases.values().any(|lease| is_valid(lease.renewed_at, now)));
+        self.crashes.remove_expired(now);
     }
+}
+
+impl Storage {
+    /// Whether `topic` keeps each new message for `consumer`.
+    pub fn has_consumer(&self, topic: u64, consumer: &str) -> bool {
+        self.topics.get(&topic).is_some_and(|topic| topic.consumers.contains_key(consumer))
+    }
+}
+
+fn lease(
+    leases: &mut HashMap<[u8; 16], Lease>,
+    storage: &Storage,
+    (topic, consumer): (u64, &str),
+    pull: &Pull,
+    mut admission: Option<Admission<'_>>,
+    now: Timestamp,
+) -> Vec<Delivery> {
+    leases.retain(|puller, lease| *puller != pull.puller && is_valid(lease.renewed_at, now));
+    let most = (pull.free as usize).min(WRITES_MAX).min(LEASED_MAX.saturating_sub(pull.holding.len()));
+    let is_free = |id: &u64| !pull.holding.contains(id) && leases.values().all(|lease| !lease.ids.contains(id));
+    let topic = storage.topics.get(&topic);
+    let mut deliveries = Vec::new();
+    let mut bytes = 0;
+    for id in topic.into_iter().flat_map(|topic| topic.due(consumer, now)).filter(is_free) {
+        if deliveries.len() >= most || bytes >= ANSWER_BYTES as u64 || admission.as_ref().is_some_and(|admission| !admission.is_open()) {
+            break;
+        }
+        if admission.as_mut().is_none_or(|admission| admission.admit(id))
+            && let Some(delivery) = topic.and_then(|topic| topic.delivery(consumer, id))
+        {
+            bytes += delivery.message.bytes();
+            deliveries.push(delivery);
+        }
+    }
+    let ids = pull.holding.iter().copied().chain(deliveries.iter().map(|delivery| delivery.id)).collect();
+    leases.insert(pull.puller, Lease { ids, renewed_at: now });
+    deliveries
 }

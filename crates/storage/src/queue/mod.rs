@@ -3,6 +3,7 @@
 
 pub mod delivery;
 
+mod crashes;
 mod deduplication;
 mod headers;
 mod leases;
@@ -14,7 +15,7 @@ use model::id::Name;
 
 pub use self::{
     headers::Arrival,
-    leases::{Leases, Pull},
+    leases::{Leases, Pull, WorkerProcess},
     message::{DeadLetter, Delivery, Message, NewMessage, Settlement},
     topic::{BulkCounters, ConsumerStats, TopicCounters, TopicStats},
 };

@@ -3,6 +3,7 @@
 mod dead_letters;
 mod format;
 mod http_form;
+mod leases;
 mod machine;
 mod queue;
 mod support;

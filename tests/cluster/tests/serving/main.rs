@@ -2,6 +2,7 @@
 
 mod bad_input;
 mod certificates;
+mod consumers;
 mod dashboard;
 mod databases;
 mod drones;

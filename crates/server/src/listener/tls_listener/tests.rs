@@ -21,6 +21,9 @@ use super::*;
 const DEADLINE: Duration = Duration::from_secs(20);
 const FOREVER: Duration = Duration::from_secs(24 * 3600);
 
+/// Requests to `/meet`, which are answered when all have arrived.
+const WAITING: usize = 1_000;
+
 /// A listener that answers every request with 200.
 struct TestListener {
     address: SocketAddr,
@@ -58,7 +61,9 @@ impl TestListener {
             owner.set(&who);
             "in"
         };
-        let router = Router::new().route("/", get(|| async { "in" })).route("/as/{who}", get(let_in));
+        let all = Arc::new(tokio::sync::Barrier::new(WAITING));
+        let meet = async move || all.wait().await.is_leader().to_string();
+        let router = Router::new().route("/", get(|| async { "in" })).route("/as/{who}", get(let_in)).route("/meet", get(meet));
         let door = TlsListener { acceptor, router, kind, limits: bounds };
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("bound");
@@ -162,4 +167,12 @@ async fn evicts_connection_of_client_with_most_connections() {
     let _more = connect("/as/greedy").await;
     wait_for_close(&mut greedy[1], "its next connection, evicted by its own").await;
     assert_eq!(status_line(&mut other).await, "HTTP/1.1 200 OK", "a client with one connection keeps it");
+}
+
+#[tokio::test]
+async fn a_node_has_a_thousand_requests_open_on_one_connection() {
+    let open = TestListener::new(ListenerKind::Peer, FOREVER).await;
+    let node = open.node_channel();
+    let meet = |_| node.request(hyper::Request::get("/meet").body(transport::empty_body()).expect("a request"), DEADLINE);
+    assert!(futures_util::future::join_all((0..WAITING).map(meet)).await.iter().all(Result::is_ok));
 }
