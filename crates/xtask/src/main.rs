@@ -12,6 +12,7 @@ mod fuzz;
 mod guests;
 mod package;
 mod process;
+mod rehearse;
 mod signals;
 mod simulate;
 mod test;
@@ -33,6 +34,7 @@ const HELP: &str = "usage: cargo xtask COMMAND
   embed            build sample-apps/static again, which the program carries to serve directories
   tidy             hold the rules of the repository: layers, sizes, documents
   simulate         whole clusters from seeds, in virtual time, under faults; `simulate --help` says more
+  rehearse         an operator's week on three machines under traffic, as root; `rehearse --help` says more
   fuzz TARGET      run a fuzz target for a while; `fuzz --help` names them
   conformance DIR  run components of others on a real node
   bench            the figures of docs/benchmarks.md; `bench --help` says more";
@@ -66,6 +68,7 @@ fn dispatch(root: &Path, name: &str, rest: &[String]) -> Result<()> {
         "tidy" => tidy::run(root),
         "conformance" => conformance::run(root, rest),
         "simulate" => simulate::run(root, rest),
+        "rehearse" => rehearse::run(root, rest),
         "fuzz" => fuzz::run(root, rest),
         "bench" => bench::run(root, rest),
         "help" | "-h" | "--help" => {

@@ -1,6 +1,12 @@
 //! Waits for Ctrl-C or the exit of a child. All signal calls of libc are in this file.
 
-use std::{mem::MaybeUninit, ptr};
+use std::{
+    mem::MaybeUninit,
+    ptr,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+};
+
+static IS_STOP_CAUGHT: AtomicBool = AtomicBool::new(false);
 
 /// Reason of a wake-up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +46,21 @@ impl Waiter {
         unsafe { libc::sigwait(&raw const self.set, &raw mut signal) };
         if signal == libc::SIGCHLD { Wake::Child } else { Wake::Stop }
     }
+}
+
+/// From now on SIGINT, SIGTERM and SIGHUP only make [`is_stop_caught`] true. Unlike a [`Waiter`] it does not affect children that start later.
+pub fn catch_stop() {
+    extern "C" fn catch(_: libc::c_int) {
+        IS_STOP_CAUGHT.store(true, Relaxed);
+    }
+    for signal in [libc::SIGINT, libc::SIGTERM, libc::SIGHUP] {
+        // SAFETY: the handler only stores to an atomic, which is async-signal-safe.
+        unsafe { libc::signal(signal, catch as *const () as libc::sighandler_t) };
+    }
+}
+
+pub fn is_stop_caught() -> bool {
+    IS_STOP_CAUGHT.load(Relaxed)
 }
 
 /// Sends SIGTERM to the process `id`.

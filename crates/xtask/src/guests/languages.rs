@@ -1,4 +1,4 @@
-//! `cargo xtask guests --languages`: hello in JavaScript and Python. Owns their pinned tools in the user's cache, and how each is called; must never
+//! `cargo xtask guests --languages`: the samples in JavaScript and Python. Owns their pinned tools in the user's cache, and how each is called; must never
 //! fail for a missing tool: it reports the skipped guests.
 
 use std::{
@@ -36,9 +36,10 @@ enum Engine {
 }
 
 /// All guests by directory in sample-apps.
-const GUESTS: [(&str, Engine); 4] = [
+const GUESTS: [(&str, Engine); 5] = [
     ("hello-js", Engine::StarlingMonkey),
     ("hello-qjs", Engine::QuickJs),
+    ("shop", Engine::QuickJs),
     ("hello-py", Engine::Python { wit_of: "wasip2", world: "wasi:http/proxy@0.2.12" }),
     ("hello-py-p3", Engine::Python { wit_of: "wasip3", world: "wasi:http/service@0.3.2" }),
 ];
@@ -152,7 +153,7 @@ fn componentize(apps: &Path, name: &str, engine: Engine, tool: &Path, output: &P
 }
 
 fn jco(command: &mut Command, wit: &Path, output: &Path) {
-    command.args(["componentize", "app.js", "--world-name", "hello", "--wit"]).arg(wit).arg("-o").arg(output);
+    command.args(["componentize", "app.js", "--wit"]).arg(wit).arg("-o").arg(output);
 }
 
 /// The WIT interfaces of the newest release of `package` among the guests' dependencies.

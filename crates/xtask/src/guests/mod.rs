@@ -61,6 +61,14 @@ pub fn build_named(root: &Path, names: &[&str]) -> Result<Vec<PathBuf>> {
     build(root, &names.iter().map(|&name| name.to_owned()).collect::<Vec<_>>(), None)
 }
 
+/// Builds the guest `name` in JavaScript or Python if it is outdated.
+///
+/// # Errors
+/// Its tool cannot be had, or it does not build.
+pub fn build_language(root: &Path, name: &str) -> Result<PathBuf> {
+    languages::build(root, &[name.to_owned()])?.pop().with_context(|| format!("`{name}` cannot be built without its tool"))
+}
+
 /// The selected kind of guests, and the compiler for those in Rust.
 enum Selection {
     Rust(Option<Origin>),

@@ -1,0 +1,123 @@
+//! One machine: a network namespace, a disk, and the node that runs as its service. Must never know the cluster that it belongs to.
+
+use std::{
+    fs,
+    os::unix::process::CommandExt,
+    path::Path,
+    process::Child,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, Result, bail, ensure};
+
+use super::{
+    network::{Link, Network},
+    shell::{DATA_DIRECTORY, Shell},
+};
+use crate::signals;
+
+/// `TimeoutStartSec` and `TimeoutStopSec` of the unit.
+const START_TIMEOUT: Duration = Duration::from_secs(150);
+const STOP_TIMEOUT: Duration = Duration::from_secs(100);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const READY_FILE: &str = "ready.json";
+const LOG_FILE: &str = "shoal.log";
+
+pub struct Machine {
+    pub name: &'static str,
+    pub address: &'static str,
+    pub link: Link,
+    pub shell: Shell,
+    /// The command line of the service.
+    service: String,
+    supervisor: Option<Child>,
+}
+
+impl Machine {
+    pub fn new(network: &Network, (name, address): (&'static str, &'static str), parent: &Path, program: &Path) -> Result<Self> {
+        let link = network.connect(name, address)?;
+        let shell = Shell { program: program.to_owned(), directory: parent.join(name), namespace: Some(link.namespace.clone()) };
+        fs::create_dir_all(&shell.directory).with_context(|| format!("making {}", shell.directory.display()))?;
+        Ok(Self { name, address, link, shell, service: String::new(), supervisor: None })
+    }
+
+    pub fn gateway(&self) -> String {
+        format!("http://{}:80", self.address)
+    }
+
+    /// Makes `shoal LINE` the service, with the name of the machine and the port of the unit, and starts it without waiting.
+    pub fn enable(&mut self, line: &str) -> Result<()> {
+        self.service = format!("{line} --name {} --http 0.0.0.0:80 --ready-file {READY_FILE}", self.name);
+        self.spawn()
+    }
+
+    /// Starts the service unless it runs, and waits until it is ready.
+    pub fn start(&mut self) -> Result<()> {
+        if self.supervisor.is_none() {
+            self.spawn()?;
+        }
+        let start = Instant::now();
+        while !self.is_ready()? {
+            ensure!(start.elapsed() < START_TIMEOUT, "{} was not ready after {START_TIMEOUT:?}: {}", self.name, self.last_log_line());
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        Ok(())
+    }
+
+    /// Fails if the node has ended by itself.
+    pub fn is_ready(&mut self) -> Result<bool> {
+        if let Some(status) = self.supervisor.as_mut().context("the service is stopped")?.try_wait()? {
+            self.supervisor = None;
+            bail!("{} ended with {status}: {}", self.name, self.last_log_line());
+        }
+        Ok(self.shell.directory.join(READY_FILE).is_file())
+    }
+
+    /// As `systemctl stop`.
+    pub fn stop(&mut self) -> Result<()> {
+        let supervisor = self.supervisor.as_mut().context("the service is stopped")?;
+        signals::terminate(supervisor.id());
+        let start = Instant::now();
+        while supervisor.try_wait()?.is_none() && start.elapsed() < STOP_TIMEOUT {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        let status = supervisor.try_wait()?;
+        self.kill()?;
+        let status = status.with_context(|| format!("{} still ran {STOP_TIMEOUT:?} after SIGTERM: {}", self.name, self.last_log_line()))?;
+        ensure!(status.success(), "{} stopped with {status}: {}", self.name, self.last_log_line());
+        Ok(())
+    }
+
+    /// The machine and its disk are gone. The cable goes first, so that no peer learns of it from a closed connection.
+    pub fn destroy(&mut self) -> Result<()> {
+        self.link.set_plugged(false)?;
+        self.kill()?;
+        let data = self.shell.directory.join(DATA_DIRECTORY);
+        if data.exists() {
+            fs::remove_dir_all(&data).with_context(|| format!("removing {}", data.display()))?;
+        }
+        Ok(())
+    }
+
+    fn kill(&mut self) -> Result<()> {
+        self.link.namespace.kill_processes();
+        self.supervisor.take().map(|mut supervisor| supervisor.wait()).transpose()?;
+        Ok(())
+    }
+
+    fn spawn(&mut self) -> Result<()> {
+        self.link.set_plugged(true)?;
+        let _ = fs::remove_file(self.shell.directory.join(READY_FILE));
+        let log = fs::File::options().create(true).append(true).open(self.shell.directory.join(LOG_FILE))?;
+        let mut command = self.shell.command(&self.service);
+        command.stdout(log.try_clone()?).stderr(log).process_group(0);
+        self.supervisor = Some(command.spawn().with_context(|| format!("starting {}", self.shell.program.display()))?);
+        Ok(())
+    }
+
+    fn last_log_line(&self) -> String {
+        let log = fs::read_to_string(self.shell.directory.join(LOG_FILE)).unwrap_or_default();
+        log.lines().rfind(|line| !line.is_empty() && !line.starts_with(' ')).unwrap_or("its log is empty").to_owned()
+    }
+}

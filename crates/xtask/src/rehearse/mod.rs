@@ -1,0 +1,106 @@
+//! `cargo xtask rehearse`: an operator's week on three machines under steady traffic. Owns preparing the programs and playing the scenes in order;
+//! must use the binary only as the manual does.
+
+mod balancer;
+mod ledger;
+mod machine;
+mod network;
+mod options;
+mod previous;
+mod request;
+mod scenes;
+mod shell;
+mod stage;
+mod traffic;
+mod verdict;
+mod wait;
+mod why;
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::Instant,
+};
+
+use anyhow::{Context, Result, bail};
+
+use crate::{guests, process};
+use network::Network;
+use options::Options;
+use scenes::{Play, Scene};
+use stage::{Programs, Stage};
+use verdict::{Outcome, Row};
+
+/// Plays the scenes and prints their table.
+///
+/// # Errors
+/// A program cannot be built, the network cannot be made, or a scene fails.
+pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
+    let options = Options::parse(arguments)?;
+    let scenes = scenes::select(&options.only)?;
+    network::check()?;
+    let component = guests::build_language(root, "shop")?;
+    let needs_previous = scenes.iter().any(|scene| scene.name == scenes::UPGRADE);
+    let programs = programs(root, &options, needs_previous)?;
+    let parent = process::target_directory(root).join("rehearsals");
+    fs::create_dir_all(&parent).with_context(|| format!("making {}", parent.display()))?;
+    let directory = tempfile::Builder::new().prefix("").tempdir_in(parent)?.keep();
+    println!("logs and data are in {}", directory.display());
+
+    let network = Network::enter()?;
+    let mut stage = Stage::new(&network, &directory, programs, options)?;
+    stage.copy_shop(&root.join("sample-apps/shop"), &component)?;
+    let rows = play_all(&mut stage, &scenes);
+    stage.traffic.stop();
+    drop(network);
+
+    println!("\n{}", verdict::table(&rows));
+    if rows.iter().any(|row| row.outcome == Outcome::Failed) {
+        bail!("the rehearsal failed; the log of each machine is {}/MACHINE/shoal.log", directory.display());
+    }
+    fs::remove_dir_all(&directory).with_context(|| format!("removing {}", directory.display()))
+}
+
+fn programs(root: &Path, options: &Options, needs_previous: bool) -> Result<Programs> {
+    let existing = |path: &PathBuf| path.canonicalize().with_context(|| format!("there is no program {}", path.display()));
+    let previous = match &options.previous {
+        _ if !needs_previous => None,
+        Some(path) => Some(existing(path)?),
+        None => Some(previous::build(root, previous::COMMIT, &process::cache_directory()?)?),
+    };
+    let current = match &options.binary {
+        Some(path) => existing(path)?,
+        None => {
+            process::run(process::cargo().args(["build", "--release", "--package", "shoal"]).current_dir(root))?;
+            process::target_directory(root).join("release/shoal")
+        }
+    };
+    Ok(Programs { first: previous.unwrap_or_else(|| current.clone()), current })
+}
+
+/// A scene that fails does not end the week, unless it leaves no healthy cluster for the next one.
+fn play_all(stage: &mut Stage, scenes: &[&Scene]) -> Vec<Row> {
+    let mut rows = Vec::new();
+    let mut can_go_on = true;
+    for scene in scenes {
+        let row = match scene.play {
+            Play::Open(lack) => Row::open(scene.name, lack),
+            _ if !can_go_on => Row::skipped(scene.name),
+            Play::Setup(script) | Play::Script(script) => {
+                println!("{}: {}", scene.name, scene.story);
+                let start = Instant::now();
+                let played = script(stage);
+                can_go_on = played.is_ok() || matches!(scene.play, Play::Script(_));
+                let settled = if can_go_on { stage.settle() } else { Ok(()) };
+                can_go_on &= settled.is_ok();
+                let mut seen = stage.take_observations();
+                seen.faults.extend([played, settled].into_iter().filter_map(Result::err).map(|error| format!("{error:#}")));
+                let row = verdict::judge(scene.name, start.elapsed(), seen);
+                println!("{}", row.progress());
+                row
+            }
+        };
+        rows.push(row);
+    }
+    rows
+}

@@ -1,0 +1,87 @@
+//! Machines that are emptied, join, and are lost, by docs/operate/cluster.md.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+
+use crate::rehearse::{
+    balancer::Service,
+    machine::Machine,
+    request::{Request, Target},
+    stage::{self, Stage},
+    wait::{self, PATIENCE},
+};
+
+pub fn drain(stage: &mut Stage) -> Result<()> {
+    let (busiest, instances) = stage.instances("")?.into_iter().max_by_key(|(_, count)| *count).context("no instance is ready")?;
+    let server = &stage.servers[0].shell;
+    let start = Instant::now();
+    let drained = server.run(&format!("node drain {busiest}")).and_then(|_| stage.instances(""));
+    let seconds = start.elapsed().as_secs();
+    server.run(&format!("node uncordon {busiest}"))?;
+    ensure!(!drained?.contains_key(&busiest), "{busiest} has instances after `node drain` has returned");
+    stage.note(format!("{instances} instances left {busiest} in {seconds} s"));
+    Ok(())
+}
+
+pub fn join(stage: &mut Stage) -> Result<()> {
+    stage.spare.shell.write("join.token", stage.servers[0].shell.run("join-token create worker")?)?;
+    stage.spare.enable(&format!("worker --join {} --token-file join.token", stage.servers[0].address))?;
+    stage.spare.start()?;
+    for request in [Request::page(), Request::api("/api/release", ""), Request::small_app(0)] {
+        stage::ask(&stage.spare, &request)?;
+    }
+
+    let evened_out = wait::until(Duration::from_secs(stage.options.size(30, 3)), || {
+        let nodes = stage.instances("")?;
+        let (own, all) = (nodes.get(stage.spare.name).copied().unwrap_or(0), nodes.values().sum::<usize>());
+        // Half of an equal share.
+        ensure!(own * 2 * (stage.servers.len() + 1) >= all, "the new machine has {own} of {all} instances");
+        Ok(())
+    });
+    if let Err(error) = evened_out {
+        stage.lacks(&format!("{error:#}"), "instances that even out after a join");
+    }
+
+    let server = &stage.servers[0].shell;
+    server.run(&format!("node drain {}", stage.spare.name))?;
+    server.run(&format!("node remove {} --yes", stage.spare.name)).map(drop)
+}
+
+pub fn lose(stage: &mut Stage) -> Result<()> {
+    stage.traffic.seen().may_interrupt = true;
+    stage.traffic.seen().open_gets = Some((Target::SmallApp, "requests that wait for the replacement of an only instance"));
+    // The worst machine to lose leads both groups.
+    let lost = stage.storage_leader()?;
+    let name = stage.servers[lost].name;
+    if stage.leader()? != lost {
+        stage.servers[lost].shell.run(&format!("member transfer {name}"))?;
+    }
+    let instances = stage.instances("")?.get(name).copied().unwrap_or(0);
+    stage.traffic.balancer.set(lost, Service::Out);
+    stage.servers[lost].destroy()?;
+
+    let start = Instant::now();
+    let survivor = (lost + 1) % stage.servers.len();
+    wait::until(PATIENCE, || serves_everything(&stage.servers[survivor], stage.options.apps))?;
+    stage.note(format!("{name} had {instances} instances; every app had answered {} s after its loss", start.elapsed().as_secs()));
+    wait::until(PATIENCE, || {
+        let nodes = stage.laptop.list("get nodes")?;
+        ensure!(nodes.iter().any(|node| node["name"] == name && node["state"] == "silent"), "`get nodes` does not show {name} as silent");
+        Ok(())
+    })?;
+
+    let token = stage.servers[survivor].shell.run("join-token create server")?;
+    let service = format!("server --join {} --token-file join.token --replace {name} --api 0.0.0.0:7070", stage.servers[survivor].address);
+    let replacement = &mut stage.servers[lost];
+    replacement.shell.write("join.token", token)?;
+    replacement.enable(&service)?;
+    replacement.start()?;
+    serves_everything(replacement, stage.options.apps)
+}
+
+/// Fails unless the gateway of `machine` answers for the site, the API and every small app.
+pub fn serves_everything(machine: &Machine, small_apps: usize) -> Result<()> {
+    let mut requests = (0..small_apps).map(Request::small_app).chain([Request::page(), Request::api("/api/release", "")]);
+    requests.try_for_each(|request| stage::ask(machine, &request))
+}

@@ -1,0 +1,94 @@
+//! The table of scenes, in the order of the week. docs/contributing/rehearsal.md says how to add one.
+
+mod data;
+mod load;
+mod machines;
+mod releases;
+mod restore;
+mod secret;
+mod setup;
+mod upgrade;
+
+use anyhow::{Result, bail};
+
+use super::stage::Stage;
+
+pub struct Scene {
+    pub name: &'static str,
+    pub story: &'static str,
+    pub play: Play,
+}
+
+type Script = fn(&mut Stage) -> Result<()>;
+
+pub enum Play {
+    /// Played in every rehearsal; the other scenes need it.
+    Setup(Script),
+    Script(Script),
+    /// Cannot be played for want of this capability.
+    Open(&'static str),
+}
+
+/// With this scene the week starts on the previous release. It comes early, so that the others test the current one.
+pub const UPGRADE: &str = "upgrade";
+
+const SCENES: &[Scene] = &[
+    Scene { name: "install", story: "three machines form a cluster, and a laptop logs in", play: Play::Setup(setup::install) },
+    Scene { name: "deploy", story: "the shop and the small apps go live", play: Play::Setup(setup::deploy) },
+    script(UPGRADE, "one machine after the other gets the new program", upgrade::play),
+    script("release", "a new revision of the API and the site", releases::good),
+    script("bad-release", "a revision that starts and fails every request", releases::bad),
+    script("peak", "many users search at once", load::peak),
+    script("many-streams", "more event streams than two instances have memory for", load::many_streams),
+    script("secret", "the API key is rotated", secret::rotate),
+    script("bad-message", "a message that crashes its handler, among good ones", data::bad_message),
+    script("slow-link", "a 1 MiB value and a follower that catches up, at 20 Mbit/s", data::slow_link),
+    script("drain", "the busiest machine is emptied for maintenance", machines::drain),
+    script("join", "a fourth machine joins as a worker, and is removed again", machines::join),
+    script("lost-machine", "the leader of the Stores is lost with its disk, and replaced", machines::lose),
+    script("restore", "a backup is restored beside the live cluster", restore::drill),
+    open("release-at-peak", "rollouts that work without spare memory"),
+    open("canary", "releases in steps by weight, with a preview address, promote and abort"),
+    open("certificates", "automatic certificates by ACME"),
+    open("open-tabs", "compressed sites whose earlier files stay available after a deploy"),
+    open("route-policies", "API keys, JWT and cluster-wide rate limits on routes"),
+    open("websockets", "WebSockets that survive rollouts"),
+    open("cron", "components that are called on a schedule"),
+    open("job", "jobs that run to their end, such as a migration before a deploy"),
+    open("fair-shares", "reserved processor time, priorities and placement rules"),
+    open("node-autoscaling", "machines that are added and removed with the load"),
+    open("registry", "components and Spin apps from an OCI registry"),
+    open("postgresql", "Stores and Queues in PostgreSQL"),
+];
+
+const fn script(name: &'static str, story: &'static str, script: Script) -> Scene {
+    Scene { name, story, play: Play::Script(script) }
+}
+
+const fn open(name: &'static str, lack: &'static str) -> Scene {
+    Scene { name, story: "", play: Play::Open(lack) }
+}
+
+/// The setup and the scenes of `only`, or all.
+pub fn select(only: &[String]) -> Result<Vec<&'static Scene>> {
+    if let Some(unknown) = only.iter().find(|name| SCENES.iter().all(|scene| scene.name != *name)) {
+        bail!("there is no scene `{unknown}`; there are {}", SCENES.iter().map(|scene| scene.name).collect::<Vec<_>>().join(", "));
+    }
+    let is_selected =
+        |scene: &&Scene| only.is_empty() || matches!(scene.play, Play::Setup(_)) || only.iter().any(|name| name == scene.name);
+    Ok(SCENES.iter().filter(is_selected).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn selection_keeps_the_setup_and_the_order_of_the_week() {
+        let selected = select(&["restore".to_owned(), "peak".to_owned()]).unwrap();
+        assert_eq!(selected.iter().map(|scene| scene.name).collect::<Vec<_>>(), ["install", "deploy", "peak", "restore"]);
+        assert_eq!(select(&[]).unwrap().len(), SCENES.len());
+        let error = select(&["paek".to_owned()]).err().unwrap().to_string();
+        assert!(error.starts_with("there is no scene `paek`; there are install, deploy, upgrade"), "{error}");
+    }
+}

@@ -1,0 +1,42 @@
+//! The upgrade from the previous release under traffic, by docs/operate/upgrading.md.
+
+use anyhow::{Result, ensure};
+
+use crate::rehearse::{
+    balancer::Service,
+    stage::Stage,
+    wait::{self, PATIENCE},
+};
+
+pub fn play(stage: &mut Stage) -> Result<()> {
+    stage.traffic.seen().may_interrupt = true;
+    stage.servers[0].shell.run("snapshot save before.backup --with-artifacts --with-keys")?;
+    let before = stage.laptop.json("version")?["server"]["version"].take();
+    let last_event = stage.laptop.list("events")?.iter().filter_map(|event| event["sequence"].as_u64()).max();
+    stage.laptop.program.clone_from(&stage.programs.current);
+
+    let leader = stage.leader()?;
+    for position in (0..stage.servers.len()).filter(|position| *position != leader).chain([leader]) {
+        stage.traffic.balancer.set(position, Service::Restarting);
+        let server = &mut stage.servers[position];
+        server.shell.program.clone_from(&stage.programs.current);
+        server.stop()?;
+        server.start()?;
+        let versions = server.shell.json("version")?;
+        ensure!(versions["server"]["version"] == versions["client"]["version"], "`shoal version` on {} shows {versions}", server.name);
+        stage.traffic.balancer.set(position, Service::In);
+        stage.wait_until_healthy()?;
+    }
+
+    let after = stage.laptop.json("version")?["client"]["version"].take();
+    stage.check(before != after, format!("`shoal version` shows {after} for both releases"));
+    wait::until(PATIENCE, || {
+        for node in stage.laptop.list("get nodes")? {
+            ensure!(node["version"] == after, "{} has the version {}", node["name"], node["version"]);
+        }
+        let events = stage.laptop.list("events")?;
+        let is_upgraded = events.iter().any(|event| event["kind"] == "ClusterUpgraded" && event["sequence"].as_u64() > last_event);
+        ensure!(is_upgraded || before == after, "there is no event ClusterUpgraded");
+        Ok(())
+    })
+}
