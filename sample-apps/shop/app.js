@@ -102,6 +102,6 @@ const relay = ({ status, body }) => respond(status, body);
 const header = (request, name) => decode(request.getHeaders().get(name)[0] ?? []);
 const once = (text) => (text ? [encode(text)] : [])[Symbol.iterator]();
 const success = () => Promise.resolve({ tag: "ok", val: null });
-const sleep = (milliseconds) => waitFor(milliseconds * 1e6);
+const sleep = (milliseconds) => waitFor(BigInt(milliseconds) * 1_000_000n);
 const encode = (text) => Uint8Array.from(text, (character) => character.charCodeAt(0));
 const decode = (bytes) => Array.from(bytes, (byte) => String.fromCharCode(byte)).join("");

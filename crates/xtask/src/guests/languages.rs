@@ -13,11 +13,12 @@ use anyhow::{Context, Result, bail};
 
 use crate::process;
 
-/// The JavaScript tools. jco 1.35.0 as published resolves to a newer `preview2-shim` that cannot open directories, so that every `--wit` fails.
+/// The JavaScript tools. jco 1.35.0 as published resolves to a newer `preview2-shim` that cannot open directories, so that every `--wit` fails,
+/// and to a `componentize-qjs` that cannot import async functions.
 const PACKAGE_JSON: &str = r#"{
   "private": true,
   "dependencies": { "@bytecodealliance/jco": "1.35.0", "@bytecodealliance/componentize-js": "0.23.0" },
-  "overrides": { "@bytecodealliance/preview2-shim": "0.26.0" }
+  "overrides": { "@bytecodealliance/preview2-shim": "0.26.0", "componentize-qjs": "0.5.0" }
 }
 "#;
 
