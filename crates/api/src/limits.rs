@@ -54,6 +54,10 @@ pub(crate) const STORE_CALL_MAX: Duration = Duration::from_secs(5);
 /// How long one attempt may take, so that a stalled server leaves time for another.
 pub(crate) const STORE_ATTEMPT_MAX: Duration = Duration::from_secs(2);
 
+/// Further time for each mebibyte of a write, which a repeated attempt would send again: at 20 Mbit/s it reaches a server, the leader and four
+/// followers.
+pub(crate) const STORE_TRANSIT_PER_MIB: Duration = Duration::from_secs(3);
+
 /// Pause between two attempts. It adds to the gap after the loss of a leader.
 pub(crate) const STORE_RETRY_PAUSE: Duration = Duration::from_millis(20);
 

@@ -19,8 +19,8 @@ use tokio::{
 };
 
 use crate::limits::{
-    STORE_ATTEMPT_MAX, STORE_CALL_MAX, STORE_LANES, STORE_POLL_EVERY, STORE_QUEUE_MAX, STORE_RETRY_PAUSE, STORE_WATCH_ATTEMPT_MAX,
-    STORE_WATCHES_MAX,
+    STORE_ATTEMPT_MAX, STORE_CALL_MAX, STORE_LANES, STORE_POLL_EVERY, STORE_QUEUE_MAX, STORE_RETRY_PAUSE, STORE_TRANSIT_PER_MIB,
+    STORE_WATCH_ATTEMPT_MAX, STORE_WATCHES_MAX,
 };
 
 /// Makes one attempt at a server. Dropping the future must be safe.
@@ -195,7 +195,9 @@ impl Topics for QueueLinkClient {
 
 /// A request that is refused after a lost attempt may have been applied by that one: its link or its bucket may have gone in between.
 async fn write_batch(transport: &dyn StoreTransport, batch: &WriteBatch, deadline: Instant) -> WriteAnswer {
-    let (mut results, doubt) = retry(deadline, Duration::ZERO, || transport.write(batch)).await?;
+    let bytes: usize = batch.requests.iter().map(|(_, change)| change.size().1).sum();
+    let transit = STORE_TRANSIT_PER_MIB.mul_f64(bytes as f64 / f64::from(1 << 20));
+    let (mut results, doubt) = retry(deadline + transit, transit, || transport.write(batch)).await?;
     for result in &mut results {
         if let (Some(doubt), Err(StoreError::Denied(_) | StoreError::NotFound(_))) = (&doubt, &result) {
             *result = Err(doubt.clone());

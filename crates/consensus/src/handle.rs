@@ -1,92 +1,138 @@
 //! [`Consensus`]: the handle to one member of a Raft group.
 
-use std::{
-    io,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{io, marker::PhantomData, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use openraft::{AsyncRuntime, TokioRuntime};
 use tokio::sync::watch;
 
 use crate::{
-    group::{Leadership, Membership},
-    health::{Health, HealthStatus},
-    limits::{CLOSE_MS_MAX, SHUTDOWN_MS_MAX},
+    any_machine::{downcast_machine, downcast_response},
+    any_member::AnyMember,
+    errors::{InitializeError, MembershipError, OpenError, ProposeError, ReadError, TransferError},
+    group::{Leadership, Membership, Peer, ReplicationProgress},
+    health::Health,
     machine::{Checkpoint, StateMachine},
     network::Network,
-    proposal_tracker::ProposalTracker,
-    raft::{AppliedState, LogStore, MessageHandler, RaftOf},
-    settings::{MemberIdentity, Tuning},
-    thread::ConsensusThread,
+    propose::encode,
+    settings::{Config, MemberIdentity, Tuning},
+    start::{MemberParts, Runtime, Storage, start_on_thread},
 };
 
 /// The handle to one member. Clones share the member; dropping the last one closes it.
-pub struct Consensus<M: StateMachine, R: AsyncRuntime = TokioRuntime>(pub(crate) Arc<Inner<M, R>>);
-
-pub(crate) struct Inner<M: StateMachine, R: AsyncRuntime> {
-    pub(crate) identity: MemberIdentity,
-    pub(crate) tuning: Tuning,
-    pub(crate) raft: RaftOf<M, R>,
-    pub(crate) log: LogStore<M::Response, R>,
-    pub(crate) network: Arc<dyn Network>,
-    pub(crate) shared: Arc<AppliedState<M>>,
-    pub(crate) receiver: MessageHandler<M, R>,
-    pub(crate) status: HealthStatus,
-    pub(crate) leadership: watch::Receiver<Leadership>,
-    pub(crate) membership: watch::Receiver<Membership>,
-    /// Held during a membership change.
-    pub(crate) membership_lock: Arc<tokio::sync::Mutex<()>>,
-    pub(crate) proposals: ProposalTracker,
-    /// The dedicated thread, if [`Self::open`] started one.
-    pub(crate) thread: Mutex<Option<ConsensusThread>>,
+#[derive(Clone)]
+pub struct Consensus<M: StateMachine> {
+    pub(crate) member: Arc<dyn AnyMember>,
+    machine: PhantomData<fn() -> M>,
 }
 
-impl<M: StateMachine, R: AsyncRuntime> Clone for Consensus<M, R> {
-    fn clone(&self) -> Self {
-        Self(self.0.clone())
+impl<M: StateMachine> Consensus<M> {
+    /// Opens the log on disk, restores the state from `machine` (the empty state), and joins the group on a dedicated
+    /// thread. Blocks while it reads. On return a single voter leads.
+    pub fn open(config: Config, machine: M, network: Arc<dyn Network>) -> Result<Self, OpenError> {
+        let storage = Storage::open(&config.dir, config.identity)?;
+        Self::open_with(config.identity, config.profile.into(), storage, machine, network)
     }
-}
 
-impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
+    /// Like [`Self::open`], with other settings.
+    pub fn open_with(
+        identity: MemberIdentity,
+        tuning: Tuning,
+        storage: Storage,
+        machine: M,
+        network: Arc<dyn Network>,
+    ) -> Result<Self, OpenError> {
+        let member = start_on_thread(MemberParts { identity, tuning, storage, machine: Box::new(machine), network })?;
+        Ok(Self { member, machine: PhantomData })
+    }
+
+    /// Like [`Self::open_with`], in the caller's tokio runtime.
+    pub async fn start(
+        identity: MemberIdentity,
+        tuning: Tuning,
+        storage: Storage,
+        machine: M,
+        network: Arc<dyn Network>,
+    ) -> Result<Self, OpenError> {
+        Self::start_in(Runtime::tokio(), identity, tuning, storage, machine, network).await
+    }
+
+    /// Like [`Self::start`], for a caller that runs in `runtime`.
+    pub async fn start_in(
+        runtime: Runtime,
+        identity: MemberIdentity,
+        tuning: Tuning,
+        storage: Storage,
+        machine: M,
+        network: Arc<dyn Network>,
+    ) -> Result<Self, OpenError> {
+        let member = runtime.start(MemberParts { identity, tuning, storage, machine: Box::new(machine), network }).await?;
+        Ok(Self { member, machine: PhantomData })
+    }
+
+    /// Replicates and applies `command`. On return a majority has it on disk, and [`Self::state`] shows it at the
+    /// returned index. If the caller cancels, the command may still be applied.
+    pub async fn propose(&self, command: M::Command) -> Result<(u64, M::Response), ProposeError> {
+        let mut responses = self.propose_batch(vec![command]).await?;
+        responses.pop().ok_or(ProposeError::Unknown)
+    }
+
+    /// Replicates `commands` in order with one flush. They are rejected together; if leadership is lost meanwhile
+    /// ([`ProposeError::Unknown`]), a prefix may be accepted.
+    pub async fn propose_batch(&self, commands: Vec<M::Command>) -> Result<Vec<(u64, M::Response)>, ProposeError> {
+        self.write(commands, None).await
+    }
+
+    /// Like [`Self::propose_batch`], but only while `leadership` is still current. For commands that depend on
+    /// [`Self::state`]: after another leader's term that state may lack acknowledged writes.
+    pub async fn propose_under(&self, leadership: &Leadership, commands: Vec<M::Command>) -> Result<Vec<(u64, M::Response)>, ProposeError> {
+        self.write(commands, Some(leadership.clone())).await
+    }
+
+    /// Encodes in the caller's task, so that the consensus thread only writes.
+    async fn write(&self, commands: Vec<M::Command>, under: Option<Leadership>) -> Result<Vec<(u64, M::Response)>, ProposeError> {
+        let commands = commands.into_iter().map(|command| encode(&command)).collect::<Result<_, _>>()?;
+        let responses = self.member.write(commands, under).await?;
+        Ok(responses.into_iter().map(|(index, response)| (index, downcast_response::<M>(response))).collect())
+    }
+
     /// The state after the last applied entry. Lock-free.
     pub fn state(&self) -> Arc<M> {
-        self.0.shared.published().machine.clone()
+        downcast_machine(self.member.shared().published().machine.clone())
     }
 
     /// The index of the last applied entry. [`Self::state`] is at least as new.
     pub fn applied_index(&self) -> watch::Receiver<u64> {
-        self.0.shared.applied.subscribe()
+        self.member.shared().applied.subscribe()
     }
 
     /// The leader, as this member knows it.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
-        self.0.leadership.clone()
+        self.member.leadership().clone()
     }
 
     /// The members, as this member knows them.
     pub fn membership(&self) -> watch::Receiver<Membership> {
-        self.0.membership.clone()
+        self.member.membership().clone()
     }
 
     /// The hash of the state at the newest multiple of [`crate::limits::CHECKPOINT_ENTRIES`]. If two members differ at
     /// the same index, their states diverged and at least one of them must [`Self::halt`].
     pub fn checkpoints(&self) -> watch::Receiver<Option<Checkpoint>> {
-        self.0.shared.checkpoint.subscribe()
+        self.member.shared().checkpoint.subscribe()
     }
 
     pub fn identity(&self) -> MemberIdentity {
-        self.0.identity
+        self.member.identity()
     }
 
     pub fn health(&self) -> watch::Receiver<Health> {
-        self.0.status.subscribe()
+        self.member.status().subscribe()
     }
 
     /// Why the last snapshot failed; `None` if it succeeded. Until one succeeds the log grows.
     pub fn snapshot_error(&self) -> Option<String> {
-        self.0.status.snapshot_error()
+        self.member.status().snapshot_error()
     }
 
     /// Waits for a permanent failure of the log and returns the reason. The process should then exit and be restarted.
@@ -103,47 +149,98 @@ impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
     /// Stops this member permanently: it writes, applies and answers nothing more, and [`Self::wait_failed`] returns
     /// `reason`.
     pub fn halt(&self, reason: String) {
-        self.0.status.fail(reason);
+        self.member.status().fail(reason);
     }
 
     /// Handles a message of the member `from`, which the transport has authenticated. Rejects messages for another
     /// group or member.
     pub fn handle_message(&self, from: u64, message: Bytes) -> BoxFuture<'static, io::Result<Bytes>> {
-        let inner = self.0.clone();
-        // Boxed here, where openraft's types are known; callers cannot prove that it is `Send`.
-        Box::pin(async move {
-            let response = inner.receiver.receive(from, &message).await?;
-            // A member that failed meanwhile must not answer.
-            inner.status.check()?;
-            Ok(response)
-        })
+        let member = self.member.clone();
+        Box::pin(async move { member.handle_message(from, message).await })
+    }
+
+    /// Initializes the group with this member as its only voter, which leads on return.
+    pub async fn initialize(&self, first: Peer) -> Result<(), InitializeError> {
+        self.member.initialize(first).await
+    }
+
+    /// After this returns, [`Self::state`] contains every write that was acknowledged before the call. Returns the
+    /// confirmed index.
+    ///
+    /// The leader confirms its leadership with a majority. Other members request the index from the leader and wait
+    /// until they have applied it.
+    pub async fn read_barrier(&self, within: Duration) -> Result<u64, ReadError> {
+        self.member.read_barrier(within).await
+    }
+
+    /// Time since this member last knew that its group has a working leader: for a follower, since the leader's last
+    /// message; for the leader, since a majority responded. `None` if never. [`Self::leadership`] does not show this:
+    /// an isolated member keeps the leader it knew, possibly itself.
+    pub fn last_quorum_contact(&self) -> Option<Duration> {
+        self.member.last_quorum_contact()
+    }
+
+    /// Replication progress of every member, in order of id. Empty unless this member leads.
+    pub fn progress(&self) -> Vec<ReplicationProgress> {
+        self.member.progress()
+    }
+
+    /// The current term. Also grows while there is no leader: each election starts a new one.
+    pub fn term(&self) -> u64 {
+        self.member.term()
+    }
+
+    /// A member without a response for longer counts as unresponsive.
+    pub fn response_timeout(&self) -> Duration {
+        self.member.response_timeout()
+    }
+
+    /// Adds `peer` without a vote. Does not wait until it has caught up; see [`Self::progress`]. No effect if it is a
+    /// member with the same address.
+    pub async fn add_learner(&self, peer: Peer) -> Result<(), MembershipError> {
+        self.member.add_learner(peer).await
+    }
+
+    /// Gives the learner `id` a vote. Rejected while it lags or does not respond, and when the new set of voters would
+    /// have no quorum.
+    pub async fn promote(&self, id: u64) -> Result<(), MembershipError> {
+        self.member.promote(id).await
+    }
+
+    /// Takes the vote of `id`; it stays as a learner. A leader that is to lose its own vote transfers leadership and
+    /// returns [`MembershipError::NotLeader`]; repeat the call at the new leader.
+    pub async fn demote(&self, id: u64) -> Result<(), MembershipError> {
+        self.member.demote(id).await
+    }
+
+    /// Removes `id` from the group. A leader that is to remove itself transfers leadership and returns
+    /// [`MembershipError::NotLeader`]; repeat the call at the new leader.
+    pub async fn remove(&self, id: u64) -> Result<(), MembershipError> {
+        self.member.remove(id).await
+    }
+
+    /// Transfers leadership to `to`, or to the most up-to-date voter. Returns when another member leads. This member
+    /// rejects proposals meanwhile; if no member takes over within `within`, an election follows. The target must
+    /// answer first.
+    pub async fn transfer_leadership(&self, to: Option<u64>, within: Duration) -> Result<(), TransferError> {
+        self.member.transfer_leadership(to, within).await
+    }
+
+    /// Transfers leadership if this member has no disk space and another voter has. Returns whether it did. Does
+    /// nothing while too few voters have space: a new leader could not write its first entry, and reads would stop too.
+    pub async fn transfer_if_disk_full(&self, within: Duration) -> Result<bool, TransferError> {
+        self.member.transfer_if_disk_full(within).await
+    }
+
+    /// Takes a snapshot and returns the index of its last entry once it is on disk. `None` on failure; the log has the
+    /// reason.
+    pub async fn snapshot(&self) -> Option<u64> {
+        self.member.snapshot().await
     }
 
     /// Waits briefly for proposals in flight, then closes the log and releases its directory. Later proposals return
     /// `Stopped`. A log that does not close in time stays open until the process exits.
     pub async fn shutdown(&self) {
-        self.0.proposals.close();
-        // Proposals that are still in flight return `Unknown`.
-        let _ = R::timeout(std::time::Duration::from_millis(SHUTDOWN_MS_MAX), self.0.proposals.wait_idle()).await;
-        self.0.status.stop();
-        let thread = self.0.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
-        match thread {
-            Some(thread) => {
-                if R::timeout(std::time::Duration::from_millis(CLOSE_MS_MAX), thread.stop()).await.is_err() {
-                    // All acknowledged data is on disk, and waiting longer would keep the next process from the
-                    // directory.
-                    tracing::error!("consensus did not shut down in time; it stops with the process");
-                }
-            }
-            None => close_raft(&self.0.raft, &self.0.log).await,
-        }
+        self.member.shutdown().await;
     }
-}
-
-/// Shuts openraft down, then closes the log.
-pub(crate) async fn close_raft<M: StateMachine, R: AsyncRuntime>(raft: &RaftOf<M, R>, log: &LogStore<M::Response, R>) {
-    if let Err(error) = raft.shutdown().await {
-        tracing::warn!(error = %error, "consensus shutdown failed");
-    }
-    log.close();
 }

@@ -8,8 +8,7 @@ use tokio::sync::watch;
 use crate::{
     group::{Leadership, Membership, MembershipState, Peer},
     health::HealthStatus,
-    machine::StateMachine,
-    raft::{AppliedState, RaftStoredMembership, Types, TypesOf},
+    raft::{AppliedState, RaftStoredMembership, Types},
 };
 
 pub(crate) struct MetricsPublisher {
@@ -18,9 +17,9 @@ pub(crate) struct MetricsPublisher {
 }
 
 /// Runs until openraft stops, then reports the reason.
-pub(crate) async fn publish_metrics<M: StateMachine, R: AsyncRuntime>(
-    mut metrics: WatchReceiverOf<TypesOf<M, R>, RaftMetrics<TypesOf<M, R>>>,
-    shared: Arc<AppliedState<M>>,
+pub(crate) async fn publish_metrics<R: AsyncRuntime>(
+    mut metrics: WatchReceiverOf<Types<R>, RaftMetrics<Types<R>>>,
+    shared: Arc<AppliedState>,
     published: MetricsPublisher,
     status: HealthStatus,
 ) {
@@ -49,7 +48,7 @@ pub(crate) async fn publish_metrics<M: StateMachine, R: AsyncRuntime>(
 
 /// `applied` is the term of the last applied entry and the first entry of that term. If it is the leader's own term,
 /// all earlier entries are applied too.
-fn leadership_of<A: Send + 'static, R: AsyncRuntime>(metrics: &RaftMetrics<Types<A, R>>, applied: (u64, u64)) -> Leadership {
+fn leadership_of<R: AsyncRuntime>(metrics: &RaftMetrics<Types<R>>, applied: (u64, u64)) -> Leadership {
     let term = metrics.current_term;
     if metrics.state == ServerState::Leader {
         return if applied.0 == term { Leadership::Leading { term, since: applied.1 } } else { Leadership::Unknown };

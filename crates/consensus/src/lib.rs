@@ -1,7 +1,7 @@
 //! A replicated log by Raft. A proposal is acknowledged when a majority has it on disk, and every member applies the
 //! entries in order.
 //!
-//! Contains log, elections, membership and snapshots, generic over state machine and runtime. Commands are opaque.
+//! Contains log, elections, membership and snapshots, for any state machine and runtime. Commands are opaque.
 //!
 //! Start with [`Consensus`]. [`log`] defines the storage interface, with [`disk_log`] for production and [`memory_log`]
 //! for tests; [`Network`] is the interface to the other members; [`snapshot`] defines the snapshot file.
@@ -15,6 +15,8 @@ pub mod log;
 pub mod memory_log;
 pub mod snapshot;
 
+mod any_machine;
+mod any_member;
 mod blocking;
 mod compaction;
 mod entry;
@@ -25,9 +27,11 @@ mod health;
 mod identity;
 mod leadership;
 mod machine;
+mod member;
 mod membership_change;
 mod message;
 mod network;
+mod parts;
 mod proposal_tracker;
 mod propose;
 mod raft;
@@ -53,5 +57,5 @@ pub use crate::{
     recovery::{RecoverError, RecoveredState, StateExport, last_log_index},
     settings::{Config, MemberIdentity, Tuning},
     snapshot::SnapshotError,
-    start::{Storage, roll_back_snapshots},
+    start::{Runtime, Storage, roll_back_snapshots},
 };

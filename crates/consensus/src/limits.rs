@@ -12,8 +12,29 @@ pub const DECODED_BYTES_MAX: usize = 16 * COMMAND_BYTES_MAX;
 /// rejects longer records as damage.
 pub const RECORD_BYTES_MAX: usize = 16 * COMMAND_BYTES_MAX;
 
-/// Bytes of entries in one message, unless a single entry is larger: 17 ms at 1 Gbit/s, far below a heartbeat.
+/// Bytes of entries in one message, unless a single entry is larger. They share one flush.
 pub const MESSAGE_ENTRIES_BYTES_MAX: usize = 2 << 20;
+
+/// Bytes of the largest part of a message, per millisecond of the heartbeat interval: 20 Mbit/s. If a fast link drops to
+/// that rate, the first parts delay heartbeats by less than an election timeout.
+pub const PART_BYTES_PER_MS_MAX: u64 = 2_500;
+
+/// The smallest part, in the same unit: 16 kB on a local network, about the first window of TCP.
+pub const PART_BYTES_PER_MS_MIN: u64 = 160;
+
+/// Round trip of a part, in percent of the heartbeat interval. Heartbeats queue as long, and fail at 75 %; the round
+/// trip of an idle link is at most a third.
+pub const PART_ROUND_TRIP_PERCENT: u64 = 40;
+
+/// Bytes per millisecond that the timeout of entries allows for: 1 Mbit/s.
+pub const LINK_BYTES_PER_MS_MIN: u64 = 125;
+
+/// Bytes from which a proposal is large: 26 ms at 20 Mbit/s.
+pub const LARGE_PROPOSAL_BYTES: usize = 64 << 10;
+
+/// Bytes of large proposals that wait for a majority, unless a single one is larger. A small proposal waits behind
+/// them: at 20 Mbit/s for two followers, less than two seconds.
+pub const LARGE_PROPOSALS_BYTES_MAX: usize = 2 << 20;
 
 /// Entries in one message. Small commands are batched; a larger batch would only delay its first command.
 pub const MESSAGE_ENTRIES_MAX: u64 = 1_024;
@@ -47,14 +68,14 @@ pub const LOG_ENTRIES_KEPT: u64 = 2 * SNAPSHOT_ENTRIES;
 /// Entries between two hashes of the state: at 5,000 commands per second, one hash every 200 ms.
 pub const CHECKPOINT_ENTRIES: u64 = 1_000;
 
-/// Free bytes on the log's disk below which proposals are rejected, so that votes and the first entry of a new leader
+/// Free bytes on the log's disk below which proposals and snapshots are rejected, so that votes and the first entry of a new leader
 /// still fit.
 pub const FREE_BYTES_MIN: u64 = 16 << 20;
 
-/// Milliseconds to send a whole snapshot. Chunks have their own timeout; this one ends a transfer that crawls.
+/// Milliseconds to write a whole snapshot, or to verify and install a received one. A transfer has no total deadline.
 pub const SNAPSHOT_SEND_MS_MAX: u64 = 60_000;
 
-/// Milliseconds to send one snapshot chunk: a megabyte over a slow link.
+/// Milliseconds to send one snapshot chunk, or a part of it: a megabyte over a slow link.
 pub const SNAPSHOT_CHUNK_MS_MAX: u64 = 10_000;
 
 /// Entries a learner may lag and still be promoted: one or two round trips.
@@ -105,3 +126,13 @@ pub const JOINT_CHANGE_RETRY_MS: u64 = 500;
 
 /// Milliseconds between two snapshot triggers while a snapshot is being built.
 pub const SNAPSHOT_RETRY_MS: u64 = 250;
+
+/// Longest pause in milliseconds before a snapshot is written or sent again after a failure. Each attempt reads the whole
+/// state.
+pub const FAILED_SNAPSHOT_PAUSE_MS_MAX: u64 = 60_000;
+
+/// Pause after another member refused a snapshot, as a multiple of the time spent on it: attempts take a fifth of the link.
+pub const REFUSED_SNAPSHOT_PAUSE_FACTOR: u32 = 4;
+
+/// Milliseconds between two looks at the free space while the log grows: by less than [`SNAPSHOT_BYTES`] in this time.
+pub const SPACE_CHECK_PAUSE_MS: u64 = 250;

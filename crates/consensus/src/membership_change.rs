@@ -17,12 +17,11 @@ use openraft::{
 use crate::{
     errors::{MembershipError, TransferError},
     group::{Address, Leadership, Membership, MembershipState, Peer, ReplicationProgress},
-    handle::Consensus,
     health::Health,
     leadership::membership_of,
     limits::{JOINT_CHANGE_RETRY_MS, MEMBER_CHANGE_MS_MAX, PROMOTE_LAG_MAX},
-    machine::StateMachine,
-    raft::{RaftLogId, RaftOf, Types, TypesOf, forwarded_leader},
+    member::Member,
+    raft::{RaftLogId, RaftOf, Types, forwarded_leader},
 };
 
 enum MembershipChange {
@@ -45,12 +44,9 @@ struct LeaderView {
     response_timeout: Duration,
 }
 
-impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
-    /// Time since this member last knew that its group has a working leader: for a follower, since the leader's last
-    /// message; for the leader, since a majority responded. `None` if never. [`Self::leadership`] does not show this:
-    /// an isolated member keeps the leader it knew, possibly itself.
-    pub fn last_quorum_contact(&self) -> Option<Duration> {
-        let metrics = self.0.raft.metrics();
+impl<R: AsyncRuntime> Member<R> {
+    pub(crate) fn last_quorum_contact(&self) -> Option<Duration> {
+        let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         if metrics.state == ServerState::Leader {
             let mut voters = metrics.membership_config.membership().voter_ids();
@@ -61,22 +57,18 @@ impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
                 return Some(answered.elapsed());
             }
         }
-        self.0.receiver.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner).map(|at| at.elapsed())
+        self.receiver.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner).map(|at| at.elapsed())
     }
 
-    /// Replication progress of every member, in order of id. Empty unless this member leads.
-    pub fn progress(&self) -> Vec<ReplicationProgress> {
-        progress_of(&self.0.raft.metrics().borrow_watched())
+    pub(crate) fn progress(&self) -> Vec<ReplicationProgress> {
+        progress_of(&self.raft.metrics().borrow_watched())
     }
 
-    /// The current term. Also grows while there is no leader: each election starts a new one.
-    pub fn term(&self) -> u64 {
-        self.0.raft.metrics().borrow_watched().current_term
+    pub(crate) fn term(&self) -> u64 {
+        self.raft.metrics().borrow_watched().current_term
     }
 
-    /// Adds `peer` without a vote. Does not wait until it has caught up; see [`Self::progress`]. No effect if it is a
-    /// member with the same address.
-    pub async fn add_learner(&self, peer: Peer) -> Result<(), MembershipError> {
+    pub(crate) async fn add_learner(&self, peer: Peer) -> Result<(), MembershipError> {
         self.change_membership(|view| match view.membership.member(peer.id) {
             Some(known) if *known == peer => Ok(MembershipChange::Unchanged),
             Some(known) => Err(MembershipError::IdInUse { id: peer.id, address: known.address.clone() }),
@@ -88,14 +80,11 @@ impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
         .await
     }
 
-    /// A member without a response for longer counts as unresponsive.
-    pub fn response_timeout(&self) -> Duration {
-        Duration::from_millis(2 * self.0.tuning.timing.election_max_ms)
+    pub(crate) fn response_timeout(&self) -> Duration {
+        Duration::from_millis(2 * self.tuning.timing.election_max_ms)
     }
 
-    /// Gives the learner `id` a vote. Rejected while it lags or does not respond, and when the new set of voters would
-    /// have no quorum.
-    pub async fn promote(&self, id: u64) -> Result<(), MembershipError> {
+    pub(crate) async fn promote(&self, id: u64) -> Result<(), MembershipError> {
         self.change_membership(|view| {
             view.check_member(id)?;
             if view.membership.is_voter(id) {
@@ -108,9 +97,7 @@ impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
         .await
     }
 
-    /// Takes the vote of `id`; it stays as a learner. A leader that is to lose its own vote transfers leadership and
-    /// returns [`MembershipError::NotLeader`]; repeat the call at the new leader.
-    pub async fn demote(&self, id: u64) -> Result<(), MembershipError> {
+    pub(crate) async fn demote(&self, id: u64) -> Result<(), MembershipError> {
         self.transfer_before_removal(id).await?;
         self.change_membership(|view| {
             view.check_member(id)?;
@@ -123,9 +110,7 @@ impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
         .await
     }
 
-    /// Removes `id` from the group. A leader that is to remove itself transfers leadership and returns
-    /// [`MembershipError::NotLeader`]; repeat the call at the new leader.
-    pub async fn remove(&self, id: u64) -> Result<(), MembershipError> {
+    pub(crate) async fn remove(&self, id: u64) -> Result<(), MembershipError> {
         self.transfer_before_removal(id).await?;
         self.change_membership(|view| {
             view.check_member(id)?;
@@ -169,12 +154,12 @@ impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
             if view.membership.state == MembershipState::Joint { Err(MembershipError::InProgress) } else { decide(view) }
         };
         let all = async {
-            let turn = self.0.membership_lock.clone().lock_owned().await;
+            let turn = self.membership_lock.clone().lock_owned().await;
             match self.decide_after_replication(decide).await? {
                 MembershipChange::Unchanged => Ok(()),
                 MembershipChange::Apply { members, retain } => {
                     let (done, changed) = tokio::sync::oneshot::channel();
-                    let raft = self.0.raft.clone();
+                    let raft = self.raft.clone();
                     // In its own task, so that a canceled caller does not leave the change unfinished.
                     drop(R::spawn(async move {
                         // The caller may be gone.
@@ -194,7 +179,7 @@ impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
         &self,
         decide: impl Fn(&LeaderView) -> Result<T, MembershipError> + Send + Sync,
     ) -> Result<T, MembershipError> {
-        let mut metrics = self.0.raft.metrics();
+        let mut metrics = self.raft.metrics();
         let last = self.leader_view()?.last;
         let look = || decide(&LeaderView { last, ..self.leader_view()? });
         let settled = async {
@@ -210,13 +195,13 @@ impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
 
     /// An error if this member does not lead.
     fn leader_view(&self) -> Result<LeaderView, MembershipError> {
-        match self.0.status.get() {
+        match self.status.get() {
             Health::Failed { message } => return Err(MembershipError::Failed { message }),
             Health::Stopped => return Err(MembershipError::Stopped),
             Health::Working | Health::Refusing { .. } => {}
         }
-        let has_space = self.0.log.check_space(0).is_ok();
-        let metrics = self.0.raft.metrics();
+        let has_space = self.log.check_space(0).is_ok();
+        let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         if metrics.state != ServerState::Leader {
             return Err(MembershipError::NotLeader { leader: self.known_leader() });
@@ -233,7 +218,7 @@ impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
 
     /// The leader, if it is another member.
     pub(crate) fn known_leader(&self) -> Option<Peer> {
-        match &*self.0.leadership.borrow() {
+        match &*self.leadership.borrow() {
             Leadership::Following { leader, .. } => Some(leader.clone()),
             Leadership::Leading { .. } | Leadership::Unknown => None,
         }
@@ -242,7 +227,7 @@ impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
     #[allow(clippy::type_complexity, reason = "openraft's own result")]
     fn member_result(
         &self,
-        result: Result<ClientWriteResponse<TypesOf<M, R>>, RaftError<TypesOf<M, R>, ClientWriteError<TypesOf<M, R>>>>,
+        result: Result<ClientWriteResponse<Types<R>>, RaftError<Types<R>, ClientWriteError<Types<R>>>>,
     ) -> Result<(), MembershipError> {
         let error = match result {
             Ok(_) => return Ok(()),
@@ -314,7 +299,7 @@ impl LeaderView {
     }
 }
 
-fn progress_of<A: Send + 'static, R: AsyncRuntime>(metrics: &RaftMetrics<Types<A, R>>) -> Vec<ReplicationProgress> {
+fn progress_of<R: AsyncRuntime>(metrics: &RaftMetrics<Types<R>>) -> Vec<ReplicationProgress> {
     let (Some(replication), ServerState::Leader) = (&metrics.replication, metrics.state) else { return Vec::new() };
     let response_age =
         |id: &u64| metrics.heartbeat.as_ref().and_then(|responses| responses.get(id)).and_then(|at| at.as_ref().map(|at| at.elapsed()));
@@ -328,8 +313,8 @@ fn progress_of<A: Send + 'static, R: AsyncRuntime>(metrics: &RaftMetrics<Types<A
 
 /// Finishes joint changes that a former leader left. Runs when membership or leadership changes, and again after a
 /// delay: openraft can reject the last step while this member keeps leading.
-pub(crate) async fn finish_joint_changes<M: StateMachine, R: AsyncRuntime>(
-    raft: RaftOf<M, R>,
+pub(crate) async fn finish_joint_changes<R: AsyncRuntime>(
+    raft: RaftOf<R>,
     changing: Arc<tokio::sync::Mutex<()>>,
     mut leadership: tokio::sync::watch::Receiver<Leadership>,
     mut membership: tokio::sync::watch::Receiver<Membership>,

@@ -31,6 +31,19 @@ pub(crate) enum Message {
     SnapshotV1(SnapshotChunk),
     ReadIndexV1,
     RoomV1,
+    PartV1(Part),
+}
+
+/// A part of an encoded [`Envelope`]. The reply to the last part is the reply to the whole.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Part {
+    /// Entries and a snapshot may be in transit at the same time.
+    pub(crate) of_snapshot: bool,
+    /// Identifies the whole among the messages of its sender.
+    pub(crate) transfer: u64,
+    pub(crate) offset: u64,
+    pub(crate) bytes: Bytes,
+    pub(crate) end: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,11 +60,17 @@ pub(crate) struct SnapshotChunk {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum MessageReply {
     AppendV1(AppendReply),
-    VoteV1 { vote: Vote, granted: bool, last: Option<LogId> },
+    VoteV1 {
+        vote: Vote,
+        granted: bool,
+        last: Option<LogId>,
+    },
     TransferV1(TransferReply),
     SnapshotV1(SnapshotReply),
     ReadIndexV1(ReadIndexReply),
     RoomV1(bool),
+    /// A part before the last one has arrived.
+    PartV1,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,7 +120,9 @@ pub fn leader_of_message(message: &[u8]) -> io::Result<Option<(u64, u64)>> {
     let vote = match decode(message)?.message {
         Message::AppendV1 { vote, .. } | Message::TransferV1 { vote, .. } => vote,
         Message::SnapshotV1(chunk) => chunk.vote,
-        Message::VoteV1 { .. } | Message::PreVoteV1 { .. } | Message::ReadIndexV1 | Message::RoomV1 => return Ok(None),
+        Message::VoteV1 { .. } | Message::PreVoteV1 { .. } | Message::ReadIndexV1 | Message::RoomV1 | Message::PartV1(_) => {
+            return Ok(None);
+        }
     };
     Ok(vote.committed.then_some((vote.term, vote.node)))
 }
@@ -142,6 +163,7 @@ mod tests {
             Message::SnapshotV1(chunk),
             Message::ReadIndexV1,
             Message::RoomV1,
+            Message::PartV1(Part { of_snapshot: false, transfer: 4, offset: 300, bytes: Bytes::from_static(b"part"), end: true }),
         ]
     }
 
@@ -162,6 +184,7 @@ mod tests {
             MessageReply::ReadIndexV1(ReadIndexReply::NotLeader { leader: Some(peer) }),
             MessageReply::ReadIndexV1(ReadIndexReply::NoQuorum),
             MessageReply::RoomV1(true),
+            MessageReply::PartV1,
         ]
     }
 
@@ -180,7 +203,8 @@ mod tests {
             060606060606060606060606060606060503030102070103fb2c01
             06060606060606060606060606060606050403010204fc0000100005706965636501
             060606060606060606060606060606060505
-            060606060606060606060606060606060506"#]]
+            060606060606060606060606060606060506
+            0606060606060606060606060606060605070004fb2c01047061727401"#]]
         .assert_eq(&written.join("\n"));
         for message in messages() {
             assert_eq!(decode(&encode(&envelope(message.clone())).expect("encodes")).expect("decodes"), envelope(message));
@@ -204,7 +228,8 @@ mod tests {
             0400fb2c01
             0401010703613a31
             0402
-            0501"#]]
+            0501
+            06"#]]
         .assert_eq(&written.join("\n"));
         for reply in replies() {
             assert_eq!(decode_reply(&encode_reply(&reply).expect("encodes")).expect("decodes"), reply);
@@ -218,7 +243,7 @@ mod tests {
             .into_iter()
             .map(|message| leader_of_message(&encode(&envelope(message)).expect("encodes")).expect("a message"))
             .collect();
-        assert_eq!(leaders, [Some((3, 2)), None, None, Some((3, 2)), Some((3, 2)), None, None]);
+        assert_eq!(leaders, [Some((3, 2)), None, None, Some((3, 2)), Some((3, 2)), None, None, None]);
         let asks = Vote { committed: false, ..VOTE };
         let append = Message::AppendV1 { vote: asks, previous: None, entries: Vec::new(), committed: None };
         assert_eq!(leader_of_message(&encode(&envelope(append)).expect("encodes")).expect("a message"), None);

@@ -21,7 +21,8 @@ pub enum TrafficClass {
 /// but not changed.
 pub trait Network: Send + Sync + 'static {
     /// Sends one message to `to` and returns the response, each at most [`crate::limits::MESSAGE_BYTES_MAX`] bytes. On
-    /// error the message may have arrived. Times out after `within`.
+    /// error the message may have arrived. Times out after `within`. If the recipient has rejected the message, the
+    /// error has the kind `InvalidData`.
     fn call(&self, to: &Peer, class: TrafficClass, message: Bytes, within: Duration) -> BoxFuture<'_, io::Result<Bytes>>;
 }
 

@@ -8,77 +8,75 @@ use openraft::{
     errors::{ClientWriteError, Fatal},
     raft::WriteResponse,
 };
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::{
+    any_machine::AnyResponse,
     entry,
     errors::ProposeError,
     group::Leadership,
-    handle::Consensus,
     health::Health,
-    limits::{COMMAND_BYTES_MAX, PROPOSE_MS_MAX},
+    limits::{COMMAND_BYTES_MAX, LARGE_PROPOSAL_BYTES, LARGE_PROPOSALS_BYTES_MAX, PROPOSE_MS_MAX},
     log::LogId,
-    machine::StateMachine,
-    raft::{EncodedCommand, TypesOf, forwarded_leader, from_raft_log_id},
+    member::Member,
+    raft::{EncodedCommand, Types, forwarded_leader, from_raft_log_id},
 };
 
-type Outcome<M, R> = Result<Result<WriteResponse<TypesOf<M, R>>, ClientWriteError<TypesOf<M, R>>>, Fatal<TypesOf<M, R>>>;
+/// The index and the response of each command.
+pub(crate) type Responses = Vec<(u64, AnyResponse)>;
 
-impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
-    /// Replicates and applies `command`. On return a majority has it on disk, and [`Self::state`] shows it at the
-    /// returned index. If the caller cancels, the command may still be applied.
-    pub async fn propose(&self, command: M::Command) -> Result<(u64, M::Response), ProposeError> {
-        let mut responses = self.propose_batch(vec![command]).await?;
-        responses.pop().ok_or(ProposeError::Unknown)
-    }
+type Outcome<R> = Result<Result<WriteResponse<Types<R>>, ClientWriteError<Types<R>>>, Fatal<Types<R>>>;
 
-    /// Replicates `commands` in order with one flush. They are rejected together; if leadership is lost meanwhile
-    /// ([`ProposeError::Unknown`]), a prefix may be accepted.
-    pub async fn propose_batch(&self, commands: Vec<M::Command>) -> Result<Vec<(u64, M::Response)>, ProposeError> {
-        self.write(commands, None).await
-    }
-
-    /// Like [`Self::propose_batch`], but only while `leadership` is still current. For commands that depend on
-    /// [`Self::state`]: after another leader's term that state may lack acknowledged writes.
-    pub async fn propose_under(&self, leadership: &Leadership, commands: Vec<M::Command>) -> Result<Vec<(u64, M::Response)>, ProposeError> {
-        match leadership {
-            Leadership::Leading { term, .. } if *self.0.leadership.borrow() == *leadership => self.write(commands, Some(*term)).await,
-            _ => Err(ProposeError::NotLeader { leader: None }),
-        }
-    }
-
-    /// Writes `commands`. If they end up in another term than `term`, the outcome is reported as unknown.
-    async fn write(&self, commands: Vec<M::Command>, term: Option<u64>) -> Result<Vec<(u64, M::Response)>, ProposeError> {
-        let commands = commands.iter().map(encode).collect::<Result<Vec<_>, _>>()?;
+impl<R: AsyncRuntime> Member<R> {
+    /// Writes `commands`, only `under` that leadership if there is one. If they end up in another term, the outcome is
+    /// reported as unknown.
+    pub(crate) async fn write(&self, commands: Vec<EncodedCommand>, under: Option<Leadership>) -> Result<Responses, ProposeError> {
+        let bytes = commands.iter().map(|command| command.0.len()).sum();
+        let turn = self.wait_for_turn(bytes).await?;
+        let term = match under {
+            None => None,
+            Some(under @ Leadership::Leading { term, .. }) if *self.leadership.borrow() == under => Some(term),
+            Some(_) => return Err(ProposeError::NotLeader { leader: None }),
+        };
         if commands.is_empty() {
             return Ok(Vec::new());
         }
-        let _flight = self.0.proposals.track().ok_or_else(|| self.closed_error())?;
-        self.check(commands.iter().map(|command| command.0.len()).sum())?;
+        let _flight = self.proposals.track().ok_or_else(|| self.closed_error())?;
+        self.check(bytes)?;
         let count = commands.len();
-        let outcomes = self.0.raft.client_write_many(commands).await.map_err(|_| self.closed_error())?;
-        let all = R::timeout(Duration::from_millis(PROPOSE_MS_MAX), outcomes.collect::<Vec<_>>());
-        let outcomes = all.await.map_err(|_| ProposeError::Unknown)?;
-        self.collect_responses(outcomes, count, term)
+        let outcomes = self.raft.client_write_many(commands).await.map_err(|_| self.closed_error())?;
+        let all = async move { R::timeout(Duration::from_millis(PROPOSE_MS_MAX), outcomes.collect::<Vec<_>>()).await.ok() };
+        let outcomes = match turn {
+            None => all.await,
+            // In its own task: the entries occupy the links even if the caller cancels.
+            Some(turn) => R::spawn(async move { (all.await, turn).0 }).await.ok().flatten(),
+        };
+        self.collect_responses(outcomes.ok_or(ProposeError::Unknown)?, count, term)
+    }
+
+    /// Large proposals wait outside the log, where small ones pass them and a canceled one costs nothing.
+    async fn wait_for_turn(&self, bytes: usize) -> Result<Option<OwnedSemaphorePermit>, ProposeError> {
+        if bytes < LARGE_PROPOSAL_BYTES {
+            return Ok(None);
+        }
+        let turn = self.large_proposals.clone().acquire_many_owned(bytes.min(LARGE_PROPOSALS_BYTES_MAX) as u32);
+        let turn = R::timeout(Duration::from_millis(PROPOSE_MS_MAX), turn).await.map_err(|_| ProposeError::Unknown)?;
+        turn.map(Some).map_err(|_| self.closed_error())
     }
 
     /// An error if the log accepts no writes.
     fn check(&self, bytes: usize) -> Result<(), ProposeError> {
-        match self.0.status.get() {
+        match self.status.get() {
             Health::Failed { message } => return Err(ProposeError::Failed { message }),
             Health::Stopped => return Err(ProposeError::Stopped),
             Health::Working | Health::Refusing { .. } => {}
         }
-        let space = self.0.log.check_space(bytes);
-        self.0.status.report_space(&space);
+        let space = self.log.check_space(bytes);
+        self.status.report_space(&space);
         space.map_err(|source| ProposeError::Storage { source: Arc::new(source) })
     }
 
-    fn collect_responses(
-        &self,
-        outcomes: Vec<Outcome<M, R>>,
-        count: usize,
-        term: Option<u64>,
-    ) -> Result<Vec<(u64, M::Response)>, ProposeError> {
+    fn collect_responses(&self, outcomes: Vec<Outcome<R>>, count: usize, term: Option<u64>) -> Result<Responses, ProposeError> {
         let mut responses = Vec::with_capacity(count);
         for outcome in outcomes {
             match outcome {
@@ -103,7 +101,7 @@ impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
 
     /// Error for a closed log.
     pub(crate) fn closed_error(&self) -> ProposeError {
-        match self.0.status.get() {
+        match self.status.get() {
             Health::Failed { message } => ProposeError::Failed { message },
             Health::Working | Health::Refusing { .. } | Health::Stopped => ProposeError::Stopped,
         }
@@ -111,15 +109,14 @@ impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
 
     /// Error for a written command without a response.
     fn unknown_outcome_error(&self) -> ProposeError {
-        match self.0.status.get() {
+        match self.status.get() {
             Health::Failed { message } => ProposeError::Failed { message },
             Health::Working | Health::Refusing { .. } | Health::Stopped => ProposeError::Unknown,
         }
     }
 }
 
-/// Runs in the caller's task, so that the consensus thread only writes.
-fn encode<C: serde::Serialize>(command: &C) -> Result<EncodedCommand, ProposeError> {
+pub(crate) fn encode<C: serde::Serialize>(command: &C) -> Result<EncodedCommand, ProposeError> {
     let payload = entry::encode_command(command).map_err(|source| ProposeError::Encode { source })?;
     let bytes = payload.len();
     if bytes > COMMAND_BYTES_MAX { Err(ProposeError::TooLarge { bytes, limit: COMMAND_BYTES_MAX }) } else { Ok(EncodedCommand(payload)) }

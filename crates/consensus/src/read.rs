@@ -13,10 +13,9 @@ use openraft::AsyncRuntime;
 use crate::{
     errors::ReadError,
     group::{Leadership, Peer},
-    handle::Consensus,
     health::Health,
     limits::READ_RETRY_MS,
-    machine::StateMachine,
+    member::Member,
     message::{Message, MessageReply, ReadIndexReply},
     network::TrafficClass,
     raft::PeerRpc,
@@ -25,18 +24,13 @@ use crate::{
 /// No index confirmed; no log has so many entries.
 const NOT_YET: u64 = u64::MAX;
 
-impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
-    /// After this returns, [`Self::state`] contains every write that was acknowledged before the call. Returns the
-    /// confirmed index.
-    ///
-    /// The leader confirms its leadership with a majority. Other members request the index from the leader and wait
-    /// until they have applied it.
-    pub async fn read_barrier(&self, within: Duration) -> Result<u64, ReadError> {
+impl<R: AsyncRuntime> Member<R> {
+    pub(crate) async fn read_barrier(&self, within: Duration) -> Result<u64, ReadError> {
         let confirmed = AtomicU64::new(NOT_YET);
         let both = async {
             let index = self.read_index(within).await?;
             confirmed.store(index, Ordering::Relaxed);
-            let reached = self.0.shared.wait_applied(index).await;
+            let reached = self.shared.wait_applied(index).await;
             reached.map(|()| index).map_err(|_| self.closed_read_error().unwrap_or(ReadError::Stopped))
         };
         R::timeout(within, both).await.unwrap_or_else(|_| match confirmed.load(Ordering::Relaxed) {
@@ -62,14 +56,14 @@ impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
     }
 
     async fn request_read_index(&self, hint: Option<Peer>, within: Duration) -> io::Result<ReadIndexReply> {
-        let own = self.0.identity.node_id;
-        let known = match &*self.0.leadership.borrow() {
+        let own = self.identity.node_id;
+        let known = match &*self.leadership.borrow() {
             Leadership::Following { leader, .. } => Some(leader.clone()),
             Leadership::Leading { .. } | Leadership::Unknown => None,
         };
-        let Some(to) = hint.or(known).filter(|leader| leader.id != own) else { return self.0.receiver.read_index().await };
+        let Some(to) = hint.or(known).filter(|leader| leader.id != own) else { return self.receiver.read_index().await };
         let leader = to.id;
-        let rpc = PeerRpc { group: self.0.identity.group, network: self.0.network.clone(), to };
+        let rpc = PeerRpc { group: self.identity.group, network: self.network.clone(), to };
         let request = rpc.call::<R>(TrafficClass::Urgent, Message::ReadIndexV1, within);
         let new_leader = self.wait_for_other_leader(leader);
         let request = pin!(request);
@@ -88,7 +82,7 @@ impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
     /// Returns when another member than `leader` becomes known as the leader. Ignores the value at the time of the
     /// call, which may be older than `leader`.
     async fn wait_for_other_leader(&self, leader: u64) {
-        let mut leadership = self.leadership();
+        let mut leadership = self.leadership.clone();
         leadership.mark_unchanged();
         while leadership.changed().await.is_ok() {
             let elsewhere = match &*leadership.borrow_and_update() {
@@ -104,7 +98,7 @@ impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
     }
 
     fn closed_read_error(&self) -> Option<ReadError> {
-        match self.0.status.get() {
+        match self.status.get() {
             Health::Failed { message } => Some(ReadError::Failed { message }),
             Health::Stopped => Some(ReadError::Stopped),
             Health::Working | Health::Refusing { .. } => None,

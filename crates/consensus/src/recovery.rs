@@ -1,24 +1,22 @@
-//! Snapshots on demand, export of the state, and disaster recovery: start a new group from a snapshot file or from the
-//! data directory of one member.
+//! Export of the state, and disaster recovery: start a new group from a snapshot file or from the data directory of one
+//! member.
 
 use std::{
     collections::BTreeSet,
     io::{Read, Write},
     path::Path,
     sync::Arc,
-    time::Duration,
 };
 
-use openraft::{AsyncRuntime, async_runtime::watch::WatchReceiver};
-
 use crate::{
+    any_machine::downcast_machine,
     disk_log::DiskLog,
     entry::{self, EntryKind},
     errors::OpenError,
     group::{GroupId, MembershipRecord, Peer},
     handle::Consensus,
     identity,
-    limits::{REPLAY_BYTES_MAX, SNAPSHOT_RETRY_MS, SNAPSHOT_SEND_MS_MAX},
+    limits::REPLAY_BYTES_MAX,
     log::{FlushCallback, LogBackend, LogId, Vote},
     machine::StateMachine,
     settings::Config,
@@ -52,30 +50,11 @@ pub enum RecoverError {
     Write { dir: std::path::PathBuf, source: std::io::Error },
 }
 
-impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
-    /// Takes a snapshot and returns the index of its last entry once it is on disk. `None` on failure; the log has the
-    /// reason.
-    pub async fn snapshot(&self) -> Option<u64> {
-        let before = *self.0.shared.applied.borrow();
-        let taken = async {
-            loop {
-                // openraft ignores the trigger while it builds a snapshot, which may be too old. So the trigger is
-                // repeated.
-                self.0.raft.trigger().snapshot().await.ok()?;
-                let mut metrics = self.0.raft.metrics();
-                let done = metrics.wait_until(|metrics| metrics.snapshot.as_ref().is_some_and(|id| id.index >= before));
-                if let Ok(taken) = R::timeout(Duration::from_millis(SNAPSHOT_RETRY_MS), done).await {
-                    return taken.ok()?.snapshot.map(|id| id.index);
-                }
-            }
-        };
-        R::timeout(Duration::from_millis(SNAPSHOT_SEND_MS_MAX), taken).await.ok().flatten()
-    }
-
+impl<M: StateMachine> Consensus<M> {
     /// The current state for export as a snapshot file; `None` before the first entry. Does not block the log.
     pub fn export_state(&self) -> Option<StateExport<M>> {
-        let published = self.0.shared.published();
-        published.meta.clone().map(|meta| StateExport { meta, machine: published.machine.clone() })
+        let published = self.member.shared().published();
+        published.meta.clone().map(|meta| StateExport { meta, machine: downcast_machine(published.machine.clone()) })
     }
 }
 
@@ -130,7 +109,7 @@ impl<M: StateMachine> RecoveredState<M> {
         let write = |source| RecoverError::Write { dir: dir.to_owned(), source };
         let log = DiskLog::open(dir).map_err(write)?;
         let store = DiskSnapshotStore::open(&dir.join(SNAPSHOTS)).map_err(write)?;
-        let found = Snapshots::new(Arc::new(store)).newest::<M>()?;
+        let found = Snapshots::new(Arc::new(store)).newest(M::restore)?;
         let empty = (machine, None, MembershipRecord::default());
         let (mut machine, mut last, mut members) = found.map_or(empty, |(meta, machine, _)| (machine, Some(meta.last), meta.members));
         replay(&log, &mut machine, &mut last, &mut members)?;

@@ -2,10 +2,10 @@
 
 use openraft::{AsyncRuntime, ServerState, async_runtime::watch::WatchReceiver};
 
-use crate::{machine::StateMachine, raft::RaftOf};
+use crate::raft::RaftOf;
 
 /// Runs until openraft stops.
-pub(crate) async fn pause_ticks_while_alone<M: StateMachine, R: AsyncRuntime>(raft: RaftOf<M, R>) {
+pub(crate) async fn pause_ticks_while_alone<R: AsyncRuntime>(raft: RaftOf<R>) {
     let mut metrics = raft.server_metrics();
     loop {
         let needed = {

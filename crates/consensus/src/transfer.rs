@@ -2,39 +2,35 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use openraft::{AsyncRuntime, Instant, async_runtime::watch::WatchReceiver};
 
 use crate::{
     errors::TransferError,
     group::{Leadership, Peer, ReplicationProgress},
-    handle::Consensus,
-    machine::StateMachine,
+    member::Member,
     message::{Message, MessageReply},
     network::TrafficClass,
     raft::PeerRpc,
 };
 
-impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
-    /// Transfers leadership to `to`, or to the most up-to-date voter. Returns when another member leads. This member
-    /// rejects proposals meanwhile; if no member takes over within `within`, an election follows. A named target
-    /// must answer a heartbeat first.
-    pub async fn transfer_leadership(&self, to: Option<u64>, within: Duration) -> Result<(), TransferError> {
-        let own = self.0.identity.node_id;
-        if !self.0.leadership.borrow().is_leading() {
+impl<R: AsyncRuntime> Member<R> {
+    pub(crate) async fn transfer_leadership(&self, to: Option<u64>, within: Duration) -> Result<(), TransferError> {
+        let own = self.identity.node_id;
+        if !self.leadership.borrow().is_leading() {
             return Err(TransferError::NotLeader { leader: self.known_leader() });
         }
         let to = match to {
-            Some(id) if id == own || !self.0.membership.borrow().is_voter(id) => return Err(TransferError::InvalidTarget { id }),
+            Some(id) if id == own || !self.membership.borrow().is_voter(id) => return Err(TransferError::InvalidTarget { id }),
             // After the request this member no longer leads, so an unresponsive target would leave the group without a
             // leader until an election.
             Some(id) => self.wait_for_response(id).await.map(|()| id)?,
-            None => self.most_up_to_date_voter().ok_or(TransferError::NoCandidate)?,
+            None => self.find_successor().await.ok_or(TransferError::NoCandidate)?,
         };
-        let mut leadership = self.leadership();
+        let mut leadership = self.leadership.clone();
         // Inside the timeout, because consensus may not accept the request.
         let over = async {
-            let asked = self.0.raft.trigger().transfer_leader(to).await;
+            let asked = self.raft.trigger().transfer_leader(to).await;
             asked.map_err(|fatal| TransferError::Failed { message: fatal.to_string() })?;
             // The guard that `wait_for` returns is not `Send`.
             let led = leadership.wait_for(|leadership| matches!(leadership, Leadership::Following { .. })).await.map(drop);
@@ -43,19 +39,17 @@ impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
         R::timeout(within, over).await.unwrap_or(Err(TransferError::Timeout { to, within }))
     }
 
-    /// Transfers leadership if this member has no disk space and another voter has. Returns whether it did. Does
-    /// nothing while too few voters have space: a new leader could not write its first entry, and reads would stop too.
-    pub async fn transfer_if_disk_full(&self, within: Duration) -> Result<bool, TransferError> {
-        if !self.0.leadership.borrow().is_leading() {
+    pub(crate) async fn transfer_if_disk_full(&self, within: Duration) -> Result<bool, TransferError> {
+        if !self.leadership.borrow().is_leading() {
             return Err(TransferError::NotLeader { leader: self.known_leader() });
         }
-        let space = self.0.log.check_space(0);
-        self.0.status.report_space(&space);
+        let space = self.log.check_space(0);
+        self.status.report_space(&space);
         if space.is_ok() {
             return Ok(false);
         }
-        let own = self.0.identity.node_id;
-        let voters = self.0.membership.borrow().voters.clone();
+        let own = self.identity.node_id;
+        let voters = self.membership.borrow().voters.clone();
         let count = voters.len();
         let asked = voters.into_iter().filter(|peer| peer.id != own).map(|peer| self.peer_with_space(peer));
         let with_space: Vec<u64> = join_all(asked).await.into_iter().flatten().collect();
@@ -66,29 +60,50 @@ impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
     /// The id of `peer`, if it reports disk space in time.
     async fn peer_with_space(&self, peer: Peer) -> Option<u64> {
         let id = peer.id;
-        let within = self.response_timeout();
-        let rpc = PeerRpc { group: self.0.identity.group, network: self.0.network.clone(), to: peer };
-        let reply = rpc.call::<R>(TrafficClass::Urgent, Message::RoomV1, within).await;
-        matches!(reply, Ok(MessageReply::RoomV1(true))).then_some(id)
+        (self.ask_for_space(peer, self.response_timeout()).await == Some(true)).then_some(id)
     }
 
-    /// The responsive voter with the most entries, except this one.
-    fn most_up_to_date_voter(&self) -> Option<u64> {
-        let own = self.0.identity.node_id;
-        let membership = self.0.membership.borrow();
-        let others =
-            self.progress().into_iter().filter(|one| one.id != own && membership.is_voter(one.id) && self.is_recent(one.last_response_age));
-        others.max_by_key(|one| one.matched).map(|one| one.id)
+    /// Whether `peer` has disk space; `None` if it does not answer.
+    async fn ask_for_space(&self, peer: Peer, within: Duration) -> Option<bool> {
+        let rpc = PeerRpc { group: self.identity.group, network: self.network.clone(), to: peer };
+        match rpc.call::<R>(TrafficClass::Urgent, Message::RoomV1, within).await {
+            Ok(MessageReply::RoomV1(has_space)) => Some(has_space),
+            _ => None,
+        }
+    }
+
+    /// The voter with the most entries among those that answer now, if they can elect it. Earlier answers prove nothing:
+    /// a voter may just have stopped. Waits for each only until it counts as unresponsive.
+    async fn find_successor(&self) -> Option<u64> {
+        let voters = self.membership.borrow().voters.clone();
+        let mut waiting = Vec::new();
+        let mut answers = FuturesUnordered::new();
+        for one in self.progress().into_iter().filter(|one| one.id != self.identity.node_id) {
+            let within = one.last_response_age.map_or(Some(self.response_timeout()), |age| self.response_timeout().checked_sub(age));
+            let Some((peer, within)) = voters.iter().find(|peer| peer.id == one.id).cloned().zip(within) else { continue };
+            let candidate = (one.matched, one.id);
+            waiting.push(candidate);
+            answers.push(async move { (candidate, self.ask_for_space(peer, within).await.is_some()) });
+        }
+        let mut answered = Vec::new();
+        while let Some((candidate, has_answered)) = answers.next().await {
+            waiting.retain(|other| *other != candidate);
+            answered.extend(has_answered.then_some(candidate));
+            if let Some(id) = successor(voters.len(), &answered, &waiting) {
+                return Some(id);
+            }
+        }
+        None
     }
 
     /// Waits up to one response timeout until `id` answers a new heartbeat. Earlier answers prove nothing: it may just have
     /// stopped, and a leader that was just elected has none yet.
     async fn wait_for_response(&self, id: u64) -> Result<(), TransferError> {
         let start = R::Instant::now();
-        let mut metrics = self.0.raft.metrics();
+        let mut metrics = self.raft.metrics();
         let has_answered =
             || self.progress().iter().any(|one| one.id == id && one.last_response_age.is_some_and(|age| age <= start.elapsed()));
-        let leads = || self.0.leadership.borrow().is_leading();
+        let leads = || self.leadership.borrow().is_leading();
         let answered = async { while leads() && !has_answered() && metrics.changed().await.is_ok() {} };
         let _ = R::timeout(self.response_timeout(), answered).await;
         if !leads() {
@@ -96,10 +111,16 @@ impl<M: StateMachine, R: AsyncRuntime> Consensus<M, R> {
         }
         if has_answered() { Ok(()) } else { Err(TransferError::Unresponsive { id }) }
     }
+}
 
-    fn is_recent(&self, response_age: Option<Duration>) -> bool {
-        response_age.is_some_and(|age| age <= self.response_timeout())
-    }
+/// The last entry and the id of a voter.
+type Candidate = (Option<u64>, u64);
+
+/// The best of the voters that have `answered`, once they and the leader are a majority and none of the `waiting` ones is
+/// better.
+fn successor(voters: usize, answered: &[Candidate], waiting: &[Candidate]) -> Option<u64> {
+    let (matched, id) = *answered.iter().max()?;
+    (answered.len() >= voters / 2 && waiting.iter().all(|(other, _)| *other <= matched)).then_some(id)
 }
 
 /// The member to replace the leader `own`, which has no disk space: one of `with_space` with all entries, because only
@@ -113,6 +134,17 @@ fn transfer_target_with_space(own: u64, progress: &[ReplicationProgress], voters
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn successor_has_answered_and_can_be_elected() {
+        let at = |matched, id| (Some(matched), id);
+        assert_eq!(successor(3, &[], &[]), None);
+        assert_eq!(successor(3, &[at(9, 2)], &[at(9, 3)]), Some(2));
+        assert_eq!(successor(3, &[at(4, 2)], &[at(9, 3)]), None, "a better one may answer");
+        assert_eq!(successor(3, &[at(4, 2)], &[]), Some(2));
+        assert_eq!(successor(5, &[at(9, 2)], &[]), None, "two of five elect nobody");
+        assert_eq!(successor(5, &[at(9, 2), at(8, 3)], &[at(9, 4)]), Some(2));
+    }
 
     #[test]
     fn transfers_only_to_voter_with_disk_space() {

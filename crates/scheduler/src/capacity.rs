@@ -39,7 +39,7 @@ impl FreeCapacity {
     pub fn of(state: &State, observed: &ObservedState) -> Self {
         let reporting = state.nodes().filter(|node| node.is_worker() && !observed.silent.contains(&node.id));
         let capacity = |node: &NodeRecord| NodeCapacity {
-            memory: node.memory_bytes,
+            memory: offered_memory(state, node),
             booked: state.booked_memory(node.id),
             placements: state.placement_count(node.id),
         };
@@ -97,4 +97,20 @@ impl FreeCapacity {
     pub(crate) fn booked_sixteenths(&self, node: NodeId) -> u64 {
         self.0.get(&node).map_or(16, |capacity| capacity.booked.saturating_mul(16) / capacity.memory.max(1))
     }
+}
+
+/// Bytes that `node` offers to instances. Every server holds all Stores and Queues in memory.
+pub fn offered_memory(state: &State, node: &NodeRecord) -> u64 {
+    match (node.is_worker(), node.is_server()) {
+        (false, _) => 0,
+        (true, false) => node.memory_bytes,
+        (true, true) => node.memory_bytes.saturating_sub(storage_memory(state)),
+    }
+}
+
+/// The `maxBytes` of all buckets and topics.
+pub fn storage_memory(state: &State) -> u64 {
+    let buckets = state.stores().flat_map(|store| store.buckets.values()).map(|bucket| bucket.limits.max_bytes);
+    let topics = state.queues().flat_map(|queue| queue.topics.values()).map(|topic| topic.limits.max_bytes);
+    buckets.chain(topics).fold(0, u64::saturating_add)
 }

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use consensus::Network;
 use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, Limited};
-use hyper::Request;
+use hyper::{Request, StatusCode};
 use model::{id::NodeId, problem::chain};
 use tokio::time::timeout;
 use transport::Channel;
@@ -134,7 +134,8 @@ async fn exchange(channel: &Channel, path: &str, message: Bytes, within: Duratio
         return Ok(bytes);
     }
     let why = serde_json::from_slice::<ErrorBody>(&bytes).map_or_else(|_| String::new(), |body| format!(": {}", body.error.message));
-    Err(io::Error::other(format!("status {}{why}", head.status)))
+    let kind = if head.status == StatusCode::BAD_REQUEST { io::ErrorKind::InvalidData } else { io::ErrorKind::Other };
+    Err(io::Error::new(kind, format!("status {}{why}", head.status)))
 }
 
 #[cfg(test)]

@@ -238,7 +238,7 @@ pub const LARGE_PLANS_MAX: usize = 1;
 /// soon.
 pub const START_ERROR_SERVED_FOR: Duration = Duration::from_secs(2);
 
-/// Free bytes of the disk below which Stores refuse writes, so that their data never stops the control plane.
+/// Free bytes of the disk below which Stores refuse writes and write no snapshot, so that their data never stops the control plane.
 pub const STORAGE_FREE_BYTES_MIN: u64 = 256 << 20;
 
 /// Entries of the storage log between two snapshots, which may have a gigabyte. Replaying them takes a few seconds.

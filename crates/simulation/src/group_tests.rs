@@ -140,6 +140,33 @@ fn transfers_leadership_to_target() {
 }
 
 #[test]
+fn starts_no_transfer_to_voters_that_just_stopped() {
+    // Too few are left to elect anybody.
+    for (members, stopped) in [(3, 2), (5, 3)] {
+        group(members, async |world| {
+            let (own, leader) = world.expect_leader();
+            (1..=members).filter(|id| *id != own).take(stopped).for_each(|id| world.crash(id));
+            let refused = SimRuntime::timeout(Duration::from_millis(20), leader.transfer_leadership(None, SOON)).await;
+            assert!(matches!(refused, Ok(Err(TransferError::NoCandidate))), "{refused:?}");
+        });
+    }
+}
+
+#[test]
+fn transfers_to_the_voter_that_still_answers() {
+    for silent in [2, 3] {
+        group(3, async |world| {
+            assert!(world.wait_for_write(SOON).await);
+            SimRuntime::sleep(SOON).await;
+            let (_, leader) = world.expect_leader();
+            world.isolate_member(silent);
+            let moved = SimRuntime::timeout(Duration::from_millis(100), leader.transfer_leadership(None, SOON)).await;
+            assert!(matches!(moved, Ok(Ok(()))), "{moved:?}");
+        });
+    }
+}
+
+#[test]
 fn leader_without_disk_space_transfers_leadership() {
     group(3, async |world| {
         let (from, leader) = world.expect_leader();

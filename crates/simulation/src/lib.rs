@@ -20,6 +20,8 @@ mod process;
 mod random;
 mod replica;
 mod scenario;
+#[cfg(test)]
+mod slow_link_tests;
 mod watch_history;
 mod watcher;
 mod world;

@@ -1,4 +1,4 @@
-//! The simulated network: delays, losses, duplicates and partitions. Never changes a message.
+//! The simulated network: delays, losses, duplicates, partitions and limited bandwidth. Never changes a message.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,22 +10,22 @@ use std::{
 
 use bytes::Bytes;
 use consensus::{
-    AsyncRuntime, Consensus, InitializeError, MemberIdentity, MembershipError, Network, OpenError, Peer, ProposeError, ReadError, Storage,
-    TrafficClass, TransferError, Tuning,
+    AsyncRuntime, Consensus, InitializeError, Instant, MemberIdentity, MembershipError, Network, OpenError, Peer, ProposeError, ReadError,
+    Storage, TrafficClass, TransferError, Tuning,
 };
 use futures_util::future::BoxFuture;
-use openraft_rt_sim::SimRuntime;
+use openraft_rt_sim::{SimInstant, SimRuntime};
 use tokio::sync::oneshot;
 
 use crate::{
     Random, Subject,
     oracle::Oracle,
-    process::{Process, ProcessRuntime},
+    process::{self, Process},
 };
 
 /// A member and its process. Derefs to [`Consensus`] for calls that do not wait.
 pub(crate) struct Member<S: Subject> {
-    consensus: Consensus<S, ProcessRuntime>,
+    consensus: Consensus<S>,
     process: Process,
 }
 
@@ -36,7 +36,7 @@ impl<S: Subject> Clone for Member<S> {
 }
 
 impl<S: Subject> Deref for Member<S> {
-    type Target = Consensus<S, ProcessRuntime>;
+    type Target = Consensus<S>;
 
     fn deref(&self) -> &Self::Target {
         &self.consensus
@@ -52,7 +52,7 @@ impl<S: Subject> Member<S> {
         storage: Storage,
         way: Arc<dyn Network>,
     ) -> Result<Self, OpenError> {
-        let consensus = process.run(Consensus::start(identity, tuning, storage, S::empty(), way)).await?;
+        let consensus = process.run(Consensus::start_in(process::runtime(), identity, tuning, storage, S::empty(), way)).await?;
         Ok(Self { consensus, process })
     }
 
@@ -118,6 +118,10 @@ struct NetworkState<S: Subject> {
     /// Blocked links, as (from, to).
     cut: BTreeSet<(u64, u64)>,
     quality: LinkQuality,
+    /// Bytes per second that each member can send; `None` is unlimited.
+    bandwidth: Option<u64>,
+    /// When each member has sent what is in its queue.
+    busy_until: BTreeMap<u64, SimInstant>,
     random: Random,
     oracle: Oracle,
     /// The id of the next write that belongs to no client.
@@ -148,6 +152,8 @@ impl<S: Subject> SimulatedNetwork<S> {
             running: BTreeMap::new(),
             cut: BTreeSet::new(),
             quality: LinkQuality::GOOD,
+            bandwidth: None,
+            busy_until: BTreeMap::new(),
             random,
             oracle,
             next_write_id: 1 << 60,
@@ -192,6 +198,12 @@ impl<S: Subject> SimulatedNetwork<S> {
         self.state().quality = quality;
     }
 
+    /// All messages of a member share one queue without a limit, as behind a router with a large buffer.
+    #[cfg(test)]
+    pub(crate) fn set_bandwidth(&self, bytes_per_second: Option<u64>) {
+        self.state().bandwidth = bytes_per_second;
+    }
+
     /// Opens all links and restores their quality.
     pub(crate) fn restore(&self) {
         let mut state = self.state();
@@ -204,13 +216,19 @@ impl<S: Subject> SimulatedNetwork<S> {
     }
 
     /// The delay of a message; `None` if it is lost.
-    fn transit_delay(&self, from: u64, to: u64) -> Option<Duration> {
+    fn transit_delay(&self, from: u64, to: u64, bytes: usize) -> Option<Duration> {
         let mut state = self.state();
         state.oracle.message();
         let LinkQuality { lost_permille, delay_us_max, .. } = state.quality;
         let lost = state.random.chance(lost_permille) || state.cut.contains(&(from, to));
         let delay = Duration::from_micros(state.random.between(100, delay_us_max));
-        (!lost).then_some(delay)
+        let queued = state.bandwidth.map_or(Duration::ZERO, |bandwidth| {
+            let now = SimInstant::now();
+            let busy_until = state.busy_until.entry(from).or_insert(now);
+            *busy_until = now.max(*busy_until) + Duration::from_micros(bytes as u64 * 1_000_000 / bandwidth);
+            *busy_until - now
+        });
+        (!lost).then_some(queued + delay)
     }
 
     fn is_duplicated(&self) -> bool {
@@ -240,7 +258,7 @@ impl<S: Subject> SimulatedNetwork<S> {
             SimRuntime::sleep(within).await;
             Err(io::Error::from(io::ErrorKind::TimedOut))
         };
-        let Some(there) = self.transit_delay(from, to) else { return silence().await };
+        let Some(there) = self.transit_delay(from, to, message.len()) else { return silence().await };
         SimRuntime::sleep(there).await;
         let Some(receiver) = self.at(to) else { return Err(io::ErrorKind::ConnectionRefused.into()) };
         if self.is_duplicated() {
@@ -248,7 +266,7 @@ impl<S: Subject> SimulatedNetwork<S> {
         }
         // The recipient continues after the sender's timeout.
         let response = deliver(receiver, from, message).await.map_err(io::Error::other)??;
-        let Some(back) = self.transit_delay(to, from) else { return silence().await };
+        let Some(back) = self.transit_delay(to, from, response.len()) else { return silence().await };
         SimRuntime::sleep(back).await;
         Ok(response)
     }

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use consensus::{AsyncRuntime, Instant};
+use consensus::{AsyncRuntime, Instant, Runtime};
 use openraft_rt_sim::{SimInstant, SimRuntime};
 
 /// The minimum of every clock, so that durations can be subtracted.
@@ -163,6 +163,12 @@ impl Instant for ProcessInstant {
 
 #[derive(Debug)]
 pub(crate) struct ProcessRuntime(SimRuntime);
+
+/// Not inlined, so that openraft is compiled here and not in each test program.
+#[inline(never)]
+pub(crate) fn runtime() -> Runtime {
+    Runtime::of::<ProcessRuntime>()
+}
 
 /// Converts a duration of the current process's clock to virtual time.
 fn simulated_duration(own: Duration) -> Duration {

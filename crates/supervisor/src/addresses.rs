@@ -25,7 +25,9 @@ pub fn introduction(node: &Node, sources: &[IpAddr]) -> Introduction {
     let worker = sockets.worker.as_ref();
     let at =
         |listener, advertised: &Option<String>| bound(listener).and_then(|bound| advertised_address(bound, advertised.as_deref(), sources));
-    let (memory_bytes, cpu_millis) = if worker.is_some() { server::Settings::machine_resources() } else { (0, 0) };
+    // A server without a worker needs its memory for Stores and Queues.
+    let (memory_bytes, cpu_millis) = server::Settings::machine_resources();
+    let cpu_millis = if worker.is_some() { cpu_millis } else { 0 };
     Introduction {
         name: node.options.name.clone(),
         peer: at(control_plane.and_then(|sockets| sockets.peer.as_ref()), &attributes.advertise_peer),

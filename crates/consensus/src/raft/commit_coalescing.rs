@@ -10,11 +10,10 @@ use crate::limits::COMMIT_WAIT_MS;
 
 /// Drops a request without entries if another one follows at once, which contains the same information. Otherwise each
 /// batch would cost two messages per member, and the next batch would wait for the second.
-pub(super) fn coalesce_commits<A, R, S>(requests: S) -> BoxStream<'static, AppendEntriesRequest<Types<A, R>>>
+pub(super) fn coalesce_commits<R, S>(requests: S) -> BoxStream<'static, AppendEntriesRequest<Types<R>>>
 where
-    A: Send + 'static,
     R: AsyncRuntime,
-    S: Stream<Item = AppendEntriesRequest<Types<A, R>>> + OptionalSend + Unpin + 'static,
+    S: Stream<Item = AppendEntriesRequest<Types<R>>> + OptionalSend + Unpin + 'static,
 {
     let sent = stream::unfold(Some(requests), |requests| async move {
         let mut requests = requests?;
@@ -42,7 +41,7 @@ mod tests {
         raft::types::{to_raft_log_id, to_raft_vote},
     };
 
-    type Request = AppendEntriesRequest<Types<(), TokioRuntime>>;
+    type Request = AppendEntriesRequest<Types<TokioRuntime>>;
 
     /// A request with the entries after `previous` up to `last` and the commit index `committed`.
     fn request(previous: u64, last: u64, committed: u64) -> Request {

@@ -26,20 +26,20 @@ use crate::{
 };
 
 /// Clones share the log.
-pub(crate) struct LogStore<A, R> {
+pub(crate) struct LogStore<R> {
     /// `None` after shutdown, which releases the directory.
     log: Arc<Mutex<Option<Box<dyn LogBackend>>>>,
     status: HealthStatus,
-    types: PhantomData<fn() -> (A, R)>,
+    types: PhantomData<fn() -> R>,
 }
 
-impl<A, R> Clone for LogStore<A, R> {
+impl<R> Clone for LogStore<R> {
     fn clone(&self) -> Self {
         Self { log: self.log.clone(), status: self.status.clone(), types: PhantomData }
     }
 }
 
-impl<A: Send + 'static, R: AsyncRuntime> LogStore<A, R> {
+impl<R: AsyncRuntime> LogStore<R> {
     pub(crate) fn new(log: Box<dyn LogBackend>, status: HealthStatus) -> Self {
         Self { log: Arc::new(Mutex::new(Some(log))), status, types: PhantomData }
     }
@@ -101,16 +101,16 @@ impl<A: Send + 'static, R: AsyncRuntime> LogStore<A, R> {
         notified.await.unwrap_or_else(|_| Err(io::Error::other("the log never reported the result of a flush")))
     }
 
-    fn read(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<EntryOf<Types<A, R>>>> {
+    fn read(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<EntryOf<Types<R>>>> {
         let entries = self.with_log("reading the log", |log| log.read(start..end, bytes_max))?;
-        entries.into_iter().map(to_raft_entry::<A, R>).collect::<io::Result<_>>().inspect_err(|error| {
+        entries.into_iter().map(to_raft_entry::<R>).collect::<io::Result<_>>().inspect_err(|error| {
             self.status.fail(format!("reading the log from entry {start} failed: {error}"));
         })
     }
 }
 
-impl<A: Send + 'static, R: AsyncRuntime> RaftLogReader<Types<A, R>> for LogStore<A, R> {
-    async fn try_get_log_entries<B: RangeBounds<u64> + Clone + Debug + Send>(&mut self, range: B) -> io::Result<Vec<EntryOf<Types<A, R>>>> {
+impl<R: AsyncRuntime> RaftLogReader<Types<R>> for LogStore<R> {
+    async fn try_get_log_entries<B: RangeBounds<u64> + Clone + Debug + Send>(&mut self, range: B) -> io::Result<Vec<EntryOf<Types<R>>>> {
         let (mut next, end) = ends(&range);
         let mut entries = Vec::new();
         while next < end {
@@ -122,7 +122,7 @@ impl<A: Send + 'static, R: AsyncRuntime> RaftLogReader<Types<A, R>> for LogStore
         Ok(entries)
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<EntryOf<Types<A, R>>>> {
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<EntryOf<Types<R>>>> {
         self.read(start, end, MESSAGE_ENTRIES_BYTES_MAX)
     }
 
@@ -131,10 +131,10 @@ impl<A: Send + 'static, R: AsyncRuntime> RaftLogReader<Types<A, R>> for LogStore
     }
 }
 
-impl<A: Send + 'static, R: AsyncRuntime> RaftLogStorage<Types<A, R>> for LogStore<A, R> {
+impl<R: AsyncRuntime> RaftLogStorage<Types<R>> for LogStore<R> {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> io::Result<LogState<Types<A, R>>> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<Types<R>>> {
         let state = self.with_log("reading the log's state", |log| Ok(log.state()))?;
         let id = |id: Option<_>| id.map(to_raft_log_id);
         Ok(LogState { last_purged_log_id: id(state.purged), last_log_id: id(state.last) })
@@ -164,12 +164,12 @@ impl<A: Send + 'static, R: AsyncRuntime> RaftLogStorage<Types<A, R>> for LogStor
         Ok(committed.map(to_raft_log_id))
     }
 
-    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types<A, R>>) -> io::Result<()>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types<R>>) -> io::Result<()>
     where
-        I: IntoIterator<Item = EntryOf<Types<A, R>>> + Send,
+        I: IntoIterator<Item = EntryOf<Types<R>>> + Send,
         I::IntoIter: Send,
     {
-        let entries = entries.into_iter().map(from_raft_entry::<A, R>).collect::<io::Result<Vec<_>>>()?;
+        let entries = entries.into_iter().map(from_raft_entry::<R>).collect::<io::Result<Vec<_>>>()?;
         let flushed = self.flush_callback(|result| callback.io_completed(result));
         self.with_log("writing to the log", |log| log.append(entries, flushed))
     }

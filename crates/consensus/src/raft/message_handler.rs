@@ -17,25 +17,28 @@ use openraft::{
 use super::{
     applier::{RaftOf, SnapshotContent, to_raft_snapshot_meta},
     log_store::LogStore,
-    types::{RaftVote, TypesOf, forwarded_leader, from_raft_log_id, from_raft_vote, invalid, to_raft_entry, to_raft_log_id, to_raft_vote},
+    types::{RaftVote, Types, forwarded_leader, from_raft_log_id, from_raft_vote, invalid, to_raft_entry, to_raft_log_id, to_raft_vote},
 };
 use crate::{
+    any_machine::Restore,
     blocking::BlockingExecutor,
     health::HealthStatus,
     log::{Entry, LogId, Vote},
-    machine::StateMachine,
     message::{self, AppendReply, Message, MessageReply, ReadIndexReply, SnapshotChunk, SnapshotReply, TransferReply},
+    parts::IncomingParts,
     settings::MemberIdentity,
-    snapshot::{SnapshotWriter, Snapshots, format::read_snapshot},
+    snapshot::{SnapshotWriter, Snapshots, format::read_with},
 };
 
-pub(crate) struct MessageHandler<M: StateMachine, R: AsyncRuntime> {
+pub(crate) struct MessageHandler<R: AsyncRuntime> {
     pub(crate) identity: MemberIdentity,
-    pub(crate) raft: RaftOf<M, R>,
-    pub(crate) log: LogStore<M::Response, R>,
+    pub(crate) raft: RaftOf<R>,
+    pub(crate) log: LogStore<R>,
     pub(crate) snapshots: Snapshots,
     pub(crate) status: HealthStatus,
     pub(crate) blocking: BlockingExecutor,
+    pub(crate) restore: Restore,
+    pub(crate) incoming_parts: Mutex<IncomingParts>,
     pub(crate) incoming_snapshot: Mutex<Option<IncomingSnapshot>>,
     /// When the current leader last sent a message.
     pub(crate) last_leader_contact: Mutex<Option<R::Instant>>,
@@ -50,10 +53,22 @@ pub(crate) struct IncomingSnapshot {
     writer: Box<dyn SnapshotWriter>,
 }
 
-impl<M: StateMachine, R: AsyncRuntime> MessageHandler<M, R> {
+impl<R: AsyncRuntime> MessageHandler<R> {
     /// Handles a message of `from`, which the transport has authenticated.
     pub(crate) async fn receive(&self, from: u64, bytes: &[u8]) -> io::Result<Bytes> {
         self.status.check()?;
+        let message = match self.open_envelope(bytes)? {
+            Message::PartV1(part) => {
+                let whole = self.incoming_parts.lock().unwrap_or_else(PoisonError::into_inner).add(from, &part)?;
+                let Some(whole) = whole else { return message::encode_reply(&MessageReply::PartV1) };
+                self.open_envelope(&whole)?
+            }
+            message => message,
+        };
+        message::encode_reply(&self.dispatch(from, message).await?)
+    }
+
+    fn open_envelope(&self, bytes: &[u8]) -> io::Result<Message> {
         let envelope = message::decode(bytes)?;
         let MemberIdentity { group, node_id } = self.identity;
         if envelope.group != group {
@@ -62,7 +77,7 @@ impl<M: StateMachine, R: AsyncRuntime> MessageHandler<M, R> {
         if envelope.to != node_id {
             return Err(permission_denied(format!("the message is for member {}, this is {node_id}", envelope.to)));
         }
-        message::encode_reply(&self.dispatch(from, envelope.message).await?)
+        Ok(envelope.message)
     }
 
     async fn dispatch(&self, from: u64, message: Message) -> io::Result<MessageReply> {
@@ -74,11 +89,11 @@ impl<M: StateMachine, R: AsyncRuntime> MessageHandler<M, R> {
             }
             Message::VoteV1 { vote, last, transfer } => {
                 let request = self.vote_request(authenticated(vote)?, last, transfer);
-                self.raft.vote(request).await.map(vote_reply::<M, R>).map_err(|error| raft_error(&error))
+                self.raft.vote(request).await.map(vote_reply::<R>).map_err(|error| raft_error(&error))
             }
             Message::PreVoteV1 { vote, last, transfer } => {
                 let request = self.vote_request(authenticated(vote)?, last, transfer);
-                self.raft.pre_vote(request).await.map(vote_reply::<M, R>).map_err(|error| raft_error(&error))
+                self.raft.pre_vote(request).await.map(vote_reply::<R>).map_err(|error| raft_error(&error))
             }
             Message::TransferV1 { vote, to, last } => {
                 let request = TransferLeaderRequest::new(authenticated(vote)?, to, last.map(to_raft_log_id));
@@ -90,10 +105,11 @@ impl<M: StateMachine, R: AsyncRuntime> MessageHandler<M, R> {
             }
             Message::ReadIndexV1 => self.read_index().await.map(MessageReply::ReadIndexV1),
             Message::RoomV1 => Ok(MessageReply::RoomV1(self.log.check_space(0).is_ok())),
+            Message::PartV1(_) => Err(invalid("the parts of a message contain a part")),
         }
     }
 
-    fn vote_request(&self, vote: RaftVote, last: Option<LogId>, transfer: bool) -> VoteRequest<TypesOf<M, R>> {
+    fn vote_request(&self, vote: RaftVote, last: Option<LogId>, transfer: bool) -> VoteRequest<Types<R>> {
         let mut request = VoteRequest::new(vote, last.map(to_raft_log_id));
         request.leadership_transfer = transfer;
         request
@@ -110,7 +126,7 @@ impl<M: StateMachine, R: AsyncRuntime> MessageHandler<M, R> {
         let request = AppendEntriesRequest {
             vote: to_raft_vote(vote),
             prev_log_id: id(previous),
-            entries: entries.into_iter().map(to_raft_entry::<M::Response, R>).collect::<io::Result<_>>()?,
+            entries: entries.into_iter().map(to_raft_entry::<R>).collect::<io::Result<_>>()?,
             leader_commit: id(committed),
         };
         let appended = match self.raft.append_entries(request).await.map_err(|error| raft_error(&error))? {
@@ -123,7 +139,7 @@ impl<M: StateMachine, R: AsyncRuntime> MessageHandler<M, R> {
         Ok(appended)
     }
 
-    async fn transfer(&self, request: TransferLeaderRequest<TypesOf<M, R>>) -> io::Result<TransferReply> {
+    async fn transfer(&self, request: TransferLeaderRequest<Types<R>>) -> io::Result<TransferReply> {
         let id = |id: Option<_>| id.as_ref().map(from_raft_log_id);
         Ok(match self.raft.handle_transfer_leader(request).await.map_err(|error| io::Error::other(error.to_string()))? {
             Ok(()) => TransferReply::Accepted,
@@ -152,17 +168,18 @@ impl<M: StateMachine, R: AsyncRuntime> MessageHandler<M, R> {
         let Some(writer) = self.assemble_snapshot(from, &chunk)? else {
             return Ok(SnapshotReply::SendFrom(self.next_offset(from, &chunk)));
         };
+        let restore = self.restore;
         let check = move || {
             let mut writer = writer;
-            let (meta, machine) = read_snapshot::<M>(writer.read()?).map_err(invalid)?;
+            let (meta, machine) = read_with(writer.read()?, restore).map_err(invalid)?;
             io::Result::Ok((meta, machine, writer))
         };
         let (meta, machine, writer) = self.blocking.run::<R, _>(check).await.flatten()?;
         if meta.group != self.identity.group {
             return Err(permission_denied(format!("the snapshot is of group {}, this is {}", meta.group, self.identity.group)));
         }
-        let content = SnapshotContent::Received { meta: meta.clone(), machine: Box::new(machine), writer };
-        let snapshot = SnapshotOf::<TypesOf<M, R>, _> { meta: to_raft_snapshot_meta(&meta)?, snapshot: content };
+        let content = SnapshotContent::Received { meta: meta.clone(), machine, writer };
+        let snapshot = SnapshotOf::<Types<R>, _> { meta: to_raft_snapshot_meta(&meta)?, snapshot: content };
         let installed = self.raft.install_full_snapshot(to_raft_vote(chunk.vote), snapshot).await;
         let vote = from_raft_vote(&installed.map_err(|error| io::Error::other(error.to_string()))?.vote);
         Ok(SnapshotReply::Done { vote })
@@ -180,6 +197,7 @@ impl<M: StateMachine, R: AsyncRuntime> MessageHandler<M, R> {
         };
         if let Err(error) = known.writer.write_all(&chunk.bytes) {
             *incoming = None;
+            self.status.set_snapshot_error(Some(error.to_string()));
             return Err(error);
         }
         known.length += chunk.bytes.len() as u64;
@@ -199,7 +217,7 @@ impl IncomingSnapshot {
     }
 }
 
-fn vote_reply<M: StateMachine, R: AsyncRuntime>(response: VoteResponse<TypesOf<M, R>>) -> MessageReply {
+fn vote_reply<R: AsyncRuntime>(response: VoteResponse<Types<R>>) -> MessageReply {
     let last = response.last_log_id.as_ref().map(from_raft_log_id);
     MessageReply::VoteV1 { vote: from_raft_vote(&response.vote), granted: response.vote_granted, last }
 }

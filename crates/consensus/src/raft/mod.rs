@@ -15,5 +15,5 @@ pub(crate) use self::{
     log_store::LogStore,
     message_handler::MessageHandler,
     peer_client::{PeerClients, PeerRpc},
-    types::{EncodedCommand, RaftLogId, RaftStoredMembership, Types, TypesOf, forwarded_leader, from_raft_log_id},
+    types::{EncodedCommand, RaftLogId, RaftStoredMembership, Types, forwarded_leader, from_raft_log_id},
 };

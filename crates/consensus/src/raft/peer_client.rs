@@ -1,4 +1,4 @@
-//! Sends openraft's requests to other members, and snapshots in chunks.
+//! Sends openraft's requests to other members, large ones in parts, and snapshots in chunks.
 
 use std::{
     future::Future,
@@ -17,7 +17,7 @@ use futures_util::{
     future::{Either, select},
 };
 use openraft::{
-    AsyncRuntime, OptionalSend, RaftNetworkFactory, RaftNetworkV2,
+    AsyncRuntime, Instant, OptionalSend, RaftNetworkFactory, RaftNetworkV2,
     alias::SnapshotOf,
     base::{BoxFuture, BoxStream},
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
@@ -31,51 +31,66 @@ use openraft::{
 use super::{
     applier::SnapshotContent,
     commit_coalescing::coalesce_commits,
-    types::{RaftVote, Types, TypesOf, from_raft_entry, from_raft_log_id, from_raft_vote, to_raft_log_id, to_raft_vote},
+    types::{RaftVote, Types, from_raft_entry, from_raft_log_id, from_raft_vote, to_raft_log_id, to_raft_vote},
 };
 use crate::{
     blocking::BlockingExecutor,
-    group::{Address, GroupId, Peer},
-    limits::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_CHUNK_MS_MAX, SNAPSHOT_SEND_MS_MAX},
-    machine::StateMachine,
-    message::{self, AppendReply, Envelope, Message, MessageReply, SnapshotChunk, SnapshotReply, TransferReply},
+    group::{Address, GroupId, Peer, Timing},
+    limits::{
+        FAILED_SNAPSHOT_PAUSE_MS_MAX, LINK_BYTES_PER_MS_MIN, REFUSED_SNAPSHOT_PAUSE_FACTOR, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_CHUNK_MS_MAX,
+        SNAPSHOT_SEND_MS_MAX,
+    },
+    log::{Entry, LogId, Vote},
+    message::{self, AppendReply, Envelope, Message, MessageReply, Part, SnapshotChunk, SnapshotReply, TransferReply},
     network::{Network, TrafficClass},
+    parts::PartSize,
     raft::acknowledgments::AckTracker,
 };
 
-pub(crate) struct PeerClients<M, R> {
+pub(crate) struct PeerClients<R> {
     group: GroupId,
+    timing: Timing,
     network: Arc<dyn Network>,
     transfers: Arc<AtomicU64>,
     acks: AckTracker,
     blocking: BlockingExecutor,
-    types: PhantomData<fn() -> (M, R)>,
+    types: PhantomData<fn() -> R>,
 }
 
-impl<M, R> PeerClients<M, R> {
-    pub(crate) fn new(group: GroupId, network: Arc<dyn Network>, blocking: BlockingExecutor) -> Self {
-        Self { group, network, transfers: Arc::default(), acks: AckTracker::default(), blocking, types: PhantomData }
+impl<R> PeerClients<R> {
+    pub(crate) fn new(group: GroupId, timing: Timing, network: Arc<dyn Network>, blocking: BlockingExecutor) -> Self {
+        Self { group, timing, network, transfers: Arc::default(), acks: AckTracker::default(), blocking, types: PhantomData }
     }
 
-    fn sender(&self, to: Peer, class: TrafficClass) -> PeerClient<M, R> {
+    fn sender(&self, to: Peer, class: TrafficClass) -> PeerClient<R> {
         let rpc = PeerRpc { group: self.group, network: self.network.clone(), to };
         let acks = self.acks.clone();
-        PeerClient { rpc, class, transfers: self.transfers.clone(), acks, blocking: self.blocking, types: PhantomData }
+        PeerClient {
+            rpc,
+            class,
+            timing: self.timing,
+            part_size: PartSize::new(self.timing),
+            matched: None,
+            transfers: self.transfers.clone(),
+            acks,
+            blocking: self.blocking,
+            types: PhantomData,
+        }
     }
 }
 
-impl<M: StateMachine, R: AsyncRuntime> RaftNetworkFactory<TypesOf<M, R>> for PeerClients<M, R> {
-    type Network = PeerClient<M, R>;
+impl<R: AsyncRuntime> RaftNetworkFactory<Types<R>> for PeerClients<R> {
+    type Network = PeerClient<R>;
 
-    async fn new_client(&mut self, id: u64, at: &Address) -> PeerClient<M, R> {
+    async fn new_client(&mut self, id: u64, at: &Address) -> PeerClient<R> {
         self.sender(at.peer(id), TrafficClass::Entries)
     }
 
-    async fn new_heartbeat_client(&mut self, id: u64, at: &Address) -> PeerClient<M, R> {
+    async fn new_heartbeat_client(&mut self, id: u64, at: &Address) -> PeerClient<R> {
         self.sender(at.peer(id), TrafficClass::Urgent)
     }
 
-    async fn new_snapshot_client(&mut self, id: u64, at: &Address) -> PeerClient<M, R> {
+    async fn new_snapshot_client(&mut self, id: u64, at: &Address) -> PeerClient<R> {
         self.sender(at.peer(id), TrafficClass::Snapshots)
     }
 }
@@ -91,28 +106,39 @@ pub(crate) struct PeerRpc {
 impl PeerRpc {
     /// Sends one message and returns the reply. Enforces `within` even if the network does not.
     pub(crate) async fn call<R: AsyncRuntime>(&self, class: TrafficClass, message: Message, within: Duration) -> io::Result<MessageReply> {
-        let bytes = message::encode(&Envelope { group: self.group, to: self.to.id, message })?;
+        self.call_encoded::<R>(class, self.encode(message)?, within).await
+    }
+
+    fn encode(&self, message: Message) -> io::Result<Bytes> {
+        message::encode(&Envelope { group: self.group, to: self.to.id, message })
+    }
+
+    async fn call_encoded<R: AsyncRuntime>(&self, class: TrafficClass, bytes: Bytes, within: Duration) -> io::Result<MessageReply> {
         let reply = R::timeout(within, self.network.call(&self.to, class, bytes, within)).await;
         let reply = reply.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut)))?;
         message::decode_reply(&reply)
     }
 }
 
-pub(crate) struct PeerClient<M, R> {
+pub(crate) struct PeerClient<R> {
     rpc: PeerRpc,
     class: TrafficClass,
+    timing: Timing,
+    part_size: PartSize,
+    /// The last entry that the member has, if the previous request succeeded.
+    matched: Option<LogId>,
     transfers: Arc<AtomicU64>,
     acks: AckTracker,
     blocking: BlockingExecutor,
-    types: PhantomData<fn() -> (M, R)>,
+    types: PhantomData<fn() -> R>,
 }
 
-impl<M: StateMachine, R: AsyncRuntime> PeerClient<M, R> {
-    async fn ask(&self, class: TrafficClass, message: Message, option: &RPCOption) -> Result<MessageReply, RPCError<TypesOf<M, R>>> {
+impl<R: AsyncRuntime> PeerClient<R> {
+    async fn ask(&self, class: TrafficClass, message: Message, option: &RPCOption) -> Result<MessageReply, RPCError<Types<R>>> {
         self.rpc.call::<R>(class, message, option.soft_ttl()).await.map_err(|error| rpc_error(&error))
     }
 
-    async fn poll(&self, message: Message, option: &RPCOption) -> Result<VoteResponse<TypesOf<M, R>>, RPCError<TypesOf<M, R>>> {
+    async fn poll(&self, message: Message, option: &RPCOption) -> Result<VoteResponse<Types<R>>, RPCError<Types<R>>> {
         match self.ask(TrafficClass::Urgent, message, option).await? {
             MessageReply::VoteV1 { vote, granted, last } => {
                 let last = last.map(to_raft_log_id);
@@ -122,13 +148,107 @@ impl<M: StateMachine, R: AsyncRuntime> PeerClient<M, R> {
         }
     }
 
+    /// Sends `message`, in parts if it is large. Each part may take `within`.
+    async fn send(&mut self, message: Message, within: Duration) -> io::Result<MessageReply> {
+        let whole = self.rpc.encode(message)?;
+        if whole.len() <= self.part_size.bytes() {
+            return self.send_timed(whole, within).await;
+        }
+        let of_snapshot = self.class == TrafficClass::Snapshots;
+        let transfer = self.transfers.fetch_add(1, Ordering::Relaxed);
+        let mut offset = 0;
+        loop {
+            let next = whole.len().min(offset + self.part_size.bytes());
+            let end = next == whole.len();
+            let part = self.rpc.encode(Message::PartV1(Part {
+                of_snapshot,
+                transfer,
+                offset: offset as u64,
+                bytes: whole.slice(offset..next),
+                end,
+            }))?;
+            if end {
+                // Its time includes the work on the whole message.
+                return self.rpc.call_encoded::<R>(self.class, part, within).await;
+            }
+            match self.send_timed(part, within).await {
+                Ok(MessageReply::PartV1) => offset = next,
+                // Version 0.1 does not know parts.
+                Err(error) if offset == 0 && error.kind() == io::ErrorKind::InvalidData => {
+                    return self.rpc.call_encoded::<R>(self.class, whole, within).await;
+                }
+                other => return other,
+            }
+        }
+    }
+
+    async fn send_timed(&mut self, bytes: Bytes, within: Duration) -> io::Result<MessageReply> {
+        let (sent, start) = (bytes.len(), R::Instant::now());
+        let reply = self.rpc.call_encoded::<R>(self.class, bytes, within).await;
+        if reply.as_ref().err().is_none_or(|error| error.kind() == io::ErrorKind::TimedOut) {
+            self.part_size.record(sent, start.elapsed());
+        }
+        reply
+    }
+
+    async fn append(&mut self, request: AppendEntriesRequest<Types<R>>, option: &RPCOption) -> io::Result<AppendReply> {
+        let id = |id: Option<_>| id.as_ref().map(from_raft_log_id);
+        let entries = request.entries.into_iter().map(from_raft_entry::<R>).collect::<io::Result<Vec<_>>>()?;
+        let (vote, previous, committed) = (from_raft_vote(&request.vote), id(request.prev_log_id), id(request.leader_commit));
+        let bytes: usize = entries.iter().map(|entry| entry.payload.len()).sum();
+        // openraft allows every request the time of a heartbeat, and sends the same entries again after a timeout.
+        let within = match self.class {
+            TrafficClass::Urgent => option.soft_ttl(),
+            _ => Duration::from_millis(self.timing.election_min_ms + bytes as u64 / LINK_BYTES_PER_MS_MIN),
+        };
+        // openraft searches the end of a member's log with full messages. An empty one finds a conflict as well.
+        if self.matched.take() != previous && bytes > self.part_size.bytes() {
+            let within = Duration::from_millis(self.timing.election_min_ms);
+            match self.send_entries(vote, previous, Vec::new(), committed, within).await? {
+                AppendReply::Whole => {}
+                other => return Ok(other),
+            }
+        }
+        let last = entries.last().map(|entry| entry.id).or(previous);
+        let reply = self.send_entries(vote, previous, entries, committed, within).await?;
+        self.matched = last.filter(|_| reply == AppendReply::Whole);
+        Ok(reply)
+    }
+
+    async fn send_entries(
+        &mut self,
+        vote: Vote,
+        previous: Option<LogId>,
+        entries: Vec<Entry>,
+        committed: Option<LogId>,
+        within: Duration,
+    ) -> io::Result<AppendReply> {
+        let last = entries.last().map(|entry| entry.id).or(previous);
+        match self.send(Message::AppendV1 { vote, previous, entries, committed }, within).await? {
+            MessageReply::AppendV1(reply) => self.acks.check_append_reply(self.rpc.to.id, vote, (previous, last), &reply).map(|()| reply),
+            other => Err(io::Error::other(format!("unexpected reply: {other:?}"))),
+        }
+    }
+
+    /// Sends a snapshot, and pauses if the member refuses it: its disk is probably full, and openraft starts over at once.
+    async fn offer_snapshot(&mut self, vote: &RaftVote, content: SnapshotContent) -> io::Result<SnapshotResponse<Types<R>>> {
+        let start = R::Instant::now();
+        let sent = self.send_snapshot(vote, content).await;
+        if sent.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidData) {
+            R::sleep((start.elapsed() * REFUSED_SNAPSHOT_PAUSE_FACTOR).min(Duration::from_millis(FAILED_SNAPSHOT_PAUSE_MS_MAX))).await;
+        }
+        sent
+    }
+
     /// Sends a snapshot in chunks, from the offset that the receiver requests.
-    async fn send_snapshot(&self, vote: &RaftVote, content: SnapshotContent<M>) -> io::Result<SnapshotResponse<TypesOf<M, R>>> {
+    async fn send_snapshot(&mut self, vote: &RaftVote, content: SnapshotContent) -> io::Result<SnapshotResponse<Types<R>>> {
         let SnapshotContent::Saved { snapshots, name } = content else {
             return Err(io::Error::other("a snapshot that was not saved cannot be sent"));
         };
         let transfer = self.transfers.fetch_add(1, Ordering::Relaxed);
         let mut file = Some(snapshots.open(&name)?);
+        // From the first answer on: a member that is down must not hold up the log.
+        let mut sending = None;
         let mut offset = 0;
         loop {
             let mut reading = file.take().ok_or_else(|| io::Error::other("a snapshot's file was lost"))?;
@@ -144,8 +264,11 @@ impl<M: StateMachine, R: AsyncRuntime> PeerClient<M, R> {
             // After the last chunk the receiver reads the whole file.
             let within = Duration::from_millis(if end { SNAPSHOT_SEND_MS_MAX } else { SNAPSHOT_CHUNK_MS_MAX });
             let chunk = SnapshotChunk { vote: from_raft_vote(vote), transfer, offset, bytes, end };
-            match self.rpc.call::<R>(self.class, Message::SnapshotV1(chunk), within).await? {
-                MessageReply::SnapshotV1(SnapshotReply::SendFrom(from)) => offset = from,
+            match self.send(Message::SnapshotV1(chunk), within).await? {
+                MessageReply::SnapshotV1(SnapshotReply::SendFrom(from)) => {
+                    offset = from;
+                    sending.get_or_insert_with(|| snapshots.mark_sending());
+                }
                 MessageReply::SnapshotV1(SnapshotReply::Done { vote }) => return Ok(SnapshotResponse::new(to_raft_vote(vote))),
                 other => return Err(io::Error::other(format!("unexpected reply: {other:?}"))),
             }
@@ -153,63 +276,41 @@ impl<M: StateMachine, R: AsyncRuntime> PeerClient<M, R> {
     }
 }
 
-type AppendReplyStream<'s, M, R> = BoxStream<'s, Result<StreamAppendResult<TypesOf<M, R>>, RPCError<TypesOf<M, R>>>>;
+type AppendReplyStream<'s, R> = BoxStream<'s, Result<StreamAppendResult<Types<R>>, RPCError<Types<R>>>>;
 
-impl<M: StateMachine, R: AsyncRuntime> RaftNetworkV2<TypesOf<M, R>> for PeerClient<M, R> {
-    type SnapshotData = SnapshotContent<M>;
+impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for PeerClient<R> {
+    type SnapshotData = SnapshotContent;
 
     async fn append_entries(
         &mut self,
-        request: AppendEntriesRequest<TypesOf<M, R>>,
+        request: AppendEntriesRequest<Types<R>>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypesOf<M, R>>, RPCError<TypesOf<M, R>>> {
-        let id = |id: Option<_>| id.as_ref().map(from_raft_log_id);
-        let entries = request.entries.into_iter().map(from_raft_entry::<M::Response, R>).collect::<io::Result<Vec<_>>>();
-        let entries = entries.map_err(|error| rpc_error(&error))?;
-        let vote = from_raft_vote(&request.vote);
-        let previous = id(request.prev_log_id);
-        let last = entries.last().map(|entry| entry.id).or(previous);
-        let message = Message::AppendV1 { vote, previous, entries, committed: id(request.leader_commit) };
-        let reply = self.ask(self.class, message, &option).await?;
-        if let MessageReply::AppendV1(appended) = &reply {
-            self.acks.check_append_reply(self.rpc.to.id, vote, (previous, last), appended).map_err(|error| rpc_error(&error))?;
-        }
-        match reply {
-            MessageReply::AppendV1(appended) => Ok(match appended {
-                AppendReply::Whole => AppendEntriesResponse::Success,
-                AppendReply::Upto(last) => AppendEntriesResponse::PartialSuccess(last.map(to_raft_log_id)),
-                AppendReply::Conflict => AppendEntriesResponse::Conflict,
-                AppendReply::Higher(vote) => AppendEntriesResponse::HigherVote(to_raft_vote(vote)),
-            }),
-            other => Err(unexpected_reply(&other)),
-        }
+    ) -> Result<AppendEntriesResponse<Types<R>>, RPCError<Types<R>>> {
+        Ok(match self.append(request, &option).await.map_err(|error| rpc_error(&error))? {
+            AppendReply::Whole => AppendEntriesResponse::Success,
+            AppendReply::Upto(last) => AppendEntriesResponse::PartialSuccess(last.map(to_raft_log_id)),
+            AppendReply::Conflict => AppendEntriesResponse::Conflict,
+            AppendReply::Higher(vote) => AppendEntriesResponse::HigherVote(to_raft_vote(vote)),
+        })
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         requests: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<AppendReplyStream<'s, M, R>, RPCError<TypesOf<M, R>>>>
+    ) -> BoxFuture<'s, Result<AppendReplyStream<'s, R>, RPCError<Types<R>>>>
     where
-        S: Stream<Item = AppendEntriesRequest<TypesOf<M, R>>> + OptionalSend + Unpin + 'static,
+        S: Stream<Item = AppendEntriesRequest<Types<R>>> + OptionalSend + Unpin + 'static,
     {
         stream_append_sequential(self, coalesce_commits(requests), option)
     }
 
-    async fn vote(
-        &mut self,
-        request: VoteRequest<TypesOf<M, R>>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<TypesOf<M, R>>, RPCError<TypesOf<M, R>>> {
+    async fn vote(&mut self, request: VoteRequest<Types<R>>, option: RPCOption) -> Result<VoteResponse<Types<R>>, RPCError<Types<R>>> {
         let (vote, last, transfer) = vote_parts(&request);
         self.poll(Message::VoteV1 { vote, last, transfer }, &option).await
     }
 
-    async fn pre_vote(
-        &mut self,
-        request: VoteRequest<TypesOf<M, R>>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<TypesOf<M, R>>, RPCError<TypesOf<M, R>>> {
+    async fn pre_vote(&mut self, request: VoteRequest<Types<R>>, option: RPCOption) -> Result<VoteResponse<Types<R>>, RPCError<Types<R>>> {
         let (vote, last, transfer) = vote_parts(&request);
         self.poll(Message::PreVoteV1 { vote, last, transfer }, &option).await
     }
@@ -217,11 +318,11 @@ impl<M: StateMachine, R: AsyncRuntime> RaftNetworkV2<TypesOf<M, R>> for PeerClie
     async fn full_snapshot(
         &mut self,
         vote: RaftVote,
-        snapshot: SnapshotOf<TypesOf<M, R>, SnapshotContent<M>>,
+        snapshot: SnapshotOf<Types<R>, SnapshotContent>,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
-    ) -> Result<SnapshotResponse<TypesOf<M, R>>, StreamingError<TypesOf<M, R>>> {
-        let sent = std::pin::pin!(self.send_snapshot(&vote, snapshot.snapshot));
+    ) -> Result<SnapshotResponse<Types<R>>, StreamingError<Types<R>>> {
+        let sent = std::pin::pin!(self.offer_snapshot(&vote, snapshot.snapshot));
         match select(sent, std::pin::pin!(cancel)).await {
             Either::Left((sent, _)) => sent.map_err(|error| StreamingError::Unreachable(Unreachable::new(&error))),
             Either::Right((closed, _)) => Err(StreamingError::Closed(closed)),
@@ -230,9 +331,9 @@ impl<M: StateMachine, R: AsyncRuntime> RaftNetworkV2<TypesOf<M, R>> for PeerClie
 
     async fn transfer_leader(
         &mut self,
-        request: TransferLeaderRequest<TypesOf<M, R>>,
+        request: TransferLeaderRequest<Types<R>>,
         option: RPCOption,
-    ) -> Result<TransferLeaderResponse<TypesOf<M, R>>, RPCError<TypesOf<M, R>>> {
+    ) -> Result<TransferLeaderResponse<Types<R>>, RPCError<Types<R>>> {
         let vote = from_raft_vote(request.from_leader());
         let last = request.last_log_id().map(from_raft_log_id);
         let message = Message::TransferV1 { vote, to: *request.to_node_id(), last };
@@ -252,15 +353,13 @@ impl<M: StateMachine, R: AsyncRuntime> RaftNetworkV2<TypesOf<M, R>> for PeerClie
     }
 }
 
-fn vote_parts<A: Send + 'static, R: AsyncRuntime>(
-    request: &VoteRequest<Types<A, R>>,
-) -> (crate::log::Vote, Option<crate::log::LogId>, bool) {
+fn vote_parts<R: AsyncRuntime>(request: &VoteRequest<Types<R>>) -> (Vote, Option<LogId>, bool) {
     let last = request.last_log_id.as_ref().map(from_raft_log_id);
     (from_raft_vote(&request.vote), last, request.leadership_transfer)
 }
 
 /// openraft resends at once after a network error, and backs off from an unreachable member.
-fn rpc_error<A: Send + 'static, R: AsyncRuntime>(error: &io::Error) -> RPCError<Types<A, R>> {
+fn rpc_error<R: AsyncRuntime>(error: &io::Error) -> RPCError<Types<R>> {
     if error.kind() == io::ErrorKind::TimedOut {
         RPCError::Network(NetworkError::new(error))
     } else {
@@ -268,6 +367,6 @@ fn rpc_error<A: Send + 'static, R: AsyncRuntime>(error: &io::Error) -> RPCError<
     }
 }
 
-fn unexpected_reply<A: Send + 'static, R: AsyncRuntime>(reply: &MessageReply) -> RPCError<Types<A, R>> {
+fn unexpected_reply<R: AsyncRuntime>(reply: &MessageReply) -> RPCError<Types<R>> {
     RPCError::Unreachable(Unreachable::from_string(format!("unexpected reply: {reply:?}")))
 }

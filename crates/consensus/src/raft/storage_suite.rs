@@ -43,15 +43,15 @@ impl StateMachine for Empty {
     }
 }
 
-type Log = LogStore<(), TokioRuntime>;
-type Machine = Applier<Empty, TokioRuntime>;
+type Log = LogStore<TokioRuntime>;
+type Machine = Applier<TokioRuntime>;
 
 struct OnDisk;
 
 struct InMemory;
 
-impl StoreBuilder<Types<(), TokioRuntime>, Log, Machine, TempDir> for OnDisk {
-    async fn build(&self) -> Result<(TempDir, Log, Machine), StorageError<Types<(), TokioRuntime>>> {
+impl StoreBuilder<Types<TokioRuntime>, Log, Machine, TempDir> for OnDisk {
+    async fn build(&self) -> Result<(TempDir, Log, Machine), StorageError<Types<TokioRuntime>>> {
         let directory = tempfile::tempdir().expect("a directory");
         let log = DiskLog::open(&directory.path().join("log")).expect("opens");
         let store = DiskSnapshotStore::open(&directory.path().join("snapshots")).expect("opens");
@@ -60,8 +60,8 @@ impl StoreBuilder<Types<(), TokioRuntime>, Log, Machine, TempDir> for OnDisk {
     }
 }
 
-impl StoreBuilder<Types<(), TokioRuntime>, Log, Machine, ()> for InMemory {
-    async fn build(&self) -> Result<((), Log, Machine), StorageError<Types<(), TokioRuntime>>> {
+impl StoreBuilder<Types<TokioRuntime>, Log, Machine, ()> for InMemory {
+    async fn build(&self) -> Result<((), Log, Machine), StorageError<Types<TokioRuntime>>> {
         let log = MemoryLog::open(&MemoryDisk::new()).expect("opens");
         let (log, machine) = open_storage(Box::new(log), Arc::new(MemorySnapshotStore::new()));
         Ok(((), log, machine))
@@ -70,8 +70,14 @@ impl StoreBuilder<Types<(), TokioRuntime>, Log, Machine, ()> for InMemory {
 
 fn open_storage(log: Box<dyn LogBackend>, store: Arc<dyn SnapshotStore>) -> (Log, Machine) {
     let status = HealthStatus::new();
-    let machine =
-        Applier::open(GroupId::default(), Profile::Lan.into(), Empty, Snapshots::new(store), status.clone(), BlockingExecutor::ThreadPool);
+    let machine = Applier::open(
+        GroupId::default(),
+        Profile::Lan.into(),
+        Box::new(Empty),
+        Snapshots::new(store),
+        status.clone(),
+        BlockingExecutor::ThreadPool,
+    );
     (LogStore::new(log, status), machine.expect("nothing is there yet"))
 }
 

@@ -11,18 +11,16 @@ use openraft::{
 };
 
 use crate::{
+    any_machine::AnyResponse,
     entry::{self, EntryKind},
     group::{Address, MembershipRecord, Peer},
     log::{Entry, LogId, Vote},
-    machine::StateMachine,
 };
 
-/// openraft's type configuration for responses of type `A` in the runtime `R`.
+/// openraft's type configuration in the runtime `R`.
 ///
 /// One leader per term, as in the Raft paper, so that a term is a fencing token.
-pub(crate) struct Types<A, R>(PhantomData<fn() -> (A, R)>);
-
-pub(crate) type TypesOf<M, R> = Types<<M as StateMachine>::Response, R>;
+pub(crate) struct Types<R>(PhantomData<fn() -> R>);
 
 type LeaderId = leader_id_std::LeaderId<u64, u64>;
 type Committed = <LeaderId as openraft::vote::RaftLeaderId>::Committed;
@@ -32,9 +30,9 @@ pub(crate) type RaftStoredMembership = openraft::StoredMembership<Committed, u64
 pub(crate) type RaftSnapshotMeta = openraft::SnapshotMeta<Committed, u64, Address>;
 type Payload = EntryPayload<EncodedCommand, u64, Address>;
 
-impl<A: Send + 'static, R: AsyncRuntime> RaftTypeConfig for Types<A, R> {
+impl<R: AsyncRuntime> RaftTypeConfig for Types<R> {
     type D = EncodedCommand;
-    type R = CommandResponse<A>;
+    type R = CommandResponse;
     type NodeId = u64;
     type Node = Address;
     type Term = u64;
@@ -54,9 +52,9 @@ impl<A: Send + 'static, R: AsyncRuntime> RaftTypeConfig for Types<A, R> {
     type ErrorSource = BoxedErrorSource;
 }
 
-/// Derives would require these traits of `A` and `R`.
+/// Derives would require these traits of `R`.
 macro_rules! impl_for_types {
-    ($($name:path { $($body:tt)* })*) => { $(impl<A, R> $name for Types<A, R> { $($body)* })* };
+    ($($name:path { $($body:tt)* })*) => { $(impl<R> $name for Types<R> { $($body)* })* };
 }
 
 impl_for_types! {
@@ -68,13 +66,13 @@ impl_for_types! {
     fmt::Debug { fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result { out.write_str("Types") } }
 }
 
-impl<A, R> PartialEq for Types<A, R> {
+impl<R> PartialEq for Types<R> {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl<A, R> PartialOrd for Types<A, R> {
+impl<R> PartialOrd for Types<R> {
     fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
@@ -98,24 +96,24 @@ impl fmt::Debug for EncodedCommand {
 }
 
 /// The leader named in a rejection.
-pub(crate) fn forwarded_leader<A: Send + 'static, R: AsyncRuntime>(forward: &ForwardToLeader<Types<A, R>>) -> Option<Peer> {
+pub(crate) fn forwarded_leader<R: AsyncRuntime>(forward: &ForwardToLeader<Types<R>>) -> Option<Peer> {
     forward.leader_id.zip(forward.leader_node.as_ref()).map(|(id, address)| address.peer(id))
 }
 
 /// The response of an applied entry; `None` for entries without a command. The uncontended lock makes it `Sync`.
-pub(crate) struct CommandResponse<A>(Mutex<Option<A>>);
+pub(crate) struct CommandResponse(Mutex<Option<AnyResponse>>);
 
-impl<A> CommandResponse<A> {
-    pub(crate) fn new(response: Option<A>) -> Self {
+impl CommandResponse {
+    pub(crate) fn new(response: Option<AnyResponse>) -> Self {
         Self(Mutex::new(response))
     }
 
-    pub(crate) fn into_response(self) -> Option<A> {
+    pub(crate) fn into_response(self) -> Option<AnyResponse> {
         self.0.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 }
 
-impl<A> fmt::Debug for CommandResponse<A> {
+impl fmt::Debug for CommandResponse {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str("Reply")
     }
@@ -138,7 +136,7 @@ pub(crate) fn from_raft_vote(vote: &RaftVote) -> Vote {
 }
 
 /// Converts a stored or received entry. Rejects damage and entries of a later version.
-pub(crate) fn to_raft_entry<A: Send + 'static, R: AsyncRuntime>(entry: Entry) -> io::Result<EntryOf<Types<A, R>>> {
+pub(crate) fn to_raft_entry<R: AsyncRuntime>(entry: Entry) -> io::Result<EntryOf<Types<R>>> {
     let payload = match entry::entry_kind(&entry.payload).map_err(invalid)? {
         EntryKind::Blank => EntryPayload::Blank,
         EntryKind::Command => EntryPayload::Normal(EncodedCommand(entry.payload)),
@@ -150,7 +148,7 @@ pub(crate) fn to_raft_entry<A: Send + 'static, R: AsyncRuntime>(entry: Entry) ->
     Ok(openraft::Entry { log_id: to_raft_log_id(entry.id), payload })
 }
 
-pub(crate) fn from_raft_entry<A: Send + 'static, R: AsyncRuntime>(entry: EntryOf<Types<A, R>>) -> io::Result<Entry> {
+pub(crate) fn from_raft_entry<R: AsyncRuntime>(entry: EntryOf<Types<R>>) -> io::Result<Entry> {
     let id = from_raft_log_id(&entry.log_id);
     let payload = match entry.payload {
         EntryPayload::Blank => entry::encode_blank().map_err(invalid)?,

@@ -12,6 +12,8 @@ use super::store::{SnapshotReader, SnapshotStore, SnapshotWriter};
 pub struct DiskSnapshotStore {
     directory: PathBuf,
     created_files: AtomicU64,
+    /// Bytes of the disk that snapshots leave free.
+    reserve_bytes: u64,
 }
 
 const UNFINISHED: &str = "part";
@@ -27,7 +29,11 @@ impl DiskSnapshotStore {
                 fs::remove_file(path)?;
             }
         }
-        Ok(Self { directory: directory.to_owned(), created_files: AtomicU64::new(0) })
+        Ok(Self { directory: directory.to_owned(), created_files: AtomicU64::new(0), reserve_bytes: 0 })
+    }
+
+    pub(crate) fn keeping_free(self, reserve_bytes: u64) -> Self {
+        Self { reserve_bytes, ..self }
     }
 }
 
@@ -52,6 +58,11 @@ impl SnapshotStore for DiskSnapshotStore {
         let path = self.directory.join(format!("{number}.{UNFINISHED}"));
         let file = File::options().write(true).create(true).truncate(true).open(&path)?;
         Ok(Box::new(DiskSnapshotWriter { file, path, directory: self.directory.clone() }))
+    }
+
+    fn spare_bytes(&self) -> io::Result<u64> {
+        let disk = rustix::fs::statvfs(&self.directory)?;
+        Ok(disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(self.reserve_bytes))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {

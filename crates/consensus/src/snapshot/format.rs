@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::{
+    any_machine::{AnyMachine, Restore},
     frame::{self, FrameError, HEADER_BYTES, Schema},
     group::{GroupId, MembershipRecord},
     limits::{RECORD_BYTES_MAX, SNAPSHOT_BUFFER_BYTES},
@@ -83,13 +84,22 @@ impl SnapshotError {
 }
 
 /// Writes `machine`, the state at `meta`. Keeps at most one record in memory.
-pub fn write_snapshot<M: StateMachine>(meta: &SnapshotMeta, machine: &M, out: impl Write) -> io::Result<()> {
+pub fn write_snapshot<M: StateMachine>(meta: &SnapshotMeta, machine: &M, mut out: impl Write) -> io::Result<()> {
+    write_any(meta, machine, &mut out)
+}
+
+/// Bytes of the snapshot of `machine`, without header and trailer.
+pub(crate) fn measure(machine: &dyn AnyMachine) -> u64 {
+    machine.snapshot_records().map(|record| (HEADER_BYTES + record.len()) as u64).sum()
+}
+
+pub(crate) fn write_any(meta: &SnapshotMeta, machine: &dyn AnyMachine, out: &mut dyn Write) -> io::Result<()> {
     let mut out = HashingStream { inner: BufWriter::with_capacity(SNAPSHOT_BUFFER_BYTES, out), sum: Sha256::new() };
     out.write_all(MAGIC)?;
     let SnapshotMeta { group, last, members, members_at } = meta.clone();
     out.write_all(&frame::encode(Schema::SnapshotHeader, &Header::V1 { group, last, members, members_at }).map_err(invalid)?)?;
     let mut records = 0;
-    for record in machine.records() {
+    for record in machine.snapshot_records() {
         if record.len() > RECORD_BYTES_MAX {
             return Err(invalid(format!("a record of {} bytes exceeds the limit of snapshots", record.len())));
         }
@@ -103,6 +113,10 @@ pub fn write_snapshot<M: StateMachine>(meta: &SnapshotMeta, machine: &M, out: im
 
 /// Reads and verifies a snapshot.
 pub fn read_snapshot<M: StateMachine>(from: impl Read) -> Result<(SnapshotMeta, M), SnapshotError> {
+    read_with(from, M::restore)
+}
+
+pub(crate) fn read_with<T>(from: impl Read, restore: Restore<T>) -> Result<(SnapshotMeta, T), SnapshotError> {
     let mut parts = FrameReader::open(from)?;
     let meta = match frame::decode(Schema::SnapshotHeader, &parts.next()?).map_err(|source| SnapshotError::Part { part: 0, source })? {
         Header::V1 { group, last, members, members_at } => SnapshotMeta { group, last, members, members_at },
@@ -111,7 +125,7 @@ pub fn read_snapshot<M: StateMachine>(from: impl Read) -> Result<(SnapshotMeta, 
         return Err(SnapshotError::Part { part: 0, source: FrameError::InvalidBody("its membership is invalid".to_owned()) });
     }
     let mut records = RecordReader { parts: &mut parts, count: 0, trailer: None, error: None };
-    let restored = M::restore(&mut records);
+    let restored = restore(&mut records);
     // The state machine may stop early, for example at a record of another version. Only the remaining frames show
     // whether the file is corrupt.
     while records.trailer.is_none() && records.error.is_none() {

@@ -19,6 +19,10 @@ struct Files {
     /// The files that survive a crash.
     flushed: BTreeMap<String, Arc<[u8]>>,
     publishes_before_flush: bool,
+    /// Bytes for all files; `None` is unlimited.
+    capacity: Option<u64>,
+    /// Bytes of unpublished files.
+    unpublished: u64,
 }
 
 impl MemorySnapshotStore {
@@ -29,6 +33,11 @@ impl MemorySnapshotStore {
     /// An incorrect store that publishes files before they are synced; a later publication syncs them.
     pub fn publishing_before_flush() -> Self {
         Self(Arc::new(Mutex::new(Files { publishes_before_flush: true, ..Files::default() })))
+    }
+
+    /// Simulates a disk with `bytes` above its reserve.
+    pub fn set_capacity(&self, bytes: u64) {
+        self.files().capacity = Some(bytes);
     }
 
     /// Simulates a power cut: reverts unsynced publications and removals.
@@ -67,6 +76,12 @@ impl SnapshotStore for MemorySnapshotStore {
         Ok(Box::new(MemorySnapshotWriter { store: self.clone(), bytes: Vec::new() }))
     }
 
+    fn spare_bytes(&self) -> io::Result<u64> {
+        let files = self.files();
+        let used = files.unpublished + files.visible.values().map(|file| file.len() as u64).sum::<u64>();
+        Ok(files.capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(used)))
+    }
+
     fn remove(&self, name: &str) -> io::Result<()> {
         self.files().visible.remove(name);
         Ok(())
@@ -85,11 +100,18 @@ struct MemorySnapshotWriter {
 impl Write for MemorySnapshotWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.bytes.extend_from_slice(bytes);
+        self.store.files().unpublished += bytes.len() as u64;
         Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+impl Drop for MemorySnapshotWriter {
+    fn drop(&mut self) {
+        self.store.files().unpublished -= self.bytes.len() as u64;
     }
 }
 
@@ -103,11 +125,12 @@ impl SnapshotWriter for MemorySnapshotWriter {
         if files.publishes_before_flush {
             files.flushed = files.visible.clone();
         }
-        files.visible.insert(name.to_owned(), self.bytes.into());
+        files.visible.insert(name.to_owned(), self.bytes.as_slice().into());
         if !files.publishes_before_flush {
             // Syncing the directory also persists earlier removals.
             files.flushed = files.visible.clone();
         }
+        drop(files);
         Ok(())
     }
 }

@@ -5,7 +5,12 @@ pub(crate) mod format;
 mod memory_store;
 mod store;
 
-use std::{io, sync::Arc};
+use std::{
+    io::{self, Write},
+    sync::Arc,
+};
+
+use tokio::sync::watch;
 
 pub use self::{
     disk_store::DiskSnapshotStore,
@@ -13,31 +18,108 @@ pub use self::{
     memory_store::MemorySnapshotStore,
     store::{SnapshotReader, SnapshotStore, SnapshotWriter},
 };
-use crate::{errors::OpenError, limits::SNAPSHOTS_KEPT, log::LogId, machine::StateMachine};
+use crate::{
+    any_machine::{AnyMachine, Restore},
+    errors::OpenError,
+    limits::SNAPSHOTS_KEPT,
+    log::LogId,
+    machine::StateMachine,
+};
 
 /// Clones share the store.
 #[derive(Clone)]
 pub(crate) struct Snapshots {
     store: Arc<dyn SnapshotStore>,
+    /// Spare bytes of the disk below which older snapshots give way, so that the log can grow meanwhile.
+    headroom_bytes: u64,
+    /// The last entry that no kept snapshot needs; 0 if unknown.
+    purgeable: watch::Sender<u64>,
+    /// Has a receiver for each snapshot that another member is receiving.
+    transfers: watch::Sender<()>,
+}
+
+/// A new snapshot file that stays out of the reserve of its disk.
+struct ReservingWriter {
+    snapshots: Snapshots,
+    file: Box<dyn SnapshotWriter>,
 }
 
 const SUFFIX: &str = ".snapshot";
 
 impl Snapshots {
     pub(crate) fn new(store: Arc<dyn SnapshotStore>) -> Self {
-        Self { store }
+        Self { store, headroom_bytes: 0, purgeable: watch::Sender::new(0), transfers: watch::Sender::new(()) }
+    }
+
+    pub(crate) fn with_headroom(self, headroom_bytes: u64) -> Self {
+        Self { headroom_bytes, ..self }
     }
 
     /// Writes a snapshot, removes old ones, and returns its name.
-    pub(crate) fn save<M: StateMachine>(&self, meta: &SnapshotMeta, machine: &M) -> io::Result<String> {
-        let mut writer = self.store.create()?;
-        write_snapshot(meta, machine, &mut writer)?;
+    pub(crate) fn save(&self, meta: &SnapshotMeta, machine: &dyn AnyMachine) -> io::Result<String> {
+        // A write that fails at the reserve would stop the log meanwhile. Measuring encodes the whole state.
+        if self.is_short_of(machine.estimated_bytes())? {
+            self.make_room(format::measure(machine))?;
+        }
+        let mut writer = self.create()?;
+        format::write_any(meta, machine, &mut writer)?;
         self.publish(meta, writer)
     }
 
-    /// Creates a file for an incoming snapshot.
+    /// Creates an unpublished file. Its writes fail with `StorageFull` where the reserve of the disk begins.
     pub(crate) fn create(&self) -> io::Result<Box<dyn SnapshotWriter>> {
-        self.store.create()
+        Ok(Box::new(ReservingWriter { snapshots: self.clone(), file: self.store.create()? }))
+    }
+
+    /// Whether `bytes` more would leave less than the headroom.
+    pub(crate) fn is_short_of(&self, bytes: u64) -> io::Result<bool> {
+        Ok(self.store.spare_bytes()? < bytes.saturating_add(self.headroom_bytes))
+    }
+
+    /// If the disk is short of `bytes`, gives up all but the newest snapshot, and the log behind that one.
+    ///
+    /// # Errors
+    /// `StorageFull` if they still do not fit. They may once the log is purged.
+    pub(crate) fn make_room(&self, bytes: u64) -> io::Result<()> {
+        if !self.is_short_of(bytes)? {
+            return Ok(());
+        }
+        if let Some((newest, older)) = self.names()?.split_last() {
+            for name in older {
+                tracing::warn!(snapshot = name, "the disk is nearly full: removing the older snapshot");
+                self.store.remove(name)?;
+            }
+            self.allow_purge(index_of(newest).unwrap_or(0));
+        }
+        match self.store.spare_bytes()? {
+            spare if spare < bytes => Err(io::Error::new(
+                io::ErrorKind::StorageFull,
+                format!("a snapshot needs at least {} MiB more than the disk has above its reserve", (bytes - spare).div_ceil(1 << 20)),
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Notes that no kept snapshot needs the entries up to `index`.
+    pub(crate) fn allow_purge(&self, index: u64) {
+        self.purgeable.send_if_modified(|before| {
+            let grows = index > *before;
+            *before = index.max(*before);
+            grows
+        });
+    }
+
+    pub(crate) fn purgeable(&self) -> watch::Receiver<u64> {
+        self.purgeable.subscribe()
+    }
+
+    /// [`Self::is_sending`] holds until the result is dropped.
+    pub(crate) fn mark_sending(&self) -> watch::Receiver<()> {
+        self.transfers.subscribe()
+    }
+
+    pub(crate) fn is_sending(&self) -> bool {
+        self.transfers.receiver_count() > 0
     }
 
     /// Publishes a verified file, then removes old snapshots.
@@ -53,11 +135,11 @@ impl Snapshots {
 
     /// The newest intact snapshot with its state. Corrupt ones are quarantined. A snapshot of another version is an
     /// error and stays in place for that version: the log may not reach back far enough without it.
-    pub(crate) fn newest<M: StateMachine>(&self) -> Result<Option<(SnapshotMeta, M, String)>, OpenError> {
+    pub(crate) fn newest<T>(&self, restore: Restore<T>) -> Result<Option<(SnapshotMeta, T, String)>, OpenError> {
         let failed = |source| OpenError::Snapshots { source };
         for name in self.names().map_err(failed)?.into_iter().rev() {
             let mut file = self.store.open(&name).map_err(failed)?;
-            match read_snapshot(&mut file) {
+            match format::read_with(&mut file, restore) {
                 Ok((meta, machine)) => return Ok(Some((meta, machine, name))),
                 Err(error) if error.is_corruption() => {
                     tracing::error!(snapshot = name, error = %chain(&error), "a snapshot is damaged; trying the previous one");
@@ -108,9 +190,34 @@ impl Snapshots {
     }
 }
 
+impl Write for ReservingWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.snapshots.make_room(bytes.len() as u64)?;
+        self.file.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+impl SnapshotWriter for ReservingWriter {
+    fn read(&mut self) -> io::Result<Box<dyn SnapshotReader>> {
+        self.file.read()
+    }
+
+    fn publish(self: Box<Self>, name: &str) -> io::Result<()> {
+        self.file.publish(name)
+    }
+}
+
 /// Names sort by index.
 fn name_of(last: LogId) -> String {
     format!("{:020}-{:020}{SUFFIX}", last.index, last.term)
+}
+
+fn index_of(name: &str) -> Option<u64> {
+    name.split_once('-')?.0.parse().ok()
 }
 
 fn chain(error: &dyn std::error::Error) -> String {

@@ -16,6 +16,9 @@ pub trait SnapshotStore: Send + Sync + 'static {
     /// Creates an unpublished file. Dropping the writer removes it.
     fn create(&self) -> io::Result<Box<dyn SnapshotWriter>>;
 
+    /// Free bytes of the disk above its reserve.
+    fn spare_bytes(&self) -> io::Result<u64>;
+
     /// Removes a published file. No error if it is missing.
     fn remove(&self, name: &str) -> io::Result<()>;
 

@@ -1,23 +1,15 @@
 //! Log compaction with large commands, on leader and follower: the log stays short and still reaches back to both
 //! snapshots.
 
-use std::{
-    collections::BTreeMap,
-    fs, io,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{fs, sync::Arc};
 
-use bytes::Bytes;
 use consensus::{
-    Consensus, MemberIdentity, Network, Peer, Profile, Storage, TrafficClass, Tuning,
+    Consensus, MemberIdentity, Profile, Storage, Tuning,
     disk_log::DiskLog,
     snapshot::{MemorySnapshotStore, SnapshotStore},
 };
-use futures_util::future::BoxFuture;
-use tokio::time::timeout;
 
-use crate::support::{IDENTITY, Journal, PATIENCE, peer};
+use crate::support::{IDENTITY, Journal, MemberNetwork, Members, peer, until};
 
 const BYTES: usize = 16 << 10;
 
@@ -26,23 +18,6 @@ const COMMAND_BYTES: usize = 2 << 10;
 const ROUNDS: usize = 20;
 
 const FILE_BYTES: usize = 4 << 10;
-
-/// Connects the members of this process.
-#[derive(Clone, Default)]
-struct Members(Arc<Mutex<BTreeMap<u64, Consensus<Journal>>>>);
-
-/// The network of one member.
-struct MemberNetwork {
-    from: u64,
-    members: Members,
-}
-
-impl Network for MemberNetwork {
-    fn call(&self, to: &Peer, _: TrafficClass, message: Bytes, _: Duration) -> BoxFuture<'_, io::Result<Bytes>> {
-        let member = self.members.0.lock().expect("not poisoned").get(&to.id).cloned();
-        Box::pin(async move { member.ok_or(io::ErrorKind::NotConnected)?.handle_message(self.from, message).await })
-    }
-}
 
 /// A member that takes snapshots by size only.
 struct Member {
@@ -77,15 +52,6 @@ impl Member {
         // A file may be removed meanwhile.
         log.filter_map(|file| Some(fs::metadata(file).ok()?.len())).sum()
     }
-}
-
-async fn until(what: &str, holds: impl Fn() -> bool) {
-    let looks = async {
-        while !holds() {
-            tokio::task::yield_now().await;
-        }
-    };
-    timeout(PATIENCE, looks).await.unwrap_or_else(|_| panic!("not in time: {what}"));
 }
 
 #[tokio::test]

@@ -2,8 +2,10 @@
 
 mod compaction;
 mod damage;
+mod disk_reserve;
 mod durability;
 mod log_equivalence;
+mod older_member;
 mod proposing;
 mod recovery;
 mod support;

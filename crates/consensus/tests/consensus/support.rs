@@ -1,12 +1,22 @@
 //! A state machine that records every command, and helpers to start a member.
 
-use std::{io, path::Path, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    io,
+    path::Path,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
+use bytes::Bytes;
 use consensus::{
-    Config, Consensus, GroupId, MemberIdentity, NoNetwork, OpenError, Peer, Profile, RestoreError, StateMachine, Storage, Tuning,
+    Config, Consensus, GroupId, MemberIdentity, Network, NoNetwork, OpenError, Peer, Profile, RestoreError, StateMachine, Storage,
+    TrafficClass, Tuning,
     memory_log::{MemoryDisk, MemoryLog},
     snapshot::MemorySnapshotStore,
 };
+use futures_util::future::BoxFuture;
+use tokio::time::timeout;
 
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -92,4 +102,30 @@ pub async fn start_on(disk: &MemoryDisk, store: &MemorySnapshotStore, tuning: Tu
 
 pub fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime")
+}
+
+/// Connects the members of this process.
+#[derive(Clone, Default)]
+pub struct Members(pub Arc<Mutex<BTreeMap<u64, Consensus<Journal>>>>);
+
+/// The network of one member.
+pub struct MemberNetwork {
+    pub from: u64,
+    pub members: Members,
+}
+
+impl Network for MemberNetwork {
+    fn call(&self, to: &Peer, _: TrafficClass, message: Bytes, _: Duration) -> BoxFuture<'_, io::Result<Bytes>> {
+        let member = self.members.0.lock().expect("not poisoned").get(&to.id).cloned();
+        Box::pin(async move { member.ok_or(io::ErrorKind::NotConnected)?.handle_message(self.from, message).await })
+    }
+}
+
+pub async fn until(what: &str, holds: impl Fn() -> bool) {
+    let looks = async {
+        while !holds() {
+            tokio::task::yield_now().await;
+        }
+    };
+    timeout(PATIENCE, looks).await.unwrap_or_else(|_| panic!("not in time: {what}"));
 }

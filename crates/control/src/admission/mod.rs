@@ -23,6 +23,7 @@ pub mod request_target;
 pub mod route_certificates;
 pub mod scaling;
 pub mod secret_values;
+mod storage_memory;
 pub mod store_access;
 pub mod stores;
 pub mod warnings;

@@ -13,7 +13,7 @@ use state::{
     command::{Change, CommandV1, Deploy, DeployScaled, RecordIntent, UserCommand},
 };
 
-use crate::admission::caller::Caller;
+use crate::admission::{caller::Caller, storage_memory};
 
 /// Commands that are written together or not at all.
 #[derive(Debug, Clone)]
@@ -183,6 +183,10 @@ pub fn prepare(state: &State, request: &ChangeRequest) -> Result<Proposal, Vec<(
                 }
             },
         }
+    }
+    if problems.is_empty() {
+        let changes = request.commands.iter().enumerate().map(|(number, user)| (request.document(number), &user.change));
+        problems.extend(storage_memory::problem(state, &trial.state, changes));
     }
     if !problems.is_empty() {
         return Err(problems);

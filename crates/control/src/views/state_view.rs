@@ -256,7 +256,7 @@ impl StateView {
             state: self.reports.worker_state(node, self.now),
             last_report_at: seen.map(|seen| seen.at.into()),
             worker_pid: seen.map(|seen| seen.pid),
-            memory: Bytes(node.memory_bytes),
+            memory: Bytes(scheduler::capacity::offered_memory(&self.state, node)),
             memory_booked: Bytes(self.state.booked_memory(node.id)),
             cpu: CpuMillis(node.cpu_millis),
             cpu_booked: CpuMillis(cpu.fold(0, u32::saturating_add)),

@@ -2,4 +2,5 @@
 
 mod convergence;
 mod scripts;
+mod storage_memory;
 mod support;

@@ -7,6 +7,7 @@ use axum::{
     http::header,
     response::{IntoResponse, Response},
 };
+use consensus::ReplicationProgress;
 
 use crate::{clock, context::ServerContext, quorum_contact};
 
@@ -69,12 +70,25 @@ fn group_gauges(context: &ServerContext, page: &mut String) {
     gauge(page, "member_term", "Term this server is in", context.replica.consensus.term());
     if leads {
         gauge(page, "members_tolerated_losses", "Members that can be lost before writes stop", group.tolerates as u64);
-        page.push_str("# HELP shoal_members_behind Log entries that each member lacks.\n# TYPE shoal_members_behind gauge\n");
-        for (name, behind) in group.members.iter().filter_map(|member| Some((&member.name, member.behind?))) {
-            // Node names are free text; escaped as OpenMetrics requires.
-            let name = name.replace('\\', r"\\").replace('"', r#"\""#).replace('\n', r"\n");
-            let _ = writeln!(page, "shoal_members_behind{{member=\"{name}\"}} {behind}");
-        }
+        let behind = group.members.iter().filter_map(|member| Some((member.name.clone(), member.behind?)));
+        member_gauges(page, "members_behind", "Log entries that each member lacks", behind);
+    }
+}
+
+/// Only the leader knows the progress of the members.
+fn store_lag_gauges(context: &ServerContext, progress: &[ReplicationProgress], page: &mut String) {
+    let entries = |member: &ReplicationProgress| member.matched.map_or(0, |index| index + 1);
+    let Some(most) = progress.iter().map(entries).max() else { return };
+    let behind = progress.iter().map(|member| (context.peers.name(member.id), most - entries(member)));
+    member_gauges(page, "store_members_behind", "Entries of the log of Stores and Queues that each member lacks", behind);
+}
+
+fn member_gauges(page: &mut String, name: &str, help: &str, values: impl Iterator<Item = (String, u64)>) {
+    let _ = write!(page, "# HELP shoal_{name} {help}.\n# TYPE shoal_{name} gauge\n");
+    for (member, value) in values {
+        // Node names are free text; escaped as OpenMetrics requires.
+        let member = member.replace('\\', r"\\").replace('"', r#"\""#).replace('\n', r"\n");
+        let _ = writeln!(page, "shoal_{name}{{member=\"{member}\"}} {value}");
     }
 }
 
@@ -107,6 +121,7 @@ fn store_gauges(context: &ServerContext, page: &mut String) {
         "Whether the last snapshot of the Stores could not be written",
         u64::from(log.snapshot_error().is_some()),
     );
+    store_lag_gauges(context, &log.progress(), page);
     let stored = log.state();
     let mut family = |name: &str, help: &str, value: &dyn Fn(&state::BucketRecord) -> u64| {
         let _ = write!(page, "# HELP shoal_store_{name} {help}.\n# TYPE shoal_store_{name} gauge\n");

@@ -14,6 +14,7 @@ use cluster_tests::{
     disk::Disk,
     eventually,
     node::{self, CommandOutput, Node},
+    raw,
     store::{self, STORE},
 };
 use tokio::task::JoinSet;
@@ -97,6 +98,17 @@ async fn data_follows_the_servers_as_they_come_and_go() {
     drop(cluster.nodes.remove(0).cut_power());
     assert_eq!(value(&cluster.nodes[0], "first").await, "on one server");
     cluster.nodes[0].shoal(&["store", "set", "data/notes", "second", "on two"]).expect(0);
+    eventually("the lag of the lost server alone", || async {
+        let leader = &cluster.nodes[store::until_voters(&cluster, 3).await];
+        let page = raw::get(&leader.metrics, "localhost", "/metrics").await.ok()?.body;
+        let lags = |name| {
+            page.lines()
+                .find_map(|line| line.strip_prefix(&format!("shoal_store_members_behind{{member=\"{name}\"}} ")))
+                .map(|lag| lag != "0")
+        };
+        (["node-a", "node-b", "node-c"].map(lags) == [Some(true), Some(false), Some(false)]).then_some(())
+    })
+    .await;
     eventually("the removal", || async {
         (cluster.nodes[0].shoal(&["member", "remove", "node-a", "--lost", "--yes"]).code == 0).then_some(())
     })

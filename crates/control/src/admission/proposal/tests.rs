@@ -2,10 +2,13 @@
 
 use api::v1::{ApiRole, Principal};
 use model::{
-    id::{AppId, Digest, ObjectId},
+    id::{AppId, Digest, ObjectId, TokenId},
     manifest::{self, Document},
 };
-use state::command::{FoundCluster, NodeAddresses, NodeFacts, NodeKeys, PutConfig, PutSecret, SCHEMA, SealedBytes, SecretKind};
+use state::command::{
+    BucketLimits, CreateJoinToken, FoundCluster, Join, JoinTokenProof, NodeAddresses, NodeFacts, NodeKeys, NodeRole, PutConfig, PutQueue,
+    PutSecret, PutStore, SCHEMA, SealedBytes, SecretKind, TopicLimits,
+};
 
 use super::*;
 
@@ -167,5 +170,58 @@ fn refusals_hide_other_namespaces() {
         let bound = refusal(Some("default"), host);
         assert!(bound.contains("another namespace") && !bound.contains("payroll"), "{bound}");
         assert_eq!(bound.contains("pay.corp"), host == "pay.corp.test", "{bound}");
+    }
+}
+
+fn store(mebibytes: u64) -> Change {
+    let buckets = [("b".parse().expect("a name"), BucketLimits { ttl_ms: None, max_bytes: mebibytes << 20 })].into();
+    Change::PutStore(PutStore { id: object(), metadata: Default::default(), buckets, expected_version: None })
+}
+
+fn queue(mebibytes: u64) -> Change {
+    let topics = [("t".parse().expect("a name"), TopicLimits { retention_ms: None, max_bytes: mebibytes << 20 })].into();
+    Change::PutQueue(PutQueue { id: object(), metadata: Default::default(), topics, expected_version: None })
+}
+
+/// Joins a server without a worker.
+fn join_server(state: &mut State, number: u8, mebibytes: u64) {
+    let id: TokenId = format!("t{number}").parse().expect("an id");
+    let token = CreateJoinToken {
+        id: id.clone(),
+        secret_hash: [0; 32],
+        role: NodeRole::Server,
+        expires_at: Timestamp(u64::MAX),
+        uses: None,
+        note: String::new(),
+    };
+    write(state, &request(&format!("token {number}"), &[Change::CreateJoinToken(token)]));
+    let first = state.nodes().next().expect("the founder").facts();
+    let node = NodeFacts {
+        name: format!("s{number}"),
+        keys: NodeKeys { server: Some([number; 32]), worker: None },
+        memory_bytes: mebibytes << 20,
+        ..first
+    };
+    let join = Join { at: Timestamp(1), join_token: Some(JoinTokenProof { token: id, secret_hash: [0; 32] }), node };
+    state.apply(state.index().next(), &Command::V1(CommandV1::Join(join))).expect("it joins");
+}
+
+#[test]
+fn stores_and_queues_grow_only_within_the_smallest_server() {
+    let refused = |state: &State, changes: &[Change]| prepare(state, &request("try", changes)).err().map(|mut problems| problems.remove(0));
+    let mut state = founded();
+    assert!(refused(&state, &[store(1_024)]).is_none(), "a single server installs no snapshot");
+    write(&mut state, &request("first", &[store(400)]));
+    join_server(&mut state, 7, 0);
+    assert!(refused(&state, &[queue(112)]).is_none(), "unknown memory is no limit");
+    assert_eq!(refused(&state, &[store(400), queue(113)]).expect("more than half of 1Gi").0, 1);
+    join_server(&mut state, 8, 600);
+    let (_, problem) = refused(&state, &[store(401)]).expect("it grows");
+    assert_eq!(
+        problem.message,
+        "with Store `x`, all buckets and topics have 401Mi in `maxBytes`, and the memory of the server `s8` holds at most 300Mi"
+    );
+    for accepted in [vec![store(400)], vec![store(350)], vec![queue(50), store(350)]] {
+        assert!(refused(&state, &accepted).is_none(), "{accepted:?}");
     }
 }
