@@ -9,6 +9,7 @@ use crate::{
     egress::Egress,
     health::Health,
     id::{AppId, Digest, Name},
+    limits::TIMEOUT_DEFAULT,
     links::Links,
     placement::Constraints,
     quantity::{Bytes, CpuMillis, Millis},
@@ -112,6 +113,22 @@ impl Component {
     /// The messages that it consumes.
     pub fn message_trigger(&self) -> Option<&MessageTrigger> {
         self.triggers.as_ref().map(|triggers| &triggers.messages)
+    }
+
+    /// `resources.timeout` as it is enforced: at its default it follows the longest route. The canonical form does not
+    /// record whether a default was written, so the value decides.
+    pub fn effective_timeout(&self) -> Millis {
+        match self.resources.timeout {
+            TIMEOUT_DEFAULT => self.routes.iter().map(|route| route.timeout).fold(TIMEOUT_DEFAULT, Millis::max),
+            own => own,
+        }
+    }
+
+    /// `timeout` of `route` as it is enforced: at its default it follows a longer `resources.timeout`, unless the
+    /// component gives the longer time to other routes.
+    pub fn effective_route_timeout(&self, route: &Route) -> Millis {
+        let follows = route.timeout == TIMEOUT_DEFAULT && self.routes.iter().all(|other| other.timeout <= TIMEOUT_DEFAULT);
+        if follows { self.resources.timeout.max(TIMEOUT_DEFAULT) } else { route.timeout }
     }
 }
 

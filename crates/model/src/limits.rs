@@ -41,6 +41,9 @@ pub use crate::egress::limits::HOST_BYTES_MAX;
 /// Longest path of a route or a rewrite; as long as the gateway accepts a request line's path.
 pub const PATH_BYTES_MAX: usize = 2_048;
 
+/// The default of `resources.timeout` and of the `timeout` of a route.
+pub const TIMEOUT_DEFAULT: Millis = Millis(30_000);
+
 /// Longest wait for response headers. A longer one outlives the drain of a node by so much that it is cut anyway.
 pub const TIMEOUT_MAX: Millis = Millis(3_600_000);
 

@@ -25,7 +25,7 @@ record! {
         "headers": Shape::Map(&Shape::Raw) => #[serde(default)] headers: BTreeMap<String, String>,
         /// Replaces the matched path or prefix.
         "rewrite": Shape::Text => optional rewrite: Option<String>,
-        /// Until the response headers. The shorter one of this and `resources.timeout` of the component counts.
+        /// Until the response headers. At the default it follows a longer `resources.timeout`, unless another route of the component is longer; otherwise the shorter of the two counts.
         "timeout": Shape::Duration; default("30s") => timeout: Millis,
         /// Between bytes of a body, either way.
         "idleTimeout": Shape::Duration; default("5m") => idle_timeout: Millis,

@@ -75,6 +75,9 @@ impl DesiredObjects {
         read_values::read(&mut documents)?;
         let limits = namespace_limits(documents.namespaces_without_limits(), session).await?;
         documents.apply_limits(limits)?;
+        for (app, warning) in documents.overridden_timeouts() {
+            session.terminal.hint(plan_text::warning(&app, &warning, session.terminal.err_color));
+        }
         let artifacts = sources::resolve(&mut documents)?;
         Ok(Self {
             canonical: documents.canonical(),

@@ -258,6 +258,15 @@ impl Documents {
         self.objects.iter().filter_map(warning).collect()
     }
 
+    /// A warning for each written timeout without effect. Call it after the limits of the namespaces are applied.
+    pub fn overridden_timeouts(&self) -> Vec<(AppId, Problem)> {
+        let mut warnings = Vec::new();
+        for LoadedApp { app, places, .. } in &self.apps {
+            warnings.extend(manifest::overridden_timeouts(app, places).into_iter().map(|warning| (app.id(), warning)));
+        }
+        warnings
+    }
+
     /// The canonical JSON of all documents in the order in which they are sent: apps last.
     pub fn canonical(&self) -> Vec<serde_json::Value> {
         let objects = self.objects.iter().map(|object| object.document.to_canonical());

@@ -247,7 +247,7 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         env: spec.env.clone(),
         config: config(state, &component.app, spec),
         args: spec.args.clone(),
-        resources: spec.resources.clone(),
+        resources: model::app::Resources { timeout: spec.effective_timeout(), ..spec.resources.clone() },
         reuse: spec.reuse.clone(),
         egress: if state.is_drill() { Default::default() } else { spec.egress.clone() },
         links: spec.links.http.iter().map(|(name, link)| (name.clone(), link.to.of(&component.app))).collect(),
@@ -314,10 +314,11 @@ fn routes_of(state: &State, record: &AppRecord, number: RevisionNumber, sources:
     };
     let routes = app.spec.components.iter().flat_map(|(name, component)| {
         let id = record.id.component(name.clone());
-        component
-            .routes
-            .iter()
-            .map(move |from| AssignedRoute { certificate: certificate(from), ..AssignedRoute::of(&id, revision.number, from) })
+        component.routes.iter().map(move |from| AssignedRoute {
+            certificate: certificate(from),
+            timeout: component.effective_route_timeout(from),
+            ..AssignedRoute::of(&id, revision.number, from)
+        })
     });
     routes.collect()
 }

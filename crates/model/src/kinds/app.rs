@@ -189,7 +189,7 @@ record! {
         "maxInFlight": Shape::AT_LEAST_ONE; default("100"),
         /// Requests that wait for their turn.
         "queue": record_of!(QUEUE),
-        /// Until the response headers, also for links and triggers. For a request the shorter one of this and `timeout` of its route counts.
+        /// Until the response headers, also for links and triggers. At the default it follows the longest `timeout` of the routes.
         "timeout": Shape::Duration; default("30s"),
         /// Processor time of one request; refills while a response streams.
         "cpuTime": Shape::Duration; default("5s"),

@@ -55,4 +55,5 @@ mod properties;
 mod refusals;
 mod resource_defaults;
 mod routes;
+mod timeouts;
 mod unsupported;

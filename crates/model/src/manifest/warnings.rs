@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use super::field_path::component_path;
+use super::{field_path::component_path, places::Places};
 use crate::{
     Code,
     app::{App, Https, Route},
     egress::NoEffect,
     id::Name,
+    limits::TIMEOUT_DEFAULT,
     object::Secret,
     problem::Problem,
 };
@@ -60,6 +61,35 @@ fn plain_routes_of_secured_hosts(app: &App) -> Vec<Problem> {
         Problem::new(Code::E0513, message).at(component_path(name.as_str(), &format!("routes[{index}]"))).help(help)
     };
     plain.map(warning).collect()
+}
+
+/// Timeouts that are written in the manifest with `places`, while another one counts.
+pub fn overridden_timeouts(app: &App, places: &Places) -> Vec<Problem> {
+    let mut warnings = Vec::new();
+    for (name, component) in &app.spec.components {
+        let mut warn = |field: &str, why: String, help: &str| {
+            let path = component_path(name.as_str(), field);
+            if places.is_written(&path) {
+                let message = format!("`{field}` of component `{name}` has no effect: {why}");
+                warnings.push(Problem::new(Code::E0505, message).at(path).help(help));
+            }
+        };
+        let other_value = "leave it out, or write another time than the default, such as 29s";
+        let timeout = component.effective_timeout();
+        if timeout != component.resources.timeout {
+            warn("resources.timeout", format!("{TIMEOUT_DEFAULT} is the default, which follows the {timeout} of a route"), other_value);
+        }
+        for (index, route) in component.routes.iter().enumerate() {
+            let field = format!("routes[{index}].timeout");
+            if route.timeout > timeout {
+                let help = format!("write   resources: {{timeout: {}}}   in the component", route.timeout);
+                warn(&field, format!("`resources.timeout` ends a request after {timeout}"), &help);
+            } else if component.effective_route_timeout(route) != route.timeout {
+                warn(&field, format!("{TIMEOUT_DEFAULT} is the default, which follows the {timeout} of `resources.timeout`"), other_value);
+            }
+        }
+    }
+    warnings
 }
 
 /// Which values of `secret` stand in its manifest. To be asked before the others are read and put beside them.
