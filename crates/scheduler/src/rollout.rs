@@ -10,7 +10,8 @@
 //! - Until the switch the old revision keeps its instances: failed ones are replaced, and joining nodes get one.
 //! - If an instance of the new revision fails, the rollout fails: the new instances are stopped, and the old revision
 //!   keeps the traffic.
-//! - Instances on a drained node are stopped when enough are ready elsewhere, or when every node is drained.
+//! - Instances on a drained node are stopped when enough are ready elsewhere, or when every node is drained. Those that
+//!   are not ready are stopped at once.
 //! - An instance of a serving revision that fails later is retried after a delay.
 //! - Apps that exchange a route switch traffic in one step (see `traffic_switch`).
 

@@ -2,7 +2,7 @@
 //! user.
 //!
 //! - Instances on quiet, silent or drained nodes are replaced first, and stopped when enough others are ready. A node that
-//!   returns in time loses nothing.
+//!   returns in time loses nothing. On a drained node an instance that is not ready stops at once: it serves nothing.
 //! - With `min: 0` a component without load is idle: one instance stays ready and books no memory until there is load.
 //! - A failed instance keeps its node until its retry, because it would fail on the next node too.
 //! - Surplus instances stop in this order: unready ones, those on the node with the most instances, the youngest.
@@ -155,8 +155,12 @@ impl<'a> AppPlanner<'a> {
                 self.running_placements(revision, &component.name).into_iter().partition(|placement| self.keeps_node(placement));
             let may_stop =
                 |placement: &&Placement| !self.observed.quiet.contains(&placement.node) || self.observed.silent.contains(&placement.node);
-            for placement in replaced.into_iter().filter(|_| is_replaced || all_drained).filter(may_stop) {
+            for placement in replaced.into_iter().filter(may_stop) {
+                if !is_replaced && !all_drained && !self.is_unready_on_drained_node(placement) {
+                    continue;
+                }
                 let why = match () {
+                    () if !is_replaced && !all_drained => "is drained, and it is not ready",
                     () if !is_replaced => "is drained, like every other",
                     () if self.observed.drained.contains(&placement.node) => "is drained",
                     () if self.observed.leaving.contains(&placement.node) => "stops",
@@ -207,7 +211,12 @@ impl<'a> AppPlanner<'a> {
         }
     }
 
-    /// Stops instances on drained nodes when one is ready on another node, or when every node is drained.
+    fn is_unready_on_drained_node(&self, placement: &Placement) -> bool {
+        self.observed.drained.contains(&placement.node) && *self.observed.phase(placement) != PlacementPhase::Ready
+    }
+
+    /// Stops instances on drained nodes when one is ready on another node, when they are not ready themselves, or when
+    /// every node is drained.
     pub(super) fn stop_drained(&mut self, revision: RevisionNumber) {
         if self.observed.drained.is_empty() {
             return;
@@ -219,11 +228,13 @@ impl<'a> AppPlanner<'a> {
             let serves = |placement: &&Placement| {
                 self.observed.keeps_per_node(placement.node) && *self.observed.phase(placement) == PlacementPhase::Ready
             };
-            if !running.iter().any(serves) && !self.all_drained() {
-                continue;
-            }
+            let may_stop = running.iter().any(serves) || self.all_drained();
             for placement in running.into_iter().filter(|placement| self.observed.drained.contains(&placement.node)) {
-                self.stop(placement, "its node is drained".to_owned());
+                if may_stop {
+                    self.stop(placement, "its node is drained".to_owned());
+                } else if self.is_unready_on_drained_node(placement) {
+                    self.stop(placement, "its node is drained, and it is not ready".to_owned());
+                }
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use cluster_tests::{cluster::Cluster, eventually, guest, load::Load, node::Node};
+use cluster_tests::{cluster::Cluster, eventually, guest, load::Load, node::Node, raw};
 
 const HOST: &str = "keeper.localhost";
 
@@ -74,6 +74,33 @@ async fn drain_moves_instances_without_failed_requests() {
     finish(loads).await;
     let output = first.shoal(&["node", "drain", "nowhere"]).expect(6);
     assert!(output.err.contains("E0402"), "{output:?}");
+}
+
+/// Goal: the operator learns what a drain waits for, and it ends with the last request.
+#[tokio::test(flavor = "multi_thread")]
+async fn drain_names_the_open_requests_that_it_waits_for() {
+    let node = Node::start().await;
+    let manifest = format!(
+        "apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: feed}}\nspec:\n  components:\n    web:\n      source: {}\n      \
+         routes: [{{host: feed.localhost, timeout: 10m}}]\n",
+        guest("slow").display()
+    );
+    node.apply(&manifest).expect(0);
+    let address = node.http.clone();
+    let request = tokio::spawn(async move { raw::get(&address, "feed.localhost", "/?ms=600000").await.map(drop) });
+    eventually("a request in flight", || async {
+        let top = node.shoal(&["top", "instances", "-o", "json"]).out;
+        top.replace(' ', "").contains("\"inFlight\":1,").then_some(())
+    })
+    .await;
+    let name = name(&node);
+    let named = format!("1 instance left on {name}: feed/web.1 has 1 open request or stream (cut after 5 minutes)");
+    eventually("the name of the instance", || async {
+        node.shoal(&["node", "drain", &name, "--timeout", "1s"]).expect(4).out.contains(&named).then_some(())
+    })
+    .await;
+    request.abort();
+    node.shoal(&["node", "drain", &name]).expect(0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
