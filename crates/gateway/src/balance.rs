@@ -58,7 +58,7 @@ where
         let permit = routed.backend.component.try_admit(&routed.backend.endpoints, scope(&routed.request), now);
         match permit {
             Some(permit) if permit.endpoint().is_local() => {
-                let call = self.inner.call(admit(routed, &permit));
+                let call = self.inner.call(admit(routed, &permit, Duration::ZERO));
                 BalanceFuture::Local { call, permit: Some(permit), idle }
             }
             permit => {
@@ -69,11 +69,11 @@ where
     }
 }
 
-fn admit(routed: RoutedRequest, permit: &Permit) -> AdmittedRequest {
+fn admit(routed: RoutedRequest, permit: &Permit, waited: Duration) -> AdmittedRequest {
     let RoutedRequest { request, exchange, route, deadline, .. } = routed;
     let target = permit.endpoint().target.clone();
     exchange.set_endpoint(permit.endpoint().clone());
-    AdmittedRequest { request, exchange, route, target, deadline }
+    AdmittedRequest { request, exchange, route, target, deadline, waited }
 }
 
 /// Queues the request if it has no permit yet, then sends it to the local instance or to another node.
@@ -89,7 +89,8 @@ where
         return send_with_retries(inner, routed, permit).await;
     }
     let idle = routed.route.rule.idle_timeout;
-    let call = inner.oneshot(admit(routed, &permit));
+    let waited = routed.waiting_since.elapsed();
+    let call = inner.oneshot(admit(routed, &permit, waited));
     BalanceFuture::Local { call, permit: Some(permit), idle }.await
 }
 
@@ -104,7 +105,6 @@ where
     let body = (!body.is_end_stream()).then(|| ReplayBody::new(body));
     let mut attempts = Attempts::default();
     let mut tried = Vec::new();
-    let since = Instant::now();
     loop {
         let endpoint = permit.endpoint().clone();
         let endpoints_before = routed.backend.endpoints.len();
@@ -112,7 +112,8 @@ where
         if attempts.has_next() && others_may_have_capacity(&routed, &endpoint, &tried) {
             request.request.headers_mut().insert(NO_WAIT_HEADER, HeaderValue::from_static("1"));
         }
-        let call = inner.clone().oneshot(admit(request, &permit));
+        let sent_at = Instant::now();
+        let call = inner.clone().oneshot(admit(request, &permit, sent_at - routed.waiting_since));
         if !endpoint.is_local() {
             routed.backend.component.metrics.forwarded.fetch_add(1, Ordering::Relaxed);
         }
@@ -125,6 +126,10 @@ where
                 return answered;
             }
         };
+        // An instance worked on it, which is no waiting. A refused request may have waited on the other node.
+        if error.retry != Retry::Unread && error.kind != CallErrorKind::Overloaded {
+            routed.waiting_since += sent_at.elapsed();
+        }
         let is_client_fault = body.as_ref().is_some_and(ReplayBody::is_broken);
         record_failure(&routed, &endpoint, &error, is_client_fault);
         let is_same_node = tried.last().is_some_and(|last| Arc::ptr_eq(last, &endpoint));
@@ -138,7 +143,7 @@ where
         let is_absent = matches!(error.kind, CallErrorKind::Unreachable | CallErrorKind::Gone)
             && error.retry == Retry::Unread
             && failed.is_replayable
-            && since.elapsed() < routed.backend.queue_wait();
+            && routed.waiting_since.elapsed() < routed.backend.queue_wait();
         if is_absent && routed.backend.endpoints.all_tried(&tried) {
             tokio::time::sleep(REFUSED_BACKOFF).await;
             permit = wait_for_permit(&mut routed).await?;
@@ -166,7 +171,7 @@ fn clone_request(routed: &RoutedRequest, body: Option<&ReplayBody>) -> RoutedReq
     *request.version_mut() = routed.request.version();
     *request.headers_mut() = routed.request.headers().clone();
     *request.extensions_mut() = routed.request.extensions().clone();
-    let RoutedRequest { address, route, backend, deadline, .. } = routed;
+    let RoutedRequest { address, route, backend, deadline, waiting_since, .. } = routed;
     RoutedRequest {
         request,
         address: address.clone(),
@@ -174,6 +179,7 @@ fn clone_request(routed: &RoutedRequest, body: Option<&ReplayBody>) -> RoutedReq
         route: route.clone(),
         backend: backend.clone(),
         deadline: *deadline,
+        waiting_since: *waiting_since,
     }
 }
 
@@ -227,13 +233,14 @@ async fn next_permit(
 /// table.
 async fn wait_for_permit(routed: &mut RoutedRequest) -> Result<Permit, Refusal> {
     let since = Instant::now();
-    let permit = wait_in_queue(routed, since).await;
+    let permit = wait_in_queue(routed).await;
     // A client that disconnects while it waits is not counted.
     routed.backend.component.metrics.record_wait(since.elapsed());
     permit
 }
 
-async fn wait_in_queue(routed: &mut RoutedRequest, since: Instant) -> Result<Permit, Refusal> {
+async fn wait_in_queue(routed: &mut RoutedRequest) -> Result<Permit, Refusal> {
+    let since = routed.waiting_since;
     let gateway = routed.exchange.connection.gateway.clone();
     // Subscribed before the first look at the table, so that no table published in between is missed.
     let mut changes = gateway.publisher.changes();

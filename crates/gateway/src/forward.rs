@@ -39,14 +39,14 @@ impl<S: BackendService> Service<AdmittedRequest> for Forward<S> {
     }
 
     fn call(&mut self, admitted: AdmittedRequest) -> Self::Future {
-        let AdmittedRequest { mut request, exchange, route, target, deadline } = admitted;
+        let AdmittedRequest { mut request, exchange, route, target, deadline, waited } = admitted;
         prepare(&mut request, &route, &exchange);
         let scheme = forwarded_headers::scheme(request.headers());
         let request_id = exchange.id.clone();
         let trace = exchange.trace;
         let depth = request.extensions().get::<Link>().map_or(0, |link| link.depth);
         self.inner
-            .call(LocalRequest { request, target, request_id, scheme, trace, deadline, depth })
+            .call(LocalRequest { request, target, request_id, scheme, trace, deadline, depth, waited })
             .map_err(Refusal::Failed as fn(CallError) -> Refusal)
     }
 }

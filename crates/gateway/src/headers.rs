@@ -37,6 +37,11 @@ fn is_forwarding(name: &str) -> bool {
     name.starts_with("x-forwarded-") || matches!(name, "forwarded" | "x-real-ip")
 }
 
+/// Whether a header is reserved for gateways. Clients and guests must not set it.
+pub(crate) fn is_internal_header(name: &str) -> bool {
+    name.starts_with("x-shoal-")
+}
+
 /// Removes every header for which `is_removed` is true. One pass over the existing names is cheaper than a lookup of each
 /// possible one.
 pub(crate) fn remove_headers(headers: &mut HeaderMap, is_removed: impl Fn(&str) -> bool) {
@@ -71,7 +76,7 @@ pub(crate) fn strip_hop_by_hop(headers: &mut HeaderMap) {
 /// Removes request trailers that a component might treat as headers.
 pub(crate) fn strip_request_trailers(trailers: &mut HeaderMap) {
     let framing = |name: &str| matches!(name, "host" | "content-length" | "authorization" | "x-request-id");
-    remove_headers(trailers, |name| is_hop_by_hop(name) || is_forwarding(name) || framing(name));
+    remove_headers(trailers, |name| is_hop_by_hop(name) || is_forwarding(name) || is_internal_header(name) || framing(name));
 }
 
 /// Removes response trailers that are hop-by-hop, describe the length, or belong to the gateway.

@@ -6,6 +6,7 @@
 //! access log is written. Start with [`Config::bind`], then read `stack.rs`, the list of layers that a request passes.
 //! [`table`] is the pure core.
 
+mod accept;
 pub mod access;
 mod backend;
 mod balance;
@@ -62,6 +63,7 @@ mod trailers_only;
 pub mod why;
 mod write_timeout;
 
+pub use accept::Accept;
 pub use access::{AccessLog, AccessRecord};
 pub use backend::BackendService;
 pub use body::{BodyError, RequestBody};

@@ -114,7 +114,7 @@ pub const REPLAY_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// 20 ms, 100 ms in large clusters.
 pub const WITHDRAWN_GRACE: Duration = Duration::from_millis(250);
 
-/// Concurrent requests on one connection from another node.
+/// Concurrent requests on one connection from another node. Senders count on it: it must never become smaller.
 pub const MESH_STREAMS_MAX: u32 = 1_000;
 
 /// Limits that the caller sets. No `Default`: [`Limits::standard`] makes the choice explicit.
@@ -146,11 +146,12 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// The values of docs/reference: 10,000 connections, heads in 10 s, keep-alive 75 s (620 s for trusted proxies) or
+    /// The values of docs/reference: 20,000 connections, heads in 10 s, keep-alive 75 s (620 s for trusted proxies) or
     /// 1 s when all slots are taken, write timeout 60 s, drain 30 s.
     pub fn standard() -> Self {
         Self {
-            connections_max: 10_000,
+            // 10,000 open streams leave as many connections to other clients.
+            connections_max: 20_000,
             handshake_timeout: Duration::from_secs(10),
             handshakes_max: 1_024,
             head_timeout: Duration::from_secs(10),

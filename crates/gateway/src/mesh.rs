@@ -40,7 +40,7 @@ use crate::{
     error::{BoxError, CallError, CallErrorKind, Retry},
     exchange::Exchange,
     forwarded_headers,
-    headers::{X_REQUEST_ID, remove_headers, strip_hop_by_hop},
+    headers::{X_REQUEST_ID, is_internal_header, remove_headers, strip_hop_by_hop},
     limits,
     queue::{Admission, EndpointScope, Permit, QueueTicket},
     refusal::Refusal,
@@ -53,8 +53,8 @@ use crate::{
     trace, trailers_only,
 };
 
-/// Request header with component, revision, remaining time and depth of component calls:
-/// `COMPONENT REVISION MILLISECONDS [DEPTH]`. Built by [`call_header`].
+/// Request header with component, revision, remaining time, depth of component calls and the time waited so far:
+/// `COMPONENT REVISION MILLISECONDS [DEPTH [MILLISECONDS]]`. Built by [`call_header`].
 pub const CALL_HEADER: HeaderName = HeaderName::from_static("x-shoal-call");
 
 /// Response header of a 503 with the error code of a refusal: the request was not read.
@@ -66,7 +66,7 @@ pub const FAILED_HEADER: HeaderName = HeaderName::from_static("x-shoal-failed");
 /// Request header: refuse the request instead of queueing it, because another node may have room.
 pub(crate) const NO_WAIT_HEADER: HeaderName = HeaderName::from_static("x-shoal-no-wait");
 
-/// Receive window of one stream. The sender buffers this much for a retry, so the listener must not offer more.
+/// Receive window of one request body. The sender buffers this much for a retry, so the listener must not offer more.
 pub const STREAM_WINDOW_BYTES: u32 = limits::H2_STREAM_WINDOW_BYTES;
 
 /// Receive window of a connection, enough for all its streams: with less, a few unread bodies would block the others.
@@ -78,16 +78,11 @@ pub const STREAMS_MAX: u32 = limits::MESH_STREAMS_MAX;
 /// Longest accepted timeout: a larger one would overflow the clock.
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
 
-/// Whether a header is reserved for gateways. Clients and guests must not set it.
-pub(crate) fn is_internal_header(name: &str) -> bool {
-    name.starts_with("x-shoal-")
-}
-
-/// The value of [`CALL_HEADER`] for a request to the node of `target` that ends at `deadline`.
-pub fn call_header(target: &Target, deadline: Instant, depth: u8) -> HeaderValue {
-    let component = target.component.clone();
-    let revision = target.revision;
-    let call = CallHeader { component, revision, timeout: deadline.saturating_duration_since(Instant::now()), depth };
+/// The value of [`CALL_HEADER`] for `request` to another node.
+pub fn call_header(request: &LocalRequest) -> HeaderValue {
+    let Target { component, revision, .. } = Target::clone(&request.target);
+    let timeout = request.deadline.saturating_duration_since(Instant::now());
+    let call = CallHeader { component, revision, timeout, depth: request.depth, waited: request.waited };
     HeaderValue::from_str(&call.to_string()).expect("ids and numbers are visible ASCII")
 }
 
@@ -116,12 +111,17 @@ struct CallHeader {
     revision: RevisionNumber,
     timeout: Duration,
     depth: u8,
+    waited: Duration,
 }
 
 impl fmt::Display for CallHeader {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{} {} {}", self.component, self.revision, self.timeout.as_millis())?;
-        if self.depth > 0 { write!(out, " {}", self.depth) } else { Ok(()) }
+        match (self.depth, self.waited.as_millis()) {
+            (0, 0) => Ok(()),
+            (depth, 0) => write!(out, " {depth}"),
+            (depth, waited_ms) => write!(out, " {depth} {waited_ms}"),
+        }
     }
 }
 
@@ -136,7 +136,8 @@ impl FromStr for CallHeader {
         let timeout = Duration::from_millis(next()?.parse().map_err(drop)?).min(TIMEOUT_MAX);
         // Later versions may append fields.
         let depth = words.next().and_then(|depth| depth.parse().ok()).unwrap_or(0);
-        Ok(Self { component, revision, timeout, depth })
+        let waited = Duration::from_millis(words.next().and_then(|waited| waited.parse().ok()).unwrap_or(0)).min(TIMEOUT_MAX);
+        Ok(Self { component, revision, timeout, depth, waited })
     }
 }
 
@@ -216,11 +217,12 @@ async fn handle<S: BackendService>(
     let method = request.method().clone();
     let call = request.headers().get(CALL_HEADER).and_then(|value| value.to_str().ok()).and_then(|text| text.parse::<CallHeader>().ok());
     let call = call.ok_or_else(|| call_error(CallErrorKind::Failed, Code::E0507, "the call header is missing or invalid"))?;
-    let deadline = Instant::now() + call.timeout;
+    let arrived = Instant::now();
+    let deadline = arrived + call.timeout;
     let may_wait = !request.headers().contains_key(NO_WAIT_HEADER);
     let permit = acquire_permit(gateway, &call, may_wait.then_some(deadline)).await.map_err(MeshError::Refused)?;
     let endpoint = permit.endpoint().clone();
-    let (request, exchange) = prepare(request, connection, endpoint.target.clone(), (deadline, call.depth));
+    let (request, exchange) = prepare(request, connection, endpoint.target.clone(), &call, arrived);
     let answered = tokio::select! {
         biased;
         answered = backend.oneshot(request) => answered,
@@ -255,8 +257,8 @@ fn call_error(kind: CallErrorKind, code: Code, message: &str) -> CallError {
     CallError { kind, code, message: message.to_owned(), retry: Retry::No }
 }
 
-/// A permit at a local instance, or the error code of the refusal. Queues until `wait_until`; without it, refuses at
-/// once.
+/// A permit at a local instance, or the error code of the refusal. Queues for the rest of `queue.wait`, and at most until
+/// `wait_until`; without that, refuses at once.
 async fn acquire_permit(gateway: &GatewayState, call: &CallHeader, wait_until: Option<Instant>) -> Result<Permit, Code> {
     let key = (call.component.clone(), call.revision);
     let serving = || gateway.publisher.live().serving(&key).cloned();
@@ -287,6 +289,7 @@ async fn acquire_permit(gateway: &GatewayState, call: &CallHeader, wait_until: O
                 }
             },
         };
+        let wait_left = backend.queue_wait().saturating_sub(call.waited);
         tokio::select! {
             biased;
             permit = queued.turn() => {
@@ -294,7 +297,7 @@ async fn acquire_permit(gateway: &GatewayState, call: &CallHeader, wait_until: O
                 return Ok(permit);
             }
             _ = changes.changed() => ticket = Some(queued),
-            () = tokio::time::sleep_until((since + backend.queue_wait()).min(deadline)) => return Err(Code::E0504),
+            () = tokio::time::sleep_until((since + wait_left).min(deadline)) => return Err(Code::E0504),
         }
     }
 }
@@ -304,10 +307,13 @@ fn prepare(
     request: Request<Incoming>,
     connection: &Arc<Connection>,
     target: Arc<Target>,
-    (deadline, depth): (Instant, u8),
+    call: &CallHeader,
+    arrived: Instant,
 ) -> (LocalRequest, Arc<Exchange>) {
     let (mut parts, body) = request.into_parts();
-    remove_headers(&mut parts.headers, is_internal_header);
+    // The first gateway has removed what a client or guest sent under a reserved name; the rest describes a message.
+    parts.headers.remove(CALL_HEADER);
+    parts.headers.remove(NO_WAIT_HEADER);
     parts.version = Version::HTTP_11;
     // The authority is that of the connection; the client's is in `Host`.
     parts.uri = parts.uri.path_and_query().cloned().map_or_else(|| Uri::from_static("/"), Uri::from);
@@ -320,7 +326,10 @@ fn prepare(
     let mut body = RequestBody::new(body, false, exchange.clone());
     // The other gateway applies the limits of the route.
     body.set_limits(u64::MAX, Duration::MAX);
-    (LocalRequest { request: Request::from_parts(parts, body), target, request_id, scheme, trace, deadline, depth }, exchange)
+    let request = Request::from_parts(parts, body);
+    let deadline = arrived + call.timeout;
+    let waited = call.waited + exchange.started.saturating_duration_since(arrived);
+    (LocalRequest { request, target, request_id, scheme, trace, deadline, depth: call.depth, waited }, exchange)
 }
 
 /// Ready when the instance is stopped and its requests are aborted.
@@ -387,19 +396,17 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::target::EndpointLocation;
 
     #[test]
     fn parses_its_own_call_header() {
-        let target = Target {
-            component: "team/shop/web".parse().expect("an id"),
-            revision: RevisionNumber(7),
-            location: EndpointLocation::Node(Default::default()),
+        let check = |text: &str, depth: u8, waited_ms: u64| {
+            let call: CallHeader = text.parse().expect("a call");
+            assert_eq!((call.revision, call.timeout), (RevisionNumber(7), Duration::from_secs(30)), "{text}");
+            assert_eq!((call.depth, call.waited, call.to_string().as_str()), (depth, Duration::from_millis(waited_ms), text));
         };
-        let header = call_header(&target, Instant::now() + Duration::from_secs(3600), 2);
-        let call: CallHeader = header.to_str().expect("ASCII").parse().expect("a call");
-        assert_eq!((call.component, call.revision, call.depth), (target.component, target.revision, 2));
-        assert!(call.timeout > Duration::from_secs(3500) && call.timeout <= Duration::from_secs(3600), "{:?}", call.timeout);
+        check("team/shop/web r7 30000", 0, 0);
+        check("team/shop/web r7 30000 2", 2, 0);
+        check("team/shop/web r7 30000 0 1500", 0, 1_500);
         assert_eq!("hello/web r3 5 later".parse::<CallHeader>().map(|call| call.to_string()).as_deref(), Ok("hello/web r3 5"));
         for wrong in ["", "hello/web", "hello/web r3", "hello/web r3 x", "hello/web 5 r3", " hello/web r3 5"] {
             assert!(wrong.parse::<CallHeader>().is_err(), "{wrong:?}");

@@ -128,7 +128,7 @@ impl Metrics {
         OpenConnection { inner: self.inner.clone(), kind }
     }
 
-    pub(crate) fn count_handshake(&self, outcome: &Result<TlsConnection, HandshakeFault>) {
+    pub(crate) fn count_handshake<T>(&self, outcome: &Result<TlsConnection<T>, HandshakeFault>) {
         let counter = match outcome {
             Ok(secured) => HANDSHAKES
                 .iter()

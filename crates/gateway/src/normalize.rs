@@ -15,11 +15,10 @@ use tower::Service;
 
 use crate::{
     head_scan::HeadFacts,
-    headers::remove_headers,
+    headers::{is_internal_header, remove_headers},
     host,
     https_redirect::{HTTP_PORT, HTTPS_PORT},
     limits::{HEADERS_MAX, URI_BYTES_MAX},
-    mesh,
     refusal::{BadRequest, Refusal},
     request::{DeliveryAttempt, HostAndPath, NormalizedRequest, ReceivedRequest},
 };
@@ -169,7 +168,7 @@ pub(crate) fn with_path(uri: &Uri, path: &str) -> Uri {
 /// `X_Forwarded_For` and `X-Forwarded-For` are the same variable in CGI, so names with an underscore are removed, as in
 /// nginx. Clients must not set headers between gateways.
 fn drop_ambiguous_names(headers: &mut HeaderMap) {
-    remove_headers(headers, |name| name.contains('_') || mesh::is_internal_header(name));
+    remove_headers(headers, |name| name.contains('_') || is_internal_header(name));
 }
 
 /// Over HTTP/2 browsers send each cookie in its own field, and some proxies forward them like that; all other protocols

@@ -1,6 +1,6 @@
 //! A request as it passes the layers of `stack.rs`, one type per step. Must never contain a rule.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use http::{Request, Uri, uri::Scheme};
 use model::id::ComponentId;
@@ -52,6 +52,8 @@ pub(crate) struct RoutedRequest {
     pub(crate) route: Arc<Route>,
     pub(crate) backend: Arc<Backend>,
     pub(crate) deadline: Instant,
+    /// The start of its one `queue.wait`: its arrival, plus the time that instances have worked on it.
+    pub(crate) waiting_since: Instant,
 }
 
 /// A request with a permit at an endpoint.
@@ -62,6 +64,7 @@ pub(crate) struct AdmittedRequest {
     pub(crate) route: Arc<Route>,
     pub(crate) target: Arc<Target>,
     pub(crate) deadline: Instant,
+    pub(crate) waited: Duration,
 }
 
 /// A request as the instance receives it.
@@ -82,6 +85,8 @@ pub struct LocalRequest {
     pub deadline: Instant,
     /// The length of the chain of component calls that led to it: 0 for a request of a client.
     pub depth: u8,
+    /// How much of `queue.wait` it has used, on all nodes.
+    pub waited: Duration,
 }
 
 /// Keeps a request from other nodes. An extension of the request.

@@ -54,7 +54,8 @@ where
             return Either::Left(ready(Err(refusal)));
         }
         let deadline = exchange.started + route.rule.timeout;
-        Either::Right(self.inner.call(RoutedRequest { request, address, exchange, route, backend, deadline }))
+        let waiting_since = exchange.started;
+        Either::Right(self.inner.call(RoutedRequest { request, address, exchange, route, backend, deadline, waiting_since }))
     }
 }
 

@@ -20,7 +20,6 @@ use hyper::{
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite},
-    net::TcpStream,
     time::Instant,
 };
 use tower::{Service, ServiceExt as _, util::Oneshot};
@@ -61,20 +60,20 @@ fn weak_exchange(newest: &NewestExchange) -> Weak<Exchange> {
 }
 
 /// Serves one plain connection until it ends or the gateway drains.
-pub(crate) async fn serve_plain<S: BackendService>(stream: TcpStream, connection: Connection, slots: &ConnectionSlots, backend: S) {
-    no_delay(&stream);
+pub(crate) async fn serve_plain<S, T>(stream: T, connection: Connection, slots: &ConnectionSlots, backend: S)
+where
+    S: BackendService,
+    T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
     serve(stream, None, Arc::new(connection), slots, backend).await;
 }
 
 /// Serves one TLS connection.
-pub(crate) async fn serve_tls<S: BackendService>(
-    stream: TcpStream,
-    tls: &TlsAcceptor,
-    mut connection: Connection,
-    slots: &ConnectionSlots,
-    backend: S,
-) {
-    no_delay(&stream);
+pub(crate) async fn serve_tls<S, T>(stream: T, tls: &TlsAcceptor, mut connection: Connection, slots: &ConnectionSlots, backend: S)
+where
+    S: BackendService,
+    T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
     let handshake = tokio::select! {
         biased;
         handshake = tls.accept(stream) => handshake,
@@ -89,12 +88,6 @@ pub(crate) async fn serve_tls<S: BackendService>(
         }
         Err(fault) => tracing::debug!(client.addr = %connection.peer, reason = fault.label(), "TLS handshake failed"),
     }
-}
-
-/// Responses are written whole, so Nagle's algorithm only adds latency. Fails only on a closed socket, which the next
-/// read reports.
-fn no_delay(stream: &TcpStream) {
-    let _ = stream.set_nodelay(true);
 }
 
 /// Serves a connection from its first byte. `alpn_h2` is the result of ALPN: HTTP/2 or not.

@@ -6,6 +6,7 @@ use std::{convert::Infallible, future::Future, sync::Arc, time::Duration};
 use tokio::{net::TcpListener, sync::OwnedSemaphorePermit, time::Instant};
 
 use crate::{
+    accept::Accept,
     backend::BackendService,
     connection::Connection,
     connection_slots::ConnectionSlots,
@@ -19,20 +20,20 @@ use crate::{
 };
 
 /// A listening socket, with TLS or without.
-pub(crate) struct Listener {
-    pub(crate) socket: TcpListener,
+pub(crate) struct Listener<L> {
+    pub(crate) socket: L,
     pub(crate) tls: Option<Arc<TlsAcceptor>>,
 }
 
 /// A gateway with listening sockets. [`Gateway::run`] serves them.
-pub struct Gateway<S> {
-    pub(crate) listeners: Vec<Listener>,
+pub struct Gateway<S, L = TcpListener> {
+    pub(crate) listeners: Vec<Listener<L>>,
     pub(crate) backend: S,
     pub(crate) shared: Arc<GatewayState>,
     pub(crate) connection_slots: Arc<ConnectionSlots>,
 }
 
-impl<S> std::fmt::Debug for Gateway<S> {
+impl<S, L> std::fmt::Debug for Gateway<S, L> {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         out.debug_struct("Gateway").field("listeners", &self.listeners.len()).finish_non_exhaustive()
     }
@@ -47,7 +48,14 @@ pub struct Drained {
     pub took: Duration,
 }
 
-impl<S: BackendService> Gateway<S> {
+impl<S: BackendService, L: Accept> Gateway<S, L> {
+    /// Replaces each listener: the plain one first, then that for TLS.
+    pub fn map_listeners<M: Accept>(self, mut replace: impl FnMut(L) -> M) -> Gateway<S, M> {
+        let Self { listeners, backend, shared, connection_slots } = self;
+        let listeners = listeners.into_iter().map(|Listener { socket, tls }| Listener { socket: replace(socket), tls }).collect();
+        Gateway { listeners, backend, shared, connection_slots }
+    }
+
     /// The service for requests from other gateways to local instances. Cheap to clone.
     pub fn mesh(&self) -> MeshService<S> {
         MeshService::new(self.backend.clone(), self.shared.clone())
@@ -95,8 +103,8 @@ impl<S: BackendService> Gateway<S> {
 }
 
 /// Accepts connections at every listener until `end`.
-async fn accept_all<S: BackendService>(
-    listeners: &[Listener],
+async fn accept_all<S: BackendService, L: Accept>(
+    listeners: &[Listener<L>],
     backend: &S,
     shared: &Arc<GatewayState>,
     slots: &Arc<ConnectionSlots>,
@@ -110,8 +118,8 @@ async fn accept_all<S: BackendService>(
     }
 }
 
-async fn accept<S: BackendService>(
-    listener: &Listener,
+async fn accept<S: BackendService, L: Accept>(
+    listener: &Listener<L>,
     backend: &S,
     shared: &Arc<GatewayState>,
     slots: &Arc<ConnectionSlots>,
@@ -138,10 +146,7 @@ async fn accept<S: BackendService>(
 }
 
 /// The next connection, once it has a slot.
-async fn accept_one(
-    listener: &TcpListener,
-    slots: &ConnectionSlots,
-) -> Option<(tokio::net::TcpStream, std::net::SocketAddr, OwnedSemaphorePermit)> {
+async fn accept_one<L: Accept>(listener: &L, slots: &ConnectionSlots) -> Option<(L::Stream, std::net::SocketAddr, OwnedSemaphorePermit)> {
     let slot = slots.acquire().await?;
     match listener.accept().await {
         Ok((stream, peer)) => Some((stream, peer, slot)),

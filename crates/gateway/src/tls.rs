@@ -9,14 +9,14 @@ use std::{
 };
 
 use certificates::CertificateSet;
+use futures_util::FutureExt as _;
 use rustls::{
     HandshakeKind, ProtocolVersion, ServerConfig,
     server::{Acceptor, ClientHello, ResolvesServerCert},
     sign::CertifiedKey,
 };
 use tokio::{
-    io::AsyncWriteExt as _,
-    net::TcpStream,
+    io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader},
     sync::{Semaphore, watch},
     time::{Instant, timeout_at},
 };
@@ -102,8 +102,8 @@ impl HandshakeFault {
 
 /// A connection after its handshake.
 #[derive(Debug)]
-pub(crate) struct TlsConnection {
-    pub(crate) stream: TlsStream<TcpStream>,
+pub(crate) struct TlsConnection<T> {
+    pub(crate) stream: TlsStream<BufReader<T>>,
     /// ALPN selected HTTP/2.
     pub(crate) is_h2: bool,
     /// `TLSv1.2` or `TLSv1.3`.
@@ -140,7 +140,7 @@ impl TlsAcceptor {
     }
 
     /// Performs the handshake within its timeout. On failure the client has already received the reason.
-    pub(crate) async fn accept(&self, stream: TcpStream) -> Result<TlsConnection, HandshakeFault> {
+    pub(crate) async fn accept<T: AsyncRead + AsyncWrite + Unpin>(&self, stream: T) -> Result<TlsConnection<T>, HandshakeFault> {
         let deadline = Instant::now() + self.timeout;
         let late = |_| HandshakeFault::Timeout;
         let start = timeout_at(deadline, read_client_hello(stream)).await.map_err(late)??;
@@ -172,30 +172,28 @@ fn session_tickets() -> Result<Arc<dyn rustls::server::ProducesTickets>, rustls:
 }
 
 /// Reads the ClientHello.
-async fn read_client_hello(stream: TcpStream) -> Result<StartHandshake<TcpStream>, HandshakeFault> {
-    let mut first = [0; 1];
-    let count = stream.peek(&mut first).await.map_err(|_| HandshakeFault::Left)?;
-    if count == 0 {
-        return Err(HandshakeFault::Left);
-    }
-    if first[0].is_ascii_uppercase() {
-        return Err(reject_plain_http(stream).await);
+async fn read_client_hello<T: AsyncRead + AsyncWrite + Unpin>(stream: T) -> Result<StartHandshake<BufReader<T>>, HandshakeFault> {
+    // For a look at the first byte: all later reads are larger than the buffer, and bypass it.
+    let mut stream = BufReader::with_capacity(1, stream);
+    let Ok(&[first]) = stream.fill_buf().await else { return Err(HandshakeFault::Left) };
+    if first.is_ascii_uppercase() {
+        return Err(reject_plain_http(stream.into_inner()).await);
     }
     LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(|error| HandshakeFault::from_io(&error))
 }
 
 /// Sends an explanation to a client that uses plain HTTP.
-async fn reject_plain_http(mut stream: TcpStream) -> HandshakeFault {
+async fn reject_plain_http(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> HandshakeFault {
     // Reads first: closing a socket with unread data resets it, and the response is lost.
     let mut request = [0; 4096];
-    let _ = stream.try_read(&mut request);
+    let _ = stream.read(&mut request).now_or_never();
     let _ = stream.write_all(PLAIN_HTTP).await;
     let _ = stream.shutdown().await;
     HandshakeFault::PlainHttp
 }
 
 /// Sends the alert for an unknown server name.
-async fn reject_unknown_name(start: StartHandshake<TcpStream>, deadline: Instant) -> HandshakeFault {
+async fn reject_unknown_name(start: StartHandshake<impl AsyncRead + AsyncWrite + Unpin>, deadline: Instant) -> HandshakeFault {
     let mut stream = start.io;
     let alert = async {
         stream.write_all(&UNRECOGNIZED_NAME).await?;

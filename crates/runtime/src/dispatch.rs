@@ -69,7 +69,7 @@ impl Program {
         }
         let program = Arc::clone(self);
         Ok(StartedRequest::Pending(Box::pin(async move {
-            let reservation = program.reserve_memory(context.ordinal, limit, &log).await?;
+            let reservation = program.reserve_memory(context.ordinal, limit, context.waited, &log).await?;
             program.start_in_sandbox(request, context, reservation, limit, &log)?.drive_to_response().await
         })))
     }
@@ -107,6 +107,13 @@ impl Program {
             };
             GuestExit { result, sandbox: Some(sandbox), on_exit: None }
         };
-        Ok(PendingResponse { guest: GuestTask::new(work, meter, self.share()), answer, limit, left, response_context })
+        Ok(PendingResponse {
+            guest: GuestTask::new(work, meter, self.share()),
+            answer,
+            limit,
+            left,
+            is_check: context.is_check,
+            response_context,
+        })
     }
 }

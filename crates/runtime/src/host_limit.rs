@@ -27,16 +27,20 @@ pub(crate) fn reached_limit(error: &wasmtime::Error) -> Option<String> {
         Some(FieldMapError::TooManyFields) => return Some("more header fields in one map than it can hold".into()),
         _ => {}
     }
-    // wasmtime does not export the types of these two errors. Tests trigger both, so a changed message is noticed.
-    let text = error.root_cause().to_string();
-    if text.contains("store handle limit exceeded") {
+    // wasmtime does not export the type of this error. A test triggers it, so a changed message is noticed.
+    if error.root_cause().to_string().contains("store handle limit exceeded") {
         return Some(format!("more than {} handles", limits::HANDLES_MAX));
     }
-    text.contains("fuel allocated for hostcalls has been exhausted").then(|| {
+    is_call_too_large(error).then(|| {
         format!(
             "more than {} bytes copied by one call of the host, or {} with `links.store`",
             limits::HOST_CALL_BYTES_MAX,
             limits::HOST_CALL_WITH_BUCKETS_BYTES_MAX
         )
     })
+}
+
+/// Whether the arguments of a call were more than the host copies. wasmtime does not export the type of this error either.
+pub(crate) fn is_call_too_large(error: &wasmtime::Error) -> bool {
+    error.root_cause().to_string().contains("fuel allocated for hostcalls has been exhausted")
 }

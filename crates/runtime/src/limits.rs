@@ -130,7 +130,7 @@ pub(crate) const FAILURES_WINDOW: Duration = Duration::from_secs(60);
 /// Bytes that the host copies for one call: four times the largest body frame or header map.
 pub(crate) const HOST_CALL_BYTES_MAX: usize = 256 << 10;
 
-/// The same for a component with links to buckets: twice the largest value, so that one that is a little too large gets an error instead of a trap.
+/// The same for a component with links to buckets: twice the largest value. A key-value call with more gets an error.
 pub(crate) const HOST_CALL_WITH_BUCKETS_BYTES_MAX: usize = 2 * storage::limits::VALUE_BYTES_MAX;
 
 /// Handles per guest: a request with headers and streams needs about ten.
@@ -249,6 +249,14 @@ pub(crate) const EGRESS_CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
 /// Default read timeout, before and within the response.
 pub(crate) const EGRESS_READ_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
+
+/// Default and maximum read timeout of a call over a link: the maximum of `resources.timeout`, so that the timeout of
+/// the called component counts.
+pub(crate) const LINK_READ_TIMEOUT_MAX: Duration = Duration::from_millis(model::limits::TIMEOUT_MAX.0);
+
+/// Descriptors that are searched for a new socket of a guest. It has the lowest free one, and a worker with all its
+/// connections has fewer open.
+pub(crate) const SOCKET_SEARCH_DESCRIPTORS_MAX: i32 = 1 << 17;
 
 /// Maximum read timeout: most networks drop connections that are silent for longer.
 pub(crate) const EGRESS_READ_TIMEOUT_MAX: Duration = Duration::from_secs(600);

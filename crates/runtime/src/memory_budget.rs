@@ -41,18 +41,19 @@ impl MemoryBudget {
         self.instance(ordinal).try_reserve(metrics.estimate_bytes())
     }
 
-    /// Waits in the queue. Returns the memory with the remaining part of `limit`.
+    /// Waits in the queue, as far as a request that has `waited` still may. Returns the memory with the remaining part of `limit`.
     pub(crate) async fn reserve(
         &self,
         ordinal: u32,
         limit: Duration,
+        waited: Duration,
         metrics: &ComponentMetrics,
         counters: &Counters,
         log: &SandboxLog,
     ) -> Result<(MemoryReservation, Duration), SandboxError> {
         let begin = Instant::now();
         let instance = self.instance(ordinal);
-        let wait_max = self.wait_max.min(limit);
+        let wait_max = self.wait_max.saturating_sub(waited).min(limit);
         let taken = tokio::time::timeout(wait_max, instance.reserve(metrics.estimate_bytes(), self.waiters_max)).await;
         if let Ok(Some(reservation)) = taken {
             return Ok((reservation, limit.saturating_sub(begin.elapsed())));

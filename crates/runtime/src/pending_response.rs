@@ -24,6 +24,8 @@ pub(crate) struct PendingResponse {
     pub(crate) limit: Duration,
     /// The remaining time.
     pub(crate) left: Duration,
+    /// The request is a health check.
+    pub(crate) is_check: bool,
     pub(crate) response_context: ResponseContext,
 }
 
@@ -44,7 +46,7 @@ struct DriveOutcome {
 impl PendingResponse {
     /// Polls the guest until the response starts or the time limit passes.
     pub(crate) async fn drive_to_response(self) -> Result<http::Response<SandboxBody>, SandboxError> {
-        let Self { mut guest, mut answer, limit, left, response_context } = self;
+        let Self { mut guest, mut answer, limit, left, is_check, response_context } = self;
         let begin = Instant::now();
         let mut timer = pin!(None);
         let driven = poll_fn(|context| {
@@ -65,7 +67,7 @@ impl PendingResponse {
             Some(Err(error)) => Err(error),
             None => {
                 drop(guest);
-                Err(response_context.program.timeout_error(limit, &response_context.log()))
+                Err(response_context.program.timeout_error(limit, is_check, &response_context.log()))
             }
         }
     }

@@ -105,7 +105,7 @@ impl Program {
         let guest = GuestTask::new(start, self.meter(&log), &self.share);
         match tokio::time::timeout(self.timeout, guest).await {
             Ok(started) => started,
-            Err(_) => Err(self.timeout_error(self.timeout, &log)),
+            Err(_) => Err(self.timeout_error(self.timeout, false, &log)),
         }
     }
 
@@ -132,16 +132,17 @@ impl Program {
         }
     }
 
-    /// Reserves memory for a sandbox. Returns it with the remaining part of `limit`.
+    /// Reserves memory for a sandbox, for a request that has `waited` before. Returns it with the remaining part of `limit`.
     pub(crate) async fn reserve_memory(
         &self,
         ordinal: u32,
         limit: Duration,
+        waited: Duration,
         log: &SandboxLog,
     ) -> Result<(MemoryReservation, Duration), SandboxError> {
         match self.memory_budget.try_reserve(ordinal, &self.metrics) {
             Some(reservation) => Ok((reservation, limit)),
-            None => self.memory_budget.reserve(ordinal, limit, &self.metrics, &self.shared.counters, log).await,
+            None => self.memory_budget.reserve(ordinal, limit, waited, &self.metrics, &self.shared.counters, log).await,
         }
     }
 
@@ -183,14 +184,18 @@ impl Program {
         CpuMeter::new(self.cpu_time, Arc::clone(&self.metrics), log.clone())
     }
 
-    pub(crate) fn timeout_error(&self, after: Duration, log: &SandboxLog) -> SandboxError {
+    /// Logs the setting that `after` comes from: the program's own timeout, or a shorter one of the request.
+    pub(crate) fn timeout_error(&self, after: Duration, is_check: bool, log: &SandboxLog) -> SandboxError {
         let counters = &self.shared.counters;
         counters.count(&counters.timeouts);
         self.metrics.count(&self.metrics.timeouts);
         let error = SandboxError::Timeout { after };
-        log.write_host_line(format!(
-            "{error}; the sandbox was ended; raise `resources.timeout` of the component or `timeout` of its route"
-        ));
+        let setting = match (after < self.timeout, is_check) {
+            (false, _) => "`resources.timeout` of the component",
+            (true, false) => "`timeout` of its route",
+            (true, true) => "`health.http.timeout` of the component",
+        };
+        log.write_host_line(format!("{error}; the sandbox was ended; the limit is {setting}"));
         error
     }
 

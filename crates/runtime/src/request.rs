@@ -19,6 +19,8 @@ pub struct RequestContext {
     pub scheme: Scheme,
     /// Overrides the program's timeout if it is shorter.
     pub timeout: Option<Duration>,
+    /// How much of the program's `queue_wait` the request has used before.
+    pub waited: Duration,
     /// The instance whose memory the sandbox uses.
     pub ordinal: u32,
     /// The trace of the request.

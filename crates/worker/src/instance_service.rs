@@ -205,9 +205,10 @@ impl RequestHandler for Program {
         ordinal: u32,
         usage: Option<Arc<RequestUsage>>,
     ) -> impl Future<Output = Result<Response<Self::Body>, CallError>> + Send {
-        let LocalRequest { request, request_id, scheme, trace, deadline, depth, .. } = request;
+        let LocalRequest { request, request_id, scheme, trace, deadline, depth, waited, .. } = request;
         let scheme = if scheme == http::uri::Scheme::HTTPS { Scheme::Https } else { Scheme::Http };
         let left = deadline.saturating_duration_since(Instant::now());
+        let left = left - limits::SANDBOX_TIMEOUT_LEAD.min(left / 10);
         // The gateway forwards `tracestate` only with the `traceparent` of the client.
         let state = trace.client_span.and_then(|_| tracestate(request.headers()));
         let trace = request.headers().get("traceparent").map(|parent| Trace {
@@ -216,8 +217,16 @@ impl RequestHandler for Program {
             request_id: Some(request_id.header().clone()),
             depth,
         });
-        let call =
-            RequestContext { request_id: request_id.text().clone(), scheme, timeout: Some(left), ordinal, trace, usage, is_check: false };
+        let call = RequestContext {
+            request_id: request_id.text().clone(),
+            scheme,
+            timeout: Some(left),
+            waited,
+            ordinal,
+            trace,
+            usage,
+            is_check: false,
+        };
         let fail: fn(SandboxError) -> CallError = sandbox_error;
         self.handle(request, call)
             .map(move |answered| answered.map(|response| response.map(|body| BodyExt::map_err(body, fail))).map_err(sandbox_error))

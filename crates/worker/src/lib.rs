@@ -37,6 +37,7 @@ pub mod listener_gate;
 mod load;
 mod mesh_api;
 mod mesh_client;
+mod mesh_pool;
 mod mesh_server;
 mod metrics;
 mod needed_code;

@@ -49,6 +49,10 @@ pub const PRESSURE_SHARE_MIN: f64 = 0.1;
 /// Retry interval for a path that the control plane does not have: only an upgrade adds it.
 pub const UNKNOWN_PATH_RETRY: Duration = Duration::from_secs(60);
 
+/// How much earlier than the gateway's deadline a sandbox is ended, so that its log names the timeout before the gateway
+/// drops the request. Timers have a resolution of 1 ms.
+pub const SANDBOX_TIMEOUT_LEAD: Duration = Duration::from_millis(5);
+
 /// Interval between two writes of the endpoint table: with 5,000 nodes it has 3 MB and changes 50 times a second.
 pub const ENDPOINTS_SAVE_EVERY: Duration = Duration::from_secs(5);
 
@@ -165,7 +169,16 @@ pub const SPAN_BATCH_WAIT_MAX: Duration = Duration::from_millis(500);
 /// Timeout for sending a batch; the queue fills meanwhile and then drops spans.
 pub const SPAN_SEND_MAX: Duration = Duration::from_secs(10);
 
-/// Bytes of the collector's response that are read and discarded.
+/// Attempts to send one batch: with the delays below, a collector may restart or throttle for 15 s.
+pub const SPAN_ATTEMPTS_MAX: u32 = 6;
+
+/// Delay before the first retry of a batch; each further one is twice as long.
+pub const SPAN_RETRY_WAIT_MIN: Duration = Duration::from_millis(500);
+
+/// Longest `Retry-After` of the collector that is obeyed; the queue fills meanwhile.
+pub const SPAN_RETRY_WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// Bytes of the collector's response that are read.
 pub const SPAN_ANSWER_BYTES_MAX: usize = 64 << 10;
 
 /// Interval between two log lines about a failing collector.
@@ -187,9 +200,28 @@ pub const MESH_CONNECTIONS_MAX: usize = 256;
 /// for a new one. After a restart of a worker all gateways of the cluster reconnect at once.
 pub const MESH_HANDSHAKES_MAX: usize = 256;
 
-/// Connections of gateways of other nodes: one for each, in clusters of up to 5,000 nodes of which some never call this
-/// one.
-pub const GATEWAY_CONNECTIONS_MAX: usize = 4_096;
+/// Connections of gateways of other nodes: one or two for most, in clusters of up to 5,000 nodes of which some never
+/// call this one.
+pub const GATEWAY_CONNECTIONS_MAX: usize = 8_192;
+
+/// Requests on one connection to another node. A tenth below what it accepts: a stream that has ended here stays open
+/// there until its last frame arrives.
+pub const HOP_STREAMS_MAX: u32 = gateway::mesh::STREAMS_MAX / 10 * 9;
+
+/// Connections with a small window to one node: 57,600 requests, about three times the client connections of a gateway.
+pub const HOP_CONNECTIONS_MAX: usize = 64;
+
+/// Bytes of one response of another node that may be unread. A body moves one window per round trip: 17 MB/s at 30 ms.
+pub const HOP_LARGE_WINDOW_BYTES: u32 = 512 << 10;
+
+/// The same for event streams, and when no large window is left: 2 MB/s at 30 ms.
+pub const HOP_SMALL_WINDOW_BYTES: u32 = 64 << 10;
+
+/// Responses with a large window, from all nodes together: slow clients can make a worker hold 128 MiB in them.
+pub const HOP_LARGE_WINDOWS_MAX: u32 = 256;
+
+/// Those of one component, so that its long responses leave large windows to others.
+pub const HOP_LARGE_WINDOWS_PER_COMPONENT_MAX: u32 = 64;
 
 /// Frame size for responses of other nodes: a quarter of the frame headers that 16 KiB would cost.
 pub const HOP_FRAME_BYTES: u32 = 64 << 10;

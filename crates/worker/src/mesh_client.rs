@@ -1,4 +1,4 @@
-//! Requests to instances on other nodes: a connection pool with one HTTP/2 connection per node over mutual TLS. Reports
+//! Requests to instances on other nodes: HTTP/2 over mutual TLS, on a pool of connections per node. Reports
 //! whether a failed request may be retried; the gateway chooses the node and retries.
 
 use std::{
@@ -6,7 +6,7 @@ use std::{
     convert::Infallible,
     fmt,
     pin::Pin,
-    sync::{Arc, OnceLock},
+    sync::Arc,
     task::{Context, Poll},
 };
 
@@ -21,7 +21,10 @@ use model::{Code, id::NodeId, problem::chain};
 use tokio::{sync::oneshot, time::Instant};
 use transport::{Channel, ChannelConfig, ChannelError, Delivery, Dialer, ExpectedPeer, FlowControl, NodeIdentity, Role, empty_body};
 
-use crate::limits::{HOP_FRAME_BYTES, HOP_IDLE_MAX, HOP_PING_EVERY, HOP_PING_MAX};
+use crate::{
+    limits::{HOP_FRAME_BYTES, HOP_IDLE_MAX, HOP_PING_EVERY, HOP_PING_MAX},
+    mesh_pool::{NodePool, Stream, WindowBudget},
+};
 
 /// The connections to all other nodes. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -30,30 +33,30 @@ pub struct MeshClient(Arc<ConnectionPool>);
 #[derive(Debug)]
 struct ConnectionPool {
     dialer: Dialer,
-    nodes: ArcSwap<HashMap<NodeId, Arc<NodeConnection>>>,
+    nodes: ArcSwap<HashMap<NodeId, Arc<Node>>>,
+    windows: Arc<WindowBudget>,
 }
 
-/// The connection to one node.
+/// Another node.
 #[derive(Debug)]
-struct NodeConnection {
+struct Node {
     address: String,
-    /// Opened by the first request.
-    channel: OnceLock<Channel>,
+    pool: NodePool<Channel>,
 }
 
 impl MeshClient {
     /// Connects with `dialer`. No node is known yet.
     pub fn new(dialer: Dialer) -> Self {
-        Self(Arc::new(ConnectionPool { dialer, nodes: ArcSwap::default() }))
+        Self(Arc::new(ConnectionPool { dialer, nodes: ArcSwap::default(), windows: Arc::default() }))
     }
 
-    /// Replaces the set of known nodes. Requests in flight finish; the connection to a removed node closes after its
+    /// Replaces the set of known nodes. Requests in flight finish; connections to a removed node close after their
     /// last request.
     pub fn set_addresses<'a>(&self, addresses: impl Iterator<Item = (NodeId, &'a str)>) {
         let known = self.0.nodes.load();
         let hop = |(node, address): (NodeId, &str)| {
             let same = known.get(&node).filter(|hop| hop.address == address).cloned();
-            (node, same.unwrap_or_else(|| Arc::new(NodeConnection { address: address.to_owned(), channel: OnceLock::new() })))
+            (node, same.unwrap_or_else(|| Arc::new(Node { address: address.to_owned(), pool: NodePool::default() })))
         };
         self.0.nodes.store(Arc::new(addresses.map(hop).collect()));
     }
@@ -65,11 +68,15 @@ impl MeshClient {
     /// The node is unreachable, refuses the request or breaks off; [`CallError::retry`] shows whether it may have read
     /// the request.
     pub async fn call(&self, node: NodeId, request: LocalRequest) -> Result<Response<RemoteBody>, CallError> {
-        let LocalRequest { mut request, target, deadline, depth, .. } = request;
+        let call = mesh::call_header(&request);
+        let LocalRequest { mut request, target, deadline, .. } = request;
         let Some(hop) = self.0.nodes.load().get(&node).cloned() else {
             return Err(unreachable(format!("{node} left the cluster"), Retry::Unread));
         };
-        request.headers_mut().insert(mesh::CALL_HEADER, mesh::call_header(&target, deadline, depth));
+        let window = self.0.windows.take(&target, request.headers());
+        let stream = hop.pool.stream(window, |window_bytes| hop.channel(node, &self.0.dialer, window_bytes));
+        let stream = Arc::new(stream.ok_or_else(|| all_connections_full(node))?);
+        request.headers_mut().insert(mesh::CALL_HEADER, call);
         exclude_from_hpack(request.headers_mut());
         let mut is_wanted = None;
         let request = request.map(|body| {
@@ -78,15 +85,15 @@ impl MeshClient {
             }
             let (sender, response) = oneshot::channel();
             is_wanted = Some(sender);
-            UploadBody { body, response }.boxed_unsync()
+            UploadBody { body, response, _stream: stream.clone() }.boxed_unsync()
         });
         let left = deadline.saturating_duration_since(Instant::now());
-        let answered = hop.channel(node, &self.0.dialer).request(request, left).await;
+        let answered = stream.connection().request(request, left).await;
         let response = answered.map_err(|error| call_error(&error))?;
         if let Some(failure) = mesh::error_from_response(response.status(), response.headers()) {
             return Err(failure);
         }
-        Ok(response.map(|inner| RemoteBody { inner, _hop: hop, _is_wanted: is_wanted }))
+        Ok(response.map(|inner| RemoteBody { inner, _stream: stream, _is_wanted: is_wanted }))
     }
 }
 
@@ -99,25 +106,26 @@ fn exclude_from_hpack(headers: &mut HeaderMap) {
     }
 }
 
-impl NodeConnection {
-    fn channel(&self, node: NodeId, dialer: &Dialer) -> &Channel {
-        self.channel.get_or_init(|| {
-            let cluster = dialer.credentials.current().identity().cluster;
-            let expected = ExpectedPeer::Node(NodeIdentity { cluster, node, role: Role::Worker });
-            Channel::new(ChannelConfig {
-                ping_every: HOP_PING_EVERY,
-                ping_max: HOP_PING_MAX,
-                ping_while_idle: false,
-                idle_max: Some(HOP_IDLE_MAX),
-                flow_control: Some(FlowControl {
-                    stream_window: mesh::STREAM_WINDOW_BYTES,
-                    connection_window: mesh::CONNECTION_WINDOW_BYTES,
-                    frame_max: HOP_FRAME_BYTES,
-                }),
-                ..ChannelConfig::new(dialer.clone(), self.address.as_str(), expected)
-            })
+impl Node {
+    fn channel(&self, node: NodeId, dialer: &Dialer, stream_window: u32) -> Channel {
+        let cluster = dialer.credentials.current().identity().cluster;
+        let expected = ExpectedPeer::Node(NodeIdentity { cluster, node, role: Role::Worker });
+        // Enough for all streams: with less, a few unread responses would block the others.
+        let connection_window = mesh::STREAMS_MAX * stream_window;
+        Channel::new(ChannelConfig {
+            ping_every: HOP_PING_EVERY,
+            ping_max: HOP_PING_MAX,
+            ping_while_idle: false,
+            idle_max: Some(HOP_IDLE_MAX),
+            flow_control: Some(FlowControl { stream_window, connection_window, frame_max: HOP_FRAME_BYTES }),
+            ..ChannelConfig::new(dialer.clone(), self.address.as_str(), expected)
         })
     }
+}
+
+fn all_connections_full(node: NodeId) -> CallError {
+    let message = format!("all connections to {node} have the maximum of open requests");
+    CallError { kind: CallErrorKind::Overloaded, code: Code::E0504, message, retry: Retry::Unread }
 }
 
 fn call_error(error: &ChannelError) -> CallError {
@@ -132,6 +140,8 @@ fn unreachable(message: String, retry: Retry) -> CallError {
 struct UploadBody {
     body: RequestBody,
     response: oneshot::Receiver<Infallible>,
+    /// A stream is open until both its bodies have ended.
+    _stream: Arc<Stream<Channel>>,
 }
 
 /// The caller dropped the response of an upload.
@@ -162,8 +172,7 @@ impl Body for UploadBody {
 /// The body of a response from another node.
 pub struct RemoteBody {
     inner: Incoming,
-    /// Keeps the connection open when the node leaves the cluster meanwhile.
-    _hop: Arc<NodeConnection>,
+    _stream: Arc<Stream<Channel>>,
     /// Dropping it cancels the upload, if there is one.
     _is_wanted: Option<oneshot::Sender<Infallible>>,
 }

@@ -216,8 +216,16 @@ impl Engine for SandboxEngine {
             return CheckOutcome::Failed { how: "which is not a path".to_owned() };
         };
         let request_id = api::v1::HEALTH_CHECK_REQUEST_ID.into();
-        let call =
-            RequestContext { request_id, scheme: Scheme::Http, timeout: Some(timeout), ordinal, trace: None, usage: None, is_check: true };
+        let call = RequestContext {
+            request_id,
+            scheme: Scheme::Http,
+            timeout: Some(timeout),
+            waited: std::time::Duration::ZERO,
+            ordinal,
+            trace: None,
+            usage: None,
+            is_check: true,
+        };
         let how = match program.handle(request, call).await {
             Ok(response) if response.status().is_success() => {
                 let mut body = response.into_body();

@@ -113,7 +113,7 @@ fn removes_forged_proxy_status() {
 
 #[test]
 fn removes_forbidden_request_trailers() {
-    let mut given = headers("x-sum: 1\nx-forwarded-for: 1.1.1.1\nhost: b\nauthorization: Basic x\ncontent-length: 5");
+    let mut given = headers("x-sum: 1\nx-shoal-attempt: 1\nx-forwarded-for: 1.1.1.1\nhost: b\nauthorization: Basic x\ncontent-length: 5");
     strip_request_trailers(&mut given);
     assert_eq!(lines(&given), "x-sum: 1");
 }

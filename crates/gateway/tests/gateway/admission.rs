@@ -78,32 +78,6 @@ async fn queued_requests_follow_a_changed_route() {
 }
 
 #[tokio::test]
-async fn queue_timeout_reports_its_reason() {
-    let short = |endpoints: Vec<Endpoint>| {
-        let mut builder = TableBuilder::new();
-        let rule = crate::support::rule("hello/web", 1);
-        let component = rule.component.clone();
-        let revision = rule.revision;
-        let queue_wait = std::time::Duration::from_millis(50);
-        builder.instances(Instances { component, revision, queue_length: 2, queue_wait, endpoints });
-        builder.route(rule).expect("a valid route");
-        builder.build()
-    };
-    let bench = gated(&[]);
-    bench.handle.publish(short(Vec::new()));
-    let refused = bench.get("/").await;
-    assert_eq!(refused.status_and_code(), "503 E0503");
-    assert!(refused.body.starts_with("E0503: no instance of the component is ready; waited"), "{refused:?}");
-    bench.handle.publish(short(one_endpoint(1)));
-    let mut first = bench.connect().await;
-    first.send(get("/wait")).await;
-    wait_until("a request in flight", || bench.calls() == 1).await;
-    let overloaded = bench.get("/").await;
-    assert_eq!((overloaded.status_and_code().as_str(), overloaded.header("retry-after")), ("503 E0504 queue-wait", Some("1")));
-    assert!(overloaded.body.starts_with("E0504: the component is overloaded: no free endpoint within"), "{overloaded:?}");
-}
-
-#[tokio::test]
 async fn a_disconnected_client_frees_its_slot() {
     let bench = gated(&one_endpoint(1));
     let mut leaving = bench.connect().await;

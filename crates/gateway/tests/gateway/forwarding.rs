@@ -4,9 +4,11 @@ use std::{convert::Infallible, sync::atomic::Ordering};
 
 use bytes::Bytes;
 use gateway::{
-    TableBuilder,
+    DeliveryAttempt, Link, TableBuilder,
+    limits::WITHDRAWN_GRACE,
     mesh::{STREAM_WINDOW_BYTES, STREAMS_MAX},
 };
+use http_body_util::{BodyExt as _, Empty};
 use hyper::{
     client::conn::http2::{self, SendRequest},
     server, service,
@@ -18,12 +20,13 @@ use tokio::{
 };
 
 use crate::{
+    memory::{MemoryBench, patient},
     retries::{FakeNode, ready_on},
     support::{Bench, BenchOptions, Stub, StubBody, bench_target, get, one_endpoint, table, wait_until, with_deadline},
 };
 
 /// An HTTP/2 connection to the mesh service of `bench`.
-async fn connect(bench: &Bench) -> SendRequest<StubBody> {
+pub async fn connect(bench: &Bench) -> SendRequest<StubBody> {
     let (client, server) = tokio::io::duplex(64 * 1024);
     let inner = bench.mesh.clone();
     let service = service::service_fn(move |request| {
@@ -53,7 +56,8 @@ pub async fn pair(there: Stub, capacity: u32) -> (Bench, Bench) {
 #[tokio::test]
 async fn forwarded_requests_look_like_local_ones() {
     let (edge, there) = pair(Stub::default(), 100).await;
-    let request = "GET /see?q HTTP/1.1\r\nHost: hello.localhost\r\nX-Shoal-Call: evil/web r9 1\r\nX-Shoal-Other: 1\r\nTE: trailers\r\n\r\n";
+    let request =
+        "GET /see?q HTTP/1.1\r\nHost: hello.localhost\r\nX-Shoal-Call: evil/web r9 1\r\nX-Shoal-Attempt: 1\r\nTE: trailers\r\n\r\n";
     let strip = |reply: crate::support::Reply| {
         let is_new = |line: &&str| !line.starts_with("x-request-id") && !line.starts_with("traceparent");
         reply.body.lines().filter(is_new).map(str::to_owned).collect::<Vec<_>>()
@@ -61,6 +65,29 @@ async fn forwarded_requests_look_like_local_ones() {
     let seen = strip(edge.ask(request).await);
     assert_eq!(seen, strip(there.ask(request).await));
     assert!(seen[0] == "GET /see?q HTTP/1.1" && !seen.iter().any(|line| line.contains("shoal")), "{seen:?}");
+}
+
+/// Goal: a consumer on another node knows a message by its attempt, and no guest can pose as one.
+#[tokio::test]
+async fn a_message_keeps_its_attempt_over_a_hop() {
+    let (edge, _there) = pair(Stub::default(), 100).await;
+    let target = bench_target();
+    let mut linked = TableBuilder::new();
+    linked.link(&target.component, target.revision);
+    edge.handle.publish(linked.build());
+    let reserved_headers = async |attempt: Option<DeliveryAttempt>| {
+        let body = Empty::<Bytes>::new().map_err(|never| match never {}).boxed();
+        let mut request = http::Request::post("http://web.internal/see").header("x-shoal-attempt", "9").body(body).expect("a request");
+        if let Some(attempt) = attempt {
+            request.extensions_mut().insert(attempt);
+        }
+        let response = with_deadline("a response", edge.links.call(Link { to: target.component.clone(), depth: 0 }, request)).await;
+        assert_eq!(response.status(), 200);
+        let seen = response.into_body().collect().await.expect("a whole body").to_bytes();
+        String::from_utf8_lossy(&seen).lines().filter(|line| line.starts_with("x-shoal-")).collect::<Vec<_>>().join(", ")
+    };
+    assert_eq!(reserved_headers(Some(DeliveryAttempt(3))).await, "x-shoal-attempt: 3");
+    assert_eq!(reserved_headers(None).await, "");
 }
 
 #[tokio::test]
@@ -185,9 +212,11 @@ async fn retries_a_full_node_on_an_idle_one() {
 
 /// Goal: tables change at different times; a request for an instance that was just removed is served, a later one is
 /// refused unread.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_withdrawn_instance_serves_for_a_grace_period() {
-    let (edge, there) = pair(Stub { gate: Some(Semaphore::new(0)), ..Stub::default() }, 100).await;
+    let edge = MemoryBench::with(BenchOptions { table: table(&[], |_| {}), ..BenchOptions::default() });
+    let there = MemoryBench::with(patient(|_| {}));
+    edge.stub.nodes.set(1, FakeNode::Gateway(connect(&there).await));
     // The gateway would otherwise wait for a newer table.
     edge.handle.set_remote_endpoints(
         ready_on(&[(1, false)])
@@ -195,18 +224,12 @@ async fn a_withdrawn_instance_serves_for_a_grace_period() {
             .map(|remote| gateway::RemoteEndpoints { queue_wait: std::time::Duration::ZERO, ..remote })
             .collect(),
     );
-    // A busy machine may need longer than the grace period for one request.
-    let served = async {
-        loop {
-            there.handle.publish(table(&one_endpoint(100), |_| {}));
-            there.handle.publish(table(&[], |_| {}));
-            if edge.get("/who").await.body == "hello/web.1 r1" {
-                return;
-            }
-        }
-    };
-    with_deadline("a request within the grace period", served).await;
-    with_deadline("the end of its grace", async { while edge.get("/who").await.status == 200 {} }).await;
+    // The gateway's clock begins with its first use, which may be later than the virtual time of this test.
+    tokio::time::sleep(crate::memory::HOUR).await;
+    there.handle.publish(table(&[], |_| {}));
+    tokio::time::sleep(WITHDRAWN_GRACE / 2).await;
+    assert_eq!(edge.get("/who").await.body, "hello/web.1 r1");
+    tokio::time::sleep(WITHDRAWN_GRACE).await;
     assert_eq!(edge.get("/who").await.status_and_code(), "503 E0503");
 }
 

@@ -1,5 +1,5 @@
-//! The gateway over real loopback sockets, with a stub instead of sandboxes. Covers what needs real connections; pure
-//! rules are tested next to their code. No test sleeps: each waits for an event, with a deadline.
+//! The gateway with a stub instead of sandboxes. Covers what needs connections; pure rules are tested next to their
+//! code. Tests over loopback sockets wait for events, with a deadline. Timeouts are tested in virtual time (`memory`).
 
 mod admission;
 mod drain;
@@ -7,11 +7,14 @@ mod forwarding;
 mod framing;
 mod https_redirect;
 mod limits;
+mod memory;
 mod protocols;
+mod queue_wait;
 mod queueing;
 mod responses;
 mod retries;
 mod support;
+mod timeouts;
 mod tls;
 mod trailers;
 mod upgrades;

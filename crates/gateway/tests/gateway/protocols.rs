@@ -10,9 +10,16 @@ use hyper::{
     client::conn::http2::{self, SendRequest},
 };
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    sync::{Semaphore, mpsc},
+};
 
-use crate::support::{Bench, BenchOptions, Stub, bench_target, get, one_endpoint, table, table_of, wait_until, with_deadline};
+use crate::{
+    memory::{after, patient},
+    support::{Bench, BenchOptions, Stub, bench_target, get, one_endpoint, table, table_of, wait_until, with_deadline},
+    timeouts::streaming,
+};
 
 type Body = UnsyncBoxBody<Bytes, BoxError>;
 
@@ -22,7 +29,10 @@ fn empty() -> Body {
 
 /// An HTTP/2 client whose connection runs in its own task.
 async fn h2(bench: &Bench) -> SendRequest<Body> {
-    let stream = bench.connect().await.stream;
+    h2_over(bench.connect().await.stream).await
+}
+
+async fn h2_over(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> SendRequest<Body> {
     let (sender, connection) =
         with_deadline("a handshake", http2::handshake(TokioExecutor::new(), TokioIo::new(stream))).await.expect("HTTP/2");
     tokio::spawn(connection);
@@ -236,29 +246,24 @@ async fn drains_an_unread_http_2_request_body() {
     assert_eq!(bench.stop().await.aborted, 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn write_timeout_resets_a_stalled_http_2_stream() {
-    let (sender, frames) = mpsc::channel(1);
-    let stub = Stub { frames: std::sync::Mutex::new(Some(frames)), ..Stub::default() };
-    let limits = Limits { write_timeout: std::time::Duration::from_millis(50), ..Limits::standard() };
-    let bench = Bench::with(BenchOptions { limits, stub, ..BenchOptions::default() });
-    let mut client = h2(&bench).await;
+    let (bench, sender) = streaming(patient(|_| {}));
+    let mut client = h2_over(bench.connect().stream).await;
     let response = ask(&mut client, request("/stream").body(empty()).expect("a request")).await;
     // Its window fills; then no frame of the component is read, until its body is dropped.
-    with_deadline("the end of the stream", async { while sender.send(vec![b'x'; 1 << 20].into()).await.is_ok() {} }).await;
+    after(Limits::standard().write_timeout, async { while sender.send(vec![b'x'; 1 << 20].into()).await.is_ok() {} }).await;
     // The connection and its other streams are not affected.
     assert_eq!(text(ask(&mut client, request("/").body(empty()).expect("a request")).await).await, "hello\n");
     drop(response);
 }
 
 /// Goal: the streams of a stopped instance end, and others on the same connection continue.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn resets_http_2_streams_of_a_stopped_instance() {
     for takes in [true, false] {
-        let (sender, frames) = mpsc::channel(1);
-        let stub = Stub { frames: std::sync::Mutex::new(Some(frames)), ..Stub::default() };
-        let bench = Bench::with(BenchOptions { stub, ..BenchOptions::default() });
-        let mut client = h2(&bench).await;
+        let (bench, sender) = streaming(patient(|_| {}));
+        let mut client = h2_over(bench.connect().stream).await;
         let mut response = ask(&mut client, request("/stream").body(empty()).expect("a request")).await;
         if takes {
             sender.send(Bytes::from_static(b"first")).await.expect("the stub reads");

@@ -33,6 +33,8 @@ pub enum FakeNode {
     Unreachable,
     /// Closes the connection after reading the whole request.
     BreaksOff,
+    /// Closes the connection after this time.
+    BreaksOffAfter(std::time::Duration),
     Echo,
     /// Forwards to the mesh service of another gateway.
     Gateway(SendRequest<StubBody>),
@@ -74,6 +76,10 @@ impl FakeNodes {
                 read(local.request.into_body(), usize::MAX).await;
                 error(CallErrorKind::Unreachable, model::Code::E0515, Retry::Broken)
             }
+            FakeNode::BreaksOffAfter(time) => {
+                tokio::time::sleep(time).await;
+                error(CallErrorKind::Unreachable, model::Code::E0515, Retry::Broken)
+            }
             FakeNode::Echo => {
                 let method = local.request.method().clone();
                 let body = read(local.request.into_body(), usize::MAX).await;
@@ -102,8 +108,9 @@ fn checksum(body: &[u8]) -> u64 {
 
 /// Forwards a request to another node as the worker's backend service does.
 async fn hop(mut connection: SendRequest<StubBody>, local: LocalRequest) -> Result<Response<StubBody>, CallError> {
+    let call = call_header(&local);
     let (mut parts, body) = local.request.into_parts();
-    parts.headers.insert(CALL_HEADER, call_header(&local.target, local.deadline, local.depth));
+    parts.headers.insert(CALL_HEADER, call);
     let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
     parts.uri = format!("https://node.internal{path}").parse::<Uri>().expect("a URI");
     let request = Request::from_parts(parts, body.map_err(BoxError::from).boxed_unsync());

@@ -15,16 +15,16 @@ use std::{
 
 use bytes::Bytes;
 use gateway::{
-    AccessLog, AccessRecord, BoxError, CallError, CallErrorKind, CertificateSet, Config, Drained, Endpoint, EndpointLocation, Handle,
-    Instances, Limits, LocalRequest, MeshService, Metrics, Retry, RouteRule, RoutingTable, TableBuilder, TlsConfig,
+    Accept, AccessLog, AccessRecord, BoxError, CallError, CallErrorKind, CertificateSet, Config, Drained, Endpoint, EndpointLocation,
+    Handle, Instances, Limits, LinkService, LocalRequest, MeshService, Metrics, Retry, RouteRule, RoutingTable, TableBuilder, TlsConfig,
 };
 use http::Response;
 use http_body_util::{BodyExt as _, Full, channel::Channel, combinators::UnsyncBoxBody};
 use model::{app::Https, id::RevisionNumber};
 use prometheus_client::registry::Registry;
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::TcpStream,
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
+    net::{TcpListener, TcpStream},
     sync::{Semaphore, mpsc, oneshot, watch},
     task::JoinHandle,
 };
@@ -39,11 +39,12 @@ pub async fn with_deadline<T>(what: &str, event: impl Future<Output = T>) -> T {
     tokio::time::timeout(DEADLINE, event).await.unwrap_or_else(|_| panic!("timed out waiting for {what}"))
 }
 
-/// Polls `check` until it is true, for state without a notification.
+/// Polls `check` until it is true, for state without a notification. With a timer, because virtual time stands still
+/// while a task can run.
 pub async fn wait_until(what: &str, check: impl Fn() -> bool) {
     with_deadline(what, async {
         while !check() {
-            tokio::task::yield_now().await;
+            tokio::time::sleep(Duration::from_millis(1)).await;
         }
     })
     .await;
@@ -265,12 +266,7 @@ impl RecordedLog {
 
     /// Waits for the record, which is written when the body is dropped and may follow after the client has read it.
     pub async fn wait_for(&self, line: &str) {
-        with_deadline(line, async {
-            while !self.lines().iter().any(|has| has == line) {
-                tokio::task::yield_now().await;
-            }
-        })
-        .await;
+        wait_until(line, || self.lines().iter().any(|has| has == line)).await;
     }
 }
 
@@ -278,13 +274,14 @@ impl RecordedLog {
 pub struct Bench {
     pub handle: Handle,
     pub mesh: MeshService<StubService>,
+    pub links: LinkService<StubService>,
     pub stub: Arc<Stub>,
     pub log: Arc<RecordedLog>,
     /// The TLS listener, if there is one.
     pub https: Option<SocketAddr>,
     registry: Registry,
     stop: oneshot::Sender<()>,
-    running: JoinHandle<Drained>,
+    pub running: JoinHandle<Drained>,
 }
 
 /// The options of a test gateway.
@@ -369,6 +366,10 @@ impl Bench {
     }
 
     pub fn with(options: BenchOptions) -> Self {
+        Self::with_listeners(options, |socket| socket)
+    }
+
+    pub fn with_listeners<L: Accept + 'static>(options: BenchOptions, replace: impl FnMut(TcpListener) -> L) -> Self {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
         let tls = options.certificates.map(|certificates| {
             let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
@@ -389,13 +390,15 @@ impl Bench {
             metrics: Metrics::register(&mut registry),
         };
         let (gateway, handle) = config.bind().expect("a fresh socket");
-        let inner = gateway.mesh();
+        let gateway = gateway.map_listeners(replace);
+        let mesh = gateway.mesh();
+        let links = gateway.links();
         handle.publish(options.table);
         let (stop, stopped) = oneshot::channel::<()>();
         let running = tokio::spawn(gateway.run(async {
             let _ = stopped.await;
         }));
-        Self { handle, mesh: inner, stub, log, https, registry, stop, running }
+        Self { handle, mesh, links, stub, log, https, registry, stop, running }
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -462,15 +465,23 @@ impl Reply {
 }
 
 /// A client that sends raw bytes.
-pub struct RawClient {
-    pub stream: TcpStream,
+pub struct RawClient<T = TcpStream> {
+    pub stream: T,
     input: Vec<u8>,
+    /// How long a read waits.
+    read_deadline: Duration,
 }
 
 impl RawClient {
     pub async fn connect(address: SocketAddr) -> Self {
         let stream = with_deadline("a connection", TcpStream::connect(address)).await.expect("the gateway listens");
-        Self { stream, input: Vec::new() }
+        Self::new(stream, DEADLINE)
+    }
+}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> RawClient<T> {
+    pub fn new(stream: T, read_deadline: Duration) -> Self {
+        Self { stream, input: Vec::new(), read_deadline }
     }
 
     pub async fn send(&mut self, bytes: impl AsRef<[u8]>) {
@@ -544,7 +555,8 @@ impl RawClient {
 
     async fn fill(&mut self) -> bool {
         let mut buffer = [0; 16 * 1024];
-        let read = with_deadline("an answer or an end", self.stream.read(&mut buffer)).await.unwrap_or(0);
+        let read = tokio::time::timeout(self.read_deadline, self.stream.read(&mut buffer)).await;
+        let read = read.expect("timed out waiting for an answer or an end").unwrap_or(0);
         self.input.extend_from_slice(&buffer[..read]);
         read > 0
     }

@@ -11,13 +11,16 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rustls::{ClientConfig, HandshakeKind, ProtocolVersion, RootCertStore, pki_types::ServerName};
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    io::AsyncReadExt as _,
     net::TcpStream,
     sync::{mpsc, watch},
 };
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
-use crate::support::{Bench, BenchOptions, RawClient, Stub, get, wait_until, with_deadline};
+use crate::{
+    memory::{MemoryBench, after},
+    support::{Bench, BenchOptions, RawClient, Stub, get, wait_until, with_deadline},
+};
 
 /// A certificate authority that the test clients trust.
 pub struct Authority(CertifiedIssuer<'static, KeyPair>);
@@ -176,23 +179,34 @@ async fn reloads_certificates_without_closing_connections() {
     frame("and on").await;
 }
 
+/// A gateway in memory with a certificate of `authority`.
+fn secure_in_memory(authority: &Authority, limits: Limits) -> MemoryBench {
+    let (_, certificates) = watch::channel(set(&[authority.pair("one", &["hello.localhost"])]));
+    MemoryBench::with(BenchOptions { certificates: Some(certificates), limits, ..BenchOptions::default() })
+}
+
+/// Goal: the answer is not lost to a reset, which only a real socket shows.
 #[tokio::test]
-async fn counts_handshake_failures_by_reason() {
-    let authority = Authority::new();
-    let limits = Limits { handshake_timeout: Duration::from_millis(50), ..Limits::standard() };
-    let (bench, https, _certificates) =
-        secure(&[authority.pair("one", &["hello.localhost"])], BenchOptions { limits, ..BenchOptions::default() });
+async fn answers_plain_http_on_the_tls_port() {
+    let (_bench, https, _certificates) = secure(&[Authority::new().pair("one", &["hello.localhost"])], BenchOptions::default());
     let mut plain = RawClient::connect(https).await;
     plain.send(get("/")).await;
     let reply = plain.reply().await;
     assert_eq!(reply.status_and_code(), "400 E0507");
     assert!(reply.body.contains("https://"), "{reply:?}");
-    let mut silent = RawClient::connect(https).await;
-    assert!(silent.read_end().await.is_empty());
-    let mut noise = RawClient::connect(https).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn counts_handshake_failures_by_reason() {
+    let bench = secure_in_memory(&Authority::new(), Limits::standard());
+    let mut plain = bench.connect_https();
+    plain.send(get("/")).await;
+    assert_eq!(plain.reply().await.status_and_code(), "400 E0507");
+    assert!(after(Limits::standard().handshake_timeout, bench.connect_https().read_end()).await.is_empty());
+    let mut noise = bench.connect_https();
     noise.send([0xff; 64]).await;
     noise.read_end().await;
-    drop(RawClient::connect(https).await);
+    drop(bench.connect_https());
     let counted = || ["plain_http", "timeout", "malformed", "left"].iter().all(|reason| failures(&bench, reason) == Some(1.0));
     wait_until("each is counted under its reason", counted).await;
     wait_until("the end of all connections", || bench.metric("gateway_connections_open{listener=\"https\"}") == Some(0.0)).await;
@@ -211,23 +225,26 @@ async fn greeting(client: &Arc<ClientConfig>) -> Vec<u8> {
     words
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn limits_concurrent_handshakes() {
     let authority = Authority::new();
-    let limits = Limits { handshakes_max: 1, handshake_timeout: Duration::from_millis(500), ..Limits::standard() };
-    let (bench, https, _certificates) =
-        secure(&[authority.pair("one", &["hello.localhost"])], BenchOptions { limits, ..BenchOptions::default() });
+    let limit = Limits::standard().handshake_timeout;
+    let bench = secure_in_memory(&authority, Limits { handshakes_max: 1, ..Limits::standard() });
     let client = authority.modern(&[]);
-    let _silent = RawClient::connect(https).await;
-    connect(https, "hello.localhost", &client).await.expect("a silent client holds no handshake slot");
-    let mut half = TcpStream::connect(https).await.expect("the gateway listens");
-    half.write_all(&greeting(&client).await).await.expect("the gateway reads");
+    let handshake = || {
+        let name = ServerName::try_from("hello.localhost").expect("a name");
+        TlsConnector::from(client.clone()).connect(name, bench.connect_https().stream)
+    };
+    let silent = bench.connect_https();
+    let _open = after(Duration::ZERO, handshake()).await.expect("a silent client holds no handshake slot");
+    drop(silent);
+    let mut half = bench.connect_https();
+    half.send(greeting(&client).await).await;
     // The gateway has sent its part: the handshake holds the only slot until its timeout.
-    let mut first = [0; 1];
-    with_deadline("the gateway's greeting", half.read_exact(&mut first)).await.expect("an answer");
-    let late = connect(https, "hello.localhost", &client);
-    late.await.expect("the slot is free after the timeout of the half handshake, which began before this one");
-    wait_until("the half handshake is given up", || failures(&bench, "timeout") >= Some(1.0)).await;
+    half.read_exact(1).await;
+    tokio::time::sleep(limit / 2).await;
+    after(limit / 2, handshake()).await.expect("the slot is free after the timeout of the half handshake");
+    assert_eq!(failures(&bench, "timeout"), Some(1.0));
 }
 
 #[tokio::test]

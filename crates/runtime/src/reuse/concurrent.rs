@@ -37,7 +37,7 @@ pub(super) async fn handle(
     if let Some(driver) = pool.enqueue(&program, job) {
         poll_first_turn(&program, driver);
     }
-    let waited = match wait_for_sandbox(&program, &pool, &waiter, params.limit, &mut answered).await? {
+    let waited = match wait_for_sandbox(&program, &pool, &waiter, params.limit, params.waited, &mut answered).await? {
         WaitOutcome::Answered(answer) => Ok(answer),
         WaitOutcome::Taken { left } => tokio::time::timeout(left, answered).await,
     };
@@ -47,7 +47,7 @@ pub(super) async fn handle(
         Ok(Err(_)) => Err(waiter.wait_for_failure().await),
         Err(_) => {
             waiter.drain_sandbox();
-            Err(program.timeout_error(params.limit, &response_context.log()))
+            Err(program.timeout_error(params.limit, params.is_check, &response_context.log()))
         }
     }
 }
@@ -63,16 +63,16 @@ enum WaitOutcome {
 
 /// Waits until a sandbox takes the request. Starts another sandbox when the existing ones do not poll the queue: a
 /// guest that computes in the background pool may get no processor time to report itself busy. Only time with a full
-/// pool counts as queue time, not the start of a sandbox.
+/// pool counts as queue time, not the start of a sandbox; it adds to what the request has `waited`.
 async fn wait_for_sandbox(
     program: &Arc<Program>,
     pool: &Arc<SandboxPool>,
     waiter: &ResponseWaiter,
     limit: Duration,
+    mut waited: Duration,
     answered: &mut oneshot::Receiver<GuestResponse>,
 ) -> Result<WaitOutcome, SandboxError> {
     let mut left = limit;
-    let mut waited = Duration::ZERO;
     let mut was_full = false;
     let mut pause = limits::REUSE_STALL_TIMEOUT;
     loop {

@@ -32,8 +32,8 @@ where
     B: Body<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
-    let RequestContext { request_id, scheme, ordinal, trace, .. } = call;
-    let params = RequestParams { request_id, scheme, ordinal, limit, trace };
+    let RequestContext { request_id, scheme, ordinal, trace, waited, is_check, .. } = call;
+    let params = RequestParams { request_id, scheme, ordinal, limit, waited, is_check, trace };
     match program.reuse.policy.mode {
         SandboxMode::Concurrent => {
             Ok(StartedRequest::Pending(Box::pin(concurrent::handle(Arc::clone(program), box_body(request), params))))

@@ -44,7 +44,7 @@ where
     Ok(StartedRequest::Pending(Box::pin(async move {
         let (permit, left) = match permit {
             Some(permit) => (permit, params.limit),
-            None => pool.acquire_permit(params.limit).await?,
+            None => pool.acquire_permit(params.limit, params.waited).await?,
         };
         let (active, left) = match pool.pop() {
             Some(warm) => (ActiveSandbox::from(warm), left),
@@ -56,10 +56,10 @@ where
 
 impl SandboxPool {
     /// Waits for a sandbox permit. Returns it with the remaining part of `limit`.
-    async fn acquire_permit(&self, limit: Duration) -> Result<(OwnedSemaphorePermit, Duration), SandboxError> {
+    async fn acquire_permit(&self, limit: Duration, waited: Duration) -> Result<(OwnedSemaphorePermit, Duration), SandboxError> {
         let begin = Instant::now();
         let permit = Arc::clone(&self.permits).acquire_owned();
-        match tokio::time::timeout(self.policy.queue_timeout.min(limit), permit).await {
+        match tokio::time::timeout(self.policy.queue_timeout.saturating_sub(waited).min(limit), permit).await {
             Ok(Ok(permit)) => Ok((permit, limit.saturating_sub(begin.elapsed()))),
             _ => Err(SandboxError::Busy { sandboxes: self.policy.sandboxes_max }),
         }
@@ -102,7 +102,8 @@ impl From<WarmSandbox> for ActiveSandbox {
 impl ActiveSandbox {
     async fn new(program: &Arc<Program>, params: &RequestParams, left: Duration) -> Result<(Self, Duration), SandboxError> {
         let request_log = SandboxLog::new(program.log(), Some(Arc::clone(&params.request_id)));
-        let (reservation, left) = program.reserve_memory(params.ordinal, left, &request_log).await?;
+        let waited = params.waited + params.limit.saturating_sub(left);
+        let (reservation, left) = program.reserve_memory(params.ordinal, left, waited, &request_log).await?;
         let log = SandboxLog::new(program.log(), None);
         let sandbox = program.create_sandbox(Some(reservation), log.clone())?;
         let meter = program.meter(&log);
@@ -123,7 +124,7 @@ impl ActiveSandbox {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn Error + Send + Sync>>,
     {
-        let RequestParams { request_id, scheme, limit, trace, .. } = params;
+        let RequestParams { request_id, scheme, limit, is_check, trace, .. } = params;
         let response_context = ResponseContext::new(request.method(), Arc::clone(program), Arc::clone(&request_id));
         self.log.set_request_id(Some(request_id));
         let (sender, answer) = oneshot::channel();
@@ -145,7 +146,7 @@ impl ActiveSandbox {
         }
         let meter = Arc::clone(&self.meter);
         let guest = GuestTask::new(self.run(Arc::clone(program), pool, incoming, permit), meter, program.share());
-        Ok(PendingResponse { guest, answer, limit, left, response_context })
+        Ok(PendingResponse { guest, answer, limit, left, is_check, response_context })
     }
 
     /// Prepares the sandbox for the next request. None when it was never started or has expired.

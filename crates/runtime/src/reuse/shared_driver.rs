@@ -234,7 +234,8 @@ impl DriverRun {
         let log = self.shared_sandbox.meter.log().clone();
         // Queued requests wait while the sandbox waits for memory.
         self.shared_sandbox.set_blocked(true);
-        let (reservation, _) = program.reserve_memory(self.pool.ordinal, self.pool.policy.queue_timeout, &log).await?;
+        let (reservation, _) =
+            program.reserve_memory(self.pool.ordinal, self.pool.policy.queue_timeout, std::time::Duration::ZERO, &log).await?;
         self.shared_sandbox.set_blocked(false);
         let mut sandbox = program.create_sandbox(Some(reservation), log.clone())?;
         let instance = sandbox.instantiate(&program.handler).await?;

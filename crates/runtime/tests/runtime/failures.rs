@@ -89,19 +89,20 @@ async fn times_out_endless_loop() {
     assert_eq!((&error, error.code()), (&SandboxError::Timeout { after: Duration::from_millis(500) }, model::Code::E0306));
     assert_eq!(
         bench.lines.of(LogSource::Host),
-        [
-            "the component sent no response within 500 ms; the sandbox was ended; raise `resources.timeout` of the component or `timeout` of its route"
-        ]
+        ["the component sent no response within 500 ms; the sandbox was ended; the limit is `resources.timeout` of the component"]
     );
     assert_eq!((bench.live_sandboxes_after_shutdown().await, bench.runtime.metrics().timeouts), (0, 1));
 }
 
 #[tokio::test]
 async fn request_timeout_overrides_program_timeout() {
-    let bench = TestRuntime::new();
-    let call = runtime::RequestContext { timeout: Some(Duration::from_millis(20)), ..request_context("request-1") };
-    let error = bench.sample("slow").handle(get("/?ms=60000"), call).await.err().unwrap();
-    assert_eq!(error, SandboxError::Timeout { after: Duration::from_millis(20) });
+    for (is_check, setting) in [(false, "`timeout` of its route"), (true, "`health.http.timeout` of the component")] {
+        let bench = TestRuntime::new();
+        let call = runtime::RequestContext { timeout: Some(Duration::from_millis(20)), is_check, ..request_context("request-1") };
+        let error = bench.sample("slow").handle(get("/?ms=60000"), call).await.err().unwrap();
+        assert_eq!(error, SandboxError::Timeout { after: Duration::from_millis(20) });
+        assert_eq!(bench.lines.of(LogSource::Host), [format!("{error}; the sandbox was ended; the limit is {setting}")]);
+    }
 }
 
 /// The response head is sent when the guest first waits.

@@ -57,6 +57,19 @@ async fn reports_instance_memory_exhaustion() {
     assert_eq!(bench.live_sandboxes_after_shutdown().await, 0);
 }
 
+#[tokio::test]
+async fn a_request_that_has_used_its_queue_wait_does_not_wait_for_memory() {
+    let bench = TestRuntime::new();
+    let queue_wait = Duration::from_secs(600);
+    let (program, _) = hostile_program(&bench, queue_wait);
+    fetch(&program, "/grow").await.unwrap();
+    let _sleeper = start_sleeping_request(&program, 0).await;
+    let error = program.handle(get("/"), RequestContext { waited: queue_wait, ..request_context("request-2") }).await.err();
+    assert!(matches!(error, Some(SandboxError::InstanceMemory { .. })), "{error:?}");
+    let host = bench.lines.of(LogSource::Host);
+    assert!(host.iter().any(|line| line.contains("got no memory within 0 ms")), "{host:?}");
+}
+
 /// One sandbox grows first, so that the following ones reserve all the memory.
 #[tokio::test]
 async fn requests_wait_for_memory_in_fifo_order() {

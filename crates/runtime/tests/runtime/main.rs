@@ -6,6 +6,7 @@ mod code_files;
 mod failures;
 mod host_access;
 mod instance_memory;
+mod key_value;
 mod responses;
 mod sandbox_replacement;
 mod sandbox_reuse;

@@ -1,9 +1,10 @@
 //! Outgoing TCP in both WASI versions: what rules allow, what stays denied, and how many sockets a guest gets.
 
-use std::{sync::Arc, time::Duration};
+use std::{net::SocketAddr, os::fd::BorrowedFd, sync::Arc, time::Duration};
 
 use model::egress::Egress;
 use runtime::{LogSource, Program, ProgramConfig};
+use rustix::net::{getsockname, sockopt};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpListener,
@@ -13,15 +14,24 @@ use crate::support::{TestRuntime, config, fetch};
 
 const VERSIONS: [&str; 2] = ["/", "/p3-"];
 
-/// Answers `ping` with `pong` and closes the connection. Returns its port.
+/// Whether the socket of this process at `address` has `TCP_NODELAY`.
+fn has_no_delay(address: SocketAddr) -> bool {
+    let descriptors = std::fs::read_dir("/proc/self/fd").unwrap().filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+    // SAFETY: options are only read, which fails for a descriptor that was closed meanwhile.
+    let mut sockets = descriptors.map(|descriptor| unsafe { BorrowedFd::borrow_raw(descriptor) });
+    sockets.any(|socket| getsockname(socket).is_ok_and(|bound| bound == address.into()) && sockopt::tcp_nodelay(socket) == Ok(true))
+}
+
+/// Answers `ping` with `pong`, or with `slow` if the client uses Nagle's algorithm, and closes the connection. Returns its
+/// port.
 async fn server() -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     tokio::spawn(async move {
-        while let Ok((mut stream, _)) = listener.accept().await {
+        while let Ok((mut stream, client)) = listener.accept().await {
             tokio::spawn(async move {
                 if stream.read_exact(&mut [0; 4]).await.is_ok() {
-                    let _ = stream.write_all(b"pong").await;
+                    let _ = stream.write_all(if has_no_delay(client) { b"pong" } else { b"slow" }).await;
                 }
             });
         }
@@ -39,7 +49,7 @@ async fn outcome(program: &Arc<Program>, path: String) -> String {
 }
 
 #[tokio::test]
-async fn connects_by_name_and_address_and_frees_closed_sockets() {
+async fn connects_without_delay_by_name_and_address_and_frees_closed_sockets() {
     let port = server().await;
     let bench = TestRuntime::new();
     let program = guest(&bench, &[format!("tcp://127.0.0.1:{port}")]);

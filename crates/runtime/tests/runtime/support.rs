@@ -143,6 +143,7 @@ pub fn request_context(request_id: &str) -> RequestContext {
         request_id: request_id.into(),
         scheme: Scheme::Http,
         timeout: None,
+        waited: Duration::ZERO,
         ordinal: 0,
         trace: None,
         usage: None,

@@ -60,3 +60,14 @@ fn digits(bytes: &[u8]) -> String {
         out
     })
 }
+
+/// How many spans an accepted request has lost, and why: `partialSuccess` of the collector's `response`.
+pub(super) fn rejected_spans(response: &[u8]) -> Option<(u64, String)> {
+    let response: serde_json::Value = serde_json::from_slice(response).ok()?;
+    let partial = response.get("partialSuccess")?;
+    // The JSON form of Protocol Buffers writes a 64-bit number as text, and accepts both.
+    let spans = partial.get("rejectedSpans")?;
+    let spans = spans.as_u64().or_else(|| spans.as_str()?.parse().ok())?;
+    let message = partial.get("errorMessage").and_then(serde_json::Value::as_str).unwrap_or("it gave no reason");
+    (spans > 0).then(|| (spans, message.to_owned()))
+}

@@ -21,10 +21,19 @@ struct Receiver {
 
 impl Receiver {
     async fn start(status: StatusCode) -> Self {
+        Self::answering(vec![(status, "{}")]).await
+    }
+
+    /// Gives `answers` in order, and the last one from then on.
+    async fn answering(answers: Vec<(StatusCode, &'static str)>) -> Self {
         let (sender, requests) = channel::channel(16);
-        let take = async move |State(sender): State<channel::Sender<Tree>>, Json(body): Json<Tree>| {
-            sender.send(body).await.unwrap();
-            (status, "{}")
+        let answered = Arc::new(std::sync::atomic::AtomicUsize::new(0));
+        let take = move |State(sender): State<channel::Sender<Tree>>, Json(body): Json<Tree>| {
+            let (status, text) = answers[answered.fetch_add(1, Relaxed).min(answers.len() - 1)];
+            async move {
+                sender.send(body).await.unwrap();
+                (status, [("retry-after", "0")], text)
+            }
         };
         let router = Router::new().route("/v1/traces", post(take)).with_state(sender);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -130,6 +139,33 @@ async fn counts_dropped_spans_without_blocking() {
     stop.cancel();
     exporter.run(stop).await;
     assert_eq!((spans.counts().sent(), spans.counts().dropped()), (0, SPANS_WAITING_MAX as u64 + 10));
+}
+
+#[tokio::test]
+async fn repeats_a_throttled_batch_and_counts_rejected_spans() {
+    let mut answers: Vec<_> = [429, 502, 503, 504].into_iter().map(|status| (StatusCode::from_u16(status).unwrap(), "")).collect();
+    answers.push((StatusCode::OK, r#"{"partialSuccess":{"rejectedSpans":"2","errorMessage":"too old"}}"#));
+    let mut receiver = Receiver::answering(answers).await;
+    let (spans, exporter) = Spans::new(&receiver.settings, "one");
+    (0..5).for_each(|_| spans.request(&record(&target(), trace(true), 200, None)));
+    let counts = spans.counts().clone();
+    drop(spans);
+    exporter.run(CancellationToken::new()).await;
+    assert_eq!((counts.sent(), counts.dropped(), receiver.requests.len()), (3, 2, 5));
+    let first = receiver.request().await;
+    assert_eq!(receiver.request().await, first);
+}
+
+#[test]
+fn reads_partial_success() {
+    let check = |response: &str, expected: Option<u64>| {
+        assert_eq!(otlp::rejected_spans(response.as_bytes()).map(|(spans, _)| spans), expected, "{response}");
+    };
+    check("", None);
+    check(r#"{"partialSuccess":{}}"#, None);
+    check(r#"{"partialSuccess":{"rejectedSpans":"0","errorMessage":"a warning"}}"#, None);
+    check(r#"{"partialSuccess":{"rejectedSpans":"7"}}"#, Some(7));
+    check(r#"{"partialSuccess":{"rejectedSpans":7}}"#, Some(7));
 }
 
 #[tokio::test]

@@ -12,6 +12,9 @@ use tempfile::TempDir;
 
 use super::*;
 
+/// `maxInFlight` of every app.
+const IN_FLIGHT_MAX: u32 = 20_000;
+
 /// Which apps have an instance on which nodes.
 type Running<'a> = &'a [(&'a str, &'a [u64])];
 
@@ -61,10 +64,12 @@ impl Cluster {
         for (number, node) in &mut self.nodes {
             let here = running.iter().enumerate().filter(|(_, (_, nodes))| nodes.contains(number));
             let placed: Vec<_> = here.map(|(at, (app, _))| (at as u64 + 1, format!("{app}/web"))).collect();
-            let programs = placed.iter().map(|(id, component)| AssignedProgram {
+            let programs = placed.iter().map(|(id, component)| {
+                let mut program = place(component, 1, *id, Wanted::Run);
                 // The only artifact of the control plane stub.
-                digest: Digest::of(b"hello/web"),
-                ..place(component, 1, *id, Wanted::Run)
+                program.digest = Digest::of(b"hello/web");
+                program.resources.max_in_flight = IN_FLIGHT_MAX;
+                program
             });
             let assignment = Assignment { node: NodeId(*number), routes: routes.clone(), ..assignment(self.index, programs.collect()) };
             node.control.assign.send_replace(Some(assignment.into()));
@@ -79,7 +84,7 @@ impl Cluster {
         let component = |(app, nodes): &(&str, &[u64])| ComponentEndpoints {
             component: format!("{app}/web").parse().unwrap(),
             revision: RevisionNumber(1),
-            max_in_flight: 100,
+            max_in_flight: IN_FLIGHT_MAX,
             queue_length: 1_024,
             queue_wait: Millis(5_000),
             ready: nodes.iter().map(|node| (NodeId(*node), 1)).collect(),
@@ -132,6 +137,33 @@ async fn gateway_forwards_to_instances_on_other_nodes() {
         let (status, echo) = echoed(worker, "two.localhost", upload.clone()).await;
         assert!(status == StatusCode::OK && echo == upload, "at {number}: {status}, {} bytes", echo.len());
     }
+    cluster.end().await;
+}
+
+/// Goal: the open streams of one app, ten times what a connection between nodes carries, keep no request of another
+/// app waiting.
+#[tokio::test(flavor = "multi_thread")]
+async fn ten_thousand_open_streams_block_no_other_app() {
+    let running: Running<'_> = &[("feed", &[2]), ("hello", &[2])];
+    let cluster = Cluster::start(2, running, running).await;
+    let mut open = Vec::new();
+    for _ in 0..100 {
+        let stream = tokio::net::TcpStream::connect(cluster.worker(1).address).await.unwrap();
+        stream.set_nodelay(true).unwrap();
+        let (mut sender, connection) =
+            hyper::client::conn::http2::handshake(hyper_util::rt::TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
+        let driver = AbortOnDropHandle::new(tokio::spawn(connection));
+        let request = || http::Request::get("http://feed.localhost/endless").body(Full::<Bytes>::default()).unwrap();
+        let responses = futures_util::future::try_join_all((0..100).map(|_| sender.send_request(request())));
+        let responses = timeout(DEADLINE, responses).await.expect("answers in time").unwrap();
+        assert!(responses.iter().all(|response| response.status() == StatusCode::OK));
+        open.push((responses, sender, driver));
+        assert_eq!(cluster.worker(1).get("hello.localhost").await, (StatusCode::OK, "hello/web r1".into()));
+    }
+    let mut busy = cluster.nodes[&2].engine.busy.subscribe();
+    assert_eq!(*busy.borrow_and_update(), 10_000);
+    drop(open);
+    timeout(DEADLINE, busy.wait_for(|busy| *busy == 0)).await.expect("the streams end").unwrap();
     cluster.end().await;
 }
 

@@ -132,7 +132,8 @@ impl EgressClient {
         let (head, body) = request.into_parts();
         let request_body = RequestBody::new(body);
         let request = Request::from_parts(head, request_body.upload());
-        let response = self.exchange((request, link), &request_body, RequestTimeouts::from_options(options), of_sandbox, waiting).await;
+        let timeouts = RequestTimeouts::from_options(options, link.is_some());
+        let response = self.exchange((request, link), &request_body, timeouts, of_sandbox, waiting).await;
         if response.is_err() {
             self.drain_in_background(request_body);
         }
@@ -282,15 +283,17 @@ async fn wait_for_connection(connection: &mut CaptureConnection) {
 }
 
 impl RequestTimeouts {
-    fn from_options(options: Option<RequestOptions>) -> Self {
+    fn from_options(options: Option<RequestOptions>, is_link: bool) -> Self {
         let options = options.unwrap_or_default();
+        let (read_default, read_max) = if is_link {
+            (limits::LINK_READ_TIMEOUT_MAX, limits::LINK_READ_TIMEOUT_MAX)
+        } else {
+            (limits::EGRESS_READ_TIMEOUT_DEFAULT, limits::EGRESS_READ_TIMEOUT_MAX)
+        };
         Self {
             connect: options.connect_timeout.unwrap_or(limits::EGRESS_CONNECT_TIMEOUT_DEFAULT).min(limits::EGRESS_CONNECT_TIMEOUT_MAX),
-            first_byte: options.first_byte_timeout.unwrap_or(limits::EGRESS_READ_TIMEOUT_DEFAULT).min(limits::EGRESS_READ_TIMEOUT_MAX),
-            between_bytes: options
-                .between_bytes_timeout
-                .unwrap_or(limits::EGRESS_READ_TIMEOUT_DEFAULT)
-                .min(limits::EGRESS_READ_TIMEOUT_MAX),
+            first_byte: options.first_byte_timeout.unwrap_or(read_default).min(read_max),
+            between_bytes: options.between_bytes_timeout.unwrap_or(read_default).min(read_max),
         }
     }
 
@@ -358,7 +361,7 @@ mod tests {
         let check = |asked: Option<Duration>, connect, silence| {
             let options = RequestOptions { connect_timeout: asked, first_byte_timeout: asked, between_bytes_timeout: asked };
             assert_eq!(
-                RequestTimeouts::from_options(Some(options)),
+                RequestTimeouts::from_options(Some(options), false),
                 RequestTimeouts { connect, first_byte: silence, between_bytes: silence }
             );
         };
@@ -366,6 +369,16 @@ mod tests {
         check(Some(second), second, second);
         check(Some(Duration::ZERO), Duration::ZERO, Duration::ZERO);
         check(Some(Duration::MAX), limits::EGRESS_CONNECT_TIMEOUT_MAX, limits::EGRESS_READ_TIMEOUT_MAX);
+    }
+
+    #[test]
+    fn a_call_over_a_link_waits_as_long_as_a_component_may_take() {
+        let longest = model::limits::TIMEOUT_MAX.duration();
+        let unset = RequestTimeouts::from_options(None, true);
+        assert_eq!((unset.first_byte, unset.between_bytes), (longest, longest));
+        let asked = Duration::from_secs(1_200);
+        let options = RequestOptions { first_byte_timeout: Some(asked), ..RequestOptions::default() };
+        assert_eq!(RequestTimeouts::from_options(Some(options), true).first_byte, asked);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs, UdpSocket},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket},
     sync::{Arc, OnceLock},
 };
 
@@ -10,7 +10,7 @@ use rustls::{ClientConfig, RootCertStore, client::Resumption};
 use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 
-use super::cluster::ClusterSockets;
+use super::{cluster::ClusterSockets, resolver::resolve_with_system};
 use crate::{limits, links::LinkClient};
 
 /// In order of preference.
@@ -65,13 +65,6 @@ impl HttpContext {
     pub(super) fn trust_only_roots(&self, roots: RootCertStore) {
         assert!(self.tls_config.set(client_config(roots).map(Arc::new)).is_ok(), "before the first connection");
     }
-}
-
-/// Resolves names below `localhost` to loopback addresses (RFC 6761, section 6.3). Many system resolvers do not.
-fn resolve_with_system(host: &str) -> io::Result<Vec<IpAddr>> {
-    let is_local = host.strip_suffix('.').unwrap_or(host).ends_with(".localhost");
-    let found = (if is_local { "localhost" } else { host }, 0).to_socket_addrs()?;
-    Ok(found.map(|address| address.ip()).take(limits::EGRESS_ADDRESSES_MAX).collect())
 }
 
 fn client_config(roots: RootCertStore) -> Result<ClientConfig, String> {

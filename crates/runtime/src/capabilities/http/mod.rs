@@ -13,6 +13,7 @@ mod errors;
 pub(super) mod http_context;
 pub(super) mod linker;
 mod links;
+pub(super) mod resolver;
 mod stream;
 
 use std::{collections::BTreeMap, sync::Arc};

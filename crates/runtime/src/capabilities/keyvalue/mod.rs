@@ -2,6 +2,7 @@
 //! its link.
 
 mod bucket;
+mod limited;
 pub(super) mod linker;
 mod resources;
 mod spin;

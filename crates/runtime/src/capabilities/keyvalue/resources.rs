@@ -11,7 +11,7 @@ use wasmtime::{
     component::{ComponentNamedList, Lift, LinkerInstance, Lower, Resource, ResourceType},
 };
 
-use super::{LinkedBuckets, bucket::Bucket};
+use super::{LinkedBuckets, bucket::Bucket, limited::Limited};
 use crate::{
     capabilities::{denial_log::DenialLog, host_state::HostState},
     logs::SandboxLog,
@@ -79,18 +79,24 @@ pub(super) fn define_resource<R: Send + 'static>(interface: &mut LinkerInstance<
 }
 
 /// Defines a function that blocks its guest. `call` reads what it needs from the sandbox and returns the work.
-pub(super) fn define_blocking<P, R, F>(
+pub(super) fn define_blocking<P, T, E, F>(
     interface: &mut LinkerInstance<'_, HostState>,
     name: &str,
     call: fn(&HostState, P) -> wasmtime::Result<F>,
 ) -> wasmtime::Result<()>
 where
     P: ComponentNamedList + Lift + 'static,
-    R: Lower + 'static,
-    F: Future<Output = R> + Send + 'static,
+    T: Lower + 'static,
+    E: Lower + From<StoreError> + 'static,
+    F: Future<Output = Result<T, E>> + Send + 'static,
 {
-    interface.func_wrap_async(name, move |store: Store<'_>, parameters: P| {
-        let work = call(store.data(), parameters);
-        Box::new(async move { Ok((work?.await,)) })
+    interface.func_wrap_async(name, move |store: Store<'_>, Limited(parameters): Limited<P>| {
+        let work = parameters.map(|parameters| call(store.data(), parameters));
+        Box::new(async move {
+            Ok((match work {
+                Ok(work) => work?.await,
+                Err(error) => Err(E::from(error)),
+            },))
+        })
     })
 }

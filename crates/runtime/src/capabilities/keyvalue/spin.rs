@@ -5,6 +5,7 @@ use wasmtime::component::{Accessor, ComponentType, FutureReader, Linker, Lower, 
 
 use super::{
     bucket::{Bucket, BucketHandle, error_text},
+    limited::Limited,
     resources::{Store, define_blocking, define_resource, open},
 };
 use crate::capabilities::host_state::HostState;
@@ -66,8 +67,13 @@ pub(super) fn link_concurrent(linker: &mut Linker<HostState>) -> wasmtime::Resul
     store.func_wrap_concurrent("[method]store.exists", |store, (bucket, key): Key| {
         Box::pin(async move { Ok((handle(store, &bucket)?.exists::<Error>(key).await,)) })
     })?;
-    store.func_wrap_concurrent("[method]store.set", |store, (bucket, key, value): KeyAndValue| {
-        Box::pin(async move { Ok((handle(store, &bucket)?.write::<Error>(Write::set(key, value)).await,)) })
+    store.func_wrap_concurrent("[method]store.set", |store, Limited(parameters): Limited<KeyAndValue>| {
+        Box::pin(async move {
+            Ok((match parameters {
+                Ok((bucket, key, value)) => handle(store, &bucket)?.write::<Error>(Write::set(key, value)).await,
+                Err(error) => Err(error.into()),
+            },))
+        })
     })?;
     store.func_wrap_concurrent("[method]store.delete", |store, (bucket, key): Key| {
         Box::pin(async move { Ok((handle(store, &bucket)?.write::<Error>(Write::delete(key)).await,)) })

@@ -9,6 +9,7 @@ use wasmtime::component::{ComponentType, Linker, LinkerInstance, Lower, Resource
 
 use super::{
     bucket::{Bucket, BucketHandle, error_text},
+    limited::Limited,
     resources::{Store, define_blocking, define_resource, open},
 };
 use crate::capabilities::host_state::HostState;
@@ -173,8 +174,12 @@ async fn current(mut store: Store<'_>, (cas,): (Resource<Cas>,)) -> wasmtime::Re
     Ok((entry.map(|entry| entry.map(|entry| entry.value.into())).map_err(Error::from),))
 }
 
-async fn swap(mut store: Store<'_>, (cas, value): (Resource<Cas>, Vec<u8>)) -> wasmtime::Result<(Result<(), CasError>,)> {
+async fn swap(mut store: Store<'_>, (cas, Limited(value)): (Resource<Cas>, Limited<Vec<u8>>)) -> wasmtime::Result<(Result<(), CasError>,)> {
     let Cas { bucket, key, seen } = store.data_mut().table().delete(cas)?;
+    let value = match value {
+        Ok(value) => value,
+        Err(error) => return Ok((Err(CasError::StoreError(error.into())),)),
+    };
     let write = Write::Set { key: key.clone(), value: value.into(), ttl_ms: None, condition: seen };
     Ok((match bucket.clone().write(write).await {
         Ok(()) => Ok(()),

@@ -2,6 +2,7 @@
 //! component, because every language runtime imports it.
 
 pub(super) mod linker;
+mod no_delay;
 mod tcp_egress;
 mod wasi02;
 mod wasi03;

@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::{
     capabilities::{
         denial_log::DenialLog,
-        http::{EgressGrant, connector::ConnectError, denial_text, destination::Destination},
+        http::{EgressGrant, connector::ConnectError, denial_text, destination::Destination, resolver::ResolverFailure},
     },
     limits,
     logs::SandboxLog,
@@ -33,12 +33,13 @@ struct Resolved {
     at: Instant,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LookupError {
     Denied,
     InvalidName,
     Unresolvable,
     Temporary,
+    Permanent,
 }
 
 /// Bytes of a name in DNS.
@@ -78,11 +79,7 @@ impl TcpEgress {
         if let Ok(address) = name.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
             return Ok(vec![address]);
         }
-        let is_name = name.bytes().all(|letter| letter.is_ascii_alphanumeric() || b".-_".contains(&letter));
-        if !is_name || !(1..=NAME_BYTES_MAX).contains(&name.len()) {
-            return Err(LookupError::InvalidName);
-        }
-        let name = name.to_ascii_lowercase();
+        let name = ascii_name(&name).ok_or(LookupError::InvalidName)?;
         if !self.egress.rules().may_resolve(&name) {
             // A rule with a name never reaches loopback.
             let host = if name == "localhost" || name.ends_with(".localhost") { "127.0.0.1" } else { &name };
@@ -93,7 +90,7 @@ impl TcpEgress {
             Ok(addresses) => Ok(self.remember(&name, addresses)),
             Err(error) => {
                 denials.log(&log, || format!("looking up `{name}` failed: {error}"));
-                Err(if matches!(error, ConnectError::Lookup(_)) { LookupError::Unresolvable } else { LookupError::Temporary })
+                Err(lookup_error(&error))
             }
         }
     }
@@ -140,5 +137,57 @@ impl TcpEgress {
             false
         }));
         async move { check.await.unwrap_or(false) }
+    }
+}
+
+/// `name` as DNS and the rules have it: in lower case, and with Unicode labels in their ASCII form (IDNA).
+fn ascii_name(name: &str) -> Option<String> {
+    // A character has four bytes at most, and encoding a label takes quadratic time.
+    if name.len() > 4 * NAME_BYTES_MAX {
+        return None;
+    }
+    let name = if name.is_ascii() { name.to_ascii_lowercase() } else { idna::domain_to_ascii(name).ok()? };
+    let is_name = name.bytes().all(|letter| letter.is_ascii_alphanumeric() || b".-_".contains(&letter));
+    (is_name && (1..=NAME_BYTES_MAX).contains(&name.len())).then_some(name)
+}
+
+fn lookup_error(error: &ConnectError) -> LookupError {
+    let ConnectError::Lookup(error) = error else { return LookupError::Temporary };
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(ResolverFailure::Temporary) => LookupError::Temporary,
+        Some(ResolverFailure::Permanent) => LookupError::Permanent,
+        Some(ResolverFailure::UnknownName) | None => LookupError::Unresolvable,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn converts_names_to_ascii() {
+        for (name, expected) in [
+            ("DB.example.", Some("db.example.")),
+            ("_sql.example", Some("_sql.example")),
+            ("Bücher.example", Some("xn--bcher-kva.example")),
+            ("例え。テスト", Some("xn--r8jz45g.xn--zckzah")),
+            ("bü cher.example", None),
+            ("db.example:5432", None),
+            ("", None),
+            (&"ü.".repeat(100), None),
+        ] {
+            assert_eq!(ascii_name(name).as_deref(), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn tells_a_dns_outage_from_a_missing_name() {
+        let of_code = |code| lookup_error(&ConnectError::Lookup(std::io::Error::other(ResolverFailure::of_code(code))));
+        assert_eq!(of_code(libc::EAI_NONAME), LookupError::Unresolvable);
+        assert_eq!(of_code(libc::EAI_NODATA), LookupError::Unresolvable);
+        assert_eq!(of_code(libc::EAI_AGAIN), LookupError::Temporary);
+        assert_eq!(of_code(libc::EAI_SYSTEM), LookupError::Temporary);
+        assert_eq!(of_code(libc::EAI_FAIL), LookupError::Permanent);
+        assert_eq!(lookup_error(&ConnectError::LookupTimeout), LookupError::Temporary);
     }
 }

@@ -16,6 +16,7 @@ use wasmtime_wasi::{
         TcpSocket, UdpSocket,
         bindings::sockets::{
             network::{ErrorCode, IpAddress, IpAddressFamily, Network},
+            tcp::HostTcpSocket,
             tcp_create_socket,
         },
     },
@@ -23,7 +24,7 @@ use wasmtime_wasi::{
 };
 use wasmtime_wasi_io::poll::{Pollable, subscribe};
 
-use super::{SocketRefusal, tcp_egress::LookupError};
+use super::{SocketRefusal, no_delay::NextSocket, tcp_egress::LookupError};
 use crate::capabilities::{host_state::HostState, io::drop_resource::delete_resource};
 
 type Store<'a> = StoreContextMut<'a, HostState>;
@@ -60,8 +61,16 @@ fn create_tcp_socket(mut store: Store<'_>, (family,): (IpAddressFamily,)) -> Ans
         Err(SocketRefusal::Denied) => return Ok((Err(ErrorCode::AccessDenied),)),
         Err(SocketRefusal::Limit) => return Ok((Err(ErrorCode::NewSocketLimit),)),
     };
-    match tcp_create_socket::Host::create_tcp_socket(&mut WasiSocketsCtxView { ctx: &mut context, table: &mut host.table }, family) {
-        Ok(socket) => Ok((Ok(socket),)),
+    let mut sockets = WasiSocketsCtxView { ctx: &mut context, table: &mut host.table };
+    let next = NextSocket::expect();
+    match tcp_create_socket::Host::create_tcp_socket(&mut sockets, family) {
+        Ok(socket) => {
+            next.set_no_delay(|nanos| {
+                let before = sockets.keep_alive_idle_time(Resource::new_borrow(socket.rep())).ok()?;
+                sockets.set_keep_alive_idle_time(Resource::new_borrow(socket.rep()), nanos).ok().map(|()| before)
+            });
+            Ok((Ok(socket),))
+        }
         Err(error) => Ok((Err(error.downcast()?),)),
     }
 }
@@ -104,6 +113,7 @@ fn error_code(error: LookupError) -> ErrorCode {
         LookupError::Denied => ErrorCode::AccessDenied,
         LookupError::InvalidName => ErrorCode::InvalidArgument,
         LookupError::Unresolvable => ErrorCode::NameUnresolvable,
+        LookupError::Permanent => ErrorCode::PermanentResolverFailure,
         LookupError::Temporary => ErrorCode::TemporaryResolverFailure,
     }
 }

@@ -20,7 +20,7 @@ use wasmtime_wasi::{
     sockets::{TcpSocket, UdpSocket, WasiSockets, WasiSocketsCtxView},
 };
 
-use super::{SocketPermit, SocketRefusal, tcp_egress::LookupError};
+use super::{SocketPermit, SocketRefusal, no_delay::NextSocket, tcp_egress::LookupError};
 use crate::capabilities::host_state::HostState;
 
 type Store<'a> = StoreContextMut<'a, HostState>;
@@ -63,8 +63,14 @@ fn create_tcp_socket(mut store: Store<'_>, (family,): (IpAddressFamily,)) -> was
         Err(SocketRefusal::Denied) => return Ok((Err(ErrorCode::AccessDenied),)),
         Err(SocketRefusal::Limit) => return Ok((Err(ErrorCode::Other(Some("too many sockets are open".to_owned()))),)),
     };
-    match HostTcpSocket::create(&mut WasiSocketsCtxView { ctx: &mut context, table: &mut host.table }, family) {
+    let mut sockets = WasiSocketsCtxView { ctx: &mut context, table: &mut host.table };
+    let next = NextSocket::expect();
+    match HostTcpSocket::create(&mut sockets, family) {
         Ok(socket) => {
+            next.set_no_delay(|nanos| {
+                let before = sockets.get_keep_alive_idle_time(Resource::new_borrow(socket.rep())).ok()?;
+                sockets.set_keep_alive_idle_time(Resource::new_borrow(socket.rep()), nanos).ok().map(|()| before)
+            });
             let permits = &mut host.sockets.active().permits;
             permits.retain(|_, permit| permit.strong_count() > 0);
             permits.insert(socket.rep(), permit);
@@ -84,6 +90,7 @@ async fn resolve_addresses(store: &Accessor<HostState>, name: String) -> Result<
         LookupError::Denied => ip_name_lookup::ErrorCode::AccessDenied,
         LookupError::InvalidName => ip_name_lookup::ErrorCode::InvalidArgument,
         LookupError::Unresolvable => ip_name_lookup::ErrorCode::NameUnresolvable,
+        LookupError::Permanent => ip_name_lookup::ErrorCode::PermanentResolverFailure,
         LookupError::Temporary => ip_name_lookup::ErrorCode::TemporaryResolverFailure,
     })
 }
