@@ -7,6 +7,8 @@
 
 pub mod app;
 mod codes;
+pub mod data_parts;
+pub mod dead_letter_rings;
 pub mod difference;
 pub mod egress;
 pub mod frozen;

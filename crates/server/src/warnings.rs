@@ -40,7 +40,7 @@ pub(crate) async fn warnings_by_app(
     let about = |one: &ValidatedApp| {
         let id = one.app.id();
         let broken = links::broken_link_warnings(after, &|revision| cache.get(revision), &id, &removed);
-        let rings = dead_letter_rings::warnings(&one.app, consuming.iter().map(AsRef::as_ref));
+        let rings = model::dead_letter_rings::warnings(&one.app, consuming.iter().map(AsRef::as_ref));
         let warnings = warnings::of(&one.app, &known).into_iter().chain(warnings::of_artifacts(one)).chain(broken).chain(rings).collect();
         (id, warnings)
     };

@@ -283,7 +283,9 @@ impl<S: BackendService, P: HealthProber> Consumer<S, P> {
     async fn deliver(&self, delivery: &Delivery, isolation: Isolation) -> Outcome {
         let component = &self.program.component;
         let host = format!("{}.{LINK_DOMAIN}", component.component);
-        let Ok(mut request) = delivery::request(&self.trigger, &host, delivery, &Time(delivery.message.arrival(delivery.id).at).to_string()) else {
+        let Ok(mut request) =
+            delivery::request(&self.trigger, &host, delivery, &Time(delivery.message.arrival(delivery.id).at).to_string())
+        else {
             let answer =
                 Answer::Response { status: StatusCode::BAD_REQUEST, retry_after: None, text: "no request can carry it".to_owned() };
             return Outcome { answer, failure: None, request_id: None };

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use control::admission::{dead_letter_rings, stores::mistyped_links};
-use model::manifest;
+use model::{data_parts::mistyped_links, dead_letter_rings, manifest};
 
 use crate::{
     failure::{Exit, Outcome},

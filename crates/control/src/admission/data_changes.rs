@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
     Code,
+    data_parts::{DataKind, counted, dropped_backlog},
     id::{AppId, ObjectId, RevisionNumber, Timestamp},
     problem::Problem,
     quantity::Millis,
@@ -16,7 +17,7 @@ use state::State;
 use storage::Storage;
 
 use crate::{
-    admission::{parse_revision::ParseRevision, stores::DataKind},
+    admission::parse_revision::ParseRevision,
     views::subscriptions::{consumer_name, consuming_revisions, lasting_revision},
 };
 
@@ -183,24 +184,6 @@ impl ConsumerChange {
             warnings.push((Cause::App(app.clone()), Problem::new(Code::E0433, message).at("spec.components").help(help)));
         }
         warnings
-    }
-}
-
-/// E0433 for a consumer that leaves `count` messages, while the topic keeps other consumers.
-pub fn dropped_backlog(topic: &TopicId, consumer: &str, count: Option<u64>) -> Problem {
-    let message =
-        format!("removing the consumer `{consumer}` drops {} of the topic `{topic}` that it has not handled", counted(count, "message"));
-    let help =
-        format!("no rollback brings them back; to keep them, wait until its lag is 0:   shoal queue ls{}", topic.queue.namespace.within());
-    Problem::new(Code::E0433, message).at("spec.components").help(help)
-}
-
-/// `1 message`, `5 messages`, or `an unknown number of messages`.
-pub fn counted(count: Option<u64>, noun: &str) -> String {
-    match count {
-        Some(1) => format!("1 {noun}"),
-        Some(count) => format!("{count} {noun}s"),
-        None => format!("an unknown number of {noun}s"),
     }
 }
 

@@ -1,15 +1,12 @@
 //! Admission of Stores and Queues, and of the links and triggers that use them: these need their bucket or topic, and one in use stays.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-};
+use std::collections::BTreeMap;
 
 use model::{
     Code,
-    app::{App, Component},
+    data_parts::{DataKind, Part, declared, used_parts},
     id::{AppId, ComponentId, Name, ObjectId},
-    manifest::{Document, near},
+    manifest::near,
     problem::Problem,
     quantity::Bytes,
     queue::{Queue, Topic, TopicId},
@@ -27,64 +24,27 @@ use crate::admission::{
     parse_revision::ParseRevision,
 };
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum DataKind {
-    Store,
-    Queue,
-}
-
-/// A bucket of a Store, or a topic of a Queue.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Part {
-    pub kind: DataKind,
-    pub object: ObjectId,
-    pub name: Name,
-}
-
-impl DataKind {
-    /// The kind, what it consists of, and what that holds.
-    pub fn words(self) -> [&'static str; 3] {
-        match self {
-            Self::Store => ["Store", "bucket", "keys"],
-            Self::Queue => ["Queue", "topic", "messages"],
-        }
-    }
-
-    /// The parts of the object `id` with their `maxBytes`, if it exists.
-    pub fn parts(self, state: &State, id: &ObjectId) -> Option<BTreeMap<Name, Bytes>> {
-        match self {
-            Self::Store => Some(state.store(id)?.spec().buckets.into_iter().map(|(name, bucket)| (name, bucket.max_bytes)).collect()),
-            Self::Queue => Some(state.queue(id)?.spec().topics.into_iter().map(|(name, topic)| (name, topic.max_bytes)).collect()),
-        }
+/// The parts of the object `id` with their `maxBytes`, if it exists.
+pub fn parts(kind: DataKind, state: &State, id: &ObjectId) -> Option<BTreeMap<Name, Bytes>> {
+    match kind {
+        DataKind::Store => Some(state.store(id)?.spec().buckets.into_iter().map(|(name, bucket)| (name, bucket.max_bytes)).collect()),
+        DataKind::Queue => Some(state.queue(id)?.spec().topics.into_iter().map(|(name, topic)| (name, topic.max_bytes)).collect()),
     }
 }
 
-impl Part {
-    /// Its keys or messages, and their bytes.
-    pub fn usage(&self, state: &State, storage: &Storage) -> (u64, u64) {
-        let usage = match self.kind {
-            DataKind::Store => state.bucket(&BucketId { store: self.object.clone(), bucket: self.name.clone() }).map(|bucket| {
-                let usage = storage.usage(bucket.id);
-                (usage.keys, usage.bytes)
-            }),
-            DataKind::Queue => state.topic(&TopicId { queue: self.object.clone(), topic: self.name.clone() }).map(|topic| {
-                let stats = storage.topic_stats(topic.id, Default::default());
-                (stats.messages, stats.bytes)
-            }),
-        };
-        usage.unwrap_or_default()
-    }
-
-    fn list_path(&self) -> String {
-        format!("spec.{}s", self.kind.words()[1])
-    }
-}
-
-/// ``bucket `STORE/BUCKET` ``
-impl fmt::Display for Part {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{} `{}/{}`", self.kind.words()[1], self.object.name, self.name)
-    }
+/// The keys or messages of `part`, and their bytes.
+pub fn usage(part: &Part, state: &State, storage: &Storage) -> (u64, u64) {
+    let usage = match part.kind {
+        DataKind::Store => state.bucket(&BucketId { store: part.object.clone(), bucket: part.name.clone() }).map(|bucket| {
+            let usage = storage.usage(bucket.id);
+            (usage.keys, usage.bytes)
+        }),
+        DataKind::Queue => state.topic(&TopicId { queue: part.object.clone(), topic: part.name.clone() }).map(|topic| {
+            let stats = storage.topic_stats(topic.id, Default::default());
+            (stats.messages, stats.bytes)
+        }),
+    };
+    usage.unwrap_or_default()
 }
 
 pub fn put_store(store: &Store) -> PutStore {
@@ -119,47 +79,11 @@ pub fn document_of(request: &ValidatedRequest, kind: DataKind, id: &ObjectId) ->
     requested(request).find(|(_, of, object, _)| (*of, object) == (kind, id)).map(|(number, ..)| number)
 }
 
-/// The Store or Queue that `document` is, and its parts with their `maxBytes`.
-fn declared(document: &Document) -> Option<(DataKind, ObjectId, BTreeMap<Name, Bytes>)> {
-    match document {
-        Document::Store(store) => {
-            Some((DataKind::Store, store.id(), store.spec.buckets.iter().map(|(name, one)| (name.clone(), one.max_bytes)).collect()))
-        }
-        Document::Queue(queue) => {
-            Some((DataKind::Queue, queue.id(), queue.spec.topics.iter().map(|(name, one)| (name.clone(), one.max_bytes)).collect()))
-        }
-        _ => None,
-    }
-}
-
-/// What `component` uses, each with the fields that name the object and the part.
-pub(crate) fn used_parts(component: &Component, namespace: &Name) -> Vec<(Part, [String; 2])> {
-    let mut used = Vec::new();
-    let mut add = |kind, object: &Name, name: &Name, at: &str, fields: [&str; 2]| {
-        let part = Part { kind, object: ObjectId { namespace: namespace.clone(), name: object.clone() }, name: name.clone() };
-        used.push((part, fields.map(|field| format!("{at}.{field}"))));
-    };
-    for (name, link) in &component.links.store {
-        add(DataKind::Store, &link.to, &link.bucket, &format!("links.store.{name}"), ["to", "bucket"]);
-    }
-    for (name, link) in &component.links.queue {
-        link.topics.iter().for_each(|topic| add(DataKind::Queue, &link.to, topic, &format!("links.queue.{name}"), ["to", "topics"]));
-    }
-    if let Some(trigger) = component.message_trigger() {
-        add(DataKind::Queue, &trigger.from, &trigger.topic, "triggers.messages", ["from", "topic"]);
-        trigger
-            .dead_letter
-            .iter()
-            .for_each(|topic| add(DataKind::Queue, &trigger.from, topic, "triggers.messages", ["from", "deadLetter"]));
-    }
-    used
-}
-
 /// The links and triggers in `request` without a bucket or topic, each with the index of its document.
 pub fn unresolved_links(state: &State, request: &ValidatedRequest) -> Vec<(usize, Problem)> {
     let parts_of = |part: &Part| {
         let requested = requested(request).find(|(_, kind, id, _)| (*kind, id) == (part.kind, &part.object));
-        requested.map(|(.., parts)| parts).or_else(|| part.kind.parts(state, &part.object))
+        requested.map(|(.., parts)| parts).or_else(|| parts(part.kind, state, &part.object))
     };
     let mut problems = Vec::new();
     for one in &request.apps {
@@ -191,37 +115,6 @@ pub fn unresolved_links(state: &State, request: &ValidatedRequest) -> Vec<(usize
     problems
 }
 
-/// For a check without a server: the links and triggers of `app` to a part that an object among `documents` lacks, or to a name close to
-/// that of such an object. Any other name may exist in the cluster.
-pub fn mistyped_links<'a>(app: &App, documents: impl Iterator<Item = &'a Document>) -> Vec<Problem> {
-    let objects: Vec<_> = documents.filter_map(declared).filter(|(_, id, _)| id.namespace == app.metadata.namespace).collect();
-    let mut problems = Vec::new();
-    for (name, component) in &app.spec.components {
-        // One mistyped name stands for all parts that the component uses of it.
-        let mut mistyped = BTreeSet::new();
-        for (part, _) in used_parts(component, &app.metadata.namespace) {
-            let of_kind = || objects.iter().filter(|(kind, ..)| *kind == part.kind);
-            let [kind, ..] = part.kind.words();
-            let help = match of_kind().find(|(_, id, _)| *id == part.object) {
-                Some((.., parts)) if parts.contains_key(&part.name) => continue,
-                Some((.., parts)) => {
-                    format!("the {kind} `{}` has: {}", part.object.name, parts.keys().map(Name::as_str).collect::<Vec<_>>().join(", "))
-                }
-                None => match near(part.object.name.as_str(), of_kind().map(|(_, id, _)| id.name.as_str())) {
-                    Some(near) if mistyped.insert((part.kind, part.object.clone())) => {
-                        format!("did you mean the {kind} `{near}`? Otherwise `{}` must exist in the cluster", part.object.name)
-                    }
-                    _ => continue,
-                },
-            };
-            problems.push(
-                Problem::new(Code::E0402, format!("component `{name}` uses the {part}, which these files do not declare")).help(help),
-            );
-        }
-    }
-    problems
-}
-
 /// The names of the objects of the kind and the namespace of `part`, stored or in `request`.
 fn object_names(state: &State, request: &ValidatedRequest, part: &Part) -> Vec<Name> {
     let stored: Vec<ObjectId> = match part.kind {
@@ -236,7 +129,7 @@ fn object_names(state: &State, request: &ValidatedRequest, part: &Part) -> Vec<N
 pub fn reduced_parts(state: &State, request: &ValidatedRequest) -> Vec<(usize, Part, Option<Bytes>)> {
     let mut reduced = Vec::new();
     for (number, kind, object, after) in requested(request) {
-        for (name, before) in kind.parts(state, &object).unwrap_or_default() {
+        for (name, before) in parts(kind, state, &object).unwrap_or_default() {
             let max_bytes = after.get(&name).copied();
             if max_bytes.is_none_or(|max_bytes| max_bytes < before) {
                 reduced.push((number, Part { kind, object: object.clone(), name }, max_bytes));

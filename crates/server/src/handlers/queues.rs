@@ -11,11 +11,11 @@ use axum::{
     extract::{Path, State},
 };
 use control::{
-    admission::{caller::Caller, principal, store_access, stores::DataKind},
+    admission::{caller::Caller, principal, store_access},
     views::object_views,
 };
 use data_encoding::BASE64;
-use model::{Code, queue::TopicId};
+use model::{Code, data_parts::DataKind, queue::TopicId};
 use state::QueueRecord;
 use storage::{
     command::Written,

@@ -10,18 +10,13 @@ use axum::{
     response::Response,
 };
 use control::{
-    admission::{
-        caller::Caller,
-        documents::ValidatedRequest,
-        principal,
-        proposal::ChangeRequest,
-        stores::{self, DataKind, Part},
-    },
+    admission::{caller::Caller, documents::ValidatedRequest, principal, proposal::ChangeRequest, stores},
     views::object_views,
 };
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use model::{
     Code,
+    data_parts::{DataKind, Part},
     id::{Digest, ObjectId},
     store::BucketId,
 };
@@ -104,7 +99,7 @@ pub(super) async fn delete_object(
     query: DeleteStoreQuery,
 ) -> Result<JsonResponse<WriteAnswer>, ApiError> {
     let state = context.state();
-    for name in kind.parts(&state, &id).unwrap_or_default().into_keys() {
+    for name in control::admission::stores::parts(kind, &state, &id).unwrap_or_default().into_keys() {
         let part = Part { kind, object: id.clone(), name };
         if let Some(problem) = stores::use_problem(&state, &|revision| context.apps.get(revision), &part, &[]) {
             return Err(ApiError::of_problem(problem));
@@ -140,7 +135,7 @@ pub(crate) async fn check_reduced_parts(context: &ServerContext, state: &state::
 }
 
 async fn usage(context: &ServerContext, state: &state::State, part: &Part) -> Result<(u64, u64), StoreError> {
-    Ok(part.usage(state, &context.stores.member.current_within(READ_BARRIER_MAX).await?.state().0))
+    Ok(control::admission::stores::usage(part, state, &context.stores.member.current_within(READ_BARRIER_MAX).await?.state().0))
 }
 
 /// The HTTP form of a bucket.

@@ -6,9 +6,9 @@ use api::{
     client::ClientError,
     v1::{DataCheck, QueueView},
 };
-use control::admission::data_changes::{counted, dropped_backlog};
 use model::{
     Code,
+    data_parts::{counted, dropped_backlog},
     id::{AppId, Name, ObjectId},
     problem::Problem,
     queue::TopicId,

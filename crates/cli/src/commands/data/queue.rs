@@ -4,9 +4,8 @@ use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use api::v1::{MessageQuery, PublishRequest, RetryRequest};
 use clap::{Args, Subcommand};
-use control::admission::data_changes::counted;
 use data_encoding::BASE64;
-use model::queue::TopicId;
+use model::{data_parts::counted, queue::TopicId};
 use storage::limits::{BODY_BYTES_MAX, WRITES_MAX};
 
 use super::{announce, queue_objects, store::read_input};

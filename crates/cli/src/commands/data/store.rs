@@ -9,8 +9,7 @@ use std::{
 
 use api::v1::{KeyQuery, KeyView};
 use clap::{Args, Subcommand};
-use control::admission::data_changes::counted;
-use model::store::BucketId;
+use model::{data_parts::counted, store::BucketId};
 use storage::limits::VALUE_BYTES_MAX;
 
 use super::{announce, store_objects};

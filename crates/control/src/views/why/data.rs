@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use api::v1::{WhyAnswer, WhyState, WhyStep};
 use model::{
     Code,
+    data_parts::{Part, used_parts},
     id::{ComponentId, Timestamp},
     queue::{MessageTrigger, TopicId},
 };
@@ -12,10 +13,7 @@ use state::State;
 use storage::Storage;
 
 use super::{WhySubject, step};
-use crate::{
-    admission::stores::{Part, used_parts},
-    views::{state_view::StateView, subscriptions::consumer_name},
-};
+use crate::views::{state_view::StateView, subscriptions::consumer_name};
 
 /// A bucket or topic is reported from this share of its `maxBytes`.
 const FULL_PERCENT_MIN: u64 = 90;
@@ -64,8 +62,8 @@ impl UsedData {
 }
 
 fn nearly_full(state: &State, storage: &Storage, part: &Part) -> Option<WhyStep> {
-    let max_bytes = *part.kind.parts(state, &part.object)?.get(&part.name)?;
-    let percent = (100 * part.usage(state, storage).1).checked_div(max_bytes.0)?;
+    let max_bytes = *crate::admission::stores::parts(part.kind, state, &part.object)?.get(&part.name)?;
+    let percent = (100 * crate::admission::stores::usage(part, state, storage).1).checked_div(max_bytes.0)?;
     let text = format!("the {part} is {percent} % full: writes that do not fit get 507");
     let help = format!("raise its `maxBytes` of {max_bytes}, or delete {}", part.kind.words()[2]);
     (percent >= FULL_PERCENT_MIN).then(|| WhyStep { help: Some(help), ..step("storage", WhyState::Warns, text) })

@@ -1,0 +1,145 @@
+//! Buckets of Stores and topics of Queues as one notion, what components use of them, and the warnings that need no cluster.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
+
+use crate::{
+    Code,
+    app::{App, Component},
+    id::{Name, ObjectId},
+    manifest::{Document, near},
+    problem::Problem,
+    quantity::Bytes,
+    queue::TopicId,
+};
+
+/// The kinds that hold data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DataKind {
+    /// It consists of buckets.
+    Store,
+    /// It consists of topics.
+    Queue,
+}
+
+/// A bucket of a Store, or a topic of a Queue.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Part {
+    /// The kind of its object.
+    pub kind: DataKind,
+    /// The Store or the Queue.
+    pub object: ObjectId,
+    /// Its name in there.
+    pub name: Name,
+}
+
+impl DataKind {
+    /// The kind, what it consists of, and what that holds.
+    pub fn words(self) -> [&'static str; 3] {
+        match self {
+            Self::Store => ["Store", "bucket", "keys"],
+            Self::Queue => ["Queue", "topic", "messages"],
+        }
+    }
+}
+
+impl Part {
+    /// The field of the manifest that lists it.
+    pub fn list_path(&self) -> String {
+        format!("spec.{}s", self.kind.words()[1])
+    }
+}
+
+/// ``bucket `STORE/BUCKET` ``
+impl fmt::Display for Part {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} `{}/{}`", self.kind.words()[1], self.object.name, self.name)
+    }
+}
+
+/// The Store or Queue that `document` is, and its parts with their `maxBytes`.
+pub fn declared(document: &Document) -> Option<(DataKind, ObjectId, BTreeMap<Name, Bytes>)> {
+    match document {
+        Document::Store(store) => {
+            Some((DataKind::Store, store.id(), store.spec.buckets.iter().map(|(name, one)| (name.clone(), one.max_bytes)).collect()))
+        }
+        Document::Queue(queue) => {
+            Some((DataKind::Queue, queue.id(), queue.spec.topics.iter().map(|(name, one)| (name.clone(), one.max_bytes)).collect()))
+        }
+        _ => None,
+    }
+}
+
+/// What `component` uses, each with the fields that name the object and the part.
+pub fn used_parts(component: &Component, namespace: &Name) -> Vec<(Part, [String; 2])> {
+    let mut used = Vec::new();
+    let mut add = |kind, object: &Name, name: &Name, at: &str, fields: [&str; 2]| {
+        let part = Part { kind, object: ObjectId { namespace: namespace.clone(), name: object.clone() }, name: name.clone() };
+        used.push((part, fields.map(|field| format!("{at}.{field}"))));
+    };
+    for (name, link) in &component.links.store {
+        add(DataKind::Store, &link.to, &link.bucket, &format!("links.store.{name}"), ["to", "bucket"]);
+    }
+    for (name, link) in &component.links.queue {
+        link.topics.iter().for_each(|topic| add(DataKind::Queue, &link.to, topic, &format!("links.queue.{name}"), ["to", "topics"]));
+    }
+    if let Some(trigger) = component.message_trigger() {
+        add(DataKind::Queue, &trigger.from, &trigger.topic, "triggers.messages", ["from", "topic"]);
+        trigger
+            .dead_letter
+            .iter()
+            .for_each(|topic| add(DataKind::Queue, &trigger.from, topic, "triggers.messages", ["from", "deadLetter"]));
+    }
+    used
+}
+
+/// For a check without a server: the links and triggers of `app` to a part that an object among `documents` lacks, or to a name close to
+/// that of such an object. Any other name may exist in the cluster.
+pub fn mistyped_links<'a>(app: &App, documents: impl Iterator<Item = &'a Document>) -> Vec<Problem> {
+    let objects: Vec<_> = documents.filter_map(declared).filter(|(_, id, _)| id.namespace == app.metadata.namespace).collect();
+    let mut problems = Vec::new();
+    for (name, component) in &app.spec.components {
+        // One mistyped name stands for all parts that the component uses of it.
+        let mut mistyped = BTreeSet::new();
+        for (part, _) in used_parts(component, &app.metadata.namespace) {
+            let of_kind = || objects.iter().filter(|(kind, ..)| *kind == part.kind);
+            let [kind, ..] = part.kind.words();
+            let help = match of_kind().find(|(_, id, _)| *id == part.object) {
+                Some((.., parts)) if parts.contains_key(&part.name) => continue,
+                Some((.., parts)) => {
+                    format!("the {kind} `{}` has: {}", part.object.name, parts.keys().map(Name::as_str).collect::<Vec<_>>().join(", "))
+                }
+                None => match near(part.object.name.as_str(), of_kind().map(|(_, id, _)| id.name.as_str())) {
+                    Some(near) if mistyped.insert((part.kind, part.object.clone())) => {
+                        format!("did you mean the {kind} `{near}`? Otherwise `{}` must exist in the cluster", part.object.name)
+                    }
+                    _ => continue,
+                },
+            };
+            problems.push(
+                Problem::new(Code::E0402, format!("component `{name}` uses the {part}, which these files do not declare")).help(help),
+            );
+        }
+    }
+    problems
+}
+
+/// E0433 for a consumer that leaves `count` messages, while the topic keeps other consumers.
+pub fn dropped_backlog(topic: &TopicId, consumer: &str, count: Option<u64>) -> Problem {
+    let message =
+        format!("removing the consumer `{consumer}` drops {} of the topic `{topic}` that it has not handled", counted(count, "message"));
+    let help =
+        format!("no rollback brings them back; to keep them, wait until its lag is 0:   shoal queue ls{}", topic.queue.namespace.within());
+    Problem::new(Code::E0433, message).at("spec.components").help(help)
+}
+
+/// `1 message`, `5 messages`, or `an unknown number of messages`.
+pub fn counted(count: Option<u64>, noun: &str) -> String {
+    match count {
+        Some(1) => format!("1 {noun}"),
+        Some(count) => format!("{count} {noun}s"),
+        None => format!("an unknown number of {noun}s"),
+    }
+}
