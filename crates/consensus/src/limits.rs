@@ -15,9 +15,9 @@ pub const RECORD_BYTES_MAX: usize = 16 * COMMAND_BYTES_MAX;
 /// Bytes of entries in one message, unless a single entry is larger. They share one flush.
 pub const MESSAGE_ENTRIES_BYTES_MAX: usize = 2 << 20;
 
-/// Bytes of the largest part of a message, per millisecond of the heartbeat interval: 20 Mbit/s. If a fast link drops to
-/// that rate, the first parts delay heartbeats by less than an election timeout.
-pub const PART_BYTES_PER_MS_MAX: u64 = 2_500;
+/// Bytes of the largest part of a message, per millisecond of the heartbeat interval. If a fast link drops to 20 Mbit/s,
+/// the first parts for four followers delay heartbeats by two intervals, less than an election timeout.
+pub const PART_BYTES_PER_MS_MAX: u64 = 1_250;
 
 /// The smallest part, in the same unit: 16 kB on a local network, about the first window of TCP.
 pub const PART_BYTES_PER_MS_MIN: u64 = 160;

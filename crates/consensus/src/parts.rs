@@ -45,7 +45,12 @@ impl PartSize {
             return;
         }
         let fitting = (sent as u128 * self.round_trip.as_micros() / took.as_micros().max(1)).min(2 * sent as u128) as usize;
-        let bytes = if took > self.round_trip { fitting.min(self.bytes) } else { fitting.max(self.bytes) };
+        let bytes = match took {
+            // Heartbeats are failing: the queue has to drain.
+            took if took > 2 * self.round_trip => self.min,
+            took if took > self.round_trip => fitting.min(self.bytes),
+            _ => fitting.max(self.bytes),
+        };
         self.bytes = bytes.clamp(self.min, self.max);
     }
 }
@@ -86,11 +91,11 @@ mod tests {
         };
         check(16_000, 16_000, 0, 32_000);
         check(40_000, 40_000, 32, 50_000);
-        check(200_000, 200_000, 1, 250_000);
-        check(250_000, 250_000, 200, 50_000);
-        check(50_000, 50_000, 9_000, 16_000);
-        check(250_000, 20_000, 10, 250_000);
-        check(250_000, 100, 300, 250_000);
+        check(100_000, 100_000, 1, 125_000);
+        check(125_000, 125_000, 50, 100_000);
+        check(125_000, 125_000, 81, 16_000);
+        check(125_000, 20_000, 10, 125_000);
+        check(125_000, 100, 300, 125_000);
     }
 
     #[test]
