@@ -129,6 +129,9 @@ pub async fn write_recovery(consensus: &Consensus<ReplicatedState>, first: &Firs
         Ok(Applied::Recovered { node, .. }) if recovery.restored.is_some() => {
             let drill = recovery.restored.is_some_and(|restored| restored.is_drill);
             tracing::warn!(node.id = node.0, cluster.id = %recovery.cluster, drill, "a snapshot was restored as a new cluster");
+            // Servers that join begin with the newest snapshot, which should not have the nodes and authorities of the saved
+            // cluster. Without it they only log errors until they reach this entry.
+            let _ = timeout(LEADERSHIP_WAIT_MAX, consensus.snapshot()).await;
         }
         Ok(Applied::Recovered { node, retired }) => {
             tracing::warn!(node.id = node.0, servers.retired = retired, "the group of servers was recovered with this one");
