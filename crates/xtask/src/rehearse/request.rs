@@ -7,7 +7,7 @@ use crate::clients::Connection;
 pub const SHOP_HOST: &str = "shop.localhost";
 
 /// No user waits longer. It is above every wait of the cluster for a slot, an instance or a leader.
-const TIMEOUT: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What a request is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

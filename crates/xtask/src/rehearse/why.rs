@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::{Result, ensure};
 use serde_json::Value;
 
 use super::{request::Request, shell::Shell};
@@ -11,14 +12,24 @@ const GRACE: Duration = Duration::from_secs(2);
 
 /// The verdict of `shoal why` for `request`, if it sees nothing wrong although `fails` keeps failing.
 pub fn misleading_verdict(laptop: &Shell, request: &Request, fails: impl FnMut() -> bool) -> Option<String> {
-    let method = if request.key.is_some() { "POST" } else { "GET" };
-    let line = format!("why http://{}{} --method {method}", request.host, request.path);
+    let line = command_line(request);
     let ask = || {
         std::thread::sleep(GRACE);
         // It fails when it sees a step that blocks.
         laptop.json(&line).ok()
     };
     ok_between_failures(fails, ask).map(|verdict| format!("`shoal {line}` said \"{verdict}\""))
+}
+
+/// Fails unless `shoal why` sees nothing wrong with `request`. A `why` that never says so could not be caught saying it wrongly.
+pub fn ensure_ok(laptop: &Shell, request: &Request) -> Result<()> {
+    let answer = laptop.json(&command_line(request))?;
+    ensure!(says_ok(&answer), "`shoal why` finds fault with a request that works: {answer}");
+    Ok(())
+}
+
+fn command_line(request: &Request) -> String {
+    format!("why http://{}{} --method {}", request.host, request.path, if request.key.is_some() { "POST" } else { "GET" })
 }
 
 /// Only an answer with a failure on both sides counts, and only twice in a row: the requests may have recovered meanwhile.

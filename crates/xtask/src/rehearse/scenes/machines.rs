@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use crate::rehearse::{
     balancer::Service,
     machine::Machine,
-    request::{Request, Target},
+    request::{self, Request, Target},
     stage::{self, Stage},
     wait::{self, PATIENCE},
 };
@@ -70,6 +70,9 @@ pub fn lose(stage: &mut Stage) -> Result<()> {
         ensure!(nodes.iter().any(|node| node["name"] == name && node["state"] == "silent"), "`get nodes` does not show {name} as silent");
         Ok(())
     })?;
+
+    // Requests that were under way on the lost machine end by their timeout, and belong to this scene.
+    std::thread::sleep(request::TIMEOUT.saturating_sub(start.elapsed()));
 
     let token = stage.servers[survivor].shell.run("join-token create server")?;
     let service = format!("server --join {} --token-file join.token --replace {name} --api 0.0.0.0:7070", stage.servers[survivor].address);

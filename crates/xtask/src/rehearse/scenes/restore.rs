@@ -19,7 +19,7 @@ pub fn drill(stage: &mut Stage) -> Result<()> {
     server.run("snapshot save all.backup --with-artifacts --with-keys")?;
     server.copy_to("all.backup", &stage.spare.shell)?;
     let before_start = stage::books(&stage.laptop, "shop")?;
-    stage.spare.shell.run("snapshot restore all.backup --data-dir data")?;
+    stage.spare.shell.run("snapshot restore all.backup --data-dir data --with-artifacts --drill")?;
     stage.spare.enable("server")?;
 
     // From the first moment: a copy without instances of its own is the one that would forward to the nodes of the snapshot.

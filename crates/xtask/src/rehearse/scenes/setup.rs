@@ -6,6 +6,8 @@ use anyhow::{Context, Result};
 use crate::rehearse::{
     request::{Request, small_app_name, small_app_page},
     stage::Stage,
+    wait::{self, PATIENCE},
+    why,
 };
 
 pub fn install(stage: &mut Stage) -> Result<()> {
@@ -47,6 +49,9 @@ pub fn deploy(stage: &mut Stage) -> Result<()> {
     let small_apps = (0..stage.options.apps).map(Request::small_app);
     for request in small_apps.chain([Request::page(), Request::api("/api/release", "first")]) {
         stage.ask_all_gateways(&request)?;
+    }
+    for request in [Request::page(), Request::small_app(0), Request::login("first-key")] {
+        wait::until(PATIENCE, || why::ensure_ok(&stage.laptop, &request))?;
     }
     stage.open_shop();
     Ok(())
