@@ -2,6 +2,8 @@
 //! and the crate `supervisor` the processes of a node.
 
 mod command_aliases;
+#[cfg(test)]
+mod command_reference;
 mod dev;
 mod dispatch;
 mod doctor;
