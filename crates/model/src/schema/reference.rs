@@ -16,11 +16,11 @@ pub fn reference_page() -> String {
     for kind in KINDS {
         let _ = writeln!(out, "\n## {}\n\n{}{}", kind.name, kind.doc, standing(kind));
         if !kind.spec.fields.is_empty() {
-            section(&mut out, "spec", kind.spec, &mut written);
+            section(&mut out, "spec", kind.spec, kind.support == Support::Planned, &mut written);
         }
     }
     out.push_str("\n## metadata\n\nThe same for every kind.\n");
-    table(&mut out, &METADATA);
+    table(&mut out, &METADATA, false);
     out
 }
 
@@ -40,14 +40,14 @@ fn standing(kind: &Kind) -> &'static str {
     }
 }
 
-/// The table of `record` and, after it, those of the records inside that were not shown before.
-fn section(out: &mut String, path: &str, record: &'static Record, written: &mut Vec<&'static str>) {
+/// The table of `record` and, after it, those of the records inside that were not shown before. `is_later`: what contains it is not in effect.
+fn section(out: &mut String, path: &str, record: &'static Record, is_later: bool, written: &mut Vec<&'static str>) {
     if written.contains(&record.name) {
         return;
     }
     written.push(record.name);
     let _ = writeln!(out, "\n### {}\n\n`{path}`: {}", record.name, record.text());
-    table(out, record);
+    table(out, record, is_later);
     for field in record.fields {
         if let Some(inner) = field.shape.record() {
             let step = match field.shape {
@@ -57,13 +57,13 @@ fn section(out: &mut String, path: &str, record: &'static Record, written: &mut 
             };
             // `defaults` repeats the component, which is shown where it belongs.
             if !matches!(field.shape, Shape::Partial(_)) {
-                section(out, &step, inner, written);
+                section(out, &step, inner, is_later || field.later, written);
             }
         }
     }
 }
 
-fn table(out: &mut String, record: &Record) {
+fn table(out: &mut String, record: &Record, is_later: bool) {
     let _ = writeln!(out, "\n| field | type | default | what |\n|---|---|---|---|");
     for field in record.fields {
         let default = match field.default {
@@ -71,7 +71,7 @@ fn table(out: &mut String, record: &Record) {
             None if field.required => "required".to_owned(),
             None => String::new(),
         };
-        let later = if field.later { " *Later.*" } else { "" };
+        let later = if is_later || field.later { " *Later.*" } else { "" };
         let _ = writeln!(out, "| `{}` | {} | {default} | {}{later} |", field.name, type_of(field), field.text());
     }
 }
