@@ -10,8 +10,9 @@ use super::options::{LogFormat, LogOptions};
 pub const FILTER_VARIABLE: &str = "SHOAL_LOG";
 
 /// The default filter. The consensus libraries log every step and every failed message, and at each start unknown or
-/// unused files in the log directory.
-const FILTER_DEFAULT: &str = "info,raft_log=warn,chunked_wal=warn,chunked_wal::wal=error,openraft=error";
+/// unused files in the log directory. A refused change of the membership is returned to its caller, which tries again.
+const FILTER_DEFAULT: &str =
+    "info,raft_log=warn,chunked_wal=warn,chunked_wal::wal=error,openraft=error,openraft::raft::api::management=off";
 
 /// Initializes logging. A second call changes nothing. An invalid filter is logged and replaced by the default.
 pub fn start(options: &LogOptions) {

@@ -70,7 +70,10 @@ pub(crate) struct TemporaryFile(pub(crate) PathBuf);
 
 impl Drop for TemporaryFile {
     fn drop(&mut self) {
-        if let Err(error) = fs::remove_file(&self.0) {
+        // An upload that is cancelled while its file is created or renamed leaves none.
+        if let Err(error) = fs::remove_file(&self.0)
+            && error.kind() != std::io::ErrorKind::NotFound
+        {
             tracing::warn!(path = %self.0.display(), error = %error, "cannot delete a partial upload");
         }
     }
