@@ -40,7 +40,8 @@ async fn finish(loads: Vec<Load>) {
 
 /// A cluster, its node that ran the only instance, and clients of the other gateways.
 async fn cluster_with_one_instance() -> (Cluster, Node, Vec<Load>) {
-    let mut cluster = Cluster::start(3, 0).await;
+    // The node may lead, and requests wait 5 s at most.
+    let mut cluster = Cluster::with_fast_elections(3).await;
     cluster.nodes[0].apply(&keeper()).expect(0);
     let owner_name = node_of_instance(&cluster.nodes[0]).await;
     let index = cluster.nodes.iter().position(|node| name(node) == owner_name).expect("the node is in the cluster");

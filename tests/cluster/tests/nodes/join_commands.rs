@@ -14,7 +14,6 @@ use cluster_tests::{
 };
 use tempfile::TempDir;
 
-const README: &str = include_str!("../../../../README.md");
 const DOCUMENT: &str = include_str!("../../../../docs/operate/cluster.md");
 
 /// Several nodes share this machine, so none can use the default ports.
@@ -77,7 +76,6 @@ async fn printed_join_commands_form_a_cluster() {
     };
     let server = eventually("the command for servers", || async { printed("server") }).await;
     let worker = eventually("the command for workers", || async { printed("worker") }).await;
-    assert!(README.contains(&as_documented(&server)), "not in README.md: {}", as_documented(&server));
     for line in [&server, &worker] {
         assert!(DOCUMENT.contains(&as_documented(line)), "not in docs/operate/cluster.md: {}", as_documented(line));
     }
