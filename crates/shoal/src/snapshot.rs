@@ -21,6 +21,9 @@ use cli::{
 use model::{Code, problem::Problem};
 use supervisor::{RestoreOptions, Restored};
 
+/// A drill may run beside a node, which has the default ports.
+const DRILL_ADDRESSES: &str = " --http 127.0.0.1:8180 --api 127.0.0.1:0 --peer 127.0.0.1:0 --mesh 127.0.0.1:0 --metrics 127.0.0.1:0";
+
 #[derive(Debug, Args)]
 pub struct SnapshotArgs {
     #[command(subcommand)]
@@ -125,7 +128,8 @@ fn restore(file: &Path, terms: &RestoreOptions<'_>, session: &Session) -> Outcom
     if let Some(notice) = first_start_notice(messages, terms.is_drill) {
         session.terminal.eprint(notice);
     }
-    session.terminal.hint(format!("next: shoal server --data-dir {}", shell_quoted(&data)));
+    let beside = if terms.is_drill { DRILL_ADDRESSES } else { "" };
+    session.terminal.hint(format!("next: shoal server --data-dir {}{beside}", shell_quoted(&data)));
     if !terms.is_drill {
         session.terminal.hint("then start the other machines with   --join HOST --token-file FILE --replace NAME   and a new join token");
     }

@@ -159,6 +159,7 @@ impl ConsumerChange {
             let mut problem = dropped_backlog(topic, consumer, count);
             if let Some(successor) = self.added.keys().next() {
                 problem.message += &format!("; the new consumer `{successor}` gets them");
+                problem.help = "retry its dead letters first: they go back only to a consumer of the same name".to_owned();
             }
             warnings.extend((count != Some(0)).then(|| (Cause::App(app.clone()), problem)));
         }
