@@ -1,6 +1,6 @@
 //! The load of components, from workers to the leader. The autoscaler sizes components by it.
 
-use model::id::{ComponentId, NodeId};
+use model::id::{ComponentId, NodeId, RevisionNumber};
 use serde::{Deserialize, Serialize};
 
 /// `POST`, JSON of [`LoadReport`]; answers 204. The server passes it on to the leader.
@@ -19,7 +19,7 @@ pub struct LoadReport {
     pub components: Vec<ComponentLoad>,
 }
 
-/// The load of one component on one node, over all revisions. All values can be summed over nodes.
+/// The load of one component on one node, over all revisions. The figures can be summed over nodes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ComponentLoad {
@@ -29,11 +29,30 @@ pub struct ComponentLoad {
     pub in_flight_1s: f64,
     /// The same over ten seconds.
     pub in_flight_10s: f64,
-    /// Requests that are queued on this node.
+    /// Requests that wait on this node: for an instance, a sandbox or instance memory.
     pub waiting: u32,
     /// Requests that instances on this node finished, per second.
     pub finished: f64,
     /// CPU pressure from 0 to 1: the CPU time of the component divided by that time plus the idle time of the node. 0
     /// below a tenth of the node.
     pub pressure: f64,
+    /// Requests that one instance can work on at once, where its sandboxes or its memory allow fewer than
+    /// `maxInFlight`. Not summed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub capacity: Option<u32>,
+    /// The instances on this node that have open requests now.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub instances: Vec<InstanceLoad>,
+}
+
+/// An instance with open requests. Streams and messages count as requests.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct InstanceLoad {
+    /// Its revision.
+    pub revision: RevisionNumber,
+    /// The number of the instance.
+    pub ordinal: u32,
+    /// Its open requests.
+    pub open: u32,
 }

@@ -329,6 +329,9 @@ pub struct AssignedPlacement {
     pub ordinal: u32,
     /// The desired state.
     pub wanted: Wanted,
+    /// The instance stops because it has moved to another node. Its open requests and streams are not cut while this is set.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub moved: bool,
 }
 
 /// The desired state of a placement.

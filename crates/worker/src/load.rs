@@ -85,6 +85,8 @@ impl LoadAverages {
             waiting: meter.waiting,
             finished: meter.finished.per_second(LOAD_SHORT),
             pressure: self.pressure(meter.cpu.per_second(LOAD_SHORT)),
+            capacity: None,
+            instances: Vec::new(),
         }
     }
 

@@ -221,7 +221,7 @@ fn programs(state: &State, node: NodeId, app: &AppId, sources: &impl AssignmentS
             }
         };
         let wanted = if placement.should_run() { Wanted::Run } else { Wanted::Stop };
-        program.placements.push(AssignedPlacement { placement: placement.id, ordinal: placement.instance.ordinal, wanted });
+        program.placements.push(AssignedPlacement { placement: placement.id, ordinal: placement.instance.ordinal, wanted, moved: false });
     }
     // An idle component books no memory for health checks.
     let has_load = |program: &AssignedProgram| {

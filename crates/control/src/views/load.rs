@@ -129,6 +129,8 @@ mod tests {
                 waiting: 3,
                 finished: 10.0,
                 pressure: 0.5,
+                capacity: None,
+                instances: Vec::new(),
             };
             let report = LoadReport { node: NodeId(node), sequence, components: in_flight.iter().map(load).collect() };
             loads.report(report, Timestamp(now));

@@ -50,6 +50,8 @@ async fn rejects_load_report_of_another_node() {
         waiting: 2,
         finished: 100.0,
         pressure,
+        capacity: None,
+        instances: Vec::new(),
     };
     let good = LoadReport { node, sequence: 1, components: vec![load(0.5)] };
     plane.node.load(&good).await.expect("a good report");
