@@ -3,7 +3,7 @@
 use model::id::{ComponentId, NodeId, RevisionNumber};
 use serde::{Deserialize, Serialize};
 
-/// `POST`, JSON of [`LoadReport`]; answers 204. The server passes it on to the leader.
+/// `POST`, JSON of [`LoadReport`]; answers 204. The server passes it on to the other servers.
 pub const LOAD_PATH: &str = "/node/v1/load";
 
 /// The load on one node. Sent every 250 ms, also when idle, and at once when a queue forms. A node without a report for

@@ -422,6 +422,9 @@ pub struct Report {
     /// The node is stopping: its instances must run elsewhere first.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub leaving: bool,
+    /// The node has not compiled all artifacts that it was asked to precompile.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub precompiling: bool,
     /// Components whose requests through this node's gateway all failed recently.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub failing: BTreeSet<ComponentId>,

@@ -29,9 +29,11 @@ pub const STORAGE_REMOVE_PATH: &str = "/peer/v1/storage/remove";
 pub const CLUSTER_KEY_PATH: &str = "/peer/v1/cluster-key";
 /// `POST` [`crate::node::Report`], forwarded by the server that received it; answers 204.
 pub const REPORT_PATH: &str = "/peer/v1/report";
-/// `POST`, JSON list of [`crate::load::LoadReport`], forwarded to the leader; answers 204 with [`QUIET_NODES_HEADER`].
+/// `POST`, JSON list of [`crate::load::LoadReport`], forwarded to every other server, also when it is empty; answers
+/// 204 with [`QUIET_NODES_HEADER`].
 pub const LOADS_PATH: &str = "/peer/v1/loads";
-/// The ids of the nodes that the leader finds quiet, separated by commas.
+/// The ids of the nodes that the server finds quiet, separated by commas. For servers that get no load reports
+/// unless they lead.
 pub const QUIET_NODES_HEADER: &str = "x-shoal-quiet-nodes";
 /// `GET`, followed by `/DIGEST`: the bytes of the artifact, for servers. `POST`: fetch it from the caller, and answer
 /// when it is on disk.

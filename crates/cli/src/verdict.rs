@@ -9,7 +9,10 @@ use api::{
     node::Wanted,
     v1::{AppView, ComponentStatus, Condition, InstancePhase, InstanceView, RolloutPhase, WaitCause, Waiting},
 };
-use model::id::{AppId, InstanceId, Name, RevisionNumber};
+use model::{
+    id::{AppId, InstanceId, Name, RevisionNumber},
+    scale::Scale,
+};
 
 use crate::{
     failure::Exit,
@@ -68,23 +71,26 @@ pub fn evaluate(app: &AppView, revision: RevisionNumber) -> Option<Verdict> {
     }
     let desired = || status.instances.iter().filter(|instance| instance.revision == revision && instance.wanted == Wanted::Run);
     let failed = desired().find(|instance| instance.phase == InstancePhase::Failed);
+    let blocking = || unplaced(app).filter(|wait| !has_enough_instances(app, &wait.instance.component.component));
     match status.rollout.phase {
         RolloutPhase::Failed => {
             Some(Verdict::Failed { code: status.rollout.code.clone(), reason: status.rollout.message.clone(), serving: status.serving })
         }
         RolloutPhase::Done if failed.is_some() => failed.map(|instance| instance_failure(instance, status.serving)),
-        _ if status.instances.iter().any(is_in_progress) && unplaced(app).next().is_some() => None,
+        _ if status.instances.iter().any(is_in_progress) && blocking().next().is_some() => None,
         // A failure takes precedence over instances that wait for capacity. The server reports it shortly, unless it
         // retries.
         RolloutPhase::Progressing if failed.is_some() => failed.map(|instance| instance_failure(instance, status.serving)),
-        _ if unplaced(app).next().is_some() => Some(Verdict::CannotPlace { waits: unplaced(app).collect() }),
+        _ if blocking().next().is_some() => Some(Verdict::CannotPlace { waits: blocking().collect() }),
         RolloutPhase::Progressing => None,
         RolloutPhase::Done => {
             let silences = instances_on_silent_nodes(app);
             let excused =
                 |component: &ComponentStatus| silences.keys().filter(|instance| instance.component.component == component.name).count();
             let lacking = |component: &ComponentStatus| component.wanted.saturating_sub(component.ready) as usize;
-            let complete = status.components.iter().all(|component| lacking(component) <= excused(component));
+            let has_no_room = |name: &Name| unplaced(app).any(|wait| wait.instance.component.component == *name);
+            let is_complete = |component: &ComponentStatus| lacking(component) <= excused(component) || has_no_room(&component.name);
+            let complete = status.components.iter().all(is_complete);
             let wanted = status.components.iter().any(|component| component.wanted > 0);
             let ready: u32 = status.components.iter().map(|component| component.ready).sum();
             // Every gateway must route to the new revision before it is reported as done. Without a ready instance this
@@ -97,6 +103,18 @@ pub fn evaluate(app: &AppView, revision: RevisionNumber) -> Option<Verdict> {
             })
         }
     }
+}
+
+/// Whether an autoscaled component has its minimum, and as many ready instances as the serving revision. The rollout
+/// does not wait for further ones that its load asks for and that have no room.
+fn has_enough_instances(app: &AppView, component: &Name) -> bool {
+    let Some(Scale::Auto(scale)) = app.scale.get(component) else { return false };
+    let ready = |revision: Option<RevisionNumber>| {
+        let of_it =
+            app.status.instances.iter().filter(|one| Some(one.revision) == revision && one.instance.component.component == *component);
+        of_it.filter(|one| one.wanted == Wanted::Run && one.phase == InstancePhase::Ready).count()
+    };
+    ready(Some(app.status.wanted)) >= ready(app.status.serving).max(scale.min.max(1) as usize)
 }
 
 /// Instances on silent nodes, with the node. The rollout does not wait for them, but it waits for nodes that have not
@@ -240,6 +258,26 @@ mod tests {
             },
         );
         expected.assert_eq(&text);
+    }
+
+    #[test]
+    fn instances_that_only_the_load_asks_for_do_not_hold_a_rollout() {
+        let exit = |min: u32, status: serde_json::Value| {
+            let mut app = samples::app("hello", status);
+            let waits =
+                json!([{"instance": "hello/web.3", "reason": "waits for memory: no node has 1Gi", "cause": "memory", "missing": 3}]);
+            app.status.waits = serde_json::from_value(waits).expect("waits");
+            app.status.components[0].wanted = 5;
+            app.scale.insert("web".parse().expect("a name"), Scale::Auto(model::scale::AutoScale { min, ..Default::default() }));
+            evaluate(&app, RevisionNumber(2)).map(|verdict| verdict.exit() as u8)
+        };
+        let before_switch = |old: u32| {
+            let old = (1..=old).map(|number| samples::instance(&format!("hello/web.{number}"), 1, "ready"));
+            let instances: Vec<_> = old.chain([samples::instance("hello/web.1", 2, "ready")]).collect();
+            json!({"serving": 1, "rollout": {"phase": "progressing", "message": ""}, "instances": instances})
+        };
+        assert_eq!([exit(2, json!({})), exit(3, json!({}))], [Some(0), Some(5)]);
+        assert_eq!([exit(1, before_switch(1)), exit(1, before_switch(2))], [None, Some(5)]);
     }
 
     #[test]

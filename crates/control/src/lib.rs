@@ -1,8 +1,9 @@
-//! Decisions of the control plane as functions of its state: admission, voters, views, authority rotation.
+//! Decisions of the control plane as functions of its state: admission, reconciliation, voters, views, authority rotation.
 //!
 //! No I/O and no clock: `server` has both. Start with [`admission`] for writes and [`views`] for reads.
 
 pub mod admission;
 pub mod membership;
+pub mod reconcile;
 pub mod rotation;
 pub mod views;

@@ -102,7 +102,7 @@ pub struct Component {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
     /// Where instances may run.
-    #[serde(default, skip_serializing_if = "Constraints::is_any")]
+    #[serde(default, skip_serializing_if = "Constraints::is_empty")]
     pub placement: Constraints,
     /// What starts it beside requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -56,9 +56,14 @@ impl Frozen {
         digests
     }
 
-    /// The constraints on nodes of the components that have any.
-    pub fn placements(&self) -> &BTreeMap<Name, Constraints> {
-        &self.derived().placements
+    /// The constraints of `component`, if it selects nodes.
+    pub fn node_selector(&self, component: &Name) -> Option<&Constraints> {
+        self.derived().placements.get(component).filter(|placement| !placement.node_selector.is_empty())
+    }
+
+    /// Whether instances of `component` may move to even out the nodes.
+    pub fn rebalances(&self, component: &Name) -> bool {
+        self.derived().placements.get(component).and_then(|placement| placement.rebalance).unwrap_or(true)
     }
 
     /// Whether a component has a link.
@@ -81,7 +86,7 @@ impl Frozen {
             Derived {
                 has_links: components().any(|component| !component.links.is_empty()),
                 has_triggers: components().any(|component| component.triggers.is_some()),
-                placements: placements.filter(|(_, placement)| !placement.is_any()).collect(),
+                placements: placements.filter(|(_, placement)| !placement.is_empty()).collect(),
             }
         })
     }

@@ -10,6 +10,8 @@ record! {
     pub PLACEMENT "Placement" as Constraints {
         /// Labels that a node must have, each with this value. `zone`, `region` and `node` (its name) are labels of every node.
         "nodeSelector": Shape::Map(&Shape::Raw) => optional node_selector: BTreeMap<String, String>,
+        /// Whether running instances may move to other nodes, to spread them or to give a new node its share [true].
+        "rebalance": Shape::Boolean => optional rebalance: Option<bool>,
         /// What instances are spread over, first to last, as far as there is room.
         "spread": Shape::List(&Shape::Word(&["node", "zone", "region"])); default("[node, zone]") later(),
         /// Apps or components to be near to.
@@ -24,9 +26,9 @@ record! {
 }
 
 impl Constraints {
-    /// Whether every node will do.
-    pub fn is_any(&self) -> bool {
-        self.node_selector.is_empty()
+    /// Whether no field is set.
+    pub fn is_empty(&self) -> bool {
+        self.node_selector.is_empty() && self.rebalance.is_none()
     }
 }
 

@@ -21,6 +21,9 @@ const LAG_SECONDS: f64 = 5.0;
 /// Share of a trigger's `maxInFlight` that is planned for, so that a saturated consumer grows.
 const TARGET_MESSAGE_SHARE: f64 = 0.8;
 
+/// Share of the requests that the sandboxes and the memory of an instance allow, which is planned for.
+const TARGET_CAPACITY_SHARE: f64 = 0.7;
+
 /// Share of a node's processors that a component may use before it gets another node. Above it, requests delay each
 /// other noticeably.
 const TARGET_CPU_SHARE: f64 = 0.7;
@@ -58,7 +61,7 @@ pub struct LoadTotals {
     pub in_flight_1s: f64,
     /// Requests in flight, averaged over ten seconds.
     pub in_flight_10s: f64,
-    /// Requests in the queue.
+    /// Requests that wait for an instance, a sandbox or instance memory.
     pub waiting: f64,
     /// Requests finished per second, over the last second.
     pub finished: f64,
@@ -68,6 +71,10 @@ pub struct LoadTotals {
     pub lag: f64,
     /// Messages that one instance handles at once.
     pub message_slots: u32,
+    /// Requests that the sandboxes and the memory of one instance allow at once, if that is less than `maxInFlight`.
+    pub capacity: Option<u32>,
+    /// The report of a node with an instance is missing, so the load may be higher.
+    pub is_incomplete: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,6 +88,8 @@ pub struct Resize {
 pub enum ResizeReason {
     /// Concurrency is above the target.
     Concurrency { in_flight: u32 },
+    /// Concurrency is above what the sandboxes or the memory of the instances allow.
+    Capacity { in_flight: u32, capacity: u32 },
     /// Requests wait for an instance.
     Queue { waiting: u32 },
     /// Messages wait in a topic.
@@ -104,6 +113,9 @@ impl fmt::Display for ResizeReason {
         let requests = |count| if count == 1 { "request" } else { "requests" };
         match self {
             Self::Concurrency { in_flight } => write!(f, "{in_flight} {} in flight", requests(*in_flight)),
+            Self::Capacity { in_flight, capacity } => {
+                write!(f, "{in_flight} {} in flight; the sandboxes or the memory of an instance allow {capacity}", requests(*in_flight))
+            }
             Self::Queue { waiting } => write!(f, "{waiting} {} waiting for an instance", requests(*waiting)),
             Self::Lag { messages } => write!(f, "{messages} {} to handle", if *messages == 1 { "message" } else { "messages" }),
             Self::Processors { percent } => write!(f, "processors {percent} % busy"),
@@ -186,7 +198,7 @@ impl LoadHistory {
 }
 
 /// Returns a new size if the component needs one. Scales up at once; scales down after the stabilization window, by at
-/// least a fifth. Must also be called while there is no load, or an idle component keeps its instances.
+/// least a fifth, and only on complete reports. Must also be called while there is no load, or an idle component keeps its instances.
 pub fn recommend_size(
     scale: &AutoscalerConfig,
     now_size: u32,
@@ -197,7 +209,7 @@ pub fn recommend_size(
 ) -> Option<Resize> {
     history.record_size(now, now_size);
     let (needed, reason) = required_instances(scale, now_size, workers, load);
-    history.record_demand(now, needed);
+    history.record_demand(now, if load.is_incomplete { needed.max(now_size) } else { needed });
     let allowed = scale.clamp(now_size);
     if allowed != now_size {
         let reason = ResizeReason::Limits { min: scale.clamp(0), max: scale.clamp(u32::MAX) };
@@ -228,7 +240,9 @@ pub fn recommend_size(
 
 /// Instances for this load, at most `max`, and the deciding figure.
 fn required_instances(scale: &AutoscalerConfig, now_size: u32, workers: u32, load: &LoadTotals) -> (u32, ResizeReason) {
-    let slots = f64::from(scale.slots.max(1));
+    let planned = |capacity: u32| TARGET_CAPACITY_SHARE * f64::from(capacity.max(1));
+    let capacity = load.capacity.filter(|capacity| planned(*capacity) < f64::from(scale.slots));
+    let slots = capacity.map_or(f64::from(scale.slots), planned).max(1.0);
     // A longer window already includes what the longer average would add.
     let in_flight = if scale.down_millis < 10_000 { load.in_flight_1s.max(load.in_flight_10s) } else { load.in_flight_1s };
     let steady = in_flight + HEADROOM_DEVIATIONS * in_flight.sqrt();
@@ -244,6 +258,8 @@ fn required_instances(scale: &AutoscalerConfig, now_size: u32, workers: u32, loa
         ResizeReason::Processors { percent: round_up(100.0 * load.pressure / f64::from(nodes)).min(100) }
     } else if backlog > steady {
         ResizeReason::Queue { waiting: round_up(load.waiting) }
+    } else if let Some(capacity) = capacity {
+        ResizeReason::Capacity { in_flight: round_up(in_flight), capacity }
     } else {
         ResizeReason::Concurrency { in_flight: round_up(in_flight) }
     };
@@ -259,7 +275,8 @@ fn instances_for_lag(load: &LoadTotals) -> u32 {
     let service_seconds = if load.finished > 0.0 { load.in_flight_1s / load.finished } else { load.in_flight_1s.min(1.0) };
     let in_flight = load.in_flight_1s.min(load.lag);
     let backlog = (load.lag - in_flight) * (service_seconds / LAG_SECONDS).min(1.0);
-    round_up((in_flight + backlog) / (TARGET_MESSAGE_SHARE * f64::from(load.message_slots.max(1)))).max(1)
+    let slots = load.message_slots.min(load.capacity.unwrap_or(u32::MAX)).max(1);
+    round_up((in_flight + backlog) / (TARGET_MESSAGE_SHARE * f64::from(slots))).max(1)
 }
 
 /// NaN becomes 0.

@@ -18,6 +18,8 @@ struct NodeCapacity {
     memory: u64,
     booked: u64,
     placements: usize,
+    /// Placements that do not stop.
+    running: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +36,18 @@ pub enum CapacityError {
     },
 }
 
+impl CapacityError {
+    /// Why an instance of `need` bytes is pending that can only run on `node`.
+    pub(crate) fn reason(self, node: &NodeRecord, need: u64) -> PendingReason {
+        let node = node.name.clone();
+        match self {
+            Self::NotReporting => PendingReason::SilentNode { node },
+            Self::Memory { free } => PendingReason::Memory { need, node, free },
+            Self::InstanceLimit { limit } => PendingReason::InstanceLimit { node, limit },
+        }
+    }
+}
+
 impl FreeCapacity {
     /// The capacity of all workers that are not silent.
     pub fn of(state: &State, observed: &ObservedState) -> Self {
@@ -42,6 +56,7 @@ impl FreeCapacity {
             memory: offered_memory(state, node),
             booked: state.booked_memory(node.id),
             placements: state.placement_count(node.id),
+            running: state.running_count(node.id),
         };
         Self(reporting.map(|node| (node.id, capacity(node))).collect())
     }
@@ -52,6 +67,11 @@ impl FreeCapacity {
             node.placements -= 1;
             node.booked = node.booked.saturating_sub(placement.memory_bytes);
         }
+    }
+
+    /// Returns `bytes` of an instance that stays on `node`.
+    pub(crate) fn release_memory(&mut self, node: NodeId, bytes: u64) {
+        self.0.entry(node).and_modify(|node| node.booked = node.booked.saturating_sub(bytes));
     }
 
     /// Books `need` bytes for a new instance on `node`.
@@ -68,6 +88,7 @@ impl FreeCapacity {
             return Err(CapacityError::InstanceLimit { limit: PLACEMENTS_PER_NODE_MAX });
         }
         capacity.placements += 1;
+        capacity.running += 1;
         capacity.booked += need;
         Ok(())
     }
@@ -80,17 +101,18 @@ impl FreeCapacity {
         fits
     }
 
-    /// Books `need` bytes for an instance that can only run on `node`.
-    ///
-    /// # Errors
-    /// The reason why the instance is pending.
-    pub fn reserve_on(&mut self, node: &NodeRecord, need: u64) -> Result<NodeId, PendingReason> {
-        let name = || node.name.clone();
-        self.reserve(node.id, need).map(|()| node.id).map_err(|lacking| match lacking {
-            CapacityError::NotReporting => PendingReason::SilentNode { node: name() },
-            CapacityError::Memory { free } => PendingReason::Memory { need, node: name(), free },
-            CapacityError::InstanceLimit { limit } => PendingReason::InstanceLimit { node: name(), limit },
-        })
+    pub(crate) fn free_memory(&self, node: NodeId) -> u64 {
+        self.0.get(&node).map_or(0, |capacity| capacity.memory.saturating_sub(capacity.booked))
+    }
+
+    /// Whether `need` more bytes would leave less than a quarter of the memory of `node` for growth and rollouts.
+    pub(crate) fn is_tight(&self, node: NodeId, need: u64) -> bool {
+        self.0.get(&node).is_none_or(|capacity| self.free_memory(node) < need.saturating_add(capacity.memory / 4))
+    }
+
+    /// Instances on `node` that do not stop, with those of this plan.
+    pub(crate) fn instances(&self, node: NodeId) -> usize {
+        self.0.get(&node).map_or(0, |capacity| capacity.running)
     }
 
     /// Booked memory of `node`, in sixteenths of its total.

@@ -2,14 +2,17 @@
 //!
 //! Never reads a clock, does I/O or changes anything: [`state::State::apply`] applies a plan and checks every step
 //! again. Start with [`plan`]. [`rollout`] plans one app, [`placement`] selects a node, [`capacity`] tracks free
-//! memory, [`autoscaler`] computes sizes, and [`pending`] has the reasons why an instance is pending.
+//! memory, [`autoscaler`] computes sizes, [`rebalance`] finds moves, [`spares`] says where code is precompiled, and
+//! [`pending`] has the reasons why an instance is pending.
 
 pub mod autoscaler;
 pub mod capacity;
 pub mod limits;
 pub mod pending;
 pub mod placement;
+pub mod rebalance;
 pub mod rollout;
+pub mod spares;
 
 mod convergence;
 mod observed_state;
@@ -22,8 +25,11 @@ use state::{
     command::{PlacementPhase, Plan, PlanStep},
 };
 
-pub use crate::observed_state::{ObservedState, ReportedPhases};
 use crate::{capacity::FreeCapacity, limits::STEPS_PER_PLAN_MAX, pending::PendingReason};
+pub use crate::{
+    convergence::desired_instances,
+    observed_state::{ObservedState, ReportedPhases},
+};
 
 /// Plans the next steps. An empty plan means that the state is converged until something changes or [`next_retry_at`]
 /// passes.

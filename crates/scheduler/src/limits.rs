@@ -1,4 +1,4 @@
-//! Limits of one plan, and when a failed instance is retried.
+//! Limits of one plan, of retries, of precompilation and of rebalancing.
 
 /// Keeps a plan far below the largest log entry, and applying it within a millisecond or two.
 pub const STEPS_PER_PLAN_MAX: usize = 1_024;
@@ -6,3 +6,33 @@ pub const STEPS_PER_PLAN_MAX: usize = 1_024;
 /// Delay before an instance that failed after its rollout is retried: long enough that repeated compilation costs
 /// little, short enough that a full disk recovers without an operator.
 pub const RETRY_MILLIS: u64 = 30_000;
+
+/// Workers up to which every one precompiles: more spares would save few compilations.
+pub const PRECOMPILE_EVERYWHERE_MAX: usize = 8;
+
+/// Fewest spare nodes of a component with instances: one may be lost together with the instance.
+pub const SPARES_MIN: usize = 2;
+
+/// A component gets one spare node for this many instances, enough for the loss of a quarter of the nodes.
+pub const INSTANCES_PER_SPARE: usize = 4;
+
+/// Moves to one node at a time. Each may need a compilation there, which must not delay a failover for long.
+pub const MOVES_PER_NODE_MAX: usize = 8;
+
+/// Moves at a time in the cluster: each books its memory twice. At five moves a second each, a thousand take seconds.
+pub const MOVES_MAX: usize = 64;
+
+/// Until the new instance of a move is ready: the node compiles up to [`MOVES_PER_NODE_MAX`] large artifacts in turn.
+pub const MOVE_MILLIS_MAX: u64 = 600_000;
+
+/// Until the new instance of a move is placed. After this its node had no room any more.
+pub const MOVE_PLACED_MILLIS_MAX: u64 = 2_000;
+
+/// Delay before a component moves again to a node on which it failed or did not become ready.
+pub const MOVE_RETRY_MILLIS: u64 = 600_000;
+
+/// Interval between searches for moves, each of which reads all placements.
+pub const REBALANCE_EVERY_MILLIS: u64 = 1_000;
+
+/// The same after a search that found some.
+pub const REBALANCE_BUSY_EVERY_MILLIS: u64 = 100;

@@ -5,10 +5,10 @@ use std::{
     sync::Arc,
 };
 
-use model::id::{AppId, Name, NodeId, PlacementId};
-use state::{Placement, command::PlacementPhase};
+use model::id::{AppId, ComponentId, Name, NodeId, PlacementId};
+use state::{Placement, State, command::PlacementPhase};
 
-use crate::autoscaler::Resize;
+use crate::{autoscaler::Resize, rebalance::Move};
 
 /// Phases that one worker reported, by placement. Shared, so that cloning is cheap.
 pub type ReportedPhases = Arc<BTreeMap<PlacementId, PlacementPhase>>;
@@ -24,8 +24,15 @@ pub struct ObservedState {
     /// Nodes that missed reports for about a second. Replacements start elsewhere; the old instances are stopped only
     /// when the node becomes silent.
     pub quiet: BTreeSet<NodeId>,
-    /// Too many nodes stopped reporting at once, so the fault may be in the network: components that still have an
-    /// instance are left as they are.
+    /// Nodes that may be alive, and get no new instances: this server has not heard them yet, or they have lost their
+    /// server.
+    pub unheard: BTreeSet<NodeId>,
+    /// Nodes that have been live for some seconds without a gap. Instances move only between them.
+    pub steady: BTreeSet<NodeId>,
+    /// Nodes that have not compiled all the code that they were asked to precompile.
+    pub precompiling: BTreeSet<NodeId>,
+    /// Too many nodes stopped reporting at once, so the fault may be in the network: instances are replaced only
+    /// if their component has no other one, or its requests wait.
     pub mass_silence: bool,
     /// Drained nodes. When every node is drained, their instances become pending.
     pub drained: BTreeSet<NodeId>,
@@ -33,12 +40,29 @@ pub struct ObservedState {
     pub leaving: BTreeSet<NodeId>,
     /// Sizes from the autoscaler that are not in the state yet.
     pub sizes: BTreeMap<AppId, BTreeMap<Name, Resize>>,
+    /// Components with requests that wait.
+    pub overloaded: BTreeSet<ComponentId>,
+    /// Open requests, streams and messages of the instances that have any.
+    pub open_requests: BTreeMap<PlacementId, u32>,
+    /// Moves of the rebalancer that are under way.
+    pub moves: BTreeMap<AppId, Vec<Move>>,
 }
 
 impl ObservedState {
     /// Whether `node` reports and keeps its instances of components with a scale.
     pub fn keeps_scaled(&self, node: NodeId) -> bool {
         !self.silent.contains(&node) && !self.quiet.contains(&node) && !self.leaving.contains(&node)
+    }
+
+    /// Whether `node` gets new instances of components with a scale, unless it is cordoned.
+    pub fn takes_scaled(&self, state: &State, node: NodeId) -> bool {
+        self.keeps_scaled(node) && !self.may_be_lost(state, node)
+    }
+
+    /// Whether `node` has sent nothing lately. The only node gets its instances before its first report, because no other
+    /// could.
+    pub fn may_be_lost(&self, state: &State, node: NodeId) -> bool {
+        self.quiet.contains(&node) || self.unheard.contains(&node) && state.worker_count() > 1
     }
 
     /// Whether `node` keeps its instances of components that run on every node.

@@ -53,6 +53,8 @@ pub enum PendingReason {
 pub enum PendingCause {
     /// No node reports.
     Node,
+    /// The only nodes that could take it do not report at the moment.
+    Report { node: String },
     /// The labels that the component selects.
     Labels { constraints: Constraints },
     /// Every node is drained or cordoned.
@@ -95,7 +97,9 @@ impl fmt::Display for PendingReason {
                 write!(out, "waits for memory: needs {need}, {node} has {free} that is not booked")
             }
             Self::InstanceLimit { node, limit } => write!(out, "waits for {node}, which has its maximum of {limit} instances"),
-            Self::SilentNode { node } => write!(out, "waits for {node}, which does not report"),
+            Self::SilentNode { node } | Self::Instances { cause: PendingCause::Report { node }, .. } => {
+                write!(out, "waits for {node}, which does not report")
+            }
             Self::Preparing { node } => write!(out, "waits for {node} to prepare it"),
             Self::Failed { code, message } => write!(out, "failed: {code} {message}"),
         }

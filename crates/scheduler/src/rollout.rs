@@ -6,6 +6,7 @@
 //! - The first revision gets the traffic at once, and requests wait until it is ready.
 //! - A further revision is placed beside the serving one. It gets the traffic when every instance on a reporting node
 //!   is ready; then the old revision is stopped. Silent nodes are not waited for, and nothing is placed on them.
+//! - Where memory is short it starts without any, and takes over that of the old revision at the switch (see `booking`).
 //! - A node that missed the switch serves the old revision until the new one is ready there.
 //! - Until the switch the old revision keeps its instances: failed ones are replaced, and joining nodes get one.
 //! - If an instance of the new revision fails, the rollout fails: the new instances are stopped, and the old revision
@@ -15,7 +16,10 @@
 //! - An instance of a serving revision that fails later is retried after a delay.
 //! - Apps that exchange a route switch traffic in one step (see `traffic_switch`).
 
+mod booking;
+mod moves;
 mod scaled;
+mod surplus;
 mod traffic_switch;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,8 +34,9 @@ use state::{
     command::{PlacementPhase, PlanStep, SCALE_SCHEMA},
 };
 
+use self::booking::Handover;
 use crate::{
-    capacity::FreeCapacity,
+    capacity::{CapacityError, FreeCapacity},
     limits::{RETRY_MILLIS, STEPS_PER_PLAN_MAX},
     observed_state::ObservedState,
     pending::PendingReason,
@@ -64,6 +69,7 @@ pub(crate) fn unplaced_instances(state: &State, observed: &ObservedState, app: &
     planner.forget_stopped(&mut capacity);
     let mut pending = planner.apply_resizes();
     let targets = planner.targets();
+    planner.book_parked(&targets, &mut capacity);
     pending.extend(planner.place_missing(&targets, &mut capacity));
     pending
 }
@@ -96,22 +102,25 @@ struct AppPlanner<'a> {
     running: BTreeMap<(RevisionNumber, InstanceId), &'a Placement>,
     /// Instances of each component with a scale, after the steps so far.
     sizes: BTreeMap<&'a Name, u32>,
-    /// Node constraints by component, for components that have any.
-    constraints: BTreeMap<RevisionNumber, BTreeMap<Name, Constraints>>,
+    /// Memory that the wanted revision gets from the serving one at the switch.
+    handover: Handover<'a>,
+    /// Parked placements that need memory, and whose node has none for them.
+    unbooked: BTreeSet<PlacementId>,
+    /// New instances of moves, until they are ready. They are neither surplus nor part of the size.
+    arriving: BTreeSet<PlacementId>,
     steps: Vec<PlanStep>,
 }
 
 impl<'a> AppPlanner<'a> {
     fn new(state: &'a State, observed: &'a ObservedState, now: Timestamp, app: &'a AppRecord) -> Self {
         let sizes = app.scale.keys().map(|name| (name, app.replicas.get(name).copied().unwrap_or_default())).collect();
-        let active = app.active_revisions().filter_map(|number| state.revision(&app.id, number));
-        let constraints = active.map(|revision| (revision.number, revision.frozen.placements().clone())).collect();
-        Self { state, observed, now, app, running: BTreeMap::new(), sizes, constraints, steps: Vec::new() }
+        let (running, handover, unbooked, arriving, steps) = Default::default();
+        Self { state, observed, now, app, running, sizes, handover, unbooked, arriving, steps }
     }
 
     /// `None` allows every node.
-    fn constraints(&self, revision: RevisionNumber, component: &Name) -> Option<&Constraints> {
-        self.constraints.get(&revision)?.get(component)
+    fn constraints(&self, revision: RevisionNumber, component: &Name) -> Option<&'a Constraints> {
+        self.state.revision(&self.app.id, revision)?.frozen.node_selector(component)
     }
 
     fn missing_node_reason(&self, revision: RevisionNumber, component: &Name) -> PendingReason {
@@ -170,13 +179,20 @@ impl<'a> AppPlanner<'a> {
         let mut pending = self.apply_resizes();
         let mut targets = self.targets();
         let mut serving = self.app.serving.unwrap_or(wanted);
-        if let Some(step) = self.switch() {
-            self.steps.push(step);
+        self.stop_failed();
+        self.book_parked(&targets, capacity);
+        let switch = self.switch();
+        let switches = switch.is_some();
+        if switches {
+            self.steps.extend(switch);
             targets = vec![wanted];
             serving = wanted;
         }
         self.stop_unneeded(&targets, serving);
-        self.stop_failed();
+        if switches {
+            self.take_over_memory(capacity);
+        }
+        self.advance_moves(capacity);
         targets.iter().for_each(|revision| self.stop_misplaced(*revision));
         targets.iter().for_each(|revision| self.stop_drained(*revision));
         pending.extend(self.place_missing(&targets, capacity));
@@ -187,12 +203,13 @@ impl<'a> AppPlanner<'a> {
     }
 
     /// Completes a rollout that waits only for silent nodes. When all nodes report, recording the last ready instance
-    /// completes it, unless the app has a scale or node constraints: then only the scheduler knows how many instances
-    /// are enough.
+    /// completes it, unless the app has a scale or node constraints, or a node is drained: then only the scheduler
+    /// knows how many instances are enough.
     fn complete_rollout(&mut self) {
         let app = self.app;
         let silent = || self.state.nodes().any(|node| node.is_worker() && self.observed.silent.contains(&node.id));
-        let is_counted_here = !app.scale.is_empty() || self.constraints.values().any(|constraints| !constraints.is_empty());
+        let is_counted_here = !app.scale.is_empty() || app.replicas.keys().any(|name| self.constraints(app.wanted, name).is_some());
+        let is_counted_here = is_counted_here || !self.observed.drained.is_empty();
         let done = app.rollout == Rollout::Progressing && app.serving == Some(app.wanted) && (is_counted_here || silent());
         if done && self.all_ready(app.wanted) {
             self.steps.push(PlanStep::CompleteRollout { app: app.id.clone(), revision: app.wanted });
@@ -256,17 +273,22 @@ impl<'a> AppPlanner<'a> {
                 if self.steps.len() >= STEPS_PER_PLAN_MAX {
                     return pending;
                 }
-                let silent = node.and_then(|node| self.silent_reason(node));
-                if silent.is_some() || self.running.contains_key(&(*revision, instance.clone())) {
-                    pending.extend(silent.map(|silent| (instance, silent)));
-                    continue;
-                }
-                let booked = node.ok_or_else(|| self.missing_node_reason(*revision, &component.name));
-                let booked = booked.and_then(|node| capacity.reserve_on(node, component.instance_memory_bytes));
-                match booked {
-                    Ok(node) => self.steps.push(PlanStep::Place { instance, revision: *revision, node }),
-                    Err(lacking) => drop(pending.insert(instance, lacking)),
-                }
+                let need = component.instance_memory_bytes;
+                let lacking = match (node, self.running.get(&(*revision, instance.clone()))) {
+                    (Some(node), _) if self.silent_reason(node).is_some() => self.silent_reason(node),
+                    (Some(node), Some(placement)) if self.unbooked.contains(&placement.id) => {
+                        Some(CapacityError::Memory { free: capacity.free_memory(node.id) }.reason(node, need))
+                    }
+                    (_, Some(_)) => None,
+                    (None, None) => Some(self.missing_node_reason(*revision, &component.name)),
+                    (Some(node), None) if self.observed.may_be_lost(self.state, node.id) => {
+                        Some(CapacityError::NotReporting.reason(node, need))
+                    }
+                    (Some(node), None) => {
+                        self.place(&instance, *revision, component, node.id, capacity).err().map(|error| error.reason(node, need))
+                    }
+                };
+                pending.extend(lacking.map(|lacking| (instance, lacking)));
             }
             pending.extend(self.place_scaled(*revision, capacity));
         }
@@ -275,14 +297,13 @@ impl<'a> AppPlanner<'a> {
 
     /// Records new and changed reasons, and clears those that no longer apply. Placing an instance clears its reason.
     fn report_pending(&mut self, pending: Pending) {
-        let placed = |step: &PlanStep| if let PlanStep::Place { instance, .. } = step { Some(instance.clone()) } else { None };
-        let placed: BTreeSet<_> = self.steps.iter().filter_map(placed).collect();
+        let placed: BTreeSet<InstanceId> = self.steps.iter().filter_map(PlanStep::placed).map(|(instance, ..)| instance.clone()).collect();
         for instance in self.app.pending.keys().filter(|instance| !pending.contains_key(*instance) && !placed.contains(*instance)) {
             self.steps.push(PlanStep::ClearPending { instance: instance.clone() });
         }
         for (instance, reason) in pending {
             let reason = reason.to_string();
-            if self.app.pending.get(&instance) != Some(&reason) {
+            if self.app.pending.get(&instance) != Some(&reason) || placed.contains(&instance) {
                 self.steps.push(PlanStep::MarkPending { instance, reason });
             }
         }
@@ -298,7 +319,7 @@ impl<'a> AppPlanner<'a> {
     }
 
     /// Whether every instance on a reporting node is ready, and there is at least one. A component with a scale needs
-    /// as many as its size.
+    /// enough of them.
     fn all_ready(&self, revision: RevisionNumber) -> bool {
         let mut any = self.scaled_components(revision).next().is_some();
         for DesiredInstance { instance, node, .. } in self.desired_per_node(revision) {
@@ -316,7 +337,8 @@ impl<'a> AppPlanner<'a> {
 
     fn is_ready(&self, revision: RevisionNumber, instance: &InstanceId) -> bool {
         let placement = self.running.get(&(revision, instance.clone()));
-        placement.is_some_and(|placement| *self.observed.phase(placement) == PlacementPhase::Ready)
+        let waits_for_memory = |placement: &Placement| self.app.serving != Some(revision) && self.unbooked.contains(&placement.id);
+        placement.is_some_and(|placement| *self.observed.phase(placement) == PlacementPhase::Ready && !waits_for_memory(placement))
     }
 
     fn silent_reason(&self, node: &NodeRecord) -> Option<PendingReason> {

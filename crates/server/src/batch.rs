@@ -137,7 +137,7 @@ impl BatchWriter {
         let leadership = self.replica.consensus.leadership().borrow().clone();
         let state = self.replica.state();
         let now = clock::now();
-        let observed = self.live.observed(&state, now);
+        let observed = self.live.observed(&state);
         let batch = build_batch(state, &observed, now, writes);
         self.propose(&leadership, batch).await
     }
@@ -148,7 +148,10 @@ impl BatchWriter {
             return rest;
         }
         self.metrics.proposals.inc_by(commands.len() as u64);
+        let plan =
+            commands.last().and_then(|Command::V1(last)| if let CommandV1::ApplyPlan(plan) = last { Some(plan.clone()) } else { None });
         let written = self.replica.consensus.propose_under(leadership, commands).await;
+        plan.filter(|_| written.is_ok()).inspect(|plan| self.metrics.count_plan(plan));
         for (answer, reply, first) in waiting {
             let outcome = match &written {
                 Ok(answers) => resolve(&reply, first, answers).map_err(ApiError::from),

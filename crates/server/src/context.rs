@@ -72,9 +72,9 @@ impl ServerContext {
         self.replica.state()
     }
 
-    /// The reports of the workers, evaluated at the current time.
+    /// The reports of the workers, and their liveness.
     pub(crate) fn observed(&self) -> ObservedState {
-        self.live.observed(&self.state(), clock::now())
+        self.live.observed(&self.state())
     }
 
     /// A view of the current state for API responses.
@@ -82,13 +82,12 @@ impl ServerContext {
         let state = self.state();
         let reports = self.live.reports();
         let now = clock::now();
-        let observed = reports.observed(&state, now);
+        let observed = self.live.observed(&state);
         let key = self.cluster_key.clone();
         StateView {
             state,
             observed,
             reports,
-            quiet: self.loads.reports.known_quiet(now),
             now,
             apps: self.apps.clone(),
             gateway_port: self.settings.gateway_port,

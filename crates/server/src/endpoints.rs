@@ -20,7 +20,6 @@ use model::id::{Index, NodeId};
 use tokio::{sync::watch, time::timeout};
 
 use crate::{
-    clock,
     limits::{ENDPOINT_BYTES_KEPT_MAX, ENDPOINTS_EVERY, RECOMPUTE_PAUSE_FACTOR, RECOMPUTE_PAUSE_MAX},
     listener::token_slots::NDJSON,
     metrics::Metrics,
@@ -123,7 +122,7 @@ impl EndpointStreams {
     async fn refresh(&self) {
         let mut table = self.table.lock().await;
         let state = self.replica.state();
-        let observed = self.live.observed(&state, clock::now());
+        let observed = self.live.observed(&state);
         if let Some(update) = table.update(&state, observed, &self.apps) {
             self.metrics.endpoint_changes.inc();
             self.lines().push(json_line(&update));

@@ -11,7 +11,6 @@ mod artifacts;
 mod audit;
 mod authentication;
 mod authority;
-mod autoscaler;
 mod batch;
 mod certificates;
 mod clock;
@@ -30,6 +29,7 @@ mod handlers;
 mod leader;
 mod limits;
 mod listener;
+mod liveness;
 mod load;
 mod log_merge;
 mod log_watermark;
@@ -215,6 +215,7 @@ async fn run_tasks(context: &Arc<ServerContext>, writes: mpsc::Receiver<batch::Q
         metrics: context.metrics.clone(),
     };
     tasks.spawn(leader_loop.run());
+    tasks.spawn(liveness::run(replica.clone(), context.live.clone()));
     tasks.spawn(context.endpoints.clone().run());
     tasks.spawn(context.loads.clone().run());
     tasks.spawn(context.membership.clone().run());
@@ -259,7 +260,7 @@ async fn start(
 
     let replica = Replica { node: settings.node_id, consensus, stop };
     let metrics = Metrics::default();
-    let live = Arc::new(LiveReports::new(started.at));
+    let live = Arc::new(LiveReports::new(settings.node_id, started.at));
     let apps = Arc::<AppCache>::default();
     let artifacts = Arc::new(ArtifactReplicator::new(store, replica.clone(), peers.clone()));
     let membership = MembershipController::new(replica.clone(), live.clone(), peers.clone(), artifacts.clone(), metrics.clone());
@@ -278,7 +279,7 @@ async fn start(
         divergence: Arc::new(DivergenceDetector::new(replica.clone(), peers.clone(), metrics.clone(), &settings, diverged_at)),
         worker_client: WorkerClient::new(settings.data.join("worker").join("mesh.sock"), settings.node_id, peers.clone()),
         endpoints: Arc::new(EndpointStreams::new(replica.clone(), live.clone(), apps.clone(), metrics.clone())),
-        loads: Arc::new(LoadForwarder::new(replica.clone(), peers.clone(), metrics.clone())),
+        loads: Arc::new(LoadForwarder::new(replica.clone(), live.clone(), peers.clone(), metrics.clone())),
         report_fanout: Arc::new(ReportFanout::new(replica.clone(), peers.clone())),
         upload_slots: TokenSlots::new(artifacts::limits::UPLOADS_MAX),
         stream_slots: TokenSlots::new(listener::limits::STREAMS_MAX),

@@ -47,11 +47,14 @@ pub const STATUS_BATCH_WAIT: Duration = Duration::from_millis(25);
 /// How often the position in the audit log is saved: a killed process repeats the lines since then.
 pub const AUDIT_CURSOR_EVERY: Duration = Duration::from_millis(100);
 
-/// How often the leader checks for quiet nodes: a tenth of the time after which a node is quiet.
-pub const QUIET_CHECK_EVERY: Duration = Duration::from_millis(100);
+/// How often a server checks the liveness of nodes: a tenth of the time after which a node is quiet.
+pub const LIVENESS_CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// Longest time between two checks. A longer one means that this process stalled, and missing reports prove nothing.
-pub const QUIET_CHECK_GAP_MAX: Duration = Duration::from_millis(300);
+/// Time since the last message of its leader in which a follower counts on it: two heartbeats of the slowest profile.
+pub const LEADER_HEARD_MAX: Duration = Duration::from_secs(1);
+
+/// Shortest interval between two decisions for load alone, which every busy node reports four times a second.
+pub const LOAD_DECISION_EVERY: Duration = Duration::from_millis(100);
 
 /// How often the leader plans without an event: silence causes none.
 pub const TICK: Duration = Duration::from_secs(1);
@@ -152,7 +155,13 @@ pub const ENDPOINT_BYTES_KEPT_MAX: usize = 1 << 20;
 /// Interval between messages with load reports to the leader: a tenth of the interval of the workers.
 pub const LOADS_EVERY: Duration = Duration::from_millis(25);
 
-/// Until the leader has accepted load reports; after this, newer ones exist.
+/// The same to a follower, for which nothing waits.
+pub const LOADS_TO_FOLLOWER_EVERY: Duration = Duration::from_millis(100);
+
+/// Time without a load report after which an empty list is sent: a little more than the interval of the workers.
+pub const LOADS_EMPTY_AFTER: Duration = Duration::from_millis(300);
+
+/// Until another server has accepted load reports; after this, newer ones exist.
 pub const LOADS_SENT_MAX: Duration = Duration::from_millis(500);
 
 /// Largest figure in a load report: no node has as many requests in flight, and sums over all nodes stay exact.
@@ -215,12 +224,6 @@ pub const ANSWER_GRACE: Duration = Duration::from_secs(1);
 
 /// How long background tasks may take to stop: they end at their next await; one that blocks a thread is abandoned.
 pub const TASKS_WAIT_MAX: Duration = Duration::from_secs(5);
-
-/// Status updates in one command: with the longest error messages they take a quarter of its limit.
-pub const PHASES_PER_COMMAND_MAX: usize = 512;
-
-/// Status updates that are recorded together, of all nodes; at 2 KiB each they need one flush.
-pub const PHASES_PER_BATCH_MAX: usize = 4_096;
 
 /// Bytes of the commands in one batch after the first request: encoding and flushing must not delay heartbeats.
 pub const BATCH_BYTES_MAX: usize = 4 << 20;

@@ -1,88 +1,119 @@
-//! Forwards the load reports of workers to the leader, whose autoscaler needs them. Groups reports of a short interval.
+//! Forwards the load reports of workers to all other servers: they are the heartbeats, and each server may lead soon. Groups the reports
+//! of a short interval, for each server on its own, so that one that hangs delays no other.
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use api::{
-    load::LoadReport,
-    peer::{LOADS_PATH, QUIET_NODES_HEADER},
-};
+use api::{load::LoadReport, peer::LOADS_PATH};
 use axum::{body::Body, http::Request};
 use consensus::Leadership;
-use control::views::load::LoadReports;
+use control::views::{live_reports::LiveReports, liveness::Via, load::LoadReports};
 use model::{id::NodeId, problem::chain};
-use tokio::sync::Notify;
+use tokio::{
+    sync::Notify,
+    task::JoinSet,
+    time::{sleep, timeout},
+};
 
 use crate::{
     clock,
-    limits::{LOADS_EVERY, LOADS_SENT_MAX},
+    limits::{LOADS_EMPTY_AFTER, LOADS_EVERY, LOADS_SENT_MAX, LOADS_TO_FOLLOWER_EVERY},
     metrics::Metrics,
     peers::{Lane, Peers},
     replica::Replica,
 };
 
 pub(crate) struct LoadForwarder {
-    /// The latest reports; complete on the leader.
+    /// The latest report of every node.
     pub(crate) reports: LoadReports,
     replica: Replica,
+    live: Arc<LiveReports>,
     peers: Arc<Peers>,
     metrics: Metrics,
+    /// By the server that they are for.
+    outboxes: Mutex<BTreeMap<NodeId, Arc<Outbox>>>,
+}
+
+#[derive(Debug, Default)]
+struct Outbox {
     /// The newest report of each node that was not sent yet.
-    unsent: Mutex<BTreeMap<NodeId, LoadReport>>,
+    unsent: Mutex<BTreeMap<NodeId, Arc<LoadReport>>>,
     news: Notify,
 }
 
 impl LoadForwarder {
-    pub(crate) fn new(replica: Replica, peers: Arc<Peers>, metrics: Metrics) -> Self {
-        Self { reports: LoadReports::default(), replica, peers, metrics, unsent: Mutex::default(), news: Notify::new() }
+    pub(crate) fn new(replica: Replica, live: Arc<LiveReports>, peers: Arc<Peers>, metrics: Metrics) -> Self {
+        Self { reports: LoadReports::default(), replica, live, peers, metrics, outboxes: Mutex::default() }
     }
 
-    /// Accepts the report of a worker. Also stores it here, because this server may lead soon.
+    /// Accepts the report of a worker.
     pub(crate) fn accept(&self, report: LoadReport) {
         self.metrics.load_reports.inc();
-        self.reports.report(report.clone(), clock::now());
-        if self.replica.consensus.leadership().borrow().is_leading() {
-            return;
+        let shared = Arc::new(report.clone());
+        for outbox in locked(&self.outboxes).values() {
+            locked(&outbox.unsent).insert(report.node, shared.clone());
+            outbox.news.notify_one();
         }
-        self.unsent.lock().unwrap_or_else(PoisonError::into_inner).insert(report.node, report);
-        self.news.notify_one();
+        self.receive(Via::Direct, vec![report]);
     }
 
-    /// Sends queued reports to the leader until the process stops.
+    pub(crate) fn receive(&self, via: Via, reports: Vec<LoadReport>) {
+        let now = clock::now();
+        self.live.record_heartbeats(via, reports.iter().map(|report| report.node), now);
+        reports.into_iter().for_each(|report| self.reports.report(report, now));
+    }
+
+    /// Keeps a sender for every other server until the process stops.
     pub(crate) async fn run(self: Arc<Self>) {
+        let mut senders = JoinSet::new();
         loop {
+            let state = self.replica.state();
+            for server in state.servers().map(|server| server.id).filter(|server| *server != self.replica.node) {
+                locked(&self.outboxes).entry(server).or_insert_with(|| {
+                    let outbox = Arc::<Outbox>::default();
+                    senders.spawn(self.clone().forward_to(server, outbox.clone()));
+                    outbox
+                });
+            }
             tokio::select! {
                 biased;
                 () = self.replica.stop.cancelled() => return,
-                () = self.news.notified() => {}
+                Some(ended) = senders.join_next() => match ended {
+                    Ok(server) => drop(locked(&self.outboxes).remove(&server)),
+                    Err(_) => return,
+                },
+                () = sleep(LOADS_EMPTY_AFTER) => {}
             }
-            let reports = self.take_unsent();
-            let leadership = self.replica.consensus.leadership().borrow().clone();
-            // Without a leader nothing is scaled, and new reports follow soon.
-            if let Leadership::Following { leader, .. } = leadership {
-                self.send(leader.id, &reports).await;
-            }
-            tokio::time::sleep(LOADS_EVERY).await;
         }
     }
 
-    fn take_unsent(&self) -> Vec<LoadReport> {
-        let mut reports = self.unsent.lock().unwrap_or_else(PoisonError::into_inner);
-        std::mem::take(&mut *reports).into_values().collect()
+    /// Returns `server` once it is removed.
+    async fn forward_to(self: Arc<Self>, server: NodeId, outbox: Arc<Outbox>) -> NodeId {
+        while self.replica.state().node(server).is_some() {
+            let reports = std::mem::take(&mut *locked(&outbox.unsent));
+            self.send(server, reports.values().map(Arc::as_ref).collect()).await;
+            let leads =
+                matches!(&*self.replica.consensus.leadership().borrow(), Leadership::Following { leader, .. } if leader.id == server.0);
+            let pause = if leads { LOADS_EVERY } else { LOADS_TO_FOLLOWER_EVERY };
+            sleep(pause).await;
+            // Without news an empty list shows that this server listens.
+            let _ = timeout(LOADS_EMPTY_AFTER - pause, outbox.news.notified()).await;
+        }
+        server
     }
 
-    async fn send(&self, leader: u64, reports: &[LoadReport]) {
-        let body = serde_json::to_vec(reports).expect("load reports have string keys only");
+    async fn send(&self, server: NodeId, reports: Vec<&LoadReport>) {
+        let body = serde_json::to_vec(&reports).expect("load reports have string keys only");
         let request = Request::post(LOADS_PATH).header("content-type", "application/json").body(Body::from(body));
         let request = request.expect("a constant path is one");
-        match self.peers.request(leader, Lane::Calls, request, LOADS_SENT_MAX).await {
-            Ok(response) => {
-                let quiet = response.headers().get(QUIET_NODES_HEADER).and_then(|ids| ids.to_str().ok()).unwrap_or_default();
-                self.reports.set_known_quiet(quiet.split(',').filter_map(|id| id.parse().ok().map(NodeId)).collect(), clock::now());
-            }
-            Err(error) => tracing::debug!(node.id = leader, error = %chain(&error), "cannot send load reports to the leader"),
+        if let Err(error) = self.peers.request(server.0, Lane::Calls, request, LOADS_SENT_MAX).await {
+            tracing::debug!(node.id = server.0, error = %chain(&error), "cannot forward load reports");
         }
     }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

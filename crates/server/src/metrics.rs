@@ -6,6 +6,8 @@ use prometheus_client::{
     metrics::{counter::Counter, family::Family},
     registry::Registry,
 };
+use scheduler::rebalance;
+use state::command::{Plan, PlanStep};
 
 /// Clones share the counters.
 #[derive(Debug, Default, Clone)]
@@ -17,6 +19,8 @@ pub(crate) struct Metrics {
     pub(crate) elections: Counter,
     pub(crate) endpoint_changes: Counter,
     pub(crate) load_reports: Counter,
+    pub(crate) placements: Counter,
+    pub(crate) moves: Counter,
     /// Nodes whose join was rejected before a write.
     pub(crate) joins_refused: Counter,
     /// Changes that were rejected and not written.
@@ -43,6 +47,13 @@ impl Metrics {
         self.requests.get_or_create(&label).inc();
     }
 
+    /// Counts the steps of a plan that was written.
+    pub(crate) fn count_plan(&self, plan: &Plan) {
+        let is_move = |step: &&PlanStep| matches!(step, PlanStep::Stop { why, .. } if rebalance::is_move(why));
+        self.placements.inc_by(plan.steps.iter().filter_map(PlanStep::placed).count() as u64);
+        self.moves.inc_by(plan.steps.iter().filter(is_move).count() as u64);
+    }
+
     /// The counters in OpenMetrics format, without the end marker.
     pub(crate) fn counters(&self) -> String {
         let mut registry = Registry::with_prefix("shoal");
@@ -53,6 +64,10 @@ impl Metrics {
         registry.register("member_elections", "Leaders this server has seen elected since it started", self.elections.clone());
         registry.register("endpoint_changes", "Changes of the endpoint table that workers follow", self.endpoint_changes.clone());
         registry.register("load_reports", "Load reports that this server received from workers", self.load_reports.clone());
+        let help = "Instances that this server placed as the leader";
+        registry.register("instance_placements", help, self.placements.clone());
+        let help = "Instances that this server moved to another node as the leader, to spread them or to even out the nodes";
+        registry.register("instance_moves", help, self.moves.clone());
         let help = "Joins of nodes that were rejected";
         registry.register("joins_refused", help, self.joins_refused.clone());
         registry.register("writes_refused", "Changes that were rejected and not written", self.writes_refused.clone());

@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 
 use model::id::{Digest, NodeId};
 
-use crate::state::State;
+use crate::{
+    record::{Placement, Revision},
+    state::State,
+};
 
 impl State {
     /// The artifacts of all kept revisions: components and files.
@@ -12,12 +15,34 @@ impl State {
         self.all_revisions().flat_map(|revision| revision.frozen.artifacts()).collect()
     }
 
+    /// The artifact that `placement` runs.
+    pub fn artifact_of(&self, placement: &Placement) -> Option<Digest> {
+        let component = &placement.instance.component;
+        Some(self.revision(&component.app, placement.revision)?.component(component.component.as_str())?.digest)
+    }
+
+    /// The nodes with a placement of any component that runs `digest`.
+    pub fn nodes_running(&self, digest: Digest) -> impl Iterator<Item = NodeId> {
+        self.indexes.placements_by_artifact.range((digest, NodeId(0))..=(digest, NodeId(u64::MAX))).map(|((_, node), _)| *node)
+    }
+
+    pub fn runs_artifact(&self, node: NodeId, digest: Digest) -> bool {
+        self.indexes.placements_by_artifact.contains_key(&(digest, node))
+    }
+
+    /// The kept revisions with a component that runs `digest`.
+    pub fn revisions_running(&self, digest: &Digest) -> impl Iterator<Item = &Revision> {
+        let keys = self.indexes.revisions_by_artifact.get(digest).into_iter().flat_map(|revisions| revisions.keys());
+        keys.filter_map(|(app, number)| self.revision(app, *number))
+    }
+
+    /// Whether a placement on `node` runs `digest`, or has it among its files.
     pub fn needs_artifact(&self, node: NodeId, digest: &Digest) -> bool {
+        if self.runs_artifact(node, *digest) {
+            return true;
+        }
         let placed: BTreeSet<_> =
             self.placements_on(node).map(|placement| (&placement.instance.component.app, placement.revision)).collect();
-        let revisions = || placed.iter().filter_map(|(app, number)| self.revision(app, *number));
-        // The digests of components are known without parsing.
-        revisions().any(|revision| revision.frozen.spec.components.iter().any(|component| component.digest == *digest))
-            || revisions().any(|revision| revision.frozen.artifacts().contains(digest))
+        placed.iter().filter_map(|(app, number)| self.revision(app, *number)).any(|revision| revision.frozen.artifacts().contains(digest))
     }
 }

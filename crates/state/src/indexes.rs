@@ -1,7 +1,7 @@
 //! Indexes and sums derived from the records. Neither hashed nor part of snapshots; `check` compares them with a fresh
 //! copy.
 
-use model::id::{AppId, InstanceId, NodeId, PlacementId, RevisionNumber};
+use model::id::{AppId, Digest, InstanceId, NodeId, PlacementId, RevisionNumber};
 use rpds::RedBlackTreeMapSync;
 
 use crate::{
@@ -19,13 +19,17 @@ pub(crate) struct Indexes {
     pub(crate) running_placements: RedBlackTreeMapSync<(InstanceId, RevisionNumber), PlacementId>,
     /// Only nodes with placements.
     pub(crate) usage_by_node: RedBlackTreeMapSync<NodeId, NodeUsage>,
+    /// The placements of each artifact, counted by node.
+    pub(crate) placements_by_artifact: RedBlackTreeMapSync<(Digest, NodeId), usize>,
+    /// The kept revisions with a component of each artifact.
+    pub(crate) revisions_by_artifact: RevisionsBy<Digest>,
     /// Desired instances on each worker, of the components without a scale.
     pub(crate) desired_per_worker: u64,
     /// Desired instances of the components with a scale.
     pub(crate) desired_scaled: u64,
     pub(crate) routes: RouteIndex,
     /// The kept revisions that refer to each object.
-    pub(crate) references: RedBlackTreeMapSync<Reference, RedBlackTreeMapSync<(AppId, RevisionNumber), ()>>,
+    pub(crate) references: RevisionsBy<Reference>,
     /// Bytes of all Configs and Secrets.
     pub(crate) value_bytes: u64,
     pub(crate) node_names: RedBlackTreeMapSync<String, NodeId>,
@@ -34,11 +38,15 @@ pub(crate) struct Indexes {
     pub(crate) workers: usize,
 }
 
+type RevisionsBy<K> = RedBlackTreeMapSync<K, RedBlackTreeMapSync<(AppId, RevisionNumber), ()>>;
+
 /// Sums over the placements of one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct NodeUsage {
     pub(crate) memory_bytes: u64,
     pub(crate) placements: usize,
+    /// Placements that do not stop.
+    pub(crate) running: usize,
 }
 
 impl Indexes {
@@ -48,6 +56,8 @@ impl Indexes {
             placements_by_node: RedBlackTreeMapSync::new_sync(),
             running_placements: RedBlackTreeMapSync::new_sync(),
             usage_by_node: RedBlackTreeMapSync::new_sync(),
+            placements_by_artifact: RedBlackTreeMapSync::new_sync(),
+            revisions_by_artifact: RedBlackTreeMapSync::new_sync(),
             desired_per_worker: 0,
             desired_scaled: 0,
             routes: RouteIndex::empty(),
@@ -72,24 +82,18 @@ impl Indexes {
 
     pub(crate) fn add_revision(&mut self, revision: &Revision) {
         self.routes.add(revision);
-        for reference in references::references_of(&revision.app, &revision.frozen.spec) {
-            let mut referents = self.references.get(&reference).cloned().unwrap_or_else(RedBlackTreeMapSync::new_sync);
-            referents.insert_mut((revision.app.clone(), revision.number), ());
-            self.references.insert_mut(reference, referents);
-        }
+        references::references_of(&revision.app, &revision.frozen.spec)
+            .into_iter()
+            .for_each(|key| link(&mut self.references, key, revision));
+        revision.frozen.spec.components.iter().for_each(|component| link(&mut self.revisions_by_artifact, component.digest, revision));
     }
 
     /// Routes are removed separately, because another kept revision may have them too.
     pub(crate) fn remove_references(&mut self, revision: &Revision) {
-        for reference in references::references_of(&revision.app, &revision.frozen.spec) {
-            let mut referents = self.references.get(&reference).cloned().unwrap_or_else(RedBlackTreeMapSync::new_sync);
-            referents.remove_mut(&(revision.app.clone(), revision.number));
-            if referents.is_empty() {
-                self.references.remove_mut(&reference);
-            } else {
-                self.references.insert_mut(reference, referents);
-            }
-        }
+        references::references_of(&revision.app, &revision.frozen.spec)
+            .into_iter()
+            .for_each(|key| unlink(&mut self.references, key, revision));
+        revision.frozen.spec.components.iter().for_each(|component| unlink(&mut self.revisions_by_artifact, component.digest, revision));
     }
 
     pub(crate) fn add_node(&mut self, node: &NodeRecord) {
@@ -110,7 +114,7 @@ impl Indexes {
         self.workers -= usize::from(node.is_worker());
     }
 
-    pub(crate) fn add_placement(&mut self, placement: &Placement) {
+    pub(crate) fn add_placement(&mut self, placement: &Placement, artifact: Option<Digest>) {
         let id = placement.id;
         let node = placement.node;
         self.placements_by_app.insert_mut((placement.instance.component.app.clone(), id), ());
@@ -118,9 +122,13 @@ impl Indexes {
         if placement.should_run() {
             self.running_placements.insert_mut((placement.instance.clone(), placement.revision), id);
         }
+        if let Some(key) = artifact.map(|digest| (digest, node)) {
+            self.placements_by_artifact.insert_mut(key, self.placements_by_artifact.get(&key).map_or(1, |count| count + 1));
+        }
         let before = self.usage_by_node.get(&node).copied().unwrap_or_default();
         let memory_bytes = before.memory_bytes.saturating_add(placement.memory_bytes);
-        self.usage_by_node.insert_mut(node, NodeUsage { memory_bytes, placements: before.placements + 1 });
+        let running = before.running + usize::from(placement.should_run());
+        self.usage_by_node.insert_mut(node, NodeUsage { memory_bytes, placements: before.placements + 1, running });
     }
 
     /// The memory stays booked until the placement is removed.
@@ -128,21 +136,46 @@ impl Indexes {
         let key = (placement.instance.clone(), placement.revision);
         if self.running_placements.get(&key) == Some(&placement.id) {
             self.running_placements.remove_mut(&key);
+            if let Some(usage) = self.usage_by_node.get_mut(&placement.node) {
+                usage.running -= 1;
+            }
         }
     }
 
-    pub(crate) fn remove_placement(&mut self, placement: &Placement) {
+    pub(crate) fn remove_placement(&mut self, placement: &Placement, artifact: Option<Digest>) {
         let id = placement.id;
         let node = placement.node;
         self.placements_by_app.remove_mut(&(placement.instance.component.app.clone(), id));
         self.placements_by_node.remove_mut(&(node, id));
         self.stop_placement(placement);
+        if let Some(key) = artifact.map(|digest| (digest, node)) {
+            match self.placements_by_artifact.get_mut(&key) {
+                Some(count) if *count > 1 => *count -= 1,
+                _ => drop(self.placements_by_artifact.remove_mut(&key)),
+            }
+        }
         let before = self.usage_by_node.get(&node).copied().unwrap_or_default();
         if before.placements <= 1 {
             self.usage_by_node.remove_mut(&node);
             return;
         }
         let memory_bytes = before.memory_bytes.saturating_sub(placement.memory_bytes);
-        self.usage_by_node.insert_mut(node, NodeUsage { memory_bytes, placements: before.placements - 1 });
+        self.usage_by_node.insert_mut(node, NodeUsage { memory_bytes, placements: before.placements - 1, ..before });
+    }
+}
+
+fn link<K: Ord + Clone>(index: &mut RevisionsBy<K>, key: K, revision: &Revision) {
+    let mut revisions = index.get(&key).cloned().unwrap_or_else(RedBlackTreeMapSync::new_sync);
+    revisions.insert_mut((revision.app.clone(), revision.number), ());
+    index.insert_mut(key, revisions);
+}
+
+fn unlink<K: Ord + Clone>(index: &mut RevisionsBy<K>, key: K, revision: &Revision) {
+    let mut revisions = index.get(&key).cloned().unwrap_or_else(RedBlackTreeMapSync::new_sync);
+    revisions.remove_mut(&(revision.app.clone(), revision.number));
+    if revisions.is_empty() {
+        index.remove_mut(&key);
+    } else {
+        index.insert_mut(key, revisions);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{ops::Bound, sync::Arc};
 
-use model::id::{AppId, Index, NodeId, PlacementId, RevisionNumber};
+use model::id::{AppId, ComponentId, Index, InstanceId, NodeId, PlacementId, RevisionNumber};
 
 use crate::{
     event::Event,
@@ -152,8 +152,18 @@ impl State {
         self.indexes.placements_by_node.range(bounds).filter_map(|((_, id), ())| self.placements.get(id))
     }
 
+    /// The placement of an instance of `revision`, unless it stops.
+    pub fn running_placement(&self, component: &ComponentId, ordinal: u32, revision: RevisionNumber) -> Option<&Placement> {
+        self.placements.get(self.indexes.running_placements.get(&(InstanceId { component: component.clone(), ordinal }, revision))?)
+    }
+
     pub fn placement_count(&self, node: NodeId) -> usize {
         self.indexes.usage_by_node.get(&node).map_or(0, |booked| booked.placements)
+    }
+
+    /// Placements on `node` that do not stop.
+    pub fn running_count(&self, node: NodeId) -> usize {
+        self.indexes.usage_by_node.get(&node).map_or(0, |usage| usage.running)
     }
 
     pub fn nodes(&self) -> impl Iterator<Item = &NodeRecord> {
@@ -209,7 +219,7 @@ impl State {
         self.apps.values().for_each(|app| derived.add_app(app));
         self.revisions.values().for_each(|revision| derived.add_revision(revision));
         self.nodes.values().for_each(|node| derived.add_node(node));
-        self.placements.values().for_each(|placement| derived.add_placement(placement));
+        self.placements.values().for_each(|placement| derived.add_placement(placement, self.artifact_of(placement)));
         let configs: u64 = self.configs.values().map(ConfigRecord::bytes).sum();
         derived.value_bytes = configs + self.secrets.values().map(SecretRecord::bytes).sum::<u64>();
         derived

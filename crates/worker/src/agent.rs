@@ -532,8 +532,10 @@ impl<E: Engine> RunningAgent<E> {
         self.agent.status.send_if_modified(|seat| {
             let modified = seat.assignment.version() != self.state.version();
             if modified {
-                *seat = AgentStatus { assignment: self.state.clone(), settled: self.state.is_settled() };
+                (seat.assignment, seat.settled) = (self.state.clone(), self.state.is_settled());
             }
+            // Not worth a report of its own.
+            seat.precompiling = !self.precompile.is_empty();
             modified
         });
     }

@@ -83,6 +83,8 @@ pub struct AgentStatus {
     pub assignment: AssignmentState,
     /// No wanted instance is still being prepared.
     pub settled: bool,
+    /// Artifacts wait for their precompilation.
+    pub precompiling: bool,
 }
 
 impl AssignmentState {
@@ -312,6 +314,7 @@ impl AssignmentState {
             authorities: None,
             introduction: None,
             leaving: false,
+            precompiling: false,
             failing: Default::default(),
         })
     }

@@ -224,6 +224,7 @@ impl ControlPlaneClient {
                     report.authorities = Some(self.identity.authorities());
                     report.introduction.clone_from(&introduction);
                     report.leaving = leaves;
+                    report.precompiling = current.precompiling;
                     event_buffer.fill_report(report, &current.assignment);
                 });
                 report

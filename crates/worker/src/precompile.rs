@@ -38,6 +38,10 @@ impl PrecompileQueue {
         })
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.current.is_none() && self.waiting.is_empty()
+    }
+
     pub fn is_current(&self, digest: Digest) -> bool {
         self.current == Some(digest)
     }

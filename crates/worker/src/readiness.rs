@@ -178,7 +178,7 @@ mod tests {
             (&unassigned, &Endpoints::Unsupported, Some(0), false),
         ] {
             let settled = assignment.is_settled();
-            let (_sender, status) = watch::channel(AgentStatus { assignment: assignment.clone(), settled });
+            let (_sender, status) = watch::channel(AgentStatus { assignment: assignment.clone(), settled, precompiling: false });
             let (_endpoints, endpoints) = watch::channel(endpoints.clone());
             let (_count, component_count) = watch::channel(component_count);
             let first = FirstStart { endpoints, component_count };

@@ -210,6 +210,8 @@ pub enum UnknownCause {
     SilentNode,
     /// Its node has not reported to this server yet.
     NoReport,
+    /// Its node has not reported for a second, and may be lost.
+    QuietNode,
     /// A cause that this version does not know.
     #[serde(other)]
     Other,

@@ -3,7 +3,7 @@
 use model::{Code, app::App, id::Name, manifest::Document, problem::Problem};
 use state::{
     State,
-    command::{LINKS_SCHEMA, PLACEMENT_SCHEMA, STORE_SCHEMA},
+    command::{LINKS_SCHEMA, PLACEMENT_SCHEMA, REBALANCE_SCHEMA, STORE_SCHEMA},
 };
 
 /// The first field of `app` that a node of an older version cannot read.
@@ -12,7 +12,8 @@ pub fn unsupported_field(state: &State, app: &App) -> Option<Problem> {
         let fields = [
             ("links", LINKS_SCHEMA, !component.links.is_empty()),
             ("health", PLACEMENT_SCHEMA, component.health.is_some()),
-            ("placement", PLACEMENT_SCHEMA, !component.placement.is_any()),
+            ("placement", PLACEMENT_SCHEMA, !component.placement.node_selector.is_empty()),
+            ("placement.rebalance", REBALANCE_SCHEMA, component.placement.rebalance.is_some()),
             ("links.store", STORE_SCHEMA, !component.links.store.is_empty()),
             ("links.queue", STORE_SCHEMA, !component.links.queue.is_empty()),
             ("triggers", STORE_SCHEMA, component.triggers.is_some()),
@@ -62,6 +63,7 @@ mod tests {
             ("links", "links: {http: {api: {to: users/api}}}", LINKS_SCHEMA),
             ("health", "health: {http: {path: /health}}", PLACEMENT_SCHEMA),
             ("placement", "placement: {nodeSelector: {disk: ssd}}", PLACEMENT_SCHEMA),
+            ("placement.rebalance", "placement: {rebalance: false}", REBALANCE_SCHEMA),
             ("links.store", "links: {store: {a: {to: b, bucket: c}}}", STORE_SCHEMA),
             ("triggers", "triggers: {messages: {from: a, topic: b}}", STORE_SCHEMA),
             ("egress.allow", "egress: {allow: [\"tcp://db.example:5432\"]}", STORE_SCHEMA),

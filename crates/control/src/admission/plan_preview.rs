@@ -117,15 +117,13 @@ fn placements(state: &State, app: &AppId, plan: &Plan) -> Vec<PlannedPlacement> 
     let mut here: BTreeMap<(&ComponentId, RevisionNumber, NodeId), u32> = BTreeMap::new();
     let running = state.placements_of(app).filter(|placement| placement.should_run() && !stopped.contains(&placement.id));
     running.for_each(|placement| *here.entry((&placement.instance.component, placement.revision, placement.node)).or_default() += 1);
-    let placed = plan.steps.iter().filter_map(|step| match step {
-        PlanStep::Place { instance, revision, node } if instance.component.app == *app => {
-            let here = here.entry((&instance.component, *revision, *node)).or_default();
-            *here += 1;
-            let reason = scheduler::placement::reason(size(instance), state.worker_count(), *here);
-            let node = state.node(*node).map(|node| node.name.clone()).unwrap_or_default();
-            Some(PlannedPlacement { instance: instance.clone(), node, reason })
-        }
-        _ => None,
+    let placed = plan.steps.iter().filter_map(PlanStep::placed).filter(|(instance, ..)| instance.component.app == *app);
+    let placed = placed.map(|(instance, revision, node)| {
+        let here = here.entry((&instance.component, revision, node)).or_default();
+        *here += 1;
+        let reason = scheduler::placement::reason(size(instance), state.worker_count(), *here);
+        let node = state.node(node).map(|node| node.name.clone()).unwrap_or_default();
+        PlannedPlacement { instance: instance.clone(), node, reason }
     });
     placed.collect()
 }

@@ -15,7 +15,11 @@ use model::{
     id::{AppId, ComponentId, Digest, Generation, Index, Name, NodeId, ObjectId, RevisionNumber},
     object::{TLS_CERTIFICATE, TLS_KEY},
 };
-use state::{AppRecord, Revision, Rollout, SecretRecord, State, command::SCALE_SCHEMA};
+use scheduler::{rebalance, spares::Spares};
+use state::{
+    AppRecord, Placement, Revision, Rollout, SecretRecord, State,
+    command::{Availability, SCALE_SCHEMA},
+};
 use zeroize::Zeroizing;
 
 use crate::views::limits::ASSIGNMENT_PART_BYTES;
@@ -26,6 +30,8 @@ pub struct SentAssignment {
     generation: Option<Generation>,
     apps: BTreeMap<AppId, SentApp>,
     in_progress: Option<PartialAssignment>,
+    /// The nodes when the apps were last compared: their number, and the newest change of one.
+    nodes: (usize, Index),
 }
 
 /// Parsed apps and opened Secrets.
@@ -47,6 +53,14 @@ struct SentApp {
     /// Whether the worker has a part of the app.
     is_present: bool,
     references: ReferencedVersions,
+    /// The artifacts for which the worker is a spare node.
+    precompiled: Vec<Digest>,
+}
+
+impl SentApp {
+    fn is_current(&self, state: &State, record: &AppRecord) -> bool {
+        self.version == record.status_version && !self.references.changed(state)
+    }
 }
 
 /// Versions of referenced Configs and Secrets, which change independently of the app.
@@ -95,22 +109,26 @@ impl SentAssignment {
         let generation = Generation(partial.state.index().0);
         let mut part = AssignmentPart { generation, node, since: self.generation, apps: Vec::new(), gone: Vec::new(), more: false };
         let mut bytes = 0;
+        let nodes = partial.state.nodes().fold((0, Index(0)), |(count, newest), node| (count + 1, newest.max(node.version)));
         let due = partial.state.apps().filter(|record| partial.after.as_ref().is_none_or(|after| record.id > *after));
         for record in due {
-            if self
-                .apps
-                .get(&record.id)
-                .is_some_and(|sent| sent.version == record.status_version && !sent.references.changed(&partial.state))
-            {
+            let is_current = |sent: &SentApp| {
+                // Other nodes decide whether this one is a spare, and a drain of this one ends the patience with moved instances.
+                let depends_on_nodes =
+                    || has_moved_instance(&partial.state, record, node) || sent.precompiled != precompiled(&partial.state, record, node);
+                sent.is_current(&partial.state, record) && (nodes == self.nodes || !depends_on_nodes())
+            };
+            if self.apps.get(&record.id).is_some_and(is_current) {
                 continue;
             }
-            let app = assigned(&partial.state, node, record, sources);
+            let precompiled = precompiled(&partial.state, record, node);
+            let app = assigned(&partial.state, node, record, &precompiled, sources);
             let text = Zeroizing::new(serde_json::to_vec(&app).expect("an assignment has string keys only"));
             let there = !app.programs.is_empty() || !app.routes.is_empty() || !app.prepare.is_empty() || app.serving.is_some();
             let named = ReferencedVersions::of(&partial.state, &record.id, partial.state.revisions(&record.id));
             let version = record.status_version;
             let hash = hash(&text);
-            let before = self.apps.insert(record.id.clone(), SentApp { version, hash, is_present: there, references: named });
+            let before = self.apps.insert(record.id.clone(), SentApp { version, hash, is_present: there, references: named, precompiled });
             let was_there = before.as_ref().is_some_and(|before| before.is_present);
             if there && before.is_none_or(|before| before.hash != hash) {
                 bytes += text.len();
@@ -124,6 +142,7 @@ impl SentAssignment {
                 return Some(part);
             }
         }
+        self.nodes = nodes;
         part.gone.extend(self.forget_deleted(&partial.state));
         let news = partial.begun || self.generation.is_none() || !part.apps.is_empty() || !part.gone.is_empty();
         if news {
@@ -153,32 +172,42 @@ fn hash(text: &[u8]) -> u64 {
     hasher.finish()
 }
 
-fn assigned(state: &State, node: NodeId, record: &AppRecord, sources: &impl AssignmentSources) -> AssignedApp {
-    let programs = programs(state, node, &record.id, sources);
+fn assigned(state: &State, node: NodeId, record: &AppRecord, precompiled: &[Digest], sources: &impl AssignmentSources) -> AssignedApp {
+    let programs = programs(state, node, record, sources);
     // Every gateway terminates TLS for every route, so all nodes need all certificates.
     let routes = routes(state, node, record, sources);
     let secrets = secrets(state, &record.id, &programs, &routes, sources);
-    let prepare = artifacts_to_precompile(state, record, &programs);
+    let prepare = precompiled.iter().copied().filter(|digest| programs.iter().all(|program| program.digest != *digest)).collect();
     AssignedApp { app: record.id.clone(), programs, routes, secrets, prepare, serving: record.routed_revision() }
 }
 
-/// Whether workers without an instance precompile the artifact `digest`.
-pub fn is_precompiled(state: &State, digest: &Digest) -> bool {
-    state.apps().filter(|record| !record.scale.is_empty()).any(|record| artifacts_to_precompile(state, record, &[]).contains(digest))
+/// Whether `node` is a spare for a component with the artifact `digest`.
+pub fn is_precompiled(state: &State, node: NodeId, digest: &Digest) -> bool {
+    state.revisions_running(digest).filter_map(|revision| Some((state.app(&revision.app)?, revision))).any(|(record, revision)| {
+        let mut components = revision.frozen.spec.components.iter();
+        components.any(|component| component.digest == *digest && Spares::of(state, record, revision, component).contains(node))
+    })
 }
 
-/// Artifacts of scaled components without an instance among `programs`. A new instance then starts without compiling.
-fn artifacts_to_precompile(state: &State, record: &AppRecord, programs: &[AssignedProgram]) -> Vec<Digest> {
-    if record.is_deleting {
-        return Vec::new();
-    }
-    // A failed revision is not compiled on other nodes.
-    let has_failed = |number: &RevisionNumber| matches!(record.rollout, Rollout::Failed { .. }) && record.serving != Some(*number);
-    let revisions = record.active_revisions().filter(|number| !has_failed(number)).filter_map(|number| state.revision(&record.id, number));
-    let components = revisions.flat_map(|revision| &revision.frozen.spec.components);
-    let scaled = components.filter(|component| record.scaled_replicas(component.name.as_str()).is_some_and(|size| size > 0));
-    let digests: BTreeSet<Digest> = scaled.map(|component| component.digest).collect();
-    digests.into_iter().filter(|digest| programs.iter().all(|program| program.digest != *digest)).collect()
+/// Artifacts of the components for which `node` is a spare. A new instance then starts without compiling.
+fn precompiled(state: &State, record: &AppRecord, node: NodeId) -> Vec<Digest> {
+    let revisions = record.active_revisions().filter_map(|number| state.revision(&record.id, number));
+    let components = revisions.flat_map(|revision| revision.frozen.spec.components.iter().map(move |component| (revision, component)));
+    let spare = components.filter(|(revision, component)| Spares::of(state, record, revision, component).contains(node));
+    spare.map(|(_, component)| component.digest).collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+fn has_moved_instance(state: &State, record: &AppRecord, node: NodeId) -> bool {
+    state.placements_of(&record.id).any(|placement| placement.node == node && placement.stopping.as_deref().is_some_and(rebalance::is_move))
+}
+
+/// Whether `placement` stops only because it has moved, so that nothing waits for its end.
+fn may_finish_streams(state: &State, record: &AppRecord, placement: &Placement) -> bool {
+    let component = &placement.instance.component.component;
+    placement.stopping.as_deref().is_some_and(rebalance::is_move)
+        && record.routed_revision() == Some(placement.revision)
+        && (record.scaled_replicas(component.as_str()) != Some(0) || record.is_idle(component))
+        && state.node(placement.node).is_some_and(|node| node.availability != Availability::Drained)
 }
 
 /// Only the values that running programs and routes reference.
@@ -206,7 +235,8 @@ fn secrets(
     values.collect()
 }
 
-fn programs(state: &State, node: NodeId, app: &AppId, sources: &impl AssignmentSources) -> Vec<AssignedProgram> {
+fn programs(state: &State, node: NodeId, record: &AppRecord, sources: &impl AssignmentSources) -> Vec<AssignedProgram> {
+    let app = &record.id;
     let mut programs: BTreeMap<(ComponentId, RevisionNumber), AssignedProgram> = BTreeMap::new();
     for placement in state.placements_of(app).filter(|placement| placement.node == node) {
         let component = &placement.instance.component;
@@ -221,12 +251,15 @@ fn programs(state: &State, node: NodeId, app: &AppId, sources: &impl AssignmentS
             }
         };
         let wanted = if placement.should_run() { Wanted::Run } else { Wanted::Stop };
-        program.placements.push(AssignedPlacement { placement: placement.id, ordinal: placement.instance.ordinal, wanted, moved: false });
+        let moved = may_finish_streams(state, record, placement);
+        program.placements.push(AssignedPlacement { placement: placement.id, ordinal: placement.instance.ordinal, wanted, moved });
     }
-    // An idle component books no memory for health checks.
+    // An idle component books no memory for health checks, but a new revision must pass them.
     let has_load = |program: &AssignedProgram| {
         let placements = program.placements.iter().filter_map(|one| state.placement(one.placement));
-        placements.filter(|placement| placement.should_run()).any(|placement| !placement.is_parked())
+        let is_new = record.rollout == Rollout::Progressing && record.serving != Some(program.revision);
+        let is_idle = record.is_idle(&program.component.component) && !is_new;
+        placements.filter(|placement| placement.should_run()).any(|placement| !placement.is_parked() || !is_idle)
     };
     for program in programs.values_mut().filter(|program| program.health.is_some()) {
         if !has_load(program) {
@@ -324,268 +357,4 @@ fn routes_of(state: &State, record: &AppRecord, number: RevisionNumber, sources:
 }
 
 #[cfg(test)]
-mod tests {
-    use api::node::AssignmentParts;
-    use model::{
-        frozen::ScaleV1,
-        id::{PlacementId, Timestamp},
-    };
-    use state::command::{
-        Change, CommandV1, DeleteApp, NodeFacts, PlacementPhase, Plan, PlanStep, PutConfig, PutSecret, SealedBytes, SecretKind, UpdateNode,
-        UpdateStatus,
-    };
-
-    use super::*;
-    use crate::views::fixture;
-
-    /// Returns sealed values as plain text.
-    struct Plain;
-
-    impl AssignmentSources for Plain {
-        fn app(&self, revision: &Revision) -> Option<Arc<App>> {
-            serde_json::from_str(&revision.frozen.canonical).ok().map(Arc::new)
-        }
-
-        fn values(&self, secret: &SecretRecord, number: u64) -> BTreeMap<String, SecretText> {
-            let version = secret.version_of(Some(number)).expect("only existing versions are requested");
-            let text = String::from_utf8(version.sealed.0.clone()).expect("text");
-            version.keys.iter().map(|key| (key.clone(), SecretText::new(text.clone()))).collect()
-        }
-    }
-
-    struct Fixture {
-        state: State,
-        sent: SentAssignment,
-        parts: usize,
-    }
-
-    impl Fixture {
-        fn new() -> Self {
-            Self { state: fixture::founded(), sent: SentAssignment::default(), parts: 0 }
-        }
-
-        fn apply(&mut self, command: CommandV1) {
-            fixture::apply(&mut self.state, command);
-            fixture::apply_plan(&mut self.state);
-        }
-
-        fn change(&mut self, change: Change) {
-            self.apply(fixture::user_command(change));
-        }
-
-        fn deploy(&mut self, name: &str, env: &str) {
-            self.deploy_with(name, &format!("env: {{A: \"{env}\"}}, routes: [{{host: {name}.test}}]"));
-        }
-
-        fn deploy_with(&mut self, name: &str, fields: &str) {
-            self.apply(fixture::deploy(name, fields));
-        }
-
-        fn put_secret(&mut self, name: &str, kind: SecretKind, keys: &[&str], text: &str) {
-            let id = name.parse().expect("an id");
-            let keys = keys.iter().map(|key| (*key).to_owned()).collect();
-            let sealed = SealedBytes(text.as_bytes().to_vec());
-            self.change(Change::PutSecret(PutSecret { id, metadata: Default::default(), kind, keys, sealed, expected_version: None }));
-        }
-
-        fn put_config(&mut self, name: &str, value: &str) {
-            let id = name.parse().expect("an id");
-            let data = [("color".to_owned(), value.to_owned())].into();
-            self.change(Change::PutConfig(PutConfig { id, metadata: Default::default(), data, expected_version: None }));
-        }
-
-        /// All parts of the next assignment, merged.
-        fn send(&mut self) -> Option<AssignmentPart> {
-            let mut parts = AssignmentParts::default();
-            loop {
-                let state = self.state.clone();
-                let part = self.sent.next_part(&state, NodeId(1), &Plain)?;
-                self.parts += 1;
-                if let Some(whole) = parts.add(part) {
-                    return Some(whole);
-                }
-            }
-        }
-    }
-
-    fn names(part: &AssignmentPart) -> BTreeSet<&str> {
-        part.apps.iter().map(|app| app.app.name.as_str()).collect()
-    }
-
-    #[test]
-    fn sends_full_assignment_then_changes() {
-        let mut world = Fixture::new();
-        let first = world.send().expect("the first assignment is sent even if it is empty");
-        assert_eq!((first.since, first.apps.len()), (None, 0));
-        world.deploy("hello", "1");
-        world.deploy("other", "1");
-        let both = world.send().expect("two new apps");
-        assert_eq!((both.since, names(&both)), (Some(first.generation), BTreeSet::from(["hello", "other"])));
-        assert_eq!((both.apps[0].programs.len(), both.apps[0].routes.len()), (1, 1));
-        assert_eq!(world.send(), None);
-        let seen = UpdateStatus { at: Timestamp(1), node: NodeId(1), phases: vec![(PlacementId(1), PlacementPhase::Ready)] };
-        world.apply(CommandV1::UpdateStatus(seen));
-        assert_eq!(world.send(), None, "a worker gets no changes from its own report");
-        world.deploy("hello", "2");
-        let changed = world.send().expect("a new revision");
-        assert_eq!((changed.since, names(&changed)), (Some(both.generation), BTreeSet::from(["hello"])));
-        assert_eq!(changed.apps[0].programs.len(), 2, "the new one beside the old one");
-    }
-
-    #[test]
-    fn resends_app_when_referenced_values_change() {
-        let mut world = Fixture::new();
-        world.put_config("colors", "blue");
-        world.put_secret("db", SecretKind::Opaque, &["other", "password"], "one");
-        world.put_secret("web", SecretKind::Tls, &[TLS_CERTIFICATE, TLS_KEY], "pair");
-        world.put_secret("unused", SecretKind::Opaque, &["password"], "unused");
-        world.deploy_with(
-            "hello",
-            "config: {config: colors}, secrets: {PASSWORD: {secret: db, key: password}, FIRST: {secret: db, key: password, version: 1}}, \
-             routes: [{host: hello.test, tls: {secret: web}}]",
-        );
-        world.deploy("other", "1");
-        let seen = UpdateStatus { at: Timestamp(1), node: NodeId(1), phases: vec![(PlacementId(1), PlacementPhase::Ready)] };
-        world.apply(CommandV1::UpdateStatus(seen));
-        let shown = |part: &AssignmentPart| {
-            let app = &part.apps[0];
-            let uses = app.programs[0].secrets.iter().map(|one| format!("{}={}.{}@{}", one.name, one.secret, one.key, one.version));
-            let values = app.secrets.iter().flat_map(|one| {
-                one.values.iter().map(move |(key, value)| format!("{}.{key}@{}:{}", one.secret, one.version, value.reveal()))
-            });
-            let certificates = app.routes.iter().filter_map(|route| route.certificate.as_ref());
-            let certificates = certificates.map(|one| format!("tls={}@{}", one.secret, one.version));
-            (app.programs[0].config["color"].clone(), uses.chain(values).chain(certificates).collect::<Vec<_>>().join(" "))
-        };
-        let first = world.send().expect("two apps");
-        assert_eq!(
-            shown(&first),
-            (
-                "blue".to_owned(),
-                "FIRST=db.password@1 PASSWORD=db.password@1 db.password@1:one web.tls.crt@1:pair web.tls.key@1:pair tls=web@1".to_owned()
-            )
-        );
-        world.put_secret("unused", SecretKind::Opaque, &["password"], "changed");
-        assert_eq!(world.send(), None, "the Secret is not referenced");
-        world.put_secret("db", SecretKind::Opaque, &["password"], "two");
-        let second = world.send().expect("another version");
-        assert_eq!(names(&second), BTreeSet::from(["hello"]));
-        assert_eq!(
-            shown(&second).1,
-            "FIRST=db.password@1 PASSWORD=db.password@2 db.password@1:one db.password@2:two web.tls.crt@1:pair web.tls.key@1:pair tls=web@1"
-        );
-        world.put_config("colors", "green");
-        assert_eq!(shown(&world.send().expect("another value")).0, "green");
-        assert_eq!(world.send(), None);
-    }
-
-    #[test]
-    fn old_node_keeps_earlier_routes_until_it_catches_up() {
-        let mut world = Fixture::new();
-        world.deploy_with("hello", "routes: [{host: both.test, path: /old}, {host: gone.test}]");
-        world.deploy_with("hello", "routes: [{host: both.test}, {host: new.test}]");
-        let routes = |world: &mut Fixture| {
-            let part = world.send().expect("other routes");
-            let route = |route: &AssignedRoute| format!("{}{} {}", route.host, route.path, route.revision);
-            let routes: BTreeSet<String> = part.apps[0].routes.iter().map(route).collect();
-            routes.into_iter().collect::<Vec<_>>().join(", ")
-        };
-        assert_eq!(routes(&mut world), "both.test/old r1, gone.test/ r1");
-        // All other nodes are ready. The rollout does not wait for this one.
-        let steps = vec![PlanStep::Serve { app: "hello".parse().expect("an id"), revision: RevisionNumber(2) }];
-        world.apply(CommandV1::ApplyPlan(Plan { at: Timestamp(1), based_on: world.state.index(), steps }));
-        assert_eq!(routes(&mut world), "both.test/old r1, new.test/ r2");
-        let before = world.state.clone();
-        let seen = UpdateStatus { at: Timestamp(1), node: NodeId(1), phases: vec![(PlacementId(2), PlacementPhase::Ready)] };
-        world.apply(CommandV1::UpdateStatus(seen));
-        assert_eq!(routes(&mut world), "both.test/ r2, new.test/ r2");
-
-        // A node that can forward requests switches at once.
-        let mut world = Fixture { state: before, sent: SentAssignment::default(), parts: 0 };
-        let facts = NodeFacts { schema: SCALE_SCHEMA, ..world.state.node(NodeId(1)).expect("the founder").facts() };
-        fixture::apply(&mut world.state, CommandV1::UpdateNode(UpdateNode { at: Timestamp(1), node: NodeId(1), facts }));
-        assert_eq!(routes(&mut world), "both.test/ r2, new.test/ r2");
-    }
-
-    #[test]
-    fn sends_route_certificates_to_every_node() {
-        let mut world = Fixture::new();
-        world.put_secret("web", SecretKind::Tls, &[TLS_CERTIFICATE, TLS_KEY], "pair");
-        world.deploy_with("hello", "routes: [{host: hello.test, tls: {secret: web}}]");
-        let steps = vec![PlanStep::Stop { placement: PlacementId(1), why: "moved".into() }];
-        let stop = Plan { at: Timestamp(1), based_on: world.state.index(), steps };
-        fixture::apply(&mut world.state, CommandV1::ApplyPlan(stop));
-        let part = world.send().expect("an app");
-        let app = &part.apps[0];
-        assert_eq!(app.programs[0].placements[0].wanted, Wanted::Stop);
-        assert!(app.routes[0].certificate.is_some());
-        assert_eq!(app.secrets[0].values.len(), 2);
-    }
-
-    #[test]
-    fn precompiles_scaled_components_on_other_nodes() {
-        let mut world = Fixture::new();
-        world.deploy("hello", "1");
-        let app: AppId = "hello".parse().expect("an id");
-        let web = state::command::SetScale { app, scale: [("web".parse().expect("a name"), ScaleV1::Fixed { instances: 1 })].into() };
-        world.change(Change::SetScale(web));
-        let prepared = |world: &mut Fixture| world.send().expect("another assignment").apps[0].prepare.len();
-        assert_eq!(prepared(&mut world), 0, "its instance is here");
-        let forget = |world: &Fixture| {
-            let placement = world.state.placements().next().expect("one").id;
-            let steps = vec![PlanStep::Stop { placement, why: "moved".into() }, PlanStep::Forget { placement }];
-            CommandV1::ApplyPlan(Plan { at: Timestamp(1), based_on: world.state.index(), steps })
-        };
-        let forget = forget(&world);
-        fixture::apply(&mut world.state, forget);
-        assert_eq!(prepared(&mut world), 1);
-        let named = world.state.all_revisions().next().expect("one").frozen.spec.components[0].digest;
-        assert!(is_precompiled(&world.state, &named), "a server gives it to nodes that run nothing of it");
-        assert!(!is_precompiled(&world.state, &Digest([0; 32])));
-    }
-
-    #[test]
-    fn skips_health_checks_of_idle_components() {
-        let mut world = Fixture::new();
-        world.deploy_with("hello", "health: {http: {path: /health}}");
-        let is_checked = |world: &mut Fixture| world.send().expect("another assignment").apps[0].programs[0].health.is_some();
-        assert!(is_checked(&mut world));
-        let app: AppId = "hello".parse().expect("an id");
-        let web: Name = "web".parse().expect("a name");
-        let scale = ScaleV1::Auto { min: 0, max: 2, slots: 70, down_millis: 1, idle_millis: 1 };
-        let scale = state::command::SetScale { app: app.clone(), scale: [(web.clone(), scale)].into() };
-        fixture::apply(&mut world.state, fixture::user_command(Change::SetScale(scale)));
-        let sized = PlanStep::Resize { component: app.component(web), instances: 0, why: "no requests".into() };
-        let steps = vec![sized, PlanStep::Park { placement: PlacementId(1) }];
-        let idle = Plan { at: Timestamp(1), based_on: world.state.index(), steps };
-        fixture::apply(&mut world.state, CommandV1::ApplyPlan(idle));
-        assert!(!is_checked(&mut world));
-    }
-
-    #[test]
-    fn reports_deleted_app_as_gone() {
-        let mut world = Fixture::new();
-        world.deploy("hello", "1");
-        world.send().expect("a new app");
-        world.change(Change::DeleteApp(DeleteApp { app: "hello".parse().expect("an id") }));
-        let stopping = world.send().expect("its instances stop");
-        assert_eq!((stopping.apps[0].routes.len(), stopping.apps[0].programs[0].placements[0].wanted), (0, Wanted::Stop));
-        let seen = UpdateStatus { at: Timestamp(1), node: NodeId(1), phases: vec![(PlacementId(1), PlacementPhase::Stopped)] };
-        world.apply(CommandV1::UpdateStatus(seen));
-        assert!(world.state.app(&"hello".parse().expect("an id")).is_none());
-        let gone = world.send().expect("it is gone");
-        assert_eq!((gone.apps.len(), gone.gone), (0, vec!["hello".parse().expect("an id")]));
-        assert_eq!(world.send(), None);
-    }
-
-    #[test]
-    fn splits_large_assignment_into_bounded_parts() {
-        let mut world = Fixture::new();
-        // The maximum size of a manifest value.
-        let long = "x".repeat(60_000);
-        (0..20).for_each(|number| world.deploy(&format!("app-{number}"), &long));
-        let whole = world.send().expect("twenty apps");
-        assert_eq!((whole.since, whole.apps.len()), (None, 20));
-        assert!((4..=7).contains(&world.parts), "{} parts", world.parts);
-    }
-}
+mod tests;

@@ -12,6 +12,10 @@ use state::{
 use crate::views::{reports::WorkerReports, state_view::StateView};
 
 pub(crate) fn founded() -> State {
+    founded_with(1)
+}
+
+pub(crate) fn founded_with(schema: u32) -> State {
     let node = NodeFacts {
         name: "one".into(),
         keys: NodeKeys { server: Some([1; 32]), worker: Some([2; 32]) },
@@ -21,7 +25,7 @@ pub(crate) fn founded() -> State {
         memory_bytes: 1 << 40,
         cpu_millis: 1_000,
         release: "1".into(),
-        schema: 1,
+        schema,
     };
     let ca_certificate = Vec::new();
     let ca_key = SealedBytes(Vec::new());
@@ -47,15 +51,15 @@ pub(crate) fn worker(name: &str, key: u8, schema: u32) -> NodeFacts {
 /// Adds `node` with a join token.
 pub(crate) fn join(state: &mut State, node: NodeFacts) {
     let token = CreateJoinToken {
-        id: "t".parse().expect("an id"),
+        id: node.name.parse().expect("an id"),
         secret_hash: [1; 32],
-        role: NodeRole::Worker,
+        role: if node.keys.server.is_some() { NodeRole::Server } else { NodeRole::Worker },
         expires_at: Timestamp(9),
         uses: None,
         note: String::new(),
     };
     apply(state, user_command(Change::CreateJoinToken(token)));
-    let join_token = Some(JoinTokenProof { token: "t".parse().expect("an id"), secret_hash: [1; 32] });
+    let join_token = Some(JoinTokenProof { token: node.name.parse().expect("an id"), secret_hash: [1; 32] });
     apply(state, CommandV1::Join(Join { at: Timestamp(1), join_token, node }));
 }
 
@@ -70,7 +74,6 @@ pub(crate) fn state_view(commands: &[CommandV1]) -> StateView {
         state,
         observed: Default::default(),
         reports: WorkerReports { listening_since: Timestamp(0), last: Default::default() },
-        quiet: Default::default(),
         now: Timestamp(0),
         apps: Default::default(),
         gateway_port: 80,

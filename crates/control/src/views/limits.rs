@@ -9,6 +9,22 @@ pub const SILENT_AFTER: Duration = Duration::from_secs(10);
 /// it returns before the replacements are ready.
 pub const QUIET_AFTER: Duration = Duration::from_secs(1);
 
+/// The same for a worker whose server was lost or has stalled: it must notice that, and connect to another one.
+pub const QUIET_AFTER_LOST_SERVER: Duration = Duration::from_secs(5);
+
+/// How long a node must be live before instances move to it or from it: one that keeps failing gets none.
+pub const STEADY_AFTER: Duration = Duration::from_secs(10);
+
+/// How long the loss of many nodes is taken for a fault of the network. After this they are replaced like any other.
+pub const MASS_SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// Longest time between two checks of liveness. A longer one means that this process stalled, and missing reports prove
+/// nothing.
+pub const CHECK_GAP_MAX: Duration = Duration::from_millis(300);
+
+/// The same between two messages of a server that forwards load reports.
+pub const FORWARD_GAP_MAX: Duration = Duration::from_millis(500);
+
 /// Bytes of JSON that end a part. With the largest app added it stays far below the line limit of a stream.
 pub const ASSIGNMENT_PART_BYTES: usize = 256 * 1024;
 

@@ -1,9 +1,9 @@
-//! Receives reports of workers and notifies watchers. Reports are never replicated; [`reports`](super::reports) derives
-//! the node states.
+//! Receives reports of workers and notifies watchers. Reports are never replicated; [`liveness`](super::liveness) derives
+//! which nodes are alive.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use api::{
@@ -13,13 +13,14 @@ use api::{
 use model::id::{NodeId, Timestamp};
 use scheduler::ObservedState;
 use state::{
-    State,
+    EventKind, State,
     command::{NodeEvent, NodeEventKind, RecordEvents},
 };
 use tokio::sync::watch;
 
 use crate::views::{
     limits::{PENDING_EVENT_AGE_MAX, PENDING_EVENTS_MAX},
+    liveness::{Liveness, NodeStates, Role, Via},
     reports::{LastReport, LastReports, WorkerReports, event_for_log, is_silent, phase_for_log},
 };
 
@@ -35,40 +36,53 @@ struct PendingEvents {
 #[derive(Debug)]
 pub struct LiveReports {
     since: Timestamp,
-    /// A server without a majority receives no reports from other nodes, so silence counts from here.
-    leads_since: Mutex<Timestamp>,
+    liveness: Mutex<Liveness>,
     nodes: Mutex<LastReports>,
     events: Mutex<PendingEvents>,
-    /// Silent nodes at the last check. `None` stands for all that never reported.
-    silent: Mutex<BTreeSet<Option<NodeId>>>,
+    /// The liveness at the last check, and the nodes that were shown as silent. `None` stands for all that never reported.
+    checked: Mutex<(NodeStates, BTreeSet<Option<NodeId>>)>,
     /// Silent nodes with an event in the log.
     recorded_silent: Mutex<BTreeSet<NodeId>>,
     changes: watch::Sender<u64>,
 }
 
 impl LiveReports {
-    pub fn new(since: Timestamp) -> Self {
+    /// For the server `node`, which starts to listen at `since`.
+    pub fn new(node: NodeId, since: Timestamp) -> Self {
         Self {
             since,
-            leads_since: Mutex::new(Timestamp(0)),
+            liveness: Mutex::new(Liveness::new(node, since)),
             nodes: Mutex::default(),
             events: Mutex::default(),
-            silent: Mutex::default(),
+            checked: Mutex::default(),
             recorded_silent: Mutex::default(),
             changes: watch::Sender::new(0),
         }
     }
 
-    /// Restarts the silence timeouts, so that nodes have time to report to the new leader.
-    pub fn start_leading(&self, now: Timestamp) {
-        *self.leads_since.lock().expect("the lock is not poisoned") = now;
-        self.recorded_silent.lock().expect("the lock is not poisoned").clear();
+    fn liveness(&self) -> MutexGuard<'_, Liveness> {
+        self.liveness.lock().expect("the lock is not poisoned")
+    }
+
+    /// Reads which nodes an earlier leader has recorded as silent.
+    pub fn start_leading(&self, state: &State) {
+        let mut recorded = BTreeSet::new();
+        for (kind, node) in state.events_after(0).filter_map(|event| Some((event.kind, state.node_named(&event.object)?.id))) {
+            match kind {
+                EventKind::NodeSilent => drop(recorded.insert(node)),
+                EventKind::NodeBack => drop(recorded.remove(&node)),
+                _ => {}
+            }
+        }
+        *self.recorded_silent.lock().expect("the lock is not poisoned") = recorded;
     }
 
     /// Records events for workers that became silent or returned since the last call. Leader only.
     pub fn record_silence_events(&self, state: &State, now: Timestamp) {
-        let silent = self.observed(state, now).silent;
+        let mut silent = self.observed(state).silent;
         let mut recorded = self.recorded_silent.lock().expect("the lock is not poisoned");
+        // A server that has just started has not missed them for long enough.
+        silent.extend(recorded.iter().filter(|node| !self.reports().last.contains_key(node) && state.node(**node).is_some()));
         let gone = silent.difference(&recorded).map(|node| (*node, NodeEventKind::NodeSilent, "does not report any more"));
         let back = recorded.difference(&silent).map(|node| (*node, NodeEventKind::NodeBack, "reports again"));
         let new: Vec<_> = gone.chain(back).collect();
@@ -85,11 +99,23 @@ impl LiveReports {
     }
 
     /// Takes a report. Drops one that a newer report has overtaken on another path.
-    pub fn report(&self, report: Report, now: Timestamp) {
+    pub fn report(&self, via: Via, report: Report, now: Timestamp) {
+        self.liveness().record_report(via, report.node);
         let phases: BTreeMap<_, _> = report.placements.into_iter().map(|placement| (placement.placement, placement.phase)).collect();
         let recorded = Arc::new(phases.iter().map(|(placement, phase)| (*placement, phase_for_log(phase))).collect());
-        let Report { pid, generation, sequence, authorities, leaving, failing, .. } = report;
-        let seen = LastReport { at: now, pid, generation, sequence, phases: Arc::new(phases), recorded, authorities, leaving, failing };
+        let Report { pid, generation, sequence, authorities, leaving, precompiling, failing, .. } = report;
+        let seen = LastReport {
+            at: now,
+            pid,
+            generation,
+            sequence,
+            phases: Arc::new(phases),
+            recorded,
+            authorities,
+            leaving,
+            precompiling,
+            failing,
+        };
         let has_events = self.take_events((report.node, report.pid), report.events, now);
         let news = {
             let mut nodes = self.nodes.lock().expect("the lock is not poisoned");
@@ -105,9 +131,15 @@ impl LiveReports {
         }
     }
 
+    /// Takes the load reports of `nodes` as signs of life.
+    pub fn record_heartbeats(&self, via: Via, nodes: impl IntoIterator<Item = NodeId>, now: Timestamp) {
+        self.liveness().record_heartbeats(via, nodes, now);
+    }
+
     /// Drops nodes that `state` no longer has.
     pub fn retain_nodes(&self, state: &State) {
         let is_gone = |node: &NodeId| node.0 <= state.index().0 && state.node(*node).is_none();
+        self.liveness().forget(is_gone);
         Arc::make_mut(&mut self.nodes.lock().expect("the lock is not poisoned")).retain(|node, _| !is_gone(node));
         self.events.lock().expect("the lock is not poisoned").last_sequences.retain(|node, _| !is_gone(node));
     }
@@ -141,17 +173,22 @@ impl LiveReports {
         !self.events.lock().expect("the lock is not poisoned").pending.is_empty()
     }
 
-    /// Notifies watchers when nodes became silent or returned. No report announces that.
-    pub fn refresh_silence(&self, now: Timestamp) {
-        let silent = self.reports().silent_nodes(now);
-        let mut known = self.silent.lock().expect("the lock is not poisoned");
-        if *known != silent {
-            *known = silent;
+    /// Lets time pass for the liveness of nodes, and notifies watchers when it has changed. No report announces that.
+    pub fn check_liveness(&self, state: &State, role: Role, now: Timestamp) {
+        let checked = (self.liveness().check(state, role, now), self.reports().silent_nodes(now));
+        let mut known = self.checked.lock().expect("the lock is not poisoned");
+        if *known != checked {
+            *known = checked;
             self.changes.send_modify(|version| *version += 1);
         }
     }
 
-    /// Increases with every report that has changes, and when a node becomes silent.
+    /// The quiet nodes at the last check.
+    pub fn quiet_nodes(&self) -> BTreeSet<NodeId> {
+        self.checked.lock().expect("the lock is not poisoned").0.quiet.clone()
+    }
+
+    /// Increases with every report that has changes, and when the liveness of a node changes.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
@@ -160,13 +197,10 @@ impl LiveReports {
         WorkerReports { listening_since: self.since, last: self.nodes.lock().expect("the lock is not poisoned").clone() }
     }
 
-    /// The scheduler's input at `now`.
-    pub fn observed(&self, state: &State, now: Timestamp) -> ObservedState {
-        let mut observed = self.reports().observed(state, now);
-        if !is_silent(*self.leads_since.lock().expect("the lock is not poisoned"), now) {
-            observed.silent.clear();
-        }
-        observed
+    /// The scheduler's input.
+    pub fn observed(&self, state: &State) -> ObservedState {
+        let nodes = self.liveness().states(state);
+        self.reports().observed(state, nodes)
     }
 
     pub fn node_state(&self, node: NodeId, now: Timestamp) -> NodeState {
@@ -212,12 +246,13 @@ mod tests {
         state.apply(Index(2), &Command::user(Timestamp(1), "ann", Change::Deploy(deploy))).expect("deploys");
         state.apply(Index(3), &Command::V1(CommandV1::ApplyPlan(plan))).expect("places");
         let placed = state.placements().next().expect("it is placed").id;
-        let live = LiveReports::new(Timestamp(1));
+        let live = LiveReports::new(NodeId(1), Timestamp(1));
         let phase_after_report = |node: u64, placement: PlacementId| {
             let placements = vec![ReportedPlacement { placement, phase: Phase::Ready }];
             let generation = Generation(1);
             let events = Vec::new();
             live.report(
+                Via::Direct,
                 Report {
                     node: NodeId(node),
                     generation,
@@ -228,11 +263,12 @@ mod tests {
                     authorities: None,
                     introduction: None,
                     leaving: false,
+                    precompiling: false,
                     failing: Default::default(),
                 },
                 Timestamp(2),
             );
-            live.observed(&state, Timestamp(3)).phase(state.placement(placed).expect("it is placed")).clone()
+            live.observed(&state).phase(state.placement(placed).expect("it is placed")).clone()
         };
         assert_eq!(phase_after_report(2, placed), PlacementPhase::Preparing, "it is another node's");
         assert_eq!(phase_after_report(1, placed), PlacementPhase::Ready);
@@ -241,13 +277,11 @@ mod tests {
 
     #[test]
     fn worker_is_silent_after_timeout_until_next_report() {
-        let live = LiveReports::new(Timestamp(1_000));
+        let live = LiveReports::new(NodeId(1), Timestamp(1_000));
         let check = |at: u64, expected: NodeState| assert_eq!(live.node_state(NodeId(1), Timestamp(at)), expected, "at {at}");
         let state = founded();
         check(2_000, NodeState::Unknown);
-        assert!(live.observed(&state, Timestamp(2_000)).silent.is_empty());
         check(11_001, NodeState::Silent);
-        assert!(live.observed(&state, Timestamp(11_001)).silent.contains(&NodeId(1)), "one that never reported is waited for no longer");
         let mut server = state.node(NodeId(1)).expect("the founder").clone();
         server.keys.worker = None;
         assert_eq!(live.reports().worker_state(&server, Timestamp(11_001)), NodeState::Absent, "a server alone is not silent");
@@ -261,37 +295,46 @@ mod tests {
             authorities: None,
             introduction: None,
             leaving: false,
+            precompiling: false,
             failing: Default::default(),
         };
         let changes = live.changes();
-        live.report(report(1), Timestamp(12_000));
+        live.report(Via::Direct, report(1), Timestamp(12_000));
         check(12_001, NodeState::Ready);
-        assert!(live.observed(&state, Timestamp(12_001)).silent.is_empty());
         check(22_001, NodeState::Silent);
-        assert!(live.observed(&state, Timestamp(22_001)).silent.contains(&NodeId(1)));
-        live.report(report(1), Timestamp(23_000));
+        live.report(Via::Direct, report(1), Timestamp(23_000));
         check(23_000, NodeState::Ready);
         assert_eq!(*changes.borrow(), 1, "a heartbeat changes nothing");
-        live.report(report(2), Timestamp(24_000));
+        live.report(Via::Direct, report(2), Timestamp(24_000));
         assert_eq!(*changes.borrow(), 2);
-        live.report(report(1), Timestamp(24_100));
+        live.report(Via::Direct, report(1), Timestamp(24_100));
         assert_eq!((*changes.borrow(), live.reports().last[&NodeId(1)].generation), (2, Generation(2)), "a newer report arrived first");
-        live.refresh_silence(Timestamp(24_150));
-        live.refresh_silence(Timestamp(24_150));
+        live.check_liveness(&state, Role::Leaderless, Timestamp(24_150));
+        live.check_liveness(&state, Role::Leaderless, Timestamp(24_150));
         assert_eq!(*changes.borrow(), 3, "nodes that never reported become silent once");
-        live.refresh_silence(Timestamp(34_001));
+        live.check_liveness(&state, Role::Leaderless, Timestamp(34_001));
         assert_eq!(*changes.borrow(), 4, "it fell silent");
-        assert!(live.observed(&state, Timestamp(34_002)).silent.contains(&NodeId(1)));
-        live.start_leading(Timestamp(34_000));
-        assert!(live.observed(&state, Timestamp(34_002)).silent.is_empty(), "a new leader gives it time to report");
-        assert!(live.observed(&state, Timestamp(44_001)).silent.contains(&NodeId(1)));
-        live.report(Report { pid: 8, ..report(1) }, Timestamp(24_200));
+        live.report(Via::Direct, Report { pid: 8, ..report(1) }, Timestamp(24_200));
         assert_eq!(live.reports().last[&NodeId(1)].generation, Generation(1), "another process begins anew");
     }
 
     #[test]
+    fn next_leader_does_not_record_a_silent_node_again() {
+        let mut state = founded();
+        for expected in [1, 0] {
+            let live = LiveReports::new(NodeId(1), Timestamp(0));
+            live.start_leading(&state);
+            (1..=120).for_each(|check| live.check_liveness(&state, Role::Leader, Timestamp(check * 100)));
+            live.record_silence_events(&state, Timestamp(12_000));
+            let events = live.take_unrecorded_events(Timestamp(12_000));
+            assert_eq!(events.len(), expected);
+            events.into_iter().for_each(|events| crate::views::fixture::apply(&mut state, CommandV1::RecordEvents(events)));
+        }
+    }
+
+    #[test]
     fn records_repeated_event_once() {
-        let live = LiveReports::new(Timestamp(0));
+        let live = LiveReports::new(NodeId(1), Timestamp(0));
         let report = |pid: u32, sequences: &[u64]| {
             let event = |sequence: &u64| ReportedEvent {
                 sequence: *sequence,
@@ -302,6 +345,7 @@ mod tests {
             };
             let events = sequences.iter().map(event).collect();
             live.report(
+                Via::Direct,
                 Report {
                     node: NodeId(1),
                     generation: Generation(1),
@@ -312,6 +356,7 @@ mod tests {
                     authorities: None,
                     introduction: None,
                     leaving: false,
+                    precompiling: false,
                     failing: Default::default(),
                 },
                 Timestamp(10),

@@ -2,35 +2,54 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
 use api::load::LoadReport;
-use model::id::{ComponentId, NodeId, Timestamp};
+use model::id::{ComponentId, NodeId, PlacementId, Timestamp};
 use scheduler::autoscaler::LoadTotals;
+use state::State;
 use tokio::sync::watch;
-
-use crate::views::limits::{QUIET_AFTER, SILENT_AFTER};
 
 /// Eight reports are missing: the counted requests have ended or moved.
 const LOAD_REPORT_AGE_MAX: Duration = Duration::from_secs(2);
 
-/// The last load report of each node. Not replicated: a new leader has all of them after one report interval.
+/// The last load report of each node. Not replicated: servers forward them to each other.
 #[derive(Debug, Default)]
 pub struct LoadReports {
     nodes: Mutex<BTreeMap<NodeId, Received>>,
-    /// Idle nodes report too.
-    heard: Mutex<BTreeMap<NodeId, Timestamp>>,
-    /// The nodes that the leader found quiet, and when this server learned it.
-    known_quiet: Mutex<(Timestamp, BTreeSet<NodeId>)>,
     changes: watch::Sender<u64>,
 }
 
 #[derive(Debug)]
 struct Received {
     at: Timestamp,
-    report: LoadReport,
+    report: Arc<LoadReport>,
+}
+
+/// The load of the cluster at one moment.
+#[derive(Debug, Default)]
+pub struct ClusterLoad {
+    /// Busy components only.
+    pub totals: BTreeMap<ComponentId, LoadTotals>,
+    /// The nodes whose load is part of it.
+    pub reporting: BTreeSet<NodeId>,
+    reports: Vec<Arc<LoadReport>>,
+}
+
+impl ClusterLoad {
+    /// Open requests of the running instances that have any.
+    pub fn open_requests(&self, state: &State) -> BTreeMap<PlacementId, u32> {
+        let mut open = BTreeMap::new();
+        for (node, load) in self.reports.iter().flat_map(|report| report.components.iter().map(|load| (report.node, load))) {
+            for instance in &load.instances {
+                let placement = state.running_placement(&load.component, instance.ordinal, instance.revision);
+                open.extend(placement.filter(|placement| placement.node == node).map(|placement| (placement.id, instance.open)));
+            }
+        }
+        open
+    }
 }
 
 impl Received {
@@ -42,7 +61,6 @@ impl Received {
 impl LoadReports {
     /// Takes a report, unless a newer one of the same node has arrived.
     pub fn report(&self, report: LoadReport, now: Timestamp) {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner).insert(report.node, now);
         let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         let known = nodes.get(&report.node).filter(|known| known.counts(now));
         // If no newer report arrives, a lower sequence means that the node's clock went back.
@@ -50,51 +68,29 @@ impl LoadReports {
             return;
         }
         let is_idle = report.components.is_empty() && known.is_none_or(|known| known.report.components.is_empty());
-        nodes.insert(report.node, Received { at: now, report });
+        nodes.insert(report.node, Received { at: now, report: Arc::new(report) });
         drop(nodes);
         if !is_idle {
             self.changes.send_modify(|version| *version += 1);
         }
     }
 
-    pub fn totals(&self, now: Timestamp) -> BTreeMap<ComponentId, LoadTotals> {
+    pub fn current(&self, now: Timestamp) -> ClusterLoad {
         let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         nodes.retain(|_, received| received.counts(now));
+        let reports: Vec<Arc<LoadReport>> = nodes.values().map(|received| received.report.clone()).collect();
+        drop(nodes);
         let mut totals: BTreeMap<ComponentId, LoadTotals> = BTreeMap::new();
-        for load in nodes.values().flat_map(|received| &received.report.components) {
+        for load in reports.iter().flat_map(|report| &report.components) {
             let total = totals.entry(load.component.clone()).or_default();
             total.in_flight_1s += load.in_flight_1s;
             total.in_flight_10s += load.in_flight_10s;
             total.waiting += f64::from(load.waiting);
             total.finished += load.finished;
             total.pressure += load.pressure;
+            total.capacity = total.capacity.into_iter().chain(load.capacity).min();
         }
-        totals
-    }
-
-    /// Sets the contact time of `nodes`: another server heard them until `now`.
-    pub fn mark_heard(&self, nodes: impl IntoIterator<Item = NodeId>, now: Timestamp) {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner).extend(nodes.into_iter().map(|node| (node, now)));
-    }
-
-    /// Nodes that reported before and are quiet at `now`, for a server that has listened since `since`.
-    pub fn quiet_nodes(&self, since: Timestamp, now: Timestamp) -> BTreeSet<NodeId> {
-        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
-        let missing = |at: Timestamp| u128::from(now.millis_since(at));
-        // Older ones count as silent.
-        heard.retain(|_, at| missing(*at) <= 2 * SILENT_AFTER.as_millis());
-        heard.iter().filter(|(_, at)| missing((**at).max(since)) > QUIET_AFTER.as_millis()).map(|(node, _)| *node).collect()
-    }
-
-    /// Takes the nodes that the leader finds quiet: only it receives all reports.
-    pub fn set_known_quiet(&self, nodes: BTreeSet<NodeId>, now: Timestamp) {
-        *self.known_quiet.lock().unwrap_or_else(PoisonError::into_inner) = (now, nodes);
-    }
-
-    /// The nodes that the leader found quiet; none if it has not said so lately.
-    pub fn known_quiet(&self, now: Timestamp) -> BTreeSet<NodeId> {
-        let (at, nodes) = &*self.known_quiet.lock().unwrap_or_else(PoisonError::into_inner);
-        if u128::from(now.millis_since(*at)) <= LOAD_REPORT_AGE_MAX.as_millis() { nodes.clone() } else { BTreeSet::new() }
+        ClusterLoad { totals, reporting: reports.iter().map(|report| report.node).collect(), reports }
     }
 
     /// Increases with every report that is not idle.
@@ -110,14 +106,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn forgets_quiet_nodes_without_word_from_the_leader() {
-        let loads = LoadReports::default();
-        loads.set_known_quiet([NodeId(2)].into(), Timestamp(5_000));
-        assert_eq!(loads.known_quiet(Timestamp(7_000)), [NodeId(2)].into());
-        assert_eq!(loads.known_quiet(Timestamp(7_001)), [].into());
-    }
-
-    #[test]
     fn sums_newest_load_report_per_node() {
         let loads = LoadReports::default();
         let changes = loads.changes();
@@ -129,14 +117,14 @@ mod tests {
                 waiting: 3,
                 finished: 10.0,
                 pressure: 0.5,
-                capacity: None,
+                capacity: Some(10 * node as u32),
                 instances: Vec::new(),
             };
             let report = LoadReport { node: NodeId(node), sequence, components: in_flight.iter().map(load).collect() };
             loads.report(report, Timestamp(now));
         };
         let total = |now: u64| {
-            let totals = loads.totals(Timestamp(now));
+            let totals = loads.current(Timestamp(now)).totals;
             totals.get(&"hello/web".parse().expect("an id")).map(|load| (load.in_flight_1s, load.waiting, load.pressure))
         };
         report(1, 5, &[], 0);
@@ -144,6 +132,7 @@ mod tests {
         report(1, 10, &[2.0], 100);
         report(2, 1, &[4.0], 200);
         assert_eq!(total(200), Some((6.0, 6.0, 1.0)));
+        assert_eq!(loads.current(Timestamp(200)).totals.values().next().and_then(|load| load.capacity), Some(10), "the smallest counts");
         report(1, 9, &[50.0], 300);
         assert_eq!((total(300), *changes.borrow()), (Some((6.0, 6.0, 1.0)), 2), "a newer report arrived first");
         report(2, 2, &[], 400);
@@ -151,12 +140,6 @@ mod tests {
         assert_eq!(total(2_101), None, "node 1 is silent");
         report(1, 3, &[1.0], 2_200);
         assert_eq!(total(2_200), Some((1.0, 3.0, 0.5)), "its clock went back");
-        let quiet =
-            |since: u64, now: u64| loads.quiet_nodes(Timestamp(since), Timestamp(now)).into_iter().map(|node| node.0).collect::<Vec<_>>();
-        assert_eq!((quiet(0, 1_400), quiet(0, 1_401), quiet(0, 3_201)), (vec![], vec![2], vec![1, 2]));
-        assert_eq!(quiet(2_500, 3_201), Vec::<u64>::new(), "this server did not listen");
-        assert_eq!(quiet(0, 30_000), Vec::<u64>::new(), "they are silent");
-        loads.mark_heard([NodeId(7)], Timestamp(30_000));
-        assert_eq!((quiet(30_000, 31_000), quiet(30_000, 31_001)), (vec![], vec![7]), "it was lost with the server that heard it");
+        assert_eq!(loads.current(Timestamp(2_401)).reporting, [NodeId(1)].into());
     }
 }

@@ -6,6 +6,7 @@ pub mod app_cache;
 pub mod assignment;
 pub mod endpoints;
 pub mod live_reports;
+pub mod liveness;
 pub mod load;
 pub mod object_views;
 pub mod reports;

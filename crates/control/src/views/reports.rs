@@ -17,7 +17,7 @@ use state::{
     limits::truncated,
 };
 
-use crate::views::limits::SILENT_AFTER;
+use crate::views::{limits::SILENT_AFTER, liveness::NodeStates};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LastReport {
@@ -33,6 +33,8 @@ pub struct LastReport {
     pub authorities: Option<HeldAuthorities>,
     /// The node is stopping or has stopped.
     pub leaving: bool,
+    /// It has artifacts to precompile.
+    pub precompiling: bool,
     /// Components whose requests through this node's gateway all failed recently.
     pub failing: BTreeSet<ComponentId>,
 }
@@ -47,16 +49,13 @@ pub struct WorkerReports {
 }
 
 impl WorkerReports {
-    /// The scheduler's input at `now`. A node that has not reported since this server started counts as silent after
-    /// the same timeout.
-    pub fn observed(&self, state: &State, now: Timestamp) -> ObservedState {
-        let seen = &self.last;
-        let last = |node: NodeId| seen.get(&node).map_or(self.listening_since, |seen| seen.at);
-        let workers = state.nodes().filter(|node| node.is_worker()).map(|node| node.id);
-        let silent = workers.filter(|node| is_silent(last(*node), now)).collect::<BTreeSet<_>>();
-        let phases = seen.iter().map(|(node, seen)| (*node, seen.recorded.clone())).collect();
+    /// The scheduler's input, with the liveness of the nodes.
+    pub fn observed(&self, state: &State, nodes: NodeStates) -> ObservedState {
+        let NodeStates { silent, quiet, unheard, steady, mass_silence } = nodes;
+        let phases = self.last.iter().map(|(node, seen)| (*node, seen.recorded.clone())).collect();
+        let precompiling = self.last.iter().filter(|(_, seen)| seen.precompiling).map(|(node, _)| *node).collect();
         let (drained, leaving) = self.leaving(state, &silent);
-        ObservedState { phases, silent, drained, leaving, ..ObservedState::default() }
+        ObservedState { phases, silent, quiet, unheard, steady, precompiling, mass_silence, drained, leaving, ..ObservedState::default() }
     }
 
     /// Drained nodes, and drained plus stopping nodes. A stopping node keeps its instances until it returns if no other
@@ -95,12 +94,6 @@ impl WorkerReports {
 
 pub fn is_silent(at: Timestamp, now: Timestamp) -> bool {
     u128::from(now.millis_since(at)) > SILENT_AFTER.as_millis()
-}
-
-/// Whether so many of `workers` are silent that the network may be the cause. Instances are then only replaced if none
-/// is left.
-pub fn is_mass_silence(unheard: usize, workers: usize) -> bool {
-    unheard >= 2 && unheard * 3 > workers
 }
 
 pub fn event_for_log(event: ReportedEvent) -> NodeEvent {
@@ -144,22 +137,16 @@ mod tests {
             recorded,
             authorities: None,
             leaving: true,
+            precompiling: false,
             failing: Default::default(),
         };
         let reports = WorkerReports { listening_since: Timestamp(0), last: Arc::new([(node, seen)].into()) };
         let check = |state: &State, expected: &BTreeSet<NodeId>| {
-            let observed = reports.observed(state, Timestamp(1));
+            let observed = reports.observed(state, NodeStates::default());
             assert_eq!((&observed.drained, &observed.leaving), (expected, expected));
         };
         check(&state, &[].into());
         apply(&mut state, user_command(Change::SetAvailability(SetAvailability { node, availability: Availability::Drained })));
         check(&state, &[node].into());
-    }
-
-    #[test]
-    fn detects_mass_silence() {
-        for (unheard, workers, expected) in [(1, 1, false), (1, 2, false), (2, 3, true), (2, 5, true), (2, 6, false), (3, 8, true)] {
-            assert_eq!(is_mass_silence(unheard, workers), expected, "{unheard} of {workers}");
-        }
     }
 }

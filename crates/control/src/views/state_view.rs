@@ -1,9 +1,6 @@
 //! Apps, instances and nodes as the API shows them, from the state and the last reports.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use api::{
     node::{Phase, Wanted},
@@ -15,7 +12,7 @@ use api::{
 };
 use model::{
     app::{App, Https, Route},
-    id::{AppId, ComponentId, Generation, InstanceId, NodeId, Timestamp},
+    id::{AppId, ComponentId, Generation, InstanceId, Name, NodeId, Timestamp},
     object::Limits,
     quantity::{Bytes, CpuMillis},
     scale::Scale,
@@ -30,11 +27,7 @@ use state::{
     command::{Availability, PlacementPhase},
 };
 
-use crate::views::{
-    app_cache::AppCache,
-    deletion,
-    reports::{self, WorkerReports},
-};
+use crate::views::{app_cache::AppCache, deletion, reports::WorkerReports};
 
 /// The command line of 0.1 reads the part before the semicolon.
 const SILENT_NODE_MESSAGE: &str = "its node is silent; it may well still serve";
@@ -53,8 +46,6 @@ pub struct StateView {
     pub state: State,
     pub observed: ObservedState,
     pub reports: WorkerReports,
-    /// Nodes that send no load reports, as far as this server knows. Their instances are being replaced.
-    pub quiet: BTreeSet<NodeId>,
     pub now: Timestamp,
     pub apps: Arc<AppCache>,
     /// For URLs.
@@ -96,7 +87,7 @@ impl StateView {
 
     fn status(&self, record: &AppRecord, app: &App) -> AppStatus {
         let instances: Vec<_> = self.state.placements_of(&record.id).map(|placement| self.instance(placement)).collect();
-        let mut components = components(record, app, &instances, self.state.worker_count());
+        let mut components = components(record, app, &instances, |name| self.desired_instances(record, name));
         for component in &mut components {
             component.failing = self.failing_nodes(&record.id.component(component.name.clone()));
         }
@@ -118,6 +109,11 @@ impl StateView {
             urls: self.urls(app),
             deleting: record.is_deleting,
         }
+    }
+
+    fn desired_instances(&self, record: &AppRecord, component: &Name) -> usize {
+        let revision = self.state.revision(&record.id, record.wanted);
+        revision.map_or(0, |revision| scheduler::desired_instances(&self.state, &self.observed, record, revision, component))
     }
 
     /// The pending instances of `app`. A reason from the worker replaces that of the scheduler.
@@ -198,9 +194,10 @@ impl StateView {
         let state = self.reports.node_state(placement.node, self.now);
         let silent = state == NodeState::Silent;
         let live = self.live_phase(placement);
-        let (phase, code, mut message) = phase(placement, live, state);
+        let (mut phase, code, mut message) = phase(placement, live, state);
+        let mut cause = (phase == InstancePhase::Unknown).then_some(if silent { UnknownCause::SilentNode } else { UnknownCause::NoReport });
         if phase == InstancePhase::Ready && self.is_quiet(placement.node) {
-            QUIET_NODE_MESSAGE.clone_into(&mut message);
+            (phase, cause, message) = (InstancePhase::Unknown, Some(UnknownCause::QuietNode), QUIET_NODE_MESSAGE.to_owned());
         }
         let compiling = match live {
             Some(Phase::Compiling { since: Some(since), bytes }) if !silent => Some(CompilingView { since: *since, bytes: *bytes }),
@@ -218,13 +215,13 @@ impl StateView {
             message: if message.is_empty() { placement.stopping.clone().unwrap_or_default() } else { message },
             placed: self.placement_reason(placement),
             compiling,
-            cause: (phase == InstancePhase::Unknown).then_some(if silent { UnknownCause::SilentNode } else { UnknownCause::NoReport }),
+            cause,
         }
     }
 
     /// Whether `node` is quiet and not yet silent.
     fn is_quiet(&self, node: NodeId) -> bool {
-        self.quiet.contains(&node) && self.reports.node_state(node, self.now) == NodeState::Ready
+        self.observed.quiet.contains(&node) && self.reports.node_state(node, self.now) == NodeState::Ready
     }
 
     /// Why the scheduler chose this node.
@@ -243,7 +240,6 @@ impl StateView {
 
     pub fn node(&self, node: &NodeRecord) -> NodeView {
         let seen = self.reports.last.get(&node.id);
-        let silent = &self.observed.silent;
         let placements: Vec<_> = self.state.placements_on(node.id).collect();
         let cpu = placements.iter().filter_map(|placement| {
             let component = &placement.instance.component;
@@ -270,7 +266,7 @@ impl StateView {
             version: node.release.clone(),
             labels: labels(node),
             quiet: self.is_quiet(node.id),
-            silent_together: silent.contains(&node.id) && reports::is_mass_silence(silent.len(), self.state.worker_count()),
+            silent_together: self.observed.mass_silence && self.observed.silent.contains(&node.id),
         }
     }
 
@@ -401,6 +397,7 @@ pub fn waiting(instance: InstanceId, reason: &PendingReason) -> Waiting {
             (missing, size) = (Some(*waiting), Some(*all));
             match cause {
                 PendingCause::Node | PendingCause::AllCordoned | PendingCause::Labels { .. } => WaitCause::Node,
+                PendingCause::Report { .. } => WaitCause::Preparation,
                 PendingCause::Memory { .. } => WaitCause::Memory,
                 PendingCause::InstanceLimit { .. } => WaitCause::Places,
             }
@@ -409,10 +406,8 @@ pub fn waiting(instance: InstanceId, reason: &PendingReason) -> Waiting {
     Waiting { instance, reason: reason.to_string(), cause: Some(cause), node, missing, size }
 }
 
-/// A component without a scale has one instance per worker.
-fn components(record: &AppRecord, app: &App, instances: &[InstanceView], workers: usize) -> Vec<ComponentStatus> {
-    let workers = u32::try_from(workers).unwrap_or(u32::MAX);
-    let mut ready: BTreeMap<&model::id::Name, u32> = BTreeMap::new();
+fn components(record: &AppRecord, app: &App, instances: &[InstanceView], desired: impl Fn(&Name) -> usize) -> Vec<ComponentStatus> {
+    let mut ready: BTreeMap<&Name, u32> = BTreeMap::new();
     for instance in instances {
         if instance.phase == InstancePhase::Ready && instance.wanted == Wanted::Run && instance.revision == record.wanted {
             *ready.entry(&instance.instance.component.component).or_default() += 1;
@@ -422,7 +417,7 @@ fn components(record: &AppRecord, app: &App, instances: &[InstanceView], workers
     let status = components.filter_map(|(name, component)| {
         let digest = component.source.digest()?;
         let idle = record.is_idle(name);
-        let wanted = if idle { 1 } else { record.scaled_replicas(name.as_str()).unwrap_or(workers) };
+        let wanted = u32::try_from(desired(name)).unwrap_or(u32::MAX);
         // Instances on a node that no longer reports run beside their replacements.
         let ready = ready.get(name).copied().unwrap_or(0).min(wanted);
         Some(ComponentStatus { name: name.clone(), digest, wanted, ready, idle, failing: Vec::new() })
@@ -519,7 +514,7 @@ mod tests {
         let app = view.parsed(record).expect("a manifest");
         let placement = view.state.placements_of(&record.id).next().expect("one instance");
         let ready = InstanceView { phase: InstancePhase::Ready, ..view.instance(placement) };
-        let found = components(record, &app, &[ready.clone(), ready], 1);
+        let found = components(record, &app, &[ready.clone(), ready], |_| 1);
         assert_eq!((found[0].ready, found[0].wanted), (1, 1));
     }
 

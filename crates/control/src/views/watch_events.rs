@@ -219,7 +219,6 @@ mod tests {
             state: state.clone(),
             observed: ObservedState::default(),
             reports: WorkerReports { listening_since: Timestamp(0), last: Arc::default() },
-            quiet: Default::default(),
             now: Timestamp(0),
             apps: Arc::default(),
             gateway_port: 80,

@@ -1,5 +1,6 @@
 //! `shoal why`: the reasons why an app or a request does not work, as steps with their state.
 
+pub mod capacity;
 pub mod data;
 pub mod links;
 pub mod recent_requests;
@@ -243,8 +244,6 @@ fn instances(app: &AppView, asked: &WhySubject) -> Vec<WhyStep> {
     let asked = app.status.instances.iter().filter(|instance| matches(&instance.instance, asked));
     let steps = asked.map(|instance| {
         let state = match instance.phase {
-            // A ready instance has a message when its node is quiet.
-            InstancePhase::Ready if instance.wanted == Wanted::Run && !instance.message.is_empty() => WhyState::Warns,
             InstancePhase::Ready | InstancePhase::Stopped => WhyState::Passes,
             InstancePhase::Failed => WhyState::Blocks,
             // A message means that the start waits for something and needs intervention.

@@ -198,6 +198,8 @@ fn stays_between_min_and_max_with_random_reports() {
             pressure: figure(),
             lag: figure(),
             message_slots: 16,
+            capacity: Some(figure() as u32),
+            is_incomplete: figure() > 1.0,
         };
         let min = pick(9.0);
         let scale = AutoscalerConfig { min, max: min + pick(20.0), slots: pick(3.0), down_millis: u64::from(pick(2_000.0)) };
@@ -251,4 +253,22 @@ fn lag_adds_instances_by_the_time_a_message_takes() {
     check(10.0, 10.0, 100.0, 2);
     check(2_000.0, 10.0, 100.0, 7);
     check(2_000.0, 10.0, 5_000.0, 2);
+}
+
+#[test]
+fn plans_with_what_sandboxes_and_memory_allow() {
+    let scale = AutoscalerConfig { slots: 70, ..SCALE };
+    let streams = |capacity| LoadTotals { finished: 0.0, capacity, ..load(48.0, 0.0) };
+    assert_eq!(simulate_sizes(&scale, 1, 300, 3, |_, _| streams(None)), []);
+    assert_eq!(simulate_sizes(&scale, 1, 300, 3, |_, _| streams(Some(24))), [(0, 4)], "and it does not shrink while they are open");
+    let resize = recommend_size(&scale, 1, 3, &streams(Some(24)), &mut LoadHistory::default(), Timestamp(0)).expect("a new size");
+    assert_eq!(resize.reason.to_string(), "48 requests in flight; the sandboxes or the memory of an instance allow 24");
+}
+
+#[test]
+fn shrinks_only_after_a_whole_window_of_complete_reports() {
+    let missing_until =
+        |second: u32, in_flight| move |tick: u32, _| LoadTotals { is_incomplete: tick < second * 4, ..load(in_flight, 0.0) };
+    assert_eq!(simulate_sizes(&SCALE, 7, 400, 3, missing_until(200, 0.0)), [(260, 1)]);
+    assert_eq!(simulate_sizes(&SCALE, 7, 10, 3, missing_until(200, 36.0)), [(0, 12)], "it still grows");
 }

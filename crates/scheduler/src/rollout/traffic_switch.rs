@@ -5,6 +5,7 @@
 use state::{AppRecord, Rollout, command::PlanStep};
 
 use super::AppPlanner;
+use crate::capacity::FreeCapacity;
 
 impl<'a> AppPlanner<'a> {
     /// The step that switches traffic to the wanted revision, once it is ready.
@@ -48,6 +49,7 @@ impl<'a> AppPlanner<'a> {
         let running = self.state.placements_of(&app.id).filter(|placement| placement.should_run());
         planner.running = running.map(|placement| ((placement.revision, placement.instance.clone()), placement)).collect();
         planner.apply_resizes();
+        planner.book_parked(&planner.targets(), &mut FreeCapacity::of(self.state, self.observed));
         planner
     }
 }

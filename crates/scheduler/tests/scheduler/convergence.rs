@@ -100,7 +100,14 @@ fn app(number: usize) -> AppId {
 fn perform(cluster: &mut TestCluster, action: &Action) {
     match action {
         Action::Deploy { app: number, version, db, memory, host } => {
-            let component = |name: &str, routes| TestComponent { name: name.to_owned(), replicas: 1, memory: *memory, routes, label: None };
+            let component = |name: &str, routes| TestComponent {
+                name: name.to_owned(),
+                replicas: 1,
+                memory: *memory,
+                routes,
+                label: None,
+                rebalance: true,
+            };
             let web = component("web", host.iter().map(|host| route(*host)).collect());
             let components: Vec<_> = std::iter::once(web).chain(db.then(|| component("db", vec![]))).collect();
             let _ = cluster.deploy(&app(*number), *version, &components);

@@ -8,6 +8,7 @@
 //! remove a                                removes a lost node
 //! deploy hello web v=1 memory=256MiB      deploys; another v is another revision; web=2 asks for two replicas;
 //!                                         route=h.test/v1 adds a route; on:disk=ssd selects nodes by label
+//!                                         `pinned` sets `rebalance: false`
 //! scale hello web=3 | web=1..6 | web=every-node
 //! resize hello/web 4                      sets the size from the autoscaler; without a number removes it
 //! undo hello [r1] | delete hello
@@ -16,10 +17,16 @@
 //! ready hello/web.1 [r2] | ready all      reports a phase; also `stopped`, `unready` and `fail hello/web.1 [r2] E0301 why`
 //! silent a | back a                       stops or resumes the reports of a node
 //! quiet a | storm                         a node misses reports (`back a` ends it); toggles a mass outage
+//! unheard a                               the leader has not heard the node yet (`back a` ends it)
+//! steady                                  all nodes have been live for a while; from now on each plan takes a second
+//! open hello/web.1 3 | overloaded hello/web   open requests of an instance; toggles whether requests wait
+//! schema 10                               of the nodes that join from now on
 //! cordon a | drain a | uncordon a
 //! leave a                                 the node is about to stop
 //! later 30s                               advances the time
 //! run                                     plans and works until converged
+//! nodes                                   counts the instances of each node
+//! spares hello                            lists the nodes that precompile
 //! show                                    lists apps, placements and pending instances
 //! ```
 
@@ -33,8 +40,9 @@ use model::{
     frozen::{RouteKeyV1, ScaleV1},
     id::{InstanceId, Name, RevisionNumber, Timestamp},
 };
+use scheduler::spares::Spares;
 use state::{
-    Applied, Refused, Rollout,
+    Applied, NodeRecord, Refused, Rollout,
     command::{Availability, Change, PlacementPhase, Plan, SetAvailability, SetScale},
 };
 
@@ -122,7 +130,7 @@ impl ScriptRunner {
             }
             ["delete", app] => write_outcome(self.cluster.delete(&app.parse().expect("an app")), out),
             ["plan"] => {
-                let plan = self.cluster.plan();
+                let plan = self.plan();
                 self.apply_plan(plan, out);
             }
             ["keep"] => self.saved_plan = self.cluster.plan(),
@@ -132,24 +140,62 @@ impl ScriptRunner {
             }
             ["ready", "all"] => self.cluster.run_workers(|_| false),
             [phase @ ("ready" | "unready" | "stopped" | "fail"), instance, rest @ ..] => self.report(phase, instance, rest),
-            ["silent", name] => drop(self.cluster.observed.silent.insert(self.node(name))),
-            ["quiet", name] => drop(self.cluster.observed.quiet.insert(self.node(name))),
-            ["storm"] => self.cluster.observed.mass_silence = !self.cluster.observed.mass_silence,
-            ["back", name] => {
-                let node = self.node(name);
-                self.cluster.observed.silent.remove(&node);
-                self.cluster.observed.quiet.remove(&node);
-            }
             [verb @ ("cordon" | "drain" | "uncordon"), name] => self.set_availability(verb, name, out),
-            ["leave", name] => drop(self.cluster.observed.leaving.insert(self.node(name))),
             ["later", seconds] => {
                 let seconds: u64 = seconds.trim_end_matches('s').parse().expect("seconds");
                 self.cluster.now = Timestamp(self.cluster.now.0 + seconds * 1_000);
             }
             ["run"] => self.run_until_converged(out),
             ["show"] => self.show(out),
+            ["nodes"] => {
+                let count = |node: &NodeRecord| format!("{} {}", node.name, self.cluster.state.running_count(node.id));
+                writeln!(out, "{}", self.cluster.state.nodes().map(count).collect::<Vec<_>>().join(", ")).expect("writing to a string");
+            }
+            ["spares", app] => self.show_spares(app, out),
+            ["schema", number] => self.cluster.schema = number.parse().expect("a schema"),
+            other => self.observe(other),
+        }
+    }
+
+    fn observe(&mut self, words: &[&str]) {
+        let (state, observed) = (&self.cluster.state, &mut self.cluster.observed);
+        let node = |name: &str| state.node_named(name).expect("a node with this name").id;
+        match words {
+            ["silent", name] => drop(observed.silent.insert(node(name))),
+            ["quiet", name] => drop(observed.quiet.insert(node(name))),
+            ["unheard", name] => drop(observed.unheard.insert(node(name))),
+            ["leave", name] => drop(observed.leaving.insert(node(name))),
+            ["storm"] => observed.mass_silence = !observed.mass_silence,
+            ["steady"] => observed.steady = state.nodes().map(|node| node.id).collect(),
+            ["back", name] => [&mut observed.silent, &mut observed.quiet, &mut observed.unheard]
+                .into_iter()
+                .for_each(|nodes| nodes.retain(|other| *other != node(name))),
+            ["open", instance, count] => {
+                let placements = state.placements().filter(|placement| placement.instance.to_string() == *instance);
+                observed.open_requests.extend(placements.map(|placement| (placement.id, count.parse::<u32>().expect("a count"))));
+            }
+            ["overloaded", component] => observed.overloaded = &observed.overloaded ^ &[component.parse().expect("a component")].into(),
             other => panic!("no such command: {other:?}"),
         }
+    }
+
+    fn plan(&mut self) -> Plan {
+        if !self.cluster.observed.steady.is_empty() {
+            self.cluster.now = Timestamp(self.cluster.now.0 + 1_000);
+        }
+        self.cluster.plan()
+    }
+
+    fn show_spares(&self, app: &str, out: &mut String) {
+        let state = &self.cluster.state;
+        let app = state.app(&app.parse().expect("an app")).expect("it exists");
+        let revision = state.revision(&app.id, app.wanted).expect("it is kept");
+        let spares = Spares::of(state, app, revision, &revision.frozen.spec.components[0]);
+        let mut nodes = spares.nodes();
+        nodes.sort();
+        assert_eq!(nodes, state.nodes().map(|node| node.id).filter(|node| spares.contains(*node)).collect::<Vec<_>>());
+        writeln!(out, "spares: [{}]", nodes.into_iter().map(|node| self.cluster.node_name(node)).collect::<Vec<_>>().join(" "))
+            .expect("writing to a string");
     }
 
     fn deploy(&mut self, app: &str, options: &[&str], out: &mut String) {
@@ -158,7 +204,7 @@ impl ScriptRunner {
         let mut routes = Vec::new();
         let mut counts = Vec::new();
         let mut label = None;
-        for option in options {
+        for option in options.iter().filter(|option| **option != "pinned") {
             if let Some(wanted) = option.strip_prefix("on:") {
                 label = Some(wanted.to_owned());
                 continue;
@@ -176,6 +222,7 @@ impl ScriptRunner {
             memory,
             routes: routes.clone(),
             label: label.clone(),
+            rebalance: !options.contains(&"pinned"),
         };
         let components: Vec<TestComponent> = counts.into_iter().map(component).collect();
         write_outcome(self.cluster.deploy(&app.parse().expect("an app"), version, &components), out);
@@ -234,7 +281,7 @@ impl ScriptRunner {
     fn run_until_converged(&mut self, out: &mut String) {
         for _ in 0..50 {
             self.cluster.run_workers(|_| false);
-            let plan = self.cluster.plan();
+            let plan = self.plan();
             if plan.is_empty() {
                 return;
             }

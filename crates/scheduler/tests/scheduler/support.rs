@@ -9,6 +9,7 @@ use model::{
 use scheduler::{
     ObservedState,
     autoscaler::{Resize, ResizeReason},
+    rebalance::Rebalancer,
 };
 use state::{
     Applied, Command, Placement, Refused, State,
@@ -26,6 +27,7 @@ pub struct TestComponent {
     pub routes: Vec<RouteKeyV1>,
     /// `disk=ssd`: the label that its nodes must have.
     pub label: Option<String>,
+    pub rebalance: bool,
 }
 
 /// The parts of the canonical JSON that the scheduler reads.
@@ -33,7 +35,10 @@ fn canonical(version: u8, components: &[TestComponent]) -> String {
     let component = |component: &TestComponent| {
         let labels: serde_json::Map<_, _> =
             component.label.iter().filter_map(|label| label.split_once('=')).map(|(key, value)| (key.to_owned(), value.into())).collect();
-        (component.name.clone(), serde_json::json!({"source": {"file": ""}, "placement": {"nodeSelector": labels}}))
+        (
+            component.name.clone(),
+            serde_json::json!({"source": {"file": ""}, "placement": {"nodeSelector": labels, "rebalance": component.rebalance}}),
+        )
     };
     let components: serde_json::Map<_, _> = components.iter().map(component).collect();
     serde_json::json!({"version": version, "spec": {"components": components}}).to_string()
@@ -43,11 +48,20 @@ pub struct TestCluster {
     pub state: State,
     pub observed: ObservedState,
     pub now: Timestamp,
+    /// Of the nodes that join.
+    pub schema: u32,
+    rebalancer: Rebalancer,
 }
 
 impl TestCluster {
     pub fn new() -> Self {
-        Self { state: State::empty(), observed: ObservedState::default(), now: Timestamp(1_000_000) }
+        Self {
+            state: State::empty(),
+            observed: ObservedState::default(),
+            now: Timestamp(1_000_000),
+            schema: SCHEMA,
+            rebalancer: Rebalancer::default(),
+        }
     }
 
     pub fn apply(&mut self, command: CommandV1) -> Result<Applied, Refused> {
@@ -83,13 +97,13 @@ impl TestCluster {
         let node = NodeFacts {
             name: name.to_owned(),
             keys: NodeKeys { server: first.then(|| key("server")), worker: Some(key("worker")) },
-            addresses: NodeAddresses::default(),
+            addresses: NodeAddresses { mesh: format!("{name}:7072"), ..NodeAddresses::default() },
             locality: Locality { zone, region: String::new() },
             labels,
             memory_bytes,
             cpu_millis: 1_000,
             release: "0.1.0".to_owned(),
-            schema: SCHEMA,
+            schema: self.schema,
         };
         let at = self.now;
         if first {
@@ -160,7 +174,8 @@ impl TestCluster {
         self.request(Change::DeleteApp(DeleteApp { app: app.clone() }))
     }
 
-    pub fn plan(&self) -> Plan {
+    pub fn plan(&mut self) -> Plan {
+        self.observed.moves = self.rebalancer.update(&self.state, &self.observed, self.now);
         scheduler::plan(&self.state, &self.observed, self.now)
     }
 
@@ -228,6 +243,10 @@ impl TestCluster {
                 format!("serve   {} in one step", revisions.join(" and "))
             }
             PlanStep::Park { placement } => format!("park    {}", placed(*placement)),
+            PlanStep::PlaceParked { instance, revision, node } => {
+                format!("place   {instance} {revision} on {}, parked", self.node_name(*node))
+            }
+            PlanStep::Unbook { placement } => format!("unbook  {}", placed(*placement)),
             PlanStep::Book { placement } => format!("book    {}", placed(*placement)),
         }
     }

@@ -8,7 +8,10 @@ use api::{
     peer::{Certified, NodeRole, RenewRequest},
 };
 use axum::{Extension, body::Body, extract::State, http::StatusCode, response::Response};
-use control::views::assignment;
+use control::views::{
+    assignment,
+    liveness::{Role, Via},
+};
 use futures_util::StreamExt;
 use model::{
     Code,
@@ -24,7 +27,7 @@ use crate::{
     extract::{Json, JsonResponse},
     handlers::peer,
     limits::{LOAD_FIGURE_MAX, REPORTED_PLACEMENTS_MAX},
-    quorum_contact,
+    liveness, quorum_contact,
     streams::{self, NextLines},
     warnings,
 };
@@ -101,8 +104,14 @@ pub(crate) async fn load(
     }
     if node != context.replica.node {
         quorum_contact::require_contact(&context)?;
+        context.loads.accept(report);
+        return Ok(StatusCode::NO_CONTENT);
     }
     context.loads.accept(report);
+    // This server may be cut off. Its worker then tries another one.
+    if liveness::role(&context.replica) == Role::Leaderless && context.state().servers().nth(1).is_some() {
+        return Err(ApiError::no_leader("the server that was asked has no leader"));
+    }
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -131,7 +140,7 @@ pub(crate) async fn report(
     let own = context.identity.current();
     let news = report.authorities.as_ref().is_some_and(|held| held.version < own.authorities().version());
     peer::introduce_worker(&context.replica, &report);
-    context.live.report(report, clock::now());
+    context.live.report(Via::Direct, report, clock::now());
     let state = context.state();
     let server = |node: &NodeRecord| {
         let key = Digest(node.keys.server?);
@@ -143,7 +152,7 @@ pub(crate) async fn report(
     let complete_to = NodeId(state.index().0);
     let wished = state.desired_per_worker();
     // Without contact no replacement can be placed.
-    let may_leave = !leaves || !has_contact || !has_instances_to_replace(&state, &context.live.observed(&state, clock::now()), node);
+    let may_leave = !leaves || !has_contact || !has_instances_to_replace(&state, &context.live.observed(&state), node);
     Ok(JsonResponse(ReportAnswer { servers, complete_to, closed, authorities, wished, may_leave }))
 }
 

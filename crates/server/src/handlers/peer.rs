@@ -16,6 +16,7 @@ use axum::{Extension, body::Bytes, extract::State, http::StatusCode};
 use bootstrap::founding::{discovery::PeerAddresses, membership_check::redact_for_unauthenticated, node_facts};
 use consensus::Leadership;
 use control::admission::caller::Caller;
+use control::views::liveness::Via;
 use model::{Code, id::NodeId, problem::chain};
 use state::command::ExternalAction;
 use transport::{Caller as Peer, NodeIdentity, Role};
@@ -147,22 +148,20 @@ pub(crate) async fn report(
     Extension(from): Extension<PeerCaller>,
     Json(report): Json<Report>,
 ) -> Result<StatusCode, ApiError> {
-    from.server()?;
+    let via = Via::Server(from.server()?.node);
     introduce_worker(&context.replica, &report);
-    context.live.report(report, clock::now());
+    context.live.report(via, report, clock::now());
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Forwarded load reports, for the leader. The response names the quiet nodes, so that the sender can show them too.
+/// Forwarded load reports. The response names the quiet nodes, for a sender of an older version, which shows them.
 pub(crate) async fn loads(
     State(context): State<Arc<ServerContext>>,
     Extension(from): Extension<PeerCaller>,
     Json(reports): Json<Vec<LoadReport>>,
 ) -> Result<(StatusCode, [(&'static str, String); 1]), ApiError> {
-    from.server()?;
-    let now = clock::now();
-    reports.into_iter().for_each(|report| context.loads.reports.report(report, now));
-    let quiet: Vec<String> = context.loads.reports.known_quiet(now).iter().map(|node| node.0.to_string()).collect();
+    context.loads.receive(Via::Server(from.server()?.node), reports);
+    let quiet: Vec<String> = context.live.quiet_nodes().iter().map(|node| node.0.to_string()).collect();
     Ok((StatusCode::NO_CONTENT, [(api::peer::QUIET_NODES_HEADER, quiet.join(","))]))
 }
 

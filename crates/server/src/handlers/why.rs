@@ -87,6 +87,7 @@ fn with_node_names(text: &str, name: impl Fn(NodeId) -> String) -> String {
 async fn add_observations(context: &ServerContext, answer: &mut WhyAnswer, subject: &WhySubject) {
     let serving = context.state().app(&subject.app).and_then(|record| record.serving);
     let Some(serving) = serving else { return };
+    why::capacity::add_waiting_requests(answer, &context.state_view(), subject, &context.loads.reports.current(clock::now()).totals);
     why::recent_requests::add_failed_requests(
         answer,
         subject,

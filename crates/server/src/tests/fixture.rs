@@ -353,6 +353,7 @@ impl FakeWorker {
             authorities: None,
             introduction: None,
             leaving: false,
+            precompiling: false,
             failing: Default::default(),
         };
         self.node.report(&report).await.expect("a report is taken");

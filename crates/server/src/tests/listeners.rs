@@ -104,6 +104,7 @@ fn report_of(node: NodeId) -> Vec<u8> {
         authorities: None,
         introduction: None,
         leaving: false,
+        precompiling: false,
         failing: Default::default(),
     };
     serde_json::to_vec(&report).expect("wire types have string keys only")

@@ -76,6 +76,7 @@ async fn rejects_report_of_another_node() {
         authorities: None,
         introduction: None,
         leaving: false,
+        precompiling: false,
         failing: Default::default(),
     };
     assert_eq!(refusal(plane.node.report(&foreign).await.expect_err("not ours")).code, "E0403");

@@ -16,6 +16,13 @@ use crate::{
     state::State,
 };
 
+/// Whether a new placement books its memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Booking {
+    Booked,
+    Parked,
+}
+
 impl State {
     pub(super) fn apply_plan(&mut self, plan: &Plan) -> Applied {
         let mut done = 0;
@@ -29,7 +36,8 @@ impl State {
     /// Applies one step. Returns false if it is stale.
     fn apply_step(&mut self, at: Timestamp, step: &PlanStep) -> bool {
         match step {
-            PlanStep::Place { instance, revision, node } => self.place_instance(at, instance, *revision, *node),
+            PlanStep::Place { instance, revision, node } => self.place_instance(at, instance, *revision, *node, Booking::Booked),
+            PlanStep::PlaceParked { instance, revision, node } => self.place_instance(at, instance, *revision, *node, Booking::Parked),
             PlanStep::Stop { placement, why } => self.stop_placement(at, *placement, why),
             PlanStep::Serve { app, revision } => self.serve_revisions(at, &[(app.clone(), *revision)]),
             PlanStep::FailRollout { app, revision, code, message } => self.fail_rollout(at, app, *revision, code, message),
@@ -41,13 +49,14 @@ impl State {
             PlanStep::ServeTogether { revisions } => self.serve_revisions(at, revisions),
             PlanStep::Park { placement } => self.park(*placement),
             PlanStep::Book { placement } => self.book(*placement),
+            PlanStep::Unbook { placement } => self.unbook(*placement),
         }
     }
 
-    fn place_instance(&mut self, at: Timestamp, instance: &InstanceId, revision: RevisionNumber, node: NodeId) -> bool {
+    fn place_instance(&mut self, at: Timestamp, instance: &InstanceId, revision: RevisionNumber, node: NodeId, booking: Booking) -> bool {
         let app = &instance.component.app;
         let Some(node_name) = self.node(node).map(|node| node.name.clone()) else { return false };
-        let Some(memory_bytes) = self.memory_to_book(instance, revision, node) else { return false };
+        let Some(memory_bytes) = self.memory_to_book(instance, revision, node, booking) else { return false };
         let id = self.next_placement;
         let placement = Placement {
             id,
@@ -65,7 +74,7 @@ impl State {
             return false;
         }
         self.next_placement = id.next();
-        self.indexes.add_placement(&placement);
+        self.indexes.add_placement(&placement, self.artifact_of(&placement));
         self.placements.insert(placement);
         self.update_app(app, |record| {
             record.pending.remove(instance);
@@ -76,15 +85,15 @@ impl State {
 
     /// The memory to book for `instance` if it can run on `node`: the revision is wanted or serving, the instance does
     /// not run yet, and the node has capacity.
-    fn memory_to_book(&self, instance: &InstanceId, revision: RevisionNumber, node: NodeId) -> Option<u64> {
+    fn memory_to_book(&self, instance: &InstanceId, revision: RevisionNumber, node: NodeId, booking: Booking) -> Option<u64> {
         let app = &instance.component.app;
         let record = self.apps.get(app)?;
         let failed = matches!(record.rollout, Rollout::Failed { .. }) && record.wanted == revision && record.serving != Some(revision);
         let component = self.revision(app, revision)?.component(instance.component.component.as_str())?;
-        let need = component.instance_memory_bytes;
+        let need = if booking == Booking::Parked { 0 } else { component.instance_memory_bytes };
         let held = record.active_revisions().any(|held| held == revision);
         let twice = self.indexes.running_placements.get(&(instance.clone(), revision)).is_some();
-        let fits = self.booked_memory(node).checked_add(need)? <= self.node(node)?.memory_bytes;
+        let fits = booking == Booking::Parked || self.booked_memory(node).checked_add(need)? <= self.node(node)?.memory_bytes;
         let crowded = self.placement_count(node) >= PLACEMENTS_PER_NODE_MAX;
         (held && !failed && !twice && fits && !crowded).then_some(need)
     }
@@ -112,11 +121,16 @@ impl State {
         fits && self.set_booked(id, need)
     }
 
+    fn unbook(&mut self, id: PlacementId) -> bool {
+        self.placements.get(&id).is_some_and(|placement| !placement.should_run() && !placement.is_parked()) && self.set_booked(id, 0)
+    }
+
     fn set_booked(&mut self, id: PlacementId, memory_bytes: u64) -> bool {
         let Some(before) = self.placements.get(&id).cloned() else { return false };
         let after = Placement { memory_bytes, ..before.clone() };
-        self.indexes.remove_placement(&before);
-        self.indexes.add_placement(&after);
+        let artifact = self.artifact_of(&before);
+        self.indexes.remove_placement(&before, artifact);
+        self.indexes.add_placement(&after, artifact);
         self.placements.insert(after);
         self.update_app(&before.instance.component.app, |_| {});
         true
@@ -197,7 +211,7 @@ impl State {
     pub(super) fn remove_placement(&mut self, at: Timestamp, placement: &Placement, kind: EventKind, message: String) {
         let app = &placement.instance.component.app;
         self.placements.remove(&placement.id);
-        self.indexes.remove_placement(placement);
+        self.indexes.remove_placement(placement, self.artifact_of(placement));
         self.update_app(app, |_| {});
         self.prune_revisions(app);
         self.record_event(at, kind, Some(app), placement.instance.to_string(), message);

@@ -34,7 +34,7 @@ pub use self::{
 
 /// The newest schema that this program reads. Nodes report it when they join; the cluster writes the lowest one of all
 /// servers.
-pub const SCHEMA: u32 = 10;
+pub const SCHEMA: u32 = 11;
 
 /// The first schema with a scale. Older nodes have no mesh listener for requests, so while one is in the cluster, every
 /// component runs on every node.
@@ -54,6 +54,10 @@ pub const STORE_SCHEMA: u32 = 9;
 
 /// The first schema in which a restored snapshot becomes a cluster of its own.
 pub const RESTORE_SCHEMA: u32 = 10;
+
+/// The first schema with rebalancing, with rollouts that need no spare memory, and with servers that forward load
+/// reports to all others.
+pub const REBALANCE_SCHEMA: u32 = 11;
 
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

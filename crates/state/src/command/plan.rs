@@ -59,6 +59,11 @@ pub enum PlanStep {
     Park { placement: PlacementId },
     /// Books memory for a parked instance. Written from schema 7 on.
     Book { placement: PlacementId },
+    /// As `Place`, without booking memory. Written from schema 11 on.
+    PlaceParked { instance: InstanceId, revision: RevisionNumber, node: NodeId },
+    /// Releases the memory of a placement that stops, for the instance that takes over from it. Written from schema 11
+    /// on.
+    Unbook { placement: PlacementId },
 }
 
 /// Phases that a worker reported.
@@ -99,6 +104,16 @@ pub enum NodeEventKind {
     NodeSilent,
     /// Written from schema 7 on.
     NodeBack,
+}
+
+impl PlanStep {
+    /// What the step places, and where.
+    pub fn placed(&self) -> Option<(&InstanceId, RevisionNumber, NodeId)> {
+        match self {
+            Self::Place { instance, revision, node } | Self::PlaceParked { instance, revision, node } => Some((instance, *revision, *node)),
+            _ => None,
+        }
+    }
 }
 
 impl Plan {

@@ -155,7 +155,7 @@ impl Placement {
         self.stopping.is_none()
     }
 
-    /// Whether no memory is booked, because the component is idle.
+    /// Whether no memory is booked: the component is idle, or the memory belongs to an instance of another revision.
     pub fn is_parked(&self) -> bool {
         self.memory_bytes == 0
     }

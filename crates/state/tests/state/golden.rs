@@ -370,6 +370,19 @@ fn serve_together() {
 }
 
 #[test]
+fn memory_handover() {
+    let place =
+        PlanStep::PlaceParked { instance: "hello/web.1".parse().expect("an instance"), revision: RevisionNumber(2), node: NodeId(1) };
+    let steps = vec![place, PlanStep::Unbook { placement: PlacementId(4) }];
+    check(
+        CommandV1::ApplyPlan(Plan { at: Timestamp(1_000), based_on: Index(9), steps }),
+        expect![[r#"
+        0005fbe80309020c0b68656c6c6f2f7765622e3102010d04                 .........hello/web.1....
+    "#]],
+    );
+}
+
+#[test]
 fn delete_app() {
     let app = "hello".parse().expect("an app");
     check_change(

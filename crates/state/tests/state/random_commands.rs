@@ -55,6 +55,9 @@ fn step() -> impl Strategy<Value = PlanStep> {
     let app = || app().prop_map(|id| support::app(&id));
     prop_oneof![
         4 => (instance(), revision(), node()).prop_map(|(instance, revision, node)| PlanStep::Place { instance, revision, node }),
+        1 => (instance(), revision(), node()).prop_map(|(instance, revision, node)| PlanStep::PlaceParked { instance, revision, node }),
+        1 => placement().prop_map(|placement| PlanStep::Book { placement }),
+        1 => placement().prop_map(|placement| PlanStep::Unbook { placement }),
         2 => placement().prop_map(|placement| PlanStep::Stop { placement, why: "why".into() }),
         2 => (app(), revision()).prop_map(|(app, revision)| PlanStep::Serve { app, revision }),
         1 => (app(), revision()).prop_map(|(app, revision)| PlanStep::FailRollout { app, revision, code: "E".into(), message: "m".repeat(3_000) }),

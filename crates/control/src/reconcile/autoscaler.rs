@@ -1,4 +1,4 @@
-//! Runs the autoscaler on the leader. `scheduler::size` decides; this module keeps the memory of each component.
+//! Runs the autoscaler on the leader. `scheduler::autoscaler` decides; this module keeps the memory of each component.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,29 +12,29 @@ use scheduler::{
 };
 use state::{State, command::LINKS_SCHEMA};
 
+use crate::views::load::ClusterLoad;
+
 /// New sizes by app.
-pub(crate) type Sizes = BTreeMap<AppId, BTreeMap<Name, Resize>>;
+pub(super) type Sizes = BTreeMap<AppId, BTreeMap<Name, Resize>>;
 
 /// The history of each component. It lasts for one term: a new leader scales up at once, and down after the hold time.
 #[derive(Debug, Default)]
-pub(crate) struct Autoscaler {
+pub(super) struct Autoscaler {
     memory: BTreeMap<ComponentId, LoadHistory>,
 }
 
 impl Autoscaler {
     /// Returns the sizes that differ from `state`. A component without load is idle.
-    pub(crate) fn decide(
-        &mut self,
-        state: &State,
-        observed: &ObservedState,
-        loads: &BTreeMap<ComponentId, LoadTotals>,
-        now: Timestamp,
-    ) -> Sizes {
+    pub(super) fn decide(&mut self, state: &State, observed: &ObservedState, load: &ClusterLoad, now: Timestamp) -> Sizes {
         let reporting = state.nodes().filter(|node| node.is_worker() && !observed.silent.contains(&node.id)).count();
         let workers = u32::try_from(reporting).unwrap_or(u32::MAX);
         // Servers of older schemas do not support idle components.
         let least = u32::from(state.cluster().map_or(0, |cluster| cluster.schema) < LINKS_SCHEMA);
-        let busy: BTreeSet<&AppId> = loads.keys().map(|component| &component.app).collect();
+        let busy: BTreeSet<&AppId> = load.totals.keys().map(|component| &component.app).collect();
+        // Workers of older schemas report only while they are busy.
+        let unreported = state.nodes().filter(|node| node.schema >= LINKS_SCHEMA && !load.reporting.contains(&node.id));
+        let unreported = unreported.flat_map(|node| state.placements_on(node.id)).filter(|placement| placement.should_run());
+        let incomplete: BTreeSet<&ComponentId> = unreported.map(|placement| &placement.instance.component).collect();
         let mut sizes = Sizes::new();
         let mut held = BTreeMap::new();
         for app in state.apps().filter(|app| !app.is_deleting && !app.scale.is_empty()) {
@@ -48,7 +48,10 @@ impl Autoscaler {
                 let mut memory = self.memory.remove(&component).unwrap_or_default();
                 let auto = AutoscalerConfig { min: min.max(least), max, slots, down_millis };
                 let size = app.replicas.get(name).copied().unwrap_or_default();
-                let load = loads.get(&component).copied().unwrap_or_default();
+                let load = LoadTotals {
+                    is_incomplete: incomplete.contains(&component),
+                    ..load.totals.get(&component).copied().unwrap_or_default()
+                };
                 if let Some(resize) = autoscaler::recommend_size(&auto, size, workers, &load, &mut memory, now) {
                     sizes.entry(app.id.clone()).or_default().insert(name.clone(), resize);
                 }

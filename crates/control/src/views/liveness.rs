@@ -1,0 +1,216 @@
+//! Which nodes are alive, from the messages that one server receives. Every server keeps this, so a new leader knows
+//! what it knew as a follower.
+//!
+//! Only a message from a node makes it live, and only time in which a message could have arrived counts against it. That
+//! time is measured by a [`ListeningClock`]: one for this server, and one for each server that forwards the messages of
+//! its workers. A stall stops a clock, so it neither condemns a living node nor revives a dead one.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use model::id::{NodeId, Timestamp};
+use state::{
+    NodeRecord, State,
+    command::{LINKS_SCHEMA, REBALANCE_SCHEMA},
+};
+
+use crate::views::limits::{
+    CHECK_GAP_MAX, FORWARD_GAP_MAX, MASS_SILENCE_MAX, QUIET_AFTER, QUIET_AFTER_LOST_SERVER, SILENT_AFTER, STEADY_AFTER,
+};
+
+/// The way by which a message came.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Via {
+    /// From the worker itself.
+    Direct,
+    /// Forwarded by another server.
+    Server(NodeId),
+}
+
+/// The place of this server in its group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    Leader,
+    /// It has heard from a leader just now.
+    Follower,
+    /// There is an election, or this server is cut off.
+    Leaderless,
+}
+
+/// The workers in each state but the normal one.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NodeStates {
+    /// No report for [`SILENT_AFTER`].
+    pub silent: BTreeSet<NodeId>,
+    /// No message for [`QUIET_AFTER`], or for [`QUIET_AFTER_LOST_SERVER`].
+    pub quiet: BTreeSet<NodeId>,
+    /// Neither quiet nor known to follow a server.
+    pub unheard: BTreeSet<NodeId>,
+    /// Live for [`STEADY_AFTER`].
+    pub steady: BTreeSet<NodeId>,
+    /// So many stopped lately that the network may be the cause.
+    pub mass_silence: bool,
+}
+
+#[derive(Debug)]
+pub struct Liveness {
+    /// This server.
+    node: NodeId,
+    own: ListeningClock,
+    forwarders: BTreeMap<NodeId, ListeningClock>,
+    nodes: BTreeMap<NodeId, LastHeard>,
+    /// On the own clock.
+    leading_since: Option<Duration>,
+}
+
+/// Time in which messages could arrive on one way.
+#[derive(Debug, Clone, Copy, Default)]
+struct ListeningClock {
+    listened: Duration,
+    advanced_at: Timestamp,
+    /// Gaps after which workers may have left for another server.
+    interruptions: u32,
+}
+
+/// Times are those of the own clock.
+#[derive(Debug, Clone, Copy)]
+struct LastHeard {
+    at: Duration,
+    via: Via,
+    /// The clock of that way at that time.
+    way: ListeningClock,
+    /// The last report with the phases of its instances.
+    reported_at: Duration,
+    /// The first message since it was quiet.
+    live_since: Duration,
+    was_quiet: bool,
+}
+
+impl ListeningClock {
+    fn advance(&mut self, now: Timestamp, gap_max: Duration) {
+        let gap = elapsed(self.advanced_at, now);
+        self.listened += gap.min(gap_max);
+        self.interruptions += u32::from(gap > QUIET_AFTER);
+        self.advanced_at = now;
+    }
+}
+
+impl Liveness {
+    /// For the server `node`, which starts to listen at `now`.
+    pub fn new(node: NodeId, now: Timestamp) -> Self {
+        let own = ListeningClock { advanced_at: now, ..ListeningClock::default() };
+        Self { node, own, forwarders: BTreeMap::new(), nodes: BTreeMap::new(), leading_since: None }
+    }
+
+    /// Takes the load reports of `nodes`. A server forwards them also when there are none, to show that it listens.
+    pub fn record_heartbeats(&mut self, via: Via, nodes: impl IntoIterator<Item = NodeId>, now: Timestamp) {
+        if let Via::Server(server) = via {
+            self.forwarders.entry(server).or_default().advance(now, FORWARD_GAP_MAX);
+        }
+        for node in nodes {
+            self.record_message(via, node);
+        }
+    }
+
+    pub fn record_report(&mut self, via: Via, node: NodeId) {
+        let at = self.own.listened;
+        let heard = self.record_message(via, node);
+        if at - heard.reported_at > SILENT_AFTER {
+            heard.live_since = at;
+        }
+        heard.reported_at = at;
+    }
+
+    fn record_message(&mut self, via: Via, node: NodeId) -> &mut LastHeard {
+        let (at, way) = (self.own.listened, self.clock(via));
+        let heard =
+            self.nodes.entry(node).or_insert(LastHeard { at, via, way, reported_at: Duration::ZERO, live_since: at, was_quiet: false });
+        let live_since = if heard.was_quiet { at } else { heard.live_since };
+        *heard = LastHeard { at, via, way, live_since, was_quiet: false, ..*heard };
+        heard
+    }
+
+    fn clock(&self, via: Via) -> ListeningClock {
+        match via {
+            Via::Direct => self.own,
+            Via::Server(server) => self.forwarders.get(&server).copied().unwrap_or_default(),
+        }
+    }
+
+    /// Lets time pass, unless this server is cut off. Must be called more often than [`CHECK_GAP_MAX`].
+    pub fn check(&mut self, state: &State, role: Role, now: Timestamp) -> NodeStates {
+        let hears_server = self.forwarders.values().any(|clock| elapsed(clock.advanced_at, now) <= FORWARD_GAP_MAX);
+        if role != Role::Leaderless || hears_server {
+            self.own.advance(now, CHECK_GAP_MAX);
+        }
+        self.leading_since = (role == Role::Leader).then(|| self.leading_since.unwrap_or(self.own.listened));
+        let states = self.states(state);
+        for node in &states.quiet {
+            self.nodes.entry(*node).and_modify(|heard| heard.was_quiet = true);
+        }
+        states
+    }
+
+    /// Drops the nodes for which `is_gone` holds.
+    pub fn forget(&mut self, is_gone: impl Fn(&NodeId) -> bool) {
+        self.nodes.retain(|node, _| !is_gone(node));
+        self.forwarders.retain(|node, _| !is_gone(node));
+    }
+
+    pub fn states(&self, state: &State) -> NodeStates {
+        let mut states = NodeStates::default();
+        let (mut lost_lately, mut lost_long_ago) = (0, 0);
+        for node in state.nodes().filter(|node| node.is_worker()) {
+            let heard = self.nodes.get(&node.id);
+            let since = |at: fn(&LastHeard) -> Duration| self.own.listened - heard.map_or(Duration::ZERO, at);
+            let is_silent = since(|heard| heard.reported_at) > SILENT_AFTER;
+            // Nodes of older schemas send load reports only while they are busy.
+            let has_heartbeat = node.schema >= LINKS_SCHEMA;
+            let is_quiet = has_heartbeat && heard.is_some_and(|heard| self.is_quiet(node, heard));
+            states.silent.extend(is_silent.then_some(node.id));
+            states.quiet.extend(is_quiet.then_some(node.id));
+            if is_silent || is_quiet {
+                let missing = if is_quiet { since(|heard| heard.at) } else { since(|heard| heard.reported_at) };
+                *(if missing > MASS_SILENCE_MAX { &mut lost_long_ago } else { &mut lost_lately }) += 1;
+            } else if has_heartbeat && heard.is_none_or(|heard| !self.follows_server(node, heard)) {
+                states.unheard.insert(node.id);
+            } else if heard.is_some() && since(|heard| heard.live_since) >= STEADY_AFTER {
+                states.steady.insert(node.id);
+            }
+        }
+        states.mass_silence = is_mass_silence(lost_lately, state.worker_count() - lost_long_ago);
+        states
+    }
+
+    fn is_quiet(&self, node: &NodeRecord, heard: &LastHeard) -> bool {
+        let missing = self.own.listened - heard.at;
+        let way = self.clock(heard.via);
+        let was_missed = way.interruptions == heard.way.interruptions && way.listened.saturating_sub(heard.way.listened) > QUIET_AFTER;
+        // The worker of a server reaches another one at once, so it was lost with its machine. An older server forwards
+        // to the leader only.
+        let has_led = self.leading_since.is_some_and(|since| self.own.listened - since > QUIET_AFTER);
+        let has_no_grace = node.is_server() && (node.schema >= REBALANCE_SCHEMA || has_led);
+        heard.was_quiet || missing > QUIET_AFTER_LOST_SERVER || missing > QUIET_AFTER && (was_missed || has_no_grace)
+    }
+
+    /// Whether `node` would get a new assignment. The worker of a server follows only its own control plane, and sends
+    /// heartbeats to another one while that does not answer.
+    fn follows_server(&self, node: &NodeRecord, heard: &LastHeard) -> bool {
+        let own_way = if node.id == self.node { Via::Direct } else { Via::Server(node.id) };
+        self.own.listened - heard.at <= QUIET_AFTER && (!node.is_server() || heard.via == own_way)
+    }
+}
+
+fn elapsed(since: Timestamp, now: Timestamp) -> Duration {
+    Duration::from_millis(now.millis_since(since))
+}
+
+/// Whether so many of `workers` are lost that the network may be the cause.
+fn is_mass_silence(lost: usize, workers: usize) -> bool {
+    lost >= 2 && lost * 3 > workers
+}
+
+#[cfg(test)]
+mod tests;

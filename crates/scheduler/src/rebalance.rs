@@ -1,0 +1,125 @@
+//! Rebalancing: moves instances so that a node that joins or returns gets its share.
+//!
+//! [`Rebalancer`] keeps the moves that are under way, in the memory of the leader; `search` finds new ones, and the plan
+//! of each app carries them out. A new leader knows none: it stops the instance that an unfinished move has left as
+//! surplus, and searches again.
+
+mod search;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::id::{AppId, ComponentId, Index, NodeId, PlacementId, Timestamp};
+use state::{
+    Placement, State,
+    command::{Availability, PlacementPhase, REBALANCE_SCHEMA},
+};
+
+use crate::{
+    convergence::is_settled,
+    limits::{MOVE_MILLIS_MAX, MOVE_PLACED_MILLIS_MAX, MOVE_RETRY_MILLIS, REBALANCE_BUSY_EVERY_MILLIS, REBALANCE_EVERY_MILLIS},
+    observed_state::ObservedState,
+    rollout::is_failed,
+};
+
+/// Begins the reason for stopping an instance that has moved.
+const MOVED: &str = "moved to ";
+
+/// One instance on its way to another node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Move {
+    /// The instance that stops.
+    pub placement: PlacementId,
+    pub to: NodeId,
+    /// For the event.
+    pub reason: String,
+    /// The state in which it was chosen.
+    based_on: Index,
+    at: Timestamp,
+}
+
+impl Move {
+    /// Whether `new` is the instance that this move has placed for `old`. A component has one move to a node at a time.
+    pub(crate) fn has_placed(&self, old: &Placement, new: &Placement) -> bool {
+        let is_same = new.instance.component == old.instance.component && new.revision == old.revision;
+        is_same && new.should_run() && new.node == self.to && new.decided_at_index > self.based_on
+    }
+}
+
+/// Whether `why`, the reason for stopping an instance, is a move.
+pub fn is_move(why: &str) -> bool {
+    why.starts_with(MOVED)
+}
+
+/// The difference in instances between two nodes that is left as it is, for nodes with `counts`: an eighth of the mean,
+/// at least 1.
+pub(crate) fn tolerance(counts: &[usize]) -> usize {
+    (counts.iter().sum::<usize>() / counts.len().max(1) / 8).max(1)
+}
+
+#[derive(Debug, Default)]
+pub struct Rebalancer {
+    moves: BTreeMap<AppId, Vec<Move>>,
+    /// When a component failed to move to a node.
+    failed: BTreeMap<(ComponentId, NodeId), Timestamp>,
+    last_search: Option<LastSearch>,
+}
+
+#[derive(Debug)]
+struct LastSearch {
+    at: Timestamp,
+    index: Index,
+    steady: BTreeSet<NodeId>,
+    has_found: bool,
+}
+
+impl Rebalancer {
+    /// Drops the moves that have ended, and begins new ones. Returns all that are under way, for
+    /// [`ObservedState::moves`].
+    pub fn update(&mut self, state: &State, observed: &ObservedState, now: Timestamp) -> BTreeMap<AppId, Vec<Move>> {
+        let remembered = self.failed.len();
+        self.failed.retain(|_, at| now.millis_since(*at) < MOVE_RETRY_MILLIS);
+        if self.failed.len() < remembered {
+            self.last_search = None;
+        }
+        for (app, mut moves) in std::mem::take(&mut self.moves) {
+            moves.retain(|one| self.goes_on(state, observed, one, now));
+            self.moves.extend((!moves.is_empty()).then_some((app, moves)));
+        }
+        // Servers of an older schema would let the streams of a moved instance be cut.
+        let is_supported = state.cluster().is_some_and(|cluster| cluster.schema >= REBALANCE_SCHEMA);
+        if is_supported && !observed.mass_silence && observed.steady.len() > 1 && self.is_search_due(state, observed, now) {
+            let found = search::find_moves(state, observed, &self.moves, &self.failed, now);
+            self.last_search =
+                Some(LastSearch { at: now, index: state.index(), steady: observed.steady.clone(), has_found: !found.is_empty() });
+            found.into_iter().for_each(|(app, one)| self.moves.entry(app).or_default().push(one));
+        }
+        self.moves.clone()
+    }
+
+    fn is_search_due(&self, state: &State, observed: &ObservedState, now: Timestamp) -> bool {
+        self.last_search.as_ref().is_none_or(|last| {
+            let interval = if last.has_found || !self.moves.is_empty() { REBALANCE_BUSY_EVERY_MILLIS } else { REBALANCE_EVERY_MILLIS };
+            let has_news = last.has_found || last.index != state.index() || last.steady != observed.steady;
+            // The clock may have been set back.
+            has_news && now.0.abs_diff(last.at.0) >= interval
+        })
+    }
+
+    /// Whether `one` is neither done nor overtaken by a rollout, a new size or a fault.
+    fn goes_on(&mut self, state: &State, observed: &ObservedState, one: &Move, now: Timestamp) -> bool {
+        let Some(old) = state.placement(one.placement).filter(|old| old.should_run()) else { return false };
+        let component = &old.instance.component;
+        let is_calm = state.app(&component.app).is_some_and(|app| is_settled(observed, app));
+        let is_open = state.node(one.to).is_some_and(|node| node.availability == Availability::Active);
+        if !is_calm || !is_open || !observed.keeps_scaled(one.to) || !observed.keeps_scaled(old.node) {
+            return false;
+        }
+        let Some(new) = state.placements_of(&component.app).find(|new| one.has_placed(old, new)) else {
+            return now.millis_since(one.at) < MOVE_PLACED_MILLIS_MAX && observed.takes_scaled(state, one.to);
+        };
+        let is_overdue = *observed.phase(new) != PlacementPhase::Ready && now.millis_since(one.at) >= MOVE_MILLIS_MAX;
+        let has_failed = is_overdue || is_failed(observed.phase(new));
+        self.failed.extend(has_failed.then(|| ((component.clone(), one.to), now)));
+        !has_failed
+    }
+}

@@ -1,0 +1,86 @@
+//! Spare nodes: those that compile the code of a component without running it, so that a replacement or a further
+//! instance starts there at once.
+//!
+//! In a small cluster every node that could run the component is one. In a large one a few are, chosen by rendezvous
+//! hashing: every server finds the same ones in the state, and a node that joins or leaves changes few of them.
+
+use std::collections::BTreeSet;
+
+use model::{
+    frozen::ComponentSpecV1,
+    id::{Digest, NodeId},
+    placement::Constraints,
+};
+use state::{AppRecord, NodeRecord, Revision, Rollout, State, command::Availability};
+
+use crate::limits::{INSTANCES_PER_SPARE, PRECOMPILE_EVERYWHERE_MAX, SPARES_MIN};
+
+/// The spare nodes of one component of a revision.
+#[derive(Debug)]
+pub struct Spares<'a> {
+    state: &'a State,
+    digest: Digest,
+    constraints: Option<&'a Constraints>,
+    /// `None` stands for all.
+    count: Option<usize>,
+    /// Nodes with an instance.
+    running: BTreeSet<NodeId>,
+}
+
+impl<'a> Spares<'a> {
+    pub fn of(state: &'a State, app: &AppRecord, revision: &'a Revision, component: &ComponentSpecV1) -> Self {
+        let has_failed = matches!(app.rollout, Rollout::Failed { .. }) && app.serving != Some(revision.number);
+        let is_active = !app.is_deleting && !has_failed && app.active_revisions().any(|number| number == revision.number);
+        let count = match app.scaled_replicas(component.name.as_str()).filter(|_| is_active) {
+            // There may be thousands of idle components, and the code of each takes disk space.
+            Some(0) if app.is_idle(&component.name) => Some(1),
+            None | Some(0) => Some(0),
+            Some(_) if state.worker_count() <= PRECOMPILE_EVERYWHERE_MAX => None,
+            Some(size) => Some((size as usize / INSTANCES_PER_SPARE).max(SPARES_MIN)),
+        };
+        let placements = state.placements_of(&app.id).take_while(|_| count != Some(0));
+        let running = placements
+            .filter(|one| one.should_run() && one.revision == revision.number && one.instance.component.component == component.name);
+        let constraints = revision.frozen.node_selector(&component.name);
+        Self { state, digest: component.digest, constraints, count, running: running.map(|placement| placement.node).collect() }
+    }
+
+    /// Whether `node` is one. For most nodes this looks at a few others only.
+    pub fn contains(&self, node: NodeId) -> bool {
+        if self.count == Some(0) || !self.state.node(node).is_some_and(|node| self.is_eligible(node)) {
+            return false;
+        }
+        let rank = rank(self.digest, node);
+        self.count.is_none_or(|count| self.eligible().filter(|other| self::rank(self.digest, *other) < rank).nth(count - 1).is_none())
+    }
+
+    pub fn nodes(&self) -> Vec<NodeId> {
+        let mut nodes: Vec<NodeId> = self.eligible().take_while(|_| self.count != Some(0)).collect();
+        if let Some(count) = self.count.filter(|count| *count < nodes.len()) {
+            nodes.select_nth_unstable_by_key(count, |node| rank(self.digest, *node));
+            nodes.truncate(count);
+        }
+        nodes
+    }
+
+    fn eligible(&self) -> impl Iterator<Item = NodeId> {
+        self.state.nodes().filter(|node| self.is_eligible(node)).map(|node| node.id)
+    }
+
+    fn is_eligible(&self, node: &NodeRecord) -> bool {
+        // Among a few spares, one that takes no instances would be missed.
+        node.is_worker()
+            && (self.count.is_none() || node.availability == Availability::Active)
+            && !self.running.contains(&node.id)
+            && self.constraints.is_none_or(|constraints| node.matches_constraints(constraints))
+    }
+}
+
+/// By the artifact, so that components that share it share their spares. The mixer of SplitMix64, which gives every
+/// node another rank and is the same in every release.
+fn rank(digest: Digest, node: NodeId) -> u64 {
+    let mut mixed = u64::from_le_bytes(std::array::from_fn(|at| digest.0[at])) ^ node.0;
+    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    mixed ^ (mixed >> 31)
+}
