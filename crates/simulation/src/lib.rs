@@ -3,7 +3,7 @@
 //!
 //! Uses no real clock, disk or network. Start with [`run`]. [`Scenario`] selects the faults, [`BugInjection`] lets a
 //! test add a bug, and [`Subject`] is the simulated state machine: [`Replica`] is that of the product, [`Ledger`] a
-//! minimal one.
+//! minimal one. [`scheduling`] is a second simulation: of placement, scaling and failover.
 
 mod arguments;
 mod client;
@@ -20,6 +20,7 @@ mod process;
 mod random;
 mod replica;
 mod scenario;
+pub mod scheduling;
 #[cfg(test)]
 mod slow_link_tests;
 mod watch_history;

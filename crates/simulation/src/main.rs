@@ -1,5 +1,7 @@
 //! Runs simulations with consecutive seeds in parallel. Started by `cargo xtask simulate`.
 
+mod scheduling_run;
+
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     process::ExitCode,
@@ -48,6 +50,9 @@ fn main() -> ExitCode {
         return ExitCode::from(EXIT_USAGE);
     };
     let seed = arguments.seed.unwrap_or_else(|| std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs()));
+    if arguments.scheduling {
+        return scheduling_run::run(seed, &arguments);
+    }
     let worlds = arguments.rounds.div_ceil(u64::from(WORLD_ROUNDS));
     println!("{worlds} worlds of {WORLD_ROUNDS} rounds from seed {seed}, {} at a time", arguments.jobs);
     let run = Run { next: AtomicU64::new(0), failed: AtomicBool::new(false), total: Mutex::default(), began: Instant::now(), worlds, seed };

@@ -2,6 +2,7 @@
 //! alone.
 
 mod injected_bugs;
+mod scheduling;
 mod watch_bugs;
 
 use std::{

@@ -1,0 +1,116 @@
+//! Random manifests: every combination of `scale`, `placement`, `resources`, `reuse`, `health` and triggers.
+
+use control::admission::scaling::scale_on_apply;
+use model::{
+    app::App,
+    id::Digest,
+    manifest::{self, Document},
+};
+use state::{
+    State,
+    command::{Change, Deploy, DeployScaled},
+};
+
+use crate::random::Random;
+
+/// An artifact that does not compile.
+pub(super) fn broken_artifact() -> Digest {
+    Digest::of(b"broken")
+}
+
+/// The sections of one component, each empty or a line of YAML.
+#[derive(Debug, Clone)]
+struct ComponentDraft {
+    name: &'static str,
+    source: Digest,
+    sections: [&'static str; SECTIONS.len()],
+}
+
+const SECTIONS: [&[&str]; 6] = [
+    &[
+        "scale: {replicas: 1}",
+        "scale: {replicas: 2}",
+        "scale: {replicas: 5}",
+        "scale: {replicas: 0}",
+        "scale: {perNode: true}",
+        "scale: {min: 0, max: 12, stabilize: {down: 5s}}",
+        "scale: {min: 0, max: 3, stabilize: {down: 15s}}",
+        "scale: {min: 1, max: 20, stabilize: {down: 15s}}",
+        "scale: {min: 2, max: 6, target: {concurrency: 10}, stabilize: {down: 5s}}",
+    ],
+    &["", "", "", "placement: {nodeSelector: {disk: ssd}}", "placement: {nodeSelector: {zone: east}}", "placement: {rebalance: false}"],
+    &["", "resources: {maxInFlight: 20}", "resources: {memory: 16Mi, instanceMemory: 16Mi}", "resources: {instanceMemory: 512Mi}"],
+    &["", "", "reuse: {mode: serial, sandboxes: 4}", "reuse: {mode: concurrent}"],
+    &["", "health: {http: {path: /health}}"],
+    &["", "", "", "triggers: {messages: {from: jobs, topic: work}}"],
+];
+
+/// The manifest of one app, which changes from deploy to deploy.
+#[derive(Debug, Clone)]
+pub(super) struct Manifest {
+    name: String,
+    version: u32,
+    components: Vec<ComponentDraft>,
+}
+
+impl Manifest {
+    pub(super) fn draw(name: String, random: &mut Random) -> Self {
+        let names: &[&str] = if random.chance(300) { &["web", "api"] } else { &["web"] };
+        Self { name, version: 1, components: names.iter().map(|name| draw_component(name, random)).collect() }
+    }
+
+    /// A new revision: other code, another section, a component more or less, or only another variable.
+    pub(super) fn revise(&mut self, random: &mut Random) {
+        self.version += 1;
+        let component = random.below(self.components.len() as u64) as usize;
+        self.components.iter_mut().filter(|draft| draft.source == broken_artifact()).for_each(|draft| draft.source = draw_source(random));
+        match random.below(10) {
+            0 => self.components[component].source = broken_artifact(),
+            1..=3 => self.components[component].source = draw_source(random),
+            4..=6 => {
+                let section = random.below(SECTIONS.len() as u64) as usize;
+                self.components[component].sections[section] = random.pick(SECTIONS[section]).unwrap_or_default();
+            }
+            7 if self.components.len() == 1 => self.components.push(draw_component("api", random)),
+            7 => self.components.truncate(1),
+            _ => {}
+        }
+    }
+
+    pub(super) fn text(&self) -> String {
+        let component = |draft: &ComponentDraft| {
+            let sections: String = draft.sections.iter().filter(|line| !line.is_empty()).map(|line| format!(", {line}")).collect();
+            format!("{}: {{source: \"{}\", env: {{V: \"{}\"}}{sections}}}", draft.name, draft.source, self.version)
+        };
+        let components: Vec<String> = self.components.iter().map(component).collect();
+        format!(
+            "{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: {}}}, spec: {{components: {{{}}}}}}}",
+            self.name,
+            components.join(", ")
+        )
+    }
+
+    /// The change that `shoal apply` would write.
+    pub(super) fn change(&self, state: &State) -> Change {
+        let app = self.parse();
+        let deploy = Deploy::of(&app).expect("every source is a digest");
+        Change::DeployScaled(DeployScaled { deploy, scale: scale_on_apply(state, &app) })
+    }
+
+    fn parse(&self) -> App {
+        match manifest::parse(&self.text(), "app.yaml", &Default::default()).map(|documents| documents.into_iter().next()) {
+            Ok(Some(Document::App(app))) => app,
+            other => panic!("{} is no app: {other:?}", self.text()),
+        }
+    }
+}
+
+fn draw_component(name: &'static str, random: &mut Random) -> ComponentDraft {
+    ComponentDraft { name, source: draw_source(random), sections: SECTIONS.map(|choices| random.pick(choices).unwrap_or_default()) }
+}
+
+/// Some apps share their artifact.
+fn draw_source(random: &mut Random) -> Digest {
+    let number = if random.chance(400) { 0 } else { random.number() };
+    Digest::of(&number.to_le_bytes())
+}

@@ -1,0 +1,39 @@
+//! Placement, scaling and failover keep their guarantees in random clusters, and each guarantee notices a planted bug.
+
+use simulation::scheduling::{SchedulingBug, run};
+
+/// Worlds from seed 0 on. `cargo xtask simulate scheduling` runs more.
+const WORLDS: u64 = 80;
+
+#[test]
+fn guarantees_hold_in_random_clusters() {
+    let (mut placements, mut moves) = (0, 0);
+    for seed in 0..WORLDS {
+        let outcome = run(seed, None);
+        assert!(outcome.violations.is_empty(), "cargo xtask simulate scheduling --rounds 1 --seed {seed}: {:#?}", outcome.violations);
+        (placements, moves) = (placements + outcome.placements, moves + outcome.moves);
+    }
+    assert!(placements > 20 * WORLDS && moves > WORLDS, "hardly anything happened: {placements} placements, {moves} moves");
+}
+
+#[test]
+fn planted_bugs_are_found() {
+    for (bug, expected) in [
+        (SchedulingBug::ForgetsDeadNodes, "placed on a dead node"),
+        (SchedulingBug::NoGrace, "a living node counts as quiet"),
+        (SchedulingBug::HiddenWaiting, "requests are refused, nothing grows"),
+        (SchedulingBug::MissingLoadIsZero, "shrinks on missing reports"),
+        (SchedulingBug::NoRebalancing, "nodes are uneven"),
+        (SchedulingBug::NoRebalancing, "not spread over"),
+        (SchedulingBug::Restless, "needless placements"),
+        (SchedulingBug::Restless, "the cluster still changes"),
+    ] {
+        let is_found = |seed| run(seed, Some(bug)).violations.iter().any(|violation| violation.starts_with(expected));
+        assert!((0..WORLDS).any(is_found), "no world notices {bug:?}");
+    }
+}
+
+#[test]
+fn same_seed_gives_same_trace() {
+    assert_eq!(run(42, None).trace, run(42, None).trace);
+}
