@@ -27,8 +27,6 @@ pub struct Observations {
     pub notes: Vec<String>,
     /// A node goes away under its requests: a write may fail, as long as its client knows.
     pub may_interrupt: bool,
-    /// The 502 and 503 of this target are open, for want of this capability.
-    pub open_gets: Option<(Target, &'static str)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,13 +101,7 @@ pub fn judge(name: &'static str, duration: Duration, seen: Observations) -> Row 
 fn traffic_remarks(seen: &Observations) -> Vec<(Outcome, String)> {
     let mut remarks = Vec::new();
     for ((target, failure), count) in &seen.failed_gets {
-        let text = format!("failed GETs of {target}: {count} with {failure}");
-        remarks.push(match seen.open_gets {
-            Some((open, lack)) if open == *target && matches!(failure, Failure::Status(502 | 503, _)) => {
-                (Outcome::Open, format!("{text}; needs {lack}"))
-            }
-            _ => (Outcome::Failed, text),
-        });
+        remarks.push((Outcome::Failed, format!("failed GETs of {target}: {count} with {failure}")));
     }
     let interrupted = if seen.may_interrupt { Outcome::Ok } else { Outcome::Failed };
     remarks.extend(seen.failed_writes.iter().map(|(failure, count)| (interrupted, format!("failed writes: {count} with {failure}"))));
@@ -163,10 +155,10 @@ mod tests {
     }
 
     #[test]
-    fn no_allowance_covers_lost_or_doubled_writes_other_gets_or_why() {
+    fn no_allowance_covers_lost_or_doubled_writes_gets_or_why() {
         let check = |expected, change: &dyn Fn(&mut Observations)| {
             let row = row("scene", |seen| {
-                (seen.may_interrupt, seen.open_gets) = (true, Some((Target::SmallApp, "more")));
+                seen.may_interrupt = true;
                 change(seen);
             });
             assert_eq!(row.outcome, expected, "{:?}", row.remarks);
@@ -178,7 +170,7 @@ mod tests {
         check(Outcome::Failed, &|seen| fail_get(seen, Target::SmallApp, Failure::WrongBody));
         check(Outcome::Failed, &|seen| fail_get(seen, Target::SmallApp, Failure::Status(404, None)));
         check(Outcome::Failed, &|seen| seen.misleading_why.push("ok".to_owned()));
-        check(Outcome::Open, &|seen| fail_get(seen, Target::SmallApp, unavailable()));
+        check(Outcome::Open, &|seen| seen.open.push("needs more".to_owned()));
         check(Outcome::Ok, &|seen| seen.failed_writes.extend([(unavailable(), 1)]));
         check(Outcome::Ok, &|seen| seen.findings.extend([(Finding::Redelivered, "order-1".to_owned())]));
         check(Outcome::Ok, &|_| {});
@@ -195,7 +187,7 @@ mod tests {
         let rows = [
             row("peak", |seen| seen.notes.push("2 to 5 instances".to_owned())),
             row("lost-machine", |seen| {
-                seen.open_gets = Some((Target::SmallApp, "requests that wait"));
+                seen.open.push("needs requests that wait".to_owned());
                 fail_get(seen, Target::SmallApp, unavailable());
                 seen.findings.insert((Finding::LostWrite, "order-7".to_owned()));
             }),

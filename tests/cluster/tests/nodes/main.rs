@@ -3,6 +3,7 @@
 mod addresses;
 mod deletion;
 mod draining;
+mod failover;
 mod formation;
 mod installation;
 mod join_commands;
@@ -10,3 +11,4 @@ mod joining;
 mod members;
 mod missed_rollout;
 mod quiet;
+mod rebalancing;

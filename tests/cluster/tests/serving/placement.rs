@@ -1,6 +1,6 @@
-//! Placement by node labels, and apps without `scale` in their manifest.
+//! Placement by node labels and by memory, and apps without `scale` in their manifest.
 
-use cluster_tests::{cluster::Cluster, guest, raw};
+use cluster_tests::{cluster::Cluster, guest, load::Load, raw};
 
 fn hello(labels: &str) -> String {
     format!(
@@ -28,4 +28,37 @@ async fn node_selector_places_the_instance_and_every_gateway_answers() {
     let path = node.write("elsewhere.yaml", &hello("{disk: ssd}"));
     let planned = node.shoal(&["plan", "-f", path.to_str().expect("UTF-8")]).expect(2).out;
     assert!(planned.contains("waits for a node with the labels disk=ssd"), "{planned}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn component_on_every_selected_node_is_ready_with_those() {
+    let cluster = Cluster::start(1, 1).await;
+    let node = &cluster.nodes[0];
+    node.apply(&format!("{}      scale: {{perNode: true}}\n", hello("{node: node-a}"))).expect(0);
+    let apps = node.shoal(&["get", "apps"]).expect(0).out;
+    assert!(apps.contains("1/1") && !apps.contains("degraded"), "{apps}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rollout_needs_no_spare_memory() {
+    let cluster = Cluster::start(1, 0).await;
+    let node = &cluster.nodes[0];
+    let booking = || {
+        let nodes: serde_json::Value = serde_json::from_str(&node.shoal(&["get", "nodes", "-o", "json"]).expect(0).out).expect("JSON");
+        ["memory", "memoryBooked"].map(|field| nodes["items"][0][field].as_u64().expect("bytes") >> 20)
+    };
+    let each = booking()[0] / 3;
+    let manifest = |release: u32| {
+        let resources = format!("resources: {{instanceMemory: {each}Mi}}\n      health: {{http: {{path: /}}}}");
+        format!("{}      scale: {{replicas: 3}}\n      {resources}\n      env: {{RELEASE: '{release}'}}\n", hello("{}"))
+    };
+    node.apply(&manifest(1)).expect(0);
+    let load = Load::start(&node.http, "hello.localhost", 2);
+    for release in 2..=4 {
+        load.answered(20).await;
+        node.apply(&manifest(release)).expect(0);
+        assert_eq!(booking()[1], 3 * each);
+    }
+    let counts = load.finish().await;
+    assert_eq!(counts.failed(), 0, "{counts:?}");
 }

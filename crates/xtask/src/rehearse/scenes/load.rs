@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
 
 use crate::{
     clients::Clients,
@@ -19,6 +20,8 @@ const STREAMS: usize = 40;
 
 const STREAM_INTERVAL: Duration = Duration::from_millis(200);
 
+const SALE_HOST: &str = "sale.localhost";
+
 pub fn peak(stage: &mut Stage) -> Result<()> {
     let instances = || stage.instances("shop/api.").map(|nodes| nodes.values().sum::<usize>());
     let quiet = instances()?;
@@ -33,16 +36,60 @@ pub fn peak(stage: &mut Stage) -> Result<()> {
     let busy = instances();
     clients.stop();
 
+    count_searches(stage, &clients);
+    stage.note(format!("the API went from {quiet} to {} instances", busy?));
+    grown
+}
+
+/// The instances of `sale` are so large that each machine has room for one, and its load asks for more.
+pub fn release_at_peak(stage: &mut Stage) -> Result<()> {
+    let free = |node: &Value| Some(node["memory"].as_u64()?.saturating_sub(node["memoryBooked"].as_u64()?));
+    let free = stage.laptop.list("get nodes")?.iter().filter_map(free).max().context("`get nodes` shows no memory")?;
+    let mebibytes = (free * 3 / 5) >> 20;
+    stage.laptop.apply(&sale("first", mebibytes))?;
+    let gateways: Vec<_> = stage.servers.iter().map(Machine::gateway).collect();
+    let mut clients = Clients::new(SALE_HOST, "/api/search");
+    clients.grow(24, &gateways.iter().map(String::as_str).collect::<Vec<_>>());
+    let released = wait::until(PATIENCE, || {
+        ensure!(stage.laptop.run("describe app sale")?.contains("for memory"), "no instance of `sale` waits for memory");
+        Ok(())
+    })
+    .and_then(|()| stage.laptop.apply(&sale("second", mebibytes)))
+    .and_then(|()| stage.ask_all_gateways(&Request::get(Target::Api, SALE_HOST, "/api/release", "second")));
+    clients.stop();
+
+    count_searches(stage, &clients);
+    stage.laptop.run("delete app sale --yes")?;
+    released
+}
+
+fn count_searches(stage: &Stage, clients: &Clients) {
     let (answered, failed) = clients.counts();
     stage.traffic.seen().gets += answered + failed;
     if failed > 0 {
         stage.traffic.seen().failed_gets.insert((Target::Api, Failure::Broken("no result of a search".to_owned())), failed);
     }
-    stage.note(format!("the API went from {quiet} to {} instances", busy?));
-    grown
 }
 
-/// Not on the shop, whose users would be refused too.
+fn sale(release: &str, mebibytes: u64) -> String {
+    format!(
+        "apiVersion: shoal.dev/v1
+kind: App
+metadata: {{name: sale}}
+spec:
+  components:
+    api:
+      source: {COMPONENT}
+      env: {{RELEASE: {release}}}
+      resources: {{instanceMemory: {mebibytes}Mi}}
+      scale: {{min: 1, max: 10, target: {{concurrency: 2}}}}
+      health: {{http: {{path: /health}}}}
+      routes: [{{host: {SALE_HOST}}}]
+"
+    )
+}
+
+/// Not on the shop, whose instances have memory for many more streams.
 pub fn many_streams(stage: &mut Stage) -> Result<()> {
     stage.laptop.apply(&feeds())?;
     let request = Request::get(Target::Feed, "feeds.localhost", "/api/feed", "");
@@ -52,14 +99,14 @@ pub fn many_streams(stage: &mut Stage) -> Result<()> {
         match subscribe() {
             Ok(stream) => streams.push(stream),
             Err(failure) => {
-                let happened = format!("stream {} of {STREAMS} was refused ({failure})", streams.len() + 1);
-                stage.lacks(&happened, "autoscaling on requests that wait for instance memory");
+                stage.check(false, format!("stream {} of {STREAMS} was refused ({failure})", streams.len() + 1));
                 stage.check_why(&request, || subscribe().map(|stream| streams.push(stream)).is_err());
                 break;
             }
         }
         std::thread::sleep(STREAM_INTERVAL);
     }
+    stage.note(format!("{} streams on {} instances", streams.len(), stage.instances("feeds/api.")?.values().sum::<usize>()));
     drop(streams);
     stage.laptop.run("delete app feeds --yes").map(drop)
 }

@@ -1,13 +1,13 @@
 //! Machines that are emptied, join, and are lost, by docs/operate/cluster.md.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 
 use crate::rehearse::{
     balancer::Service,
     machine::Machine,
-    request::{self, Request, Target},
+    request::{self, Request},
     stage::{self, Stage},
     wait::{self, PATIENCE},
 };
@@ -32,15 +32,17 @@ pub fn join(stage: &mut Stage) -> Result<()> {
         stage::ask(&stage.spare, &request)?;
     }
 
-    let evened_out = wait::until(Duration::from_secs(stage.options.size(30, 3)), || {
+    let start = Instant::now();
+    let evened_out = wait::until(PATIENCE, || {
         let nodes = stage.instances("")?;
         let (own, all) = (nodes.get(stage.spare.name).copied().unwrap_or(0), nodes.values().sum::<usize>());
-        // Half of an equal share.
-        ensure!(own * 2 * (stage.servers.len() + 1) >= all, "the new machine has {own} of {all} instances");
-        Ok(())
+        // Three quarters of an equal share, rounded down.
+        ensure!(own >= all * 3 / 4 / (stage.servers.len() + 1), "the new machine has {own} of {all} instances");
+        Ok((own, all))
     });
-    if let Err(error) = evened_out {
-        stage.lacks(&format!("{error:#}"), "instances that even out after a join");
+    match evened_out {
+        Ok((own, all)) => stage.note(format!("the new machine had {own} of {all} instances after {} s", start.elapsed().as_secs())),
+        Err(error) => stage.check(false, format!("{error:#}")),
     }
 
     let server = &stage.servers[0].shell;
@@ -50,7 +52,6 @@ pub fn join(stage: &mut Stage) -> Result<()> {
 
 pub fn lose(stage: &mut Stage) -> Result<()> {
     stage.traffic.seen().may_interrupt = true;
-    stage.traffic.seen().open_gets = Some((Target::SmallApp, "requests that wait for the replacement of an only instance"));
     // The worst machine to lose leads both groups.
     let lost = stage.storage_leader()?;
     let name = stage.servers[lost].name;
