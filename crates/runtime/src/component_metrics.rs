@@ -1,6 +1,9 @@
 //! Counters of one component on this node. They outlive its programs and sandboxes.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{
+    Arc,
+    atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
+};
 
 use crate::limits;
 
@@ -25,6 +28,17 @@ pub struct ComponentMetrics {
     average_cpu_nanos: AtomicU64,
     /// Expected memory of the next sandbox; see [`ComponentMetrics::record_final_memory`].
     estimate_bytes: AtomicU64,
+    /// Requests that wait for a sandbox or for memory.
+    waiting: AtomicU32,
+}
+
+/// Counts a request as waiting until it is dropped.
+pub(crate) struct Waiting(Arc<ComponentMetrics>);
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        self.0.waiting.fetch_sub(1, Relaxed);
+    }
 }
 
 /// Resource usage of one request. Complete when its sandbox has ended; stays empty for reused sandboxes.
@@ -98,6 +112,21 @@ impl ComponentMetrics {
 
     pub(crate) fn count(&self, counter: &AtomicU64) {
         counter.fetch_add(1, Relaxed);
+    }
+
+    pub(crate) fn begin_wait(self: &Arc<Self>) -> Waiting {
+        self.waiting.fetch_add(1, Relaxed);
+        Waiting(Arc::clone(self))
+    }
+
+    /// Counts a request as waiting during `wait`.
+    pub(crate) async fn count_wait<T>(self: &Arc<Self>, wait: impl Future<Output = T>) -> T {
+        let _waiting = self.begin_wait();
+        wait.await
+    }
+
+    pub(crate) fn waiting(&self) -> u32 {
+        self.waiting.load(Relaxed)
     }
 
     pub(crate) fn record_peak_memory(&self, bytes: u64) {

@@ -69,7 +69,7 @@ impl Program {
         }
         let program = Arc::clone(self);
         Ok(StartedRequest::Pending(Box::pin(async move {
-            let reservation = program.reserve_memory(context.ordinal, limit, context.waited, &log).await?;
+            let reservation = program.metrics.count_wait(program.reserve_memory(context.ordinal, limit, context.waited, &log)).await?;
             program.start_in_sandbox(request, context, reservation, limit, &log)?.drive_to_response().await
         })))
     }

@@ -5,24 +5,32 @@ use std::{
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{
-            AtomicU64,
+            AtomicBool, AtomicU64,
             Ordering::{Relaxed, SeqCst},
         },
     },
+    task::Waker,
 };
 
 use tokio::sync::oneshot;
 
 use crate::limits::MEMORY_UNIT_BYTES;
 
+/// One reservation in [`InstanceMemory::state`]. The bits below count units: 64 PiB.
+const RESERVATION: u64 = 1 << 40;
+
 /// Memory in units of [`MEMORY_UNIT_BYTES`].
 #[derive(Debug)]
 pub(crate) struct InstanceMemory {
     total: u64,
-    free: AtomicU64,
+    /// The number of reservations and the free units, in one value so that they are read together.
+    state: AtomicU64,
     /// Number of queued reservations. While it is zero, the queue is not locked.
     waiting: AtomicU64,
     queue: Mutex<Queue>,
+    /// Woken by the next release. While `is_watched` is false, it is not locked.
+    watcher: Mutex<Option<Waker>>,
+    is_watched: AtomicBool,
 }
 
 /// The memory of one sandbox. Dropping it releases the memory.
@@ -59,19 +67,45 @@ struct QueuedReservation<'a> {
     ticket: u64,
     units: u64,
     granted: oneshot::Receiver<()>,
+    /// It became a [`MemoryReservation`], which releases the memory.
+    is_taken: bool,
 }
 
 impl InstanceMemory {
     pub(crate) fn new(bytes: u64) -> Arc<Self> {
-        let total = bytes / MEMORY_UNIT_BYTES;
-        Arc::new(Self { total, free: AtomicU64::new(total), waiting: AtomicU64::new(0), queue: Mutex::default() })
+        let total = (bytes / MEMORY_UNIT_BYTES).min(RESERVATION - 1);
+        Arc::new(Self {
+            total,
+            state: AtomicU64::new(total),
+            waiting: AtomicU64::new(0),
+            queue: Mutex::default(),
+            watcher: Mutex::default(),
+            is_watched: AtomicBool::new(false),
+        })
+    }
+
+    /// The reservations that exist, and those of `bytes` each that the free memory allows.
+    pub(crate) fn reservations_max(&self, bytes: u64) -> u64 {
+        let state = self.state.load(SeqCst);
+        (state % RESERVATION).checked_div(units_of(bytes).min(self.total)).map_or(u64::MAX, |more| state / RESERVATION + more)
+    }
+
+    pub(crate) fn reservations(&self) -> u64 {
+        self.state.load(Relaxed) / RESERVATION
+    }
+
+    /// Wakes `waker` once, at the next release.
+    pub(crate) fn wake_on_release(&self, waker: &Waker) {
+        let mut watcher = self.watcher.lock().unwrap_or_else(PoisonError::into_inner);
+        *watcher = Some(waker.clone());
+        self.is_watched.store(true, SeqCst);
     }
 
     /// Reserves `bytes`, at most the limit of the instance. None when there is too little memory or other requests
     /// wait.
     pub(crate) fn try_reserve(self: &Arc<Self>, bytes: u64) -> Option<MemoryReservation> {
         let units = units_of(bytes).min(self.total);
-        (self.waiting.load(SeqCst) == 0 && self.try_subtract(units)).then(|| MemoryReservation::new(self, units))
+        (self.waiting.load(SeqCst) == 0 && self.try_subtract(units, 1)).then(|| MemoryReservation::new(self, units))
     }
 
     /// Waits in the queue until `bytes` are available. None when `waiters_max` already wait.
@@ -80,8 +114,7 @@ impl InstanceMemory {
         let mut queued = self.enqueue(units, waiters_max)?;
         let granted = (&mut queued.granted).await;
         granted.expect("a reservation leaves the queue only when it is granted or dropped");
-        // From here on the reservation releases it.
-        queued.units = 0;
+        queued.is_taken = true;
         Some(MemoryReservation::new(self, units))
     }
 
@@ -92,7 +125,7 @@ impl InstanceMemory {
 
     /// Reserved memory in bytes.
     pub(crate) fn held_bytes(&self) -> u64 {
-        (self.total - self.free.load(Relaxed)) * MEMORY_UNIT_BYTES
+        (self.total - self.state.load(Relaxed) % RESERVATION) * MEMORY_UNIT_BYTES
     }
 
     fn enqueue(self: &Arc<Self>, units: u64, waiters_max: u32) -> Option<QueuedReservation<'_>> {
@@ -107,13 +140,13 @@ impl InstanceMemory {
         // Releases after this point check the queue; earlier ones are seen by the next line.
         self.waiting.fetch_add(1, SeqCst);
         self.grant_waiters(&mut queue);
-        Some(QueuedReservation { instance: self, ticket, units, granted })
+        Some(QueuedReservation { instance: self, ticket, units, granted, is_taken: false })
     }
 
     /// Grants memory strictly in order: small requests do not overtake a large one.
     fn grant_waiters(&self, queue: &mut Queue) {
         while let Some(first) = queue.waiters.front() {
-            if !self.try_subtract(first.units) {
+            if !self.try_subtract(first.units, 1) {
                 return;
             }
             let first = queue.waiters.pop_front().expect("the queue is not empty");
@@ -123,15 +156,26 @@ impl InstanceMemory {
         }
     }
 
-    fn try_subtract(&self, units: u64) -> bool {
-        self.free.fetch_update(SeqCst, Relaxed, |free| free.checked_sub(units)).is_ok()
+    /// Takes `units`, for so many new `reservations`.
+    fn try_subtract(&self, units: u64, reservations: u64) -> bool {
+        let subtract = |state: u64| (state % RESERVATION >= units).then(|| state - units + reservations * RESERVATION);
+        self.state.fetch_update(SeqCst, Relaxed, subtract).is_ok()
     }
 
-    fn release(&self, units: u64) {
-        let before = self.free.fetch_add(units, SeqCst);
-        assert!(before + units <= self.total, "memory is released once");
+    /// Returns `units`, and ends so many `reservations`.
+    fn release(&self, units: u64, reservations: u64) {
+        let before = self.state.fetch_add(units.wrapping_sub(reservations * RESERVATION), SeqCst);
+        assert!(before % RESERVATION + units <= self.total, "memory is released once");
         if self.waiting.load(SeqCst) > 0 {
             self.grant_waiters(&mut self.queue());
+        }
+        if self.is_watched.load(SeqCst) {
+            let mut watcher = self.watcher.lock().unwrap_or_else(PoisonError::into_inner);
+            self.is_watched.store(false, SeqCst);
+            let waker = watcher.take();
+            // It may watch again at once.
+            drop(watcher);
+            waker.into_iter().for_each(Waker::wake);
         }
     }
 
@@ -154,7 +198,7 @@ impl MemoryReservation {
             return true;
         }
         let advanced = self.unused.take_units(more);
-        let granted = advanced == more || self.instance().try_subtract(more - advanced);
+        let granted = advanced == more || self.instance().try_subtract(more - advanced, 0);
         if granted {
             self.held_units += more;
         } else {
@@ -174,8 +218,7 @@ impl MemoryReservation {
 
 impl Drop for MemoryReservation {
     fn drop(&mut self) {
-        self.unused.release();
-        self.instance().release(self.held_units);
+        self.instance().release(self.held_units + self.unused.units.swap(0, SeqCst), 1);
     }
 }
 
@@ -184,7 +227,7 @@ impl UnusedReservation {
     pub(crate) fn release(&self) {
         let units = self.units.swap(0, SeqCst);
         if units > 0 {
-            self.instance.release(units);
+            self.instance.release(units, 0);
         }
     }
 
@@ -197,6 +240,9 @@ impl UnusedReservation {
 
 impl Drop for QueuedReservation<'_> {
     fn drop(&mut self) {
+        if self.is_taken {
+            return;
+        }
         let mut queue = self.instance.queue();
         match queue.waiters.iter().position(|waiter| waiter.ticket == self.ticket) {
             Some(index) => {
@@ -207,7 +253,7 @@ impl Drop for QueuedReservation<'_> {
             }
             None => {
                 drop(queue);
-                self.instance.release(self.units);
+                self.instance.release(self.units, 1);
             }
         }
     }
@@ -221,7 +267,7 @@ fn units_of(bytes: u64) -> u64 {
 mod tests {
     use std::{
         pin::pin,
-        task::{Context, Poll, Waker},
+        task::{Context, Poll, Wake},
     };
 
     use super::*;
@@ -266,6 +312,28 @@ mod tests {
     }
 
     #[test]
+    fn counts_room_and_wakes_once_when_it_may_grow() {
+        struct Wakes(AtomicU64);
+        impl Wake for Wakes {
+            fn wake(self: Arc<Self>) {
+                self.0.fetch_add(1, Relaxed);
+            }
+        }
+        let instance = InstanceMemory::new(10 * UNIT);
+        let room = || [0, 3 * UNIT, 11 * UNIT].map(|bytes| instance.reservations_max(bytes));
+        assert_eq!(room(), [u64::MAX, 3, 1]);
+        let mut first = instance.try_reserve(8 * UNIT).unwrap();
+        assert!(first.grow_to(UNIT));
+        assert_eq!(room(), [u64::MAX, 1, 1]);
+        let wakes = Arc::new(Wakes(AtomicU64::new(0)));
+        instance.wake_on_release(&Arc::clone(&wakes).into());
+        first.unused().release();
+        assert_eq!((room(), wakes.0.load(Relaxed)), ([u64::MAX, 4, 1], 1));
+        drop(first);
+        assert_eq!((room(), wakes.0.load(Relaxed), instance.reservations()), ([u64::MAX, 3, 1], 1, 0));
+    }
+
+    #[test]
     fn caps_reservation_at_instance_limit() {
         let instance = InstanceMemory::new(10 * UNIT);
         assert!(instance.try_reserve(11 * UNIT).is_some(), "capped at the limit");
@@ -292,7 +360,7 @@ mod tests {
         drop(next);
         assert!(matches!(poll(last.as_mut()), Poll::Ready(Some(_))), "the first waiter is gone");
         drop((large, last));
-        assert_eq!((instance.held_bytes(), instance.waiting.load(Relaxed)), (0, 0));
+        assert_eq!((instance.held_bytes(), instance.waiting.load(Relaxed), instance.reservations()), (0, 0, 0));
     }
 
     #[test]

@@ -1,6 +1,10 @@
 //! Reserves memory of an instance for each request, and waits for it when necessary.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use arc_swap::ArcSwap;
 use tokio::time::Instant;
@@ -11,15 +15,18 @@ use crate::{
     instance_memory::{InstanceMemory, MemoryReservation},
     logs::SandboxLog,
     metrics::Counters,
+    room::{InstanceLimits, InstanceRoom, SandboxUsage},
 };
 
 /// The memory of the instances of one revision, shared by all its programs: when one program replaces another, both
 /// handle requests for a while, within one limit.
 #[derive(Debug, Default)]
-pub struct InstanceMemories(
-    /// By ordinal. Entries are created by the first request and never removed: they are small and few.
-    ArcSwap<BTreeMap<u32, Arc<InstanceMemory>>>,
-);
+pub struct InstanceMemories {
+    /// By ordinal. Entries are never removed: they are small and few.
+    by_ordinal: ArcSwap<BTreeMap<u32, Arc<InstanceMemory>>>,
+    /// Set by the first program.
+    limits: OnceLock<InstanceLimits>,
+}
 
 /// The memory of the instances that one program uses.
 pub(crate) struct MemoryBudget {
@@ -32,13 +39,59 @@ pub(crate) struct MemoryBudget {
     pub(crate) waiters_max: u32,
 }
 
+impl InstanceMemories {
+    /// The room of the instance `ordinal`, of the component with these `metrics`. None before the first program.
+    pub fn room(&self, ordinal: u32, metrics: Arc<ComponentMetrics>) -> Option<InstanceRoom> {
+        let limits = *self.limits.get()?;
+        Some(InstanceRoom { limits, memory: self.instance(ordinal, limits.memory_bytes), metrics })
+    }
+
+    /// The sandboxes of a component that has these `revisions`, oldest first. The limits are those of the newest one with
+    /// sandboxes, or else of the newest one.
+    pub fn usage<'a>(revisions: impl Iterator<Item = &'a Self>, metrics: &ComponentMetrics) -> Option<SandboxUsage> {
+        let mut limits = None;
+        let mut sandboxes = 0;
+        for revision in revisions {
+            let own: u64 = revision.by_ordinal.load().values().map(|instance| instance.reservations()).sum();
+            if own > 0 || sandboxes == 0 {
+                limits = revision.limits.get().copied().or(limits);
+            }
+            sandboxes += own;
+        }
+        Some(SandboxUsage {
+            limits: limits?,
+            sandboxes: u32::try_from(sandboxes).unwrap_or(u32::MAX),
+            held_bytes: metrics.read().memory_held_bytes,
+            estimate_bytes: metrics.estimate_bytes(),
+            waiting: metrics.waiting(),
+        })
+    }
+
+    /// They are the same for all programs of a revision.
+    pub(crate) fn set_limits(&self, limits: InstanceLimits) {
+        self.limits.get_or_init(|| limits);
+    }
+
+    fn instance(&self, ordinal: u32, bytes: u64) -> Arc<InstanceMemory> {
+        if let Some(instance) = self.by_ordinal.load().get(&ordinal) {
+            return Arc::clone(instance);
+        }
+        self.by_ordinal.rcu(|instances| {
+            let mut instances = BTreeMap::clone(instances);
+            instances.entry(ordinal).or_insert_with(|| InstanceMemory::new(bytes));
+            instances
+        });
+        Arc::clone(self.by_ordinal.load().get(&ordinal).expect("it was just added, and entries are never removed"))
+    }
+}
+
 impl MemoryBudget {
     /// Reserves memory for a sandbox without waiting.
     pub(crate) fn try_reserve(&self, ordinal: u32, metrics: &ComponentMetrics) -> Option<MemoryReservation> {
-        if let Some(instance) = self.instances.0.load().get(&ordinal) {
+        if let Some(instance) = self.instances.by_ordinal.load().get(&ordinal) {
             return instance.try_reserve(metrics.estimate_bytes());
         }
-        self.instance(ordinal).try_reserve(metrics.estimate_bytes())
+        self.instances.instance(ordinal, self.bytes).try_reserve(metrics.estimate_bytes())
     }
 
     /// Waits in the queue, as far as a request that has `waited` still may. Returns the memory with the remaining part of `limit`.
@@ -52,7 +105,7 @@ impl MemoryBudget {
         log: &SandboxLog,
     ) -> Result<(MemoryReservation, Duration), SandboxError> {
         let begin = Instant::now();
-        let instance = self.instance(ordinal);
+        let instance = self.instances.instance(ordinal, self.bytes);
         let wait_max = self.wait_max.saturating_sub(waited).min(limit);
         let taken = tokio::time::timeout(wait_max, instance.reserve(metrics.estimate_bytes(), self.waiters_max)).await;
         if let Ok(Some(reservation)) = taken {
@@ -77,15 +130,6 @@ impl MemoryBudget {
 
     /// Reserved memory of an instance in bytes, including other programs of the revision.
     pub(crate) fn held_bytes(&self, ordinal: u32) -> u64 {
-        self.instances.0.load().get(&ordinal).map_or(0, |instance| instance.held_bytes())
-    }
-
-    fn instance(&self, ordinal: u32) -> Arc<InstanceMemory> {
-        self.instances.0.rcu(|instances| {
-            let mut instances = BTreeMap::clone(instances);
-            instances.entry(ordinal).or_insert_with(|| InstanceMemory::new(self.bytes));
-            instances
-        });
-        Arc::clone(self.instances.0.load().get(&ordinal).expect("it was just added, and entries are never removed"))
+        self.instances.by_ordinal.load().get(&ordinal).map_or(0, |instance| instance.held_bytes())
     }
 }

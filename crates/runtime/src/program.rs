@@ -61,6 +61,7 @@ impl Program {
     ) -> Result<Self, OpenError> {
         let handler = Handler::from_linked(linked).map_err(|error| OpenError::Handler { reason: format!("{error:#}") })?;
         let reuse = Arc::new(ReusePools::new(ReusePolicy::from_config(&config, &handler)));
+        config.instances.set_limits(reuse.policy.instance_limits(&config));
         let grants = Grants::from_config(&config, &shared.host_context)?;
         let memory_budget = MemoryBudget {
             instances: Arc::clone(&config.instances),

@@ -92,6 +92,7 @@ async fn wait_for_sandbox(
         let stays_full = std::mem::replace(&mut was_full, is_full) && is_full;
         if stays_full {
             waited += pause;
+            waiter.count_as_waiting(&program.metrics);
         }
         if left.is_zero() || (stays_full && waited >= pool.policy.queue_timeout) {
             return Err(SandboxError::Busy { sandboxes: pool.policy.sandboxes_max });

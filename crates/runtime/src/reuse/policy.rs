@@ -5,7 +5,7 @@ use std::time::Duration;
 use model::app::{Reuse, ReuseMode};
 use tokio::time::Instant;
 
-use crate::{handler::Handler, program_config::ProgramConfig};
+use crate::{handler::Handler, program_config::ProgramConfig, room::InstanceLimits};
 
 /// How many requests a sandbox handles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,6 +53,15 @@ impl ReusePolicy {
             queue_max: in_flight as usize,
             queue_timeout: config.queue_wait,
         }
+    }
+
+    pub(crate) fn instance_limits(&self, config: &ProgramConfig) -> InstanceLimits {
+        let (sandboxes, requests_per_sandbox) = match self.mode {
+            SandboxMode::Fresh => (u32::MAX, 1),
+            SandboxMode::Serial => (self.sandboxes_max, 1),
+            SandboxMode::Concurrent => (self.sandboxes_max, self.concurrent_max),
+        };
+        InstanceLimits { memory_bytes: config.instance_memory_bytes, sandboxes, requests_per_sandbox, max_in_flight: config.max_in_flight }
     }
 
     /// Whether a sandbox created at `born` with `requests` requests must be replaced.

@@ -44,7 +44,7 @@ where
     Ok(StartedRequest::Pending(Box::pin(async move {
         let (permit, left) = match permit {
             Some(permit) => (permit, params.limit),
-            None => pool.acquire_permit(params.limit, params.waited).await?,
+            None => program.metrics.count_wait(pool.acquire_permit(params.limit, params.waited)).await?,
         };
         let (active, left) = match pool.pop() {
             Some(warm) => (ActiveSandbox::from(warm), left),
@@ -103,7 +103,7 @@ impl ActiveSandbox {
     async fn new(program: &Arc<Program>, params: &RequestParams, left: Duration) -> Result<(Self, Duration), SandboxError> {
         let request_log = SandboxLog::new(program.log(), Some(Arc::clone(&params.request_id)));
         let waited = params.waited + params.limit.saturating_sub(left);
-        let (reservation, left) = program.reserve_memory(params.ordinal, left, waited, &request_log).await?;
+        let (reservation, left) = program.metrics.count_wait(program.reserve_memory(params.ordinal, left, waited, &request_log)).await?;
         let log = SandboxLog::new(program.log(), None);
         let sandbox = program.create_sandbox(Some(reservation), log.clone())?;
         let meter = program.meter(&log);

@@ -14,6 +14,7 @@ use wasmtime::component::GuestTaskId;
 
 use super::policy::ReusePolicy;
 use crate::{
+    component_metrics::{ComponentMetrics, Waiting},
     error::SandboxError,
     meter::CpuMeter,
     request::{Trace, TraceLookup},
@@ -189,7 +190,8 @@ pub(super) struct PendingRequest {
 }
 
 enum RequestState {
-    Waiting,
+    /// Counted once its pool is full.
+    Waiting(Option<Waiting>),
     Assigned(Arc<SharedSandbox>),
     /// No sandbox could start.
     Failed(SandboxError),
@@ -202,13 +204,13 @@ pub(crate) struct ResponseWaiter(Arc<PendingRequest>);
 
 impl PendingRequest {
     pub(super) fn new(request_id: Arc<str>, trace: Option<Trace>) -> Arc<Self> {
-        Arc::new(Self { state: Mutex::new(RequestState::Waiting), request_id, trace })
+        Arc::new(Self { state: Mutex::new(RequestState::Waiting(None)), request_id, trace })
     }
 
     /// Assigns the request to a sandbox. False when the client is gone.
     pub(super) fn assign_to(&self, sandbox: &Arc<SharedSandbox>) -> bool {
         let mut state = self.state();
-        let is_waiting = matches!(*state, RequestState::Waiting);
+        let is_waiting = matches!(*state, RequestState::Waiting(_));
         if is_waiting {
             sandbox.add_waiter();
             *state = RequestState::Assigned(Arc::clone(sandbox));
@@ -218,7 +220,7 @@ impl PendingRequest {
 
     /// Whether the request is still queued.
     pub(super) fn is_waiting(&self) -> bool {
-        matches!(*self.state(), RequestState::Waiting)
+        matches!(*self.state(), RequestState::Waiting(_))
     }
 
     /// Fails a request that no sandbox took, or that is invalid.
@@ -245,6 +247,13 @@ impl ResponseWaiter {
         self.0.is_waiting()
     }
 
+    /// Counts the request as waiting for as long as it is queued.
+    pub(super) fn count_as_waiting(&self, metrics: &Arc<ComponentMetrics>) {
+        if let RequestState::Waiting(counted) = &mut *self.0.state() {
+            counted.get_or_insert_with(|| metrics.begin_wait());
+        }
+    }
+
     /// Drains the sandbox, because this request timed out.
     pub(super) fn drain_sandbox(&self) {
         if let RequestState::Assigned(sandbox) = &*self.0.state() {
@@ -264,7 +273,7 @@ impl ResponseWaiter {
         match &*self.0.state() {
             RequestState::Assigned(sandbox) => sandbox.failure.get().map(|failure| failure.error_for(&self.0)),
             RequestState::Failed(error) => Some(error.clone()),
-            RequestState::Waiting | RequestState::Abandoned => None,
+            RequestState::Waiting(_) | RequestState::Abandoned => None,
         }
     }
 
@@ -273,7 +282,7 @@ impl ResponseWaiter {
         let sandbox = match &*self.0.state() {
             RequestState::Assigned(sandbox) => Arc::clone(sandbox),
             RequestState::Failed(error) => return error.clone(),
-            RequestState::Waiting | RequestState::Abandoned => return SandboxError::Ended { reason: "the node stopped it" },
+            RequestState::Waiting(_) | RequestState::Abandoned => return SandboxError::Ended { reason: "the node stopped it" },
         };
         sandbox.failure.wait().await.error_for(&self.0)
     }

@@ -2,7 +2,7 @@
 
 use std::{pin::Pin, sync::Arc, task::Poll, time::Duration};
 
-use runtime::{ComponentMetrics, LogSource, Program, ProgramConfig, RequestContext, SandboxBody, SandboxError};
+use runtime::{ComponentMetrics, InstanceMemories, LogSource, Program, ProgramConfig, RequestContext, SandboxBody, SandboxError};
 
 use crate::support::{TestRuntime, config, fetch, get, request_context};
 
@@ -89,6 +89,27 @@ async fn requests_wait_for_memory_in_fifo_order() {
     assert!(!poll_once(&mut third).await && bench.live_sandboxes() == 1);
     drop(third);
     assert_eq!((bench.live_sandboxes_after_shutdown().await, metrics.read().memory_held_bytes), (0, 0));
+}
+
+/// Goal: the room of an instance ends where a request would wait, and the usage shows what open requests hold.
+#[tokio::test]
+async fn reports_room_and_usage() {
+    let bench = TestRuntime::new();
+    let long = Duration::from_secs(600);
+    let config = ProgramConfig { instance_memory_bytes: 8 * MIB, queue_wait: long, timeout: long, ..config() };
+    let (instances, metrics) = (Arc::clone(&config.instances), Arc::clone(&config.metrics));
+    let program = bench.sample_with("hostile", config);
+    let usage = || InstanceMemories::usage([&*instances].into_iter(), &metrics).unwrap();
+    let room = instances.room(0, Arc::clone(&metrics)).unwrap();
+    fetch(&program, "/grow").await.unwrap();
+    let first = start_sleeping_request(&program, 0).await;
+    assert_eq!((room.requests_max(), usage().sandboxes, usage().waiting), (1, 1, 0));
+    assert_eq!(usage().limits.capacity(usage().estimate_bytes), Some(1));
+    let second = start_sleeping_request(&program, 0).await;
+    assert_eq!((room.requests_max(), usage().sandboxes, usage().waiting), (1, 1, 1));
+    assert!(usage().held_bytes > 0);
+    drop((second, first));
+    assert_eq!((usage().sandboxes, usage().waiting, usage().held_bytes), (0, 0, 0));
 }
 
 #[tokio::test]
