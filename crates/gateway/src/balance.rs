@@ -73,7 +73,7 @@ fn admit(routed: RoutedRequest, permit: &Permit, waited: Duration) -> AdmittedRe
     let RoutedRequest { request, exchange, route, deadline, .. } = routed;
     let target = permit.endpoint().target.clone();
     exchange.set_endpoint(permit.endpoint().clone());
-    AdmittedRequest { request, exchange, route, target, deadline, waited }
+    AdmittedRequest { request, exchange, route, target, deadline, waited, may_return: false }
 }
 
 /// Queues the request if it has no permit yet, then sends it to the local instance or to another node.
@@ -108,12 +108,15 @@ where
     loop {
         let endpoint = permit.endpoint().clone();
         let endpoints_before = routed.backend.endpoints.len();
+        let is_new_endpoint = !tried.iter().any(|other| Arc::ptr_eq(other, &endpoint));
+        let may_return = body.as_ref().is_none_or(|body| body.is_replayable() && has_buffer_space(&routed));
+        let was_probe = may_return && is_new_endpoint && others_may_have_capacity(&routed, &endpoint, &tried);
         let mut request = clone_request(&routed, body.as_ref());
-        if attempts.has_next() && others_may_have_capacity(&routed, &endpoint, &tried) {
+        if was_probe {
             request.request.headers_mut().insert(NO_WAIT_HEADER, HeaderValue::from_static("1"));
         }
         let sent_at = Instant::now();
-        let call = inner.clone().oneshot(admit(request, &permit, sent_at - routed.waiting_since));
+        let call = inner.clone().oneshot(AdmittedRequest { may_return, ..admit(request, &permit, sent_at - routed.waiting_since) });
         if !endpoint.is_local() {
             routed.backend.component.metrics.forwarded.fetch_add(1, Ordering::Relaxed);
         }
@@ -132,31 +135,26 @@ where
         }
         let is_client_fault = body.as_ref().is_some_and(ReplayBody::is_broken);
         record_failure(&routed, &endpoint, &error, is_client_fault);
-        let is_same_node = tried.last().is_some_and(|last| Arc::ptr_eq(last, &endpoint));
-        tried.push(endpoint);
-        let failed = FailedRequest {
-            is_repeatable,
-            is_replayable: !is_client_fault && body.as_ref().is_none_or(ReplayBody::is_replayable),
-            is_same_node,
-        };
-        // The node is lost or restarts, or this gateway's table is outdated: an instance or a new table follows soon.
-        let is_absent = matches!(error.kind, CallErrorKind::Unreachable | CallErrorKind::Gone)
-            && error.retry == Retry::Unread
-            && failed.is_replayable
-            && routed.waiting_since.elapsed() < routed.backend.queue_wait();
-        if is_absent && routed.backend.endpoints.all_tried(&tried) {
-            tokio::time::sleep(REFUSED_BACKOFF).await;
-            permit = wait_for_permit(&mut routed).await?;
-            routed.backend.component.metrics.sent_again.fetch_add(1, Ordering::Relaxed);
-            continue;
+        let is_replayable = !is_client_fault && body.as_ref().is_none_or(ReplayBody::is_replayable);
+        let may_wait = routed.waiting_since.elapsed() < routed.backend.queue_wait();
+        let failed = FailedRequest { is_repeatable, is_replayable, may_wait, is_new_endpoint, was_probe };
+        if !attempts.should_retry(error.kind, error.retry, failed) {
+            return Err(Refusal::Failed(error));
         }
-        // An outdated table may name more nodes without an instance than a request has attempts.
-        let is_free_attempt = is_absent && error.kind == CallErrorKind::Gone;
-        if !is_free_attempt && !attempts.should_retry(error.retry, failed) {
+        if error.kind == CallErrorKind::Returned {
+            // The others may have room by now.
+            tried = vec![endpoint];
+        } else if is_new_endpoint {
+            tried.push(endpoint);
+        }
+        // Each has refused, the last one for its full queue. If endpoints have left meanwhile, a new revision may be about
+        // to take over.
+        let endpoints = &routed.backend.endpoints;
+        if error.kind == CallErrorKind::Overloaded && !was_probe && endpoints.len() >= endpoints_before && endpoints.all_tried(&tried) {
             return Err(Refusal::Failed(error));
         }
         tracing::debug!(request.id = %routed.exchange.id, error = %error, "retrying the request");
-        permit = next_permit(&mut routed, &tried, endpoints_before, error).await?;
+        permit = next_permit(&mut routed, &tried, error.kind).await?;
         routed.backend.component.metrics.sent_again.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -187,8 +185,12 @@ fn clone_request(routed: &RoutedRequest, body: Option<&ReplayBody>) -> RoutedReq
 /// requests that others send there. Where nodes have just refused requests all are full, and trying each of them costs
 /// time.
 fn others_may_have_capacity(routed: &RoutedRequest, endpoint: &EndpointState, tried: &[Arc<EndpointState>]) -> bool {
-    let has_buffer_space = routed.exchange.connection.gateway.replay_bytes.load(Ordering::Relaxed) < REPLAY_BYTES_MAX / 2;
-    has_buffer_space && !endpoint.is_local() && !endpoint.has_refused(clock::now()) && routed.backend.endpoints.len() > tried.len() + 1
+    !endpoint.is_local() && !endpoint.has_refused(clock::now()) && routed.backend.endpoints.len() > tried.len() + 1
+}
+
+/// Whether the body of one more request can be kept for a retry.
+fn has_buffer_space(routed: &RoutedRequest) -> bool {
+    routed.exchange.connection.gateway.replay_bytes.load(Ordering::Relaxed) < REPLAY_BYTES_MAX / 2
 }
 
 fn record_failure(routed: &RoutedRequest, endpoint: &Arc<EndpointState>, error: &CallError, is_client_fault: bool) {
@@ -205,26 +207,14 @@ fn record_failure(routed: &RoutedRequest, endpoint: &Arc<EndpointState>, error: 
 }
 
 /// A permit for a request that failed at the endpoints `tried`: at another endpoint, or through the queue.
-/// `endpoints_before` is their number at the start of the last attempt.
-async fn next_permit(
-    routed: &mut RoutedRequest,
-    tried: &[Arc<EndpointState>],
-    endpoints_before: usize,
-    error: CallError,
-) -> Result<Permit, Refusal> {
+async fn next_permit(routed: &mut RoutedRequest, tried: &[Arc<EndpointState>], failure: CallErrorKind) -> Result<Permit, Refusal> {
     let backend = &routed.backend;
     if let Some(permit) = backend.component.permit_at(backend.endpoints.pick_untried(tried, clock::now())) {
         return Ok(permit);
     }
-    if backend.endpoints.len() <= tried.len() {
-        match error.kind {
-            // All of them refused, and each has a full queue of its own. If endpoints have left meanwhile, the last one may
-            // have been asked not to queue the request, or a new revision is about to take over.
-            CallErrorKind::Overloaded if backend.endpoints.len() >= endpoints_before => return Err(Refusal::Failed(error)),
-            // The table is outdated or a connection is closing: a new table or connection follows within milliseconds.
-            CallErrorKind::Gone | CallErrorKind::Unreachable => tokio::time::sleep(REFUSED_BACKOFF).await,
-            _ => {}
-        }
+    // The queue may lead to the same node at once. A new table or connection takes a moment.
+    if matches!(failure, CallErrorKind::Gone | CallErrorKind::Unreachable) {
+        tokio::time::sleep(REFUSED_BACKOFF).await;
     }
     wait_for_permit(routed).await
 }
@@ -263,11 +253,10 @@ async fn wait_in_queue(routed: &mut RoutedRequest) -> Result<Permit, Refusal> {
                 ticket.set_revision(backend.revision);
                 ticket
             }
-            None => match backend.component.admit(backend.revision, scope(&routed.request), backend.queue_length()) {
+            None => match backend.component.admit(backend.revision, scope(&routed.request), backend.queue_length(), clock::micros(since)) {
                 Admission::Granted(permit) => return Ok(permit),
-                Admission::QueueFull => {
-                    return Err(if backend.endpoints.is_empty() { no_endpoint(backend, since) } else { Refusal::QueueFull });
-                }
+                Admission::QueueFull if backend.endpoints.is_empty() => return Err(no_endpoint(backend, since)),
+                Admission::QueueFull => return backend.permit_without_room().ok_or(Refusal::QueueFull),
                 Admission::Queued(ticket) => {
                     gateway.publisher.count_queued(&ticket);
                     ticket
@@ -287,7 +276,9 @@ async fn wait_in_queue(routed: &mut RoutedRequest) -> Result<Permit, Refusal> {
                 }
             }
             _ = changes.changed() => ticket = Some(queued),
-            () = tokio::time::sleep_until(since + backend.queue_wait()) => return Err(queue_timeout(backend, since)),
+            () = tokio::time::sleep_until(since + backend.queue_wait()) => {
+                return backend.permit_without_room().ok_or_else(|| queue_timeout(backend, since));
+            }
         }
     }
 }

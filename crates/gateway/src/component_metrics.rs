@@ -7,7 +7,7 @@ use std::{
 };
 
 use http::StatusCode;
-use model::id::ComponentId;
+use model::id::{ComponentId, RevisionNumber};
 
 use crate::{
     endpoint::{EndpointState, LoadDelta},
@@ -62,6 +62,19 @@ pub struct LoadStats {
     pub finished: u64,
     /// Requests in the queue of this node.
     pub waiting: u32,
+    /// The local instances with requests in flight, also those that left the table, in order.
+    pub instances: Vec<OpenRequests>,
+}
+
+/// The requests in flight at one instance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct OpenRequests {
+    /// The revision of the instance.
+    pub revision: RevisionNumber,
+    /// Its ordinal.
+    pub ordinal: u32,
+    /// The number of requests.
+    pub count: u32,
 }
 
 #[derive(Debug)]
@@ -185,12 +198,14 @@ impl ComponentMetrics {
     }
 
     /// The load of `component`, which has `waiting` requests in its queue.
-    pub(crate) fn read_load(&self, component: &ComponentId, waiting: usize) -> LoadStats {
+    pub(crate) fn read_load(&self, component: &ComponentId, waiting: usize, mut instances: Vec<OpenRequests>) -> LoadStats {
+        instances.sort_unstable();
         LoadStats {
             component: component.clone(),
             in_flight_seconds: self.load.request_micros.load(Ordering::Relaxed).max(0) as f64 / 1e6,
             finished: self.load.finished.load(Ordering::Relaxed),
             waiting: u32::try_from(waiting).unwrap_or(u32::MAX),
+            instances,
         }
     }
 

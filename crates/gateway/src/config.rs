@@ -25,6 +25,7 @@ use crate::{
     live_table::Publisher,
     metrics::Metrics,
     remote::RemoteEndpoints,
+    room::Room,
     server::{Gateway, Listener},
     state::GatewayState,
     table::RoutingTable,
@@ -129,13 +130,19 @@ impl Handle {
     /// Replaces the routing table atomically. Requests under way finish with the old one; queued requests are routed
     /// again. In-flight counts continue for instances in both tables (same component, revision and ordinal).
     pub fn publish(&self, table: Arc<RoutingTable>) {
+        self.publish_with_rooms(table, |_| None);
+    }
+
+    /// The same for instances that may have room for fewer requests than their capacity. `room_of` must not call the
+    /// gateway.
+    pub fn publish_with_rooms(&self, table: Arc<RoutingTable>, room_of: impl Fn(&Target) -> Option<Box<dyn Room>>) {
         if table.requires_tls && self.shared.ports.is_none() && !self.shared.warned_no_tls.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 help = "start the node with --https",
                 "routes redirect to HTTPS, but this node has no TLS listener: it serves them over HTTP"
             );
         }
-        self.shared.publisher.publish(table);
+        self.shared.publisher.publish(table, &room_of);
     }
 
     /// Replaces the ready instances on other nodes for the given components. Takes effect at once, without a new
@@ -173,10 +180,16 @@ impl Handle {
         self.address
     }
 
-    /// Requests in flight at one instance, also when the current table no longer has it: a worker checks this before it
-    /// stops an instance.
+    /// Requests in flight at one instance, also when the current table no longer has it.
     pub fn in_flight(&self, target: &Target) -> u32 {
         self.shared.publisher.in_flight(target)
+    }
+
+    /// Ready when an instance that left the table has no requests, or is in the table again.
+    pub async fn drained(&self, target: &Target) {
+        if let Some(endpoint) = self.shared.publisher.endpoint(target) {
+            endpoint.drained().await;
+        }
     }
 
     /// Aborts the requests at a stopped instance and returns their number; zero when the current table has the

@@ -10,10 +10,12 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
     },
+    task::Waker,
     time::Duration,
 };
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
+use tokio::sync::Notify;
 
 use crate::{
     clock,
@@ -21,6 +23,7 @@ use crate::{
     in_flight::{self, InFlight},
     limits::REFUSED_BACKOFF,
     random,
+    room::Room,
     target::Target,
 };
 
@@ -41,6 +44,8 @@ pub struct EndpointStats {
 pub(crate) struct EndpointState {
     pub(crate) target: Arc<Target>,
     capacity: AtomicU32,
+    /// What else limits an instance of this process.
+    room: ArcSwapOption<Box<dyn Room>>,
     in_flight: InFlight,
     /// Requests admitted since the start.
     requests_total: AtomicU64,
@@ -52,6 +57,8 @@ pub(crate) struct EndpointState {
     refused_until: AtomicU64,
     /// When it left the table; zero while it is in it.
     withdrawn_at: AtomicU64,
+    /// Notified when [`EndpointState::drained`] may be ready.
+    drain_changed: Notify,
     baseline: LoadBaseline,
 }
 
@@ -94,12 +101,14 @@ impl EndpointState {
         Self {
             target: Arc::new(target),
             capacity: capacity.into(),
+            room: ArcSwapOption::empty(),
             in_flight: InFlight::default(),
             requests_total: 0.into(),
             aborted: false.into(),
             node,
             refused_until: 0.into(),
             withdrawn_at: 0.into(),
+            drain_changed: Notify::new(),
             baseline: LoadBaseline::default(),
         }
     }
@@ -107,8 +116,32 @@ impl EndpointState {
     /// Applies a newer table. An instance that is in it serves again, also after it was stopped.
     pub(crate) fn update(&self, capacity: u32) {
         self.aborted.store(false, Ordering::Relaxed);
-        self.withdrawn_at.store(0, Ordering::Relaxed);
         self.capacity.store(capacity, Ordering::Relaxed);
+        if self.withdrawn_at.swap(0, Ordering::SeqCst) > 0 {
+            self.drain_changed.notify_waiters();
+        }
+    }
+
+    pub(crate) fn set_room(&self, room: Option<Box<dyn Room>>) {
+        self.room.store(room.map(Arc::new));
+    }
+
+    /// How many requests it takes now: its capacity, or fewer for lack of room.
+    pub(crate) fn requests_max(&self) -> u32 {
+        let room = if self.is_local() { self.room.load().as_ref().map(|room| room.requests_max()) } else { None };
+        self.capacity().min(room.unwrap_or(u32::MAX))
+    }
+
+    /// Ready when it has no requests, or is in the table, whose requests are not its own any more.
+    pub(crate) async fn drained(&self) {
+        loop {
+            // Created before the check, so that no change is missed in between.
+            let changed = self.drain_changed.notified();
+            if self.withdrawn_at() == 0 || self.in_flight() == 0 {
+                return;
+            }
+            changed.await;
+        }
     }
 
     pub(crate) fn in_flight(&self) -> u32 {
@@ -139,17 +172,21 @@ impl EndpointState {
 
     /// Marks it as removed from the table.
     pub(crate) fn withdraw(&self, now: u64) {
-        let _ = self.withdrawn_at.compare_exchange(0, now, Ordering::Relaxed, Ordering::Relaxed);
+        let _ = self.withdrawn_at.compare_exchange(0, now, Ordering::SeqCst, Ordering::Relaxed);
     }
 
     /// When it left the table; zero while it is in it.
     pub(crate) fn withdrawn_at(&self) -> u64 {
-        self.withdrawn_at.load(Ordering::Relaxed)
+        self.withdrawn_at.load(Ordering::SeqCst)
     }
 
-    /// Admits one request, unless the capacity or `limit` is reached.
+    /// Admits one request, unless it is full or has `limit` requests.
     fn try_enter(&self, limit: u32, now: u64) -> bool {
-        let entered = self.in_flight.try_enter(self.capacity().min(limit), now);
+        self.try_enter_below(self.requests_max().min(limit), now)
+    }
+
+    fn try_enter_below(&self, limit: u32, now: u64) -> bool {
+        let entered = self.in_flight.try_enter(limit, now);
         if entered {
             self.requests_total.fetch_add(1, Ordering::Relaxed);
         }
@@ -174,7 +211,9 @@ impl EndpointState {
 
     /// Counts the end of a request.
     pub(crate) fn leave(&self) {
-        self.in_flight.leave(clock::now());
+        if self.in_flight.leave(clock::now()) && self.withdrawn_at() > 0 {
+            self.drain_changed.notify_waiters();
+        }
     }
 
     /// Prefers other nodes for some milliseconds, because this one had no room.
@@ -242,6 +281,11 @@ impl RemoteSet {
         self.nodes.load()
     }
 
+    /// The capacity of all nodes together.
+    pub(crate) fn capacity(&self) -> u64 {
+        self.load().endpoints.iter().map(|endpoint| u64::from(endpoint.capacity())).sum()
+    }
+
     pub(crate) fn is_listed(&self) -> bool {
         self.load().is_listed
     }
@@ -295,6 +339,22 @@ impl EndpointSet {
     /// Chooses among the instances of this process.
     pub(crate) fn pick_local(&self, now: u64) -> Option<Arc<EndpointState>> {
         Candidates { locals: &self.locals, remotes: &[] }.pick(u32::MAX, now)
+    }
+
+    /// Chooses an instance of this process that lacks only room, for a request that cannot wait in the queue any longer.
+    /// The instance serves it after all, or refuses it with the name of what it lacks.
+    pub(crate) fn pick_without_room(&self, now: u64) -> Option<Arc<EndpointState>> {
+        let limited = self.locals.iter().filter(|endpoint| endpoint.room.load().is_some());
+        limited.min_by_key(|endpoint| endpoint.in_flight()).filter(|endpoint| endpoint.try_enter_below(endpoint.capacity(), now)).cloned()
+    }
+
+    /// Wakes `waker` when an instance of this process may have more room.
+    pub(crate) fn wake_on_room(&self, waker: &Waker) {
+        for endpoint in &self.locals {
+            if let Some(room) = &*endpoint.room.load() {
+                room.wake_on_growth(waker);
+            }
+        }
     }
 
     /// Chooses among the other nodes.

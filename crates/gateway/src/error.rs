@@ -48,6 +48,8 @@ pub enum CallErrorKind {
     Timeout,
     /// The instance or the node has no room for another request: 503, with the code.
     Overloaded,
+    /// The request has waited in the queue of another node, which gives it back so that it can try the others.
+    Returned,
     /// The instance stopped before it accepted the request: 503.
     Gone,
     /// The other node is unreachable, or the connection to it broke: 502. Several failures in a row eject the node.
@@ -60,7 +62,7 @@ impl CallErrorKind {
         match self {
             Self::Failed => "the component failed",
             Self::Timeout => "the component did not answer in time",
-            Self::Overloaded => "the node is overloaded",
+            Self::Overloaded | Self::Returned => "the node is overloaded",
             Self::Gone => "the instance went away",
             Self::Unreachable => "the node of the instance cannot be reached",
         }

@@ -2,9 +2,10 @@
 //! share; must never decide anything.
 
 use std::{
+    borrow::Cow,
     net::IpAddr,
     sync::{
-        Arc, OnceLock,
+        Arc, Mutex, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering},
     },
     task::Context,
@@ -18,7 +19,6 @@ use tokio::time::Instant;
 use crate::{
     connection::Connection,
     endpoint::EndpointState,
-    limits::ATTEMPTS_MAX,
     queue::ComponentState,
     refusal::{BadRequest, Refusal},
     request_id::RequestId,
@@ -51,8 +51,10 @@ pub(crate) struct Exchange {
     pub(crate) awaits_continue: AtomicBool,
     /// The component it was routed to.
     pub(crate) component: OnceLock<Arc<ComponentState>>,
-    /// The endpoints it was sent to, in order.
-    endpoints: [OnceLock<Arc<EndpointState>>; ATTEMPTS_MAX],
+    /// The endpoint of the first attempt, which is read without a lock.
+    first_endpoint: OnceLock<Arc<EndpointState>>,
+    /// The endpoint of the last retry.
+    retry_endpoint: OnceLock<Mutex<Arc<EndpointState>>>,
     body_fault: AtomicU8,
     body_fault_waker: AtomicWaker,
 }
@@ -88,7 +90,8 @@ impl Exchange {
             bytes_in: AtomicU64::new(0),
             awaits_continue: AtomicBool::new(false),
             component: OnceLock::new(),
-            endpoints: Default::default(),
+            first_endpoint: OnceLock::new(),
+            retry_endpoint: OnceLock::new(),
             body_fault: AtomicU8::new(0),
             body_fault_waker: AtomicWaker::new(),
         }
@@ -96,13 +99,18 @@ impl Exchange {
 
     /// Records the endpoint of the next attempt.
     pub(crate) fn set_endpoint(&self, endpoint: Arc<EndpointState>) {
-        let free = self.endpoints.iter().find(|slot| slot.get().is_none());
-        let _ = free.map(|slot| slot.set(endpoint));
+        if let Err(endpoint) = self.first_endpoint.set(endpoint) {
+            let last = self.retry_endpoint.get_or_init(|| Mutex::new(endpoint.clone()));
+            *last.lock().unwrap_or_else(PoisonError::into_inner) = endpoint;
+        }
     }
 
     /// The endpoint of the last attempt.
-    pub(crate) fn endpoint(&self) -> Option<&Arc<EndpointState>> {
-        self.endpoints.iter().rev().find_map(OnceLock::get)
+    pub(crate) fn endpoint(&self) -> Option<Cow<'_, Arc<EndpointState>>> {
+        match self.retry_endpoint.get() {
+            Some(last) => Some(Cow::Owned(last.lock().unwrap_or_else(PoisonError::into_inner).clone())),
+            None => self.first_endpoint.get().map(Cow::Borrowed),
+        }
     }
 
     /// Whether its instance was stopped and its requests are aborted.

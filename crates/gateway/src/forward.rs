@@ -39,14 +39,14 @@ impl<S: BackendService> Service<AdmittedRequest> for Forward<S> {
     }
 
     fn call(&mut self, admitted: AdmittedRequest) -> Self::Future {
-        let AdmittedRequest { mut request, exchange, route, target, deadline, waited } = admitted;
+        let AdmittedRequest { mut request, exchange, route, target, deadline, waited, may_return } = admitted;
         prepare(&mut request, &route, &exchange);
         let scheme = forwarded_headers::scheme(request.headers());
         let request_id = exchange.id.clone();
         let trace = exchange.trace;
         let depth = request.extensions().get::<Link>().map_or(0, |link| link.depth);
         self.inner
-            .call(LocalRequest { request, target, request_id, scheme, trace, deadline, depth, waited })
+            .call(LocalRequest { request, target, request_id, scheme, trace, deadline, depth, waited, may_return })
             .map_err(Refusal::Failed as fn(CallError) -> Refusal)
     }
 }

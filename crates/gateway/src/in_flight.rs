@@ -21,14 +21,15 @@ impl InFlight {
         self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, enter).is_ok()
     }
 
-    /// Counts the end of a request at `now`.
-    pub(crate) fn leave(&self, now: u64) {
+    /// Counts the end of a request at `now`. Returns whether it was the last one.
+    pub(crate) fn leave(&self, now: u64) -> bool {
         let before = self.0.fetch_add((now << COUNT_BITS).wrapping_sub(1), Ordering::SeqCst);
         debug_assert!(before & COUNT_MASK > 0, "a request left that never entered");
+        before & COUNT_MASK == 1
     }
 
     pub(crate) fn count(&self) -> u32 {
-        (self.0.load(Ordering::Relaxed) & COUNT_MASK) as u32
+        (self.0.load(Ordering::SeqCst) & COUNT_MASK) as u32
     }
 
     /// The sum of the time of all requests until `now`, in microseconds modulo 2^44. Only the [`difference`] of two
@@ -70,7 +71,7 @@ mod tests {
         let earlier = in_flight.request_micros(2 * year);
         assert_eq!(difference(in_flight.request_micros(2 * year + 250_000), earlier), 250_000_000);
         assert_eq!(difference(in_flight.request_micros(2 * year - 1), earlier), -1_000);
-        (0..1_000).for_each(|_| in_flight.leave(3 * year));
+        assert_eq!((0..1_000).filter(|_| in_flight.leave(3 * year)).count(), 1);
         assert_eq!(in_flight.count(), 0);
     }
 }

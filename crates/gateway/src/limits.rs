@@ -80,6 +80,13 @@ pub const LOCAL_FIRST_PER_PROCESSOR: u32 = 4;
 /// time of one request.
 pub const REFUSED_BACKOFF: Duration = Duration::from_millis(50);
 
+/// Shortest time for which a forwarded request waits at a full node before it tries the others again. Also the delay
+/// after another node got an instance: by then the gateway of the request knows it too.
+pub const RETURN_AFTER_MIN: Duration = Duration::from_millis(25);
+
+/// Longest such time. It doubles up to this, so that a request is forwarded about 15 times in a `queue.wait` of 5 s.
+pub const RETURN_AFTER_MAX: Duration = Duration::from_millis(500);
+
 /// Length of the queue of a revision that has a route, but whose settings have not arrived yet: routes and endpoints come
 /// in two streams, in either order. The default of `queue.length`.
 pub const UNLISTED_QUEUE_LENGTH: u32 = 1024;
@@ -99,7 +106,8 @@ pub const EJECTION: Duration = Duration::from_secs(10);
 /// Longest ejection, and the time without one after which the duration starts again at the first.
 pub const EJECTION_MAX: Duration = Duration::from_secs(300);
 
-/// Attempts per request: the first, and two retries.
+/// Attempts of one request that may break off, and that full nodes may refuse: the first, and two retries. Attempts at
+/// nodes that cannot be reached are limited by `queue.wait`.
 pub const ATTEMPTS_MAX: usize = 3;
 
 /// Bytes of one request body that are buffered for a retry. Before the other node reads, the window of

@@ -13,19 +13,23 @@ use tokio::sync::watch;
 
 use crate::{
     clock,
-    component_metrics::LoadStats,
+    component_metrics::{LoadStats, OpenRequests},
     endpoint::{EndpointSet, EndpointState, EndpointStats, QueueLimits, RemoteNodes, RemoteSet},
     health::NodeHealth,
     limits::{LOCAL_FIRST_PER_PROCESSOR, WITHDRAWN_GRACE},
     metrics::Metrics,
-    queue::{ComponentState, QueueTicket},
+    queue::{ComponentState, Permit, QueueTicket},
     remote::RemoteEndpoints,
+    room::Room,
     table::{Instances, Route, RoutingTable},
     target::{EndpointLocation, Target},
 };
 
 /// A component at one revision.
 type Key = (ComponentId, RevisionNumber);
+
+/// Finds the room of an instance of this process.
+type RoomOf<'a> = &'a dyn Fn(&Target) -> Option<Box<dyn Room>>;
 
 /// The table in use.
 #[derive(Debug, Default)]
@@ -61,6 +65,11 @@ impl Backend {
 
     pub(crate) fn queue_wait(&self) -> Duration {
         self.queue().wait
+    }
+
+    /// See [`EndpointSet::pick_without_room`].
+    pub(crate) fn permit_without_room(&self) -> Option<Permit> {
+        self.component.permit_at(self.endpoints.pick_without_room(clock::now()))
     }
 
     /// Whether the control plane set the queue length to 0: requests that are already queued are refused too.
@@ -157,9 +166,9 @@ impl Publisher {
     }
 
     /// Replaces the table. Requests under way keep theirs; queued requests are routed again.
-    pub(crate) fn publish(&self, table: Arc<RoutingTable>) {
+    pub(crate) fn publish(&self, table: Arc<RoutingTable>, room_of: RoomOf<'_>) {
         let mut registry = self.registry();
-        let backends: Vec<_> = table.instances.iter().map(|instances| Arc::new(registry.backend(instances))).collect();
+        let backends: Vec<_> = table.instances.iter().map(|instances| Arc::new(registry.backend(instances, room_of))).collect();
         let withdrawn = registry.remove_unused(&backends);
         self.metrics.set_components(registry.components.values().cloned().collect());
         let mut sets: HashMap<&ComponentId, Vec<_>> = HashMap::new();
@@ -176,21 +185,20 @@ impl Publisher {
     }
 
     /// Replaces the ready instances on other nodes without a new table. Queued requests are admitted, or refused where
-    /// the queue length is now 0.
+    /// the queue length is now 0. Those of other gateways learn of the change too.
     pub(crate) fn set_remote_endpoints(&self, changed: Vec<RemoteEndpoints>) {
         let mut registry = self.registry();
-        let mut has_refused = false;
+        let mut has_waiters = false;
         for remote in changed {
             let component = registry.components.get(&remote.component).cloned();
-            let may_wait = remote.queue_length > 0;
             registry.set_remote_endpoints(remote);
             if let Some(component) = component {
                 component.admit_waiting();
-                has_refused |= !may_wait && component.waiting() > 0;
+                has_waiters |= component.waiting() > 0;
             }
         }
         drop(registry);
-        if has_refused {
+        if has_waiters {
             self.wake_waiters();
         }
     }
@@ -211,12 +219,26 @@ impl Publisher {
         self.registry().endpoints.get(target).map(|endpoint| endpoint.stats())
     }
 
+    /// One instance, while the table or a request has it.
+    pub(crate) fn endpoint(&self, target: &Target) -> Option<Arc<EndpointState>> {
+        self.registry().endpoints.get(target).cloned()
+    }
+
     /// The load of the local instances and the queue of each component.
     pub(crate) fn load_stats(&self) -> Vec<LoadStats> {
         let registry = self.registry();
         let now = clock::now();
-        registry.endpoints.values().for_each(|endpoint| registry.add_load(endpoint, now));
-        registry.components.values().map(|component| component.metrics.read_load(&component.id, component.waiting())).collect()
+        let mut open: HashMap<&ComponentId, Vec<OpenRequests>> = HashMap::new();
+        for (target, endpoint) in &registry.endpoints {
+            registry.add_load(endpoint, now);
+            if let (Some(ordinal), count @ 1..) = (target.ordinal(), endpoint.in_flight()) {
+                open.entry(&target.component).or_default().push(OpenRequests { revision: target.revision, ordinal, count });
+            }
+        }
+        let load = |component: &Arc<ComponentState>| {
+            component.metrics.read_load(&component.id, component.waiting(), open.remove(&component.id).unwrap_or_default())
+        };
+        registry.components.values().map(load).collect()
     }
 
     /// Aborts the requests at one instance and returns their number; zero when the current table has the instance,
@@ -240,7 +262,7 @@ impl Publisher {
 }
 
 impl Registry {
-    fn backend(&mut self, instances: &Instances) -> Backend {
+    fn backend(&mut self, instances: &Instances, room_of: RoomOf<'_>) -> Backend {
         let id = &instances.component;
         let component = self.components.entry(id.clone()).or_insert_with(|| Arc::new(ComponentState::new(id.clone()))).clone();
         let revision = instances.revision;
@@ -248,6 +270,7 @@ impl Registry {
             let target = Target { component: id.clone(), revision, location: EndpointLocation::Local { ordinal: endpoint.ordinal } };
             let state = self.endpoints.entry(target);
             let state = state.or_insert_with_key(|target| Arc::new(EndpointState::local(target.clone(), endpoint.capacity)));
+            state.set_room(room_of(&state.target));
             state.update(endpoint.capacity);
             state.clone()
         });

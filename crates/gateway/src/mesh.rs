@@ -26,7 +26,7 @@ use model::{
 use pin_project_lite::pin_project;
 use tokio::{
     sync::{Notify, futures::OwnedNotified},
-    time::Instant,
+    time::{Instant, sleep_until},
 };
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use tower::ServiceExt as _;
@@ -41,7 +41,7 @@ use crate::{
     exchange::Exchange,
     forwarded_headers,
     headers::{X_REQUEST_ID, is_internal_header, remove_headers, strip_hop_by_hop},
-    limits,
+    limits::{self, RETURN_AFTER_MAX, RETURN_AFTER_MIN},
     queue::{Admission, EndpointScope, Permit, QueueTicket},
     refusal::Refusal,
     request::LocalRequest,
@@ -53,11 +53,12 @@ use crate::{
     trace, trailers_only,
 };
 
-/// Request header with component, revision, remaining time, depth of component calls and the time waited so far:
-/// `COMPONENT REVISION MILLISECONDS [DEPTH [MILLISECONDS]]`. Built by [`call_header`].
+/// Request header with component, revision, remaining time, depth of component calls, the time waited so far, and whether
+/// the request may be returned: `COMPONENT REVISION MILLISECONDS [DEPTH [MILLISECONDS [r]]]`. Built by [`call_header`].
 pub const CALL_HEADER: HeaderName = HeaderName::from_static("x-shoal-call");
 
-/// Response header of a 503 with the error code of a refusal: the request was not read.
+/// Response header of a 503 with the error code of a refusal: the request was not read. With 429 the request is
+/// returned after it has waited.
 pub const REFUSED_HEADER: HeaderName = HeaderName::from_static("x-shoal-refused");
 
 /// Response header with the error code of a request that failed after an instance had accepted it.
@@ -82,7 +83,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
 pub fn call_header(request: &LocalRequest) -> HeaderValue {
     let Target { component, revision, .. } = Target::clone(&request.target);
     let timeout = request.deadline.saturating_duration_since(Instant::now());
-    let call = CallHeader { component, revision, timeout, depth: request.depth, waited: request.waited };
+    let call = CallHeader { component, revision, timeout, depth: request.depth, waited: request.waited, may_return: request.may_return };
     HeaderValue::from_str(&call.to_string()).expect("ids and numbers are visible ASCII")
 }
 
@@ -96,6 +97,7 @@ pub fn error_from_response(status: StatusCode, headers: &HeaderMap) -> Option<Ca
     let code = value.to_str().ok().and_then(Code::parse).unwrap_or(Code::E0510);
     let kind = match (status, code) {
         (StatusCode::GATEWAY_TIMEOUT, _) => CallErrorKind::Timeout,
+        (StatusCode::TOO_MANY_REQUESTS, _) => CallErrorKind::Returned,
         (StatusCode::SERVICE_UNAVAILABLE, Code::E0503 | Code::E0512) => CallErrorKind::Gone,
         (StatusCode::SERVICE_UNAVAILABLE, _) => CallErrorKind::Overloaded,
         _ => CallErrorKind::Failed,
@@ -112,12 +114,14 @@ struct CallHeader {
     timeout: Duration,
     depth: u8,
     waited: Duration,
+    may_return: bool,
 }
 
 impl fmt::Display for CallHeader {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{} {} {}", self.component, self.revision, self.timeout.as_millis())?;
         match (self.depth, self.waited.as_millis()) {
+            (depth, waited_ms) if self.may_return => write!(out, " {depth} {waited_ms} r"),
             (0, 0) => Ok(()),
             (depth, 0) => write!(out, " {depth}"),
             (depth, waited_ms) => write!(out, " {depth} {waited_ms}"),
@@ -137,7 +141,7 @@ impl FromStr for CallHeader {
         // Later versions may append fields.
         let depth = words.next().and_then(|depth| depth.parse().ok()).unwrap_or(0);
         let waited = Duration::from_millis(words.next().and_then(|waited| waited.parse().ok()).unwrap_or(0)).min(TIMEOUT_MAX);
-        Ok(Self { component, revision, timeout, depth, waited })
+        Ok(Self { component, revision, timeout, depth, waited, may_return: words.next() == Some("r") })
     }
 }
 
@@ -146,9 +150,17 @@ impl FromStr for CallHeader {
 enum MeshError {
     /// The request was not read.
     Refused(Code),
+    /// It was not read, and should try the other nodes before it waits here again.
+    Returned,
     /// An instance had accepted it.
     Failed(CallError),
 }
+
+/// No instance is here.
+const GONE: MeshError = MeshError::Refused(Code::E0503);
+
+/// No instance here has room.
+const FULL: MeshError = MeshError::Refused(Code::E0504);
 
 impl From<CallError> for MeshError {
     fn from(error: CallError) -> Self {
@@ -160,6 +172,7 @@ impl MeshError {
     fn into_response<B>(self) -> Response<ResponseBody<B>> {
         let (status, name, code) = match self {
             Self::Refused(code) => (StatusCode::SERVICE_UNAVAILABLE, REFUSED_HEADER, code),
+            Self::Returned => (StatusCode::TOO_MANY_REQUESTS, REFUSED_HEADER, Code::E0504),
             Self::Failed(error) => {
                 let code = error.code;
                 (Refusal::Failed(error).status(), FAILED_HEADER, code)
@@ -220,14 +233,14 @@ async fn handle<S: BackendService>(
     let arrived = Instant::now();
     let deadline = arrived + call.timeout;
     let may_wait = !request.headers().contains_key(NO_WAIT_HEADER);
-    let permit = acquire_permit(gateway, &call, may_wait.then_some(deadline)).await.map_err(MeshError::Refused)?;
+    let permit = acquire_permit(gateway, &call, may_wait.then_some(deadline)).await?;
     let endpoint = permit.endpoint().clone();
     let (request, exchange) = prepare(request, connection, endpoint.target.clone(), &call, arrived);
     let answered = tokio::select! {
         biased;
         answered = backend.oneshot(request) => answered,
         () = aborted(gateway, &endpoint) => Err(CallError::instance_stopped()),
-        () = tokio::time::sleep_until(deadline) => Err(call_error(CallErrorKind::Timeout, Code::E0505, "the component did not answer in time")),
+        () = sleep_until(deadline) => Err(call_error(CallErrorKind::Timeout, Code::E0505, "the component did not answer in time")),
     };
     let mut response = answered.map_err(|error| {
         let is_unread = error.retry == Retry::Unread && exchange.bytes_in.load(Ordering::Relaxed) == 0;
@@ -247,7 +260,7 @@ async fn handle<S: BackendService>(
             biased;
             () = poll_fn(|cx| trailers_only::poll_first_frame(&mut response, cx)) => {}
             () = aborted(gateway, &endpoint) => {}
-            () = tokio::time::sleep_until(deadline) => {}
+            () = sleep_until(deadline) => {}
         }
     }
     Ok(response)
@@ -257,47 +270,62 @@ fn call_error(kind: CallErrorKind, code: Code, message: &str) -> CallError {
     CallError { kind, code, message: message.to_owned(), retry: Retry::No }
 }
 
-/// A permit at a local instance, or the error code of the refusal. Queues for the rest of `queue.wait`, and at most until
-/// `wait_until`; without that, refuses at once.
-async fn acquire_permit(gateway: &GatewayState, call: &CallHeader, wait_until: Option<Instant>) -> Result<Permit, Code> {
+/// A permit at a local instance. Queues at most until `wait_until`; without that, refuses at once.
+async fn acquire_permit(gateway: &GatewayState, call: &CallHeader, wait_until: Option<Instant>) -> Result<Permit, MeshError> {
     let key = (call.component.clone(), call.revision);
-    let serving = || gateway.publisher.live().serving(&key).cloned();
-    let Some(backend) = serving() else {
-        let withdrawn = gateway.publisher.live().withdrawn(&key).cloned().ok_or(Code::E0503)?;
+    let Some(backend) = gateway.publisher.live().serving(&key).cloned() else {
+        let withdrawn = gateway.publisher.live().withdrawn(&key).cloned().ok_or(GONE)?;
         // Without room it is gone, not overloaded: the sender should wait for its next table.
-        return withdrawn.component.permit_at(withdrawn.endpoints.pick_local(clock::now())).ok_or(Code::E0503);
+        return withdrawn.component.permit_at(withdrawn.endpoints.pick_local(clock::now())).ok_or(GONE);
     };
     if let Some(permit) = backend.component.try_admit(&backend.endpoints, EndpointScope::Local, clock::now()) {
         return Ok(permit);
     }
-    let deadline = wait_until.ok_or(Code::E0504)?;
-    let since = Instant::now();
-    // Subscribed before the second look at the table, so that no table published in between is missed.
+    let deadline = wait_until.ok_or(FULL)?;
+    let arrived = Instant::now();
+    let permit = wait_in_queue(gateway, call, deadline).await;
+    backend.component.metrics.record_wait(arrived.elapsed());
+    permit
+}
+
+/// Queues for the rest of `queue.wait`. Where other nodes have instances too, it returns the request from time to time,
+/// and when they get more: only its own gateway can send it there. It keeps its position, which is the start of its wait.
+async fn wait_in_queue(gateway: &GatewayState, call: &CallHeader, deadline: Instant) -> Result<Permit, MeshError> {
+    let key = (call.component.clone(), call.revision);
+    let arrived = Instant::now();
+    let since = clock::micros(arrived).saturating_sub(call.waited.as_micros() as u64);
+    let mut return_at = arrived + call.waited.clamp(RETURN_AFTER_MIN, RETURN_AFTER_MAX);
+    let mut elsewhere_before = u64::MAX;
+    // Subscribed before the look at the table, so that no table published in between is missed.
     let mut changes = gateway.publisher.changes();
     let mut ticket: Option<QueueTicket> = None;
     loop {
         // Without a local instance the sender should retry on another node.
-        let backend = serving().ok_or(Code::E0503)?;
+        let backend = gateway.publisher.live().serving(&key).cloned().ok_or(GONE)?;
         let mut queued = match ticket.take() {
             Some(ticket) => ticket,
-            None => match backend.component.admit(call.revision, EndpointScope::Local, backend.queue_length()) {
+            None => match backend.component.admit(call.revision, EndpointScope::Local, backend.queue_length(), since) {
                 Admission::Granted(permit) => return Ok(permit),
-                Admission::QueueFull => return Err(Code::E0504),
+                Admission::QueueFull => return backend.permit_without_room().ok_or(FULL),
                 Admission::Queued(ticket) => {
                     gateway.publisher.count_queued(&ticket);
                     ticket
                 }
             },
         };
-        let wait_left = backend.queue_wait().saturating_sub(call.waited);
+        let elsewhere = backend.endpoints.remotes().capacity();
+        if elsewhere > std::mem::replace(&mut elsewhere_before, elsewhere) {
+            let soon = Instant::now() + RETURN_AFTER_MIN;
+            return_at = if return_at < Instant::now() { soon } else { return_at.min(soon) };
+        }
+        let wait_ends = arrived + backend.queue_wait().saturating_sub(call.waited);
         tokio::select! {
             biased;
-            permit = queued.turn() => {
-                backend.component.metrics.record_wait(since.elapsed());
-                return Ok(permit);
-            }
+            permit = queued.turn() => return Ok(permit),
             _ = changes.changed() => ticket = Some(queued),
-            () = tokio::time::sleep_until((since + wait_left).min(deadline)) => return Err(Code::E0504),
+            () = sleep_until(deadline) => return Err(FULL),
+            () = sleep_until(wait_ends) => return backend.permit_without_room().ok_or(FULL),
+            () = sleep_until(return_at), if call.may_return && elsewhere > 0 => return Err(MeshError::Returned),
         }
     }
 }
@@ -329,7 +357,7 @@ fn prepare(
     let request = Request::from_parts(parts, body);
     let deadline = arrived + call.timeout;
     let waited = call.waited + exchange.started.saturating_duration_since(arrived);
-    (LocalRequest { request, target, request_id, scheme, trace, deadline, depth: call.depth, waited }, exchange)
+    (LocalRequest { request, target, request_id, scheme, trace, deadline, depth: call.depth, waited, may_return: false }, exchange)
 }
 
 /// Ready when the instance is stopped and its requests are aborted.
@@ -407,6 +435,7 @@ mod tests {
         check("team/shop/web r7 30000", 0, 0);
         check("team/shop/web r7 30000 2", 2, 0);
         check("team/shop/web r7 30000 0 1500", 0, 1_500);
+        check("team/shop/web r7 30000 0 0 r", 0, 0);
         assert_eq!("hello/web r3 5 later".parse::<CallHeader>().map(|call| call.to_string()).as_deref(), Ok("hello/web r3 5"));
         for wrong in ["", "hello/web", "hello/web r3", "hello/web r3 x", "hello/web 5 r3", " hello/web r3 5"] {
             assert!(wrong.parse::<CallHeader>().is_err(), "{wrong:?}");
@@ -423,6 +452,7 @@ mod tests {
         check(MeshError::Refused(Code::E0503), CallErrorKind::Gone, "E0503", Retry::Unread);
         check(MeshError::Refused(Code::E0504), CallErrorKind::Overloaded, "E0504", Retry::Unread);
         check(MeshError::Refused(Code::E0308), CallErrorKind::Overloaded, "E0308", Retry::Unread);
+        check(MeshError::Returned, CallErrorKind::Returned, "E0504", Retry::Unread);
         check(CallError::instance_stopped().into(), CallErrorKind::Timeout, "E0512", Retry::No);
         check(call_error(CallErrorKind::Failed, Code::E0304, "trap").into(), CallErrorKind::Failed, "E0304", Retry::No);
         check(call_error(CallErrorKind::Overloaded, Code::E0311, "memory").into(), CallErrorKind::Overloaded, "E0311", Retry::No);

@@ -1,13 +1,14 @@
-//! The request queue of a component. Owns first-in, first-out order and the transfer of a free slot to the longest
-//! waiter; must never know time or what a request is. Uses a `std` mutex that is never held across an await, and not
+//! The request queue of a component. Owns the order by the start of the wait and the transfer of a free slot to the longest
+//! waiter; must never know timeouts or what a request is. Uses a `std` mutex that is never held across an await, and not
 //! locked while the queue is empty.
 
 use std::{
     collections::VecDeque,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
         atomic::{AtomicUsize, Ordering},
     },
+    task::{Wake, Waker},
 };
 
 use model::id::{ComponentId, RevisionNumber};
@@ -40,16 +41,32 @@ pub(crate) struct ComponentState {
 #[derive(Debug, Default)]
 struct Queue {
     sets: Vec<(RevisionNumber, Arc<EndpointSet>)>,
-    /// Ordered by `number`.
+    /// Ordered by `position`.
     waiters: VecDeque<Waiter>,
     /// How many of them have [`EndpointScope::Any`].
     any_scope: usize,
     next_number: u64,
+    /// Admits waiters when an instance has more room. Made for the first of them.
+    waker: Option<Waker>,
+}
+
+/// When a request began to wait, on any node, and a number that is unique in its queue.
+type Position = (u64, u64);
+
+/// Weak, because the instances that hold it belong to the component.
+struct AdmitWaiting(Weak<ComponentState>);
+
+impl Wake for AdmitWaiting {
+    fn wake(self: Arc<Self>) {
+        if let Some(component) = self.0.upgrade() {
+            component.admit_waiting();
+        }
+    }
 }
 
 #[derive(Debug)]
 struct Waiter {
-    number: u64,
+    position: Position,
     revision: RevisionNumber,
     scope: EndpointScope,
     turn: oneshot::Sender<Permit>,
@@ -67,7 +84,7 @@ pub(crate) struct Permit {
 #[derive(Debug)]
 pub(crate) struct QueueTicket {
     component: Arc<ComponentState>,
-    number: u64,
+    position: Position,
     is_first: bool,
     turn: oneshot::Receiver<Permit>,
 }
@@ -104,11 +121,12 @@ impl ComponentState {
         picked.map(|endpoint| Permit::new(endpoint, self))
     }
 
-    /// A permit, or a position in the queue of at most `length_max`.
-    pub(crate) fn admit(self: &Arc<Self>, revision: RevisionNumber, scope: EndpointScope, length_max: u32) -> Admission {
+    /// A permit, or a position in the queue of at most `length_max` for a request that has waited `since`.
+    pub(crate) fn admit(self: &Arc<Self>, revision: RevisionNumber, scope: EndpointScope, length_max: u32, since: u64) -> Admission {
         let mut queue = self.lock();
         // Counted before looking for room, so that a request that ends from now on sees the waiter.
         self.waiting.fetch_add(1, Ordering::SeqCst);
+        self.wake_on_room(&mut queue);
         if let Some(endpoint) = queue.pick_new(revision, scope) {
             self.waiting.fetch_sub(1, Ordering::SeqCst);
             return Admission::Granted(Permit::new(endpoint, self));
@@ -117,12 +135,12 @@ impl ComponentState {
             self.waiting.fetch_sub(1, Ordering::SeqCst);
             return Admission::QueueFull;
         }
-        let number = queue.next_number;
+        let position = (since, queue.next_number);
         queue.next_number += 1;
         let is_first = queue.waiters.is_empty();
         let (sender, turn) = oneshot::channel();
-        queue.push(Waiter { number, revision, scope, turn: sender });
-        Admission::Queued(QueueTicket { component: self.clone(), number, is_first, turn })
+        queue.push(Waiter { position, revision, scope, turn: sender });
+        Admission::Queued(QueueTicket { component: self.clone(), position, is_first, turn })
     }
 
     /// Replaces the endpoints after a table change and admits queued requests.
@@ -132,7 +150,7 @@ impl ComponentState {
         self.admit_waiting_locked(&mut queue);
     }
 
-    /// Admits queued requests after endpoints were added without a new table.
+    /// Admits queued requests after endpoints or room were added without a new table.
     pub(crate) fn admit_waiting(self: &Arc<Self>) {
         if self.waiting() > 0 {
             let mut queue = self.lock();
@@ -147,6 +165,9 @@ impl ComponentState {
 
     /// Gives free slots to queued requests, longest waiter first.
     fn admit_waiting_locked(self: &Arc<Self>, queue: &mut Queue) {
+        if !queue.waiters.is_empty() {
+            self.wake_on_room(queue);
+        }
         let mut at = 0;
         // The revision and scope of the last waiter without room. Those behind it mostly have the same.
         let mut full = None;
@@ -169,6 +190,12 @@ impl ComponentState {
         }
     }
 
+    /// Called before looking for room, so that none is missed that appears afterwards.
+    fn wake_on_room(self: &Arc<Self>, queue: &mut Queue) {
+        let waker = queue.waker.get_or_insert_with(|| Arc::new(AdmitWaiting(Arc::downgrade(self))).into());
+        queue.sets.iter().for_each(|(_, set)| set.wake_on_room(waker));
+    }
+
     fn lock(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -177,7 +204,8 @@ impl ComponentState {
 impl Queue {
     fn push(&mut self, waiter: Waiter) {
         self.any_scope += usize::from(waiter.scope == EndpointScope::Any);
-        self.waiters.push_back(waiter);
+        let at = self.waiters.partition_point(|other| other.position < waiter.position);
+        self.waiters.insert(at, waiter);
     }
 
     fn remove(&mut self, at: usize) -> Waiter {
@@ -258,7 +286,7 @@ impl QueueTicket {
     /// Waits for another revision, in the same position.
     pub(crate) fn set_revision(&self, revision: RevisionNumber) {
         let mut queue = self.component.lock();
-        if let Ok(at) = queue.waiters.binary_search_by_key(&self.number, |waiter| waiter.number) {
+        if let Ok(at) = queue.waiters.binary_search_by_key(&self.position, |waiter| waiter.position) {
             queue.waiters[at].revision = revision;
             self.component.admit_waiting_locked(&mut queue);
         }
@@ -268,7 +296,7 @@ impl QueueTicket {
 impl Drop for QueueTicket {
     fn drop(&mut self) {
         let mut queue = self.component.lock();
-        if let Ok(at) = queue.waiters.binary_search_by_key(&self.number, |waiter| waiter.number) {
+        if let Ok(at) = queue.waiters.binary_search_by_key(&self.position, |waiter| waiter.position) {
             queue.remove(at);
             self.component.waiting.fetch_sub(1, Ordering::SeqCst);
         }

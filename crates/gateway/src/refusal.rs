@@ -160,7 +160,7 @@ impl Refusal {
                 CallErrorKind::Failed => Code::E0510,
                 CallErrorKind::Timeout => Code::E0505,
                 // The code of the backend service is more exact and reveals nothing about the guest.
-                CallErrorKind::Overloaded => error.code,
+                CallErrorKind::Overloaded | CallErrorKind::Returned => error.code,
                 CallErrorKind::Gone => Code::E0503,
                 CallErrorKind::Unreachable => Code::E0515,
             },
@@ -195,7 +195,7 @@ impl Refusal {
             Self::Failed(error) => match error.kind {
                 CallErrorKind::Failed => StatusCode::INTERNAL_SERVER_ERROR,
                 CallErrorKind::Timeout => StatusCode::GATEWAY_TIMEOUT,
-                CallErrorKind::Overloaded | CallErrorKind::Gone => StatusCode::SERVICE_UNAVAILABLE,
+                CallErrorKind::Overloaded | CallErrorKind::Returned | CallErrorKind::Gone => StatusCode::SERVICE_UNAVAILABLE,
                 CallErrorKind::Unreachable => StatusCode::BAD_GATEWAY,
             },
         }
@@ -234,6 +234,7 @@ impl Refusal {
                 // The queue of another node.
                 CallErrorKind::Overloaded if error.code == Code::E0504 => RefusalReason::QueueFull,
                 CallErrorKind::Overloaded => RefusalReason::NoSandbox,
+                CallErrorKind::Returned => RefusalReason::QueueWait,
                 CallErrorKind::Gone => RefusalReason::Gone,
                 CallErrorKind::Unreachable => RefusalReason::Unreachable,
             },

@@ -65,6 +65,7 @@ pub(crate) struct AdmittedRequest {
     pub(crate) target: Arc<Target>,
     pub(crate) deadline: Instant,
     pub(crate) waited: Duration,
+    pub(crate) may_return: bool,
 }
 
 /// A request as the instance receives it.
@@ -87,6 +88,8 @@ pub struct LocalRequest {
     pub depth: u8,
     /// How much of `queue.wait` it has used, on all nodes.
     pub waited: Duration,
+    /// Another node may give it back after it has waited there, because it can be sent again.
+    pub may_return: bool,
 }
 
 /// Keeps a request from other nodes. An extension of the request.

@@ -309,7 +309,8 @@ impl Drop for Recorder {
         if let Some(component) = component {
             component.metrics.record_request(self.status, elapsed, bytes_in, self.bytes_out);
         }
-        let target = exchange.endpoint().map(|endpoint| &endpoint.target);
+        let endpoint = exchange.endpoint();
+        let target = endpoint.as_ref().map(|endpoint| &endpoint.target);
         let path = exchange.uri.path();
         exchange.connection.gateway.access_log.record(&AccessRecord {
             time: exchange.time,

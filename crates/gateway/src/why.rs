@@ -202,14 +202,14 @@ fn endpoints(backend: &Backend) -> Result<(String, bool), String> {
         let queued = if may_wait(backend) { format!("queued for up to {:?}", backend.queue_wait()) } else { "not queued".to_owned() };
         return Err(format!("no instance of `{}` is ready; requests are {queued}", backend.component.id));
     }
-    let full = all().all(|endpoint| endpoint.in_flight() >= endpoint.capacity());
+    let full = all().all(|endpoint| endpoint.in_flight() >= endpoint.requests_max());
     Ok((format!("{} ready: {}", all().count(), all().map(|endpoint| describe_endpoint(endpoint)).collect::<Vec<_>>().join(", ")), full))
 }
 
 /// `.1 (0 of 100 in flight)` for a local instance, `node-7 (3 of 200 in flight from here)` for another node.
 fn describe_endpoint(endpoint: &EndpointState) -> String {
     let in_flight = endpoint.in_flight();
-    let capacity = endpoint.capacity();
+    let capacity = endpoint.requests_max();
     let Some(node) = endpoint.node() else {
         return format!(".{} ({in_flight} of {capacity} in flight)", endpoint.target.ordinal().unwrap_or_default());
     };

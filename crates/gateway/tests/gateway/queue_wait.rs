@@ -16,9 +16,9 @@ use crate::{
     support::{BenchOptions, RawClient, one_endpoint, rule, wait_until},
 };
 
-const WAIT: Duration = Duration::from_secs(5);
+pub const WAIT: Duration = Duration::from_secs(5);
 
-fn table(endpoints: Vec<Endpoint>) -> Arc<RoutingTable> {
+pub fn table(endpoints: Vec<Endpoint>) -> Arc<RoutingTable> {
     let mut rule = rule("hello/web", 1);
     rule.timeout = HOUR;
     let mut builder = TableBuilder::new();
@@ -33,7 +33,7 @@ fn table(endpoints: Vec<Endpoint>) -> Arc<RoutingTable> {
     builder.build()
 }
 
-fn without_instance() -> MemoryBench {
+pub fn without_instance() -> MemoryBench {
     MemoryBench::with(BenchOptions { table: table(Vec::new()), ..patient(|_| {}) })
 }
 
@@ -45,7 +45,7 @@ async fn busy() -> (MemoryBench, RawClient<DuplexStream>) {
     (bench, client)
 }
 
-fn announce(bench: &MemoryBench, nodes: &[(u64, bool)]) {
+pub fn announce(bench: &MemoryBench, nodes: &[(u64, bool)]) {
     bench.handle.set_remote_endpoints(ready_on(nodes).into_iter().map(|remote| RemoteEndpoints { queue_wait: WAIT, ..remote }).collect());
 }
 

@@ -31,6 +31,8 @@ pub enum FakeNode {
     Gone,
     /// Cannot be reached.
     Unreachable,
+    /// Cannot be reached, which takes this time to find out.
+    UnreachableAfter(std::time::Duration),
     /// Closes the connection after reading the whole request.
     BreaksOff,
     /// Closes the connection after this time.
@@ -72,6 +74,10 @@ impl FakeNodes {
             }
             FakeNode::Gone => error(CallErrorKind::Gone, model::Code::E0503, Retry::Unread),
             FakeNode::Unreachable => error(CallErrorKind::Unreachable, model::Code::E0515, Retry::Unread),
+            FakeNode::UnreachableAfter(time) => {
+                tokio::time::sleep(time).await;
+                error(CallErrorKind::Unreachable, model::Code::E0515, Retry::Unread)
+            }
             FakeNode::BreaksOff => {
                 read(local.request.into_body(), usize::MAX).await;
                 error(CallErrorKind::Unreachable, model::Code::E0515, Retry::Broken)
@@ -178,13 +184,13 @@ async fn does_not_retry_a_post_that_may_have_been_read() {
 }
 
 #[tokio::test]
-async fn retries_idempotent_requests_once() {
+async fn retries_idempotent_requests_twice() {
     let bench = bench(FakeNode::BreaksOff, FakeNode::Echo);
     assert_eq!(bench.get("/x").await.body, "node-2 GET 0 7");
     assert_eq!(bench.stub.nodes.seen(), ["node-1 GET", "node-2 GET"]);
     bench.stub.nodes.set(2, FakeNode::BreaksOff);
     assert_eq!(bench.get("/x").await.status_and_code(), "502 E0515");
-    assert_eq!(bench.stub.nodes.seen().len(), 4);
+    assert_eq!(bench.stub.nodes.seen().len(), 2 + 3);
 }
 
 #[tokio::test]

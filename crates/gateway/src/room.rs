@@ -1,0 +1,14 @@
+//! What limits an instance of this process besides `maxInFlight`, an input of the gateway. Must never know what takes the
+//! room.
+
+use std::{fmt::Debug, task::Waker};
+
+/// The room of one instance. Requests beyond it wait in the queue of the gateway, from which any instance may take them.
+/// Neither method may block or wake: they are called under the lock of the queue.
+pub trait Room: Debug + Send + Sync {
+    /// How many requests the instance can work on now, including those that it has. Called for every request.
+    fn requests_max(&self) -> u32;
+
+    /// Wakes `waker` once, when [`Room::requests_max`] may have grown. Replaces the waker of an earlier call.
+    fn wake_on_growth(&self, waker: &Waker);
+}
