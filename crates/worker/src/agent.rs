@@ -22,11 +22,12 @@ use crate::{
     assignment_state::{AgentStatus, AssignmentState, ProgramKey, is_same_program},
     backoff::Backoff,
     control_plane::AssignmentOffer,
+    drains::Drains,
     endpoints::Endpoints,
     engine::{Engine, JobError, RetryPolicy},
     health::{Health, HealthChecks},
     jobs::{Job, JobOutput, Jobs},
-    limits::{DRAIN_CHECK_EVERY, INSTANCE_DRAIN_MIN, INSTANCE_DRAIN_REMOTE_MIN, STEP_TRIES_MAX, TABLE_INTERVAL_FACTOR},
+    limits::{INSTANCE_DRAIN_MIN, INSTANCE_DRAIN_REMOTE_MIN, STEP_TRIES_MAX, TABLE_INTERVAL_FACTOR},
     next_step::{PlacementState, PlacementStep},
     precompile::PrecompileQueue,
     programs::{ProgramSlot, Programs},
@@ -45,7 +46,9 @@ enum Wake<E: Engine> {
     JobEnded(EndedJob<E>),
     /// The health of a program changed, and with it the state of its instances.
     HealthChanged(ProgramKey, PlacementState),
-    /// A draining instance may have finished, or a table is due.
+    /// A draining instance has no requests any more.
+    Drained(PlacementId),
+    /// A table or a precompilation is due.
     Timer,
     /// The worker stops; the gateway drains the requests.
     Stop,
@@ -80,7 +83,7 @@ struct RunningAgent<E: Engine> {
     /// Jobs that run or wait for a retry.
     active_jobs: HashSet<Job>,
     failures: BTreeMap<Job, u32>,
-    draining: BTreeMap<PlacementId, Instant>,
+    drains: Drains,
     checks: HealthChecks<Programs<E>>,
     /// Artifacts whose code file cannot be opened; their code is compiled again.
     unusable_code: HashSet<Digest>,
@@ -108,13 +111,13 @@ impl<E: Engine> Agent<E> {
     ) {
         let mut work = RunningAgent {
             checks: HealthChecks::new(self.programs.clone()),
+            drains: Drains::new(self.gateway.clone(), self.drain_max),
             agent: self,
             state: AssignmentState::default(),
             secrets: SecretStore::default(),
             running: JoinSet::new(),
             active_jobs: HashSet::new(),
             failures: BTreeMap::new(),
-            draining: BTreeMap::new(),
             unusable_code: HashSet::new(),
             table_changed: true,
             table_due: Instant::now(),
@@ -133,7 +136,8 @@ impl<E: Engine> Agent<E> {
                     Wake::AssignmentReceived(offered, rejected) => work.accept(offered, rejected),
                     Wake::JobEnded((job, result)) => work.job_ended(job, result),
                     Wake::HealthChanged(key, state) => work.apply_health(&key, &state),
-                    Wake::Timer => work.finish_drained(),
+                    Wake::Drained(placement) => work.state.set_state(placement, PlacementState::Drained),
+                    Wake::Timer => {}
                     Wake::Stop => return,
                 }
             }
@@ -153,8 +157,7 @@ impl<E: Engine> Agent<E> {
 
 impl<E: Engine> RunningAgent<E> {
     async fn wait(&mut self, offers: &mut mpsc::Receiver<AssignmentOffer>, stop: &CancellationToken) -> Wake<E> {
-        let drain = if self.draining.is_empty() { Duration::MAX } else { DRAIN_CHECK_EVERY };
-        let mut look = if self.table_changed { drain.min(self.table_due.saturating_duration_since(Instant::now())) } else { drain };
+        let mut look = if self.table_changed { self.table_due.saturating_duration_since(Instant::now()) } else { Duration::MAX };
         if self.state.is_settled() {
             look = look.min(self.precompile.time_until_next(Instant::now()));
         }
@@ -167,6 +170,7 @@ impl<E: Engine> RunningAgent<E> {
                 None => Wake::Stop,
             },
             (key, state) = self.checks.next_change() => Wake::HealthChanged(key, state),
+            Some(placement) = self.drains.next_ended() => Wake::Drained(placement),
             () = tokio::time::sleep(look) => Wake::Timer,
         }
     }
@@ -194,6 +198,7 @@ impl<E: Engine> RunningAgent<E> {
             Ok(()) => {
                 tracing::debug!(generation = %generation, whole, apps, "applied an assignment");
                 self.track_files(files, more);
+                self.drains.update(&self.state);
                 self.apply_secrets(new_secrets);
                 checked.iter().for_each(|key| self.update_health_check(key));
                 self.precompile.add(prepare, Instant::now());
@@ -329,7 +334,9 @@ impl<E: Engine> RunningAgent<E> {
                 self.state.program(&key).map_or(PlacementState::Ready, |program| self.checks.track(program, Health::Unknown))
             }
             PlacementStep::Withdraw => {
-                self.draining.insert(placement, Instant::now());
+                let has_other_nodes = self.agent.endpoints.borrow().has_other_nodes();
+                let callable_for = if has_other_nodes { INSTANCE_DRAIN_REMOTE_MIN } else { INSTANCE_DRAIN_MIN };
+                self.drains.begin(placement, local.target(), local.is_moved, callable_for);
                 self.table_changed = true;
                 self.publish_now = true;
                 PlacementState::Draining
@@ -478,41 +485,6 @@ impl<E: Engine> RunningAgent<E> {
         });
     }
 
-    fn finish_drained(&mut self) {
-        let callable_for = if self.agent.endpoints.borrow().has_other_nodes() { INSTANCE_DRAIN_REMOTE_MIN } else { INSTANCE_DRAIN_MIN };
-        let due = |at: &Instant| at.elapsed() >= callable_for;
-        let candidates: Vec<(PlacementId, Instant)> = self.draining.iter().filter(|(_, at)| due(at)).map(|(id, at)| (*id, *at)).collect();
-        for (placement, since) in candidates {
-            let Some(local) = self.state.placements().get(&placement) else { continue };
-            let target = local.target();
-            let mut left = self.agent.gateway.in_flight(&target);
-            if left > 0 && since.elapsed() >= self.agent.drain_max {
-                left = self.abort_requests(placement, &target);
-            }
-            if left == 0 {
-                self.draining.remove(&placement);
-                self.state.set_state(placement, PlacementState::Drained);
-            }
-        }
-    }
-
-    /// Cancels the requests of an instance after its drain timeout, and returns their number. They have ended at one of
-    /// the next checks.
-    fn abort_requests(&mut self, placement: PlacementId, target: &gateway::Target) -> u32 {
-        let requests = self.agent.gateway.abort_requests(target);
-        if requests > 0 {
-            tracing::warn!(
-                component = %target.component,
-                revision = %target.revision,
-                requests,
-                waited.seconds = self.agent.drain_max.as_secs(),
-                "the drain timeout of an instance is over; its requests are cancelled"
-            );
-            self.draining.insert(placement, Instant::now());
-        }
-        requests
-    }
-
     /// Publishes the routing table before the status, so that an instance that is reported as ready can be reached.
     fn publish(&mut self) {
         if self.table_changed {
@@ -524,7 +496,7 @@ impl<E: Engine> RunningAgent<E> {
             for error in rejected {
                 tracing::error!(error = %error, "cannot publish a route");
             }
-            self.agent.gateway.publish(table);
+            self.agent.gateway.publish_with_rooms(table, |target| self.agent.jobs.engine.room(target));
             self.table_changed = false;
             self.publish_now = false;
             self.table_due = Instant::now() + begin.elapsed() * TABLE_INTERVAL_FACTOR;

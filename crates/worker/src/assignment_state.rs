@@ -40,6 +40,8 @@ pub struct LocalPlacement {
     pub ordinal: u32,
     /// The state that the scheduler wants.
     pub wanted: Wanted,
+    /// It stops because it has moved to another node: its requests are not cut.
+    pub is_moved: bool,
     /// The current state.
     pub state: PlacementState,
 }
@@ -165,12 +167,12 @@ impl AssignmentState {
         let named: BTreeSet<_> = placements_of(&after).map(|(_, placement)| placement.placement).collect();
         for (_, gone) in placements_of(&before).filter(|(_, placement)| !named.contains(&placement.placement)) {
             self.unassigned.insert_mut(gone.placement);
-            self.update(gone.placement, |local| local.wanted = Wanted::Stop);
+            self.update(gone.placement, |local| (local.wanted, local.is_moved) = (Wanted::Stop, false));
         }
         for (program, placement) in placements_of(&after) {
             self.unassigned.remove_mut(&placement.placement);
             if self.placements.contains_key(&placement.placement) {
-                self.update(placement.placement, |local| local.wanted = placement.wanted);
+                self.update(placement.placement, |local| (local.wanted, local.is_moved) = (placement.wanted, placement.moved));
             } else {
                 self.add(program, placement);
             }
@@ -189,7 +191,8 @@ impl AssignmentState {
         let wanted = placement.wanted;
         self.by_program.insert_mut((key.clone(), id), ());
         self.by_digest.insert_mut((program.digest, id), ());
-        let local = LocalPlacement { key, digest: program.digest, ordinal, wanted, state: PlacementState::Absent };
+        let local =
+            LocalPlacement { key, digest: program.digest, ordinal, wanted, is_moved: placement.moved, state: PlacementState::Absent };
         self.unsettled += usize::from(!local.is_settled());
         self.placements.insert_mut(id, local);
         self.changed.push(id);

@@ -8,7 +8,7 @@ use model::{
     health::HttpCheck,
     id::{ComponentId, Digest},
 };
-use runtime::ComponentMetricsSnapshot;
+use runtime::{ComponentMetricsSnapshot, SandboxUsage};
 
 use crate::secrets::{MissingSecret, SecretValues};
 
@@ -54,6 +54,16 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Bytes held by the sandboxes of one instance of `program`.
     fn held_bytes(&self, program: &Self::Program, ordinal: u32) -> u64;
+
+    /// What limits the requests of an instance besides `maxInFlight`.
+    fn room(&self, _: &gateway::Target) -> Option<Box<dyn gateway::Room>> {
+        None
+    }
+
+    /// The sandboxes of a component that has a program on this node.
+    fn sandbox_usage(&self, _: &ComponentId) -> Option<SandboxUsage> {
+        None
+    }
 
     /// `program` gets no more requests: frees the sandboxes that it keeps for them.
     fn retire(_: &Self::Program) {}

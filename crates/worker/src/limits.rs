@@ -40,6 +40,14 @@ pub const LOAD_SHORT: Duration = Duration::from_secs(1);
 /// The long window: instances are not stopped between two bursts.
 pub const LOAD_LONG: Duration = Duration::from_secs(10);
 
+/// Samples of the memory of sandboxes lose two thirds of their weight in this time: one large request among small ones
+/// does not change the capacity of an instance, and a lasting change does within seconds.
+pub const SANDBOX_MEMORY_WINDOW: Duration = Duration::from_secs(3);
+
+/// The share by which the mean memory of sandboxes may change without a new capacity. Well within the 30 % that the
+/// autoscaler leaves free.
+pub const CAPACITY_TOLERANCE: f64 = 0.1;
+
 /// Timeout for sending a load report: a newer one replaces it.
 pub const LOAD_SEND_MAX: Duration = Duration::from_secs(1);
 
@@ -116,11 +124,8 @@ pub const INSTANCE_DRAIN_REMOTE_MIN: Duration = Duration::from_millis(300);
 
 /// Drain timeout of an instance; the remaining requests are then cancelled. Ten times the default response timeout of a
 /// route, and an end for streams without one: the memory of the old revision stays reserved until then, and rollouts
-/// wait for it.
+/// wait for it. It does not run while the instance is marked as moved, which nothing waits for.
 pub const INSTANCE_DRAIN_MAX: Duration = Duration::from_secs(300);
-
-/// Interval between checks whether a draining instance has finished.
-pub const DRAIN_CHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// Drain timeout of a worker that exits; the supervisor kills it after 35 s.
 pub const WORKER_DRAIN_MAX: Duration = Duration::from_secs(30);

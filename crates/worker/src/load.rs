@@ -8,8 +8,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use api::load::{ComponentLoad, LOAD_PATH, LoadReport};
+use api::load::{ComponentLoad, InstanceLoad, LOAD_PATH, LoadReport};
 use model::id::{ComponentId, NodeId};
+use runtime::SandboxUsage;
 use tokio::time::{sleep, timeout};
 
 use crate::{
@@ -18,10 +19,11 @@ use crate::{
     control_plane::{ControlPlaneClient, ControlPlaneError},
     engine::Engine,
     limits::{LOAD_EVERY, LOAD_INTERVAL_MIN, LOAD_LONG, LOAD_SEND_MAX, LOAD_SHORT, PRESSURE_SHARE_MIN, UNKNOWN_PATH_RETRY},
+    sandbox_load::CapacityMeter,
 };
 
 /// The counters of one component on this node.
-#[derive(Debug, Clone, Copy, PartialEq, Default)]
+#[derive(Debug, Clone, PartialEq, Default)]
 pub struct ComponentTotals {
     /// The sum of the time that requests spent at its instances, since the worker started.
     pub in_flight_seconds: f64,
@@ -29,8 +31,12 @@ pub struct ComponentTotals {
     pub finished: u64,
     /// CPU time of its guests since then.
     pub cpu_seconds: f64,
-    /// Requests that wait now.
+    /// Requests that wait in the queue of the gateway now.
     pub waiting: u32,
+    /// Its instances with open requests now.
+    pub instances: Vec<InstanceLoad>,
+    /// Its sandboxes now; none without a program on this node.
+    pub sandboxes: Option<SandboxUsage>,
 }
 
 /// Averages over the last seconds, computed from growing counters. Pure: the caller passes the time.
@@ -46,7 +52,12 @@ struct ComponentMeter {
     in_flight: CounterWindow,
     finished: CounterWindow,
     cpu: CounterWindow,
+    /// The part of `in_flight` that requests waited inside of instances.
+    stalled: CounterWindow,
     waiting: u32,
+    instances: Vec<InstanceLoad>,
+    capacity_meter: CapacityMeter,
+    capacity: Option<u32>,
 }
 
 impl LoadAverages {
@@ -72,7 +83,11 @@ impl LoadAverages {
             meter.in_flight.push(at, counted.in_flight_seconds);
             meter.finished.push(at, counted.finished as f64);
             meter.cpu.push(at, counted.cpu_seconds);
-            meter.waiting = counted.waiting;
+            let stalled = counted.sandboxes.map_or(0, |usage| usage.waiting);
+            meter.stalled.add_rate(at, f64::from(stalled));
+            meter.waiting = counted.waiting.saturating_add(stalled);
+            meter.instances = counted.instances;
+            meter.capacity = counted.sandboxes.and_then(|usage| meter.capacity_meter.update(at, &usage));
         }
         self.components.iter().filter(|(_, meter)| meter.is_busy()).map(|(component, meter)| self.load(component, meter)).collect()
     }
@@ -80,13 +95,13 @@ impl LoadAverages {
     fn load(&self, component: &ComponentId, meter: &ComponentMeter) -> ComponentLoad {
         ComponentLoad {
             component: component.clone(),
-            in_flight_1s: meter.in_flight.per_second(LOAD_SHORT),
-            in_flight_10s: meter.in_flight.per_second(LOAD_LONG),
+            in_flight_1s: meter.working(LOAD_SHORT),
+            in_flight_10s: meter.working(LOAD_LONG),
             waiting: meter.waiting,
             finished: meter.finished.per_second(LOAD_SHORT),
             pressure: self.pressure(meter.cpu.per_second(LOAD_SHORT)),
-            capacity: None,
-            instances: Vec::new(),
+            capacity: meter.capacity,
+            instances: meter.instances.clone(),
         }
     }
 
@@ -102,7 +117,12 @@ impl LoadAverages {
 
 impl ComponentMeter {
     fn is_busy(&self) -> bool {
-        self.waiting > 0 || self.in_flight.is_growing() || self.finished.is_growing()
+        self.waiting > 0 || !self.instances.is_empty() || self.in_flight.is_growing() || self.finished.is_growing()
+    }
+
+    /// The mean number of requests that instances worked on during the last `window`.
+    fn working(&self, window: Duration) -> f64 {
+        (self.in_flight.per_second(window) - self.stalled.per_second(window)).max(0.0)
     }
 }
 
@@ -124,6 +144,12 @@ impl CounterWindow {
         if !self.is_growing() {
             self.0.drain(..self.0.len() - 1);
         }
+    }
+
+    /// Adds a sample of a counter that has grown by `per_second` since the last one.
+    fn add_rate(&mut self, at: Duration, per_second: f64) {
+        let total = self.0.back().map_or(0.0, |(before, total)| total + per_second * at.saturating_sub(*before).as_secs_f64());
+        self.push(at, total);
     }
 
     fn is_empty(&self) -> bool {
@@ -197,8 +223,12 @@ impl<E: Engine> LoadReporter<E> {
     fn read_totals(&self) -> BTreeMap<ComponentId, ComponentTotals> {
         let mut counted: BTreeMap<ComponentId, ComponentTotals> = BTreeMap::new();
         for reading in self.gateway.load_stats() {
-            let gateway::LoadStats { component, in_flight_seconds, finished, waiting } = reading;
-            counted.insert(component, ComponentTotals { in_flight_seconds, finished, waiting, cpu_seconds: 0.0 });
+            let gateway::LoadStats { component, in_flight_seconds, finished, waiting, instances } = reading;
+            let open = |open: gateway::OpenRequests| InstanceLoad { revision: open.revision, ordinal: open.ordinal, open: open.count };
+            let instances: Vec<_> = instances.into_iter().map(open).collect();
+            let is_used = finished > 0 || waiting > 0 || !instances.is_empty();
+            let sandboxes = is_used.then(|| self.engine.sandbox_usage(&component)).flatten();
+            counted.insert(component, ComponentTotals { in_flight_seconds, finished, waiting, cpu_seconds: 0.0, instances, sandboxes });
         }
         for (component, reading) in self.engine.counters() {
             if let Some(counted) = counted.get_mut(&component) {
@@ -226,7 +256,7 @@ mod tests {
     type Sample = (u64, ComponentTotals);
 
     fn counted(in_flight_seconds: f64, finished: u64, cpu_seconds: f64, waiting: u32) -> ComponentTotals {
-        ComponentTotals { in_flight_seconds, finished, cpu_seconds, waiting }
+        ComponentTotals { in_flight_seconds, finished, cpu_seconds, waiting, ..ComponentTotals::default() }
     }
 
     /// The load after all of `samples`, on a node with four processors of which `idle` are idle.
@@ -234,7 +264,7 @@ mod tests {
         let mut averages = LoadAverages::new(4);
         let update = |(millis, counted): &Sample| {
             let at = Duration::from_millis(*millis);
-            averages.update(at, Some(idle * at.as_secs_f64()), [(web(), *counted)].into())
+            averages.update(at, Some(idle * at.as_secs_f64()), [(web(), counted.clone())].into())
         };
         samples.iter().map(update).last().unwrap().pop()
     }
@@ -251,19 +281,19 @@ mod tests {
 
     #[test]
     fn averages_requests_in_flight_over_both_windows() {
-        let idle = (0, counted(0.0, 0, 0.0, 0));
-        check(&[idle], None);
-        check(&[idle, (250, counted(0.0, 0, 0.0, 0))], None);
+        let idle = || (0, counted(0.0, 0, 0.0, 0));
+        check(&[idle()], None);
+        check(&[idle(), (250, counted(0.0, 0, 0.0, 0))], None);
         // Two requests for the last quarter of a second.
-        check(&[idle, (1_000, counted(0.0, 0, 0.0, 0)), (1_250, counted(0.5, 0, 0.0, 0))], Some([0.5, 0.05, 0.0]));
+        check(&[idle(), (1_000, counted(0.0, 0, 0.0, 0)), (1_250, counted(0.5, 0, 0.0, 0))], Some([0.5, 0.05, 0.0]));
         // Four all the time.
         let steady: Vec<Sample> = (0..=50).map(|sample| (sample * 250, counted(sample as f64, sample * 25, 0.0, 0))).collect();
         check(&steady, Some([4.0, 4.0, 100.0]));
         // A late sample: three quarters of the last second belong to the longer interval.
-        check(&[idle, (3_000, counted(6.0, 0, 0.0, 0)), (3_250, counted(6.0, 0, 0.0, 0))], Some([1.5, 0.6, 0.0]));
+        check(&[idle(), (3_000, counted(6.0, 0, 0.0, 0)), (3_250, counted(6.0, 0, 0.0, 0))], Some([1.5, 0.6, 0.0]));
         // Ten seconds after its last request the component is idle.
-        check(&[idle, (250, counted(1.0, 1, 0.0, 0)), (10_240, counted(1.0, 1, 0.0, 0))], Some([0.0, 0.004, 0.0]));
-        check(&[idle, (250, counted(1.0, 1, 0.0, 0)), (10_250, counted(1.0, 1, 0.0, 0))], None);
+        check(&[idle(), (250, counted(1.0, 1, 0.0, 0)), (10_240, counted(1.0, 1, 0.0, 0))], Some([0.0, 0.004, 0.0]));
+        check(&[idle(), (250, counted(1.0, 1, 0.0, 0)), (10_250, counted(1.0, 1, 0.0, 0))], None);
     }
 
     #[test]
@@ -271,6 +301,22 @@ mod tests {
         let waiting = load_after(&[(0, counted(0.0, 0, 0.0, 7))], 4.0).map(|load| (load.waiting, load.in_flight_1s));
         assert_eq!(waiting, Some((7, 0.0)));
         check(&[(0, counted(9.0, 9, 0.0, 0)), (250, counted(0.0, 0, 0.0, 0)), (500, counted(0.5, 1, 0.0, 0))], Some([0.5, 0.05, 1.0]));
+    }
+
+    #[test]
+    fn requests_that_wait_inside_an_instance_are_not_in_flight() {
+        let limits = runtime::InstanceLimits { memory_bytes: 256 << 20, sandboxes: 2, requests_per_sandbox: 1, max_in_flight: 100 };
+        let sandboxes = Some(SandboxUsage { limits, sandboxes: 2, held_bytes: 2 << 20, estimate_bytes: 0, waiting: 3 });
+        let sample = |number: u64| (number * 250, ComponentTotals { sandboxes, ..counted(1.25 * number as f64, 0, 0.0, 4) });
+        let load = load_after(&(0..=4).map(sample).collect::<Vec<_>>(), 4.0).unwrap();
+        assert_eq!((load.waiting, load.in_flight_1s, load.capacity), (7, 2.0, Some(2)));
+    }
+
+    #[test]
+    fn an_open_request_is_reported_from_the_first_sample() {
+        let instances = vec![InstanceLoad { revision: model::id::RevisionNumber(1), ordinal: 2, open: 1 }];
+        let load = load_after(&[(0, ComponentTotals { instances: instances.clone(), ..ComponentTotals::default() })], 4.0);
+        assert_eq!(load.map(|load| load.instances), Some(instances));
     }
 
     #[test]

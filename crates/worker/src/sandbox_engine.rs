@@ -2,7 +2,8 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    task::Waker,
 };
 
 use api::{
@@ -25,8 +26,8 @@ use model::{
     problem::chain,
 };
 use runtime::{
-    ComponentMetrics, ComponentMetricsSnapshot, InstanceMemories, LogRecord, LogSink, LogSource, OpenError, Program, ProgramConfig,
-    RequestContext, Runtime, SandboxError, Scheme, Settings, StartError, code_store::CodeStore,
+    ComponentMetrics, ComponentMetricsSnapshot, InstanceMemories, InstanceRoom, LogRecord, LogSink, LogSource, OpenError, Program,
+    ProgramConfig, RequestContext, Runtime, SandboxError, SandboxUsage, Scheme, Settings, StartError, code_store::CodeStore,
 };
 use storage::{KeyValue, queue::Topics, wire::Target};
 
@@ -51,8 +52,26 @@ pub struct SandboxEngine {
 #[derive(Default)]
 struct ComponentShared {
     figures: Arc<ComponentMetrics>,
-    /// The memory of the instances of each revision, while it has a program.
-    instances: BTreeMap<RevisionNumber, Weak<InstanceMemories>>,
+    /// The memory of the instances of each revision, also while its program is unloaded.
+    instances: BTreeMap<RevisionNumber, Arc<InstanceMemories>>,
+}
+
+/// The room of an instance, for the gateway.
+#[derive(Debug)]
+struct SandboxRoom {
+    room: InstanceRoom,
+    /// Marks the revision as in use while its program is unloaded.
+    _revision: Arc<InstanceMemories>,
+}
+
+impl gateway::Room for SandboxRoom {
+    fn requests_max(&self) -> u32 {
+        self.room.requests_max()
+    }
+
+    fn wake_on_growth(&self, waker: &Waker) {
+        self.room.wake_on_growth(waker);
+    }
 }
 
 impl SandboxEngine {
@@ -79,13 +98,8 @@ impl SandboxEngine {
     fn instances(&self, component: &ComponentId, revision: RevisionNumber) -> Arc<InstanceMemories> {
         let mut common = self.components();
         let instances = &mut common.entry(component.clone()).or_default().instances;
-        instances.retain(|_, memories| memories.strong_count() > 0);
-        if let Some(known) = instances.get(&revision).and_then(Weak::upgrade) {
-            return known;
-        }
-        let memories = Arc::default();
-        instances.insert(revision, Arc::downgrade(&memories));
-        memories
+        instances.retain(|other, memories| *other == revision || Arc::strong_count(memories) > 1);
+        instances.entry(revision).or_default().clone()
     }
 
     /// The buckets of a program by the names of their links.
@@ -192,6 +206,20 @@ impl Engine for SandboxEngine {
 
     fn held_bytes(&self, program: &Program, ordinal: u32) -> u64 {
         program.held_bytes(ordinal)
+    }
+
+    fn room(&self, target: &gateway::Target) -> Option<Box<dyn gateway::Room>> {
+        let components = self.components();
+        let shared = components.get(&target.component)?;
+        let revision = shared.instances.get(&target.revision)?.clone();
+        Some(Box::new(SandboxRoom { room: revision.room(target.ordinal()?, shared.figures.clone())?, _revision: revision }))
+    }
+
+    fn sandbox_usage(&self, component: &ComponentId) -> Option<SandboxUsage> {
+        let components = self.components();
+        let shared = components.get(component)?;
+        let in_use = shared.instances.values().filter(|memories| Arc::strong_count(memories) > 1);
+        InstanceMemories::usage(in_use.map(Arc::as_ref), &shared.figures)
     }
 
     fn retire(program: &Program) {

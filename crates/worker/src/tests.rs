@@ -53,6 +53,7 @@ use crate::{
 };
 
 mod health;
+mod moving;
 mod nodes;
 mod unloading;
 mod values;

@@ -8,6 +8,7 @@ mod formation;
 mod installation;
 mod join_commands;
 mod joining;
+mod lost_machine;
 mod members;
 mod missed_rollout;
 mod quiet;

@@ -7,6 +7,7 @@ mod dashboard;
 mod databases;
 mod drones;
 mod egress;
+mod full_instances;
 mod health;
 mod https;
 mod idle;
