@@ -193,7 +193,7 @@ fn stuck_deletions(listing: &Listing) -> Vec<String> {
 fn silent_together(listing: &Listing) -> Option<String> {
     let count = listing.objects.iter().filter(|object| object["silentTogether"] == true).count();
     let stay =
-        "their instances are not moved, unless a component has no other instance; `shoal node remove NAME --lost` for each that is lost";
+        "their instances are not moved for 30 s, unless a component needs them; `shoal node remove NAME --lost` for each that is lost";
     (count > 1).then(|| format!("{count} nodes are silent at the same time: {stay}"))
 }
 
