@@ -87,7 +87,7 @@ pub fn deploy(bench: &Bench, server: &Server, apps: usize, artifacts: usize) -> 
 }
 
 /// The component with an additional custom section, which makes it another artifact.
-fn with_salt(wasm: &[u8], number: usize) -> Vec<u8> {
+pub fn with_salt(wasm: &[u8], number: usize) -> Vec<u8> {
     let (name, salt) = (b"salt", number.to_le_bytes());
     // Section id, size of the rest, size of the name, name, content. All sizes are below 128 and thus one byte.
     let size = u8::try_from(1 + name.len() + salt.len()).expect("a dozen bytes");

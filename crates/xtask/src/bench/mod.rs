@@ -12,6 +12,7 @@ mod idle;
 mod lost;
 mod many;
 mod neighbors;
+mod nodes;
 mod processes;
 mod recovery;
 mod report;
@@ -30,8 +31,8 @@ use server::Bench;
 
 /// Usage of `bench`.
 const USAGE: &str =
-    "usage: cargo xtask bench [requests|rollout|recovery|neighbors|cold|idle|many|hop|endpoints|step|lost|cluster|store|hostile|all] [--rounds N] [--seconds N]
-                         [--against BINARY] [--write]
+    "usage: cargo xtask bench [requests|rollout|recovery|neighbors|cold|idle|many|hop|endpoints|step|lost|nodes|cluster|store|hostile|all] [--rounds N] [--seconds N]
+                         [--workers N] [--apps N] [--against BINARY] [--write]
   requests   CPU per request of `hello` against `wasmtime serve` 48, interleaved (needs wrk)
   rollout    from `shoal apply` of compiled code to its first 200
   recovery   from `kill -9` of the worker to the next 200
@@ -46,6 +47,7 @@ const USAGE: &str =
   endpoints  from the first answer of a new instance until all gateways use it
   step       3,000 requests a second all at once, on a component that grows with load (needs wrk)
   lost       from the loss of a machine until its instances run elsewhere
+  nodes      three servers, --workers (40) and --apps (1000) under traffic: machines are killed and return; not part of `all`
   --against  measure the program BINARY in the same run, for example one of an older commit, and show the ratios
   --write    put the figures into docs/benchmarks.md";
 
@@ -53,7 +55,7 @@ const USAGE: &str =
 type Measure = fn(&Bench, &Options) -> Result<Section>;
 
 /// Benchmarks without a baseline program.
-const SINGLE: [(&str, Measure); 11] = [
+const SINGLE: [(&str, Measure); 12] = [
     ("rollout", |bench, options| rollout::measure(bench, options.rounds * 8)),
     ("recovery", |bench, options| recovery::measure(bench, options.rounds * 2)),
     ("neighbors", |bench, options| neighbors::measure(bench, options.rounds, options.seconds)),
@@ -64,17 +66,20 @@ const SINGLE: [(&str, Measure); 11] = [
     ("endpoints", |bench, options| endpoints::measure(bench, options.rounds * 20)),
     ("step", |bench, options| step::measure(bench, options.rounds, options.seconds)),
     ("lost", |bench, options| lost::measure(bench, options.rounds * 2)),
+    ("nodes", |bench, options| nodes::measure(bench, options.workers, options.apps)),
     ("hostile", |bench, options| hostile::measure(bench, options.rounds)),
 ];
 
 /// Benchmarks that `all` does not include, because they take long.
-const NAMED_ONLY: [&str; 3] = ["cluster", "store", "hostile"];
+const NAMED_ONLY: [&str; 4] = ["nodes", "cluster", "store", "hostile"];
 
 /// Options of a run.
 struct Options {
     selection: String,
     rounds: usize,
     seconds: u64,
+    workers: usize,
+    apps: usize,
     against: Option<PathBuf>,
     write: bool,
 }
@@ -122,7 +127,7 @@ impl Options {
 }
 
 fn parse(arguments: &[String]) -> Result<Options> {
-    let mut options = Options { selection: "all".into(), rounds: 5, seconds: 5, against: None, write: false };
+    let mut options = Options { selection: "all".into(), rounds: 5, seconds: 5, workers: 40, apps: 1_000, against: None, write: false };
     let mut rest = arguments.iter();
     while let Some(argument) = rest.next() {
         let mut value = || rest.next().context(USAGE);
@@ -131,6 +136,8 @@ fn parse(arguments: &[String]) -> Result<Options> {
             name if NAMED_ONLY.contains(&name) || SINGLE.iter().any(|(known, _)| *known == name) => options.selection.clone_from(argument),
             "--rounds" => options.rounds = value()?.parse::<usize>().context(USAGE)?.clamp(1, 100_000),
             "--seconds" => options.seconds = value()?.parse::<u64>().context(USAGE)?.clamp(1, 600),
+            "--workers" => options.workers = value()?.parse::<usize>().context(USAGE)?.clamp(4, 500),
+            "--apps" => options.apps = value()?.parse::<usize>().context(USAGE)?.clamp(1, 9_000),
             "--against" => options.against = Some(value()?.into()),
             "--write" => options.write = true,
             _ => bail!(USAGE),

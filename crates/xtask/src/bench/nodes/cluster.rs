@@ -1,0 +1,207 @@
+//! The machines of the benchmark with their apps, and what the API shows of them. Must never count an instance of a killed node.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    process::{Command, Stdio},
+    thread::sleep,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+
+use super::machine::Machine;
+use crate::{
+    bench::{client, many::with_salt, server::Bench},
+    clients::Connection,
+    process,
+};
+
+pub const SERVERS: usize = 3;
+
+/// Apps per file: a manifest has at most one mebibyte.
+const FILE_APPS: usize = 1_000;
+
+/// Timeout of a step that is not measured.
+pub const SETUP_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Shortest pause between two looks at the cluster.
+const POLL_PAUSE: Duration = Duration::from_millis(50);
+
+/// Interval of the load reports of an idle worker.
+const LOAD_EVERY: Duration = Duration::from_millis(250);
+
+pub struct Cluster<'a> {
+    bench: &'a Bench,
+    /// The servers first.
+    pub machines: Vec<Machine>,
+    /// The replicas of each app.
+    pub apps: BTreeMap<String, usize>,
+    /// Last, so that it is removed after the machines have ended.
+    directory: tempfile::TempDir,
+}
+
+impl<'a> Cluster<'a> {
+    pub fn start(bench: &'a Bench, workers: usize) -> Result<Self> {
+        let mut cluster = Self { bench, machines: Vec::new(), apps: BTreeMap::new(), directory: tempfile::tempdir()? };
+        (1..=SERVERS).try_for_each(|number| cluster.join("server", number))?;
+        let voters = |view: Value| Some(view["members"].as_array()?.iter().filter(|member| member["role"] == "voter").count());
+        poll(SETUP_TIMEOUT, || (voters(cluster.get("/v1/cluster")?)? == SERVERS).then_some(())).context("not every server votes")?;
+        (1..=workers).try_for_each(|number| cluster.join("worker", number))?;
+        Ok(cluster)
+    }
+
+    fn join(&mut self, role: &str, number: usize) -> Result<()> {
+        let join = self.machines.first().map(|first| (first.address("peer"), first.ready["join"][role].as_str().unwrap_or_default()));
+        let mut machine = Machine::new(&self.bench.shoal, self.directory.path(), format!("{role}-{number}"), role == "server", join)?;
+        machine.start()?;
+        machine.wait_until_ready()?;
+        self.machines.push(machine);
+        Ok(())
+    }
+
+    pub fn living(&self) -> impl Iterator<Item = &Machine> {
+        self.machines.iter().filter(|machine| machine.is_running())
+    }
+
+    /// The position of the leader in `machines`.
+    pub fn leader(&self) -> Result<usize> {
+        let find = |view: Value| self.machines.iter().position(|machine| machine.is_running() && view["leader"] == machine.name.as_str());
+        poll(SETUP_TIMEOUT, || find(self.get("/v1/cluster")?)).context("no server leads")
+    }
+
+    /// Applies apps with their replicas, without waiting for them. Apps with the same `artifact` share their code.
+    pub fn apply(&mut self, apps: &[(String, usize)], artifact: usize) -> Result<()> {
+        let lean = fs::read(self.bench.guests.join("lean.wasm")).context("reading the guest `lean`; `cargo xtask guests` builds it")?;
+        fs::write(self.directory.path().join("lean.wasm"), with_salt(&lean, artifact))?;
+        let path = self.directory.path().join("apps.yaml");
+        for apps in apps.chunks(FILE_APPS) {
+            fs::write(&path, apps.iter().map(|(name, replicas)| manifest(name, *replicas)).collect::<String>())?;
+            let mut apply = Command::new(&self.bench.shoal);
+            apply.args(["apply", "--detach", "-f"]).arg(&path).env("SHOAL_SERVER", format!("http://{}", self.api())).stdin(Stdio::null());
+            // An overloaded cluster may lose its leader meanwhile.
+            process::output(&mut apply).or_else(|_| process::output(&mut apply)).or_else(|_| process::output(&mut apply))?;
+        }
+        self.apps.extend(apps.iter().cloned());
+        Ok(())
+    }
+
+    /// The status of an app.
+    pub fn status(&self, app: &str) -> Option<Value> {
+        Some(self.get(&format!("/v1/namespaces/default/apps/{app}?consistency=stale"))?["status"].take())
+    }
+
+    /// The placements so far, without those of this function. Ids are consecutive, but the newest placement may be gone already, so this
+    /// places one more app and reads its id.
+    pub fn placements(&mut self) -> Option<u64> {
+        let markers = self.apps.keys().filter(|name| name.starts_with("marker-")).count() as u64;
+        let name = format!("marker-{markers}");
+        self.apply(&[(name.clone(), 1)], 0).ok()?;
+        let id = poll(super::RECOVERY_MAX, || self.status(&name)?["instances"][0]["placement"].as_u64())?;
+        id.checked_sub(markers)
+    }
+
+    /// The number of instances on each living node.
+    pub fn instances(&self) -> Option<BTreeMap<String, usize>> {
+        let nodes = self.get("/v1/nodes?consistency=stale")?;
+        let count = |name: &str| nodes["items"].as_array()?.iter().find(|node| node["name"] == name)?["instances"].as_u64();
+        self.living().map(|machine| Some((machine.name.clone(), count(&machine.name)? as usize))).collect()
+    }
+
+    /// Whether every app has its replicas ready on living nodes. Lists the instances, which is expensive, only once enough are placed.
+    pub fn is_complete(&self) -> bool {
+        let Some(living) = self.instances() else { return false };
+        living.values().sum::<usize>() >= self.apps.values().sum()
+            && self.get("/v1/instances?consistency=stale").is_some_and(|list| has_replicas(&list, &self.apps, &living))
+    }
+
+    /// Whether each of `nodes` has `share` ready instances. Unlike [`Self::instances`] it leaves out those that are to stop.
+    pub fn runs_at_least(&self, nodes: &[String], share: f64) -> bool {
+        let Some(list) = self.get("/v1/instances?consistency=stale") else { return false };
+        nodes.iter().all(|node| ready_instances(&list).filter(|instance| instance["node"] == node.as_str()).count() as f64 >= share)
+    }
+
+    /// The workers that follow each server, without its own, such as `13, 14, 13`.
+    pub fn workers_per_server(&self) -> Result<String> {
+        let servers = self.living().filter(|machine| machine.is_server);
+        Ok(servers.map(|server| workers_of(server.address("metrics"))).collect::<Result<Vec<_>>>()?.join(", "))
+    }
+
+    fn api(&self) -> &str {
+        self.machines.iter().rfind(|machine| machine.is_server && machine.is_running()).map_or("", |server| server.address("api"))
+    }
+
+    fn get(&self, path: &str) -> Option<Value> {
+        let answer = Connection::open_with_timeout(self.api(), Duration::from_secs(10)).ok()?.get("localhost", path).ok()?;
+        serde_json::from_str(&answer.body).ok().filter(|_| answer.status == 200)
+    }
+}
+
+/// Calls `probe` until it returns a value, for `limit` at most. Pauses for twice the time of a call, so that it loads a server little.
+pub fn poll<T>(limit: Duration, mut probe: impl FnMut() -> Option<T>) -> Option<T> {
+    let end = Instant::now() + limit;
+    while Instant::now() < end {
+        let begin = Instant::now();
+        if let Some(value) = probe() {
+            return Some(value);
+        }
+        sleep((begin.elapsed() * 2).clamp(POLL_PAUSE, POLL_PAUSE * 10));
+    }
+    None
+}
+
+/// A program without the gauge shows its workers by the rate of their load reports.
+fn workers_of(metrics: &str) -> Result<String> {
+    const INTERVALS: u32 = 8;
+    if let Ok(workers) = client::metric(metrics, "shoal_remote_workers") {
+        return Ok(workers.to_string());
+    }
+    let before = client::metric(metrics, "shoal_load_reports_total")?;
+    sleep(LOAD_EVERY * INTERVALS);
+    let reports = client::metric(metrics, "shoal_load_reports_total")? - before;
+    ensure!(reports >= 0.0, "a control plane restarted");
+    Ok(format!("about {:.0}", (reports / f64::from(INTERVALS) - 1.0).max(0.0)))
+}
+
+fn has_replicas(list: &Value, apps: &BTreeMap<String, usize>, living: &BTreeMap<String, usize>) -> bool {
+    let mut ready: BTreeMap<&str, usize> = BTreeMap::new();
+    for instance in ready_instances(list) {
+        if instance["node"].as_str().is_some_and(|node| living.contains_key(node)) {
+            *ready.entry(instance["instance"].as_str().and_then(|id| id.rsplit('/').nth(1)).unwrap_or_default()).or_default() += 1;
+        }
+    }
+    apps.iter().all(|(app, replicas)| ready.get(app.as_str()).is_some_and(|ready| ready >= replicas))
+}
+
+fn ready_instances(list: &Value) -> impl Iterator<Item = &Value> {
+    list["items"].as_array().into_iter().flatten().filter(|instance| instance["phase"] == "ready" && instance["wanted"] == "run")
+}
+
+fn manifest(name: &str, replicas: usize) -> String {
+    format!(
+        "---\napiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: {name}}}\nspec:\n  components:\n    web:\n      source: ./lean.wasm\n      \
+         scale: {{replicas: {replicas}}}\n      resources: {{memory: 2Mi, instanceMemory: 16Mi}}\n      routes: [{{host: {name}.localhost}}]\n"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn counts_only_ready_replicas_on_living_nodes() {
+        let check = |second: (&str, &str, &str), expected: bool| {
+            let instance = |(app, node, phase)| json!({"instance": format!("{app}/web.1"), "node": node, "phase": phase, "wanted": "run"});
+            let list = json!({"items": [instance(("a", "living", "ready")), instance(second)]});
+            let apps = [("a".to_owned(), 1), ("b".to_owned(), 1)].into();
+            assert_eq!(has_replicas(&list, &apps, &[("living".to_owned(), 2)].into()), expected, "{second:?}");
+        };
+        check(("b", "living", "ready"), true);
+        check(("b", "killed", "ready"), false);
+        check(("b", "living", "starting"), false);
+        check(("a", "living", "ready"), false);
+    }
+}
