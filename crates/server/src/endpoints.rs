@@ -46,14 +46,22 @@ struct ChangeBuffer {
     changes: VecDeque<Bytes>,
     /// Total size of the buffered changes.
     bytes: usize,
-    /// The serialized full table, and its index.
-    full_table: Option<(Index, Bytes)>,
+    /// The serialized full table, with the number of the next change and its index.
+    full_table: Option<((u64, Index), Bytes)>,
 }
 
 impl ChangeBuffer {
     /// The number of the next change.
     fn end(&self) -> u64 {
         self.first + self.changes.len() as u64
+    }
+
+    /// The full table after the last change. Reports change it within one index. The index counts too, because a worker rejects a table
+    /// with a lower one than another server has sent.
+    fn full_table(&mut self, index: Index, serialize: impl FnOnce() -> Bytes) -> Bytes {
+        let key = (self.end(), index);
+        self.full_table.take_if(|(known, _)| *known != key);
+        self.full_table.get_or_insert_with(|| (key, serialize())).1.clone()
     }
 
     fn push(&mut self, line: Bytes) {
@@ -143,9 +151,7 @@ impl EndpointStreams {
             return None;
         }
         let mut lines = self.lines();
-        let known = lines.full_table.as_ref().filter(|(index, _)| *index == table.index()).map(|(_, whole)| whole.clone());
-        let whole = known.unwrap_or_else(|| json_line(&table.whole()));
-        lines.full_table = Some((table.index(), whole.clone()));
+        let whole = lines.full_table(table.index(), || json_line(&table.whole()));
         Some((whole, lines.end()))
     }
 
@@ -201,6 +207,16 @@ fn json_line(update: &EndpointUpdate) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn full_table_is_serialized_again_after_a_change_within_one_index() {
+        let mut lines = ChangeBuffer::default();
+        assert_eq!(lines.full_table(Index(7), || "first".into()), "first");
+        assert_eq!(lines.full_table(Index(7), || "needless".into()), "first");
+        lines.push("an instance is ready".into());
+        assert_eq!(lines.full_table(Index(7), || "changed".into()), "changed");
+        assert_eq!(lines.full_table(Index(8), || "newer".into()), "newer");
+    }
 
     #[test]
     fn change_buffer_drops_oldest_above_byte_limit() {
