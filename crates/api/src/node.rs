@@ -22,6 +22,8 @@ use crate::{peer::Introduction, time::Time};
 pub const ASSIGNMENTS_PATH: &str = "/node/v1/assignments";
 /// `POST`, JSON of [`Report`]; answers [`ReportAnswer`].
 pub const REPORT_PATH: &str = "/node/v1/report";
+/// `GET`; answers [`RemoteWorkers`], or 503 while the server takes no workers from others.
+pub const WORKERS_PATH: &str = "/node/v1/workers";
 /// A batch of writes to Stores.
 pub const STORE_WRITE_PATH: &str = "/node/v1/storage/write";
 /// A batch of reads from Stores.
@@ -149,6 +151,17 @@ pub struct ReportAnswer {
     /// For a stopping node: no instance would be lost that can run elsewhere. Earlier servers omit it.
     #[serde(default = "may_leave")]
     pub may_leave: bool,
+    /// The server has too many workers: this one should move to a server that has fewer than this number.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub move_below: Option<u32>,
+}
+
+/// The workers of other nodes at one server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RemoteWorkers {
+    /// Those that follow its assignment stream.
+    pub connected: u32,
 }
 
 fn may_leave() -> bool {

@@ -16,16 +16,19 @@ use crate::{
     batch::{BatchWriter, WriteQueue},
     clock,
     divergence::DivergenceDetector,
+    downloads::Downloads,
     endpoints::EndpointStreams,
     listener::token_slots::TokenSlots,
     load::LoadForwarder,
     members::MembershipController,
     metrics::Metrics,
     peers::Peers,
+    remote_workers::RemoteWorkerCount,
     replica::Replica,
     report_fanout::ReportFanout,
     settings::Settings,
     stores::service::StoreService,
+    streams::BuildQueue,
     worker_client::WorkerClient,
 };
 
@@ -58,6 +61,9 @@ pub(crate) struct ServerContext {
     /// Worker reports for the other servers.
     pub(crate) report_fanout: Arc<ReportFanout>,
 
+    pub(crate) remote_workers: RemoteWorkerCount,
+    pub(crate) full_assignments: BuildQueue,
+    pub(crate) downloads: Downloads,
     /// Upload slots of API tokens.
     pub(crate) upload_slots: TokenSlots,
     /// Slots of API tokens for watches and logs.

@@ -21,6 +21,7 @@ mod dashboard;
 mod deadline;
 mod disk_full;
 mod divergence;
+mod downloads;
 mod endpoints;
 mod error;
 mod extract;
@@ -37,6 +38,7 @@ mod members;
 mod metrics;
 mod peers;
 mod quorum_contact;
+mod remote_workers;
 mod renewal;
 mod replica;
 mod report_fanout;
@@ -281,6 +283,9 @@ async fn start(
         endpoints: Arc::new(EndpointStreams::new(replica.clone(), live.clone(), apps.clone(), metrics.clone())),
         loads: Arc::new(LoadForwarder::new(replica.clone(), live.clone(), peers.clone(), metrics.clone())),
         report_fanout: Arc::new(ReportFanout::new(replica.clone(), peers.clone())),
+        remote_workers: remote_workers::RemoteWorkerCount::default(),
+        full_assignments: streams::BuildQueue::default(),
+        downloads: downloads::Downloads::default(),
         upload_slots: TokenSlots::new(artifacts::limits::UPLOADS_MAX),
         stream_slots: TokenSlots::new(listener::limits::STREAMS_MAX),
         rejected_joins: RateLimitedCounter::default(),

@@ -14,6 +14,18 @@ pub const ARTIFACTS_BYTES_MAX: u64 = 16 << 30;
 /// How often the artifact store is checked against its limits; an upload to a full store does it at once.
 pub const ARTIFACT_SWEEP_EVERY: Duration = Duration::from_secs(600);
 
+/// Artifacts that a server sends to workers at once: enough to fill its network link, and the first workers can compile while others wait.
+pub const DOWNLOADS_MAX: usize = 16;
+
+/// A download loses its slot when the worker takes no piece for this long; the worker gives up after the same time without one.
+pub const DOWNLOAD_STALL_MAX: Duration = Duration::from_secs(10);
+
+/// Interval between two workers that a server asks to move. Each costs another server a full assignment, 30 ms with 1,000 apps.
+pub const SHED_EVERY: Duration = Duration::from_millis(500);
+
+/// A server takes workers from others after this uptime: it then has a report of every node, and one that keeps crashing attracts none.
+pub const TAKES_WORKERS_AFTER: Duration = Duration::from_secs(5);
+
 /// After a computation up to this long, the next one follows without a pause.
 pub const RECOMPUTE_CHEAP: Duration = Duration::from_millis(1);
 

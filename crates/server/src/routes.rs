@@ -330,12 +330,15 @@ fn node_endpoints() -> Vec<Endpoint> {
     use api::{
         endpoints::ENDPOINTS_PATH,
         load::LOAD_PATH,
-        node::{ASSIGNMENTS_PATH, PULL_PATH, RENEW_PATH, REPORT_PATH, STORE_READ_PATH, STORE_WRITE_PATH, WATCH_MESSAGES_PATH},
+        node::{
+            ASSIGNMENTS_PATH, PULL_PATH, RENEW_PATH, REPORT_PATH, STORE_READ_PATH, STORE_WRITE_PATH, WATCH_MESSAGES_PATH, WORKERS_PATH,
+        },
     };
     vec![
         Endpoint::new(Method::GET, ASSIGNMENTS_PATH, "The assignment, and each newer one", get(node::assignments)),
         Endpoint::new(Method::GET, ENDPOINTS_PATH, "Where instances are ready, and each change", get(node::endpoints)),
         Endpoint::new(Method::POST, REPORT_PATH, "The status of all placements", post(node::report)),
+        Endpoint::new(Method::GET, WORKERS_PATH, "How many workers follow this server", get(node::workers)),
         Endpoint::new(Method::POST, LOAD_PATH, "The load of components on the node", post(node::load)),
         Endpoint::new(Method::POST, RENEW_PATH, "Renew a certificate with the same key", post(node::renew)),
         Endpoint::new(Method::POST, STORE_WRITE_PATH, "A batch of writes to stores", post(storage_protocol::write)),

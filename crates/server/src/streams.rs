@@ -2,6 +2,7 @@
 
 use std::{
     convert::Infallible,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -11,9 +12,12 @@ use axum::{
     http::{HeaderValue, header},
     response::Response,
 };
-use futures_util::stream;
+use futures_util::{Stream, StreamExt, stream};
 use serde::Serialize;
-use tokio::{sync::watch, time::timeout_at};
+use tokio::{
+    sync::{Mutex, watch},
+    time::{timeout, timeout_at},
+};
 
 use crate::{
     limits::{RECOMPUTE_CHEAP, RECOMPUTE_PAUSE_FACTOR, RECOMPUTE_PAUSE_MAX, STREAM_RECHECK_EVERY},
@@ -33,6 +37,22 @@ pub(crate) enum NextLines<L> {
     Last(L),
 }
 
+/// Runs expensive computations one at a time on a blocking thread, so that they delay no heartbeat. Clones share the queue.
+#[derive(Debug, Default, Clone)]
+pub(crate) struct BuildQueue(Arc<Mutex<()>>);
+
+impl BuildQueue {
+    async fn run<T: Send + 'static>(self, build: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+        let turn = self.0.lock_owned().await;
+        let built = tokio::task::spawn_blocking(move || {
+            // Also when the client has left meanwhile.
+            let _turn = turn;
+            build()
+        });
+        built.await.ok()
+    }
+}
+
 struct LineSource<F> {
     replica: Replica,
     applied: watch::Receiver<u64>,
@@ -49,13 +69,40 @@ struct LineSource<F> {
 /// stream that depends on them.
 pub(crate) fn lines<L, F>(replica: Replica, reported: Option<watch::Receiver<u64>>, produce: F) -> Response
 where
-    L: Serialize,
+    L: Serialize + 'static,
     F: FnMut() -> NextLines<L> + Send + 'static,
 {
-    let pieces = stream::unfold(LineSource::new(replica, reported, produce), |mut source| async move {
-        let piece = source.next(KEEP_ALIVE).await?;
-        Some((Ok::<_, Infallible>(piece), source))
+    response(LineSource::new(replica, reported, produce).pieces())
+}
+
+/// As [`lines`], for a stream that begins with expensive lines: `produce` runs in `queue` as long as it returns [`NextLines::More`].
+pub(crate) fn lines_after_build<L, F>(replica: Replica, queue: BuildQueue, produce: F) -> Response
+where
+    L: Serialize + 'static,
+    F: FnMut() -> NextLines<L> + Send + 'static,
+{
+    let stopped = replica.stop.clone().cancelled_owned();
+    // Subscribes before the build, so that no change is missed.
+    let source = LineSource::new(replica, None, produce);
+    let steps = stream::unfold(Some(source), move |source| {
+        let queue = queue.clone();
+        async move {
+            let mut source = source?;
+            let (piece, source) = queue.run(move || (source.produce_lines(), source)).await?;
+            let built = stream::iter(piece);
+            Some(if source.has_more { (built.boxed(), Some(source)) } else { (built.chain(source.pieces()).boxed(), None) })
+        }
     });
+    // The wait in the queue needs keep-alives too.
+    let pieces = stream::unfold(steps.flatten().take_until(stopped).boxed(), |mut pieces| async move {
+        let piece = timeout(KEEP_ALIVE, pieces.next()).await.unwrap_or(Some(Bytes::from_static(b"\n")))?;
+        Some((piece, pieces))
+    });
+    response(pieces)
+}
+
+fn response(pieces: impl Stream<Item = Bytes> + Send + 'static) -> Response {
+    let pieces = pieces.map(Ok::<_, Infallible>);
     let mut response = Response::new(Body::from_stream(pieces));
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(NDJSON));
     response
@@ -68,6 +115,13 @@ impl<F> LineSource<F> {
         Self { replica, applied, reported, produce, has_more: false, is_provisional: false, ended: false, pause: Duration::ZERO }
     }
 
+    fn pieces<L: Serialize>(self) -> impl Stream<Item = Bytes> + Send
+    where
+        F: FnMut() -> NextLines<L> + Send + 'static,
+    {
+        stream::unfold(self, |mut source| async move { Some((source.next(KEEP_ALIVE).await?, source)) })
+    }
+
     /// The next lines, or an empty one after `keep_alive`, also when changes arrive that produce nothing.
     async fn next<L: Serialize>(&mut self, keep_alive: Duration) -> Option<Bytes>
     where
@@ -75,38 +129,43 @@ impl<F> LineSource<F> {
     {
         let deadline = tokio::time::Instant::now() + keep_alive;
         while !self.ended {
-            if !std::mem::take(&mut self.has_more) {
+            if !self.has_more {
                 match timeout_at(deadline, self.wait_for_change()).await {
                     Ok(false) => return None,
                     Ok(true) => {}
                     Err(_) => return Some(Bytes::from_static(b"\n")),
                 }
             }
-            let begin = Instant::now();
-            let next = (self.produce)();
-            self.pause = if begin.elapsed() > RECOMPUTE_CHEAP {
-                (begin.elapsed() * RECOMPUTE_PAUSE_FACTOR).min(RECOMPUTE_PAUSE_MAX)
-            } else {
-                Duration::ZERO
-            };
-            self.is_provisional = matches!(next, NextLines::Provisional(_));
-            let lines = match next {
-                NextLines::Nothing => continue,
-                NextLines::Lines(lines) | NextLines::Provisional(lines) => lines,
-                NextLines::More(lines) => {
-                    self.has_more = true;
-                    lines
-                }
-                NextLines::Last(line) => {
-                    self.ended = true;
-                    vec![line]
-                }
-            };
-            if !lines.is_empty() {
-                return Some(lines.iter().flat_map(json_line).collect());
+            if let Some(lines) = self.produce_lines() {
+                return Some(lines);
             }
         }
         None
+    }
+
+    /// One call of `produce`; `None` without lines.
+    fn produce_lines<L: Serialize>(&mut self) -> Option<Bytes>
+    where
+        F: FnMut() -> NextLines<L>,
+    {
+        let begin = Instant::now();
+        let next = (self.produce)();
+        self.pause = if begin.elapsed() > RECOMPUTE_CHEAP {
+            (begin.elapsed() * RECOMPUTE_PAUSE_FACTOR).min(RECOMPUTE_PAUSE_MAX)
+        } else {
+            Duration::ZERO
+        };
+        self.is_provisional = matches!(next, NextLines::Provisional(_));
+        self.has_more = matches!(next, NextLines::More(_));
+        let lines = match next {
+            NextLines::Nothing => Vec::new(),
+            NextLines::Lines(lines) | NextLines::More(lines) | NextLines::Provisional(lines) => lines,
+            NextLines::Last(line) => {
+                self.ended = true;
+                vec![line]
+            }
+        };
+        (!lines.is_empty()).then(|| lines.iter().flat_map(json_line).collect())
     }
 
     /// Waits for a change; `false` when the process stops.
@@ -141,6 +200,25 @@ fn json_line(line: &impl Serialize) -> Vec<u8> {
 mod tests {
     use super::*;
     use crate::tests::fixture;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn only_the_first_lines_wait_in_the_build_queue() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let context = fixture::leading_context(directory.path()).await;
+        let queue = BuildQueue::default();
+        let mut parts = [NextLines::More(vec![1]), NextLines::Lines(vec![2]), NextLines::Lines(vec![3])].into_iter();
+        let response = lines_after_build(context.replica.clone(), queue.clone(), move || parts.next().unwrap_or(NextLines::Nothing));
+        let mut pieces = response.into_body().into_data_stream();
+        for expected in ["1\n", "2\n"] {
+            let other_build = queue.0.lock().await;
+            assert!(futures_util::FutureExt::now_or_never(pieces.next()).is_none());
+            drop(other_build);
+            assert_eq!(pieces.next().await.expect("a piece").expect("no error"), expected);
+        }
+        let _other_build = queue.0.lock().await;
+        assert_eq!(pieces.next().await.expect("a piece").expect("no error"), "3\n");
+        context.replica.consensus.shutdown().await;
+    }
 
     /// Goal: the worker of a busy cluster keeps its stream while its own assignment stays the same.
     #[tokio::test(flavor = "multi_thread")]

@@ -27,6 +27,7 @@ use tokio::{
     sync::{mpsc, oneshot, watch},
     time::timeout,
 };
+use transport::Dialer;
 
 use crate::{
     assignment_state::AgentStatus,
@@ -36,7 +37,9 @@ use crate::{
     endpoints::Endpoints,
     event_buffer::EventBuffer,
     json_lines::JsonLines,
-    limits::{CONTROL_WAIT_MAX, REPORT_EVERY, RETRY_WAIT_MAX},
+    limits::{CONTROL_WAIT_MAX, DOWNLOAD_QUEUE_MAX, REPORT_EVERY},
+    server_move::Move,
+    servers::{Server, other_servers},
     worker_identity::WorkerIdentity,
 };
 
@@ -81,6 +84,14 @@ enum StreamProgress {
     Applied,
 }
 
+#[derive(Debug, Clone, Copy)]
+enum StreamEnd {
+    /// The server ended it, or its assignment was rejected.
+    Closed,
+    /// The worker follows another server now.
+    Moved,
+}
+
 /// The client of the control plane. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct ControlPlaneClient {
@@ -92,6 +103,9 @@ pub struct ControlPlaneClient {
     component_count: watch::Sender<Option<u64>>,
     drain_state: watch::Sender<DrainState>,
     endpoints: watch::Receiver<Endpoints>,
+    /// On a node with a control plane: the other servers, from the answer to the last report.
+    peers: watch::Sender<Vec<Server>>,
+    moves: watch::Sender<Option<Move>>,
 }
 
 /// Whether the node is about to stop, and waits until other nodes have replaced its instances.
@@ -124,6 +138,37 @@ impl ControlPlaneClient {
             component_count: watch::Sender::default(),
             drain_state: watch::Sender::default(),
             endpoints,
+            peers: watch::Sender::default(),
+            moves: watch::Sender::default(),
+        }
+    }
+
+    pub fn transport(&self) -> &ControlPlaneTransport {
+        &self.transport
+    }
+
+    /// Connects to servers.
+    pub fn dialer(&self) -> Dialer {
+        self.identity.dialer(CONTROL_WAIT_MAX / 2)
+    }
+
+    /// The servers that this worker does not follow, in its order.
+    pub fn other_servers(&self) -> Vec<Server> {
+        let Some(servers) = self.transport.servers() else { return self.peers.borrow().clone() };
+        let current = servers.connection().ok();
+        let is_other = |server: &Server| current.as_ref().is_none_or(|current| current.server.address != server.address);
+        servers.listed().into_iter().filter(is_other).collect()
+    }
+
+    /// Carries out the moves that follow from answers to reports, until the worker ends.
+    pub async fn move_when_asked(self) {
+        let mut moves = self.moves.subscribe();
+        moves.mark_changed();
+        while moves.changed().await.is_ok() {
+            let asked = *moves.borrow_and_update();
+            if let (Some(asked), Some(servers)) = (asked, self.transport.servers()) {
+                asked.attempt(servers, &self.dialer()).await;
+            }
         }
     }
 
@@ -156,7 +201,7 @@ impl ControlPlaneClient {
         let mut backoff = Backoff::default();
         while !offers.is_closed() {
             let ended = self.stream_once(&offers, &connected, &mut backoff).await;
-            if connected.send_replace(false) {
+            if !matches!(ended, Ok(StreamEnd::Moved)) && connected.send_replace(false) {
                 tracing::warn!(
                     error = ended.err().map(tracing::field::display),
                     "lost the connection to the control plane; traffic goes on"
@@ -173,19 +218,17 @@ impl ControlPlaneClient {
         offers: &mpsc::Sender<AssignmentOffer>,
         connected: &watch::Sender<bool>,
         backoff: &mut Backoff,
-    ) -> Result<(), ControlPlaneError> {
+    ) -> Result<StreamEnd, ControlPlaneError> {
         let (lines, server) = self.open_stream(STREAM, ASSIGNMENTS_PATH).await?;
         connected.send_replace(true);
         let mut progress = StreamProgress::Nothing;
-        let ended = forward_parts(lines, offers, &mut progress, backoff).await;
+        let Some(ended) = server.while_followed(forward_parts(lines, offers, &mut progress, backoff)).await else {
+            return Ok(StreamEnd::Moved);
+        };
         if progress != StreamProgress::Applied || ended.is_err() {
             server.try_next_server();
         }
-        if progress == StreamProgress::Rejected {
-            // The rejection lasts until the control plane has caught up with this node, so the retry waits.
-            tokio::time::sleep(RETRY_WAIT_MAX).await;
-        }
-        ended
+        ended.map(|()| StreamEnd::Closed)
     }
 
     /// Opens a stream of JSON lines, named `what` in errors; also returns the server that sends it.
@@ -280,8 +323,23 @@ impl ControlPlaneClient {
                 }
             });
         }
-        self.transport.update_servers(&answer, !matches!(*self.endpoints.borrow(), Endpoints::Unsupported));
+        self.update_servers(&answer);
         Ok(())
+    }
+
+    fn update_servers(&self, answer: &ReportAnswer) {
+        let Some(servers) = self.transport.servers() else {
+            self.peers.send_replace(other_servers(answer, self.identity.identity()));
+            return;
+        };
+        // An endpoint table has the keys of all nodes.
+        if matches!(*self.endpoints.borrow(), Endpoints::Unsupported) {
+            servers.update_keys(answer);
+        }
+        let first_choice = servers.update_addresses(answer).then_some(Move::ToFirstChoice);
+        if let Some(asked) = answer.move_below.map(Move::Below).or(first_choice) {
+            self.moves.send_replace(Some(asked));
+        }
     }
 
     /// Asks for a new certificate.
@@ -289,20 +347,11 @@ impl ControlPlaneClient {
         self.exchange("a new certificate", RENEW_PATH, request).await
     }
 
-    /// Sends `value`, named `what` in errors, and ignores the body of the response.
-    pub async fn post(&self, what: &str, path: &str, value: &impl Serialize) -> Result<(), ControlPlaneError> {
-        self.send(what, path, value).await.map(drop)
-    }
-
-    async fn send(&self, what: &str, path: &str, value: &impl Serialize) -> Result<Response<Incoming>, ControlPlaneError> {
-        let body = serde_json::to_vec(value).map_err(|error| ControlPlaneError::Interrupted { what: what.into(), source: error.into() })?;
-        let answer = self.request(Method::POST, path, body.into()).await?;
-        expect_success(what, answer.response).await
-    }
-
     async fn exchange<A: DeserializeOwned>(&self, what: &str, path: &str, question: &impl Serialize) -> Result<A, ControlPlaneError> {
         let broken = |source: io::Error| ControlPlaneError::Interrupted { what: what.into(), source };
-        let body = Limited::new(self.send(what, path, question).await?.into_body(), JSON_BYTES_MAX).collect();
+        let question = serde_json::to_vec(question).map_err(|error| broken(error.into()))?;
+        let ControlPlaneResponse { response, server: _connection } = self.request(Method::POST, path, question.into()).await?;
+        let body = Limited::new(expect_success(what, response).await?.into_body(), JSON_BYTES_MAX).collect();
         let body = timeout(CONTROL_WAIT_MAX, body).await.map_err(|_| broken(io::ErrorKind::TimedOut.into()))?;
         let body = body.map_err(|error| broken(io::Error::other(error)))?.to_bytes();
         serde_json::from_slice(&body).map_err(|error| broken(error.into()))
@@ -330,7 +379,7 @@ impl ControlPlaneClient {
         let mut hash = sha2::Sha256::new();
         let mut bytes = 0;
         loop {
-            let frame = timeout(CONTROL_WAIT_MAX, body.frame()).await.unwrap_or(None);
+            let frame = timeout(if bytes == 0 { DOWNLOAD_QUEUE_MAX } else { CONTROL_WAIT_MAX }, body.frame()).await.unwrap_or(None);
             let Some(frame) = frame else { break };
             let frame = frame.map_err(|error| ControlPlaneError::Interrupted { what: what.clone(), source: io::Error::other(error) })?;
             let Ok(data) = frame.into_data() else { continue };

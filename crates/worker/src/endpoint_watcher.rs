@@ -14,7 +14,7 @@ use crate::{
     backoff::Backoff,
     control_plane::{ControlPlaneClient, ControlPlaneError},
     endpoints::{EndpointTable, Endpoints, StaleTable},
-    limits::{ENDPOINTS_SAVE_EVERY, RETRY_WAIT_MAX, UNKNOWN_PATH_RETRY},
+    limits::{ENDPOINTS_SAVE_EVERY, UNKNOWN_PATH_RETRY},
     mesh_client::MeshClient,
     persistence,
     worker_identity::WorkerIdentity,
@@ -66,10 +66,9 @@ impl EndpointWatcher {
                     tracing::debug!(error = %chain(&error), "the endpoint stream ended; using the last table");
                     backoff.next_delay()
                 }
-                // The rejection lasts until the control plane has caught up with this node, so the retry waits.
                 Err(StreamError::Stale(error)) => {
                     tracing::warn!(error = %error, "rejected an endpoint table");
-                    RETRY_WAIT_MAX
+                    backoff.next_delay()
                 }
             };
             sleep(wait).await;
@@ -86,7 +85,7 @@ impl EndpointWatcher {
             }
             Ok(())
         };
-        take().await.inspect_err(|_| server.try_next_server())
+        server.while_followed(take()).await.unwrap_or(Ok(())).inspect_err(|_| server.try_next_server())
     }
 
     fn apply(&self, update: EndpointUpdate) -> Result<(), StaleTable> {

@@ -8,17 +8,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-use api::load::{ComponentLoad, InstanceLoad, LOAD_PATH, LoadReport};
+use api::load::{ComponentLoad, InstanceLoad, LoadReport};
+use bytes::Bytes;
 use model::id::{ComponentId, NodeId};
 use runtime::SandboxUsage;
-use tokio::time::{sleep, timeout};
+use tokio::{sync::watch, time::sleep};
 
 use crate::{
-    backoff::Backoff,
     clock::now,
-    control_plane::{ControlPlaneClient, ControlPlaneError},
+    control_plane::ControlPlaneClient,
     engine::Engine,
-    limits::{LOAD_EVERY, LOAD_INTERVAL_MIN, LOAD_LONG, LOAD_SEND_MAX, LOAD_SHORT, PRESSURE_SHARE_MIN, UNKNOWN_PATH_RETRY},
+    heartbeat,
+    limits::{LOAD_EVERY, LOAD_INTERVAL_MIN, LOAD_LONG, LOAD_SHORT, PRESSURE_SHARE_MIN},
     sandbox_load::CapacityMeter,
 };
 
@@ -194,23 +195,21 @@ impl<E: Engine> LoadReporter<E> {
     /// Sends a report every [`LOAD_EVERY`], also as a heartbeat, and at once when a queue forms; runs until the worker
     /// ends.
     pub async fn run(self, control: ControlPlaneClient) {
+        let (reports, newest) = watch::channel(Bytes::new());
+        tokio::join!(self.sample(reports), heartbeat::deliver(&control, newest));
+    }
+
+    async fn sample(&self, reports: watch::Sender<Bytes>) {
         let started_at = Instant::now();
         let mut averages = LoadAverages::new(available_parallelism().map_or(1, usize::from));
         let mut queues = self.gateway.watch_queues();
         // Above the numbers of earlier workers.
         let mut sequence = now().0;
-        let mut backoff = Backoff::default();
         loop {
             let components = averages.update(started_at.elapsed(), procfs::cpu_idle_seconds(), self.read_totals());
             sequence += 1;
-            match send(&control, &LoadReport { node: self.node, sequence, components }).await {
-                Ok(()) => backoff = Backoff::default(),
-                Err(error) => {
-                    tracing::debug!(error = %error, "cannot send a load report");
-                    sleep(if error.is_unknown_path() { UNKNOWN_PATH_RETRY } else { backoff.next_delay() }).await;
-                    continue;
-                }
-            }
+            let report = LoadReport { node: self.node, sequence, components };
+            reports.send_replace(serde_json::to_vec(&report).expect("a load report has string keys only").into());
             // At full load queues form and empty all the time.
             sleep(LOAD_INTERVAL_MIN).await;
             tokio::select! {
@@ -237,11 +236,6 @@ impl<E: Engine> LoadReporter<E> {
         }
         counted
     }
-}
-
-async fn send(control: &ControlPlaneClient, report: &LoadReport) -> Result<(), ControlPlaneError> {
-    let sent = timeout(LOAD_SEND_MAX, control.post("a load report", LOAD_PATH, report)).await;
-    sent.unwrap_or_else(|elapsed| Err(ControlPlaneError::Interrupted { what: "a load report".into(), source: elapsed.into() }))
 }
 
 #[cfg(test)]

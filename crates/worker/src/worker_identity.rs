@@ -12,9 +12,10 @@ use transport::{
 };
 
 use crate::{
-    control_plane_transport::{ControlPlaneTransport, ServerFiles, Servers},
+    control_plane_transport::ControlPlaneTransport,
     directories::Directories,
     limits::CONTROL_WAIT_MAX,
+    servers::{ServerFiles, Servers},
 };
 
 /// The file with the known nodes.

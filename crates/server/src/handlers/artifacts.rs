@@ -18,10 +18,9 @@ use tokio_util::io::ReaderStream;
 
 use super::{node::Worker, peer::PeerCaller};
 use crate::{
-    api_error::ApiError, artifacts::UploadError, context::ServerContext, extract::IdPath, limits::REJECTED_UPLOAD_DRAIN_MAX, retention,
+    api_error::ApiError, artifacts::UploadError, context::ServerContext, downloads::PIECE_BYTES, extract::IdPath,
+    limits::REJECTED_UPLOAD_DRAIN_MAX, retention,
 };
-
-const PIECE_BYTES: usize = 64 * 1024;
 
 pub(crate) async fn head(State(context): State<Arc<ServerContext>>, IdPath(digest): IdPath<Digest>) -> Result<Response, ApiError> {
     // The client is about to apply it.
@@ -85,16 +84,22 @@ pub(crate) async fn send_to_worker(
         return Err(ApiError::new(Code::E0407, message, "the worker retries automatically"));
     }
     context.artifacts.fetch(&digest).await;
-    send_artifact(&context, digest).await
+    let path = context.artifacts.local.path(&digest);
+    let size = tokio::fs::metadata(&path).await.map_err(|error| unreadable(&digest, &error))?.len();
+    Ok(artifact_response(size, context.downloads.body(path)))
 }
 
+/// Takes no download slot: a write waits for this copy.
 pub(crate) async fn send_to_server(
     State(context): State<Arc<ServerContext>>,
     Extension(from): Extension<PeerCaller>,
     IdPath(digest): IdPath<Digest>,
 ) -> Result<Response, ApiError> {
     from.server()?;
-    send_artifact(&context, digest).await
+    let unreadable = |error| unreadable(&digest, &error);
+    let file = tokio::fs::File::open(context.artifacts.local.path(&digest)).await.map_err(unreadable)?;
+    let size = file.metadata().await.map_err(unreadable)?.len();
+    Ok(artifact_response(size, Body::from_stream(ReaderStream::with_capacity(file, PIECE_BYTES))))
 }
 
 /// Fetches an artifact from the server that sends the request.
@@ -109,15 +114,15 @@ pub(crate) async fn fetch(
     Ok(StatusCode::CREATED)
 }
 
-async fn send_artifact(context: &ServerContext, digest: Digest) -> Result<Response, ApiError> {
-    let unreadable = |error: io::Error| match error.kind() {
-        io::ErrorKind::NotFound => unknown_artifact(&digest),
+fn artifact_response(size: u64, body: Body) -> Response {
+    ([(header::CONTENT_LENGTH, size.to_string()), (header::CONTENT_TYPE, "application/wasm".to_owned())], body).into_response()
+}
+
+fn unreadable(digest: &Digest, error: &io::Error) -> ApiError {
+    match error.kind() {
+        io::ErrorKind::NotFound => unknown_artifact(digest),
         _ => ApiError::new(Code::E0406, format!("cannot read artifact {digest}: {error}"), ""),
-    };
-    let file = tokio::fs::File::open(context.artifacts.local.path(&digest)).await.map_err(unreadable)?;
-    let size = file.metadata().await.map_err(unreadable)?.len();
-    let headers = [(header::CONTENT_LENGTH, size.to_string()), (header::CONTENT_TYPE, "application/wasm".to_owned())];
-    Ok((headers, Body::from_stream(ReaderStream::with_capacity(file, PIECE_BYTES))).into_response())
+    }
 }
 
 fn unknown_artifact(digest: &Digest) -> ApiError {

@@ -54,6 +54,7 @@ fn gauges(context: &ServerContext, page: &mut String) {
     }
     let help = "Node certificates that a rotation of the authority waits for, or that were skipped at its end";
     gauge(page, "ca_rotation_waits", help, state.unconfirmed_holders().len() as u64);
+    gauge(page, "remote_workers", "Workers of other nodes that follow this server", context.remote_workers.connected() as u64);
     gauge(page, "worker_connected", "Whether the worker of this node has reported within 10 s", u64::from(connected));
 }
 

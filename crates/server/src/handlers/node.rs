@@ -1,10 +1,13 @@
 //! The node protocol for workers: assignments, the endpoint table, reports. Served on the local socket and on the peer port.
 
-use std::sync::Arc;
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use api::{
     load::{ComponentLoad, LoadReport},
-    node::{KnownServer, Report, ReportAnswer},
+    node::{KnownServer, RemoteWorkers, Report, ReportAnswer},
     peer::{Certified, NodeRole, RenewRequest},
 };
 use axum::{Extension, body::Body, extract::State, http::StatusCode, response::Response};
@@ -26,8 +29,9 @@ use crate::{
     context::ServerContext,
     extract::{Json, JsonResponse},
     handlers::peer,
-    limits::{LOAD_FIGURE_MAX, REPORTED_PLACEMENTS_MAX},
+    limits::{LOAD_FIGURE_MAX, REPORTED_PLACEMENTS_MAX, TAKES_WORKERS_AFTER},
     liveness, quorum_contact,
+    remote_workers::ClusterSize,
     streams::{self, NextLines},
     warnings,
 };
@@ -43,7 +47,9 @@ pub(crate) async fn assignments(
     check_stream(&context, node)?;
     let mut sent = assignment::SentAssignment::default();
     let sources = context.clone();
-    let response = streams::lines(context.replica.clone(), None, move || {
+    let counted = (node != context.replica.node).then(|| context.remote_workers.count(node));
+    let response = streams::lines_after_build(context.replica.clone(), context.full_assignments.clone(), move || {
+        let _lives_with_the_stream = &counted;
         let state = sources.state();
         if state.node(node).is_none() {
             // This server may lag, or the node was removed. An empty assignment would stop its instances.
@@ -65,6 +71,27 @@ pub(crate) async fn endpoints(
     check_stream(&context, node)?;
     let response = context.endpoints.stream(node);
     Ok(while_in_contact(context, node, response))
+}
+
+/// Answers a worker that looks for a server with fewer workers.
+pub(crate) async fn workers(
+    State(context): State<Arc<ServerContext>>,
+    Extension(Worker(node)): Extension<Worker>,
+) -> Result<JsonResponse<RemoteWorkers>, ApiError> {
+    check_stream(&context, node)?;
+    if Duration::from_millis(context.started.uptime().0) < TAKES_WORKERS_AFTER {
+        return Err(ApiError::no_leader("the server that was asked has just started"));
+    }
+    Ok(JsonResponse(RemoteWorkers { connected: context.remote_workers.connected().try_into().unwrap_or(u32::MAX) }))
+}
+
+/// See [`ReportAnswer::move_below`].
+fn ask_to_move(context: &ServerContext, node: NodeId) -> Option<u32> {
+    context.remote_workers.ask_to_move(node, Instant::now(), || {
+        let (state, silent) = (context.state(), context.observed().silent);
+        let workers = state.nodes().filter(|node| !node.is_server() && !silent.contains(&node.id)).count();
+        ClusterSize { servers: state.servers().count(), workers }
+    })
 }
 
 /// Checks that the worker of `node` may follow this server. The local worker always may: it has no other connection.
@@ -153,7 +180,7 @@ pub(crate) async fn report(
     let wished = state.desired_per_worker();
     // Without contact no replacement can be placed.
     let may_leave = !leaves || !has_contact || !has_instances_to_replace(&state, &context.live.observed(&state), node);
-    Ok(JsonResponse(ReportAnswer { servers, complete_to, closed, authorities, wished, may_leave }))
+    Ok(JsonResponse(ReportAnswer { servers, complete_to, closed, authorities, wished, may_leave, move_below: ask_to_move(&context, node) }))
 }
 
 /// Whether `node`, which is about to stop, runs instances that need a replacement first.

@@ -13,3 +13,4 @@ mod members;
 mod missed_rollout;
 mod quiet;
 mod rebalancing;
+mod worker_connections;

@@ -1,0 +1,272 @@
+//! The servers of the cluster as a worker without a control plane sees them. Owns their list, their order for this
+//! worker, and the connection to the one that it follows.
+
+use std::{
+    collections::BTreeSet,
+    io,
+    path::PathBuf,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use api::{
+    node::{KnownServer, ReportAnswer},
+    peer::{ServerAddress, ServerList},
+};
+use model::id::NodeId;
+use sha2::{Digest, Sha256};
+use tokio_util::sync::CancellationToken;
+use transport::{Channel, ChannelConfig, Dialer, ExpectedPeer, KeyDigest, MemberList, NodeIdentity, Role};
+
+/// The servers of the cluster. One is followed until it fails or the worker moves.
+#[derive(Debug)]
+pub struct Servers {
+    dialer: Dialer,
+    files: ServerFiles,
+    state: Mutex<ServersState>,
+}
+
+/// The peer port of a server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Server {
+    pub expected: ExpectedPeer,
+    pub address: String,
+}
+
+/// The connection to the server that is followed. It stays open until its last request ends.
+#[derive(Debug)]
+pub struct Connection {
+    pub server: Server,
+    pub channel: Channel,
+    /// For requests that wait for messages.
+    pub pull_channel: Channel,
+    /// Another connection has replaced this one: its streams end, and its requests finish.
+    pub replaced: CancellationToken,
+    /// The server does not answer: its requests end too.
+    pub lost: CancellationToken,
+}
+
+/// Files with the known servers.
+#[derive(Debug)]
+pub struct ServerFiles {
+    /// Their public keys.
+    pub members: PathBuf,
+    /// Their addresses.
+    pub servers: PathBuf,
+}
+
+#[derive(Debug)]
+struct ServersState {
+    /// In the order in which this worker tries them.
+    listed: Vec<Server>,
+    /// A server has sent the list, to this worker or an earlier one.
+    is_complete: bool,
+    current: Option<Arc<Connection>>,
+}
+
+impl Servers {
+    /// The saved servers, then those at `addresses`. Each address accepts any server until the first report is
+    /// answered.
+    pub fn new(dialer: Dialer, addresses: Vec<String>, files: ServerFiles) -> Self {
+        let own = dialer.credentials.current().identity().node;
+        let any = |address| Server { expected: ExpectedPeer::AnyServer, address };
+        let mut listed = ranked(own, files.read().servers.into_iter().map(|server| any(server.peer)));
+        let is_complete = !listed.is_empty();
+        listed.extend(ranked(own, addresses.into_iter().map(any)));
+        let mut seen = BTreeSet::new();
+        listed.retain(|server| seen.insert(server.address.clone()));
+        Self { dialer, files, state: Mutex::new(ServersState { listed, is_complete, current: None }) }
+    }
+
+    fn state(&self) -> MutexGuard<'_, ServersState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// All servers, in the order of this worker.
+    pub fn listed(&self) -> Vec<Server> {
+        self.state().listed.clone()
+    }
+
+    pub fn connection(&self) -> io::Result<Arc<Connection>> {
+        let mut state = self.state();
+        if let Some(current) = &state.current {
+            return Ok(current.clone());
+        }
+        let first = state.listed.first().ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "no server of the cluster is known"))?;
+        let connection = self.connect(first.clone());
+        Ok(state.current.insert(connection).clone())
+    }
+
+    fn connect(&self, server: Server) -> Arc<Connection> {
+        let channel = || Channel::new(server.channel_config(self.dialer.clone()));
+        let (channel, pull_channel) = (channel(), channel());
+        Arc::new(Connection { server, channel, pull_channel, replaced: CancellationToken::new(), lost: CancellationToken::new() })
+    }
+
+    /// Follows the server after that of `failed`, unless that connection was replaced already.
+    pub fn try_next_server(&self, failed: &Connection) {
+        let listed = self.listed();
+        let after = listed.iter().skip_while(|server| server.address != failed.server.address).nth(1);
+        if let Some(next) = after.or(listed.first()) {
+            self.replace(failed, next.clone());
+        }
+    }
+
+    /// Follows `server` in place of `old`; false if that connection was replaced already.
+    pub fn replace(&self, old: &Connection, server: Server) -> bool {
+        let mut state = self.state();
+        if old.replaced.is_cancelled() {
+            return false;
+        }
+        state.current = Some(self.connect(server));
+        old.replaced.cancel();
+        true
+    }
+
+    /// Updates the keys of the servers, when there is no endpoint table with all nodes.
+    pub fn update_keys(&self, answer: &ReportAnswer) {
+        let own = self.dialer.credentials.current().identity();
+        let keys = answer.servers.iter().map(|server| (KeyDigest::from_bytes(server.key.0), identity_of(server, own)));
+        let members = MemberList { complete_to: answer.complete_to, keys: keys.collect() };
+        let known = self.dialer.members.current();
+        // A lagging server may still list removed ones.
+        if members.complete_to < known.complete_to {
+            return;
+        }
+        let news = known.keys != members.keys;
+        if let Some(error) = news.then(|| members.write(&self.files.members).err()).flatten() {
+            tracing::warn!(error = %error, "cannot save the list of servers");
+        }
+        self.dialer.members.publish(members);
+    }
+
+    /// Returns whether this is the first list since the node joined.
+    pub fn update_addresses(&self, answer: &ReportAnswer) -> bool {
+        let listed = other_servers(answer, self.dialer.credentials.current().identity());
+        let mut state = self.state();
+        if listed.is_empty() || state.listed == listed {
+            return false;
+        }
+        state.listed = listed;
+        let is_first = !std::mem::replace(&mut state.is_complete, true);
+        drop(state);
+        let reachable = answer.servers.iter().filter(|server| !server.peer.is_empty());
+        let servers = reachable.map(|server| ServerAddress { node: server.node, peer: server.peer.clone() }).collect();
+        if let Err(error) = self.files.write(&ServerList { index: answer.complete_to.0, servers }) {
+            tracing::warn!(error = %error, "cannot save the addresses of the servers");
+        }
+        is_first
+    }
+}
+
+impl Server {
+    pub fn channel_config(&self, dialer: Dialer) -> ChannelConfig {
+        ChannelConfig::new(dialer, self.address.clone(), self.expected)
+    }
+}
+
+impl ServerFiles {
+    /// The saved servers; none when the file is missing or invalid: the addresses from the start are used then.
+    fn read(&self) -> ServerList {
+        std::fs::read(&self.servers).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
+    }
+
+    fn write(&self, list: &ServerList) -> io::Result<()> {
+        atomic_file::write(&self.servers, &serde_json::to_vec(list)?)
+    }
+}
+
+/// The servers on other nodes than that of the worker `own`, in its order.
+pub fn other_servers(answer: &ReportAnswer, own: NodeIdentity) -> Vec<Server> {
+    let others = answer.servers.iter().filter(|server| server.node != own.node && !server.peer.is_empty());
+    ranked(own.node, others.map(|server| Server { expected: ExpectedPeer::Node(identity_of(server, own)), address: server.peer.clone() }))
+}
+
+fn identity_of(server: &KnownServer, own: NodeIdentity) -> NodeIdentity {
+    NodeIdentity { cluster: own.cluster, node: server.node, role: Role::Server }
+}
+
+/// Rendezvous hashing: each worker has an order of its own, so workers spread over the servers, and those of a lost one
+/// over the rest. Node ids are log indexes, whose remainders may all be equal.
+fn ranked(worker: NodeId, servers: impl Iterator<Item = Server>) -> Vec<Server> {
+    let mut servers: Vec<Server> = servers.collect();
+    servers.sort_by_cached_key(|server| <[u8; 32]>::from(Sha256::digest(format!("{} {}", worker.0, server.address))));
+    servers
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{collections::BTreeMap, path::Path};
+
+    use transport::{
+        Authority, ClusterId, Credentials, IssueParams, KeyPair, LiveCredentials, NODE_LIFETIME, SharedMemberList, SystemClock,
+    };
+
+    use super::*;
+    use crate::limits::CONTROL_WAIT_MAX;
+
+    fn dialer() -> Dialer {
+        let clock = SystemClock;
+        let now = transport::Clock::now(&clock);
+        let authority = Authority::create(ClusterId::from_bytes([1; 16]), now).expect("an authority");
+        let key = KeyPair::generate();
+        let identity = NodeIdentity { cluster: authority.cluster(), node: NodeId(5), role: Role::Worker };
+        let issue = IssueParams { identity, key: &key.public(), names: &[], now, lifetime: NODE_LIFETIME };
+        let certificate = authority.issue(&issue).expect("a certificate");
+        let credentials = Credentials::new(key, &certificate, authority.certificate().clone()).expect("a pair");
+        Dialer {
+            credentials: LiveCredentials::new(credentials),
+            members: SharedMemberList::new(MemberList::default()),
+            clock: Arc::new(clock),
+            connect_max: CONTROL_WAIT_MAX,
+        }
+    }
+
+    fn servers(directory: &Path, addresses: &[&str]) -> Servers {
+        let files = ServerFiles { members: directory.join("members.json"), servers: directory.join("servers.json") };
+        Servers::new(dialer(), addresses.iter().map(|address| (*address).to_owned()).collect(), files)
+    }
+
+    #[tokio::test]
+    async fn concurrent_failures_switch_server_once() {
+        let servers = servers(Path::new("nowhere"), &["a:1", "b:1", "c:1"]);
+        let current = || servers.connection().expect("a server");
+        let listed = servers.listed();
+        for (failing, next) in [(0, 1), (1, 2), (2, 0)] {
+            let failed = current();
+            assert_eq!(failed.server, listed[failing]);
+            servers.try_next_server(&failed);
+            let second = current();
+            assert_eq!(second.server, listed[next]);
+            assert!(failed.replaced.is_cancelled() && !failed.lost.is_cancelled(), "streams end, requests finish");
+            servers.try_next_server(&failed);
+            assert!(Arc::ptr_eq(&second, &current()), "a late failure does not switch again");
+        }
+    }
+
+    #[test]
+    fn workers_spread_over_first_and_second_choice() {
+        let servers = || ["a:1", "b:1", "c:1"].map(|address| Server { expected: ExpectedPeer::AnyServer, address: address.to_owned() });
+        let mut choices: BTreeMap<(String, String), usize> = BTreeMap::new();
+        for worker in 0..600 {
+            let order = ranked(NodeId(worker * 6), servers().into_iter());
+            *choices.entry((order[0].address.clone(), order[1].address.clone())).or_default() += 1;
+        }
+        assert!(choices.len() == 6 && choices.values().all(|workers| (70..130).contains(workers)), "{choices:?}");
+    }
+
+    #[test]
+    fn restart_uses_saved_server_addresses() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let begin = || servers(directory.path(), &["old:1"]);
+        let addresses = |servers: &Servers| servers.listed().into_iter().map(|server| server.address).collect::<Vec<_>>();
+        let servers = begin();
+        assert_eq!(addresses(&servers), ["old:1"]);
+        let listed = vec![KnownServer { node: NodeId(9), peer: "new:1".to_owned(), key: model::id::Digest([7; 32]) }];
+        let answer = ReportAnswer { servers: listed, complete_to: NodeId(12), ..ReportAnswer::default() };
+        assert!(servers.update_addresses(&answer), "the first list");
+        assert_eq!(addresses(&begin()), ["new:1", "old:1"]);
+        assert!(!begin().update_addresses(&answer), "an earlier worker had it");
+        std::fs::write(directory.path().join("servers.json"), b"{").expect("written");
+        assert_eq!(addresses(&begin()), ["old:1"], "an invalid file is ignored");
+    }
+}
