@@ -175,17 +175,26 @@ async fn worker_switches_away_from_a_partitioned_server() {
         return;
     }
     let (mut cluster, network) = Cluster::behind_proxies(3).await;
-    // The worker joins through the first server and prefers it.
     cluster.join_worker("node-d").await;
     let (first, second) = (hello(&guest("hello"), ""), hello(&guest("hello"), "").replace("name: hello", "name: other"));
     cluster.nodes[0].apply(&first).expect(0);
     let worker = cluster.nodes.last().expect("the worker");
     assert_eq!(raw::get(&worker.http, "hello.localhost", "/").await.expect("an answer of the worker's gateway").status, 200);
-    network.isolate(0);
-    let manifest = cluster.nodes[1].write("other.yaml", &second.replace("hello.localhost", "other.localhost"));
+    let followed = eventually("the server of the worker", || async {
+        for (index, server) in cluster.nodes[..3].iter().enumerate() {
+            if raw::get(&server.metrics, "localhost", "/metrics").await.ok()?.body.contains("\nshoal_remote_workers 1\n") {
+                return Some(index);
+            }
+        }
+        None
+    })
+    .await;
+    network.isolate(followed);
+    let other = &cluster.nodes[(followed + 1) % 3];
+    let manifest = other.write("other.yaml", &second.replace("hello.localhost", "other.localhost"));
     let manifest = manifest.to_str().expect("a temporary path is text");
     eventually("a quorum that accepts an app", || {
-        let output = cluster.nodes[1].shoal(&["apply", "-f", manifest, "--detach"]);
+        let output = other.shoal(&["apply", "-f", manifest, "--detach"]);
         async move { (output.code == 0).then_some(()) }
     })
     .await;
