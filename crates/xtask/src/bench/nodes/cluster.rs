@@ -26,6 +26,9 @@ const FILE_APPS: usize = 1_000;
 /// Timeout of a step that is not measured.
 pub const SETUP_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// How long an instance is waited for, once the cluster is set up.
+pub const RECOVERY_MAX: Duration = Duration::from_secs(30);
+
 /// Shortest pause between two looks at the cluster.
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 
@@ -98,7 +101,7 @@ impl<'a> Cluster<'a> {
         let markers = self.apps.keys().filter(|name| name.starts_with("marker-")).count() as u64;
         let name = format!("marker-{markers}");
         self.apply(&[(name.clone(), 1)], 0).ok()?;
-        let id = poll(super::RECOVERY_MAX, || self.status(&name)?["instances"][0]["placement"].as_u64())?;
+        let id = poll(RECOVERY_MAX, || self.status(&name)?["instances"][0]["placement"].as_u64())?;
         id.checked_sub(markers)
     }
 

@@ -13,14 +13,11 @@ use std::{
 use anyhow::{Context, Result};
 
 use super::{background_load::BackgroundLoad, report::Section, server::Bench};
-use cluster::{Cluster, SERVERS, SETUP_TIMEOUT, poll};
+use cluster::{Cluster, RECOVERY_MAX, SERVERS, SETUP_TIMEOUT, poll};
 use traffic::{REQUESTS_PER_SECOND, Traffic};
 
 /// Replicas of the one large app.
 const REPLICAS: usize = 200;
-
-/// How long lost replicas are waited for.
-const RECOVERY_MAX: Duration = Duration::from_secs(30);
 
 /// How long the share of returned nodes is waited for: they must be steady for a while before instances move.
 const SHARE_MAX: Duration = Duration::from_secs(90);
@@ -53,7 +50,7 @@ pub fn measure(bench: &Bench, workers: usize, apps: usize) -> Result<Section> {
 
     let mut run = Run { cluster, traffic, rows: Vec::new() };
     run.spread("after the deploy");
-    run.compile()?;
+    run.compile();
     run.kill_control_plane()?;
     run.kill("one worker", &[SERVERS]);
     run.kill("a quarter of the workers", &(SERVERS + 1..).take(workers / 4).collect::<Vec<_>>());
@@ -87,15 +84,16 @@ impl Run<'_> {
         self.row(&format!("{when}: workers per server"), self.cluster.workers_per_server().ok());
     }
 
-    fn compile(&mut self) -> Result<()> {
-        self.cluster.apply(&[("own-code".to_owned(), 1)], 1)?;
-        let digest = poll(RECOVERY_MAX, || {
-            let component = self.cluster.status("own-code")?["components"][0].take();
-            component["digest"].as_str()?.rsplit(':').next().filter(|_| component["ready"] == 1).map(str::to_owned)
+    fn compile(&mut self) {
+        let applied = self.cluster.apply(&[("own-code".to_owned(), 1)], 1).ok();
+        let digest = applied.and_then(|()| {
+            poll(RECOVERY_MAX, || {
+                let component = self.cluster.status("own-code")?["components"][0].take();
+                component["digest"].as_str()?.rsplit(':').next().filter(|_| component["ready"] == 1).map(str::to_owned)
+            })
         });
         let nodes = digest.map(|digest| steady(|| self.cluster.living().filter(|machine| machine.has_code(&digest)).count()));
         self.row("nodes that compiled the code of a one-replica app", nodes);
-        Ok(())
     }
 
     fn kill_control_plane(&mut self) -> Result<()> {
