@@ -38,7 +38,7 @@ use crate::{
     event_buffer::EventBuffer,
     json_lines::JsonLines,
     limits::{CONTROL_WAIT_MAX, DOWNLOAD_QUEUE_MAX, REPORT_EVERY},
-    server_move::Move,
+    server_move::move_below,
     servers::{Server, other_servers},
     worker_identity::WorkerIdentity,
 };
@@ -105,7 +105,8 @@ pub struct ControlPlaneClient {
     endpoints: watch::Receiver<Endpoints>,
     /// On a node with a control plane: the other servers, from the answer to the last report.
     peers: watch::Sender<Vec<Server>>,
-    moves: watch::Sender<Option<Move>>,
+    /// The last request to move: the number of workers that the next server must be below.
+    moves: watch::Sender<Option<u32>>,
 }
 
 /// Whether the node is about to stop, and waits until other nodes have replaced its instances.
@@ -166,8 +167,8 @@ impl ControlPlaneClient {
         moves.mark_changed();
         while moves.changed().await.is_ok() {
             let asked = *moves.borrow_and_update();
-            if let (Some(asked), Some(servers)) = (asked, self.transport.servers()) {
-                asked.attempt(servers, &self.dialer()).await;
+            if let (Some(limit), Some(servers)) = (asked, self.transport.servers()) {
+                move_below(limit, servers, &self.dialer()).await;
             }
         }
     }
@@ -336,9 +337,9 @@ impl ControlPlaneClient {
         if matches!(*self.endpoints.borrow(), Endpoints::Unsupported) {
             servers.update_keys(answer);
         }
-        let first_choice = servers.update_addresses(answer).then_some(Move::ToFirstChoice);
-        if let Some(asked) = answer.move_below.map(Move::Below).or(first_choice) {
-            self.moves.send_replace(Some(asked));
+        servers.update_addresses(answer);
+        if answer.move_below.is_some() {
+            self.moves.send_replace(answer.move_below);
         }
     }
 

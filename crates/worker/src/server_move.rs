@@ -18,33 +18,18 @@ use crate::{
 /// The answer is one number.
 const ANSWER_BYTES_MAX: usize = 4096;
 
-/// Where a worker should go.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Move {
-    /// To the first server of its order, which it did not know when it joined.
-    ToFirstChoice,
-    /// To the server with the fewest workers, if it has fewer than these.
-    Below(u32),
-}
-
-impl Move {
-    /// Does nothing when no server fits.
-    pub async fn attempt(self, servers: &Servers, dialer: &Dialer) {
-        let Ok(current) = servers.connection() else { return };
-        let (asked, limit) = match self {
-            Self::ToFirstChoice => (1, u32::MAX),
-            Self::Below(limit) => (usize::MAX, limit),
-        };
-        let others = servers.listed().into_iter().take(asked).filter(|server| server.address != current.server.address);
-        let answers = join_all(others.map(|server| async move {
-            let workers = timeout(SERVER_SILENCE_MAX, workers_of(&server, dialer)).await.ok().flatten();
-            (server, workers)
-        }));
-        if let Some(server) = emptiest(answers.await, limit)
-            && servers.replace(&current, server.clone())
-        {
-            tracing::info!(from = current.server.address, to = server.address, "moved to another server to spread the workers");
-        }
+/// Moves to the server with the fewest workers, if it has fewer than `limit`.
+pub async fn move_below(limit: u32, servers: &Servers, dialer: &Dialer) {
+    let Ok(current) = servers.connection() else { return };
+    let others = servers.listed().into_iter().filter(|server| server.address != current.server.address);
+    let answers = join_all(others.map(|server| async move {
+        let workers = timeout(SERVER_SILENCE_MAX, workers_of(&server, dialer)).await.ok().flatten();
+        (server, workers)
+    }));
+    if let Some(server) = emptiest(answers.await, limit)
+        && servers.replace(&current, server.clone())
+    {
+        tracing::info!(from = current.server.address, to = server.address, "moved to another server to spread the workers");
     }
 }
 

@@ -58,8 +58,6 @@ pub struct ServerFiles {
 struct ServersState {
     /// In the order in which this worker tries them.
     listed: Vec<Server>,
-    /// A server has sent the list, to this worker or an earlier one.
-    is_complete: bool,
     current: Option<Arc<Connection>>,
 }
 
@@ -70,11 +68,10 @@ impl Servers {
         let own = dialer.credentials.current().identity().node;
         let any = |address| Server { expected: ExpectedPeer::AnyServer, address };
         let mut listed = ranked(own, files.read().servers.into_iter().map(|server| any(server.peer)));
-        let is_complete = !listed.is_empty();
         listed.extend(ranked(own, addresses.into_iter().map(any)));
         let mut seen = BTreeSet::new();
         listed.retain(|server| seen.insert(server.address.clone()));
-        Self { dialer, files, state: Mutex::new(ServersState { listed, is_complete, current: None }) }
+        Self { dialer, files, state: Mutex::new(ServersState { listed, current: None }) }
     }
 
     fn state(&self) -> MutexGuard<'_, ServersState> {
@@ -139,22 +136,19 @@ impl Servers {
         self.dialer.members.publish(members);
     }
 
-    /// Returns whether this is the first list since the node joined.
-    pub fn update_addresses(&self, answer: &ReportAnswer) -> bool {
+    pub fn update_addresses(&self, answer: &ReportAnswer) {
         let listed = other_servers(answer, self.dialer.credentials.current().identity());
         let mut state = self.state();
         if listed.is_empty() || state.listed == listed {
-            return false;
+            return;
         }
         state.listed = listed;
-        let is_first = !std::mem::replace(&mut state.is_complete, true);
         drop(state);
         let reachable = answer.servers.iter().filter(|server| !server.peer.is_empty());
         let servers = reachable.map(|server| ServerAddress { node: server.node, peer: server.peer.clone() }).collect();
         if let Err(error) = self.files.write(&ServerList { index: answer.complete_to.0, servers }) {
             tracing::warn!(error = %error, "cannot save the addresses of the servers");
         }
-        is_first
     }
 }
 
@@ -263,9 +257,8 @@ mod tests {
         assert_eq!(addresses(&servers), ["old:1"]);
         let listed = vec![KnownServer { node: NodeId(9), peer: "new:1".to_owned(), key: model::id::Digest([7; 32]) }];
         let answer = ReportAnswer { servers: listed, complete_to: NodeId(12), ..ReportAnswer::default() };
-        assert!(servers.update_addresses(&answer), "the first list");
+        servers.update_addresses(&answer);
         assert_eq!(addresses(&begin()), ["new:1", "old:1"]);
-        assert!(!begin().update_addresses(&answer), "an earlier worker had it");
         std::fs::write(directory.path().join("servers.json"), b"{").expect("written");
         assert_eq!(addresses(&begin()), ["old:1"], "an invalid file is ignored");
     }
