@@ -3,7 +3,7 @@
 use model::{frozen::ComponentSpecV1, id::Name};
 use state::{AppRecord, Placement, Revision, Rollout, State};
 
-use crate::{observed_state::ObservedState, rollout::is_failed};
+use crate::observed_state::{ObservedState, is_failed};
 
 /// Whether `app` serves its wanted revision with exactly the desired instances, none of them failed, on a node that does
 /// not keep it or about to move, and the autoscaler has no other size. Most apps are converged, and a plan checks all of

@@ -8,6 +8,7 @@
 pub mod autoscaler;
 pub mod capacity;
 pub mod limits;
+pub mod moves;
 pub mod pending;
 pub mod placement;
 pub mod rebalance;

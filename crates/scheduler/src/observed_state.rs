@@ -8,7 +8,7 @@ use std::{
 use model::id::{AppId, ComponentId, Name, NodeId, PlacementId};
 use state::{Placement, State, command::PlacementPhase};
 
-use crate::{autoscaler::Resize, rebalance::Move};
+use crate::{autoscaler::Resize, moves::Move};
 
 /// Phases that one worker reported, by placement. Shared, so that cloning is cheap.
 pub type ReportedPhases = Arc<BTreeMap<PlacementId, PlacementPhase>>;
@@ -74,4 +74,8 @@ impl ObservedState {
     pub fn phase<'a>(&'a self, placement: &'a Placement) -> &'a PlacementPhase {
         self.phases.get(&placement.node).and_then(|seen| seen.get(&placement.id)).unwrap_or(&placement.phase)
     }
+}
+
+pub(crate) fn is_failed(phase: &PlacementPhase) -> bool {
+    matches!(phase, PlacementPhase::Failed { .. })
 }

@@ -13,9 +13,9 @@ use state::{AppRecord, NodeRecord, Placement, Revision, State, command::Availabi
 
 use crate::{
     capacity::{CapacityError, FreeCapacity},
+    moves::tolerance,
     observed_state::ObservedState,
     pending::PendingCause,
-    rebalance,
     spares::Spares,
 };
 
@@ -122,7 +122,7 @@ impl<'a> Candidates<'a> {
         if request.is_first {
             let roomy = open.iter().filter(|node| !capacity.is_tight(node.id, candidates.need));
             let counts: Vec<usize> = roomy.map(|node| candidates.instances(node.id, capacity)).collect();
-            candidates.crowded_from = Some(counts.iter().min().copied().unwrap_or_default() + rebalance::tolerance(&counts));
+            candidates.crowded_from = Some(counts.iter().min().copied().unwrap_or_default() + tolerance(&counts));
         }
         candidates.heap = open.into_iter().map(|node| Reverse(candidates.score(node, capacity))).collect();
         candidates

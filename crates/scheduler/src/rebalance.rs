@@ -8,53 +8,17 @@ mod search;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::id::{AppId, ComponentId, Index, NodeId, PlacementId, Timestamp};
+use model::id::{AppId, ComponentId, Index, NodeId, Timestamp};
 use state::{
-    Placement, State,
+    Rollout, State,
     command::{Availability, PlacementPhase, REBALANCE_SCHEMA},
 };
 
 use crate::{
-    convergence::is_settled,
     limits::{MOVE_MILLIS_MAX, MOVE_PLACED_MILLIS_MAX, MOVE_RETRY_MILLIS, REBALANCE_BUSY_EVERY_MILLIS, REBALANCE_EVERY_MILLIS},
-    observed_state::ObservedState,
-    rollout::is_failed,
+    moves::Move,
+    observed_state::{ObservedState, is_failed},
 };
-
-/// Begins the reason for stopping an instance that has moved.
-const MOVED: &str = "moved to ";
-
-/// One instance on its way to another node.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Move {
-    /// The instance that stops.
-    pub placement: PlacementId,
-    pub to: NodeId,
-    /// For the event.
-    pub reason: String,
-    /// The state in which it was chosen.
-    based_on: Index,
-    at: Timestamp,
-}
-
-impl Move {
-    /// Whether `new` is the instance that this move has placed for `old`. A component has one move to a node at a time.
-    pub(crate) fn has_placed(&self, old: &Placement, new: &Placement) -> bool {
-        let is_same = new.instance.component == old.instance.component && new.revision == old.revision;
-        is_same && new.should_run() && new.node == self.to && new.decided_at_index > self.based_on
-    }
-}
-
-/// Whether `why`, the reason for stopping an instance, is a move.
-pub fn is_move(why: &str) -> bool {
-    why.starts_with(MOVED)
-}
-
-/// The difference in instances between two nodes that is left as it is, for nodes with `counts`: an eighth of the mean,
-/// at least 1.
-pub(crate) fn tolerance(counts: &[usize]) -> usize {
-    (counts.iter().sum::<usize>() / counts.len().max(1) / 8).max(1)
-}
 
 #[derive(Debug, Default)]
 pub struct Rebalancer {
@@ -96,6 +60,10 @@ impl Rebalancer {
         self.moves.clone()
     }
 
+    pub fn moves(&self) -> impl Iterator<Item = &Move> {
+        self.moves.values().flatten()
+    }
+
     fn is_search_due(&self, state: &State, observed: &ObservedState, now: Timestamp) -> bool {
         self.last_search.as_ref().is_none_or(|last| {
             let interval = if last.has_found || !self.moves.is_empty() { REBALANCE_BUSY_EVERY_MILLIS } else { REBALANCE_EVERY_MILLIS };
@@ -105,11 +73,11 @@ impl Rebalancer {
         })
     }
 
-    /// Whether `one` is neither done nor overtaken by a rollout, a new size or a fault.
+    /// Whether `one` is neither done nor overtaken by a rollout or a fault.
     fn goes_on(&mut self, state: &State, observed: &ObservedState, one: &Move, now: Timestamp) -> bool {
         let Some(old) = state.placement(one.placement).filter(|old| old.should_run()) else { return false };
         let component = &old.instance.component;
-        let is_calm = state.app(&component.app).is_some_and(|app| is_settled(observed, app));
+        let is_calm = state.app(&component.app).is_some_and(|app| app.rollout == Rollout::Done && !app.is_deleting);
         let is_open = state.node(one.to).is_some_and(|node| node.availability == Availability::Active);
         if !is_calm || !is_open || !observed.keeps_scaled(one.to) || !observed.keeps_scaled(old.node) {
             return false;

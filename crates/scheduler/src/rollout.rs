@@ -17,6 +17,7 @@
 //! - Apps that exchange a route switch traffic in one step (see `traffic_switch`).
 
 mod booking;
+mod handover;
 mod moves;
 mod scaled;
 mod surplus;
@@ -34,11 +35,11 @@ use state::{
     command::{PlacementPhase, PlanStep, SCALE_SCHEMA},
 };
 
-use self::booking::Handover;
+use self::handover::Handover;
 use crate::{
     capacity::{CapacityError, FreeCapacity},
     limits::{RETRY_MILLIS, STEPS_PER_PLAN_MAX},
-    observed_state::ObservedState,
+    observed_state::{ObservedState, is_failed},
     pending::PendingReason,
 };
 
@@ -382,8 +383,4 @@ struct DesiredInstance<'a> {
     instance: InstanceId,
     /// `None` while no node can run it.
     node: Option<&'a NodeRecord>,
-}
-
-pub(crate) fn is_failed(phase: &PlacementPhase) -> bool {
-    matches!(phase, PlacementPhase::Failed { .. })
 }

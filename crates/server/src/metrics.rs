@@ -6,7 +6,7 @@ use prometheus_client::{
     metrics::{counter::Counter, family::Family},
     registry::Registry,
 };
-use scheduler::rebalance;
+use scheduler::moves;
 use state::command::{Plan, PlanStep};
 
 /// Clones share the counters.
@@ -49,7 +49,7 @@ impl Metrics {
 
     /// Counts the steps of a plan that was written.
     pub(crate) fn count_plan(&self, plan: &Plan) {
-        let is_move = |step: &&PlanStep| matches!(step, PlanStep::Stop { why, .. } if rebalance::is_move(why));
+        let is_move = |step: &&PlanStep| matches!(step, PlanStep::Stop { why, .. } if moves::is_move(why));
         self.placements.inc_by(plan.steps.iter().filter_map(PlanStep::placed).count() as u64);
         self.moves.inc_by(plan.steps.iter().filter(is_move).count() as u64);
     }

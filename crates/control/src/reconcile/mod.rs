@@ -8,7 +8,7 @@ mod status;
 use std::collections::BTreeMap;
 
 use model::id::{PlacementId, Timestamp};
-use scheduler::{ObservedState, rebalance::Rebalancer};
+use scheduler::{ObservedState, moves::Move, rebalance::Rebalancer};
 use state::{
     State,
     command::{PlacementPhase, Plan, PlanStep, UpdateStatus},
@@ -67,6 +67,11 @@ impl Reconciler {
         observed.moves = self.rebalancer.update(state, &observed, now);
         let plan = Some(scheduler::plan(state, &observed, now)).filter(|plan| !plan.is_empty() && plan.steps != self.ineffective_steps);
         Some(Decision { plan, status: status::unrecorded(state, &observed, &self.recorded, now) })
+    }
+
+    /// The moves that are under way.
+    pub fn moves(&self) -> impl Iterator<Item = &Move> {
+        self.rebalancer.moves()
     }
 
     /// Notes that `status` was written, which led to `state`.

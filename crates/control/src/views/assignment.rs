@@ -15,7 +15,7 @@ use model::{
     id::{AppId, ComponentId, Digest, Generation, Index, Name, NodeId, ObjectId, RevisionNumber},
     object::{TLS_CERTIFICATE, TLS_KEY},
 };
-use scheduler::{rebalance, spares::Spares};
+use scheduler::{moves, spares::Spares};
 use state::{
     AppRecord, Placement, Revision, Rollout, SecretRecord, State,
     command::{Availability, SCALE_SCHEMA},
@@ -198,13 +198,13 @@ fn precompiled(state: &State, record: &AppRecord, node: NodeId) -> Vec<Digest> {
 }
 
 fn has_moved_instance(state: &State, record: &AppRecord, node: NodeId) -> bool {
-    state.placements_of(&record.id).any(|placement| placement.node == node && placement.stopping.as_deref().is_some_and(rebalance::is_move))
+    state.placements_of(&record.id).any(|placement| placement.node == node && placement.stopping.as_deref().is_some_and(moves::is_move))
 }
 
 /// Whether `placement` stops only because it has moved, so that nothing waits for its end.
 fn may_finish_streams(state: &State, record: &AppRecord, placement: &Placement) -> bool {
     let component = &placement.instance.component.component;
-    placement.stopping.as_deref().is_some_and(rebalance::is_move)
+    placement.stopping.as_deref().is_some_and(moves::is_move)
         && record.routed_revision() == Some(placement.revision)
         && (record.scaled_replicas(component.as_str()) != Some(0) || record.is_idle(component))
         && state.node(placement.node).is_some_and(|node| node.availability != Availability::Drained)

@@ -20,11 +20,11 @@ use state::{
     limits::PLACEMENTS_PER_NODE_MAX,
 };
 
-use super::{MOVED, Move, tolerance};
 use crate::{
     capacity::FreeCapacity,
     convergence::{desired_instances, is_settled},
     limits::{MOVES_MAX, MOVES_PER_NODE_MAX},
+    moves::{MOVED, Move, tolerance},
     observed_state::ObservedState,
 };
 

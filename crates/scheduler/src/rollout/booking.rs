@@ -8,11 +8,9 @@
 //!
 //! A parked instance that needs memory and gets none is replaced on another node, and serves until then.
 
-use std::collections::BTreeMap;
-
 use model::{
     frozen::ComponentSpecV1,
-    id::{InstanceId, Name, NodeId, PlacementId, RevisionNumber},
+    id::{InstanceId, NodeId, PlacementId, RevisionNumber},
 };
 use state::{
     Placement, Rollout,
@@ -21,34 +19,6 @@ use state::{
 
 use super::AppPlanner;
 use crate::capacity::{CapacityError, FreeCapacity};
-
-/// Memory that the wanted revision gets from the serving one at the switch.
-#[derive(Debug, Default)]
-pub(super) struct Handover<'a> {
-    /// Bytes that no new instance has claimed, by node and component. `None` stands for the components that the wanted
-    /// revision does not have, whose memory any other may take.
-    unclaimed: BTreeMap<(NodeId, Option<&'a Name>), u64>,
-    /// Free memory that this plan holds for new instances that are larger than the old ones.
-    held: Vec<(NodeId, u64)>,
-}
-
-impl<'a> Handover<'a> {
-    fn available(&self, node: NodeId, component: &'a Name) -> u64 {
-        [Some(component), None].into_iter().filter_map(|key| self.unclaimed.get(&(node, key))).sum()
-    }
-
-    /// Claims `need` bytes, of which the caller has reserved `held` in free memory.
-    fn claim(&mut self, node: NodeId, component: &'a Name, need: u64, held: u64) {
-        let mut rest = need - held;
-        for key in [Some(component), None] {
-            if let Some(unclaimed) = self.unclaimed.get_mut(&(node, key)) {
-                let taken = rest.min(*unclaimed);
-                (*unclaimed, rest) = (*unclaimed - taken, rest - taken);
-            }
-        }
-        self.held.push((node, held));
-    }
-}
 
 impl<'a> AppPlanner<'a> {
     /// Places `instance` on `node`, parked if it needs no memory yet and the node has none.
@@ -93,7 +63,7 @@ impl<'a> AppPlanner<'a> {
             for placement in self.running.values().filter(|placement| placement.revision == *serving) {
                 let name = &placement.instance.component.component;
                 let successor = wanted.and_then(|wanted| wanted.component(name.as_str())).map(|_| name);
-                *self.handover.unclaimed.entry((placement.node, successor)).or_default() += placement.memory_bytes;
+                self.handover.offer(placement.node, successor, placement.memory_bytes);
             }
         }
         self.book(targets, capacity);
@@ -101,7 +71,7 @@ impl<'a> AppPlanner<'a> {
 
     /// Books the memory of the wanted revision, after the serving one was stopped.
     pub(super) fn take_over_memory(&mut self, capacity: &mut FreeCapacity) {
-        std::mem::take(&mut self.handover).held.into_iter().for_each(|(node, bytes)| capacity.release_memory(node, bytes));
+        std::mem::take(&mut self.handover).into_held().into_iter().for_each(|(node, bytes)| capacity.release_memory(node, bytes));
         self.unbooked.clear();
         self.book(&[self.app.wanted], capacity);
     }

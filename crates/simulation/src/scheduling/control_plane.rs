@@ -15,13 +15,13 @@ use control::{
     },
 };
 use model::id::{AppId, ComponentId, Index, NodeId, Timestamp};
-use scheduler::ObservedState;
+use scheduler::{ObservedState, moves::Move};
 use state::{
     State,
     command::{Plan, PlanStep},
 };
 
-use crate::scheduling::{SchedulingBug, traffic::Traffic};
+use crate::scheduling::{bug::SchedulingBug, traffic::Traffic};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Process {
@@ -84,6 +84,10 @@ impl ControlPlane {
 
     pub(super) fn is_leading(&self) -> bool {
         self.reconciler.is_some()
+    }
+
+    pub(super) fn moves(&self) -> impl Iterator<Item = &Move> {
+        self.reconciler.iter().flat_map(Reconciler::moves)
     }
 
     pub(super) fn set_leading(&mut self, leads: bool, state: &State, now: Timestamp) {

@@ -37,7 +37,7 @@ impl Events {
 
     pub(super) fn perform(&mut self, world: &mut World) {
         let app = self.random.below(self.manifests.len() as u64) as usize;
-        let node = self.random.pick(&world.workers.keys().copied().collect::<Vec<_>>()).expect("a server is never removed");
+        let node = self.random.pick(&world.cluster.workers.keys().copied().collect::<Vec<_>>()).expect("a server is never removed");
         match self.random.below(20) {
             0..=3 => self.change_load(world),
             4 => self.release_at_peak(world, app),
@@ -68,7 +68,7 @@ impl Events {
 
     fn deploy(&mut self, world: &mut World, number: usize) {
         let manifest = &self.manifests[number];
-        let change = manifest.change(&world.state);
+        let change = manifest.change(&world.cluster.state);
         world.request(format!("apply {}", manifest.text()), change);
     }
 
@@ -86,56 +86,62 @@ impl Events {
     }
 
     fn change_load(&mut self, world: &mut World) {
-        let all = world.state.apps().flat_map(|app| app.replicas.keys().map(|name| app.id.component(name.clone()))).collect();
-        let busy: Vec<ComponentId> = world.demand.iter().filter(|(_, demand)| **demand > 0).map(|(id, _)| id.clone()).collect();
+        let all = world.cluster.state.apps().flat_map(|app| app.replicas.keys().map(|name| app.id.component(name.clone()))).collect();
+        let busy: Vec<ComponentId> = world.cluster.demand.iter().filter(|(_, demand)| **demand > 0).map(|(id, _)| id.clone()).collect();
         let choices = if busy.is_empty() || self.random.chance(600) { all } else { busy };
         let Some(component) = self.random.pick(&choices) else { return };
         world.set_demand(component, self.random.pick(&[0, 0, 1, 12, 48, 200]).unwrap_or_default());
     }
 
     fn toggle_drain(&mut self, world: &mut World, node: NodeId) {
-        let drained = world.state.nodes().find(|node| node.availability == Availability::Drained).map(|node| node.id);
+        let drained = world.cluster.state.nodes().find(|node| node.availability == Availability::Drained).map(|node| node.id);
         let (node, availability) = drained.map_or((node, Availability::Drained), |node| (node, Availability::Active));
-        world.request(format!("{} is {availability:?}", world.name(node)), Change::SetAvailability(SetAvailability { node, availability }));
+        world.request(
+            format!("{} is {availability:?}", world.cluster.name(node)),
+            Change::SetAvailability(SetAvailability { node, availability }),
+        );
     }
 
     fn begin_outage(&mut self, world: &mut World, node: NodeId, is_down: bool) {
-        let is_server = world.servers.contains_key(&node);
-        if world.workers[&node].outage.is_some() || is_server && (world.servers.len() == 1 || world.has_impaired_server()) {
+        let is_server = world.cluster.servers.contains_key(&node);
+        if world.cluster.workers[&node].outage.is_some()
+            || is_server && (world.cluster.servers.len() == 1 || world.cluster.has_impaired_server())
+        {
             return;
         }
         let millis = self.random.pick(&[700, 3_000, 8_000, 28_000, 50_000]).unwrap_or_default();
-        let until = (!is_down || self.random.chance(600)).then_some(Timestamp(world.now.0 + millis));
-        world.begin_outage(node, Outage { since: world.now, until, is_down });
+        let until = (!is_down || self.random.chance(600)).then_some(Timestamp(world.cluster.now.0 + millis));
+        world.begin_outage(node, Outage { since: world.cluster.now, until, is_down });
     }
 
     /// A switch fails: most workers lose the servers together.
     fn cut_off_workers(&mut self, world: &mut World) {
-        let until = Some(Timestamp(world.now.0 + self.random.between(2_000, 40_000)));
-        let workers = world.workers.values().filter(|worker| worker.outage.is_none() && !world.servers.contains_key(&worker.node));
+        let until = Some(Timestamp(world.cluster.now.0 + self.random.between(2_000, 40_000)));
+        let workers =
+            world.cluster.workers.values().filter(|worker| worker.outage.is_none() && !world.cluster.servers.contains_key(&worker.node));
         for node in workers.map(|worker| worker.node).collect::<Vec<_>>() {
             if self.random.chance(800) {
-                world.begin_outage(node, Outage { since: world.now, until, is_down: false });
+                world.begin_outage(node, Outage { since: world.cluster.now, until, is_down: false });
             }
         }
     }
 
     fn remove_lost_worker(&mut self, world: &mut World) {
-        let mut lost = world.workers.values().filter(|worker| worker.outage.is_some_and(|outage| outage.until.is_none()));
-        if let Some(node) = lost.find(|worker| !world.servers.contains_key(&worker.node)).map(|worker| worker.node) {
-            world.request(format!("remove {}", world.name(node)), Change::RemoveNode(RemoveNode { node, lost: true }));
-            world.workers.remove(&node);
+        let mut lost = world.cluster.workers.values().filter(|worker| worker.outage.is_some_and(|outage| outage.until.is_none()));
+        if let Some(node) = lost.find(|worker| !world.cluster.servers.contains_key(&worker.node)).map(|worker| worker.node) {
+            world.request(format!("remove {}", world.cluster.name(node)), Change::RemoveNode(RemoveNode { node, lost: true }));
+            world.cluster.workers.remove(&node);
         }
     }
 
     /// Pauses or kills the control plane of one server, mostly that of the leader.
     fn interrupt_control_plane(&mut self, world: &mut World) {
-        if world.has_impaired_server() {
+        if world.cluster.has_impaired_server() {
             return;
         }
-        let any = self.random.pick(&world.servers.keys().copied().collect::<Vec<_>>());
-        let Some(server) = world.leader.filter(|_| self.random.chance(700)).or(any) else { return };
-        let until = Timestamp(world.now.0 + self.random.pick(&[400, 400, 1_200, 3_000]).unwrap_or_default());
+        let any = self.random.pick(&world.cluster.servers.keys().copied().collect::<Vec<_>>());
+        let Some(server) = world.cluster.leader.filter(|_| self.random.chance(700)).or(any) else { return };
+        let until = Timestamp(world.cluster.now.0 + self.random.pick(&[400, 400, 1_200, 3_000]).unwrap_or_default());
         world.interrupt(server, if self.random.chance(600) { Process::Paused { until } } else { Process::Killed { until } });
     }
 }

@@ -5,6 +5,8 @@
 //! and `outcome` what must hold once the events have stopped. The log is one state that a leader writes at once: Raft
 //! has its own simulation.
 
+mod bug;
+mod cluster;
 mod control_plane;
 mod events;
 mod manifests;
@@ -14,13 +16,11 @@ mod traffic;
 mod worker;
 mod world;
 
+pub use self::bug::SchedulingBug;
 use crate::{
     random::Random,
     scheduling::{events::Events, world::World},
 };
-
-/// Virtual time between two steps: half the interval of load reports.
-const STEP_MS: u64 = 125;
 
 /// Events in one world: enough to interact, few enough to analyze.
 const EVENTS: u32 = 14;
@@ -31,23 +31,6 @@ const CALM_MS: u64 = 35_000;
 
 /// Time after the last event in which a cluster must become calm.
 const SETTLE_MAX_MS: u64 = 300_000;
-
-/// A planted bug, which shows that a guarantee is checked.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SchedulingBug {
-    /// A new leader forgets which nodes are dead.
-    ForgetsDeadNodes,
-    /// The workers of a lost server get no time to reach another one.
-    NoGrace,
-    /// Workers report no requests that wait for a sandbox or for memory.
-    HiddenWaiting,
-    /// A missing load report counts as no load.
-    MissingLoadIsZero,
-    /// No node is ever steady enough for a move.
-    NoRebalancing,
-    /// The leader stops an instance after every second.
-    Restless,
-}
 
 #[derive(Debug, Default)]
 pub struct SchedulingOutcome {
@@ -71,18 +54,18 @@ pub fn run(seed: u64, bug: Option<SchedulingBug>) -> SchedulingOutcome {
         world.advance(pause_ms);
         events.perform(&mut world);
     }
-    let settle_until = world.now.0 + SETTLE_MAX_MS;
-    while !world.is_calm(CALM_MS) && world.now.0 < settle_until {
+    let settle_until = world.cluster.now.0 + SETTLE_MAX_MS;
+    while !world.is_calm(CALM_MS) && world.cluster.now.0 < settle_until {
         world.advance(1_000);
     }
     let mut violations = std::mem::take(&mut world.oracle.violations);
     if !world.is_calm(CALM_MS) {
         violations.push(format!("the cluster still changes {} s after the last event", SETTLE_MAX_MS / 1_000));
     }
-    violations.extend(outcome::check(&world));
+    violations.extend(outcome::check(&world.cluster));
     let (placements, needless, moves) = (world.oracle.placements, world.oracle.needless(), world.oracle.moves);
     if needless * 10 > placements - needless {
         violations.push(format!("needless placements: {needless} of {placements}"));
     }
-    SchedulingOutcome { violations, placements, needless, moves, virtual_ms: world.elapsed_ms(), trace: world.trace }
+    SchedulingOutcome { violations, placements, needless, moves, virtual_ms: world.cluster.elapsed_ms(), trace: world.oracle.trace }
 }

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::v1::WhyState;
-use model::id::{ComponentId, NodeId, PlacementId, RevisionNumber, Timestamp};
+use model::id::{ComponentId, InstanceId, NodeId, PlacementId, RevisionNumber, Timestamp};
 use state::{
     Applied, NodeRecord, Placement, Refused, State,
     command::{Availability, PlacementPhase, Plan, PlanStep},
 };
 
-use crate::scheduling::world::World;
+use crate::scheduling::cluster::Cluster;
 
 /// Outage after which every leader must avoid a node: a second of missing heartbeats, and the longest pause of a leader.
 const KNOWN_DEAD_MS: u64 = 5_000;
@@ -26,6 +26,7 @@ const REFUSED_MAX_MS: u64 = 6_000;
 #[derive(Debug, Default)]
 pub(super) struct Oracle {
     pub(super) violations: Vec<String>,
+    pub(super) trace: Vec<String>,
     pub(super) placements: u64,
     pub(super) moves: u64,
     /// Placements that were lost or asked for, less those that were made.
@@ -39,73 +40,131 @@ pub(super) struct Oracle {
 }
 
 impl Oracle {
-    fn ask_for(&mut self, component: &ComponentId, revision: RevisionNumber, count: u64) {
-        *self.credit.entry((component.clone(), revision)).or_default() += count as i64;
-    }
-
-    fn count_placement(&mut self, component: &ComponentId, revision: RevisionNumber) {
-        *self.credit.entry((component.clone(), revision)).or_default() -= 1;
-        self.placements += 1;
-    }
-
-    /// A move that was completed counts as asked for.
-    fn count_stop(&mut self, placement: &Placement, why: &str) {
-        if scheduler::rebalance::is_move(why) {
-            self.moves += 1;
-            self.ask_for(&placement.instance.component, placement.revision, 1);
-        }
+    pub(super) fn note(&mut self, cluster: &Cluster, text: &str) {
+        self.trace.push(format!("{:8.3}  {text}", cluster.elapsed_ms() as f64 / 1e3));
     }
 
     /// Placements that nothing asked for. What one component did not use excuses no other.
     pub(super) fn needless(&self) -> u64 {
         self.credit.values().map(|credit| credit.min(&0).unsigned_abs()).sum()
     }
-}
 
-fn violate(world: &mut World, text: String) {
-    if !world.oracle.violations.contains(&text) {
-        world.trace.push(format!("VIOLATION {text}"));
-        world.oracle.violations.push(text);
+    /// Checks a plan before it is written.
+    pub(super) fn check_plan(&mut self, cluster: &Cluster, plan: &Plan) {
+        self.count_lost(cluster);
+        let state = &cluster.state;
+        for step in &plan.steps {
+            let text = describe(cluster, step);
+            self.note(cluster, &format!("  {text}"));
+            let violation = match step {
+                PlanStep::Place { instance, revision, node } | PlanStep::PlaceParked { instance, revision, node } => {
+                    self.placements += 1;
+                    self.add_credit(&instance.component, *revision, if is_move(cluster, instance, *node) { 0 } else { -1 });
+                    (outage_ms(cluster, *node) > KNOWN_DEAD_MS).then_some("placed on a dead node")
+                }
+                PlanStep::Stop { placement, why } => {
+                    self.moves += u64::from(scheduler::moves::is_move(why));
+                    state.placement(*placement).is_some_and(|one| is_needed(cluster, plan, one)).then_some("the last ready instance stops")
+                }
+                PlanStep::Resize { component, instances, .. } => {
+                    let shrinks = size(state, component) > Some(*instances);
+                    let mut running =
+                        state.placements_of(&component.app).filter(|one| one.should_run() && one.instance.component == *component);
+                    (shrinks && running.any(|one| outage_ms(cluster, one.node) > LOAD_MISSING_MS)).then_some("shrinks on missing reports")
+                }
+                _ => None,
+            };
+            violation.into_iter().for_each(|violation| self.violate(format!("{violation}: {text}")));
+        }
     }
-}
 
-fn outage_ms(world: &World, node: NodeId) -> u64 {
-    world.workers.get(&node).and_then(|worker| worker.outage).map_or(0, |outage| world.now.millis_since(outage.since))
-}
+    /// Checks the state after a write, and counts the instances that it asks for.
+    pub(super) fn check_write(&mut self, cluster: &Cluster, answer: Result<Applied, Refused>) {
+        if let Ok(Applied::PlanApplied { stale: stale @ 1.., .. }) = answer {
+            self.violate(format!("a fresh plan has {stale} stale steps"));
+        }
+        for node in cluster.state.nodes().filter(|node| cluster.state.booked_memory(node.id) > node.memory_bytes) {
+            self.violate(format!("{} is overbooked", node.name));
+        }
+        let desired = desired_instances(&cluster.state);
+        for (key, count) in &desired {
+            let before = self.desired.get(key).copied().unwrap_or_default();
+            self.add_credit(&key.0, key.1, count.saturating_sub(before) as i64);
+        }
+        self.desired = desired;
+    }
 
-/// Checks a plan before it is written.
-pub(super) fn check_plan(world: &mut World, plan: &Plan) {
-    count_lost(world);
-    for step in &plan.steps {
-        let text = describe(world, step);
-        world.note(format!("  {text}"));
-        let state = &world.state;
-        let violation = match step {
-            PlanStep::Place { instance, revision, node } | PlanStep::PlaceParked { instance, revision, node } => {
-                world.oracle.count_placement(&instance.component, *revision);
-                (outage_ms(world, *node) > KNOWN_DEAD_MS).then_some("placed on a dead node")
+    pub(super) fn check_step(&mut self, cluster: &Cluster) {
+        let Cluster { now, state, .. } = cluster;
+        let Some(leader) = cluster.working_leader().filter(|_| now.0.is_multiple_of(500)) else { return };
+        let leader = &cluster.servers[&leader];
+        if let Some(node) = leader.observed(state).quiet.into_iter().find(|node| !was_absent(cluster, *node)) {
+            self.violate(format!("a living node counts as quiet: {}", cluster.name(node)));
+        }
+        let before = std::mem::take(&mut self.refused);
+        for id in &cluster.traffic.refused {
+            let (since, size) = before.get(id).copied().filter(|(_, before)| *before == size(state, id)).unwrap_or((*now, size(state, id)));
+            if now.millis_since(since) <= REFUSED_MAX_MS {
+                self.refused.insert(id.clone(), (since, size));
+            } else if leader
+                .why(state, &cluster.apps, id, *now)
+                .is_some_and(|why| why.steps.iter().all(|step| step.state == WhyState::Passes))
+            {
+                self.violate(format!("requests are refused, nothing grows and `why` names no limit: {id}"));
             }
-            PlanStep::Stop { placement, why } => {
-                let placement = state.placement(*placement).expect("a fresh plan stops placements that exist");
-                world.oracle.count_stop(placement, why);
-                is_needed(world, plan, placement).then_some("the last ready instance stops")
-            }
-            PlanStep::Resize { component, instances, .. } => {
-                let shrinks =
-                    state.app(&component.app).and_then(|app| app.scaled_replicas(component.component.as_str())) > Some(*instances);
-                let mut running =
-                    state.placements_of(&component.app).filter(|one| one.should_run() && one.instance.component == *component);
-                (shrinks && running.any(|one| outage_ms(world, one.node) > LOAD_MISSING_MS)).then_some("shrinks on missing reports")
-            }
-            _ => None,
+        }
+    }
+
+    /// Counts a replacement as asked for, once for each time that an instance is on an absent or drained node, has failed,
+    /// or needs memory that its node may lack.
+    fn count_lost(&mut self, cluster: &Cluster) {
+        let state = &cluster.state;
+        let is_lost = |placement: &&Placement| {
+            let component = &placement.instance.component;
+            let is_drained = state.node(placement.node).is_some_and(|node| node.availability == Availability::Drained);
+            let needs_memory = placement.is_parked() && state.app(&component.app).is_some_and(|app| !app.is_idle(&component.component));
+            was_absent(cluster, placement.node) || is_drained || needs_memory || matches!(placement.phase, PlacementPhase::Failed { .. })
         };
-        violation.into_iter().for_each(|violation| violate(world, format!("{violation}: {text}")));
+        let lost: Vec<&Placement> = state.placements().filter(|one| one.should_run()).filter(is_lost).collect();
+        let known = std::mem::replace(&mut self.lost, lost.iter().map(|one| one.id).collect());
+        for placement in lost.into_iter().filter(|one| !known.contains(&one.id)) {
+            self.add_credit(&placement.instance.component, placement.revision, 1);
+        }
     }
+
+    fn add_credit(&mut self, component: &ComponentId, revision: RevisionNumber, count: i64) {
+        *self.credit.entry((component.clone(), revision)).or_default() += count;
+    }
+
+    fn violate(&mut self, text: String) {
+        if !self.violations.contains(&text) {
+            self.trace.push(format!("VIOLATION {text}"));
+            self.violations.push(text);
+        }
+    }
+}
+
+fn size(state: &State, id: &ComponentId) -> Option<u32> {
+    state.app(&id.app)?.scaled_replicas(id.component.as_str())
+}
+
+fn was_absent(cluster: &Cluster, node: NodeId) -> bool {
+    cluster.workers.get(&node).is_none_or(|worker| cluster.now.millis_since(worker.absent_at) <= RETURN_MS)
+}
+
+/// Whether the leader moves an instance of this component to `node`.
+fn is_move(cluster: &Cluster, instance: &InstanceId, node: NodeId) -> bool {
+    let moves = cluster.leader.iter().flat_map(|leader| cluster.servers[leader].moves()).filter(|one| one.to == node);
+    moves.filter_map(|one| cluster.state.placement(one.placement)).any(|old| old.instance.component == instance.component)
+}
+
+fn outage_ms(cluster: &Cluster, node: NodeId) -> u64 {
+    cluster.workers.get(&node).and_then(|worker| worker.outage).map_or(0, |outage| cluster.now.millis_since(outage.since))
 }
 
 /// Whether `plan` leaves a component that has traffic and nodes without a ready instance, by stopping `placement`.
-fn is_needed(world: &World, plan: &Plan, placement: &Placement) -> bool {
-    let (state, component) = (&world.state, &placement.instance.component);
+fn is_needed(cluster: &Cluster, plan: &Plan, placement: &Placement) -> bool {
+    let (state, component) = (&cluster.state, &placement.instance.component);
     let Some(app) = state.app(&component.app).filter(|app| app.serving == Some(placement.revision)) else { return false };
     let switches = plan.steps.iter().any(|step| matches!(step, PlanStep::Serve { app: id, .. } if *id == app.id));
     let is_stopped = app.scaled_replicas(component.component.as_str()) == Some(0) && !app.is_idle(&component.component);
@@ -115,44 +174,6 @@ fn is_needed(world: &World, plan: &Plan, placement: &Placement) -> bool {
     let has_nodes = state.nodes().any(|node| node.availability == Availability::Active);
     let mut ready = state.placements_of(&app.id).filter(|one| one.should_run()).filter(serves);
     serves(&placement) && !switches && !is_stopped && has_nodes && ready.all(stops)
-}
-
-/// Checks the state after a write, and counts the instances that it asks for.
-pub(super) fn check_write(world: &mut World, answer: Result<Applied, Refused>) {
-    if let Ok(Applied::PlanApplied { stale: stale @ 1.., .. }) = answer {
-        violate(world, format!("a fresh plan has {stale} stale steps"));
-    }
-    let overbooked = world.state.nodes().find(|node| world.state.booked_memory(node.id) > node.memory_bytes);
-    if let Some(text) = overbooked.map(|node| format!("{} is overbooked", node.name)) {
-        violate(world, text);
-    }
-    let desired = desired_instances(&world.state);
-    for (key, count) in &desired {
-        let before = world.oracle.desired.get(key).copied().unwrap_or_default();
-        world.oracle.ask_for(&key.0, key.1, count.saturating_sub(before));
-    }
-    world.oracle.desired = desired;
-}
-
-pub(super) fn check_step(world: &mut World) {
-    let Some(leader) = world.leader.filter(|leader| world.now.0.is_multiple_of(500) && world.is_reachable(*leader)) else { return };
-    let is_present = |node: &NodeId| world.workers.get(node).is_some_and(|worker| world.now.millis_since(worker.absent_at) > RETURN_MS);
-    let observed = world.servers[&leader].observed(&world.state);
-    if let Some(node) = observed.quiet.iter().copied().find(is_present) {
-        violate(world, format!("a living node counts as quiet: {}", world.name(node)));
-    }
-    let size = |id: &ComponentId| world.state.app(&id.app).and_then(|app| app.scaled_replicas(id.component.as_str()));
-    let since = |id: &ComponentId| world.oracle.refused.get(id).copied().filter(|(_, before)| *before == size(id));
-    let refused = world.traffic.refused.iter().map(|id| (id.clone(), since(id).unwrap_or((world.now, size(id)))));
-    world.oracle.refused = refused.collect();
-    let overdue = world.oracle.refused.iter().filter(|(_, (since, _))| world.now.millis_since(*since) > REFUSED_MAX_MS);
-    for id in overdue.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
-        world.oracle.refused.remove(&id);
-        let Some(answer) = world.servers[&leader].why(&world.state, &world.apps, &id, world.now) else { continue };
-        if answer.steps.iter().all(|step| step.state == WhyState::Passes) {
-            violate(world, format!("requests are refused, nothing grows and `why` names no limit: {id}"));
-        }
-    }
 }
 
 /// The nodes that should run a component that runs on every node.
@@ -177,34 +198,16 @@ fn desired_instances(state: &State) -> BTreeMap<(ComponentId, RevisionNumber, bo
     desired
 }
 
-/// Counts a replacement as asked for, once for each time that an instance is on an absent or drained node, has failed,
-/// or needs memory that its node lacks.
-fn count_lost(world: &mut World) {
-    let state = &world.state;
-    let is_lost = |placement: &&Placement| {
-        let component = &placement.instance.component;
-        let is_absent = world.workers.get(&placement.node).is_none_or(|worker| world.now.millis_since(worker.absent_at) <= RETURN_MS);
-        let is_drained = state.node(placement.node).is_some_and(|node| node.availability == Availability::Drained);
-        let needs_memory = placement.is_parked() && state.app(&component.app).is_some_and(|app| !app.is_idle(&component.component));
-        is_absent || is_drained || needs_memory || matches!(placement.phase, PlacementPhase::Failed { .. })
-    };
-    let lost: Vec<&Placement> = state.placements().filter(|one| one.should_run()).filter(is_lost).collect();
-    let known = std::mem::replace(&mut world.oracle.lost, lost.iter().map(|one| one.id).collect());
-    for placement in lost.into_iter().filter(|one| !known.contains(&one.id)) {
-        world.oracle.ask_for(&placement.instance.component, placement.revision, 1);
-    }
-}
-
-fn describe(world: &World, step: &PlanStep) -> String {
+fn describe(cluster: &Cluster, step: &PlanStep) -> String {
     let placed = |id: &PlacementId| {
-        world
+        cluster
             .state
             .placement(*id)
-            .map_or_else(|| id.to_string(), |one| format!("{} {} on {}", one.instance, one.revision, world.name(one.node)))
+            .map_or_else(|| id.to_string(), |one| format!("{} {} on {}", one.instance, one.revision, cluster.name(one.node)))
     };
     match step {
-        PlanStep::Place { instance, revision, node } => format!("place {instance} {revision} on {}", world.name(*node)),
-        PlanStep::PlaceParked { instance, revision, node } => format!("place {instance} {revision} parked on {}", world.name(*node)),
+        PlanStep::Place { instance, revision, node } => format!("place {instance} {revision} on {}", cluster.name(*node)),
+        PlanStep::PlaceParked { instance, revision, node } => format!("place {instance} {revision} parked on {}", cluster.name(*node)),
         PlanStep::Unbook { placement } => format!("unbook {}", placed(placement)),
         PlanStep::Stop { placement, why } => format!("stop {}: {why}", placed(placement)),
         PlanStep::Forget { placement } => format!("forget {}", placed(placement)),

@@ -7,11 +7,11 @@ use model::{
 };
 use state::{AppRecord, NodeRecord, Placement, Rollout};
 
-use crate::scheduling::{manifests::broken_artifact, oracle::matching_nodes, world::World};
+use crate::scheduling::{cluster::Cluster, manifests::broken_artifact, oracle::matching_nodes};
 
 /// One component of a revision, and what runs of it on living nodes.
 struct Deployed<'a> {
-    world: &'a World,
+    cluster: &'a Cluster,
     app: &'a AppRecord,
     id: ComponentId,
     revision: RevisionNumber,
@@ -21,14 +21,14 @@ struct Deployed<'a> {
     running: Vec<&'a Placement>,
 }
 
-pub(super) fn check(world: &World) -> Vec<String> {
+pub(super) fn check(cluster: &Cluster) -> Vec<String> {
     let mut violations = Vec::new();
-    violations.extend(world.state.check().err());
-    for app in world.state.apps() {
+    violations.extend(cluster.state.check().err());
+    for app in cluster.state.apps() {
         let has_failed = matches!(app.rollout, Rollout::Failed { .. });
         let Some(revision) = (if has_failed { app.serving } else { Some(app.wanted) }) else { continue };
-        let specs = world.state.revision(&app.id, revision).into_iter().flat_map(|revision| &revision.frozen.spec.components);
-        let components: Vec<Deployed<'_>> = specs.map(|spec| Deployed::new(world, app, revision, spec)).collect();
+        let specs = cluster.state.revision(&app.id, revision).into_iter().flat_map(|revision| &revision.frozen.spec.components);
+        let components: Vec<Deployed<'_>> = specs.map(|spec| Deployed::new(cluster, app, revision, spec)).collect();
         if components.iter().any(|component| component.spec.digest == broken_artifact()) {
             continue;
         }
@@ -45,23 +45,24 @@ pub(super) fn check(world: &World) -> Vec<String> {
     violations
 }
 
-fn is_alive(world: &World, node: NodeId) -> bool {
-    world.workers.get(&node).is_some_and(|worker| worker.outage.is_none())
+fn is_alive(cluster: &Cluster, node: NodeId) -> bool {
+    cluster.workers.get(&node).is_some_and(|worker| worker.outage.is_none())
 }
 
-fn instances_on(world: &World, node: NodeId) -> usize {
-    let serves = |one: &&Placement| world.state.app(&one.instance.component.app).is_some_and(|app| app.serving == Some(one.revision));
-    world.state.placements_on(node).filter(|one| one.should_run()).filter(serves).count()
+fn instances_on(cluster: &Cluster, node: NodeId) -> usize {
+    let serves = |one: &&Placement| cluster.state.app(&one.instance.component.app).is_some_and(|app| app.serving == Some(one.revision));
+    cluster.state.placements_on(node).filter(|one| one.should_run()).filter(serves).count()
 }
 
 impl<'a> Deployed<'a> {
-    fn new(world: &'a World, app: &'a AppRecord, revision: RevisionNumber, spec: &'a ComponentSpecV1) -> Self {
+    fn new(cluster: &'a Cluster, app: &'a AppRecord, revision: RevisionNumber, spec: &'a ComponentSpecV1) -> Self {
         let id = app.id.component(spec.name.clone());
-        let mut nodes = matching_nodes(&world.state, &id, revision);
-        nodes.retain(|node| is_alive(world, node.id));
+        let mut nodes = matching_nodes(&cluster.state, &id, revision);
+        nodes.retain(|node| is_alive(cluster, node.id));
         let of_it = |one: &&Placement| one.should_run() && one.revision == revision && one.instance.component == id;
-        let running = world.state.placements_of(&app.id).filter(of_it).filter(|one| nodes.iter().any(|node| node.id == one.node)).collect();
-        Self { world, app, id, revision, spec, nodes, running }
+        let running =
+            cluster.state.placements_of(&app.id).filter(of_it).filter(|one| nodes.iter().any(|node| node.id == one.node)).collect();
+        Self { cluster, app, id, revision, spec, nodes, running }
     }
 
     fn scale(&self) -> Option<&ScaleV1> {
@@ -78,12 +79,12 @@ impl<'a> Deployed<'a> {
     }
 
     fn free_memory(&self, node: &NodeRecord) -> u64 {
-        node.memory_bytes.saturating_sub(self.world.state.booked_memory(node.id))
+        node.memory_bytes.saturating_sub(self.cluster.state.booked_memory(node.id))
     }
 
     /// Whether `node` could run one more instance, once the instances that this revision replaces are gone.
     fn has_room(&self, node: &NodeRecord) -> bool {
-        let on_node = || self.world.state.placements_on(node.id).filter(|one| one.instance.component == self.id);
+        let on_node = || self.cluster.state.placements_on(node.id).filter(|one| one.instance.component == self.id);
         let replaced: u64 = on_node().filter(|one| one.revision != self.revision).map(|one| one.memory_bytes).sum();
         let unbooked = on_node().filter(|one| one.revision == self.revision && one.is_parked()).count() as u64;
         self.free_memory(node) + replaced >= (unbooked + 1) * self.spec.instance_memory_bytes
@@ -92,9 +93,9 @@ impl<'a> Deployed<'a> {
     fn check_size(&self) -> Option<String> {
         let (id, size, running) = (&self.id, self.size(), self.running.len());
         let takes_one = |node: &&NodeRecord| self.has_room(node) && (self.scale().is_some() || self.count_on(node) == 0);
-        let on_dead_node = |one: &Placement| one.should_run() && one.instance.component == *id && !is_alive(self.world, one.node);
-        let is_heard = !self.world.state.placements_of(&self.app.id).any(on_dead_node);
-        let is_unused = self.world.demand.get(id).is_none_or(|demand| *demand == 0);
+        let on_dead_node = |one: &Placement| one.should_run() && one.instance.component == *id && !is_alive(self.cluster, one.node);
+        let is_heard = !self.cluster.state.placements_of(&self.app.id).any(on_dead_node);
+        let is_unused = self.cluster.demand.get(id).is_none_or(|demand| *demand == 0);
         match self.scale() {
             _ if running < size && self.nodes.iter().any(takes_one) => Some(format!("instances are missing: {id} has {running} of {size}")),
             _ if running > size => Some(format!("surplus instances: {id} has {running} of {size}")),
@@ -107,23 +108,23 @@ impl<'a> Deployed<'a> {
 
     /// `get apps` must call the component ready, unless it waits for a dead node.
     fn check_status(&self) -> Option<String> {
-        let world = self.world;
-        let view = world.servers[&world.leader?].view(&world.state, &world.apps, world.now).app(&self.app.id)?;
+        let cluster = self.cluster;
+        let view = cluster.servers[&cluster.leader?].view(&cluster.state, &cluster.apps, cluster.now).app(&self.app.id)?;
         let status = view.status.components.iter().find(|status| status.name == self.spec.name)?;
-        let lacks_node = self.scale().is_none() && matching_nodes(&world.state, &self.id, self.revision).len() > self.nodes.len();
+        let lacks_node = self.scale().is_none() && matching_nodes(&cluster.state, &self.id, self.revision).len() > self.nodes.len();
         (status.ready != status.wanted && !lacks_node).then(|| format!("shown as degraded: {} {}/{}", self.id, status.ready, status.wanted))
     }
 
     /// No single move may improve the spread.
     fn check_spread(&self) -> Option<String> {
-        let world = self.world;
+        let cluster = self.cluster;
         self.scale()?;
-        world.state.revision(&self.app.id, self.revision).filter(|revision| revision.frozen.rebalances(&self.spec.name))?;
+        cluster.state.revision(&self.app.id, self.revision).filter(|revision| revision.frozen.rebalances(&self.spec.name))?;
         let in_zone = |node: &NodeRecord| {
             self.nodes.iter().filter(|other| other.locality.zone == node.locality.zone).map(|other| self.count_on(other)).sum::<usize>()
         };
         let living: Vec<usize> =
-            world.workers.keys().filter(|node| is_alive(world, **node)).map(|node| instances_on(world, *node)).collect();
+            cluster.workers.keys().filter(|node| is_alive(cluster, **node)).map(|node| instances_on(cluster, *node)).collect();
         let tolerance = (living.iter().sum::<usize>() / living.iter().filter(|count| **count > 0).count().max(1) / 4).max(1);
         let need = self.spec.instance_memory_bytes;
         for from in self.nodes.iter().filter(|node| self.count_on(node) > 0) {
@@ -133,7 +134,7 @@ impl<'a> Deployed<'a> {
                 let what = match () {
                     () if self.count_on(from) >= self.count_on(to) + 2 => "not spread over nodes",
                     () if in_zone(from) >= in_zone(to) + 2 => "not spread over zones",
-                    () if keeps_zones && is_roomy && instances_on(world, from.id) > instances_on(world, to.id) + tolerance => {
+                    () if keeps_zones && is_roomy && instances_on(cluster, from.id) > instances_on(cluster, to.id) + tolerance => {
                         "nodes are uneven"
                     }
                     () => continue,

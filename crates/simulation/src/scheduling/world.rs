@@ -1,13 +1,11 @@
 //! One simulated cluster: carries reports between workers and servers, holds elections, and writes what the leader
 //! decides.
 
-use std::{collections::BTreeMap, sync::Arc};
-
 use api::load::LoadReport;
-use control::{reconcile::Decision, views::app_cache::AppCache};
+use control::reconcile::Decision;
 use model::id::{AppId, ComponentId, Digest, NodeId, Timestamp, TokenId};
 use state::{
-    Command, Rollout, State,
+    Command, Rollout,
     command::{
         Change, CommandV1, CreateJoinToken, FoundCluster, Join, JoinTokenProof, Locality, NodeAddresses, NodeFacts, NodeKeys, NodeRole,
         Plan, PlanStep, SCHEMA, SealedBytes,
@@ -17,31 +15,24 @@ use state::{
 use crate::{
     random::Random,
     scheduling::{
-        STEP_MS, SchedulingBug,
+        bug::SchedulingBug,
+        cluster::Cluster,
         control_plane::{ControlPlane, Message, Process},
-        oracle::{self, Oracle},
+        oracle::Oracle,
         traffic::Traffic,
         worker::{Outage, Worker},
     },
 };
 
-const START: Timestamp = Timestamp(1_000_000);
+/// Virtual time between two steps: half the interval of load reports.
+const STEP_MS: u64 = 125;
 
 /// Until the worker of a server sends its load reports to another server.
 const FALLBACK_MS: u64 = 375;
 
 pub(super) struct World {
-    pub(super) now: Timestamp,
-    pub(super) state: State,
-    pub(super) apps: Arc<AppCache>,
-    pub(super) workers: BTreeMap<NodeId, Worker>,
-    pub(super) servers: BTreeMap<NodeId, ControlPlane>,
-    pub(super) leader: Option<NodeId>,
-    /// Requests or messages at once.
-    pub(super) demand: BTreeMap<ComponentId, u32>,
-    pub(super) traffic: Traffic,
+    pub(super) cluster: Cluster,
     pub(super) oracle: Oracle,
-    pub(super) trace: Vec<String>,
     /// When another server leads, while the leader does not answer.
     election_at: Option<Timestamp>,
     written_at: Timestamp,
@@ -51,49 +42,25 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new(random: Random, bug: Option<SchedulingBug>) -> Self {
-        let (apps, workers, servers, demand, traffic, oracle, trace) = Default::default();
-        let (now, state) = (START, State::empty());
-        Self {
-            now,
-            state,
-            apps,
-            workers,
-            servers,
-            leader: None,
-            demand,
-            traffic,
-            oracle,
-            trace,
-            election_at: None,
-            written_at: now,
-            random,
-            bug,
-        }
-    }
-
-    pub(super) fn elapsed_ms(&self) -> u64 {
-        self.now.millis_since(START)
+        let cluster = Cluster::new();
+        Self { written_at: cluster.now, cluster, oracle: Oracle::default(), election_at: None, random, bug }
     }
 
     /// Whether every fault that ends has ended, and nothing was written for `millis`.
     pub(super) fn is_calm(&self, millis: u64) -> bool {
         let has_ended = |worker: &Worker| {
-            worker.outage.map_or(worker.absent_at, |outage| outage.until.unwrap_or(outage.since)).0 + millis <= self.now.0
+            worker.outage.map_or(worker.absent_at, |outage| outage.until.unwrap_or(outage.since)).0 + millis <= self.cluster.now.0
         };
-        self.now.millis_since(self.written_at) >= millis && self.workers.values().all(has_ended)
+        self.cluster.now.millis_since(self.written_at) >= millis && self.cluster.workers.values().all(has_ended)
     }
 
-    pub(super) fn name(&self, node: NodeId) -> String {
-        self.state.node(node).map_or_else(|| node.to_string(), |node| node.name.clone())
-    }
-
-    pub(super) fn note(&mut self, text: String) {
-        self.trace.push(format!("{:8.3}  {text}", self.elapsed_ms() as f64 / 1e3));
-        self.written_at = self.now;
+    fn note(&mut self, text: String) {
+        self.oracle.note(&self.cluster, &text);
+        self.written_at = self.cluster.now;
     }
 
     pub(super) fn join(&mut self, is_server: bool, zone: &str, has_ssd: bool, memory_bytes: u64) {
-        let name = format!("{}{}", if is_server { "s" } else { "w" }, self.state.index().0);
+        let name = format!("{}{}", if is_server { "s" } else { "w" }, self.cluster.state.index().0);
         let key = |role: &str| Digest::of(format!("{role} {name}").as_bytes()).0;
         let node = NodeFacts {
             name: name.clone(),
@@ -108,18 +75,18 @@ impl World {
         };
         self.note(format!("{name} joins in zone `{zone}` with {} GiB, ssd: {has_ssd}", memory_bytes >> 30));
         self.admit(node);
-        let id = self.state.node_named(&name).expect("it has joined").id;
+        let id = self.cluster.state.node_named(&name).expect("it has joined").id;
         if is_server {
-            self.servers.insert(id, ControlPlane::new(id, self.now, self.bug));
-            self.election_at = self.leader.is_none().then_some(self.now);
+            self.cluster.servers.insert(id, ControlPlane::new(id, self.cluster.now, self.bug));
+            self.election_at = self.cluster.leader.is_none().then_some(self.cluster.now);
         }
-        let server = if is_server { Some(id) } else { self.random.pick(&self.servers.keys().copied().collect::<Vec<_>>()) };
-        self.workers.insert(id, Worker::new(id, server.expect("servers join first"), self.now));
+        let server = if is_server { Some(id) } else { self.random.pick(&self.cluster.servers.keys().copied().collect::<Vec<_>>()) };
+        self.cluster.workers.insert(id, Worker::new(id, server.expect("servers join first"), self.cluster.now));
     }
 
     fn admit(&mut self, node: NodeFacts) {
-        let at = self.now;
-        if self.state.cluster().is_none() {
+        let at = self.cluster.now;
+        if self.cluster.state.cluster().is_none() {
             let (ca_certificate, ca_key) = (Vec::new(), SealedBytes(Vec::new()));
             return self.write(CommandV1::FoundCluster(FoundCluster { at, cluster: [1; 16], ca_certificate, ca_key, node }));
         }
@@ -140,47 +107,39 @@ impl World {
 
     /// Writes the change of a user with its first plan, once there is a leader.
     pub(super) fn request(&mut self, text: String, change: Change) {
-        while self.leader.is_none_or(|leader| !self.is_reachable(leader)) {
+        while self.cluster.working_leader().is_none() {
             self.step();
         }
         self.note(text);
         let app = change.app().cloned();
-        let Command::V1(command) = Command::user(self.now, "ana", change);
+        let Command::V1(command) = Command::user(self.cluster.now, "ana", change);
         self.write(command);
-        let leader = self.leader.expect("it was waited for");
-        let plan = app.map(|app| self.servers[&leader].first_plan(&self.state, &app, self.now));
+        let leader = self.cluster.leader.expect("it was waited for");
+        let plan = app.map(|app| self.cluster.servers[&leader].first_plan(&self.cluster.state, &app, self.cluster.now));
         plan.into_iter().for_each(|plan| self.write_plan(plan));
     }
 
     pub(super) fn set_demand(&mut self, component: ComponentId, demand: u32) {
         self.note(format!("{component} gets {demand} requests at once"));
-        self.demand.insert(component, demand);
+        self.cluster.demand.insert(component, demand);
     }
 
     pub(super) fn begin_outage(&mut self, node: NodeId, outage: Outage) {
-        let time = outage.until.map_or("ever".to_owned(), |until| format!("{} ms", until.millis_since(self.now)));
-        self.note(format!("{} is {} for {time}", self.name(node), if outage.is_down { "down" } else { "cut off" }));
-        self.workers.entry(node).and_modify(|worker| worker.outage = Some(outage));
-        if let Some(server) = self.servers.get_mut(&node).filter(|_| outage.is_down) {
+        let time = outage.until.map_or("ever".to_owned(), |until| format!("{} ms", until.millis_since(self.cluster.now)));
+        self.note(format!("{} is {} for {time}", self.cluster.name(node), if outage.is_down { "down" } else { "cut off" }));
+        self.cluster.workers.entry(node).and_modify(|worker| worker.outage = Some(outage));
+        if let Some(server) = self.cluster.servers.get_mut(&node).filter(|_| outage.is_down) {
             server.interrupt(Process::Killed { until: outage.until.unwrap_or(Timestamp(u64::MAX)) });
         }
     }
 
     pub(super) fn interrupt(&mut self, server: NodeId, process: Process) {
-        self.note(format!("the control plane of {} is {process:?} at {}", self.name(server), self.now.0));
-        self.servers.entry(server).and_modify(|server| server.interrupt(process));
+        self.note(format!("the control plane of {} is {process:?} at {}", self.cluster.name(server), self.cluster.now.0));
+        self.cluster.servers.entry(server).and_modify(|server| server.interrupt(process));
     }
 
     pub(super) fn transfer_leadership(&mut self) {
-        self.election_at = Some(self.now);
-    }
-
-    pub(super) fn has_impaired_server(&self) -> bool {
-        self.servers.keys().any(|server| !self.is_reachable(*server))
-    }
-
-    pub(super) fn is_reachable(&self, server: NodeId) -> bool {
-        self.servers[&server].process == Process::Running && self.workers[&server].outage.is_none()
+        self.election_at = Some(self.cluster.now);
     }
 
     pub(super) fn advance(&mut self, millis: u64) {
@@ -188,25 +147,25 @@ impl World {
     }
 
     fn step(&mut self) {
-        self.now = Timestamp(self.now.0 + STEP_MS);
+        self.cluster.now = Timestamp(self.cluster.now.0 + STEP_MS);
         self.end_faults();
         self.elect();
         // Timers come before the messages that arrived during a pause.
-        let has_leader = self.leader.is_some_and(|leader| self.is_reachable(leader));
-        for (id, server) in self.servers.iter().filter(|(_, server)| server.process == Process::Running) {
-            server.check_liveness(&self.state, has_leader && self.workers[id].outage.is_none(), self.now);
+        let has_leader = self.cluster.working_leader().is_some();
+        for (id, server) in self.cluster.servers.iter().filter(|(_, server)| server.process == Process::Running) {
+            server.check_liveness(&self.cluster.state, has_leader && self.cluster.workers[id].outage.is_none(), self.cluster.now);
         }
         self.lead();
         self.run_workers();
         self.forward_reports();
-        oracle::check_step(self);
+        self.oracle.check_step(&self.cluster);
     }
 
     fn end_faults(&mut self) {
-        for worker in self.workers.values_mut() {
+        for worker in self.cluster.workers.values_mut() {
             let Some(outage) = worker.outage else { continue };
-            worker.absent_at = self.now;
-            if outage.until.is_some_and(|until| until <= self.now) {
+            worker.absent_at = self.cluster.now;
+            if outage.until.is_some_and(|until| until <= self.cluster.now) {
                 worker.outage = None;
                 if outage.is_down {
                     worker.restart();
@@ -214,67 +173,72 @@ impl World {
                 worker.reconnect(worker.server);
             }
         }
-        for server in self.servers.values_mut() {
-            if server.resume(self.now) {
-                self.workers.values_mut().filter(|worker| worker.server == server.id).for_each(|worker| worker.reconnect(server.id));
+        for server in self.cluster.servers.values_mut() {
+            if server.resume(self.cluster.now) {
+                self.cluster
+                    .workers
+                    .values_mut()
+                    .filter(|worker| worker.server == server.id)
+                    .for_each(|worker| worker.reconnect(server.id));
             }
         }
     }
 
     fn elect(&mut self) {
-        if self.leader.is_some_and(|leader| !self.servers[&leader].is_leading()) {
-            self.leader = None;
+        if self.cluster.leader.is_some_and(|leader| !self.cluster.servers[&leader].is_leading()) {
+            self.cluster.leader = None;
         }
-        let has_leader = self.leader.is_some_and(|leader| self.is_reachable(leader));
+        let has_leader = self.cluster.working_leader().is_some();
         if !has_leader && self.election_at.is_none() {
-            self.election_at = Some(Timestamp(self.now.0 + self.random.between(500, 1_000)));
+            self.election_at = Some(Timestamp(self.cluster.now.0 + self.random.between(500, 1_000)));
         }
         // A leader that returns from a pause in time stays.
-        if has_leader && self.election_at.is_some_and(|at| at > self.now) {
+        if has_leader && self.election_at.is_some_and(|at| at > self.cluster.now) {
             self.election_at = None;
         }
-        if self.election_at.is_none_or(|at| at > self.now) {
+        if self.election_at.is_none_or(|at| at > self.cluster.now) {
             return;
         }
-        let candidates: Vec<NodeId> = self.servers.keys().copied().filter(|server| self.is_reachable(*server)).collect();
+        let candidates: Vec<NodeId> = self.cluster.servers.keys().copied().filter(|server| self.cluster.is_reachable(*server)).collect();
         let Some(leader) = self.random.pick(&candidates) else { return };
-        (self.leader, self.election_at) = (Some(leader), None);
-        self.servers.values_mut().for_each(|server| server.set_leading(server.id == leader, &self.state, self.now));
-        self.note(format!("{} leads", self.name(leader)));
+        (self.cluster.leader, self.election_at) = (Some(leader), None);
+        self.cluster.servers.values_mut().for_each(|server| server.set_leading(server.id == leader, &self.cluster.state, self.cluster.now));
+        self.note(format!("{} leads", self.cluster.name(leader)));
     }
 
     fn lead(&mut self) {
-        let Some(leader) = self.leader.filter(|leader| self.is_reachable(*leader)) else { return };
-        let server = self.servers.get_mut(&leader).expect("the leader is a server");
-        let Some(Decision { plan, status }) = server.decide(&self.state, &self.traffic, self.now) else { return };
+        let Some(leader) = self.cluster.working_leader() else { return };
+        let server = self.cluster.servers.get_mut(&leader).expect("the leader is a server");
+        let Some(Decision { plan, status }) = server.decide(&self.cluster.state, &self.cluster.traffic, self.cluster.now) else { return };
         status.into_iter().for_each(|update| self.write(CommandV1::UpdateStatus(update)));
         plan.into_iter().for_each(|plan| self.write_plan(plan));
     }
 
     fn write_plan(&mut self, mut plan: Plan) {
         // The status that was written with the plan may have completed the rollout.
-        let is_done = |app: &AppId| self.state.app(app).is_some_and(|app| app.rollout == Rollout::Done);
+        let is_done = |app: &AppId| self.cluster.state.app(app).is_some_and(|app| app.rollout == Rollout::Done);
         plan.steps.retain(|step| !matches!(step, PlanStep::CompleteRollout { app, .. } if is_done(app)));
         if !plan.is_empty() {
-            oracle::check_plan(self, &plan);
+            self.oracle.check_plan(&self.cluster, &plan);
             self.write(CommandV1::ApplyPlan(plan));
         }
     }
 
     fn write(&mut self, command: CommandV1) {
-        self.written_at = self.now;
-        let answer = self.state.apply(self.state.index().next(), &Command::V1(command));
-        oracle::check_write(self, answer);
+        self.written_at = self.cluster.now;
+        let answer = self.cluster.state.apply(self.cluster.state.index().next(), &Command::V1(command));
+        self.oracle.check_write(&self.cluster, answer);
     }
 
     fn run_workers(&mut self) {
-        let reachable: Vec<NodeId> = self.servers.keys().copied().filter(|server| self.is_reachable(*server)).collect();
-        if self.now.0.is_multiple_of(2 * STEP_MS) {
+        let reachable: Vec<NodeId> = self.cluster.servers.keys().copied().filter(|server| self.cluster.is_reachable(*server)).collect();
+        if self.cluster.now.0.is_multiple_of(2 * STEP_MS) {
             let hides_waiting = self.bug == Some(SchedulingBug::HiddenWaiting);
-            self.traffic = Traffic::of(&self.state, &self.apps, &self.workers, &self.demand, hides_waiting);
+            self.cluster.traffic =
+                Traffic::of(&self.cluster.state, &self.cluster.apps, &self.cluster.workers, &self.cluster.demand, hides_waiting);
         }
-        for worker in self.workers.values_mut().filter(|worker| worker.is_running()) {
-            worker.work(self.now);
+        for worker in self.cluster.workers.values_mut().filter(|worker| worker.is_running()) {
+            worker.work(self.cluster.now);
             let is_local = worker.server == worker.node;
             if worker.outage.is_some() && !is_local {
                 continue;
@@ -283,10 +247,10 @@ impl World {
             let mut heartbeat_to = worker.server;
             if is_served {
                 worker.switches_at = None;
-                worker.follow(&self.state, &self.apps, self.now, &mut self.random);
+                worker.follow(&self.cluster.state, &self.cluster.apps, self.cluster.now, &mut self.random);
             } else if worker.outage.is_none() {
                 let wait_ms = if is_local { FALLBACK_MS } else { self.random.between(250, 2_500) };
-                let is_due = *worker.switches_at.get_or_insert(Timestamp(self.now.0 + wait_ms)) <= self.now;
+                let is_due = *worker.switches_at.get_or_insert(Timestamp(self.cluster.now.0 + wait_ms)) <= self.cluster.now;
                 if let Some(other) = self.random.pick(&reachable).filter(|_| is_due) {
                     heartbeat_to = other;
                     if !is_local {
@@ -294,24 +258,26 @@ impl World {
                     }
                 }
             }
-            if let Some(report) = worker.due_report(self.now) {
-                self.servers.entry(worker.server).and_modify(|server| server.accept(Message::Report(report)));
+            if let Some(report) = worker.due_report(self.cluster.now) {
+                self.cluster.servers.entry(worker.server).and_modify(|server| server.accept(Message::Report(report)));
             }
-            if self.now.0.is_multiple_of(2 * STEP_MS) {
-                let components = self.traffic.by_node.get(&worker.node).cloned().unwrap_or_default();
+            if self.cluster.now.0.is_multiple_of(2 * STEP_MS) {
+                let components = self.cluster.traffic.by_node.get(&worker.node).cloned().unwrap_or_default();
                 let report = LoadReport { node: worker.node, sequence: worker.next_sequence(), components };
-                self.servers.entry(heartbeat_to).and_modify(|server| server.accept(Message::Load(report)));
+                self.cluster.servers.entry(heartbeat_to).and_modify(|server| server.accept(Message::Load(report)));
             }
         }
     }
 
     /// Every running server takes the reports of its workers, and passes them to the others.
     fn forward_reports(&mut self) {
-        for from in self.servers.keys().copied().collect::<Vec<_>>() {
-            let Some(messages) = self.servers.get_mut(&from).and_then(|server| server.take_accepted()) else { continue };
-            let is_connected = |server: &NodeId| self.workers[server].outage.is_none();
-            for server in self.servers.values_mut().filter(|server| server.id == from || is_connected(&server.id) && is_connected(&from)) {
-                server.receive(from, messages.clone(), self.now);
+        for from in self.cluster.servers.keys().copied().collect::<Vec<_>>() {
+            let Some(messages) = self.cluster.servers.get_mut(&from).and_then(|server| server.take_accepted()) else { continue };
+            let is_connected = |server: &NodeId| self.cluster.workers[server].outage.is_none();
+            for server in
+                self.cluster.servers.values_mut().filter(|server| server.id == from || is_connected(&server.id) && is_connected(&from))
+            {
+                server.receive(from, messages.clone(), self.cluster.now);
             }
         }
     }

@@ -1,3 +1,5 @@
+//! Assignments of one worker, as the state changes.
+
 use api::node::AssignmentParts;
 use model::{
     frozen::ScaleV1,

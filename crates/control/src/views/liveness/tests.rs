@@ -1,3 +1,5 @@
+//! The states of five nodes, as messages arrive or stay away.
+
 use state::command::{NodeFacts, NodeKeys, SCHEMA};
 
 use super::*;

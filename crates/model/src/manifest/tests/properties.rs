@@ -123,7 +123,8 @@ fn operation() -> impl Strategy<Value = (Option<Health>, Constraints)> {
     let check = ("/[a-z?=]{0,8}", 100..9_999_u64, 1..9_999_u64, 1..9_u32).prop_map(|(path, interval, timeout, unhealthy_after)| Health {
         http: HttpCheck { path, interval: Millis(interval), timeout: Millis(timeout), unhealthy_after },
     });
-    let placement = collection::btree_map("[a-z./]{1,6}", text(), 0..3).prop_map(|node_selector| Constraints { node_selector });
+    let placement = (collection::btree_map("[a-z./]{1,6}", text(), 0..3), any::<Option<bool>>());
+    let placement = placement.prop_map(|(node_selector, rebalance)| Constraints { node_selector, rebalance });
     (option::of(check), placement)
 }
 
