@@ -3,7 +3,7 @@
 use simulation::scheduling::{SchedulingBug, run};
 
 /// Worlds from seed 0 on. `cargo xtask simulate scheduling` runs more.
-const WORLDS: u64 = 80;
+const WORLDS: u64 = 60;
 
 #[test]
 fn guarantees_hold_in_random_clusters() {

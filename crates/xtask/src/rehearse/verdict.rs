@@ -205,10 +205,11 @@ mod tests {
               peak          2 to 5 instances
 
             Open:
-              lost-machine  failed GETs of small apps: 2 with 503 E0503; needs requests that wait
+              lost-machine  needs requests that wait
               cron          needs schedules
 
             Failed:
+              lost-machine  failed GETs of small apps: 2 with 503 E0503
               lost-machine  acknowledged writes that are not in the Store: 1, such as order-7
 
             1 ok, 1 open, 1 failed, 1 skipped"#]]
