@@ -38,7 +38,7 @@ pub(super) enum Process {
 
 #[derive(Debug, Clone)]
 pub(super) enum Message {
-    Report(Report),
+    Report(Box<Report>),
     Load(LoadReport),
 }
 
@@ -119,7 +119,7 @@ impl ControlPlane {
             self.live.record_heartbeats(via, [], now);
             for message in messages {
                 match message {
-                    Message::Report(report) => self.live.report(via, report, now),
+                    Message::Report(report) => self.live.report(via, *report, now),
                     Message::Load(report) => {
                         self.live.record_heartbeats(via, [report.node], now);
                         self.loads.report(report, now);

@@ -259,7 +259,7 @@ impl World {
                 }
             }
             if let Some(report) = worker.due_report(self.cluster.now) {
-                self.cluster.servers.entry(worker.server).and_modify(|server| server.accept(Message::Report(report)));
+                self.cluster.servers.entry(worker.server).and_modify(|server| server.accept(Message::Report(Box::new(report))));
             }
             if self.cluster.now.0.is_multiple_of(2 * STEP_MS) {
                 let components = self.cluster.traffic.by_node.get(&worker.node).cloned().unwrap_or_default();
