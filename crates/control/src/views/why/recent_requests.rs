@@ -23,6 +23,8 @@ enum RequestFailure {
     Refused,
     /// No instance was available or reachable. The component has no log line about it.
     NoInstance,
+    /// The instances had no sandbox or memory for it.
+    NoRoom,
 }
 
 impl RequestFailure {
@@ -30,7 +32,8 @@ impl RequestFailure {
         match line.code.as_deref().and_then(Code::parse) {
             _ if line.status < 500 => None,
             Some(Code::E0504) => Some(Self::Refused),
-            Some(Code::E0308 | Code::E0311 | Code::E0503 | Code::E0512 | Code::E0515) => Some(Self::NoInstance),
+            Some(Code::E0308 | Code::E0311) => Some(Self::NoRoom),
+            Some(Code::E0503 | Code::E0512 | Code::E0515) => Some(Self::NoInstance),
             _ => Some(Self::Failed),
         }
     }
@@ -41,6 +44,7 @@ impl RequestFailure {
             (Self::Refused, 1) => "was refused",
             (Self::Refused, _) => "were refused",
             (Self::NoInstance, _) => "found no instance",
+            (Self::NoRoom, _) => "found the instances full",
         }
     }
 }
@@ -99,7 +103,7 @@ fn failure_step(fate: RequestFailure, component: &ComponentId, lines: &[&AccessL
                 format!("`scale.max` of component `{component}` (or `shoal scale {}/{component}=N{}`)", app.name, app.namespace.within());
             (", as all instances were busy", format!("raise {scale}, its `resources.maxInFlight`, or `resources.queue`"))
         }
-        (RequestFailure::NoInstance, Some(code)) => ("", format!("`shoal explain {code}` has the causes")),
+        (RequestFailure::NoInstance | RequestFailure::NoRoom, Some(code)) => ("", format!("`shoal explain {code}` has the causes")),
         _ => ("", log_hint(component, lines, entries)),
     };
     let share = format!("{count} of the last {all} requests {}{more}", fate.verb(count));
