@@ -11,8 +11,9 @@ pub const FILTER_VARIABLE: &str = "SHOAL_LOG";
 
 /// The default filter. The consensus libraries log every step and every failed message, and at each start unknown or
 /// unused files in the log directory. A refused change of the membership is returned to its caller, which tries again.
+/// h2 warns of the requests that were cancelled while the process stalled.
 const FILTER_DEFAULT: &str =
-    "info,raft_log=warn,chunked_wal=warn,chunked_wal::wal=error,openraft=error,openraft::raft::api::management=off";
+    "info,h2=error,raft_log=warn,chunked_wal=warn,chunked_wal::wal=error,openraft=error,openraft::raft::api::management=off";
 
 /// Initializes logging. A second call changes nothing. An invalid filter is logged and replaced by the default.
 pub fn start(options: &LogOptions) {

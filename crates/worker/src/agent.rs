@@ -189,7 +189,8 @@ impl<E: Engine> RunningAgent<E> {
         let prepare: Vec<Digest> = offered.apps.iter().flat_map(|app| &app.prepare).copied().collect();
         match self.state.accept(offered) {
             Err(stale) => {
-                tracing::warn!(error = %stale, "rejected an assignment");
+                // A server that has just started catches up within moments.
+                tracing::info!(reason = %stale, "the server is behind; keeping the current assignment");
                 if let Some(rejected) = rejected {
                     // The receiver is gone when the stream has ended by itself.
                     let _ = rejected.send(());

@@ -67,7 +67,7 @@ impl EndpointWatcher {
                     backoff.next_delay()
                 }
                 Err(StreamError::Stale(error)) => {
-                    tracing::warn!(error = %error, "rejected an endpoint table");
+                    tracing::info!(reason = %error, "the server is behind; keeping the current endpoint table");
                     backoff.next_delay()
                 }
             };
