@@ -14,6 +14,7 @@ use crate::{
     placement::Constraints,
     quantity::{Bytes, CpuMillis, Millis},
     queue::{MessageTrigger, Triggers},
+    rollout::RolloutSpec,
     scale::Scale,
 };
 pub use crate::{
@@ -52,6 +53,9 @@ impl App {
 pub struct AppSpec {
     /// The components by name; at least one.
     pub components: BTreeMap<Name, Component>,
+    /// How a new revision takes over.
+    #[serde(default, skip_serializing_if = "RolloutSpec::is_usual")]
+    pub rollout: RolloutSpec,
 }
 
 /// One named Wasm component of an app.

@@ -16,6 +16,7 @@ use crate::{
     kinds::SecretReference,
     placement::Constraints,
     quantity::Millis,
+    rollout::RolloutSpec,
     scale::{AutoScale, Concurrency, Scale},
 };
 
@@ -36,6 +37,8 @@ struct Derived {
     has_links: bool,
     has_triggers: bool,
     placements: BTreeMap<Name, Constraints>,
+    /// None for the usual one.
+    rollout: Option<RolloutSpec>,
 }
 
 impl Frozen {
@@ -66,6 +69,11 @@ impl Frozen {
         self.derived().placements.get(component).and_then(|placement| placement.rebalance).unwrap_or(true)
     }
 
+    /// How this revision takes over from the one before.
+    pub fn rollout(&self) -> &RolloutSpec {
+        self.derived().rollout.as_ref().unwrap_or_else(|| RolloutSpec::usual())
+    }
+
     /// Whether a component has a link.
     pub fn has_links(&self) -> bool {
         self.derived().has_links
@@ -81,12 +89,14 @@ impl Frozen {
             let app = serde_json::from_str::<App>(&self.canonical).ok();
             let components = || app.iter().flat_map(|app| app.spec.components.values());
             // From the outline, which also reads an app of a newer release.
-            let outline = serde_json::from_str::<Outline>(&self.canonical).ok();
+            let mut outline = serde_json::from_str::<Outline>(&self.canonical).ok();
+            let rollout = outline.as_mut().and_then(|outline| outline.spec.rollout.take());
             let placements = outline.into_iter().flat_map(|outline| outline.spec.components).map(|(name, one)| (name, one.placement));
             Derived {
                 has_links: components().any(|component| !component.links.is_empty()),
                 has_triggers: components().any(|component| component.triggers.is_some()),
                 placements: placements.filter(|(_, placement)| !placement.is_empty()).collect(),
+                rollout,
             }
         })
     }
@@ -115,6 +125,8 @@ struct Outline {
 #[derive(Debug, Deserialize)]
 struct OutlineSpec {
     components: BTreeMap<Name, OutlineComponent>,
+    #[serde(default)]
+    rollout: Option<RolloutSpec>,
 }
 
 #[derive(Debug, Deserialize)]

@@ -118,3 +118,15 @@ pub const MESSAGES_IN_FLIGHT_MAX: u32 = 1_000;
 
 /// `retries` of a trigger: more than three days at the longest delay.
 pub const MESSAGE_RETRIES_MAX: u32 = 1_000;
+
+/// Steps of a canary: each is an event, and the ring of events is shared by all apps.
+pub const STEPS_MAX: usize = 20;
+
+/// Longest `rollout.watch`: the old revision's instances use memory that is not booked.
+pub const WATCH_MAX: Millis = Millis(24 * 3_600_000);
+
+/// Largest `rollout.gate.requests`: a tally never falls below half of [`TALLY_MAX`] once it was there.
+pub const GATE_REQUESTS_MAX: u32 = 1_000;
+
+/// Answers at which a tally is halved, so that it describes recent requests at any rate and without a clock.
+pub const TALLY_MAX: u32 = 2_048;

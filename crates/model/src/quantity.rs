@@ -26,6 +26,26 @@ pub struct Bytes(pub u64);
 #[serde(transparent)]
 pub struct CpuMillis(pub u32);
 
+/// A share in whole percent. Written `5%`, also in canonical JSON.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Percent(pub u32);
+
+impl TryFrom<String> for Percent {
+    type Error = InvalidQuantity;
+
+    fn try_from(text: String) -> Result<Self, InvalidQuantity> {
+        let percent = text.strip_suffix('%').and_then(|number| number.parse().ok());
+        percent.map(Self).ok_or_else(|| InvalidQuantity::new(&text, "a share", "write a whole number and %: 5%"))
+    }
+}
+
+impl From<Percent> for String {
+    fn from(percent: Percent) -> Self {
+        format!("{}%", percent.0)
+    }
+}
+
 /// What was wrong with the text of an amount.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is not {what}: {rule}")]

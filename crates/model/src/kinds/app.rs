@@ -1,10 +1,12 @@
-//! The fields of an App, except those with a file of their own: `health`, `links`, `placement`, `reuse`, `routes` and `triggers`.
+//! The fields of an App, except those with a file of their own: `health`, `links`, `placement`, `reuse`, `rollout`, `routes` and `triggers`.
 
 use super::{
     grants::{EGRESS, FILE, SECRET_REFERENCE},
     shape::{Shape, record, record_of},
 };
-use crate::{health::HEALTH, limits::REPLICAS_MAX, links::LINKS, placement::PLACEMENT, queue::TRIGGERS, reuse::REUSE, route::ROUTE};
+use crate::{
+    health::HEALTH, limits::REPLICAS_MAX, links::LINKS, placement::PLACEMENT, queue::TRIGGERS, reuse::REUSE, rollout::ROLLOUT, route::ROUTE,
+};
 
 const INSTANCES: Shape = Shape::Integer { min: 0, max: REPLICAS_MAX as u64 };
 
@@ -29,52 +31,6 @@ record! {
         "default": Shape::Raw,
         /// What it is for.
         "description": Shape::Text,
-    }
-}
-
-record! {
-    /// How a new revision takes over.
-    pub ROLLOUT "Rollout" {
-        /// How instances are exchanged.
-        "strategy": Shape::Word(&["rolling", "canary", "blueGreen", "recreate"]); default("rolling") later(),
-        /// Instances above the desired number while exchanging, at least 1.
-        "maxSurge": Shape::CountOrPercent; default("25%") later(),
-        /// Instances that may be missing while exchanging.
-        "maxUnavailable": Shape::CountOrPercent; default("0") later(),
-        /// How long an instance must be well before it counts.
-        "healthyAfter": Shape::Duration; default("1s") later(),
-        /// How long without progress until the rollout has failed; compiling, holding and pausing do not count.
-        "deadline": Shape::Duration; default("5m") later(),
-        /// Roll back automatically when the gate fails.
-        "autoRollback": Shape::Boolean; default("true") later(),
-        /// How long the gate is watched after the exchange.
-        "watch": Shape::Duration; default("60s") later(),
-        /// What makes the new revision bad.
-        "gate": record_of!(GATE); later(),
-        /// The steps of a canary.
-        "steps": Shape::List(&Shape::Record(&STEP)); later(),
-    }
-}
-
-record! {
-    /// When the traps and 5xx answers of a new revision are too many.
-    pub GATE "Gate" {
-        /// Share of failed requests that is always tolerated.
-        "errors": Shape::Percent; default("5%"),
-        /// How many times the old revision's share is tolerated.
-        "factor": Shape::AT_LEAST_ONE; default("2"),
-        /// Requests before anything is judged.
-        "requests": Shape::AT_LEAST_ONE; default("20"),
-    }
-}
-
-record! {
-    /// One step of a canary.
-    pub STEP "Step" {
-        /// Share of requests that goes to the new revision, in percent.
-        "weight": Shape::Integer { min: 0, max: 100 }; required(),
-        /// How long.
-        "hold": Shape::Duration,
     }
 }
 

@@ -22,6 +22,7 @@ use crate::{
     quantity::Millis,
     queue::{QUEUE_SPEC, Queue},
     reuse::{REUSE, Reuse},
+    rollout::{ROLLOUT, RolloutSpec, Strategy},
     route::{Https, Route},
     scale::{AutoScale, Concurrency, Scale},
     store::{STORE, Store},
@@ -31,7 +32,15 @@ use crate::{
 pub(super) fn app(values: &Json) -> App {
     let components = entries(&values["spec"]["components"]);
     let components = components.filter_map(|(name, component)| Some((name.parse().ok()?, self::component(component)))).collect();
-    App { metadata: metadata(values), spec: AppSpec { components } }
+    App { metadata: metadata(values), spec: AppSpec { components, rollout: rollout(&values["spec"]["rollout"]) } }
+}
+
+fn rollout(values: &Json) -> RolloutSpec {
+    let mut rollout: RolloutSpec = read(&ROLLOUT, values);
+    if !rollout.steps.is_empty() && values.get("strategy").is_none() {
+        rollout.strategy = Strategy::Canary;
+    }
+    rollout
 }
 
 fn metadata(values: &Json) -> Metadata {
@@ -128,6 +137,12 @@ impl Default for Resources {
             values.extend(inner.or_else(|| default_of(field).cloned()).map(|value| (field.name.to_owned(), value)));
         }
         parse(flat(&Json::Object(values)))
+    }
+}
+
+impl Default for RolloutSpec {
+    fn default() -> Self {
+        rollout(&Json::Null)
     }
 }
 
@@ -236,6 +251,7 @@ fn placeholder(shape: Shape) -> Json {
     match shape {
         Shape::Name | Shape::Link => json!(crate::id::DEFAULT_NAMESPACE),
         Shape::Record(record) => Json::Object(complete(record, &Json::Null)),
+        Shape::Integer { min, .. } => json!(min),
         Shape::List(_) => json!([]),
         Shape::Map(_) | Shape::Names(_) | Shape::Settings => json!({}),
         _ => json!(""),

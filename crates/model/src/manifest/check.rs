@@ -50,6 +50,7 @@ pub(super) fn app(app: &App) -> Vec<Finding> {
     for (name, component) in components {
         check.component(name.as_str(), component);
     }
+    check.rollout(&app.spec.rollout);
     check.links(app);
     check.collisions(app);
     check.findings

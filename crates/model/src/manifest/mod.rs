@@ -15,6 +15,7 @@ mod overlay;
 mod places;
 mod print;
 mod resources;
+mod rollout;
 mod vars;
 mod walk;
 mod warnings;

@@ -18,6 +18,7 @@ use crate::{
     object::{Config, Limits, Namespace, NamespaceSpec},
     quantity::{Bytes, CpuMillis, Millis},
     queue::{QUEUE_SPEC, Queue},
+    rollout::ROLLOUT,
     scale::{AutoScale, Concurrency, Scale},
     store::{STORE, Store},
     yaml,
@@ -32,7 +33,11 @@ pub fn to_yaml(app: &App) -> String {
 pub fn to_value(app: &App, limits: &Limits) -> Json {
     let component = |(name, component): (&Name, &Component)| (name.to_string(), self::component(component, limits));
     let components: Map<String, Json> = app.spec.components.iter().map(component).collect();
-    document("App", &app.metadata, json!({"components": components}))
+    let mut spec = json!({"components": components});
+    if !app.spec.rollout.is_usual() {
+        spec["rollout"] = Json::Object(printed(&ROLLOUT, &json!(app.spec.rollout)));
+    }
+    document("App", &app.metadata, spec)
 }
 
 /// `scale` as a manifest has it; nothing where the manifest does not say.

@@ -380,7 +380,7 @@ fn validates_canonical_app_json() {
     };
     let web = |value: &mut serde_json::Value, field: &str, to: serde_json::Value| value["spec"]["components"]["web"][field] = to;
     expect![[r#"
-        error[E0103]: the body is not an App in canonical form: unknown field `more`, expected `components`
+        error[E0103]: the body is not an App in canonical form: unknown field `more`, expected `components` or `rollout`
           = help: send what `shoal apply` sends: every default filled in, quantities as numbers
     "#]]
     .assert_eq(&refused(&|value| value["spec"]["more"] = 1.into()));

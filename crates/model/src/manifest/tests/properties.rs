@@ -177,7 +177,7 @@ fn app() -> impl Strategy<Value = App> {
     );
     let components = (collection::btree_set(name(), 1..3), component(0), component(1))
         .prop_map(|(names, one, other)| names.into_iter().zip([one, other]).collect::<BTreeMap<_, _>>());
-    (metadata, components).prop_map(|(metadata, components)| App { metadata, spec: AppSpec { components } })
+    (metadata, components).prop_map(|(metadata, components)| App { metadata, spec: AppSpec { components, rollout: Default::default() } })
 }
 
 proptest! {

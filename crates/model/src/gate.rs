@@ -1,0 +1,257 @@
+//! The gate of a release: what gateways count, and whether that condemns the new revision. Pure.
+//!
+//! A failure is *confirmed* if the old revision answered the same request. Other requests, like a `POST`, cannot be
+//! sent twice. Too many failures of those make the release *suspect*: the gateway then uses the old revision, and its
+//! next answers show whether it fails too.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{id::Name, limits::TALLY_MAX, rollout::Gate};
+
+/// Failures without a success that condemn a revision, however few requests there are.
+const FAILURES_IN_A_ROW: u32 = 3;
+
+/// The chance of such a row at the tolerated share, at most.
+const ROW_CHANCE_MAX: f64 = 0.001;
+
+/// Answers of the old revision that decide a suspicion, as a multiple of `gate.requests`: enough to show an outage that
+/// fails a third of them.
+const CONTROL_FACTOR: u32 = 3;
+
+/// Answers, and how many of them were failures.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Tally {
+    /// All answers.
+    pub answered: u32,
+    /// The failures among them.
+    pub failed: u32,
+}
+
+/// What one gateway has seen of one component during a release, or the sum over gateways.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Evidence {
+    /// What follows from the counts.
+    pub verdict: Verdict,
+    /// Recent answers of the new revision.
+    pub new: Tally,
+    /// Failures among them that the old revision does not excuse.
+    pub confirmed: u32,
+    /// A confirmed failure was a timeout.
+    pub has_hung: bool,
+    /// Recent answers of the old revision, also from before the release.
+    pub old: Tally,
+    /// Answers of the old revision since the release began or became suspect.
+    pub control: Tally,
+    /// Failures that are not counted, because the old revision failed too.
+    pub shared: u32,
+    /// All counted answers of the new revision.
+    pub new_total: Tally,
+    /// All answers of the old revision during the release.
+    pub old_total: Tally,
+    /// Requests that the new revision has not answered yet.
+    pub outstanding: u32,
+    /// The last counted failure.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<FailedRequest>,
+    /// Whether the last unconfirmed failure was of a safe request. Only requests of that kind decide a suspicion.
+    #[serde(skip)]
+    is_suspect_safe: bool,
+}
+
+/// Whether a release may go on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Verdict {
+    /// Nothing speaks against it.
+    #[default]
+    Passing,
+    /// It fails too often, and the old revision has not shown yet that it does better.
+    Suspect,
+    /// It is worse than the old revision.
+    Bad,
+}
+
+/// A request that the new revision failed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct FailedRequest {
+    /// Its id, by which its log lines are found.
+    pub id: String,
+    /// `GET /orders`, without the query.
+    pub request: String,
+    /// `500`, or an error code with its title.
+    pub result: String,
+}
+
+/// The result of one request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Answer {
+    /// The new revision answered.
+    New,
+    /// The new revision failed. The old one answered the same request, or has no counterpart that could fail.
+    Confirmed {
+        /// The request.
+        failure: FailedRequest,
+        /// Whether it was a timeout.
+        has_hung: bool,
+    },
+    /// The new revision failed a request that the old one did not get.
+    Unconfirmed {
+        /// The request.
+        failure: FailedRequest,
+        /// Whether it changes nothing, like a `GET`.
+        is_safe: bool,
+        /// Its head was counted as a success, and then its body broke off.
+        was_counted: bool,
+    },
+    /// Both revisions failed the same request. The failure of the old one is an answer of its own.
+    Shared,
+    /// The old revision answered or failed.
+    Old {
+        /// Whether it failed.
+        failed: bool,
+        /// Whether it changes nothing, like a `GET`.
+        is_safe: bool,
+    },
+}
+
+impl Tally {
+    /// With one more answer; halved at [`TALLY_MAX`].
+    #[must_use]
+    pub fn with(self, failed: bool) -> Self {
+        let Self { answered, failed } = self.plus(Self { answered: 1, failed: u32::from(failed) });
+        if answered > TALLY_MAX { Self { answered: answered / 2, failed: failed / 2 } } else { Self { answered, failed } }
+    }
+
+    /// The sum of both.
+    #[must_use]
+    pub fn plus(self, other: Self) -> Self {
+        Self { answered: self.answered.saturating_add(other.answered), failed: self.failed.saturating_add(other.failed) }
+    }
+
+    /// Whether no answer was a success.
+    pub fn has_no_success(self) -> bool {
+        self.failed >= self.answered
+    }
+
+    /// Whether it has more failures than chance explains: three standard deviations above the tolerated share, or a row
+    /// of failures from the first answer on.
+    pub fn exceeds(self, gate: &Gate, old: Self) -> bool {
+        let old_share = f64::from(old.failed) / f64::from(old.answered.max(1));
+        let tolerated = (f64::from(gate.errors.0) / 100.0).max(f64::from(gate.factor) * old_share);
+        let expected = tolerated * f64::from(self.answered);
+        let is_above = self.answered >= gate.requests && f64::from(self.failed) > expected + 3.0 * expected.sqrt() + 1.0;
+        let is_row = self.has_no_success() && self.answered >= FAILURES_IN_A_ROW;
+        is_above || is_row && tolerated.powf(f64::from(self.answered)) <= ROW_CHANCE_MAX
+    }
+}
+
+impl Evidence {
+    /// At the start of a release, with the recent answers of the old revision.
+    pub fn new(old: Tally) -> Self {
+        Self { old, ..Self::default() }
+    }
+
+    /// Counts `answer` at a gateway. `Bad` is final.
+    pub fn record(&mut self, gate: &Gate, answer: Answer) {
+        match answer {
+            Answer::New => self.count_new(Tally { answered: 1, failed: 0 }),
+            Answer::Confirmed { failure, has_hung } => {
+                (self.confirmed, self.has_hung, self.failure) = (self.confirmed + 1, self.has_hung || has_hung, Some(failure));
+                self.count_new(Tally { answered: 1, failed: 1 });
+            }
+            Answer::Unconfirmed { failure, is_safe, was_counted } => {
+                (self.is_suspect_safe, self.failure) = (is_safe, Some(failure));
+                self.count_new(Tally { answered: u32::from(!was_counted || self.new.has_no_success()), failed: 1 });
+            }
+            Answer::Shared => self.shared = self.shared.saturating_add(1),
+            Answer::Old { failed, is_safe } => self.count_old(failed, is_safe),
+        }
+        self.advance_verdict(gate);
+    }
+
+    fn count_new(&mut self, more: Tally) {
+        self.new_total = self.new_total.plus(more);
+        self.new = self.new.plus(more);
+        if self.new.answered > TALLY_MAX {
+            self.new = Tally { answered: self.new.answered / 2, failed: self.new.failed / 2 };
+            self.confirmed /= 2;
+        }
+    }
+
+    fn count_old(&mut self, failed: bool, is_safe: bool) {
+        self.old_total = self.old_total.plus(Tally { answered: 1, failed: u32::from(failed) });
+        if self.verdict == Verdict::Passing {
+            self.old = self.old.with(failed);
+        }
+        if self.verdict == Verdict::Passing || is_safe == self.is_suspect_safe {
+            self.control = self.control.with(failed);
+        }
+    }
+
+    fn advance_verdict(&mut self, gate: &Gate) {
+        let decisive = if self.new.has_no_success() { self.new.answered } else { u32::MAX }.min(CONTROL_FACTOR * gate.requests);
+        match self.verdict {
+            _ if self.is_confirmed_bad(gate) => self.verdict = Verdict::Bad,
+            Verdict::Passing if self.new.exceeds(gate, self.old) => (self.verdict, self.control) = (Verdict::Suspect, Tally::default()),
+            Verdict::Suspect if self.control.exceeds(gate, self.old) => self.excuse(),
+            Verdict::Suspect if self.control.answered >= decisive => self.verdict = Verdict::Bad,
+            Verdict::Passing | Verdict::Suspect | Verdict::Bad => {}
+        }
+    }
+
+    /// The old revision fails the gate too. Its present share is the measure from now on.
+    fn excuse(&mut self) {
+        let excused = std::mem::take(&mut self.new).failed;
+        self.shared = self.shared.saturating_add(excused);
+        let Tally { answered, failed } = self.new_total;
+        self.new_total = Tally { answered: answered.saturating_sub(excused), failed: failed.saturating_sub(excused) };
+        (self.verdict, self.confirmed, self.has_hung, self.failure, self.old) = (Verdict::Passing, 0, false, None, self.control);
+    }
+
+    /// One timeout counts like a row of failures: each takes long.
+    fn is_confirmed_bad(&self, gate: &Gate) -> bool {
+        Tally { failed: self.confirmed, ..self.new }.exceeds(gate, self.old) || self.has_hung && self.new.has_no_success()
+    }
+
+    fn add(&mut self, other: &Self) {
+        self.new = self.new.plus(other.new);
+        self.old = self.old.plus(other.old);
+        self.control = self.control.plus(other.control);
+        self.new_total = self.new_total.plus(other.new_total);
+        self.old_total = self.old_total.plus(other.old_total);
+        self.confirmed = self.confirmed.saturating_add(other.confirmed);
+        self.shared = self.shared.saturating_add(other.shared);
+        self.outstanding = self.outstanding.saturating_add(other.outstanding);
+        self.has_hung |= other.has_hung;
+        self.failure = self.failure.take().or_else(|| other.failure.clone());
+    }
+}
+
+/// The evidence of each component, from that of all gateways. A verdict that rests on a few answers counts only if the
+/// others have no better evidence, and a suspicion only if the old revision has failed nowhere.
+pub fn combine(gate: &Gate, gateways: &[(&Name, &Evidence)]) -> BTreeMap<Name, Evidence> {
+    let mut sums: BTreeMap<Name, Evidence> = BTreeMap::new();
+    for (component, evidence) in gateways {
+        sums.entry((*component).clone()).or_default().add(evidence);
+    }
+    let is_excused = sums.values().any(|sum| sum.shared > 0 || sum.control.exceeds(gate, sum.old));
+    for (name, sum) in &mut sums {
+        let exceeds = sum.new.exceeds(gate, sum.old);
+        let counts = |one: &Evidence| exceeds || one.new.answered >= gate.requests || sum.new.answered < gate.requests;
+        let local = gateways.iter().filter(|(component, one)| *component == name && counts(one)).map(|(_, one)| one.verdict).max();
+        sum.verdict = match local.unwrap_or_default() {
+            _ if sum.is_confirmed_bad(gate) => Verdict::Bad,
+            Verdict::Bad => Verdict::Bad,
+            local if (exceeds || local == Verdict::Suspect) && !is_excused => Verdict::Suspect,
+            _ => Verdict::Passing,
+        };
+    }
+    sums
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,107 @@
+//! `rollout`: the stages in which a new revision takes over. Must never judge a release: [`crate::gate`] does.
+
+use std::sync::LazyLock;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    kinds::shape::{Shape, record, record_of},
+    quantity::{Millis, Percent},
+};
+
+record! {
+    /// How a new revision takes over. Left out, it is tried on real requests, watched after the switch, and rolled back if it fails them.
+    pub ROLLOUT "Rollout" as RolloutSpec {
+        /// `rolling` switches all traffic at once, `canary` in `steps`, and `blueGreen` after `shoal rollout promote`. With `steps` the default is `canary`.
+        "strategy": Shape::Word(&["rolling", "canary", "blueGreen"]); default("rolling") => strategy: Strategy,
+        /// The steps of a canary. Left out: 10 and 50 percent, for a minute each.
+        "steps": Shape::List(&Shape::Record(&STEP)) => optional steps: Vec<Step>,
+        /// How long the old revision stays ready after the switch, to take the traffic back.
+        "watch": Shape::Duration; default("60s") => watch: Millis,
+        /// When the failed requests of the new revision are too many.
+        "gate": record_of!(GATE); default("{}") => gate: Gate,
+        /// With `false` a failed gate only pauses the steps and records an event, and no request is sent to the old revision in place of the new one.
+        "autoRollback": Shape::Boolean; default("true") => auto_rollback: bool,
+        /// Instances above the desired number while exchanging, at least 1.
+        "maxSurge": Shape::CountOrPercent; default("25%") later(),
+        /// Instances that may be missing while exchanging.
+        "maxUnavailable": Shape::CountOrPercent; default("0") later(),
+        /// How long an instance must be well before it counts.
+        "healthyAfter": Shape::Duration; default("1s") later(),
+        /// How long without progress until the rollout has failed; compiling, holding and pausing do not count.
+        "deadline": Shape::Duration; default("5m") later(),
+    }
+}
+
+record! {
+    /// When the traps, timeouts and 5xx answers of a new revision are too many.
+    #[derive(Copy)]
+    pub GATE "Gate" as Gate {
+        /// Share of failed requests that is always tolerated.
+        "errors": Shape::Percent; default("5%") => errors: Percent,
+        /// How many times the old revision's share is tolerated.
+        "factor": Shape::AT_LEAST_ONE; default("2") => factor: u32,
+        /// Requests before a share is judged, up to 1000. A revision that fails every request is judged after three.
+        "requests": Shape::AT_LEAST_ONE; default("20") => requests: u32,
+    }
+}
+
+record! {
+    /// One step of a canary.
+    #[derive(Copy)]
+    pub STEP "Step" as Step {
+        /// Share of requests that goes to the new revision, in percent. With 0 only its preview address leads there.
+        "weight": Shape::Integer { min: 0, max: 100 }; required() => weight: u8,
+        /// How long the step lasts. Left out, it waits for `shoal rollout promote`.
+        "hold": Shape::Duration => optional hold: Option<Millis>,
+    }
+}
+
+/// How traffic moves to a new revision.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Strategy {
+    /// All at once.
+    Rolling,
+    /// In steps.
+    Canary,
+    /// All at once, after a preview.
+    BlueGreen,
+}
+
+/// Which requests a gateway gives to the new revision.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Split {
+    /// One at a time for each component, and at most every second one.
+    Trial,
+    /// This percentage.
+    Weight(u8),
+    /// All: it serves, and the old revision is the standby.
+    Watch,
+}
+
+const CANARY_STEPS: [Step; 2] = [Step { weight: 10, hold: Some(Millis(60_000)) }, Step { weight: 50, hold: Some(Millis(60_000)) }];
+
+impl RolloutSpec {
+    /// What a manifest without `rollout` means.
+    pub fn usual() -> &'static Self {
+        static USUAL: LazyLock<RolloutSpec> = LazyLock::new(RolloutSpec::default);
+        &USUAL
+    }
+
+    /// Whether it is left out of the canonical form, which earlier versions then read.
+    pub fn is_usual(&self) -> bool {
+        self == Self::usual()
+    }
+
+    /// The steps that the strategy has.
+    pub fn effective_steps(&self) -> &[Step] {
+        match self.strategy {
+            Strategy::Rolling => &[],
+            Strategy::Canary if self.steps.is_empty() => &CANARY_STEPS,
+            Strategy::Canary => &self.steps,
+            Strategy::BlueGreen => &[Step { weight: 0, hold: None }],
+        }
+    }
+}
