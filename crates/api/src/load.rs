@@ -1,6 +1,9 @@
 //! The load of components, from workers to the leader. The autoscaler sizes components by it.
 
-use model::id::{ComponentId, NodeId, RevisionNumber};
+use model::{
+    id::{ComponentId, NodeId, RevisionNumber},
+    release::ReleaseReport,
+};
 use serde::{Deserialize, Serialize};
 
 /// `POST`, JSON of [`LoadReport`]; answers 204. The server passes it on to the other servers.
@@ -17,6 +20,9 @@ pub struct LoadReport {
     pub sequence: u64,
     /// Busy components only.
     pub components: Vec<ComponentLoad>,
+    /// The releases in which the gateway of this node had requests.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub releases: Vec<ReleaseReport>,
 }
 
 /// The load of one component on one node, over all revisions. The figures can be summed over nodes.

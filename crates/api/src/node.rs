@@ -11,6 +11,7 @@ use model::{
     health::Health,
     id::{AppId, ComponentId, Digest, Generation, Name, NodeId, PlacementId, RevisionNumber},
     quantity::{Bytes, Millis},
+    release::ReleaseRule,
 };
 use serde::{Deserialize, Serialize};
 use transport::{AuthorityDigest, AuthorityList};
@@ -75,12 +76,25 @@ pub struct AssignedApp {
     /// The serving revision, which links of other components use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serving: Option<RevisionNumber>,
+    /// The release, while gateways use two revisions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub release: Option<AssignedRelease>,
+}
+
+/// A release with the routes of its second revision.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct AssignedRelease {
+    /// How requests are split and judged.
+    pub rule: ReleaseRule,
+    /// The routes of the revision that does not serve.
+    pub routes: Vec<AssignedRoute>,
 }
 
 impl AssignedApp {
     /// An app without content.
     pub fn empty(app: AppId) -> Self {
-        Self { app, programs: Vec::new(), routes: Vec::new(), secrets: Vec::new(), prepare: Vec::new(), serving: None }
+        Self { app, programs: Vec::new(), routes: Vec::new(), secrets: Vec::new(), prepare: Vec::new(), serving: None, release: None }
     }
 }
 

@@ -116,6 +116,14 @@ pub enum Applied {
         /// False for a step that no longer matched the state.
         changed: bool,
     },
+    /// A release was promoted, paused, resumed or aborted.
+    Steered {
+        app: AppId,
+        /// The wanted revision.
+        revision: RevisionNumber,
+        /// False if it was like this already.
+        changed: bool,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

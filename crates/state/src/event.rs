@@ -79,6 +79,14 @@ pub enum EventKind {
     StoreDeleted,
     QueueChanged,
     QueueDeleted,
+    /// A release entered a stage, or was promoted, paused or resumed.
+    ReleaseAdvanced,
+    /// The gate of a release failed, and it was not rolled back.
+    GateFailed,
+    /// The watch of a release ended.
+    ReleaseEnded,
+    /// The standby has the traffic again.
+    RolledBack,
 }
 
 impl EventKind {
@@ -126,6 +134,10 @@ impl EventKind {
             Self::StoreDeleted => "StoreDeleted",
             Self::QueueChanged => "QueueChanged",
             Self::QueueDeleted => "QueueDeleted",
+            Self::ReleaseAdvanced => "ReleaseAdvanced",
+            Self::GateFailed => "GateFailed",
+            Self::ReleaseEnded => "ReleaseEnded",
+            Self::RolledBack => "RolledBack",
         }
     }
 }

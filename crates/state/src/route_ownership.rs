@@ -35,6 +35,18 @@ pub(crate) fn refuse_collisions(state: &State, revision: &Revision) -> Result<()
     host_ownership::refuse_host_conflicts(state, revision)
 }
 
+/// As [`refuse_collisions`], for a revision that gets the traffic at once: no other app may serve one of its routes.
+pub(crate) fn refuse_rollback_collisions(state: &State, revision: &Revision) -> Result<(), Refused> {
+    refuse_collisions(state, revision)?;
+    for (component, number, route) in routes_of(revision) {
+        let served = other_apps_at(state, &revision.app, route).filter_map(|other| state.revision(&other.id, other.routed_revision()?));
+        if let Some((owner, ..)) = served.flat_map(routes_of).find(|(_, _, theirs)| collide(route, theirs)) {
+            return Err(collision(&component, number, route, &owner));
+        }
+    }
+    Ok(())
+}
+
 /// The component of another app with a colliding route in its wanted or serving revision. During a rollout, a route
 /// that only the serving revision has can be taken: [`State::apps_switching_with`] makes both apps switch in one step.
 fn owner_of_colliding_route(state: &State, app: &AppId, route: &RouteKeyV1) -> Option<ComponentId> {

@@ -19,7 +19,7 @@ use crate::{
     limits::{AUDIT_MAX, EVENTS_MAX},
     record::{
         ApiTokenRecord, AppRecord, AuditEntry, AuditOutcome, Authorities, ClusterRecord, ConfigRecord, IdempotencyRecord, JoinTokenRecord,
-        NamespaceRecord, NodeRecord, Placement, QueueRecord, Revision, SecretRecord, StorageGroup, StoreRecord, Unserved,
+        NamespaceRecord, NodeRecord, Placement, QueueRecord, Release, Revision, SecretRecord, StorageGroup, StoreRecord, Unserved,
     },
     ring_buffer::RingBuffer,
     set_hash::SetMember,
@@ -104,6 +104,8 @@ enum RecordV1<'a> {
     Queue(Cow<'a, QueueRecord>),
     /// Only in a cluster that was restored as a drill.
     Drill,
+    /// Only of apps with a release.
+    Release(AppId, Cow<'a, Release>),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -172,6 +174,7 @@ impl State {
             self.stores.values().map(|row| RecordV1::Store(Cow::Borrowed(row))).chain(self.storage_group.map(RecordV1::StorageGroup));
         let queues = self.queues.values().map(|row| RecordV1::Queue(Cow::Borrowed(row)));
         let drill = self.is_drill.then_some(RecordV1::Drill);
+        let releases = self.apps.values().filter_map(|row| Some(RecordV1::Release(row.id.clone(), Cow::Borrowed(row.release.as_deref()?))));
         attestations
             .chain(authorities)
             .chain(limits)
@@ -181,6 +184,7 @@ impl State {
             .chain(stores)
             .chain(queues)
             .chain(drill)
+            .chain(releases)
     }
 
     fn rotated_authorities(&self) -> impl Iterator<Item = &Authorities> {
@@ -333,7 +337,7 @@ impl SnapshotRestore {
                 state.authorities = Arc::new(authorities.into_owned());
                 twice
             }
-            RecordV1::Limits(..) | RecordV1::Unserved(..) | RecordV1::Scale(..) | RecordV1::Availability(..) => {
+            RecordV1::Limits(..) | RecordV1::Unserved(..) | RecordV1::Scale(..) | RecordV1::Availability(..) | RecordV1::Release(..) => {
                 self.merge_supplement(record)?
             }
             RecordV1::End(count) => {
@@ -368,6 +372,12 @@ impl SnapshotRestore {
                 let Some(row) = state.apps.get(&app).cloned() else { return Err(self.misplaced("belongs to an app that does not exist")) };
                 let twice = !row.scale.is_empty();
                 state.apps.load(AppRecord { scale, ..row });
+                Ok(twice)
+            }
+            RecordV1::Release(app, release) => {
+                let Some(row) = state.apps.get(&app).cloned() else { return Err(self.misplaced("belongs to an app that does not exist")) };
+                let twice = row.release.is_some();
+                state.apps.load(AppRecord { release: Some(Box::new(release.into_owned())), ..row });
                 Ok(twice)
             }
             RecordV1::Availability(node, availability) => {
@@ -442,6 +452,7 @@ fn rank(record: &RecordV1<'_>) -> u8 {
         RecordV1::StorageGroup(_) => 21,
         RecordV1::Queue(_) => 22,
         RecordV1::Drill => 23,
+        RecordV1::Release(..) => 24,
         RecordV1::End(_) => u8::MAX,
     }
 }

@@ -55,6 +55,6 @@ pub use pinned::{AuthorityPin, PinnedConnection, dial_pinned, dial_unverified, f
 pub use refusal::CertificateRefusal;
 pub use request::RequestError;
 pub use seal::{ClusterKey, KeyId, SealContext, SealError, Sealed};
-pub use text::InvalidText;
+pub use text::{InvalidText, random};
 pub use tls::{Caller, Protocol, Stream, VerifiedPeer};
 pub use token::{ApiToken, JoinToken, TokenError, TokenHash, TokenId};

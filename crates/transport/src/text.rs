@@ -37,7 +37,8 @@ pub(crate) fn decode<const N: usize>(what: &'static str, text: &str) -> Result<[
     }
 }
 
-pub(crate) fn random<const N: usize>() -> [u8; N] {
+/// Random bytes from the operating system, for secrets.
+pub fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     // No key can be generated without random bytes.
     ring::rand::SecureRandom::fill(&ring::rand::SystemRandom::new(), &mut bytes).expect("the system gives random bytes");

@@ -31,8 +31,8 @@ use crate::{
     time::Time,
     v1::{
         AppView, ApplyAnswer, ApplyRequest, DataCheck, DeleteAnswer, ErrorDetail, EventQuery, EventView, InstanceView, List, LogEntry,
-        LogQuery, NodeView, ObjectAnswer, PlanAnswer, PlanRequest, Principal, ReadyView, RevisionView, ScaleRequest, TopQuery, TopView,
-        UndoRequest, VersionView, WatchEvent, WhyAnswer, WhyQuery,
+        LogQuery, NodeView, ObjectAnswer, PlanAnswer, PlanRequest, Principal, ReadyView, RevisionView, ScaleRequest, SteerRequest, Steered,
+        TopQuery, TopView, UndoRequest, VersionView, WatchEvent, WhyAnswer, WhyQuery,
     },
 };
 
@@ -228,6 +228,11 @@ impl Client {
     /// As [`Self::undo`]. A server of 0.1 ignores `check`.
     pub async fn undo_with(&self, app: &AppId, request: &UndoRequest, check: DataCheck) -> Result<ObjectAnswer, ClientError> {
         self.post(&query::append(&app_path(app, "/undo"), &check), request).await
+    }
+
+    /// Promotes, pauses, resumes or aborts the release of `app`. A server of 0.1 answers 404.
+    pub async fn steer(&self, app: &AppId, request: &SteerRequest) -> Result<Steered, ClientError> {
+        self.post(&app_path(app, "/rollout"), request).await
     }
 
     /// The app, then every change until it is deleted.

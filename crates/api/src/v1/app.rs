@@ -11,7 +11,7 @@ use model::{
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::change::Change;
+use super::{change::Change, release::ReleaseView};
 use crate::{node::Wanted, time::Time};
 
 /// An app: its spec and status. Can be applied again without `status`.
@@ -87,11 +87,14 @@ pub struct AppStatus {
     pub routed: bool,
     /// The rollout of `wanted`.
     pub rollout: RolloutView,
+    /// The stages of that rollout. Absent where it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub release: Option<ReleaseView>,
     /// The same as conditions.
     pub conditions: Vec<Condition>,
     /// The status of each component.
     pub components: Vec<ComponentStatus>,
-    /// All instances.
+    /// All instances, except the standby of a release.
     pub instances: Vec<InstanceView>,
     /// Pending instances with the reason.
     pub waits: Vec<Waiting>,

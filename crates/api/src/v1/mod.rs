@@ -11,6 +11,7 @@ mod member;
 mod objects;
 mod plan;
 mod queue;
+mod release;
 mod store;
 mod top;
 mod watch;
@@ -39,6 +40,7 @@ pub use queue::{
     ConsumerView, DeadLetterView, MessageCount, MessageList, MessageQuery, MessageView, PublishAnswer, PublishRequest, QueueView,
     RetryRequest, TopicView,
 };
+pub use release::{FailedRequestView, ReleaseCounts, ReleaseStage, ReleaseView, RolloutAction, SteerRequest, Steered};
 pub use store::{BucketView, DeleteStoreQuery, KeyList, KeyQuery, KeyView, StorageStatus, StoreView};
 pub use top::{
     ComponentCounts, ComponentUsage, InstanceUsage, LatencyBucket, NodeUsage, ProcessUsage, RecentCounts, TopKind, TopQuery, TopView,

@@ -7,7 +7,7 @@ use model::id::{AppId, Index, Name, RevisionNumber, Timestamp};
 use crate::{
     app_scale::{AppScale, ComponentScales},
     applied::{Applied, DeployOutcome},
-    command::{DeleteApp, Deploy, PlacementPhase, Undo, UserCommand},
+    command::{DeleteApp, Deploy, PlacementPhase, RELEASE_SCHEMA, Stage, Undo, UserCommand},
     event::EventKind,
     limits::{APPS_MAX, CANONICAL_BYTES_MAX, COMPONENTS_PER_APP_MAX, REVISIONS_PER_APP_MAX, ROUTES_PER_APP_MAX, truncated},
     record::{AppRecord, Placement, Revision, Rollout, Unserved},
@@ -55,6 +55,7 @@ impl State {
             rollout: Rollout::Progressing,
             pending: Default::default(),
             scale: after.scale,
+            release: None,
         };
         self.indexes.add_app(&record);
         self.apps.insert(record);
@@ -102,6 +103,9 @@ impl State {
             if rescaled || failed {
                 record.rollout = Rollout::Progressing;
             }
+            if failed {
+                record.release = None;
+            }
         });
         self.prune_revisions(app);
         if failed {
@@ -114,7 +118,8 @@ impl State {
         Applied::Deployed { app: app.clone(), revision: wanted, version: self.index, outcome }
     }
 
-    pub(super) fn undo(&mut self, user: &UserCommand, undo: &Undo) -> Result<Applied, Refused> {
+    /// `scale` is for the components that the app no longer has.
+    pub(super) fn undo(&mut self, user: &UserCommand, undo: &Undo, scale: &ComponentScales) -> Result<Applied, Refused> {
         let app = &undo.app;
         self.refuse_deleting(app)?;
         let record = self.apps.get(app).ok_or_else(|| Refused::UnknownApp { app: app.clone() })?;
@@ -124,12 +129,16 @@ impl State {
         let note = format!("undo of {}, back to {restored}", record.wanted);
         let revision = Revision { number, at: user.at, by: truncated(&user.by), note: note.clone(), unserved: None, ..target.clone() };
         route_ownership::refuse_collisions(self, &revision)?;
-        let after = self.rescaled(app, revision.frozen.spec.components.iter().map(|component| &component.name), &ComponentScales::new());
+        let returning = scale.iter().filter(|(name, _)| !record.replicas.contains_key(*name)).map(|(name, scale)| (name.clone(), *scale));
+        let after = self.rescaled(app, revision.frozen.spec.components.iter().map(|component| &component.name), &returning.collect());
         self.refuse_missing_references(app, &revision.frozen.spec)?;
         self.refuse_policy_violation(app, &revision.frozen.spec, &after)?;
         self.refuse_too_many_instances(format!("restoring {restored} of app `{app}`"), app, &after)?;
         self.update_app(app, |record| after.write_to(record));
         self.set_wanted_revision(user.at, revision);
+        if self.cluster().is_some_and(|cluster| cluster.schema >= RELEASE_SCHEMA) {
+            self.set_stage(user.at, app, Stage::Ungated);
+        }
         self.record_event(
             user.at,
             EventKind::AppUndone,
@@ -140,7 +149,8 @@ impl State {
         Ok(Applied::Undone { app: app.clone(), revision: number, restored, version: self.index })
     }
 
-    fn undo_target(&self, record: &AppRecord, to: Option<RevisionNumber>) -> Result<&Revision, Refused> {
+    /// The revision that an undo restores.
+    pub fn undo_target(&self, record: &AppRecord, to: Option<RevisionNumber>) -> Result<&Revision, Refused> {
         let app = record.id.clone();
         let Some(revision) = to else {
             // The serving revision is the last one that served, even if older entries do not record which revisions
@@ -169,10 +179,15 @@ impl State {
             return Err(Refused::Protected { app: app.clone() });
         }
         if !record.is_deleting {
+            let had_standby = record.standby().is_some();
             self.update_app_spec(user.at, app, |record| {
                 record.is_deleting = true;
                 record.pending.clear();
+                record.release = None;
             });
+            if had_standby {
+                self.prune_revisions(app);
+            }
             let message = format!("by {}", truncated(&user.by));
             self.record_event(user.at, EventKind::AppDeleting, Some(app), app.to_string(), message);
         }
@@ -203,6 +218,7 @@ impl State {
         let app = revision.app.clone();
         let number = revision.number;
         self.mark_unserved(&app);
+        self.record_end_of_watch(at, &app, |watched| format!("{watched} is no longer watched, because {number} was deployed"));
         self.indexes.add_revision(&revision);
         self.revisions.insert(revision);
         self.update_app_spec(at, &app, |record| {
@@ -210,6 +226,7 @@ impl State {
             record.newest = number;
             record.rollout = Rollout::Progressing;
             record.pending.clear();
+            record.release = None;
         });
         self.prune_revisions(&app);
     }
@@ -258,7 +275,7 @@ impl State {
     /// Removes old revisions that neither serve nor run, and the scale of components that no active revision has.
     pub(super) fn prune_revisions(&mut self, app: &AppId) {
         let Some(record) = self.apps.get(app) else { return };
-        let mut needed: BTreeSet<_> = record.active_revisions().collect();
+        let mut needed: BTreeSet<_> = record.active_revisions().chain(record.standby()).collect();
         needed.extend(self.placements_of(app).map(|placement| placement.revision));
         let kept = self.revisions(app).count();
         let surplus = kept.saturating_sub(REVISIONS_PER_APP_MAX);

@@ -7,6 +7,7 @@ mod nodes;
 mod objects;
 mod plan;
 mod recovery;
+mod release;
 mod scale;
 mod stores;
 mod tokens;

@@ -11,7 +11,7 @@ use crate::{
     command::{PlacementPhase, Plan, PlanStep},
     event::EventKind,
     limits::{PLACEMENTS_PER_NODE_MAX, truncated},
-    record::{AppRecord, Placement, Rollout},
+    record::{Placement, Rollout},
     route_ownership,
     state::State,
 };
@@ -50,6 +50,8 @@ impl State {
             PlanStep::Park { placement } => self.park(*placement),
             PlanStep::Book { placement } => self.book(*placement),
             PlanStep::Unbook { placement } => self.unbook(*placement),
+            PlanStep::Release { app, revision, expected, step } => self.advance_release(at, app, *revision, *expected, step),
+            PlanStep::ParkStandby { placement } => self.park_standby(*placement),
         }
     }
 
@@ -108,6 +110,10 @@ impl State {
         is_idle && self.set_booked(id, 0)
     }
 
+    fn park_standby(&mut self, id: PlacementId) -> bool {
+        self.placements.get(&id).is_some_and(|placement| self.is_standby(placement) && !placement.is_parked()) && self.set_booked(id, 0)
+    }
+
     /// Books memory for a parked instance if the node has enough.
     fn book(&mut self, id: PlacementId) -> bool {
         let Some(placement) = self.placements.get(&id).filter(|placement| placement.should_run() && placement.is_parked()) else {
@@ -152,18 +158,24 @@ impl State {
 
     /// Switches traffic to all of `revisions` or to none.
     fn serve_revisions(&mut self, at: Timestamp, revisions: &[(AppId, RevisionNumber)]) -> bool {
-        let may_serve = |(app, revision): &(AppId, RevisionNumber)| {
-            let fits = |record: &AppRecord| record.wanted == *revision && record.serving != Some(*revision) && !record.is_deleting;
-            self.apps.get(app).is_some_and(|record| fits(record) && record.rollout == Rollout::Progressing)
-        };
-        if revisions.is_empty() || !revisions.iter().all(may_serve) || route_ownership::are_served_by_others(self, revisions) {
+        if !self.may_serve(revisions) {
             return false;
         }
-        revisions.iter().for_each(|(app, revision)| self.switch_traffic(at, app, *revision));
+        for (app, revision) in revisions {
+            self.update_app(app, |record| record.release = None);
+            self.switch_traffic(at, app, *revision);
+        }
         true
     }
 
-    fn switch_traffic(&mut self, at: Timestamp, app: &AppId, revision: RevisionNumber) {
+    pub(super) fn may_serve(&self, revisions: &[(AppId, RevisionNumber)]) -> bool {
+        let is_switching = |(app, revision): &(AppId, RevisionNumber)| {
+            self.apps.get(app).is_some_and(|record| record.wanted == *revision && record.is_switching())
+        };
+        !revisions.is_empty() && revisions.iter().all(is_switching) && !route_ownership::are_served_by_others(self, revisions)
+    }
+
+    pub(super) fn switch_traffic(&mut self, at: Timestamp, app: &AppId, revision: RevisionNumber) {
         let serving = self.apps.get(app).and_then(|record| record.serving);
         let message = match serving {
             Some(before) => format!("{revision} has the traffic, {before} had it"),
@@ -180,9 +192,9 @@ impl State {
         self.complete_rollout_if_ready(at, app);
     }
 
-    fn fail_rollout(&mut self, at: Timestamp, app: &AppId, revision: RevisionNumber, code: &str, message: &str) -> bool {
+    pub(super) fn fail_rollout(&mut self, at: Timestamp, app: &AppId, revision: RevisionNumber, code: &str, message: &str) -> bool {
         let Some(record) = self.apps.get(app) else { return false };
-        if record.wanted != revision || record.is_deleting || record.rollout != Rollout::Progressing {
+        if record.wanted != revision || record.is_deleting || record.rollout != Rollout::Progressing || record.standby().is_some() {
             return false;
         }
         let kept = record.serving.filter(|serving| *serving != revision);
@@ -195,6 +207,7 @@ impl State {
         self.update_app(app, |record| {
             record.rollout = Rollout::Failed { code, message };
             record.pending.clear();
+            record.release = None;
         });
         self.record_event(at, EventKind::RolloutFailed, Some(app), app.to_string(), truncated(&text));
         true

@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{
     applied::Applied,
-    command::{Change, DeployScaled, Join, PutSecret, Recover, RotateAuthority, SealedBytes, SecretKind, UserCommand},
+    command::{Change, DeployScaled, Join, PutSecret, Recover, RotateAuthority, SealedBytes, SecretKind, UndoScaled, UserCommand},
     idempotency::hash_key,
     limits::{IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_KEYS_MAX, truncated},
     record::{AuditEntry, AuditOutcome, IdempotencyRecord},
@@ -113,7 +113,9 @@ impl State {
             Change::Deploy(deploy) => self.deploy(user, deploy, &BTreeMap::new()),
             Change::DeployScaled(DeployScaled { deploy, scale }) => self.deploy(user, deploy, scale),
             Change::SetScale(set) => self.set_scale(user, set),
-            Change::Undo(undo) => self.undo(user, undo),
+            Change::Undo(undo) => self.undo(user, undo, &BTreeMap::new()),
+            Change::UndoScaled(UndoScaled { undo, scale }) => self.undo(user, undo, scale),
+            Change::SteerRollout(steer) => self.steer_rollout(user, steer),
             Change::DeleteApp(delete) => self.delete(user, delete),
             Change::CreateJoinToken(create) => self.create_join_token(user, create),
             Change::RevokeJoinToken(revoke) => self.revoke_join_token(&revoke.id),
@@ -170,6 +172,7 @@ fn request_hash(change: &Change) -> [u8; 32] {
             cross: Vec::new(),
             key: empty(),
         })),
+        Change::UndoScaled(UndoScaled { undo, .. }) => Cow::Owned(Change::Undo(undo.clone())),
         change => Cow::Borrowed(change),
     };
     let mut bytes = Vec::with_capacity(CHANGE_BYTES_COMMON);

@@ -10,6 +10,7 @@ use model::{
 };
 
 use crate::{
+    command::Stage,
     limits::{APPS_MAX, AUDIT_MAX, EVENTS_MAX, REVISIONS_PER_APP_MAX},
     record::AppRecord,
     routes,
@@ -52,7 +53,7 @@ impl State {
 
     fn check_app(&self, app: &AppRecord) -> Result<(), String> {
         let id = &app.id;
-        for number in app.active_revisions() {
+        for number in app.active_revisions().chain(app.standby()) {
             ensure(self.revision(id, number).is_some(), || format!("{id} needs {number}, which is not kept"))?;
             ensure(number <= app.newest, || format!("{id} needs {number}, newer than its newest {}", app.newest))?;
         }
@@ -60,6 +61,12 @@ impl State {
         ensure(!app.is_deleting || self.placements_of(id).next().is_some(), || {
             format!("{id} is being deleted, has no placement, and still exists")
         })?;
+        let has_stage = match app.stage() {
+            None | Some(Stage::Ended(_)) => true,
+            Some(Stage::Watch { standby }) => app.serving == Some(app.wanted) && *standby != app.wanted && !app.is_deleting,
+            Some(_) => app.is_switching(),
+        };
+        ensure(has_stage, || format!("{id} is in the stage {:?}, which its rollout does not have", app.stage()))?;
         let unsized_component = app.scale.keys().find(|name| !app.replicas.contains_key(*name));
         ensure(unsized_component.is_none(), || format!("{id} has a scale for {unsized_component:?}, which has no replicas"))?;
         for instance in app.pending.keys() {
@@ -77,8 +84,12 @@ impl State {
         }
         for (app, numbers) in kept {
             let record = self.apps.get(app).ok_or_else(|| format!("revisions of {app}, which does not exist"))?;
-            let running: BTreeSet<_> =
-                self.placements_of(app).map(|placement| placement.revision).chain(record.active_revisions()).collect();
+            let running: BTreeSet<_> = self
+                .placements_of(app)
+                .map(|placement| placement.revision)
+                .chain(record.active_revisions())
+                .chain(record.standby())
+                .collect();
             let surplus = numbers.len().saturating_sub(REVISIONS_PER_APP_MAX);
             let loose = numbers[..surplus].iter().find(|number| !running.contains(number));
             ensure(loose.is_none(), || format!("{app} keeps {loose:?} past the limit"))?;

@@ -67,3 +67,11 @@ pub struct Undo {
 pub struct DeleteApp {
     pub app: AppId,
 }
+
+/// As [`Undo`], with the scale of components that the app no longer has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UndoScaled {
+    pub undo: Undo,
+    /// By component. Those that have a scale keep it.
+    pub scale: BTreeMap<Name, ScaleV1>,
+}

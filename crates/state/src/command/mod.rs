@@ -9,6 +9,7 @@ mod authority;
 mod intent;
 mod nodes;
 mod plan;
+mod release;
 mod state_hash;
 mod stores;
 mod tokens;
@@ -18,7 +19,7 @@ use model::id::{AppId, Timestamp, TokenId};
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    apps::{DeleteApp, Deploy, DeployScaled, SetScale, Undo},
+    apps::{DeleteApp, Deploy, DeployScaled, SetScale, Undo, UndoScaled},
     authority::{ConfirmAuthority, RotateAuthority, RotationPhase},
     intent::{ExternalAction, RecordIntent},
     nodes::{
@@ -26,6 +27,7 @@ pub use self::{
         Restore, SealedBytes, SetAvailability, UpdateNode,
     },
     plan::{NodeEvent, NodeEventKind, PlacementPhase, Plan, PlanStep, RecordEvents, UpdateStatus},
+    release::{ComponentResult, FailedRequestV1, ReleaseResult, ReleaseStep, Stage, SteerAction, SteerRollout},
     state_hash::ReportStateHash,
     stores::{BucketLimits, PutQueue, PutStore, StorageGroupStep, TopicLimits},
     tokens::{ApiRole, CreateApiToken, CreateJoinToken, RevokeApiToken, RevokeJoinToken},
@@ -34,7 +36,7 @@ pub use self::{
 
 /// The newest schema that this program reads. Nodes report it when they join; the cluster writes the lowest one of all
 /// servers.
-pub const SCHEMA: u32 = 11;
+pub const SCHEMA: u32 = 12;
 
 /// The first schema with a scale. Older nodes have no mesh listener for requests, so while one is in the cluster, every
 /// component runs on every node.
@@ -58,6 +60,9 @@ pub const RESTORE_SCHEMA: u32 = 10;
 /// The first schema with rebalancing, with rollouts that need no spare memory, and with servers that forward load
 /// reports to all others.
 pub const REBALANCE_SCHEMA: u32 = 11;
+
+/// The first schema with releases. While an older node is in the cluster, a revision gets the traffic when it is ready.
+pub const RELEASE_SCHEMA: u32 = 12;
 
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -153,6 +158,10 @@ pub enum Change {
     PutQueue(PutQueue),
     /// Deletes the messages too. Written from schema 9 on.
     DeleteQueue(DeleteObject),
+    /// Written from schema 12 on.
+    SteerRollout(SteerRollout),
+    /// Written from schema 12 on.
+    UndoScaled(UndoScaled),
 }
 
 impl Change {
@@ -161,7 +170,8 @@ impl Change {
         match self {
             Self::Deploy(_) | Self::DeployScaled(_) => "deploy",
             Self::SetScale(_) => "scale",
-            Self::Undo(_) => "undo",
+            Self::Undo(_) | Self::UndoScaled(_) => "undo",
+            Self::SteerRollout(steer) => steer.action.verb(),
             Self::DeleteApp(_) => "delete",
             Self::CreateJoinToken(_) | Self::CreateApiToken(_) => "create",
             Self::RevokeJoinToken(_) | Self::RevokeApiToken(_) => "revoke",
@@ -192,6 +202,8 @@ impl Change {
             | Self::DeployScaled(DeployScaled { deploy: Deploy { app, .. }, .. })
             | Self::SetScale(SetScale { app, .. })
             | Self::Undo(Undo { app, .. })
+            | Self::UndoScaled(UndoScaled { undo: Undo { app, .. }, .. })
+            | Self::SteerRollout(SteerRollout { app, .. })
             | Self::DeleteApp(DeleteApp { app }) => Some(app),
             _ => None,
         }
@@ -204,6 +216,8 @@ impl Change {
             | Self::DeployScaled(DeployScaled { deploy: Deploy { app, .. }, .. })
             | Self::SetScale(SetScale { app, .. })
             | Self::Undo(Undo { app, .. })
+            | Self::UndoScaled(UndoScaled { undo: Undo { app, .. }, .. })
+            | Self::SteerRollout(SteerRollout { app, .. })
             | Self::DeleteApp(DeleteApp { app }) => format!("app/{app}"),
             Self::CreateJoinToken(CreateJoinToken { id, .. }) | Self::RevokeJoinToken(RevokeJoinToken { id }) => format!("join-token/{id}"),
             Self::CreateApiToken(CreateApiToken { id, .. }) | Self::RevokeApiToken(RevokeApiToken { id }) => format!("token/{id}"),

@@ -3,6 +3,8 @@
 use model::id::{AppId, ComponentId, Index, InstanceId, NodeId, PlacementId, RevisionNumber, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use super::release::ReleaseStep;
+
 /// The decisions of the scheduler. `apply` checks every step, because a plan may be stale.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Plan {
@@ -64,6 +66,16 @@ pub enum PlanStep {
     /// Releases the memory of a placement that stops, for the instance that takes over from it. Written from schema 11
     /// on.
     Unbook { placement: PlacementId },
+    /// Advances the release of `revision`. Written from schema 12 on.
+    Release {
+        app: AppId,
+        revision: RevisionNumber,
+        /// The version of the release that was planned for; 0 without one.
+        expected: Index,
+        step: ReleaseStep,
+    },
+    /// Releases the memory of an instance of the standby. Written from schema 12 on.
+    ParkStandby { placement: PlacementId },
 }
 
 /// Phases that a worker reported.

@@ -8,7 +8,12 @@ use model::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{command::PlacementPhase, table::Row, watch_cache::ObjectKey};
+use super::release::Release;
+use crate::{
+    command::{PlacementPhase, Stage},
+    table::Row,
+    watch_cache::ObjectKey,
+};
 
 /// An app with its desired state, its serving revision and the progress of its rollout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +49,9 @@ pub struct AppRecord {
     /// The scale of components that do not run once on every node. A separate record in snapshots.
     #[serde(skip)]
     pub scale: BTreeMap<Name, ScaleV1>,
+    /// The release of the wanted revision. A separate record in snapshots.
+    #[serde(skip)]
+    pub release: Option<Box<Release>>,
 }
 
 impl AppRecord {
@@ -72,6 +80,34 @@ impl AppRecord {
     /// Whether `component` has no load: one instance stays ready without booked memory.
     pub fn is_idle(&self, component: &Name) -> bool {
         matches!(self.scale.get(component), Some(ScaleV1::Auto { min: 0, .. })) && self.replicas.get(component) == Some(&0)
+    }
+
+    /// The stage of the release, if one is recorded.
+    pub fn stage(&self) -> Option<&Stage> {
+        self.release.as_ref().map(|release| &release.stage)
+    }
+
+    /// The revision that served before, while the serving one is watched. It holds neither routes nor memory.
+    pub fn standby(&self) -> Option<RevisionNumber> {
+        match self.stage()? {
+            Stage::Watch { standby } => Some(*standby),
+            _ => None,
+        }
+    }
+
+    /// Whether `placement` belongs to the standby.
+    pub fn is_standby(&self, placement: &Placement) -> bool {
+        placement.should_run() && self.standby() == Some(placement.revision)
+    }
+
+    /// The revision to which a rollback returns.
+    pub fn fallback(&self) -> Option<RevisionNumber> {
+        self.standby().or(self.serving.filter(|_| self.is_switching()))
+    }
+
+    /// Whether the wanted revision is on its way to get the traffic.
+    pub fn is_switching(&self) -> bool {
+        self.rollout == Rollout::Progressing && self.serving != Some(self.wanted) && !self.is_deleting
     }
 
     /// The wanted and the serving revision. They hold their routes and are never pruned.

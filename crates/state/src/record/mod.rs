@@ -5,6 +5,7 @@ mod apps;
 mod audit;
 pub mod authority;
 mod nodes;
+mod release;
 mod stores;
 mod tokens;
 mod values;
@@ -14,6 +15,7 @@ pub use self::{
     audit::{AuditEntry, AuditOutcome, IdempotencyRecord},
     authority::{Authorities, AuthorityRotation, RetiredAuthority},
     nodes::{ClusterRecord, FOUNDER, NodeRecord},
+    release::Release,
     stores::{BucketRecord, QueueRecord, StorageGroup, StoreRecord, TopicRecord},
     tokens::{ApiTokenRecord, JoinTokenRecord},
     values::{ConfigRecord, NamespaceRecord, SecretRecord, SecretVersion},

@@ -52,6 +52,8 @@ pub enum Refused {
         /// The wanted revision.
         revision: RevisionNumber,
     },
+    #[error("cannot {action} app `{app}`: {why}")]
+    NoSuchStage { app: AppId, action: &'static str, why: String },
     /// The undo names the current revision.
     #[error("app `{app}` is at revision {revision} already")]
     AlreadyWanted { app: AppId, revision: RevisionNumber },

@@ -38,6 +38,7 @@ impl Refused {
             Self::InUse { .. } => Code::E0417,
             Self::PolicyViolated { .. } => Code::E0418,
             Self::RotationInProgress { .. } => Code::E0430,
+            Self::NoSuchStage { .. } => Code::E0437,
         }
     }
 
@@ -90,6 +91,10 @@ impl Refused {
                 format!("name one of {}: `shoal describe app {}`", known.join(", "), argument(&component.app))
             }
             Self::NoEarlierRevision { app, .. } => format!("name one: `shoal rollout history {}` lists them", argument(app)),
+            Self::NoSuchStage { app, .. } => {
+                let app = argument(app);
+                format!("`shoal rollout status {app}` shows its stage; `shoal rollout undo {app}` takes back a release that has ended")
+            }
             Self::AlreadyWanted { app, .. } => format!("name another: `shoal rollout history {}` lists them", argument(app)),
             Self::Conflict { app, .. } => {
                 let read = format!("shoal get app {} -o yaml", argument(app));
