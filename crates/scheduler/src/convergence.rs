@@ -1,19 +1,32 @@
 //! Whether an app needs no step. A plan skips converged apps.
 
-use model::{frozen::ComponentSpecV1, id::Name};
+use model::{
+    frozen::ComponentSpecV1,
+    id::{Name, Timestamp},
+};
 use state::{AppRecord, Placement, Revision, Rollout, State};
 
-use crate::observed_state::{ObservedState, is_failed};
+use crate::{
+    observed_state::{ObservedState, is_failed},
+    release,
+};
 
 /// Whether `app` serves its wanted revision with exactly the desired instances, none of them failed, on a node that does
 /// not keep it or about to move, and the autoscaler has no other size. Most apps are converged, and a plan checks all of
 /// them, so this allocates nothing.
-pub(crate) fn is_converged(state: &State, observed: &ObservedState, app: &AppRecord) -> bool {
-    if !is_settled(observed, app) || !app.pending.is_empty() || observed.moves.contains_key(&app.id) {
+pub(crate) fn is_converged(state: &State, observed: &ObservedState, app: &AppRecord, now: Timestamp) -> bool {
+    if !is_settled(observed, app)
+        || !app.pending.is_empty()
+        || observed.moves.contains_key(&app.id)
+        || release::is_due(state, observed, app, now)
+    {
         return false;
     }
     let Some(revision) = state.revision(&app.id, app.wanted) else { return false };
     let is_well = |placement: &Placement| {
+        if app.is_standby(placement) {
+            return placement.is_parked() && reason_to_stop_standby(observed, app, placement).is_none();
+        }
         let component = &placement.instance.component.component;
         let is_kept =
             if app.scale.contains_key(component) { observed.keeps_scaled(placement.node) } else { observed.keeps_per_node(placement.node) };
@@ -22,9 +35,20 @@ pub(crate) fn is_converged(state: &State, observed: &ObservedState, app: &AppRec
     };
     let has_size = |component: &ComponentSpecV1| {
         let of_it = state.placements_of(&app.id).filter(|placement| placement.instance.component.component == component.name);
-        of_it.count() == desired_instances(state, observed, app, revision, &component.name)
+        of_it.filter(|placement| !app.is_standby(placement)).count() == desired_instances(state, observed, app, revision, &component.name)
     };
     state.placements_of(&app.id).all(is_well) && revision.frozen.spec.components.iter().all(has_size)
+}
+
+/// Why an instance of the standby stops before the end of the watch, if it does.
+pub(crate) fn reason_to_stop_standby(observed: &ObservedState, app: &AppRecord, placement: &Placement) -> Option<&'static str> {
+    let component = &placement.instance.component.component;
+    match () {
+        () if is_failed(observed.phase(placement)) => Some("it is a standby, and failed"),
+        () if observed.leaving.contains(&placement.node) => Some("it is a standby, and its node leaves"),
+        () if app.scaled_replicas(component.as_str()) == Some(0) && !app.is_idle(component) => Some("it is a standby, and scaled to 0"),
+        () => None,
+    }
 }
 
 /// Whether `app` has no rollout and no new size.

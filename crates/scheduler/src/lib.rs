@@ -1,7 +1,7 @@
 //! The scheduler: a pure function from the replicated state, observations and the time to a plan.
 //!
 //! Never reads a clock, does I/O or changes anything: [`state::State::apply`] applies a plan and checks every step
-//! again. Start with [`plan`]. [`rollout`] plans one app, [`placement`] selects a node, [`capacity`] tracks free
+//! again. Start with [`plan`]. [`rollout`] plans one app, [`release`] has its stages, [`placement`] selects a node, [`capacity`] tracks free
 //! memory, [`autoscaler`] computes sizes, [`rebalance`] finds moves, [`spares`] says where code is precompiled, and
 //! [`pending`] has the reasons why an instance is pending.
 
@@ -12,6 +12,7 @@ pub mod moves;
 pub mod pending;
 pub mod placement;
 pub mod rebalance;
+pub mod release;
 pub mod rollout;
 pub mod spares;
 
@@ -29,7 +30,7 @@ use state::{
 use crate::{capacity::FreeCapacity, limits::STEPS_PER_PLAN_MAX, pending::PendingReason};
 pub use crate::{
     convergence::desired_instances,
-    observed_state::{ObservedState, ReportedPhases},
+    observed_state::{ObservedReleases, ObservedState, ReportedPhases},
 };
 
 /// Plans the next steps. An empty plan means that the state is converged until something changes or [`next_retry_at`]
@@ -44,7 +45,7 @@ pub fn plan(state: &State, observed: &ObservedState, now: Timestamp) -> Plan {
 /// As [`plan`], for `apps` only.
 pub fn plan_apps<'a>(state: &'a State, observed: &ObservedState, now: Timestamp, apps: impl Iterator<Item = &'a AppRecord>) -> Plan {
     let mut steps = Vec::new();
-    let mut apps = apps.filter(|app| !convergence::is_converged(state, observed, app)).peekable();
+    let mut apps = apps.filter(|app| !convergence::is_converged(state, observed, app, now)).peekable();
     if apps.peek().is_some() {
         let mut capacity = FreeCapacity::of(state, observed);
         for app in apps {

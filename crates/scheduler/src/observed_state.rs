@@ -5,7 +5,10 @@ use std::{
     sync::Arc,
 };
 
-use model::id::{AppId, ComponentId, Name, NodeId, PlacementId};
+use model::{
+    gate::Evidence,
+    id::{AppId, ComponentId, Digest, Name, NodeId, PlacementId},
+};
 use state::{Placement, State, command::PlacementPhase};
 
 use crate::{autoscaler::Resize, moves::Move};
@@ -46,6 +49,20 @@ pub struct ObservedState {
     pub open_requests: BTreeMap<PlacementId, u32>,
     /// Moves of the rebalancer that are under way.
     pub moves: BTreeMap<AppId, Vec<Move>>,
+    pub releases: ObservedReleases,
+}
+
+/// What the load reports say about releases. With the default no stage ends and no step begins.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ObservedReleases {
+    /// The sum over all gateways, by app and component.
+    pub evidence: BTreeMap<AppId, BTreeMap<Name, Evidence>>,
+    /// Components with requests in the last ten seconds.
+    pub busy: BTreeSet<ComponentId>,
+    /// Every node that may be alive has reported.
+    pub is_complete: bool,
+    /// Random; preview tokens are derived from it.
+    pub preview_secret: Option<Digest>,
 }
 
 impl ObservedState {

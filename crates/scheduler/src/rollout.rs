@@ -4,8 +4,9 @@
 //!   instance. A component with a scale has as many instances as its size, on nodes that `placement` selects (see
 //!   `scaled`).
 //! - The first revision gets the traffic at once, and requests wait until it is ready.
-//! - A further revision is placed beside the serving one. It gets the traffic when every instance on a reporting node
-//!   is ready; then the old revision is stopped. Silent nodes are not waited for, and nothing is placed on them.
+//! - A further revision is placed beside the serving one. Its release begins when every instance on a reporting node
+//!   is ready (see [`crate::release`]). Silent nodes are not waited for, and nothing is placed on them.
+//! - After the switch the old revision is the standby until the watch ends (see `standby`); then it is stopped.
 //! - Where memory is short it starts without any, and takes over that of the old revision at the switch (see `booking`).
 //! - A node that missed the switch serves the old revision until the new one is ready there.
 //! - Until the switch the old revision keeps its instances: failed ones are replaced, and joining nodes get one.
@@ -20,6 +21,7 @@ mod booking;
 mod handover;
 mod moves;
 mod scaled;
+mod standby;
 mod surplus;
 mod traffic_switch;
 
@@ -32,7 +34,7 @@ use model::{
 };
 use state::{
     AppRecord, NodeRecord, Placement, Rollout, State,
-    command::{PlacementPhase, PlanStep, SCALE_SCHEMA},
+    command::{PlacementPhase, PlanStep, ReleaseStep, SCALE_SCHEMA},
 };
 
 use self::handover::Handover;
@@ -150,7 +152,7 @@ impl<'a> AppPlanner<'a> {
             PlacementPhase::Failed { code, message } => Some((code.clone(), message.clone())),
             _ => None,
         });
-        failed.filter(|_| self.app.rollout == Rollout::Progressing)
+        failed.filter(|_| self.app.rollout == Rollout::Progressing && self.app.standby().is_none())
     }
 
     fn fail(&mut self, code: String, message: String) {
@@ -180,12 +182,24 @@ impl<'a> AppPlanner<'a> {
         let mut pending = self.apply_resizes();
         let mut targets = self.targets();
         let mut serving = self.app.serving.unwrap_or(wanted);
+        if let Some(standby) = self.app.standby() {
+            self.keep_standby(standby, capacity);
+        }
+        if !targets.contains(&wanted) {
+            // Before the booking: after a rollback the standby needs their memory.
+            self.stop_where(|placement| placement.revision == wanted, |_| format!("{wanted} failed"));
+        }
         self.stop_failed();
         self.book_parked(&targets, capacity);
-        let switch = self.switch();
-        let switches = switch.is_some();
+        let step = self.release_step();
+        let is_watched = matches!(step, Some(PlanStep::Release { step: ReleaseStep::Watch, .. }));
+        let switches = is_watched || matches!(step, Some(PlanStep::Serve { .. } | PlanStep::ServeTogether { .. }));
+        // What follows from another step waits for the next plan, because a user may have made the step stale.
+        self.steps.extend(step);
+        if is_watched {
+            self.keep_standby(serving, capacity);
+        }
         if switches {
-            self.steps.extend(switch);
             targets = vec![wanted];
             serving = wanted;
         }

@@ -99,9 +99,10 @@ impl<'a> AppPlanner<'a> {
 
     /// Whether this plan has changed the memory of the placement.
     fn has_step(&self, id: PlacementId) -> bool {
-        self.steps.iter().any(
-            |step| matches!(step, PlanStep::Book { placement } | PlanStep::Unbook { placement } | PlanStep::Forget { placement } if *placement == id),
-        )
+        use PlanStep::{Book, Forget, ParkStandby, Unbook};
+        self.steps.iter().any(|step| {
+            matches!(step, Book { placement } | Unbook { placement } | ParkStandby { placement } | Forget { placement } if *placement == id)
+        })
     }
 
     /// Frees `need` bytes on `node` by releasing the memory of the app's instances that stop there. Returns false, and

@@ -1,0 +1,273 @@
+//! The stages of a release: steps of weight 0, the trial, the other steps, the switch, the watch.
+//!
+//! The stage is in the log and the counts are in the gateways, so a new leader continues where the last one stopped. A
+//! stage ends only when every living node has reported, because one of them may hold a verdict.
+
+use std::collections::BTreeMap;
+
+use model::{
+    Code,
+    gate::{Evidence, Verdict},
+    id::{Digest, Name, RevisionNumber, Timestamp},
+    rollout::RolloutSpec,
+};
+use state::{
+    AppRecord, Placement, Release, State,
+    command::{ComponentResult, FailedRequestV1, PlacementPhase, RELEASE_SCHEMA, ReleaseResult, ReleaseStep, Stage},
+};
+
+use crate::{
+    limits::{SUSPICION_MILLIS, TRIAL_MILLIS, TRIAL_MILLIS_MAX, UNREADY_MILLIS},
+    observed_state::{ObservedState, is_failed},
+};
+
+/// Hexadecimal digits of a preview token: 128 bits.
+const PREVIEW_DIGITS: usize = 32;
+
+/// What a release needs now.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Action {
+    /// A switch without a watch.
+    Serve,
+    Step(ReleaseStep),
+}
+
+/// The release of one app at one moment.
+pub(crate) struct ReleasePlanner<'a> {
+    state: &'a State,
+    observed: &'a ObservedState,
+    app: &'a AppRecord,
+    now: Timestamp,
+    spec: &'a RolloutSpec,
+    evidence: &'a BTreeMap<Name, Evidence>,
+}
+
+/// Whether a stage has ended or a gate has failed, for any app. Load reports alone can cause that.
+pub fn is_any_release_due(state: &State, observed: &ObservedState, now: Timestamp) -> bool {
+    state.apps().any(|app| is_due(state, observed, app, now))
+}
+
+pub(crate) fn is_due(state: &State, observed: &ObservedState, app: &AppRecord, now: Timestamp) -> bool {
+    app.release.as_ref().is_some_and(|release| release.is_gated()) && ReleasePlanner::new(state, observed, app, now).next(|| true).is_some()
+}
+
+/// Whether the wanted revision of `app` only has to be ready to get the traffic.
+pub(crate) fn is_ungated(state: &State, app: &AppRecord) -> bool {
+    match app.release.as_deref() {
+        Some(release) if release.is_paused || release.is_gated() => false,
+        Some(Release { stage: Stage::Ungated, .. }) => true,
+        _ => app.serving.is_none() || !is_supported(state),
+    }
+}
+
+fn is_supported(state: &State) -> bool {
+    state.cluster().is_some_and(|cluster| cluster.schema >= RELEASE_SCHEMA) && state.nodes().all(|node| node.schema >= RELEASE_SCHEMA)
+}
+
+/// How long `stage` lasts. `None` for a step that waits for a promotion, and for stages that do not end by time.
+pub fn duration_millis(spec: &RolloutSpec, stage: &Stage) -> Option<u64> {
+    match stage {
+        Stage::Step(number) => spec.effective_steps().get(*number as usize)?.hold.map(|hold| hold.0),
+        Stage::Trial => Some(TRIAL_MILLIS),
+        Stage::Watch { .. } => Some(spec.watch.0),
+        Stage::Preparing | Stage::Ungated | Stage::Ended(_) => None,
+    }
+}
+
+/// The counts in `evidence`, with a failed request of the component that did worst.
+pub fn result_of(previous: RevisionNumber, evidence: &BTreeMap<Name, Evidence>) -> ReleaseResult {
+    let component = |(name, one): (&Name, &Evidence)| ComponentResult {
+        name: name.clone(),
+        answered: one.new_total.answered,
+        failed: one.new_total.failed,
+        old_answered: one.old_total.answered,
+        old_failed: one.old_total.failed,
+        shared: one.shared,
+    };
+    let failure = worst(evidence).and_then(|(name, one)| {
+        let failure = one.failure.clone()?;
+        Some(FailedRequestV1 { component: name.clone(), id: failure.id, request: failure.request, result: failure.result })
+    });
+    ReleaseResult { previous, components: evidence.iter().map(component).collect(), failure }
+}
+
+/// `1200 requests, 3 failed`, or `unproven (3 requests)`.
+pub fn describe_result(spec: &RolloutSpec, result: &ReleaseResult) -> String {
+    let sum = |of: fn(&ComponentResult) -> u32| result.components.iter().map(of).fold(0, u32::saturating_add);
+    let (answered, failed) = (sum(|one| one.answered), sum(|one| one.failed));
+    let requests = format!("{answered} request{}", if answered == 1 { "" } else { "s" });
+    match (is_proven(spec, result), failed) {
+        (true, _) => format!("{requests}, {failed} failed"),
+        (false, 0) => format!("unproven ({requests})"),
+        (false, _) => format!("unproven ({requests}, {failed} failed)"),
+    }
+}
+
+/// Whether the new revision has answered enough requests to be judged.
+pub fn is_proven(spec: &RolloutSpec, result: &ReleaseResult) -> bool {
+    result.components.iter().map(|one| one.answered).fold(0, u32::saturating_add) >= spec.gate.requests
+}
+
+fn worst(evidence: &BTreeMap<Name, Evidence>) -> Option<(&Name, &Evidence)> {
+    evidence.iter().max_by_key(|(_, one)| (one.verdict, one.new_total.failed))
+}
+
+impl<'a> ReleasePlanner<'a> {
+    pub(crate) fn new(state: &'a State, observed: &'a ObservedState, app: &'a AppRecord, now: Timestamp) -> Self {
+        static NONE: BTreeMap<Name, Evidence> = BTreeMap::new();
+        let spec = state.revision(&app.id, app.wanted).map_or(RolloutSpec::usual(), |revision| revision.frozen.rollout());
+        Self { state, observed, app, now, spec, evidence: observed.releases.evidence.get(&app.id).unwrap_or(&NONE) }
+    }
+
+    /// `is_ready` says whether the wanted revision has its instances.
+    pub(crate) fn next(&self, is_ready: impl FnOnce() -> bool) -> Option<Action> {
+        match self.app.release.as_deref() {
+            Some(release) if release.is_gated() => self.continue_stage(release, is_ready),
+            Some(release) if release.is_paused => None,
+            _ if !self.app.is_switching() || !is_ready() => None,
+            _ if is_ungated(self.state, self.app) => Some(Action::Serve),
+            _ => self.after(None),
+        }
+    }
+
+    fn continue_stage(&self, release: &Release, is_ready: impl FnOnce() -> bool) -> Option<Action> {
+        let (is_watched, is_over) = (self.app.standby().is_some(), self.is_over(release));
+        if !release.has_failed_gate {
+            let elapsed = self.now.millis_since(release.since);
+            let is_overdue = duration_millis(self.spec, &release.stage).is_some_and(|millis| elapsed >= millis + SUSPICION_MILLIS);
+            // Without a fallback the standby gets no request that could decide a suspicion.
+            let is_decided = is_over && (is_overdue || release.is_promoted) || is_watched && !self.spec.auto_rollback;
+            match worst(self.evidence) {
+                Some((name, one)) if one.verdict == Verdict::Bad || one.verdict == Verdict::Suspect && is_decided => {
+                    return Some(self.fail(describe_failures(name, one)));
+                }
+                Some((_, one)) if one.verdict == Verdict::Suspect => return None,
+                _ => {}
+            }
+            if let Some(name) = self.unready_component() {
+                return Some(self.fail(format!("{name} had no ready instance for {}s", UNREADY_MILLIS / 1_000)));
+            }
+        }
+        if !is_over {
+            return None;
+        }
+        if !is_watched {
+            return is_ready().then(|| self.after(Some(&release.stage))).flatten();
+        }
+        let result = ReleaseResult { failure: None, ..self.result() };
+        let message = format!("the watch of {} has ended: {}", self.app.wanted, describe_result(self.spec, &result));
+        Some(Action::Step(ReleaseStep::End { result, message }))
+    }
+
+    fn is_over(&self, release: &Release) -> bool {
+        let elapsed = self.now.millis_since(release.since);
+        let has_lasted = duration_millis(self.spec, &release.stage).is_some_and(|millis| elapsed >= millis);
+        match release.stage {
+            _ if release.is_paused || !self.observed.releases.is_complete => false,
+            _ if release.is_promoted => true,
+            Stage::Trial => elapsed >= TRIAL_MILLIS_MAX || !self.awaits_success() && (has_lasted || self.is_flawless()),
+            _ => has_lasted,
+        }
+    }
+
+    /// Whether a component may hang or fail everything, and further requests will tell.
+    fn awaits_success(&self) -> bool {
+        self.evidence.iter().any(|(name, one)| {
+            let may_tell = one.outstanding > 0 || one.new.failed > 0 && self.busy_components().any(|busy| busy == name);
+            one.new.has_no_success() && one.shared == 0 && may_tell
+        })
+    }
+
+    /// Whether every busy component has answered enough requests, and failed none.
+    fn is_flawless(&self) -> bool {
+        let is_enough = |one: &Evidence| one.new_total.answered >= self.spec.gate.requests && one.new_total.failed == 0;
+        self.busy_components().all(|name| self.evidence.get(name).is_some_and(is_enough))
+    }
+
+    /// The components of the wanted revision that had requests lately.
+    fn busy_components(&self) -> impl Iterator<Item = &'a Name> {
+        let components = self.state.revision(&self.app.id, self.app.wanted).into_iter().flat_map(|wanted| &wanted.frozen.spec.components);
+        components
+            .map(|component| &component.name)
+            .filter(|name| self.observed.releases.busy.contains(&self.app.id.component((*name).clone())))
+    }
+
+    /// What follows `stage`, or the preparation.
+    fn after(&self, stage: Option<&Stage>) -> Option<Action> {
+        let steps = self.spec.effective_steps();
+        let previews = steps.iter().take_while(|step| step.weight == 0).count();
+        let next = match stage {
+            Some(Stage::Step(number)) => *number as usize + 1,
+            Some(_) => previews,
+            None => 0,
+        };
+        // A revision without a ready instance is nothing to fall back to.
+        let can_fall_back = self.app.serving.is_some_and(|serving| self.placements(serving).any(|placement| self.is_ready(placement)));
+        let is_tried = self.spec.auto_rollback && can_fall_back && self.busy_components().next().is_some();
+        let wanted = self.app.wanted;
+        let (stage, preview, message) = match steps.get(next) {
+            _ if next == previews && stage != Some(&Stage::Trial) && is_tried => {
+                (Stage::Trial, String::new(), format!("{wanted} is tried on single requests"))
+            }
+            Some(step) => {
+                let until = step.hold.map_or_else(|| "until it is promoted".to_owned(), |hold| format!("for {hold}"));
+                (Stage::Step(next as u32), self.preview_token()?, format!("{wanted} gets {}% of the requests {until}", step.weight))
+            }
+            None if can_fall_back && self.spec.watch.0 > 0 => return Some(Action::Step(ReleaseStep::Watch)),
+            None => return Some(Action::Serve),
+        };
+        Some(Action::Step(ReleaseStep::Enter { stage, preview, message }))
+    }
+
+    fn preview_token(&self) -> Option<String> {
+        let seed = format!("{} {} {}", self.observed.releases.preview_secret?, self.app.id, self.app.version);
+        let digest = Digest::of(seed.as_bytes()).to_string();
+        Some(digest[digest.len() - PREVIEW_DIGITS..].to_owned())
+    }
+
+    /// A component that has been without a ready instance for long during the watch, while the standby has one. Only
+    /// instances from before the switch and failed ones count: a replacement for a lost node may still compile.
+    fn unready_component(&self) -> Option<&'a Name> {
+        let standby = self.app.standby()?;
+        let unready = self.placements(self.app.wanted).filter(|placement| !self.is_ready(placement));
+        let mut names = unready.map(|placement| &placement.instance.component.component);
+        names.find(|name| {
+            let of = |revision| self.placements(revision).filter(|placement| placement.instance.component.component == **name);
+            let is_broken = |placement: &Placement| {
+                let is_judged = placement.decided_at_index < self.app.serving_since || is_failed(&placement.phase);
+                let is_lasting = placement.phase != PlacementPhase::Ready && self.now.millis_since(placement.since) >= UNREADY_MILLIS;
+                is_judged && is_lasting && !self.is_ready(placement) && self.observed.keeps_scaled(placement.node)
+            };
+            of(self.app.wanted).all(is_broken) && of(standby).any(|placement| self.is_ready(placement))
+        })
+    }
+
+    fn placements(&self, revision: RevisionNumber) -> impl Iterator<Item = &'a Placement> + use<'a> {
+        self.state.placements_of(&self.app.id).filter(move |placement| placement.should_run() && placement.revision == revision)
+    }
+
+    fn is_ready(&self, placement: &Placement) -> bool {
+        *self.observed.phase(placement) == PlacementPhase::Ready
+    }
+
+    fn fail(&self, message: String) -> Action {
+        let obstacle = match self.state.refuse_rollback(self.app) {
+            Ok(()) if self.spec.auto_rollback => {
+                return Action::Step(ReleaseStep::RollBack { result: self.result(), code: Code::E0435.into(), message });
+            }
+            Ok(()) => "`autoRollback` is off".to_owned(),
+            Err(refused) => format!("the standby cannot return: {refused}"),
+        };
+        Action::Step(ReleaseStep::Alarm { message: format!("{} failed its gate: {message}; {obstacle}", self.app.wanted) })
+    }
+
+    fn result(&self) -> ReleaseResult {
+        result_of(self.app.fallback().unwrap_or(self.app.wanted), self.evidence)
+    }
+}
+
+fn describe_failures(component: &Name, evidence: &Evidence) -> String {
+    let example = evidence.failure.as_ref().map(|failure| format!(", such as {} ({})", failure.request, failure.result));
+    let (failed, answered) = (evidence.new_total.failed, evidence.new_total.answered);
+    format!("{component} failed {failed} of {answered} request{}{}", if answered == 1 { "" } else { "s" }, example.unwrap_or_default())
+}

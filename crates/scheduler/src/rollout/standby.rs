@@ -1,0 +1,22 @@
+//! The standby of a release: the old instances stay ready without booked memory, and are not replaced.
+
+use model::id::RevisionNumber;
+use state::command::PlanStep;
+
+use super::AppPlanner;
+use crate::{capacity::FreeCapacity, convergence::reason_to_stop_standby};
+
+impl AppPlanner<'_> {
+    /// Parks or stops the instances of `standby`, and hides them from all further steps.
+    pub(super) fn keep_standby(&mut self, standby: RevisionNumber, capacity: &mut FreeCapacity) {
+        let placements: Vec<_> = self.running.extract_if(.., |(revision, _), _| *revision == standby).map(|(_, one)| one).collect();
+        for placement in placements {
+            if let Some(why) = reason_to_stop_standby(self.observed, self.app, placement) {
+                self.steps.push(PlanStep::Stop { placement: placement.id, why: why.to_owned() });
+            } else if !placement.is_parked() {
+                capacity.release_memory(placement.node, placement.memory_bytes);
+                self.steps.push(PlanStep::ParkStandby { placement: placement.id });
+            }
+        }
+    }
+}
