@@ -26,7 +26,7 @@ use crate::{
     mesh::NO_WAIT_HEADER,
     queue::{Admission, EndpointScope, Permit, QueueTicket},
     refusal::Refusal,
-    request::{AdmittedRequest, RoutedRequest},
+    request::{AdmittedRequest, Destination, RoutedRequest},
     response_body::GuestBody,
     retry::{Attempts, FailedRequest, is_idempotent},
     route,
@@ -163,22 +163,7 @@ where
 fn clone_request(routed: &RoutedRequest, body: Option<&ReplayBody>) -> RoutedRequest {
     let exchange = &routed.exchange;
     let body = body.map_or_else(|| RequestBody::empty(exchange.clone()), |body| RequestBody::from_replay(body.attempt(), exchange.clone()));
-    let mut request = Request::new(body);
-    *request.method_mut() = routed.request.method().clone();
-    *request.uri_mut() = routed.request.uri().clone();
-    *request.version_mut() = routed.request.version();
-    *request.headers_mut() = routed.request.headers().clone();
-    *request.extensions_mut() = routed.request.extensions().clone();
-    let RoutedRequest { address, route, backend, deadline, waiting_since, .. } = routed;
-    RoutedRequest {
-        request,
-        address: address.clone(),
-        exchange: exchange.clone(),
-        route: route.clone(),
-        backend: backend.clone(),
-        deadline: *deadline,
-        waiting_since: *waiting_since,
-    }
+    routed.copy(body)
 }
 
 /// Whether the request should be refused instead of queued if `endpoint` is full: this gateway does not know the
@@ -236,7 +221,7 @@ async fn wait_in_queue(routed: &mut RoutedRequest) -> Result<Permit, Refusal> {
     let mut changes = gateway.publisher.changes();
     let mut ticket: Option<QueueTicket> = None;
     loop {
-        let (route, backend) = route::find_route(&gateway.publisher.live(), &routed.address, &routed.request)?;
+        let Destination { route, backend } = route::find_again(&gateway.publisher.live(), routed)?;
         routed.route = route;
         routed.backend = backend;
         let backend = &routed.backend;
@@ -267,7 +252,7 @@ async fn wait_in_queue(routed: &mut RoutedRequest) -> Result<Permit, Refusal> {
             biased;
             permit = queued.turn() => {
                 // The permit may belong to a table newer than the route.
-                let (route, backend) = route::find_route(&gateway.publisher.live(), &routed.address, &routed.request)?;
+                let Destination { route, backend } = route::find_again(&gateway.publisher.live(), routed)?;
                 let same = Arc::ptr_eq(&backend.component, &routed.backend.component);
                 routed.route = route;
                 routed.backend = backend;

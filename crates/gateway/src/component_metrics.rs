@@ -95,6 +95,8 @@ pub(crate) struct ComponentMetrics {
     pub(crate) forwarded: AtomicU64,
     /// Retries.
     pub(crate) sent_again: AtomicU64,
+    /// Requests that the old revision got, because the new one failed them or was late.
+    pub(crate) fallbacks: AtomicU64,
     load: Load,
     /// Requests that were queued.
     pub(crate) held: AtomicU64,
@@ -122,6 +124,7 @@ impl ComponentMetrics {
             at_other_nodes: AtomicU64::new(0),
             forwarded: AtomicU64::new(0),
             sent_again: AtomicU64::new(0),
+            fallbacks: AtomicU64::new(0),
             load: Load::default(),
             held: AtomicU64::new(0),
         }

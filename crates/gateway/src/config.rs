@@ -11,6 +11,7 @@ use std::{
 
 use http::Method;
 use ipnet::IpNet;
+use model::release::ReleaseReport;
 use tokio::sync::{Notify, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -159,6 +160,16 @@ impl Handle {
     /// Changes when a request is queued for a component whose queue was empty.
     pub fn watch_queues(&self) -> watch::Receiver<u64> {
         self.shared.publisher.queue_starts()
+    }
+
+    /// What this gateway has counted in the releases of its table.
+    pub fn release_reports(&self) -> Vec<ReleaseReport> {
+        self.shared.publisher.release_reports()
+    }
+
+    /// Changes when those counts should be reported at once: with a verdict, and during a trial.
+    pub fn watch_releases(&self) -> watch::Receiver<()> {
+        self.shared.publisher.release_news()
     }
 
     /// Starts the drain that ends [`Gateway::run`]. Further calls have no effect.

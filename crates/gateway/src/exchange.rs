@@ -138,6 +138,10 @@ impl Exchange {
         }
     }
 
+    pub(crate) fn has_body_fault(&self) -> bool {
+        self.body_fault.load(Ordering::Acquire) != 0
+    }
+
     /// The refusal for the fault so far.
     pub(crate) fn body_refusal(&self, max_bytes: u64, idle: Duration) -> Option<Refusal> {
         match self.body_fault.load(Ordering::Acquire) {

@@ -94,6 +94,24 @@ pub const UNLISTED_QUEUE_LENGTH: u32 = 1024;
 /// How long a request waits in that queue. The default of `queue.wait`.
 pub const UNLISTED_QUEUE_WAIT: Duration = Duration::from_secs(5);
 
+/// The first part of a trial takes only requests that can be sent again: a revision that fails everything then costs none.
+pub const TRIAL_SAFE_ONLY: Duration = Duration::from_millis(500);
+
+/// Successes after which that part ends early.
+pub const TRIAL_SAFE_ANSWERS: u32 = 3;
+
+/// Time without an answer after which a request of the trial also goes to the old revision.
+pub const HEDGE_TRIAL_AFTER: Duration = Duration::from_secs(1);
+
+/// The same in later stages, until the new revision has answered once. Longer than a cold start on a busy node.
+pub const HEDGE_UNPROVEN_AFTER: Duration = Duration::from_secs(3);
+
+/// A client that leaves after this time has waited in vain, which counts as a failure: clients give up before the route does.
+pub const ABANDONED_AFTER: Duration = Duration::from_secs(1);
+
+/// Method and path of a failed request in load reports and in the state.
+pub const FAILED_PATH_BYTES_MAX: usize = 120;
+
 /// Hosts that the 404 for `localhost` names: as many as are read in one line.
 pub const LOCAL_HOSTS_NAMED_MAX: usize = 10;
 

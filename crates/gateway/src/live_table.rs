@@ -8,7 +8,10 @@ use std::{
 };
 
 use arc_swap::{ArcSwap, Guard};
-use model::id::{ComponentId, NodeId, RevisionNumber};
+use model::{
+    id::{AppId, ComponentId, NodeId, RevisionNumber},
+    release::{ReleaseReport, ReleaseRule},
+};
 use tokio::sync::watch;
 
 use crate::{
@@ -19,6 +22,7 @@ use crate::{
     limits::{LOCAL_FIRST_PER_PROCESSOR, WITHDRAWN_GRACE},
     metrics::Metrics,
     queue::{ComponentState, Permit, QueueTicket},
+    release_counts::{Counter, ReleaseCounts},
     remote::RemoteEndpoints,
     room::Room,
     table::{Instances, Route, RoutingTable},
@@ -50,6 +54,8 @@ pub(crate) struct Backend {
     pub(crate) endpoints: Arc<EndpointSet>,
     /// The queue settings of the local instances.
     local_queue: QueueLimits,
+    /// Of the new revision of a release.
+    pub(crate) counter: Option<Arc<Counter>>,
 }
 
 impl Backend {
@@ -88,6 +94,10 @@ impl LiveTable {
         &self.backends[route.target]
     }
 
+    pub(crate) fn at(&self, key: &Key) -> Option<&Arc<Backend>> {
+        self.by_key.get(key)
+    }
+
     /// The local instances in the table.
     pub(crate) fn serving(&self, key: &Key) -> Option<&Arc<Backend>> {
         self.by_key.get(key).filter(|backend| !backend.endpoints.locals().is_empty())
@@ -111,6 +121,7 @@ pub(crate) struct Publisher {
     live: ArcSwap<LiveTable>,
     changed: watch::Sender<()>,
     queue_starts: watch::Sender<u64>,
+    release_news: watch::Sender<()>,
     registry: Mutex<Registry>,
     metrics: Metrics,
 }
@@ -123,6 +134,7 @@ struct Registry {
     endpoints: HashMap<Target, Arc<EndpointState>>,
     remotes: HashMap<Key, Arc<RemoteSet>>,
     nodes: HashMap<NodeId, Arc<NodeHealth>>,
+    releases: HashMap<AppId, ReleaseCounts>,
     /// Requests in flight at a local instance before other nodes are considered.
     local_first: u32,
 }
@@ -135,11 +147,19 @@ impl Publisher {
             endpoints: HashMap::new(),
             remotes: HashMap::new(),
             nodes: HashMap::new(),
+            releases: HashMap::new(),
             local_first: processors.saturating_mul(LOCAL_FIRST_PER_PROCESSOR),
         };
         let changed = watch::Sender::new(());
         let queue_starts = watch::Sender::new(0);
-        Self { live: ArcSwap::default(), changed, queue_starts, registry: Mutex::new(registry), metrics }
+        Self {
+            live: ArcSwap::default(),
+            changed,
+            queue_starts,
+            release_news: watch::Sender::new(()),
+            registry: Mutex::new(registry),
+            metrics,
+        }
     }
 
     /// The current table. The guard must not be held longer than one decision.
@@ -157,6 +177,18 @@ impl Publisher {
         self.queue_starts.subscribe()
     }
 
+    /// Changes with every verdict, and with every answer in a trial.
+    pub(crate) fn release_news(&self) -> watch::Receiver<()> {
+        self.release_news.subscribe()
+    }
+
+    /// The counts of the releases that had requests, in order of app.
+    pub(crate) fn release_reports(&self) -> Vec<ReleaseReport> {
+        let mut reports: Vec<_> = self.registry().releases.iter().filter_map(|(app, counts)| counts.report(app)).collect();
+        reports.sort_by(|one, other| one.app.cmp(&other.app));
+        reports
+    }
+
     /// Counts a request that was queued.
     pub(crate) fn count_queued(&self, ticket: &QueueTicket) {
         ticket.component().metrics.held.fetch_add(1, Ordering::Relaxed);
@@ -168,7 +200,14 @@ impl Publisher {
     /// Replaces the table. Requests under way keep theirs; queued requests are routed again.
     pub(crate) fn publish(&self, table: Arc<RoutingTable>, room_of: RoomOf<'_>) {
         let mut registry = self.registry();
-        let backends: Vec<_> = table.instances.iter().map(|instances| Arc::new(registry.backend(instances, room_of))).collect();
+        registry.releases.retain(|app, counts| table.releases.get(app).is_some_and(|release| release.rule.id == counts.id));
+        let backend = |instances: &Instances| {
+            let mut backend = registry.backend(instances, room_of);
+            let release = table.releases.get(&instances.component.app).filter(|release| release.rule.new == instances.revision);
+            backend.counter = release.map(|release| registry.counter(&backend.component, &release.rule, &self.release_news));
+            Arc::new(backend)
+        };
+        let backends: Vec<_> = table.instances.iter().map(backend).collect();
         let withdrawn = registry.remove_unused(&backends);
         self.metrics.set_components(registry.components.values().cloned().collect());
         let mut sets: HashMap<&ComponentId, Vec<_>> = HashMap::new();
@@ -277,7 +316,12 @@ impl Registry {
         let remotes = self.remotes.entry((id.clone(), revision)).or_default().clone();
         let endpoints = Arc::new(EndpointSet::new(locals.collect(), remotes, self.local_first));
         let local_queue = QueueLimits { length: instances.queue_length, wait: instances.queue_wait };
-        Backend { component, revision, endpoints, local_queue }
+        Backend { component, revision, endpoints, local_queue, counter: None }
+    }
+
+    fn counter(&mut self, component: &ComponentState, rule: &ReleaseRule, news: &watch::Sender<()>) -> Arc<Counter> {
+        let counts = self.releases.entry(component.id.app.clone()).or_insert_with(|| ReleaseCounts::new(rule.id, rule.gate, news.clone()));
+        counts.counter(&component.id.component, component.baseline.of(rule.old))
     }
 
     fn set_remote_endpoints(&mut self, remote: RemoteEndpoints) {
@@ -343,7 +387,7 @@ impl Registry {
             let component = self.components.get(&key.0)?.clone();
             let endpoints = Arc::new(EndpointSet::new(endpoints, Arc::default(), u32::MAX));
             let local_queue = QueueLimits { length: 0, wait: Duration::ZERO };
-            let backend = Backend { component, revision: key.1, endpoints, local_queue };
+            let backend = Backend { component, revision: key.1, endpoints, local_queue, counter: None };
             Some((key, Arc::new(backend)))
         });
         let withdrawn = withdrawn.collect();

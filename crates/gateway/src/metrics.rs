@@ -206,6 +206,8 @@ impl Collector for Metrics {
         each("gateway_requests_forwarded", "Requests sent to another node", None, counter, &forwarded)?;
         let help = "Requests retried because another node refused them or failed";
         each("gateway_requests_sent_again", help, None, counter, &|component| load(&component.metrics.sent_again))?;
+        let help = "Requests that went to the old revision, because the new one of a release failed them or was late";
+        each("gateway_release_fallbacks", help, None, counter, &|component| load(&component.metrics.fallbacks))?;
         each("gateway_queue_depth", "Requests in the queue", None, gauge, &|component| component.waiting() as u64)?;
         self.encode_gateway(&mut encoder)
     }

@@ -18,6 +18,7 @@ use crate::{
     clock,
     component_metrics::ComponentMetrics,
     endpoint::{EndpointSet, EndpointState},
+    release_counts::Baseline,
 };
 
 /// Which endpoints may serve a request.
@@ -33,6 +34,7 @@ pub(crate) enum EndpointScope {
 pub(crate) struct ComponentState {
     pub(crate) id: ComponentId,
     pub(crate) metrics: ComponentMetrics,
+    pub(crate) baseline: Baseline,
     /// Length of the queue, read without the lock at the start and end of every request.
     waiting: AtomicUsize,
     queue: Mutex<Queue>,
@@ -101,7 +103,7 @@ pub(crate) enum Admission {
 
 impl ComponentState {
     pub(crate) fn new(id: ComponentId) -> Self {
-        Self { id, metrics: ComponentMetrics::new(), waiting: AtomicUsize::new(0), queue: Mutex::default() }
+        Self { id, metrics: ComponentMetrics::new(), baseline: Baseline::default(), waiting: AtomicUsize::new(0), queue: Mutex::default() }
     }
 
     /// A permit without queueing, if the queue is empty and an endpoint has room. Nearly all requests take this path,
@@ -131,7 +133,7 @@ impl ComponentState {
             self.waiting.fetch_sub(1, Ordering::SeqCst);
             return Admission::Granted(Permit::new(endpoint, self));
         }
-        if queue.waiters.len() >= length_max as usize {
+        if queue.length(revision) >= length_max as usize {
             self.waiting.fetch_sub(1, Ordering::SeqCst);
             return Admission::QueueFull;
         }
@@ -214,9 +216,14 @@ impl Queue {
         waiter
     }
 
+    /// The requests that wait for the endpoints of `revision`. A revision that hangs must not fill the queue of the other.
+    fn length(&self, revision: RevisionNumber) -> usize {
+        if self.sets.len() <= 1 { self.waiters.len() } else { self.waiters.iter().filter(|waiter| waiter.revision == revision).count() }
+    }
+
     /// An endpoint for a new request, if that overtakes no queued request for the same endpoints.
     fn pick_new(&self, revision: RevisionNumber, scope: EndpointScope) -> Option<Arc<EndpointState>> {
-        if self.waiters.is_empty() {
+        if self.length(revision) == 0 {
             return self.pick(revision, scope);
         }
         // Forwarded requests wait for local instances only.

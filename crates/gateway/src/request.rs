@@ -2,12 +2,20 @@
 
 use std::{sync::Arc, time::Duration};
 
-use http::{Request, Uri, uri::Scheme};
-use model::id::ComponentId;
+use bytes::Bytes;
+use http::{HeaderValue, Request, Uri, uri::Scheme};
+use model::id::{AppId, ComponentId, RevisionNumber};
 use tokio::time::Instant;
 
 use crate::{
-    body::RequestBody, exchange::Exchange, head_scan::HeadFacts, live_table::Backend, request_id::RequestId, table::Route, target::Target,
+    body::RequestBody,
+    exchange::Exchange,
+    head_scan::HeadFacts,
+    live_table::Backend,
+    release_counts::{Counter, Outstanding},
+    request_id::RequestId,
+    table::{Route, RouteQuery},
+    target::Target,
     trace::RequestTrace,
 };
 
@@ -41,6 +49,11 @@ impl HostAndPath {
     pub(crate) fn path<'a>(&'a self, uri: &'a Uri) -> &'a str {
         self.path.as_deref().unwrap_or_else(|| uri.path())
     }
+
+    /// What routes match of `request`.
+    pub(crate) fn query<'a, B>(&'a self, request: &'a Request<B>) -> RouteQuery<'a> {
+        RouteQuery { host: &self.host, path: self.path(request.uri()), method: request.method(), headers: request.headers() }
+    }
 }
 
 /// A request with a route.
@@ -54,6 +67,62 @@ pub(crate) struct RoutedRequest {
     pub(crate) deadline: Instant,
     /// The start of its one `queue.wait`: its arrival, plus the time that instances have worked on it.
     pub(crate) waiting_since: Instant,
+    /// The revision that a release has chosen. The request keeps it while it waits.
+    pub(crate) pinned: Option<RevisionNumber>,
+    /// Until the release layer takes it.
+    pub(crate) choice: Option<Box<Choice>>,
+}
+
+impl RoutedRequest {
+    /// The request as the client sent it, with `body`.
+    pub(crate) fn copy(&self, body: RequestBody) -> Self {
+        let mut request = Request::new(body);
+        *request.method_mut() = self.request.method().clone();
+        *request.uri_mut() = self.request.uri().clone();
+        *request.version_mut() = self.request.version();
+        *request.headers_mut() = self.request.headers().clone();
+        *request.extensions_mut() = self.request.extensions().clone();
+        Self {
+            request,
+            address: self.address.clone(),
+            exchange: self.exchange.clone(),
+            route: self.route.clone(),
+            backend: self.backend.clone(),
+            choice: None,
+            ..*self
+        }
+    }
+}
+
+/// A route with the instances behind it.
+#[derive(Debug, Clone)]
+pub(crate) struct Destination {
+    pub(crate) route: Arc<Route>,
+    pub(crate) backend: Arc<Backend>,
+}
+
+/// What a release does with one request. The default only sends it.
+#[derive(Debug, Default)]
+pub(crate) struct Choice {
+    /// It goes to the new revision.
+    pub(crate) is_new: bool,
+    /// It may be sent twice.
+    pub(crate) is_safe: bool,
+    pub(crate) is_trial: bool,
+    pub(crate) is_preview: bool,
+    /// The old revision has a route or a trigger for it.
+    pub(crate) has_counterpart: bool,
+    /// The other revision, if it may get the request too.
+    pub(crate) other: Option<Destination>,
+    /// It gets it after a failure.
+    pub(crate) falls_back: bool,
+    /// It gets it after a 404.
+    pub(crate) tries_missing: bool,
+    /// `None` if the answer is not counted.
+    pub(crate) counter: Option<Arc<Counter>>,
+    pub(crate) outstanding: Option<Outstanding>,
+    /// For the response.
+    pub(crate) cookie: Option<HeaderValue>,
 }
 
 /// A request with a permit at an endpoint.
@@ -103,9 +172,15 @@ pub struct Link {
     pub to: ComponentId,
     /// The length of the chain of component calls that led to this request, the current caller included.
     pub depth: u8,
+    /// The app and revision of the caller. During a release, calls within an app stay on that revision.
+    pub from: Option<(AppId, RevisionNumber)>,
 }
 
 /// Marks a request as the delivery of a message, with the number of its attempt. An extension of the request, which becomes the header
 /// `x-shoal-attempt`; neither a client nor a guest can set that.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeliveryAttempt(pub u32);
+
+/// The body of a message, so that another revision can get it too. An extension of the request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MessageBody(pub Bytes);

@@ -8,6 +8,7 @@ use std::{
     pin::Pin,
     sync::{Arc, atomic::Ordering},
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -25,7 +26,7 @@ use crate::{
     error_response,
     exchange::Exchange,
     headers::{X_REQUEST_ID, strip_forged_proxy_status, strip_hop_by_hop},
-    limits::ACCESS_PATH_BYTES_MAX,
+    limits::{ABANDONED_AFTER, ACCESS_PATH_BYTES_MAX},
     refusal::Refusal,
     request::ReceivedRequest,
     response_body::{ClientResponse, GuestBody, GuestBodyError, ResponseBody},
@@ -297,6 +298,17 @@ impl Recorder {
         exchange.connection.request_started();
         Self { exchange, status: client_closed_request(), bytes_out: 0, error: None }
     }
+
+    /// Whether the component failed, as a release counts it. `None` for overload, lost nodes and faults of the client.
+    fn has_failed(&self, elapsed: Duration) -> Option<bool> {
+        match (self.status.as_u16(), self.error) {
+            (499, _) => (elapsed >= ABANDONED_AFTER).then_some(true),
+            (status, None) => Some(status >= 500),
+            (500 | 504, Some(_)) => Some(true),
+            (400.., Some(_)) => None,
+            (_, Some(code)) => Some(code.is_of_guest()),
+        }
+    }
 }
 
 impl Drop for Recorder {
@@ -311,6 +323,9 @@ impl Drop for Recorder {
         }
         let endpoint = exchange.endpoint();
         let target = endpoint.as_ref().map(|endpoint| &endpoint.target);
+        if let (Some(component), Some(target), Some(failed)) = (component, target, self.has_failed(elapsed)) {
+            component.baseline.record(target.revision, failed);
+        }
         let path = exchange.uri.path();
         exchange.connection.gateway.access_log.record(&AccessRecord {
             time: exchange.time,

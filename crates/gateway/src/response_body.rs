@@ -2,6 +2,7 @@
 
 use std::{
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -14,6 +15,7 @@ use model::Code;
 use pin_project_lite::pin_project;
 
 use crate::{
+    endpoint::EndpointState,
     error::{BoxError, CallError},
     headers::strip_response_trailers,
     idle_timeout::IdleTimeout,
@@ -78,12 +80,32 @@ pin_project! {
         idle: IdleTimeout,
         // Reported one poll later, so that the connection can first send what came before it.
         failed: Option<GuestBodyError>,
+        on_trap: Option<OnTrap>,
+    }
+}
+
+/// Gets the code of the error with which a guest breaks off its body.
+pub(crate) struct OnTrap(Box<dyn FnOnce(Code) + Send + Sync>);
+
+impl std::fmt::Debug for OnTrap {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str("OnTrap")
     }
 }
 
 impl<B> GuestBody<B> {
     pub(crate) fn new(inner: B, permit: Permit, idle: Duration) -> Self {
-        Self { inner, permit: Some(permit), idle: IdleTimeout::new(idle), failed: None }
+        Self { inner, permit: Some(permit), idle: IdleTimeout::new(idle), failed: None, on_trap: None }
+    }
+
+    /// The instance or node that sends it, until its end.
+    pub(crate) fn endpoint(&self) -> Option<&Arc<EndpointState>> {
+        self.permit.as_ref().map(Permit::endpoint)
+    }
+
+    /// Calls `report` if the guest breaks off the body; not if its node is lost or stops it.
+    pub(crate) fn on_trap(&mut self, report: impl FnOnce(Code) + Send + Sync + 'static) {
+        self.on_trap = Some(OnTrap(Box::new(report)));
     }
 }
 
@@ -137,6 +159,9 @@ where
             }
             Poll::Ready(Some(Err(error))) => {
                 *this.permit = None;
+                if let Some(OnTrap(report)) = this.on_trap.take().filter(|_| error.code().is_of_guest()) {
+                    report(error.code());
+                }
                 *this.failed = Some(error);
                 // hyper drops all unsent data when a body fails, the response head included. It flushes when the body
                 // is pending, so the error follows in the next poll.

@@ -2,7 +2,6 @@
 //! request is queued: the redirect to HTTPS and the refusal of upgrades. Must never wait.
 
 use std::{
-    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
@@ -16,11 +15,12 @@ use crate::{
     exchange::Exchange,
     forwarded_headers,
     limits::LOCAL_HOSTS_NAMED_MAX,
-    live_table::{Backend, LiveTable},
+    live_table::LiveTable,
     normalize,
     refusal::{BadRequest, Refusal},
-    request::{HostAndPath, Link, NormalizedRequest, RoutedRequest},
-    table::{Route, RouteMatch, RouteQuery},
+    release_choice,
+    request::{Destination, HostAndPath, Link, NormalizedRequest, RoutedRequest},
+    table::{Route, RouteMatch},
 };
 
 #[derive(Debug, Clone)]
@@ -42,8 +42,14 @@ where
 
     fn call(&mut self, normalized: NormalizedRequest) -> Self::Future {
         let NormalizedRequest { request, address, exchange } = normalized;
-        let found = find_route(&exchange.connection.gateway.publisher.live(), &address, &request);
-        let (route, backend) = match found {
+        let live = exchange.connection.gateway.publisher.live();
+        let serving = find_route(&live, &address, &request);
+        let found = match live.table.releases.is_empty() {
+            true => serving.map(|serving| (serving, None)),
+            false => release_choice::choose(&live, &address, &request, serving),
+        };
+        drop(live);
+        let (Destination { route, backend }, choice) = match found {
             Ok(found) => found,
             Err(Refusal::NoRoute) => return Either::Left(ready(Err(no_route(&address, &exchange)))),
             Err(refusal) => return Either::Left(ready(Err(refusal))),
@@ -55,22 +61,41 @@ where
         }
         let deadline = exchange.started + route.rule.timeout;
         let waiting_since = exchange.started;
-        Either::Right(self.inner.call(RoutedRequest { request, address, exchange, route, backend, deadline, waiting_since }))
+        let pinned = choice.as_ref().map(|_| backend.revision);
+        Either::Right(self.inner.call(RoutedRequest {
+            request,
+            address,
+            exchange,
+            route,
+            backend,
+            deadline,
+            waiting_since,
+            pinned,
+            choice,
+        }))
     }
 }
 
-/// Returns the route of `request` in `live` and its backend.
-pub(crate) fn find_route<B>(live: &LiveTable, address: &HostAndPath, request: &Request<B>) -> Result<(Arc<Route>, Arc<Backend>), Refusal> {
-    if let Some(link) = request.extensions().get::<Link>() {
-        let route = live.table.find_link(&link.to).ok_or(Refusal::NoEndpoint { waited: Duration::ZERO })?;
-        return Ok((route.clone(), live.backend(route).clone()));
-    }
-    let query = RouteQuery { host: &address.host, path: address.path(request.uri()), method: request.method(), headers: request.headers() };
-    match live.table.find(query) {
-        RouteMatch::Route(route) => Ok((route.clone(), live.backend(route).clone())),
-        RouteMatch::MethodNotAllowed(methods) => Err(Refusal::MethodNotAllowed(methods)),
-        RouteMatch::NotFound => Err(Refusal::NoRoute),
-    }
+/// The destination of a waiting request in a newer table: in the revision that a release chose, while the table has it.
+pub(crate) fn find_again(live: &LiveTable, routed: &RoutedRequest) -> Result<Destination, Refusal> {
+    let release = routed
+        .pinned
+        .and_then(|pinned| live.table.releases.get(&routed.route.rule.component.app).filter(|one| one.second_revision() == pinned));
+    let pinned = release.and_then(|release| release_choice::find_in(live, release, &routed.address, &routed.request));
+    pinned.map_or_else(|| find_route(live, &routed.address, &routed.request), Ok)
+}
+
+/// The destination of `request` in the serving revision.
+fn find_route<B>(live: &LiveTable, address: &HostAndPath, request: &Request<B>) -> Result<Destination, Refusal> {
+    let route = match request.extensions().get::<Link>() {
+        Some(link) => live.table.find_link(&link.to).ok_or(Refusal::NoEndpoint { waited: Duration::ZERO })?,
+        None => match live.table.find(address.query(request)) {
+            RouteMatch::Route(route) => route,
+            RouteMatch::MethodNotAllowed(methods) => return Err(Refusal::MethodNotAllowed(methods)),
+            RouteMatch::NotFound => return Err(Refusal::NoRoute),
+        },
+    };
+    Ok(Destination { route: route.clone(), backend: live.backend(route).clone() })
 }
 
 /// Someone who opens `localhost` on this machine learns the names under it. Nobody else learns any host.

@@ -11,6 +11,7 @@ use crate::{
     balance::Balance,
     forward::Forward,
     normalize::Normalize,
+    release::Release,
     request::ReceivedRequest,
     response::{HandleErrors, RecordAccess, RecordedBody},
     route::FindRoute,
@@ -34,6 +35,8 @@ pub(crate) fn stack<S: BackendService>(
         .layer_fn(|inner| LimitBody { inner })
         // Above the queue, because the timeout includes the time in the queue.
         .layer_fn(|inner| Deadline { inner })
+        // Below the deadline, which holds for both revisions together.
+        .layer_fn(|inner| Release { inner })
         // Takes a permit at an endpoint, held until the end of the response body. Queues requests without one, and
         // retries on other nodes.
         .layer_fn(|inner| Balance { inner })

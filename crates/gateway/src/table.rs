@@ -14,8 +14,10 @@ use std::{
 use http::{HeaderMap, HeaderName, HeaderValue, Method, uri::PathAndQuery};
 use model::{
     app::Https,
-    id::{ComponentId, RevisionNumber},
+    id::{AppId, ComponentId, RevisionNumber},
     path,
+    release::ReleaseRule,
+    rollout::Split,
 };
 
 use crate::{
@@ -125,6 +127,23 @@ pub struct RoutingTable {
     links: HashMap<ComponentId, Arc<Route>>,
     /// Some route redirects to HTTPS.
     pub(crate) requires_tls: bool,
+    pub(crate) releases: HashMap<AppId, TableRelease>,
+    /// The apps by their preview tokens.
+    pub(crate) previews: HashMap<String, AppId>,
+}
+
+/// The release of an app.
+#[derive(Debug)]
+pub(crate) struct TableRelease {
+    pub(crate) rule: ReleaseRule,
+    /// The routes and links of the revision that does not serve. Their instances are in the outer table.
+    pub(crate) second: RoutingTable,
+}
+
+impl TableRelease {
+    pub(crate) fn second_revision(&self) -> RevisionNumber {
+        if self.rule.split == Split::Watch { self.rule.old } else { self.rule.new }
+    }
 }
 
 /// A rule in the form that requests are matched against.
@@ -294,6 +313,12 @@ impl Route {
         (!self.methods.is_empty(), self.headers.len(), self.rule.methods.iter().any(|name| name == method.as_str()))
     }
 
+    /// Orders routes of different tables that match one request, by host and path.
+    pub(crate) fn specificity(&self) -> (bool, usize, bool, usize) {
+        let RouteRule { host, path, exact, .. } = &self.rule;
+        (!host.starts_with('*'), host.len(), *exact, path.trim_end_matches('/').len())
+    }
+
     /// The path for the component, when the rule rewrites it. `path` is as sent: the part after the match stays
     /// unchanged.
     pub fn rewritten(&self, path: &str) -> Option<String> {
@@ -379,11 +404,12 @@ impl TableBuilder {
         }
         let target = self.target(&rule.component, rule.revision);
         self.table.requires_tls |= rule.https == Https::Redirect;
+        let table = self.table_of(&rule.component, rule.revision);
         let routes = match rule.host.as_str() {
-            "*" => &mut self.table.any,
+            "*" => &mut table.any,
             host => match host.strip_prefix("*.") {
-                Some(suffix) => HostRoutes::of(&mut self.table.wildcard, suffix),
-                None => HostRoutes::of(&mut self.table.exact, host),
+                Some(suffix) => HostRoutes::of(&mut table.wildcard, suffix),
+                None => HostRoutes::of(&mut table.exact, host),
             },
         };
         routes.add(Route { rule, target, methods, headers });
@@ -408,7 +434,21 @@ impl TableBuilder {
             https: Https::Both,
         };
         let target = self.target(component, revision);
-        self.table.links.insert(component.clone(), Arc::new(Route { rule, target, methods: Vec::new(), headers: Vec::new() }));
+        let route = Route { rule, target, methods: Vec::new(), headers: Vec::new() };
+        self.table_of(component, revision).links.insert(component.clone(), Arc::new(route));
+    }
+
+    /// Adds the release of `app`. Routes and links of both its revisions must follow.
+    pub fn release(&mut self, app: &AppId, rule: ReleaseRule) {
+        self.table.previews.extend(rule.preview.clone().map(|token| (token, app.clone())));
+        self.table.releases.insert(app.clone(), TableRelease { rule, second: RoutingTable::default() });
+    }
+
+    fn table_of(&mut self, component: &ComponentId, revision: RevisionNumber) -> &mut RoutingTable {
+        if self.table.releases.get(&component.app).is_none_or(|release| release.second_revision() != revision) {
+            return &mut self.table;
+        }
+        &mut self.table.releases.get_mut(&component.app).expect("it was just found").second
     }
 
     /// The table.

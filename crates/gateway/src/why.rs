@@ -10,6 +10,8 @@ use model::{
     app::Https,
     id::{ComponentId, RevisionNumber},
     path,
+    release::ReleaseRule,
+    rollout::Split,
 };
 use serde::{Deserialize, Serialize};
 
@@ -48,7 +50,7 @@ pub struct WhyAnswer {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct WhyStep {
-    /// `request`, `host`, `route`, `https`, `certificate`, `revision`, `endpoints` or `queue`.
+    /// `request`, `host`, `route`, `https`, `certificate`, `revision`, `release`, `endpoints` or `queue`.
     pub step: String,
     /// The step succeeded.
     pub ok: bool,
@@ -107,6 +109,9 @@ fn walk(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, url: &str, 
     answer.component = Some(backend.component.id.clone());
     answer.revision = Some(backend.revision);
     answer.note("revision", true, format!("`{}` serves {} here", backend.component.id, backend.revision));
+    if let Some(release) = live.table.releases.get(&backend.component.id.app) {
+        answer.note("release", true, describe_release(live, &release.rule, backend));
+    }
     let full = answer.step("endpoints", Code::E0503, endpoints(backend))?;
     answer.step("queue", Code::E0504, queue(backend, full))
 }
@@ -189,6 +194,19 @@ fn describe(route: &Route) -> String {
         text.push_str(&format!(", rewritten to `{rewrite}`"));
     }
     text
+}
+
+fn describe_release(live: &LiveTable, rule: &ReleaseRule, serving: &Backend) -> String {
+    let ReleaseRule { new, old, .. } = rule;
+    let counter = live.at(&(serving.component.id.clone(), *new)).and_then(|backend| backend.counter.as_ref());
+    match rule.split {
+        _ if rule.falls_back && counter.is_some_and(|counter| counter.is_tripped()) => {
+            format!("{new} fails too often here, so {old} gets the requests")
+        }
+        Split::Trial => format!("{new} is tried on single requests"),
+        Split::Weight(weight) => format!("{new} gets {weight}% of the requests"),
+        Split::Watch => format!("{new} is watched, with {old} as the standby"),
+    }
 }
 
 /// Describes the endpoints, and whether all are full.

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, pin::Pin};
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::combinators::{BoxBody, UnsyncBoxBody};
-use model::id::{AppId, ComponentId, Name};
+use model::id::{AppId, ComponentId, Name, RevisionNumber};
 
 /// A boxed error.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -20,6 +20,8 @@ pub struct LinkCall {
     pub to: ComponentId,
     /// Number of nested component calls for the same client request, including this one.
     pub depth: u8,
+    /// The app and revision of the caller.
+    pub from: (AppId, RevisionNumber),
 }
 
 /// Sends requests of guests to other components.

@@ -3,7 +3,9 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use api::node::{AssignedApp, AssignedPlacement, AssignedProgram, AssignedRoute, AssignmentPart, Report, ReportedPlacement, Wanted};
+use api::node::{
+    AssignedApp, AssignedPlacement, AssignedProgram, AssignedRelease, AssignedRoute, AssignmentPart, Report, ReportedPlacement, Wanted,
+};
 use model::id::{AppId, ComponentId, Digest, Generation, NodeId, PlacementId, RevisionNumber};
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
@@ -57,6 +59,14 @@ pub struct AppAssignment {
     pub prepare: Vec<Digest>,
     /// The revision that has the traffic.
     pub serving: Option<RevisionNumber>,
+    pub release: Option<AssignedRelease>,
+}
+
+impl AppAssignment {
+    /// The routes of the serving revision, and of the second one of a release.
+    pub fn all_routes(&self) -> impl Iterator<Item = &AssignedRoute> {
+        self.routes.iter().chain(self.release.iter().flat_map(|release| &release.routes))
+    }
 }
 
 /// The current assignment and the state of its placements, and of removed ones that are still being stopped.
@@ -134,8 +144,11 @@ impl AssignmentState {
             gone = self.apps.keys().filter(|app| !named.contains(app)).cloned().collect();
         }
         gone.into_iter().for_each(|app| self.replace_app(&app, AppAssignment::default()));
-        for AssignedApp { app, programs, routes, prepare, serving, secrets: _ } in offered.apps {
-            self.replace_app(&app, AppAssignment { programs: programs.into_iter().map(Arc::new).collect(), routes, prepare, serving });
+        for AssignedApp { app, programs, routes, prepare, serving, release, secrets: _ } in offered.apps {
+            self.replace_app(
+                &app,
+                AppAssignment { programs: programs.into_iter().map(Arc::new).collect(), routes, prepare, serving, release },
+            );
         }
         self.forget_stopped();
         self.version += 1;

@@ -20,7 +20,7 @@ use api::{
     v1::{LogLine, LogStream},
 };
 use bytes::Bytes;
-use gateway::{BackendService, BoxError, CallError, DeliveryAttempt, ErrorCode, Link, LinkService, LocalOnly};
+use gateway::{BackendService, BoxError, CallError, DeliveryAttempt, ErrorCode, Link, LinkService, LocalOnly, MessageBody};
 use http::{HeaderMap, Response, StatusCode, header};
 use http_body::Body;
 use http_body_util::{BodyExt, Full};
@@ -296,8 +296,10 @@ impl<S: BackendService, P: HealthProber> Consumer<S, P> {
             request.extensions_mut().insert(own.clone());
             request.extensions_mut().insert(LocalOnly);
         }
+        let body = MessageBody(request.body().clone());
+        request.extensions_mut().insert(body);
         let request = request.map(|body| Full::new(body).map_err(|never| match never {}).boxed());
-        let response = self.context.gateway.call(Link { to: component.clone(), depth: 0 }, request).await;
+        let response = self.context.gateway.call(Link { to: component.clone(), depth: 0, from: None }, request).await;
         let request_id = response.headers().get("x-request-id").and_then(|id| id.to_str().ok()).map(str::to_owned);
         let (answer, code) = self.read_answer(response).await;
         let is_unavailable = matches!(answer, Answer::Response { status: StatusCode::SERVICE_UNAVAILABLE, .. });

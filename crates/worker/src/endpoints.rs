@@ -112,7 +112,9 @@ impl EndpointTable {
         let mut instances = BTreeMap::new();
         for (key, endpoints) in self.components.range(first..).take_while(|(key, _)| key.component.app == *app) {
             let heard = endpoints.ready.iter().filter(|(node, _)| self.nodes.get(node).is_some_and(|node| !node.silent));
-            *instances.entry(key.component.component.clone()).or_default() += heard.map(|(_, count)| count).sum::<u32>();
+            // The revisions of a release do the same work.
+            let known: &mut u32 = instances.entry(key.component.component.clone()).or_default();
+            *known = heard.map(|(_, count)| count).sum::<u32>().max(*known);
         }
         instances
     }

@@ -20,8 +20,8 @@ pub struct GatewayLinks<S> {
 
 impl<S: BackendService> runtime::LinkClient for GatewayLinks<S> {
     fn call(&self, call: LinkCall, request: Request<BoxBody<Bytes, BoxError>>) -> ResponseFuture {
-        let LinkCall { to, depth } = call;
-        Box::pin(self.gateway.call(Link { to, depth }, request))
+        let LinkCall { to, depth, from } = call;
+        Box::pin(self.gateway.call(Link { to, depth, from: Some(from) }, request))
     }
 
     fn has_instances(&self, component: &ComponentId) -> bool {

@@ -192,7 +192,7 @@ pub struct LoadReporter<E: Engine> {
 }
 
 impl<E: Engine> LoadReporter<E> {
-    /// Sends a report every [`LOAD_EVERY`], also as a heartbeat, and at once when a queue forms; runs until the worker
+    /// Sends a report every [`LOAD_EVERY`], also as a heartbeat, and at once when a queue forms or a release has news; runs until the worker
     /// ends.
     pub async fn run(self, control: ControlPlaneClient) {
         let (reports, newest) = watch::channel(Bytes::new());
@@ -203,18 +203,20 @@ impl<E: Engine> LoadReporter<E> {
         let started_at = Instant::now();
         let mut averages = LoadAverages::new(available_parallelism().map_or(1, usize::from));
         let mut queues = self.gateway.watch_queues();
+        let mut releases = self.gateway.watch_releases();
         // Above the numbers of earlier workers.
         let mut sequence = now().0;
         loop {
             let components = averages.update(started_at.elapsed(), procfs::cpu_idle_seconds(), self.read_totals());
             sequence += 1;
-            let report = LoadReport { node: self.node, sequence, components };
+            let report = LoadReport { node: self.node, sequence, components, releases: self.gateway.release_reports() };
             reports.send_replace(serde_json::to_vec(&report).expect("a load report has string keys only").into());
             // At full load queues form and empty all the time.
             sleep(LOAD_INTERVAL_MIN).await;
             tokio::select! {
                 () = sleep(LOAD_EVERY - LOAD_INTERVAL_MIN) => {}
                 Ok(()) = queues.changed() => {}
+                Ok(()) = releases.changed() => {}
             }
         }
     }

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use api::node::{AssignedApp, AssignedProgram, AssignedRoute, Assignment, AssignmentPart};
+use api::node::{AssignedApp, AssignedProgram, AssignedRelease, AssignedRoute, Assignment, AssignmentPart};
 use atomic_file::AtomicFile;
 use model::{
     id::{AppId, Digest, Generation, NodeId, RevisionNumber},
@@ -65,10 +65,12 @@ struct SavedAssignment {
     prepare: BTreeMap<AppId, Vec<Digest>>,
     #[serde(default)]
     serving: BTreeMap<AppId, RevisionNumber>,
+    #[serde(default)]
+    releases: BTreeMap<AppId, AssignedRelease>,
 }
 
 impl From<SavedAssignment> for AssignmentPart {
-    fn from(SavedAssignment { assignment, mut prepare, mut serving }: SavedAssignment) -> Self {
+    fn from(SavedAssignment { assignment, mut prepare, mut serving, mut releases }: SavedAssignment) -> Self {
         let mut part = Self::from(assignment);
         let known: BTreeSet<AppId> = part.apps.iter().map(|app| app.app.clone()).collect();
         let others: BTreeSet<AppId> = prepare.keys().chain(serving.keys()).filter(|app| !known.contains(*app)).cloned().collect();
@@ -76,6 +78,7 @@ impl From<SavedAssignment> for AssignmentPart {
         for app in &mut part.apps {
             app.prepare = prepare.remove(&app.app).unwrap_or_default();
             app.serving = serving.remove(&app.app);
+            app.release = releases.remove(&app.app);
         }
         part
     }
@@ -91,6 +94,7 @@ struct SavedAssignmentRef<'a> {
     routes: Vec<&'a AssignedRoute>,
     prepare: BTreeMap<&'a AppId, &'a [Digest]>,
     serving: BTreeMap<&'a AppId, RevisionNumber>,
+    releases: BTreeMap<&'a AppId, &'a AssignedRelease>,
 }
 
 /// Writes the assignment of `state` to `path`, if it has one.
@@ -103,6 +107,7 @@ pub fn save(path: &Path, state: &AssignmentState) -> Result<(), PersistError> {
         routes: state.apps().values().flat_map(|part| &part.routes).collect(),
         prepare: state.apps().iter().filter(|(_, part)| !part.prepare.is_empty()).map(|(app, part)| (app, &*part.prepare)).collect(),
         serving: state.apps().iter().filter_map(|(app, part)| Some((app, part.serving?))).collect(),
+        releases: state.apps().iter().filter_map(|(app, part)| Some((app, part.release.as_ref()?))).collect(),
     };
     write_json(path, &whole)
 }

@@ -17,9 +17,10 @@ use crate::{
 pub fn build_table(state: &AssignmentState) -> (Arc<RoutingTable>, Vec<TableError>) {
     let mut builder = TableBuilder::new();
     let mut rejected = Vec::new();
-    for part in state.apps().values() {
+    for (app, part) in state.apps() {
+        part.release.iter().for_each(|release| builder.release(app, release.rule.clone()));
         part.programs.iter().for_each(|program| builder.instances(instances(state, program)));
-        rejected.extend(part.routes.iter().filter_map(|route| builder.route(rule(route)).err()));
+        rejected.extend(part.all_routes().filter_map(|route| builder.route(rule(route)).err()));
     }
     // The app behind a link may have no program on this node.
     let programs = || state.apps().values().flat_map(|part| &part.programs);
@@ -27,8 +28,10 @@ pub fn build_table(state: &AssignmentState) -> (Arc<RoutingTable>, Vec<TableErro
     let consumers = programs().filter(|program| program.trigger.is_some()).map(|program| &program.component);
     let linked: BTreeSet<&ComponentId> = programs().flat_map(|program| program.links.values()).chain(consumers).collect();
     for component in linked {
-        if let Some(revision) = state.apps().get(&component.app).and_then(|part| part.serving) {
-            builder.link(component, revision);
+        let Some(part) = state.apps().get(&component.app) else { continue };
+        match &part.release {
+            Some(release) => [release.rule.old, release.rule.new].into_iter().for_each(|revision| builder.link(component, revision)),
+            None => part.serving.into_iter().for_each(|revision| builder.link(component, revision)),
         }
     }
     (builder.build(), rejected)

@@ -116,7 +116,7 @@ impl SecretStore {
     /// The certificates of all routes whose Secrets are here.
     pub fn certificates(&self, state: &AssignmentState) -> RouteCertificates {
         let apps = state.apps().iter().filter(|(app, _)| self.apps.contains_key(app));
-        let routes = apps.flat_map(|(app, part)| part.routes.iter().map(move |route| (app, route)));
+        let routes = apps.flat_map(|(app, part)| part.all_routes().map(move |route| (app, route)));
         let pair =
             |(app, route): (&AppId, &api::node::AssignedRoute)| Some((route.host.clone(), self.pair(app, route.certificate.as_ref()?)?));
         routes.filter_map(pair).collect()

@@ -81,7 +81,8 @@ async fn a_message_keeps_its_attempt_over_a_hop() {
         if let Some(attempt) = attempt {
             request.extensions_mut().insert(attempt);
         }
-        let response = with_deadline("a response", edge.links.call(Link { to: target.component.clone(), depth: 0 }, request)).await;
+        let response =
+            with_deadline("a response", edge.links.call(Link { to: target.component.clone(), depth: 0, from: None }, request)).await;
         assert_eq!(response.status(), 200);
         let seen = response.into_body().collect().await.expect("a whole body").to_bytes();
         String::from_utf8_lossy(&seen).lines().filter(|line| line.starts_with("x-shoal-")).collect::<Vec<_>>().join(", ")

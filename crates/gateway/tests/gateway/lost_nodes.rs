@@ -71,7 +71,7 @@ async fn a_call_over_a_link_waits_for_the_replacement() {
     list(&edge, &lost, false);
     let body = Empty::<bytes::Bytes>::new().map_err(|never| match never {}).boxed();
     let request = http::Request::get("http://web.internal/").body(body).expect("a request");
-    let call = tokio::spawn(edge.links.call(Link { to: target.component, depth: 0 }, request));
+    let call = tokio::spawn(edge.links.call(Link { to: target.component, depth: 0, from: None }, request));
     sleep(WAIT / 2).await;
     list(&edge, &lost, true);
     assert_eq!(call.await.expect("no panic").status(), 200);

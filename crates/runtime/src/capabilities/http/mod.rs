@@ -21,7 +21,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header::Entry};
 use model::{
     egress::{Egress, Verdict},
-    id::{AppId, ComponentId, Name},
+    id::{AppId, ComponentId, Name, RevisionNumber},
     links::LINK_DOMAIN,
 };
 use tokio::sync::Semaphore;
@@ -61,6 +61,7 @@ pub(super) struct Http;
 pub(super) struct EgressGrant {
     client: EgressClient,
     links: LinkTable,
+    caller: (AppId, RevisionNumber),
     data_links: BTreeMap<Name, DataLink>,
     metrics: Arc<ComponentMetrics>,
 }
@@ -128,6 +129,7 @@ impl Capability for Http {
         let queues = config.queues.iter().map(|(name, topics)| (name.clone(), DataLink::Queue(topics.clone())));
         Ok(Arc::new(EgressGrant {
             client,
+            caller: (config.component.app.clone(), config.revision),
             links: LinkTable(config.links.clone()),
             data_links: buckets.chain(queues).collect(),
             metrics: Arc::clone(&config.metrics),
@@ -253,7 +255,8 @@ impl OutboundHttp {
         if request.method() == Method::CONNECT {
             return Err(Error::HttpRequestMethodInvalid);
         }
-        let link = link.map(|to| LinkCall { to, depth: self.trace.as_ref().map_or(0, |trace| trace.depth).saturating_add(1) });
+        let depth = self.trace.as_ref().map_or(0, |trace| trace.depth).saturating_add(1);
+        let link = link.map(|to| LinkCall { to, depth, from: self.egress.caller.clone() });
         if let Some(call) = link.as_ref().filter(|call| call.depth > limits::LINK_DEPTH_MAX) {
             let counts = Arc::clone(self.counts());
             counts.denials.log(&self.log, || {
