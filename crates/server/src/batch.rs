@@ -25,6 +25,7 @@ use crate::{
     api_error::ApiError,
     clock,
     limits::{BATCH_BYTES_MAX, BATCH_WAIT_MAX, BATCH_WAIT_WRITES_MIN, READ_BARRIER_MAX, WRITES_PER_BATCH_MAX},
+    load::LoadForwarder,
     metrics::Metrics,
     replica::Replica,
 };
@@ -90,6 +91,7 @@ impl WriteQueue {
 pub(crate) struct BatchWriter {
     pub(crate) replica: Replica,
     pub(crate) live: Arc<LiveReports>,
+    pub(crate) loads: Arc<LoadForwarder>,
     pub(crate) metrics: Metrics,
     /// For requests that must be checked again.
     pub(crate) queue: WriteQueue,
@@ -137,7 +139,9 @@ impl BatchWriter {
         let leadership = self.replica.consensus.leadership().borrow().clone();
         let state = self.replica.state();
         let now = clock::now();
-        let observed = self.live.observed(&state);
+        let mut observed = self.live.observed(&state);
+        // A smaller scale stops the instances without requests.
+        self.loads.reports.current(now).add_to(&state, &mut observed);
         let batch = build_batch(state, &observed, now, writes);
         self.propose(&leadership, batch).await
     }

@@ -88,7 +88,8 @@ impl ServerContext {
         let state = self.state();
         let reports = self.live.reports();
         let now = clock::now();
-        let observed = self.live.observed(&state);
+        let mut observed = self.live.observed(&state);
+        observed.releases.evidence = self.loads.reports.release_evidence(&state, now);
         let key = self.cluster_key.clone();
         StateView {
             state,
@@ -107,6 +108,7 @@ impl ServerContext {
         Arc::new(BatchWriter {
             replica: self.replica.clone(),
             live: self.live.clone(),
+            loads: self.loads.clone(),
             metrics: self.metrics.clone(),
             queue: self.write_queue.clone(),
         })

@@ -7,7 +7,7 @@ use control::{
     reconcile::{Cause, Decision, Reconciler},
     views::live_reports::LiveReports,
 };
-use model::problem::chain;
+use model::{id::Digest, problem::chain};
 use state::{
     Applied, Command,
     command::{CommandV1, LINKS_SCHEMA, RecordEvents},
@@ -41,10 +41,12 @@ enum Wake {
     /// A worker sent a report with news, or the liveness of a node changed.
     Reported,
     LoadChanged,
+    /// A gateway has condemned a release.
+    Verdict,
 }
 
 /// What the loop keeps between decisions.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct LoopState {
     reconciler: Reconciler,
     /// When the waiting status updates must be recorded.
@@ -55,6 +57,12 @@ struct LoopState {
     term: u64,
 }
 
+impl LoopState {
+    fn new(term: u64) -> Self {
+        Self { reconciler: Reconciler::new(Digest(transport::random())), status_due: None, write_failed: false, term }
+    }
+}
+
 impl LeaderLoop {
     /// Runs until the process stops.
     pub(crate) async fn run(self) {
@@ -62,9 +70,10 @@ impl LeaderLoop {
         let mut reported = self.live.changes();
         let mut leadership = self.replica.consensus.leadership();
         let mut loaded = self.loads.reports.changes();
+        let mut verdicts = self.loads.reports.verdicts();
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut loop_state = LoopState::default();
+        let mut loop_state = LoopState::new(0);
         let mut load_due = Instant::now();
         loop {
             let Leadership::Leading { term, .. } = *leadership.borrow_and_update() else {
@@ -74,7 +83,7 @@ impl LeaderLoop {
                 }
             };
             if loop_state.term != term {
-                loop_state = LoopState { term, ..LoopState::default() };
+                loop_state = LoopState::new(term);
                 self.live.start_leading(&self.replica.state());
                 ticks.reset_immediately();
             }
@@ -84,6 +93,7 @@ impl LeaderLoop {
                 () = self.replica.stop.cancelled() => return,
                 changed = leadership.changed() => match changed { Ok(()) => continue, Err(_) => return },
                 _ = ticks.tick() => Wake::Tick,
+                Ok(()) = verdicts.changed() => Wake::Verdict,
                 () = sleep_until(loop_state.status_due.unwrap_or(load_due)), if loop_state.status_due.is_some() => Wake::StatusDue,
                 changed = applied.changed() => match changed { Ok(()) => Wake::Applied, Err(_) => return },
                 changed = reported.changed() => match changed { Ok(()) => Wake::Reported, Err(_) => return },
@@ -120,7 +130,7 @@ impl LeaderLoop {
         let cause = match wake {
             Wake::Tick => Cause::Tick,
             Wake::LoadChanged => Cause::Load,
-            Wake::StatusDue | Wake::Applied | Wake::Reported => Cause::Change,
+            Wake::StatusDue | Wake::Applied | Wake::Reported | Wake::Verdict => Cause::Change,
         };
         reconciler.decide(&state, self.live.observed(&state), &load, cause, now)
     }

@@ -7,7 +7,7 @@ use prometheus_client::{
     registry::Registry,
 };
 use scheduler::moves;
-use state::command::{Plan, PlanStep};
+use state::command::{Plan, PlanStep, ReleaseStep};
 
 /// Clones share the counters.
 #[derive(Debug, Default, Clone)]
@@ -21,6 +21,7 @@ pub(crate) struct Metrics {
     pub(crate) load_reports: Counter,
     pub(crate) placements: Counter,
     pub(crate) moves: Counter,
+    rollbacks: Counter,
     /// Nodes whose join was rejected before a write.
     pub(crate) joins_refused: Counter,
     /// Changes that were rejected and not written.
@@ -52,6 +53,8 @@ impl Metrics {
         let is_move = |step: &&PlanStep| matches!(step, PlanStep::Stop { why, .. } if moves::is_move(why));
         self.placements.inc_by(plan.steps.iter().filter_map(PlanStep::placed).count() as u64);
         self.moves.inc_by(plan.steps.iter().filter(is_move).count() as u64);
+        let is_rollback = |step: &&PlanStep| matches!(step, PlanStep::Release { step: ReleaseStep::RollBack { .. }, .. });
+        self.rollbacks.inc_by(plan.steps.iter().filter(is_rollback).count() as u64);
     }
 
     /// The counters in OpenMetrics format, without the end marker.
@@ -68,6 +71,8 @@ impl Metrics {
         registry.register("instance_placements", help, self.placements.clone());
         let help = "Instances that this server moved to another node as the leader, to spread them or to even out the nodes";
         registry.register("instance_moves", help, self.moves.clone());
+        let help = "Releases that this server rolled back as the leader, because they failed their gate";
+        registry.register("release_rollbacks", help, self.rollbacks.clone());
         let help = "Joins of nodes that were rejected";
         registry.register("joins_refused", help, self.joins_refused.clone());
         registry.register("writes_refused", "Changes that were rejected and not written", self.writes_refused.clone());

@@ -83,6 +83,7 @@ fn app_endpoints() -> Vec<Endpoint> {
     const APP: &str = "/v1/namespaces/{namespace}/apps/{app}";
     const REVISIONS: &str = "/v1/namespaces/{namespace}/apps/{app}/revisions";
     const UNDO: &str = "/v1/namespaces/{namespace}/apps/{app}/undo";
+    const ROLLOUT: &str = "/v1/namespaces/{namespace}/apps/{app}/rollout";
     const SCALE: &str = "/v1/namespaces/{namespace}/apps/{app}/scale";
     const WATCH: &str = "/v1/namespaces/{namespace}/apps/{app}/watch";
     vec![
@@ -99,6 +100,9 @@ fn app_endpoints() -> Vec<Endpoint> {
             .query(shape::<v1::DataCheck>())
             .request(Content::Json(shape::<v1::UndoRequest>()))
             .response(Content::Json(shape::<v1::ObjectAnswer>())),
+        Endpoint::new(Method::POST, ROLLOUT, "Promote, pause, resume or abort a release", post(apps::steer))
+            .request(Content::Json(shape::<v1::SteerRequest>()))
+            .response(Content::Json(shape::<v1::Steered>())),
         Endpoint::new(Method::POST, SCALE, "Scale components", post(apps::scale))
             .request(Content::Json(shape::<v1::ScaleRequest>()))
             .response(Content::Json(shape::<v1::ObjectAnswer>())),

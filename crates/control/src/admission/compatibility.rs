@@ -3,11 +3,16 @@
 use model::{Code, app::App, id::Name, manifest::Document, problem::Problem};
 use state::{
     State,
-    command::{LINKS_SCHEMA, PLACEMENT_SCHEMA, REBALANCE_SCHEMA, STORE_SCHEMA},
+    command::{LINKS_SCHEMA, PLACEMENT_SCHEMA, REBALANCE_SCHEMA, RELEASE_SCHEMA, STORE_SCHEMA},
 };
 
 /// The first field of `app` that a node of an older version cannot read.
 pub fn unsupported_field(state: &State, app: &App) -> Option<Problem> {
+    if !app.spec.rollout.is_usual()
+        && let Some(problem) = older_node(state, "`rollout`", RELEASE_SCHEMA)
+    {
+        return Some(problem.at("spec.rollout"));
+    }
     app.spec.components.iter().find_map(|(name, component)| {
         let fields = [
             ("links", LINKS_SCHEMA, !component.links.is_empty()),
@@ -40,11 +45,25 @@ pub fn unsupported_kind(state: &State, document: &Document) -> Option<Problem> {
 
 /// E0414 for `field` of `component` while a node reads less than `schema`.
 pub(crate) fn schema_problem(state: &State, component: &Name, field: &str, schema: u32) -> Option<Problem> {
+    let problem = older_node(state, &format!("`{field}` of component `{component}`"), schema)?;
+    Some(problem.at(format!("spec.components.{component}.{field}")))
+}
+
+fn older_node(state: &State, what: &str, schema: u32) -> Option<Problem> {
     let node = state.nodes().find(|node| node.schema < schema)?;
-    let message =
-        format!("`{field}` of component `{component}` needs every node to be new enough, and {} runs shoal {}", node.name, node.release);
+    let message = format!("{what} needs every node to be new enough, and {} runs shoal {}", node.name, node.release);
     let help = concat!("upgrade every node to shoal ", env!("CARGO_PKG_VERSION"), ", one after the other, then apply it again");
-    Some(Problem::new(Code::E0414, message).at(format!("spec.components.{component}.{field}")).label("newer than a node").help(help))
+    Some(Problem::new(Code::E0414, message).label("newer than a node").help(help))
+}
+
+/// E0414 while a server cannot read the commands that steer a release.
+pub fn unsupported_steering(state: &State) -> Option<Problem> {
+    let server = state.servers().find(|server| server.schema < RELEASE_SCHEMA)?;
+    let message = format!("steering a release needs every server to be new enough, and {} runs shoal {}", server.name, server.release);
+    Some(
+        Problem::new(Code::E0414, message)
+            .help("until the upgrade is done a rollout has no stages, and `shoal rollout undo` takes it back"),
+    )
 }
 
 #[cfg(test)]

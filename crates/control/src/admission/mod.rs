@@ -6,7 +6,7 @@
 
 pub mod caller;
 pub mod change_set;
-mod compatibility;
+pub mod compatibility;
 pub mod conflict_retry;
 pub mod data_changes;
 pub mod dead_letter_rings;

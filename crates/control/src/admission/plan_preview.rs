@@ -140,7 +140,7 @@ fn stopped_placements(plan: &Plan) -> BTreeSet<PlacementId> {
 fn stopped_instances(state: &State, app: &AppId, plan: &Plan, revised: bool) -> Vec<model::id::InstanceId> {
     let stopped = stopped_placements(plan);
     let placements = state.placements_of(app).filter(|placement| placement.should_run() && (revised || stopped.contains(&placement.id)));
-    placements.map(|placement| placement.instance.clone()).collect()
+    placements.filter(|placement| !state.is_standby(placement)).map(|placement| placement.instance.clone()).collect()
 }
 
 /// Artifacts that no node has compiled yet.

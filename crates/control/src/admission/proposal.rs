@@ -262,7 +262,12 @@ fn redact_refusal(refused: &Refused, only: Option<&Name>) -> Problem {
 }
 
 fn is_unchanged(applied: &Applied) -> bool {
-    matches!(applied, Applied::Deployed { outcome: DeployOutcome::Unchanged, .. } | Applied::Put { outcome: PutOutcome::Unchanged, .. })
+    matches!(
+        applied,
+        Applied::Deployed { outcome: DeployOutcome::Unchanged, .. }
+            | Applied::Put { outcome: PutOutcome::Unchanged, .. }
+            | Applied::Steered { changed: false, .. }
+    )
 }
 
 /// The first log entry of an earlier try with the same idempotency key, if the request has Secrets.

@@ -14,10 +14,10 @@ use model::{
 };
 use state::{
     State,
-    command::{LINKS_SCHEMA, SCALE_SCHEMA},
+    command::{Change, LINKS_SCHEMA, RELEASE_SCHEMA, SCALE_SCHEMA, Undo, UndoScaled},
 };
 
-use crate::admission::compatibility::schema_problem;
+use crate::admission::{compatibility::schema_problem, parse_revision::ParseRevision};
 
 /// The requested scale of `components`.
 ///
@@ -62,6 +62,15 @@ pub fn scale_on_apply(state: &State, app: &App) -> BTreeMap<Name, ScaleV1> {
         }
     }
     scale
+}
+
+/// The change for `undo`. Components that return with the earlier revision get the default scale.
+pub fn undo(state: &State, parsed: ParseRevision<'_>, undo: Undo) -> Change {
+    let is_supported = state.nodes().all(|node| node.schema >= RELEASE_SCHEMA);
+    let target = state.app(&undo.app).filter(|_| is_supported).and_then(|record| state.undo_target(record, undo.to).ok());
+    let Some(app) = target.and_then(parsed) else { return Change::Undo(undo) };
+    let scale = app.spec.components.iter().map(|(name, component)| (name.clone(), frozen::default_scale(component))).collect();
+    Change::UndoScaled(UndoScaled { undo, scale })
 }
 
 /// E0414 while a node of an older version cannot forward requests.

@@ -7,11 +7,11 @@ mod status;
 
 use std::collections::BTreeMap;
 
-use model::id::{PlacementId, Timestamp};
-use scheduler::{ObservedState, moves::Move, rebalance::Rebalancer};
+use model::id::{Digest, NodeId, PlacementId, Timestamp};
+use scheduler::{ObservedReleases, ObservedState, moves::Move, rebalance::Rebalancer, release::is_any_release_due};
 use state::{
     State,
-    command::{PlacementPhase, Plan, PlanStep, UpdateStatus},
+    command::{PlacementPhase, Plan, PlanStep, RELEASE_SCHEMA, UpdateStatus},
 };
 
 use self::autoscaler::Autoscaler;
@@ -36,8 +36,9 @@ pub struct Decision {
 }
 
 /// What a leader keeps between decisions, for one term.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Reconciler {
+    preview_secret: Digest,
     autoscaler: Autoscaler,
     rebalancer: Rebalancer,
     /// The last recorded status of each placement, so that an update that the state refuses is not proposed again.
@@ -47,7 +48,13 @@ pub struct Reconciler {
 }
 
 impl Reconciler {
-    /// `None` if only load was reported, and it changes no size.
+    /// `preview_secret` must be random.
+    pub fn new(preview_secret: Digest) -> Self {
+        let (autoscaler, rebalancer, recorded, ineffective_steps) = Default::default();
+        Self { preview_secret, autoscaler, rebalancer, recorded, ineffective_steps }
+    }
+
+    /// `None` if only load was reported, and it changes no size and no release.
     pub fn decide(
         &mut self,
         state: &State,
@@ -57,13 +64,20 @@ impl Reconciler {
         now: Timestamp,
     ) -> Option<Decision> {
         observed.sizes = self.autoscaler.decide(state, &observed, load, now);
+        let is_lost = |node: NodeId| observed.quiet.contains(&node) || observed.silent.contains(&node);
+        let mut gateways = state.nodes().filter(|node| node.is_worker() && node.schema >= RELEASE_SCHEMA);
+        observed.releases = ObservedReleases {
+            evidence: load.release_evidence(state),
+            busy: load.totals.keys().cloned().collect(),
+            is_complete: gateways.all(|node| load.reporting.contains(&node.id) || is_lost(node.id)),
+            preview_secret: Some(self.preview_secret),
+        };
         match cause {
-            Cause::Load if observed.sizes.is_empty() => return None,
+            Cause::Load if observed.sizes.is_empty() && !is_any_release_due(state, &observed, now) => return None,
             Cause::Tick => self.ineffective_steps.clear(),
             Cause::Load | Cause::Change => {}
         }
-        observed.overloaded = load.totals.iter().filter(|(_, load)| load.waiting > 0.0).map(|(component, _)| component.clone()).collect();
-        observed.open_requests = load.open_requests(state);
+        load.add_to(state, &mut observed);
         observed.moves = self.rebalancer.update(state, &observed, now);
         let plan = Some(scheduler::plan(state, &observed, now)).filter(|plan| !plan.is_empty() && plan.steps != self.ineffective_steps);
         Some(Decision { plan, status: status::unrecorded(state, &observed, &self.recorded, now) })

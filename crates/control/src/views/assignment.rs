@@ -7,18 +7,20 @@ use std::{
 };
 
 use api::node::{
-    AssignedApp, AssignedFile, AssignedPlacement, AssignedProgram, AssignedRoute, AssignedSecret, AssignmentPart, CertificateUse,
-    SecretText, SecretUse, Wanted,
+    AssignedApp, AssignedFile, AssignedPlacement, AssignedProgram, AssignedRelease, AssignedRoute, AssignedSecret, AssignmentPart,
+    CertificateUse, SecretText, SecretUse, Wanted,
 };
 use model::{
     app::{App, Component, Route},
     id::{AppId, ComponentId, Digest, Generation, Index, Name, NodeId, ObjectId, RevisionNumber},
     object::{TLS_CERTIFICATE, TLS_KEY},
+    release::ReleaseRule,
+    rollout::Split,
 };
 use scheduler::{moves, spares::Spares};
 use state::{
     AppRecord, Placement, Revision, Rollout, SecretRecord, State,
-    command::{Availability, SCALE_SCHEMA},
+    command::{Availability, SCALE_SCHEMA, Stage},
 };
 use zeroize::Zeroizing;
 
@@ -176,9 +178,38 @@ fn assigned(state: &State, node: NodeId, record: &AppRecord, precompiled: &[Dige
     let programs = programs(state, node, record, sources);
     // Every gateway terminates TLS for every route, so all nodes need all certificates.
     let routes = routes(state, node, record, sources);
-    let secrets = secrets(state, &record.id, &programs, &routes, sources);
+    let release = release(state, record, sources);
+    let all_routes = routes.iter().chain(release.iter().flat_map(|release| &release.routes));
+    let secrets = secrets(state, &record.id, &programs, all_routes, sources);
     let prepare = precompiled.iter().copied().filter(|digest| programs.iter().all(|program| program.digest != *digest)).collect();
-    AssignedApp { app: record.id.clone(), programs, routes, secrets, prepare, serving: record.routed_revision() }
+    AssignedApp { app: record.id.clone(), programs, routes, secrets, prepare, serving: record.routed_revision(), release }
+}
+
+fn release(state: &State, record: &AppRecord, sources: &impl AssignmentSources) -> Option<AssignedRelease> {
+    let (release, new, old) = (record.release.as_ref()?, state.revision(&record.id, record.wanted)?, record.fallback()?);
+    let spec = new.frozen.rollout();
+    let (split, second) = match release.stage {
+        Stage::Trial => (Split::Trial, new.number),
+        Stage::Step(number) => (Split::Weight(spec.effective_steps().get(number as usize)?.weight), new.number),
+        Stage::Watch { standby } => (Split::Watch, standby),
+        Stage::Preparing | Stage::Ungated | Stage::Ended(_) => return None,
+    };
+    let (new_app, old_app) = (sources.app(new)?, sources.app(state.revision(&record.id, old)?)?);
+    let messages = |component: &Component| component.message_trigger().map(|one| (one.from.clone(), one.topic.clone(), one.path.clone()));
+    let is_same = |(name, new): &(&Name, &Component)| {
+        new.triggers.is_some() && messages(new) == old_app.spec.components.get(*name).and_then(messages)
+    };
+    let rule = ReleaseRule {
+        id: release.id,
+        new: new.number,
+        old,
+        split,
+        gate: spec.gate,
+        falls_back: spec.auto_rollback,
+        preview: Some(release.preview.clone()).filter(|token| !token.is_empty() && split != Split::Watch),
+        same_triggers: new_app.spec.components.iter().filter(is_same).map(|(name, _)| name.clone()).collect(),
+    };
+    Some(AssignedRelease { rule, routes: routes_of(state, record, second, sources) })
 }
 
 /// Whether `node` is a spare for a component with the artifact `digest`.
@@ -211,11 +242,11 @@ fn may_finish_streams(state: &State, record: &AppRecord, placement: &Placement) 
 }
 
 /// Only the values that running programs and routes reference.
-fn secrets(
+fn secrets<'a>(
     state: &State,
     app: &AppId,
-    programs: &[AssignedProgram],
-    routes: &[AssignedRoute],
+    programs: &'a [AssignedProgram],
+    routes: impl Iterator<Item = &'a AssignedRoute>,
     sources: &impl AssignmentSources,
 ) -> Vec<AssignedSecret> {
     let mut needed: BTreeMap<(&Name, u64), BTreeSet<&str>> = BTreeMap::new();
@@ -223,7 +254,7 @@ fn secrets(
     for wanted in running.flat_map(|program| &program.secrets) {
         needed.entry((&wanted.secret, wanted.version)).or_default().insert(&wanted.key);
     }
-    for certificate in routes.iter().filter_map(|route| route.certificate.as_ref()) {
+    for certificate in routes.filter_map(|route| route.certificate.as_ref()) {
         needed.entry((&certificate.secret, certificate.version)).or_default().extend([TLS_CERTIFICATE, TLS_KEY]);
     }
     let values = needed.into_iter().filter_map(|((name, version), keys)| {

@@ -126,7 +126,7 @@ fn mesh_node(node: &NodeRecord, observed: &ObservedState) -> MeshNode {
     }
 }
 
-/// The endpoints of the serving and the desired revision, in order of component and revision.
+/// The endpoints of the serving and the desired revision and of the standby, in order of component and revision.
 fn endpoints(state: &State, observed: &ObservedState, app: &AppRecord, apps: &AppCache) -> Vec<ComponentEndpoints> {
     if app.is_deleting {
         return Vec::new();
@@ -138,7 +138,7 @@ fn endpoints(state: &State, observed: &ObservedState, app: &AppRecord, apps: &Ap
         *ready.entry(component).or_default().entry(placement.node).or_default() += 1;
     }
     let mut endpoints = Vec::new();
-    for revision in app.active_revisions().filter_map(|number| state.revision(&app.id, number)) {
+    for revision in app.active_revisions().chain(app.standby()).filter_map(|number| state.revision(&app.id, number)) {
         // A revision of a newer release cannot be parsed here and is skipped.
         let Some(parsed) = apps.get(revision) else { continue };
         endpoints.extend(parsed.spec.components.iter().map(|(name, component)| ComponentEndpoints {

@@ -7,8 +7,11 @@ use std::{
 };
 
 use api::load::LoadReport;
-use model::id::{ComponentId, NodeId, PlacementId, Timestamp};
-use scheduler::autoscaler::LoadTotals;
+use model::{
+    gate::{self, Evidence, Verdict},
+    id::{AppId, ComponentId, Name, NodeId, PlacementId, Timestamp},
+};
+use scheduler::{ObservedState, autoscaler::LoadTotals};
 use state::State;
 use tokio::sync::watch;
 
@@ -20,6 +23,7 @@ const LOAD_REPORT_AGE_MAX: Duration = Duration::from_secs(2);
 pub struct LoadReports {
     nodes: Mutex<BTreeMap<NodeId, Received>>,
     changes: watch::Sender<u64>,
+    verdicts: watch::Sender<()>,
 }
 
 #[derive(Debug)]
@@ -39,8 +43,15 @@ pub struct ClusterLoad {
 }
 
 impl ClusterLoad {
+    /// Adds what the scheduler reads of the load.
+    pub fn add_to(&self, state: &State, observed: &mut ObservedState) {
+        observed.overloaded = self.totals.iter().filter(|(_, load)| load.waiting > 0.0).map(|(component, _)| component.clone()).collect();
+        observed.open_requests = self.open_requests(state);
+        observed.releases.busy = self.totals.keys().cloned().collect();
+    }
+
     /// Open requests of the running instances that have any.
-    pub fn open_requests(&self, state: &State) -> BTreeMap<PlacementId, u32> {
+    fn open_requests(&self, state: &State) -> BTreeMap<PlacementId, u32> {
         let mut open = BTreeMap::new();
         for (node, load) in self.reports.iter().flat_map(|report| report.components.iter().map(|load| (report.node, load))) {
             for instance in &load.instances {
@@ -50,6 +61,27 @@ impl ClusterLoad {
         }
         open
     }
+
+    /// The evidence of the releases under way, summed over the gateways.
+    pub fn release_evidence(&self, state: &State) -> BTreeMap<AppId, BTreeMap<Name, Evidence>> {
+        let mut gateways: BTreeMap<&AppId, Vec<(&Name, &Evidence)>> = BTreeMap::new();
+        for report in self.reports.iter().flat_map(|report| &report.releases) {
+            let release = state.app(&report.app).and_then(|app| app.release.as_ref());
+            if release.is_some_and(|release| release.id == report.id && release.is_gated()) {
+                gateways.entry(&report.app).or_default().extend(&report.components);
+            }
+        }
+        let sum = |(app, gateways): (&AppId, Vec<_>)| {
+            let wanted = state.revision(app, state.app(app)?.wanted)?;
+            Some((app.clone(), gate::combine(&wanted.frozen.rollout().gate, &gateways)))
+        };
+        gateways.into_iter().filter_map(sum).collect()
+    }
+}
+
+/// The components that the gateway of `report` has condemned.
+fn bad_verdicts(report: &LoadReport) -> usize {
+    report.releases.iter().flat_map(|release| release.components.values()).filter(|one| one.verdict == Verdict::Bad).count()
 }
 
 impl Received {
@@ -68,10 +100,15 @@ impl LoadReports {
             return;
         }
         let is_idle = report.components.is_empty() && known.is_none_or(|known| known.report.components.is_empty());
+        let has_counted = known.map_or(&[][..], |known| &known.report.releases) != report.releases;
+        let has_verdict = bad_verdicts(&report) > known.map_or(0, |known| bad_verdicts(&known.report));
         nodes.insert(report.node, Received { at: now, report: Arc::new(report) });
         drop(nodes);
-        if !is_idle {
+        if !is_idle || has_counted {
             self.changes.send_modify(|version| *version += 1);
+        }
+        if has_verdict {
+            self.verdicts.send_replace(());
         }
     }
 
@@ -97,6 +134,20 @@ impl LoadReports {
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
+
+    /// Changes when a gateway has condemned a release.
+    pub fn verdicts(&self) -> watch::Receiver<()> {
+        self.verdicts.subscribe()
+    }
+
+    /// See [`ClusterLoad::release_evidence`]. Cheap while there is none.
+    pub fn release_evidence(&self, state: &State, now: Timestamp) -> BTreeMap<AppId, BTreeMap<Name, Evidence>> {
+        let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let counting = nodes.values().filter(|received| !received.report.releases.is_empty() && received.counts(now));
+        let reports = counting.map(|received| received.report.clone()).collect();
+        drop(nodes);
+        ClusterLoad { reports, ..ClusterLoad::default() }.release_evidence(state)
+    }
 }
 
 #[cfg(test)]
@@ -120,7 +171,8 @@ mod tests {
                 capacity: Some(10 * node as u32),
                 instances: Vec::new(),
             };
-            let report = LoadReport { node: NodeId(node), sequence, components: in_flight.iter().map(load).collect() };
+            let report =
+                LoadReport { node: NodeId(node), sequence, components: in_flight.iter().map(load).collect(), releases: Vec::new() };
             loads.report(report, Timestamp(now));
         };
         let total = |now: u64| {

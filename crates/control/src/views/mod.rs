@@ -9,6 +9,7 @@ pub mod live_reports;
 pub mod liveness;
 pub mod load;
 pub mod object_views;
+mod release;
 pub mod reports;
 pub mod state_view;
 pub mod subscriptions;

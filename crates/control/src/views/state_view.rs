@@ -27,7 +27,7 @@ use state::{
     command::{Availability, PlacementPhase},
 };
 
-use crate::views::{app_cache::AppCache, deletion, reports::WorkerReports};
+use crate::views::{app_cache::AppCache, deletion, release, reports::WorkerReports};
 
 /// The command line of 0.1 reads the part before the semicolon.
 const SILENT_NODE_MESSAGE: &str = "its node is silent; it may well still serve";
@@ -86,13 +86,19 @@ impl StateView {
     }
 
     fn status(&self, record: &AppRecord, app: &App) -> AppStatus {
-        let instances: Vec<_> = self.state.placements_of(&record.id).map(|placement| self.instance(placement)).collect();
+        let instances: Vec<_> =
+            self.state.placements_of(&record.id).filter(|one| !record.is_standby(one)).map(|one| self.instance(one)).collect();
         let mut components = components(record, app, &instances, |name| self.desired_instances(record, name));
         for component in &mut components {
             component.failing = self.failing_nodes(&record.id.component(component.name.clone()));
         }
         let waits: Vec<_> = self.pending_instances(&record.id);
-        let rollout = rollout(record, &components, &waits);
+        let urls = self.urls(app);
+        let release = release::view(&self.state, &self.observed, record, urls.first().map(String::as_str));
+        let mut rollout = rollout(record, &components, &waits);
+        if let Some(release) = release.as_ref().filter(|release| record.is_switching() && (waits.is_empty() || release.paused)) {
+            rollout.message.clone_from(&release.message);
+        }
         let mut conditions = conditions(record, &rollout, &instances);
         conditions.extend(record.is_deleting.then(|| deletion::condition(&self.state, &self.reports, self.now, &record.id)));
         AppStatus {
@@ -103,10 +109,11 @@ impl StateView {
             routed: self.is_routed(record),
             conditions,
             rollout,
+            release,
             components,
             instances,
             waits,
-            urls: self.urls(app),
+            urls,
             deleting: record.is_deleting,
         }
     }
@@ -146,7 +153,8 @@ impl StateView {
     /// The last resize by the autoscaler, while its event is kept.
     pub fn last_resize(&self, component: &ComponentId) -> Option<EventView> {
         let object = component.to_string();
-        let resized = |event: &&Event| event.kind == EventKind::AppScaled && event.object == object;
+        let created_at = self.state.app(&component.app)?.created_at;
+        let resized = |event: &&Event| event.at >= created_at && event.kind == EventKind::AppScaled && event.object == object;
         self.state.events_after(0).filter(resized).last().map(event)
     }
 
@@ -165,7 +173,8 @@ impl StateView {
         let mut speaking = placements.filter(|placement| self.reports.node_state(placement.node, self.now) != NodeState::Silent);
         speaking.all(|placement| {
             let seen = self.reports.last.get(&placement.node).filter(|seen| seen.generation.0 >= record.serving_since.0);
-            seen.is_some_and(|seen| placement.revision >= serving || seen.phases.get(&placement.id) != Some(&Phase::Ready))
+            let is_current = placement.revision >= serving || record.is_standby(placement);
+            seen.is_some_and(|seen| is_current || seen.phases.get(&placement.id) != Some(&Phase::Ready))
         })
     }
 
@@ -256,7 +265,7 @@ impl StateView {
             memory_booked: Bytes(self.state.booked_memory(node.id)),
             cpu: CpuMillis(node.cpu_millis),
             cpu_booked: CpuMillis(cpu.fold(0, u32::saturating_add)),
-            instances: placements.len(),
+            instances: placements.iter().filter(|placement| !self.state.is_standby(placement)).count(),
             availability: match node.availability {
                 Availability::Active => NodeAvailability::Active,
                 Availability::Cordoned => NodeAvailability::Cordoned,

@@ -60,10 +60,11 @@ pub fn of_all_topics(state: &State, parsed: ParseRevision<'_>) -> Vec<Subscripti
 }
 
 /// A component consumes from the moment its revision is wanted, so it misses nothing that is published during its rollout. If that fails beside a
-/// serving revision, it stops: it would never handle a message, and keep all of them until the topic is full.
-pub(crate) fn consuming_revisions(app: &AppRecord) -> [Option<RevisionNumber>; 2] {
+/// serving revision, it stops: it would never handle a message, and keep all of them until the topic is full. The standby keeps its backlog for a
+/// rollback.
+pub(crate) fn consuming_revisions(app: &AppRecord) -> [Option<RevisionNumber>; 3] {
     let is_abandoned = matches!(app.rollout, Rollout::Failed { .. }) && app.serving.is_some();
-    [Some(app.wanted).filter(|_| !is_abandoned), app.serving]
+    [Some(app.wanted).filter(|_| !is_abandoned), app.serving, app.standby()]
 }
 
 /// The revision that consumes once the rollout has ended.
@@ -84,7 +85,7 @@ mod tests {
         for (rollout, serving, expected) in
             [(Rollout::Progressing, first, [second, first]), (failed.clone(), first, [None, first]), (failed, None, [second, None])]
         {
-            assert_eq!(consuming_revisions(&AppRecord { rollout, serving, wanted: RevisionNumber(2), ..app.clone() }), expected);
+            assert_eq!(consuming_revisions(&AppRecord { rollout, serving, wanted: RevisionNumber(2), ..app.clone() })[..2], expected);
         }
     }
 }

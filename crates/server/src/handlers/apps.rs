@@ -1,12 +1,15 @@
-//! Apps: list, read, watch, delete, revisions, scale, undo.
+//! Apps: list, read, watch, delete, revisions, scale, undo, steer.
 
 use std::sync::Arc;
 
-use api::v1::{AppView, DataCheck, DeleteAnswer, List, ObjectAnswer, RevisionView, ScaleRequest, UndoRequest, WatchEvent};
+use api::v1::{
+    AppView, DataCheck, DeleteAnswer, ErrorDetail, List, ObjectAnswer, RevisionView, RolloutAction, ScaleRequest, SteerRequest, Steered,
+    UndoRequest, WatchEvent,
+};
 use axum::{Extension, extract::State, response::Response};
 use control::admission::{
     caller::Caller,
-    links, plan_preview, principal,
+    compatibility, links, plan_preview, principal,
     proposal::{self, ChangeRequest},
     route_certificates::CertificateChecker,
     scaling,
@@ -15,7 +18,7 @@ use model::id::{AppId, Name, Timestamp};
 use serde::Deserialize;
 use state::{
     AppRecord, Applied,
-    command::{Change, DeleteApp, SetScale, Undo},
+    command::{Change, DeleteApp, SetScale, SteerAction, SteerRollout, Undo},
 };
 use utoipa::ToSchema;
 
@@ -142,7 +145,8 @@ pub(crate) async fn undo(
     Json(request): Json<UndoRequest>,
 ) -> Result<JsonResponse<ObjectAnswer>, ApiError> {
     let now = clock::now();
-    let change_request = ChangeRequest::change(&caller, &request.by, now, Change::Undo(Undo { app: app.clone(), to: request.to }));
+    let undo = scaling::undo(&context.state(), &|revision| context.apps.get(revision), Undo { app: app.clone(), to: request.to });
+    let change_request = ChangeRequest::change(&caller, &request.by, now, undo);
     check_certificates_for_undo(&context, &app, &change_request, now)?;
     let data = DataWarnings::of_request(&context, &change_request, std::slice::from_ref(&app)).await;
     data.refuse_if(check, None)?;
@@ -153,6 +157,28 @@ pub(crate) async fn undo(
         .next()
         .map(|answer| JsonResponse(ObjectAnswer { warnings: data.of_app(&app), ..answer }))
         .ok_or_else(|| unknown_app(&app))
+}
+
+pub(crate) async fn steer(
+    State(context): State<Arc<ServerContext>>,
+    Extension(caller): Extension<Caller>,
+    AppPath(app): AppPath,
+    Json(SteerRequest { action, revision }): Json<SteerRequest>,
+) -> Result<JsonResponse<Steered>, ApiError> {
+    if let Some(problem) = compatibility::unsupported_steering(&context.state()) {
+        return Err(ErrorDetail::problems(vec![(0, problem)]).into());
+    }
+    let action = match action {
+        RolloutAction::Promote => SteerAction::Promote,
+        RolloutAction::PromoteFull => SteerAction::PromoteFully,
+        RolloutAction::Pause => SteerAction::Pause,
+        RolloutAction::Resume => SteerAction::Resume,
+        RolloutAction::Abort => SteerAction::Abort,
+    };
+    let change = Change::SteerRollout(SteerRollout { app: app.clone(), revision, action });
+    let written = context.write_queue.write(ChangeRequest::change(&caller, "", clock::now(), change)).await?;
+    let Some(&Applied::Steered { revision, changed, .. }) = written.applied.first() else { return Err(unknown_app(&app)) };
+    Ok(JsonResponse(Steered { app, revision, changed, index: written.index }))
 }
 
 pub(crate) async fn scale(

@@ -28,7 +28,13 @@ pub(crate) async fn instances(
         let namespace = &placement.instance.component.app.namespace;
         only.as_ref().is_none_or(|wanted| wanted == namespace)
     };
-    let mut items: Vec<_> = state_view.state.placements().filter(of).map(|placement| state_view.instance(placement)).collect();
+    let mut items: Vec<_> = state_view
+        .state
+        .placements()
+        .filter(of)
+        .filter(|one| !state_view.state.is_standby(one))
+        .map(|placement| state_view.instance(placement))
+        .collect();
     items.sort_by(|left, right| (&left.instance, left.revision).cmp(&(&right.instance, right.revision)));
     Ok(JsonResponse(List { resource_version: state_view.state.index(), items, next: None }))
 }
