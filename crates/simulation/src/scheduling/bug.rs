@@ -15,4 +15,6 @@ pub enum SchedulingBug {
     NoRebalancing,
     /// The leader stops an instance after every second.
     Restless,
+    /// Workers do not report what their gateways count during a release.
+    LostVerdicts,
 }

@@ -91,7 +91,7 @@ impl ControlPlane {
     }
 
     pub(super) fn set_leading(&mut self, leads: bool, state: &State, now: Timestamp) {
-        self.reconciler = leads.then(Reconciler::default);
+        self.reconciler = leads.then(|| Reconciler::new(model::id::Digest([7; 32])));
         if leads && self.bug == Some(SchedulingBug::ForgetsDeadNodes) {
             state.nodes().for_each(|node| self.live.record_heartbeats(Via::Direct, [node.id], now));
         }
@@ -146,7 +146,9 @@ impl ControlPlane {
 
     /// The plan that is written together with a change of `app`.
     pub(super) fn first_plan(&self, state: &State, app: &AppId, now: Timestamp) -> Plan {
-        scheduler::plan_apps(state, &self.observed(state), now, state.app(app).into_iter())
+        let mut observed = self.observed(state);
+        self.loads.current(now).add_to(state, &mut observed);
+        scheduler::plan_apps(state, &observed, now, state.app(app).into_iter())
     }
 
     pub(super) fn decide(&mut self, state: &State, traffic: &Traffic, now: Timestamp) -> Option<Decision> {

@@ -2,7 +2,11 @@
 //! remains.
 
 use model::id::{AppId, ComponentId, NodeId, Timestamp};
-use state::command::{Availability, Change, RemoveNode, SetAvailability, Undo};
+use scheduler::release::duration_millis;
+use state::{
+    AppRecord,
+    command::{Availability, Change, RemoveNode, SetAvailability, SteerAction, SteerRollout, Undo},
+};
 
 use crate::{
     random::Random,
@@ -38,7 +42,7 @@ impl Events {
     pub(super) fn perform(&mut self, world: &mut World) {
         let app = self.random.below(self.manifests.len() as u64) as usize;
         let node = self.random.pick(&world.cluster.workers.keys().copied().collect::<Vec<_>>()).expect("a server is never removed");
-        match self.random.below(20) {
+        match self.random.below(22) {
             0..=3 => self.change_load(world),
             4 => self.release_at_peak(world, app),
             5..=7 => {
@@ -56,7 +60,31 @@ impl Events {
             15 => self.cut_off_workers(world),
             16 => self.remove_lost_worker(world),
             17 | 18 => self.interrupt_control_plane(world),
+            19 | 20 => self.steer(world),
             _ => world.transfer_leadership(),
+        }
+    }
+
+    fn steer(&mut self, world: &mut World) {
+        use SteerAction::{Abort, Pause, Promote, PromoteFully, Resume};
+        let releases: Vec<AppId> = world.cluster.state.apps().filter(|app| app.fallback().is_some()).map(|app| app.id.clone()).collect();
+        if let (Some(app), Some(action)) =
+            (self.random.pick(&releases), self.random.pick(&[Abort, Abort, Pause, Promote, PromoteFully, Resume]))
+        {
+            world.request(format!("{action:?} {app}"), Change::SteerRollout(SteerRollout { app, revision: None, action }));
+        }
+    }
+
+    /// An operator lets every release go on that waits for one.
+    pub(super) fn promote_waiting(&mut self, world: &mut World) {
+        let state = &world.cluster.state;
+        let action = |app: &AppRecord| {
+            let (release, spec) = (app.release.as_ref()?, state.revision(&app.id, app.wanted)?.frozen.rollout());
+            let has_no_hold = release.is_gated() && !release.is_promoted && duration_millis(spec, &release.stage).is_none();
+            Some((app.id.clone(), release.is_paused.then_some(SteerAction::Resume).or(has_no_hold.then_some(SteerAction::Promote))?))
+        };
+        for (app, action) in state.apps().filter_map(action).collect::<Vec<_>>() {
+            world.request(format!("{action:?} {app}"), Change::SteerRollout(SteerRollout { app, revision: None, action }));
         }
     }
 

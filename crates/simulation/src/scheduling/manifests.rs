@@ -1,4 +1,4 @@
-//! Random manifests: every combination of `scale`, `placement`, `resources`, `reuse`, `health` and triggers.
+//! Random manifests: every combination of `scale`, `placement`, `resources`, `reuse`, `health`, triggers and `rollout`.
 
 use control::admission::scaling::scale_on_apply;
 use model::{
@@ -17,6 +17,22 @@ use crate::random::Random;
 pub(super) fn broken_artifact() -> Digest {
     Digest::of(b"broken")
 }
+
+/// An artifact that starts, and fails every request.
+pub(super) fn failing_artifact() -> Digest {
+    Digest::of(b"failing")
+}
+
+const ROLLOUTS: [&str; 8] = [
+    "{}",
+    "{}",
+    "{watch: 10s}",
+    "{watch: 0s}",
+    "{strategy: blueGreen, watch: 10s}",
+    "{steps: [{weight: 10, hold: 3s}, {weight: 50, hold: 5s}], watch: 5s}",
+    "{steps: [{weight: 0, hold: 2s}, {weight: 30}], watch: 20s}",
+    "{steps: [{weight: 50, hold: 4s}], watch: 10s, autoRollback: false}",
+];
 
 /// The sections of one component, each empty or a line of YAML.
 #[derive(Debug, Clone)]
@@ -50,21 +66,26 @@ const SECTIONS: [&[&str]; 6] = [
 pub(super) struct Manifest {
     name: String,
     version: u32,
+    rollout: &'static str,
     components: Vec<ComponentDraft>,
 }
 
 impl Manifest {
     pub(super) fn draw(name: String, random: &mut Random) -> Self {
         let names: &[&str] = if random.chance(300) { &["web", "api"] } else { &["web"] };
-        Self { name, version: 1, components: names.iter().map(|name| draw_component(name, random)).collect() }
+        let rollout = random.pick(&ROLLOUTS).unwrap_or_default();
+        Self { name, version: 1, rollout, components: names.iter().map(|name| draw_component(name, random)).collect() }
     }
 
     /// A new revision: other code, another section, a component more or less, or only another variable.
     pub(super) fn revise(&mut self, random: &mut Random) {
         self.version += 1;
         let component = random.below(self.components.len() as u64) as usize;
-        self.components.iter_mut().filter(|draft| draft.source == broken_artifact()).for_each(|draft| draft.source = draw_source(random));
-        match random.below(10) {
+        self.components
+            .iter_mut()
+            .filter(|draft| [broken_artifact(), failing_artifact()].contains(&draft.source))
+            .for_each(|draft| draft.source = draw_source(random));
+        match random.below(13) {
             0 => self.components[component].source = broken_artifact(),
             1..=3 => self.components[component].source = draw_source(random),
             4..=6 => {
@@ -73,6 +94,7 @@ impl Manifest {
             }
             7 if self.components.len() == 1 => self.components.push(draw_component("api", random)),
             7 => self.components.truncate(1),
+            8..=10 => self.components[component].source = failing_artifact(),
             _ => {}
         }
     }
@@ -84,8 +106,9 @@ impl Manifest {
         };
         let components: Vec<String> = self.components.iter().map(component).collect();
         format!(
-            "{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: {}}}, spec: {{components: {{{}}}}}}}",
+            "{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: {}}}, spec: {{rollout: {}, components: {{{}}}}}}}",
             self.name,
+            self.rollout,
             components.join(", ")
         )
     }

@@ -1,4 +1,4 @@
-//! Simulates scheduling: the scheduler, autoscaler, rebalancer and liveness of the product against modelled workers,
+//! Simulates scheduling: the scheduler, autoscaler, rebalancer, releases and liveness of the product against modelled workers,
 //! traffic and elections, in virtual time.
 //!
 //! Start with [`run`]. A seed draws nodes, manifests (`manifests`) and events (`events`); `oracle` checks every step,
@@ -9,6 +9,7 @@ mod bug;
 mod cluster;
 mod control_plane;
 mod events;
+mod gateway;
 mod manifests;
 mod oracle;
 mod outcome;
@@ -41,6 +42,7 @@ pub struct SchedulingOutcome {
     /// Placements beyond what was lost or asked for.
     pub needless: u64,
     pub moves: u64,
+    pub rollbacks: u64,
     pub virtual_ms: u64,
 }
 
@@ -56,6 +58,7 @@ pub fn run(seed: u64, bug: Option<SchedulingBug>) -> SchedulingOutcome {
     }
     let settle_until = world.cluster.now.0 + SETTLE_MAX_MS;
     while !world.is_calm(CALM_MS) && world.cluster.now.0 < settle_until {
+        events.promote_waiting(&mut world);
         world.advance(1_000);
     }
     let mut violations = std::mem::take(&mut world.oracle.violations);
@@ -67,5 +70,14 @@ pub fn run(seed: u64, bug: Option<SchedulingBug>) -> SchedulingOutcome {
     if needless * 10 > placements - needless {
         violations.push(format!("needless placements: {needless} of {placements}"));
     }
-    SchedulingOutcome { violations, placements, needless, moves, virtual_ms: world.cluster.elapsed_ms(), trace: world.oracle.trace }
+    let rollbacks = world.oracle.rollbacks;
+    SchedulingOutcome {
+        violations,
+        placements,
+        needless,
+        moves,
+        rollbacks,
+        virtual_ms: world.cluster.elapsed_ms(),
+        trace: world.oracle.trace,
+    }
 }

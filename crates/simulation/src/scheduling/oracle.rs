@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::v1::WhyState;
+use api::{node::Phase, v1::WhyState};
 use model::id::{ComponentId, InstanceId, NodeId, PlacementId, RevisionNumber, Timestamp};
 use state::{
     Applied, NodeRecord, Placement, Refused, State,
-    command::{Availability, PlacementPhase, Plan, PlanStep},
+    command::{Availability, PlacementPhase, Plan, PlanStep, ReleaseStep},
 };
 
-use crate::scheduling::cluster::Cluster;
+use crate::scheduling::{cluster::Cluster, manifests::failing_artifact};
 
 /// Outage after which every leader must avoid a node: a second of missing heartbeats, and the longest pause of a leader.
 const KNOWN_DEAD_MS: u64 = 5_000;
@@ -23,12 +23,16 @@ const LOAD_MISSING_MS: u64 = 2_500;
 /// How long requests may be refused without growth or a reason: a pause, an election and a decision.
 const REFUSED_MAX_MS: u64 = 6_000;
 
+/// How long a gateway may hold a verdict without a rollback: a pause, an election, and the search for another server.
+const VERDICT_MAX_MS: u64 = 7_000;
+
 #[derive(Debug, Default)]
 pub(super) struct Oracle {
     pub(super) violations: Vec<String>,
     pub(super) trace: Vec<String>,
     pub(super) placements: u64,
     pub(super) moves: u64,
+    pub(super) rollbacks: u64,
     /// Placements that were lost or asked for, less those that were made.
     credit: BTreeMap<(ComponentId, RevisionNumber), i64>,
     /// Desired instances after the last write. The flag is whether they run on every node.
@@ -66,6 +70,11 @@ impl Oracle {
                     self.moves += u64::from(scheduler::moves::is_move(why));
                     state.placement(*placement).is_some_and(|one| is_needed(cluster, plan, one)).then_some("the last ready instance stops")
                 }
+                PlanStep::Release { app, revision, step: ReleaseStep::RollBack { .. } | ReleaseStep::Alarm { .. }, .. } => {
+                    self.rollbacks += 1;
+                    let mut components = state.revision(app, *revision).into_iter().flat_map(|revision| &revision.frozen.spec.components);
+                    (!components.any(|one| one.digest == failing_artifact())).then_some("a good release fails its gate")
+                }
                 PlanStep::Resize { component, instances, .. } => {
                     let shrinks = size(state, component) > Some(*instances);
                     let mut running =
@@ -100,6 +109,13 @@ impl Oracle {
         let leader = &cluster.servers[&leader];
         if let Some(node) = leader.observed(state).quiet.into_iter().find(|node| !was_absent(cluster, *node)) {
             self.violate(format!("a living node counts as quiet: {}", cluster.name(node)));
+        }
+        for worker in cluster.workers.values().filter(|worker| now.millis_since(worker.absent_at) > VERDICT_MAX_MS) {
+            for (app, _) in worker.gateway.condemned.iter().filter(|(_, since)| now.millis_since(**since) > VERDICT_MAX_MS) {
+                if state.app(app).and_then(|app| app.release.as_ref()).is_some_and(|one| one.is_gated() && !one.has_failed_gate) {
+                    self.violate(format!("a condemned release goes on: {app}"));
+                }
+            }
         }
         let before = std::mem::take(&mut self.refused);
         for id in &cluster.traffic.refused {
@@ -169,8 +185,12 @@ fn is_needed(cluster: &Cluster, plan: &Plan, placement: &Placement) -> bool {
     let switches = plan.steps.iter().any(|step| matches!(step, PlanStep::Serve { app: id, .. } if *id == app.id));
     let is_stopped = app.scaled_replicas(component.component.as_str()) == Some(0) && !app.is_idle(&component.component);
     let stops = |one: &Placement| plan.steps.iter().any(|step| matches!(step, PlanStep::Stop { placement, .. } if *placement == one.id));
-    let serves =
-        |one: &&Placement| one.revision == placement.revision && one.instance.component == *component && one.phase == PlacementPhase::Ready;
+    // The leader may know from a report what the log does not have yet.
+    let is_ready = |one: &Placement| {
+        let instance = cluster.workers.get(&one.node).and_then(|worker| worker.instances.get(&one.id));
+        one.phase == PlacementPhase::Ready || one.id != placement.id && instance.is_some_and(|instance| instance.phase == Phase::Ready)
+    };
+    let serves = |one: &&Placement| one.revision == placement.revision && one.instance.component == *component && is_ready(one);
     let has_nodes = state.nodes().any(|node| node.availability == Availability::Active);
     let mut ready = state.placements_of(&app.id).filter(|one| one.should_run()).filter(serves);
     serves(&placement) && !switches && !is_stopped && has_nodes && ready.all(stops)
@@ -212,6 +232,14 @@ fn describe(cluster: &Cluster, step: &PlanStep) -> String {
         PlanStep::Stop { placement, why } => format!("stop {}: {why}", placed(placement)),
         PlanStep::Forget { placement } => format!("forget {}", placed(placement)),
         PlanStep::Park { placement } => format!("park {}", placed(placement)),
+        PlanStep::ParkStandby { placement } => format!("park standby {}", placed(placement)),
+        PlanStep::Release { app, revision, step, .. } => match step {
+            ReleaseStep::Watch => format!("serve and watch {app} {revision}"),
+            ReleaseStep::RollBack { message, .. } => format!("roll back {app} {revision}: {message}"),
+            ReleaseStep::Enter { message, .. } | ReleaseStep::Alarm { message } | ReleaseStep::End { message, .. } => {
+                format!("{app}: {message}")
+            }
+        },
         PlanStep::Book { placement } => format!("book {}", placed(placement)),
         PlanStep::Serve { app, revision } => format!("serve {app} {revision}"),
         PlanStep::CompleteRollout { app, revision } => format!("complete {app} {revision}"),

@@ -25,6 +25,9 @@ pub(super) fn check(cluster: &Cluster) -> Vec<String> {
     let mut violations = Vec::new();
     violations.extend(cluster.state.check().err());
     for app in cluster.state.apps() {
+        let mut running = cluster.state.placements_of(&app.id).filter(|one| one.should_run());
+        let left = running.find(|one| app.active_revisions().all(|revision| revision != one.revision));
+        violations.extend(left.map(|one| format!("an old revision still runs: {} {}", one.instance, one.revision)));
         let has_failed = matches!(app.rollout, Rollout::Failed { .. });
         let Some(revision) = (if has_failed { app.serving } else { Some(app.wanted) }) else { continue };
         let specs = cluster.state.revision(&app.id, revision).into_iter().flat_map(|revision| &revision.frozen.spec.components);

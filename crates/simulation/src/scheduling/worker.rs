@@ -13,7 +13,10 @@ use model::{
 };
 use state::{Revision, SecretRecord, State};
 
-use crate::{random::Random, scheduling::manifests::broken_artifact};
+use crate::{
+    random::Random,
+    scheduling::{gateway::Gateway, manifests::broken_artifact},
+};
 
 const REPORT_EVERY_MS: u64 = 3_000;
 
@@ -49,6 +52,7 @@ pub(super) struct Worker {
     /// The last time that it had an outage, or had not joined.
     pub(super) absent_at: Timestamp,
     pub(super) instances: BTreeMap<PlacementId, Instance>,
+    pub(super) gateway: Gateway,
     /// When each artifact is compiled.
     code: BTreeMap<Digest, Timestamp>,
     sent: SentAssignment,
@@ -80,6 +84,7 @@ impl Worker {
             outage: None,
             absent_at: now,
             instances,
+            gateway: Gateway::default(),
             code,
             sent,
             followed,
@@ -95,7 +100,7 @@ impl Worker {
 
     /// A new process on the same disk.
     pub(super) fn restart(&mut self) {
-        (self.instances, self.sent, self.followed, self.reported) = Default::default();
+        (self.instances, self.gateway, self.sent, self.followed, self.reported) = Default::default();
         self.pid += 1;
     }
 
@@ -119,6 +124,7 @@ impl Worker {
     }
 
     fn accept(&mut self, app: &AssignedApp, now: Timestamp, random: &mut Random) {
+        self.gateway.accept(&app.app, app.release.as_ref().map(|release| &release.rule));
         let after = |millis| Timestamp(now.0 + millis);
         self.remove_unassigned(&app.app, |id| app.programs.iter().flat_map(|program| &program.placements).any(|one| one.placement == id));
         for digest in app.programs.iter().map(|program| program.digest).chain(app.prepare.iter().copied()) {

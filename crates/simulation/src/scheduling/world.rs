@@ -51,7 +51,8 @@ impl World {
         let has_ended = |worker: &Worker| {
             worker.outage.map_or(worker.absent_at, |outage| outage.until.unwrap_or(outage.since)).0 + millis <= self.cluster.now.0
         };
-        self.cluster.now.millis_since(self.written_at) >= millis && self.cluster.workers.values().all(has_ended)
+        let is_released = self.cluster.state.apps().all(|app| app.standby().is_none());
+        self.cluster.now.millis_since(self.written_at) >= millis && is_released && self.cluster.workers.values().all(has_ended)
     }
 
     fn note(&mut self, text: String) {
@@ -263,7 +264,11 @@ impl World {
             }
             if self.cluster.now.0.is_multiple_of(2 * STEP_MS) {
                 let components = self.cluster.traffic.by_node.get(&worker.node).cloned().unwrap_or_default();
-                let report = LoadReport { node: worker.node, sequence: worker.next_sequence(), components };
+                for (component, _) in self.cluster.demand.iter().filter(|(_, demand)| **demand > 0) {
+                    worker.gateway.serve(&self.cluster.state, component, self.cluster.now, &mut self.random);
+                }
+                let releases = if self.bug == Some(SchedulingBug::LostVerdicts) { Vec::new() } else { worker.gateway.reports() };
+                let report = LoadReport { node: worker.node, sequence: worker.next_sequence(), components, releases };
                 self.cluster.servers.entry(heartbeat_to).and_modify(|server| server.accept(Message::Load(report)));
             }
         }

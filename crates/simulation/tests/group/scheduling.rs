@@ -7,13 +7,14 @@ const WORLDS: u64 = 60;
 
 #[test]
 fn guarantees_hold_in_random_clusters() {
-    let (mut placements, mut moves) = (0, 0);
+    let (mut placements, mut moves, mut rollbacks) = (0, 0, 0);
     for seed in 0..WORLDS {
         let outcome = run(seed, None);
         assert!(outcome.violations.is_empty(), "cargo xtask simulate scheduling --rounds 1 --seed {seed}: {:#?}", outcome.violations);
-        (placements, moves) = (placements + outcome.placements, moves + outcome.moves);
+        (placements, moves, rollbacks) = (placements + outcome.placements, moves + outcome.moves, rollbacks + outcome.rollbacks);
     }
     assert!(placements > 20 * WORLDS && moves > WORLDS, "hardly anything happened: {placements} placements, {moves} moves");
+    assert!(rollbacks >= 5, "{rollbacks} rollbacks");
 }
 
 #[test]
@@ -25,6 +26,7 @@ fn planted_bugs_are_found() {
         (SchedulingBug::MissingLoadIsZero, "shrinks on missing reports"),
         (SchedulingBug::NoRebalancing, "nodes are uneven"),
         (SchedulingBug::NoRebalancing, "not spread over"),
+        (SchedulingBug::LostVerdicts, "a condemned release goes on"),
         (SchedulingBug::Restless, "needless placements"),
         (SchedulingBug::Restless, "the cluster still changes"),
     ] {
