@@ -12,6 +12,7 @@ mod memory;
 mod protocols;
 mod queue_wait;
 mod queueing;
+mod releases;
 mod responses;
 mod retries;
 mod room;

@@ -145,6 +145,7 @@ async fn answer(stub: Arc<Stub>, local: LocalRequest) -> Result<Response<StubBod
         "/late" => return fail(CallErrorKind::Timeout, model::Code::E0306, "epoch deadline"),
         "/busy" => return fail(CallErrorKind::Overloaded, model::Code::E0308, "no slot"),
         "/full" => return fail(CallErrorKind::Overloaded, model::Code::E0311, "the instance's memory"),
+        "/404" => Response::builder().status(404).body(text("")).expect("a response"),
         "/switch" => Response::builder().status(101).body(text("")).expect("a response"),
         "/forge" => forged(),
         "/forge-trailers" => Response::new(forged_trailers()),

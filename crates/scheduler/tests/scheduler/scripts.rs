@@ -20,6 +20,10 @@
 //! unheard a                               the leader has not heard the node yet (`back a` ends it)
 //! steady                                  all nodes have been live for a while; from now on each plan takes a second
 //! open hello/web.1 3 | overloaded hello/web   open requests of an instance; toggles whether requests wait
+//! rollout steps=0,10/30s watch=60s manual  of the next deploys: weights with holds; `manual` turns `autoRollback` off
+//! busy hello/web | unreported             toggles whether it has requests; whether a load report is missing
+//! answers hello/web ..G?                  see `releases::answers`
+//! promote hello [--full] | pause hello | resume hello | abort hello
 //! schema 10                               of the nodes that join from now on
 //! cordon a | drain a | uncordon a
 //! leave a                                 the node is about to stop
@@ -46,7 +50,10 @@ use state::{
     command::{Availability, Change, PlacementPhase, Plan, SetAvailability, SetScale},
 };
 
-use crate::support::{TestCluster, TestComponent};
+use crate::{
+    releases,
+    support::{TestCluster, TestComponent},
+};
 
 #[test]
 fn scripts_match_their_recorded_output() {
@@ -153,6 +160,11 @@ impl ScriptRunner {
             }
             ["spares", app] => self.show_spares(app, out),
             ["schema", number] => self.cluster.schema = number.parse().expect("a schema"),
+            ["rollout", options @ ..] => self.cluster.rollout = releases::rollout(options),
+            ["answers", component, letters] => releases::answers(&mut self.cluster, &component.parse().expect("a component"), letters),
+            [verb @ ("promote" | "pause" | "resume" | "abort"), app, flags @ ..] => {
+                write_outcome(self.cluster.request(releases::steer(verb, app, flags)), out);
+            }
             other => self.observe(other),
         }
     }
@@ -175,6 +187,8 @@ impl ScriptRunner {
                 observed.open_requests.extend(placements.map(|placement| (placement.id, count.parse::<u32>().expect("a count"))));
             }
             ["overloaded", component] => observed.overloaded = &observed.overloaded ^ &[component.parse().expect("a component")].into(),
+            ["busy", component] => observed.releases.busy = &observed.releases.busy ^ &[component.parse().expect("a component")].into(),
+            ["unreported"] => observed.releases.is_complete ^= true,
             other => panic!("no such command: {other:?}"),
         }
     }
@@ -199,6 +213,7 @@ impl ScriptRunner {
     }
 
     fn deploy(&mut self, app: &str, options: &[&str], out: &mut String) {
+        self.cluster.observed.releases.evidence.clear();
         let mut version = 1;
         let mut memory = 100 << 20;
         let mut routes = Vec::new();
@@ -324,6 +339,7 @@ fn write_outcome(applied: Result<Applied, Refused>, out: &mut String) {
     let text = match applied {
         Ok(Applied::Deployed { revision, outcome, .. }) => format!("{revision} {}", format!("{outcome:?}").to_lowercase()),
         Ok(Applied::Undone { revision, restored, .. }) => format!("{revision} repeats {restored}"),
+        Ok(Applied::Steered { revision, changed, .. }) => format!("{revision} {}", if changed { "steered" } else { "unchanged" }),
         Ok(Applied::NodeRemoved { node, placements }) => format!("{node} is removed, with {placements} placements"),
         Ok(Applied::Deleted { gone, .. }) => (if gone { "gone" } else { "going" }).to_owned(),
         Ok(other) => format!("{other:?}"),

@@ -5,9 +5,11 @@ use std::{collections::BTreeMap, sync::Arc};
 use model::{
     frozen::{AppSpecV1, ComponentSpecV1, Frozen, RouteKeyV1},
     id::{AppId, ComponentId, Digest, InstanceId, NodeId, RevisionNumber, Timestamp, TokenId},
+    quantity::Millis,
+    rollout::RolloutSpec,
 };
 use scheduler::{
-    ObservedState,
+    ObservedReleases, ObservedState,
     autoscaler::{Resize, ResizeReason},
     rebalance::Rebalancer,
 };
@@ -15,7 +17,7 @@ use state::{
     Applied, Command, Placement, Refused, State,
     command::{
         Change, CommandV1, CreateJoinToken, DeleteApp, Deploy, FoundCluster, Join, JoinTokenProof, Locality, NodeAddresses, NodeFacts,
-        NodeKeys, NodeRole, PlacementPhase, Plan, PlanStep, RemoveNode, SCHEMA, SealedBytes, Undo, UpdateNode, UpdateStatus,
+        NodeKeys, NodeRole, PlacementPhase, Plan, PlanStep, ReleaseStep, RemoveNode, SCHEMA, SealedBytes, Undo, UpdateNode, UpdateStatus,
     },
 };
 
@@ -31,7 +33,7 @@ pub struct TestComponent {
 }
 
 /// The parts of the canonical JSON that the scheduler reads.
-fn canonical(version: u8, components: &[TestComponent]) -> String {
+fn canonical(version: u8, components: &[TestComponent], rollout: &RolloutSpec) -> String {
     let component = |component: &TestComponent| {
         let labels: serde_json::Map<_, _> =
             component.label.iter().filter_map(|label| label.split_once('=')).map(|(key, value)| (key.to_owned(), value.into())).collect();
@@ -41,7 +43,7 @@ fn canonical(version: u8, components: &[TestComponent]) -> String {
         )
     };
     let components: serde_json::Map<_, _> = components.iter().map(component).collect();
-    serde_json::json!({"version": version, "spec": {"components": components}}).to_string()
+    serde_json::json!({"version": version, "spec": {"components": components, "rollout": rollout}}).to_string()
 }
 
 pub struct TestCluster {
@@ -50,6 +52,8 @@ pub struct TestCluster {
     pub now: Timestamp,
     /// Of the nodes that join.
     pub schema: u32,
+    /// Of the revisions that are deployed. At first without a watch.
+    pub rollout: RolloutSpec,
     rebalancer: Rebalancer,
 }
 
@@ -57,7 +61,11 @@ impl TestCluster {
     pub fn new() -> Self {
         Self {
             state: State::empty(),
-            observed: ObservedState::default(),
+            observed: ObservedState {
+                releases: ObservedReleases { is_complete: true, preview_secret: Some(Digest([1; 32])), ..ObservedReleases::default() },
+                ..ObservedState::default()
+            },
+            rollout: RolloutSpec { watch: Millis(0), ..RolloutSpec::default() },
             now: Timestamp(1_000_000),
             schema: SCHEMA,
             rebalancer: Rebalancer::default(),
@@ -162,7 +170,7 @@ impl TestCluster {
             components.iter().map(|component| (&component.name, component.memory, &component.routes, &component.label)).collect();
         let identity = Digest::of(format!("{version} {but_scale:?}").as_bytes());
         let spec = AppSpecV1 { components: components.iter().map(component).collect() };
-        let frozen = Frozen::new(canonical(version, components), spec);
+        let frozen = Frozen::new(canonical(version, components, &self.rollout), spec);
         self.request(Change::Deploy(Deploy { app: app.clone(), frozen, identity, protected: false, expected_version: None }))
     }
 
@@ -175,6 +183,9 @@ impl TestCluster {
     }
 
     pub fn plan(&mut self) -> Plan {
+        // Gateways count only during a release.
+        let is_gated = |app: &AppId| self.state.app(app).and_then(|app| app.release.as_ref()).is_some_and(|release| release.is_gated());
+        self.observed.releases.evidence.retain(|app, _| is_gated(app));
         self.observed.moves = self.rebalancer.update(&self.state, &self.observed, self.now);
         scheduler::plan(&self.state, &self.observed, self.now)
     }
@@ -247,6 +258,14 @@ impl TestCluster {
                 format!("place   {instance} {revision} on {}, parked", self.node_name(*node))
             }
             PlanStep::Unbook { placement } => format!("unbook  {}", placed(*placement)),
+            PlanStep::ParkStandby { placement } => format!("standby {}", placed(*placement)),
+            PlanStep::Release { app, revision, step, .. } => match step {
+                ReleaseStep::Watch => format!("watch   {app} {revision}"),
+                ReleaseStep::RollBack { code, message, .. } => format!("revert  {app} {revision}: {code} {message}"),
+                ReleaseStep::Enter { message, .. } | ReleaseStep::Alarm { message } | ReleaseStep::End { message, .. } => {
+                    format!("release {app}: {message}")
+                }
+            },
             PlanStep::Book { placement } => format!("book    {}", placed(*placement)),
         }
     }

@@ -18,9 +18,10 @@ enum AuditTrail {
 }
 
 /// Every endpoint that is not a plain read.
-const AUDITED: [(&str, &str, AuditTrail); 32] = [
+const AUDITED: [(&str, &str, AuditTrail); 33] = [
     ("DELETE", "/v1/namespaces/{namespace}/apps/{app}", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/apps/{app}/undo", AuditTrail::Change),
+    ("POST", "/v1/namespaces/{namespace}/apps/{app}/rollout", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/apps/{app}/scale", AuditTrail::Change),
     ("PUT", "/v1/artifacts/{digest}", AuditTrail::Nothing("an artifact has no effect without an apply, which has an entry")),
     ("POST", "/v1/plan", AuditTrail::Nothing("it is a read with a body")),

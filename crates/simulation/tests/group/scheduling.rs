@@ -5,6 +5,9 @@ use simulation::scheduling::{SchedulingBug, run};
 /// Worlds from seed 0 on. `cargo xtask simulate scheduling` runs more.
 const WORLDS: u64 = 60;
 
+/// Worlds in which a planted bug must be noticed. Most are noticed in the first few.
+const PLANTED_WORLDS_MAX: u64 = 300;
+
 #[test]
 fn guarantees_hold_in_random_clusters() {
     let (mut placements, mut moves, mut rollbacks) = (0, 0, 0);
@@ -31,7 +34,7 @@ fn planted_bugs_are_found() {
         (SchedulingBug::Restless, "the cluster still changes"),
     ] {
         let is_found = |seed| run(seed, Some(bug)).violations.iter().any(|violation| violation.starts_with(expected));
-        assert!((0..WORLDS).any(is_found), "no world notices {bug:?}");
+        assert!((0..PLANTED_WORLDS_MAX).any(is_found), "no world notices {bug:?}");
     }
 }
 

@@ -9,8 +9,9 @@ use state::{
     command::{
         ApiRole, Change, CommandV1, ConfirmAuthority, CreateApiToken, CreateJoinToken, DeleteApp, DeleteNamespace, DeleteObject, Join,
         NamespacePolicy, NodeEvent, NodeEventKind, NodeFacts, NodeKeys, NodeRole, ObjectMetadata, PlacementPhase, Plan, PlanStep,
-        PutConfig, PutLimits, PutNamespace, PutSecret, RecordEvents, RemoveNode, ReportStateHash, RevokeApiToken, RevokeJoinToken,
-        RotateAuthority, RotationPhase, SCHEMA, SealedBytes, SecretKind, Undo, UpdateNode, UpdateStatus, UserCommand,
+        PutConfig, PutLimits, PutNamespace, PutSecret, RecordEvents, ReleaseResult, ReleaseStep, RemoveNode, ReportStateHash,
+        RevokeApiToken, RevokeJoinToken, RotateAuthority, RotationPhase, SCHEMA, SealedBytes, SecretKind, Stage, SteerRollout, Undo,
+        UpdateNode, UpdateStatus, UserCommand,
     },
     limits,
 };
@@ -66,7 +67,25 @@ fn step() -> impl Strategy<Value = PlanStep> {
         1 => instance().prop_map(|instance| PlanStep::ClearPending { instance }),
         1 => (app(), revision()).prop_map(|(app, revision)| PlanStep::CompleteRollout { app, revision }),
         1 => prop::collection::vec((app(), revision()), 0..3).prop_map(|revisions| PlanStep::ServeTogether { revisions }),
+        1 => placement().prop_map(|placement| PlanStep::ParkStandby { placement }),
+        8 => (app(), revision(), prop_oneof![3 => Just(0), 1 => 0..60u64], release_step())
+            .prop_map(|(app, revision, expected, step)| PlanStep::Release { app, revision, expected: Index(expected), step }),
     ]
+}
+
+fn release_step() -> impl Strategy<Value = ReleaseStep> {
+    let result = ReleaseResult { previous: RevisionNumber(1), components: Vec::new(), failure: None };
+    let enter = |stage| ReleaseStep::Enter { stage, preview: "p".into(), message: "m".into() };
+    prop::sample::select(vec![
+        enter(Stage::Trial),
+        enter(Stage::Step(1)),
+        enter(Stage::Watch { standby: RevisionNumber(9) }),
+        ReleaseStep::Watch,
+        ReleaseStep::Watch,
+        ReleaseStep::Alarm { message: "m".into() },
+        ReleaseStep::End { result: result.clone(), message: "m".into() },
+        ReleaseStep::RollBack { result, code: "E0435".into(), message: "m".into() },
+    ])
 }
 
 fn uses() -> impl Strategy<Value = Uses> {
@@ -155,6 +174,7 @@ fn join() -> impl Strategy<Value = Join> {
 }
 
 fn change() -> impl Strategy<Value = Change> {
+    use state::command::SteerAction::{Abort, Pause, Promote, PromoteFully, Resume};
     let app = || app().prop_map(|id| support::app(&id));
     let role = || prop_oneof![Just(NodeRole::Server), Just(NodeRole::Worker)];
     let end = || (0..40u64).prop_map(Timestamp);
@@ -176,6 +196,8 @@ fn change() -> impl Strategy<Value = Change> {
     prop_oneof![
         6 => test_app().prop_map(|app| app.deploy_change()),
         2 => (app(), prop::option::of(revision())).prop_map(|(app, to)| Change::Undo(Undo { app, to })),
+        3 => (app(), prop::sample::select(vec![Promote, PromoteFully, Pause, Resume, Abort]))
+            .prop_map(|(app, action)| Change::SteerRollout(SteerRollout { app, revision: None, action })),
         2 => app().prop_map(|app| Change::DeleteApp(DeleteApp { app })),
         6 => values(),
         2 => join_token,

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use model::frozen::ScaleV1;
+use model::{frozen::ScaleV1, id::RevisionNumber};
 use state::{
     Applied, DeployOutcome, State,
-    command::{Change, DeployScaled, NamespacePolicy, PlanStep, SCHEMA, SetScale},
+    command::{Change, DeployScaled, NamespacePolicy, PlanStep, SCHEMA, SetScale, Undo, UndoScaled},
 };
 
 use crate::support::{Cluster, TestApp, app, name, namespace, test_app, text};
@@ -91,4 +91,22 @@ fn snapshot_keeps_the_scale() {
     let restored = State::restore(&mut cluster.state.records().map(Ok)).expect("the snapshot is complete");
     assert_eq!(restored.hash(), cluster.state.hash());
     assert_eq!(restored.app(&app("hello")), cluster.state.app(&app("hello")));
+}
+
+#[test]
+fn undo_gives_a_scale_only_to_a_component_that_returns() {
+    let mut cluster = Cluster::with_schema(SCHEMA);
+    let Change::Deploy(mut renamed) = test_app("hello", 2, 1, &[]).deploy_change() else { unreachable!("`TestApp` makes a deployment") };
+    renamed.frozen.spec.components[0].name = name("api");
+    cluster.request(scaled(&test_app("hello", 1, 1, &[]), fixed(3))).expect("deploys");
+    cluster.request(Change::Deploy(renamed)).expect("deploys");
+    assert_eq!(size(&cluster), None);
+    let undo = |instances| {
+        let undo = Undo { app: app("hello"), to: Some(RevisionNumber(1)) };
+        Change::UndoScaled(UndoScaled { undo, scale: BTreeMap::from([(name("web"), fixed(instances))]) })
+    };
+    for instances in [2, 5] {
+        cluster.request(undo(instances)).expect("undoes");
+        assert_eq!(size(&cluster), Some(2));
+    }
 }
