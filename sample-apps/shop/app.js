@@ -13,7 +13,7 @@ const FEED_SECONDS = 10;
 export const handler = {
   async handle(request) {
     const settings = Object.fromEntries(getEnvironment());
-    const path = request.getPathWithQuery();
+    const [path] = request.getPathWithQuery().split("?");
     if (path === "/ship") return ship(request);
     if (path === "/health") return respond(200, "");
     if (settings.RELEASE === "broken") return respond(500, "this release is broken");

@@ -15,6 +15,7 @@ mod neighbors;
 mod nodes;
 mod processes;
 mod recovery;
+mod releases;
 mod report;
 mod requests;
 mod rollout;
@@ -31,10 +32,11 @@ use server::Bench;
 
 /// Usage of `bench`.
 const USAGE: &str =
-    "usage: cargo xtask bench [requests|rollout|recovery|neighbors|cold|idle|many|hop|endpoints|step|lost|nodes|cluster|store|hostile|all] [--rounds N] [--seconds N]
+    "usage: cargo xtask bench [requests|rollout|releases|recovery|neighbors|cold|idle|many|hop|endpoints|step|lost|nodes|cluster|store|hostile|all] [--rounds N] [--seconds N]
                          [--workers N] [--apps N] [--against BINARY] [--write]
   requests   CPU per request of `hello` against `wasmtime serve` 48, interleaved (needs wrk)
   rollout    from `shoal apply` of compiled code to its first 200
+  releases   what a release that fails or hangs costs at 1,000 requests a second
   recovery   from `kill -9` of the worker to the next 200
   neighbors  what `hello` notices of guests that burn processor time and take memory (needs wrk)
   hostile    whether anything is left of attacking guests after --rounds rounds (10000 are meant); not part of `all`
@@ -55,8 +57,9 @@ const USAGE: &str =
 type Measure = fn(&Bench, &Options) -> Result<Section>;
 
 /// Benchmarks without a baseline program.
-const SINGLE: [(&str, Measure); 12] = [
+const SINGLE: [(&str, Measure); 13] = [
     ("rollout", |bench, options| rollout::measure(bench, options.rounds * 8)),
+    ("releases", |bench, _| releases::measure(bench)),
     ("recovery", |bench, options| recovery::measure(bench, options.rounds * 2)),
     ("neighbors", |bench, options| neighbors::measure(bench, options.rounds, options.seconds)),
     ("cold", |bench, options| cold::measure(bench, options.rounds * 40)),

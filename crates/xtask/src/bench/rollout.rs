@@ -25,14 +25,25 @@ pub fn measure(bench: &Bench, rounds: usize) -> Result<Section> {
         wait_for("the first 200", || client::status(&server.http, &host).ok().filter(|status| *status == 200))?;
         millis.push(start.elapsed().as_secs_f64() * 1e3);
     }
+    let mut again = Vec::new();
+    for round in 0..rounds {
+        let name = format!("idle-{round}");
+        bench.apply(&server, &name, "hello", false)?;
+        let start = Instant::now();
+        bench.apply_with(&server, &name, "hello", "env: {VERSION: 2}", false)?;
+        again.push(start.elapsed().as_secs_f64() * 1e3);
+    }
     let mut section = Section::new(
         "From `shoal apply` of compiled code to its first 200",
         &format!(
-            "a new app each time; starting the command line, the fsynced log entry, the assignment, the probe sandbox and the request are all inside; {}",
+            "another app each time; starting the command line, the fsynced log entry, the assignment, the probe sandbox and the request are all inside; {}",
             background.finish()?
         ),
-        &["rounds", "p50 ms", "p99 ms"],
+        &["what", "rounds", "p50 ms", "p99 ms"],
     );
-    section.row(vec![rounds.to_string(), format!("{:.1}", percentile(&mut millis, 50)), format!("{:.1}", percentile(&mut millis, 99))]);
+    for (what, millis) in [("a new app", &mut millis), ("a new revision of an idle app, until `apply` ends", &mut again)] {
+        let [median, slowest] = [50, 99].map(|rank| format!("{:.1}", percentile(millis, rank)));
+        section.row(vec![what.to_owned(), rounds.to_string(), median, slowest]);
+    }
     Ok(section)
 }

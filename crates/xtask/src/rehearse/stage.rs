@@ -81,11 +81,6 @@ impl Stage {
         self.traffic.seen().faults.extend((!holds).then(|| fault.into()));
     }
 
-    /// Records that `happened` for want of a capability that Shoal does not have yet.
-    pub fn lacks(&self, happened: &str, capability: &str) {
-        self.traffic.seen().open.push(format!("{happened}; needs {capability}"));
-    }
-
     pub fn note(&self, note: impl Into<String>) {
         self.traffic.seen().notes.push(note.into());
     }

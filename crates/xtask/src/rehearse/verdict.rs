@@ -22,8 +22,6 @@ pub struct Observations {
     pub findings: Findings,
     /// Checks of the scene that failed.
     pub faults: Vec<String>,
-    /// Checks that failed for want of a capability, with that capability.
-    pub open: Vec<String>,
     pub notes: Vec<String>,
     /// A node goes away under its requests: a write may fail, as long as its client knows.
     pub may_interrupt: bool,
@@ -78,7 +76,7 @@ impl Row {
 
 pub fn judge(name: &'static str, duration: Duration, seen: Observations) -> Row {
     let mut remarks = Vec::new();
-    for (outcome, texts) in [(Outcome::Failed, &seen.faults), (Outcome::Open, &seen.open), (Outcome::Ok, &seen.notes)] {
+    for (outcome, texts) in [(Outcome::Failed, &seen.faults), (Outcome::Ok, &seen.notes)] {
         remarks.extend(texts.iter().map(|text| (outcome, text.clone())));
     }
     remarks.extend(traffic_remarks(&seen));
@@ -92,7 +90,7 @@ pub fn judge(name: &'static str, duration: Duration, seen: Observations) -> Row 
     let doubled = count(Finding::DoubledWrite, Outcome::Failed, "writes that were applied twice")
         + count(Finding::DoubledMessage, Outcome::Failed, "messages that were stored twice");
     count(Finding::Redelivered, Outcome::Ok, "messages that were delivered again");
-    let outcome = [Outcome::Failed, Outcome::Open].into_iter().find(|worst| remarks.iter().any(|(outcome, _)| outcome == worst));
+    let outcome = remarks.iter().map(|(outcome, _)| *outcome).find(|outcome| *outcome == Outcome::Failed);
     let (failed_gets, failed_writes) = (seen.failed_gets.values().sum(), seen.failed_writes.values().sum());
     let figures = [duration.as_secs(), seen.gets, failed_gets, seen.writes, failed_writes, lost, doubled, seen.misleading_why.len() as u64];
     Row { name, outcome: outcome.unwrap_or(Outcome::Ok), figures: Some(figures), remarks }
@@ -170,7 +168,6 @@ mod tests {
         check(Outcome::Failed, &|seen| fail_get(seen, Target::SmallApp, Failure::WrongBody));
         check(Outcome::Failed, &|seen| fail_get(seen, Target::SmallApp, Failure::Status(404, None)));
         check(Outcome::Failed, &|seen| seen.misleading_why.push("ok".to_owned()));
-        check(Outcome::Open, &|seen| seen.open.push("needs more".to_owned()));
         check(Outcome::Ok, &|seen| seen.failed_writes.extend([(unavailable(), 1)]));
         check(Outcome::Ok, &|seen| seen.findings.extend([(Finding::Redelivered, "order-1".to_owned())]));
         check(Outcome::Ok, &|_| {});
@@ -183,11 +180,10 @@ mod tests {
     }
 
     #[test]
-    fn table_shows_open_failures_and_a_fault_outweighs_them() {
+    fn table_shows_figures_notes_and_faults() {
         let rows = [
             row("peak", |seen| seen.notes.push("2 to 5 instances".to_owned())),
             row("lost-machine", |seen| {
-                seen.open.push("needs requests that wait".to_owned());
                 fail_get(seen, Target::SmallApp, unavailable());
                 seen.findings.insert((Finding::LostWrite, "order-7".to_owned()));
             }),
@@ -205,7 +201,6 @@ mod tests {
               peak          2 to 5 instances
 
             Open:
-              lost-machine  needs requests that wait
               cron          needs schedules
 
             Failed:

@@ -81,13 +81,20 @@ impl<'a> Cluster<'a> {
         let path = self.directory.path().join("apps.yaml");
         for apps in apps.chunks(FILE_APPS) {
             fs::write(&path, apps.iter().map(|(name, replicas)| manifest(name, *replicas)).collect::<String>())?;
-            let mut apply = Command::new(&self.bench.shoal);
-            apply.args(["apply", "--detach", "-f"]).arg(&path).env("SHOAL_SERVER", format!("http://{}", self.api())).stdin(Stdio::null());
+            let mut apply = self.command();
+            apply.args(["apply", "--detach", "-f"]).arg(&path);
             // An overloaded cluster may lose its leader meanwhile.
             process::output(&mut apply).or_else(|_| process::output(&mut apply)).or_else(|_| process::output(&mut apply))?;
         }
         self.apps.extend(apps.iter().cloned());
         Ok(())
+    }
+
+    /// The command line, for this cluster.
+    pub fn command(&self) -> Command {
+        let mut command = Command::new(&self.bench.shoal);
+        command.env("SHOAL_SERVER", format!("http://{}", self.api())).stdin(Stdio::null());
+        command
     }
 
     /// The status of an app.

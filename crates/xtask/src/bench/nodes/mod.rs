@@ -1,7 +1,7 @@
 //! A cluster of many nodes and apps under traffic: how it spreads instances, replaces lost ones, and fills nodes that return. A cluster
 //! that does not recover is a figure, not an error.
 
-mod cluster;
+pub(super) mod cluster;
 mod machine;
 mod traffic;
 

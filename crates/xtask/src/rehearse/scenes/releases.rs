@@ -1,14 +1,16 @@
-//! New revisions: a good one of the shop, and a bad one of an app beside it.
+//! New revisions of the shop: a good one, a bad one, and a canary.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
+use serde_json::Value;
 
 use crate::rehearse::{
     request::{Request, SHOP_HOST, Target},
-    stage::{COMPONENT, Stage},
+    stage::Stage,
+    wait::{PATIENCE, until},
 };
 
-/// Enough for any gate to judge a revision.
-const TRIAL_REQUESTS: usize = 60;
+/// The exit code of `apply` after a rollback.
+const ROLLED_BACK: i32 = 3;
 
 pub fn good(stage: &mut Stage) -> Result<()> {
     stage.laptop.write("shop/site/news.html", "<h1>News</h1>")?;
@@ -17,37 +19,44 @@ pub fn good(stage: &mut Stage) -> Result<()> {
     stage.ask_all_gateways(&Request::get(Target::Site, SHOP_HOST, "/news", "News"))
 }
 
-/// Not on the shop, whose users would lose requests as long as a bad release stays.
+/// The users of the shop go on, and none of their requests may fail.
 pub fn bad(stage: &mut Stage) -> Result<()> {
-    let request = Request::get(Target::Api, "outlet.localhost", "/api/release", "good");
-    stage.laptop.apply(&outlet("good"))?;
-    stage.ask_all_gateways(&request)?;
-    stage.laptop.apply(&outlet("broken"))?;
-
-    let fails = || stage.traffic.balancer.send(true, |gateway| request.send(gateway)).1.is_err();
-    let failed = (0..TRIAL_REQUESTS).filter(|_| fails()).count();
-    if failed > 0 {
-        stage.check_why(&request, fails);
-        stage.lacks(&format!("{failed} of {TRIAL_REQUESTS} GETs failed until `rollout undo`"), "a bad release that rolls back by itself");
-        stage.laptop.run("rollout undo app/outlet")?;
-    }
-    stage.ask_all_gateways(&request)?;
-    stage.laptop.run("delete app outlet --yes").map(drop)
+    let before = serving_release(stage)?;
+    let output = stage.laptop.command("apply -f shop/app.yaml --var release=broken").output()?;
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    stage.check(output.status.code() == Some(ROLLED_BACK), format!("`apply` of a bad release ended with {}: {said}", output.status));
+    stage.note(status(stage)?["rollout"]["message"].as_str().unwrap_or_default());
+    stage.ask_all_gateways(&Request::api("/api/release", &before))?;
+    stage.laptop.run(&format!("apply -f shop/app.yaml --var release={before}")).map(drop)
 }
 
-fn outlet(release: &str) -> String {
-    format!(
-        "apiVersion: shoal.dev/v1
-kind: App
-metadata: {{name: outlet}}
-spec:
-  components:
-    api:
-      source: {COMPONENT}
-      env: {{RELEASE: {release}}}
-      scale: {{replicas: 2}}
-      health: {{http: {{path: /health}}}}
-      routes: [{{host: outlet.localhost}}]
-"
-    )
+/// One canary is aborted at half of the traffic, and the next one is promoted to the end.
+pub fn canary(stage: &mut Stage) -> Result<()> {
+    let before = serving_release(stage)?;
+    let manifest = std::fs::read_to_string(stage.laptop.directory.join("shop/app.yaml"))?;
+    stage.laptop.write("shop/canary.yaml", manifest.replacen("spec:\n", "spec:\n  rollout: {steps: [{weight: 0}, {weight: 50}]}\n", 1))?;
+    for (release, last) in [("aborted", "abort"), ("promoted", "promote")] {
+        stage.laptop.run(&format!("apply -f shop/canary.yaml --var release={release}"))?;
+        let token = status(stage)?["release"]["previewToken"].as_str().context("the release has no preview token")?.to_owned();
+        until(PATIENCE, || stage.ask_all_gateways(&Request::api(&format!("/api/release?shoal-preview={token}"), release)))?;
+        stage.ask_all_gateways(&Request::api("/api/release", &before))?;
+        stage.laptop.run("rollout promote app/shop")?;
+        until(PATIENCE, || {
+            let release = status(stage)?["release"].take();
+            (release["weight"] == 50 && release["proven"] == true).then_some(()).with_context(|| format!("the release is {release}"))
+        })?;
+        stage.laptop.run(&format!("rollout {last} app/shop"))?;
+        stage.ask_all_gateways(&Request::api("/api/release", if last == "abort" { &before } else { release }))?;
+    }
+    Ok(())
+}
+
+fn status(stage: &Stage) -> Result<Value> {
+    Ok(stage.laptop.json("get app shop")?["status"].take())
+}
+
+/// What `/api/release` answers now.
+fn serving_release(stage: &Stage) -> Result<String> {
+    let app = stage.laptop.json("get app shop")?;
+    Ok(app["spec"]["components"]["api"]["env"]["RELEASE"].as_str().context("the API has no RELEASE")?.to_owned())
 }
