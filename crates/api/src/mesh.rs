@@ -27,6 +27,9 @@ pub const STATUS_PATH: &str = "/mesh/v1/status";
 /// `GET`, JSON of [`WorkerFigures`].
 pub const FIGURES_PATH: &str = "/mesh/v1/figures";
 
+/// `GET` with a [`crate::v1::TrafficQuery`], a JSON list of [`crate::v1::ComponentTraffic`]. Earlier releases answer 404.
+pub const TRAFFIC_PATH: &str = "/mesh/v1/traffic";
+
 /// The query of [`FIGURES_PATH`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -80,6 +80,9 @@ pub const REPLICATED_CACHED_MAX: usize = 128;
 /// Until a worker answers a query.
 pub const WORKER_ANSWER_MAX: Duration = Duration::from_secs(5);
 
+/// How long a worker may take to send its traffic, which it has in memory. A lost node must not stop the charts of the others.
+pub const TRAFFIC_ANSWER_MAX: Duration = Duration::from_secs(2);
+
 /// Until a worker returns the latest requests for `why`. The rest of the answer does not need them, and a node may be lost.
 pub const RECENT_REQUESTS_WAIT_MAX: Duration = Duration::from_secs(1);
 

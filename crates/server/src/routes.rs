@@ -31,7 +31,7 @@ use crate::{
     forward,
     handlers::{
         apply, apps, artifacts, authority, cluster, events, health, join, logs, members, metrics, node, nodes, peer, queues, snapshot,
-        storage_protocol, stores, tokens, top, values, watch, why,
+        storage_protocol, stores, tokens, top, traffic, values, watch, why,
     },
     listener::limits::ANONYMOUS_BODY_BYTES_MAX,
 };
@@ -148,6 +148,9 @@ fn cluster_endpoints() -> Vec<Endpoint> {
         )
         .query(shape::<v1::TopQuery>())
         .response(Content::Json(shape::<v1::TopView>())),
+        Endpoint::new(Method::GET, "/v1/traffic", "Requests, errors and latency of components in the last minutes", get(traffic::traffic))
+            .query(shape::<v1::TrafficQuery>())
+            .response(Content::Json(shape::<v1::TrafficView>())),
         Endpoint::new(Method::GET, "/v1/why", "Explain why an app, a URL or a request fails", get(why::why))
             .query(shape::<v1::WhyQuery>())
             .response(Content::Json(shape::<v1::WhyAnswer>())),

@@ -1,4 +1,5 @@
-//! Periodic tasks: removes log counters of deleted components, and reports trapping guests and failing components.
+//! Periodic tasks: removes log counters of deleted components, reports trapping guests and failing components, and
+//! records the traffic.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -7,7 +8,7 @@ use std::{
 
 use api::node::ReportedEventKind;
 use logs::LogStore;
-use model::id::{ComponentId, Generation};
+use model::id::{ComponentId, Generation, Timestamp};
 use runtime::ComponentMetricsSnapshot;
 use tokio::{
     sync::watch,
@@ -16,10 +17,12 @@ use tokio::{
 
 use crate::{
     assignment_state::AgentStatus,
+    clock,
     engine::Engine,
     event_buffer::EventBuffer,
     failing_components::FailingComponents,
     limits::{HOUSEKEEPING_EVERY, TRAP_EVENT_EVERY},
+    traffic_history::TrafficHistory,
 };
 
 pub struct Housekeeping<E> {
@@ -29,6 +32,8 @@ pub struct Housekeeping<E> {
     pub engine: Arc<E>,
     /// Has the counters of requests.
     pub traffic: gateway::Metrics,
+    /// Receives samples of those counters.
+    pub history: watch::Sender<TrafficHistory>,
     /// Receives the events.
     pub events: Arc<EventBuffer>,
 }
@@ -51,9 +56,13 @@ impl<E: Engine> Housekeeping<E> {
                 let message = trap_message(&component, count);
                 self.events.record(ReportedEventKind::GuestsTrapped, Some(component), message);
             }
+            let counters = self.traffic.stats().components;
+            // The requests of a sample ended at any time since the last one.
+            let middle = Timestamp(clock::now().0.saturating_sub(HOUSEKEEPING_EVERY.as_secs() * 1_000 / 2));
+            self.history.send_modify(|history| history.record(&counters, middle));
             let status = self.status.borrow();
             let serving = |component: &ComponentId| status.assignment.apps().get(&component.app)?.serving;
-            self.events.set_failing(failing.update(self.traffic.stats().components, serving, now));
+            self.events.set_failing(failing.update(counters, serving, now));
         }
     }
 

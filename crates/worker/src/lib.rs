@@ -64,6 +64,7 @@ pub mod supervisor_link;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod traffic_history;
 mod triggers;
 mod usage;
 mod worker_identity;
@@ -127,6 +128,7 @@ use secret_handoff::SecretHandoff;
 use secrets::{RouteCertificates, SecretStore};
 use spans::Spans;
 use supervisor_link::SupervisorLink;
+use traffic_history::TrafficHistory;
 use usage::{UsageReader, UsageSources};
 use worker_identity::WorkerIdentity;
 use worker_metrics::WorkerMetrics;
@@ -265,8 +267,22 @@ where
     let consumers = ConsumerContext::new((transport, stores), server.links(), programs.clone(), logs.clone(), &mut registry);
     let usage = UsageSources::new(&settings.node, (traffic.clone(), gateway.clone()), engine.clone(), programs.clone(), logs.clone());
 
-    let worker =
-        Worker { settings, directories, identity, control_plane, supervisor, engine, logs, events, jobs, programs, gateway, traffic };
+    let history = watch::Sender::default();
+    let worker = Worker {
+        settings,
+        directories,
+        identity,
+        control_plane,
+        supervisor,
+        engine,
+        logs,
+        events,
+        jobs,
+        programs,
+        gateway,
+        traffic,
+        history,
+    };
     let reader = EndpointWatcher { identity: worker.identity.clone(), gateway: worker.gateway.clone(), mesh_client, endpoints };
     let endpoints = worker.follow_endpoints(reader, &mut tasks);
     let agent = worker.start_agent(certificates, endpoints.clone(), secret_handoff, &mut tasks);
@@ -311,6 +327,7 @@ struct Worker<E: Engine> {
     programs: Arc<Programs<E>>,
     gateway: gateway::Handle,
     traffic: gateway::Metrics,
+    history: watch::Sender<TrafficHistory>,
 }
 
 /// The agent's state for other tasks.
@@ -351,6 +368,7 @@ impl<E: Engine> Worker<E> {
             is_open,
             gateway: self.gateway.clone(),
             usage,
+            history: self.history.subscribe(),
             started_at,
         }
     }
@@ -409,6 +427,7 @@ impl<E: Engine> Worker<E> {
         tasks.spawn(idle::unload(self.programs.clone(), self.settings.unload_after));
         tasks.spawn(self.identity.clone().renew_periodically(self.control_plane.clone()));
         let housekeeping = Housekeeping {
+            history: self.history.clone(),
             status: status.clone(),
             logs: self.logs.clone(),
             engine: self.engine.clone(),

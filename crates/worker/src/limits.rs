@@ -167,6 +167,18 @@ pub const HOUSEKEEPING_EVERY: Duration = Duration::from_secs(5);
 /// Health changes that may wait for the agent; when the queue is full, the checks wait.
 pub const HEALTH_CHANGES_MAX: usize = 64;
 
+/// How long the traffic of a component is kept: long enough to see a release and the time before it.
+pub const TRAFFIC_HISTORY_MS: u64 = 15 * 60_000;
+
+/// Intervals of traffic over all components, about 20 MB. With more than 1,100 busy components the history gets shorter.
+pub const TRAFFIC_INTERVALS_MAX: usize = 100_000;
+
+/// The traffic that is reported for all apps at once: enough to tell which of them fail.
+pub const TRAFFIC_OVERVIEW_MS: u64 = 60_000;
+
+/// Components in that report, about 600 kB. Those with the most errors and requests come first.
+pub const TRAFFIC_OVERVIEW_COMPONENTS_MAX: usize = 1_000;
+
 /// Consecutive failures after which a component counts as failing: fewer may be one client with invalid requests.
 pub const FAILING_REQUESTS_MIN: u64 = 5;
 

@@ -1,10 +1,12 @@
-//! HTTP handlers for control planes: logs, metrics, why, status. All of them are read-only.
+//! HTTP handlers for control planes: logs, metrics, traffic, why, status. All of them are read-only.
 
 use std::{convert::Infallible, process, sync::Arc, time::Instant};
 
 use api::{
-    mesh::{FIGURES_PATH, FiguresQuery, InstanceLoad, LOGS_PATH, METRICS_PATH, STATUS_PATH, WHY_PATH, WorkerFigures, WorkerStatus},
-    v1::{Details, ErrorBody, ErrorDetail, LogQuery, WhyAnswer, WhyQuery, WhyState, WhyStep},
+    mesh::{
+        FIGURES_PATH, FiguresQuery, InstanceLoad, LOGS_PATH, METRICS_PATH, STATUS_PATH, TRAFFIC_PATH, WHY_PATH, WorkerFigures, WorkerStatus,
+    },
+    v1::{ComponentTraffic, Details, ErrorBody, ErrorDetail, LogQuery, TrafficQuery, WhyAnswer, WhyQuery, WhyState, WhyStep},
 };
 use axum::{
     Json, Router,
@@ -20,7 +22,7 @@ use model::{Code, quantity::Millis};
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 
-use crate::{assignment_state::AgentStatus, usage::UsageReader};
+use crate::{assignment_state::AgentStatus, clock, traffic_history::TrafficHistory, usage::UsageReader};
 
 /// What the handlers read.
 #[derive(Clone)]
@@ -34,6 +36,7 @@ pub struct MeshApi {
     pub is_open: watch::Receiver<bool>,
     pub gateway: gateway::Handle,
     pub usage: UsageReader,
+    pub history: watch::Receiver<TrafficHistory>,
     pub started_at: Instant,
 }
 
@@ -46,6 +49,7 @@ impl MeshApi {
             .route(WHY_PATH, get(why))
             .route(STATUS_PATH, get(status))
             .route(FIGURES_PATH, get(figures))
+            .route(TRAFFIC_PATH, get(traffic))
             .with_state(self)
     }
 
@@ -89,6 +93,10 @@ async fn why(State(mesh): State<MeshApi>, Query(query): Query<WhyQuery>) -> Resp
 
 async fn figures(State(mesh): State<MeshApi>, Query(query): Query<FiguresQuery>) -> Json<WorkerFigures> {
     Json((mesh.usage)(&query, &mesh.status.borrow().assignment))
+}
+
+async fn traffic(State(mesh): State<MeshApi>, Query(query): Query<TrafficQuery>) -> Json<Vec<ComponentTraffic>> {
+    Json(mesh.history.borrow().read(&query, clock::now()))
 }
 
 async fn status(State(mesh): State<MeshApi>) -> Json<WorkerStatus> {

@@ -21,6 +21,7 @@ use crate::{
     engine::Engine,
     programs::Programs,
     recent_counts::{SAMPLE_INTERVAL, Samples},
+    traffic_history::latency_buckets,
 };
 
 /// Where the counters are.
@@ -105,7 +106,7 @@ impl<E: Engine> UsageSources<E> {
             if is_passed_on || found.contains_key(&reading.component) {
                 let (counts, latency) = found.entry(reading.component.clone()).or_default();
                 add_traffic(counts, &reading);
-                *latency = buckets(&reading.durations);
+                *latency = latency_buckets(&reading.durations);
             }
         }
         for (component, reading) in self.engine.counters() {
@@ -173,15 +174,6 @@ fn add_guests(counts: &mut ComponentCounts, reading: &runtime::ComponentMetricsS
     counts.egress_denials = reading.egress_denials;
 }
 
-fn buckets(durations: &[(f64, u64)]) -> Vec<LatencyBucket> {
-    // Bounds are between 50 µs and 30 s.
-    #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
-    let micros = |seconds: f64| seconds.is_finite().then_some((seconds * 1e6).round() as u64);
-    let lower = std::iter::once(0).chain(durations.iter().filter_map(|(bound, _)| micros(*bound)));
-    let buckets = lower.zip(durations).filter(|(_, (_, count))| *count > 0);
-    buckets.map(|(above_micros, (bound, count))| LatencyBucket { above_micros, up_to_micros: micros(*bound), count: *count }).collect()
-}
-
 /// Resource usage of this process, from procfs.
 fn process() -> Option<ProcessUsage> {
     let pid = std::process::id();
@@ -190,16 +182,4 @@ fn process() -> Option<ProcessUsage> {
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
     let cpu_micros = (usage.cpu_seconds * 1e6) as u64;
     Some(ProcessUsage { pid, cpu_micros, resident_bytes: usage.resident_bytes, anonymous_bytes: usage.anonymous_bytes })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn latency_buckets_have_both_bounds_and_skip_empty_ones() {
-        let bucket = |above_micros, up_to_micros, count| LatencyBucket { above_micros, up_to_micros, count };
-        let latency = buckets(&[(0.000_05, 0), (0.000_1, 3), (0.002_5, 0), (f64::INFINITY, 1)]);
-        assert_eq!(latency, [bucket(50, Some(100), 3), bucket(2_500, None, 1)]);
-    }
 }

@@ -14,6 +14,7 @@ mod queue;
 mod release;
 mod store;
 mod top;
+mod traffic;
 mod watch;
 mod why;
 
@@ -46,6 +47,7 @@ pub use top::{
     ComponentCounts, ComponentUsage, InstanceUsage, LatencyBucket, NodeUsage, ProcessUsage, RecentCounts, TopKind, TopQuery, TopView,
     WorkerUsage,
 };
+pub use traffic::{ComponentTraffic, TrafficInterval, TrafficQuery, TrafficView};
 pub use watch::{InvalidPosition, ObjectChange, ObjectEvent, ObjectQuery, Position};
 pub use why::{WhyAnswer, WhyQuery, WhyState, WhyStep};
 

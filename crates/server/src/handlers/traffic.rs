@@ -1,0 +1,110 @@
+//! The recent traffic of components: the sum of the histories that the workers keep.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use api::{
+    client,
+    mesh::TRAFFIC_PATH,
+    time::Time,
+    v1::{ComponentTraffic, TrafficInterval, TrafficQuery, TrafficView},
+};
+use axum::{Extension, extract::State};
+use control::admission::{caller::Caller, principal};
+use futures_util::future::join_all;
+use model::id::{AppId, ComponentId, Timestamp};
+use tokio::time::timeout;
+
+use crate::{
+    api_error::ApiError,
+    clock,
+    context::ServerContext,
+    extract::{JsonResponse, Query},
+    limits::TRAFFIC_ANSWER_MAX,
+    worker_client::WorkerNode,
+};
+
+pub(crate) async fn traffic(
+    State(context): State<Arc<ServerContext>>,
+    Extension(caller): Extension<Caller>,
+    Query(query): Query<TrafficQuery>,
+) -> Result<JsonResponse<TrafficView>, ApiError> {
+    let state = context.state();
+    let query = TrafficQuery { namespace: principal::listed_namespace(&caller.principal, query.namespace)?, ..query };
+    if let Some(app) = &query.app {
+        principal::check_namespace(&caller.principal, &app.namespace)?;
+        state.app(app).ok_or_else(|| ApiError::not_found(&format!("app `{app}`")))?;
+    }
+    let query = client::append("", &query);
+    let workers = context.worker_client.workers(&state);
+    let answers = join_all(workers.iter().map(|worker| query_worker(&context, worker, query.trim_start_matches('?')))).await;
+    let missing_nodes =
+        workers.iter().zip(&answers).filter(|(_, answer)| answer.is_none()).map(|(worker, _)| worker.name.clone()).collect();
+    let components = sum(answers.into_iter().flatten().flatten(), |app| state.app(app).map(|record| record.created_at));
+    Ok(JsonResponse(TrafficView { at: clock::now().into(), interval_ms: TrafficInterval::LENGTH_MS, components, missing_nodes }))
+}
+
+/// `None` if the worker does not answer in time, or does not know the path.
+async fn query_worker(context: &ServerContext, worker: &WorkerNode, query: &str) -> Option<Vec<ComponentTraffic>> {
+    let answer = timeout(TRAFFIC_ANSWER_MAX, context.worker_client.read(worker, TRAFFIC_PATH, query)).await.ok()?.ok()?;
+    serde_json::from_slice(&answer).ok()
+}
+
+/// Adds up the intervals of all nodes, without those of deleted apps and of earlier apps with the same name.
+fn sum(parts: impl Iterator<Item = ComponentTraffic>, created_at: impl Fn(&AppId) -> Option<Timestamp>) -> Vec<ComponentTraffic> {
+    let mut sums: BTreeMap<ComponentId, BTreeMap<Time, TrafficInterval>> = BTreeMap::new();
+    for ComponentTraffic { component, intervals } in parts {
+        let Some(created_at) = created_at(&component.app) else { continue };
+        let sum = sums.entry(component).or_default();
+        // A sample reaches up to half an interval beyond the one that it is counted in.
+        for interval in intervals.into_iter().filter(|interval| created_at.millis_since(interval.at.0) < TrafficInterval::LENGTH_MS * 3 / 2)
+        {
+            sum.entry(interval.at).and_modify(|sum| sum.add(&interval)).or_insert(interval);
+        }
+    }
+    let sums = sums.into_iter().filter(|(_, sum)| !sum.is_empty());
+    sums.map(|(component, sum)| ComponentTraffic { component, intervals: sum.into_values().collect() }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use api::v1::{ApiRole, Principal};
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::tests::fixture;
+
+    #[test]
+    fn sums_nodes_and_drops_earlier_apps() {
+        let interval = |second: u32, requests: u64, latency: Value| json!({"at": format!("1970-01-01T00:00:{second}.000Z"), "requests": requests, "errors": 1, "durationMicros": 10, "latency": latency});
+        let bucket = |above: u64, count: u64| json!({"aboveMicros": above, "count": count});
+        let parts = json!([
+            {"component": "hello/web", "intervals": [interval(10, 7, json!([])), interval(40, 2, json!([bucket(50, 2)]))]},
+            {"component": "gone/web", "intervals": [interval(40, 1, json!([]))]},
+            {"component": "hello/web", "intervals": [interval(40, 4, json!([bucket(0, 1), bucket(50, 3)]))]},
+        ]);
+        let parts: Vec<ComponentTraffic> = serde_json::from_value(parts).expect("the shape of the API");
+        let found = sum(parts.into_iter(), |app| (app.name.as_str() == "hello").then_some(Timestamp(30_000)));
+        let latency = [bucket(0, 1), bucket(50, 5)];
+        let expected = json!({"at": "1970-01-01T00:00:40.000Z", "requests": 6, "errors": 2, "durationMicros": 20, "latency": latency});
+        assert_eq!(json!(found), json!([{"component": "hello/web", "intervals": [expected]}]));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn checks_the_namespace_and_names_workers_without_an_answer() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let context = fixture::leading_context(directory.path()).await;
+        let ask = async |query: Value| {
+            let principal = Principal { name: "ann".into(), role: ApiRole::Viewer, namespace: Some("team".parse().expect("a name")) };
+            let caller = Caller { principal, by_token: true, token: None, source_address: String::new(), idempotency_key: None };
+            let query = serde_json::from_value(query).expect("a query");
+            let answer = traffic(State(context.clone()), Extension(caller), Query(query)).await;
+            answer.map(|view| view.0.missing_nodes).map_err(|error| error.message().to_owned())
+        };
+        for foreign in [json!({"app": "hello"}), json!({"namespace": "default"}), json!({"app": "hello", "namespace": "team"})] {
+            assert_eq!(ask(foreign).await, Err("the token of ann is for namespace `team`, not for `default`".into()));
+        }
+        assert!(ask(json!({"app": "team/hello"})).await.is_err_and(|message| message.contains("app `team/hello`")));
+        assert_eq!(ask(json!({})).await, Ok(vec!["one".to_owned()]));
+        context.replica.consensus.shutdown().await;
+    }
+}
