@@ -1,5 +1,8 @@
 //! The dashboard at `/`: one static page that reads the public API with the token of its user. The page contains no state of the cluster,
 //! so it needs no authentication.
+//!
+//! The style and the scripts are put into the page, so that the security policy can name them by hash. The scripts become one module,
+//! and each uses only those before it. Start with `session.js`.
 
 use std::sync::LazyLock;
 
@@ -15,7 +18,25 @@ use sha2::{Digest, Sha256};
 
 use crate::{api_error::ApiError, listener::request_source::RequestSource};
 
-const PAGE: &str = include_str!("index.html");
+const STYLE: &str = include_str!("style.css");
+
+const SCRIPT: &str = concat!(
+    include_str!("state.js"),
+    include_str!("api.js"),
+    include_str!("dom.js"),
+    include_str!("widgets.js"),
+    include_str!("health.js"),
+    include_str!("traffic.js"),
+    include_str!("release.js"),
+    include_str!("storage.js"),
+    include_str!("logs.js"),
+    include_str!("views.js"),
+    include_str!("session.js"),
+);
+
+static PAGE: LazyLock<String> = LazyLock::new(|| {
+    include_str!("index.html").replacen("</style>", &format!("{STYLE}</style>"), 1).replacen("</script>", &format!("{SCRIPT}</script>"), 1)
+});
 
 /// Starts with the login form. A first request without a token would be logged as a refused call.
 static LOGIN_PAGE: LazyLock<String> = LazyLock::new(|| PAGE.replacen("<body>", "<body data-needs-token>", 1));
@@ -25,8 +46,8 @@ static POLICY: LazyLock<String> = LazyLock::new(|| {
     format!(
         "default-src 'none'; script-src '{}'; style-src '{}'; connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; \
          frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'",
-        inline_hash("<script type=\"module\">", "</script>"),
-        inline_hash("<style>", "</style>"),
+        hash(SCRIPT),
+        hash(STYLE),
     )
 });
 
@@ -48,11 +69,10 @@ async fn page(request: Request) -> Response {
         // The page changes with the version of the server.
         (header::CACHE_CONTROL, "no-store"),
     ];
-    (headers, if is_owner { PAGE } else { LOGIN_PAGE.as_str() }).into_response()
+    (headers, if is_owner { PAGE.as_str() } else { LOGIN_PAGE.as_str() }).into_response()
 }
 
-/// The hash of the text between two tags of the page, as a source of a Content-Security-Policy.
-fn inline_hash(open: &str, close: &str) -> String {
-    let (text, _) = PAGE.split_once(open).and_then(|(_, rest)| rest.split_once(close)).expect("the page has one script and one style");
+/// The hash of `text`, as a source of a Content-Security-Policy.
+fn hash(text: &str) -> String {
     format!("sha256-{}", BASE64.encode(&Sha256::digest(text)))
 }

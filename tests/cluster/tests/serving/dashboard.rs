@@ -1,16 +1,19 @@
 //! The dashboard in a real browser. A test is skipped aloud where Chromium is not installed. `SHOAL_SCREENSHOTS=DIR` saves pictures.
 
+use std::time::Duration;
+
 use cluster_tests::{
     browser::{Browser, ENTER, ESCAPE, TAB},
     cluster::Cluster,
-    free_address,
+    free_address, guest,
+    load::Load,
     node::{CommandOutput, Node},
-    raw,
+    queue, raw,
     store::{self, app},
 };
 use serde_json::{Value, json};
 
-const APP_NAMES: &str = "return [...document.querySelectorAll('[data-app]')].map(button => button.textContent)";
+const APP_NAMES: &str = "return [...document.querySelectorAll('[data-app]')].map(link => link.textContent)";
 
 /// Waits until the element `id` is visible and contains `text`.
 async fn until_shown(browser: &Browser, id: &str, text: &str) {
@@ -20,13 +23,37 @@ async fn until_shown(browser: &Browser, id: &str, text: &str) {
 
 /// Presses Tab until the element of `selector` has the focus.
 async fn tab_to(browser: &Browser, selector: &str) {
-    for _ in 0..20 {
+    for _ in 0..30 {
         browser.press(TAB).await;
         if browser.run(&format!("return document.activeElement.matches('{selector}')")).await == true {
             return;
         }
     }
     panic!("the keyboard does not reach {selector}");
+}
+
+/// Clicks the element of `selector` as soon as there is one.
+async fn click(browser: &Browser, selector: &str) {
+    let element = format!("document.querySelector({})", json!(selector));
+    browser.wait_for(&format!("{element}?.checkVisibility() && ({element}.click(), true)")).await;
+}
+
+/// Checks that the page fits a laptop and a phone, and takes their pictures in light and dark.
+async fn check_layout(browser: &Browser, name: &str) {
+    for (width, height) in [(360, 1600), (1280, 1100)] {
+        browser.resize(width, height).await;
+        assert_eq!(browser.run("const page = document.documentElement; return page.scrollWidth - page.clientWidth").await, 0, "{name}");
+        for (scheme, is_dark) in [("dark", true), ("light", false)] {
+            browser.set_dark(is_dark).await;
+            browser.screenshot(&format!("{name}-{width}-{scheme}")).await;
+        }
+    }
+}
+
+/// Waits until the chart `title` has bars and the headline `figure`.
+async fn until_chart(browser: &Browser, title: &str, figure: &str) {
+    let chart = format!("document.querySelector('[data-chart={title}]:has(rect) b')");
+    browser.wait_for(&format!("{chart}?.textContent.match(/^{figure}$/)")).await;
 }
 
 async fn crash(node: &Node) {
@@ -57,7 +84,7 @@ async fn shows_changes_live_with_problems_first() {
     until_shown(&browser, "summary", "No apps yet").await;
     browser.screenshot("dashboard-empty").await;
 
-    node.apply(&format!("{}---\n{}---\n{}", store::notes(), cluster_tests::queue::QUEUE, app("crash", ""))).expect(0);
+    node.apply(&format!("{}---\n{}---\n{}", store::notes(), queue::QUEUE, app("crash", ""))).expect(0);
     until_shown(&browser, "summary", "All apps are healthy").await;
     until_shown(&browser, "nodes", "notes/web").await;
     until_shown(&browser, "events", "RolloutDone notes").await;
@@ -75,16 +102,11 @@ async fn shows_changes_live_with_problems_first() {
     let names = browser.run(APP_NAMES).await;
     assert_eq!(names[2], "notes", "a healthy app is behind `reports`: {names}");
 
-    browser.resize(1280, 1100).await;
-    browser.screenshot("dashboard").await;
+    check_layout(&browser, "dashboard").await;
     let background = "return getComputedStyle(document.body).backgroundColor";
     let light = browser.run(background).await;
     browser.set_dark(true).await;
     assert_ne!(browser.run(background).await, light);
-    browser.screenshot("dashboard-dark").await;
-    browser.resize(360, 1600).await;
-    assert_eq!(browser.run("const page = document.documentElement; return page.scrollWidth - page.clientWidth").await, 0);
-    browser.screenshot("dashboard-narrow").await;
     assert_eq!(browser.console_errors().await, [""; 0]);
 }
 
@@ -97,12 +119,12 @@ async fn works_by_keyboard_and_keeps_the_focus() {
     until_shown(&browser, "routes", "crash.localhost").await;
 
     tab_to(&browser, "[data-app=hello]").await;
-    browser.press(ENTER).await;
-    browser.wait_for("!/crash/.test(routes.textContent + events.textContent)").await;
     node.shoal(&["delete", "app", "crash", "--yes"]).expect(0);
     browser.wait_for("!apps.textContent.includes('crash')").await;
     assert_eq!(browser.run("return document.activeElement.dataset.app").await, "hello");
 
+    browser.press(ENTER).await;
+    browser.wait_for("document.activeElement.matches('#summary h2') && !/crash/.test(events.textContent)").await;
     tab_to(&browser, "#access").await;
     browser.press(" ").await;
     raw::get(&node.http, "hello.localhost", "/typed").await.unwrap();
@@ -146,6 +168,7 @@ async fn remote_user_logs_in_with_a_token() {
     browser.press(ENTER).await;
     crash(&node).await;
     until_shown(&browser, "logs", "asked to crash").await;
+    until_chart(&browser, "Errors", "1").await;
     assert_eq!(browser.console_errors().await, [""; 0]);
 
     tab_to(&browser, "#logout").await;
@@ -154,7 +177,7 @@ async fn remote_user_logs_in_with_a_token() {
     browser.press(&format!("wrong{ENTER}")).await;
     until_shown(&browser, "refusal", "E0423").await;
     browser.press(&format!("{token}{ENTER}")).await;
-    until_shown(&browser, "apps", "team/crash").await;
+    until_shown(&browser, "summary", "team/crash").await;
     run_locally(&["token", "revoke", token.split('_').nth(1).unwrap()]);
     until_shown(&browser, "refusal", "E0423").await;
     assert_eq!(browser.run("return sessionStorage.length").await, 0);
@@ -189,7 +212,137 @@ async fn reports_a_missing_leader() {
     let mut cluster = Cluster::start(3, 0).await;
     browser.open(&format!("http://{}/", cluster.nodes[0].api)).await;
     until_shown(&browser, "summary", "3 of 3").await;
+    let leader = "document.querySelector('#summary li:last-child b').textContent";
+    browser.wait_for(&format!("[...nodes.children].some(node => node.textContent.startsWith({leader} + 'leader'))")).await;
     cluster.nodes.truncate(1);
     until_shown(&browser, "alert", "This server has no leader").await;
+    until_shown(&browser, "summary", "noneleader").await;
     browser.screenshot("dashboard-no-leader").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn charts_have_the_earlier_traffic_of_all_nodes_and_a_failing_component_is_not_green() {
+    let Some(browser) = Browser::start().await else { return };
+    let mut cluster = Cluster::start(1, 1).await;
+    cluster.nodes[0].apply(&format!("{}---\n{}", app("crash", ""), app("hello", ""))).expect(0);
+    // With an answer among them, the workers do not report the component as failing.
+    for node in &cluster.nodes {
+        for _ in 0..10 {
+            assert_eq!(raw::get(&node.http, "crash.localhost", "/?how=well").await.unwrap().status, 200);
+            crash(node).await;
+        }
+    }
+    browser.open(&format!("http://{}/?app=crash", cluster.nodes[0].api)).await;
+    until_chart(&browser, "Requests", "40").await;
+    until_chart(&browser, "Errors", "20").await;
+    until_chart(&browser, "Latency", "[0-9.]+ m?s").await;
+    until_shown(&browser, "summary", "web answered 20 of 40 requests with 5xx").await;
+    let green = "return document.querySelectorAll('#summary .good, #traffic .good, [data-key=crash] .good, .dots .good').length";
+    assert_eq!(browser.run(green).await, 0);
+    check_layout(&browser, "dashboard-failing").await;
+
+    browser.press(ESCAPE).await;
+    until_shown(&browser, "summary", "1 app needs attention").await;
+    assert_eq!(browser.run(green).await, 2, "the instances of hello");
+    click(&browser, "[data-app=hello]").await;
+    until_shown(&browser, "traffic", "No requests in the last 15 minutes").await;
+    cluster.nodes.truncate(1);
+    until_shown(&browser, "traffic-note", "Without the requests of").await;
+    assert_eq!(browser.console_errors().await, [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shows_a_canary_and_a_rollback_that_is_no_outage() {
+    let Some(browser) = Browser::start().await else { return };
+    let node = Node::start().await;
+    let manifest = |fields| app("hello", fields).replace("spec: {", "spec: {rollout: {steps: [{weight: 25}]}, ");
+    let release = |text: &str| node.shoal(&["apply", "--detach", "-f", node.write("release.yaml", text).to_str().unwrap()]).expect(0);
+    node.apply(&manifest("")).expect(0);
+    let load = Load::paced(&node.http, "hello.localhost", 2, Duration::from_millis(10));
+    browser.open(&format!("http://{}/?app=hello", node.api)).await;
+
+    release(&manifest("env: {NOTE: '<img src=x>'}"));
+    for text in ["Canary", "step 1 of 1", "r2: 25%", "shoal rollout promote hello", "Preview r2"] {
+        until_shown(&browser, "release", text).await;
+    }
+    browser.wait_for("[...release.querySelectorAll('td')].filter(cell => cell.textContent.startsWith('0 of')).length === 2").await;
+    until_shown(&browser, "revisions", "<img src=x>").await;
+    until_chart(&browser, "Requests", "[0-9,]+").await;
+    check_layout(&browser, "dashboard-canary").await;
+
+    release(&manifest("").replace(guest("hello").to_str().unwrap(), guest("crash").to_str().unwrap()));
+    for text in ["Rolled back", "web of r3 answered GET /", "shoal why --request"] {
+        until_shown(&browser, "release", text).await;
+    }
+    until_shown(&browser, "revisions", "Rolled back").await;
+    until_shown(&browser, "traffic", "1 of 1 readyReady").await;
+    let red = "return [document.querySelectorAll('#summary .bad, #apps .bad').length, document.images.length]";
+    assert_eq!(browser.run(red).await, json!([0, 0]));
+    assert_eq!(browser.run("return release.querySelectorAll('td.bad:last-child').length").await, 1);
+    check_layout(&browser, "dashboard-rollback").await;
+    browser.press(ESCAPE).await;
+    until_shown(&browser, "summary", "1 release was rolled back").await;
+    assert_eq!(browser.run(red).await, json!([0, 0]));
+    load.finish().await;
+    assert_eq!(browser.console_errors().await, [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn app_has_a_url_with_its_own_storage_and_dead_letters() {
+    const BODY: &str = "<img/src=x> 0 500";
+    let Some(browser) = Browser::start().await else { return };
+    let node = Node::start().await;
+    let unused = store::STORE.replace("name: data", "name: unused");
+    node.apply(&format!("{}---\n{unused}---\n{}", queue::orders("{replicas: 1}", "retries: 0"), app("hello", ""))).expect(0);
+    node.shoal(&["queue", "publish", "shop/orders", BODY]).expect(0);
+    let url = format!("http://{}/", node.api);
+    browser.open(&url).await;
+    until_shown(&browser, "stores", "unused").await;
+    click(&browser, "[data-app=hello]").await;
+    browser.wait_for("revisions.checkVisibility() && !stores.checkVisibility() && !queues.checkVisibility()").await;
+    browser.run("history.back()").await;
+    click(&browser, "[data-app=orders]").await;
+    assert_eq!(browser.run("return location.href").await, format!("{url}?app=orders"));
+
+    browser.open(&format!("{url}?app=orders")).await;
+    until_shown(&browser, "stores", "data").await;
+    assert_eq!(browser.run("return /unused|hello/.test(cluster.innerText)").await, false);
+    click(&browser, "[data-peek$='dead/messages']").await;
+    until_shown(&browser, "queues", BODY).await;
+    until_shown(&browser, "queues", "orders/consumer failed after 1 attempt").await;
+    assert_eq!(browser.run("return document.images.length").await, 0);
+    check_layout(&browser, "dashboard-dead-letter").await;
+    browser.run("history.back()").await;
+    until_shown(&browser, "apps", "hello").await;
+    assert_eq!(browser.console_errors().await, [""; 0]);
+
+    browser.open(&format!("{url}?app=gone")).await;
+    until_shown(&browser, "summary", "E0402").await;
+    browser.open(&format!("{url}?app=../<img src=x>")).await;
+    until_shown(&browser, "summary", "this is not the name of an app").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn logs_are_one_tap_away_on_a_phone() {
+    let Some(browser) = Browser::start().await else { return };
+    let node = Node::start().await;
+    node.apply(&format!("{}---\n{}", queue::orders("{replicas: 1}", ""), app("crash", ""))).expect(0);
+    node.shoal(&["queue", "publish", "shop/orders", "\u{1b}[31mred\u{1b}[0m"]).expect(0);
+    browser.resize(360, 640).await;
+    let on_screen = |element: &str| {
+        format!(
+            "(element => {{ const box = element.getBoundingClientRect(); return document.elementFromPoint(box.x + 9, box.y + 9) === element; }})({element})"
+        )
+    };
+    for page in ["", "?app=orders"] {
+        browser.open(&format!("http://{}/{page}", node.api)).await;
+        until_shown(&browser, "sections", "Queues").await;
+        until_shown(&browser, "logs", " red: attempt 1").await;
+        browser.wait_for(&on_screen("sections.lastChild")).await;
+        click(&browser, "[href='#logs-section']").await;
+        browser.wait_for(&on_screen("document.getElementById('logs-title')")).await;
+        browser.wait_for(&on_screen("sections.firstChild")).await;
+    }
+    browser.screenshot("dashboard-phone-logs").await;
+    assert_eq!(browser.console_errors().await, [""; 0]);
 }

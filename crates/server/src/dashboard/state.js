@@ -1,0 +1,15 @@
+// What the page knows, and the limits of what it draws.
+
+// Limits of what is drawn. Apps, nodes and instances with a problem are sorted first.
+const ROWS_MAX = 50, DOTS_MAX = 60, PROBLEMS_MAX = 4, LINES_MAX = 200;
+
+// `selected` is the app of the URL; then `apps` has only that one, or `absence` says why not.
+const emptyView = () => ({
+  selected: new URLSearchParams(location.search).get("app")?.replace(/^default\//, "") ?? "",
+  isLoaded: false, absence: "", apps: [], revisions: [], traffic: null, trafficNote: "", events: [], logs: [], logNote: "", peek: null,
+});
+const emptyState = () => ({ user: null, paths: {}, leader: "", nodes: [], stores: [], queues: [], ...emptyView() });
+let state = emptyState();
+
+const idOf = ({ namespace, name }) => namespace === "default" ? name : `${namespace}/${name}`;
+const partsOf = id => id.includes("/") ? id.split("/") : ["default", id];

@@ -1,0 +1,102 @@
+// Stores and Queues, and the messages of a topic.
+
+const MESSAGES_MAX = 10, BODY_CHARACTERS_MAX = 2000;
+
+async function refreshStorage(signal) {
+  if (!state.user) return;
+  await Promise.all(["stores", "queues"].map(async kind => {
+    // Asking for a path that the server does not describe would put a 404 in the console.
+    const items = `/v1/${kind}` in state.paths ? list(`v1/${kind}`, signal) : Promise.resolve([]);
+    const found = await items.catch(error => error.status === 404 ? [] : withoutCounts(state[kind]));
+    if (!signal.aborted) state[kind] = found;
+  }));
+  await refreshPeek(signal);
+  if (!signal.aborted) renderStorage();
+}
+
+function withoutCounts(objects) {
+  const names = parts => parts?.map(({ name }) => ({ name }));
+  return objects.map(object => ({ ...object, buckets: names(object.buckets), topics: names(object.topics) }));
+}
+
+// Opens or closes the messages of the topic at `path`.
+async function togglePeek(path, signal) {
+  state.peek = state.peek?.path === path ? null : { path, note: "Loading…", items: [] };
+  renderStorage();
+  await refreshPeek(signal);
+  if (!signal.aborted) renderStorage();
+}
+
+const messagesPath = (queue, topic) => `${pathOf("queues", idOf(queue))}/topics/${topic.name}/messages`;
+
+// Reads the open topic when its counts have changed.
+async function refreshPeek(signal) {
+  const { peek } = state;
+  const topic = peek && state.queues.flatMap(queue => queue.topics.filter(topic => messagesPath(queue, topic) === peek.path))[0];
+  const version = JSON.stringify([topic?.messages, topic?.totals]);
+  if (!topic || peek.version === version) return;
+  if (state.user?.role === "viewer") return void (peek.note = "Messages are data of apps. Log in with the role deployer to read them.");
+  try {
+    const { items, more } = await read(peek.path, { limit: MESSAGES_MAX }, signal);
+    Object.assign(peek, { version, items, note: more ? `These are the oldest ${items.length}.` : items.length ? "" : "No messages." });
+  } catch (error) {
+    Object.assign(peek, { items: [], note: `No messages: ${error.message}` });
+  }
+}
+
+// The ids of the Stores and Queues that `app` links to or consumes.
+function storageOf(app) {
+  const components = Object.values(app.spec.components);
+  const ids = names => names.filter(Boolean).map(name => idOf({ namespace: app.metadata.namespace, name }));
+  const linked = kind => components.flatMap(component => Object.values(component.links?.[kind] ?? {}).map(link => link.to));
+  return { stores: ids(linked("store")), queues: ids([...linked("queue"), ...components.map(component => component.triggers?.messages?.from)]) };
+}
+
+function isDeadLetterTopic(queue, topic) {
+  const triggers = state.apps.filter(app => app.metadata.namespace === queue.namespace)
+    .flatMap(app => Object.values(app.spec.components).map(component => component.triggers?.messages));
+  return triggers.some(trigger => trigger?.from === queue.name && trigger.deadLetter === topic.name);
+}
+
+function renderStorage() {
+  const used = state.selected && state.apps.map(storageOf)[0];
+  const views = {
+    stores: store => store.buckets.map(bucket => usageView(bucket, bucket.keys, "key")),
+    queues: queue => queue.topics.map(topic => topicView(queue, topic)),
+  };
+  for (const [kind, view] of Object.entries(views)) {
+    const objects = state[kind].filter(object => !state.selected || used?.[kind].includes(idOf(object)));
+    $(`${kind}-section`).hidden = !objects.length;
+    patch($(kind), rows(objects, object => h("li", { "data-key": idOf(object) }, h("h3", "", idOf(object)), view(object))));
+  }
+}
+
+function usageView(part, amount, noun) {
+  if (amount === undefined) return gauge(part.name, bar(0, 0), "count unknown");
+  const filled = bar(part.bytes, part.maxBytes, part.bytes > 0.9 * part.maxBytes ? "bad" : "");
+  return gauge(`${part.name}: ${count(amount, noun)}`, filled, `${bytes(part.bytes)} of ${bytes(part.maxBytes)}`);
+}
+
+function topicView(queue, topic) {
+  const consumerView = ({ component, lag, inFlight, delayed }) => h("p", "row muted", `→ ${component}`,
+    h("span", "end", [lag >= 0 && `lag ${number(lag)}`, inFlight >= 0 && `${number(inFlight)} in flight`, delayed >= 0 && `${number(delayed)} delayed`]
+      .filter(Boolean).join(", ")));
+  const path = messagesPath(queue, topic);
+  const peek = state.peek?.path === path && state.peek;
+  const isDead = topic.messages > 0 && isDeadLetterTopic(queue, topic);
+  // The messages of a topic with consumers come and go, and the button would flicker.
+  const hasButton = peek || isDead || (topic.messages > 0 && !topic.consumers?.length);
+  return h("div", { "data-key": topic.name }, usageView(topic, topic.messages, "message"), (topic.consumers ?? []).map(consumerView),
+    hasButton && h("button", { class: isDead ? "peek warn toned" : "peek", "data-key": "peek", "data-peek": path, "aria-expanded": Boolean(peek) },
+      `${peek ? "Hide" : "Show"} ${isDead ? "dead letters" : "messages"}`),
+    peek && [h("ul", "", peek.items.map(messageView)), h("p", "muted", peek.note)]);
+}
+
+function messageView({ id, publishedAt, size, headers = {}, body, bodyBase64 = "", deadLetter }) {
+  const text = body ?? bodyBase64;
+  const facts = [bytes(size), headers["content-type"], bodyBase64 && "shown in base64"].filter(Boolean).join(", ");
+  return h("li", { "data-key": id, class: "message" },
+    h("p", "row", h("b", "", `#${id}`), timestamp(publishedAt), h("span", "muted", facts)),
+    deadLetter && h("p", "warn toned", `${deadLetter.consumer} failed after ${count(deadLetter.attempts, "attempt")}: ${withoutColors(deadLetter.reason)}`),
+    text && h("pre", { tabindex: 0 }, text.length > BODY_CHARACTERS_MAX ? `${text.slice(0, BODY_CHARACTERS_MAX)}…` : text));
+}
