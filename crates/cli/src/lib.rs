@@ -12,6 +12,8 @@ pub mod input;
 pub mod interrupt;
 pub mod output;
 pub mod reconnect;
+mod release_verdict;
+mod rollout_report;
 pub mod rollout_watch;
 pub mod session;
 pub mod terminal;

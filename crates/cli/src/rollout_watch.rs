@@ -1,26 +1,35 @@
 //! Watches an app until its rollout has ended or the timeout expires. Reconnects when a server is lost.
 
-use std::time::Duration;
+use std::{
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
 
-use api::v1::{AppView, RolloutPhase, WatchEvent};
+use api::v1::{AppView, ReleaseStage, WatchEvent};
 use model::{
     Code,
     id::{AppId, Index, RevisionNumber},
 };
 use tokio::time::{Instant, timeout_at};
 
+pub use crate::release_verdict::Goal;
 use crate::{
     failure::{Exit, Failure},
-    output::{age, progress},
+    output::{age, progress, release, style::Style},
     reconnect::Reconnect,
+    release_verdict,
     session::{RETRY_TIMEOUT, Session},
     verdict::{self, Verdict},
 };
 
 /// Delay between two connections.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// Stopping instances of other apps free their capacity within this time.
-const STUCK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Longer than the compilation of the largest known component, and than the longest trial.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Longer stages count as this, so that no hold overflows the clock.
+const STAGE_LENGTH_MAX: Duration = Duration::from_secs(365 * 86_400);
 
 /// The live line shows the compile time in seconds.
 const REDRAW_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,6 +43,15 @@ pub struct ExpectedRollout {
     pub min_index: Index,
     /// When the change was requested or the wait began. The reported duration starts here.
     pub since: Instant,
+    pub goal: Goal,
+}
+
+/// When a command stops waiting for all its rollouts.
+#[derive(Debug)]
+pub struct Deadline {
+    at: Mutex<Instant>,
+    /// Without `--timeout`, the time starts anew with each stage of a release, after its hold.
+    is_extensible: bool,
 }
 
 /// The result of a wait.
@@ -45,11 +63,42 @@ pub struct RolloutEnd {
     pub took: Duration,
 }
 
+impl ExpectedRollout {
+    /// A wait that begins now.
+    pub fn new(app: AppId, revision: RevisionNumber, min_index: Index, goal: Goal) -> Self {
+        Self { app, revision, min_index, since: Instant::now(), goal }
+    }
+}
+
+impl Deadline {
+    /// `timeout` is that of the command line, if it has one.
+    pub fn after(timeout: Option<Duration>) -> Self {
+        Self { at: Mutex::new(Instant::now() + timeout.unwrap_or(DEFAULT_TIMEOUT)), is_extensible: timeout.is_none() }
+    }
+
+    pub fn at(&self) -> Instant {
+        *self.at.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn allow_stage(&self, length: Duration) {
+        if self.is_extensible {
+            let mut at = self.at.lock().unwrap_or_else(PoisonError::into_inner);
+            *at = (*at).max(Instant::now() + length.min(STAGE_LENGTH_MAX) + DEFAULT_TIMEOUT);
+        }
+    }
+}
+
+impl Default for Deadline {
+    fn default() -> Self {
+        Self::after(None)
+    }
+}
+
 /// Watches until the rollout ends or `deadline` passes, and prints each change.
 ///
 /// # Errors
 /// The server rejects the watch, or does not answer for [`RETRY_TIMEOUT`].
-pub async fn until_verdict(session: &Session, expected: &ExpectedRollout, deadline: Instant) -> Result<RolloutEnd, Failure> {
+pub async fn until_verdict(session: &Session, expected: &ExpectedRollout, deadline: &Deadline) -> Result<RolloutEnd, Failure> {
     let mut follower = RolloutWatcher { session, expected, deadline, last_view: None, silent_since: None, stuck: None };
     loop {
         match follower.watch_once().await {
@@ -65,7 +114,7 @@ pub async fn until_verdict(session: &Session, expected: &ExpectedRollout, deadli
                 }
             }
         }
-        tokio::time::sleep_until(deadline.min(Instant::now() + RETRY_DELAY)).await;
+        tokio::time::sleep_until(deadline.at().min(Instant::now() + RETRY_DELAY)).await;
     }
 }
 
@@ -73,10 +122,10 @@ pub async fn until_verdict(session: &Session, expected: &ExpectedRollout, deadli
 struct RolloutWatcher<'a> {
     session: &'a Session,
     expected: &'a ExpectedRollout,
-    deadline: Instant,
+    deadline: &'a Deadline,
     last_view: Option<AppView>,
     silent_since: Option<Instant>,
-    /// A verdict that becomes final if nothing changes for [`STUCK_TIMEOUT`].
+    /// A verdict that becomes final at this time, unless the state changes.
     stuck: Option<(Instant, Verdict)>,
 }
 
@@ -84,15 +133,14 @@ impl RolloutWatcher<'_> {
     /// Watches over one connection; none when the stream ended without a verdict.
     async fn watch_once(&mut self) -> Result<Option<Verdict>, Failure> {
         let client = self.session.client().await?;
-        let Ok(opened) = timeout_at(self.deadline, client.watch_app(&self.expected.app)).await else {
+        let Ok(opened) = timeout_at(self.deadline.at(), client.watch_app(&self.expected.app)).await else {
             return Ok(Some(self.timeout_verdict()));
         };
         let mut stream = opened?;
         loop {
-            let patience = self.stuck.as_ref().map_or(self.deadline, |(since, _)| self.deadline.min(*since + STUCK_TIMEOUT));
-            let next = match timeout_at(self.next_redraw(patience), stream.next()).await {
+            let next = match timeout_at(self.next_redraw(self.patience()), stream.next()).await {
                 Ok(next) => next,
-                Err(_) if Instant::now() < patience => {
+                Err(_) if Instant::now() < self.patience() => {
                     self.redraw();
                     continue;
                 }
@@ -100,41 +148,49 @@ impl RolloutWatcher<'_> {
             };
             let Some(event) = next? else { return Ok(None) };
             self.silent_since = None;
-            let app = match event {
-                WatchEvent::Status { index, app } if index >= self.expected.min_index => *app,
+            let (app, index) = match event {
+                WatchEvent::Status { index, app } if index >= self.expected.min_index => (*app, index),
                 WatchEvent::Status { .. } => continue,
                 WatchEvent::Deleted { .. } => return Ok(Some(Verdict::Deleted)),
             };
-            if let Some(verdict) = self.update(app) {
+            if let Some(verdict) = self.update(app, index) {
                 return Ok(Some(verdict));
             }
         }
     }
 
     /// Prints the changes; returns a final verdict.
-    fn update(&mut self, app: AppView) -> Option<Verdict> {
+    fn update(&mut self, app: AppView, index: Index) -> Option<Verdict> {
         let terminal = &self.session.terminal;
         for line in progress::lines(self.last_view.as_ref(), &app, self.expected.revision) {
             terminal.hint(terminal.err(line.style, &line.text));
         }
-        let verdict = verdict::evaluate(&app, self.expected.revision);
-        let is_open = app.status.rollout.phase == RolloutPhase::Progressing;
+        self.follow_stage(&app);
+        let verdict = release_verdict::evaluate(&app, self.expected.revision, self.expected.goal);
+        let settling = verdict.as_ref().and_then(|verdict| release_verdict::settling_time(verdict, &app, index));
         self.last_view = Some(app);
         self.redraw();
-        match verdict {
-            // The server may still place the instances or retry the failed ones.
-            Some(stuck @ (Verdict::CannotPlace { .. } | Verdict::Failed { .. }))
-                if is_open || matches!(stuck, Verdict::CannotPlace { .. }) =>
-            {
-                let since = self.stuck.take().map_or_else(Instant::now, |(since, _)| since);
-                self.stuck = Some((since, stuck));
-                None
-            }
-            other => {
-                self.stuck = None;
-                other
-            }
+        let earlier = self.stuck.take().map(|(until, _)| until);
+        let Some(settling) = settling else { return verdict };
+        let until = Instant::now() + settling;
+        self.stuck = verdict.map(|verdict| (earlier.map_or(until, |earlier| earlier.min(until)), verdict));
+        None
+    }
+
+    /// Prints a new stage that the command waits in, and gives it its time.
+    fn follow_stage(&self, app: &AppView) {
+        let is_awaited = |stage| stage != ReleaseStage::Watch || self.expected.goal == Goal::Stable;
+        let stage = release::new_stage(self.last_view.as_ref(), app);
+        if let Some(stage) = stage.filter(|release| release.revision == self.expected.revision && is_awaited(release.stage)) {
+            self.deadline.allow_stage(release::stage_length(stage).unwrap_or_default());
+            let terminal = &self.session.terminal;
+            terminal.hint(terminal.err(Style::Warning, &format!("{} {}", self.expected.app, release::summary(stage, age::now()))));
         }
+    }
+
+    /// When the wait ends without a further event.
+    fn patience(&self) -> Instant {
+        self.stuck.as_ref().map_or(self.deadline.at(), |(until, _)| self.deadline.at().min(*until))
     }
 
     /// When the live line must be redrawn although no event arrived.
@@ -199,4 +255,20 @@ pub async fn until_deleted(session: &Session, app: &AppId, deadline: Instant) ->
         }
     }
     Ok(Some(why))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn holds_extend_only_the_default_timeout() {
+        let minutes_left = |timeout: Option<Duration>| {
+            let deadline = Deadline::after(timeout);
+            deadline.allow_stage(Duration::from_secs(3_600));
+            deadline.allow_stage(Duration::ZERO);
+            (deadline.at() - Instant::now()).as_secs().div_ceil(60)
+        };
+        assert_eq!([minutes_left(None), minutes_left(Some(DEFAULT_TIMEOUT))], [65, 5]);
+    }
 }

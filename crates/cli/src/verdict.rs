@@ -7,7 +7,7 @@ use std::{
 
 use api::{
     node::Wanted,
-    v1::{AppView, ComponentStatus, Condition, InstancePhase, InstanceView, RolloutPhase, WaitCause, Waiting},
+    v1::{AppView, ComponentStatus, Condition, InstancePhase, InstanceView, ReleaseStage, RolloutPhase, WaitCause, Waiting},
 };
 use model::{
     id::{AppId, InstanceId, Name, RevisionNumber},
@@ -19,7 +19,7 @@ use crate::{
     output::{
         age,
         pending::{self, unplaced, wait_text},
-        views,
+        release, views,
     },
 };
 
@@ -39,6 +39,12 @@ pub enum Verdict {
         /// Components that are scaled to 0.
         stopped: Vec<Name>,
     },
+    /// The watch has ended, as the server says it.
+    Stable { message: String },
+    /// The release stands before the switch: it waits for a person, or is at the step that the command waited for.
+    Held { position: String },
+    /// The gate or an abort ended the release.
+    RolledBack { reason: String, serving: Option<RevisionNumber> },
     /// The revision cannot run; the previous one, if any, still serves.
     Failed {
         /// An error code such as `E0301`.
@@ -60,7 +66,7 @@ pub enum Verdict {
     TimedOut { missing: String },
 }
 
-/// Evaluates the rollout of `revision`; none while it is in progress.
+/// Evaluates the rollout of `revision` without the stages of its release; none while it is in progress.
 pub fn evaluate(app: &AppView, revision: RevisionNumber) -> Option<Verdict> {
     let status = &app.status;
     if status.deleting {
@@ -168,6 +174,9 @@ pub fn pending_summary(app: &AppView) -> String {
         parts.push("a gateway or a topic does not route to the new revision yet".to_owned());
     }
     if parts.is_empty() {
+        parts.extend(release::in_stage(status, ReleaseStage::Watch).map(|release| release.message.clone()));
+    }
+    if parts.is_empty() {
         parts.push(if status.rollout.message.is_empty() { "the rollout has not ended".to_owned() } else { status.rollout.message.clone() });
     }
     parts.join("; ")
@@ -190,7 +199,8 @@ fn deletion_condition(conditions: &[Condition]) -> Option<&Condition> {
 impl Verdict {
     pub fn exit(&self) -> Exit {
         match self {
-            Self::Done { .. } => Exit::Done,
+            Self::Done { .. } | Self::Stable { .. } | Self::Held { .. } => Exit::Done,
+            Self::RolledBack { .. } => Exit::RolledBack,
             Self::Failed { .. } => Exit::Failed,
             Self::CannotPlace { .. } => Exit::CannotPlace,
             Self::Replaced { .. } | Self::Deleted => Exit::Conflict,
@@ -212,6 +222,12 @@ impl Verdict {
                     several => format!("; {} do not report and get it when they come back", several.join(", ")),
                 };
                 format!("{app} {revision} is done: {ready} {plural} ready in {took}{without}{later}")
+            }
+            Self::Stable { message } => format!("{app} {message}"),
+            Self::Held { position } => format!("{app} {revision} {position}"),
+            Self::RolledBack { reason, serving } => {
+                let instead = serving.map(|old| format!("; {old} serves")).unwrap_or_default();
+                format!("{app} {revision} was rolled back: {}{instead}", reason.lines().next().unwrap_or_default())
             }
             Self::Failed { code, reason, serving } => {
                 let code = code.as_ref().map(|code| format!(" [{code}]")).unwrap_or_default();

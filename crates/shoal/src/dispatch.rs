@@ -76,7 +76,7 @@ enum Command {
     Events(events::EventsArgs),
     /// Show the current resource usage of nodes, apps and instances.
     Top(top::TopArgs),
-    /// Show the status and history of a rollout, or undo it.
+    /// Show the status and history of a rollout, steer its release, or undo it.
     Rollout(rollout::RolloutArgs),
     /// Explain why an app, a URL or a request does not work.
     Why(why::WhyArgs),
@@ -345,8 +345,16 @@ mod tests {
         for words in ["get apps -w", "plan -f a.yaml", "logs -f hello", "rollout status app/a", "wait app/a", "secret list", "version"] {
             assert!(looks(&format!("shoal {words}")), "{words}");
         }
-        for words in ["delete app a", "apply -f a.yaml", "run a.wasm", "rollout undo app/a", "scale a/b=1", "secret rm a", "http a/b GET /"]
-        {
+        for words in [
+            "delete app a",
+            "apply -f a.yaml",
+            "run a.wasm",
+            "rollout abort app/a",
+            "rollout undo app/a",
+            "scale a/b=1",
+            "secret rm a",
+            "http a/b GET /",
+        ] {
             assert!(!looks(&format!("shoal {words}")), "{words}");
         }
     }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 use api::{
     client::ClientError,
     limits::JSON_BYTES_MAX,
-    v1::{ApplyAnswer, ApplyRequest, DocumentProblem, LogQuery, ObjectAnswer, Outcome as Written},
+    v1::{ApplyAnswer, ApplyRequest, DocumentProblem, ObjectAnswer, Outcome as Written},
 };
 use clap::Args;
 use futures_util::{StreamExt, stream};
@@ -15,19 +15,17 @@ use model::{
 };
 use tokio::time::Instant;
 
-use super::{data::announce, plan::PlanFile};
+use super::{data::announce, plan::PlanFile, steer};
 use crate::{
     failure::{Exit, Failure, Outcome},
     input::{desired_objects::DesiredObjects, manifests::ManifestArgs, sources},
-    output::{age::parse_span, log_lines, plan_text, sanitize::sanitize_line, style::Style},
-    rollout_watch::{self, ExpectedRollout, RolloutEnd},
+    output::{age::parse_span, plan_text, sanitize::sanitize_line, style::Style},
+    rollout_report,
+    rollout_watch::{self, Deadline, ExpectedRollout, Goal, RolloutEnd},
     session::{self, Session},
     terminal::Terminal,
     verdict::Verdict,
 };
-
-/// Enough for a backtrace, few enough to keep the reason in sight.
-const LOG_LINES_ON_FAILURE: u32 = 20;
 
 /// The most documents that a server accepts in one request.
 const DOCUMENTS_PER_REQUEST_MAX: usize = 500;
@@ -42,9 +40,12 @@ pub struct ApplyArgs {
     /// Write and return, without waiting for the rollout.
     #[arg(long)]
     detach: bool,
-    /// How long to wait until the rollout has succeeded or failed.
-    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_span)]
-    timeout: Duration,
+    /// How long to wait until the rollout has succeeded or failed [default: 5m, plus the stages of a release].
+    #[arg(long, value_name = "TIME", value_parser = parse_span)]
+    timeout: Option<Duration>,
+    /// Switch without steps, trial and watch, and never fall back: for intended 5xx answers and security fixes.
+    #[arg(long)]
+    no_gate: bool,
     /// Reject the apply unless the app still has this version (0: does not exist); `plan -o wide` prints it.
     #[arg(long, value_name = "N")]
     check_index: Option<u64>,
@@ -59,6 +60,13 @@ pub struct ApplyArgs {
     plan: Option<PathBuf>,
 }
 
+/// The command that continues the release of one app.
+struct Continuation {
+    exit: Exit,
+    is_held: bool,
+    command: String,
+}
+
 pub async fn run(args: ApplyArgs, session: &Session) -> Outcome {
     let mut desired = match &args.plan {
         Some(path) => PlanFile::read(path)?.desired_objects()?,
@@ -69,7 +77,10 @@ pub async fn run(args: ApplyArgs, session: &Session) -> Outcome {
     };
     desired.accept_permissions = args.accept_permissions;
     desired.confirm_data_changes = !args.yes;
-    let answer = write(&desired, session).await?;
+    let mut answer = write(&desired, session).await?;
+    if args.no_gate {
+        steer::skip_gates(&mut answer, session).await?;
+    }
     let terminal = &session.terminal;
     for value in &answer.values {
         let line = format!("{}/{} {}", value.kind.to_lowercase(), value.name, outcome_word(value.outcome));
@@ -78,6 +89,7 @@ pub async fn run(args: ApplyArgs, session: &Session) -> Outcome {
     for object in &answer.objects {
         terminal.hint(format!("{} {} ({})", object.app, outcome_word(object.outcome), object.revision));
     }
+    steer::hint_ended_watches(&answer.objects, session).await;
     if args.detach {
         for object in &answer.objects {
             terminal.print(format!("app/{} {} ({})", object.app, outcome_word(object.outcome), object.revision));
@@ -206,11 +218,16 @@ fn confirm_permissions(gained: &[DocumentProblem], terminal: &Terminal) -> bool 
 }
 
 /// Waits for the rollouts of `answer`, prints each result and a next command. Returns the worst exit code.
-pub async fn wait_and_hint_next(answer: &ApplyAnswer, timeout: Duration, session: &Session) -> Outcome {
-    let exit = wait_for_rollouts(answer, timeout, session).await?;
-    if let Some(object) = answer.objects.first() {
-        session.terminal.hint(format!("next: {}", next_command(exit, &object.app, &session.default_namespace())));
+pub async fn wait_and_hint_next(answer: &ApplyAnswer, timeout: Option<Duration>, session: &Session) -> Outcome {
+    let (exit, continuations) = wait_and_print(answer, timeout, session).await?;
+    let usual = answer.objects.first().map(|object| next_command(exit, &object.app, &session.default_namespace()));
+    // Each release that waits for a person needs its command. Otherwise one is enough, of the app that did worst.
+    let mut commands: Vec<_> = continuations.iter().filter(|one| one.is_held).map(|one| one.command.clone()).collect();
+    if commands.is_empty() || exit != Exit::Done {
+        let worst = continuations.into_iter().find(|one| one.exit == exit);
+        commands.extend(worst.map(|one| one.command).or(usual));
     }
+    commands.iter().for_each(|command| session.terminal.hint(format!("next: {command}")));
     Ok(exit)
 }
 
@@ -222,34 +239,43 @@ fn next_command(exit: Exit, app: &AppId, usual: &Name) -> String {
 }
 
 /// Waits for the rollouts of `answer` and prints each result. Returns the worst exit code.
-pub async fn wait_for_rollouts(answer: &ApplyAnswer, timeout: Duration, session: &Session) -> Outcome {
+pub async fn wait_for_rollouts(answer: &ApplyAnswer, session: &Session) -> Outcome {
+    Ok(wait_and_print(answer, None, session).await?.0)
+}
+
+async fn wait_and_print(answer: &ApplyAnswer, timeout: Option<Duration>, session: &Session) -> Result<(Exit, Vec<Continuation>), Failure> {
     let since = Instant::now();
-    let deadline = since + timeout;
+    let deadline = &Deadline::after(timeout);
     let waiting = answer.objects.iter().map(|object| {
-        let expected = ExpectedRollout { app: object.app.clone(), revision: object.revision, min_index: answer.index, since };
+        let expected =
+            ExpectedRollout { app: object.app.clone(), revision: object.revision, min_index: answer.index, since, goal: Goal::Switch };
         async move { rollout_watch::until_verdict(session, &expected, deadline).await }
     });
     let mut exit = Exit::Done;
     let mut done = 0;
+    let mut continuations = Vec::new();
     // Each watch has its own connection, which limits how many run at once.
     let mut ends = stream::iter(waiting).buffered(CONCURRENT_WATCHES_MAX);
     for object in &answer.objects {
         let Some(ended) = ends.next().await else { break };
         let ended = ended?;
         print_verdict(object, &ended, session).await;
-        done += u32::from(ended.verdict.exit() == Exit::Done);
+        let is_held = matches!(ended.verdict, Verdict::Held { .. });
+        let command = rollout_report::next_command(&ended, session);
+        continuations.extend(command.map(|command| Continuation { exit: ended.verdict.exit(), is_held, command }));
+        done += u32::from(ended.verdict.exit() == Exit::Done && !is_held);
         exit = exit.worse(ended.verdict.exit());
     }
     if let [_, _, ..] = answer.objects.as_slice() {
         session.terminal.print(format!("{done} of {} apps are done", answer.objects.len()));
     }
-    Ok(exit)
+    Ok((exit, continuations))
 }
 
 async fn print_verdict(object: &ObjectAnswer, ended: &RolloutEnd, session: &Session) {
     let terminal = &session.terminal;
     if matches!(ended.verdict, Verdict::Failed { .. }) {
-        print_last_log_lines(&object.app, session).await;
+        rollout_report::print_last_log_lines(&object.app, session).await;
     }
     if let (Verdict::Done { .. }, Some(app)) = (&ended.verdict, &ended.app) {
         app.status.urls.iter().for_each(|url| terminal.print(url));
@@ -258,19 +284,7 @@ async fn print_verdict(object: &ObjectAnswer, ended: &RolloutEnd, session: &Sess
         (Verdict::Done { ready, .. }, Written::Unchanged) => format!("{} {} is unchanged: {ready} ready", object.app, object.revision),
         (verdict, _) => verdict.sentence(&object.app, object.revision, ended.took),
     };
-    let style = if ended.verdict.exit() == Exit::Done { Style::Success } else { Style::Error };
-    terminal.print(terminal.out(style, &sentence));
-}
-
-/// Prints the last log lines of an app that failed. A log that cannot be read is no second failure.
-async fn print_last_log_lines(app: &AppId, session: &Session) {
-    let query = LogQuery { app: Some(app.clone()), tail: Some(LOG_LINES_ON_FAILURE), ..LogQuery::default() };
-    let Ok(client) = session.client().await else { return };
-    let Ok(mut lines) = client.logs(&query).await else { return };
-    let shape = log_lines::LogLineFormat { color: session.terminal.err_color, ..log_lines::LogLineFormat::default() };
-    while let Ok(Some(entry)) = lines.next().await {
-        session.terminal.eprint(log_lines::text(&entry, shape));
-    }
+    rollout_report::print(ended, &sentence, session).await;
 }
 
 pub fn outcome_word(outcome: Written) -> &'static str {

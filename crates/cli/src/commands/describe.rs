@@ -21,7 +21,7 @@ use crate::{
     output::{
         age,
         format::Format,
-        pending,
+        pending, release,
         sanitize::sanitize_line,
         table::indented,
         usage,
@@ -131,6 +131,9 @@ fn app_text(app: &AppView, spec: &AppSpec, events: &[EventView], used: Option<&T
     );
     let serving = status.serving.map_or_else(|| "nothing serves yet".to_owned(), |serving| format!("{serving} serves"));
     field("Revision:", format!("{} ({serving})", status.wanted));
+    for (name, value) in status.release.iter().flat_map(|release| release::fields(release, shape.now)) {
+        field(name, value);
+    }
     field("Created:", format!("{} ({} ago)", status.created_at, age::age(status.created_at.0, shape.now)));
     status.urls.iter().for_each(|url| field("URL:", url.clone()));
     for condition in &status.conditions {

@@ -69,7 +69,7 @@ pub async fn list(query: &ListQuery, session: &Session) -> Result<Listing, Failu
         Kind::Revision => {
             let revisions = revisions(query, session).await?;
             let names = revisions.iter().map(|view| format!("revision/{}.{}", view.app.name, view.number)).collect();
-            Ok(Listing { table: views::revisions(&revisions, shape), objects: values(&revisions), names, single: false })
+            Ok(Listing { table: views::revisions(&revisions, None, shape), objects: values(&revisions), names, single: false })
         }
         Kind::Route => {
             let apps = apps(query, session).await?;

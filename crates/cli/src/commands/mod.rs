@@ -23,6 +23,7 @@ pub mod rollout;
 pub mod run;
 pub mod scale;
 pub mod schema;
+pub mod steer;
 pub mod top;
 mod top_views;
 pub mod version;

@@ -5,13 +5,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use api::v1::{Direction, PlanAnswer, PlanRequest};
+use api::v1::{Direction, Outcome as Written, PlanAnswer, PlanRequest};
 use clap::Args;
 use model::{
     Code,
     id::{AppId, Digest, Index},
     manifest::Document,
     problem::Problem,
+    rollout::RolloutSpec,
 };
 use serde::{Deserialize, Serialize};
 
@@ -24,12 +25,15 @@ use crate::{
         manifests::{self, ManifestArgs, shell_quoted},
         sources,
     },
-    output::plan_text,
+    output::{plan_text, release},
     session::Session,
 };
 
 /// The format version of the plan file.
 const PLAN_FILE_VERSION: u32 = 1;
+
+/// Changed apps that are asked for a release under way, one request each.
+const RELEASES_CHECKED_MAX: usize = 16;
 
 #[derive(Debug, Args)]
 pub struct PlanArgs {
@@ -63,12 +67,13 @@ pub async fn run(args: PlanArgs, session: &Session) -> Outcome {
     if args.output.as_deref() == Some("json") {
         terminal.print(serde_json::to_string_pretty(&answer).expect("an answer has string keys only"));
     } else {
-        terminal.print(plan_text::plan(&answer, plan_text::PlanFormat { color: terminal.out_color, wide }));
+        terminal.print(plan_text::plan(&answer, &rollouts(&desired), plan_text::PlanFormat { color: terminal.out_color, wide }));
     }
     for (object, warning) in answer.objects.iter().flat_map(|object| object.warnings.iter().map(move |warning| (object, warning))) {
         announce::warn_about_app(&object.app, warning, terminal);
     }
     answer.values.iter().flat_map(|value| &value.warnings).for_each(|warning| announce::warn(warning, terminal));
+    hint_interrupted_releases(&answer, session).await?;
     if let Some(path) = &args.out {
         if desired.documents.objects.iter().any(|object| matches!(object.document, Document::Secret(_))) {
             let message = "a plan file cannot contain secret values, and the manifests have some";
@@ -85,6 +90,21 @@ pub async fn run(args: PlanArgs, session: &Session) -> Outcome {
         terminal.hint(format!("next: shoal apply{typed}{expect}{}{within}", accept_flag(&answer)));
     }
     Ok(if answer.has_changes() { Exit::Changes } else { Exit::Done })
+}
+
+fn rollouts(desired: &DesiredObjects) -> BTreeMap<AppId, RolloutSpec> {
+    let apps = desired.documents.apps.iter().map(|loaded| &loaded.app);
+    apps.filter(|app| !app.spec.rollout.is_usual()).map(|app| (app.id(), app.spec.rollout.clone())).collect()
+}
+
+async fn hint_interrupted_releases(answer: &PlanAnswer, session: &Session) -> Result<(), Failure> {
+    let client = session.client().await?;
+    for object in answer.objects.iter().filter(|object| object.outcome == Written::Changed).take(RELEASES_CHECKED_MAX) {
+        if let Some(text) = client.app(&object.app).await.ok().and_then(|app| release::interruption(&app.status)) {
+            session.terminal.hint(format!("{} {text}", object.app));
+        }
+    }
+    Ok(())
 }
 
 /// The flag for an apply in which an existing app gains permissions. The first apply of an app needs none.

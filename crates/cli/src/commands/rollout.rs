@@ -1,25 +1,23 @@
-//! `shoal rollout`: status, history and undo.
+//! `shoal rollout`: status, history and undo, and the arguments of the commands that steer a release.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use api::v1::{ApplyAnswer, RevisionView, UndoRequest};
+use api::v1::{ApplyAnswer, RevisionView, RolloutAction, UndoRequest};
 use clap::{Args, Subcommand};
 use model::{Code, id::RevisionNumber, problem::Problem};
-use tokio::time::Instant;
 
-use super::{apply, data::announce};
+use super::{apply, data::announce, steer};
 use crate::{
     failure::{Exit, Failure, Outcome},
     input::target::Target,
     output::{
         age::{self, parse_span},
         format::{Format, Listing},
-        plan_text,
+        plan_text, release,
         sanitize::sanitize_line,
-        style::Style,
         views::{self, TableShape},
     },
-    rollout_watch::{self, ExpectedRollout},
+    rollout_watch::{Deadline, ExpectedRollout, Goal},
     session::Session,
 };
 
@@ -47,9 +45,9 @@ enum RolloutCommand {
         /// The app.
         #[arg(value_name = "app/NAME")]
         app: String,
-        /// How long to wait until it has succeeded or failed.
-        #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_span)]
-        timeout: Duration,
+        /// How long to wait until it has succeeded or failed [default: 5m, plus the stages of a release].
+        #[arg(long, value_name = "TIME", value_parser = parse_span)]
+        timeout: Option<Duration>,
     },
     /// List the revisions, newest first, or show the changes of one.
     History {
@@ -62,6 +60,45 @@ enum RolloutCommand {
         /// wide, json, yaml, name or custom-columns=TITLE:.path,…
         #[arg(short, long, value_name = "FORM")]
         output: Option<Format>,
+    },
+    /// End the current stage of a release, and wait for the next step or the switch.
+    Promote {
+        /// The app.
+        #[arg(value_name = "app/NAME")]
+        app: String,
+        /// Switch without further steps, trial and watch, also to a revision that was rolled back.
+        #[arg(long)]
+        full: bool,
+        /// Write and return, without waiting for the result.
+        #[arg(long)]
+        detach: bool,
+        /// How long to wait for the result [default: 5m, plus the stages of a release].
+        #[arg(long, value_name = "TIME", value_parser = parse_span)]
+        timeout: Option<Duration>,
+    },
+    /// Keep a release in its stage; its gate stays on.
+    Pause {
+        /// The app.
+        #[arg(value_name = "app/NAME")]
+        app: String,
+    },
+    /// Continue a paused release; the time of its stage starts anew.
+    Resume {
+        /// The app.
+        #[arg(value_name = "app/NAME")]
+        app: String,
+    },
+    /// Roll a release back, until its watch has ended.
+    Abort {
+        /// The app.
+        #[arg(value_name = "app/NAME")]
+        app: String,
+        /// Write and return, without waiting for the result.
+        #[arg(long)]
+        detach: bool,
+        /// How long to wait for the result [default: 5m].
+        #[arg(long, value_name = "TIME", value_parser = parse_span)]
+        timeout: Option<Duration>,
     },
     /// Return to an earlier revision, as a new one; the scale does not change.
     Undo {
@@ -91,18 +128,23 @@ pub async fn run(args: RolloutArgs, session: &Session) -> Outcome {
     match args.what {
         RolloutCommand::Status { app, timeout } => status(&app, timeout, session).await,
         RolloutCommand::History { app, revision, output } => history(&app, revision, &output.unwrap_or_default(), session).await,
+        RolloutCommand::Promote { app, full, detach, timeout } => {
+            let action = if full { RolloutAction::PromoteFull } else { RolloutAction::Promote };
+            steer::promote(&app, action, (!detach).then(|| Deadline::after(timeout)), session).await
+        }
+        RolloutCommand::Pause { app } => steer::pause_or_resume(&app, RolloutAction::Pause, session).await,
+        RolloutCommand::Resume { app } => steer::pause_or_resume(&app, RolloutAction::Resume, session).await,
+        RolloutCommand::Abort { app, detach, timeout } => steer::abort(&app, (!detach).then(|| Deadline::after(timeout)), session).await,
         RolloutCommand::Undo { app, to, detach, yes, timeout } => undo(&app, to, (!detach).then_some(timeout), yes, session).await,
     }
 }
 
-async fn status(app: &str, timeout: Duration, session: &Session) -> Outcome {
+async fn status(app: &str, timeout: Option<Duration>, session: &Session) -> Outcome {
     let id = Target::app(app, &session.namespace())?;
     let view = session.client().await?.app(&id).await?;
-    let expected = ExpectedRollout { app: id.clone(), revision: view.status.wanted, min_index: Default::default(), since: Instant::now() };
-    let ended = rollout_watch::until_verdict(session, &expected, Instant::now() + timeout).await?;
-    let style = if ended.verdict.exit() == Exit::Done { Style::Success } else { Style::Error };
-    session.terminal.print(session.terminal.out(style, &ended.verdict.sentence(&id, expected.revision, ended.took)));
-    Ok(ended.verdict.exit())
+    view.status.release.iter().flat_map(release::counts).for_each(|line| session.terminal.hint(line));
+    let expected = ExpectedRollout::new(id, view.status.wanted, Default::default(), Goal::Switch);
+    Ok(steer::follow(&expected, &Deadline::after(timeout), session).await?.verdict.exit())
 }
 
 async fn history(app: &str, revision: Option<RevisionNumber>, format: &Format, session: &Session) -> Outcome {
@@ -125,7 +167,8 @@ async fn history(app: &str, revision: Option<RevisionNumber>, format: &Format, s
     let shape = TableShape { wide: *format == Format::Wide, ..TableShape::plain(age::now()) };
     let names = revisions.iter().map(|view| format!("revision/{}.{}", id.name, view.number)).collect();
     let objects = revisions.iter().map(|view| serde_json::json!(view)).collect();
-    let listing = Listing { table: views::revisions(&revisions, shape), objects, names, single: false };
+    let app = session.client().await?.app(&id).await.ok();
+    let listing = Listing { table: views::revisions(&revisions, app.as_ref(), shape), objects, names, single: false };
     terminal.print(listing.text(format, terminal.width));
     Ok(Exit::Done)
 }
@@ -150,6 +193,7 @@ async fn undo(app: &str, to: Option<RevisionNumber>, timeout: Option<Duration>, 
     let object = announce::send_announced(async |check| client.undo_with(&id, &request, check).await, !yes, &session.terminal).await?;
     session.terminal.hint(format!("{} is rolled back as {}; the scale does not change", object.app, object.revision));
     let answer = ApplyAnswer { index: object.version, objects: vec![object], values: Vec::new(), permissions: BTreeMap::new() };
+    steer::hint_ended_watches(&answer.objects, session).await;
     let Some(timeout) = timeout else { return Ok(Exit::Done) };
-    apply::wait_and_hint_next(&answer, timeout, session).await
+    apply::wait_and_hint_next(&answer, Some(timeout), session).await
 }

@@ -21,8 +21,6 @@ use crate::{
     session::Session,
 };
 
-/// Longer than the compilation of the largest known component.
-const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(300);
 /// Running requests finish within this time.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -86,7 +84,7 @@ async fn desired_objects(args: &RunArgs, session: &Session) -> Result<DesiredObj
 
 async fn serve(desired: &DesiredObjects, id: &AppId, session: &Session) -> Outcome {
     let answer = apply::write(desired, session).await?;
-    let exit = apply::wait_for_rollouts(&answer, ROLLOUT_TIMEOUT, session).await?;
+    let exit = apply::wait_for_rollouts(&answer, session).await?;
     if exit != Exit::Done {
         return Ok(exit);
     }

@@ -16,7 +16,7 @@ use crate::{
     failure::{Exit, Failure, Outcome},
     input::target::Target,
     output::{age::parse_span, style::Style},
-    rollout_watch::{self, ExpectedRollout, RolloutEnd},
+    rollout_watch::{self, Deadline, ExpectedRollout, Goal, RolloutEnd},
     session::Session,
     verdict,
 };
@@ -64,9 +64,12 @@ pub async fn run(args: ScaleArgs, session: &Session) -> Outcome {
 /// Waits until the components of each app have their instances. Returns the worst exit code.
 async fn wait(scaled: &[(ObjectAnswer, Vec<Name>)], timeout: Duration, session: &Session) -> Outcome {
     let since = Instant::now();
+    let deadline = &Deadline::after(Some(timeout));
     let ends = scaled.iter().map(|(object, _)| {
-        let expected = ExpectedRollout { app: object.app.clone(), revision: object.revision, min_index: object.version, since };
-        async move { rollout_watch::until_verdict(session, &expected, since + timeout).await }
+        // The instances are there long before the steps of a release have ended.
+        let goal = Goal::StepAfter(0);
+        let expected = ExpectedRollout { app: object.app.clone(), revision: object.revision, min_index: object.version, since, goal };
+        async move { rollout_watch::until_verdict(session, &expected, deadline).await }
     });
     let mut exit = Exit::Done;
     for ((object, components), ended) in scaled.iter().zip(join_all(ends).await) {

@@ -1,4 +1,4 @@
-//! `shoal wait`: waits until apps are ready or deleted.
+//! `shoal wait`: waits until apps are ready, stable or deleted.
 
 use std::time::Duration;
 
@@ -6,11 +6,12 @@ use clap::{Args, ValueEnum};
 use model::id::{AppId, Index};
 use tokio::time::Instant;
 
+use super::steer;
 use crate::{
     failure::{Exit, Outcome},
     input::target::{Kind, Target},
-    output::{age::parse_span, style::Style},
-    rollout_watch::{self, ExpectedRollout},
+    output::age::parse_span,
+    rollout_watch::{self, Deadline, ExpectedRollout, Goal},
     session::Session,
 };
 
@@ -19,29 +20,31 @@ pub struct WaitArgs {
     /// The apps; `app NAME` works too.
     #[arg(value_name = "app/NAME", required = true)]
     apps: Vec<String>,
-    /// What to wait for.
+    /// What to wait for; stable is ready, and no longer watched.
     #[arg(long = "for", value_enum, value_name = "WHAT", default_value = "ready")]
-    goal: Goal,
-    /// How long to wait.
-    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_span)]
-    timeout: Duration,
+    state: AppState,
+    /// How long to wait [default: 5m, plus the stages of a release].
+    #[arg(long, value_name = "TIME", value_parser = parse_span)]
+    timeout: Option<Duration>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Goal {
+enum AppState {
     Ready,
+    Stable,
     Deleted,
 }
 
 /// Waits for one app after the other within one deadline.
 pub async fn run(args: WaitArgs, session: &Session) -> Outcome {
-    let deadline = Instant::now() + args.timeout;
+    let deadline = Deadline::after(args.timeout);
     let mut exit = Exit::Done;
     for text in names(&args.apps) {
         let app = Target::app(text, &session.namespace())?;
-        let ended = match args.goal {
-            Goal::Ready => until_ready(&app, deadline, session).await?,
-            Goal::Deleted => until_deleted(&app, deadline, session).await?,
+        let ended = match args.state {
+            AppState::Ready => until_reached(&app, Goal::Switch, &deadline, session).await?,
+            AppState::Stable => until_reached(&app, Goal::Stable, &deadline, session).await?,
+            AppState::Deleted => until_deleted(&app, deadline.at(), session).await?,
         };
         exit = exit.worse(ended);
     }
@@ -56,13 +59,10 @@ fn names(words: &[String]) -> &[String] {
     }
 }
 
-async fn until_ready(id: &AppId, deadline: Instant, session: &Session) -> Outcome {
+async fn until_reached(id: &AppId, goal: Goal, deadline: &Deadline, session: &Session) -> Outcome {
     let view = session.client().await?.app(id).await?;
-    let expected = ExpectedRollout { app: id.clone(), revision: view.status.wanted, min_index: Index::default(), since: Instant::now() };
-    let ended = rollout_watch::until_verdict(session, &expected, deadline).await?;
-    let style = if ended.verdict.exit() == Exit::Done { Style::Success } else { Style::Error };
-    session.terminal.print(session.terminal.out(style, &ended.verdict.sentence(id, expected.revision, ended.took)));
-    Ok(ended.verdict.exit())
+    let expected = ExpectedRollout::new(id.clone(), view.status.wanted, Index::default(), goal);
+    Ok(steer::follow(&expected, deadline, session).await?.verdict.exit())
 }
 
 /// An app that does not exist counts as deleted.

@@ -12,6 +12,7 @@ pub mod pending;
 pub mod plan_text;
 pub mod progress;
 pub mod queues;
+pub mod release;
 #[cfg(test)]
 pub mod samples;
 pub mod sanitize;

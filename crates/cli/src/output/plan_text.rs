@@ -6,9 +6,10 @@ use api::v1::{
     Change, CompileNeed, Direction, Outcome, PermissionChange, PlanAnswer, PlannedFile, PlannedObject, PlannedPlacement, PlannedValue,
 };
 use inspect::estimate;
-use model::{id::AppId, problem::Problem};
+use model::{id::AppId, problem::Problem, rollout::RolloutSpec};
 
 use super::{
+    release,
     sanitize::{sanitize, sanitize_line},
     style::{Style, paint},
     table::shorten,
@@ -27,7 +28,8 @@ pub struct PlanFormat {
     pub wide: bool,
 }
 
-pub fn plan(answer: &PlanAnswer, shape: PlanFormat) -> String {
+/// `rollouts` has the apps whose manifest sets `rollout`.
+pub fn plan(answer: &PlanAnswer, rollouts: &BTreeMap<AppId, RolloutSpec>, shape: PlanFormat) -> String {
     let PlanFormat { color, .. } = shape;
     let mut lines = Vec::new();
     for value in &answer.values {
@@ -40,7 +42,7 @@ pub fn plan(answer: &PlanAnswer, shape: PlanFormat) -> String {
         lines.extend(permissions(object, color).into_iter().map(indent));
         lines.extend(object.compile.iter().map(compile).map(indent));
         lines.extend(files(object).into_iter().map(indent));
-        lines.extend(placements(object).into_iter().map(indent));
+        lines.extend(placements(object, rollouts.get(&object.app)).into_iter().map(indent));
     }
     for wait in &answer.waits {
         let wait = if wait.missing.is_some() { wait.sentence() } else { format!("{} would wait: {}", wait.instance, wait.reason) };
@@ -146,7 +148,7 @@ fn files(object: &PlannedObject) -> Vec<String> {
     components.into_iter().map(line).collect()
 }
 
-fn placements(object: &PlannedObject) -> Vec<String> {
+fn placements(object: &PlannedObject, rollout: Option<&RolloutSpec>) -> Vec<String> {
     let start = |place: &PlannedPlacement| {
         let reason = if place.reason.is_empty() { String::new() } else { format!(" ({})", place.reason) };
         format!("start {} on {}{reason}", place.instance, place.node)
@@ -155,6 +157,7 @@ fn placements(object: &PlannedObject) -> Vec<String> {
     if object.placements.len() > PLACEMENTS_SHOWN_MAX {
         lines.push(format!("start {} more", object.placements.len() - PLACEMENTS_SHOWN_MAX));
     }
+    lines.extend(rollout.filter(|_| object.outcome == Outcome::Changed).map(release::planned_stages));
     if !object.stops.is_empty() {
         lines.push(format!("then stop {}", object.stops.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")));
     }
@@ -223,8 +226,8 @@ mod tests {
             = app other is unchanged (r1)
             ! hello/web.2 would wait: needs 256Mi, the freest node has 100Mi
             0 to create, 1 to change, 0 to scale, 1 unchanged."#]]
-        .assert_eq(&plan(&answer, PlanFormat::default()));
-        let wide = plan(&answer, PlanFormat { wide: true, ..PlanFormat::default() });
+        .assert_eq(&plan(&answer, &BTreeMap::new(), PlanFormat::default()));
+        let wide = plan(&answer, &BTreeMap::new(), PlanFormat { wide: true, ..PlanFormat::default() });
         assert!(
             wide.contains("= app other is unchanged (r1, version 9)") && wide.ends_with("1 unchanged (planned on version 41)."),
             "{wide}"

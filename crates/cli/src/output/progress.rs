@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::{
     node::Wanted,
-    v1::{AppView, InstancePhase, InstanceView},
+    v1::{AppView, InstancePhase, InstanceView, ReleaseStage},
 };
 use inspect::estimate;
 use model::id::{Name, RevisionNumber, Timestamp};
 
 use super::{
-    pending,
+    pending, release,
     style::Style,
     views::{bytes, phase_word},
 };
@@ -30,7 +30,8 @@ pub fn lines(before: Option<&AppView>, now: &AppView, revision: RevisionNumber) 
     // New instances first, then the switch of the traffic, then the old instances.
     let (new, old): (Vec<_>, Vec<_>) = now.status.instances.iter().partition(|instance| instance.revision == revision);
     let moved = before.filter(|before| before.status.serving != now.status.serving).and(now.status.serving);
-    let traffic = moved.map(|serving| ProgressLine { style: Style::Success, text: format!("{} traffic goes to {serving}", now.id()) });
+    let style = if moved == Some(revision) { Style::Success } else { Style::Warning };
+    let traffic = moved.map(|serving| ProgressLine { style, text: format!("{} traffic goes to {serving}", now.id()) });
     let news = |instance: &InstanceView| {
         let earlier = before.and_then(|app| app.status.instances.iter().find(|other| other.placement == instance.placement));
         let has_begun = instance.compiling.is_some() && earlier.is_some_and(|earlier| earlier.compiling.is_none());
@@ -41,7 +42,9 @@ pub fn lines(before: Option<&AppView>, now: &AppView, revision: RevisionNumber) 
     lines.extend(traffic);
     lines.extend(instance_lines(old.into_iter().filter(|instance| news(instance)).collect()));
     let placed: BTreeSet<_> = now.status.instances.iter().map(|instance| instance.placement).collect();
-    let earlier = before.iter().flat_map(|app| &app.status.instances);
+    // The standby leaves the list without stopping.
+    let standby = release::in_stage(&now.status, ReleaseStage::Watch).map(|release| release.previous);
+    let earlier = before.iter().flat_map(|app| &app.status.instances).filter(|one| Some(one.revision) != standby);
     let gone: Vec<_> = earlier.filter(|one| one.phase != InstancePhase::Stopped && !placed.contains(&one.placement)).collect();
     if gone.len() > INSTANCES_SHOWN_MAX {
         lines.push(ProgressLine { style: Style::Dim, text: format!("{} instances stopped", gone.len()) });
@@ -196,6 +199,15 @@ mod tests {
         let late = compiling(&app, Timestamp(since.millis() + 60_000));
         assert_eq!(late, ["compiling web: 60 s (13.4Mi), waiting for processor time"]);
         assert_eq!(compiling(&samples::app("hello", json!({})), Timestamp(0)), Vec::<String>::new());
+    }
+
+    #[test]
+    fn standby_is_not_reported_as_stopped() {
+        let before = samples::app("hello", json!({"serving": 1, "instances": [placed("hello/web.1", 1, 5, "ready")]}));
+        let mut now = samples::releasing(json!({"stage": "watch"}));
+        now.status.instances.clear();
+        let texts: Vec<_> = lines(Some(&before), &now, RevisionNumber(2)).into_iter().map(|line| line.text).collect();
+        assert_eq!(texts, ["hello traffic goes to r2"]);
     }
 
     #[test]

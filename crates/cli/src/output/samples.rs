@@ -39,6 +39,19 @@ pub(crate) fn app(name: &str, status: Value) -> AppView {
     serde_json::from_value(object).expect("valid API JSON")
 }
 
+/// The app `hello` during the release of r2 after r1; `fields` override those of the release.
+pub(crate) fn releasing(fields: Value) -> AppView {
+    let mut release = json!({"revision": 2, "previous": 1, "steps": 0, "since": "2026-01-01T00:00:10.000Z", "awaitsPromotion": false,
+        "paused": false, "gateFailed": false, "proven": false, "standby": 0, "components": [], "message": "the stage"});
+    release.as_object_mut().expect("an object").extend(fields.as_object().expect("fields of a release").clone());
+    let (serving, rollout) = match release["stage"].as_str() {
+        Some("watch" | "stable") => (2, json!({"phase": "done", "message": ""})),
+        Some("rolledBack") => (1, json!({"phase": "failed", "code": "E0435", "message": release["message"]})),
+        _ => (1, json!({"phase": "progressing", "message": release["message"]})),
+    };
+    app("hello", json!({"serving": serving, "rollout": rollout, "release": release}))
+}
+
 pub(crate) fn component(name: &str, wanted: u32, ready: u32) -> Value {
     json!({"name": name, "digest": digest(), "wanted": wanted, "ready": ready})
 }

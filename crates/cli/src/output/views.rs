@@ -15,7 +15,7 @@ use model::{
     scale::Scale,
 };
 
-use super::{age::age, pending, table::Table, urls};
+use super::{age::age, pending, release, table::Table, urls};
 
 #[derive(Debug, Clone, Copy)]
 pub struct TableShape {
@@ -53,7 +53,7 @@ pub fn app_status(app: &AppView) -> &'static str {
         _ if status.deleting => "deleting",
         RolloutPhase::Failed => "failed",
         _ if pending::unplaced(app).next().is_some() => "waiting",
-        RolloutPhase::Progressing => "progressing",
+        RolloutPhase::Progressing => release::status_word(status).unwrap_or("progressing"),
         RolloutPhase::Done if complete && status.components.iter().any(|component| !component.failing.is_empty()) => "failing",
         RolloutPhase::Done if complete && !status.components.is_empty() && status.components.iter().all(|component| component.idle) => {
             "idle"
@@ -96,7 +96,7 @@ pub fn component_ready_count(app: &AppView, component: &ComponentStatus) -> Stri
 }
 
 pub fn apps(apps: &[AppView], shape: TableShape) -> Table {
-    let mut table = shape.table(&["name", "status", "ready", "revision", "url", "age"], &["components", "serving", "version"]);
+    let mut table = shape.table(&["name", "status", "ready", "revision", "url", "age"], &["components", "serving", "version", "release"]);
     for app in apps {
         let status = &app.status;
         let components: Vec<&str> = status.components.iter().map(|component| component.name.as_str()).collect();
@@ -111,7 +111,7 @@ pub fn apps(apps: &[AppView], shape: TableShape) -> Table {
         ];
         let serving = status.serving.map(|revision| revision.to_string()).unwrap_or_default();
         let version = app.metadata.resource_version.map(|version| version.to_string()).unwrap_or_default();
-        shape.row(&mut table, Some(&app.id()), usual, [components.join(","), serving, version]);
+        shape.row(&mut table, Some(&app.id()), usual, [components.join(","), serving, version, release::stage_word(status)]);
     }
     table
 }
@@ -174,8 +174,8 @@ pub fn phase_word(phase: InstancePhase) -> &'static str {
     }
 }
 
-/// Newest first.
-pub fn revisions(revisions: &[RevisionView], shape: TableShape) -> Table {
+/// Newest first. With the `app` they show their part in its release.
+pub fn revisions(revisions: &[RevisionView], app: Option<&AppView>, shape: TableShape) -> Table {
     let mut table = shape.table(&["app", "revision", "status", "by", "what", "age"], &["components"]);
     for view in revisions {
         let components: Vec<String> =
@@ -183,7 +183,7 @@ pub fn revisions(revisions: &[RevisionView], shape: TableShape) -> Table {
         let usual = [
             view.app.name.to_string(),
             view.number.to_string(),
-            revision_status(view).to_owned(),
+            app.and_then(|app| release::revision_role(&app.status, view.number)).unwrap_or_else(|| revision_status(view)).to_owned(),
             view.by.clone(),
             change_summary(view),
             age(view.at.0, shape.now),
@@ -367,8 +367,8 @@ mod tests {
         check(
             &apps(&all[..1], shape(true, true)),
             expect![[r#"
-            NAMESPACE   NAME    STATUS   READY   REVISION   URL                            AGE     COMPONENTS   SERVING   VERSION
-            default     hello   ready    2/2     r2         http://hello.localhost:8080/   3m12s   web          r2        7"#]],
+                NAMESPACE   NAME    STATUS   READY   REVISION   URL                            AGE     COMPONENTS   SERVING   VERSION   RELEASE
+                default     hello   ready    2/2     r2         http://hello.localhost:8080/   3m12s   web          r2        7         -"#]],
         );
     }
 
@@ -447,7 +447,7 @@ mod tests {
         };
         let all: Vec<RevisionView> = all.as_array().expect("a list").iter().map(revision).collect();
         check(
-            &revisions(&all, shape(false, false)),
+            &revisions(&all, None, shape(false, false)),
             expect![[r#"
             APP     REVISION   STATUS              BY    WHAT      AGE
             hello   r5         failed              ann   -         3m12s

@@ -17,7 +17,7 @@ use std::{
 use api::client::Server;
 use clap::Args;
 use cli::{
-    commands::apply,
+    commands::{apply, steer},
     discovery::{API_SOCKET, DEV_DATA_DIRECTORY},
     failure::{Exit, Failure, Outcome},
     inline_logs::{self, AccessFilter},
@@ -32,9 +32,6 @@ use model::id::{ComponentId, Index};
 use self::{file_watch::Changes, object_watch::ObjectWatch, ports::Ports, project::Project};
 use crate::server;
 use supervisor::{LogFormat, LogOptions, NodeAttributes, NodeKind, Profile, ReadyInfo, RetentionOptions, RunningNode, ServerOptions};
-
-/// Longer than the compilation of the largest known component.
-const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Excludes warnings about a multi-server group, which this node never has, and about other files in the log directory.
 const DEFAULT_LOG_FILTER: &str = "warn,server::startup_probe=error,chunked_wal::wal=error";
@@ -200,9 +197,11 @@ async fn build_and_apply(
     let start = Instant::now();
     // Read before the apply, so that a Secret that is written in the meantime counts as a change.
     *since = Some(session.client().await?.namespaces().await?.resource_version);
-    let answer = apply::write(&desired, session).await?;
+    let mut answer = apply::write(&desired, session).await?;
+    // A developer wants to see the errors of the new code, not answers of the old one.
+    steer::skip_gates(&mut answer, session).await?;
     *since = Some(answer.index);
-    let exit = apply::wait_for_rollouts(&answer, ROLLOUT_TIMEOUT, session).await?;
+    let exit = apply::wait_for_rollouts(&answer, session).await?;
     if exit == Exit::Done {
         let urls = answer.objects.iter().filter_map(|object| object.urls.first()).filter_map(|url| urls::Url::parse(url));
         urls.for_each(|url| terminal.hint(format!("{}   (applied in {:.2}s)", urls::curl(&url), start.elapsed().as_secs_f64())));
