@@ -11,7 +11,7 @@ use anyhow::{Result, bail};
 use crate::{cluster::Cluster, fleet::Options, guests, process};
 
 const USAGE: &str = "usage: cargo xtask demo [--once]
-  --once   play a rush hour and the loss of a machine in the terminal, check the result, and stop
+  --once   play a rush hour, a broken release and the loss of a machine in the terminal, check the result, and stop
 SHOAL_BINARY names a program that is built already";
 
 /// The directory of the app in `sample-apps`; building the other guests would take minutes.
@@ -20,7 +20,7 @@ const APP: &str = "drones";
 /// Builds, starts and deploys, and flies drones until Ctrl-C.
 ///
 /// # Errors
-/// A build fails, the cluster does not start or exits, a report is lost, or the number of instances does not follow the load.
+/// A build fails, the cluster does not start or exits, a report is lost, a broken release stays, or the number of instances does not follow the load.
 pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let once = match arguments {
         [] => false,
@@ -42,14 +42,17 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let start = Instant::now();
     let mut cluster = Cluster::start(&shoal, &directory, once)?;
     println!("three nodes are one cluster after {:.1} s, and all of them vote", start.elapsed().as_secs_f64());
-    print!("{}", cluster.apply(&root.join("sample-apps").join(APP).join("app.yaml"))?);
+    let app = root.join("sample-apps").join(APP);
+    let (manifest, overlay) = (app.join("app.yaml"), app.join("broken-api.yaml"));
+    print!("{}", cluster.apply(&manifest)?);
+    let broken_release = ["apply", "-f", &manifest.to_string_lossy(), "--overlay", &overlay.to_string_lossy()];
     cluster.wait_for_storage_votes("fleet")?;
     let gateways: Vec<String> = cluster.nodes.iter().map(|node| node.http.clone()).collect();
     let options = Options::new(root, &gateways)?;
     if once {
-        scenes::play(&mut cluster, options)?;
+        scenes::play(&mut cluster, options, &broken_release)?;
     } else {
-        tour::run(&mut cluster, options)?;
+        tour::run(&mut cluster, options, &broken_release)?;
     }
     cluster.stop()?;
     println!("stopped");

@@ -1,8 +1,8 @@
-//! `demo --once`: a rush hour and the loss of a machine, checked by what the page's event stream shows. Must never scale anything itself.
+//! `demo --once`: a rush hour, a broken release and the loss of a machine, checked by what the page's event stream shows. Must never scale anything itself.
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
 use crate::{
     cluster::Cluster,
@@ -27,9 +27,17 @@ const LINE_INTERVAL: Duration = Duration::from_secs(1);
 /// The components that scale with the reports, with their `min` in the manifest.
 const SCALED: [(&str, u64); 2] = [("api", 2), ("processor", 1)];
 
+/// Reports that a gateway gives to a revision that fails them all. It cannot send a `POST` to the old revision instead.
+const FAULTS_PER_GATEWAY_MAX: u64 = 3;
+
+/// The exit code of `shoal apply` after a rollback.
+const ROLLED_BACK: i32 = 3;
+
+/// `broken_release` has the arguments of `shoal` that release a broken `api`.
+///
 /// # Errors
-/// A scene does not reach its state in time, or a report is lost.
-pub fn play(cluster: &mut Cluster, options: Options) -> Result<()> {
+/// A scene does not reach its state in time, the release stays or fails too many requests, or a report is lost.
+pub fn play(cluster: &mut Cluster, options: Options, broken_release: &[&str]) -> Result<()> {
     let fleet = Fleet::launch(Options { drones: DRONES, rate: 1.0, ..options })?;
     fleet.set_load(CALM_DRONES, 1.0);
     let mut stage = Stage { fleet, start: Instant::now(), printed: Instant::now() };
@@ -50,6 +58,8 @@ pub fn play(cluster: &mut Cluster, options: Options) -> Result<()> {
     })?;
 
     stage.fleet.set_load(DRONES, 1.0);
+    release_broken_api(&mut stage, cluster, broken_release)?;
+
     let killed = cluster.kill_storage_leader("fleet")?;
     let killed_at = now_ms();
     let title = format!("{killed}, the leader of store and queue, is killed: every drone moves on");
@@ -59,6 +69,25 @@ pub fn play(cluster: &mut Cluster, options: Options) -> Result<()> {
     println!();
     stage.fleet.land()?;
     ensure!(lost == 0, "the page showed {lost} lost reports");
+    Ok(())
+}
+
+fn release_broken_api(stage: &mut Stage, cluster: &Cluster, arguments: &[&str]) -> Result<()> {
+    let faults_before = stage.fleet.faults();
+    let mut apply = cluster.nodes[0].shoal(arguments);
+    let applying = std::thread::spawn(move || apply.output());
+    stage.until("a broken api is released", |_, _| applying.is_finished())?;
+    let output = applying.join().expect("the thread only waits for a process").context("starting `shoal apply`")?;
+    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    ensure!(output.status.code() == Some(ROLLED_BACK), "the broken release ended with {}:\n{err}{out}", output.status);
+    let logged = err.lines().find(|line| line.contains("cannot publish")).with_context(|| format!("`apply` showed no log line:\n{err}"))?;
+    print!("{logged}\n{out}");
+
+    let rolled_back_at = now_ms();
+    stage.until("the old api serves: every drone moves on", |_, view| view.reported_at.values().all(|time| *time > rolled_back_at))?;
+    let (faults, faults_max) = (stage.fleet.faults() - faults_before, FAULTS_PER_GATEWAY_MAX * cluster.nodes.len() as u64);
+    println!("the release failed {faults} requests, and their drones sent them again");
+    ensure!((1..=faults_max).contains(&faults), "a broken release may fail 1 to {faults_max} requests, and failed {faults}");
     Ok(())
 }
 

@@ -27,8 +27,9 @@ const LAG_MAX: u64 = 300;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Flies until Ctrl-C, then prints the ledger. The user may kill nodes; the exit of the last one is an error.
-pub fn run(cluster: &mut Cluster, options: Options) -> Result<()> {
-    let help = help(cluster)?;
+/// `broken_release` has the arguments of `shoal` that release a broken `api`.
+pub fn run(cluster: &mut Cluster, options: Options, broken_release: &[&str]) -> Result<()> {
+    let help = help(cluster, &broken_release.join(" "))?;
     // After the last child process and before the first thread: both inherit the blocked signals.
     let signals = Waiter::new();
     let (interrupt, interrupted) = mpsc::channel();
@@ -60,7 +61,7 @@ pub fn run(cluster: &mut Cluster, options: Options) -> Result<()> {
 }
 
 /// The commands kill by process id, so that other processes of this machine are safe. The URL is of a node that they leave alone.
-fn help(cluster: &Cluster) -> Result<String> {
+fn help(cluster: &Cluster, broken_release: &str) -> Result<String> {
     let shoal = cluster.nodes[0].shoal.display();
     let nodes: String = cluster
         .nodes
@@ -73,11 +74,13 @@ fn help(cluster: &Cluster) -> Result<String> {
          {shoal} queue ls\n  {shoal} store ls fleet/positions\n  \
          {shoal} scale drones/processor=0    the dots stop and the lag grows; with =3 they catch up\n\n\
          Then break it: the dots go on, and lost reports stay 0.\n  \
+         {shoal} {broken_release}\n  {indent:<32} an api that fails every report: it is rolled back\n  \
          kill -9 {control:<24} the control plane of {leader}, which leads: another one takes over, and it comes back\n  \
          kill -9 {whole:<24} all of {leader}, like a power loss: its instances move to the other nodes\n\n\
          {calm} drones fly, and {rush} in the rush hour of every minute. Ctrl-C checks that no report was lost and stops everything.\n\n  \
          http://drones.localhost:{port}/\n",
         port = other.http.rsplit(':').next().unwrap_or_default().trim_end_matches('/'),
+        indent = "",
         api = other.api,
         control = process::child(leader.server.id(), "control-plane")?,
         whole = leader.processes()?.map(|id| id.to_string()).join(" "),

@@ -87,6 +87,11 @@ impl Fleet {
         self.control.accepted.load(Relaxed)
     }
 
+    /// Requests that the API answered with 500. Their reports were sent again.
+    pub fn faults(&self) -> u64 {
+        self.control.faults.load(Relaxed)
+    }
+
     /// What the page shows now.
     pub fn view(&self) -> View {
         self.viewer.view()

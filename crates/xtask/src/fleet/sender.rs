@@ -30,6 +30,8 @@ pub struct Control {
     pub is_stopping: AtomicBool,
     pub accepted: AtomicU64,
     pub repeated: AtomicU64,
+    /// Requests with status 500: faults of the app. Overload and outages have other ones.
+    pub faults: AtomicU64,
     reports_left: AtomicU64,
     active_drones: AtomicUsize,
     interval_us: AtomicU64,
@@ -42,6 +44,7 @@ impl Control {
             is_stopping: AtomicBool::new(false),
             accepted: AtomicU64::new(0),
             repeated: AtomicU64::new(0),
+            faults: AtomicU64::new(0),
             reports_left: AtomicU64::new(options.reports.unwrap_or(u64::MAX)),
             active_drones: AtomicUsize::new(0),
             interval_us: AtomicU64::new(0),
@@ -103,7 +106,10 @@ fn deliver(drone: &mut Drone, gateways: &mut Gateways, control: &Control) -> Res
                 break;
             }
             // 404: a gateway may not have the route yet.
-            Ok(answer) if matches!(answer.status, 404 | 408 | 429 | 500..) => format!("{}: {}", answer.status, answer.body.trim()),
+            Ok(answer) if matches!(answer.status, 404 | 408 | 429 | 500..) => {
+                control.faults.fetch_add(u64::from(answer.status == 500), Relaxed);
+                format!("{}: {}", answer.status, answer.body.trim())
+            }
             Ok(answer) => bail!("the API rejected a report with {}: {}", answer.status, answer.body.trim()),
             Err(error) => format!("{error:#}"),
         };

@@ -8,16 +8,15 @@ use drones_shared::{
 };
 use serde_json::json;
 
+use crate::environment::variable;
+
 const FLIGHT_DRONES: u32 = 20;
 const FLIGHT_SECONDS: u32 = 600;
 
 /// Flights need no login, so their number is limited for all visitors together.
 const FLIGHTS_PER_MINUTE_MAX: u32 = 20;
 
-static DRONE_KEY: LazyLock<String> = LazyLock::new(|| {
-    let key = wasip3::cli::environment::get_environment().into_iter().find(|(name, _)| name == "DRONE_KEY");
-    key.map(|(_, value)| value.trim().to_owned()).unwrap_or_default()
-});
+static DRONE_KEY: LazyLock<String> = LazyLock::new(|| variable("DRONE_KEY").unwrap_or_default());
 
 /// Issues a token that is valid for twenty new ids and ten minutes.
 pub async fn create_flight() -> Result<Response, Failure> {

@@ -1,6 +1,9 @@
 //! The REST API: checks the reports of drones and publishes them to the queue, and reads what the processor has stored.
 
 mod access;
+mod environment;
+
+use std::sync::LazyLock;
 
 use drones_shared::{
     drone::Report,
@@ -12,6 +15,8 @@ use serde_json::{Value, json};
 
 /// Items of one response.
 const PAGE_ITEMS: usize = 500;
+
+static TOPIC: LazyLock<String> = LazyLock::new(|| environment::variable("TOPIC").unwrap_or_else(|| "positions".to_owned()));
 
 struct Api;
 
@@ -47,8 +52,13 @@ async fn publish(request: &Incoming) -> Result<Response, Failure> {
     }
     // With the id in front, one drone cannot suppress the reports of another.
     let key = format!("{}.{key}", report.id);
-    let reply =
-        http::send(Method::Post, "telemetry", "/positions", &[JSON, ("idempotency-key", &key)], serde_json::to_vec(&report)?).await?;
+    let (target, headers) = (format!("/{}", *TOPIC), [JSON, ("idempotency-key", &key)]);
+    let reply = http::send(Method::Post, "telemetry", &target, &headers, serde_json::to_vec(&report)?).await?;
+    // Unlike an outage of the queue, this is a fault of the app.
+    if matches!(reply.status, 403 | 404) {
+        eprintln!("cannot publish to the topic `{}`: the queue answered {}", *TOPIC, reply.status);
+        return Err(Failure::new(500, "the report was not published"));
+    }
     Ok(http::respond(202, &[JSON], reply.success()?.body))
 }
 
