@@ -1,5 +1,7 @@
 //! Prints how a rollout ended: the final line, the log of a failure, and what its release does next.
 
+use std::time::Duration;
+
 use api::v1::{AppView, LogEntry, LogQuery, ReleaseStage};
 use model::id::{AppId, RevisionNumber};
 
@@ -16,6 +18,9 @@ const LOG_LINES_ON_FAILURE: u32 = 20;
 
 /// Lines that are searched for those of one revision, while the other one keeps logging.
 const LOG_LINES_SEARCHED: u32 = 1_000;
+
+/// A worker stores lines every 20 ms, and a rollback can be faster.
+const LOG_DELAY: Duration = Duration::from_millis(100);
 
 /// Prints `sentence` as the final line, with what the user needs to know about the release.
 pub async fn print(ended: &RolloutEnd, sentence: &str, session: &Session) {
@@ -57,6 +62,7 @@ async fn print_gate_failure(app: &AppView, verdict: &Verdict, session: &Session)
         _ => false,
     };
     let Some(release) = app.status.release.as_ref().filter(|_| is_condemned) else { return };
+    tokio::time::sleep(LOG_DELAY).await;
     let all = LogQuery { app: Some(app.id()), tail: Some(LOG_LINES_SEARCHED), ..LogQuery::default() };
     let mut lines = Vec::new();
     if let Some(failure) = &release.failure {
