@@ -178,14 +178,14 @@ fn assigned(state: &State, node: NodeId, record: &AppRecord, precompiled: &[Dige
     let programs = programs(state, node, record, sources);
     // Every gateway terminates TLS for every route, so all nodes need all certificates.
     let routes = routes(state, node, record, sources);
-    let release = release(state, record, sources);
+    let release = release(state, record, &routes, sources);
     let all_routes = routes.iter().chain(release.iter().flat_map(|release| &release.routes));
     let secrets = secrets(state, &record.id, &programs, all_routes, sources);
     let prepare = precompiled.iter().copied().filter(|digest| programs.iter().all(|program| program.digest != *digest)).collect();
     AssignedApp { app: record.id.clone(), programs, routes, secrets, prepare, serving: record.routed_revision(), release }
 }
 
-fn release(state: &State, record: &AppRecord, sources: &impl AssignmentSources) -> Option<AssignedRelease> {
+fn release(state: &State, record: &AppRecord, serving: &[AssignedRoute], sources: &impl AssignmentSources) -> Option<AssignedRelease> {
     let (release, new, old) = (record.release.as_ref()?, state.revision(&record.id, record.wanted)?, record.fallback()?);
     let spec = new.frozen.rollout();
     let (split, second) = match release.stage {
@@ -209,7 +209,12 @@ fn release(state: &State, record: &AppRecord, sources: &impl AssignmentSources) 
         preview: Some(release.preview.clone()).filter(|token| !token.is_empty() && split != Split::Watch),
         same_triggers: new_app.spec.components.iter().filter(is_same).map(|(name, _)| name.clone()).collect(),
     };
-    Some(AssignedRelease { rule, routes: routes_of(state, record, second, sources) })
+    // The serving revision decides the certificate of its hosts. A new host needs one for the preview.
+    let mut routes = routes_of(state, record, second, sources);
+    for route in routes.iter_mut().filter(|route| split == Split::Watch || serving.iter().any(|known| known.host == route.host)) {
+        route.certificate = None;
+    }
+    Some(AssignedRelease { rule, routes })
 }
 
 /// Whether `node` is a spare for a component with the artifact `digest`.
