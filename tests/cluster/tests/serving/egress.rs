@@ -57,7 +57,9 @@ async fn denied_egress_logs_the_rule_that_allows_it() {
     until_answered(&node, &path, 200, "outside").await;
 
     // A rule for a name allows neither loopback addresses nor the cluster's own sockets.
-    let named = node.apply_with_permissions(&app("caller", &format!("      egress: {{allow: [\"http://localhost:{port}\"]}}\n"))).expect(0);
+    // Without its rule the component fails, and the gate would bring back the revision that has it.
+    let narrow = node.write("narrow.yaml", &app("caller", &format!("      egress: {{allow: [\"http://localhost:{port}\"]}}\n")));
+    let named = node.shoal(&["apply", "--accept-permissions", "--no-gate", "-f", narrow.to_str().expect("a path")]).expect(0);
     assert!(named.err.contains(&format!("such as http://127.0.0.1:{port}")), "{}", named.err);
     until_answered(&node, &format!("/?url=http://localhost:{port}/"), 502, "HttpRequestDenied").await;
     let answer = raw::get(&node.http, "caller.localhost", &format!("/?url=http://{}/v1/apps", node.api)).await.unwrap();

@@ -172,6 +172,9 @@ async fn commands_say_beforehand_how_many_messages_they_delete_or_repeat() {
     for words in [&["plan"][..], &apply] {
         said_once(run(words, &shop(&["mail"])), "removing the consumer `shop/stats` drops 2 messages of the topic `shop/orders`");
     }
+    // The standby keeps its backlog for a rollback.
+    until_lags(&node, &[("mail", 0), ("stats", 2)]).await;
+    node.shoal(&["rollout", "promote", "shop"]).expect(0);
     assert_eq!(until_messages(&node, "orders", 0).await["totals"]["dropped"], 4);
 }
 

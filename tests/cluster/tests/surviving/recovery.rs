@@ -152,6 +152,7 @@ async fn corrupt_log_loses_nothing_or_names_the_file() {
                 let Some(api) = ready["api"].as_str().map(|api| api.trim_start_matches("http://").to_owned()) else {
                     // The gateway serves while the control plane fails to start and logs why.
                     assert!(ready["http"].is_string(), "{ready}");
+                    eventually("the line after the ready file", || std::future::ready(copy.log().contains("E0617").then_some(()))).await;
                     copy.check_names_file("E0617");
                     refused += 1;
                     continue;
