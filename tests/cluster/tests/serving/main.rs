@@ -20,6 +20,8 @@ mod observability;
 mod placement;
 mod proxies;
 mod queues;
+mod release_commands;
+mod releases;
 mod replicas;
 mod stores;
 mod tls;
