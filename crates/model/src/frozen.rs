@@ -265,7 +265,7 @@ impl ScaleV1 {
     }
 }
 
-/// Milliseconds without a request until an instance counts as idle: the default of `idleAfter`, which cannot be set yet.
+/// Milliseconds without a request until an instance counts as idle: the default of the retired `idleAfter`.
 const IDLE_MILLIS: u64 = 60_000;
 
 /// The scale of each component of `app` that sets one.

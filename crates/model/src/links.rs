@@ -23,11 +23,11 @@ record! {
         /// Buckets of a Store, which the guest reaches as `http://NAME.internal/KEY` or opens as NAME with a key-value interface.
         "store": Shape::Names(&Shape::Record(&STORE_LINK)) => optional store: BTreeMap<Name, StoreLink>,
         /// Another name for `store`.
-        "wasi:keyvalue": Shape::Map(&Shape::Record(&STORE_LINK)); later() instead("write `store` in its place"),
+        "wasi:keyvalue": Shape::Map(&Shape::Record(&STORE_LINK)); retired("write `store` in its place"),
         /// Topics of a Queue, which the guest publishes to with `POST http://NAME.internal/TOPIC`.
         "queue": Shape::Names(&Shape::Record(&QUEUE_LINK)) => optional queue: BTreeMap<Name, QueueLink>,
         /// Another name for `queue`.
-        "shoal:messaging": Shape::Map(&Shape::Record(&QUEUE_LINK)); later() instead("write `queue` in its place"),
+        "shoal:messaging": Shape::Map(&Shape::Record(&QUEUE_LINK)); retired("write `queue` in its place"),
     }
 }
 

@@ -13,15 +13,15 @@ record! {
         /// Whether running instances may move to other nodes, to spread them or to give a new node its share [true].
         "rebalance": Shape::Boolean => optional rebalance: Option<bool>,
         /// What instances are spread over, first to last, as far as there is room.
-        "spread": Shape::List(&Shape::Word(&["node", "zone", "region"])); default("[node, zone]") later(),
+        "spread": Shape::List(&Shape::Word(&["node", "zone", "region"])); default("[node, zone]") later("remove it: instances are spread over nodes, then zones; `nodeSelector` keeps them in one zone or region"),
         /// Apps or components to be near to.
-        "affinity": Shape::List(&Shape::Text); later(),
+        "affinity": Shape::List(&Shape::Text); later("remove it, and give both components the same `nodeSelector`; nodes get labels with `--label KEY=VALUE`"),
         /// Apps or components to be away from.
-        "antiAffinity": Shape::List(&Shape::Text); later(),
+        "antiAffinity": Shape::List(&Shape::Text); later("remove it, and give the components a `nodeSelector` for different nodes; the instances of one component are spread already"),
         /// Taints that do not keep it away.
-        "tolerations": Shape::List(&Shape::Record(&TOLERATION)); later(),
+        "tolerations": Shape::List(&Shape::Record(&TOLERATION)); later("remove it: nodes have no taints; to set nodes aside, label all nodes with `--label KEY=VALUE` and give every component a `nodeSelector`"),
         /// Who goes first when room is short; higher first.
-        "priority": Shape::Integer { min: 0, max: 1_000 }; default("0") later(),
+        "priority": Shape::Integer { min: 0, max: 1_000 }; default("0") later("remove it; `scale.min` keeps memory booked for a component, and `quota` of a Namespace limits the others"),
     }
 }
 

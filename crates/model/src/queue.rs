@@ -37,11 +37,11 @@ record! {
         /// The topics by name.
         "topics": Shape::Names(&Shape::Record(&TOPIC)); required() => topics: BTreeMap<Name, Topic>,
         /// Keep the messages outside the cluster.
-        "provider": record_of!(PROVIDER); later(),
+        "provider": record_of!(PROVIDER); later("remove it to keep the messages in the cluster, or let the component reach a broker itself with   egress: {allow: [\"tcp://HOST:PORT\"]}"),
         /// What happens to the messages when the Queue is deleted.
-        "onDelete": Shape::Word(&["retain", "delete"]); default("retain") later() instead("`shoal delete queue NAME --with-data` deletes the messages"),
+        "onDelete": Shape::Word(&["retain", "delete"]); default("retain") retired("remove it: only `shoal delete queue NAME --with-data` deletes the messages"),
         /// Apps of other namespaces that may link to it.
-        "allowFrom": Shape::List(&Shape::Text); later(),
+        "allowFrom": Shape::List(&Shape::Text); retired("remove it: links stay within a namespace; share the messages through a component with a route, which checks a key from `secrets`"),
     }
 }
 
@@ -83,7 +83,7 @@ record! {
         /// The path of the request.
         "path": Shape::Text; default("/") => path: String,
         /// Instances of one group share the messages.
-        "group": Shape::Text; later() instead("remove it: the instances of a component share its messages, and every component gets each message"),
+        "group": Shape::Text; retired("remove it: the instances of a component share its messages, and every component gets each message"),
         /// Messages that one instance handles at once.
         "maxInFlight": Shape::Integer { min: 1, max: MESSAGES_IN_FLIGHT_MAX as u64 }; default("16") => max_in_flight: u32,
         /// How often a failed message is tried again: after 1 s, then twice as long each time, 5 minutes at most.

@@ -112,7 +112,7 @@ mod tests {
     fn unmet() -> Problem {
         Problem::new(crate::Code::E0204, "component `api` imports `wasi:keyvalue/store@0.2.0-draft`, and nothing provides it")
             .label("this import has no entry under `links`")
-            .help("add   links: {wasi:keyvalue: {tracks: {to: tracks}}}")
+            .help("add   links: {store: {tracks: {to: tracks}}}")
     }
 
     #[test]
@@ -128,7 +128,7 @@ mod tests {
                   |
                 3 |     api:
                   |     ^^^ this import has no entry under `links`
-                  = help: add   links: {wasi:keyvalue: {tracks: {to: tracks}}}
+                  = help: add   links: {store: {tracks: {to: tracks}}}
             "#]],
         );
     }
@@ -143,7 +143,7 @@ mod tests {
             expect![[r#"
                 error[E0204]: component `api` imports `wasi:keyvalue/store@0.2.0-draft`, and nothing provides it
                   --> drones.yaml:99:1
-                   = help: add   links: {wasi:keyvalue: {tracks: {to: tracks}}}
+                   = help: add   links: {store: {tracks: {to: tracks}}}
             "#]],
         );
     }

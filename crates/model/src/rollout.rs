@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    kinds::shape::{Shape, record, record_of},
+    kinds::shape::{RetiredWord, Shape, record, record_of},
     quantity::{Millis, Percent},
 };
 
@@ -13,7 +13,7 @@ record! {
     /// How a new revision takes over. Left out, it is tried on real requests, watched after the switch, and rolled back if it fails them.
     pub ROLLOUT "Rollout" as RolloutSpec {
         /// `rolling` switches all traffic at once, `canary` in `steps`, and `blueGreen` after `shoal rollout promote`. With `steps` the default is `canary`.
-        "strategy": Shape::Word(&["rolling", "canary", "blueGreen"]); default("rolling") => strategy: Strategy,
+        "strategy": Shape::Word(&["rolling", "canary", "blueGreen"]); default("rolling") retired_word(RECREATE) => strategy: Strategy,
         /// The steps of a canary. Left out: 10 and 50 percent, for a minute each.
         "steps": Shape::List(&Shape::Record(&STEP)) => optional steps: Vec<Step>,
         /// How long the old revision stays ready after the switch, to take the traffic back.
@@ -23,13 +23,16 @@ record! {
         /// With `false` a failed gate only pauses the steps and records an event, and no request is sent to the old revision in place of the new one.
         "autoRollback": Shape::Boolean; default("true") => auto_rollback: bool,
         /// Instances above the desired number while exchanging, at least 1.
-        "maxSurge": Shape::CountOrPercent; default("25%") later(),
+        "maxSurge": Shape::CountOrPercent; default("25%") retired("remove it: on a full node a new instance takes over the memory of an old one, so a rollout needs no extra room")
+            misleading("a new revision starts all its instances at once, beside the old ones"),
         /// Instances that may be missing while exchanging.
-        "maxUnavailable": Shape::CountOrPercent; default("0") later(),
+        "maxUnavailable": Shape::CountOrPercent; default("0") retired("remove it: the old instances serve until the new ones are ready, and a rollout needs no extra room"),
         /// How long an instance must be well before it counts.
-        "healthyAfter": Shape::Duration; default("1s") later(),
+        "healthyAfter": Shape::Duration; default("1s") retired("remove it: a new revision is judged by real requests; `rollout.gate` and `rollout.watch` set how strictly and how long")
+            misleading("an instance counts as soon as it is ready"),
         /// How long without progress until the rollout has failed; compiling, holding and pausing do not count.
-        "deadline": Shape::Duration; default("5m") later(),
+        "deadline": Shape::Duration; default("5m") retired("remove it; limit the wait with   shoal apply --timeout 5m   and go back with   shoal rollout undo")
+            misleading("a rollout that makes no progress keeps waiting, and does not fail"),
     }
 }
 
@@ -80,6 +83,11 @@ pub enum Split {
     /// All: it serves, and the old revision is the standby.
     Watch,
 }
+
+const RECREATE: RetiredWord = RetiredWord {
+    word: "recreate",
+    instead: "write   strategy: rolling   which needs no extra room: on a full node a new instance takes over the memory of an old one",
+};
 
 const CANARY_STEPS: [Step; 2] = [Step { weight: 10, hold: Some(Millis(60_000)) }, Step { weight: 50, hold: Some(Millis(60_000)) }];
 

@@ -32,19 +32,20 @@ record! {
         /// Largest request body.
         "maxBody": Shape::Size; default("10Mi") => max_body: Bytes,
         /// When a request is tried again.
-        "retry": record_of!(RETRY); later(),
+        "retry": record_of!(RETRY); retired("remove it: requests that are safe to repeat are retried already; retrying a 5xx multiplies load, and is left to the client")
+            misleading("the gateway retries by fixed rules, which have other attempts and no budget"),
         /// How many requests a client may make.
-        "rateLimit": record_of!(RATE_LIMIT); later() instead("remove it, and limit in a proxy in front; `resources.maxInFlight` and `resources.queue` bound the load of all clients together"),
+        "rateLimit": record_of!(RATE_LIMIT); later("remove it, and limit in a proxy in front; `resources.maxInFlight` and `resources.queue` bound the load of all clients together"),
         /// Keep a client on one instance.
-        "sticky": Shape::Word(&["cookie"]); later(),
+        "sticky": Shape::Word(&["cookie"]); retired("remove it: any instance may get a request; keep sessions in a Store, with `links.store`"),
         /// Keep requests with the same value on one instance: `header:NAME`, `cookie:NAME` or `query:NAME`.
-        "hashBy": Shape::Text; later(),
+        "hashBy": Shape::Text; later("remove it, and keep what such requests share in a Store, with `links.store`"),
         /// Who may call it.
-        "auth": record_of!(AUTH); later() instead("remove it, and check the key or token in the component, with a value from `secrets`"),
+        "auth": record_of!(AUTH); later("remove it, and check the key or token in the component, with a value from `secrets`"),
         /// Compress answers; never event streams.
-        "compress": Shape::Boolean; default("false") later() instead("remove it, and compress in the component or in a proxy in front"),
+        "compress": Shape::Boolean; default("false") later("remove it, and compress in the component or in a proxy in front"),
         /// Breaks ties between overlapping routes and orders shedding; higher first.
-        "priority": Shape::Integer { min: 0, max: 1_000 }; default("0") later(),
+        "priority": Shape::Integer { min: 0, max: 1_000 }; default("0") retired("remove it: the most specific route answers; narrow one with `path`, `exact`, `methods` or `headers`"),
         /// Its certificate.
         "tls": Shape::WordOr(&["off"], &TLS); default("off") => optional tls: Option<RouteTls>,
         /// What plain HTTP gets: `redirect` is 308 to the same address under `https://`, `both` an answer. Left out, `redirect` where `tls` is set.
@@ -93,12 +94,12 @@ record! {
 }
 
 record! {
-    /// A certificate: from a Secret, or from an issuer.
+    /// A certificate from a Secret.
     pub TLS "Tls" [["secret"], ["acme"]] as RouteTls {
         /// The Secret that holds it.
         "secret": Shape::Name => secret: Name,
         /// The issuer in the Cluster that gets it.
-        "acme": Shape::Name; later() instead("write   tls: {secret: NAME}   and store the certificate of an ACME client with   shoal secret set NAME --type tls --cert FILE --key FILE"),
+        "acme": Shape::Name; retired("write   tls: {secret: NAME}   and store the certificate of an ACME client with   shoal secret set NAME --type tls --cert FILE --key FILE"),
     }
 }
 

@@ -36,11 +36,11 @@ record! {
         /// The buckets by name.
         "buckets": Shape::Names(&Shape::Record(&BUCKET)); required() => buckets: BTreeMap<Name, Bucket>,
         /// Keep the data outside the cluster.
-        "provider": record_of!(PROVIDER); later(),
+        "provider": record_of!(PROVIDER); later("remove it to keep the data in the cluster, or let the component reach a database itself with   egress: {allow: [\"tcp://HOST:PORT\"]}"),
         /// What happens to the data when the Store is deleted.
-        "onDelete": Shape::Word(&["retain", "delete"]); default("retain") later() instead("`shoal delete store NAME --with-data` deletes the data"),
+        "onDelete": Shape::Word(&["retain", "delete"]); default("retain") retired("remove it: only `shoal delete store NAME --with-data` deletes the data"),
         /// Apps of other namespaces that may link to it.
-        "allowFrom": Shape::List(&Shape::Text); later(),
+        "allowFrom": Shape::List(&Shape::Text); retired("remove it: links stay within a namespace; share the data through a component with a route, which checks a key from `secrets`"),
     }
 }
 

@@ -96,38 +96,39 @@ record! {
         /// What the number of instances follows.
         "target": record_of!(TARGET),
         /// How far from the target nothing is done yet.
-        "tolerance": Shape::Percent; default("10%") later(),
+        "tolerance": Shape::Percent; default("10%") retired("remove it: the number of instances has a margin built in, and `stabilize.down` delays scaling down")
+            misleading("the margin around the target is built in, and is no fixed share"),
         /// How long another size must be needed.
         "stabilize": record_of!(STABILIZE),
         /// How long without a request until the last instance goes.
-        "idleAfter": Shape::Duration; default("60s") later(),
+        "idleAfter": Shape::Duration; default("60s") retired("write `stabilize.down` in its place: with `min: 0` a component is idle after that time"),
         /// One instance on every node.
         "perNode": Shape::Boolean; default("false"),
     }
 }
 
 record! {
-    /// What the number of instances follows: one of these.
+    /// What the number of instances follows, beside processor time and the lag of messages.
     pub TARGET "Target" [["concurrency"], ["rps"], ["cpu"], ["queueLag"], ["p95Latency"]] {
         /// Requests at once per instance, or a share of `maxInFlight`.
         "concurrency": Shape::CountOrPercent; default("70%"),
         /// Requests per second per instance.
-        "rps": Shape::AT_LEAST_ONE; later(),
+        "rps": Shape::AT_LEAST_ONE; retired("write `concurrency` in its place: requests per second times the seconds that one takes"),
         /// Share of the booked processor.
-        "cpu": Shape::Percent; later(),
+        "cpu": Shape::Percent; retired("remove it: processor time always scales a component that has `min` and `max`"),
         /// Messages waiting per instance.
-        "queueLag": Shape::AT_LEAST_ONE; later() instead("remove it: the lag of `triggers.messages` scales the component by itself"),
+        "queueLag": Shape::AT_LEAST_ONE; retired("remove it: the lag of `triggers.messages` scales the component by itself"),
         /// Time until response headers that 95 of 100 requests keep.
-        "p95Latency": Shape::Duration; later(),
+        "p95Latency": Shape::Duration; retired("write `concurrency` in its place: slower answers raise it, and more instances do not cure a slow database"),
     }
 }
 
 record! {
-    /// How long more or fewer instances must be needed before the change is made.
+    /// How long fewer instances must be enough before the change is made.
     pub STABILIZE "Stabilize" {
         /// For more.
-        "up": Shape::Duration; default("0s") later(),
-        /// For fewer.
+        "up": Shape::Duration; default("0s") retired("remove it: instances start in milliseconds, so they are added at once; `scale.max` limits how many"),
+        /// The time until instances are stopped; more are started at once.
         "down": Shape::Duration; default("60s"),
     }
 }
@@ -140,7 +141,7 @@ record! {
         /// Hard sum over one instance's sandboxes; what the scheduler books.
         "instanceMemory": Shape::Size; default("256Mi"),
         /// What an instance counts against `quota.cpu` of its namespace. The scheduler reserves no processor time.
-        "cpu": Shape::Cpu; default("100m") later(),
+        "cpu": Shape::Cpu; default("100m") later("remove it: no processor time is reserved; `resources.cpuTime` limits a request, and `placement.nodeSelector` chooses larger nodes"),
         /// Requests one instance answers at once.
         "maxInFlight": Shape::AT_LEAST_ONE; default("100"),
         /// Requests that wait for their turn.

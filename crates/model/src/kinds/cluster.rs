@@ -19,7 +19,7 @@ record! {
         /// A ceiling for imported interfaces: `wasi:keyvalue/store`, or `wasi:keyvalue` for all of a package.
         "interfaces": record_of!(ALLOWED),
         /// Registries its sources may come from: none so far, because sources are files and digests.
-        "registries": Shape::List(&Shape::Text); later() instead("remove it: sources are files and digests, and come from no registry"),
+        "registries": Shape::List(&Shape::Text); retired("remove it: sources are files and digests, and come from no registry"),
     }
 }
 
@@ -61,11 +61,11 @@ record! {
         /// Addresses whose forwarding headers are believed.
         "trustedProxies": Shape::List(&Shape::Text),
         /// Registries by host.
-        "registries": Shape::Map(&Shape::Record(&REGISTRY)),
+        "registries": Shape::Map(&Shape::Record(&REGISTRY)); retired("remove it: the cluster pulls from no registry; download the component and write its path as `source`"),
         /// Where logs and traces are sent.
-        "drains": record_of!(DRAINS),
+        "drains": record_of!(DRAINS); retired("remove it; start each node with `--otlp URL` for traces, and read logs with   shoal logs"),
         /// Merged into every component of every app.
-        "defaults": Shape::Partial(&COMPONENT),
+        "defaults": Shape::Partial(&COMPONENT); retired("write `limits` in a Namespace, or `defaults` in an App"),
     }
 }
 

@@ -14,7 +14,7 @@ pub use cluster::QUOTA;
 pub use common::{METADATA, Metadata};
 pub use data::SECRET;
 pub use grants::SecretReference;
-pub use shape::{Field, Record, Shape};
+pub use shape::{Field, Record, RetiredWord, Shape};
 
 use shape::record;
 
@@ -39,7 +39,10 @@ pub enum Support {
     /// In effect.
     Supported,
     /// Read and checked, then refused.
-    Planned,
+    Planned {
+        /// A way that works in this version.
+        instead: &'static str,
+    },
     /// Written by the cluster only.
     ReadOnly,
 }
@@ -56,7 +59,9 @@ pub static KINDS: &[Kind] = &[
         name: "Job",
         doc: "Runs a component to its end, in parallel, with retries; with `schedule.cron` again and again.",
         spec: &data::JOB,
-        support: Support::Planned,
+        support: Support::Planned {
+            instead: "give the work to a component with `triggers.messages`, and start it with   shoal queue publish",
+        },
     },
     Kind {
         name: "Store",
@@ -73,7 +78,14 @@ pub static KINDS: &[Kind] = &[
         spec: &cluster::NAMESPACE,
         support: Support::Supported,
     },
-    Kind { name: "Cluster", doc: "What holds for the whole cluster. There is one.", spec: &cluster::CLUSTER, support: Support::Planned },
+    Kind {
+        name: "Cluster",
+        doc: "What holds for the whole cluster. There is one.",
+        spec: &cluster::CLUSTER,
+        support: Support::Planned {
+            instead: "start each node with `--trusted-proxies`, and store certificates with   shoal secret set NAME --type tls --cert FILE --key FILE",
+        },
+    },
     Kind { name: "Node", doc: "A machine running shoal.", spec: &EMPTY, support: Support::ReadOnly },
     Kind { name: "Member", doc: "A node that votes in the Raft group.", spec: &EMPTY, support: Support::ReadOnly },
     Kind { name: "Instance", doc: "One replica of a component, placed on a node.", spec: &EMPTY, support: Support::ReadOnly },

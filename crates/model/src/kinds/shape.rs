@@ -82,15 +82,35 @@ pub struct Field {
     pub required: bool,
     /// Its value when it is left out, as YAML.
     pub default: Option<&'static str>,
-    /// Whether it is refused unless it holds its default.
+    /// Whether it is not built yet, and refused unless it holds its default.
     pub later: bool,
-    /// What to write instead of a refused value.
+    /// Whether it will not be built: it is refused unless it holds its default, and is not shown.
+    pub retired: bool,
+    /// What to do instead of writing a refused value; a way that works in this version.
     pub instead: &'static str,
+    /// What happens in place of what its accepted default promises.
+    pub misleading: Option<&'static str>,
+    /// A word that it no longer takes.
+    pub retired_word: Option<RetiredWord>,
     /// Whether a printed manifest has it also where it holds its default.
     pub printed: bool,
 }
 
+/// A value of a field that will not be built.
+#[derive(Debug, Clone, Copy)]
+pub struct RetiredWord {
+    /// The value.
+    pub word: &'static str,
+    /// What to do instead, and why.
+    pub instead: &'static str,
+}
+
 impl Record {
+    /// The fields that are shown to users: all but the retired ones.
+    pub fn listed(&self) -> impl Iterator<Item = &'static Field> + use<> {
+        self.fields.iter().filter(|field| !field.retired)
+    }
+
     /// The field called `name`.
     pub fn field(&self, name: &str) -> Option<&'static Field> {
         self.fields.iter().find(|field| field.name == name)
@@ -105,7 +125,19 @@ impl Record {
 impl Field {
     /// A field in effect that may be left out.
     pub const fn new(name: &'static str, doc: &'static [&'static str], shape: Shape) -> Self {
-        Self { name, doc, shape, required: false, default: None, later: false, instead: "", printed: false }
+        Self {
+            name,
+            doc,
+            shape,
+            required: false,
+            default: None,
+            later: false,
+            retired: false,
+            instead: "",
+            misleading: None,
+            retired_word: None,
+            printed: false,
+        }
     }
 
     /// It must be there.
@@ -120,16 +152,35 @@ impl Field {
         self
     }
 
-    /// It is refused unless it holds its default.
-    pub const fn later(mut self) -> Self {
+    /// It is not built yet. Anything but its default is refused, with `instead` as the help.
+    pub const fn later(mut self, instead: &'static str) -> Self {
         self.later = true;
+        self.instead = instead;
         self
     }
 
-    /// What to write instead of a refused value.
-    pub const fn instead(mut self, line: &'static str) -> Self {
-        self.instead = line;
+    /// It will not be built. Anything but its default is refused, with `instead` as the help: what to do, and why.
+    pub const fn retired(mut self, instead: &'static str) -> Self {
+        self.retired = true;
+        self.instead = instead;
         self
+    }
+
+    /// Its default is accepted with a warning, because `fact` holds and not what the default promises.
+    pub const fn misleading(mut self, fact: &'static str) -> Self {
+        self.misleading = Some(fact);
+        self
+    }
+
+    /// It refuses this word with a reason, and not as an unknown one.
+    pub const fn retired_word(mut self, word: RetiredWord) -> Self {
+        self.retired_word = Some(word);
+        self
+    }
+
+    /// Whether its value does something and is part of the canonical form.
+    pub const fn is_in_effect(&self) -> bool {
+        !self.later && !self.retired
     }
 
     /// A printed manifest has it also where it holds its default.
@@ -193,8 +244,8 @@ impl Shape {
 
 /// The first fields of `record`: all of them would make a long sentence.
 fn names(record: &Record) -> String {
-    let mut names: Vec<&str> = record.fields.iter().map(|field| field.name).take(4).collect();
-    if record.fields.len() > names.len() {
+    let mut names: Vec<&str> = record.listed().map(|field| field.name).take(4).collect();
+    if record.listed().count() > names.len() {
         names.push("…");
     }
     names.join(", ")

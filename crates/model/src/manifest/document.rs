@@ -137,7 +137,7 @@ pub(super) fn read(document: &mut Node, given: &BTreeMap<String, String>, proble
     let values = walk(document, kind, &mut found);
     let asked = match kind.support {
         Support::Supported => Some(build_object(kind, document, &values, &mut found)),
-        Support::Planned | Support::ReadOnly => {
+        Support::Planned { .. } | Support::ReadOnly => {
             found.push(refuse_kind(kind, document));
             None
         }
@@ -180,7 +180,9 @@ fn kind(document: &Node) -> Result<&'static Kind, Box<Problem>> {
         let meant = crate::kinds::find(name).or_else(|| near(name, KINDS.iter().map(|kind| kind.name)).and_then(crate::kinds::find));
         let built = || KINDS.iter().filter(|kind| kind.support == Support::Supported).map(|kind| kind.name);
         let help = match meant {
-            Some(Kind { name, support: Support::Planned, .. }) => format!("`{name}` is a kind that is not supported yet"),
+            Some(Kind { name, support: Support::Planned { instead }, .. }) => {
+                format!("`{name}` is a kind that is not supported yet; {instead}")
+            }
             Some(Kind { name, .. }) => format!("did you mean `{name}`?"),
             None => format!("the kinds are {}", built().collect::<Vec<_>>().join(", ")),
         };
@@ -201,7 +203,9 @@ fn kubernetes(version: &str, kind: &str) -> Option<Problem> {
     let named = if version.is_empty() || !theirs { format!("`{kind}`") } else { format!("`{kind}` of `{version}`") };
     let help = match (foreign, crate::kinds::find(kind)) {
         (Some((_, ours)), _) => format!("here it is {ours}; documents start with   apiVersion: {}", crate::kinds::API_VERSION),
-        (None, Some(Kind { name, support: Support::Planned, .. })) => format!("shoal's own {name} is not supported yet"),
+        (None, Some(Kind { name, support: Support::Planned { instead }, .. })) => {
+            format!("shoal's own {name} is not supported yet; {instead}")
+        }
         (None, Some(kind)) => format!("shoal has its own {}: apiVersion: {}", kind.name, crate::kinds::API_VERSION),
         (None, None) => format!("shoal runs WebAssembly components, declared as   kind: App, apiVersion: {}", crate::kinds::API_VERSION),
     };
@@ -211,17 +215,12 @@ fn kubernetes(version: &str, kind: &str) -> Option<Problem> {
 fn refuse_kind(kind: &Kind, document: &Node) -> Problem {
     let span = document.entry("kind").map(|entry| entry.node.place.span());
     let problem = match kind.support {
-        Support::ReadOnly => Problem::new(Code::E0106, format!("a {} is written by the cluster only", kind.name))
+        Support::Planned { instead } => Problem::new(Code::E0107, format!("the kind `{}` is not supported yet", kind.name))
+            .label("not in effect in this version")
+            .help(format!("remove the document; {instead}")),
+        _ => Problem::new(Code::E0106, format!("a {} is written by the cluster only", kind.name))
             .label("read-only")
             .help(format!("remove the document; `shoal get {}s` shows them", kind.name.to_lowercase())),
-        _ => Problem::new(Code::E0107, format!("the kind `{}` is not supported yet", kind.name))
-            .label("not in effect in this version")
-            .help(match kind.name {
-                "Job" => {
-                    "remove the document; give the work to a component with `triggers.messages`, and start it with   shoal queue publish"
-                }
-                _ => "remove the document",
-            }),
     };
     problem.at("kind").span(span)
 }

@@ -42,7 +42,22 @@ fn hello(component: &str) -> String {
     format!("apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: hello}}\nspec:\n  components:\n    web: {component}\n")
 }
 
-/// The same, with `routes`.
+/// The app `hello` with `rollout`.
+fn rolled_out(rollout: &str) -> String {
+    format!("{}  rollout: {rollout}\n", hello("{source: ./hello.wasm}"))
+}
+
+/// The canonical JSON of the one document of `text`.
+fn canonical_bytes(text: &str) -> String {
+    let documents = parse(text, "app.yaml", &vars(&[])).unwrap_or_else(|problems| panic!("{text} is refused: {problems:?}"));
+    match documents.as_slice() {
+        [Document::App(app)] => serde_json::to_string(app).expect("an app is JSON"),
+        [document] => document.to_canonical().to_string(),
+        _ => panic!("{text} is one document"),
+    }
+}
+
+/// The app `hello` with `routes`.
 fn routed(routes: &str) -> String {
     hello(&format!("{{source: ./hello.wasm, routes: {routes}}}"))
 }
@@ -54,6 +69,7 @@ mod parsing;
 mod properties;
 mod refusals;
 mod resource_defaults;
+mod retired;
 mod routes;
 mod timeouts;
 mod unsupported;

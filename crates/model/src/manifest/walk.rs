@@ -16,7 +16,7 @@ use crate::{
     id::{Digest, InvalidId, Name},
     kinds::{
         KINDS, METADATA,
-        shape::{Field, Record, Shape},
+        shape::{Field, Record, RetiredWord, Shape},
     },
     links::LinkTarget,
     problem::Problem,
@@ -67,6 +67,9 @@ impl Walk {
             if entry.node.is_null() && !field.required {
                 continue;
             }
+            if self.retired(field, entry, &path) {
+                continue;
+            }
             let shape = match field.shape {
                 // While one value alone is in effect, a range would only lead to the next refusal.
                 Shape::Integer { .. } if field.later => Shape::Integer { min: 0, max: u64::MAX },
@@ -85,6 +88,26 @@ impl Walk {
         }
         self.exclusive(record, node, path);
         Json::Object(values)
+    }
+
+    /// Whether `entry` has a retired field or word. Refuses it unless it holds the default.
+    fn retired(&mut self, field: &'static Field, entry: &Entry, path: &str) -> bool {
+        if let Some(RetiredWord { word, instead }) = field.retired_word.filter(|retired| entry.node.text() == Some(retired.word)) {
+            let problem = Problem::new(Code::E0107, format!("the value `{word}` of {} is retired", object(path)));
+            self.report(problem.label("no longer part of the format").help(instead), path, &entry.node.place);
+            return true;
+        }
+        if !field.retired {
+            return false;
+        }
+        // What else is wrong with the value is left out: mending it would only lead to this refusal.
+        let mut inner = Self::default();
+        let value = inner.entry(field.shape, entry, path);
+        if !(inner.problems.is_empty() && value.is_some_and(|value| is_default(field, &value))) {
+            let problem = Problem::new(Code::E0107, format!("{} is retired", object(path)));
+            self.report(problem.label("no longer part of the format").help(field.instead), path, &entry.key_place);
+        }
+        true
     }
 
     fn map(&mut self, inner: Shape, entries: &[Entry], path: &str) -> Json {
@@ -327,17 +350,17 @@ impl Walk {
         let key = entry.key.as_str();
         let problem = Problem::new(Code::E0102, format!("unknown field `{key}` in {}", object(path)));
         // Advice must not lead to a field that is refused next.
-        let in_effect = |field: &&Field| !field.later;
-        let has_it = |field: &&Field| field.shape.record().and_then(|inner| inner.field(key)).is_some_and(|inner| !inner.later);
+        let in_effect = |field: &&Field| field.is_in_effect();
+        let has_it = |field: &&Field| field.shape.record().and_then(|inner| inner.field(key)).is_some_and(Field::is_in_effect);
         let inside = record.fields.iter().filter(in_effect).find(has_it);
-        let names = || record.fields.iter().map(|field| field.name);
+        let names = || record.listed().map(|field| field.name);
         let meant = super::wording::foreign(key).and_then(|name| record.field(name)).or_else(|| record.field(near(key, names())?));
         let problem = if key == "<<" {
             merge_key(problem, path)
         } else if let Some((_, name)) = false_space(key) {
             problem.label(format!("it holds {name}")).help(FALSE_SPACE_HELP)
         } else if let Some(later) = meant.filter(|field| field.later) {
-            problem.label(format!("`{}` is not supported yet", later.name)).help("remove it")
+            problem.label(format!("`{}` is not supported yet", later.name)).help(later.instead)
         } else if let Some(name) = super::wording::foreign(key).filter(|name| record.field(name).is_some()) {
             problem.label(format!("here it is called `{name}`")).help(format!("write `{name}`"))
         } else if let Some(name) = near(key, names()) {
@@ -365,11 +388,7 @@ impl Walk {
             Some(default) => format!("only its default `{default}` is in effect"),
             None => "not in effect in this version".to_owned(),
         };
-        let help = match field.instead {
-            "" => "remove it".to_owned(),
-            line => line.replace("VALUE", entry.node.text().unwrap_or("N")),
-        };
-        self.report(problem.label(label).help(help), path, &entry.key_place);
+        self.report(problem.label(label).help(field.instead), path, &entry.key_place);
     }
 
     fn exclusive(&mut self, record: &Record, node: &Node, path: &str) {
@@ -430,7 +449,7 @@ fn line_of(field: &Field) -> String {
 
 /// `record` with its first field that is in effect.
 fn example(record: &Record) -> String {
-    let field = record.fields.iter().find(|field| !field.later);
+    let field = record.fields.iter().find(|field| field.is_in_effect());
     format!("{{{}}}", field.map(line_of).unwrap_or_default())
 }
 

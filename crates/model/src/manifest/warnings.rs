@@ -2,15 +2,22 @@
 
 use std::collections::BTreeSet;
 
-use super::{field_path::component_path, places::Places};
+use super::{
+    field_path::{component_path, join},
+    places::Places,
+    wording::object,
+};
 use crate::{
     Code,
     app::{App, Https, Route},
     egress::NoEffect,
     id::Name,
+    kinds::{COMPONENT, Record, Shape},
     limits::TIMEOUT_DEFAULT,
     object::Secret,
     problem::Problem,
+    rollout::ROLLOUT,
+    scale::{AutoScale, Scale},
 };
 
 /// Issuers of certificates ask below it, over plain HTTP.
@@ -63,7 +70,8 @@ fn plain_routes_of_secured_hosts(app: &App) -> Vec<Problem> {
     plain.map(warning).collect()
 }
 
-/// Timeouts that are written in the manifest with `places`, while another one counts.
+/// Timeouts that are written in the manifest with `places`, while another one counts, and written defaults of retired fields that promise
+/// what does not happen.
 pub fn overridden_timeouts(app: &App, places: &Places) -> Vec<Problem> {
     let mut warnings = Vec::new();
     for (name, component) in &app.spec.components {
@@ -89,7 +97,47 @@ pub fn overridden_timeouts(app: &App, places: &Places) -> Vec<Problem> {
             }
         }
     }
+    warnings.extend(misleading_defaults(app, places));
     warnings
+}
+
+/// The manifest was accepted, so a retired field that is written in it holds its default.
+fn misleading_defaults(app: &App, places: &Places) -> Vec<Problem> {
+    let mut warnings = Vec::new();
+    misleading_fields(&ROLLOUT, "spec.rollout", places, &mut warnings);
+    for (name, component) in &app.spec.components {
+        misleading_fields(&COMPONENT, &join("spec.components", name.as_str()), places, &mut warnings);
+        // Both have the same default, so `idleAfter` is true until `stabilize.down` is changed.
+        let path = component_path(name.as_str(), "scale.idleAfter");
+        if let Scale::Auto(AutoScale { down_after, .. }) = component.scale
+            && down_after != AutoScale::default().down_after
+            && places.is_written(&path)
+        {
+            warnings.push(without_effect(path, &format!("`stabilize.down` counts, which is {down_after}"), "remove it"));
+        }
+    }
+    warnings
+}
+
+fn misleading_fields(record: &Record, path: &str, places: &Places, warnings: &mut Vec<Problem>) {
+    for field in record.fields {
+        let path = join(path, field.name);
+        match (field.misleading, field.shape) {
+            _ if !places.is_written(&path) => {}
+            (Some(fact), _) => warnings.push(without_effect(path, fact, field.instead)),
+            (None, Shape::Record(inner)) => misleading_fields(inner, &path, places, warnings),
+            (None, Shape::List(Shape::Record(inner))) => {
+                for item in (0..).map(|index: usize| format!("{path}[{index}]")).take_while(|item| places.is_written(item)) {
+                    misleading_fields(inner, &item, places, warnings);
+                }
+            }
+            (None, _) => {}
+        }
+    }
+}
+
+fn without_effect(path: String, fact: &str, help: &str) -> Problem {
+    Problem::new(Code::E0107, format!("{} is retired and has no effect: {fact}", object(&path))).at(path).help(help)
 }
 
 /// Which values of `secret` stand in its manifest. To be asked before the others are read and put beside them.

@@ -27,6 +27,9 @@ pub fn explain(path: &str) -> Option<String> {
     at.path = format!("{}.{top}", at.path);
     while let Some(segment) = rest.pop() {
         at.step(segment)?;
+        if let Some(field) = at.field.filter(|field| field.retired) {
+            return Some(format!("{}\n\n  retired; {}\n", at.path, field.instead));
+        }
     }
     Some(at.text())
 }
@@ -67,6 +70,7 @@ impl Place {
             }
             if field.later {
                 let _ = writeln!(out, "  not supported yet: only its default is accepted");
+                let _ = writeln!(out, "  instead:  {}", field.instead);
             }
         } else if let Some(record) = self.record {
             let _ = writeln!(out, "\n  {}", record.text());
@@ -82,7 +86,9 @@ fn explain_kind(kind: &Kind) -> String {
     let mut out = format!("{} ({API_VERSION})\n\n  {}\n", kind.name, kind.doc);
     match kind.support {
         Support::Supported => {}
-        Support::Planned => out.push_str("\n  not supported yet\n"),
+        Support::Planned { instead } => {
+            let _ = writeln!(out, "\n  not supported yet; {instead}");
+        }
         Support::ReadOnly => out.push_str("\n  read-only: the cluster writes it\n"),
     }
     for (name, record) in [("metadata", &METADATA), ("spec", kind.spec)] {
@@ -95,9 +101,9 @@ fn explain_kind(kind: &Kind) -> String {
 }
 
 fn fields(out: &mut String, record: &Record) {
-    let width = record.fields.iter().map(|field| field.name.len()).max().unwrap_or(0);
+    let width = record.listed().map(|field| field.name.len()).max().unwrap_or(0);
     let _ = writeln!(out, "\nfields");
-    for field in record.fields {
+    for field in record.listed() {
         let mut notes = Vec::new();
         if field.required {
             notes.push("required".to_owned());
@@ -137,9 +143,7 @@ mod tests {
                   min        Fewest instances. With 0 a component without requests is idle after `stabilize.down`: it books no memory, and answers the next request at once. [0]
                   max        Most instances. [100]
                   target     What the number of instances follows.
-                  tolerance  How far from the target nothing is done yet. [10%] (not supported yet)
                   stabilize  How long another size must be needed.
-                  idleAfter  How long without a request until the last instance goes. [60s] (not supported yet)
                   perNode    One instance on every node. [false]
             "#]],
         );
@@ -163,6 +167,38 @@ mod tests {
 
                   type:     a duration like 30s
             "#]],
+        );
+    }
+
+    #[test]
+    fn explains_what_replaces_a_retired_or_planned_field() {
+        check(
+            "app.spec.components.scale.idleAfter",
+            expect![[r#"
+            app.spec.components.scale.idleAfter
+
+              retired; write `stabilize.down` in its place: with `min: 0` a component is idle after that time
+        "#]],
+        );
+        check(
+            "app.spec.components.routes.retry.attempts",
+            expect![[r#"
+            app.spec.components.routes.retry
+
+              retired; remove it: requests that are safe to repeat are retried already; retrying a 5xx multiplies load, and is left to the client
+        "#]],
+        );
+        check(
+            "app.spec.components.routes.hashBy",
+            expect![[r#"
+            app.spec.components.routes.hashBy
+
+              Keep requests with the same value on one instance: `header:NAME`, `cookie:NAME` or `query:NAME`.
+
+              type:     text
+              not supported yet: only its default is accepted
+              instead:  remove it, and keep what such requests share in a Store, with `links.store`
+        "#]],
         );
     }
 

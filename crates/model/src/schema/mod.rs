@@ -93,6 +93,10 @@ fn define_partial(record: &Record, definitions: &mut BTreeMap<String, Value>) {
 fn property(field: &Field) -> Value {
     let mut schema = shape(field.shape);
     let mut description = field.text();
+    if field.retired {
+        description = format!("Retired; {}", field.instead);
+        schema["deprecated"] = true.into();
+    }
     if field.later {
         description.push_str(" (not supported yet)");
     }
@@ -162,6 +166,17 @@ mod tests {
         assert_eq!(component["additionalProperties"], json!(false));
         assert_eq!(component["properties"]["routes"]["items"]["$ref"], "#/$defs/Route");
         assert!(schema["$defs"]["ComponentDefaults"].get("required").is_none());
+    }
+
+    #[test]
+    fn json_schema_marks_retired_fields_as_deprecated() {
+        let schema = json_schema();
+        let rollout = &schema["$defs"]["Rollout"]["properties"];
+        assert_eq!(rollout["deadline"]["deprecated"], true);
+        assert_eq!(rollout["watch"].get("deprecated"), None);
+        let route = &schema["$defs"]["Route"]["properties"];
+        assert_eq!(route["retry"]["deprecated"], true);
+        assert_eq!(route["compress"].get("deprecated"), None);
     }
 
     #[test]

@@ -16,7 +16,7 @@ pub fn reference_page() -> String {
     for kind in KINDS {
         let _ = writeln!(out, "\n## {}\n\n{}{}", kind.name, kind.doc, standing(kind));
         if !kind.spec.fields.is_empty() {
-            section(&mut out, "spec", kind.spec, kind.support == Support::Planned, &mut written);
+            section(&mut out, "spec", kind.spec, matches!(kind.support, Support::Planned { .. }), &mut written);
         }
     }
     out.push_str("\n## metadata\n\nThe same for every kind.\n");
@@ -35,7 +35,7 @@ const REFERENCE_HEAD: &str = "# Manifest reference\n\n\
 fn standing(kind: &Kind) -> &'static str {
     match kind.support {
         Support::Supported => "",
-        Support::Planned => " *Later.*",
+        Support::Planned { .. } => " *Later.*",
         Support::ReadOnly => " Read-only: the cluster writes it.",
     }
 }
@@ -48,7 +48,7 @@ fn section(out: &mut String, path: &str, record: &'static Record, is_later: bool
     written.push(record.name);
     let _ = writeln!(out, "\n### {}\n\n`{path}`: {}", record.name, record.text());
     table(out, record, is_later);
-    for field in record.fields {
+    for field in record.listed() {
         if let Some(inner) = field.shape.record() {
             let step = match field.shape {
                 Shape::List(_) => format!("{path}.{}[]", field.name),
@@ -65,7 +65,7 @@ fn section(out: &mut String, path: &str, record: &'static Record, is_later: bool
 
 fn table(out: &mut String, record: &Record, is_later: bool) {
     let _ = writeln!(out, "\n| field | type | default | what |\n|---|---|---|---|");
-    for field in record.fields {
+    for field in record.listed() {
         let default = match field.default {
             Some(default) => format!("`{default}`"),
             None if field.required => "required".to_owned(),

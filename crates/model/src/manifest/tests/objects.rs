@@ -242,11 +242,11 @@ fn parses_namespace_quota_and_allowlists() {
               |                                                         ^^^
               = help: one sandbox may have 1Mi to 256Mi, which is all that its instance has by default: write a larger `instanceMemory` beside it
 
-            error[E0107]: `spec.registries` is not supported yet
+            error[E0107]: `spec.registries` is retired
              --> app.yaml:4:63
               |
             4 | spec: {hosts: ["https://a", b_c.test], limits: {memory: 1Gi}, registries: [ghcr.io], interfaces: {allowed: [wasi]}}
-              |                                                               ^^^^^^^^^^ not in effect in this version
+              |                                                               ^^^^^^^^^^ no longer part of the format
               = help: remove it: sources are files and digests, and come from no registry
 
             error[E0106]: `wasi` is not an interface
@@ -407,18 +407,18 @@ fn rejects_invalid_config_and_secret_references() {
                |                                                                                         ^ `secret` is missing here
                = help: add   secret: NAME
 
-            error[E0107]: `routes[0].tls.acme` of component `web` is not supported yet
+            error[E0107]: `routes[0].tls.acme` of component `web` is retired
               --> app.yaml:11:36
                |
             11 |       routes: [{host: a.com, tls: {acme: le}}, {host: b.com, tls: {secret: s, acme: le}}, {host: c.com, tls: on}]
-               |                                    ^^^^ not in effect in this version
+               |                                    ^^^^ no longer part of the format
                = help: write   tls: {secret: NAME}   and store the certificate of an ACME client with   shoal secret set NAME --type tls --cert FILE --key FILE
 
-            error[E0107]: `routes[1].tls.acme` of component `web` is not supported yet
+            error[E0107]: `routes[1].tls.acme` of component `web` is retired
               --> app.yaml:11:79
                |
             11 |       routes: [{host: a.com, tls: {acme: le}}, {host: b.com, tls: {secret: s, acme: le}}, {host: c.com, tls: on}]
-               |                                                                               ^^^^ not in effect in this version
+               |                                                                               ^^^^ no longer part of the format
                = help: write   tls: {secret: NAME}   and store the certificate of an ACME client with   shoal secret set NAME --type tls --cert FILE --key FILE
 
             error[E0112]: `secret` and `acme` of `routes[1].tls` of component `web` exclude each other

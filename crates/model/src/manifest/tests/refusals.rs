@@ -149,9 +149,11 @@ fn help_never_suggests_unsupported_fields() {
         assert!(refused.contains(expected), "{refused}");
     }
     // The replacement named for a Kubernetes kind is supported, or marked as not supported yet.
-    let later =
-        crate::kinds::KINDS.iter().filter(|kind| kind.support == crate::kinds::Support::Planned).map(|kind| format!("a {}", kind.name));
-    let fields = crate::kinds::COMPONENT.fields.iter().filter(|field| field.later).map(|field| format!("`{}`", field.name));
+    let later = crate::kinds::KINDS
+        .iter()
+        .filter(|kind| matches!(kind.support, crate::kinds::Support::Planned { .. }))
+        .map(|kind| format!("a {}", kind.name));
+    let fields = crate::kinds::COMPONENT.fields.iter().filter(|field| !field.is_in_effect()).map(|field| format!("`{}`", field.name));
     for word in later.chain(fields) {
         let leads = crate::kinds::KUBERNETES.iter().find(|(_, ours)| ours.contains(&word) && !ours.contains("not supported yet"));
         assert!(leads.is_none(), "{word}: {leads:?}");
@@ -534,7 +536,7 @@ fn validates_health_checks_and_node_selectors() {
               |
             6 |     web: {source: ./a.wasm, health: {http: {path: health, interval: 1ms, timeout: 2h}}, placement: {nodeSelector: {"a b": c}, priority: 3}}
               |                                                                                                                               ^^^^^^^^ only its default `0` is in effect
-              = help: remove it
+              = help: remove it; `scale.min` keeps memory booked for a component, and `quota` of a Namespace limits the others
         "#]],
     );
 }

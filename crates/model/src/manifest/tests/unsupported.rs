@@ -48,7 +48,7 @@ fn rejects_unsupported_fields_unless_default() {
               |
             8 |       resources: {memory: 128Mi, cpu: 2}
               |                                  ^^^ only its default `100m` is in effect
-              = help: remove it
+              = help: remove it: no processor time is reserved; `resources.cpuTime` limits a request, and `placement.nodeSelector` chooses larger nodes
 
             error[E0107]: `routes[0].compress` of component `web` is not supported yet
               --> app.yaml:13:30
@@ -57,11 +57,11 @@ fn rejects_unsupported_fields_unless_default() {
                |                              ^^^^^^^^ only its default `false` is in effect
                = help: remove it, and compress in the component or in a proxy in front
 
-            error[E0107]: `routes[0].tls.acme` of component `web` is not supported yet
+            error[E0107]: `routes[0].tls.acme` of component `web` is retired
               --> app.yaml:13:52
                |
             13 |       routes: [{host: a.com, compress: true, tls: {acme: le}}]
-               |                                                    ^^^^ not in effect in this version
+               |                                                    ^^^^ no longer part of the format
                = help: write   tls: {secret: NAME}   and store the certificate of an ACME client with   shoal secret set NAME --type tls --cert FILE --key FILE
         "#]],
     );
@@ -77,7 +77,7 @@ fn rejects_invalid_scale_with_help() {
         ("{min: 7, max: 6}", "`scale.min` of component `web` is 7, above its `max` of 6"),
         ("{min: 1, target: {concurrency: 500}}", "`scale.target.concurrency` of component `web` is 500"),
         ("{replicas: 2, min: 1}", "`replicas` and `min` of `scale` of component `web` exclude each other"),
-        ("{min: 1, target: {rps: 50}}", "`scale.target.rps` of component `web` is not supported yet"),
+        ("{min: 1, target: {rps: 50}}", "`scale.target.rps` of component `web` is retired"),
         ("{perNode: true}", ""),
     ] {
         let output = outcome(&hello(&format!("{{source: ./a.wasm, scale: {scale}}}")), None, &[]);
@@ -89,35 +89,20 @@ fn rejects_invalid_scale_with_help() {
 #[test]
 fn validates_values_of_unsupported_fields() {
     check(
-        &hello("{source: ./a.wasm, links: {http: {api: {too: api}}, wasi:keyvalue: {a: {to: b, bucket: c, access: all}}}}"),
+        &routed("[{host: a.com, rateLimit: {rps: 5, burst: many}}]"),
         expect![[r#"
-            error[E0105]: `links.http.api` of component `web` has no `to`
-             --> app.yaml:6:44
+            error[E0107]: `routes[0].rateLimit` of component `web` is not supported yet
+             --> app.yaml:6:56
               |
-            6 |     web: {source: ./a.wasm, links: {http: {api: {too: api}}, wasi:keyvalue: {a: {to: b, bucket: c, access: all}}}}
-              |                                            ^^^ `to` is missing here
-              = help: add   to: …
+            6 |     web: {source: ./hello.wasm, routes: [{host: a.com, rateLimit: {rps: 5, burst: many}}]}
+              |                                                        ^^^^^^^^^ not in effect in this version
+              = help: remove it, and limit in a proxy in front; `resources.maxInFlight` and `resources.queue` bound the load of all clients together
 
-            error[E0102]: unknown field `too` in `links.http.api` of component `web`
-             --> app.yaml:6:50
+            error[E0103]: `routes[0].rateLimit.burst` of component `web` must be a whole number, and this is `many`
+             --> app.yaml:6:83
               |
-            6 |     web: {source: ./a.wasm, links: {http: {api: {too: api}}, wasi:keyvalue: {a: {to: b, bucket: c, access: all}}}}
-              |                                                  ^^^ did you mean `to`?
-              = help: write `to`
-
-            error[E0107]: `links.wasi:keyvalue` of component `web` is not supported yet
-             --> app.yaml:6:62
-              |
-            6 |     web: {source: ./a.wasm, links: {http: {api: {too: api}}, wasi:keyvalue: {a: {to: b, bucket: c, access: all}}}}
-              |                                                              ^^^^^^^^^^^^^ not in effect in this version
-              = help: write `store` in its place
-
-            error[E0106]: `links.wasi:keyvalue.a.access` of component `web` is `all`, and it must be one of read, write
-             --> app.yaml:6:108
-              |
-            6 |     web: {source: ./a.wasm, links: {http: {api: {too: api}}, wasi:keyvalue: {a: {to: b, bucket: c, access: all}}}}
-              |                                                                                                            ^^^ not one of the words
-              = help: write one of read, write
+            6 |     web: {source: ./hello.wasm, routes: [{host: a.com, rateLimit: {rps: 5, burst: many}}]}
+              |                                                                                   ^^^^ expected a whole number
         "#]],
     );
 }
@@ -157,12 +142,12 @@ fn validates_then_rejects_unsupported_kinds() {
 fn large_manifest_reports_unsupported_fields() {
     let text = include_str!("drones.yaml");
     expect![[r#"
-        error[E0107]: `spec.rollout.maxSurge` is not supported yet
+        error[E0107]: `spec.rollout.maxSurge` is retired
          --> app.yaml:6:13
           |
         6 |   rollout: {maxSurge: 1, autoRollback: true}
-          |             ^^^^^^^^ only its default `25%` is in effect
-          = help: remove it
+          |             ^^^^^^^^ no longer part of the format
+          = help: remove it: on a full node a new instance takes over the memory of an old one, so a rollout needs no extra room
 
         error[E0107]: `routes[0].compress` of component `web` is not supported yet
           --> app.yaml:10:47
@@ -178,39 +163,39 @@ fn large_manifest_reports_unsupported_fields() {
            |                                                                                      ^^^^ not in effect in this version
            = help: remove it, and check the key or token in the component, with a value from `secrets`
 
-        error[E0107]: `links.wasi:keyvalue` of component `api` is not supported yet
+        error[E0107]: `links.wasi:keyvalue` of component `api` is retired
           --> app.yaml:18:9
            |
         18 |         wasi:keyvalue: {tracks: {to: tracks, bucket: tracks, access: read}}
-           |         ^^^^^^^^^^^^^ not in effect in this version
+           |         ^^^^^^^^^^^^^ no longer part of the format
            = help: write `store` in its place
 
-        error[E0107]: `links.shoal:messaging` of component `api` is not supported yet
+        error[E0107]: `links.shoal:messaging` of component `api` is retired
           --> app.yaml:19:9
            |
         19 |         shoal:messaging: {telemetry: {to: telemetry, topics: [positions]}}
-           |         ^^^^^^^^^^^^^^^ not in effect in this version
+           |         ^^^^^^^^^^^^^^^ no longer part of the format
            = help: write `queue` in its place
 
-        error[E0107]: `triggers.messages.group` of component `processor` is not supported yet
+        error[E0107]: `triggers.messages.group` of component `processor` is retired
           --> app.yaml:27:64
            |
         27 |       triggers: {messages: {from: telemetry, topic: positions, group: processors, maxInFlight: 32, retries: 5, deadLetter: dead}}
-           |                                                                ^^^^^ not in effect in this version
+           |                                                                ^^^^^ no longer part of the format
            = help: remove it: the instances of a component share its messages, and every component gets each message
 
-        error[E0107]: `links.wasi:keyvalue` of component `processor` is not supported yet
+        error[E0107]: `links.wasi:keyvalue` of component `processor` is retired
           --> app.yaml:28:15
            |
         28 |       links: {wasi:keyvalue: {tracks: {to: tracks, bucket: tracks, access: write}}}
-           |               ^^^^^^^^^^^^^ not in effect in this version
+           |               ^^^^^^^^^^^^^ no longer part of the format
            = help: write `store` in its place
 
-        error[E0107]: `scale.target.queueLag` of component `processor` is not supported yet
+        error[E0107]: `scale.target.queueLag` of component `processor` is retired
           --> app.yaml:29:41
            |
         29 |       scale: {min: 1, max: 30, target: {queueLag: 500}}
-           |                                         ^^^^^^^^ not in effect in this version
+           |                                         ^^^^^^^^ no longer part of the format
            = help: remove it: the lag of `triggers.messages` scales the component by itself
     "#]].assert_eq(&outcome(text, None, &[]));
 }
