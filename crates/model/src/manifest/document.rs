@@ -29,7 +29,6 @@ use crate::{
 
 /// One object a manifest asks for.
 #[derive(Debug, Clone, PartialEq)]
-#[expect(clippy::large_enum_variant, reason = "a manifest has a handful of them, and each is taken apart at once")]
 pub enum Document {
     /// An app.
     App(App),
