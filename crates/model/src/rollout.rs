@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     kinds::shape::{RetiredWord, Shape, record, record_of},
+    limits::GATE_REQUESTS_MAX,
     quantity::{Millis, Percent},
 };
 
@@ -45,7 +46,7 @@ record! {
         /// How many times the old revision's share is tolerated.
         "factor": Shape::AT_LEAST_ONE; default("2") => factor: u32,
         /// Requests before a share is judged, up to 1000. A revision that fails every request is judged after three.
-        "requests": Shape::AT_LEAST_ONE; default("20") => requests: u32,
+        "requests": Shape::Integer { min: 1, max: GATE_REQUESTS_MAX as u64 }; default("20") => requests: u32,
     }
 }
 

@@ -70,6 +70,7 @@ mod properties;
 mod refusals;
 mod resource_defaults;
 mod retired;
+mod rollout;
 mod routes;
 mod timeouts;
 mod unsupported;

@@ -11,8 +11,9 @@ use crate::{
     kinds::{Build, Metadata},
     links::Links,
     placement::Constraints,
-    quantity::{Bytes, Millis},
+    quantity::{Bytes, Millis, Percent},
     reuse::{Reuse, ReuseMode},
+    rollout::{self, Gate, RolloutSpec, Step},
     route::{Https, Route, RouteTls},
     scale::{AutoScale, Concurrency, Scale},
 };
@@ -163,6 +164,24 @@ fn component(index: usize) -> impl Strategy<Value = Component> {
     )
 }
 
+fn rollout() -> impl Strategy<Value = RolloutSpec> {
+    let strategy = proptest::sample::select(vec![rollout::Strategy::Rolling, rollout::Strategy::Canary, rollout::Strategy::BlueGreen]);
+    let step = (0..=100_u8, option::of((0..9_999_999_u64).prop_map(Millis))).prop_map(|(weight, hold)| Step { weight, hold });
+    let gate = ((0..=100_u32).prop_map(Percent), 1..9_u32, 1..=limits::GATE_REQUESTS_MAX).prop_map(|(errors, factor, requests)| Gate {
+        errors,
+        factor,
+        requests,
+    });
+    let any_rollout = (strategy, collection::vec(step, 0..4), 0..=limits::WATCH_MAX.0, gate, any::<bool>()).prop_map(
+        |(strategy, mut steps, watch, gate, auto_rollback)| {
+            steps.retain(|_| strategy == rollout::Strategy::Canary);
+            steps.sort_by_key(|step| step.weight);
+            RolloutSpec { strategy, steps, watch: Millis(watch), gate, auto_rollback }
+        },
+    );
+    prop_oneof![Just(RolloutSpec::default()), any_rollout]
+}
+
 fn app() -> impl Strategy<Value = App> {
     let labels = collection::btree_map("[a-z]{1,6}", "[a-zA-Z0-9 ]{0,8}", 0..3);
     let metadata = (name(), name(), labels, texts(), any::<bool>(), option::of(any::<u64>())).prop_map(
@@ -177,7 +196,7 @@ fn app() -> impl Strategy<Value = App> {
     );
     let components = (collection::btree_set(name(), 1..3), component(0), component(1))
         .prop_map(|(names, one, other)| names.into_iter().zip([one, other]).collect::<BTreeMap<_, _>>());
-    (metadata, components).prop_map(|(metadata, components)| App { metadata, spec: AppSpec { components, rollout: Default::default() } })
+    (metadata, components, rollout()).prop_map(|(metadata, components, rollout)| App { metadata, spec: AppSpec { components, rollout } })
 }
 
 proptest! {
