@@ -17,11 +17,11 @@ const totalOf = intervals => ({ requests: sum(intervals, one => one.requests), e
 function assess(app, traffic) {
   const { status } = app, { rollout, release } = status;
   const rolledBack = isRolledBack(status);
-  const components = status.components.map(component => assessComponent(app, component, traffic));
+  const components = componentsOf(app).map(component => assessComponent(app, component, traffic));
   const failed = status.instances.filter(instance => instance.phase === "failed" && (!rolledBack || instance.revision === status.serving));
   const blocked = status.waits.filter(wait => wait.cause !== "preparation");
   const problems = [
-    rollout.phase === "failed" && withCode(rollout.message, rollout.code),
+    rollout.phase === "failed" && withCode(`${rolledBack ? `r${status.serving} serves. r${status.wanted} was rolled back: ` : ""}${rollout.message}`, rollout.code),
     release?.gateFailed && isUnderWay(release) && release.message,
     ...components.map(component => component.problem),
     ...failed.map(instance => withCode(`${instance.instance} failed on ${instance.node}: ${instance.message}`, instance.code)),
@@ -43,19 +43,28 @@ function assess(app, traffic) {
   return verdict("good", components.every(component => component.idle) ? "Idle" : "Ready");
 }
 
+// The API has the components of the desired revision. Adds those that only the serving one has, and after a rollback counts its instances.
+function componentsOf({ id, status }) {
+  if (status.serving === status.wanted) return status.components;
+  const nameOf = ({ instance }) => instance.slice(id.length + 1).replace(/\.\d+$/, "");
+  const serving = Map.groupBy(status.instances.filter(({ revision, wanted }) => revision === status.serving && wanted === "run"), nameOf);
+  const readyOf = name => serving.get(name)?.filter(({ phase }) => phase === "ready").length ?? 0;
+  const exists = ({ name, wanted }) => serving.has(name) || wanted === 0 || status.waits.some(wait => nameOf(wait) === name);
+  const desired = !isRolledBack(status) ? status.components
+    : status.components.filter(exists).map(component => ({ ...component, ready: Math.min(component.wanted, readyOf(component.name)) }));
+  const others = [...serving].filter(([name]) => !desired.some(component => component.name === name));
+  return [...others.map(([name, instances]) => ({ name, wanted: instances.length, ready: readyOf(name) })), ...desired];
+}
+
 function assessComponent({ id, status }, component, traffic) {
-  const { name, wanted, failing } = component;
-  const rolledBack = isRolledBack(status);
-  // `ready` of the API counts the desired revision, which has no instances after a rollback.
-  const serves = ({ instance, revision, phase }) => instance.startsWith(`${id}/${name}.`) && revision === status.serving && phase === "ready";
-  const ready = rolledBack ? status.instances.filter(serves).length : component.ready;
+  const { name, ready, wanted, failing } = component;
   const intervals = traffic?.components.get(`${id}/${name}`) ?? [];
   const recent = intervals.filter(one => one.at + traffic.intervalMs > traffic.at - RECENT_MS);
   // Errors up to a rollback are those of a revision that is gone. A sample is counted up to half an interval late.
-  const since = rolledBack && status.release ? Date.parse(status.release.since) + (traffic?.intervalMs ?? 0) / 2 : 0;
+  const since = isRolledBack(status) && status.release ? Date.parse(status.release.since) + (traffic?.intervalMs ?? 0) / 2 : 0;
   const [minute, latest] = [recent, recent.filter(one => one.at >= since).slice(-2)].map(totalOf);
   const errors = `${name} answered ${number(minute.errors)} of ${count(minute.requests, "request")} with 5xx in the last minute`;
-  const verdict = (tone, label, problem) => ({ ...component, ready, intervals, minute, tone, label, problem });
+  const verdict = (tone, label, problem) => ({ ...component, intervals, minute, tone, label, problem });
   if (failing?.length) return verdict("bad", "Failing", `${name} answers all recent requests with 5xx on ${failing.join(", ")}`);
   if (latest.errors >= Math.max(ERRORS_SEVERE_MIN, ERRORS_SEVERE * latest.requests)) return verdict("bad", "Failing", errors);
   if (minute.errors >= Math.max(1, ERRORS_NOTABLE * minute.requests)) return verdict("warn", "Errors", errors);

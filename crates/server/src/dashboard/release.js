@@ -21,7 +21,7 @@ function stageView(app, release) {
     h("div", "split", part(100 - share, "quiet"), part(share, tone)),
     h("p", "row muted", `r${previous}: ${stage === "trial" ? "the other requests" : `${100 - share}% of the requests`}`,
       h("span", "end", `r${revision}: ${stage === "trial" ? "single requests" : `${share}%`}`)),
-    h("p", "", release.message),
+    stage !== "rolledBack" && h("p", "", release.message),
     isUnderWay(release) && (next || previewUrl) && h("p", "row", next && command(`rollout ${next}`, app.id),
       /^https?:\/\//.test(previewUrl) && h("a", { class: "end", href: previewUrl, target: "_blank", rel: "noreferrer" }, `Preview r${revision}`)));
 }
@@ -47,15 +47,15 @@ function renderRevisions(app) {
   patch($("revisions"), app ? rows(state.revisions, revision => revisionView(app, revision), "No revisions.") : []);
 }
 
-function revisionView({ status }, { number: revision, at, by, note, serving, wanted, unserved, changes = [] }) {
+function revisionView({ status }, { number: revision, at, by, note, serving, wanted, unserved, components, changes = [] }) {
   const [tone, label] = serving ? ["active", "Serving"] : wanted && isRolledBack(status) ? ["warn", "Rolled back"]
-    : unserved === "failed" ? ["warn", "Failed"] : wanted ? ["quiet", "Desired"] : unserved ? ["quiet", "Never served"] : [];
+    : unserved === "failed" ? ["warn", "Failed"] : wanted && isUnderWay(status.release) ? ["active", stageOf(status.release)]
+    : wanted ? ["quiet", "Desired"] : unserved ? ["quiet", "Never served"] : [];
   const short = value => value?.replace(/(sha256:[0-9a-f]{12})[0-9a-f]+/g, "$1").replace(/^(.{80}).+/su, "$1…") ?? "none";
   const changeView = ({ path, before, after }) => h("li", "", `${path.replace(/^spec\.(components\.)?/, "")}: ${short(before)} → ${short(after)}`);
+  const lines = revision === 1 ? components.map(({ name, digest }) => h("li", "", `${name}: ${short(digest)}`)) : changes.map(changeView);
   return h("li", { "data-key": revision },
-    h("div", "row", h("h3", "", `r${revision}`),
-      h("span", "muted", [new Date(at).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "short" }), by, note].filter(Boolean).join(", ")),
-      label && badge(`${tone} end`, label)),
-    h("ul", "changes", changes.slice(0, CHANGES_MAX).map(changeView),
-      changes.length > CHANGES_MAX && h("li", "", `and ${changes.length - CHANGES_MAX} more`)));
+    h("div", "row", h("h3", "", `r${revision}`), label && badge(tone, label),
+      h("span", "muted", [new Date(at).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "short" }), by, note].filter(Boolean).join(", "))),
+    h("ul", "changes", lines.slice(0, CHANGES_MAX), lines.length > CHANGES_MAX && h("li", "", `and ${lines.length - CHANGES_MAX} more`)));
 }

@@ -60,12 +60,14 @@ async function readOverview(signal) {
 }
 
 async function readApp(id, signal) {
-  const absent = absence => ({ absence, apps: [], revisions: [], events: [] });
+  const absent = absence => ({ absence, apps: [], revisions: [], revisionsKey: "", events: [] });
   if (!/^([a-z0-9-]+\/)?[a-z0-9-]+$/.test(id)) return absent("this is not the name of an app");
   try {
     const app = await read(pathOf("apps", id), {}, signal);
-    const [revisions, events] = await Promise.all([read(`${pathOf("apps", id)}/revisions`, {}, signal), readEvents(id, signal)]);
-    return { absence: "", apps: [app], revisions: revisions.items, events };
+    // The server compares all revisions for their list, so it is read only after a change.
+    const revisionsKey = [app.metadata.resourceVersion, app.status.wanted, app.status.serving, app.status.rollout.phase].join();
+    const revisions = revisionsKey === state.revisionsKey ? state.revisions : (await read(`${pathOf("apps", id)}/revisions`, {}, signal)).items;
+    return { absence: "", apps: [app], revisions, revisionsKey, events: await readEvents(id, signal) };
   } catch (error) {
     if ([400, 403, 404].includes(error.status)) return absent(error.message);
     throw error;

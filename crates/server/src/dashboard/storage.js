@@ -59,6 +59,7 @@ function isDeadLetterTopic(queue, topic) {
 }
 
 function renderStorage() {
+  if (!state.isLoaded) return;
   const used = state.selected && state.apps.map(storageOf)[0];
   const views = {
     stores: store => store.buckets.map(bucket => usageView(bucket, bucket.keys, "key")),
@@ -69,6 +70,7 @@ function renderStorage() {
     $(`${kind}-section`).hidden = !objects.length;
     patch($(kind), rows(objects, object => h("li", { "data-key": idOf(object) }, h("h3", "", idOf(object)), view(object))));
   }
+  renderLinks();
 }
 
 function usageView(part, amount, noun) {

@@ -13,7 +13,7 @@ function parseTraffic({ at, intervalMs, components, missingNodes = [] }) {
 function renderTraffic(app) {
   const missing = state.traffic?.missingNodes ?? [];
   $("traffic-section").hidden = !app;
-  setText($("traffic-note"), state.trafficNote || (missing.length ? `Without the requests of ${missing.join(", ")}` : ""));
+  setText($("traffic-note"), state.trafficNote || (missing.length ? `Without the requests of ${missing.length === 1 ? "node" : "nodes"} ${missing.join(", ")}` : ""));
   patch($("traffic"), app ? rows(app.components, componentView, "No components.") : []);
 }
 
@@ -73,5 +73,5 @@ function chart(intervals, { title, tone, figure, remark, format, value, behind =
     h("figcaption", "row", h("span", "muted", title), h("b", "", figure), remark && h("span", "muted", remark)),
     h("svg", { viewBox: `0 0 ${slots} 100`, preserveAspectRatio: "none", role: "img", "aria-label": label },
       intervals.filter(one => value(one) > 0).map(barsOf)),
-    h("p", "row muted axis", h("span", "", "15 min ago"), max > 0 && h("span", "", `top: ${format(max)}`), h("span", "", "now")));
+    h("p", "row muted axis", h("span", "", "15 min ago"), max > 0 && h("span", "", `scale 0–${format(max)}`), h("span", "", "now")));
 }

@@ -20,9 +20,10 @@ function render() {
   patch($("nodes"), rows(nodes, node => nodeView(node, byNode.get(node.name) ?? []), "No nodes."));
   patch($("routes"), rows(apps.flatMap(routesOf), routeView, "No routes."));
   patch($("events"), state.events.length ? state.events.map(eventView).reverse() : [h("li", "empty", "No events.")]);
-  for (const section of [renderRelease, renderTraffic, renderRevisions, renderStorage]) section(app);
-  const linkTo = section => h("a", { "data-key": section.id, href: `#${section.id}` }, section.querySelector("h2").textContent);
-  patch($("sections"), [...document.querySelectorAll("section:not([hidden])")].map(linkTo));
+  renderRelease(app);
+  renderTraffic(app);
+  renderRevisions(app);
+  renderStorage();
 }
 
 const figure = (value, label) => h("li", "", h("b", "", value), h("span", "muted", label));
@@ -76,7 +77,8 @@ function problemsView({ id, tone, problems }) {
 
 function appView(app) {
   const { id, tone, label, status, components } = app;
-  const revision = status.serving && status.serving !== status.wanted ? `r${status.serving} serves, r${status.wanted} desired` : `r${status.wanted}`;
+  const revision = isRolledBack(status) ? `r${status.serving}`
+    : status.serving && status.serving !== status.wanted ? `r${status.serving} serves, r${status.wanted} desired` : `r${status.wanted}`;
   const gaugeOf = ({ name, ready, wanted, tone, minute }) => gauge(
     [name, minute.requests > 0 && h("span", "muted", ` · ${rounded(minute.requests)}/min`)], bar(ready, wanted, tone), `${ready} of ${wanted} ready`);
   return h("li", { "data-key": id },
@@ -118,7 +120,8 @@ function placedView([component, instances]) {
 }
 
 function routesOf(app) {
-  return Object.entries(app.spec.components).flatMap(([name, component]) => (component.routes ?? []).map(route => ({
+  const existing = Object.entries(app.spec.components).filter(([name]) => app.components.some(component => component.name === name));
+  return existing.flatMap(([name, component]) => (component.routes ?? []).map(route => ({
     ...route,
     target: `${app.id}/${name}`,
     component: app.components.find(status => status.name === name),

@@ -24,3 +24,9 @@ function rows(items, view, ...empty) {
   if (!items.length) return [h("li", "empty", empty)];
   return [...items.slice(0, ROWS_MAX).map(view), items.length > ROWS_MAX && h("li", "empty", `and ${number(items.length - ROWS_MAX)} more`)];
 }
+
+// The links at the top, to the sections that are shown.
+function renderLinks() {
+  const linkTo = section => h("a", { "data-key": section.id, href: `#${section.id}` }, section.querySelector("h2").textContent);
+  patch($("sections"), [...document.querySelectorAll("section:not([hidden])")].map(linkTo));
+}

@@ -256,7 +256,9 @@ async fn shows_a_canary_and_a_rollback_that_is_no_outage() {
     let Some(browser) = Browser::start().await else { return };
     let node = Node::start().await;
     let manifest = |fields| app("hello", fields).replace("spec: {", "spec: {rollout: {steps: [{weight: 25}]}, ");
-    let release = |text: &str| node.shoal(&["apply", "--detach", "-f", node.write("release.yaml", text).to_str().unwrap()]).expect(0);
+    let release = |text: &str| {
+        node.shoal(&["apply", "--detach", "--accept-permissions", "-f", node.write("release.yaml", text).to_str().unwrap()]).expect(0)
+    };
     node.apply(&manifest("")).expect(0);
     let load = Load::paced(&node.http, "hello.localhost", 2, Duration::from_millis(10));
     browser.open(&format!("http://{}/?app=hello", node.api)).await;
@@ -270,12 +272,16 @@ async fn shows_a_canary_and_a_rollback_that_is_no_outage() {
     until_chart(&browser, "Requests", "[0-9,]+").await;
     check_layout(&browser, "dashboard-canary").await;
 
-    release(&manifest("").replace(guest("hello").to_str().unwrap(), guest("crash").to_str().unwrap()));
+    let broken = manifest("").replace(guest("hello").to_str().unwrap(), guest("crash").to_str().unwrap());
+    let added =
+        format!("components: {{added: {{source: {}, routes: [{{host: hello.localhost, path: /added}}]}}, ", guest("hello").display());
+    release(&broken.replace("components: {", &added));
     for text in ["Rolled back", "web of r3 answered GET /", "shoal why --request"] {
         until_shown(&browser, "release", text).await;
     }
     until_shown(&browser, "revisions", "Rolled back").await;
     until_shown(&browser, "traffic", "1 of 1 readyReady").await;
+    assert_eq!(browser.run("return /added/.test(traffic.textContent + routes.textContent)").await, false, "only r3 has this component");
     let red = "return [document.querySelectorAll('#summary .bad, #apps .bad').length, document.images.length]";
     assert_eq!(browser.run(red).await, json!([0, 0]));
     assert_eq!(browser.run("return release.querySelectorAll('td.bad:last-child').length").await, 1);
