@@ -267,22 +267,8 @@ where
     let consumers = ConsumerContext::new((transport, stores), server.links(), programs.clone(), logs.clone(), &mut registry);
     let usage = UsageSources::new(&settings.node, (traffic.clone(), gateway.clone()), engine.clone(), programs.clone(), logs.clone());
 
-    let history = watch::Sender::default();
-    let worker = Worker {
-        settings,
-        directories,
-        identity,
-        control_plane,
-        supervisor,
-        engine,
-        logs,
-        events,
-        jobs,
-        programs,
-        gateway,
-        traffic,
-        history,
-    };
+    let worker =
+        Worker { settings, directories, identity, control_plane, supervisor, engine, logs, events, jobs, programs, gateway, traffic };
     let reader = EndpointWatcher { identity: worker.identity.clone(), gateway: worker.gateway.clone(), mesh_client, endpoints };
     let endpoints = worker.follow_endpoints(reader, &mut tasks);
     let agent = worker.start_agent(certificates, endpoints.clone(), secret_handoff, &mut tasks);
@@ -327,7 +313,6 @@ struct Worker<E: Engine> {
     programs: Arc<Programs<E>>,
     gateway: gateway::Handle,
     traffic: gateway::Metrics,
-    history: watch::Sender<TrafficHistory>,
 }
 
 /// The agent's state for other tasks.
@@ -337,6 +322,7 @@ struct AgentHandle {
     connected: watch::Receiver<bool>,
     /// An earlier worker of this node left an assignment.
     is_resuming: bool,
+    history: watch::Receiver<TrafficHistory>,
 }
 
 impl<E: Engine> Worker<E> {
@@ -368,7 +354,7 @@ impl<E: Engine> Worker<E> {
             is_open,
             gateway: self.gateway.clone(),
             usage,
-            history: self.history.subscribe(),
+            history: agent.history.clone(),
             started_at,
         }
     }
@@ -426,8 +412,9 @@ impl<E: Engine> Worker<E> {
         tasks.spawn(needed_code::report_changes(status.clone(), self.supervisor.clone()));
         tasks.spawn(idle::unload(self.programs.clone(), self.settings.unload_after));
         tasks.spawn(self.identity.clone().renew_periodically(self.control_plane.clone()));
+        let (samples, history) = watch::channel(TrafficHistory::default());
         let housekeeping = Housekeeping {
-            history: self.history.clone(),
+            history: samples,
             status: status.clone(),
             logs: self.logs.clone(),
             engine: self.engine.clone(),
@@ -435,7 +422,7 @@ impl<E: Engine> Worker<E> {
             events: self.events.clone(),
         };
         tasks.spawn(housekeeping.run());
-        AgentHandle { status, connected, is_resuming }
+        AgentHandle { status, connected, is_resuming, history }
     }
 }
 

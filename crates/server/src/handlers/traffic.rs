@@ -75,7 +75,10 @@ mod tests {
 
     #[test]
     fn sums_nodes_and_drops_earlier_apps() {
-        let interval = |second: u32, requests: u64, latency: Value| json!({"at": format!("1970-01-01T00:00:{second}.000Z"), "requests": requests, "errors": 1, "durationMicros": 10, "latency": latency});
+        let interval = |second: u32, requests: u64, latency: Value| {
+            let at = format!("1970-01-01T00:00:{second}.000Z");
+            json!({"at": at, "requests": requests, "errors": 1, "durationMicros": 10, "latency": latency})
+        };
         let bucket = |above: u64, count: u64| json!({"aboveMicros": above, "count": count});
         let parts = json!([
             {"component": "hello/web", "intervals": [interval(10, 7, json!([])), interval(40, 2, json!([bucket(50, 2)]))]},
