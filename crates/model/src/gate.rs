@@ -59,6 +59,9 @@ pub struct Evidence {
     /// Whether the last unconfirmed failure was of a safe request. Only requests of that kind decide a suspicion.
     #[serde(skip)]
     is_suspect_safe: bool,
+    /// Answers of the old revision that confirm the suspicion.
+    #[serde(skip)]
+    decisive: u32,
 }
 
 /// Whether a release may go on.
@@ -193,12 +196,14 @@ impl Evidence {
     }
 
     fn advance_verdict(&mut self, gate: &Gate) {
-        let decisive = if self.new.has_no_success() { self.new.answered } else { u32::MAX }.min(CONTROL_FACTOR * gate.requests);
         match self.verdict {
             _ if self.is_confirmed_bad(gate) => self.verdict = Verdict::Bad,
-            Verdict::Passing if self.new.exceeds(gate, self.old) => (self.verdict, self.control) = (Verdict::Suspect, Tally::default()),
+            Verdict::Passing if self.new.exceeds(gate, self.old) => {
+                let row = if self.new.has_no_success() { self.new.answered } else { u32::MAX };
+                (self.verdict, self.control, self.decisive) = (Verdict::Suspect, Tally::default(), row.min(CONTROL_FACTOR * gate.requests));
+            }
             Verdict::Suspect if self.control.exceeds(gate, self.old) => self.excuse(),
-            Verdict::Suspect if self.control.answered >= decisive => self.verdict = Verdict::Bad,
+            Verdict::Suspect if self.control.answered >= self.decisive => self.verdict = Verdict::Bad,
             Verdict::Passing | Verdict::Suspect | Verdict::Bad => {}
         }
     }

@@ -60,6 +60,7 @@ fn verdict_follows_the_answers_of_both_revisions() {
     check("PoPoP", Verdict::Suspect);
     check("PoPoPoo", Verdict::Suspect);
     check("PoPoPooo", Verdict::Bad);
+    check("PPPPoPoPo", Verdict::Bad);
     check("PoPoPpoo", Verdict::Bad);
     check("PoPoPggggg", Verdict::Suspect);
     check(".B.B.Bggg", Verdict::Bad);
