@@ -32,7 +32,7 @@ record! {
         "healthyAfter": Shape::Duration; default("1s") retired("remove it: a new revision is judged by real requests; `rollout.gate` and `rollout.watch` set how strictly and how long")
             misleading("an instance counts as soon as it is ready"),
         /// How long without progress until the rollout has failed; compiling, holding and pausing do not count.
-        "deadline": Shape::Duration; default("5m") retired("remove it; limit the wait with   shoal apply --timeout 5m   and go back with   shoal rollout undo")
+        "deadline": Shape::Duration; default("5m") retired("remove it; limit the wait with   shoal apply --timeout 5m   and give up with   shoal rollout abort")
             misleading("a rollout that makes no progress keeps waiting, and does not fail"),
     }
 }

@@ -33,7 +33,7 @@ pub fn run(args: &LintArgs, session: &Session) -> Outcome {
         if documents.objects.is_empty() { String::new() } else { format!(", {}", count(documents.objects.len(), "other object")) };
     let apps = format!("{apps}{objects}");
     let mut warnings = documents.plaintext_secrets();
-    warnings.extend(documents.overridden_timeouts());
+    warnings.extend(documents.written_without_effect());
     for app in documents.apps.iter().map(|loaded| &loaded.app) {
         let mistyped = mistyped_links(app, documents.objects.iter().map(|object| &object.document));
         let rings = dead_letter_rings::warnings(app, documents.apps.iter().map(|loaded| &loaded.app));

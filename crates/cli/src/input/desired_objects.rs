@@ -75,7 +75,7 @@ impl DesiredObjects {
         read_values::read(&mut documents)?;
         let limits = namespace_limits(documents.namespaces_without_limits(), session).await?;
         documents.apply_limits(limits)?;
-        for (app, warning) in documents.overridden_timeouts() {
+        for (app, warning) in documents.written_without_effect() {
             session.terminal.hint(plan_text::warning(&app, &warning, session.terminal.err_color));
         }
         let artifacts = sources::resolve(&mut documents)?;

@@ -258,11 +258,11 @@ impl Documents {
         self.objects.iter().filter_map(warning).collect()
     }
 
-    /// A warning for each written timeout without effect. Call it after the limits of the namespaces are applied.
-    pub fn overridden_timeouts(&self) -> Vec<(AppId, Problem)> {
+    /// A warning for each written field without effect. Call it after the limits of the namespaces are applied.
+    pub fn written_without_effect(&self) -> Vec<(AppId, Problem)> {
         let mut warnings = Vec::new();
         for LoadedApp { app, places, .. } in &self.apps {
-            warnings.extend(manifest::overridden_timeouts(app, places).into_iter().map(|warning| (app.id(), warning)));
+            warnings.extend(manifest::written_without_effect(app, places).into_iter().map(|warning| (app.id(), warning)));
         }
         warnings
     }

@@ -33,7 +33,7 @@ pub use print::{
     config_to_value, config_to_yaml, namespace_to_value, namespace_to_yaml, queue_to_value, store_to_value, to_value, to_yaml,
 };
 pub use resources::complete;
-pub use warnings::{open_secret, overridden_timeouts, warnings};
+pub use warnings::{open_secret, warnings, written_without_effect};
 pub use wording::near;
 
 use crate::{

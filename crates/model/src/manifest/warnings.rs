@@ -72,7 +72,7 @@ fn plain_routes_of_secured_hosts(app: &App) -> Vec<Problem> {
 
 /// Timeouts that are written in the manifest with `places`, while another one counts, and written defaults of retired fields that promise
 /// what does not happen.
-pub fn overridden_timeouts(app: &App, places: &Places) -> Vec<Problem> {
+pub fn written_without_effect(app: &App, places: &Places) -> Vec<Problem> {
     let mut warnings = Vec::new();
     for (name, component) in &app.spec.components {
         let mut warn = |field: &str, why: String, help: &str| {

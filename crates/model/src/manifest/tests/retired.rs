@@ -80,7 +80,7 @@ fn check_warnings(text: &str, expected: Expect) {
     let parsed = parse_with_places(text, "app.yaml", &vars(&[])).expect("nothing is refused");
     let [Document::App(app)] = parsed.documents.as_slice() else { panic!("{text} is one app") };
     let line = |warning: Problem| format!("{} {}\n  {}\n", warning.code, warning.message, warning.help);
-    expected.assert_eq(&overridden_timeouts(app, &parsed.places[0]).into_iter().map(line).collect::<String>());
+    expected.assert_eq(&written_without_effect(app, &parsed.places[0]).into_iter().map(line).collect::<String>());
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn warns_about_defaults_that_promise_what_does_not_happen() {
         E0107 `spec.rollout.healthyAfter` is retired and has no effect: an instance counts as soon as it is ready
           remove it: a new revision is judged by real requests; `rollout.gate` and `rollout.watch` set how strictly and how long
         E0107 `spec.rollout.deadline` is retired and has no effect: a rollout that makes no progress keeps waiting, and does not fail
-          remove it; limit the wait with   shoal apply --timeout 5m   and go back with   shoal rollout undo
+          remove it; limit the wait with   shoal apply --timeout 5m   and give up with   shoal rollout abort
     "#]],
     );
     check_warnings(

@@ -14,7 +14,7 @@ fn check_timeouts(written: &[&str], expected: &str, warned: &[&str]) {
     let routes = component.routes.iter().map(|route| component.effective_route_timeout(route));
     let effective: Vec<_> = std::iter::once(component.effective_timeout()).chain(routes).map(|time| time.to_string()).collect();
     assert_eq!(effective.join(" "), expected, "{written:?}");
-    let warnings = overridden_timeouts(app, &parsed.places[0]);
+    let warnings = written_without_effect(app, &parsed.places[0]);
     let paths: Vec<_> = warnings.iter().map(|warning| warning.path.trim_start_matches("spec.components.web.")).collect();
     assert_eq!(paths, warned, "{written:?}");
 }
