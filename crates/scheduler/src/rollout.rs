@@ -194,8 +194,12 @@ impl<'a> AppPlanner<'a> {
         let step = self.release_step();
         let is_watched = matches!(step, Some(PlanStep::Release { step: ReleaseStep::Watch, .. }));
         let switches = is_watched || matches!(step, Some(PlanStep::Serve { .. } | PlanStep::ServeTogether { .. }));
-        // What follows from another step waits for the next plan, because a user may have made the step stale.
+        let rolls_back = matches!(step, Some(PlanStep::Release { step: ReleaseStep::RollBack { .. }, .. }));
         self.steps.extend(step);
+        if rolls_back {
+            // What follows from it waits for the next plan, because a user may have made the step stale.
+            return;
+        }
         if is_watched {
             self.keep_standby(serving, capacity);
         }
