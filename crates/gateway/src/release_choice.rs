@@ -122,7 +122,8 @@ impl Candidates<'_> {
         let tries_missing = link.is_none() && (self.rule.split == Split::Trial || cookies::is_asset(self.request.headers()));
         let falls_back = is_new && self.rule.falls_back;
         // The later attempts of a message prove nothing new.
-        let is_counted = !is_hidden && !(is_foreign && attempt != Some(&DeliveryAttempt(1)));
+        let is_repeated = is_foreign && attempt != Some(&DeliveryAttempt(1));
+        let is_counted = !is_hidden && !is_repeated;
         let choice = Choice {
             outstanding: trial.or_else(|| (is_new && is_counted).then(|| counter.begin())),
             counter: is_counted.then_some(counter),

@@ -9,7 +9,10 @@ use std::collections::BTreeMap;
 
 use api::{
     node::Wanted,
-    v1::{AccessLine, AppView, ComponentStatus, ErrorDetail, InstancePhase, LogEntry, RolloutPhase, Waiting, WhyAnswer, WhyState, WhyStep},
+    v1::{
+        AccessLine, AppView, ComponentStatus, ErrorDetail, InstancePhase, LogEntry, ReleaseStage, RolloutPhase, Waiting, WhyAnswer,
+        WhyState, WhyStep,
+    },
 };
 use model::{
     Code,
@@ -154,16 +157,39 @@ fn walk(subject: &str, app: &AppView, asked: &WhySubject) -> WhyAnswer {
     let state = match status.rollout.phase {
         RolloutPhase::Done => WhyState::Passes,
         RolloutPhase::Progressing => WhyState::Warns,
+        RolloutPhase::Failed if was_rolled_back(app) => WhyState::Warns,
         RolloutPhase::Failed => WhyState::Blocks,
     };
     let rollout = step("rollout", state, status.rollout.message.clone());
     steps.push(WhyStep { code: status.rollout.code.clone(), ..rollout });
+    steps.extend(release(app));
     steps.extend(instances(app, asked));
     steps.extend(components(app, asked).filter_map(|component| failing(&app.id(), component)));
     steps.extend(pending_instances(app, asked).iter().map(|wait| step("waiting", WhyState::Blocks, wait.sentence())));
     let worst = steps.iter().find(|step| step.state == WhyState::Blocks);
     let verdict = worst.map_or_else(|| running_verdict(subject, app, asked), |step| step.text.clone());
     WhyAnswer { subject: subject.to_owned(), works: worst.is_none(), verdict, steps, component: None }
+}
+
+/// Whether the old revision serves, because the new one failed its gate or was aborted.
+fn was_rolled_back(app: &AppView) -> bool {
+    matches!(app.status.rollout.code.as_deref().and_then(Code::parse), Some(Code::E0435 | Code::E0436))
+}
+
+/// The stage of a release under way. It blocks while a revision that failed its gate still gets requests.
+fn release(app: &AppView) -> Option<WhyStep> {
+    let release = app.status.release.as_ref().filter(|one| !matches!(one.stage, ReleaseStage::Stable | ReleaseStage::RolledBack))?;
+    let state = match &release.failure {
+        _ if release.gate_failed => WhyState::Blocks,
+        Some(_) => WhyState::Warns,
+        None => WhyState::Passes,
+    };
+    let (name, within) = (&app.metadata.name, app.metadata.namespace.within());
+    let help = release.failure.as_ref().map(|failure| {
+        let logs = format!("`shoal logs {name}{within} --request {}` has the lines of {}", failure.request_id, failure.request);
+        format!("{logs}; `shoal rollout abort {name}{within}` rolls back")
+    });
+    Some(WhyStep { help, ..step("release", state, release.message.clone()) })
 }
 
 /// A warning for a component whose recent requests all failed, although its instances are ready.
@@ -190,7 +216,10 @@ fn running_verdict(subject: &str, app: &AppView, asked: &WhySubject) -> String {
     let is_sized = |name: &Name| app.scale.get(name).is_some_and(|scale| *scale != Scale::PerNode);
     let (stopped, running): (Vec<_>, Vec<_>) =
         components(app, asked).partition(|component| component.wanted == 0 && is_sized(&component.name));
-    let runs = (!running.is_empty() || stopped.is_empty()).then(|| format!("{subject} runs: {}", app.status.rollout.message));
+    let runs = (!running.is_empty() || stopped.is_empty()).then(|| match app.status.serving.filter(|_| was_rolled_back(app)) {
+        Some(serving) => format!("{subject} runs {serving}; {} was rolled back: {}", app.status.wanted, app.status.rollout.message),
+        None => format!("{subject} runs: {}", app.status.rollout.message),
+    });
     let stopped = stopped.into_iter().map(|component| {
         let id = app.id().component(component.name.clone());
         format!("{id} is scaled to 0: {}", start_command(&id))
@@ -232,6 +261,7 @@ fn revision(app: &AppView) -> WhyStep {
     let text = match (serving == status.wanted, is_ready) {
         (true, true) => return step("revision", WhyState::Passes, format!("{serving} has the traffic")),
         (true, false) => format!("{serving} has the traffic, but no instance that is ready"),
+        (false, true) if was_rolled_back(app) => return step("revision", WhyState::Passes, format!("{serving} has the traffic")),
         (false, true) => format!("{serving} still has the traffic, {} does not yet", status.wanted),
         (false, false) => {
             format!("the traffic still goes to {serving}, which has no instance that is ready; {} does not have it yet", status.wanted)

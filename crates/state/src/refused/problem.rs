@@ -5,6 +5,8 @@ use model::{Code, id::AppId, problem::Problem};
 use super::{JoinTokenError, Refused};
 use crate::namespace_policy::PolicyViolation;
 
+const LISTS: &str = "`shoal get configs -A`, `shoal get secrets -A`, `shoal get stores -A`, `shoal get queues -A` and `shoal get namespaces` list what there is";
+
 impl Refused {
     /// Like `E0401`.
     pub fn code(&self) -> Code {
@@ -92,8 +94,7 @@ impl Refused {
             }
             Self::NoEarlierRevision { app, .. } => format!("name one: `shoal rollout history {}` lists them", argument(app)),
             Self::NoSuchStage { app, .. } => {
-                let app = argument(app);
-                format!("`shoal rollout status {app}` shows its stage; `shoal rollout undo {app}` takes back a release that has ended")
+                format!("`shoal rollout status {0}` shows its stage; `shoal rollout undo {0}` goes back", argument(app))
             }
             Self::AlreadyWanted { app, .. } => format!("name another: `shoal rollout history {}` lists them", argument(app)),
             Self::Conflict { app, .. } => {
@@ -103,10 +104,7 @@ impl Refused {
             Self::Deleting { app } => {
                 format!("wait until it is gone (`shoal describe app {}` shows what it waits for), then apply again", argument(app))
             }
-            Self::UnknownObject { .. } => {
-                "`shoal get configs -A`, `shoal get secrets -A`, `shoal get stores -A`, `shoal get queues -A` and `shoal get namespaces` list what there is"
-                    .to_owned()
-            }
+            Self::UnknownObject { .. } => LISTS.to_owned(),
             Self::ObjectConflict { .. } => "read it again, merge your change and apply that, or leave `resourceVersion` out".to_owned(),
             Self::InUse { .. } => {
                 "deploy without it first, or wait for a deleted app to go; history goes away after 50 newer revisions".to_owned()

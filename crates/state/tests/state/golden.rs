@@ -407,7 +407,9 @@ fn releases() {
     ]);
     let steps = steps.map(|step| PlanStep::Release { app: app(), revision: RevisionNumber(2), expected: Index(7), step });
     let steps = steps.chain([PlanStep::ParkStandby { placement: PlacementId(4) }]).collect();
-    check(CommandV1::ApplyPlan(Plan { at: Timestamp(1_000), based_on: Index(9), steps }), expect![[r#"
+    check(
+        CommandV1::ApplyPlan(Plan { at: Timestamp(1_000), based_on: Index(9), steps }),
+        expect![[r#"
         0005fbe803090b0e0568656c6c6f020700000170016d0e0568656c6c6f020700 .........hello.....p.m..hello...
         010170016d0e0568656c6c6f02070002020170016d0e0568656c6c6f02070003 ..p.m..hello......p.m..hello....
         0170016d0e0568656c6c6f02070004010170016d0e0568656c6c6f0207000501 .p.m..hello......p.m..hello.....
@@ -416,7 +418,8 @@ fn releases() {
         010377656205040302010103776562016905474554202f03353030016d0e0568 ..web.......web.i.GET /.500.m..h
         656c6c6f02070401010377656205040302010103776562016905474554202f03 ello......web.......web.i.GET /.
         353030054530343335016d0f04                                       500.E0435.m..
-    "#]]);
+    "#]],
+    );
     check_change(
         Change::SteerRollout(SteerRollout { app: app(), revision: Some(RevisionNumber(2)), action: SteerAction::Abort }),
         expect![[r#"
@@ -425,10 +428,13 @@ fn releases() {
         "#]],
     );
     let scale = [(name(), ScaleV1::Fixed { instances: 2 })].into();
-    check_change(Change::UndoScaled(UndoScaled { undo: Undo { app: app(), to: None }, scale }), expect![[r#"
+    check_change(
+        Change::UndoScaled(UndoScaled { undo: Undo { app: app(), to: None }, scale }),
+        expect![[r#"
         0004fbe80303616e6e010274310a31302e302e302e313a3901016b190568656c ......ann..t1.10.0.0.1:9..k..hel
         6c6f0001037765620102                                             lo...web..
-    "#]]);
+    "#]],
+    );
 }
 
 #[test]

@@ -94,6 +94,21 @@ async fn a_release_without_traffic_is_watched_and_costs_three_posts() {
     assert_eq!(statuses, [500, 500, 500, 200, 200, 200, 200, 200]);
     let status = until_stage(&node, "rolledBack").await;
     assert_eq!(status["rollout"]["message"], "web failed 3 of 3 requests, such as POST /orders (500)");
+    let why = node.shoal(&["why", "shop"]).expect(0).out;
+    assert!(why.contains("shop runs r1; r2 was rolled back: web failed"), "{why}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_auto_rollback_a_failed_gate_pauses_the_canary_and_why_says_so() {
+    let node = Node::start().await;
+    node.apply(&shop("{VERSION: good}", "{}")).expect(0);
+    let load = load(&node);
+    begin(&node, &shop("{VERSION: bad, FAULT: always}", "{steps: [{weight: 50, hold: 1h}], autoRollback: false}"));
+    let status = until_status(&node, "the failed gate", |status| status["release"]["gateFailed"] == true).await;
+    assert_eq!((&status["release"]["paused"], &status["serving"]), (&true.into(), &1.into()), "{status}");
+    let why = node.shoal(&["why", "shop"]).expect(1).out;
+    assert!(why.contains("it failed its gate") && why.contains("shoal rollout abort shop"), "{why}");
+    assert!(load.finish().await.failed() >= 3);
 }
 
 #[tokio::test(flavor = "multi_thread")]
