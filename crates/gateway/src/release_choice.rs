@@ -100,19 +100,19 @@ impl Candidates<'_> {
         let caller = link.and_then(|link| link.from.as_ref()).filter(|(app, _)| *app == component.app).map(|(_, revision)| *revision);
         let pinned = caller.filter(|revision| [self.rule.new, self.rule.old].contains(revision));
         let is_foreign = attempt.is_some() && !self.rule.same_triggers.contains(&component.component);
-        let is_safe = self.is_safe();
+        let (is_safe, now) = (self.is_safe(), Instant::now());
         let (is_new_ready, is_old_ready) = (self.is_ready(&self.new), !is_foreign && self.is_ready(&self.old));
         let (mut cookie, mut trial): (Option<HeaderValue>, Option<Outstanding>) = (None, None);
         let is_new = match (pinned, self.rule.split) {
             (Some(revision), _) if revision == self.rule.new => is_new_ready || !is_old_ready,
             (Some(_), _) => !is_old_ready && is_new_ready && self.rule.split == Split::Watch,
             (None, split) if is_foreign || !is_old_ready && split == Split::Watch => split == Split::Watch,
-            _ if !is_new_ready || self.rule.falls_back && counter.is_tripped() => false,
+            _ if !is_new_ready || self.rule.falls_back && (counter.is_tripped() || counter.is_stalled(now)) => false,
             (None, Split::Watch) => true,
             (None, Split::Weight(0)) => false,
             (None, Split::Weight(weight)) => self.draw(&mut cookie) < weight || !is_old_ready,
             (None, Split::Trial) => {
-                trial = counter.try_trial(is_safe, Instant::now());
+                trial = counter.try_trial(is_safe, now);
                 trial.is_some()
             }
         };
@@ -125,7 +125,7 @@ impl Candidates<'_> {
         let is_repeated = is_foreign && attempt != Some(&DeliveryAttempt(1));
         let is_counted = !is_hidden && !is_repeated;
         let choice = Choice {
-            outstanding: trial.or_else(|| (is_new && is_counted).then(|| counter.begin())),
+            outstanding: trial.or_else(|| (is_new && is_counted).then(|| counter.begin(now))),
             counter: is_counted.then_some(counter),
             has_counterpart: self.old.is_some() && !is_foreign,
             other: if is_new { &self.old } else { &self.new }.clone().filter(|_| may_resend && (falls_back || tries_missing)),

@@ -17,7 +17,7 @@ use model::{
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    limits::{TRIAL_SAFE_ANSWERS, TRIAL_SAFE_ONLY},
+    limits::{HEDGE_UNPROVEN_AFTER, TRIAL_SAFE_ANSWERS, TRIAL_SAFE_ONLY},
     random,
 };
 
@@ -52,6 +52,8 @@ struct Counted {
     trial_since: Option<Instant>,
     /// Requests to leave to the old revision before the next one is tried.
     trial_gap: usize,
+    /// Since when the new revision has had requests without a break.
+    busy_since: Option<Instant>,
 }
 
 /// A request that the new revision has not answered yet.
@@ -97,6 +99,13 @@ impl Counter {
         !self.lock().evidence.new.has_no_success()
     }
 
+    /// Whether the new revision has never answered, and has had requests for so long that it may hang. Their timeouts
+    /// come late, and each further request would be lost until then.
+    pub(crate) fn is_stalled(&self, now: Instant) -> bool {
+        let Counted { evidence, busy_since, .. } = &*self.lock();
+        evidence.new.has_no_success() && evidence.outstanding > 0 && busy_since.is_some_and(|since| now >= since + HEDGE_UNPROVEN_AFTER)
+    }
+
     /// Takes a request for the trial, unless one is under way or it is the turn of the old revision.
     pub(crate) fn try_trial(self: &Arc<Self>, is_safe: bool, now: Instant) -> Option<Outstanding> {
         let mut counted = self.lock();
@@ -109,12 +118,17 @@ impl Counter {
         }
         // A fixed gap would never try the `POST` of a client that alternates two requests.
         counted.trial_gap = 1 + random::below(2);
+        counted.busy_since = Some(now);
         counted.evidence.outstanding += 1;
         Some(Outstanding { counter: self.clone(), is_trial: true })
     }
 
-    pub(crate) fn begin(self: &Arc<Self>) -> Outstanding {
-        self.lock().evidence.outstanding += 1;
+    pub(crate) fn begin(self: &Arc<Self>, now: Instant) -> Outstanding {
+        let mut counted = self.lock();
+        if counted.evidence.outstanding == 0 {
+            counted.busy_since = Some(now);
+        }
+        counted.evidence.outstanding += 1;
         Outstanding { counter: self.clone(), is_trial: false }
     }
 

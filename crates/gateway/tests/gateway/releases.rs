@@ -120,6 +120,7 @@ async fn a_revision_that_hangs_delays_one_get_and_is_condemned_by_its_timeout() 
         let release = Release::start(split, ["/who", "/wait"]);
         assert_eq!(after(delay, release.send("GET /")).await.body, "hello/web.1 r1");
         assert_eq!((release.evidence().outstanding, release.evidence().verdict), (1, Verdict::Passing));
+        release.check("POST /", 5, "{r1: 5}").await;
         sleep(DEADLINE).await;
         assert_eq!((release.evidence().outstanding, release.evidence().verdict), (0, Verdict::Bad));
         assert_eq!(after(Duration::ZERO, release.send("GET /")).await.body, "hello/web.1 r1");
