@@ -106,6 +106,8 @@ impl Oracle {
     pub(super) fn check_step(&mut self, cluster: &Cluster) {
         let Cluster { now, state, .. } = cluster;
         let Some(leader) = cluster.working_leader().filter(|_| now.0.is_multiple_of(500)) else { return };
+        // A node may return and be lost again without a plan in between.
+        self.count_lost(cluster);
         let leader = &cluster.servers[&leader];
         if let Some(node) = leader.observed(state).quiet.into_iter().find(|node| !was_absent(cluster, *node)) {
             self.violate(format!("a living node counts as quiet: {}", cluster.name(node)));
