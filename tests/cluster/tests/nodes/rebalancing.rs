@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster_tests::{DEADLINE, cluster::Cluster, eventually, guest, load::Load, node::Node};
+use cluster_tests::{DEADLINE, cluster::Cluster, eventually, guest, load::Load, node::Node, raw};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     net::TcpStream,
@@ -62,6 +62,26 @@ async fn small_apps_with_one_artifact_spread_from_the_start() {
     // A node that stalls loses instances, and gets them back.
     eventually("four instances on each node", || async { instances(server, "app", "ready").into_values().eq([4, 4, 4]).then_some(()) })
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scaling_down_by_hand_keeps_the_instance_with_a_stream() {
+    let node = Node::start().await;
+    let metric = async |name: &str| {
+        let page = raw::get(&node.metrics, "localhost", "/metrics").await.expect("the node answers").body;
+        page.lines().find(|line| line.starts_with(name)).and_then(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).unwrap_or_default()
+    };
+    // Each instance takes one stream. Without the load the younger one would stop.
+    node.apply(&keeper("feed", "scale: {replicas: 1}").replace("memory: 8Mi", "maxInFlight: 1, memory: 8Mi")).expect(0);
+    let first = Stream::open(&node, "feed.localhost").await;
+    node.shoal(&["scale", "feed/web=2"]).expect(0);
+    let _second = Stream::open(&node, "feed.localhost").await;
+    drop(first);
+    eventually("one stream", || async { (metric("shoal_gateway_requests_in_flight{").await == 1).then_some(()) }).await;
+    let reports = metric("shoal_load_reports_total").await;
+    eventually("a load report", || async { (metric("shoal_load_reports_total").await > reports + 2).then_some(()) }).await;
+    node.shoal(&["scale", "feed/web=1"]).expect(0);
+    assert_eq!(instances(&node, "feed/web.2", "ready").len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
