@@ -103,8 +103,8 @@ pub const TRIAL_SAFE_ANSWERS: u32 = 3;
 /// Time without an answer after which a request of the trial also goes to the old revision.
 pub const HEDGE_TRIAL_AFTER: Duration = Duration::from_secs(1);
 
-/// The same in later stages, until the new revision has answered once. Longer than a cold start on a busy node.
-pub const HEDGE_UNPROVEN_AFTER: Duration = Duration::from_secs(3);
+/// The same in later stages, if the new revision has answered nothing else meanwhile. Longer than a cold start on a busy node.
+pub const HEDGE_SILENT_AFTER: Duration = Duration::from_secs(3);
 
 /// A client that leaves after this time has waited in vain, which counts as a failure: clients give up before the route does.
 pub const ABANDONED_AFTER: Duration = Duration::from_secs(1);

@@ -23,7 +23,7 @@ use crate::{
     body::RequestBody,
     error::CallErrorKind,
     exchange::Exchange,
-    limits::{ABANDONED_AFTER, FAILED_PATH_BYTES_MAX, HEDGE_TRIAL_AFTER, HEDGE_UNPROVEN_AFTER},
+    limits::{ABANDONED_AFTER, FAILED_PATH_BYTES_MAX, HEDGE_SILENT_AFTER, HEDGE_TRIAL_AFTER},
     refusal::Refusal,
     release_counts::{Counter, Outstanding},
     request::{Choice, Destination, MessageBody, RoutedRequest},
@@ -111,7 +111,9 @@ where
 {
     let mut attempt = Attempt::new(&routed, &mut choice);
     let Some(other) = choice.other.take() else { return attempt.finish_with(inner.oneshot(routed).await) };
-    let hedge_after = hedge_delay(&routed, &choice, &attempt);
+    // A message is never handled twice at once.
+    let hedges = choice.falls_back && !attempt.is_message;
+    let lateness = until_late(attempt.counter.clone(), choice.is_trial, routed.route.rule.timeout);
     let (mut copy, component) = (copy_for(&routed, other), routed.backend.component.clone());
     let mut first = Box::pin(inner.clone().oneshot(routed));
     let mut second = Box::pin(async move {
@@ -120,14 +122,15 @@ where
     });
     let mut early = None;
     let hedge = async {
-        sleep(hedge_after.unwrap_or_default()).await;
+        lateness.await;
         attempt.control = Control::Asked;
         (&mut second).await
     };
-    let reply = match tokio::select! { biased; reply = &mut first => Ok(reply), reply = hedge, if hedge_after.is_some() => Err(reply) } {
+    let reply = match tokio::select! { biased; reply = &mut first => Ok(reply), reply = hedge, if hedges => Err(reply) } {
         Ok(reply) => reply,
         Err(hedged) if attempt.judge_control(&hedged) == Outcome::Answered => {
             component.metrics.fallbacks.fetch_add(1, Ordering::Relaxed);
+            attempt.counter.iter().for_each(|counter| counter.count_overtaken());
             tokio::spawn(attempt.finish_alone(first));
             return hedged;
         }
@@ -161,14 +164,16 @@ where
     reply
 }
 
-/// When the old revision is asked although the new one may still answer. A message is never handled twice at once.
-fn hedge_delay(routed: &RoutedRequest, choice: &Choice, attempt: &Attempt) -> Option<Duration> {
-    let early = match &attempt.counter {
-        _ if choice.is_trial => HEDGE_TRIAL_AFTER,
-        Some(counter) if !counter.has_success() => HEDGE_UNPROVEN_AFTER,
-        _ => Duration::MAX,
-    };
-    (choice.falls_back && !attempt.is_message).then(|| early.min(routed.route.rule.timeout / 2))
+/// Waits until the old revision is asked although the new one may still answer: soon if that answers nothing else
+/// either, and otherwise while the old one has as much time left.
+async fn until_late(counter: Option<Arc<Counter>>, is_trial: bool, timeout: Duration) {
+    let successes = || counter.as_ref().map(|counter| counter.successes());
+    let (before, latest) = (successes(), timeout / 2);
+    let soon = if is_trial { HEDGE_TRIAL_AFTER } else { HEDGE_SILENT_AFTER }.min(latest);
+    sleep(soon).await;
+    if successes() != before {
+        sleep(latest - soon).await;
+    }
 }
 
 /// The request for the other revision. It has no body, or is a message.
@@ -263,7 +268,7 @@ impl Drop for Attempt {
         let failure = match outcome {
             Outcome::Unserved => return,
             _ if !self.is_new => return counter.record(Answer::Old { failed: outcome != Outcome::Answered, is_safe }),
-            Outcome::Answered => return counter.record(Answer::New),
+            Outcome::Answered => return counter.record(Answer::New { is_safe }),
             Outcome::Failed(result) => failed_request(&self.exchange, result),
             Outcome::TimedOut => failed_request(&self.exchange, "no answer in time".to_owned()),
         };

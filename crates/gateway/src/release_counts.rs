@@ -9,7 +9,7 @@ use std::{
 };
 
 use model::{
-    gate::{Answer, Evidence, Tally, Verdict},
+    gate::{Answer, Evidence, FAILURES_IN_A_ROW, Tally, Verdict},
     id::{AppId, Index, Name, RevisionNumber},
     release::ReleaseReport,
     rollout::Gate,
@@ -17,7 +17,7 @@ use model::{
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    limits::{HEDGE_UNPROVEN_AFTER, TRIAL_SAFE_ANSWERS, TRIAL_SAFE_ONLY},
+    limits::{HEDGE_SILENT_AFTER, TRIAL_SAFE_ANSWERS, TRIAL_SAFE_ONLY},
     random,
 };
 
@@ -54,6 +54,19 @@ struct Counted {
     trial_gap: usize,
     /// Since when the new revision has had requests without a break.
     busy_since: Option<Instant>,
+    /// Its successes.
+    successes: u64,
+    /// Its requests that the old revision has answered first, since the last success.
+    overtaken: u32,
+}
+
+impl Counted {
+    /// Timeouts come late, and each further request would be lost until then.
+    fn is_stalled(&self, now: Instant) -> bool {
+        let has_never_answered =
+            self.evidence.new.has_no_success() && self.busy_since.is_some_and(|since| now >= since + HEDGE_SILENT_AFTER);
+        self.evidence.outstanding > 0 && (has_never_answered || self.overtaken >= FAILURES_IN_A_ROW)
+    }
 }
 
 /// A request that the new revision has not answered yet.
@@ -82,7 +95,12 @@ impl ReleaseCounts {
 
     /// `None` without a request.
     pub(crate) fn report(&self, app: &AppId) -> Option<ReleaseReport> {
-        let all = self.components.iter().map(|(name, counter)| (name.clone(), counter.lock().evidence.clone()));
+        let all = self.components.iter().map(|(name, counter)| {
+            let counted = counter.lock();
+            let mut evidence = counted.evidence.clone();
+            evidence.is_stalled = counted.is_stalled(Instant::now());
+            (name.clone(), evidence)
+        });
         let used = all.filter(|(_, one)| one.new_total.answered > 0 || one.old_total.answered > 0 || one.outstanding > 0);
         let components: BTreeMap<_, _> = used.collect();
         (!components.is_empty()).then(|| ReleaseReport { app: app.clone(), id: self.id, components })
@@ -95,15 +113,17 @@ impl Counter {
         self.shared.tripped.load(Ordering::Relaxed) > 0
     }
 
-    pub(crate) fn has_success(&self) -> bool {
-        !self.lock().evidence.new.has_no_success()
+    pub(crate) fn successes(&self) -> u64 {
+        self.lock().successes
     }
 
-    /// Whether the new revision has never answered, and has had requests for so long that it may hang. Their timeouts
-    /// come late, and each further request would be lost until then.
+    /// Whether the new revision has requests, and seems to answer none.
     pub(crate) fn is_stalled(&self, now: Instant) -> bool {
-        let Counted { evidence, busy_since, .. } = &*self.lock();
-        evidence.new.has_no_success() && evidence.outstanding > 0 && busy_since.is_some_and(|since| now >= since + HEDGE_UNPROVEN_AFTER)
+        self.lock().is_stalled(now)
+    }
+
+    pub(crate) fn count_overtaken(&self) {
+        self.lock().overtaken += 1;
     }
 
     /// Takes a request for the trial, unless one is under way or it is the turn of the old revision.
@@ -134,6 +154,9 @@ impl Counter {
 
     pub(crate) fn record(&self, answer: Answer) {
         let mut counted = self.lock();
+        if matches!(answer, Answer::New { .. }) {
+            (counted.successes, counted.overtaken) = (counted.successes + 1, 0);
+        }
         let before = counted.evidence.verdict;
         counted.evidence.record(&self.shared.gate, answer);
         match (before, counted.evidence.verdict) {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{id::Name, limits::TALLY_MAX, rollout::Gate};
 
 /// Failures without a success that condemn a revision, however few requests there are.
-const FAILURES_IN_A_ROW: u32 = 3;
+pub const FAILURES_IN_A_ROW: u32 = 3;
 
 /// The chance of such a row at the tolerated share, at most.
 const ROW_CHANCE_MAX: f64 = 0.001;
@@ -39,8 +39,10 @@ pub struct Evidence {
     pub new: Tally,
     /// Failures among them that the old revision does not excuse.
     pub confirmed: u32,
-    /// A confirmed failure was a timeout.
-    pub has_hung: bool,
+    /// Confirmed timeouts since the last success.
+    pub hung: u32,
+    /// The new revision has stopped answering. Until its requests end, the gateway uses the old one.
+    pub is_stalled: bool,
     /// Recent answers of the old revision, also from before the release.
     pub old: Tally,
     /// Answers of the old revision since the release began or became suspect.
@@ -56,6 +58,9 @@ pub struct Evidence {
     /// The last counted failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<FailedRequest>,
+    /// The part of `new` that cannot be sent twice. Many reads must not hide that every write fails.
+    #[serde(skip)]
+    writes: Tally,
     /// Whether the last unconfirmed failure was of a safe request. Only requests of that kind decide a suspicion.
     #[serde(skip)]
     is_suspect_safe: bool,
@@ -93,7 +98,10 @@ pub struct FailedRequest {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     /// The new revision answered.
-    New,
+    New {
+        /// Whether it changes nothing, like a `GET`.
+        is_safe: bool,
+    },
     /// The new revision failed. The old one answered the same request, or has no counterpart that could fail.
     Confirmed {
         /// The request.
@@ -161,13 +169,17 @@ impl Evidence {
     /// Counts `answer` at a gateway. `Bad` is final.
     pub fn record(&mut self, gate: &Gate, answer: Answer) {
         match answer {
-            Answer::New => self.count_new(Tally { answered: 1, failed: 0 }),
+            Answer::New { is_safe } => {
+                (self.hung, self.writes) = (0, if is_safe { self.writes } else { self.writes.with(false) });
+                self.count_new(Tally { answered: 1, failed: 0 });
+            }
             Answer::Confirmed { failure, has_hung } => {
-                (self.confirmed, self.has_hung, self.failure) = (self.confirmed + 1, self.has_hung || has_hung, Some(failure));
+                (self.confirmed, self.hung, self.failure) = (self.confirmed + 1, self.hung + u32::from(has_hung), Some(failure));
                 self.count_new(Tally { answered: 1, failed: 1 });
             }
             Answer::Unconfirmed { failure, is_safe, was_counted } => {
                 (self.is_suspect_safe, self.failure) = (is_safe, Some(failure));
+                self.writes = if is_safe || was_counted { self.writes } else { self.writes.with(true) };
                 self.count_new(Tally { answered: u32::from(!was_counted || self.new.has_no_success()), failed: 1 });
             }
             Answer::Shared => self.shared = self.shared.saturating_add(1),
@@ -196,11 +208,12 @@ impl Evidence {
     }
 
     fn advance_verdict(&mut self, gate: &Gate) {
+        let row = [self.writes, self.new].into_iter().find(|tally| tally.has_no_success() && tally.exceeds(gate, self.old));
         match self.verdict {
             _ if self.is_confirmed_bad(gate) => self.verdict = Verdict::Bad,
-            Verdict::Passing if self.new.exceeds(gate, self.old) => {
-                let row = if self.new.has_no_success() { self.new.answered } else { u32::MAX };
-                (self.verdict, self.control, self.decisive) = (Verdict::Suspect, Tally::default(), row.min(CONTROL_FACTOR * gate.requests));
+            Verdict::Passing if row.is_some() || self.new.exceeds(gate, self.old) => {
+                let decisive = row.map_or(u32::MAX, |row| row.answered).min(CONTROL_FACTOR * gate.requests);
+                (self.verdict, self.control, self.decisive) = (Verdict::Suspect, Tally::default(), decisive);
             }
             Verdict::Suspect if self.control.exceeds(gate, self.old) => self.excuse(),
             Verdict::Suspect if self.control.answered >= self.decisive => self.verdict = Verdict::Bad,
@@ -214,12 +227,14 @@ impl Evidence {
         self.shared = self.shared.saturating_add(excused);
         let Tally { answered, failed } = self.new_total;
         self.new_total = Tally { answered: answered.saturating_sub(excused), failed: failed.saturating_sub(excused) };
-        (self.verdict, self.confirmed, self.has_hung, self.failure, self.old) = (Verdict::Passing, 0, false, None, self.control);
+        (self.verdict, self.confirmed, self.hung, self.failure) = (Verdict::Passing, 0, 0, None);
+        (self.old, self.writes) = (self.control, Tally::default());
     }
 
-    /// One timeout counts like a row of failures: each takes long.
+    /// Timeouts take long, so a short row of them is enough, and one without any success.
     fn is_confirmed_bad(&self, gate: &Gate) -> bool {
-        Tally { failed: self.confirmed, ..self.new }.exceeds(gate, self.old) || self.has_hung && self.new.has_no_success()
+        let hung_max = if self.new.has_no_success() { 1 } else { FAILURES_IN_A_ROW };
+        Tally { failed: self.confirmed, ..self.new }.exceeds(gate, self.old) || self.hung >= hung_max && gate.errors.0 < 100
     }
 
     fn add(&mut self, other: &Self) {
@@ -231,7 +246,8 @@ impl Evidence {
         self.confirmed = self.confirmed.saturating_add(other.confirmed);
         self.shared = self.shared.saturating_add(other.shared);
         self.outstanding = self.outstanding.saturating_add(other.outstanding);
-        self.has_hung |= other.has_hung;
+        self.hung = self.hung.saturating_add(other.hung);
+        self.is_stalled |= other.is_stalled;
         self.failure = self.failure.take().or_else(|| other.failure.clone());
     }
 }

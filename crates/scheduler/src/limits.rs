@@ -40,8 +40,9 @@ pub const REBALANCE_BUSY_EVERY_MILLIS: u64 = 100;
 /// A trial ends after this time, unless a component has had no success yet: a busy app deploys this much later at most.
 pub const TRIAL_MILLIS: u64 = 2_000;
 
-/// The longest trial: three requests that each end in the default timeout of 30 s.
-pub const TRIAL_MILLIS_MAX: u64 = 100_000;
+/// How long the end of a stage waits for a component that does not answer: three requests that each end in the default
+/// timeout of 30 s.
+pub const UNANSWERED_MILLIS_MAX: u64 = 100_000;
 
 /// How long the end of a stage waits for the answers of the old revision that decide a suspicion.
 pub const SUSPICION_MILLIS: u64 = 10_000;

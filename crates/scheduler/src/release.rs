@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use model::{
     Code,
-    gate::{Evidence, Verdict},
+    gate::{Evidence, Tally, Verdict},
     id::{Digest, Name, RevisionNumber, Timestamp},
     rollout::RolloutSpec,
 };
@@ -17,7 +17,7 @@ use state::{
 };
 
 use crate::{
-    limits::{SUSPICION_MILLIS, TRIAL_MILLIS, TRIAL_MILLIS_MAX, UNREADY_MILLIS},
+    limits::{SUSPICION_MILLIS, TRIAL_MILLIS, UNANSWERED_MILLIS_MAX, UNREADY_MILLIS},
     observed_state::{ObservedState, is_failed},
 };
 
@@ -96,11 +96,12 @@ pub fn describe_result(spec: &RolloutSpec, result: &ReleaseResult) -> String {
     let sum = |of: fn(&ComponentResult) -> u32| result.components.iter().map(of).fold(0, u32::saturating_add);
     let (answered, failed) = (sum(|one| one.answered), sum(|one| one.failed));
     let requests = format!("{answered} request{}", if answered == 1 { "" } else { "s" });
-    match (is_proven(spec, result), failed) {
+    let counted = match (is_proven(spec, result), failed) {
         (true, _) => format!("{requests}, {failed} failed"),
         (false, 0) => format!("unproven ({requests})"),
         (false, _) => format!("unproven ({requests}, {failed} failed)"),
-    }
+    };
+    if sum(|one| one.shared) > 0 { format!("{counted}; failures that {} has too are excused", result.previous) } else { counted }
 }
 
 /// Whether the new revision has answered enough requests to be judged.
@@ -139,7 +140,7 @@ impl<'a> ReleasePlanner<'a> {
             let is_decided = is_over && (is_overdue || release.is_promoted) || is_watched && !self.spec.auto_rollback;
             match worst(self.evidence) {
                 Some((name, one)) if one.verdict == Verdict::Bad || one.verdict == Verdict::Suspect && is_decided => {
-                    return Some(self.fail(describe_failures(name, one)));
+                    return Some(self.fail(describe_failures(name, one, self.evidence)));
                 }
                 Some((_, one)) if one.verdict == Verdict::Suspect => return None,
                 _ => {}
@@ -161,12 +162,12 @@ impl<'a> ReleasePlanner<'a> {
 
     fn is_over(&self, release: &Release) -> bool {
         let elapsed = self.now.millis_since(release.since);
-        let has_lasted = duration_millis(self.spec, &release.stage).is_some_and(|millis| elapsed >= millis);
-        match release.stage {
-            _ if release.is_paused || !self.observed.releases.is_complete => false,
-            _ if release.is_promoted => true,
-            Stage::Trial => elapsed >= TRIAL_MILLIS_MAX || !self.awaits_success() && (has_lasted || self.is_flawless()),
-            _ => has_lasted,
+        let millis = duration_millis(self.spec, &release.stage).unwrap_or(u64::MAX);
+        match () {
+            () if release.is_paused || !self.observed.releases.is_complete => false,
+            () if release.is_promoted || elapsed >= millis.saturating_add(UNANSWERED_MILLIS_MAX) => true,
+            () if self.awaits_success() && !release.has_failed_gate => false,
+            () => elapsed >= millis || release.stage == Stage::Trial && self.is_flawless(),
         }
     }
 
@@ -174,7 +175,7 @@ impl<'a> ReleasePlanner<'a> {
     fn awaits_success(&self) -> bool {
         self.evidence.iter().any(|(name, one)| {
             let may_tell = one.outstanding > 0 || one.new.failed > 0 && self.busy_components().any(|busy| busy == name);
-            one.new.has_no_success() && one.shared == 0 && may_tell
+            one.is_stalled || one.new.has_no_success() && one.shared == 0 && may_tell
         })
     }
 
@@ -266,8 +267,15 @@ impl<'a> ReleasePlanner<'a> {
     }
 }
 
-fn describe_failures(component: &Name, evidence: &Evidence) -> String {
+/// Also names the other components that fail: the fault of a caller is often that of its callee.
+fn describe_failures(component: &Name, evidence: &Evidence, all: &BTreeMap<Name, Evidence>) -> String {
     let example = evidence.failure.as_ref().map(|failure| format!(", such as {} ({})", failure.request, failure.result));
-    let (failed, answered) = (evidence.new_total.failed, evidence.new_total.answered);
-    format!("{component} failed {failed} of {answered} request{}{}", if answered == 1 { "" } else { "s" }, example.unwrap_or_default())
+    let Tally { failed, answered } = evidence.new_total;
+    let others = all.iter().filter(|(name, one)| *name != component && one.new_total.failed > 0);
+    let others: String = others.map(|(name, one)| format!(", and {name} {} of {}", one.new_total.failed, one.new_total.answered)).collect();
+    format!(
+        "{component} failed {failed} of {answered} request{}{}{others}",
+        if answered == 1 { "" } else { "s" },
+        example.unwrap_or_default()
+    )
 }

@@ -35,6 +35,8 @@ pub(crate) fn view(state: &State, observed: &ObservedState, app: &AppRecord, url
     let step = number.and_then(|number| spec.effective_steps().get(number as usize));
     let duration = duration_millis(spec, &release.stage).filter(|_| !release.is_paused && stage != ReleaseStage::Trial);
     let preview_token = step.map(|_| release.preview.clone());
+    let evidence = observed.releases.evidence.get(&app.id).into_iter().flatten();
+    let stalled = evidence.filter(|(_, one)| one.is_stalled).map(|(name, _)| format!("; {name} does not answer"));
     Some(ReleaseView {
         revision: app.wanted,
         previous: result.previous,
@@ -51,7 +53,7 @@ pub(crate) fn view(state: &State, observed: &ObservedState, app: &AppRecord, url
         preview_url: url.zip(preview_token.as_ref()).map(|(url, token)| format!("{url}?shoal-preview={token}")),
         preview_token,
         standby: state.placements_of(&app.id).filter(|placement| app.is_standby(placement)).count() as u32,
-        message: sentence(app, release, (stage, step), spec, &result),
+        message: sentence(app, release, (stage, step), spec, &result) + &stalled.collect::<String>(),
         components: result.components.into_iter().map(counts).collect(),
         failure: result.failure.map(|one| FailedRequestView {
             component: one.component,
@@ -74,6 +76,7 @@ fn sentence(app: &AppRecord, release: &Release, at: (ReleaseStage, Option<&Step>
         (ReleaseStage::Trial, _) if release.is_paused => format!("is tried on single requests {}", lasts(None)),
         (ReleaseStage::Trial, _) => "is tried on single requests".to_owned(),
         (ReleaseStage::Watch, _) => format!("is watched {}, with {previous} as the standby", lasts(Some(spec.watch))),
+        (ReleaseStage::Stable, _) if release.has_failed_gate => "is no longer watched".to_owned(),
         (ReleaseStage::Stable, _) => "is stable".to_owned(),
         (ReleaseStage::RolledBack, _) => return format!("{wanted} was rolled back to {previous}"),
         _ if release.is_paused => return format!("{wanted} gets no requests until it is resumed"),

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use gateway::{
     Instances, RouteRule, TableBuilder,
-    limits::{HEDGE_TRIAL_AFTER, HEDGE_UNPROVEN_AFTER, TRIAL_SAFE_ONLY},
+    limits::{HEDGE_SILENT_AFTER, HEDGE_TRIAL_AFTER, TRIAL_SAFE_ONLY},
 };
 use model::{
     gate::{Evidence, Verdict},
@@ -116,7 +116,7 @@ async fn the_trial_risks_no_post_at_first_and_three_at_most() {
 
 #[tokio::test(start_paused = true)]
 async fn a_revision_that_hangs_delays_one_get_and_is_condemned_by_its_timeout() {
-    for (split, delay) in [(Split::Trial, HEDGE_TRIAL_AFTER), (Split::Watch, HEDGE_UNPROVEN_AFTER)] {
+    for (split, delay) in [(Split::Trial, HEDGE_TRIAL_AFTER), (Split::Watch, HEDGE_SILENT_AFTER)] {
         let release = Release::start(split, ["/who", "/wait"]);
         assert_eq!(after(delay, release.send("GET /")).await.body, "hello/web.1 r1");
         assert_eq!((release.evidence().outstanding, release.evidence().verdict), (1, Verdict::Passing));
@@ -125,6 +125,21 @@ async fn a_revision_that_hangs_delays_one_get_and_is_condemned_by_its_timeout() 
         assert_eq!((release.evidence().outstanding, release.evidence().verdict), (0, Verdict::Bad));
         assert_eq!(after(Duration::ZERO, release.send("GET /")).await.body, "hello/web.1 r1");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revision_that_begins_to_hang_is_left_after_three_gets() {
+    let release = Release::start(Split::Watch, ["/who", "/wait"]);
+    release.edge.open_gate(200);
+    release.check("GET /", 200, "{waited: 200}").await;
+    for _ in 0..3 {
+        assert!(!release.evidence().is_stalled);
+        assert_eq!(after(HEDGE_SILENT_AFTER, release.send("GET /")).await.body, "hello/web.1 r1");
+    }
+    after(Duration::ZERO, release.check("POST /", 1, "{r1: 1}")).await;
+    assert!(release.evidence().is_stalled);
+    sleep(DEADLINE).await;
+    assert_eq!(release.evidence().verdict, Verdict::Bad);
 }
 
 #[tokio::test(start_paused = true)]

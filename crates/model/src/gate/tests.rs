@@ -11,14 +11,14 @@ fn tally(failed: u32, answered: u32) -> Tally {
     Tally { answered, failed }
 }
 
-/// Lower case is the old revision. `.` and `o` are successes, `P` and `p` failed `POST`s, `g` a successful `GET`; `G` is
+/// Lower case is the old revision. `.` and `o` are successes, `P` and `p` failed `POST`s, `,` and `g` successful `GET`s; `G` is
 /// a confirmed failure, `H` a confirmed timeout, `S` a shared failure and `B` a body that broke off.
 fn evidence(old: Tally, answers: &str) -> Evidence {
     let failure = || FailedRequest { id: "id".into(), request: "GET /".into(), result: "500".into() };
     let mut evidence = Evidence::new(old);
     for letter in answers.chars() {
         let answer = match letter {
-            '.' => Answer::New,
+            '.' | ',' => Answer::New { is_safe: letter == ',' },
             'G' | 'H' => Answer::Confirmed { failure: failure(), has_hung: letter == 'H' },
             'P' | 'B' => Answer::Unconfirmed { failure: failure(), is_safe: letter == 'B', was_counted: letter == 'B' },
             'S' => Answer::Shared,
@@ -56,6 +56,10 @@ fn verdict_follows_the_answers_of_both_revisions() {
     check("GGG..................................", Verdict::Bad);
     check("H", Verdict::Bad);
     check(".H", Verdict::Passing);
+    check(&format!("{}HH,H", ",".repeat(500)), Verdict::Passing);
+    check(&format!("{}HHH", ",".repeat(500)), Verdict::Bad);
+    check(&format!("{}P,P,Pooo", ",".repeat(500)), Verdict::Bad);
+    check(&format!("{}P,P,Pppp", ",".repeat(500)), Verdict::Passing);
     check("SpSpSpSpSp", Verdict::Passing);
     check("PoPoP", Verdict::Suspect);
     check("PoPoPoo", Verdict::Suspect);
@@ -116,7 +120,7 @@ fn rollbacks(old_percent: u64, new_percent: u64) -> usize {
             let is_old = evidence.verdict != Verdict::Passing || number < 200 && number % 2 == 0;
             let answer = match (new_fails, is_safe, failed) {
                 _ if is_old => Answer::Old { failed, is_safe },
-                (false, ..) => Answer::New,
+                (false, ..) => Answer::New { is_safe },
                 (true, false, _) => Answer::Unconfirmed { failure: failure(), is_safe, was_counted: false },
                 (true, true, false) => Answer::Confirmed { failure: failure(), has_hung: false },
                 (true, true, true) => Answer::Shared,

@@ -26,7 +26,8 @@ pub fn rollout(options: &[&str]) -> RolloutSpec {
     }
 }
 
-/// Adds answers to the evidence: `.` a success, `G` a failed `GET` that the old revision answered, `P` a failed `POST`,
+/// Adds answers to the evidence: `.` a success, `G` a failed `GET` that the old revision answered, `H` the same with a
+/// timeout, `P` a failed `POST`,
 /// `o` a `POST` that the old revision answered, `?` a request without an answer yet.
 pub fn answers(cluster: &mut TestCluster, component: &ComponentId, letters: &str) {
     let evidence =
@@ -35,8 +36,8 @@ pub fn answers(cluster: &mut TestCluster, component: &ComponentId, letters: &str
     let failure = |request: &str| FailedRequest { id: "7".into(), request: request.into(), result: "500".into() };
     for letter in letters.chars().filter(|letter| *letter != '?') {
         let answer = match letter {
-            '.' => Answer::New,
-            'G' => Answer::Confirmed { failure: failure("GET /"), has_hung: false },
+            '.' => Answer::New { is_safe: true },
+            'G' | 'H' => Answer::Confirmed { failure: failure("GET /"), has_hung: letter == 'H' },
             'P' => Answer::Unconfirmed { failure: failure("POST /"), is_safe: false, was_counted: false },
             _ => Answer::Old { failed: false, is_safe: false },
         };

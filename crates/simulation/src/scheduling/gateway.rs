@@ -53,7 +53,7 @@ impl Gateway {
             let answer = match old_fails {
                 None if rule.split != Split::Watch => continue,
                 Some(failed) if !is_new || is_tripped => Answer::Old { failed, is_safe },
-                _ if !new_fails => Answer::New,
+                _ if !new_fails => Answer::New { is_safe },
                 Some(_) if !is_safe || !rule.falls_back => Answer::Unconfirmed { failure, is_safe, was_counted: false },
                 Some(true) => Answer::Shared,
                 Some(false) | None => Answer::Confirmed { failure, has_hung: false },

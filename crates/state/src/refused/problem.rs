@@ -94,7 +94,7 @@ impl Refused {
             }
             Self::NoEarlierRevision { app, .. } => format!("name one: `shoal rollout history {}` lists them", argument(app)),
             Self::NoSuchStage { app, .. } => {
-                format!("`shoal rollout status {0}` shows its stage; `shoal rollout undo {0}` goes back", argument(app))
+                format!("`shoal rollout status {0}` shows its stage", argument(app))
             }
             Self::AlreadyWanted { app, .. } => format!("name another: `shoal rollout history {}` lists them", argument(app)),
             Self::Conflict { app, .. } => {
