@@ -72,6 +72,8 @@ struct ListeningClock {
     advanced_at: Timestamp,
     /// Gaps after which workers may have left for another server.
     interruptions: u32,
+    /// `listened` at the end of the last one.
+    resumed_at: Option<Duration>,
 }
 
 /// Times are those of the own clock.
@@ -92,8 +94,15 @@ impl ListeningClock {
     fn advance(&mut self, now: Timestamp, gap_max: Duration) {
         let gap = elapsed(self.advanced_at, now);
         self.listened += gap.min(gap_max);
-        self.interruptions += u32::from(gap > QUIET_AFTER);
+        if gap > QUIET_AFTER {
+            (self.interruptions, self.resumed_at) = (self.interruptions + 1, Some(self.listened));
+        }
         self.advanced_at = now;
+    }
+
+    /// Whether what arrives now may have waited in a stalled server.
+    fn has_just_resumed(&self) -> bool {
+        self.resumed_at.is_some_and(|at| self.listened - at < FORWARD_GAP_MAX)
     }
 }
 
@@ -128,6 +137,9 @@ impl Liveness {
         let heard =
             self.nodes.entry(node).or_insert(LastHeard { at, via, way, reported_at: Duration::ZERO, live_since: at, was_quiet: false });
         let live_since = if heard.was_quiet { at } else { heard.live_since };
+        // A late message does not say which server the node follows now.
+        let is_late = way.has_just_resumed() && via != heard.via && at - heard.at <= QUIET_AFTER;
+        let (via, way) = if is_late { (heard.via, heard.way) } else { (via, way) };
         *heard = LastHeard { at, via, way, live_since, was_quiet: false, ..*heard };
         heard
     }

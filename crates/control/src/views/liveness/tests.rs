@@ -101,6 +101,17 @@ fn workers_of_a_lost_server_get_time_but_not_the_one_on_its_machine() {
 }
 
 #[test]
+fn late_heartbeat_from_a_stalled_server_leaves_a_worker_the_time_for_its_lost_one() {
+    let mut cluster = Cluster::new(SCHEMA);
+    cluster.run(2_000, &["two"]);
+    for server in [NodeId(99), cluster.id("two")] {
+        cluster.liveness.record_heartbeats(Via::Server(server), [cluster.id("far")], Timestamp(cluster.now));
+    }
+    cluster.run(2_000, &["far"]);
+    cluster.check("two new, far unheard");
+}
+
+#[test]
 fn worker_of_a_server_without_a_control_plane_keeps_its_instances_and_gets_no_new_ones() {
     let mut cluster = Cluster::new(SCHEMA);
     for _ in 0..8 {
