@@ -63,6 +63,17 @@ pub struct RolloutEnd {
     pub took: Duration,
 }
 
+impl RolloutEnd {
+    /// For a command that judges a release. With `autoRollback: false` one that failed its gate goes on, but a script must stop.
+    pub fn release_exit(&self) -> Exit {
+        let has_failed_gate = self.app.iter().flat_map(|app| &app.status.release).any(|release| release.gate_failed);
+        match self.verdict {
+            Verdict::Held { .. } | Verdict::Stable { .. } if has_failed_gate => Exit::RolledBack,
+            _ => self.verdict.exit(),
+        }
+    }
+}
+
 impl ExpectedRollout {
     /// A wait that begins now.
     pub fn new(app: AppId, revision: RevisionNumber, min_index: Index, goal: Goal) -> Self {

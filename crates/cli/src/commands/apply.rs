@@ -264,7 +264,7 @@ async fn wait_and_print(answer: &ApplyAnswer, timeout: Option<Duration>, session
         let command = rollout_report::next_command(&ended, session);
         continuations.extend(command.map(|command| Continuation { exit: ended.verdict.exit(), is_held, command }));
         done += u32::from(ended.verdict.exit() == Exit::Done && !is_held);
-        exit = exit.worse(ended.verdict.exit());
+        exit = exit.worse(ended.release_exit());
     }
     if let [_, _, ..] = answer.objects.as_slice() {
         session.terminal.print(format!("{done} of {} apps are done", answer.objects.len()));

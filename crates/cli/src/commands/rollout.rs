@@ -144,7 +144,7 @@ async fn status(app: &str, timeout: Option<Duration>, session: &Session) -> Outc
     let view = session.client().await?.app(&id).await?;
     view.status.release.iter().flat_map(release::counts).for_each(|line| session.terminal.hint(line));
     let expected = ExpectedRollout::new(id, view.status.wanted, Default::default(), Goal::Switch);
-    Ok(steer::follow(&expected, &Deadline::after(timeout), session).await?.verdict.exit())
+    Ok(steer::follow(&expected, &Deadline::after(timeout), session).await?.release_exit())
 }
 
 async fn history(app: &str, revision: Option<RevisionNumber>, format: &Format, session: &Session) -> Outcome {

@@ -62,7 +62,7 @@ fn names(words: &[String]) -> &[String] {
 async fn until_reached(id: &AppId, goal: Goal, deadline: &Deadline, session: &Session) -> Outcome {
     let view = session.client().await?.app(id).await?;
     let expected = ExpectedRollout::new(id.clone(), view.status.wanted, Index::default(), goal);
-    Ok(steer::follow(&expected, deadline, session).await?.verdict.exit())
+    Ok(steer::follow(&expected, deadline, session).await?.release_exit())
 }
 
 /// An app that does not exist counts as deleted.

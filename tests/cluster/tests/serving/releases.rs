@@ -108,6 +108,7 @@ async fn without_auto_rollback_a_failed_gate_pauses_the_canary_and_why_says_so()
     assert_eq!((&status["release"]["paused"], &status["serving"]), (&true.into(), &1.into()), "{status}");
     let why = node.shoal(&["why", "shop"]).expect(1).out;
     assert!(why.contains("it failed its gate") && why.contains("shoal rollout abort shop"), "{why}");
+    node.shoal(&["rollout", "status", "shop"]).expect(3);
     assert!(load.finish().await.failed() >= 3);
 }
 
