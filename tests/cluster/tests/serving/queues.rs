@@ -158,6 +158,7 @@ async fn commands_say_beforehand_how_many_messages_they_delete_or_repeat() {
         let repeats = "`shop/mailer` starts with 2 messages that the topic `shop/orders` holds, also 2 that `shop/mail` has handled";
         said_once(run(words, &shop(&["mailer", "stats"])), repeats);
     }
+    node.shoal(&["rollout", "promote", "shop"]).expect(0);
     assert_eq!(until_lags(&node, &[("mailer", 0), ("stats", 2)]).await["totals"]["replayed"], 2);
     let undone = node.shoal(&["rollout", "undo", "shop", "-q"]).expect(0);
     said_once(undone.err, "`shop/mail` starts with 2 messages");
