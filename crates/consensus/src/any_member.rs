@@ -26,6 +26,7 @@ pub(crate) trait AnyMember: Send + Sync {
     fn membership(&self) -> &watch::Receiver<Membership>;
     fn last_quorum_contact(&self) -> Option<Duration>;
     fn progress(&self) -> Vec<ReplicationProgress>;
+    fn committed_voters(&self) -> Vec<u64>;
     fn term(&self) -> u64;
     fn response_timeout(&self) -> Duration;
     fn initialize(&self, first: Peer) -> BoxFuture<'_, Result<(), InitializeError>>;
@@ -69,6 +70,10 @@ impl<R: AsyncRuntime> AnyMember for Member<R> {
 
     fn progress(&self) -> Vec<ReplicationProgress> {
         Member::progress(self)
+    }
+
+    fn committed_voters(&self) -> Vec<u64> {
+        Member::committed_voters(self)
     }
 
     fn term(&self) -> u64 {

@@ -185,6 +185,11 @@ impl<M: StateMachine> Consensus<M> {
         self.member.progress()
     }
 
+    /// The voters after the last complete change. One that is being added makes up for no loss yet.
+    pub fn committed_voters(&self) -> Vec<u64> {
+        self.member.committed_voters()
+    }
+
     /// The current term. Also grows while there is no leader: each election starts a new one.
     pub fn term(&self) -> u64 {
         self.member.term()

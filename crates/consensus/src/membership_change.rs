@@ -64,6 +64,11 @@ impl<R: AsyncRuntime> Member<R> {
         progress_of(&self.raft.metrics().borrow_watched())
     }
 
+    pub(crate) fn committed_voters(&self) -> Vec<u64> {
+        let committed = self.raft.metrics().borrow_watched().committed_membership_config.clone();
+        committed.membership().get_joint_config().first().into_iter().flatten().copied().collect()
+    }
+
     pub(crate) fn term(&self) -> u64 {
         self.raft.metrics().borrow_watched().current_term
     }

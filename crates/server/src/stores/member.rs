@@ -143,10 +143,12 @@ impl StorageMember {
     pub(crate) fn status(&self, consensus: &StorageConsensus) -> StorageStatus {
         let names = |peers: &[Peer]| peers.iter().map(|peer| self.peers.name(peer.id)).collect();
         let membership = consensus.membership().borrow().clone();
+        let committed = consensus.committed_voters();
+        let (voters, joining): (Vec<_>, Vec<_>) = membership.voters.into_iter().partition(|peer| committed.contains(&peer.id));
         StorageStatus {
             leader: self.leader(consensus).map(|id| self.peers.name(id)),
-            voters: names(&membership.voters),
-            learners: names(&membership.learners),
+            voters: names(&voters),
+            learners: names(&[joining, membership.learners].concat()),
         }
     }
 
