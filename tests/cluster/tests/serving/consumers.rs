@@ -127,7 +127,9 @@ async fn a_message_that_crashes_its_worker_or_fills_its_instance_becomes_a_dead_
     until_logged(&node, "failed at attempt 1 (its worker crashed 5 times) and goes to shop/dead").await;
 
     let hog = consumer("hog", "retries: 0", "scale: {replicas: 1}, resources: {memory: 16Mi, instanceMemory: 16Mi}");
-    node.apply(&app("jobs", &[hog])).expect(0);
+    // A rollback would give the last message to the first revision.
+    let manifest = node.write("hog.yaml", &app("jobs", &[hog]));
+    node.shoal(&["apply", "--no-gate", "-f", manifest.to_str().expect("a temporary path is text")]).expect(0);
     publish(&node, 3);
     assert_eq!(fates(&node).await, json!([0, 4]));
 }
