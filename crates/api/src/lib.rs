@@ -14,6 +14,7 @@ pub mod node;
 pub mod openapi;
 pub mod peer;
 pub mod peer_credentials;
+pub mod rate;
 mod schema;
 pub mod store_client;
 pub mod time;

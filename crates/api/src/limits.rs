@@ -75,3 +75,9 @@ pub(crate) const STORE_POLL_EVERY: Duration = Duration::from_millis(250);
 
 /// How long a server holds one attempt of a watch: below the time after which a worker takes it for lost.
 pub const STORE_WATCH_ATTEMPT_MAX: Duration = Duration::from_secs(2);
+
+/// Keys in one report of a gateway about rate limits: under a flood of distinct clients a report stays near 100 KiB.
+pub const RATE_KEYS_MAX: usize = 4_096;
+
+/// Time between two such reports. A shorter one limits a burst at several gateways sooner, and costs the leader more.
+pub const RATE_REPORT_EVERY: std::time::Duration = std::time::Duration::from_millis(250);

@@ -1,23 +1,22 @@
 //! Messages between control plane and worker, over `control.sock` on one node and over the network between nodes.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-};
+mod report;
+
+use std::{collections::BTreeMap, fmt};
 
 use model::{
     app::{Https, Resources, Reuse},
     egress::Egress,
     health::Health,
     id::{AppId, ComponentId, Digest, Generation, Name, NodeId, PlacementId, RevisionNumber},
+    policy::RoutePolicy,
     quantity::{Bytes, Millis},
     release::ReleaseRule,
 };
 use serde::{Deserialize, Serialize};
-use transport::{AuthorityDigest, AuthorityList};
 use zeroize::Zeroizing;
 
-use crate::{peer::Introduction, time::Time};
+pub use self::report::*;
 
 /// `GET`, NDJSON of [`AssignmentPart`]: the complete assignment, then changes.
 pub const ASSIGNMENTS_PATH: &str = "/node/v1/assignments";
@@ -55,6 +54,19 @@ pub struct AssignmentPart {
     pub gone: Vec<AppId>,
     /// More parts follow.
     pub more: bool,
+    /// What holds on every node, if it has changed. Absent from a complete assignment, it is the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<AssignedCluster>,
+}
+
+/// What every gateway needs of the Cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct AssignedCluster {
+    /// Networks whose forwarding headers are believed.
+    pub trusted_proxies: Vec<String>,
+    /// Of the account at the issuer of certificates.
+    pub acme_thumbprint: Option<String>,
 }
 
 /// The part of an app that one worker needs.
@@ -79,6 +91,19 @@ pub struct AssignedApp {
     /// The release, while gateways use two revisions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<AssignedRelease>,
+    /// Holds `routes` and `release` of an app with `auth`; see [`AssignedApp::guard`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub guarded: Option<GuardedRoutes>,
+}
+
+/// Routes under a key that only programs with `auth` read.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct GuardedRoutes {
+    /// Of the serving revision.
+    pub routes: Vec<AssignedRoute>,
+    /// With those of the second revision.
+    pub release: Option<AssignedRelease>,
 }
 
 /// A release with the routes of its second revision.
@@ -94,8 +119,37 @@ pub struct AssignedRelease {
 impl AssignedApp {
     /// An app without content.
     pub fn empty(app: AppId) -> Self {
-        Self { app, programs: Vec::new(), routes: Vec::new(), secrets: Vec::new(), prepare: Vec::new(), serving: None, release: None }
+        Self {
+            app,
+            programs: Vec::new(),
+            routes: Vec::new(),
+            secrets: Vec::new(),
+            prepare: Vec::new(),
+            serving: None,
+            release: None,
+            guarded: None,
+        }
     }
+
+    /// Moves all routes to `guarded` if one has `auth`. An earlier program ignores fields that it does not know, and would serve such a
+    /// route to anybody, or its requests by a wider route. This way it answers 404.
+    pub fn guard(&mut self) {
+        if has_auth(&self.routes, self.release.as_ref()) {
+            self.guarded = Some(GuardedRoutes { routes: std::mem::take(&mut self.routes), release: self.release.take() });
+        }
+    }
+
+    /// Reverses [`Self::guard`].
+    pub fn unguard(&mut self) {
+        if let Some(GuardedRoutes { routes, release }) = self.guarded.take() {
+            (self.routes, self.release) = (routes, release);
+        }
+    }
+}
+
+/// Whether a route of either revision has `auth`.
+pub fn has_auth(routes: &[AssignedRoute], release: Option<&AssignedRelease>) -> bool {
+    routes.iter().chain(release.iter().flat_map(|release| &release.routes)).any(|route| route.policy.auth.is_some())
 }
 
 /// The values of one version of a Secret in the app's namespace.
@@ -145,65 +199,6 @@ impl fmt::Debug for SecretText {
     }
 }
 
-/// The response to a report: the current servers and their keys.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ReportAnswer {
-    /// All servers, in order of id.
-    pub servers: Vec<KnownServer>,
-    /// Nodes up to this id that are not in the list are no servers or were removed.
-    pub complete_to: NodeId,
-    /// `HOST:PORT` of all API, peer and mesh sockets of servers. Guests can never connect to them.
-    #[serde(default)]
-    pub closed: Vec<String>,
-    /// The trusted authorities, if the report has an older set.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub authorities: Option<AuthorityList>,
-    /// The number of desired components. Every worker runs one instance of each and gets them soon.
-    #[serde(default)]
-    pub wished: u64,
-    /// For a stopping node: no instance would be lost that can run elsewhere. Earlier servers omit it.
-    #[serde(default = "may_leave")]
-    pub may_leave: bool,
-    /// The server has too many workers: this one should move to a server that has fewer than this number.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub move_below: Option<u32>,
-}
-
-/// The workers of other nodes at one server.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct RemoteWorkers {
-    /// Those that follow its assignment stream.
-    pub connected: u32,
-}
-
-fn may_leave() -> bool {
-    true
-}
-
-/// The authorities that a worker trusts.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct HeldAuthorities {
-    /// The version of the set.
-    pub version: u64,
-    /// The authority that signed its certificate.
-    pub shows: AuthorityDigest,
-}
-
-/// A server as a worker knows it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct KnownServer {
-    /// The node id.
-    pub node: NodeId,
-    /// `HOST:PORT` of its peer port; empty if it has none.
-    pub peer: String,
-    /// SHA-256 of its public key.
-    pub key: Digest,
-}
-
 /// Merges the parts of an assignment.
 #[derive(Debug, Default)]
 pub struct AssignmentParts(Option<AssignmentPart>);
@@ -215,7 +210,7 @@ impl AssignmentParts {
             Some(mut begun) if (begun.generation, begun.since) == (part.generation, part.since) => {
                 begun.apps.extend(part.apps);
                 begun.gone.extend(part.gone);
-                AssignmentPart { more: part.more, ..begun }
+                AssignmentPart { more: part.more, cluster: part.cluster.or(begun.cluster), ..begun }
             }
             _ => part,
         };
@@ -242,7 +237,7 @@ impl From<Assignment> for AssignmentPart {
         }
         let generation = assignment.generation;
         let node = assignment.node;
-        Self { generation, node, since: None, apps: apps.into_values().collect(), gone: Vec::new(), more: false }
+        Self { generation, node, since: None, apps: apps.into_values().collect(), gone: Vec::new(), more: false, cluster: None }
     }
 }
 
@@ -308,6 +303,9 @@ pub struct AssignedProgram {
     /// The health check of an idle consumer, which it must pass before it gets a message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idle_health: Option<Health>,
+    /// The artifacts of the component in the last revisions before this one. A site still serves their fingerprinted files.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier: Vec<Digest>,
     /// Its instances on this node.
     pub placements: Vec<AssignedPlacement>,
 }
@@ -326,11 +324,11 @@ pub struct SecretUse {
     pub key: String,
 }
 
-/// A reference to the certificate of a route.
+/// A reference to the certificate or the API keys of a route.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct CertificateUse {
-    /// The Secret of type `tls`.
+pub struct SecretVersionUse {
+    /// The Secret.
     pub secret: Name,
     /// The number of its version.
     pub version: u64,
@@ -399,13 +397,25 @@ pub struct AssignedRoute {
     pub max_body: Bytes,
     /// The certificate of the route, if it names one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub certificate: Option<CertificateUse>,
+    pub certificate: Option<SecretVersionUse>,
     /// The response to plain HTTP requests.
     pub https: Https,
+    /// The gateway answers the challenges of the issuer for its host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub acme: bool,
+    /// What the gateway does beside routing.
+    #[serde(default, skip_serializing_if = "RoutePolicy::is_empty")]
+    pub policy: RoutePolicy,
+    /// The Secret of `auth.apiKeys`, if it exists. Its values are named by [`API_KEY_PREFIX`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub api_keys: Option<SecretVersionUse>,
 }
 
+/// Stands before the name of an API key in an [`AssignedSecret`], whose value is then the key's [`Digest`]. No key of a Secret has a colon.
+pub const API_KEY_PREFIX: &str = "digest:";
+
 impl AssignedRoute {
-    /// `route` of `component`, without its certificate.
+    /// `route` of `component`, without its Secrets.
     pub fn of(component: &ComponentId, revision: RevisionNumber, route: &model::route::Route) -> Self {
         Self {
             component: component.clone(),
@@ -421,119 +431,9 @@ impl AssignedRoute {
             max_body: route.max_body,
             certificate: None,
             https: route.https(),
+            acme: route.orders_certificate(),
+            policy: route.policy(),
+            api_keys: None,
         }
     }
-}
-
-/// A report of a worker: the complete status, sent on every change and every few seconds as a heartbeat.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Report {
-    /// The node that reports.
-    pub node: NodeId,
-    /// The generation of its assignment.
-    pub generation: Generation,
-    /// The worker's process id, for process metrics.
-    pub pid: u32,
-    /// Increases with every report of this process. Reports can arrive out of order over different paths.
-    #[serde(default)]
-    pub sequence: u64,
-    /// All its placements.
-    pub placements: Vec<ReportedPlacement>,
-    /// Events for users, repeated until a report with them is accepted.
-    #[serde(default)]
-    pub events: Vec<ReportedEvent>,
-    /// The authorities it trusts.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub authorities: Option<HeldAuthorities>,
-    /// The node is stopping: its instances must run elsewhere first.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub leaving: bool,
-    /// The node has not compiled all artifacts that it was asked to precompile.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub precompiling: bool,
-    /// Components whose requests through this node's gateway all failed recently.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub failing: BTreeSet<ComponentId>,
-    /// Facts about a node without a control plane. Its version and address may have changed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub introduction: Option<Introduction>,
-}
-
-/// An event on a worker.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ReportedEvent {
-    /// Starts at 1 in each process.
-    pub sequence: u64,
-    /// The time of the event.
-    pub at: Time,
-    /// The kind of event.
-    pub kind: ReportedEventKind,
-    /// The component, if the event has one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub component: Option<ComponentId>,
-    /// One sentence.
-    pub message: String,
-}
-
-/// The kinds of worker events.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum ReportedEventKind {
-    /// The worker serves requests.
-    WorkerStarted,
-    /// A component was compiled.
-    CodeCompiled,
-    /// Guests of a component started to trap.
-    GuestsTrapped,
-}
-
-/// The phase of a placement according to its worker.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ReportedPlacement {
-    /// The placement.
-    pub placement: PlacementId,
-    /// The phase.
-    pub phase: Phase,
-}
-
-/// The phases of a placement, in order.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", tag = "phase")]
-pub enum Phase {
-    /// Received by the worker.
-    Assigned,
-    /// Downloads the artifact.
-    Fetching,
-    /// Compiles the artifact.
-    Compiling {
-        /// Start of the compilation; absent when it is done.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        since: Option<Time>,
-        /// The size of the artifact in bytes.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        bytes: Option<u64>,
-    },
-    /// Starts a probe sandbox.
-    Starting,
-    /// Waits for a dependency, for example a secret.
-    Waiting {
-        /// The dependency.
-        message: String,
-    },
-    /// Takes requests.
-    Ready,
-    /// Finishes its current requests.
-    Draining,
-    /// Has stopped.
-    Stopped,
-    /// Cannot run.
-    Failed {
-        /// `E0301` and the like.
-        code: String,
-        /// One sentence.
-        message: String,
-    },
 }

@@ -107,6 +107,13 @@ impl CertificateInfo {
         Self::from_chain(&parse_chain(chain)?)
     }
 
+    /// The key identifier of the issuer and the serial number of the server's own certificate, by which its issuer knows it (RFC 9773).
+    pub fn issuer_key_and_serial(chain: &str) -> Option<(Vec<u8>, Vec<u8>)> {
+        let chain = parse_chain(chain).ok()?;
+        let fields = x509::parse(chain.first()?)?;
+        Some((fields.authority_key?.to_vec(), fields.serial.to_vec()))
+    }
+
     fn from_chain(chain: &[CertificateDer<'_>]) -> Result<Self, CertificateError> {
         let first = chain.first().ok_or(CertificateError::NoCertificate)?;
         let unreadable = |error: webpki::Error| CertificateError::Unreadable(error.to_string());

@@ -1,4 +1,4 @@
-//! Reads the X.509 fields that rustls and webpki do not expose for every certificate: names, validity, issuer.
+//! Reads the X.509 fields that rustls and webpki do not expose for every certificate: names, validity, issuer, serial number.
 
 use std::net::IpAddr;
 
@@ -7,6 +7,10 @@ use std::net::IpAddr;
 pub(crate) struct X509Fields<'a> {
     /// The DER-encoded issuer name.
     pub(crate) issuer: &'a [u8],
+    /// The content of the DER integer.
+    pub(crate) serial: &'a [u8],
+    /// The identifier of the issuer's key, if it has one.
+    pub(crate) authority_key: Option<&'a [u8]>,
     /// The DER-encoded subject name.
     pub(crate) subject: &'a [u8],
     /// In seconds since 1970.
@@ -24,6 +28,7 @@ const OCTET_STRING: u8 = 0x04;
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
 const SEQUENCE: u8 = 0x30;
+const KEY_IDENTIFIER: u8 = 0x80;
 const DNS_NAME: u8 = 0x82;
 const IP_ADDRESS: u8 = 0x87;
 const VERSION: u8 = 0xa0;
@@ -32,6 +37,9 @@ const EXTENSIONS: u8 = 0xa3;
 /// OID 2.5.29.17.
 const SUBJECT_ALTERNATIVE_NAME: [u8; 3] = [0x55, 0x1d, 0x11];
 
+/// OID 2.5.29.35.
+const AUTHORITY_KEY: [u8; 3] = [0x55, 0x1d, 0x23];
+
 /// Parses `der`; `None` if it is not a certificate.
 pub(crate) fn parse(der: &[u8]) -> Option<X509Fields<'_>> {
     let mut certificate = DerReader(der).read_tagged(SEQUENCE)?;
@@ -39,14 +47,24 @@ pub(crate) fn parse(der: &[u8]) -> Option<X509Fields<'_>> {
     if to_be_signed.tag()? == VERSION {
         to_be_signed.read_tagged(VERSION)?;
     }
-    to_be_signed.read_tagged(INTEGER)?; // serial number
+    let serial = to_be_signed.read_tagged(INTEGER)?.0;
     to_be_signed.read_tagged(SEQUENCE)?; // signature algorithm
     let issuer = to_be_signed.read_tagged(SEQUENCE)?.0;
     let mut validity = to_be_signed.read_tagged(SEQUENCE)?;
     let subject = to_be_signed.read_tagged(SEQUENCE)?.0;
-    let mut fields =
-        X509Fields { issuer, subject, not_before: validity.time()?, not_after: validity.time()?, hosts: Vec::new(), addresses: Vec::new() };
-    let mut names = subject_alternative_names(to_be_signed).unwrap_or(DerReader(&[]));
+    let authority_key =
+        extension(DerReader(to_be_signed.0), AUTHORITY_KEY).and_then(|mut value| Some(value.read_tagged(KEY_IDENTIFIER)?.0));
+    let mut fields = X509Fields {
+        issuer,
+        serial,
+        authority_key,
+        subject,
+        not_before: validity.time()?,
+        not_after: validity.time()?,
+        hosts: Vec::new(),
+        addresses: Vec::new(),
+    };
+    let mut names = extension(to_be_signed, SUBJECT_ALTERNATIVE_NAME).unwrap_or(DerReader(&[]));
     while let Some((tag, name)) = names.next() {
         match tag {
             DNS_NAME => fields.hosts.push(String::from_utf8_lossy(name).into_owned()),
@@ -57,11 +75,11 @@ pub(crate) fn parse(der: &[u8]) -> Option<X509Fields<'_>> {
     Some(fields)
 }
 
-/// Finds the extension (RFC 5280, section 4.2.1.6) in the fields after the subject.
-fn subject_alternative_names(mut rest: DerReader<'_>) -> Option<DerReader<'_>> {
+/// Finds the extension `id` (RFC 5280, section 4.2.1) in the fields after the subject.
+fn extension(mut rest: DerReader<'_>, id: [u8; 3]) -> Option<DerReader<'_>> {
     let mut extensions = rest.find_tagged(EXTENSIONS)?.read_tagged(SEQUENCE)?;
     while let Some(mut extension) = extensions.read_tagged(SEQUENCE) {
-        if extension.next()?.1 == SUBJECT_ALTERNATIVE_NAME {
+        if extension.next()?.1 == id {
             return extension.find_tagged(OCTET_STRING)?.read_tagged(SEQUENCE);
         }
     }

@@ -2,8 +2,10 @@
 //!
 //! No I/O and no clock: `server` has both. Start with [`admission`] for writes and [`views`] for reads.
 
+pub mod acme;
 pub mod admission;
 pub mod membership;
+pub mod rate_ledger;
 pub mod reconcile;
 pub mod rotation;
 pub mod views;

@@ -20,9 +20,10 @@ use crate::{
     body::{ReplayBody, RequestBody},
     clock,
     endpoint::EndpointState,
+    enforce,
     error::{BoxError, CallError, CallErrorKind, Retry},
     limits::{REFUSED_BACKOFF, REPLAY_BYTES_MAX},
-    live_table::Backend,
+    live_table::{Backend, LiveTable},
     mesh::NO_WAIT_HEADER,
     queue::{Admission, EndpointScope, Permit, QueueTicket},
     refusal::Refusal,
@@ -55,7 +56,12 @@ where
     fn call(&mut self, routed: RoutedRequest) -> Self::Future {
         let idle = routed.route.rule.idle_timeout;
         let now = clock::micros(routed.exchange.started);
-        let permit = routed.backend.component.try_admit(&routed.backend.endpoints, scope(&routed.request), now);
+        let Backend { component, endpoints, .. } = &*routed.backend;
+        let node = &routed.exchange.connection.gateway.node;
+        let permit = match routed.affinity {
+            Some(hash) => component.try_admit_at(|| endpoints.pick_by_hash(hash, node.get().copied(), now)),
+            None => component.try_admit(endpoints, scope(&routed.request), now),
+        };
         match permit {
             Some(permit) if permit.endpoint().is_local() => {
                 let call = self.inner.call(admit(routed, &permit, Duration::ZERO));
@@ -221,9 +227,7 @@ async fn wait_in_queue(routed: &mut RoutedRequest) -> Result<Permit, Refusal> {
     let mut changes = gateway.publisher.changes();
     let mut ticket: Option<QueueTicket> = None;
     loop {
-        let Destination { route, backend } = route::find_again(&gateway.publisher.live(), routed)?;
-        routed.route = route;
-        routed.backend = backend;
+        route_again(&gateway.publisher.live(), routed)?;
         let backend = &routed.backend;
         if backend.endpoints.is_empty() {
             if gateway.draining.load(Ordering::Relaxed) {
@@ -252,11 +256,9 @@ async fn wait_in_queue(routed: &mut RoutedRequest) -> Result<Permit, Refusal> {
             biased;
             permit = queued.turn() => {
                 // The permit may belong to a table newer than the route.
-                let Destination { route, backend } = route::find_again(&gateway.publisher.live(), routed)?;
-                let same = Arc::ptr_eq(&backend.component, &routed.backend.component);
-                routed.route = route;
-                routed.backend = backend;
-                if same {
+                let component = routed.backend.component.clone();
+                route_again(&gateway.publisher.live(), routed)?;
+                if Arc::ptr_eq(&component, &routed.backend.component) {
                     return Ok(permit);
                 }
             }
@@ -266,6 +268,14 @@ async fn wait_in_queue(routed: &mut RoutedRequest) -> Result<Permit, Refusal> {
             }
         }
     }
+}
+
+/// Gives `routed` its destination in `live`, whose `auth` it has to pass too.
+fn route_again(live: &LiveTable, routed: &mut RoutedRequest) -> Result<(), Refusal> {
+    let Destination { route, backend } = route::find_again(live, routed)?;
+    routed.backend = backend;
+    let before = std::mem::replace(&mut routed.route, route);
+    if Arc::ptr_eq(&before, &routed.route) { Ok(()) } else { enforce::recheck(live, routed, &before) }
 }
 
 fn scope<B>(request: &Request<B>) -> EndpointScope {

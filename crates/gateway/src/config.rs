@@ -4,25 +4,27 @@ use std::{
     io,
     net::{SocketAddr, TcpListener},
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
 };
 
+use arc_swap::ArcSwap;
 use http::Method;
 use ipnet::IpNet;
-use model::release::ReleaseReport;
-use tokio::sync::{Notify, watch};
+use model::{id::NodeId, release::ReleaseReport};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
     access::AccessLog,
     backend::BackendService,
+    clock,
     component_metrics::LoadStats,
     connection_slots::ConnectionSlots,
     endpoint::EndpointStats,
     https_redirect::Ports,
-    limits::Limits,
+    limits::{ENCODERS_MAX, Limits},
     live_table::Publisher,
     metrics::Metrics,
     remote::RemoteEndpoints,
@@ -33,6 +35,7 @@ use crate::{
     target::Target,
     tls::{TlsAcceptor, TlsConfig},
     trace::Sampling,
+    websocket::channels::Broadcast,
     why::{self, WhyAnswer},
 };
 
@@ -97,7 +100,11 @@ impl<S: BackendService> Config<S> {
             certificates: certificates_in_use,
             warned_no_tls: AtomicBool::new(false),
             limits: self.limits,
-            trusted_proxies: self.trusted_proxies,
+            trusted_proxies: ArcSwap::from_pointee(self.trusted_proxies),
+            node: OnceLock::new(),
+            rates: self.metrics.rates().clone(),
+            sockets: self.metrics.sockets().clone(),
+            encoders: Arc::new(Semaphore::new(ENCODERS_MAX)),
             own_spans: self.own_spans,
             access_log: self.access_log,
             metrics: self.metrics,
@@ -152,6 +159,37 @@ impl Handle {
         self.shared.publisher.set_remote_endpoints(changed);
     }
 
+    /// Replaces the trusted proxies, for connections from now on.
+    pub fn set_trusted_proxies(&self, networks: Vec<IpNet>) {
+        self.shared.trusted_proxies.store(Arc::new(networks));
+    }
+
+    /// Names this node, so that `hashBy` finds the same node at every gateway. Only the first call has an effect.
+    pub fn set_node(&self, node: NodeId) {
+        let _ = self.shared.node.set(node);
+    }
+
+    /// Ready when a request has met a rate limit since the last [`Self::take_rate_spending`], or may have.
+    pub async fn rate_limits_used(&self) {
+        self.shared.rates.used.notified().await;
+    }
+
+    /// What clients have spent under rate limits since the last call, in nanoseconds by key, for at most `count_max` of them.
+    pub fn take_rate_spending(&self, count_max: usize) -> Vec<(u64, u64)> {
+        self.shared.rates.take_spent(count_max)
+    }
+
+    /// Takes what these keys owe at all gateways together, in nanoseconds.
+    pub fn set_rate_levels(&self, levels: impl Iterator<Item = (u64, u64)>) {
+        let now = clock::now() * 1_000;
+        levels.for_each(|(key, level_ns)| self.shared.rates.set_level(key, level_ns, now));
+    }
+
+    /// Queues a message for the WebSockets of this node that have subscribed to its channel.
+    pub fn broadcast(&self, broadcast: &Broadcast) {
+        self.shared.sockets.broadcast(broadcast);
+    }
+
     /// The load of every component on this node since it was first routed.
     pub fn load_stats(&self) -> Vec<LoadStats> {
         self.shared.publisher.load_stats()
@@ -180,7 +218,7 @@ impl Handle {
     /// Explains how `method url` would be routed: host, route, revision, endpoints, queue.
     pub fn why(&self, method: &Method, url: &str) -> WhyAnswer {
         let certificates = self.shared.certificates.as_ref().map(|certificates| certificates.borrow().clone());
-        let is_proxied = !self.shared.trusted_proxies.is_empty();
+        let is_proxied = !self.shared.trusted_proxies.load().is_empty();
         let tls =
             self.shared.ports.zip(certificates.as_deref()).map(|(ports, certificates)| why::TlsInfo { ports, certificates, is_proxied });
         why::why(&self.shared.publisher.live(), tls, method, url)

@@ -5,7 +5,7 @@ use std::{
     net::{IpAddr, SocketAddr},
     sync::{
         Arc, Mutex, OnceLock, PoisonError,
-        atomic::{AtomicU32, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
     },
     task::{Context, Waker},
     time::Duration,
@@ -33,6 +33,8 @@ pub(crate) struct Connection {
     /// Set when the protocol is known.
     pub(crate) is_h1: OnceLock<bool>,
     next_head: Mutex<PendingHead>,
+    /// HTTP/1 has given way to a WebSocket.
+    upgraded: AtomicBool,
     /// Requests whose response body has not ended.
     active_requests: AtomicU32,
     /// When the last request ended, in milliseconds since `opened`.
@@ -68,6 +70,7 @@ impl Connection {
             tls: None,
             is_h1: OnceLock::new(),
             next_head: Mutex::default(),
+            upgraded: false.into(),
             active_requests: 0.into(),
             idle_since_ms: 0.into(),
             opened: Instant::now(),
@@ -102,6 +105,15 @@ impl Connection {
 
     pub(crate) fn is_h1(&self) -> bool {
         self.is_h1.get().copied().unwrap_or(true)
+    }
+
+    /// From now on its bytes are no heads. Only for the gateway's own 101.
+    pub(crate) fn upgrade(&self) {
+        self.upgraded.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_upgraded(&self) -> bool {
+        self.upgraded.load(Ordering::Relaxed)
     }
 
     /// Whether the next head may be released; otherwise `cx` is woken when it may.

@@ -15,16 +15,17 @@ use std::{
 };
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use model::id::NodeId;
 use tokio::sync::Notify;
 
 use crate::{
-    clock,
+    affinity, clock,
     health::{self, NodeHealth},
     in_flight::{self, InFlight},
     limits::REFUSED_BACKOFF,
     random,
     room::Room,
-    target::Target,
+    target::{EndpointLocation, Target},
 };
 
 /// The counters of one endpoint.
@@ -334,6 +335,33 @@ impl EndpointSet {
         }
         let near = Candidates { locals: &self.locals, remotes: &[] }.pick(self.local_first, now);
         near.or_else(|| self.with_all(|all| all.pick(u32::MAX, now)))
+    }
+
+    /// Chooses the first endpoint with room in the order that `hash` prefers. `own` is this node.
+    pub(crate) fn pick_by_hash(&self, hash: u64, own: Option<NodeId>, now: u64) -> Option<Arc<EndpointState>> {
+        let remotes = self.remotes.load();
+        let here = affinity::score(hash, own.unwrap_or_default().0, self.locals.iter().map(|local| u64::from(local.capacity())).sum());
+        let others = remotes.endpoints.iter().filter_map(|endpoint| match endpoint.target.location {
+            EndpointLocation::Node(node) => {
+                Some((endpoint.preference(now), affinity::score(hash, node.0, endpoint.capacity().into()), Some(endpoint)))
+            }
+            EndpointLocation::Local { .. } => None,
+        });
+        let mut nodes: Vec<_> = others.chain([(Preference::Normal, here, None)]).collect();
+        nodes.sort_by(|one, other| one.0.cmp(&other.0).then(other.1.total_cmp(&one.1)));
+        nodes.into_iter().find_map(|(_, _, endpoint)| match endpoint {
+            Some(endpoint) => endpoint.try_enter(u32::MAX, now).then(|| endpoint.clone()),
+            None => self.pick_local_by_hash(hash, now),
+        })
+    }
+
+    /// The same among the instances of this process.
+    pub(crate) fn pick_local_by_hash(&self, hash: u64, now: u64) -> Option<Arc<EndpointState>> {
+        // Another hash than for the node, or the instance with the number of its node would get most values.
+        let score = |local: &EndpointState| affinity::score(!hash, local.target.ordinal().unwrap_or_default().into(), 1);
+        let mut locals: Vec<_> = self.locals.iter().collect();
+        locals.sort_by(|one, other| score(other).total_cmp(&score(one)));
+        locals.into_iter().find(|local| local.try_enter(u32::MAX, now)).cloned()
     }
 
     /// Chooses among the instances of this process.

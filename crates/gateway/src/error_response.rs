@@ -6,7 +6,11 @@ use http::{HeaderValue, Response, header};
 use http_body_util::Full;
 use model::Code;
 
-use crate::{exchange::Exchange, headers::PROXY_STATUS, refusal::Refusal};
+use crate::{
+    exchange::Exchange,
+    headers::PROXY_STATUS,
+    refusal::{Refusal, SocketRefusal, Unauthorized},
+};
 
 /// Marks a response as the gateway's own, with the code that the access log has. An extension of the response, which no guest can set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,9 +31,16 @@ pub(crate) fn build(refusal: &Refusal, exchange: &Exchange) -> Response<Full<Byt
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
     headers.insert(header::VARY, HeaderValue::from_static("accept"));
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    if let Refusal::HttpsOnly { location } = refusal {
-        headers.insert(header::LOCATION, location.clone());
-    }
+    headers.extend(match refusal {
+        Refusal::HttpsOnly { location } => Some((header::LOCATION, location.clone())),
+        // RFC 6750, section 3.
+        Refusal::Unauthorized(Unauthorized::NoKey | Unauthorized::NoToken) => {
+            Some((header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer")))
+        }
+        Refusal::Unauthorized(_) => Some((header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer error=\"invalid_token\""))),
+        Refusal::Socket(SocketRefusal::Version) => Some((header::SEC_WEBSOCKET_VERSION, HeaderValue::from_static("13"))),
+        _ => None,
+    });
     if let Some(seconds) = refusal.retry_after() {
         headers.insert(header::RETRY_AFTER, seconds);
     }

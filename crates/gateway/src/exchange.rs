@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use crate::{
     connection::Connection,
     endpoint::EndpointState,
+    policy::ResponsePolicy,
     queue::ComponentState,
     refusal::{BadRequest, Refusal},
     request_id::RequestId,
@@ -51,6 +52,8 @@ pub(crate) struct Exchange {
     pub(crate) awaits_continue: AtomicBool,
     /// The component it was routed to.
     pub(crate) component: OnceLock<Arc<ComponentState>>,
+    /// Set where its route has policies for the response.
+    pub(crate) response_policy: OnceLock<Box<ResponsePolicy>>,
     /// The endpoint of the first attempt, which is read without a lock.
     first_endpoint: OnceLock<Arc<EndpointState>>,
     /// The endpoint of the last retry.
@@ -90,6 +93,7 @@ impl Exchange {
             bytes_in: AtomicU64::new(0),
             awaits_continue: AtomicBool::new(false),
             component: OnceLock::new(),
+            response_policy: OnceLock::new(),
             first_endpoint: OnceLock::new(),
             retry_endpoint: OnceLock::new(),
             body_fault: AtomicU8::new(0),

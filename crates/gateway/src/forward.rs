@@ -4,7 +4,7 @@
 use std::task::{Context, Poll};
 
 use futures_util::{TryFutureExt as _, future::MapErr};
-use http::{HeaderMap, HeaderValue, Request, Version, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Version, header};
 use tower::Service;
 
 use crate::{
@@ -13,6 +13,7 @@ use crate::{
     exchange::Exchange,
     forwarded_headers,
     headers::{Peer, X_REQUEST_ID, set_forwarded_headers, strip_hop_by_hop},
+    mesh::AFFINITY_HEADER,
     normalize::with_path,
     refusal::Refusal,
     request::{AdmittedRequest, Link, LocalRequest},
@@ -23,6 +24,9 @@ use crate::{
 /// Headers that [`prepare`] adds: `x-forwarded-for`, `x-forwarded-proto`, `x-request-id` and `traceparent`; `te` only
 /// replaces itself. With one more, the map of a client that sends only `Host` would grow, which takes two allocations.
 const HEADERS_ADDED_MAX: usize = 4;
+
+/// The last element of a path that had no final `/` before `rewrite` gave it one.
+pub const DIRECTORY_HEADER: HeaderName = HeaderName::from_static("x-shoal-directory");
 
 #[derive(Debug, Clone)]
 pub(crate) struct Forward<S> {
@@ -41,6 +45,9 @@ impl<S: BackendService> Service<AdmittedRequest> for Forward<S> {
     fn call(&mut self, admitted: AdmittedRequest) -> Self::Future {
         let AdmittedRequest { mut request, exchange, route, target, deadline, waited, may_return } = admitted;
         prepare(&mut request, &route, &exchange);
+        if route.rule.policy.is_some() && target.ordinal().is_some() {
+            request.headers_mut().remove(AFFINITY_HEADER);
+        }
         let scheme = forwarded_headers::scheme(request.headers());
         let request_id = exchange.id.clone();
         let trace = exchange.trace;
@@ -54,6 +61,11 @@ impl<S: BackendService> Service<AdmittedRequest> for Forward<S> {
 /// Turns the received request into the one that the component sees.
 fn prepare<B>(request: &mut Request<B>, route: &Route, exchange: &Exchange) {
     if let Some(path) = route.rewritten(request.uri().path()) {
+        // `/docs` and `/docs/` both become `/`, and a site must redirect the first, or its relative links lead out of it.
+        if path.ends_with('/') && !route.rule.exact && !request.uri().path().ends_with('/') {
+            let name = request.uri().path().rsplit('/').next().and_then(|name| HeaderValue::from_str(name).ok());
+            request.headers_mut().extend(name.map(|name| (DIRECTORY_HEADER, name)));
+        }
         *request.uri_mut() = with_path(request.uri(), &path);
     }
     *request.version_mut() = Version::HTTP_11;

@@ -48,7 +48,7 @@ pub(crate) struct GuardedIo<T> {
 
 #[derive(Debug)]
 enum ReadState {
-    /// HTTP/2, whose framing separates heads from bodies.
+    /// HTTP/2, whose framing separates heads from bodies, or a WebSocket.
     Passthrough,
     /// HTTP/1, parsed in step with its framing.
     Scanned(Scanner),
@@ -94,6 +94,10 @@ struct Released {
 
 /// Releases as many of `bytes` as hyper may read. On a fault `reading` changes, and the rest is ignored.
 fn release(read_state: &mut ReadState, connection: &Connection, bytes: &[u8], cx: &Context<'_>) -> Released {
+    if connection.is_upgraded() {
+        *read_state = ReadState::Passthrough;
+        return Released { bytes: bytes.len(), blocked: false };
+    }
     let mut released = Released { bytes: 0, blocked: false };
     while released.bytes < bytes.len() {
         let ReadState::Scanned(scanner) = read_state else { break };
@@ -203,7 +207,7 @@ impl<T: AsyncRead + Unpin> GuardedIo<T> {
     /// the response.
     fn has_unread_input(&self) -> bool {
         match &self.read_state {
-            ReadState::Passthrough => false,
+            ReadState::Passthrough => self.connection.is_upgraded(),
             ReadState::Scanned(scanner) => !scanner.at_head() || !self.input.is_empty(),
             ReadState::Refused { .. } | ReadState::Broken => true,
         }

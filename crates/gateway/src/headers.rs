@@ -64,8 +64,8 @@ pub(crate) fn strip_hop_by_hop(headers: &mut HeaderMap) {
             .filter_map(|name| name.trim().parse().ok())
             .collect();
         for name in named {
-            // A sender must not remove `Host` and `Content-Length`.
-            if name != header::HOST && name != header::CONTENT_LENGTH {
+            // A sender must not remove `Host`, `Content-Length`, or what the gateway says about it.
+            if name != header::HOST && name != header::CONTENT_LENGTH && !is_internal_header(name.as_str()) {
                 headers.remove(name);
             }
         }

@@ -1,13 +1,15 @@
 //! The load balancer: HTTP/1.1 and HTTP/2 on one port, a routing table, and a tower stack that ends in the service that
 //! reaches instances.
 //!
-//! Owns listeners, strict request parsing, routing, admission, queues, timeouts, retries, forwarding headers, error
+//! Owns listeners, strict request parsing, routing, route policies, WebSockets, admission, queues, timeouts, retries, forwarding headers, error
 //! responses, the access log and drain. Must never know how an instance runs, where routes come from, or where the
 //! access log is written. Start with [`Config::bind`], then read `stack.rs`, the list of layers that a request passes.
 //! [`table`] is the pure core.
 
 mod accept;
 pub mod access;
+mod acme_challenge;
+mod affinity;
 mod backend;
 mod balance;
 pub mod body;
@@ -18,6 +20,7 @@ mod config;
 mod connection;
 mod connection_slots;
 mod endpoint;
+mod enforce;
 mod error;
 mod error_response;
 mod exchange;
@@ -40,6 +43,7 @@ mod live_table;
 pub mod mesh;
 pub mod metrics;
 mod normalize;
+mod policy;
 mod queue;
 mod random;
 mod refusal;
@@ -65,6 +69,7 @@ mod target;
 pub mod tls;
 mod trace;
 mod trailers_only;
+mod websocket;
 pub mod why;
 mod write_timeout;
 
@@ -78,11 +83,13 @@ pub use config::{BindError, Config, Handle};
 pub use endpoint::EndpointStats;
 pub use error::{BoxError, CallError, CallErrorKind, Retry};
 pub use error_response::ErrorCode;
+pub use forward::DIRECTORY_HEADER;
 pub use ipnet::IpNet as Cidr;
 pub use limits::Limits;
 pub use links::LinkService;
 pub use mesh::{MeshBody, MeshService};
 pub use metrics::{GatewayStats, Metrics};
+pub use policy::{Policy, auth::Credentials, jwt::IssuerKeys};
 pub use remote::{RemoteEndpoints, RemoteNode};
 pub use request::{DeliveryAttempt, Link, LocalOnly, LocalRequest, MessageBody};
 pub use request_id::RequestId;
@@ -92,4 +99,8 @@ pub use table::{Endpoint, Instances, RouteRule, RoutingTable, TableBuilder, Tabl
 pub use target::{EndpointLocation, Target};
 pub use tls::TlsConfig;
 pub use trace::{RequestTrace, Sampling, TraceContext};
+pub use websocket::{
+    channels::{Broadcast, encode_broadcasts, is_channel},
+    outbox::Payload,
+};
 pub use why::{WhyAnswer, WhyStep};

@@ -69,6 +69,72 @@ pub const REQUEST_ID_BYTES_MAX: usize = 128;
 /// Bytes of a path in an access record: more would only fill the disk.
 pub const ACCESS_PATH_BYTES_MAX: usize = 1024;
 
+/// Clients whose rate limits a gateway remembers, in less than 8 MiB. Those that were not seen for longest start anew.
+pub const RATE_KEYS_MAX: usize = 100_000;
+
+/// Bytes of a JSON Web Token. Those with many groups have some kilobytes.
+pub const TOKEN_BYTES_MAX: usize = 16 * 1024;
+
+/// How far the clock of an issuer may differ from ours.
+pub const TOKEN_SKEW_SECONDS: u64 = 60;
+
+/// Keys that a token without `kid` is tried with: each costs a verification.
+pub const TOKEN_KEYS_TRIED_MAX: usize = 4;
+
+/// Keys of one issuer. Issuers publish a few, and more only while they rotate.
+pub const ISSUER_KEYS_MAX: usize = 100;
+
+/// How long a request waits for the first fetch of an issuer's keys, which begins when its route arrives.
+pub const FIRST_KEYS_WAIT: Duration = Duration::from_secs(3);
+
+/// Smallest response that is compressed: a shorter one fits into one packet anyway.
+pub const COMPRESS_BYTES_MIN: u64 = 1024;
+
+/// The level of gzip: higher ones take twice the time for a few percent.
+pub const COMPRESS_LEVEL: u32 = 3;
+
+/// Bytes that are compressed in one poll, in about a millisecond.
+pub const COMPRESS_STEP_BYTES: usize = 64 * 1024;
+
+/// Responses that are compressed at once, with about 300 KiB each. Further ones are sent as they are.
+pub const ENCODERS_MAX: usize = 256;
+
+/// WebSockets of one node, apart from its other connections.
+pub const SOCKETS_MAX: usize = 50_000;
+
+/// Bytes of one message in either direction: it is held in memory as a whole.
+pub const SOCKET_MESSAGE_BYTES_MAX: usize = 1024 * 1024;
+
+/// Bytes that wait for one client: two of the largest messages, with the memory of their places in the queue.
+pub const SOCKET_UNSENT_BYTES_MAX: usize = 2 * SOCKET_MESSAGE_BYTES_MAX + 1024;
+
+/// Bytes that wait for all clients of a node.
+pub const SOCKETS_UNSENT_BYTES_MAX: usize = 256 * 1024 * 1024;
+
+/// Bytes of `websocket-state`, which travels with every event.
+pub const SOCKET_STATE_BYTES_MAX: usize = 4 * 1024;
+
+/// Channels of one socket, beside that of its id.
+pub const SOCKET_CHANNELS_MAX: usize = 64;
+
+/// Bytes of the name of a channel.
+pub const CHANNEL_NAME_BYTES_MAX: usize = 128;
+
+/// Interval of pings, and their timeout. Proxies and NAT close a connection that is silent for a minute.
+pub const SOCKET_PING_EVERY: Duration = Duration::from_secs(30);
+
+/// Time from a new table until sockets check their route and authorization.
+pub const SOCKET_RECHECK_AFTER: Duration = Duration::from_secs(1);
+
+/// How long a client has to take its last messages and to answer the close frame.
+pub const SOCKET_CLOSE_WAIT: Duration = Duration::from_secs(2);
+
+/// For each open socket, the time over which a drain spreads their ends: other nodes get a thousand handshakes a second.
+pub const SOCKET_DRAIN_SPREAD: Duration = Duration::from_millis(1);
+
+/// Bytes of one request with broadcasts from another node.
+pub const BROADCASTS_BYTES_MAX: usize = 4 * 1024 * 1024;
+
 /// Elements of `X-Forwarded-For` kept from trusted proxies; longer chains are loops.
 pub const FORWARDED_HOPS_MAX: usize = 32;
 

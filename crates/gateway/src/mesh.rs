@@ -17,7 +17,7 @@ use std::{
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri, Version};
 use http_body::{Body, Frame, SizeHint};
-use http_body_util::Full;
+use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use model::{
     Code,
@@ -51,6 +51,7 @@ use crate::{
     state::GatewayState,
     target::Target,
     trace, trailers_only,
+    websocket::channels::decode_broadcasts,
 };
 
 /// Request header with component, revision, remaining time, depth of component calls, the time waited so far, and whether
@@ -66,6 +67,12 @@ pub const FAILED_HEADER: HeaderName = HeaderName::from_static("x-shoal-failed");
 
 /// Request header: refuse the request instead of queueing it, because another node may have room.
 pub(crate) const NO_WAIT_HEADER: HeaderName = HeaderName::from_static("x-shoal-no-wait");
+
+/// Request header with the hash by which `hashBy` chooses the instance.
+pub(crate) const AFFINITY_HEADER: HeaderName = HeaderName::from_static("x-shoal-affinity");
+
+/// Request header in place of [`CALL_HEADER`]: the body is [`crate::encode_broadcasts`]. A path could be that of a client.
+pub const BROADCAST_HEADER: HeaderName = HeaderName::from_static("x-shoal-broadcast");
 
 /// Receive window of one request body. The sender buffers this much for a retry, so the listener must not offer more.
 pub const STREAM_WINDOW_BYTES: u32 = limits::H2_STREAM_WINDOW_BYTES;
@@ -229,11 +236,15 @@ async fn handle<S: BackendService>(
     let gateway = &connection.gateway;
     let method = request.method().clone();
     let call = request.headers().get(CALL_HEADER).and_then(|value| value.to_str().ok()).and_then(|text| text.parse::<CallHeader>().ok());
+    if call.is_none() && request.headers().contains_key(BROADCAST_HEADER) {
+        return Box::pin(deliver_broadcasts(gateway, request.into_body())).await;
+    }
     let call = call.ok_or_else(|| call_error(CallErrorKind::Failed, Code::E0507, "the call header is missing or invalid"))?;
     let arrived = Instant::now();
     let deadline = arrived + call.timeout;
     let may_wait = !request.headers().contains_key(NO_WAIT_HEADER);
-    let permit = acquire_permit(gateway, &call, may_wait.then_some(deadline)).await?;
+    let affinity = request.headers().get(AFFINITY_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
+    let permit = acquire_permit(gateway, &call, affinity, may_wait.then_some(deadline)).await?;
     let endpoint = permit.endpoint().clone();
     let (request, exchange) = prepare(request, connection, endpoint.target.clone(), &call, arrived);
     let answered = tokio::select! {
@@ -266,19 +277,33 @@ async fn handle<S: BackendService>(
     Ok(response)
 }
 
+async fn deliver_broadcasts<B>(gateway: &GatewayState, body: Incoming) -> Result<ClientResponse<B>, MeshError> {
+    let body = Limited::new(body, limits::BROADCASTS_BYTES_MAX).collect().await.ok();
+    let broadcasts = body.and_then(|body| decode_broadcasts(&body.to_bytes())).ok_or(MeshError::Refused(Code::E0507))?;
+    broadcasts.iter().for_each(|broadcast| gateway.sockets.broadcast(broadcast));
+    Ok(Response::new(ResponseBody::Own { inner: Full::default() }))
+}
+
 fn call_error(kind: CallErrorKind, code: Code, message: &str) -> CallError {
     CallError { kind, code, message: message.to_owned(), retry: Retry::No }
 }
 
 /// A permit at a local instance. Queues at most until `wait_until`; without that, refuses at once.
-async fn acquire_permit(gateway: &GatewayState, call: &CallHeader, wait_until: Option<Instant>) -> Result<Permit, MeshError> {
+async fn acquire_permit(
+    gateway: &GatewayState,
+    call: &CallHeader,
+    affinity: Option<u64>,
+    wait_until: Option<Instant>,
+) -> Result<Permit, MeshError> {
     let key = (call.component.clone(), call.revision);
     let Some(backend) = gateway.publisher.live().serving(&key).cloned() else {
         let withdrawn = gateway.publisher.live().withdrawn(&key).cloned().ok_or(GONE)?;
         // Without room it is gone, not overloaded: the sender should wait for its next table.
         return withdrawn.component.permit_at(withdrawn.endpoints.pick_local(clock::now())).ok_or(GONE);
     };
-    if let Some(permit) = backend.component.try_admit(&backend.endpoints, EndpointScope::Local, clock::now()) {
+    let (endpoints, now) = (&backend.endpoints, clock::now());
+    let pick = || affinity.map_or_else(|| endpoints.pick_local(now), |hash| endpoints.pick_local_by_hash(hash, now));
+    if let Some(permit) = backend.component.try_admit_at(pick) {
         return Ok(permit);
     }
     let deadline = wait_until.ok_or(FULL)?;
@@ -342,6 +367,7 @@ fn prepare(
     // The first gateway has removed what a client or guest sent under a reserved name; the rest describes a message.
     parts.headers.remove(CALL_HEADER);
     parts.headers.remove(NO_WAIT_HEADER);
+    parts.headers.remove(AFFINITY_HEADER);
     parts.version = Version::HTTP_11;
     // The authority is that of the connection; the client's is in `Host`.
     parts.uri = parts.uri.path_and_query().cloned().map_or_else(|| Uri::from_static("/"), Uri::from);

@@ -4,7 +4,7 @@
 use std::{
     fmt,
     sync::{
-        Arc, OnceLock,
+        Arc, OnceLock, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -22,13 +22,15 @@ use tokio::sync::watch;
 
 use crate::{
     component_metrics::{BUCKETS_S, ComponentStats},
+    policy::rate_limit::RateLimiter,
     queue::ComponentState,
     refusal::RefusalReason,
     tls::{HandshakeFault, TlsConnection},
+    websocket::channels::Sockets,
 };
 
 /// Error codes of responses that the gateway makes itself.
-const REFUSAL_CODES: [Code; 16] = [
+const REFUSAL_CODES: [Code; 20] = [
     Code::E0308,
     Code::E0311,
     Code::E0501,
@@ -45,6 +47,10 @@ const REFUSAL_CODES: [Code; 16] = [
     Code::E0512,
     Code::E0514,
     Code::E0515,
+    Code::E0517,
+    Code::E0518,
+    Code::E0519,
+    Code::E0520,
 ];
 
 /// TLS versions, each with full and resumed handshakes.
@@ -77,6 +83,8 @@ struct Inner {
     handshake_faults: [AtomicU64; HandshakeFault::ALL.len()],
     certificates: OnceLock<watch::Receiver<Arc<CertificateSet>>>,
     ejections: AtomicU64,
+    rates: Arc<RateLimiter>,
+    sockets: Arc<Sockets>,
 }
 
 impl Metrics {
@@ -109,6 +117,16 @@ impl Metrics {
         if let Some(at) = REFUSAL_CODES.iter().position(|known| *known == code) {
             self.inner.refused[at].fetch_add(1, Ordering::Relaxed);
         }
+    }
+
+    /// The buckets of rate limits, whose number is exported.
+    pub(crate) fn rates(&self) -> &Arc<RateLimiter> {
+        &self.inner.rates
+    }
+
+    /// The WebSockets, which count for themselves.
+    pub(crate) fn sockets(&self) -> &Arc<Sockets> {
+        &self.inner.sockets
     }
 
     pub(crate) fn count_ejection(&self) {
@@ -233,10 +251,37 @@ impl Metrics {
         let help = "Ejections of nodes after consecutive failures";
         let mut ejections = encoder.encode_descriptor("gateway_ejections", help, None, MetricType::Counter)?;
         ejections.encode_counter::<NoLabelSet, _, f64>(&self.inner.ejections.load(Ordering::Relaxed), None)?;
+        let help = "Clients whose rate limits the gateway remembers";
+        encoder
+            .encode_descriptor("gateway_rate_limit_clients", help, None, MetricType::Gauge)?
+            .encode_gauge(&(self.inner.rates.usage().0 as i64))?;
+        self.encode_sockets(encoder)?;
         match self.inner.certificates.get() {
             Some(certificates) => self.encode_tls(&certificates.borrow().clone(), encoder),
             None => Ok(()),
         }
+    }
+
+    fn encode_sockets(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let (sockets, counts) = (&self.inner.sockets, &self.inner.sockets.counts);
+        encoder
+            .encode_descriptor("gateway_websockets_open", "WebSockets open", None, MetricType::Gauge)?
+            .encode_gauge(&(sockets.count() as i64))?;
+        let mut messages = encoder.encode_descriptor("gateway_websocket_messages", "Messages on WebSockets", None, MetricType::Counter)?;
+        for (direction, counter) in [("in", &counts.received), ("out", &counts.sent)] {
+            messages
+                .encode_family(&[("direction", direction)])?
+                .encode_counter::<NoLabelSet, _, f64>(&counter.load(Ordering::Relaxed), None)?;
+        }
+        let help = "Broadcasts that have reached this node";
+        let mut broadcasts = encoder.encode_descriptor("gateway_websocket_broadcasts", help, None, MetricType::Counter)?;
+        broadcasts.encode_counter::<NoLabelSet, _, f64>(&counts.broadcasts.load(Ordering::Relaxed), None)?;
+        let help = "WebSockets that have ended, by close code; 3000 stands for all codes of applications";
+        let mut closed = encoder.encode_descriptor("gateway_websockets_closed", help, None, MetricType::Counter)?;
+        for (code, count) in counts.closed.lock().unwrap_or_else(PoisonError::into_inner).clone() {
+            closed.encode_family(&[("code", code.to_string())])?.encode_counter::<NoLabelSet, _, f64>(&count, None)?;
+        }
+        Ok(())
     }
 
     fn encode_tls(&self, certificates: &CertificateSet, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {

@@ -20,7 +20,7 @@ use crate::{
     https_redirect::{HTTP_PORT, HTTPS_PORT},
     limits::{HEADERS_MAX, URI_BYTES_MAX},
     refusal::{BadRequest, Refusal},
-    request::{DeliveryAttempt, HostAndPath, NormalizedRequest, ReceivedRequest},
+    request::{DeliveryAttempt, HostAndPath, NormalizedRequest, ReceivedRequest, SocketPhase},
 };
 
 #[derive(Debug, Clone)]
@@ -78,7 +78,15 @@ pub(crate) fn normalize(parts: &mut Parts, facts: HeadFacts) -> Result<HostAndPa
         parts.headers.insert("x-shoal-attempt", (*attempt).into());
     }
     check_expect(&parts.headers)?;
-    Ok(HostAndPath { host, path })
+    let socket = parts.extensions.get::<SocketPhase>();
+    Ok(HostAndPath { host, path, is_socket: socket.is_some(), is_closed_socket: socket == Some(&SocketPhase::Closed) })
+}
+
+/// Whether `request` asks for a WebSocket, over either version of HTTP.
+pub(crate) fn is_websocket<B>(request: &Request<B>) -> bool {
+    let protocol = request.extensions().get::<hyper::ext::Protocol>().map(AsRef::as_ref);
+    let protocol = protocol.or_else(|| request.headers().get(header::UPGRADE).map(HeaderValue::as_bytes));
+    protocol.is_some_and(|protocol| protocol.eq_ignore_ascii_case(b"websocket"))
 }
 
 fn is_extended_connect(extensions: &Extensions) -> bool {

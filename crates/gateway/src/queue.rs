@@ -118,6 +118,11 @@ impl ComponentState {
         })
     }
 
+    /// The same at the endpoint that `pick` chooses.
+    pub(crate) fn try_admit_at(self: &Arc<Self>, pick: impl FnOnce() -> Option<Arc<EndpointState>>) -> Option<Permit> {
+        if self.waiting() > 0 { None } else { self.permit_at(pick()) }
+    }
+
     /// The permit for an endpoint that was picked without the queue.
     pub(crate) fn permit_at(self: &Arc<Self>, picked: Option<Arc<EndpointState>>) -> Option<Permit> {
         picked.map(|endpoint| Permit::new(endpoint, self))

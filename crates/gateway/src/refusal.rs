@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use http::{HeaderValue, Method, StatusCode};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use model::{Code, path::PathError};
 
 use crate::error::{CallError, CallErrorKind};
@@ -30,7 +31,7 @@ pub(crate) enum Refusal {
     NoLocalRoute(Vec<String>),
     #[error("the method is not allowed here")]
     MethodNotAllowed(Vec<Method>),
-    #[error("protocol upgrades (WebSocket) are not supported")]
+    #[error("this route takes no protocol upgrades; for WebSockets it needs `websocket: true`")]
     Upgrade,
     #[error("this address is answered over HTTPS only")]
     HttpsOnly { location: HeaderValue },
@@ -52,6 +53,61 @@ pub(crate) enum Refusal {
     Timeout { after: Duration },
     #[error("the component failed")]
     Failed(#[source] CallError),
+    #[error("{0}")]
+    Unauthorized(#[from] Unauthorized),
+    #[error("too many requests; try again in {} s", seconds_up(*wait))]
+    RateLimited { wait: Duration },
+    #[error("this node does not have the keys yet that it needs to check callers")]
+    NoKeys,
+    #[error("{0}")]
+    Socket(#[from] SocketRefusal),
+    /// No error: the gateway has answered by itself, as for a preflight or an accepted WebSocket. It has no code.
+    #[error("the gateway answers")]
+    Answered(Box<Response<Bytes>>),
+}
+
+/// Why a request does not pass `auth`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Unauthorized {
+    #[error("this route needs an API key, as a bearer token or in X-Api-Key")]
+    NoKey,
+    #[error("the API key is not valid")]
+    UnknownKey,
+    #[error("this route needs a bearer token")]
+    NoToken,
+    #[error("the token is not a signed JSON Web Token")]
+    Malformed,
+    #[error("the token is not signed with RS256, ES256 or EdDSA")]
+    Algorithm,
+    #[error("the token is not signed with a key of the issuer")]
+    Signature,
+    #[error("the token has expired")]
+    Expired,
+    #[error("the token is not valid yet")]
+    Early,
+    #[error("the token is of another issuer")]
+    Issuer,
+    #[error("the token is for another audience")]
+    Audience,
+    #[error("the token lacks one of iss, aud and exp")]
+    Claims,
+}
+
+/// Why a WebSocket is not opened.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum SocketRefusal {
+    #[error("a WebSocket handshake is a GET without a body, with a Sec-WebSocket-Key")]
+    Handshake,
+    #[error("Sec-WebSocket-Version is not 13")]
+    Version,
+    #[error("the page is of another host, which is not in `cors.origins` of this route")]
+    Origin,
+    #[error("this node has {} WebSockets, the most it holds", crate::limits::SOCKETS_MAX)]
+    Full,
+}
+
+fn seconds_up(wait: Duration) -> u64 {
+    wait.as_secs() + u64::from(wait.subsec_nanos() > 0)
 }
 
 /// Why a request is ambiguous or malformed.
@@ -141,6 +197,13 @@ impl RefusalReason {
 }
 
 impl Refusal {
+    /// A response of the gateway that is no error.
+    pub(crate) fn answer(status: StatusCode, headers: HeaderMap, body: impl Into<Bytes>) -> Self {
+        let mut response = Response::new(body.into());
+        (*response.status_mut(), *response.headers_mut()) = (status, headers);
+        Self::Answered(Box::new(response))
+    }
+
     /// `E05xx`, or `E03xx` when the node has no capacity; `shoal explain` has a page for each.
     pub(crate) fn code(&self) -> Code {
         match self {
@@ -156,6 +219,11 @@ impl Refusal {
             Self::BodyIdle { .. } | Self::HeadTimeout => Code::E0511,
             Self::Draining => Code::E0512,
             Self::HttpsOnly { .. } => Code::E0514,
+            Self::Unauthorized(_) => Code::E0517,
+            Self::RateLimited { .. } => Code::E0518,
+            Self::NoKeys => Code::E0519,
+            Self::Socket(_) => Code::E0520,
+            Self::Answered(_) => unreachable!("an answer is sent as it is"),
             Self::Failed(error) => match error.kind {
                 CallErrorKind::Failed => Code::E0510,
                 CallErrorKind::Timeout => Code::E0505,
@@ -187,6 +255,13 @@ impl Refusal {
             // Keeps method and body, which 301 does not.
             Self::HttpsOnly { .. } => StatusCode::PERMANENT_REDIRECT,
             Self::Upgrade => StatusCode::NOT_IMPLEMENTED,
+            Self::Unauthorized(_) => StatusCode::UNAUTHORIZED,
+            Self::RateLimited { .. } => StatusCode::TOO_MANY_REQUESTS,
+            Self::NoKeys | Self::Socket(SocketRefusal::Full) => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Socket(SocketRefusal::Handshake) => StatusCode::BAD_REQUEST,
+            Self::Socket(SocketRefusal::Version) => StatusCode::UPGRADE_REQUIRED,
+            Self::Socket(SocketRefusal::Origin) => StatusCode::FORBIDDEN,
+            Self::Answered(response) => response.status(),
             Self::BodyTooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             Self::NoEndpoint { .. } | Self::ScaledTo0 | Self::QueueFull | Self::QueueWait { .. } | Self::Draining => {
                 StatusCode::SERVICE_UNAVAILABLE
@@ -205,6 +280,7 @@ impl Refusal {
     pub(crate) fn proxy_error(&self) -> Option<&'static str> {
         Some(match self.status() {
             StatusCode::PERMANENT_REDIRECT => return None,
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS => "http_request_denied",
             StatusCode::NOT_FOUND => "destination_not_found",
             StatusCode::GATEWAY_TIMEOUT => "http_response_timeout",
             StatusCode::INTERNAL_SERVER_ERROR => "http_response_incomplete",
@@ -254,14 +330,20 @@ impl Refusal {
     pub(crate) fn closes_connection(&self) -> bool {
         let unreadable =
             matches!(self, Self::BadRequest(_) | Self::UriTooLong | Self::TooManyHeaders | Self::HeadTooLarge | Self::HeadTimeout);
-        let unread = matches!(self, Self::Connect | Self::Upgrade | Self::BodyTooLarge { .. } | Self::BodyIdle { .. } | Self::Draining);
+        let unread = matches!(
+            self,
+            Self::Connect | Self::Upgrade | Self::Socket(_) | Self::BodyTooLarge { .. } | Self::BodyIdle { .. } | Self::Draining
+        );
         // Further requests should use HTTPS as well.
         unreadable || unread || matches!(self, Self::HttpsOnly { .. })
     }
 
     /// `Retry-After` in seconds, for errors that are temporary.
     pub(crate) fn retry_after(&self) -> Option<HeaderValue> {
-        (self.status() == StatusCode::SERVICE_UNAVAILABLE).then(|| HeaderValue::from_static("1"))
+        match self {
+            Self::RateLimited { wait } => Some(seconds_up(*wait).into()),
+            _ => (self.status() == StatusCode::SERVICE_UNAVAILABLE).then(|| HeaderValue::from_static("1")),
+        }
     }
 
     /// The message for the client, without text of the guest.

@@ -13,7 +13,7 @@ use crate::{
     refusal::Refusal,
     release_cookies as cookies,
     release_counts::Outstanding,
-    request::{Choice, DeliveryAttempt, Destination, HostAndPath, Link, LocalOnly, MessageBody},
+    request::{Choice, DeliveryAttempt, Destination, HostAndPath, Link, LocalOnly, MessageBody, SocketDraw},
     table::{RouteMatch, TableRelease},
 };
 
@@ -155,7 +155,8 @@ impl Candidates<'_> {
 
     /// A number below 100: that of the browser, or a random one, which a browser then keeps.
     fn draw(&self, cookie: &mut Option<HeaderValue>) -> u8 {
-        cookies::affinity(self.request.headers()).unwrap_or_else(|| {
+        let of_socket = || self.request.extensions().get::<SocketDraw>().map(|draw| draw.0);
+        cookies::affinity(self.request.headers()).or_else(of_socket).unwrap_or_else(|| {
             let number = random::below(100) as u8;
             *cookie = cookies::is_from_browser(self.request).then(|| cookies::affinity_cookie(number)).flatten();
             number

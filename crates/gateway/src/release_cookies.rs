@@ -51,13 +51,13 @@ pub(crate) fn is_asset(headers: &HeaderMap) -> bool {
     headers.get("sec-fetch-dest").is_some_and(|kind| ["script", "style", "font", "image"].iter().any(|known| kind == known))
 }
 
-fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     // Other cookies of the header need not be ASCII.
     let pairs = headers.get_all(header::COOKIE).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
     value_of(pairs.filter_map(|pair| str::from_utf8(pair).ok()), name)
 }
 
-fn value_of<'a>(mut pairs: impl Iterator<Item = &'a str>, name: &str) -> Option<&'a str> {
+pub(crate) fn value_of<'a>(mut pairs: impl Iterator<Item = &'a str>, name: &str) -> Option<&'a str> {
     pairs.find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
 }
 

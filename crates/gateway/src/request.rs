@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use http::{HeaderValue, Request, Uri, uri::Scheme};
+use http::{HeaderValue, Method, Request, Uri, uri::Scheme};
 use model::id::{AppId, ComponentId, RevisionNumber};
 use tokio::time::Instant;
 
@@ -42,6 +42,10 @@ pub(crate) struct HostAndPath {
     pub(crate) host: String,
     /// The normalized path, if it differs from the one in the request.
     pub(crate) path: Option<String>,
+    /// The request is an event of a WebSocket: a POST that is routed like the GET of its handshake.
+    pub(crate) is_socket: bool,
+    /// It is the last event.
+    pub(crate) is_closed_socket: bool,
 }
 
 impl HostAndPath {
@@ -52,7 +56,8 @@ impl HostAndPath {
 
     /// What routes match of `request`.
     pub(crate) fn query<'a, B>(&'a self, request: &'a Request<B>) -> RouteQuery<'a> {
-        RouteQuery { host: &self.host, path: self.path(request.uri()), method: request.method(), headers: request.headers() }
+        let method = if self.is_socket { &Method::GET } else { request.method() };
+        RouteQuery { host: &self.host, path: self.path(request.uri()), method, headers: request.headers() }
     }
 }
 
@@ -69,6 +74,8 @@ pub(crate) struct RoutedRequest {
     pub(crate) waiting_since: Instant,
     /// The revision that a release has chosen. The request keeps it while it waits.
     pub(crate) pinned: Option<RevisionNumber>,
+    /// The hash of the value that `hashBy` names.
+    pub(crate) affinity: Option<u64>,
     /// Until the release layer takes it.
     pub(crate) choice: Option<Box<Choice>>,
 }
@@ -160,6 +167,17 @@ pub struct LocalRequest {
     /// Another node may give it back after it has waited there, because it can be sent again.
     pub may_return: bool,
 }
+
+/// Marks a request as an event of a WebSocket. An extension of the request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SocketPhase {
+    Open,
+    Closed,
+}
+
+/// A number below 100 that keeps all events of a WebSocket on one revision of a canary. An extension of the request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct SocketDraw(pub(crate) u8);
 
 /// Keeps a request from other nodes. An extension of the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -27,6 +27,10 @@ use crate::{
     exchange::Exchange,
     headers::{X_REQUEST_ID, strip_forged_proxy_status, strip_hop_by_hop},
     limits::{ABANDONED_AFTER, ACCESS_PATH_BYTES_MAX},
+    policy::{
+        ResponsePolicy,
+        compress::{self, GzipBody},
+    },
     refusal::Refusal,
     request::ReceivedRequest,
     response_body::{ClientResponse, GuestBody, GuestBodyError, ResponseBody},
@@ -77,6 +81,7 @@ where
         let this = self.project();
         Poll::Ready(Ok(match ready!(this.call.poll(cx)).and_then(reject_informational) {
             Ok(response) => (response.map(|inner| ResponseBody::Guest { inner }), None),
+            Err(Refusal::Answered(response)) => (response.map(|body| ResponseBody::Own { inner: Full::new(body) }), None),
             Err(refusal) => {
                 tracing::debug!(request.id = %this.exchange.id, error = &refusal as &dyn std::error::Error, "request refused");
                 this.exchange.connection.gateway.metrics.count_refusal(refusal.code());
@@ -153,7 +158,7 @@ where
                 let Ok((response, error)) = ready!(this.call.poll(cx));
                 let recorder = this.recorder.as_mut().expect(ONCE);
                 recorder.error = error;
-                finalize(response, error.is_some(), &recorder.exchange)
+                finalize(response, &recorder.exchange)
             }
         };
         if trailers_only::poll_first_frame(&mut response, cx).is_pending() {
@@ -166,21 +171,52 @@ where
     }
 }
 
-/// The response as the client receives it; `is_own` when the gateway made it.
-fn finalize<B>(mut response: ClientResponse<B>, is_own: bool, exchange: &Exchange) -> ClientResponse<B>
+/// The response as the client receives it.
+fn finalize<B>(mut response: ClientResponse<B>, exchange: &Exchange) -> ClientResponse<B>
 where
     B: Body<Data = Bytes>,
     B::Error: Into<BoxError>,
 {
+    let is_own = matches!(response.body(), ResponseBody::Own { .. });
     finalize_headers(response.headers_mut(), is_own, exchange);
+    if let Some(policy) = exchange.response_policy.get() {
+        response = apply_policy(response, policy, exchange);
+    }
     response = strip_forbidden_body(response, &exchange.method);
     if !exchange.connection.is_h1() {
         return trailers_only::prepare(response);
     }
-    if must_close(&response, exchange) {
+    if must_close(&response, exchange) && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         error_response::close_connection(&mut response, exchange);
     }
     response
+}
+
+/// Here, so that the responses of the gateway have the headers too: a browser hides a 401 without those of CORS.
+fn apply_policy<B>(response: ClientResponse<B>, policy: &ResponsePolicy, exchange: &Exchange) -> ClientResponse<B>
+where
+    B: Body<Data = Bytes>,
+    B::Error: Into<BoxError>,
+{
+    let (mut head, body) = response.into_parts();
+    policy.set_headers(&mut head.headers);
+    let body = match body {
+        ResponseBody::Guest { inner }
+            if policy.policy.spec.compress && compress::is_compressible(head.status, &head.headers, inner.size_hint().exact()) =>
+        {
+            compress::add_vary(&mut head.headers);
+            let is_wanted = policy.accepts_gzip && exchange.method != Method::HEAD;
+            match if is_wanted { GzipBody::new(inner, &exchange.connection.gateway.encoders) } else { Err(inner) } {
+                Ok(inner) => {
+                    compress::set_encoded(&mut head.headers);
+                    ResponseBody::Gzip { inner: Box::new(inner) }
+                }
+                Err(inner) => ResponseBody::Guest { inner },
+            }
+        }
+        other => other,
+    };
+    Response::from_parts(head, body)
 }
 
 fn finalize_headers(headers: &mut HeaderMap, is_own: bool, exchange: &Exchange) {

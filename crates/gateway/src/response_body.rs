@@ -19,6 +19,7 @@ use crate::{
     error::{BoxError, CallError},
     headers::strip_response_trailers,
     idle_timeout::IdleTimeout,
+    policy::compress::GzipBody,
     queue::Permit,
 };
 
@@ -33,6 +34,7 @@ pin_project! {
         Guest { #[pin] inner: GuestBody<B> },
         // The component's, whose first frame is read before the head is sent.
         First { inner: PeekedBody<B> },
+        Gzip { inner: Box<GzipBody<GuestBody<B>>> },
         Own { #[pin] inner: Full<Bytes> },
     }
 }
@@ -49,6 +51,7 @@ where
         match self.project() {
             ResponseBodyProjection::Guest { inner } => inner.poll_frame(cx),
             ResponseBodyProjection::First { inner } => Pin::new(inner).poll_frame(cx),
+            ResponseBodyProjection::Gzip { inner } => Pin::new(&mut **inner).poll_frame(cx),
             ResponseBodyProjection::Own { inner } => inner.poll_frame(cx).map_err(|never| match never {}),
         }
     }
@@ -57,6 +60,7 @@ where
         match self {
             Self::Guest { inner } => inner.is_end_stream(),
             Self::First { inner } => inner.is_end_stream(),
+            Self::Gzip { inner } => inner.is_end_stream(),
             Self::Own { inner } => inner.is_end_stream(),
         }
     }
@@ -65,6 +69,7 @@ where
         match self {
             Self::Guest { inner } => inner.size_hint(),
             Self::First { inner } => inner.size_hint(),
+            Self::Gzip { inner } => inner.size_hint(),
             Self::Own { inner } => inner.size_hint(),
         }
     }

@@ -1,26 +1,30 @@
 //! The routing layer. Owns the 404 without a route, the 405 for other methods, and the checks of a route before a
-//! request is queued: the redirect to HTTPS and the refusal of upgrades. Must never wait.
+//! request is queued: the redirect to HTTPS and the refusal of upgrades. Challenges of an issuer come before all routes.
+//! Must never wait.
 
 use std::{
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
 
 use futures_util::future::{Either, Ready, ready};
 use http::{HeaderMap, Request, header};
-use model::app::Https;
+use model::{app::Https, id::AppId};
 use tower::Service;
 
 use crate::{
+    acme_challenge,
     exchange::Exchange,
     forwarded_headers,
     limits::LOCAL_HOSTS_NAMED_MAX,
     live_table::LiveTable,
     normalize,
+    policy::cors,
     refusal::{BadRequest, Refusal},
     release_choice,
     request::{Destination, HostAndPath, Link, NormalizedRequest, RoutedRequest},
-    table::{Route, RouteMatch},
+    table::{Route, RouteMatch, RouteQuery, RoutingTable},
 };
 
 #[derive(Debug, Clone)]
@@ -43,10 +47,13 @@ where
     fn call(&mut self, normalized: NormalizedRequest) -> Self::Future {
         let NormalizedRequest { request, address, exchange } = normalized;
         let live = exchange.connection.gateway.publisher.live();
-        let serving = find_route(&live, &address, &request);
-        let found = match live.table.releases.is_empty() {
-            true => serving.map(|serving| (serving, None)),
-            false => release_choice::choose(&live, &address, &request, serving),
+        if let Some(answer) = answer_challenge(&live.table, &address, &request) {
+            return Either::Left(ready(Err(answer)));
+        }
+        let found = match find_preflight(&live, &address, &request) {
+            Some(found) => Ok((found, None)),
+            None if live.table.releases.is_empty() => find_route(&live, &address, &request).map(|serving| (serving, None)),
+            None => release_choice::choose(&live, &address, &request, find_route(&live, &address, &request)),
         };
         drop(live);
         let (Destination { route, backend }, choice) = match found {
@@ -56,7 +63,9 @@ where
         };
         let _ = exchange.component.set(backend.component.clone());
         // The redirect comes first: a WebSocket is redirected, and refused over TLS.
-        if let Err(refusal) = require_https(&route, &request, &exchange).and_then(|()| normalize::check_upgrade(&request)) {
+        let upgrade =
+            || if route.takes_sockets() && normalize::is_websocket(&request) { Ok(()) } else { normalize::check_upgrade(&request) };
+        if let Err(refusal) = require_https(&route, &request, &exchange).and_then(|()| upgrade()) {
             return Either::Left(ready(Err(refusal)));
         }
         let deadline = exchange.started + route.rule.timeout;
@@ -71,9 +80,30 @@ where
             deadline,
             waiting_since,
             pinned,
+            affinity: None,
             choice,
         }))
     }
+}
+
+fn answer_challenge<B>(table: &RoutingTable, address: &HostAndPath, request: &Request<B>) -> Option<Refusal> {
+    let thumbprint = table.acme_thumbprint.as_ref()?;
+    let token = acme_challenge::token(request.uri().path()).filter(|_| table.acme_hosts.contains(&address.host))?;
+    Some(acme_challenge::answer(token, thumbprint))
+}
+
+/// The route of the request that a preflight announces, if the gateway answers for it.
+fn find_preflight<B>(live: &LiveTable, address: &HostAndPath, request: &Request<B>) -> Option<Destination> {
+    let method = cors::preflight_method(request).filter(|_| request.extensions().get::<Link>().is_none())?;
+    let RouteMatch::Route(route) = live.table.find(RouteQuery { method: &method, ..address.query(request) }) else { return None };
+    route.rule.policy.as_ref()?.cors.as_ref().map(|_| Destination { route: route.clone(), backend: live.backend(route).clone() })
+}
+
+/// The route that an open socket of `app` has now, in either revision of a release.
+pub(crate) fn find_for_socket<B>(live: &LiveTable, app: &AppId, address: &HostAndPath, head: &Request<B>) -> Option<Arc<Route>> {
+    let second = live.table.releases.get(app).and_then(|release| release_choice::find_in(live, release, address, head));
+    let mut routes = find_route(live, address, head).ok().into_iter().chain(second).map(|found| found.route);
+    routes.find(|route| route.takes_sockets() && route.rule.component.app == *app)
 }
 
 /// The destination of a waiting request in a newer table: in the revision that a release chose, while the table has it.

@@ -22,7 +22,7 @@ use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite},
     time::Instant,
 };
-use tower::{Service, ServiceExt as _, util::Oneshot};
+use tower::{ServiceExt as _, util::Oneshot};
 
 use crate::{
     backend::BackendService,
@@ -38,10 +38,10 @@ use crate::{
     refusal::BadRequest,
     request::ReceivedRequest,
     request_id::RequestId,
-    response::RecordedBody,
     stack::stack,
     state::GatewayState,
     tls::{TlsAcceptor, TlsConnection},
+    websocket::session::{self, Stack},
     write_timeout,
 };
 
@@ -123,7 +123,7 @@ where
         supervise(h2_builder(streams).serve_connection(io, service), &connection, &newest).await
     } else {
         let io = TokioIo::new(GuardedIo::h1(stream, connection.clone(), input));
-        supervise(h1_builder().serve_connection(io, service), &connection, &newest).await
+        supervise(h1_builder().serve_connection(io, service).with_upgrades(), &connection, &newest).await
     };
     if let Err(error) = outcome {
         tracing::debug!(client.addr = %connection.peer, error = &error as &dyn std::error::Error, "connection failed");
@@ -162,7 +162,7 @@ fn h2_builder(streams: StreamExecutor) -> http2::Builder<StreamExecutor> {
     let mut builder = http2::Builder::new(streams);
     builder
         .timer(TokioTimer::new())
-        // Needed to refuse a WebSocket over HTTP/2 with the same error as over HTTP/1.1.
+        // WebSockets over HTTP/2 (RFC 8441).
         .enable_connect_protocol()
         .max_concurrent_streams(limits::H2_STREAMS_MAX)
         .initial_stream_window_size(limits::H2_STREAM_WINDOW_BYTES)
@@ -182,9 +182,9 @@ trait HttpConnection: Future<Output = Result<(), hyper::Error>> {
     fn start_shutdown(self: Pin<&mut Self>);
 }
 
-impl<T, S, B> HttpConnection for http1::Connection<TokioIo<GuardedIo<T>>, S>
+impl<T, S, B> HttpConnection for http1::UpgradeableConnection<TokioIo<GuardedIo<T>>, S>
 where
-    T: AsyncRead + AsyncWrite + Unpin + 'static,
+    T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     S: hyper::service::HttpService<Incoming, ResBody = B>,
     S::Error: Into<BoxError>,
     B: http_body::Body + 'static,
@@ -319,11 +319,8 @@ struct StackService<T> {
     newest: Arc<NewestExchange>,
 }
 
-impl<T, B> hyper::service::Service<Request<Incoming>> for StackService<T>
-where
-    T: Service<ReceivedRequest, Response = Response<RecordedBody<B>>, Error = Infallible> + Clone,
-{
-    type Response = Response<RecordedBody<B>>;
+impl<T: Stack> hyper::service::Service<Request<Incoming>> for StackService<T> {
+    type Response = Response<T::Out>;
     type Error = Infallible;
     type Future = Oneshot<T, ReceivedRequest>;
 
@@ -335,7 +332,8 @@ where
         let id = given.and_then(RequestId::accept).unwrap_or_else(|| RequestId::new(time));
         // hyper handles `Expect` on HTTP/2.
         let waits = connection.is_h1() && request.headers().contains_key(header::EXPECT) && !request.body().is_end_stream();
-        let (parts, body) = request.into_parts();
+        let (mut parts, body) = request.into_parts();
+        session::offer(&mut parts.extensions, connection, &self.stack);
         let exchange = Arc::new(Exchange::new(id, time, connection.clone(), &parts));
         *self.newest.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(&exchange);
         let request = Request::from_parts(parts, RequestBody::new(body, waits, exchange.clone()));

@@ -9,6 +9,7 @@ use tower::{Service, ServiceBuilder};
 use crate::{
     backend::BackendService,
     balance::Balance,
+    enforce::Enforce,
     forward::Forward,
     normalize::Normalize,
     release::Release,
@@ -16,6 +17,7 @@ use crate::{
     response::{HandleErrors, RecordAccess, RecordedBody},
     route::FindRoute,
     route_limits::{Deadline, LimitBody},
+    websocket::handshake::Handshake,
 };
 
 /// All layers around `backend`.
@@ -31,6 +33,10 @@ pub(crate) fn stack<S: BackendService>(
         .layer_fn(|inner| Normalize { inner })
         // Finds the component, or answers 404, 405 or the redirect to HTTPS (308) before the request takes resources.
         .layer_fn(|inner| FindRoute { inner })
+        // Before anything is spent on the request: redirects, CORS, rate limit and `auth` of its route.
+        .layer_fn(|inner| Enforce { inner })
+        // Below the policies, which hold for a WebSocket and each of its messages.
+        .layer_fn(|inner| Handshake { inner })
         // Above the queue, so that a request with a body that is too large is refused before it waits.
         .layer_fn(|inner| LimitBody { inner })
         // Above the queue, because the timeout includes the time in the queue.

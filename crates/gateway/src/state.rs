@@ -3,17 +3,22 @@
 use std::{
     net::IpAddr,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
 };
 
+use arc_swap::ArcSwap;
 use certificates::CertificateSet;
 use ipnet::IpNet;
-use tokio::sync::{Notify, watch};
+use model::id::NodeId;
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::{access::AccessLog, https_redirect::Ports, limits::Limits, live_table::Publisher, metrics::Metrics, trace::Sampling};
+use crate::{
+    access::AccessLog, https_redirect::Ports, limits::Limits, live_table::Publisher, metrics::Metrics, policy::rate_limit::RateLimiter,
+    trace::Sampling, websocket::channels::Sockets,
+};
 
 /// The state that all connections share.
 pub(crate) struct GatewayState {
@@ -25,7 +30,13 @@ pub(crate) struct GatewayState {
     /// The warning about routes that require TLS on a node without it was logged.
     pub(crate) warned_no_tls: AtomicBool,
     pub(crate) limits: Limits,
-    pub(crate) trusted_proxies: Vec<IpNet>,
+    pub(crate) trusted_proxies: ArcSwap<Vec<IpNet>>,
+    /// This node, by which other gateways know its instances.
+    pub(crate) node: OnceLock<NodeId>,
+    pub(crate) rates: Arc<RateLimiter>,
+    pub(crate) sockets: Arc<Sockets>,
+    /// For responses that are being compressed.
+    pub(crate) encoders: Arc<Semaphore>,
     pub(crate) own_spans: Option<Sampling>,
     pub(crate) access_log: Arc<dyn AccessLog>,
     pub(crate) metrics: Metrics,
@@ -55,7 +66,7 @@ impl std::fmt::Debug for GatewayState {
 impl GatewayState {
     /// Whether `address` is a trusted proxy.
     pub(crate) fn trusts(&self, address: IpAddr) -> bool {
-        self.trusted_proxies.iter().any(|proxies| proxies.contains(&address))
+        self.trusted_proxies.load().iter().any(|proxies| proxies.contains(&address))
     }
 
     /// From now on responses close their connections, and requests without an endpoint are refused.

@@ -6,12 +6,12 @@
 //! routes match the headers but not the method ends the search with 405.
 
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeSet, HashMap, HashSet},
     sync::Arc,
     time::Duration,
 };
 
-use http::{HeaderMap, HeaderName, HeaderValue, Method, uri::PathAndQuery};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, uri::PathAndQuery};
 use model::{
     app::Https,
     id::{AppId, ComponentId, RevisionNumber},
@@ -23,6 +23,7 @@ use model::{
 use crate::{
     host,
     limits::{LINK_TIMEOUT, UNLISTED_QUEUE_LENGTH, UNLISTED_QUEUE_WAIT},
+    policy::Policy,
 };
 
 /// One route of a component. Host in lower case, path starting with `/`, as the model produces them.
@@ -52,6 +53,8 @@ pub struct RouteRule {
     pub max_body_bytes: u64,
     /// Whether requests without TLS are redirected.
     pub https: Https,
+    /// What the gateway does beside routing.
+    pub policy: Option<Arc<Policy>>,
 }
 
 /// The local instances of one component at one revision, and its queue settings.
@@ -130,6 +133,9 @@ pub struct RoutingTable {
     pub(crate) releases: HashMap<AppId, TableRelease>,
     /// The apps by their preview tokens.
     pub(crate) previews: HashMap<String, AppId>,
+    /// The hosts whose challenges are answered, with the thumbprint of the account.
+    pub(crate) acme_hosts: HashSet<String>,
+    pub(crate) acme_thumbprint: Option<String>,
 }
 
 /// The release of an app.
@@ -322,13 +328,31 @@ impl Route {
     /// The path for the component, when the rule rewrites it. `path` is as sent: the part after the match stays
     /// unchanged.
     pub fn rewritten(&self, path: &str) -> Option<String> {
-        let rewrite = self.rule.rewrite.as_deref()?;
+        self.rule.rewrite.as_deref().map(|rewrite| self.replace_match(path, rewrite))
+    }
+
+    /// Where `redirect: target` sends a request for `uri`.
+    pub(crate) fn redirected(&self, target: &str, uri: &Uri) -> String {
+        let host_begins = target.find("://").map_or(0, |at| at + 3);
+        let (origin, base) = target.split_at(target[host_begins..].find('/').map_or(target.len(), |at| host_begins + at));
+        let path = self.replace_match(uri.path(), base);
+        let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+        // Browsers read `//name` and `/\name` as another host.
+        format!("{origin}/{}{query}", path.trim_start_matches(['/', '\\']))
+    }
+
+    fn replace_match(&self, path: &str, replacement: &str) -> String {
         if self.rule.exact {
-            return Some(rewrite.to_owned());
+            return replacement.to_owned();
         }
         let rest = skip_elements(path, self.rule.path.trim_end_matches('/').matches('/').count());
-        let base = if rest.is_empty() { rewrite } else { rewrite.trim_end_matches('/') };
-        Some(if base.is_empty() && rest.is_empty() { "/".to_owned() } else { format!("{base}{rest}") })
+        let base = if rest.is_empty() { replacement } else { replacement.trim_end_matches('/') };
+        if base.is_empty() && rest.is_empty() { "/".to_owned() } else { format!("{base}{rest}") }
+    }
+
+    /// Whether it has `websocket`.
+    pub(crate) fn takes_sockets(&self) -> bool {
+        self.rule.policy.as_ref().is_some_and(|policy| policy.spec.websocket)
     }
 }
 
@@ -432,10 +456,17 @@ impl TableBuilder {
             idle_timeout: Duration::MAX,
             max_body_bytes: u64::MAX,
             https: Https::Both,
+            policy: None,
         };
         let target = self.target(component, revision);
         let route = Route { rule, target, methods: Vec::new(), headers: Vec::new() };
         self.table_of(component, revision).links.insert(component.clone(), Arc::new(route));
+    }
+
+    /// Answers the challenges of an issuer for `hosts`, as the account with `thumbprint`.
+    pub fn acme(&mut self, thumbprint: &str, hosts: impl Iterator<Item = String>) {
+        self.table.acme_hosts.extend(hosts);
+        self.table.acme_thumbprint = (!self.table.acme_hosts.is_empty()).then(|| thumbprint.to_owned());
     }
 
     /// Adds the release of `app`. Routes and links of both its revisions must follow.

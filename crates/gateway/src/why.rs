@@ -10,6 +10,7 @@ use model::{
     app::Https,
     id::{ComponentId, RevisionNumber},
     path,
+    policy::{Jwt, RateLimit},
     release::ReleaseRule,
     rollout::Split,
 };
@@ -22,6 +23,7 @@ use crate::{
     https_redirect::Ports,
     limits::KNOWN_ROUTES_LISTED_MAX,
     live_table::{Backend, LiveTable},
+    policy::{Policy, auth::Auth},
     refusal::RefusalReason,
     table::{Route, RouteMatch, RouteQuery},
     target::EndpointLocation,
@@ -50,7 +52,7 @@ pub struct WhyAnswer {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct WhyStep {
-    /// `request`, `host`, `route`, `https`, `certificate`, `revision`, `release`, `endpoints` or `queue`.
+    /// `request`, `host`, `route`, `https`, `certificate`, `redirect`, `auth`, `rate-limit`, `policies`, `revision`, `release`, `endpoints` or `queue`.
     pub step: String,
     /// The step succeeded.
     pub ok: bool,
@@ -105,6 +107,13 @@ fn walk(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, url: &str, 
     if !is_https && route.rule.https == Https::Redirect {
         check_tls(tls, (&uri, &host), answer)?;
     }
+    if let Some(policy) = &route.rule.policy {
+        if let Some(target) = &policy.spec.redirect {
+            answer.note("redirect", true, format!("the gateway redirects it to {} (308)", route.redirected(target, &uri)));
+            return Ok(());
+        }
+        explain_policy(policy, answer)?;
+    }
     let backend = live.backend(route);
     answer.component = Some(backend.component.id.clone());
     answer.revision = Some(backend.revision);
@@ -114,6 +123,49 @@ fn walk(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, url: &str, 
     }
     let full = answer.step("endpoints", Code::E0503, endpoints(backend))?;
     answer.step("queue", Code::E0504, queue(backend, full))
+}
+
+fn explain_policy(policy: &Policy, answer: &mut WhyAnswer) -> Result<(), Code> {
+    let spec = &policy.spec;
+    if let Some(auth) = &policy.auth {
+        answer.step("auth", Code::E0519, describe_auth(auth, policy).map(|text| (text, ())))?;
+    }
+    if let Some(RateLimit { requests, every, by, .. }) = &spec.rate_limit {
+        answer.note("rate-limit", true, format!("{requests} requests every {every} by `{by}`, at all gateways together; more get 429"));
+    }
+    let others = [
+        spec.cors.as_ref().map(|cors| format!("pages of {} may call it", cors.origins.join(", "))),
+        (!spec.response_headers.is_empty())
+            .then(|| format!("responses get {}", list(&spec.response_headers.keys().map(String::as_str).collect()))),
+        spec.compress.then(|| "text is compressed".to_owned()),
+        spec.hash_by.as_ref().map(|value| format!("`{value}` chooses the instance")),
+        spec.websocket.then(|| "it takes WebSockets".to_owned()),
+    ];
+    let others: Vec<String> = others.into_iter().flatten().collect();
+    if !others.is_empty() {
+        answer.note("policies", true, others.join("; "));
+    }
+    Ok(())
+}
+
+fn describe_auth(auth: &Auth, policy: &Policy) -> Result<String, String> {
+    let spec = policy.spec.auth.clone().unwrap_or_default();
+    let secret = spec.api_keys.map(|keys| keys.secret.to_string()).unwrap_or_default();
+    match (auth, spec.jwt) {
+        (Auth::Jwt(auth), Some(Jwt { issuer, audience })) => match auth.keys.status() {
+            (0, error) => Err(format!(
+                "the keys of {issuer} are not here, so requests get 503: {}",
+                error.as_deref().unwrap_or("they are being fetched")
+            )),
+            (count, error) => {
+                let stale = error.map(|error| format!("; the last fetch failed: {error}")).unwrap_or_default();
+                Ok(format!("requests without a token of {issuer} for `{audience}` get 401; {count} of its keys are known{stale}"))
+            }
+        },
+        (Auth::ApiKeys(keys), _) if keys.is_empty() => Err(format!("the Secret `{secret}` has no key, so every request gets 401")),
+        (Auth::ApiKeys(keys), _) => Ok(format!("requests without one of the {} keys of the Secret `{secret}` get 401", keys.len())),
+        _ => Err(format!("the Secret `{secret}` with the API keys is not on this node, so requests get 503")),
+    }
 }
 
 impl WhyAnswer {
@@ -157,6 +209,9 @@ fn check_tls(tls: Option<TlsInfo<'_>>, (uri, host): (&Uri, &str), answer: &mut W
     }
     let missing = format!("no certificate here has the name `{host}`");
     let shown = match certificates.certificate_for(Some(host)) {
+        Some(certificate) if has_expired(certificate.info().not_after) => {
+            Err(format!("the certificate `{}` has expired", certificate.name()))
+        }
         Some(certificate) => Ok((format!("the certificate `{}` answers for `{host}`", certificate.name()), ())),
         None if is_proxied => Ok((format!("{missing}: the proxy in front must have one"), ())),
         None => Err(format!("{missing}: TLS is refused")),
@@ -164,8 +219,18 @@ fn check_tls(tls: Option<TlsInfo<'_>>, (uri, host): (&Uri, &str), answer: &mut W
     answer.step("certificate", Code::E0513, shown)
 }
 
+fn has_expired(not_after: i64) -> bool {
+    std::time::UNIX_EPOCH.elapsed().is_ok_and(|now| u64::try_from(not_after).unwrap_or(0) < now.as_secs())
+}
+
 fn parse_url(url: &str) -> Result<(String, ParsedUrl), String> {
-    let full = if url.contains("://") { url.to_owned() } else { format!("http://{url}") };
+    let full = if let Some(rest) = url.strip_prefix("ws").filter(|rest| rest.starts_with("://") || rest.starts_with("s://")) {
+        format!("http{rest}")
+    } else if url.contains("://") {
+        url.to_owned()
+    } else {
+        format!("http://{url}")
+    };
     let uri: Uri = full.parse().map_err(|_| format!("`{url}` is not a URL"))?;
     let authority = uri.authority().ok_or_else(|| format!("`{url}` has no host"))?;
     let host = host::normalize(authority.as_str()).ok_or_else(|| format!("`{authority}` is not a host"))?;

@@ -41,6 +41,9 @@ pub enum InspectError {
         /// The limit, see [`limits`].
         max: usize,
     },
+    /// It begins like a site.
+    #[error("is a damaged site: {0}")]
+    DamagedSite(site::SiteError),
 }
 
 /// The detected format of a file that is not WebAssembly.
@@ -134,6 +137,9 @@ impl InspectError {
             Self::CoreModule(kind) => problem(Code::E0202, kind.label(), kind.help()),
             Self::TooLarge { .. } => {
                 problem(Code::E0208, "too large", "leave out debug information: `wasm-tools strip x.wasm -o y.wasm`".to_owned())
+            }
+            Self::DamagedSite(_) => {
+                problem(Code::E0213, "damaged", "name its directory as `source`, so that it is packed again".to_owned())
             }
             Self::TooMany { .. } => problem(Code::E0201, "beyond the limits", "split it into several components".to_owned()),
         }

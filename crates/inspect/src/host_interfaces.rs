@@ -124,6 +124,9 @@ pub fn is_always_linked(name: &str) -> bool {
 
 /// Everything that prevents `component`, named `name` in its manifest, from running on this host.
 pub fn incompatibilities(inspection: &Inspection, component: &Component, name: &Name) -> Vec<Problem> {
+    if inspection.is_site() {
+        return site_problem(component, name).into_iter().collect();
+    }
     if let Some(version) = wasi_03_prerelease(inspection) {
         return vec![prerelease_problem(inspection, name, &version)];
     }
@@ -332,4 +335,12 @@ fn handler_problem(inspection: &Inspection, name: &Name, field: &str) -> Problem
         }
     };
     Problem::new(Code::E0205, message).at(format!("spec.components.{name}.{field}")).label(label).help(help)
+}
+
+/// A site has no guest that could read files or take messages.
+fn site_problem(component: &Component, name: &Name) -> Option<Problem> {
+    let (field, _) =
+        [("files", !component.files.is_empty()), ("triggers", component.triggers.is_some())].into_iter().find(|(_, is_set)| *is_set)?;
+    let problem = Problem::new(Code::E0213, format!("component `{name}` is a site, which has no use for `{field}`"));
+    Some(problem.at(format!("spec.components.{name}.{field}")).help("remove it"))
 }

@@ -27,6 +27,9 @@ pub use inspection::{Export, ExternKind, Handler, Import, Inspection};
 pub use interface::{Interface, Version};
 pub use requirements::SandboxRequirements;
 
+/// Stands for the exports of a site. No component can have a name with a space.
+const SITE_EXPORT: &str = "static site";
+
 impl Inspection {
     /// The imported interfaces that a namespace can restrict, sorted and unique.
     pub fn grantable_interfaces(&self) -> Vec<String> {
@@ -37,6 +40,16 @@ impl Inspection {
             .map(|import| import.name.clone())
             .collect();
         asked.into_iter().collect()
+    }
+
+    /// The facts of a site, which imports nothing and answers requests.
+    pub fn of_site(size: u64, digest: Digest) -> Self {
+        Self::from_names(size, digest, None, &[], &[SITE_EXPORT.to_owned()])
+    }
+
+    /// Whether the artifact is a site and no component.
+    pub fn is_site(&self) -> bool {
+        self.exports.iter().any(|export| export.name == SITE_EXPORT)
     }
 
     /// Builds an inspection from names that another component read from the file.
@@ -73,7 +86,7 @@ impl Handler {
     }
 }
 
-/// Reads the facts of a component.
+/// Reads the facts of a component, or of a site.
 ///
 /// A component for a release candidate of WASI 0.3 is read but not validated, because its encoding may be obsolete;
 /// [`host_interfaces::incompatibilities`] rejects it by version.
@@ -84,6 +97,10 @@ pub fn inspect(bytes: &[u8]) -> Result<Inspection, InspectError> {
     let size = u64::try_from(bytes.len()).expect("a length fits into 64 bits");
     if size > limits::COMPONENT_BYTES_MAX {
         return Err(InspectError::TooLarge { size });
+    }
+    if site::is_site(bytes) {
+        site::Site::check(bytes).map_err(InspectError::DamagedSite)?;
+        return Ok(Inspection::of_site(size, Digest::of(bytes)));
     }
     // Scan and digest take about the same time, and the user waits for both: 3 ms for 300 KB on a 2 GHz Xeon.
     let (found, digest) = thread::scope(|scope| {

@@ -41,6 +41,26 @@ impl App {
         sources.filter_map(Source::digest).collect()
     }
 
+    /// The routes of all components, each with its component and its index there.
+    pub fn routes(&self) -> impl Iterator<Item = (&Name, usize, &Route)> + Clone {
+        self.spec.components.iter().flat_map(|(name, one)| one.routes.iter().enumerate().map(move |(index, route)| (name, index, route)))
+    }
+
+    /// The routes without `auth` that get requests which need it in `other`, another revision.
+    pub fn routes_opened_since<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = (&'a Name, usize, &'a Route)> {
+        let guarded = other.routes().map(|(.., route)| route).filter(|route| route.auth.is_some());
+        let is_opened = move |open: &Route| {
+            guarded.clone().any(|guarded| {
+                let is_kept =
+                    |kept: &Route| (kept.auth.is_some() || kept.redirect.is_some()) && kept.covers(guarded) && !kept.is_wider_than(open);
+                let was_open = |before: &Route| before.auth.is_none() && before.covers(open) && !before.is_wider_than(guarded);
+                open.covers(guarded) && !self.routes().any(|(.., kept)| is_kept(kept))
+                    || guarded.covers(open) && !other.routes().any(|(.., before)| was_open(before))
+            })
+        };
+        self.routes().filter(move |(.., route)| route.auth.is_none() && route.redirect.is_none() && is_opened(route))
+    }
+
     /// The app's id.
     pub fn id(&self) -> AppId {
         AppId { namespace: self.metadata.namespace.clone(), name: self.metadata.name.clone() }

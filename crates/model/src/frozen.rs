@@ -36,6 +36,9 @@ pub struct Frozen {
 struct Derived {
     has_links: bool,
     has_triggers: bool,
+    has_auth: bool,
+    acme_hosts: BTreeSet<String>,
+    api_keys: BTreeSet<Name>,
     placements: BTreeMap<Name, Constraints>,
     /// None for the usual one.
     rollout: Option<RolloutSpec>,
@@ -84,6 +87,22 @@ impl Frozen {
         self.derived().has_triggers
     }
 
+    /// The hosts for which the cluster orders certificates.
+    pub fn acme_hosts(&self) -> &BTreeSet<String> {
+        &self.derived().acme_hosts
+    }
+
+    /// The Secrets with the API keys of its routes.
+    pub fn api_keys(&self) -> &BTreeSet<Name> {
+        &self.derived().api_keys
+    }
+
+    /// Whether going from this revision to `other` would serve requests without the `auth` that they need now.
+    pub fn loses_auth_in(&self, other: &Self) -> bool {
+        let app = |frozen: &Self| serde_json::from_str::<App>(&frozen.canonical).ok();
+        self.derived().has_auth && app(self).zip(app(other)).is_none_or(|(own, other)| other.routes_opened_since(&own).next().is_some())
+    }
+
     fn derived(&self) -> &Derived {
         self.derived.get_or_init(|| {
             let app = serde_json::from_str::<App>(&self.canonical).ok();
@@ -92,7 +111,11 @@ impl Frozen {
             let mut outline = serde_json::from_str::<Outline>(&self.canonical).ok();
             let rollout = outline.as_mut().and_then(|outline| outline.spec.rollout.take());
             let placements = outline.into_iter().flat_map(|outline| outline.spec.components).map(|(name, one)| (name, one.placement));
+            let routes = || components().flat_map(|component| &component.routes);
             Derived {
+                has_auth: routes().any(|route| route.auth.is_some()),
+                acme_hosts: routes().filter(|route| route.orders_certificate()).map(|route| route.host.clone()).collect(),
+                api_keys: routes().filter_map(|route| route.api_keys().cloned()).collect(),
                 has_links: components().any(|component| !component.links.is_empty()),
                 has_triggers: components().any(|component| component.triggers.is_some()),
                 placements: placements.filter(|(_, placement)| !placement.is_empty()).collect(),
@@ -332,7 +355,7 @@ pub fn freeze(app: &App) -> Result<Frozen, Name> {
 
 fn certificates(component: &Component) -> Vec<CertificateUseV1> {
     let routes = component.routes.iter();
-    let named = routes.filter_map(|route| Some(CertificateUseV1 { host: route.host.clone(), secret: route.tls.as_ref()?.secret.clone() }));
+    let named = routes.filter_map(|route| Some(CertificateUseV1 { host: route.host.clone(), secret: route.tls_secret()?.clone() }));
     named.collect::<BTreeSet<_>>().into_iter().collect()
 }
 

@@ -6,6 +6,7 @@
 #![warn(missing_docs)]
 
 pub mod app;
+pub mod cluster;
 mod codes;
 pub mod data_parts;
 pub mod dead_letter_rings;
@@ -22,9 +23,11 @@ pub mod manifest;
 pub mod object;
 pub mod path;
 pub mod placement;
+pub mod policy;
 pub mod problem;
 pub mod quantity;
 pub mod queue;
+pub mod recent;
 pub mod release;
 pub mod render;
 pub mod reuse;

@@ -47,6 +47,15 @@ pub const TIMEOUT_DEFAULT: Millis = Millis(30_000);
 /// Longest wait for response headers. A longer one outlives the drain of a node by so much that it is cut anyway.
 pub const TIMEOUT_MAX: Millis = Millis(3_600_000);
 
+/// Longest `every` of a rate limit: counts are kept in memory, and a longer time would be a quota that restarts forget.
+pub const RATE_EVERY_MAX: Millis = Millis(86_400_000);
+
+/// Most origins of `cors`, and most exposed headers: each request looks through the origins.
+pub const CORS_ENTRIES_MAX: usize = 256;
+
+/// Longest value in `responseHeaders`: a long Content-Security-Policy fits, and proxies refuse more.
+pub const HEADER_VALUE_BYTES_MAX: usize = 8 << 10;
+
 /// Longest silence on a stream: a day, for event streams that say something daily.
 pub const IDLE_TIMEOUT_MAX: Millis = Millis(86_400_000);
 

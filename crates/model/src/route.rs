@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     id::Name,
     kinds::shape::{Shape, record, record_of},
+    policy::{AUTH, Auth, CORS, Cors, RATE_LIMIT, RateLimit, RoutePolicy},
     quantity::{Bytes, Millis},
 };
 
@@ -34,21 +35,29 @@ record! {
         /// When a request is tried again.
         "retry": record_of!(RETRY); retired("remove it: requests that are safe to repeat are retried already; retrying a 5xx multiplies load, and is left to the client")
             misleading("the gateway retries by fixed rules, which have other attempts and no budget"),
-        /// How many requests a client may make.
-        "rateLimit": record_of!(RATE_LIMIT); later("remove it, and limit in a proxy in front; `resources.maxInFlight` and `resources.queue` bound the load of all clients together"),
+        /// Who may call it. The component gets the caller in `x-shoal-caller`.
+        "auth": record_of!(AUTH) => optional auth: Option<Auth>,
+        /// How many requests a client may make, at all gateways together.
+        "rateLimit": record_of!(RATE_LIMIT) => optional rate_limit: Option<RateLimit>,
+        /// Which other sites may call it from a browser. The gateway answers preflights.
+        "cors": record_of!(CORS) => optional cors: Option<Cors>,
+        /// Set on every response, in place of those of the component. An empty value removes the header.
+        "responseHeaders": Shape::Map(&Shape::Raw) => optional response_headers: BTreeMap<String, String>,
+        /// Answer 308 with this URL or path, followed by the rest of the request's path and its query.
+        "redirect": Shape::Text => optional redirect: Option<String>,
+        /// Compress text of 1 KiB or more with gzip; never event streams.
+        "compress": Shape::Boolean; default("false") => optional compress: bool,
+        /// Send requests with the same value to one instance while it has room: `ip`, `caller`, `header:NAME`, `cookie:NAME` or `query:NAME`.
+        "hashBy": Shape::Text => optional hash_by: Option<String>,
+        /// Take WebSockets. The gateway holds them, and the component gets one POST for each event.
+        "websocket": Shape::Boolean; default("false") => optional websocket: bool,
         /// Keep a client on one instance.
-        "sticky": Shape::Word(&["cookie"]); retired("remove it: any instance may get a request; keep sessions in a Store, with `links.store`"),
-        /// Keep requests with the same value on one instance: `header:NAME`, `cookie:NAME` or `query:NAME`.
-        "hashBy": Shape::Text; later("remove it, and keep what such requests share in a Store, with `links.store`"),
-        /// Who may call it.
-        "auth": record_of!(AUTH); later("remove it, and check the key or token in the component, with a value from `secrets`"),
-        /// Compress answers; never event streams.
-        "compress": Shape::Boolean; default("false") later("remove it, and compress in the component or in a proxy in front"),
+        "sticky": Shape::Word(&["cookie"]); retired("write   hashBy: cookie:NAME   with the cookie of your session"),
         /// Breaks ties between overlapping routes and orders shedding; higher first.
         "priority": Shape::Integer { min: 0, max: 1_000 }; default("0") retired("remove it: the most specific route answers; narrow one with `path`, `exact`, `methods` or `headers`"),
-        /// Its certificate.
-        "tls": Shape::WordOr(&["off"], &TLS); default("off") => optional tls: Option<RouteTls>,
-        /// What plain HTTP gets: `redirect` is 308 to the same address under `https://`, `both` an answer. Left out, `redirect` where `tls` is set.
+        /// Its certificate: `auto` gets and renews one by ACME.
+        "tls": Shape::WordOr(&["off", "auto"], &TLS); default("off") => optional tls: Option<RouteTls>,
+        /// What plain HTTP gets: `redirect` is 308 to the same address under `https://`, `both` an answer. Left out, `redirect` where `tls` is set, with `auto` from the first certificate on.
         "https": Shape::Word(&["redirect", "both"]) => optional https: Option<Https>,
     }
 }
@@ -66,47 +75,85 @@ record! {
 }
 
 record! {
-    /// How many requests a client may make.
-    pub RATE_LIMIT "RateLimit" {
-        /// What identifies a client: `ip` or `header:NAME`.
-        "per": Shape::Text; default("ip"),
-        /// Requests per second.
-        "rps": Shape::AT_LEAST_ONE; required(),
-        /// Requests above that in one burst.
-        "burst": Shape::AT_LEAST_ONE,
-    }
-}
-
-record! {
-    /// Who may call a route.
-    pub AUTH "Auth" {
-        /// Clients that send one of these keys.
-        "apiKeys": record_of!(API_KEYS); required(),
-    }
-}
-
-record! {
-    /// Where keys are kept.
-    pub API_KEYS "ApiKeys" {
-        /// The Secret that holds the keys.
-        "secret": Shape::Name; required(),
-    }
-}
-
-record! {
     /// A certificate from a Secret.
-    pub TLS "Tls" [["secret"], ["acme"]] as RouteTls {
+    pub TLS "Tls" [["secret"], ["acme"]] as TlsSecret {
         /// The Secret that holds it.
         "secret": Shape::Name => secret: Name,
         /// The issuer in the Cluster that gets it.
-        "acme": Shape::Name; retired("write   tls: {secret: NAME}   and store the certificate of an ACME client with   shoal secret set NAME --type tls --cert FILE --key FILE"),
+        "acme": Shape::Name; retired("write   tls: auto   and name the issuer in `acme` of the Cluster"),
     }
 }
 
+/// Where the certificate of a route comes from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum RouteTls {
+    /// From the issuer of the Cluster.
+    Auto,
+    /// From a Secret of the app's namespace.
+    #[serde(untagged)]
+    Secret(TlsSecret),
+}
+
 impl Route {
-    /// What a request without TLS gets.
+    /// What a request without TLS gets once the route has its certificate.
     pub fn https(&self) -> Https {
-        self.https.unwrap_or(Https::default_of(self.tls.as_ref()))
+        self.https.unwrap_or(if self.tls.is_some() { Https::Redirect } else { Https::Both })
+    }
+
+    /// Whether `https` holds what follows from `tls` anyway. With `auto`, a written `redirect` does not wait for the certificate.
+    pub(crate) fn has_needless_https(&self) -> bool {
+        matches!((&self.tls, self.https), (None, Some(Https::Both)) | (Some(RouteTls::Secret(_)), Some(Https::Redirect)))
+    }
+
+    /// Whether it matches every request that `other` matches.
+    pub(crate) fn covers(&self, other: &Self) -> bool {
+        let host = self.host == other.host || self.host.strip_prefix('*').is_some_and(|suffix| other.host.ends_with(suffix));
+        let rest = other.path.strip_prefix(self.path.trim_end_matches('/'));
+        let path = if self.exact {
+            other.exact && self.path == other.path
+        } else {
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        };
+        let methods =
+            self.methods.is_empty() || !other.methods.is_empty() && other.methods.iter().all(|method| self.methods.contains(method));
+        host && path && methods && self.headers.iter().all(|(name, value)| other.headers.get(name) == Some(value))
+    }
+
+    pub(crate) fn is_wider_than(&self, other: &Self) -> bool {
+        self.covers(other) && !other.covers(self)
+    }
+
+    /// The Secret that `tls` names.
+    pub fn tls_secret(&self) -> Option<&Name> {
+        match self.tls.as_ref()? {
+            RouteTls::Secret(tls) => Some(&tls.secret),
+            RouteTls::Auto => None,
+        }
+    }
+
+    /// Whether the cluster orders a certificate for its host. No issuer can reach `localhost`.
+    pub fn orders_certificate(&self) -> bool {
+        self.tls == Some(RouteTls::Auto) && self.host.rsplit('.').next() != Some("localhost")
+    }
+
+    /// The Secret with its API keys.
+    pub fn api_keys(&self) -> Option<&Name> {
+        Some(&self.auth.as_ref()?.api_keys.as_ref()?.secret)
+    }
+
+    /// What the gateway does beside routing.
+    pub fn policy(&self) -> RoutePolicy {
+        RoutePolicy {
+            auth: self.auth.clone(),
+            rate_limit: self.rate_limit.clone(),
+            cors: self.cors.clone(),
+            response_headers: self.response_headers.clone(),
+            redirect: self.redirect.clone(),
+            compress: self.compress,
+            hash_by: self.hash_by.clone(),
+            websocket: self.websocket,
+        }
     }
 }
 
@@ -121,11 +168,6 @@ pub enum Https {
 }
 
 impl Https {
-    /// What holds for a route that does not say.
-    pub fn default_of(tls: Option<&RouteTls>) -> Self {
-        if tls.is_some() { Self::Redirect } else { Self::Both }
-    }
-
     /// As a manifest writes it.
     pub fn as_str(self) -> &'static str {
         match self {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, pin::Pin};
 
 use bytes::Bytes;
-use http::{Request, Response};
+use http::{HeaderValue, Request, Response};
 use http_body_util::combinators::{BoxBody, UnsyncBoxBody};
 use model::id::{AppId, ComponentId, Name, RevisionNumber};
 
@@ -35,4 +35,8 @@ pub trait LinkClient: Send + Sync {
 
     /// The ready instances of each component of `app`, on all nodes.
     fn instances_of(&self, app: &AppId) -> BTreeMap<Name, u32>;
+
+    /// Sends `message` to the WebSockets of `app` that have subscribed to `channel`, on all nodes. Returns false if `channel` cannot
+    /// name one.
+    fn broadcast(&self, app: &AppId, channel: &str, content_type: Option<&HeaderValue>, message: Bytes) -> bool;
 }

@@ -103,6 +103,12 @@ impl Runtime {
         self.cluster.set_blocked(sockets);
     }
 
+    /// Whether `socket` is one of the cluster itself, which no guest may reach. It may block for a lookup.
+    pub fn is_blocked(&self, socket: std::net::SocketAddr) -> bool {
+        let (policy, address) = (self.cluster.policy_for_port(socket.port()), socket.ip().to_canonical());
+        policy.blocks(address, crate::capabilities::http::http_context::is_local_address) || policy.may_block(address)
+    }
+
     /// Sets the client for calls to other components. Only the first call has an effect.
     pub fn set_links(&self, links: Arc<dyn LinkClient>) {
         let _ = self.shared.host_context.http.links.set(links);

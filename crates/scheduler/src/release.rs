@@ -253,6 +253,9 @@ impl<'a> ReleasePlanner<'a> {
 
     fn fail(&self, message: String) -> Action {
         let obstacle = match self.state.refuse_rollback(self.app) {
+            Ok(()) if self.spec.auto_rollback && self.would_lose_auth() => {
+                "the standby would serve a route without `auth`, so the rollback waits for   shoal rollout abort".to_owned()
+            }
             Ok(()) if self.spec.auto_rollback => {
                 return Action::Step(ReleaseStep::RollBack { result: self.result(), code: Code::E0435.into(), message });
             }
@@ -260,6 +263,12 @@ impl<'a> ReleasePlanner<'a> {
             Err(refused) => format!("the standby cannot return: {refused}"),
         };
         Action::Step(ReleaseStep::Alarm { message: format!("{} failed its gate: {message}; {obstacle}", self.app.wanted) })
+    }
+
+    /// Before the switch a rollback only keeps what serves.
+    fn would_lose_auth(&self) -> bool {
+        let frozen = |number| self.state.revision(&self.app.id, number).map(|revision| &revision.frozen);
+        frozen(self.app.wanted).zip(self.app.standby().and_then(frozen)).is_some_and(|(wanted, standby)| wanted.loses_auth_in(standby))
     }
 
     fn result(&self) -> ReleaseResult {

@@ -1,10 +1,14 @@
 //! The context of the handlers: all parts of the control plane. No part imports it.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+};
 
 use api::{node::SecretText, store_client::StoreClient};
 use control::admission::{route_certificates::certificate_view, secret_values};
 use control::membership::joining::RateLimitedCounter;
+use control::rate_ledger::RateLedger;
 use control::views::{app_cache::AppCache, assignment::AssignmentSources, live_reports::LiveReports, state_view::StateView};
 use model::app::App;
 use scheduler::ObservedState;
@@ -68,6 +72,8 @@ pub(crate) struct ServerContext {
     pub(crate) upload_slots: TokenSlots,
     /// Slots of API tokens for watches and logs.
     pub(crate) stream_slots: TokenSlots,
+    /// What clients have spent under rate limits, on the leader.
+    pub(crate) rates: Mutex<RateLedger>,
     pub(crate) rejected_joins: RateLimitedCounter,
     pub(crate) rejected_writes: RateLimitedCounter,
 }

@@ -5,6 +5,7 @@
 //!
 //! Start with [`run`], then `context.rs` (the parts), `routes.rs` (endpoints), `batch.rs` (writes) and `leader.rs` (scheduling).
 
+mod acme;
 mod api_error;
 mod artifact_replication;
 mod artifacts;
@@ -227,6 +228,7 @@ async fn run_tasks(context: &Arc<ServerContext>, writes: mpsc::Receiver<batch::Q
     tasks.spawn(context.artifacts.clone().run());
     tasks.spawn(renewal::run(context.clone()));
     tasks.spawn(authority::run(context.clone()));
+    tasks.spawn(acme::run(context.clone()));
     tasks.spawn(log_watermark::run(replica.clone(), data.clone()));
     let storage = StorageSettings { data: data.clone(), control_group: context.settings.group, profile: context.settings.profile.into() };
     tasks.spawn(stores::lifecycle::run(context.stores.member.clone(), storage));
@@ -288,6 +290,7 @@ async fn start(
         downloads: downloads::Downloads::default(),
         upload_slots: TokenSlots::new(artifacts::limits::UPLOADS_MAX),
         stream_slots: TokenSlots::new(listener::limits::STREAMS_MAX),
+        rates: Default::default(),
         rejected_joins: RateLimitedCounter::default(),
         rejected_writes: RateLimitedCounter::default(),
         stores,

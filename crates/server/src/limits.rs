@@ -285,3 +285,30 @@ pub const STREAM_RECHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// How often a waiting pull looks for messages whose delay or lease has ended.
 pub const DELAYED_CHECK_EVERY: Duration = Duration::from_millis(200);
+
+/// Orders of certificates at once. Issuers limit the requests of one address.
+pub(crate) const ACME_ORDERS_MAX: usize = 4;
+
+/// Time for all gateways to learn of a route before the issuer calls it.
+pub(crate) const ACME_SPREAD_WAIT: Duration = Duration::from_secs(2);
+
+/// Least time between two looks at the hosts of all apps.
+pub(crate) const ACME_PAUSE: Duration = Duration::from_millis(500);
+
+/// Longest time without such a look: the clock may have been set.
+pub(crate) const ACME_IDLE_EVERY: Duration = Duration::from_secs(60);
+
+/// Time until the first question whether an order is done. Later ones wait longer.
+pub(crate) const ACME_POLL_FIRST: Duration = Duration::from_millis(200);
+
+/// Longest wait for a validation or a certificate. Issuers call from several places, which takes seconds.
+pub(crate) const ACME_POLL_MAX: Duration = Duration::from_secs(120);
+
+/// Longest time between two questions when to renew a certificate. An issuer announces a revocation a day ahead.
+pub(crate) const ACME_ASK_EVERY: Duration = Duration::from_secs(6 * 3_600);
+
+/// Shortest such time, whatever the issuer asks for.
+pub(crate) const ACME_ASK_MIN: Duration = Duration::from_secs(60);
+
+/// Time for the addresses of a host that `why` shows after a failed order.
+pub(crate) const HOST_LOOKUP_MAX: Duration = Duration::from_secs(1);

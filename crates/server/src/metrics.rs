@@ -3,7 +3,7 @@
 use axum::http::{Method, StatusCode};
 use prometheus_client::{
     encoding::{EncodeLabelSet, text},
-    metrics::{counter::Counter, family::Family},
+    metrics::{counter::Counter, family::Family, gauge::Gauge},
     registry::Registry,
 };
 use scheduler::moves;
@@ -22,6 +22,9 @@ pub(crate) struct Metrics {
     pub(crate) placements: Counter,
     pub(crate) moves: Counter,
     rollbacks: Counter,
+    pub(crate) certificates_issued: Counter,
+    pub(crate) certificates_failed: Counter,
+    pub(crate) certificates_missing: Gauge,
     /// Nodes whose join was rejected before a write.
     pub(crate) joins_refused: Counter,
     /// Changes that were rejected and not written.
@@ -73,6 +76,11 @@ impl Metrics {
         registry.register("instance_moves", help, self.moves.clone());
         let help = "Releases that this server rolled back as the leader, because they failed their gate";
         registry.register("release_rollbacks", help, self.rollbacks.clone());
+        let help = "Certificates that this server got from the issuer as the leader";
+        registry.register("acme_certificates_issued", help, self.certificates_issued.clone());
+        registry.register("acme_orders_failed", "Orders of certificates that failed on this server", self.certificates_failed.clone());
+        let help = "Hosts with `tls: auto` that have no valid certificate of the issuer; 0 on a server that does not lead";
+        registry.register("acme_certificates_missing", help, self.certificates_missing.clone());
         let help = "Joins of nodes that were rejected";
         registry.register("joins_refused", help, self.joins_refused.clone());
         registry.register("writes_refused", "Changes that were rejected and not written", self.writes_refused.clone());

@@ -30,8 +30,8 @@ use crate::{
     extract::JsonResponse,
     forward,
     handlers::{
-        apply, apps, artifacts, authority, cluster, events, health, join, logs, members, metrics, node, nodes, peer, queues, snapshot,
-        storage_protocol, stores, tokens, top, traffic, values, watch, why,
+        apply, apps, artifacts, authority, cluster, events, health, join, logs, members, metrics, node, nodes, peer, queues, rate,
+        snapshot, storage_protocol, stores, tokens, top, traffic, values, watch, why,
     },
     listener::limits::ANONYMOUS_BODY_BYTES_MAX,
 };
@@ -238,6 +238,8 @@ fn value_endpoints() -> Vec<Endpoint> {
         Endpoint::new(Method::DELETE, SECRET, "Delete a secret with all its versions", delete(values::delete_secret))
             .query(shape::<values::Expectation>())
             .response(Content::Json(shape::<v1::WriteAnswer>())),
+        Endpoint::new(Method::GET, "/v1/settings", "Read the Cluster object", get(values::settings))
+            .response(Content::Json(shape::<v1::SettingsView>())),
         Endpoint::new(Method::GET, "/v1/namespaces", "List namespaces with quotas", get(values::namespaces))
             .response(Content::List(shape::<v1::NamespaceView>())),
         Endpoint::new(Method::GET, NAMESPACE, "Read the quotas of a namespace", get(values::namespace))
@@ -313,6 +315,7 @@ fn peer_endpoints() -> Vec<Endpoint> {
     vec![
         Endpoint::new(Method::POST, JOIN_PATH, "Add a node with a join token", post(join::join)),
         Endpoint::new(Method::POST, RENEW_PATH, "Renew a certificate with the same key", post(peer::renew)),
+        Endpoint::new(Method::POST, api::rate::PEER_RATE_PATH, "What clients have spent at a gateway", post(rate::charge)),
         Endpoint::new(Method::POST, STANDING_PATH, "The status of a node in the state", post(peer::standing)),
         // No deadline: the last part of a snapshot is answered after it was restored, and the sender has its own deadline.
         Endpoint::new(Method::POST, CONSENSUS_PATH, "A consensus message", post(peer::consensus)).request(Content::Bytes),
@@ -347,6 +350,7 @@ fn node_endpoints() -> Vec<Endpoint> {
         Endpoint::new(Method::POST, REPORT_PATH, "The status of all placements", post(node::report)),
         Endpoint::new(Method::GET, WORKERS_PATH, "How many workers follow this server", get(node::workers)),
         Endpoint::new(Method::POST, LOAD_PATH, "The load of components on the node", post(node::load)),
+        Endpoint::new(Method::POST, api::rate::RATE_PATH, "What clients have spent under rate limits", post(rate::report)),
         Endpoint::new(Method::POST, RENEW_PATH, "Renew a certificate with the same key", post(node::renew)),
         Endpoint::new(Method::POST, STORE_WRITE_PATH, "A batch of writes to stores", post(storage_protocol::write)),
         Endpoint::new(Method::POST, PULL_PATH, "A pull of messages", post(storage_protocol::pull)),

@@ -43,8 +43,15 @@ pub struct Settings {
     pub allowed_hosts: Vec<String>,
     /// Bytes of artifacts above which unreferenced ones are deleted.
     pub artifact_bytes_max: u64,
+    /// False for `shoal dev`, whose hosts no issuer can reach.
+    #[serde(default = "orders_certificates")]
+    pub orders_certificates: bool,
     /// The process id of the supervisor, for metrics.
     pub supervisor_pid: u32,
+}
+
+fn orders_certificates() -> bool {
+    true
 }
 
 impl Settings {

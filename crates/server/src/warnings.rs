@@ -10,11 +10,11 @@ use api::{
 use control::admission::{
     dead_letter_rings,
     documents::ValidatedApp,
-    links,
+    links, route_policies,
     warnings::{self, ClusterFacts},
 };
 use control::views::app_cache::AppCache;
-use model::{id::AppId, problem::Problem};
+use model::{app::App, id::AppId, problem::Problem};
 use state::State;
 use tokio::time::timeout;
 
@@ -34,6 +34,8 @@ pub(crate) async fn warnings_by_app(
     let hosts_without_certificate =
         hosts_without_certificate(worker_client, after, &warnings::hosts_needing_gateway_certificate(apps)).await;
     let known = ClusterFacts { server_sockets: server_sockets(after), hosts_without_certificate };
+    let orders = apps.iter().any(|one| one.app.routes().any(|(.., route)| route.orders_certificate()));
+    let without_https = if orders { node_without_https(worker_client, after).await } else { None };
     let removed = links::removed_components(before, apps);
     let may_form_ring = apps.iter().any(|one| dead_letter_rings::has_dead_letters(&one.app));
     let consuming = if may_form_ring { dead_letter_rings::consuming_apps(after, &|revision| cache.get(revision)) } else { Vec::new() };
@@ -41,10 +43,25 @@ pub(crate) async fn warnings_by_app(
         let id = one.app.id();
         let broken = links::broken_link_warnings(after, &|revision| cache.get(revision), &id, &removed);
         let rings = model::dead_letter_rings::warnings(&one.app, consuming.iter().map(AsRef::as_ref));
-        let warnings = warnings::of(&one.app, &known).into_iter().chain(warnings::of_artifacts(one)).chain(broken).chain(rings).collect();
-        (id, warnings)
+        let warnings = warnings::of(&one.app, &known).into_iter().chain(warnings::of_artifacts(one)).chain(broken).chain(rings);
+        let orders = route_policies::order_warnings(after, &one.app, without_https.as_deref());
+        (id, warnings.chain(orders).chain(lost_auth(cache, before, &one.app)).collect())
     };
     apps.iter().map(about).collect()
+}
+
+/// The routes of `app` that lose the `auth` of the revision that serves in `before`.
+pub(crate) fn lost_auth(cache: &AppCache, before: &State, app: &App) -> Vec<Problem> {
+    let serving = before.app(&app.id()).and_then(|record| cache.get(before.revision(&record.id, record.routed_revision()?)?));
+    serving.map(|serving| route_policies::lost_auth_warnings(&serving, app)).unwrap_or_default()
+}
+
+/// The name of the nearest node, if its gateway has no TLS listener.
+async fn node_without_https(worker_client: &WorkerClient, state: &State) -> Option<String> {
+    let worker = worker_client.workers(state).into_iter().next()?;
+    let answer = timeout(WARNINGS_MAX, worker_client.read(&worker, WHY_PATH, "url=https://localhost/")).await.ok()?.ok()?;
+    let why: WhyAnswer = serde_json::from_slice(&answer).ok()?;
+    why.steps.iter().any(|step| step.name == "https" && step.state == WhyState::Blocks).then(|| worker.name.clone())
 }
 
 /// `HOST:PORT` of every listener of the servers; apps cannot reach them.

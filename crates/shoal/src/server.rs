@@ -255,6 +255,7 @@ impl CommonNodeArgs {
     fn options(self, part: NodeKind, join: Option<String>, token: Option<String>, data_directory: PathBuf) -> ServerOptions {
         let upkeep = RetentionOptions::default();
         ServerOptions {
+            orders_certificates: true,
             kind: part,
             join: join.map(|address| JoinOptions { address, token: token.clone(), replaces: None }),
             form: None,

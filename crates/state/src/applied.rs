@@ -124,6 +124,8 @@ pub enum Applied {
         /// False if it was like this already.
         changed: bool,
     },
+    /// An account, or the result of an order.
+    AcmeRecorded,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

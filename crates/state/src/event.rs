@@ -87,6 +87,10 @@ pub enum EventKind {
     ReleaseEnded,
     /// The standby has the traffic again.
     RolledBack,
+    /// The Cluster object was applied.
+    ClusterChanged,
+    /// The issuer gave no certificate for a host.
+    CertificateFailed,
 }
 
 impl EventKind {
@@ -138,6 +142,8 @@ impl EventKind {
             Self::GateFailed => "GateFailed",
             Self::ReleaseEnded => "ReleaseEnded",
             Self::RolledBack => "RolledBack",
+            Self::ClusterChanged => "ClusterChanged",
+            Self::CertificateFailed => "CertificateFailed",
         }
     }
 }

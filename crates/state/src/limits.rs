@@ -85,6 +85,9 @@ pub const CONFIGS_MAX: usize = 10_000;
 /// One for every app. [`VALUE_BYTES_MAX`] limits their size.
 pub const SECRETS_MAX: usize = 10_000;
 
+/// Bytes of the spec of the Cluster: the most networks and the longest URL fit several times.
+pub const CLUSTER_SPEC_BYTES_MAX: usize = 64 << 10;
+
 /// Namespaces with a policy: the teams of a large company.
 pub const NAMESPACES_MAX: usize = 1_000;
 

@@ -14,12 +14,13 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::{
-    command::Availability,
+    command::{AcmeAccount, Availability},
     event::Event,
     limits::{AUDIT_MAX, EVENTS_MAX},
     record::{
-        ApiTokenRecord, AppRecord, AuditEntry, AuditOutcome, Authorities, ClusterRecord, ConfigRecord, IdempotencyRecord, JoinTokenRecord,
-        NamespaceRecord, NodeRecord, Placement, QueueRecord, Release, Revision, SecretRecord, StorageGroup, StoreRecord, Unserved,
+        AcmeFailure, ApiTokenRecord, AppRecord, AuditEntry, AuditOutcome, Authorities, ClusterRecord, ClusterSettings, ConfigRecord,
+        IdempotencyRecord, JoinTokenRecord, NamespaceRecord, NodeRecord, Placement, QueueRecord, Release, Revision, SecretRecord,
+        StorageGroup, StoreRecord, Unserved,
     },
     ring_buffer::RingBuffer,
     set_hash::SetMember,
@@ -106,6 +107,10 @@ enum RecordV1<'a> {
     Drill,
     /// Only of apps with a release.
     Release(AppId, Cow<'a, Release>),
+    /// Only once the Cluster object was applied.
+    Settings(Cow<'a, ClusterSettings>),
+    AcmeAccount(Cow<'a, AcmeAccount>),
+    AcmeFailure(String, Cow<'a, AcmeFailure>),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -185,6 +190,9 @@ impl State {
             .chain(queues)
             .chain(drill)
             .chain(releases)
+            .chain(self.settings.as_deref().map(Cow::Borrowed).map(RecordV1::Settings))
+            .chain(self.acme_account.as_deref().map(Cow::Borrowed).map(RecordV1::AcmeAccount))
+            .chain(self.acme_failures.iter().map(|(host, failure)| RecordV1::AcmeFailure(host.clone(), Cow::Borrowed(failure))))
     }
 
     fn rotated_authorities(&self) -> impl Iterator<Item = &Authorities> {
@@ -316,6 +324,8 @@ impl SnapshotRestore {
             RecordV1::Queue(row) => load(&mut state.queues, row),
             RecordV1::StorageGroup(group) => state.storage_group.replace(group).is_some(),
             RecordV1::Drill => std::mem::replace(&mut state.is_drill, true),
+            RecordV1::Settings(settings) => state.settings.replace(Arc::new(settings.into_owned())).is_some(),
+            RecordV1::AcmeAccount(account) => state.acme_account.replace(Arc::new(account.into_owned())).is_some(),
             RecordV1::Event(event) => {
                 state.events.load(event.sequence, event.into_owned());
                 false
@@ -337,9 +347,12 @@ impl SnapshotRestore {
                 state.authorities = Arc::new(authorities.into_owned());
                 twice
             }
-            RecordV1::Limits(..) | RecordV1::Unserved(..) | RecordV1::Scale(..) | RecordV1::Availability(..) | RecordV1::Release(..) => {
-                self.merge_supplement(record)?
-            }
+            RecordV1::Limits(..)
+            | RecordV1::Unserved(..)
+            | RecordV1::Scale(..)
+            | RecordV1::Availability(..)
+            | RecordV1::Release(..)
+            | RecordV1::AcmeFailure(..) => self.merge_supplement(record)?,
             RecordV1::End(count) => {
                 self.ended = true;
                 count != self.records - 1
@@ -386,6 +399,11 @@ impl SnapshotRestore {
                 };
                 let twice = row.availability != Availability::Active;
                 state.nodes.load(NodeRecord { availability, ..row });
+                Ok(twice)
+            }
+            RecordV1::AcmeFailure(host, failure) => {
+                let twice = state.acme_failures.contains_key(&host);
+                state.acme_failures.insert_mut(host, failure.into_owned());
                 Ok(twice)
             }
             _ => Ok(false),
@@ -453,6 +471,9 @@ fn rank(record: &RecordV1<'_>) -> u8 {
         RecordV1::Queue(_) => 22,
         RecordV1::Drill => 23,
         RecordV1::Release(..) => 24,
+        RecordV1::Settings(_) => 25,
+        RecordV1::AcmeAccount(_) => 26,
+        RecordV1::AcmeFailure(..) => 27,
         RecordV1::End(_) => u8::MAX,
     }
 }

@@ -3,15 +3,17 @@
 use std::{ops::Bound, sync::Arc};
 
 use model::id::{AppId, ComponentId, Index, InstanceId, NodeId, PlacementId, RevisionNumber};
+use rpds::RedBlackTreeMapSync;
 
 use crate::{
+    command::AcmeAccount,
     event::Event,
     idempotency::IdempotencyCache,
     indexes::Indexes,
     limits::{AUDIT_MAX, EVENTS_MAX},
     record::{
-        ApiTokenRecord, AppRecord, AuditEntry, Authorities, ClusterRecord, ConfigRecord, JoinTokenRecord, NamespaceRecord, NodeRecord,
-        Placement, QueueRecord, Revision, SecretRecord, StorageGroup, StoreRecord,
+        AcmeFailure, ApiTokenRecord, AppRecord, AuditEntry, Authorities, ClusterRecord, ClusterSettings, ConfigRecord, JoinTokenRecord,
+        NamespaceRecord, NodeRecord, Placement, QueueRecord, Revision, SecretRecord, StorageGroup, StoreRecord,
     },
     reported_hashes::ReportedHashes,
     ring_buffer::RingBuffer,
@@ -44,6 +46,10 @@ pub struct State {
     pub(crate) reported_hashes: ReportedHashes,
     pub(crate) authorities: Arc<Authorities>,
     pub(crate) is_drill: bool,
+    pub(crate) settings: Option<Arc<ClusterSettings>>,
+    pub(crate) acme_account: Option<Arc<AcmeAccount>>,
+    /// By host.
+    pub(crate) acme_failures: RedBlackTreeMapSync<String, AcmeFailure>,
     pub(crate) indexes: Indexes,
     pub(crate) watch_cache: WatchCache,
     /// Set by [`State::dry_run`]. Neither hashed nor part of a snapshot.
@@ -81,6 +87,9 @@ impl State {
             reported_hashes: ReportedHashes::empty(),
             authorities: Arc::default(),
             is_drill: false,
+            settings: None,
+            acme_account: None,
+            acme_failures: RedBlackTreeMapSync::new_sync(),
             indexes: Indexes::empty(),
             watch_cache: WatchCache::since(Index(0)),
             is_dry_run: false,

@@ -29,6 +29,7 @@ impl ControlPlaneConfig {
             gateway_port: node.sockets.gateway_port().unwrap_or(node.options.http.port()),
             https_port: node.sockets.https_port().map(|port| node.options.advertise_https.unwrap_or(port)),
             allowed_hosts: Vec::new(),
+            orders_certificates: node.options.orders_certificates,
             artifact_bytes_max: node.options.retention.artifact_bytes_max,
             supervisor_pid: std::process::id(),
         };

@@ -83,6 +83,8 @@ pub struct NodeAttributes {
 pub struct ServerOptions {
     /// Its processes.
     pub kind: NodeKind,
+    /// Whether it orders the certificates of `tls: auto` while it leads.
+    pub orders_certificates: bool,
     /// The cluster that it joins; without one it founds its own.
     pub join: Option<JoinOptions>,
     /// The nodes with which it forms a cluster, in place of joining or founding one.

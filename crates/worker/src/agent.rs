@@ -31,7 +31,7 @@ use crate::{
     next_step::{PlacementState, PlacementStep},
     precompile::PrecompileQueue,
     programs::{ProgramSlot, Programs},
-    routing_table::build_table,
+    routing_table::GatewayFeed,
     secrets::{MissingSecret, RouteCertificates, SecretStore, SecretUpdate, SecretValues, take_secrets},
 };
 
@@ -61,6 +61,7 @@ pub struct Agent<E: Engine> {
     pub programs: Arc<Programs<E>>,
     /// Receives the routing table, and counts requests in flight.
     pub gateway: gateway::Handle,
+    pub feed: GatewayFeed,
     /// How long a withdrawn instance may finish its requests.
     pub drain_max: Duration,
     pub status: watch::Sender<AgentStatus>,
@@ -493,10 +494,7 @@ impl<E: Engine> RunningAgent<E> {
             if begin < self.table_due && !self.publish_now {
                 return;
             }
-            let (table, rejected) = build_table(&self.state);
-            for error in rejected {
-                tracing::error!(error = %error, "cannot publish a route");
-            }
+            let table = self.agent.feed.table(&self.agent.gateway, &self.state, &self.secrets);
             self.agent.gateway.publish_with_rooms(table, |target| self.agent.jobs.engine.room(target));
             self.table_changed = false;
             self.publish_now = false;
@@ -531,6 +529,7 @@ async fn start<E: Engine>(
     programs: &Arc<Programs<E>>,
 ) -> Result<JobOutput<Arc<ProgramSlot<E>>>, JobError> {
     let secrets = secrets?;
+    jobs.fetch_earlier_sites(&assigned).await;
     let _turn = jobs.start_permit().await?;
     jobs.install_files(&assigned.files).await?;
     programs.start(assigned, secrets).await.map(JobOutput::Started)

@@ -4,7 +4,8 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use api::node::{
-    AssignedApp, AssignedPlacement, AssignedProgram, AssignedRelease, AssignedRoute, AssignmentPart, Report, ReportedPlacement, Wanted,
+    AssignedApp, AssignedCluster, AssignedPlacement, AssignedProgram, AssignedRelease, AssignedRoute, AssignmentPart, Report,
+    ReportedPlacement, Wanted,
 };
 use model::id::{AppId, ComponentId, Digest, Generation, NodeId, PlacementId, RevisionNumber};
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
@@ -75,6 +76,7 @@ pub struct AssignmentState {
     node: Option<NodeId>,
     generation: Generation,
     apps: RedBlackTreeMapSync<AppId, Arc<AppAssignment>>,
+    cluster: Arc<AssignedCluster>,
     placements: RedBlackTreeMapSync<PlacementId, LocalPlacement>,
     by_program: RedBlackTreeMapSync<(ProgramKey, PlacementId), ()>,
     by_digest: RedBlackTreeMapSync<(Digest, PlacementId), ()>,
@@ -120,6 +122,10 @@ impl AssignmentState {
         &self.apps
     }
 
+    pub fn cluster(&self) -> &AssignedCluster {
+        &self.cluster
+    }
+
     pub fn placements(&self) -> &RedBlackTreeMapSync<PlacementId, LocalPlacement> {
         &self.placements
     }
@@ -138,13 +144,18 @@ impl AssignmentState {
         }
         self.node = Some(offered.node);
         self.generation = offered.generation;
+        if offered.cluster.is_some() || offered.since.is_none() {
+            self.cluster = Arc::new(offered.cluster.unwrap_or_default());
+        }
         let mut gone = offered.gone;
         if offered.since.is_none() {
             let named: BTreeSet<&AppId> = offered.apps.iter().map(|app| &app.app).collect();
             gone = self.apps.keys().filter(|app| !named.contains(app)).cloned().collect();
         }
         gone.into_iter().for_each(|app| self.replace_app(&app, AppAssignment::default()));
-        for AssignedApp { app, programs, routes, prepare, serving, release, secrets: _ } in offered.apps {
+        for mut assigned in offered.apps {
+            assigned.unguard();
+            let AssignedApp { app, programs, routes, prepare, serving, release, secrets: _, guarded: _ } = assigned;
             self.replace_app(
                 &app,
                 AppAssignment { programs: programs.into_iter().map(Arc::new).collect(), routes, prepare, serving, release },
@@ -340,10 +351,16 @@ fn placements_of(part: &AppAssignment) -> impl Iterator<Item = (&Arc<AssignedPro
     part.programs.iter().flat_map(|program| program.placements.iter().map(move |placement| (program, placement)))
 }
 
-/// Whether two programs differ only in their placements and health checks.
+/// Whether two programs differ only in their placements, health checks and earlier artifacts.
 pub fn is_same_program(one: &AssignedProgram, other: &AssignedProgram) -> bool {
     // Placements change without a new program, and the clone is small.
-    let own = |program: &AssignedProgram| AssignedProgram { placements: Vec::new(), health: None, idle_health: None, ..program.clone() };
+    let own = |program: &AssignedProgram| AssignedProgram {
+        placements: Vec::new(),
+        health: None,
+        idle_health: None,
+        earlier: Vec::new(),
+        ..program.clone()
+    };
     own(one) == own(other)
 }
 

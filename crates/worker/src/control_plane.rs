@@ -14,6 +14,7 @@ use api::{
     limits::{ARTIFACT_BYTES_MAX, JSON_BYTES_MAX},
     node::{ASSIGNMENTS_PATH, AssignmentPart, AssignmentParts, RENEW_PATH, REPORT_PATH, Report, ReportAnswer},
     peer::{Certified, Introduction, RenewRequest},
+    rate::{RATE_PATH, RateLevels, RateReport},
 };
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
@@ -346,6 +347,11 @@ impl ControlPlaneClient {
     /// Asks for a new certificate.
     pub async fn renew(&self, request: &RenewRequest) -> Result<Certified, ControlPlaneError> {
         self.exchange("a new certificate", RENEW_PATH, request).await
+    }
+
+    /// Reports what clients have spent under rate limits.
+    pub async fn share_rates(&self, report: &RateReport) -> Result<RateLevels, ControlPlaneError> {
+        self.exchange("the levels of rate limits", RATE_PATH, report).await
     }
 
     async fn exchange<A: DeserializeOwned>(&self, what: &str, path: &str, question: &impl Serialize) -> Result<A, ControlPlaneError> {

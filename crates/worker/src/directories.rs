@@ -57,6 +57,16 @@ impl Directories {
         self.root.join("worker/files")
     }
 
+    /// Sites by digest.
+    pub fn sites(&self) -> PathBuf {
+        self.root.join("worker/sites")
+    }
+
+    /// The last public keys of token issuers.
+    pub fn issuers(&self) -> PathBuf {
+        self.root.join("worker/issuers")
+    }
+
     /// The download path of a guest file.
     pub fn incoming_file(&self, digest: Digest) -> PathBuf {
         self.incoming().join(format!("{}.file", digest.hex()))

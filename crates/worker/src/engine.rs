@@ -43,6 +43,11 @@ pub trait Engine: Send + Sync + 'static {
     /// Denies all guests these addresses (`HOST:PORT`), in place of those of the last call.
     fn set_egress_deny_list(&self, places: &[String]);
 
+    /// Whether no guest may reach `socket`, because it is one of the cluster itself. It may block.
+    fn is_blocked(&self, _: std::net::SocketAddr) -> bool {
+        false
+    }
+
     /// Sends calls of guests to other components to `links`.
     fn set_links(&self, _: Arc<dyn runtime::LinkClient>) {}
 

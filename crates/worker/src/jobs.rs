@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, path::Path, sync::Arc, time::Instant};
 
-use api::node::AssignedFile;
+use api::node::{AssignedFile, AssignedProgram};
 use http::StatusCode;
 use model::{Code, id::Digest, problem::chain};
 use tokio::sync::Semaphore;
@@ -14,7 +14,8 @@ use crate::{
     directories::Directories,
     engine::{Engine, JobError, RetryPolicy},
     guest_files::{GuestFiles, GuestFilesError},
-    limits::{COMPILES_ASKED_MAX, FETCHES_MAX, RECOMPILE_WAIT_MAX, STARTS_MAX},
+    limits::{COMPILES_ASKED_MAX, EARLIER_SITES_WAIT_MAX, FETCHES_MAX, RECOMPILE_WAIT_MAX, STARTS_MAX},
+    site_files::SiteFiles,
     supervisor_link::{CompileError, SupervisorLink},
     worker_metrics::WorkerMetrics,
 };
@@ -52,6 +53,7 @@ pub struct Jobs<E> {
     directories: Directories,
     /// Read-only files of guests.
     pub files: GuestFiles,
+    pub sites: SiteFiles,
     /// Limits for nodes where a thousand placements start at once.
     fetches: Semaphore,
     compiles: Semaphore,
@@ -69,10 +71,11 @@ impl<E: Engine> Jobs<E> {
     ) -> Self {
         let turns = Semaphore::new;
         let files = GuestFiles::new(directories.files());
+        let sites = SiteFiles::new(directories.sites());
         let fetches = turns(FETCHES_MAX);
         let compiles = turns(COMPILES_ASKED_MAX);
         let starts = turns(STARTS_MAX);
-        Self { engine, metrics, control_plane: control, supervisor, directories, files, fetches, compiles, starts }
+        Self { engine, metrics, control_plane: control, supervisor, directories, files, sites, fetches, compiles, starts }
     }
 
     /// Whether the code of `digest` is on disk.
@@ -92,6 +95,10 @@ impl<E: Engine> Jobs<E> {
 
     /// Has the artifact compiled.
     pub async fn compile(&self, digest: Digest) -> Result<(), JobError> {
+        // A site does not wait behind compilations.
+        if self.install_site(digest, self.directories.artifact(digest)).await? {
+            return Ok(());
+        }
         let _turn = self.compiles.acquire().await.map_err(|_| shutting_down())?;
         self.compile_now(digest).await
     }
@@ -108,7 +115,10 @@ impl<E: Engine> Jobs<E> {
         let mut backoff = Backoff::default();
         loop {
             let made = match self.fetch_now(digest).await {
-                Ok(()) => self.compile_now(digest).await,
+                Ok(()) => match self.install_site(digest, self.directories.artifact(digest)).await {
+                    Ok(false) => self.compile_now(digest).await,
+                    installed => installed.map(drop),
+                },
                 Err(failure) => Err(failure),
             };
             match made {
@@ -143,6 +153,27 @@ impl<E: Engine> Jobs<E> {
             Ok(Err(error @ GuestFilesError::Write { .. })) => Err(JobError::new(RetryPolicy::Always, Code::E0406, chain(&error))),
             Err(error) => Err(JobError::new(RetryPolicy::Limited, Code::E0406, error)),
         }
+    }
+
+    /// Gets the earlier versions of `program` if it is a site. It serves without those that cannot be had.
+    pub async fn fetch_earlier_sites(&self, program: &AssignedProgram) {
+        let is_missing = |digest: &&Digest| self.sites.has(program.digest) && !self.has_code(**digest);
+        for digest in program.earlier.iter().filter(is_missing) {
+            // Not where a job of another program may be writing it.
+            let path = self.directories.incoming_file(*digest).with_extension(format!("{}.earlier", uuid::Uuid::now_v7().simple()));
+            let fetched = async { self.download(*digest, &path).await.map(|()| self.install_site(*digest, path.clone()))?.await };
+            if let failed @ (Err(_) | Ok(Err(_))) = tokio::time::timeout(EARLIER_SITES_WAIT_MAX, fetched).await {
+                tracing::warn!(component = %program.component, artifact = %digest.short(), ?failed, "cannot get an earlier version of a site");
+            }
+            remove_artifact(&path).await;
+        }
+    }
+
+    /// Returns whether the artifact at `path` is a site.
+    async fn install_site(&self, digest: Digest, path: std::path::PathBuf) -> Result<bool, JobError> {
+        let sites = self.sites.clone();
+        let installed = tokio::task::spawn_blocking(move || sites.install(digest, &path)).await;
+        installed.unwrap_or_else(|error| Err(JobError::new(RetryPolicy::Limited, Code::E0406, error)))
     }
 
     async fn fetch_now(&self, digest: Digest) -> Result<(), JobError> {

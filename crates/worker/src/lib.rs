@@ -10,6 +10,7 @@ mod access_log;
 mod agent;
 mod assignment_state;
 mod backoff;
+mod broadcasts;
 mod certificate_renewal;
 mod clock;
 mod component_metrics;
@@ -31,6 +32,7 @@ mod heartbeat;
 mod housekeeping;
 mod idle;
 mod instance_service;
+mod issuers;
 mod jobs;
 mod json_lines;
 mod limits;
@@ -46,7 +48,9 @@ mod needed_code;
 mod next_step;
 mod persistence;
 mod precompile;
+mod program_kind;
 mod programs;
+mod rate_sharing;
 mod readiness;
 mod recent_counts;
 mod routing_table;
@@ -57,7 +61,9 @@ pub mod secret_handoff;
 mod secrets;
 mod server_move;
 mod servers;
+mod settings;
 mod singleflight;
+mod site_files;
 mod spans;
 mod store_transport;
 pub mod supervisor_link;
@@ -70,23 +76,14 @@ mod usage;
 mod worker_identity;
 mod worker_metrics;
 
-use std::{
-    io,
-    net::{SocketAddr, TcpListener},
-    os::unix::net::UnixListener,
-    path::PathBuf,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{io, net::TcpListener, sync::Arc, time::Instant};
 
-use api::peer::Introduction;
 use api::store_client::StoreClient;
 use consumer::ConsumerContext;
 use control_plane_transport::ControlPlaneTransport;
 use futures_util::future::LocalBoxFuture;
 use model::id::Generation;
 use prometheus_client::registry::Registry;
-use serde::{Deserialize, Serialize};
 use tokio::{
     net::UnixStream,
     sync::{mpsc, watch},
@@ -98,10 +95,12 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 pub use directories::Directories;
 pub use logs::LogRate;
 pub use run_error::RunError;
+pub use settings::{Config, Settings};
 pub use spans::{Collector, InvalidCollector, Ratio, TraceSettings};
 
 use agent::Agent;
 use assignment_state::AgentStatus;
+use broadcasts::Broadcaster;
 use component_metrics::ComponentMetrics;
 use control_plane::ControlPlaneClient;
 use endpoint_watcher::EndpointWatcher;
@@ -110,6 +109,7 @@ use engine::Engine;
 use event_buffer::EventBuffer;
 use housekeeping::Housekeeping;
 use instance_service::{InstanceService, RequestHandler};
+use issuers::Issuers;
 use jobs::Jobs;
 use limits::{FINISH_WAIT_MAX, HOP_CONNECT_MAX, LAST_SPANS_MAX, WORKER_DRAIN_MAX};
 pub use limits::{INSTANCE_DRAIN_MAX, UNLOAD_AFTER};
@@ -123,6 +123,7 @@ use mesh_server::MeshServer;
 use metrics::{ProcessMetrics, ProgramMetrics, SandboxMetrics, SpanMetrics};
 use programs::Programs;
 use readiness::{FirstStart, GatewayOpening, StartCondition};
+use routing_table::GatewayFeed;
 use sandbox_engine::SandboxEngine;
 use secret_handoff::SecretHandoff;
 use secrets::{RouteCertificates, SecretStore};
@@ -132,67 +133,6 @@ use traffic_history::TrafficHistory;
 use usage::{UsageReader, UsageSources};
 use worker_identity::WorkerIdentity;
 use worker_metrics::WorkerMetrics;
-
-/// Settings of a worker as JSON.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Settings {
-    /// The node's name.
-    pub node: String,
-    /// Addresses of the servers at the time of the join, on a node without a control plane.
-    #[serde(default)]
-    pub servers: Vec<String>,
-    /// Description of this node for its reports, on a node without a control plane.
-    #[serde(default)]
-    pub introduction: Option<Introduction>,
-    /// The data directory, as this process reaches it.
-    pub data: PathBuf,
-    /// Networks whose forwarding headers are trusted.
-    pub trusted_proxies: Vec<String>,
-    /// Sockets of the gateway: guests reach them only by an egress rule that names the address. An unspecified address
-    /// stands for all addresses of this machine.
-    #[serde(default)]
-    pub cluster_sockets: Vec<SocketAddr>,
-    /// The HTTPS port for clients, when it differs from that of the listener.
-    #[serde(default)]
-    pub advertise_https: Option<u16>,
-    /// Ports of this machine that no guest may reach: those of the cluster itself.
-    #[serde(default)]
-    pub closed_ports: Vec<u16>,
-    /// Other addresses (`HOST:PORT`) that no guest may reach, as known at the start.
-    #[serde(default)]
-    pub closed: Vec<String>,
-    /// The rate limit for the log of one component.
-    pub guest_log: LogRate,
-    /// Where traces are sent; none when absent.
-    #[serde(default)]
-    pub traces: Option<TraceSettings>,
-    /// How long an instance that stops may finish its requests.
-    pub drain_max: Duration,
-    /// Code without a request for this long is unloaded; zero keeps it loaded.
-    pub unload_after: Duration,
-}
-
-/// Settings, sockets and descriptors of a worker.
-#[derive(Debug)]
-pub struct Config {
-    /// Settings as JSON.
-    pub settings: Settings,
-    /// The HTTP listener of the gateway.
-    pub http: TcpListener,
-    /// The HTTPS listener; the supervisor sends the certificates.
-    pub https: Option<TcpListener>,
-    /// Accepts this node's control plane.
-    pub mesh_socket: UnixListener,
-    /// Accepts control planes and gateways of other nodes.
-    pub mesh: Option<TcpListener>,
-    /// Accepts Prometheus, on a node without a control plane.
-    pub metrics: Option<TcpListener>,
-    /// The socket to the supervisor; it closes when the supervisor exits.
-    pub supervisor: std::os::unix::net::UnixStream,
-    /// Passes secret values from the previous worker to the next one.
-    pub secret_handoff: Option<SecretHandoff>,
-}
 
 /// Serves until `stop` or until the supervisor is gone; then drains for 30 s at most.
 ///
@@ -263,7 +203,8 @@ where
     let mesh_client = MeshClient::new(identity.dialer(HOP_CONNECT_MAX));
     let service = InstanceService::new(programs.clone(), mesh_client.clone(), spans.clone());
     let (server, gateway) = bind_gateway(Listeners { http, tls }, &settings, service, logs.clone(), (traffic.clone(), spans))?;
-    engine.set_links(Arc::new(GatewayLinks { gateway: server.links(), endpoints: endpoints.subscribe() }));
+    let broadcaster = Broadcaster::new(gateway.clone(), mesh_client.clone(), &mut registry);
+    engine.set_links(Arc::new(GatewayLinks { gateway: server.links(), endpoints: endpoints.subscribe(), broadcaster }));
     let consumers = ConsumerContext::new((transport, stores), server.links(), programs.clone(), logs.clone(), &mut registry);
     let usage = UsageSources::new(&settings.node, (traffic.clone(), gateway.clone()), engine.clone(), programs.clone(), logs.clone());
 
@@ -326,7 +267,7 @@ struct AgentHandle {
 }
 
 impl<E: Engine> Worker<E> {
-    /// Follows the endpoint table, and reports the load of this node to the autoscaler.
+    /// Follows the endpoint table, and reports the load of this node to the autoscaler and its rates to the leader.
     fn follow_endpoints(&self, reader: EndpointWatcher, tasks: &mut JoinSet<()>) -> watch::Receiver<Endpoints> {
         let path = self.directories.endpoints();
         reader.load(&path);
@@ -335,6 +276,8 @@ impl<E: Engine> Worker<E> {
         tasks.spawn(reader.follow(self.control_plane.clone()));
         let loads = LoadReporter { node: self.identity.identity().node, gateway: self.gateway.clone(), engine: self.engine.clone() };
         tasks.spawn(loads.run(self.control_plane.clone()));
+        self.gateway.set_node(self.identity.identity().node);
+        tasks.spawn(rate_sharing::run(self.gateway.clone(), self.control_plane.clone(), endpoints.clone()));
         endpoints
     }
 
@@ -366,6 +309,13 @@ impl<E: Engine> Worker<E> {
         StartCondition::FirstStart(FirstStart { endpoints, component_count: self.control_plane.component_count() })
     }
 
+    fn gateway_feed(&self) -> GatewayFeed {
+        let engine = self.engine.clone();
+        let filter = move |socket| if engine.is_blocked(socket) { Err("a socket of the cluster itself") } else { Ok(()) };
+        let issuers = Issuers::new(self.directories.issuers(), Arc::new(filter));
+        GatewayFeed { issuers, has_own_proxies: !self.settings.trusted_proxies.is_empty() }
+    }
+
     /// Starts the agent and the tasks around it.
     fn start_agent(
         &self,
@@ -389,6 +339,7 @@ impl<E: Engine> Worker<E> {
             jobs: self.jobs.clone(),
             programs: self.programs.clone(),
             gateway: self.gateway.clone(),
+            feed: self.gateway_feed(),
             drain_max: self.settings.drain_max,
             status: status_sender,
             saved_assignment,
@@ -409,7 +360,7 @@ impl<E: Engine> Worker<E> {
         let introduction = self.settings.introduction.clone();
         tasks.spawn(async move { control_plane.send_reports(reports, reported, &events, introduction).await });
 
-        tasks.spawn(needed_code::report_changes(status.clone(), self.supervisor.clone()));
+        tasks.spawn(needed_code::report_changes(status.clone(), self.supervisor.clone(), self.jobs.sites.clone()));
         tasks.spawn(idle::unload(self.programs.clone(), self.settings.unload_after));
         tasks.spawn(self.identity.clone().renew_periodically(self.control_plane.clone()));
         let (samples, history) = watch::channel(TrafficHistory::default());

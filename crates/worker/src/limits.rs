@@ -328,3 +328,27 @@ pub const ISOLATED_MAX: usize = 1_024;
 
 /// How long a worker that exits takes to give back the messages that outlasted its drain. Passes beside [`MESH_CLOSE_MAX`].
 pub const GIVE_BACK_MAX: Duration = Duration::from_secs(1);
+
+/// Time between two fetches of an issuer's keys, which is how long a withdrawn key is still accepted.
+pub const ISSUER_FETCH_EVERY: Duration = Duration::from_secs(3_600);
+
+/// Least time between two fetches for tokens with unknown keys, and the longest after a failure.
+pub const ISSUER_FETCH_PAUSE: Duration = Duration::from_secs(60);
+
+/// Time after the first failed fetch. It doubles.
+pub const ISSUER_RETRY_MIN: Duration = Duration::from_millis(500);
+
+/// How long the answer to a report about rate limits is worth waiting for.
+pub const RATE_ANSWER_MAX: Duration = Duration::from_secs(1);
+
+/// Bytes of broadcasts that wait for one other node. Further ones are lost for it.
+pub const BROADCASTS_UNSENT_BYTES_MAX: usize = 16 << 20;
+
+/// Bytes after which a batch of broadcasts is full. With one more of the largest it stays below what a gateway accepts.
+pub const BROADCAST_BATCH_BYTES: usize = 256 << 10;
+
+/// Time for another node to take a batch of broadcasts.
+pub const BROADCAST_SENT_MAX: Duration = Duration::from_secs(5);
+
+/// How long the start of a site waits for its earlier versions, which only open tabs need.
+pub const EARLIER_SITES_WAIT_MAX: Duration = Duration::from_secs(10);

@@ -4,18 +4,19 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use gateway::{BackendService, Link};
-use http::Request;
+use gateway::{BackendService, Broadcast, Link, Payload};
+use http::{HeaderValue, Request};
 use http_body_util::combinators::BoxBody;
 use model::id::{AppId, ComponentId, Name};
 use runtime::{BoxError, LinkCall, ResponseFuture};
 use tokio::sync::watch;
 
-use crate::endpoints::Endpoints;
+use crate::{broadcasts::Broadcaster, endpoints::Endpoints};
 
 pub struct GatewayLinks<S> {
     pub gateway: gateway::LinkService<S>,
     pub endpoints: watch::Receiver<Endpoints>,
+    pub broadcaster: Broadcaster,
 }
 
 impl<S: BackendService> runtime::LinkClient for GatewayLinks<S> {
@@ -26,6 +27,18 @@ impl<S: BackendService> runtime::LinkClient for GatewayLinks<S> {
 
     fn has_instances(&self, component: &ComponentId) -> bool {
         self.gateway.has_component(component)
+    }
+
+    fn broadcast(&self, app: &AppId, channel: &str, content_type: Option<&HeaderValue>, message: Bytes) -> bool {
+        let is_channel = gateway::is_channel(channel);
+        if is_channel {
+            self.broadcaster.send(Broadcast {
+                app: app.clone(),
+                channel: channel.to_owned(),
+                payload: Payload::new(content_type, message),
+            });
+        }
+        is_channel
     }
 
     fn instances_of(&self, app: &AppId) -> BTreeMap<Name, u32> {

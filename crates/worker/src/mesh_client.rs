@@ -6,23 +6,23 @@ use std::{
     convert::Infallible,
     fmt,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, OnceLock},
     task::{Context, Poll},
 };
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use gateway::{CallError, CallErrorKind, LocalRequest, RequestBody, Retry, mesh};
-use http::{HeaderMap, Response};
+use http::{HeaderMap, Request, Response};
 use http_body::{Body, Frame, SizeHint};
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use model::{Code, id::NodeId, problem::chain};
 use tokio::{sync::oneshot, time::Instant};
 use transport::{Channel, ChannelConfig, ChannelError, Delivery, Dialer, ExpectedPeer, FlowControl, NodeIdentity, Role, empty_body};
 
 use crate::{
-    limits::{HOP_FRAME_BYTES, HOP_IDLE_MAX, HOP_PING_EVERY, HOP_PING_MAX},
+    limits::{BROADCAST_SENT_MAX, HOP_FRAME_BYTES, HOP_IDLE_MAX, HOP_PING_EVERY, HOP_PING_MAX},
     mesh_pool::{NodePool, Stream, WindowBudget},
 };
 
@@ -42,6 +42,8 @@ struct ConnectionPool {
 struct Node {
     address: String,
     pool: NodePool<Channel>,
+    /// Apart from requests, which could take all streams.
+    broadcasts: OnceLock<Channel>,
 }
 
 impl MeshClient {
@@ -56,9 +58,40 @@ impl MeshClient {
         let known = self.0.nodes.load();
         let hop = |(node, address): (NodeId, &str)| {
             let same = known.get(&node).filter(|hop| hop.address == address).cloned();
-            (node, same.unwrap_or_else(|| Arc::new(Node { address: address.to_owned(), pool: NodePool::default() })))
+            (
+                node,
+                same.unwrap_or_else(|| {
+                    Arc::new(Node { address: address.to_owned(), pool: NodePool::default(), broadcasts: OnceLock::new() })
+                }),
+            )
         };
         self.0.nodes.store(Arc::new(addresses.map(hop).collect()));
+    }
+
+    /// The other nodes.
+    pub fn nodes(&self) -> Vec<NodeId> {
+        self.0.nodes.load().keys().copied().collect()
+    }
+
+    /// Hands encoded broadcasts to the gateway of `node`.
+    ///
+    /// # Errors
+    /// It is unreachable, or of a release without WebSockets.
+    pub async fn broadcast(&self, node: NodeId, body: Bytes) -> Result<(), CallError> {
+        let Some(hop) = self.0.nodes.load().get(&node).cloned() else { return Ok(()) };
+        let channel = hop.broadcasts.get_or_init(|| hop.channel(node, &self.0.dialer, mesh::STREAM_WINDOW_BYTES));
+        let send = || {
+            let body = Full::new(body.clone()).map_err(|never| match never {}).boxed_unsync();
+            let request = Request::post("/").header(mesh::BROADCAST_HEADER, "1").body(body).expect("its parts are constants");
+            channel.request(request, BROADCAST_SENT_MAX)
+        };
+        let response = match send().await {
+            // The connection may have just ended.
+            Err(error) if error.delivery() == Delivery::NotSent => send().await,
+            sent => sent,
+        };
+        let response = response.map_err(|error| call_error(&error))?;
+        mesh::error_from_response(response.status(), response.headers()).map_or(Ok(()), Err)
     }
 
     /// Sends `request` to an instance on `node` and waits for the response head. Dropping the future or the response

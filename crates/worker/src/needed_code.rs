@@ -1,5 +1,5 @@
 //! Reports to the supervisor which artifacts need their code on this node, because it removes other code. The list has
-//! everything that is assigned and everything that still drains.
+//! everything that is assigned and everything that still drains. Sites are removed here, by the same list.
 
 use std::collections::BTreeSet;
 
@@ -9,17 +9,21 @@ use tokio::sync::watch;
 use crate::{
     assignment_state::{AgentStatus, AssignmentState},
     limits::NEEDED_CODE_INTERVAL_MIN,
+    site_files::SiteFiles,
     supervisor_link::SupervisorLink,
 };
 
 /// Reports the needed code to the supervisor after each change, until the agent ends. Before the first assignment it
 /// reports nothing, because the list is unknown.
-pub async fn report_changes(mut status: watch::Receiver<AgentStatus>, supervisor: SupervisorLink) {
+pub async fn report_changes(mut status: watch::Receiver<AgentStatus>, supervisor: SupervisorLink, sites: SiteFiles) {
     let mut reported: Option<BTreeSet<Digest>> = None;
     loop {
         let state = status.borrow_and_update().assignment.clone();
         if let Some(needed) = needed(&state).filter(|needed| reported.as_ref() != Some(needed)) {
             supervisor.report_needed_code(needed.iter().copied().collect()).await;
+            let earlier = state.apps().values().flat_map(|part| &part.programs).flat_map(|program| &program.earlier);
+            let (sites, kept) = (sites.clone(), needed.iter().chain(earlier).copied().collect());
+            let _ = tokio::task::spawn_blocking(move || sites.remove_unused(&kept)).await;
             reported = Some(needed);
             tokio::time::sleep(NEEDED_CODE_INTERVAL_MIN).await;
         }

@@ -8,7 +8,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use api::node::{AssignedApp, AssignedProgram, AssignedRelease, AssignedRoute, Assignment, AssignmentPart};
+use api::node::{
+    AssignedApp, AssignedCluster, AssignedProgram, AssignedRelease, AssignedRoute, Assignment, AssignmentPart, GuardedRoutes, has_auth,
+};
 use atomic_file::AtomicFile;
 use model::{
     id::{AppId, Digest, Generation, NodeId, RevisionNumber},
@@ -67,18 +69,25 @@ struct SavedAssignment {
     serving: BTreeMap<AppId, RevisionNumber>,
     #[serde(default)]
     releases: BTreeMap<AppId, AssignedRelease>,
+    /// Of the apps with `auth`, which an earlier program must not serve.
+    #[serde(default)]
+    guarded: BTreeMap<AppId, GuardedRoutes>,
+    #[serde(default)]
+    cluster: AssignedCluster,
 }
 
 impl From<SavedAssignment> for AssignmentPart {
-    fn from(SavedAssignment { assignment, mut prepare, mut serving, mut releases }: SavedAssignment) -> Self {
-        let mut part = Self::from(assignment);
+    fn from(SavedAssignment { assignment, mut prepare, mut serving, mut releases, mut guarded, cluster }: SavedAssignment) -> Self {
+        let mut part = Self { cluster: Some(cluster), ..Self::from(assignment) };
         let known: BTreeSet<AppId> = part.apps.iter().map(|app| app.app.clone()).collect();
-        let others: BTreeSet<AppId> = prepare.keys().chain(serving.keys()).filter(|app| !known.contains(*app)).cloned().collect();
+        let others: BTreeSet<AppId> =
+            prepare.keys().chain(serving.keys()).chain(guarded.keys()).filter(|app| !known.contains(*app)).cloned().collect();
         part.apps.extend(others.into_iter().map(AssignedApp::empty));
         for app in &mut part.apps {
             app.prepare = prepare.remove(&app.app).unwrap_or_default();
             app.serving = serving.remove(&app.app);
             app.release = releases.remove(&app.app);
+            app.guarded = guarded.remove(&app.app);
         }
         part
     }
@@ -95,19 +104,27 @@ struct SavedAssignmentRef<'a> {
     prepare: BTreeMap<&'a AppId, &'a [Digest]>,
     serving: BTreeMap<&'a AppId, RevisionNumber>,
     releases: BTreeMap<&'a AppId, &'a AssignedRelease>,
+    guarded: BTreeMap<&'a AppId, GuardedRoutes>,
+    cluster: &'a AssignedCluster,
 }
 
 /// Writes the assignment of `state` to `path`, if it has one.
 pub fn save(path: &Path, state: &AssignmentState) -> Result<(), PersistError> {
     let Some(node) = state.node() else { return Ok(()) };
+    let (guarded, open): (Vec<_>, Vec<_>) = state.apps().iter().partition(|(_, part)| has_auth(&part.routes, part.release.as_ref()));
     let whole = SavedAssignmentRef {
         generation: state.generation(),
         node,
         programs: state.apps().values().flat_map(|part| &part.programs).map(|program| &**program).collect(),
-        routes: state.apps().values().flat_map(|part| &part.routes).collect(),
+        routes: open.iter().flat_map(|(_, part)| &part.routes).collect(),
         prepare: state.apps().iter().filter(|(_, part)| !part.prepare.is_empty()).map(|(app, part)| (app, &*part.prepare)).collect(),
         serving: state.apps().iter().filter_map(|(app, part)| Some((app, part.serving?))).collect(),
-        releases: state.apps().iter().filter_map(|(app, part)| Some((app, part.release.as_ref()?))).collect(),
+        releases: open.iter().filter_map(|(app, part)| Some((*app, part.release.as_ref()?))).collect(),
+        guarded: guarded
+            .iter()
+            .map(|(app, part)| (*app, GuardedRoutes { routes: part.routes.clone(), release: part.release.clone() }))
+            .collect(),
+        cluster: state.cluster(),
     };
     write_json(path, &whole)
 }

@@ -1,26 +1,62 @@
 //! Builds the routing table of this node's gateway: the assigned routes and the instances that are ready here. The
-//! gateway adds the instances of other nodes (`endpoints.rs`). Pure.
+//! gateway adds the instances of other nodes (`endpoints.rs`).
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use api::node::{AssignedProgram, AssignedRoute};
-use gateway::{Endpoint, Instances, RouteRule, RoutingTable, TableBuilder, TableError};
+use gateway::{Credentials, Endpoint, Instances, Policy, RouteRule, RoutingTable, TableBuilder, TableError};
 use model::id::ComponentId;
 
 use crate::{
     assignment_state::{AssignmentState, ProgramKey},
+    issuers::Issuers,
     next_step::PlacementState,
+    secrets::SecretStore,
 };
+
+/// What the gateway needs beside the assignment.
+pub struct GatewayFeed {
+    pub issuers: Issuers,
+    /// `--trusted-proxies` replaces the list of the Cluster.
+    pub has_own_proxies: bool,
+}
+
+impl GatewayFeed {
+    /// Gives `gateway` the trusted proxies of `state`, and returns its table.
+    pub fn table(&mut self, gateway: &gateway::Handle, state: &AssignmentState, secrets: &SecretStore) -> Arc<RoutingTable> {
+        if !self.has_own_proxies {
+            gateway.set_trusted_proxies(state.cluster().trusted_proxies.iter().filter_map(|text| model::cluster::network(text)).collect());
+        }
+        self.issuers.set(&state.apps().values().flat_map(|part| part.all_routes()).filter_map(issuer).collect());
+        let credentials = |route: &AssignedRoute| match (issuer(route), &route.api_keys) {
+            (Some(issuer), _) => self.issuers.keys(issuer).map(Credentials::Issuer),
+            (None, keys) => secrets.api_keys(&route.component.app, keys.as_ref()?).map(Credentials::ApiKeys),
+        };
+        let (table, rejected) = build_table(state, |route| credentials(route).unwrap_or_default());
+        for error in rejected {
+            tracing::error!(error = %error, "cannot publish a route");
+        }
+        table
+    }
+}
+
+fn issuer(route: &AssignedRoute) -> Option<&str> {
+    Some(&route.policy.auth.as_ref()?.jwt.as_ref()?.issuer)
+}
 
 /// The table for `state`, and the invalid routes. Routes without a ready instance here stay in it: their requests go to
 /// other nodes or wait.
-pub fn build_table(state: &AssignmentState) -> (Arc<RoutingTable>, Vec<TableError>) {
+fn build_table(state: &AssignmentState, credentials: impl Fn(&AssignedRoute) -> Credentials) -> (Arc<RoutingTable>, Vec<TableError>) {
     let mut builder = TableBuilder::new();
     let mut rejected = Vec::new();
     for (app, part) in state.apps() {
         part.release.iter().for_each(|release| builder.release(app, release.rule.clone()));
         part.programs.iter().for_each(|program| builder.instances(instances(state, program)));
-        rejected.extend(part.all_routes().filter_map(|route| builder.route(rule(route)).err()));
+        rejected.extend(part.all_routes().filter_map(|route| builder.route(rule(route, &credentials)).err()));
+    }
+    if let Some(thumbprint) = &state.cluster().acme_thumbprint {
+        let routes = state.apps().values().flat_map(|part| part.all_routes());
+        builder.acme(thumbprint, routes.filter(|route| route.acme).map(|route| route.host.clone()));
     }
     // The app behind a link may have no program on this node.
     let programs = || state.apps().values().flat_map(|part| &part.programs);
@@ -51,7 +87,11 @@ fn instances(state: &AssignmentState, program: &AssignedProgram) -> Instances {
     }
 }
 
-fn rule(route: &AssignedRoute) -> RouteRule {
+fn rule(route: &AssignedRoute, credentials: impl Fn(&AssignedRoute) -> Credentials) -> RouteRule {
+    let policy = || {
+        let name = serde_json::json!([route.component.app, route.host, route.path, route.exact, route.methods, route.headers]);
+        Policy::new(&route.policy, &name.to_string(), credentials(route))
+    };
     RouteRule {
         component: route.component.clone(),
         revision: route.revision,
@@ -65,6 +105,7 @@ fn rule(route: &AssignedRoute) -> RouteRule {
         idle_timeout: route.idle_timeout.duration(),
         max_body_bytes: route.max_body.0,
         https: route.https,
+        policy: if route.policy.is_empty() { None } else { policy() },
     }
 }
 
@@ -108,7 +149,7 @@ mod tests {
         state.set_state(PlacementId(3), PlacementState::Started);
         state.set_state(PlacementId(4), PlacementState::Draining);
         state.set_state(PlacementId(5), PlacementState::Unhealthy { message: "waits".into() });
-        let (table, rejected) = build_table(&state);
+        let (table, rejected) = build_table(&state, |_| Credentials::Missing);
         assert_eq!(rejected, []);
         assert_eq!(endpoints(&table), ["hello/web.1@r1", "hello/web.2@r2"]);
         let knows = |app: &str| table.has_host(&format!("{app}.localhost"));
@@ -120,13 +161,13 @@ mod tests {
         let mut state = AssignmentState::default();
         let routes = vec![route("not a host", "hello/web", 1), route("hello.localhost", "hello/web", 1)];
         state.accept(Assignment { routes, ..assignment(1, vec![]) }.into()).unwrap();
-        let (table, rejected) = build_table(&state);
+        let (table, rejected) = build_table(&state, |_| Credentials::Missing);
         assert_eq!(rejected.len(), 1);
         assert!(table.has_host("hello.localhost"));
     }
 
     #[test]
     fn table_is_empty_before_first_assignment() {
-        assert_eq!(build_table(&AssignmentState::default()).0.instances().len(), 0);
+        assert_eq!(build_table(&AssignmentState::default(), |_| Credentials::Missing).0.instances().len(), 0);
     }
 }

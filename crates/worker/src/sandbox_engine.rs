@@ -1,4 +1,4 @@
-//! Connects the worker with the sandbox runtime: opens code files, creates programs and forwards log lines of guests.
+//! Connects the worker with the sandbox runtime: opens code files and sites, creates programs and forwards log lines of guests.
 
 use std::{
     collections::BTreeMap,
@@ -26,8 +26,8 @@ use model::{
     problem::chain,
 };
 use runtime::{
-    ComponentMetrics, ComponentMetricsSnapshot, InstanceMemories, InstanceRoom, LogRecord, LogSink, LogSource, OpenError, Program,
-    ProgramConfig, RequestContext, Runtime, SandboxError, SandboxUsage, Scheme, Settings, StartError, code_store::CodeStore,
+    ComponentMetrics, ComponentMetricsSnapshot, InstanceMemories, InstanceRoom, LogRecord, LogSink, LogSource, OpenError, ProgramConfig,
+    RequestContext, Runtime, SandboxError, SandboxUsage, Scheme, Settings, StartError, code_store::CodeStore,
 };
 use storage::{KeyValue, queue::Topics, wire::Target};
 
@@ -36,7 +36,9 @@ use crate::{
     directories::Directories,
     engine::{CheckOutcome, Engine, JobError, RetryPolicy},
     guest_files::GuestFiles,
+    program_kind::{AnyCode, AnyProgram},
     secrets::SecretValues,
+    site_files::SiteFiles,
 };
 
 pub struct SandboxEngine {
@@ -45,6 +47,7 @@ pub struct SandboxEngine {
     components: Mutex<BTreeMap<ComponentId, ComponentShared>>,
     codes_max: usize,
     files: GuestFiles,
+    sites: SiteFiles,
     stores: OnceLock<StoreClient>,
 }
 
@@ -81,7 +84,15 @@ impl SandboxEngine {
         let codes_max = usize::try_from(settings.codes).unwrap_or(usize::MAX);
         let code = CodeStore::new(directories.code());
         let files = GuestFiles::new(directories.files());
-        Ok(Self { runtime, code, files, codes_max, components: Mutex::default(), stores: OnceLock::new() })
+        Ok(Self {
+            runtime,
+            code,
+            files,
+            sites: SiteFiles::new(directories.sites()),
+            codes_max,
+            components: Mutex::default(),
+            stores: OnceLock::new(),
+        })
     }
 
     /// The runtime, for its metrics and its shutdown.
@@ -128,25 +139,25 @@ impl SandboxEngine {
 }
 
 impl Engine for SandboxEngine {
-    type Code = runtime::Code;
-    type Program = Program;
+    type Code = AnyCode;
+    type Program = AnyProgram;
 
     fn codes_max(&self) -> usize {
         self.codes_max
     }
 
     fn has_code(&self, digest: Digest) -> bool {
-        self.code.path(&digest).is_some()
+        self.code.path(&digest).is_some() || self.sites.has(digest)
     }
 
-    async fn open(&self, digest: Digest, again: bool) -> Result<runtime::Code, JobError> {
-        let Some(path) = self.code.path(&digest) else {
-            return Err(JobError::new(RetryPolicy::Recompile, Code::E0302, format!("the code of artifact {digest} is gone")));
-        };
-        let runtime = self.runtime.clone();
-        let open = move || {
-            let opened = if again { runtime.open_cached(&path) } else { runtime.open(&path) };
-            opened.map_err(|error| open_error(&error))
+    async fn open(&self, digest: Digest, again: bool) -> Result<AnyCode, JobError> {
+        let (runtime, sites, path) = (self.runtime.clone(), self.sites.clone(), self.code.path(&digest));
+        let open = move || match path {
+            Some(path) => {
+                if again { runtime.open_cached(&path) } else { runtime.open(&path) }.map(AnyCode::Guest).map_err(|error| open_error(&error))
+            }
+            None if sites.has(digest) => sites.open(digest, again).map(AnyCode::Site),
+            None => Err(JobError::new(RetryPolicy::Recompile, Code::E0302, format!("the code of artifact {digest} is gone"))),
         };
         match tokio::task::spawn_blocking(open).await {
             Ok(opened) => opened,
@@ -156,6 +167,10 @@ impl Engine for SandboxEngine {
 
     fn set_egress_deny_list(&self, places: &[String]) {
         self.runtime.set_blocked_sockets(places);
+    }
+
+    fn is_blocked(&self, socket: std::net::SocketAddr) -> bool {
+        self.runtime.is_blocked(socket)
     }
 
     fn set_links(&self, links: Arc<dyn runtime::LinkClient>) {
@@ -175,7 +190,16 @@ impl Engine for SandboxEngine {
         (figures.sandboxes_live, figures.slots)
     }
 
-    fn program(&self, code: &runtime::Code, assigned: &AssignedProgram, secrets: &SecretValues) -> Result<Arc<Program>, JobError> {
+    fn program(&self, code: &AnyCode, assigned: &AssignedProgram, secrets: &SecretValues) -> Result<Arc<AnyProgram>, JobError> {
+        let code = match code {
+            AnyCode::Guest(code) => code,
+            AnyCode::Site(site) => {
+                // They were checked when they arrived.
+                let earlier = assigned.earlier.iter().filter_map(|digest| self.sites.open(*digest, true).ok()).collect();
+                let fallback = assigned.env.get("FALLBACK").map(String::as_str);
+                return Ok(Arc::new(AnyProgram::Site(site::Server::new(site.clone(), earlier, fallback))));
+            }
+        };
         let with = |own: &BTreeMap<String, String>| {
             let secrets = secrets.iter().map(|(name, value)| (name.clone(), value.reveal().to_owned()));
             own.iter().map(|(name, value)| (name.clone(), value.clone())).chain(secrets).collect()
@@ -201,11 +225,11 @@ impl Engine for SandboxEngine {
             metrics: self.figures(&assigned.component),
             instances: self.instances(&assigned.component, assigned.revision),
         };
-        self.runtime.program(code, config).map_err(|error| open_error(&error))
+        self.runtime.program(code, config).map(|program| Arc::new(AnyProgram::Guest(program))).map_err(|error| open_error(&error))
     }
 
-    fn held_bytes(&self, program: &Program, ordinal: u32) -> u64 {
-        program.held_bytes(ordinal)
+    fn held_bytes(&self, program: &AnyProgram, ordinal: u32) -> u64 {
+        program.guest().map_or(0, |program| program.held_bytes(ordinal))
     }
 
     fn room(&self, target: &gateway::Target) -> Option<Box<dyn gateway::Room>> {
@@ -222,26 +246,44 @@ impl Engine for SandboxEngine {
         InstanceMemories::usage(in_use.map(Arc::as_ref), &shared.figures)
     }
 
-    fn retire(program: &Program) {
-        program.retire();
+    fn retire(program: &AnyProgram) {
+        program.guest().inspect(|program| program.retire());
+    }
+
+    fn is_busy(&self, program: &Arc<AnyProgram>) -> bool {
+        Arc::strong_count(program) > 1 || program.guest().is_some_and(|program| Arc::strong_count(program) > 1)
     }
 
     fn forget_component(&self, component: &ComponentId) {
         self.components().remove(component);
     }
 
-    async fn probe(&self, program: &Arc<Program>) -> Result<(), JobError> {
+    async fn probe(&self, program: &Arc<AnyProgram>) -> Result<(), JobError> {
+        let Some(program) = program.guest() else { return Ok(()) };
         program.probe().await.map_err(|error| {
             let again = if matches!(error, SandboxError::SlotsExhausted { .. }) { RetryPolicy::Limited } else { RetryPolicy::Never };
             JobError::new(again, error.code(), chain(&error))
         })
     }
 
-    async fn check(&self, program: &Arc<Program>, ordinal: u32, check: &HttpCheck) -> CheckOutcome {
+    async fn check(&self, program: &Arc<AnyProgram>, ordinal: u32, check: &HttpCheck) -> CheckOutcome {
         let timeout = check.timeout.duration();
         let request = Request::get(&check.path).header(HOST, "localhost").header(USER_AGENT, "shoal-health-check");
         let Ok(request) = request.body(Empty::<Bytes>::new()) else {
             return CheckOutcome::Failed { how: "which is not a path".to_owned() };
+        };
+        let program = match &**program {
+            AnyProgram::Guest(program) => program,
+            AnyProgram::Site(server) => {
+                let request =
+                    site::SiteRequest { method: request.method(), uri: request.uri(), headers: request.headers(), unslashed: None };
+                let status = server.answer(request).status();
+                return if status.is_success() {
+                    CheckOutcome::Passed
+                } else {
+                    CheckOutcome::Failed { how: format!("which answered {}", status.as_u16()) }
+                };
+            }
         };
         let request_id = api::v1::HEALTH_CHECK_REQUEST_ID.into();
         let call = RequestContext {

@@ -7,10 +7,10 @@ use std::{
     sync::Arc,
 };
 
-use api::node::{AssignedProgram, AssignedSecret, AssignmentPart, CertificateUse, SecretText, SecretUse};
+use api::node::{API_KEY_PREFIX, AssignedProgram, AssignedSecret, AssignmentPart, SecretText, SecretUse, SecretVersionUse};
 use gateway::{CertificatePair, PrivateKeyPem};
 use model::{
-    id::{AppId, Name},
+    id::{AppId, Digest, Name},
     object::{TLS_CERTIFICATE, TLS_KEY},
 };
 use serde::{Deserialize, Serialize};
@@ -122,7 +122,15 @@ impl SecretStore {
         routes.filter_map(pair).collect()
     }
 
-    fn pair(&self, app: &AppId, wanted: &CertificateUse) -> Option<CertificatePair> {
+    /// The names of the API keys in `wanted` by their digests, once the Secret is here.
+    pub fn api_keys(&self, app: &AppId, wanted: &SecretVersionUse) -> Option<Vec<([u8; 32], String)>> {
+        let key = |(name, digest): (&String, &SecretText)| {
+            Some((digest.reveal().parse::<Digest>().ok()?.0, name.strip_prefix(API_KEY_PREFIX)?.to_owned()))
+        };
+        Some(self.version(app, &wanted.secret, wanted.version)?.values.iter().filter_map(key).collect())
+    }
+
+    fn pair(&self, app: &AppId, wanted: &SecretVersionUse) -> Option<CertificatePair> {
         let values = &self.version(app, &wanted.secret, wanted.version)?.values;
         let chain = values.get(TLS_CERTIFICATE)?.reveal();
         let key = values.get(TLS_KEY)?.reveal();
@@ -202,7 +210,7 @@ mod tests {
         tls.values = [(TLS_CERTIFICATE, "chain"), (TLS_KEY, "key")].map(|(name, text)| (name.into(), SecretText::new(text.into()))).into();
         offered.apps[0].secrets = vec![tls];
         offered.apps[0].routes = vec![route("plain.test", "hello/web", 1), route("tls.test", "hello/web", 1)];
-        offered.apps[0].routes[1].certificate = Some(CertificateUse { secret: "db".parse().unwrap(), version: 4 });
+        offered.apps[0].routes[1].certificate = Some(SecretVersionUse { secret: "db".parse().unwrap(), version: 4 });
         let mut store = SecretStore::default();
         store.apply(take_secrets(&mut offered));
         let mut state = AssignmentState::default();

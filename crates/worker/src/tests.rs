@@ -5,6 +5,7 @@ use std::{
     collections::HashSet,
     convert::Infallible,
     net::SocketAddr,
+    os::unix::net::UnixListener,
     path::Path,
     sync::{
         Mutex,

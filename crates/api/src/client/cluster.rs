@@ -123,6 +123,14 @@ impl Client {
         self.call(Method::DELETE, &expecting(&object_path(namespace, "configs", name), expect), None).await
     }
 
+    /// The Cluster object. `None` from a server of an earlier release.
+    pub async fn settings(&self) -> Result<Option<crate::v1::SettingsView>, ClientError> {
+        match self.get("/v1/settings").await {
+            Err(error) if error.code() == Code::E0402 => Ok(None),
+            other => other.map(Some),
+        }
+    }
+
     /// All namespaces with settings.
     pub async fn namespaces(&self) -> Result<List<NamespaceView>, ClientError> {
         self.get("/v1/namespaces").await

@@ -34,7 +34,7 @@ pub use member::{
 };
 pub use objects::{
     About, CertificateView, ConfigRequest, ConfigView, NamespaceView, PlannedValue, SecretPatch, SecretRequest, SecretVersionView,
-    SecretView, ValueAnswer, WriteAnswer,
+    SecretView, SettingsView, ValueAnswer, WriteAnswer,
 };
 pub use plan::{ArtifactFacts, CompileNeed, PlanAnswer, PlanRequest, PlannedFile, PlannedObject, PlannedPlacement};
 pub use queue::{

@@ -242,3 +242,14 @@ pub struct WriteAnswer {
     #[schema(value_type = Option<u64>)]
     pub version: Option<Index>,
 }
+
+/// `GET /v1/settings`: what holds for the whole cluster.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SettingsView {
+    /// The Cluster object as canonical JSON. Its version is 0 until one is applied.
+    #[schema(value_type = Object)]
+    pub cluster: model::cluster::Cluster,
+    /// Every node can serve a site that is one artifact.
+    pub serves_sites: bool,
+}

@@ -245,11 +245,11 @@ enum DeleteTarget {
 }
 
 impl DeleteTarget {
-    /// The object of a manifest; none for an app.
+    /// The object of a manifest; none for an app and for the Cluster, which stays.
     fn from_document(document: &Document) -> Option<Self> {
         let Metadata { namespace, name, .. } = document.metadata().clone();
         let kind = match document {
-            Document::App(_) => return None,
+            Document::App(_) | Document::Cluster(_) => return None,
             Document::Config(_) => Kind::Config,
             Document::Secret(_) => Kind::Secret,
             Document::Store(_) => Kind::Store,
@@ -290,6 +290,9 @@ impl DeleteTarget {
 fn delete_targets(args: &DeleteArgs, session: &Session) -> Result<Vec<DeleteTarget>, Failure> {
     let Some(kind) = &args.kind else {
         let documents = Documents::load(&args.files, session.globals.namespace.as_ref())?;
+        if documents.objects.iter().any(|object| matches!(object.document, Document::Cluster(_))) {
+            session.terminal.hint("the Cluster stays; to reset it, apply one with an empty `spec`");
+        }
         // Apps first: a config or secret in use cannot be deleted.
         let apps = documents.apps.iter().map(|loaded| DeleteTarget::App(App::id(&loaded.app)));
         return Ok(apps.chain(documents.objects.iter().rev().filter_map(|object| DeleteTarget::from_document(&object.document))).collect());
@@ -303,6 +306,7 @@ fn delete_targets(args: &DeleteArgs, session: &Session) -> Result<Vec<DeleteTarg
     let (kind, names) = target::kind_and_names(kind, &args.names)?;
     match kind {
         Kind::App | Kind::Config | Kind::Secret | Kind::Store | Kind::Queue | Kind::Namespace => {}
+        Kind::Cluster => return Err(Failure::usage("the Cluster cannot be deleted", "to reset it, apply one with an empty `spec`")),
         Kind::Node | Kind::Member => {
             let message = format!("a {} is removed, not deleted", kind.singular());
             return Err(Failure::usage(message, format!("shoal {} remove NAME", kind.singular())));

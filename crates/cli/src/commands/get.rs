@@ -99,8 +99,8 @@ pub async fn run(args: GetArgs, session: &Session) -> Outcome {
     let mut is_away = false;
     loop {
         let event = match kind {
-            // Leadership is not an object that can be watched, so members are polled.
-            Kind::Member => timeout(MEMBERS_POLL_INTERVAL, watch.next()).await.ok().transpose()?,
+            // Leadership and the Cluster cannot be watched, so they are polled.
+            Kind::Member | Kind::Cluster => timeout(MEMBERS_POLL_INTERVAL, watch.next()).await.ok().transpose()?,
             _ => Some(watch.next().await?),
         };
         if event == Some(WatchOutput::Compacted) {
@@ -215,7 +215,7 @@ fn watched_kinds(kind: Kind) -> Option<&'static str> {
         Kind::Secret => Some("Secret"),
         Kind::Store => Some("Store"),
         Kind::Queue => Some("Queue"),
-        Kind::Namespace | Kind::Event => None,
+        Kind::Namespace | Kind::Event | Kind::Cluster => None,
     }
 }
 

@@ -7,6 +7,7 @@ use model::{data_parts::mistyped_links, dead_letter_rings, manifest};
 
 use crate::{
     failure::{Exit, Outcome},
+    input::static_site::SiteForm,
     input::{
         documents::Documents,
         manifests::{self, ManifestArgs},
@@ -26,7 +27,7 @@ pub fn run(args: &LintArgs, session: &Session) -> Outcome {
     let files = args.manifests.files()?;
     let mut documents = Documents::load(&files, session.globals.namespace.as_ref())?;
     documents.apply_limits(BTreeMap::new())?;
-    let artifacts = sources::resolve(&mut documents)?;
+    let artifacts = sources::resolve(&mut documents, SiteForm::Packed)?;
     let count = |number: usize, what: &str| format!("{number} {what}{}", if number == 1 { "" } else { "s" });
     let apps = count(documents.apps.len(), "app");
     let objects =
@@ -34,6 +35,7 @@ pub fn run(args: &LintArgs, session: &Session) -> Outcome {
     let apps = format!("{apps}{objects}");
     let mut warnings = documents.plaintext_secrets();
     warnings.extend(documents.written_without_effect());
+    warnings.extend(sources::warnings(&documents, &artifacts));
     for app in documents.apps.iter().map(|loaded| &loaded.app) {
         let mistyped = mistyped_links(app, documents.objects.iter().map(|object| &object.document));
         let rings = dead_letter_rings::warnings(app, documents.apps.iter().map(|loaded| &loaded.app));

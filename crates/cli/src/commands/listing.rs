@@ -31,6 +31,7 @@ pub async fn list(query: &ListQuery, session: &Session) -> Result<Listing, Failu
         Kind::Store => super::data::store_objects::list(query, session).await,
         Kind::Queue => super::data::queue_objects::list(query, session).await,
         Kind::Namespace => resources::namespaces(query, session).await,
+        Kind::Cluster => resources::cluster(query, session).await,
         Kind::Member => resources::members(query, session).await,
         Kind::App => {
             let apps = apps(query, session).await?;

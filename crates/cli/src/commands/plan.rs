@@ -174,7 +174,7 @@ impl PlanFile {
             }
             let size = bytes.len() as u64;
             let facts = api::v1::ArtifactFacts { digest, size, language: None, imports: Vec::new(), exports: Vec::new() };
-            desired.artifacts.insert(digest, Artifact { path, facts });
+            desired.artifacts.insert(digest, Artifact { path, facts, packed: None });
         }
         Ok(desired)
     }

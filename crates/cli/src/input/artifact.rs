@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, path::PathBuf};
 
 use api::v1::ArtifactFacts;
+use bytes::Bytes;
 use model::id::Digest;
 
 /// A local file of a component.
@@ -10,6 +11,8 @@ use model::id::Digest;
 pub struct Artifact {
     pub path: PathBuf,
     pub facts: ArtifactFacts,
+    /// Its bytes, where `path` is the directory of a site.
+    pub packed: Option<Bytes>,
 }
 
 /// By digest.

@@ -14,8 +14,9 @@ use model::{
 
 use super::{
     artifact::Artifacts,
-    documents::{Documents, FileArgs},
+    documents::{Documents, FileArgs, LoadedApp},
     read_values, sources,
+    static_site::{self, SiteForm},
 };
 use crate::{
     failure::Failure,
@@ -78,7 +79,11 @@ impl DesiredObjects {
         for (app, warning) in documents.written_without_effect() {
             session.terminal.hint(plan_text::warning(&app, &warning, session.terminal.err_color));
         }
-        let artifacts = sources::resolve(&mut documents)?;
+        let form = site_form(&documents, session).await?;
+        let artifacts = sources::resolve(&mut documents, form)?;
+        for (app, warning) in sources::warnings(&documents, &artifacts) {
+            session.terminal.hint(plan_text::warning(&app, &warning, session.terminal.err_color));
+        }
         Ok(Self {
             canonical: documents.canonical(),
             artifacts,
@@ -104,6 +109,15 @@ impl DesiredObjects {
             other => other.into(),
         }
     }
+}
+
+/// The form of sites that all nodes can serve. Without a site nobody is asked.
+async fn site_form(documents: &Documents, session: &Session) -> Result<SiteForm, Failure> {
+    let has_site =
+        |loaded: &LoadedApp| loaded.app.spec.components.values().any(|one| static_site::directory_of(one, &loaded.directory).is_some());
+    let is_packed =
+        !documents.apps.iter().any(has_site) || session.client().await?.settings().await?.is_some_and(|settings| settings.serves_sites);
+    Ok(if is_packed { SiteForm::Packed } else { SiteForm::Guest })
 }
 
 /// The default limits that the server reports for these namespaces.

@@ -111,7 +111,7 @@ impl LoadedObject {
         let data = match &self.document {
             Document::Config(config) => Some(&config.spec.data),
             Document::Secret(secret) => Some(&secret.spec.data),
-            Document::App(_) | Document::Store(_) | Document::Queue(_) | Document::Namespace(_) => None,
+            Document::App(_) | Document::Store(_) | Document::Queue(_) | Document::Namespace(_) | Document::Cluster(_) => None,
         };
         data.into_iter().flat_map(|data| data.values()).filter_map(|given| match given {
             ValueSource::File { from_file } => Some(from_file.as_str()),
@@ -186,8 +186,8 @@ impl Documents {
         let mut loaded = Vec::new();
         let mut objects = Vec::new();
         for (mut document, places) in parsed.documents.into_iter().zip(parsed.places) {
-            // A Namespace is not namespaced.
-            let own = places.is_written("metadata.namespace") || matches!(document, Document::Namespace(_));
+            // A Namespace and the Cluster are not namespaced.
+            let own = places.is_written("metadata.namespace") || matches!(document, Document::Namespace(_) | Document::Cluster(_));
             if let Some(namespace) = namespace.filter(|_| !own) {
                 document.metadata_mut().namespace = namespace.clone();
             }

@@ -152,7 +152,7 @@ impl FileCollector {
         let digest = Digest::of(&content);
         let facts = ArtifactFacts { digest, size: metadata.len(), language: None, imports: Vec::new(), exports: Vec::new() };
         self.insert(to, Source::Digest { digest, from: path.display().to_string() })?;
-        self.artifacts.push(Artifact { path: path.to_owned(), facts });
+        self.artifacts.push(Artifact { path: path.to_owned(), facts, packed: None });
         Ok(())
     }
 
@@ -175,7 +175,7 @@ impl FileCollector {
 }
 
 /// Checks that `path` is below `root` after its links are resolved.
-fn check_inside(path: &Path, root: &Path) -> Result<(), FileError> {
+pub(super) fn check_inside(path: &Path, root: &Path) -> Result<(), FileError> {
     let real = fs::canonicalize(path).map_err(|error| unreadable(path, &error))?;
     if real.starts_with(root) {
         return Ok(());

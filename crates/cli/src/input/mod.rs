@@ -8,6 +8,7 @@ mod files;
 pub mod manifests;
 pub mod prompt_secret;
 mod read_values;
+mod site_directory;
 pub mod sources;
 pub mod static_site;
 pub mod target;

@@ -3,12 +3,18 @@
 use std::path::PathBuf;
 
 use api::{limits::ARTIFACT_BYTES_MAX, v1::ArtifactFacts};
-use model::{Code, app::Source, id::Name, problem::Problem};
+use model::{
+    Code,
+    app::Source,
+    id::{AppId, Name},
+    problem::Problem,
+};
 
 use super::{
     artifact::{Artifact, Artifacts},
     documents::Documents,
-    files, static_site,
+    files,
+    static_site::{self, SiteForm},
 };
 use crate::{
     failure::{Failure, io_error_text},
@@ -20,14 +26,14 @@ use crate::{
 ///
 /// # Errors
 /// E0201 to E0212 for all components together, located in the manifest.
-pub fn resolve(documents: &mut Documents) -> Result<Artifacts, Failure> {
+pub fn resolve(documents: &mut Documents, form: SiteForm) -> Result<Artifacts, Failure> {
     let mut artifacts = Artifacts::new();
     let mut problems = Vec::new();
     for index in 0..documents.apps.len() {
         let number = documents.objects.len() + index;
         let loaded = &mut documents.apps[index];
         for (name, component) in &mut loaded.app.spec.components {
-            let site = static_site::expand(component, name, &loaded.directory, &mut artifacts);
+            let site = static_site::expand(component, name, &loaded.directory, form, &mut artifacts);
             let files = files::expand(component, name, &loaded.directory, &mut artifacts);
             for wrong in [site, files].into_iter().filter_map(Result::err) {
                 problems.extend(wrong.into_iter().map(|problem| (number, problem)));
@@ -48,6 +54,13 @@ pub fn resolve(documents: &mut Documents) -> Result<Artifacts, Failure> {
         }
     }
     if problems.is_empty() { Ok(artifacts) } else { Err(documents.failure(problems)) }
+}
+
+/// Warnings about the resolved sources of `documents`.
+pub fn warnings(documents: &Documents, artifacts: &Artifacts) -> Vec<(AppId, Problem)> {
+    let components =
+        documents.apps.iter().flat_map(|loaded| loaded.app.spec.components.iter().map(|component| (loaded.app.id(), component)));
+    components.filter_map(|(app, (name, component))| Some((app, static_site::missing_fallback(component, name, artifacts)?))).collect()
 }
 
 /// Uploads missing artifacts. Returns the number of bytes sent.
@@ -92,13 +105,7 @@ fn read(path: &std::path::Path, shown: &str, name: &Name) -> Result<(Artifact, I
     }
     let bytes = std::fs::read(path).map_err(unreadable)?;
     let inspection = ::inspect::inspect(&bytes).map_err(|error| Box::new(error.problem(name)))?;
-    let facts = ArtifactFacts {
-        digest: inspection.digest,
-        size: inspection.size,
-        language: inspection.language.clone(),
-        imports: inspection.imports.iter().map(ToString::to_string).collect(),
-        exports: inspection.exports.iter().map(ToString::to_string).collect(),
-    };
+    let facts = static_site::facts(&inspection);
     let unmet: ImportCheck = Box::new(move |component, name| ::inspect::host_interfaces::incompatibilities(&inspection, component, name));
-    Ok((Artifact { path: path.to_owned(), facts }, unmet))
+    Ok((Artifact { path: path.to_owned(), facts, packed: None }, unmet))
 }

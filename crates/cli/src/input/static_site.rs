@@ -1,4 +1,5 @@
-//! A directory as the source of a component: replaces it by the embedded file server and one entry of `files` per file.
+//! A directory as the source of a component: packs it into one artifact, which nodes serve themselves. For a cluster with
+//! older nodes it becomes the embedded file server and one entry of `files` per file.
 
 use std::{
     fs,
@@ -8,8 +9,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use ::inspect::Inspection;
 use anyhow::Context as _;
 use api::v1::ArtifactFacts;
+use bytes::Bytes;
 use model::{
     Code,
     app::{Component, FileMount, Source},
@@ -21,7 +24,7 @@ use super::{
     artifact::{Artifact, Artifacts},
     documents::Documents,
     files::{FileCollector, FileError, unreadable},
-    temporary_app,
+    site_directory, temporary_app,
 };
 use crate::failure::Failure;
 
@@ -31,39 +34,78 @@ const FILE_SERVER: &[u8] = include_bytes!("../../embedded/static.wasm");
 /// The file server reads the site from here.
 const MOUNT_PATH: &str = "/www";
 
-/// The only hidden directory that web sites publish (RFC 8615).
-const WELL_KNOWN: &str = ".well-known";
+/// The variable that names the page of a single-page app.
+const FALLBACK: &str = "FALLBACK";
 
-/// Replaces a directory as the source of `component` by the file server, and adds its files.
+/// What a directory becomes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SiteForm {
+    /// One artifact.
+    Packed,
+    /// A guest with files, which nodes of every release can run.
+    Guest,
+}
+
+/// The directory that is the source of `component`, if it is one.
+pub fn directory_of(component: &Component, directory: &Path) -> Option<PathBuf> {
+    let Source::File(from) = &component.source else { return None };
+    Some(directory.join(from).components().collect::<PathBuf>()).filter(|path| path.is_dir())
+}
+
+/// Replaces a directory as the source of `component` by its artifacts.
 ///
 /// # Errors
 /// E0212 for a directory that cannot be served.
-pub fn expand(component: &mut Component, name: &Name, directory: &Path, artifacts: &mut Artifacts) -> Result<(), Vec<Problem>> {
-    let Source::File(from) = &component.source else { return Ok(()) };
-    let path: PathBuf = directory.join(from).components().collect();
-    if !path.is_dir() {
-        return Ok(());
-    }
-    let from = from.clone();
+pub fn expand(
+    component: &mut Component,
+    name: &Name,
+    directory: &Path,
+    form: SiteForm,
+    artifacts: &mut Artifacts,
+) -> Result<(), Vec<Problem>> {
+    let (Some(path), Source::File(from)) = (directory_of(component, directory), component.source.clone()) else { return Ok(()) };
     let refusal = |FileError { message, help }| {
         let problem =
             Problem::new(Code::E0212, format!("cannot serve the directory `{from}`, the source of component `{name}`: {message}"));
         vec![problem.at(format!("spec.components.{name}.source")).label("cannot be served").help(help)]
     };
-    let facts = facts(name)?;
-    component.source = Source::Digest { digest: facts.digest, from: from.clone() };
-    let mut reading = FileCollector::default();
-    read(&mut reading, directory, &path).map_err(refusal)?;
-    if reading.entries.is_empty() {
-        return Err(refusal(FileError {
-            message: "it has no files".to_owned(),
-            help: "name the directory in which the site's index.html is",
-        }));
+    let server = ::inspect::inspect(FILE_SERVER).map_err(|error| vec![error.problem(name)])?;
+    // Also after an error, which would otherwise be followed by one about a source that is no file.
+    component.source = Source::Digest { digest: server.digest, from: from.clone() };
+    let root = fs::canonicalize(directory).map_err(|error| refusal(unreadable(directory, &error)))?;
+    let files = site_directory::list(&path, &root).map_err(refusal)?;
+    if files.is_empty() {
+        let help = "name the directory in which the site's index.html is";
+        return Err(refusal(FileError { message: "it has no files".to_owned(), help }));
     }
-    artifacts.insert(facts.digest, Artifact { path, facts });
-    artifacts.extend(reading.artifacts.into_iter().map(|artifact| (artifact.facts.digest, artifact)));
-    component.files.extend(reading.entries.into_iter().map(|(to, source)| FileMount { source, to }));
+    // `files` below /www are a part of the site that only the guest sees.
+    if form == SiteForm::Guest || !component.files.is_empty() {
+        let mut reading = FileCollector::default();
+        let mut each = files.into_iter();
+        each.try_for_each(|(to, path)| reading.read_file(&path, format!("{MOUNT_PATH}/{to}"), &root)).map_err(|error| {
+            refusal(FileError { help: "larger sites need every node upgraded, and a component without `files`", ..error })
+        })?;
+        artifacts.insert(server.digest, Artifact { path, facts: facts(&server), packed: Some(Bytes::from_static(FILE_SERVER)) });
+        artifacts.extend(reading.artifacts.into_iter().map(|artifact| (artifact.facts.digest, artifact)));
+        component.files.extend(reading.entries.into_iter().map(|(to, source)| FileMount { source, to }));
+        return Ok(());
+    }
+    let files = site_directory::read(files).map_err(refusal)?;
+    let packed = Bytes::from(site::pack(&files).map_err(|error| refusal(site_directory::too_much(&error)))?);
+    let facts = facts(&Inspection::of_site(packed.len() as u64, Digest::of(&packed)));
+    component.source = Source::Digest { digest: facts.digest, from };
+    artifacts.insert(facts.digest, Artifact { path, facts, packed: Some(packed) });
     Ok(())
+}
+
+/// The warning about a `FALLBACK` that names no file of the site `component`.
+pub fn missing_fallback(component: &Component, name: &Name, artifacts: &Artifacts) -> Option<Problem> {
+    let named = component.env.get(FALLBACK)?;
+    let site = site::Site::open(artifacts.get(&component.source.digest()?)?.packed.clone()?).ok()?;
+    let problem = || Problem::new(Code::E0213, format!("`{FALLBACK}` of component `{name}` is `{named}`, and its site has no such file"));
+    let help = "name the page of the app, such as index.html: until then its deep links answer 404";
+    (!site.has_file(&site::Server::fallback_path(Some(named))))
+        .then(|| problem().at(format!("spec.components.{name}.env.{FALLBACK}")).help(help))
 }
 
 /// The app of `shoal dev DIR`, which needs no manifest.
@@ -92,58 +134,28 @@ impl Deref for ReadableFile {
     }
 }
 
-/// The file to upload for `artifact`. The embedded file server is written to a memory file.
+/// The file to upload for `artifact`. What has no file is written to one in memory.
 pub fn readable(artifact: &Artifact) -> Result<ReadableFile, Failure> {
-    if !artifact.path.is_dir() {
-        return Ok(ReadableFile { path: artifact.path.clone(), _file: None });
-    }
+    let Some(packed) = &artifact.packed else { return Ok(ReadableFile { path: artifact.path.clone(), _file: None }) };
     let write = || {
-        let file = rustix::fs::memfd_create("static.wasm", rustix::fs::MemfdFlags::CLOEXEC)?;
+        let file = rustix::fs::memfd_create("site", rustix::fs::MemfdFlags::CLOEXEC)?;
         let mut file = fs::File::from(file);
-        file.write_all(FILE_SERVER)?;
+        file.write_all(packed)?;
         std::io::Result::Ok(OwnedFd::from(file))
     };
-    let file = write().context("writing the file server to memory")?;
+    let file = write().context("writing the site to memory")?;
     Ok(ReadableFile { path: format!("/proc/self/fd/{}", file.as_raw_fd()).into(), _file: Some(file) })
 }
 
-fn facts(name: &Name) -> Result<ArtifactFacts, Vec<Problem>> {
-    let inspection = ::inspect::inspect(FILE_SERVER).map_err(|error| vec![error.problem(name)])?;
-    Ok(ArtifactFacts {
-        digest: Digest::of(FILE_SERVER),
+/// What a plan needs to know of an artifact.
+pub(super) fn facts(inspection: &Inspection) -> ArtifactFacts {
+    ArtifactFacts {
+        digest: inspection.digest,
         size: inspection.size,
         language: inspection.language.clone(),
         imports: inspection.imports.iter().map(ToString::to_string).collect(),
         exports: inspection.exports.iter().map(ToString::to_string).collect(),
-    })
-}
-
-/// Reads every file of `site` except hidden ones: `.git` and `.env` must not be published.
-fn read(reading: &mut FileCollector, directory: &Path, site: &Path) -> Result<(), FileError> {
-    let root = fs::canonicalize(directory).map_err(|error| unreadable(directory, &error))?;
-    let mut open = vec![(site.to_owned(), MOUNT_PATH.to_owned())];
-    while let Some((path, to)) = open.pop() {
-        for entry in fs::read_dir(&path).map_err(|error| unreadable(&path, &error))? {
-            let entry = entry.map_err(|error| unreadable(&path, &error))?;
-            let path = entry.path();
-            let Ok(name) = entry.file_name().into_string() else {
-                return Err(FileError {
-                    message: format!("{} has a name that is not UTF-8", path.display()),
-                    help: "give it another name",
-                });
-            };
-            if name.starts_with('.') && name != WELL_KNOWN {
-                continue;
-            }
-            let to = format!("{to}/{name}");
-            if entry.file_type().map_err(|error| unreadable(&path, &error))?.is_dir() {
-                open.push((path, to));
-            } else {
-                reading.read_file(&path, to, &root)?;
-            }
-        }
     }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -176,7 +188,7 @@ mod tests {
         let root = tree(&["site/index.html", "site/css/main.css", "site/.env", "site/.git/config", "site/.well-known/security.txt"]);
         let (name, mut component) = component("./site");
         let mut artifacts = Artifacts::new();
-        expand(&mut component, &name, root.path(), &mut artifacts).expect("it can be served");
+        expand(&mut component, &name, root.path(), SiteForm::Guest, &mut artifacts).expect("it can be served");
         let files: Vec<&str> = component.files.iter().map(|file| file.to.as_str()).collect();
         assert_eq!(files, ["/www/.well-known/security.txt", "/www/css/main.css", "/www/index.html"]);
         assert_eq!(artifacts.len(), 4);
@@ -190,6 +202,26 @@ mod tests {
     }
 
     #[test]
+    fn packs_directory_with_its_links_and_without_hidden_files() {
+        let root = tree(&["site/index.html", "site/1.4/index.html", "site/.env", "site/.well-known/security.txt"]);
+        std::os::unix::fs::symlink("1.4", root.path().join("site/latest")).expect("linked");
+        let (name, mut site) = component("./site");
+        let mut artifacts = Artifacts::new();
+        expand(&mut site, &name, root.path(), SiteForm::Packed, &mut artifacts).expect("it can be served");
+        let packed = artifacts.values().next().and_then(|artifact| artifact.packed.clone()).expect("one artifact");
+        assert!(site.files.is_empty() && ::inspect::inspect(&packed).is_ok_and(|facts| Some(facts.digest) == site.source.digest()));
+        let opened = site::Site::open(packed).expect("a site");
+        assert_eq!(["latest/index.html", ".well-known/security.txt", ".env"].map(|path| opened.has_file(path)), [true, true, false]);
+        for (fallback, is_missing) in [("index.html", false), ("/index.html", false), ("app.html", true)] {
+            site.env.insert(FALLBACK.to_owned(), fallback.to_owned());
+            assert_eq!(missing_fallback(&site, &name, &artifacts).is_some(), is_missing, "{fallback}");
+        }
+        std::os::unix::fs::symlink("..", root.path().join("site/1.4/up")).expect("linked");
+        let problems = expand(&mut component("./site").1, &name, root.path(), SiteForm::Packed, &mut artifacts).expect_err("a loop");
+        assert!(problems[0].message.ends_with("up is a link to a directory above it"), "{problems:?}");
+    }
+
+    #[test]
     fn rejects_directory_that_cannot_be_served() {
         let root = tree(&["app/empty/.keep", "app/a.wasm", "outside"]);
         let app = root.path().join("app");
@@ -197,7 +229,7 @@ mod tests {
         let refusal = |source: &str| {
             let (name, mut component) = component(source);
             let mut artifacts = Artifacts::new();
-            let problems = expand(&mut component, &name, &app, &mut artifacts).expect_err("refused");
+            let problems = expand(&mut component, &name, &app, SiteForm::Packed, &mut artifacts).expect_err("refused");
             assert!(artifacts.is_empty() && problems[0].path == "spec.components.web.source", "{problems:?}");
             problems[0].message.clone()
         };
@@ -206,7 +238,10 @@ mod tests {
         assert!(refusal("./empty").ends_with("has no files"));
         assert!(refusal("..").contains("leads out of the manifest's directory"));
         let (name, mut component) = component("./a.wasm");
-        assert!(expand(&mut component, &name, &app, &mut Artifacts::new()).is_ok() && component.source == Source::File("./a.wasm".into()));
+        assert!(
+            expand(&mut component, &name, &app, SiteForm::Packed, &mut Artifacts::new()).is_ok()
+                && component.source == Source::File("./a.wasm".into())
+        );
     }
 
     #[test]

@@ -23,10 +23,11 @@ pub enum Kind {
     Queue,
     Namespace,
     Member,
+    Cluster,
 }
 
 impl Kind {
-    const NAMES: [(Self, &'static [&'static str]); 13] = [
+    const NAMES: [(Self, &'static [&'static str]); 14] = [
         (Self::App, &["apps", "app"]),
         (Self::Component, &["components", "component", "comp"]),
         (Self::Instance, &["instances", "instance", "inst"]),
@@ -40,6 +41,7 @@ impl Kind {
         (Self::Queue, &["queues", "queue", "topics", "topic"]),
         (Self::Namespace, &["namespaces", "namespace", "ns"]),
         (Self::Member, &["members", "member"]),
+        (Self::Cluster, &["cluster", "cluster"]),
     ];
 
     /// The names in other orchestrators.

@@ -6,6 +6,7 @@ use inspect::Inspection;
 use model::{
     Code,
     app::Metadata,
+    cluster::{CLUSTER_NAME, Cluster},
     difference, frozen,
     id::{Index, Name, ObjectId},
     manifest::{self, Document},
@@ -17,7 +18,7 @@ use model::{
 use serde_json::{Value, json};
 use state::{
     Applied, ConfigRecord, NamespaceRecord, PutOutcome, SecretRecord, State,
-    command::{Change, Deploy, DeployScaled, ObjectMetadata, PutSecret, SecretKind},
+    command::{Change, Deploy, DeployScaled, ObjectMetadata, PutCluster, PutSecret, SecretKind},
 };
 use transport::ClusterKey;
 
@@ -27,7 +28,7 @@ use crate::admission::{
     links,
     objects::{self, LIMITS_SCHEMA},
     principal::{self, RequiredAccess},
-    scaling,
+    route_policies, scaling,
     secret_values::{self, SecretValues},
     stores,
 };
@@ -63,6 +64,10 @@ pub fn authorize(principal: &Principal, request: &ValidatedRequest) -> Result<()
             principal::authorize(principal, RequiredAccess::Admin, "change a Namespace")?;
             principal::check_namespace(principal, &namespace.metadata.name)
         }
+        Document::Cluster(_) if principal.namespace.is_some() => {
+            Err(principal::cluster_scope_denied(principal, "the Cluster", "use a token that is not bound to a namespace"))
+        }
+        Document::Cluster(_) => principal::authorize(principal, RequiredAccess::Admin, "change the Cluster"),
         // A plan shows whether a guessed value is right, so comparing needs the same role as writing.
         Document::Secret(secret) => {
             principal::authorize(principal, RequiredAccess::Deploy, "compare the values of a Secret")?;
@@ -104,6 +109,10 @@ pub fn build(key: &ClusterKey, state: &State, request: &ValidatedRequest) -> Res
                 problems.extend(compatibility::unsupported_kind(state, document).map(|problem| (*number, problem)));
                 put_queue(state, queue)
             }
+            Document::Cluster(cluster) => {
+                problems.extend(compatibility::unsupported_cluster(state).map(|problem| (*number, problem)));
+                put_cluster(state, cluster)
+            }
             Document::App(_) => continue,
         };
         match change {
@@ -117,7 +126,9 @@ pub fn build(key: &ClusterKey, state: &State, request: &ValidatedRequest) -> Res
     let scaled = request.apps.iter().map(|one| (one.document, frozen::scales(&one.app)));
     problems.extend(scaled.filter_map(|(number, scale)| Some((number, scaling::unsupported_scale(state, &scale)?))));
     problems.extend(request.apps.iter().filter_map(|one| Some((one.document, compatibility::unsupported_field(state, &one.app)?))));
+    problems.extend(request.apps.iter().filter_map(|one| Some((one.document, compatibility::unsupported_site(state, one)?))));
     problems.extend(unresolved_links(state, request));
+    problems.extend(route_policies::problems(state, request));
     change_set.changes.extend(deploy_changes(state, request));
     if problems.is_empty() { Ok(change_set) } else { Err(ErrorDetail::problems(problems)) }
 }
@@ -139,7 +150,7 @@ pub fn deploy_changes(state: &State, request: &ValidatedRequest) -> Vec<(usize, 
 
 /// Namespaces set limits for the other objects, so they come first.
 fn apply_order(document: &Document) -> usize {
-    ["Namespace", "Config", "Secret", "Store", "Queue"].iter().position(|kind| *kind == document.kind()).unwrap_or(usize::MAX)
+    ["Cluster", "Namespace", "Config", "Secret", "Store", "Queue"].iter().position(|kind| *kind == document.kind()).unwrap_or(usize::MAX)
 }
 
 fn deploy(checked: &ValidatedApp) -> Deploy {
@@ -178,6 +189,23 @@ fn put_queue(state: &State, queue: &Queue) -> (ObjectDifference, Option<Change>)
     let changes = differences(before.as_ref().map_or(Value::Null, manifest::queue_to_value), manifest::queue_to_value(queue));
     let version = known.map(|known| known.version).unwrap_or_default();
     (ObjectDifference { kind: "Queue", name: queue.id().to_string(), version, changes }, Some(Change::PutQueue(stores::put_queue(queue))))
+}
+
+fn put_cluster(state: &State, cluster: &Cluster) -> (ObjectDifference, Option<Change>) {
+    let known = state.settings();
+    let before = known.map_or(Value::Null, |_| manifest::cluster_to_value(&cluster_of(state)));
+    let changes = differences(before, manifest::cluster_to_value(cluster));
+    let version = known.map(|known| known.version).unwrap_or_default();
+    let Cluster { metadata, spec } = cluster;
+    let put = PutCluster { metadata: objects::described(metadata), spec: spec.to_text(), expected_version: metadata.resource_version };
+    (ObjectDifference { kind: "Cluster", name: CLUSTER_NAME.to_owned(), version, changes }, Some(Change::PutCluster(put)))
+}
+
+/// The Cluster object; the default with version 0 until one is applied.
+pub fn cluster_of(state: &State) -> Cluster {
+    let id = ObjectId { namespace: Name::default_namespace(), name: CLUSTER_NAME.parse().expect("it is a name") };
+    let (described, version) = state.settings().map(|known| (known.metadata.clone(), known.version)).unwrap_or_default();
+    Cluster { metadata: metadata(&id, &described, version), spec: state.cluster_spec() }
 }
 
 /// E0414 while a server cannot read `limits`.

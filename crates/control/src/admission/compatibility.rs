@@ -1,10 +1,19 @@
 //! Checks that every node supports the fields that an app sets.
 
-use model::{Code, app::App, id::Name, manifest::Document, problem::Problem};
+use inspect::Inspection;
+use model::{
+    Code,
+    app::{App, RouteTls},
+    id::Name,
+    manifest::Document,
+    problem::Problem,
+};
 use state::{
     State,
-    command::{LINKS_SCHEMA, PLACEMENT_SCHEMA, REBALANCE_SCHEMA, RELEASE_SCHEMA, STORE_SCHEMA},
+    command::{EDGE_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, REBALANCE_SCHEMA, RELEASE_SCHEMA, STORE_SCHEMA},
 };
+
+use crate::admission::documents::{ArtifactInspection, ValidatedApp};
 
 /// The first field of `app` that a node of an older version cannot read.
 pub fn unsupported_field(state: &State, app: &App) -> Option<Problem> {
@@ -12,6 +21,12 @@ pub fn unsupported_field(state: &State, app: &App) -> Option<Problem> {
         && let Some(problem) = older_node(state, "`rollout`", RELEASE_SCHEMA)
     {
         return Some(problem.at("spec.rollout"));
+    }
+    for (name, index, route) in app.routes() {
+        let field = route.policy().fields().chain((route.tls == Some(RouteTls::Auto)).then_some("tls")).next();
+        if let Some(problem) = field.and_then(|field| schema_problem(state, name, &format!("routes[{index}].{field}"), EDGE_SCHEMA)) {
+            return Some(problem);
+        }
     }
     app.spec.components.iter().find_map(|(name, component)| {
         let fields = [
@@ -41,6 +56,23 @@ pub fn unsupported_kind(state: &State, document: &Document) -> Option<Problem> {
     );
     let help = concat!("upgrade every server to shoal ", env!("CARGO_PKG_VERSION"), ", one after the other, then apply it again");
     Some(Problem::new(Code::E0414, message).at("kind").label("newer than a server").help(help))
+}
+
+/// E0414 for a site in `checked` while a node would try to compile it.
+pub fn unsupported_site(state: &State, checked: &ValidatedApp) -> Option<Problem> {
+    let is_site = |facts: &Option<ArtifactInspection>| facts.as_deref().is_some_and(|facts| facts.as_ref().is_ok_and(Inspection::is_site));
+    let (name, _) = checked.inspections.iter().find(|(_, facts)| is_site(facts))?;
+    schema_problem(state, name, "source", EDGE_SCHEMA)
+}
+
+/// Whether every node can serve a site by itself.
+pub fn serves_sites(state: &State) -> bool {
+    state.nodes().all(|node| node.schema >= EDGE_SCHEMA)
+}
+
+/// E0414 while a node would ignore the Cluster.
+pub fn unsupported_cluster(state: &State) -> Option<Problem> {
+    Some(older_node(state, "the Cluster", EDGE_SCHEMA)?.at("kind"))
 }
 
 /// E0414 for `field` of `component` while a node reads less than `schema`.
@@ -83,6 +115,9 @@ mod tests {
             ("health", "health: {http: {path: /health}}", PLACEMENT_SCHEMA),
             ("placement", "placement: {nodeSelector: {disk: ssd}}", PLACEMENT_SCHEMA),
             ("placement.rebalance", "placement: {rebalance: false}", REBALANCE_SCHEMA),
+            ("routes[0].tls", "routes: [{host: a.example, tls: auto}]", EDGE_SCHEMA),
+            ("routes[0].auth", "routes: [{host: a.example, auth: {apiKeys: {secret: keys}}}]", EDGE_SCHEMA),
+            ("routes[0].websocket", "routes: [{host: a.example, websocket: true}]", EDGE_SCHEMA),
             ("links.store", "links: {store: {a: {to: b, bucket: c}}}", STORE_SCHEMA),
             ("triggers", "triggers: {messages: {from: a, topic: b}}", STORE_SCHEMA),
             ("egress.allow", "egress: {allow: [\"tcp://db.example:5432\"]}", STORE_SCHEMA),

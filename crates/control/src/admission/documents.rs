@@ -163,10 +163,11 @@ fn parse_document(mut document: Value) -> Result<Document, Vec<Problem>> {
         Some("Store") => manifest::store_from_canonical(document).map(Document::Store),
         Some("Queue") => manifest::queue_from_canonical(document).map(Document::Queue),
         Some("Namespace") => manifest::namespace_from_canonical(document).map(Document::Namespace),
+        Some("Cluster") => manifest::cluster_from_canonical(document).map(Document::Cluster),
         _ => {
             let problem = Problem::new(
                 Code::E0110,
-                format!("unknown kind {kind}: this server supports App, Config, Secret, Store, Queue and Namespace"),
+                format!("unknown kind {kind}: this server supports App, Config, Secret, Store, Queue, Namespace and Cluster"),
             );
             return Err(vec![problem.at("kind")]);
         }

@@ -21,6 +21,7 @@ pub mod principal;
 pub mod proposal;
 pub mod request_target;
 pub mod route_certificates;
+pub mod route_policies;
 pub mod scaling;
 pub mod secret_values;
 mod storage_memory;

@@ -149,7 +149,7 @@ impl<'a> CertificateChecker<'a> {
         before: Option<&App>,
         request: &ValidatedRequest,
     ) -> Option<Problem> {
-        let id = ObjectId { namespace: app.metadata.namespace.clone(), name: route.tls.as_ref()?.secret.clone() };
+        let id = ObjectId { namespace: app.metadata.namespace.clone(), name: route.tls_secret()?.clone() };
         let secret = request.values.iter().find_map(|(_, document)| match document {
             Document::Secret(secret) if secret.id() == id => Some(secret),
             _ => None,
@@ -217,8 +217,13 @@ pub fn certificate_view(key: &ClusterKey, record: &SecretRecord) -> Option<Certi
 }
 
 fn certificate_facts(key: &ClusterKey, record: &SecretRecord) -> Option<CertificateInfo> {
+    CertificateInfo::parse(&stored_chain(key, record)?).ok()
+}
+
+/// The newest certificate chain of a `tls` Secret.
+pub fn stored_chain(key: &ClusterKey, record: &SecretRecord) -> Option<String> {
     let newest = record.versions.last().filter(|_| record.kind == SecretKind::Tls)?;
-    CertificateInfo::parse(&decode_chain(&secret_values::open(key, record, newest.number)?.0)?).ok()
+    decode_chain(&secret_values::open(key, record, newest.number)?.0)
 }
 
 fn time(seconds: i64) -> Time {
@@ -235,15 +240,11 @@ fn decode_chain(data: &EncodedValues) -> Option<String> {
 
 /// The routes of `app`, each with its index in the component.
 fn routes(app: &App) -> Vec<(ComponentId, usize, &Route)> {
-    let mut all = Vec::new();
-    for (name, component) in &app.spec.components {
-        all.extend(component.routes.iter().enumerate().map(|(index, route)| (app.id().component(name.clone()), index, route)));
-    }
-    all
+    app.routes().map(|(name, index, route)| (app.id().component(name.clone()), index, route)).collect()
 }
 
 fn uses_secret(route: &Route, id: &ObjectId) -> bool {
-    route.tls.as_ref().is_some_and(|tls| tls.secret == id.name)
+    route.tls_secret() == Some(&id.name)
 }
 
 fn shown_hosts(facts: &CertificateInfo) -> String {

@@ -7,11 +7,11 @@ use std::{
 };
 
 use api::node::{
-    AssignedApp, AssignedFile, AssignedPlacement, AssignedProgram, AssignedRelease, AssignedRoute, AssignedSecret, AssignmentPart,
-    CertificateUse, SecretText, SecretUse, Wanted,
+    API_KEY_PREFIX, AssignedApp, AssignedCluster, AssignedFile, AssignedPlacement, AssignedProgram, AssignedRelease, AssignedRoute,
+    AssignedSecret, AssignmentPart, SecretText, SecretUse, SecretVersionUse, Wanted,
 };
 use model::{
-    app::{App, Component, Route},
+    app::{App, Component, Https, Route, RouteTls},
     id::{AppId, ComponentId, Digest, Generation, Index, Name, NodeId, ObjectId, RevisionNumber},
     object::{TLS_CERTIFICATE, TLS_KEY},
     release::ReleaseRule,
@@ -20,11 +20,14 @@ use model::{
 use scheduler::{moves, spares::Spares};
 use state::{
     AppRecord, Placement, Revision, Rollout, SecretRecord, State,
-    command::{Availability, SCALE_SCHEMA, Stage},
+    command::{Availability, SCALE_SCHEMA, SecretKind, Stage},
 };
 use zeroize::Zeroizing;
 
-use crate::views::limits::ASSIGNMENT_PART_BYTES;
+use crate::{
+    acme,
+    views::limits::{ASSIGNMENT_PART_BYTES, EARLIER_SITES_MAX},
+};
 
 /// What was sent to one worker. Only differences are sent again.
 #[derive(Debug, Default)]
@@ -34,6 +37,7 @@ pub struct SentAssignment {
     in_progress: Option<PartialAssignment>,
     /// The nodes when the apps were last compared: their number, and the newest change of one.
     nodes: (usize, Index),
+    cluster: AssignedCluster,
 }
 
 /// Parsed apps and opened Secrets.
@@ -82,7 +86,14 @@ impl ReferencedVersions {
         let object = |name: &Name| ObjectId { namespace: id.namespace.clone(), name: name.clone() };
         let mut configs = BTreeMap::new();
         let mut secrets = BTreeMap::new();
-        for component in revisions.flat_map(|revision| &revision.frozen.spec.components) {
+        let revisions: Vec<&Revision> = revisions.collect();
+        for frozen in revisions.iter().map(|revision| &revision.frozen) {
+            let ordered = frozen.acme_hosts().iter().map(|host| acme::secret_id(&id.namespace, host));
+            for id in ordered.chain(frozen.api_keys().iter().map(object)) {
+                secrets.insert(id.clone(), state.secret(&id).map(|record| record.version));
+            }
+        }
+        for component in revisions.iter().flat_map(|revision| &revision.frozen.spec.components) {
             for id in component.config.iter().map(object) {
                 configs.insert(id.clone(), state.config(&id).map(|record| record.version));
             }
@@ -109,7 +120,9 @@ impl SentAssignment {
     pub fn next_part(&mut self, state: &State, node: NodeId, sources: &impl AssignmentSources) -> Option<AssignmentPart> {
         let partial = self.in_progress.take().unwrap_or_else(|| PartialAssignment { state: state.clone(), after: None, begun: false });
         let generation = Generation(partial.state.index().0);
-        let mut part = AssignmentPart { generation, node, since: self.generation, apps: Vec::new(), gone: Vec::new(), more: false };
+        let cluster = self.changed_cluster(&partial.state);
+        let mut part =
+            AssignmentPart { generation, node, since: self.generation, apps: Vec::new(), gone: Vec::new(), more: false, cluster };
         let mut bytes = 0;
         let nodes = partial.state.nodes().fold((0, Index(0)), |(count, newest), node| (count + 1, newest.max(node.version)));
         let due = partial.state.apps().filter(|record| partial.after.as_ref().is_none_or(|after| record.id > *after));
@@ -146,7 +159,7 @@ impl SentAssignment {
         }
         self.nodes = nodes;
         part.gone.extend(self.forget_deleted(&partial.state));
-        let news = partial.begun || self.generation.is_none() || !part.apps.is_empty() || !part.gone.is_empty();
+        let news = partial.begun || self.generation.is_none() || !part.apps.is_empty() || !part.gone.is_empty() || part.cluster.is_some();
         if news {
             self.generation = Some(generation);
         }
@@ -155,6 +168,13 @@ impl SentAssignment {
 
     pub fn has_more_parts(&self) -> bool {
         self.in_progress.is_some()
+    }
+
+    /// What the worker needs of the Cluster, unless it has that.
+    fn changed_cluster(&mut self, state: &State) -> Option<AssignedCluster> {
+        let acme_thumbprint = state.acme_account().map(|account| account.thumbprint.clone());
+        let cluster = AssignedCluster { trusted_proxies: state.cluster_spec().trusted_proxies, acme_thumbprint };
+        (cluster != std::mem::replace(&mut self.cluster, cluster.clone())).then_some(cluster)
     }
 
     /// Removes the apps that `state` no longer has, and returns those that the worker has.
@@ -182,7 +202,10 @@ fn assigned(state: &State, node: NodeId, record: &AppRecord, precompiled: &[Dige
     let all_routes = routes.iter().chain(release.iter().flat_map(|release| &release.routes));
     let secrets = secrets(state, &record.id, &programs, all_routes, sources);
     let prepare = precompiled.iter().copied().filter(|digest| programs.iter().all(|program| program.digest != *digest)).collect();
-    AssignedApp { app: record.id.clone(), programs, routes, secrets, prepare, serving: record.routed_revision(), release }
+    let serving = record.routed_revision();
+    let mut app = AssignedApp { app: record.id.clone(), programs, routes, secrets, prepare, serving, release, guarded: None };
+    app.guard();
+    app
 }
 
 fn release(state: &State, record: &AppRecord, serving: &[AssignedRoute], sources: &impl AssignmentSources) -> Option<AssignedRelease> {
@@ -259,16 +282,26 @@ fn secrets<'a>(
     for wanted in running.flat_map(|program| &program.secrets) {
         needed.entry((&wanted.secret, wanted.version)).or_default().insert(&wanted.key);
     }
-    for certificate in routes.filter_map(|route| route.certificate.as_ref()) {
-        needed.entry((&certificate.secret, certificate.version)).or_default().extend([TLS_CERTIFICATE, TLS_KEY]);
+    for route in routes {
+        for (used, keys) in [(&route.certificate, &[TLS_CERTIFICATE, TLS_KEY][..]), (&route.api_keys, &[API_KEY_PREFIX])] {
+            used.iter().for_each(|used| needed.entry((&used.secret, used.version)).or_default().extend(keys));
+        }
     }
     let values = needed.into_iter().filter_map(|((name, version), keys)| {
         let record = state.secret(&ObjectId { namespace: app.namespace.clone(), name: name.clone() })?;
         let mut values = sources.values(record, version);
+        let digests = if keys.contains(API_KEY_PREFIX) { api_key_digests(&values) } else { Vec::new() };
         values.retain(|key, _| keys.contains(key.as_str()));
+        values.extend(digests);
         Some(AssignedSecret { secret: name.clone(), version, values })
     });
     values.collect()
+}
+
+/// Gateways can check a key and cannot use it. A file ends with a line break that no header has.
+fn api_key_digests(values: &BTreeMap<String, SecretText>) -> Vec<(String, SecretText)> {
+    let keys = values.iter().map(|(name, key)| (name, key.reveal().trim())).filter(|(_, key)| !key.is_empty());
+    keys.map(|(name, key)| (format!("{API_KEY_PREFIX}{name}"), SecretText::new(Digest::of(key.as_bytes()).to_string()))).collect()
 }
 
 fn programs(state: &State, node: NodeId, record: &AppRecord, sources: &impl AssignmentSources) -> Vec<AssignedProgram> {
@@ -327,7 +360,24 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         secrets: secret_uses(state, &component.app, spec),
         health: spec.health.clone(),
         idle_health: None,
+        earlier: earlier_artifacts(state, revision, &component.component),
         placements: Vec::new(),
+    })
+}
+
+/// The other artifacts that `component` had in the last revisions that served before `revision`, newest first.
+fn earlier_artifacts(state: &State, revision: &Revision, component: &Name) -> Vec<Digest> {
+    let digest = |revision: &Revision| revision.component(component.as_str()).map(|found| found.digest);
+    let served = state.revisions(&revision.app).rev().filter(|earlier| earlier.number < revision.number && earlier.unserved.is_none());
+    let mut seen = BTreeSet::from_iter(digest(revision));
+    served.filter_map(digest).filter(|digest| seen.insert(*digest)).take(EARLIER_SITES_MAX).collect()
+}
+
+/// Whether `digest` is an earlier artifact of a program on `node`.
+pub fn is_earlier_artifact(state: &State, node: NodeId, digest: &Digest) -> bool {
+    state.placements_on(node).any(|Placement { instance, revision, .. }| {
+        let revision = state.revision(&instance.component.app, *revision);
+        revision.is_some_and(|revision| earlier_artifacts(state, revision, &instance.component.component).contains(digest))
     })
 }
 
@@ -376,15 +426,20 @@ fn routes(state: &State, node: NodeId, record: &AppRecord, sources: &impl Assign
 fn routes_of(state: &State, record: &AppRecord, number: RevisionNumber, sources: &impl AssignmentSources) -> Vec<AssignedRoute> {
     let Some(revision) = state.revision(&record.id, number) else { return Vec::new() };
     let Some(app) = sources.app(revision) else { return Vec::new() };
-    let certificate = |route: &Route| {
-        let secret = route.tls.as_ref()?.secret.clone();
+    let newest = |secret: &Name, kind: SecretKind| {
         let found = state.secret(&ObjectId { namespace: record.id.namespace.clone(), name: secret.clone() });
-        Some(CertificateUse { version: found.and_then(|found| found.version_of(None))?.number, secret })
+        Some(SecretVersionUse { version: found.filter(|found| found.kind == kind)?.version_of(None)?.number, secret: secret.clone() })
+    };
+    let certificate = |route: &Route| match route.tls.as_ref()? {
+        RouteTls::Auto => newest(&acme::secret_id(&record.id.namespace, &route.host).name, SecretKind::Tls),
+        RouteTls::Secret(tls) => newest(&tls.secret, SecretKind::Tls),
     };
     let routes = app.spec.components.iter().flat_map(|(name, component)| {
         let id = record.id.component(name.clone());
         component.routes.iter().map(move |from| AssignedRoute {
             certificate: certificate(from),
+            https: if acme::serves_plain(state, &record.id.namespace, from) { Https::Both } else { from.https() },
+            api_keys: from.api_keys().and_then(|secret| newest(secret, SecretKind::ApiKeys)),
             timeout: component.effective_route_timeout(from),
             ..AssignedRoute::of(&id, revision.number, from)
         })

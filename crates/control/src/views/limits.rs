@@ -48,3 +48,7 @@ pub const PENDING_EVENTS_MAX: usize = 256;
 
 /// Many times the length of an election. An older event was recorded by the previous leader.
 pub const PENDING_EVENT_AGE_MAX: Duration = Duration::from_secs(30);
+
+/// Earlier versions of a site whose fingerprinted files are still served. With two, open tabs also survive a fix that follows a deploy;
+/// each takes its size on disk.
+pub const EARLIER_SITES_MAX: usize = 2;

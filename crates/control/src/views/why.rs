@@ -2,6 +2,7 @@
 
 pub mod capacity;
 pub mod data;
+pub mod edge;
 pub mod links;
 pub mod recent_requests;
 

@@ -75,6 +75,7 @@ fn table(revision: u64, ready: Option<u32>) -> Arc<RoutingTable> {
         idle_timeout: QUEUE_WAIT,
         max_body_bytes: 0,
         https: Https::Both,
+        policy: None,
     };
     builder.route(rule).expect("a valid route");
     builder.build()

@@ -30,7 +30,7 @@ fn parts(request: &str) -> Parts {
 fn read(request: &str) -> String {
     let mut parts = parts(request);
     match normalize(&mut parts, HeadFacts::default()) {
-        Ok(HostAndPath { host, path }) => {
+        Ok(HostAndPath { host, path, .. }) => {
             let given = parts.headers.get(header::HOST).map_or("-", |host| host.to_str().expect("ASCII"));
             let path = path.map(|path| format!(" as {path}")).unwrap_or_default();
             format!("{host} {given} {}{path}", parts.uri)

@@ -11,6 +11,7 @@ fn rule(component: &str, route: &str) -> RouteRule {
     let (host, path) = words.next().and_then(|target| target.split_once('/')).expect("a test route starts with host/path");
     let mut rule = RouteRule {
         https: model::app::Https::Both,
+        policy: None,
         component: component.parse().expect("a valid id"),
         revision: RevisionNumber(1),
         host: host.to_owned(),

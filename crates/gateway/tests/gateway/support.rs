@@ -338,6 +338,7 @@ pub fn rule(component: &str, revision: u64) -> RouteRule {
         idle_timeout: DEADLINE,
         max_body_bytes: 1024 * 1024,
         https: Https::Both,
+        policy: None,
     }
 }
 

@@ -25,6 +25,14 @@ fn component(routed: bool) -> Component {
         max_body: Bytes(10 << 20),
         tls: None,
         https: None,
+        auth: None,
+        rate_limit: None,
+        cors: None,
+        response_headers: BTreeMap::new(),
+        redirect: None,
+        compress: false,
+        hash_by: None,
+        websocket: false,
     };
     Component { routes: if routed { vec![route] } else { Vec::new() }, ..support::component() }
 }

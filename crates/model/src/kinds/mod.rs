@@ -2,18 +2,18 @@
 //!
 //! Parsing, refusals, the schema for editors and `explain` all read these tables. Must never hold a value of a user, or know how one is read.
 
-mod app;
-mod cluster;
+pub(crate) mod app;
 pub(crate) mod common;
 mod data;
 mod grants;
+mod namespace;
 pub(crate) mod shape;
 
 pub use app::{APP_SPEC, Build, COMPONENT, QUEUE, RESOURCES};
-pub use cluster::QUOTA;
 pub use common::{METADATA, Metadata};
 pub use data::SECRET;
 pub use grants::SecretReference;
+pub use namespace::QUOTA;
 pub use shape::{Field, Record, RetiredWord, Shape};
 
 use shape::record;
@@ -75,16 +75,14 @@ pub static KINDS: &[Kind] = &[
     Kind {
         name: "Namespace",
         doc: "Quota, default limits and allowlists of what is deployed into it.",
-        spec: &cluster::NAMESPACE,
+        spec: &namespace::NAMESPACE,
         support: Support::Supported,
     },
     Kind {
         name: "Cluster",
         doc: "What holds for the whole cluster. There is one.",
-        spec: &cluster::CLUSTER,
-        support: Support::Planned {
-            instead: "start each node with `--trusted-proxies`, and store certificates with   shoal secret set NAME --type tls --cert FILE --key FILE",
-        },
+        spec: &crate::cluster::CLUSTER,
+        support: Support::Supported,
     },
     Kind { name: "Node", doc: "A machine running shoal.", spec: &EMPTY, support: Support::ReadOnly },
     Kind { name: "Member", doc: "A node that votes in the Raft group.", spec: &EMPTY, support: Support::ReadOnly },

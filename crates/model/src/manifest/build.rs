@@ -1,17 +1,19 @@
 //! Objects from the values the walk found. Fills in defaults and normalizes hosts, methods and rules. Must never report a problem: the walk has reported what is
 //! missing or wrong, and it holds its default here.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value as Json, json};
 
 use super::{
     host,
+    policies::normal_origin,
     walk::{default_of, entries},
 };
 use crate::{
     app::{App, AppSpec, Component, FileMount, Resources, Source},
+    cluster::{CLUSTER, Cluster},
     egress::EgressRule,
     id::Digest,
     kinds::{
@@ -23,7 +25,7 @@ use crate::{
     queue::{QUEUE_SPEC, Queue},
     reuse::{REUSE, Reuse},
     rollout::{ROLLOUT, RolloutSpec, Strategy},
-    route::{Https, Route},
+    route::Route,
     scale::{AutoScale, Concurrency, Scale},
     store::{STORE, Store},
 };
@@ -75,8 +77,14 @@ fn normalize(route: &mut Route) {
     route.methods.iter_mut().for_each(|method| method.make_ascii_uppercase());
     route.methods.sort();
     route.methods.dedup();
-    route.headers = std::mem::take(&mut route.headers).into_iter().map(|(name, value)| (name.to_ascii_lowercase(), value)).collect();
-    route.https = route.https.filter(|https| *https != Https::default_of(route.tls.as_ref()));
+    route.headers = lower_case_names(std::mem::take(&mut route.headers));
+    route.response_headers = lower_case_names(std::mem::take(&mut route.response_headers));
+    route.https = route.https.filter(|_| !route.has_needless_https());
+    route.cors.iter_mut().flat_map(|cors| &mut cors.origins).for_each(|origin| *origin = normal_origin(origin));
+}
+
+fn lower_case_names(headers: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    headers.into_iter().map(|(name, value)| (name.to_ascii_lowercase(), value)).collect()
 }
 
 /// In order and once each: the order has no meaning.
@@ -187,6 +195,11 @@ pub(super) fn queue(values: &Json) -> Queue {
     Queue { metadata: metadata(values), spec: read(&QUEUE_SPEC, &values["spec"]) }
 }
 
+/// The Cluster whose document holds `values`.
+pub(super) fn cluster(values: &Json) -> Cluster {
+    Cluster { metadata: metadata(values), spec: read(&CLUSTER, &values["spec"]) }
+}
+
 /// The Namespace whose document holds `values`.
 pub(super) fn namespace(values: &Json) -> Namespace {
     let spec = &values["spec"];
@@ -236,7 +249,8 @@ pub(super) fn canonical(shape: Shape, value: &Json) -> Option<Json> {
     match (shape, value) {
         (Shape::Record(record), _) => Some(Json::Object(complete(record, value))),
         (Shape::WordOr(_, record), Json::Object(_)) => Some(complete(record, value)).filter(|fields| !fields.is_empty()).map(Json::Object),
-        (Shape::WordOr(..), _) => None,
+        // The first word means none.
+        (Shape::WordOr(words, _), _) => value.as_str().filter(|word| words.first() != Some(word)).map(Into::into),
         (Shape::List(inner), Json::Array(items)) => Some(items.iter().filter_map(|item| canonical(*inner, item)).collect()),
         (Shape::Map(inner) | Shape::Names(inner), Json::Object(entries)) => {
             let values = entries.iter().filter_map(|(key, value)| Some((key.clone(), canonical(*inner, value)?)));

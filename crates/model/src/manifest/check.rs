@@ -9,7 +9,8 @@ use super::{
     field_path::{component_path, join},
     finding::{Check, Finding, clip},
     host::{self, host},
-    http_syntax::{self, file_path, is_token, reserved},
+    http_syntax::{self, file_path, reserved},
+    policies::normal_origin,
     resources::memory_conflict,
     walk::entries,
     wording::near,
@@ -21,10 +22,11 @@ use crate::{
     id::Name,
     limits,
     links::HttpLink,
+    policy::is_token,
     problem::Problem,
     quantity::Millis,
     reuse::Reuse,
-    route::{Https, Route},
+    route::Route,
     scale::{Concurrency, Scale},
 };
 
@@ -101,13 +103,14 @@ pub(super) fn doubled_headers(values: &Json) -> Vec<Finding> {
     for (name, component) in entries(&values["spec"]["components"]) {
         for (index, route) in component["routes"].as_array().into_iter().flatten().enumerate() {
             let mut seen = BTreeMap::new();
-            for (header, _) in entries(&route["headers"]) {
-                let Some(first) = seen.insert(header.to_ascii_lowercase(), header) else { continue };
+            let names = |field: &'static str| entries(&route[field]).map(move |(header, _)| (field, header));
+            for (field, header) in names("headers").chain(names("responseHeaders")) {
+                let Some(first) = seen.insert((field, header.to_ascii_lowercase()), header) else { continue };
                 let problem = Problem::new(
                     Code::E0104,
                     format!("`{}` and `{}` are one header in a route of component `{name}`", clip(first), clip(header)),
                 );
-                let path = component_path(name, &format!("routes[{index}].headers.{header}"));
+                let path = component_path(name, &format!("routes[{index}].{field}.{header}"));
                 check.add_key(problem.label("the same in another case").help("keep one of them"), path);
             }
         }
@@ -121,7 +124,8 @@ fn is_canonical(route: &Route) -> bool {
         && route.headers.keys().all(|name| lower(name))
         && route.methods.iter().all(|method| !method.bytes().any(|byte| byte.is_ascii_lowercase()))
         && route.methods.is_sorted_by(|one, other| one < other)
-        && route.https.is_none_or(|https| https != Https::default_of(route.tls.as_ref()))
+        && !route.has_needless_https()
+        && route.cors.iter().flat_map(|cors| &cors.origins).all(|origin| normal_origin(origin) == *origin)
 }
 
 impl Check {
@@ -373,6 +377,7 @@ impl Check {
         for (name, value) in &route.headers {
             self.header(component, path, name, value);
         }
+        self.policies(component, path, route);
     }
 
     fn header(&mut self, component: &str, path: &str, name: &str, value: &str) {

@@ -16,6 +16,7 @@ use super::{
 use crate::{
     Code,
     app::App,
+    cluster::Cluster,
     id::AppId,
     kinds::{KINDS, KUBERNETES, Kind, Metadata, Support, shape::Shape},
     limits,
@@ -42,6 +43,8 @@ pub enum Document {
     Store(Store),
     /// Topics of messages.
     Queue(Queue),
+    /// What holds on every node.
+    Cluster(Cluster),
 }
 
 impl Document {
@@ -54,6 +57,7 @@ impl Document {
             Self::Namespace(_) => "Namespace",
             Self::Store(_) => "Store",
             Self::Queue(_) => "Queue",
+            Self::Cluster(_) => "Cluster",
         }
     }
 
@@ -66,6 +70,7 @@ impl Document {
             Self::Namespace(namespace) => &namespace.metadata,
             Self::Store(store) => &store.metadata,
             Self::Queue(queue) => &queue.metadata,
+            Self::Cluster(cluster) => &cluster.metadata,
         }
     }
 
@@ -78,6 +83,7 @@ impl Document {
             Self::Namespace(namespace) => &mut namespace.metadata,
             Self::Store(store) => &mut store.metadata,
             Self::Queue(queue) => &mut queue.metadata,
+            Self::Cluster(cluster) => &mut cluster.metadata,
         }
     }
 
@@ -90,6 +96,7 @@ impl Document {
             Self::Namespace(namespace) => serde_json::to_value(namespace),
             Self::Store(store) => serde_json::to_value(store),
             Self::Queue(queue) => serde_json::to_value(queue),
+            Self::Cluster(cluster) => serde_json::to_value(cluster),
         };
         let mut value = form.expect("a canonical form has string keys only");
         if !matches!(self, Self::App(_)) {
@@ -302,6 +309,11 @@ fn build_object(kind: &Kind, document: &Node, values: &Json, problems: &mut Vec<
             let namespace = build::namespace(values);
             let findings = objects::namespace(&namespace);
             (Document::Namespace(namespace), findings)
+        }
+        "Cluster" => {
+            let cluster = build::cluster(values);
+            let findings = objects::cluster(&cluster);
+            (Document::Cluster(cluster), findings)
         }
         "Store" => {
             let store = build::store(values);

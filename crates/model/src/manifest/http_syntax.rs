@@ -3,6 +3,7 @@
 use crate::{
     limits,
     path::{PathError, normal},
+    policy::is_token,
 };
 
 /// Whether a route can take `method`, which is in upper case; otherwise what to write.
@@ -50,10 +51,6 @@ pub(super) fn file_path(text: &str) -> Result<(), &'static str> {
         return Err("write it without `//`, `.` and `..`, and no element longer than 255 bytes");
     }
     if text.len() > limits::FILE_PATH_BYTES_MAX { Err("it may have 1,024 bytes") } else { Ok(()) }
-}
-
-pub(super) fn is_token(text: &str) -> bool {
-    (1..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte))
 }
 
 /// Why a route cannot match on this header, when it cannot.

@@ -13,6 +13,7 @@ mod objects;
 mod operation;
 mod overlay;
 mod places;
+mod policies;
 mod print;
 mod resources;
 mod rollout;
@@ -27,10 +28,14 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use document::Document;
-pub use objects::{config_from_canonical, namespace_from_canonical, queue_from_canonical, secret_from_canonical, store_from_canonical};
+pub use objects::{
+    cluster_from_canonical, config_from_canonical, namespace_from_canonical, queue_from_canonical, secret_from_canonical,
+    store_from_canonical,
+};
 pub use places::Places;
 pub use print::{
-    config_to_value, config_to_yaml, namespace_to_value, namespace_to_yaml, queue_to_value, store_to_value, to_value, to_yaml,
+    cluster_to_value, config_to_value, config_to_yaml, namespace_to_value, namespace_to_yaml, queue_to_value, store_to_value, to_value,
+    to_yaml,
 };
 pub use resources::complete;
 pub use warnings::{open_secret, warnings, written_without_effect};

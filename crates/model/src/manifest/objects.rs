@@ -1,4 +1,4 @@
-//! Whether a Config, a Secret or a Namespace can be right. Owns every rule about their values, wherever they come from; must never say what a secret holds.
+//! Whether a Config, a Secret, a Namespace or the Cluster can be right. Owns every rule about their values, wherever they come from; must never say what a secret holds.
 
 use serde::de::DeserializeOwned;
 
@@ -10,9 +10,11 @@ use super::{
 use crate::{
     Code,
     app::Resources,
+    cluster::{self, CLUSTER_NAME, Cluster},
     id::DEFAULT_NAMESPACE,
     limits,
     object::{Config, Namespace, Secret, SecretType, TLS_CERTIFICATE, TLS_KEY, ValueSource},
+    policy::Url,
     problem::{Problem, Problems},
     quantity::Bytes,
     queue::Queue,
@@ -83,6 +85,59 @@ pub(super) fn namespace(namespace: &Namespace) -> Vec<Finding> {
         check.add(problem.help(format!("at most {} fit; use wildcards", limits::CEILING_ENTRIES_MAX)), path.to_owned());
     }
     check.findings
+}
+
+/// What is wrong with `cluster`.
+pub(super) fn cluster(cluster: &Cluster) -> Vec<Finding> {
+    let mut check = Check::default();
+    check.metadata(&cluster.metadata);
+    let mut wrong =
+        |path: String, message: String, help: &str| check.add(Problem::new(Code::E0106, message).label("invalid").help(help), path);
+    let Cluster { metadata, spec } = cluster;
+    if metadata.name.as_str() != CLUSTER_NAME {
+        wrong(
+            "metadata.name".to_owned(),
+            format!("there is one Cluster, and it is not called `{}`", metadata.name),
+            "write   name: cluster",
+        );
+    }
+    if metadata.namespace.as_str() != DEFAULT_NAMESPACE {
+        wrong("metadata.namespace".to_owned(), "the Cluster lies in no namespace".to_owned(), "remove `namespace`");
+    }
+    let directory = spec.acme_directory();
+    if !Url::parse(directory).is_some_and(|url| url.is_secure()) || directory.len() > limits::PATH_BYTES_MAX {
+        let help = "write the https:// address that the issuer names for ACME clients";
+        wrong("spec.acme.directory".to_owned(), format!("`{}` is not the URL of a directory", clip(directory)), help);
+    }
+    let is_part = |part: &str| {
+        (1..=limits::HOST_BYTES_MAX).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_graphic() && !b"@,?:<>".contains(&byte))
+    };
+    if let Some(email) = spec.acme_email().filter(|email| !email.split_once('@').is_some_and(|(user, host)| is_part(user) && is_part(host)))
+    {
+        wrong(
+            "spec.acme.email".to_owned(),
+            format!("`{}` is not an e-mail address", clip(email)),
+            "write one address, like ops@shop.example",
+        );
+    }
+    for (index, text) in spec.trusted_proxies.iter().enumerate().filter(|(_, text)| cluster::network(text).is_none()) {
+        wrong(format!("spec.trustedProxies[{index}]"), format!("`{}` is not a network", clip(text)), "write 10.0.0.0/8, or one address");
+    }
+    if spec.trusted_proxies.len() > limits::CEILING_ENTRIES_MAX {
+        let message =
+            format!("`trustedProxies` has {} entries, and at most {} fit", spec.trusted_proxies.len(), limits::CEILING_ENTRIES_MAX);
+        wrong("spec.trustedProxies".to_owned(), message, "use larger networks");
+    }
+    check.findings
+}
+
+/// The Cluster in canonical JSON.
+///
+/// # Errors
+/// Everything that is wrong with it.
+pub fn cluster_from_canonical(value: serde_json::Value) -> Result<Cluster, Problems> {
+    let read: Cluster = canonical("Cluster", value)?;
+    Problems(cluster(&read).into_iter().map(|finding| finding.problem).collect()).into_result(read)
 }
 
 /// The Config in canonical JSON. For the server, which reads no files.

@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     app::{App, Component, FileMount, Resources, Source},
+    cluster::{CLUSTER, Cluster},
     id::Name,
     kinds::{
         API_VERSION, COMPONENT, METADATA, Metadata, QUEUE, QUOTA, RESOURCES,
@@ -81,6 +82,11 @@ pub fn store_to_value(store: &Store) -> Json {
 /// `queue` as JSON in the shape of a manifest.
 pub fn queue_to_value(queue: &Queue) -> Json {
     document("Queue", &queue.metadata, Json::Object(printed(&QUEUE_SPEC, &json!(queue.spec))))
+}
+
+/// `cluster` as JSON in the shape of a manifest.
+pub fn cluster_to_value(cluster: &Cluster) -> Json {
+    document("Cluster", &cluster.metadata, Json::Object(printed(&CLUSTER, &json!(cluster.spec))))
 }
 
 /// `namespace` as YAML that can be applied again.

@@ -28,6 +28,7 @@ fn shown(document: &Document) -> String {
         Document::Config(config) => config_to_yaml(config),
         Document::Secret(secret) => format!("{secret:#?}\n"),
         Document::Namespace(namespace) => namespace_to_yaml(namespace),
+        Document::Cluster(cluster) => crate::yaml::write(&super::cluster_to_value(cluster)),
         Document::Store(store) => crate::yaml::write(&super::store_to_value(store)),
         Document::Queue(queue) => crate::yaml::write(&super::queue_to_value(queue)),
     }

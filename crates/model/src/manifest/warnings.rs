@@ -47,13 +47,12 @@ pub fn warnings(app: &App, closed: &[String]) -> Vec<Problem> {
 
 /// `tls` is set per route, so the other routes of its host still answer plain HTTP.
 fn plain_routes_of_secured_hosts(app: &App) -> Vec<Problem> {
-    let routes =
-        || app.spec.components.iter().flat_map(|(name, one)| one.routes.iter().enumerate().map(move |(index, route)| (name, index, route)));
-    let secured: BTreeSet<&str> = routes()
+    let secured: BTreeSet<&str> = app
+        .routes()
         .filter(|(.., route)| route.tls.is_some() && route.https() == Https::Redirect)
         .map(|(.., route)| route.host.as_str())
         .collect();
-    let plain = routes().filter(|(.., route)| {
+    let plain = app.routes().filter(|(.., route)| {
         route.tls.is_none()
             && route.https.is_none()
             && !route.path.starts_with(ACME_CHALLENGE_PATH)

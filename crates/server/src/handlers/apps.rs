@@ -147,7 +147,7 @@ pub(crate) async fn undo(
     let now = clock::now();
     let undo = scaling::undo(&context.state(), &|revision| context.apps.get(revision), Undo { app: app.clone(), to: request.to });
     let change_request = ChangeRequest::change(&caller, &request.by, now, undo);
-    check_certificates_for_undo(&context, &app, &change_request, now)?;
+    check_secrets_for_undo(&context, &app, &change_request, now)?;
     let data = DataWarnings::of_request(&context, &change_request, std::slice::from_ref(&app)).await;
     data.refuse_if(check, None)?;
     let written = context.write_queue.write(change_request).await?;
@@ -192,28 +192,29 @@ pub(crate) async fn scale(
     let wanted = state.revision(&app, record.wanted).and_then(|revision| context.apps.get(revision)).ok_or_else(|| unknown_app(&app))?;
     let scale = scaling::requested_scale(&state, &wanted, &request.components)?;
     let change_request = ChangeRequest::change(&caller, &request.by, clock::now(), Change::SetScale(SetScale { app: app.clone(), scale }));
+    let before = context.state();
     let written = context.write_queue.write(change_request).await?;
     let state_view = context.state_view();
-    plan_preview::object_answers(&written.applied, |app| state_view.urls_of(app))
-        .into_iter()
-        .next()
-        .map(JsonResponse)
-        .ok_or_else(|| unknown_app(&app))
+    let mut answer =
+        plan_preview::object_answers(&written.applied, |app| state_view.urls_of(app)).pop().ok_or_else(|| unknown_app(&app))?;
+    if let Some(restored) = state_view.state.revision(&app, answer.revision).and_then(|revision| context.apps.get(revision)) {
+        answer.warnings.extend(crate::warnings::lost_auth(&context.apps, &before, &restored));
+    }
+    Ok(JsonResponse(answer))
 }
 
-/// The certificates in the Secrets of the earlier revision may have changed since.
-fn check_certificates_for_undo(
-    context: &ServerContext,
-    app: &AppId,
-    change_request: &ChangeRequest,
-    now: Timestamp,
-) -> Result<(), ApiError> {
+/// The certificates and API keys of the earlier revision may have changed since.
+fn check_secrets_for_undo(context: &ServerContext, app: &AppId, change_request: &ChangeRequest, now: Timestamp) -> Result<(), ApiError> {
     let state = context.state();
     // The write reports this refusal.
     let Ok(decided) = proposal::prepare(&state, change_request) else { return Ok(()) };
     let Some(Applied::Undone { restored, .. }) = decided.applied.first() else { return Ok(()) };
     let parsed = |revision: &_| context.apps.get(revision);
     let Some(earlier) = state.revision(app, *restored).and_then(parsed) else { return Ok(()) };
+    let problems = control::admission::route_policies::app_problems(&state, &Default::default(), &earlier);
+    if !problems.is_empty() {
+        return Err(ApiError::problems(problems.into_iter().map(|problem| (0, problem)).collect()));
+    }
     Ok(CertificateChecker { state: &state, parsed: &parsed, key: &context.cluster_key, now }.check_rollback(&earlier)?)
 }
 

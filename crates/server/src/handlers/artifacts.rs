@@ -76,8 +76,12 @@ pub(crate) async fn send_to_worker(
 ) -> Result<Response, ApiError> {
     let state = context.state();
     // In a blocking task: this reads the revisions of all placements of the node.
-    let needs =
-        tokio::task::spawn_blocking(move || state.needs_artifact(node, &digest) || assignment::is_precompiled(&state, node, &digest)).await;
+    let needs = tokio::task::spawn_blocking(move || {
+        state.needs_artifact(node, &digest)
+            || assignment::is_precompiled(&state, node, &digest)
+            || assignment::is_earlier_artifact(&state, node, &digest)
+    })
+    .await;
     if !needs.unwrap_or(false) {
         // Another server may have sent the worker a placement that is not applied here yet; the worker retries.
         let message = format!("artifact {digest} is not assigned to {node} in the state of this server");

@@ -16,6 +16,7 @@ pub(crate) mod node;
 pub(crate) mod nodes;
 pub(crate) mod peer;
 pub(crate) mod queues;
+pub(crate) mod rate;
 pub(crate) mod snapshot;
 pub(crate) mod storage_protocol;
 pub(crate) mod stores;

@@ -1,19 +1,23 @@
-//! Configs, secrets, namespaces and the audit log. Secrets are encrypted before they are written, and responses never contain a value.
+//! Configs, secrets, namespaces, the Cluster and the audit log. Secrets are encrypted before they are written, and responses never contain a value.
 
 use std::sync::Arc;
 
-use api::v1::{AuditQuery, AuditView, ConfigRequest, ConfigView, List, NamespaceView, SecretPatch, SecretRequest, SecretView, WriteAnswer};
+use api::v1::{
+    AuditQuery, AuditView, ConfigRequest, ConfigView, List, NamespaceView, SecretPatch, SecretRequest, SecretView, SettingsView,
+    WriteAnswer,
+};
 use axum::{
     Extension,
     extract::{Path, State},
 };
 use control::admission::{
     caller::Caller,
+    change_set, compatibility,
     conflict_retry::ConflictRetry,
     principal,
     proposal::{ChangeRequest, WriteOutcome},
     route_certificates::{CertificateChecker, certificate_view},
-    secret_values,
+    route_policies, secret_values,
 };
 use data_encoding::BASE64;
 use model::{
@@ -195,9 +199,16 @@ pub(crate) async fn delete_secret(
     Path(names): Path<(String, String)>,
     Query(Expectation { expect }): Query<Expectation>,
 ) -> Result<JsonResponse<WriteAnswer>, ApiError> {
-    let change = Change::DeleteSecret(DeleteObject { id: object_id(&caller, names)?, expected_version: expect });
+    let id = object_id(&caller, names)?;
+    route_policies::check_unused(&context.state(), &id)?;
+    let change = Change::DeleteSecret(DeleteObject { id, expected_version: expect });
     let written = context.write_queue.write(ChangeRequest::change(&caller, "", clock::now(), change)).await?;
     Ok(JsonResponse(WriteAnswer { index: written.index, version: None }))
+}
+
+pub(crate) async fn settings(State(context): State<Arc<ServerContext>>) -> JsonResponse<SettingsView> {
+    let state = context.state();
+    JsonResponse(SettingsView { cluster: change_set::cluster_of(&state), serves_sites: compatibility::serves_sites(&state) })
 }
 
 pub(crate) async fn namespaces(

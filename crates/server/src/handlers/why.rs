@@ -11,7 +11,7 @@ use axum::{
     extract::{RawQuery, State},
 };
 use control::admission::{caller::Caller, principal};
-use control::views::why::{self, WhySubject, data::UsedData, links};
+use control::views::why::{self, WhySubject, data::UsedData, edge, links};
 use futures_util::future::join_all;
 use model::{
     Code,
@@ -24,7 +24,7 @@ use crate::{
     clock,
     context::ServerContext,
     extract::{JsonResponse, Query},
-    limits::{RECENT_REQUESTS_WAIT_MAX, STORAGE_BARRIER_MAX, WORKER_ANSWER_MAX},
+    limits::{HOST_LOOKUP_MAX, RECENT_REQUESTS_WAIT_MAX, STORAGE_BARRIER_MAX, WORKER_ANSWER_MAX},
     worker_client::WorkerNode,
 };
 
@@ -49,8 +49,10 @@ pub(crate) async fn why(
                 step.text = with_node_names(&step.text, |node| context.peers.name(node.0));
             }
             if let Some(component) = answer.component.clone() {
+                edge::add_older_nodes(&mut answer, &context.state_view(), &component.app);
                 add_observations(&context, &mut answer, &component.into()).await;
             }
+            add_issuer(&context, &mut answer, url).await;
             // A route may use a host of this form.
             let is_routed = answer.steps.iter().any(|step| step.name == "host" && step.state == WhyState::Passes);
             if let (false, Some(link)) = (is_routed, links::link_name(url)) {
@@ -62,6 +64,7 @@ pub(crate) async fn why(
         (None, Some(subject), None) => {
             let may = |namespace: &Name| principal::check_namespace(&caller.principal, namespace);
             let (mut answer, subject) = why::of_app(&context.state_view(), subject, may)?;
+            edge::add_older_nodes(&mut answer, &context.state_view(), &subject.app);
             add_observations(&context, &mut answer, &subject).await;
             Ok(JsonResponse(answer))
         }
@@ -70,6 +73,22 @@ pub(crate) async fn why(
             Ok(JsonResponse(why::of_request(request, &entries)))
         }
         _ => Err(ApiError::new(Code::E0408, "ask about exactly one of `url`, `app` and `request`", "")),
+    }
+}
+
+/// Adds the orders of the certificate for the host of `url`, and after a failed one where that host leads.
+async fn add_issuer(context: &ServerContext, answer: &mut WhyAnswer, url: &str) {
+    let authority = url.split_once("://").map_or(url, |(_, rest)| rest).split(['/', '?', ':']).next().unwrap_or_default();
+    let host = authority.trim_end_matches('.').to_ascii_lowercase();
+    let obstacle = (!context.settings.orders_certificates).then_some("`shoal dev` orders no certificates");
+    if !edge::add_issuer(answer, &context.state_view(), &host, obstacle) {
+        return;
+    }
+    let found = timeout(HOST_LOOKUP_MAX, tokio::net::lookup_host((host.as_str(), 80))).await;
+    let addresses: Vec<String> = found.into_iter().flatten().flatten().map(|address| address.ip().to_string()).collect();
+    let addresses = if addresses.is_empty() { "no address".to_owned() } else { addresses.join(", ") };
+    for step in answer.steps.iter_mut().filter(|step| step.name == "issuer") {
+        step.text.push_str(&format!("; for the server `{host}` has {addresses}"));
     }
 }
 

@@ -256,6 +256,7 @@ pub(super) fn settings(data: &Path) -> Settings {
         https_port: None,
         allowed_hosts: Vec::new(),
         artifact_bytes_max: 1 << 30,
+        orders_certificates: false,
         supervisor_pid: std::process::id(),
     }
 }

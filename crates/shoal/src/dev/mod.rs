@@ -232,6 +232,7 @@ fn server_options(args: &DevArgs, data_directory: PathBuf, ports: &mut Ports, te
     let log = args.log.clone().or_else(|| std::env::var("SHOAL_LOG").ok()).unwrap_or_else(|| DEFAULT_LOG_FILTER.to_owned());
     ServerOptions {
         kind: NodeKind::Both,
+        orders_certificates: false,
         join: None,
         form: None,
         peer: None,

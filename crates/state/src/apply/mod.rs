@@ -2,6 +2,7 @@
 
 mod apps;
 mod authority;
+mod cluster;
 mod node_removal;
 mod nodes;
 mod objects;
@@ -66,6 +67,7 @@ impl State {
                 applied
             }
             CommandV1::ConfirmAuthority(confirm) => Ok(self.confirm_authority(confirm)),
+            CommandV1::Acme(step) => Ok(self.record_acme(step)),
             CommandV1::StorageGroup(step) => Ok(self.advance_storage_group(*step)),
         };
         self.publish_changes();

@@ -6,6 +6,7 @@
 
 mod apps;
 mod authority;
+mod cluster;
 mod intent;
 mod nodes;
 mod plan;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     apps::{DeleteApp, Deploy, DeployScaled, SetScale, Undo, UndoScaled},
     authority::{ConfirmAuthority, RotateAuthority, RotationPhase},
+    cluster::{AcmeAccount, AcmeStep, PutCluster},
     intent::{ExternalAction, RecordIntent},
     nodes::{
         Availability, FoundCluster, Join, JoinTokenProof, Locality, NodeAddresses, NodeFacts, NodeKeys, NodeRole, Recover, RemoveNode,
@@ -36,7 +38,7 @@ pub use self::{
 
 /// The newest schema that this program reads. Nodes report it when they join; the cluster writes the lowest one of all
 /// servers.
-pub const SCHEMA: u32 = 12;
+pub const SCHEMA: u32 = 13;
 
 /// The first schema with a scale. Older nodes have no mesh listener for requests, so while one is in the cluster, every
 /// component runs on every node.
@@ -63,6 +65,9 @@ pub const REBALANCE_SCHEMA: u32 = 11;
 
 /// The first schema with releases. While an older node is in the cluster, a revision gets the traffic when it is ready.
 pub const RELEASE_SCHEMA: u32 = 12;
+
+/// The first schema with the Cluster object, certificates by ACME, route policies, WebSockets and sites.
+pub const EDGE_SCHEMA: u32 = 13;
 
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -102,6 +107,8 @@ pub enum CommandV1 {
     StorageGroup(StorageGroupStep),
     /// Makes a restored snapshot a new cluster. Written by its only server, which raises the schema to 10 or more with it.
     Restore(Restore),
+    /// Written by the leader from schema 13 on.
+    Acme(AcmeStep),
 }
 
 /// A request of a user.
@@ -162,6 +169,8 @@ pub enum Change {
     SteerRollout(SteerRollout),
     /// Written from schema 12 on.
     UndoScaled(UndoScaled),
+    /// Written from schema 13 on.
+    PutCluster(PutCluster),
 }
 
 impl Change {
@@ -180,6 +189,7 @@ impl Change {
             | Self::PutSecret(_)
             | Self::PutNamespace(_)
             | Self::PutLimits(_)
+            | Self::PutCluster(_)
             | Self::PutStore(_)
             | Self::PutQueue(_) => "put",
             Self::DeleteConfig(_) | Self::DeleteSecret(_) | Self::DeleteNamespace(_) | Self::DeleteStore(_) | Self::DeleteQueue(_) => {
@@ -230,6 +240,7 @@ impl Change {
             Self::PutNamespace(PutNamespace { name, .. })
             | Self::PutLimits(PutLimits { put: PutNamespace { name, .. }, .. })
             | Self::DeleteNamespace(DeleteNamespace { name, .. }) => format!("namespace/{name}"),
+            Self::PutCluster(_) => "cluster".to_owned(),
             Self::RotateAuthority(_) => "authority".to_owned(),
         }
     }

@@ -4,6 +4,7 @@
 mod apps;
 mod audit;
 pub mod authority;
+mod cluster;
 mod nodes;
 mod release;
 mod stores;
@@ -14,6 +15,7 @@ pub use self::{
     apps::{AppRecord, Placement, Revision, Rollout, Unserved},
     audit::{AuditEntry, AuditOutcome, IdempotencyRecord},
     authority::{Authorities, AuthorityRotation, RetiredAuthority},
+    cluster::{AcmeFailure, ClusterSettings},
     nodes::{ClusterRecord, FOUNDER, NodeRecord},
     release::Release,
     stores::{BucketRecord, QueueRecord, StorageGroup, StoreRecord, TopicRecord},

@@ -9,8 +9,8 @@ use super::offence::Offence;
 
 /// From the bottom up; a crate may know only crates of layers below its own.
 const LAYERS: [(&str, &[&str]); 7] = [
-    ("domain", &["model", "atomic_file"]),
-    ("foundation", &["state", "storage", "inspect", "certificates", "transport", "procfs"]),
+    ("domain", &["model", "atomic_file", "site"]),
+    ("foundation", &["state", "storage", "inspect", "certificates", "transport", "procfs", "outbound"]),
     ("engines", &["scheduler", "consensus", "runtime", "gateway", "api"]),
     ("control", &["bootstrap", "control", "logs"]),
     ("services", &["server", "worker", "cli"]),
@@ -22,7 +22,7 @@ const LAYERS: [(&str, &[&str]); 7] = [
 const TOOL: &str = "xtask";
 
 /// A library and the only crates that may name it. A name that ends in `*` covers every library that starts so.
-const OWNERS: [(&str, &[&str]); 13] = [
+const OWNERS: [(&str, &[&str]); 16] = [
     ("wasmtime*", &["runtime"]),
     ("openraft", &["consensus"]),
     ("openraft-rt-sim", &["simulation"]),
@@ -31,7 +31,10 @@ const OWNERS: [(&str, &[&str]); 13] = [
     ("bincode", &["consensus", "state", "storage"]),
     ("wasmparser", &["inspect"]),
     ("axum", &["server", "worker"]),
-    ("rustls*", &["certificates", "transport", "gateway", "runtime"]),
+    ("rustls*", &["certificates", "transport", "gateway", "runtime", "outbound"]),
+    ("instant-acme", &["server"]),
+    ("jsonwebtoken", &["gateway"]),
+    ("brotli", &["site"]),
     ("serde-saphyr", &["model"]),
     ("clap*", &["cli", "shoal", "supervisor"]),
     ("landlock", &["supervisor"]),

@@ -9,6 +9,7 @@ use api::{
 use model::{
     Code,
     app::Metadata,
+    cluster::CLUSTER_NAME,
     id::{Index, Name, ObjectId, Timestamp},
     manifest,
     object::{Config, ConfigSpec, Namespace, NamespaceSpec, ValueSource},
@@ -27,6 +28,7 @@ use crate::{
         format::Listing,
         sanitize::sanitize,
         table::indented,
+        views::TableShape,
         yaml::to_yaml,
     },
     session::Session,
@@ -76,6 +78,22 @@ pub async fn members(query: &ListQuery, session: &Session) -> Result<Listing, Fa
         }
     }
     Ok(Listing { single: query.name.is_some(), ..member::listing(&cluster, query.shape) })
+}
+
+/// The Cluster object, in the form in which it can be applied again.
+pub async fn cluster(query: &ListQuery, session: &Session) -> Result<Listing, Failure> {
+    let found = session.client().await?.settings().await?.filter(|_| query.name.as_ref().is_none_or(|name| name == CLUSTER_NAME));
+    let cluster = found.ok_or_else(|| not_found(Kind::Cluster, query.name.as_deref().unwrap_or(CLUSTER_NAME)))?.cluster;
+    let shape = TableShape { namespaces: false, ..query.shape };
+    let mut table = shape.table(&["issuer", "email", "trusted proxies"], &[]);
+    let spec = &cluster.spec;
+    shape.row(
+        &mut table,
+        None,
+        [spec.acme_directory().to_owned(), spec.acme_email().unwrap_or_default().to_owned(), spec.trusted_proxies.join(",")],
+        [],
+    );
+    Ok(Listing { table, objects: vec![manifest::cluster_to_value(&cluster)], names: vec![format!("cluster/{CLUSTER_NAME}")], single: true })
 }
 
 /// Declared namespaces, and those that contain objects.

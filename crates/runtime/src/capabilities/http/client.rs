@@ -110,8 +110,8 @@ impl EgressClient {
     }
 
     /// Whether the cluster has instances of `component`.
-    pub(super) fn instances_of(&self, app: &model::id::AppId) -> std::collections::BTreeMap<model::id::Name, u32> {
-        self.http_context.links.get().map(|links| links.instances_of(app)).unwrap_or_default()
+    pub(super) fn links(&self) -> Option<Arc<dyn crate::links::LinkClient>> {
+        self.http_context.links.get().cloned()
     }
 
     pub(super) fn has_instances(&self, component: &ComponentId) -> bool {

@@ -69,7 +69,7 @@ impl ClusterSockets {
     }
 
     /// The policy for `port`.
-    pub(super) fn policy_for_port(&self, port: u16) -> PortPolicy {
+    pub(crate) fn policy_for_port(&self, port: u16) -> PortPolicy {
         let restricted = self.restricted.iter().filter(|socket| socket.port() == port).map(|socket| socket.ip().to_canonical()).collect();
         let mut found = PortPolicy { restricted, ..PortPolicy::default() };
         if self.blocked_ports.contains(&port) {
@@ -87,14 +87,14 @@ impl ClusterSockets {
 
 impl PortPolicy {
     /// Whether `address` is blocked; `is_own` reports whether an address belongs to this machine.
-    pub(super) fn blocks(&self, address: IpAddr, is_own: impl Fn(IpAddr) -> bool) -> bool {
+    pub(crate) fn blocks(&self, address: IpAddr, is_own: impl Fn(IpAddr) -> bool) -> bool {
         let mine = |address| is_loopback_or_unspecified(address) || is_own(address);
         self.blocked.contains(&address) || self.blocked.iter().any(|blocked| mine(*blocked)) && mine(address)
     }
 
     /// Whether `address` may belong to an unresolved name. Public addresses do not count: one unresolvable name would
     /// block port 443 everywhere.
-    pub(super) fn may_block(&self, address: IpAddr) -> bool {
+    pub(crate) fn may_block(&self, address: IpAddr) -> bool {
         let is_private = match address {
             // RFC 1918 and RFC 6598.
             IpAddr::V4(address) => address.is_private() || matches!(address.octets(), [100, 64..=127, ..]),

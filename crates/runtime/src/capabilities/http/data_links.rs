@@ -1,11 +1,11 @@
-//! Requests that are answered in the process, without a connection: those to linked buckets and Queues, and `http://shoal.internal/app`.
+//! Requests that are answered in the process, without a connection: those to linked buckets and Queues, and `http://shoal.internal`.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full};
-use model::id::Name;
+use model::id::AppId;
 use storage::{
     KeyValue, StoreError,
     http::{DataRequest, bucket, error_response, topic},
@@ -15,7 +15,7 @@ use storage::{
 use tokio::sync::Semaphore;
 use wasmtime_wasi_http::{Error, WasiBody};
 
-use crate::capabilities::retained_memory::QueuedBytes;
+use crate::{capabilities::retained_memory::QueuedBytes, links::LinkClient};
 
 /// The link name under which a guest asks about its own app.
 pub(super) const OWN_APP_LINK: &str = "shoal";
@@ -24,8 +24,8 @@ pub(super) const OWN_APP_LINK: &str = "shoal";
 pub(super) enum DataLink {
     Bucket(Arc<dyn KeyValue>),
     Queue(Arc<dyn Topics>),
-    /// The ready instances of each component.
-    OwnApp(BTreeMap<Name, u32>),
+    /// Its instances and channels, once the gateway runs.
+    OwnApp(AppId, Option<Arc<dyn LinkClient>>),
 }
 
 /// `in_flight` limits the requests of the sandbox, and with them the values that the host holds for it.
@@ -63,7 +63,8 @@ pub(super) async fn call(
         DataLink::Queue(_) if bytes > BODY_BYTES_MAX => too_large("message", BODY_BYTES_MAX),
         DataLink::Bucket(linked) => bucket::serve(&*linked, request).await,
         DataLink::Queue(linked) => topic::serve(&*linked, request).await,
-        DataLink::OwnApp(instances) => own_app(&instances, &request),
+        DataLink::OwnApp(..) if bytes > VALUE_BYTES_MAX => too_large("message", VALUE_BYTES_MAX),
+        DataLink::OwnApp(app, links) => own_app(&app, links.as_deref(), request),
     };
     let hold_permit = move |never| {
         let _ = &permit;
@@ -72,13 +73,19 @@ pub(super) async fn call(
     Ok((response.map(|body| Full::new(body).map_err(hold_permit).boxed_unsync()), Box::new(async { Ok(()) })))
 }
 
-fn own_app(instances: &BTreeMap<Name, u32>, request: &DataRequest<'_>) -> Response<Bytes> {
+fn own_app(app: &AppId, links: Option<&dyn LinkClient>, request: DataRequest<'_>) -> Response<Bytes> {
     let (status, kind, body) = if (request.method, request.path) == (&Method::GET, "app") {
+        let instances = links.map(|links| links.instances_of(app)).unwrap_or_default();
         // Names need no escaping in JSON.
         let components: Vec<String> = instances.iter().map(|(name, count)| format!(r#""{name}":{{"instances":{count}}}"#)).collect();
         (StatusCode::OK, "application/json", format!(r#"{{"components":{{{}}}}}"#, components.join(",")))
+    } else if let (&Method::POST, Some(channel), Some(links)) = (request.method, request.path.strip_prefix("channels/"), links) {
+        match links.broadcast(app, channel, request.headers.get(header::CONTENT_TYPE), request.body) {
+            true => (StatusCode::ACCEPTED, "text/plain", String::new()),
+            false => (StatusCode::BAD_REQUEST, "text/plain", "a channel has up to 128 letters, digits and - _ . : @ / % ~\n".to_owned()),
+        }
     } else {
-        (StatusCode::NOT_FOUND, "text/plain", "only GET http://shoal.internal/app is answered here\n".to_owned())
+        (StatusCode::NOT_FOUND, "text/plain", "only GET /app and POST /channels/NAME are answered at http://shoal.internal\n".to_owned())
     };
     Response::builder().status(status).header(header::CONTENT_TYPE, kind).body(body.into()).expect("its parts are constants")
 }

@@ -52,7 +52,8 @@ impl HttpContext {
     /// # Errors
     /// A message, when TLS is not available.
     pub(super) fn tls(&self) -> Result<Arc<ClientConfig>, String> {
-        let shared = self.tls_config.get_or_init(|| client_config(root_certificates()).map(Arc::new)).as_ref().map_err(Clone::clone)?;
+        let shared =
+            self.tls_config.get_or_init(|| client_config(outbound::root_certificates()).map(Arc::new)).as_ref().map_err(Clone::clone)?;
         let mut own = ClientConfig::clone(shared);
         // Components must not share TLS sessions: a server could correlate them.
         own.resumption = Resumption::in_memory_sessions(limits::EGRESS_TLS_SESSIONS_MAX);
@@ -75,25 +76,9 @@ fn client_config(roots: RootCertStore) -> Result<ClientConfig, String> {
     Ok(config)
 }
 
-/// The certificates of this machine, or of `SSL_CERT_FILE` and `SSL_CERT_DIR`; the built-in Mozilla roots when there
-/// are none.
-fn root_certificates() -> RootCertStore {
-    let native = rustls_native_certs::load_native_certs();
-    let mut roots = RootCertStore::empty();
-    let (added, ignored) = roots.add_parsable_certificates(native.certs);
-    for error in &native.errors {
-        tracing::warn!(error = %error, "cannot read trusted certificates");
-    }
-    if added == 0 {
-        tracing::warn!(ignored, "no trusted certificates on this machine; outgoing TLS uses the built-in ones");
-        roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
-    }
-    roots
-}
-
 /// Whether `address` belongs to this machine: the kernel uses it as the source address of a connection to itself, or
 /// allows a bind. Sends no packet.
-pub(super) fn is_local_address(address: IpAddr) -> bool {
+pub(crate) fn is_local_address(address: IpAddr) -> bool {
     let from = if address.is_ipv4() { IpAddr::from(Ipv4Addr::UNSPECIFIED) } else { IpAddr::from(Ipv6Addr::UNSPECIFIED) };
     let source = || {
         let socket = UdpSocket::bind((from, 0))?;

@@ -10,7 +10,7 @@ pub(super) mod connector;
 mod data_links;
 pub(super) mod destination;
 mod errors;
-pub(super) mod http_context;
+pub(crate) mod http_context;
 pub(super) mod linker;
 mod links;
 pub(super) mod resolver;
@@ -91,7 +91,7 @@ impl EgressGrant {
         // A link or a rule of the manifest with this name goes first.
         let is_own =
             || name == OWN_APP_LINK && self.links.find(&destination).is_none() && destination.decide(self.rules()) == Verdict::Denied;
-        self.data_links.get(name).cloned().or_else(|| is_own().then(|| DataLink::OwnApp(self.client.instances_of(app))))
+        self.data_links.get(name).cloned().or_else(|| is_own().then(|| DataLink::OwnApp(app.clone(), self.client.links())))
     }
 }
 

@@ -1,7 +1,7 @@
-//! The fields of Namespace and Cluster. Owns their descriptions and defaults.
+//! The fields of a Namespace. Owns their descriptions and defaults.
 
 use super::{
-    app::{COMPONENT, RESOURCES},
+    app::RESOURCES,
     shape::{Shape, record, record_of},
 };
 
@@ -50,59 +50,5 @@ record! {
     pub ALLOWED "Allowed" {
         /// What may be granted.
         "allowed": Shape::List(&Shape::Text); required(),
-    }
-}
-
-record! {
-    /// What holds for the whole cluster.
-    pub CLUSTER "ClusterSpec" {
-        /// Issuers of certificates by name.
-        "acme": Shape::Names(&Shape::Record(&ISSUER)),
-        /// Addresses whose forwarding headers are believed.
-        "trustedProxies": Shape::List(&Shape::Text),
-        /// Registries by host.
-        "registries": Shape::Map(&Shape::Record(&REGISTRY)); retired("remove it: the cluster pulls from no registry; download the component and write its path as `source`"),
-        /// Where logs and traces are sent.
-        "drains": record_of!(DRAINS); retired("remove it; start each node with `--otlp URL` for traces, and read logs with   shoal logs"),
-        /// Merged into every component of every app.
-        "defaults": Shape::Partial(&COMPONENT); retired("write `limits` in a Namespace, or `defaults` in an App"),
-    }
-}
-
-record! {
-    /// An issuer of certificates.
-    pub ISSUER "Issuer" {
-        /// Whom it writes to.
-        "email": Shape::Text; required(),
-        /// Its directory; left out, Let's Encrypt.
-        "directory": Shape::Text,
-    }
-}
-
-record! {
-    /// A registry.
-    pub REGISTRY "Registry" {
-        /// The Secret with its credentials.
-        "secret": Shape::Name; required(),
-    }
-}
-
-record! {
-    /// Where logs and traces are sent.
-    pub DRAINS "Drains" {
-        /// For logs.
-        "logs": Shape::List(&Shape::Record(&DRAIN)),
-        /// For traces.
-        "traces": Shape::List(&Shape::Record(&DRAIN)),
-    }
-}
-
-record! {
-    /// A receiver.
-    pub DRAIN "Drain" {
-        /// Its address.
-        "url": Shape::Text; required(),
-        /// The Secret with its credentials.
-        "secret": Shape::Name,
     }
 }

@@ -1,0 +1,181 @@
+//! What a worker reports to the control plane, and the answer.
+
+use std::collections::BTreeSet;
+
+use model::id::{ComponentId, Digest, Generation, NodeId, PlacementId};
+use serde::{Deserialize, Serialize};
+use transport::{AuthorityDigest, AuthorityList};
+
+use crate::{peer::Introduction, time::Time};
+
+/// A report of a worker: the complete status, sent on every change and every few seconds as a heartbeat.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Report {
+    /// The node that reports.
+    pub node: NodeId,
+    /// The generation of its assignment.
+    pub generation: Generation,
+    /// The worker's process id, for process metrics.
+    pub pid: u32,
+    /// Increases with every report of this process. Reports can arrive out of order over different paths.
+    #[serde(default)]
+    pub sequence: u64,
+    /// All its placements.
+    pub placements: Vec<ReportedPlacement>,
+    /// Events for users, repeated until a report with them is accepted.
+    #[serde(default)]
+    pub events: Vec<ReportedEvent>,
+    /// The authorities it trusts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub authorities: Option<HeldAuthorities>,
+    /// The node is stopping: its instances must run elsewhere first.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub leaving: bool,
+    /// The node has not compiled all artifacts that it was asked to precompile.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub precompiling: bool,
+    /// Components whose requests through this node's gateway all failed recently.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub failing: BTreeSet<ComponentId>,
+    /// Facts about a node without a control plane. Its version and address may have changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub introduction: Option<Introduction>,
+}
+
+/// An event on a worker.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ReportedEvent {
+    /// Starts at 1 in each process.
+    pub sequence: u64,
+    /// The time of the event.
+    pub at: Time,
+    /// The kind of event.
+    pub kind: ReportedEventKind,
+    /// The component, if the event has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub component: Option<ComponentId>,
+    /// One sentence.
+    pub message: String,
+}
+
+/// The kinds of worker events.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum ReportedEventKind {
+    /// The worker serves requests.
+    WorkerStarted,
+    /// A component was compiled.
+    CodeCompiled,
+    /// Guests of a component started to trap.
+    GuestsTrapped,
+}
+
+/// The phase of a placement according to its worker.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ReportedPlacement {
+    /// The placement.
+    pub placement: PlacementId,
+    /// The phase.
+    pub phase: Phase,
+}
+
+/// The phases of a placement, in order.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", tag = "phase")]
+pub enum Phase {
+    /// Received by the worker.
+    Assigned,
+    /// Downloads the artifact.
+    Fetching,
+    /// Compiles the artifact.
+    Compiling {
+        /// Start of the compilation; absent when it is done.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        since: Option<Time>,
+        /// The size of the artifact in bytes.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        bytes: Option<u64>,
+    },
+    /// Starts a probe sandbox.
+    Starting,
+    /// Waits for a dependency, for example a secret.
+    Waiting {
+        /// The dependency.
+        message: String,
+    },
+    /// Takes requests.
+    Ready,
+    /// Finishes its current requests.
+    Draining,
+    /// Has stopped.
+    Stopped,
+    /// Cannot run.
+    Failed {
+        /// `E0301` and the like.
+        code: String,
+        /// One sentence.
+        message: String,
+    },
+}
+
+/// The response to a report: the current servers and their keys.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ReportAnswer {
+    /// All servers, in order of id.
+    pub servers: Vec<KnownServer>,
+    /// Nodes up to this id that are not in the list are no servers or were removed.
+    pub complete_to: NodeId,
+    /// `HOST:PORT` of all API, peer and mesh sockets of servers. Guests can never connect to them.
+    #[serde(default)]
+    pub closed: Vec<String>,
+    /// The trusted authorities, if the report has an older set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub authorities: Option<AuthorityList>,
+    /// The number of desired components. Every worker runs one instance of each and gets them soon.
+    #[serde(default)]
+    pub wished: u64,
+    /// For a stopping node: no instance would be lost that can run elsewhere. Earlier servers omit it.
+    #[serde(default = "may_leave")]
+    pub may_leave: bool,
+    /// The server has too many workers: this one should move to a server that has fewer than this number.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub move_below: Option<u32>,
+}
+
+/// The workers of other nodes at one server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RemoteWorkers {
+    /// Those that follow its assignment stream.
+    pub connected: u32,
+}
+
+fn may_leave() -> bool {
+    true
+}
+
+/// The authorities that a worker trusts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct HeldAuthorities {
+    /// The version of the set.
+    pub version: u64,
+    /// The authority that signed its certificate.
+    pub shows: AuthorityDigest,
+}
+
+/// A server as a worker knows it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct KnownServer {
+    /// The node id.
+    pub node: NodeId,
+    /// `HOST:PORT` of its peer port; empty if it has none.
+    pub peer: String,
+    /// SHA-256 of its public key.
+    pub key: Digest,
+}

@@ -1,0 +1,147 @@
+//! Certificates of `tls: auto`: which hosts need one, where it is kept, and when the next order is due. Pure; `server` talks to the issuer.
+
+use std::collections::BTreeMap;
+
+use model::{
+    app::{Route, RouteTls},
+    id::{Digest, Name, ObjectId, Timestamp},
+};
+use state::{
+    SecretRecord, State,
+    command::{EDGE_SCHEMA, ObjectMetadata, SecretKind},
+    record::AcmeFailure,
+};
+
+/// The annotation of an ordered certificate with its host.
+const HOST_ANNOTATION: &str = "shoal.dev/acme-host";
+
+/// The annotation with the directory of its issuer.
+const DIRECTORY_ANNOTATION: &str = "shoal.dev/acme-directory";
+
+/// Minutes after the first failures, and after all later ones. Let's Encrypt allows five failed validations of a host in an hour.
+const RETRY_MINUTES: [u64; 4] = [1, 4, 15, 60];
+
+/// A host that needs a certificate in a namespace.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WantedCertificate {
+    pub host: String,
+    /// When the newest revision with this host was deployed.
+    pub deployed_at: Timestamp,
+}
+
+/// A stored certificate of the current issuer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Validity {
+    pub begins: Timestamp,
+    pub ends: Timestamp,
+    /// When the issuer asks for a renewal (RFC 9773).
+    pub suggested: Option<(Timestamp, Timestamp)>,
+}
+
+/// The Secret that keeps the certificate of `host`.
+pub fn secret_id(namespace: &Name, host: &str) -> ObjectId {
+    let name = format!("acme-{}", &Digest::of(host.as_bytes()).hex()[..16]);
+    ObjectId { namespace: namespace.clone(), name: name.parse().expect("hexadecimal digits fit into a name") }
+}
+
+/// The metadata of that Secret.
+pub fn secret_metadata(host: &str, directory: &str) -> ObjectMetadata {
+    let annotations = [(HOST_ANNOTATION, host), (DIRECTORY_ANNOTATION, directory)];
+    ObjectMetadata { annotations: annotations.map(|(key, value)| (key.to_owned(), value.to_owned())).into(), ..ObjectMetadata::default() }
+}
+
+/// The directory of the issuer from which the cluster got the certificate in `record`.
+pub fn issuer_of(record: &SecretRecord) -> Option<&str> {
+    let host = record.metadata.annotations.get(HOST_ANNOTATION)?;
+    let is_own = record.kind == SecretKind::Tls && record.id == secret_id(&record.id.namespace, host);
+    record.metadata.annotations.get(DIRECTORY_ANNOTATION).map(String::as_str).filter(|_| is_own)
+}
+
+/// Whether `route` answers plain HTTP because its first certificate has not arrived.
+pub fn serves_plain(state: &State, namespace: &Name, route: &Route) -> bool {
+    let has_certificate = || state.secret(&secret_id(namespace, &route.host)).is_some_and(|record| record.kind == SecretKind::Tls);
+    route.tls == Some(RouteTls::Auto) && route.https.is_none() && !has_certificate()
+}
+
+/// Why this cluster orders nothing.
+pub fn obstacle(state: &State) -> Option<&'static str> {
+    if state.is_drill() {
+        return Some("this cluster is a drill, which orders no certificates");
+    }
+    state.cluster().is_none_or(|cluster| cluster.schema < EDGE_SCHEMA).then_some("a server is too old to order certificates")
+}
+
+/// The hosts whose challenges the gateways answer, by their Secrets.
+pub fn wanted(state: &State) -> BTreeMap<ObjectId, WantedCertificate> {
+    let mut wanted = BTreeMap::new();
+    for app in state.apps() {
+        let Some(revision) = app.routed_revision().and_then(|number| state.revision(&app.id, number)) else { continue };
+        for host in revision.frozen.acme_hosts() {
+            let first = || WantedCertificate { host: host.clone(), deployed_at: revision.at };
+            let known = wanted.entry(secret_id(&app.id.namespace, host)).or_insert_with(first);
+            known.deployed_at = known.deployed_at.max(revision.at);
+        }
+    }
+    wanted
+}
+
+/// When to order for `wanted`, which has `stored`.
+pub fn next_order(state: &State, wanted: &WantedCertificate, stored: Option<Validity>) -> Timestamp {
+    let renewal = stored.map_or(Timestamp(0), |stored| renewal_time(&wanted.host, stored));
+    let settings_changed_at = state.settings().map_or(Timestamp(0), |settings| settings.changed_at);
+    renewal
+        .max(state.acme_failure(&wanted.host).map_or(Timestamp(0), |failure| retry_time(failure, settings_changed_at, wanted.deployed_at)))
+}
+
+/// Within the issuer's window, or shortly before two thirds of the lifetime. The host decides where, so that certificates of one day
+/// are not renewed together, and every leader finds the same time.
+fn renewal_time(host: &str, Validity { begins, ends, suggested }: Validity) -> Timestamp {
+    let lifetime = ends.millis_since(begins);
+    let (from, until) = suggested.map_or((begins.0 + lifetime * 19 / 30, begins.0 + lifetime * 2 / 3), |(from, until)| (from.0, until.0));
+    let share = u64::from(Digest::of(host.as_bytes()).0[0]);
+    // A window that begins too late must not let it expire.
+    Timestamp((from + until.saturating_sub(from) / 256 * share).min(begins.0 + lifetime * 9 / 10))
+}
+
+/// A changed Cluster may have mended the cause, and so may a new revision.
+fn retry_time(failure: &AcmeFailure, settings_changed_at: Timestamp, deployed_at: Timestamp) -> Timestamp {
+    let minutes = match failure.count as usize {
+        _ if settings_changed_at > failure.at => 0,
+        _ if deployed_at > failure.at => RETRY_MINUTES[0],
+        count => RETRY_MINUTES[count.clamp(1, RETRY_MINUTES.len()) - 1],
+    };
+    Timestamp(failure.at.0 + minutes * 60_000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: u64 = 86_400_000;
+
+    #[test]
+    fn renews_when_the_issuer_asks_and_else_before_two_thirds() {
+        let check = |suggested: Option<(u64, u64)>, expected: std::ops::RangeInclusive<u64>| {
+            let suggested = suggested.map(|(from, until)| (Timestamp(from * DAY), Timestamp(until * DAY)));
+            let stored = Validity { begins: Timestamp(100 * DAY), ends: Timestamp(190 * DAY), suggested };
+            let days: Vec<u64> = (0..50).map(|host| renewal_time(&format!("{host}.example"), stored).0 / DAY).collect();
+            assert_eq!((days.iter().min(), days.iter().max()), (Some(expected.start()), Some(expected.end())), "{suggested:?}");
+        };
+        check(None, 157..=159);
+        check(Some((120, 122)), 120..=121);
+        check(Some((1, 2)), 1..=1);
+        check(Some((200, 300)), 181..=181);
+        check(Some((130, 120)), 130..=130);
+    }
+
+    #[test]
+    fn waits_longer_after_each_failure_until_something_changes() {
+        let check = |count: u32, settings: u64, deployed: u64, minutes: u64| {
+            let failure = AcmeFailure { at: Timestamp(1_000), count, message: String::new() };
+            assert_eq!(retry_time(&failure, Timestamp(settings), Timestamp(deployed)), Timestamp(1_000 + minutes * 60_000), "{count}");
+        };
+        [(1, 1), (2, 4), (3, 15), (4, 60), (900, 60)].into_iter().for_each(|(count, minutes)| check(count, 0, 0, minutes));
+        check(4, 2_000, 0, 0);
+        check(4, 0, 2_000, 1);
+    }
+}

@@ -1,0 +1,76 @@
+//! What `why` adds about a URL from the state: the orders of its certificate, and nodes that are too old for its route.
+
+use api::{
+    time::Time,
+    v1::{WhyAnswer, WhyState, WhyStep},
+};
+use model::{Code, id::AppId};
+use state::{State, command::EDGE_SCHEMA};
+
+use crate::{
+    acme::{self, Validity},
+    views::state_view::StateView,
+};
+
+/// Adds the step `issuer` if a route of `host` has `tls: auto`. Returns whether the last order has failed.
+pub fn add_issuer(answer: &mut WhyAnswer, view: &StateView, host: &str, obstacle: Option<&str>) -> bool {
+    let state = &view.state;
+    let Some((id, wanted)) = acme::wanted(state).into_iter().find(|(_, wanted)| wanted.host == host) else { return false };
+    let spec = state.cluster_spec();
+    let directory = spec.acme_directory();
+    let record = state.secret(&id).filter(|record| acme::issuer_of(record) == Some(directory));
+    let certificate = record.and_then(|record| (view.certificate)(record));
+    let stored = certificate.map(|one| Validity { begins: one.begins_at.0, ends: one.expires_at.0, suggested: None });
+    let next = Time::from(acme::next_order(state, &wanted, stored).max(view.now));
+    let held = stored.map(|stored| format!("the certificate is valid until {}; ", Time::from(stored.ends))).unwrap_or_default();
+    let failure = state.acme_failure(host);
+    let (text, help) = match (obstacle.or_else(|| acme::obstacle(state)), failure, stored) {
+        (Some(obstacle), ..) => (format!("{held}{obstacle}"), None),
+        (None, Some(failure), _) => {
+            let text = format!("{held}the order at {} failed: {}; the next one is at {next}", Time::from(failure.at), failure.message);
+            (text, Some(format!("`{host}` must lead to port 80 of the nodes, for every one of its addresses")))
+        }
+        (None, None, Some(_)) => (format!("{held}{directory} renews it by {next}"), None),
+        (None, None, None) => (format!("a certificate is being ordered from {directory}"), None),
+    };
+    let is_valid = stored.is_some_and(|stored| stored.ends > view.now);
+    let is_fine = is_valid && failure.is_none();
+    let step = WhyStep {
+        name: "issuer".to_owned(),
+        state: if is_fine { WhyState::Passes } else { WhyState::Warns },
+        text,
+        code: (!is_fine).then(|| Code::E0516.into()),
+        help,
+    };
+    let blocked = answer.steps.iter().position(|step| step.name == "certificate" && step.state == WhyState::Blocks);
+    if blocked.is_some() {
+        answer.verdict = format!("`{host}` has no valid certificate: {}", step.text);
+    }
+    answer.steps.insert(blocked.unwrap_or(answer.steps.len()), step);
+    failure.is_some()
+}
+
+/// Adds the step `nodes` if `app` has policies that a node does not know: it was downgraded, or joined later.
+pub fn add_older_nodes(answer: &mut WhyAnswer, view: &StateView, app: &AppId) {
+    let Some(node) = older_worker(&view.state) else { return };
+    let revision = view.state.app(app).and_then(|record| view.state.revision(app, record.routed_revision()?));
+    let Some(spec) = revision.and_then(|revision| view.apps.get(revision)) else { return };
+    let effect = match spec.routes().map(|(.., route)| route) {
+        routes if routes.clone().any(|route| route.auth.is_some()) => "answers 404 for this app, because it cannot check `auth`",
+        routes if routes.clone().any(|route| !route.policy().is_empty()) || routes.clone().any(|route| route.orders_certificate()) => {
+            "ignores the policies of this app's routes and the challenges of its issuer"
+        }
+        _ => return,
+    };
+    let text = format!("{node} {effect}");
+    if answer.works {
+        (answer.works, answer.verdict) = (false, text.clone());
+    }
+    let help = Some("upgrade it, or send it no requests".to_owned());
+    answer.steps.push(WhyStep { name: "nodes".to_owned(), state: WhyState::Blocks, text, code: Some(Code::E0414.into()), help });
+}
+
+fn older_worker(state: &State) -> Option<String> {
+    let node = state.nodes().find(|node| node.is_worker() && node.schema < EDGE_SCHEMA)?;
+    Some(format!("{} runs shoal {} and", node.name, node.release))
+}

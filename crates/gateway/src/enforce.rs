@@ -1,0 +1,156 @@
+//! The layer that applies the policies of a route. Owns their order: redirect, preflight, limit by address or header, `auth`, limit by
+//! caller. A route without policies passes without an allocation, and links have none. It waits only for the first fetch of an issuer's keys.
+
+use std::{
+    future::Future,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use futures_util::future::{Either, Ready, ready};
+use http::{HeaderMap, HeaderValue, Request, StatusCode, header};
+use tower::{Service, ServiceExt as _};
+
+use crate::{
+    clock,
+    limits::FIRST_KEYS_WAIT,
+    live_table::LiveTable,
+    mesh::AFFINITY_HEADER,
+    policy::{
+        Policy, ResponsePolicy,
+        auth::{Auth, Caller},
+        client_value, compress, cors,
+    },
+    refusal::{BadRequest, Refusal},
+    request::{HostAndPath, Link, RoutedRequest},
+    table::{Route, RouteMatch, RoutingTable},
+};
+
+#[derive(Debug, Clone)]
+pub(crate) struct Enforce<S> {
+    pub(crate) inner: S,
+}
+
+/// A request that waits for keys.
+type AfterKeys<R> = Pin<Box<dyn Future<Output = Result<R, Refusal>> + Send>>;
+
+impl<S, R> Service<RoutedRequest> for Enforce<S>
+where
+    S: Service<RoutedRequest, Response = R, Error = Refusal, Future: Send> + Clone + Send + 'static,
+{
+    type Response = R;
+    type Error = Refusal;
+    type Future = Either<S::Future, Either<Ready<Result<R, Refusal>>, AfterKeys<R>>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Refusal>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, mut routed: RoutedRequest) -> Self::Future {
+        // In a release the other revision may have `auth`.
+        if routed.route.rule.policy.is_none() && routed.choice.is_none() {
+            return Either::Left(self.inner.call(routed));
+        }
+        let guard = guard(&routed.exchange.connection.gateway.publisher.live(), &routed.route, &routed.address, &routed.request);
+        if let Some(keys) = guard.as_deref().and_then(auth_of).and_then(Auth::unfetched_keys).cloned() {
+            let inner = self.inner.clone();
+            return Either::Right(Either::Right(Box::pin(async move {
+                let _ = tokio::time::timeout(FIRST_KEYS_WAIT, keys.fetched()).await;
+                enforce(&mut routed, guard)?;
+                inner.oneshot(routed).await
+            })));
+        }
+        match enforce(&mut routed, guard) {
+            Ok(()) => Either::Left(self.inner.call(routed)),
+            Err(refusal) => Either::Right(Either::Left(ready(Err(refusal)))),
+        }
+    }
+}
+
+fn enforce(routed: &mut RoutedRequest, guard: Option<Arc<Policy>>) -> Result<(), Refusal> {
+    let policy = routed.route.rule.policy.clone();
+    if let Some(policy) = &policy {
+        answer_without_component(routed, policy)?;
+        limit_rate(routed, policy, false)?;
+    }
+    if let Some(auth) = guard.as_deref().and_then(auth_of) {
+        auth.check(routed.request.headers())?.set_headers(routed.request.headers_mut());
+    }
+    if let Some(choice) = &mut routed.choice {
+        // The other revision gets the request only if it needs no other check, and would serve it at all.
+        let checked = guard.as_ref().and_then(|guard| guard.spec.auth.as_ref());
+        let is_alike = |other: &Policy| other.spec.auth.as_ref().is_none_or(|auth| Some(auth) == checked) && other.spec.redirect.is_none();
+        choice.other.take_if(|other| !other.route.rule.policy.as_deref().is_none_or(is_alike));
+    }
+    let Some(policy) = &policy else { return Ok(()) };
+    limit_rate(routed, policy, true)?;
+    routed.affinity = policy.hash_by.as_ref().and_then(|value| client_value::hash(b"", value, &routed.request, routed.exchange.client));
+    if let Some(hash) = routed.affinity {
+        routed.request.headers_mut().insert(AFFINITY_HEADER, hash.into());
+    }
+    Ok(())
+}
+
+/// Answers preflights and redirects, and prepares the headers of every response.
+fn answer_without_component(routed: &RoutedRequest, policy: &Arc<Policy>) -> Result<(), Refusal> {
+    let headers = routed.request.headers();
+    if policy.changes_responses() {
+        let (origin, accepts_gzip) = (headers.get(header::ORIGIN).cloned(), policy.spec.compress && compress::accepts_gzip(headers));
+        let _ = routed.exchange.response_policy.set(Box::new(ResponsePolicy { policy: policy.clone(), origin, accepts_gzip }));
+    }
+    // Browsers follow no redirect of a preflight.
+    if let Some(cors) = policy.cors.as_ref().filter(|_| cors::preflight_method(&routed.request).is_some()) {
+        return Err(Refusal::answer(StatusCode::NO_CONTENT, cors.preflight_headers(headers), ""));
+    }
+    let Some(target) = &policy.spec.redirect else { return Ok(()) };
+    let location = HeaderValue::try_from(routed.route.redirected(target, routed.request.uri())).map_err(|_| BadRequest::Target)?;
+    Err(Refusal::answer(StatusCode::PERMANENT_REDIRECT, HeaderMap::from_iter([(header::LOCATION, location)]), ""))
+}
+
+fn limit_rate(routed: &RoutedRequest, policy: &Policy, knows_caller: bool) -> Result<(), Refusal> {
+    let Some(limit) = policy.rate_limit.as_ref().filter(|limit| limit.needs_caller() == knows_caller) else { return Ok(()) };
+    // The end of a socket is not the client's request, and its component should learn of it.
+    if routed.address.is_closed_socket {
+        return Ok(());
+    }
+    let (exchange, key) = (&routed.exchange, limit.key(&routed.request, routed.exchange.client));
+    let admitted = exchange.connection.gateway.rates.admit(limit, key, clock::micros(exchange.started) * 1_000);
+    admitted.map_err(|wait| Refusal::RateLimited { wait })
+}
+
+fn auth_of(policy: &Policy) -> Option<&Auth> {
+    policy.auth.as_ref()
+}
+
+/// The policy whose `auth` a request for `route` must pass: that of the route, or during a release that of the other revision.
+pub(crate) fn guard<B>(live: &LiveTable, route: &Route, address: &HostAndPath, request: &Request<B>) -> Option<Arc<Policy>> {
+    let with_auth = |route: &Route| route.rule.policy.clone().filter(|policy| policy.auth.is_some());
+    let app = &route.rule.component.app;
+    let of_table = |table: &RoutingTable| match table.find(address.query(request)) {
+        RouteMatch::Route(found) if found.rule.component.app == *app => with_auth(found),
+        _ => None,
+    };
+    with_auth(route).or_else(|| {
+        let release = live.table.releases.get(app).filter(|_| request.extensions().get::<Link>().is_none())?;
+        of_table(&release.second).or_else(|| of_table(&live.table))
+    })
+}
+
+/// Checks a queued request again, whose route is that of a newer table.
+pub(crate) fn recheck(live: &LiveTable, routed: &mut RoutedRequest, before: &Route) -> Result<(), Refusal> {
+    let rule = &routed.route.rule;
+    let takes_sockets = rule.component.app == before.rule.component.app && routed.route.takes_sockets();
+    if routed.address.is_socket && !takes_sockets {
+        return Err(Refusal::NoRoute);
+    }
+    if let Some(policy) = &rule.policy {
+        answer_without_component(routed, policy)?;
+    }
+    match guard(live, &routed.route, &routed.address, &routed.request).as_deref().and_then(auth_of) {
+        Some(auth) => auth.check(routed.request.headers())?,
+        None => Caller::default(),
+    }
+    .set_headers(routed.request.headers_mut());
+    Ok(())
+}

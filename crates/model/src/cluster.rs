@@ -1,0 +1,111 @@
+//! The Cluster object: what holds on every node. Owns its canonical form; must never describe one machine, as flags do.
+
+use serde::{Deserialize, Serialize};
+
+use crate::kinds::{
+    app::COMPONENT,
+    common::Metadata,
+    shape::{Shape, record, record_of},
+};
+
+/// The name of the one Cluster.
+pub const CLUSTER_NAME: &str = "cluster";
+
+/// The directory of Let's Encrypt, which issues certificates unless the Cluster names another.
+pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
+
+/// Where Let's Encrypt publishes the terms to which an account agrees.
+pub const LETS_ENCRYPT_TERMS: &str = "https://letsencrypt.org/repository/";
+
+/// What holds for the whole cluster.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Cluster {
+    /// Its name is [`CLUSTER_NAME`].
+    pub metadata: Metadata,
+    /// The settings.
+    pub spec: ClusterSpec,
+}
+
+record! {
+    /// What holds for the whole cluster. A field that is left out has its default again.
+    #[derive(Default)]
+    pub CLUSTER "ClusterSpec" as ClusterSpec {
+        /// The issuer of certificates for `tls: auto`.
+        "acme": record_of!(ACME) => optional acme: Option<Acme>,
+        /// Addresses or networks of proxies whose forwarding headers are believed. `--trusted-proxies` replaces the list on its node.
+        "trustedProxies": Shape::List(&Shape::Text) => optional trusted_proxies: Vec<String>,
+        /// Registries by host.
+        "registries": Shape::Map(&Shape::Record(&REGISTRY)); retired("remove it: the cluster pulls from no registry; download the component and write its path as `source`"),
+        /// Where logs and traces are sent.
+        "drains": record_of!(DRAINS); retired("remove it; start each node with `--otlp URL` for traces, and read logs with   shoal logs"),
+        /// Merged into every component of every app.
+        "defaults": Shape::Partial(&COMPONENT); retired("write `limits` in a Namespace, or `defaults` in an App"),
+    }
+}
+
+record! {
+    /// An issuer of certificates. The cluster agrees to its terms when it opens an account.
+    #[derive(Default)]
+    pub ACME "Acme" as Acme {
+        /// Whom it may write to.
+        "email": Shape::Text => optional email: Option<String>,
+        /// The URL of its ACME directory; left out, Let's Encrypt.
+        "directory": Shape::Text => optional directory: Option<String>,
+    }
+}
+
+record! {
+    /// A registry.
+    pub REGISTRY "Registry" {
+        /// The Secret with its credentials.
+        "secret": Shape::Name; required(),
+    }
+}
+
+record! {
+    /// Where logs and traces are sent.
+    pub DRAINS "Drains" {
+        /// For logs.
+        "logs": Shape::List(&Shape::Record(&DRAIN)),
+        /// For traces.
+        "traces": Shape::List(&Shape::Record(&DRAIN)),
+    }
+}
+
+record! {
+    /// A receiver.
+    pub DRAIN "Drain" {
+        /// Its address.
+        "url": Shape::Text; required(),
+        /// The Secret with its credentials.
+        "secret": Shape::Name,
+    }
+}
+
+impl ClusterSpec {
+    /// The directory of the issuer.
+    pub fn acme_directory(&self) -> &str {
+        self.acme.as_ref().and_then(|acme| acme.directory.as_deref()).unwrap_or(LETS_ENCRYPT)
+    }
+
+    /// The contact of the account at the issuer.
+    pub fn acme_email(&self) -> Option<&str> {
+        self.acme.as_ref()?.email.as_deref()
+    }
+
+    /// One text for one spec, for the replicated state, which does not read it.
+    pub fn to_text(&self) -> String {
+        serde_json::to_string(self).expect("a spec has string keys only")
+    }
+
+    /// The spec of such a text; the default for one that this version did not write.
+    pub fn of_text(text: &str) -> Self {
+        serde_json::from_str(text).unwrap_or_default()
+    }
+}
+
+/// An entry of `trustedProxies`: a network, or one address.
+pub fn network(text: &str) -> Option<ipnet::IpNet> {
+    text.parse().ok().or_else(|| text.parse::<std::net::IpAddr>().ok().map(Into::into))
+}

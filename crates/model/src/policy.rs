@@ -1,0 +1,213 @@
+//! What a gateway does for a route before and after its component: authentication, rate limit, CORS, headers, redirect, compression, affinity and
+//! WebSockets. Owns their fields; must never see a request.
+
+use std::{collections::BTreeMap, str::FromStr};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    egress::{EgressRule, Scheme},
+    id::Name,
+    kinds::shape::{Shape, is_empty, record, record_of},
+    quantity::Millis,
+};
+
+/// The policies of one route. The default does nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct RoutePolicy {
+    /// Who may call it.
+    #[serde(skip_serializing_if = "is_empty")]
+    pub auth: Option<Auth>,
+    /// How many requests a client may make.
+    #[serde(skip_serializing_if = "is_empty")]
+    pub rate_limit: Option<RateLimit>,
+    /// Which other sites may call it from a browser.
+    #[serde(skip_serializing_if = "is_empty")]
+    pub cors: Option<Cors>,
+    /// Set on every response, by lower-case name.
+    #[serde(skip_serializing_if = "is_empty")]
+    pub response_headers: BTreeMap<String, String>,
+    /// Where its requests are sent instead.
+    #[serde(skip_serializing_if = "is_empty")]
+    pub redirect: Option<String>,
+    /// Responses are compressed.
+    #[serde(skip_serializing_if = "is_empty")]
+    pub compress: bool,
+    /// A [`RequestValue`] that chooses the instance.
+    #[serde(skip_serializing_if = "is_empty")]
+    pub hash_by: Option<String>,
+    /// It takes WebSockets.
+    #[serde(skip_serializing_if = "is_empty")]
+    pub websocket: bool,
+}
+
+record! {
+    /// Who may call a route. Others get 401.
+    #[derive(Default)]
+    pub AUTH "Auth" [["apiKeys"], ["jwt"]] as Auth {
+        /// Clients that send one of these keys, as a bearer token or in `X-Api-Key`.
+        "apiKeys": record_of!(API_KEYS) => optional api_keys: Option<ApiKeys>,
+        /// Clients that send a token of this issuer as a bearer token.
+        "jwt": record_of!(JWT) => optional jwt: Option<Jwt>,
+    }
+}
+
+record! {
+    /// Where keys are kept.
+    pub API_KEYS "ApiKeys" as ApiKeys {
+        /// A Secret of type `apiKeys`: each value is a key, and its name is the caller's.
+        "secret": Shape::Name; required() => secret: Name,
+    }
+}
+
+record! {
+    /// An issuer of JSON Web Tokens, which publishes its keys by OpenID Connect discovery.
+    pub JWT "Jwt" as Jwt {
+        /// Its URL, exactly as tokens have it in `iss`.
+        "issuer": Shape::Text; required() => issuer: String,
+        /// What tokens must have in `aud`.
+        "audience": Shape::Raw; required() => audience: String,
+    }
+}
+
+record! {
+    /// How many requests a client may make, at all gateways together. More get 429.
+    pub RATE_LIMIT "RateLimit" as RateLimit {
+        /// Requests in `every`.
+        "requests": Shape::AT_LEAST_ONE; required() => requests: u32,
+        /// The time for `requests`, up to a day.
+        "every": Shape::Duration; default("1s") => every: Millis,
+        /// Requests that may come at once; left out, `requests`.
+        "burst": Shape::AT_LEAST_ONE => optional burst: Option<u32>,
+        /// What identifies a client: `ip`, `caller` of `auth`, `header:NAME`, `cookie:NAME` or `query:NAME`. Without that value, its address.
+        "by": Shape::Text; default("ip") => by: String,
+    }
+}
+
+record! {
+    /// Which other sites may call a route from a browser.
+    pub CORS "Cors" as Cors {
+        /// `https://shop.example`, `https://*.shop.example` for every name below it, or `*`.
+        "origins": Shape::List(&Shape::Text); required() => origins: Vec<String>,
+        /// Browsers may send cookies.
+        "credentials": Shape::Boolean; default("false") => credentials: bool,
+        /// Response headers that scripts may read, beside the usual ones.
+        "exposeHeaders": Shape::List(&Shape::Text) => optional expose_headers: Vec<String>,
+        /// How long a browser keeps the answer to a preflight.
+        "maxAge": Shape::Duration; default("10m") => max_age: Millis,
+    }
+}
+
+/// What of a request identifies its client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RequestValue {
+    /// The address; of IPv6 its first 64 bits.
+    Ip,
+    /// The name of the API key, or `sub` of the token.
+    Caller,
+    /// By its name in lower case.
+    Header(String),
+    /// By its name.
+    Cookie(String),
+    /// By the name of the parameter.
+    Query(String),
+}
+
+/// An `http` or `https` URL without user, query and fragment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Url<'a> {
+    /// `http` or `https`.
+    pub scheme: Scheme,
+    /// With the port, if it is written.
+    pub authority: &'a str,
+    /// Without the port. An IPv6 address has its brackets.
+    pub host: &'a str,
+    /// The written one, or that of the scheme.
+    pub port: u16,
+    /// Empty, or with its first `/`.
+    pub path: &'a str,
+}
+
+impl RoutePolicy {
+    /// Whether it does nothing.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// The fields that are set, as a manifest names them.
+    pub fn fields(&self) -> impl Iterator<Item = &'static str> + use<> {
+        let Self { auth, rate_limit, cors, response_headers, redirect, compress, hash_by, websocket } = self;
+        let fields = [
+            ("auth", auth.is_some()),
+            ("rateLimit", rate_limit.is_some()),
+            ("cors", cors.is_some()),
+            ("responseHeaders", !response_headers.is_empty()),
+            ("redirect", redirect.is_some()),
+            ("compress", *compress),
+            ("hashBy", hash_by.is_some()),
+            ("websocket", *websocket),
+        ];
+        fields.into_iter().filter_map(|(name, is_set)| is_set.then_some(name))
+    }
+}
+
+impl Jwt {
+    /// The rule that a component would need to reach the issuer.
+    pub fn egress(&self) -> Option<EgressRule> {
+        let url = Url::parse(&self.issuer)?;
+        EgressRule::allowing(url.scheme, url.host, url.port)
+    }
+}
+
+impl FromStr for RequestValue {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        match text.split_once(':').filter(|(_, name)| is_token(name)) {
+            None if text == "ip" => Ok(Self::Ip),
+            None if text == "caller" => Ok(Self::Caller),
+            Some(("header", name)) => Ok(Self::Header(name.to_ascii_lowercase())),
+            Some(("cookie", name)) => Ok(Self::Cookie(name.to_owned())),
+            Some(("query", name)) => Ok(Self::Query(name.to_owned())),
+            _ => Err(()),
+        }
+    }
+}
+
+impl<'a> Url<'a> {
+    /// `None` unless `text` is such a URL in visible ASCII. The host may start with `*.`.
+    pub fn parse(text: &'a str) -> Option<Self> {
+        let (scheme, rest) = match text.split_once("://")? {
+            ("http", rest) => (Scheme::Http, rest),
+            ("https", rest) => (Scheme::Https, rest),
+            _ => return None,
+        };
+        let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
+            Some((host, port)) => (host, port.parse().ok().filter(|number| *number > 0 && !port.starts_with('+'))?),
+            None => (authority, scheme.default_port()?),
+        };
+        let is_address =
+            host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).is_some_and(|ip| ip.parse::<std::net::Ipv6Addr>().is_ok());
+        let name = host.strip_prefix("*.").unwrap_or(host);
+        let is_name = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
+        let is_path = path.bytes().all(|byte| byte.is_ascii_graphic() && !b"?#<>`\"\\".contains(&byte));
+        ((is_address || is_name) && is_path).then_some(Self { scheme, authority, host, port, path })
+    }
+
+    /// Whether the host is an address of this machine, which needs no TLS.
+    pub fn is_loopback(&self) -> bool {
+        self.host.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
+    }
+
+    /// Whether nobody between this machine and one server can change its answers.
+    pub fn is_secure(&self) -> bool {
+        !self.host.starts_with('*') && (self.scheme == Scheme::Https || self.is_loopback())
+    }
+}
+
+/// Whether `text` can name a method, a header or a cookie (RFC 9110, section 5.6.2).
+pub(crate) fn is_token(text: &str) -> bool {
+    (1..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte))
+}

@@ -1,0 +1,184 @@
+//! One request on a connection of its own: these requests are rare, and an idle connection would only be one more thing to break.
+
+use std::{
+    fmt, io,
+    net::{SocketAddr, ToSocketAddrs as _},
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use http::{HeaderValue, Request, Response, Uri, header, uri::Scheme};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper_util::rt::TokioIo;
+use rustls::{ClientConfig, pki_types::ServerName};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+    task::spawn_blocking,
+    time::timeout,
+};
+use tokio_rustls::TlsConnector;
+
+use crate::roots::root_certificates;
+
+/// One request from the lookup to the last byte.
+const REQUEST_MAX: Duration = Duration::from_secs(20);
+
+/// One address of several: a machine without a route to IPv6 must still reach the next.
+const CONNECT_MAX: Duration = Duration::from_secs(4);
+
+/// Bytes of a response. Certificate chains and key sets have some kilobytes.
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+
+static TLS: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| {
+    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = builder.with_safe_default_protocol_versions().expect("ring supports them");
+    Arc::new(builder.with_root_certificates(root_certificates()).with_no_client_auth())
+});
+
+/// Says in a few words that complete "the address is …" why no connection may go there. It may block.
+pub type AddressFilter = Arc<dyn Fn(SocketAddr) -> Result<(), &'static str> + Send + Sync>;
+
+/// Follows no redirects. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct Client {
+    filter: Option<AddressFilter>,
+}
+
+/// Why a request has no response.
+#[derive(Debug, thiserror::Error)]
+pub enum RequestError {
+    #[error("`{0}` is not an http or https URL")]
+    Url(Uri),
+    #[error("looking up {host}")]
+    Lookup { host: String, source: io::Error },
+    #[error("{host} leads to {address}, which is {why}")]
+    Denied { host: String, address: SocketAddr, why: &'static str },
+    #[error("connecting to {host}")]
+    Connect { host: String, source: io::Error },
+    #[error("setting up TLS with {host}; the authority of a private one belongs into SSL_CERT_FILE")]
+    Tls { host: String, source: io::Error },
+    #[error("reading the response of {host}")]
+    Response { host: String, source: Box<dyn std::error::Error + Send + Sync> },
+    #[error("{host} has not answered within {REQUEST_MAX:?}")]
+    Timeout { host: String },
+}
+
+impl Client {
+    /// Connects only to the addresses that `filter` admits.
+    pub fn with_filter(filter: AddressFilter) -> Self {
+        Self { filter: Some(filter) }
+    }
+
+    /// Sends `request`, which has an absolute URL, and reads the whole response.
+    ///
+    /// # Errors
+    /// The server cannot be reached or trusted, or its response is too long or too late.
+    pub async fn send(&self, mut request: Request<Bytes>) -> Result<Response<Bytes>, RequestError> {
+        let uri = request.uri().clone();
+        let is_tls = uri.scheme() == Some(&Scheme::HTTPS);
+        let authority =
+            uri.authority().filter(|authority| (is_tls || uri.scheme() == Some(&Scheme::HTTP)) && !authority.as_str().contains('@'));
+        let Some(authority) = authority else { return Err(RequestError::Url(uri)) };
+        let host = authority.host().trim_matches(['[', ']']).to_owned();
+        let port = authority.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
+        request.headers_mut().insert(header::HOST, HeaderValue::from_str(authority.as_str()).map_err(|_| RequestError::Url(uri.clone()))?);
+        request.headers_mut().entry(header::USER_AGENT).or_insert(HeaderValue::from_static(concat!("shoal/", env!("CARGO_PKG_VERSION"))));
+        *request.uri_mut() = uri.path_and_query().cloned().map_or_else(|| Uri::from_static("/"), Uri::from);
+        let send = async {
+            let stream = self.connect(&host, port).await?;
+            let exchanged = if is_tls {
+                exchange(secure(stream, &host).await.map_err(|source| RequestError::Tls { host: host.clone(), source })?, request).await
+            } else {
+                exchange(stream, request).await
+            };
+            exchanged.map_err(|source| RequestError::Response { host: host.clone(), source })
+        };
+        timeout(REQUEST_MAX, send).await.unwrap_or_else(|_| Err(RequestError::Timeout { host: host.clone() }))
+    }
+
+    async fn connect(&self, host: &str, port: u16) -> Result<TcpStream, RequestError> {
+        let (name, filter) = (host.to_owned(), self.filter.clone());
+        let lookup = move || {
+            let judge = |address| (address, filter.as_ref().map_or(Ok(()), |filter| filter(address)));
+            io::Result::Ok((name.as_str(), port).to_socket_addrs()?.map(judge).collect::<Vec<_>>())
+        };
+        let host = || host.to_owned();
+        let addresses = spawn_blocking(lookup).await.unwrap_or_else(|error| Err(error.into()));
+        let mut error = RequestError::Lookup { host: host(), source: io::ErrorKind::NotFound.into() };
+        for (address, verdict) in addresses.map_err(|source| RequestError::Lookup { host: host(), source })? {
+            if let Err(why) = verdict {
+                error = RequestError::Denied { host: host(), address, why };
+                continue;
+            }
+            match timeout(CONNECT_MAX, TcpStream::connect(address)).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+                Ok(stream) => {
+                    return stream.set_nodelay(true).map(|()| stream).map_err(|source| RequestError::Connect { host: host(), source });
+                }
+                Err(source) => error = RequestError::Connect { host: host(), source },
+            }
+        }
+        Err(error)
+    }
+}
+
+async fn secure(stream: TcpStream, host: &str) -> io::Result<impl AsyncRead + AsyncWrite + Unpin + Send + use<>> {
+    let config = spawn_blocking(|| TLS.clone()).await?;
+    TlsConnector::from(config).connect(ServerName::try_from(host.to_owned()).map_err(io::Error::other)?, stream).await
+}
+
+async fn exchange(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send,
+    request: Request<Bytes>,
+) -> Result<Response<Bytes>, Box<dyn std::error::Error + Send + Sync>> {
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    let response = async move {
+        let (head, body) = sender.send_request(request.map(Full::new)).await?.into_parts();
+        Ok(Response::from_parts(head, Limited::new(body, RESPONSE_BYTES_MAX).collect().await?.to_bytes()))
+    };
+    let mut response = std::pin::pin!(response);
+    tokio::select! {
+        response = &mut response => response,
+        // The response has the error of the connection, or its rest.
+        _ = connection => response.await,
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("Client").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::{
+        io::{AsyncReadExt as _, AsyncWriteExt as _},
+        net::TcpListener,
+    };
+
+    use super::*;
+
+    /// The result of a GET to a server that answers with `body_bytes` bytes.
+    async fn get(client: Client, body_bytes: usize) -> Result<usize, String> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let request = Request::get(format!("http://{}/keys", listener.local_addr().expect("bound"))).body(Bytes::new()).expect("a request");
+        let server = tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await?;
+            let _ = stream.read(&mut [0; 1024]).await?;
+            stream.write_all(format!("HTTP/1.1 200 OK\r\ncontent-length: {body_bytes}\r\n\r\n{}", "x".repeat(body_bytes)).as_bytes()).await
+        });
+        let result = client.send(request).await.map(|response| response.body().len()).map_err(|error| error.to_string());
+        server.abort();
+        result
+    }
+
+    #[tokio::test]
+    async fn reads_a_response_within_the_limit_from_an_admitted_address() {
+        assert_eq!(get(Client::default(), 70_000).await, Ok(70_000));
+        assert_eq!(get(Client::default(), RESPONSE_BYTES_MAX + 1).await, Err("reading the response of 127.0.0.1".to_owned()));
+        let denied = get(Client::with_filter(Arc::new(|_| Err("closed"))), 1).await;
+        assert!(denied.as_ref().is_err_and(|error| error.ends_with("which is closed")), "{denied:?}");
+    }
+}

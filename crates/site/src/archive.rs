@@ -1,0 +1,145 @@
+//! The format of a site. It comes from a deployer, so every offset is checked once, when it is opened.
+//!
+//! ```text
+//! "\0shoal-site-1\n"   files: u32
+//! for each file, in order of path:   path, content, gzip, brotli: (offset: u32, length: u32)   tag: 16 bytes
+//! the bytes that they point to
+//! SHA-256 of everything before
+//! ```
+//!
+//! Numbers are little-endian. A path has no first `/` and is in Unicode's form NFC. A compressed form of length 0 is absent.
+
+use std::{fs::File, io, ops::Range};
+
+use bytes::Bytes;
+use sha2::{Digest as _, Sha256};
+
+use crate::{FILES_MAX, PATH_BYTES_MAX};
+
+pub(crate) const MAGIC: &[u8] = b"\0shoal-site-1\n";
+pub(crate) const HEADER_BYTES: usize = MAGIC.len() + 4;
+pub(crate) const ENTRY_BYTES: usize = 4 * 8 + TAG_BYTES;
+pub(crate) const TAG_BYTES: usize = 16;
+pub(crate) const CHECKSUM_BYTES: usize = 32;
+
+/// A checked artifact. Clones share their bytes.
+#[derive(Debug, Clone)]
+pub struct Site {
+    bytes: Bytes,
+    files: usize,
+}
+
+/// Why bytes are not a site.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum SiteError {
+    #[error("it is truncated, or its checksum does not match")]
+    Checksum,
+    #[error("its index is longer than it, or has more than {FILES_MAX} files")]
+    Index,
+    #[error("file {0} of its index lies outside of it, or is out of order")]
+    Entry(usize),
+}
+
+/// The forms in which a file is kept.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Encoding {
+    Identity = 1,
+    Gzip = 2,
+    Brotli = 3,
+}
+
+/// One file.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Entry<'a> {
+    site: &'a Bytes,
+    fields: &'a [u8],
+}
+
+/// Whether `bytes` are meant to be a site, by their beginning.
+pub fn is_site(bytes: &[u8]) -> bool {
+    bytes.starts_with(MAGIC)
+}
+
+impl Site {
+    /// The number of files in `bytes`.
+    ///
+    /// # Errors
+    /// They are damaged.
+    pub fn check(bytes: &[u8]) -> Result<usize, SiteError> {
+        let (content, checksum) = bytes.split_last_chunk::<CHECKSUM_BYTES>().ok_or(SiteError::Checksum)?;
+        if Sha256::digest(content)[..] != checksum[..] {
+            return Err(SiteError::Checksum);
+        }
+        check_index(content)
+    }
+
+    /// Checks the index of `bytes`, but not their checksum, which takes a while.
+    ///
+    /// # Errors
+    /// It points outside of them.
+    pub fn open(bytes: Bytes) -> Result<Self, SiteError> {
+        Ok(Self { files: check_index(&bytes)?, bytes })
+    }
+
+    /// Maps `file`, which nobody may change, so that responses are slices of the page cache.
+    ///
+    /// # Errors
+    /// It cannot be mapped.
+    pub fn map(file: &File) -> io::Result<Bytes> {
+        // SAFETY: the caller owns the file, and replaces it only by renaming another.
+        Ok(Bytes::from_owner(unsafe { memmap2::Mmap::map(file) }?))
+    }
+
+    /// Whether it has a file at `path`, which has no first `/`.
+    pub fn has_file(&self, path: &str) -> bool {
+        self.find(path).is_some()
+    }
+
+    pub(crate) fn find(&self, path: &str) -> Option<Entry<'_>> {
+        let (entries, _) = self.bytes[HEADER_BYTES..][..self.files * ENTRY_BYTES].as_chunks::<ENTRY_BYTES>();
+        let at = entries.binary_search_by(|fields| self.bytes[range(fields, 0)].cmp(path.as_bytes())).ok()?;
+        Some(Entry { site: &self.bytes, fields: &entries[at] })
+    }
+}
+
+impl<'a> Entry<'a> {
+    pub(crate) fn path(self) -> &'a str {
+        std::str::from_utf8(&self.site[range(self.fields, 0)]).unwrap_or_default()
+    }
+
+    pub(crate) fn has(self, encoding: Encoding) -> bool {
+        encoding == Encoding::Identity || !range(self.fields, encoding as usize).is_empty()
+    }
+
+    pub(crate) fn content(self, encoding: Encoding) -> Bytes {
+        self.site.slice(range(self.fields, encoding as usize))
+    }
+
+    /// The beginning of the SHA-256 of its content.
+    pub(crate) fn tag(self) -> &'a [u8] {
+        &self.fields[ENTRY_BYTES - TAG_BYTES..]
+    }
+}
+
+fn check_index(bytes: &[u8]) -> Result<usize, SiteError> {
+    let files =
+        bytes.strip_prefix(MAGIC).filter(|rest| rest.len() >= 4).map(number).filter(|files| *files <= FILES_MAX).ok_or(SiteError::Index)?;
+    let index = bytes[HEADER_BYTES..].get(..files * ENTRY_BYTES).ok_or(SiteError::Index)?;
+    let mut before: &[u8] = &[];
+    for (at, fields) in index.chunks_exact(ENTRY_BYTES).enumerate() {
+        let is_inside = (0..4).all(|field| bytes.get(range(fields, field)).is_some());
+        // With a longer path a small artifact could make this loop read gigabytes.
+        let path = bytes.get(range(fields, 0)).filter(|path| is_inside && path.len() <= PATH_BYTES_MAX && *path > before);
+        before = path.filter(|path| std::str::from_utf8(path).is_ok()).ok_or(SiteError::Entry(at))?;
+    }
+    Ok(files)
+}
+
+fn range(fields: &[u8], field: usize) -> Range<usize> {
+    let offset = number(&fields[field * 8..]);
+    offset..offset.saturating_add(number(&fields[field * 8 + 4..]))
+}
+
+fn number(bytes: &[u8]) -> usize {
+    bytes.first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes) as usize)
+}

@@ -1,0 +1,36 @@
+//! Records of the Cluster object and of failed orders of certificates.
+
+use model::{
+    cluster::ClusterSpec,
+    id::{Index, Timestamp},
+};
+use serde::{Deserialize, Serialize};
+
+use crate::command::ObjectMetadata;
+
+/// The Cluster object. Without a record everything has its default.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterSettings {
+    pub metadata: ObjectMetadata,
+    /// As in [`PutCluster`](crate::command::PutCluster).
+    pub spec: String,
+    pub changed_at: Timestamp,
+    /// Index of the last change, for compare-and-set.
+    pub version: Index,
+}
+
+/// The failed orders for one host since its last certificate.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AcmeFailure {
+    /// Of the last one.
+    pub at: Timestamp,
+    pub count: u32,
+    /// What the issuer said.
+    pub message: String,
+}
+
+impl ClusterSettings {
+    pub fn spec(&self) -> ClusterSpec {
+        ClusterSpec::of_text(&self.spec)
+    }
+}
