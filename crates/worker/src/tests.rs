@@ -254,7 +254,7 @@ async fn endpoint_updates(State(state): State<ControlState>) -> Response<Body> {
 }
 
 /// Sends each value as a line, beginning with the current one.
-fn lines<T: Clone + Serialize + Send + Sync + 'static>(values: watch::Receiver<Option<T>>) -> Body {
+fn lines<T: Clone + serde::Serialize + Send + Sync + 'static>(values: watch::Receiver<Option<T>>) -> Body {
     let lines = stream::unfold((values, true), |(mut values, first)| async move {
         if !first {
             values.changed().await.ok()?;
