@@ -15,18 +15,21 @@ const HASH_CHARACTERS: usize = 8;
 
 /// Whether the content at `path` never changes.
 pub(crate) fn is_fingerprinted(path: &str) -> bool {
-    is_in_asset_directory(path)
+    DIRECTORIES.iter().any(|directory| is_below(path, directory))
         || is_asset(path) && (has_hexadecimal_hash(path, true) || short_hash(path).is_some_and(|hash| !is_words(hash)))
 }
 
 /// Whether a page of an earlier revision may still load `path`.
 pub(crate) fn may_be_fingerprinted(path: &str) -> bool {
-    let is_code = || matches!(extension(path), "js" | "mjs" | "css" | "wasm");
-    is_fingerprinted(path) || is_code() && (has_hexadecimal_hash(path, false) || short_hash(path).is_some())
+    let is_code = || matches!(extension(path), "js" | "mjs" | "css" | "wasm" | "woff" | "woff2");
+    // A picture may have been removed so that nobody sees it, so its name must look more like the work of a bundler.
+    let is_bundled =
+        || is_asset(path) && is_below(path, "assets/") && short_hash(path).is_some_and(|hash| hash.contains(char::is_uppercase));
+    is_fingerprinted(path) || is_code() && (has_hexadecimal_hash(path, false) || short_hash(path).is_some()) || is_bundled()
 }
 
-fn is_in_asset_directory(path: &str) -> bool {
-    DIRECTORIES.iter().any(|directory| path.split_once(directory).is_some_and(|(above, _)| above.is_empty() || above.ends_with('/')))
+fn is_below(path: &str, directory: &str) -> bool {
+    path.split_once(directory).is_some_and(|(above, _)| above.is_empty() || above.ends_with('/'))
 }
 
 fn is_asset(path: &str) -> bool {
@@ -56,8 +59,8 @@ fn short_hash(path: &str) -> Option<&str> {
     (before.ends_with(['-', '.']) && hash.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))).then_some(hash)
 }
 
-/// Whether a person may have written `text`, like `facebook`, `SemiBold`, `IMG_2041` or `1024x768`: no capital stands among small
-/// letters and digits where no word begins.
+/// Whether a person may have written `text`, like `facebook`, `SemiBold`, `IMG_2041`, `1024x768` or `DynamoDB`: it has a
+/// syllable, or no capital stands among small letters and digits where no word begins.
 fn is_words(text: &str) -> bool {
     let bytes = text.as_bytes();
     let is_shouted = !bytes.iter().any(u8::is_ascii_lowercase);
@@ -70,7 +73,12 @@ fn is_words(text: &str) -> bool {
         let begins_word = |at: usize| letters.get(at + 1..at + 3).is_some_and(|next| next.iter().all(u8::is_ascii_lowercase));
         !letters.iter().any(u8::is_ascii_lowercase) || (0..letters.len()).all(|at| !letters[at].is_ascii_uppercase() || begins_word(at))
     };
-    text.split(['-', '_']).all(is_word)
+    let is_syllable = |four: &[u8]| {
+        four[0].is_ascii_alphabetic()
+            && four[1..].iter().all(u8::is_ascii_lowercase)
+            && four[1..].iter().any(|byte| b"aeiou".contains(byte))
+    };
+    bytes.windows(4).any(is_syllable) || text.split(['-', '_']).all(is_word)
 }
 
 #[cfg(test)]
@@ -85,6 +93,9 @@ mod tests {
             "assets/index-D8b4DHJx.js.map",
             "static/js/main.3f2a1b4c.chunk.js",
             "book-a0b12cfe.js",
+            "mark-09e88c2c.min.js",
+            "fonts/open-sans-v17-all-charsets-300italic-2c7b95c0.woff2",
+            "assets/hero-CLDdwZDr.png",
             "chunk-X7KQ2MNB.js",
             "docs/_next/static/build/_buildManifest.js",
         ] {
@@ -99,13 +110,19 @@ mod tests {
             "fonts/Inter-SemiBold.woff2",
             "photo-IMG_2041.jpg",
             "hero-1024x768.jpg",
+            "assets/logo-DynamoDB.svg",
+            "logo-iOS-dark.png",
+            "vendor-jQueryUI.js",
+            "fonts/Source-MediumIt.otf",
             "avatars/user-0e4f1c52-7b1a-4c3d-9e8f-1a2b3c4d5e6f.png",
             "my_astro/logo.png",
             "é-é-é-é-é.js",
         ] {
             assert!(!is_fingerprinted(path), "{path}");
         }
-        assert!(["assets/index-DiwrgTda.js", "book-12345678.css"].iter().all(|path| may_be_fingerprinted(path) && !is_fingerprinted(path)));
-        assert!(!may_be_fingerprinted("secret-passport.jpg") && !may_be_fingerprinted("app.js"));
+        for path in ["assets/index-DiwrgTda.js", "book-12345678.css", "assets/vite-BF8QNONU.svg", "fonts/sans-12345678.woff2"] {
+            assert!(may_be_fingerprinted(path) && !is_fingerprinted(path), "{path}");
+        }
+        assert!(!["assets/secret-passport.jpg", "photo-IMG_2041.jpg", "app.js"].into_iter().any(may_be_fingerprinted));
     }
 }
