@@ -40,6 +40,18 @@ if ! ./shoal --version > /dev/null; then
     exit 1
 fi
 
+# Only a new node gets an HTTPS port: on one that has served before, it would start the redirects of routes with `tls`.
+first=yes
+for earlier in usr/local/bin/shoal etc/systemd/system/shoal.service var/lib/shoal var/lib/private/shoal; do
+    if [ -e "$root/$earlier" ]; then
+        first=
+    fi
+done
+https=$root/etc/systemd/system/shoal.service.d/https.conf
+if [ -n "$first" ] && [ ! -e "$https" ]; then
+    install -D -m 644 https.conf "$https"
+fi
+
 install -D -m 755 shoal "$root/usr/local/bin/shoal"
 install -D -m 755 uninstall.sh "$root/usr/local/sbin/shoal-uninstall"
 install -D -m 644 shoal.service "$root/etc/systemd/system/shoal.service"
@@ -67,7 +79,7 @@ fi
 
 if [ ! -d /run/systemd/system ]; then
     echo "installed /usr/local/bin/shoal; this machine does not run systemd, so start the node yourself:"
-    echo "  shoal server --data-dir /var/lib/shoal --http 0.0.0.0:80"
+    echo "  shoal server --data-dir /var/lib/shoal --http 0.0.0.0:80${first:+ --https 0.0.0.0:443}"
     exit 0
 fi
 systemd-sysusers /etc/sysusers.d/shoal.conf
@@ -88,5 +100,5 @@ if ! systemctl restart shoal; then
     echo "error: the node does not start; see why: journalctl -u shoal" >&2
     exit 1
 fi
-echo "the node is ready: it answers requests on port 80"
+echo "the node is ready: it answers requests on port 80${first:+, and on port 443 for routes with \`tls\`}"
 echo "next: sudo shoal apply -f app.yaml     (sudo shoal-uninstall removes it)"

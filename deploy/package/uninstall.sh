@@ -26,6 +26,11 @@ rm -f "$root/usr/local/bin/shoal" \
     "$root/usr/local/share/zsh/site-functions/_shoal" \
     "$root/usr/local/share/fish/vendor_completions.d/shoal.fish" \
     "$root/usr/local/sbin/shoal-uninstall"
+# It stays with the data, because install.sh writes it for a new node only.
+if [ "${1:-}" = --data ]; then
+    rm -f "$root/etc/systemd/system/shoal.service.d/https.conf"
+    rmdir "$root/etc/systemd/system/shoal.service.d" 2> /dev/null || true
+fi
 if [ -z "$root" ] && [ -d /run/systemd/system ]; then
     systemctl daemon-reload
 fi

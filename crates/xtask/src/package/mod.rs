@@ -19,13 +19,14 @@ const USAGE: &str = "usage: cargo xtask package [--binary FILE]
   --binary   pack this program instead of building one";
 
 /// Files of the archive besides the program and its completions, as paths in the repository.
-const FILES: [&str; 11] = [
+const FILES: [&str; 12] = [
     "deploy/package/install.sh",
     "deploy/package/uninstall.sh",
     "deploy/package/README.md",
     "deploy/systemd/shoal.service",
     "deploy/systemd/shoal.sysusers",
     "deploy/systemd/60-shoal.conf",
+    "deploy/systemd/https.conf",
     "deploy/systemd/tls.conf",
     "deploy/systemd/form.conf",
     "deploy/docker/Dockerfile",
@@ -126,10 +127,16 @@ mod tests {
         assert!(["docs/operate/forming.md", "deploy/systemd/README.md"].iter().all(|page| staged.join(page).is_file()));
         process::run(Command::new(staged.join("install.sh")).arg("--no-start").env("DESTDIR", &system)).unwrap();
         let installed = files_below(&system);
-        assert_eq!(installed.len(), 8, "{installed:?}");
+        assert_eq!(installed.len(), 9, "{installed:?}");
         let unit = fs::read_to_string(system.join("etc/systemd/system/shoal.service")).unwrap();
         let program = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/")?.split(' ').next()).unwrap();
         assert!(system.join(program).is_file(), "the unit starts a missing program");
+        let https = system.join("etc/systemd/system/shoal.service.d/https.conf");
+        let drop_in = fs::read_to_string(&https).unwrap();
+        fs::remove_file(&https).unwrap();
+        process::run(Command::new(staged.join("install.sh")).env("DESTDIR", &system)).unwrap();
+        assert!(drop_in.contains("SHOAL_HTTPS=") && !https.exists(), "only the first installation opens HTTPS");
+        fs::write(&https, drop_in).unwrap();
         fs::create_dir_all(system.join("var/lib/shoal")).unwrap();
         fs::write(system.join("var/lib/shoal/format"), "1").unwrap();
         process::run(Command::new(system.join("usr/local/sbin/shoal-uninstall")).arg("--data").env("DESTDIR", &system)).unwrap();
