@@ -128,7 +128,13 @@ impl Connection {
 
     /// `GET path` for `host`.
     pub fn get(&mut self, host: &str, path: &str) -> Result<Answer> {
-        self.send(&format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n\r\n"))
+        self.get_with(host, path, &[])
+    }
+
+    /// The same with more headers.
+    pub fn get_with(&mut self, host: &str, path: &str, headers: &[(&str, &str)]) -> Result<Answer> {
+        let headers: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+        self.send(&format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{headers}\r\n"))
     }
 
     /// `POST path` for `host`.

@@ -10,13 +10,16 @@ mod embed;
 mod fleet;
 mod fuzz;
 mod guests;
+mod overload;
 mod package;
+mod pebble;
 mod process;
 mod rehearse;
 mod signals;
 mod simulate;
 mod test;
 mod tidy;
+mod websocket;
 
 use std::{path::Path, process::ExitCode};
 

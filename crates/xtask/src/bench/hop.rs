@@ -1,23 +1,20 @@
 //! Cost of a request that a node forwards to the node with the instance, compared to nginx as a reverse proxy. Must never include the cost of the
 //! instance.
 
-use std::{
-    fs,
-    path::Path,
-    process::{Child, Command, Stdio},
-};
+use std::{path::Path, process::Command};
 
 use anyhow::{Context, Result, ensure};
 
 use super::{
     background_load::BackgroundLoad,
     client,
+    nginx::Nginx,
     report::{Section, median},
     requests::{self, CONNECTIONS, Run},
     server::{Bench, scaled_app, wait_for},
     wrk,
 };
-use crate::{cluster::Cluster, process, signals};
+use crate::{cluster::Cluster, process};
 
 /// The response body of `lean`, and of the upstream behind nginx.
 const ANSWER: &str = "Hello from Shoal, lean";
@@ -44,7 +41,7 @@ pub fn measure(bench: &Bench, rounds: usize, seconds: u64) -> Result<Section> {
     // Prefer a follower, because the work of a leader would be included.
     let without_instance = cluster.nodes.iter().filter(|node| !has_instance(&node.name)).max_by_key(|node| node.name != leader.name);
     let without_instance = without_instance.context("every node has an instance")?;
-    let nginx = Nginx::start(directory.path())?;
+    let nginx = Proxy::start(directory.path())?;
     let subject = |title, process, address: &str| {
         let address = address.trim_start_matches("http://").trim_end_matches('/').to_owned();
         Subject { title, process, address, runs: Vec::new(), single_connection_ms: Vec::new() }
@@ -100,13 +97,13 @@ fn section(subjects: &[Subject; 3], others: &str) -> Section {
 }
 
 /// Two nginx processes: a reverse proxy and its upstream.
-struct Nginx {
-    front: Child,
-    back: Child,
+struct Proxy {
+    front: Nginx,
+    _back: Nginx,
     address: String,
 }
 
-impl Nginx {
+impl Proxy {
     /// Starts both with a certificate for mutual TLS.
     fn start(directory: &Path) -> Result<Self> {
         let mut openssl = Command::new("openssl");
@@ -135,33 +132,9 @@ impl Nginx {
                  }}
              }}"
         );
-        let back = start(directory, "back", &upstream_config)?;
-        let nginx = Self { front: start(directory, "front", &proxy_config)?, back, address };
+        let back = Nginx::start(directory, "back", &upstream_config)?;
+        let nginx = Self { front: Nginx::start(directory, "front", &proxy_config)?, _back: back, address };
         wait_for("nginx", || client::status(&nginx.address, "localhost").ok().filter(|status| *status == 200))?;
         Ok(nginx)
-    }
-}
-
-/// Starts nginx with the configuration `http`, with paths below `directory`.
-fn start(directory: &Path, name: &str, http: &str) -> Result<Child> {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let text = format!(
-        "daemon off; worker_processes {cores}; pid {name}.pid; error_log {name}.log;\nevents {{ worker_connections 1024; }}\n\
-         http {{ keepalive_requests 100000000; {http} }}\n"
-    );
-    let file = directory.join(format!("{name}.conf"));
-    fs::write(&file, text)?;
-    let mut command = Command::new("nginx");
-    command.arg("-p").arg(directory).arg("-c").arg(&file).args(["-e", &format!("{name}.log")]);
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().context("nginx is needed: apt-get install nginx-light")
-}
-
-impl Drop for Nginx {
-    /// Sends SIGTERM: after SIGKILL the worker processes would remain.
-    fn drop(&mut self) {
-        for process in [&mut self.front, &mut self.back] {
-            signals::terminate(process.id());
-            let _ = process.wait();
-        }
     }
 }

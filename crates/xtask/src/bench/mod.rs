@@ -5,6 +5,7 @@ mod background_load;
 mod client;
 mod cluster;
 mod cold;
+mod edge;
 mod endpoints;
 mod hop;
 mod hostile;
@@ -12,6 +13,7 @@ mod idle;
 mod lost;
 mod many;
 mod neighbors;
+mod nginx;
 mod nodes;
 mod processes;
 mod recovery;
@@ -32,8 +34,8 @@ use server::Bench;
 
 /// Usage of `bench`.
 const USAGE: &str =
-    "usage: cargo xtask bench [requests|rollout|releases|recovery|neighbors|cold|idle|many|hop|endpoints|step|lost|nodes|cluster|store|hostile|all] [--rounds N] [--seconds N]
-                         [--workers N] [--apps N] [--against BINARY] [--write]
+    "usage: cargo xtask bench [requests|rollout|releases|recovery|neighbors|cold|idle|many|hop|endpoints|step|lost|nodes|cluster|store|hostile|edge|all] [--rounds N] [--seconds N]
+                         [--workers N] [--apps N] [--only PART] [--sockets N] [--binary BINARY] [--against BINARY] [--write]
   requests   CPU per request of `hello` against `wasmtime serve` 48, interleaved (needs wrk)
   rollout    from `shoal apply` of compiled code to its first 200
   releases   what a release that fails or hangs costs at 1,000 requests a second
@@ -50,6 +52,10 @@ const USAGE: &str =
   step       3,000 requests a second all at once, on a component that grows with load (needs wrk)
   lost       from the loss of a machine until its instances run elsewhere
   nodes      three servers, --workers (40) and --apps (1000) under traffic: machines are killed and return; not part of `all`
+  edge       files beside nginx, route policies, --sockets (10000) WebSockets and certificates, each beside its goal (needs wrk and
+             openssl; nginx, pebble and curl for their parts); not part of `all`. --only, which can be repeated, selects among files,
+             policies, limit, idle, chat, broadcast and certificate
+  --binary   measure the program BINARY instead of building one, as SHOAL_BINARY does
   --against  measure the program BINARY in the same run, for example one of an older commit, and show the ratios
   --write    put the figures into docs/benchmarks.md";
 
@@ -74,15 +80,20 @@ const SINGLE: [(&str, Measure); 13] = [
 ];
 
 /// Benchmarks that `all` does not include, because they take long.
-const NAMED_ONLY: [&str; 4] = ["nodes", "cluster", "store", "hostile"];
+const NAMED_ONLY: [&str; 5] = ["nodes", "cluster", "store", "hostile", "edge"];
 
 /// Options of a run.
+#[derive(Default)]
 struct Options {
     selection: String,
     rounds: usize,
     seconds: u64,
     workers: usize,
     apps: usize,
+    /// The parts of `edge`; empty for all.
+    only: Vec<String>,
+    sockets: usize,
+    binary: Option<PathBuf>,
     against: Option<PathBuf>,
     write: bool,
 }
@@ -93,7 +104,7 @@ struct Options {
 /// A tool is missing, a build fails, a server does not start, or a request fails.
 pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let options = parse(arguments)?;
-    let shoal = build(root)?;
+    let shoal = options.binary.clone().map_or_else(|| build(root), Ok)?;
     let guests = root.join("sample-apps/target/wasm32-wasip2/release");
     let old = options.against.clone().map(|shoal| Bench { shoal, guests: guests.clone() });
     let bench = Bench { shoal, guests };
@@ -116,6 +127,9 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     if options.selects("store") {
         sections.extend(cluster::measure_stores(&bench, options.rounds)?);
     }
+    if options.selects("edge") {
+        sections.push(edge::measure(&bench, old.as_ref(), &options)?);
+    }
     sections.iter().for_each(Section::print);
     if options.write {
         report::write(&root.join("docs/benchmarks.md"), &sections)?;
@@ -130,7 +144,8 @@ impl Options {
 }
 
 fn parse(arguments: &[String]) -> Result<Options> {
-    let mut options = Options { selection: "all".into(), rounds: 5, seconds: 5, workers: 40, apps: 1_000, against: None, write: false };
+    let mut options = Options { selection: "all".into(), rounds: 5, workers: 40, apps: 1_000, sockets: 10_000, ..Options::default() };
+    let mut seconds = None;
     let mut rest = arguments.iter();
     while let Some(argument) = rest.next() {
         let mut value = || rest.next().context(USAGE);
@@ -138,14 +153,21 @@ fn parse(arguments: &[String]) -> Result<Options> {
             "all" | "requests" => options.selection.clone_from(argument),
             name if NAMED_ONLY.contains(&name) || SINGLE.iter().any(|(known, _)| *known == name) => options.selection.clone_from(argument),
             "--rounds" => options.rounds = value()?.parse::<usize>().context(USAGE)?.clamp(1, 100_000),
-            "--seconds" => options.seconds = value()?.parse::<u64>().context(USAGE)?.clamp(1, 600),
+            "--seconds" => seconds = Some(value()?.parse::<u64>().context(USAGE)?.clamp(1, 600)),
             "--workers" => options.workers = value()?.parse::<usize>().context(USAGE)?.clamp(4, 500),
             "--apps" => options.apps = value()?.parse::<usize>().context(USAGE)?.clamp(1, 9_000),
+            "--only" => options.only.push(value()?.clone()),
+            "--sockets" => options.sockets = value()?.parse::<usize>().context(USAGE)?.clamp(10, 25_000),
+            "--binary" => options.binary = Some(value()?.into()),
             "--against" => options.against = Some(value()?.into()),
             "--write" => options.write = true,
             _ => bail!(USAGE),
         }
     }
+    let is_edge = options.selection == "edge";
+    ensure!(options.only.iter().all(|only| is_edge && edge::PARTS.iter().any(|(name, _)| name == only)), USAGE);
+    // It has many subjects, and short rounds keep those that it compares close in time.
+    options.seconds = seconds.unwrap_or(if is_edge { 2 } else { 5 });
     Ok(options)
 }
 

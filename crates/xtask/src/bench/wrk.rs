@@ -26,8 +26,14 @@ pub struct Run(Option<Child>);
 impl Run {
     /// Sends `GET path` with the host `host` to `address` on `connections` connections with one thread for `seconds`.
     pub fn start(address: &str, host: &str, path: &str, connections: u32, seconds: u64) -> Result<Self> {
+        Self::start_with(address, host, path, &[], connections, seconds)
+    }
+
+    /// The same with more headers, each as `NAME: VALUE`.
+    pub fn start_with(address: &str, host: &str, path: &str, headers: &[String], connections: u32, seconds: u64) -> Result<Self> {
         let child = Command::new("wrk")
             .args(["-t1", "--latency", "-c", &connections.to_string(), "-d", &format!("{seconds}s"), "--timeout", "30s"])
+            .args(headers.iter().flat_map(|header| ["-H", header]))
             .args(["-H", &format!("Host: {host}"), &format!("http://{address}{path}")])
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())

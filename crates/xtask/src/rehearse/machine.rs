@@ -3,7 +3,7 @@
 use std::{
     fs,
     os::unix::process::CommandExt,
-    path::Path,
+    path::{Path, PathBuf},
     process::Child,
     time::{Duration, Instant},
 };
@@ -31,6 +31,8 @@ pub struct Machine {
     pub shell: Shell,
     /// The command line of the service.
     service: String,
+    /// The `SSL_CERT_FILE` of the service.
+    pub authorities: Option<PathBuf>,
     supervisor: Option<Child>,
 }
 
@@ -39,16 +41,16 @@ impl Machine {
         let link = network.connect(name, address)?;
         let shell = Shell { program: program.to_owned(), directory: parent.join(name), namespace: Some(link.namespace.clone()) };
         fs::create_dir_all(&shell.directory).with_context(|| format!("making {}", shell.directory.display()))?;
-        Ok(Self { name, address, link, shell, service: String::new(), supervisor: None })
+        Ok(Self { name, address, link, shell, service: String::new(), authorities: None, supervisor: None })
     }
 
     pub fn gateway(&self) -> String {
         format!("http://{}:80", self.address)
     }
 
-    /// Makes `shoal LINE` the service, with the name of the machine and the port of the unit, and starts it without waiting.
+    /// Makes `shoal LINE` the service, with the name of the machine and the ports of an installation, and starts it without waiting.
     pub fn enable(&mut self, line: &str) -> Result<()> {
-        self.service = format!("{line} --name {} --http 0.0.0.0:80 --ready-file {READY_FILE}", self.name);
+        self.service = format!("{line} --name {} --http 0.0.0.0:80 --https 0.0.0.0:443 --ready-file {READY_FILE}", self.name);
         self.spawn()
     }
 
@@ -111,6 +113,7 @@ impl Machine {
         let _ = fs::remove_file(self.shell.directory.join(READY_FILE));
         let log = fs::File::options().create(true).append(true).open(self.shell.directory.join(LOG_FILE))?;
         let mut command = self.shell.command(&self.service);
+        command.envs(self.authorities.iter().map(|file| ("SSL_CERT_FILE", file)));
         command.stdout(log.try_clone()?).stderr(log).process_group(0);
         self.supervisor = Some(command.spawn().with_context(|| format!("starting {}", self.shell.program.display()))?);
         Ok(())

@@ -22,13 +22,13 @@ use std::{
     time::Instant,
 };
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
-use crate::{guests, process};
+use crate::{guests, pebble, process};
 use network::Network;
 use options::Options;
 use scenes::{Play, Scene};
-use stage::{Programs, Stage};
+use stage::{CHAT_COMPONENT, Programs, Stage};
 use verdict::{Outcome, Row};
 
 /// Plays the scenes and prints their table.
@@ -39,9 +39,11 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let options = Options::parse(arguments)?;
     let scenes = scenes::select(&options.only)?;
     network::check()?;
+    let plays = |name: &str| scenes.iter().any(|scene| scene.name == name);
+    ensure!(!plays(scenes::CERTIFICATES) || pebble::is_installed(), "the scene `{}` {}", scenes::CERTIFICATES, pebble::NEEDS);
+    let chat = if plays(scenes::WEBSOCKETS) { guests::build_named(root, &["chat"])?.pop() } else { None };
     let component = guests::build_language(root, "shop")?;
-    let needs_previous = scenes.iter().any(|scene| scene.name == scenes::UPGRADE);
-    let programs = programs(root, &options, needs_previous)?;
+    let programs = programs(root, &options, plays(scenes::UPGRADE))?;
     let parent = process::target_directory(root).join("rehearsals");
     fs::create_dir_all(&parent).with_context(|| format!("making {}", parent.display()))?;
     let directory = tempfile::Builder::new().prefix("").tempdir_in(parent)?.keep();
@@ -50,6 +52,12 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let network = Network::enter()?;
     let mut stage = Stage::new(&network, &directory, programs, options)?;
     stage.copy_shop(&root.join("sample-apps/shop"), &component)?;
+    if let Some(chat) = chat {
+        stage.laptop.write(CHAT_COMPONENT, fs::read(chat)?)?;
+    }
+    if plays(scenes::CERTIFICATES) {
+        stage.trust_pebble()?;
+    }
     let rows = play_all(&mut stage, &scenes);
     stage.traffic.stop();
     drop(network);

@@ -20,7 +20,7 @@ use crate::{process, signals};
 /// The rate of every link, in each direction.
 pub const LINK_MBIT: u32 = 100;
 
-const LAPTOP_ADDRESS: &str = "10.0.0.100";
+pub const LAPTOP_ADDRESS: &str = "10.0.0.100";
 
 /// The exit code of a shell after SIGINT.
 const EXIT_INTERRUPTED: i32 = 130;

@@ -10,7 +10,7 @@ const USAGE: &str = "usage: cargo xtask rehearse [--only SCENE] [--quick] [--app
   --apps N          number of small apps [200]
   --binary PATH     the program to rehearse [the release build]
   --previous PATH   the program to upgrade from [the previous release, built once into the user's cache]
-needs root, `ip` and `tc` (iproute2), and npm";
+needs root, `ip` and `tc` (iproute2), and npm; the scene `certificates` also pebble, openssl and curl";
 
 /// The documents of one manifest.
 const APPS_MAX: usize = 1_000;

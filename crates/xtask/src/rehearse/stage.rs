@@ -17,7 +17,7 @@ use super::{
     balancer::{Balancer, Service},
     ledger::{self, Books, Finding, Findings},
     machine::Machine,
-    network::{LINK_MBIT, Network},
+    network::{LAPTOP_ADDRESS, LINK_MBIT, Network},
     options::Options,
     request::Request,
     shell::Shell,
@@ -26,13 +26,16 @@ use super::{
     wait::{self, PATIENCE},
     why,
 };
-use crate::process;
+use crate::{pebble, process};
 
 const SERVERS: [(&str, &str); 3] = [("a", "10.0.0.1"), ("b", "10.0.0.2"), ("c", "10.0.0.3")];
 const SPARE: (&str, &str) = ("spare", "10.0.0.4");
 
 /// The shop's component on the laptop, where the manifest of the sample expects it.
 pub const COMPONENT: &str = "./target/languages/shop.wasm";
+
+/// The component of sample-apps/chat on the laptop.
+pub const CHAT_COMPONENT: &str = "./chat.wasm";
 
 pub struct Programs {
     /// What is installed at the start: the previous release if the week has an upgrade.
@@ -68,6 +71,13 @@ impl Stage {
     pub fn copy_shop(&self, sample: &Path, component: &Path) -> Result<()> {
         self.laptop.write(COMPONENT, fs::read(component)?)?;
         process::run(Command::new("cp").arg("--recursive").arg(sample).arg(self.laptop.directory.join("shop")))
+    }
+
+    /// Makes the servers trust a Pebble that a scene starts on the laptop. Call it before they start.
+    pub fn trust_pebble(&mut self) -> Result<()> {
+        let file = pebble::prepare(&self.laptop.directory, LAPTOP_ADDRESS)?;
+        self.servers.iter_mut().for_each(|server| server.authorities = Some(file.clone()));
+        Ok(())
     }
 
     /// Starts the traffic, which lasts until the end of the week.

@@ -47,17 +47,23 @@ pub struct Cluster<'a> {
 
 impl<'a> Cluster<'a> {
     pub fn start(bench: &'a Bench, workers: usize) -> Result<Self> {
+        Self::start_with(bench, workers, &[])
+    }
+
+    /// The same with `variables` in the environment of every node.
+    pub fn start_with(bench: &'a Bench, workers: usize, variables: &[(&str, &str)]) -> Result<Self> {
         let mut cluster = Self { bench, machines: Vec::new(), apps: BTreeMap::new(), directory: tempfile::tempdir()? };
-        (1..=SERVERS).try_for_each(|number| cluster.join("server", number))?;
+        (1..=SERVERS).try_for_each(|number| cluster.join("server", number, variables))?;
         let voters = |view: Value| Some(view["members"].as_array()?.iter().filter(|member| member["role"] == "voter").count());
         poll(SETUP_TIMEOUT, || (voters(cluster.get("/v1/cluster")?)? == SERVERS).then_some(())).context("not every server votes")?;
-        (1..=workers).try_for_each(|number| cluster.join("worker", number))?;
+        (1..=workers).try_for_each(|number| cluster.join("worker", number, variables))?;
         Ok(cluster)
     }
 
-    fn join(&mut self, role: &str, number: usize) -> Result<()> {
+    fn join(&mut self, role: &str, number: usize, variables: &[(&str, &str)]) -> Result<()> {
         let join = self.machines.first().map(|first| (first.address("peer"), first.ready["join"][role].as_str().unwrap_or_default()));
         let mut machine = Machine::new(&self.bench.shoal, self.directory.path(), format!("{role}-{number}"), role == "server", join)?;
+        machine.set_variables(variables);
         machine.start()?;
         machine.wait_until_ready()?;
         self.machines.push(machine);

@@ -1,6 +1,7 @@
 //! The table of scenes, in the order of the week. docs/contributing/rehearsal.md says how to add one.
 
 mod data;
+mod edge;
 mod load;
 mod machines;
 mod releases;
@@ -32,6 +33,10 @@ pub enum Play {
 /// With this scene the week starts on the previous release. It comes early, so that the others test the current one.
 pub const UPGRADE: &str = "upgrade";
 
+/// These need preparation before the machines start.
+pub const CERTIFICATES: &str = "certificates";
+pub const WEBSOCKETS: &str = "websockets";
+
 const SCENES: &[Scene] = &[
     Scene { name: "install", story: "three machines form a cluster, and a laptop logs in", play: Play::Setup(setup::install) },
     Scene { name: "deploy", story: "the shop and the small apps go live", play: Play::Setup(setup::deploy) },
@@ -43,16 +48,16 @@ const SCENES: &[Scene] = &[
     script("many-streams", "more event streams than two instances have memory for", load::many_streams),
     script("release-at-peak", "a new revision while the load has taken all memory", load::release_at_peak),
     script("secret", "the API key is rotated", secret::rotate),
+    script(CERTIFICATES, "one host gets a certificate by ACME, and the name of another leads nowhere", edge::certificates),
+    script("open-tabs", "a site is deployed while a tab loads a chunk of the old one", edge::open_tabs),
+    script("route-policies", "a stranger and a greedy partner call a route with API keys and a rate limit", edge::route_policies),
+    script(WEBSOCKETS, "users chat through a release and its undoing", edge::websockets),
     script("bad-message", "a message that crashes its handler, among good ones", data::bad_message),
     script("slow-link", "a 1 MiB value and a follower that catches up, at 20 Mbit/s", data::slow_link),
     script("drain", "the busiest machine is emptied for maintenance", machines::drain),
     script("join", "a fourth machine joins as a worker, and is removed again", machines::join),
     script("lost-machine", "the leader of the Stores is lost with its disk, and replaced", machines::lose),
     script("restore", "a backup is restored beside the live cluster", restore::drill),
-    open("certificates", "automatic certificates by ACME"),
-    open("open-tabs", "compressed sites whose earlier files stay available after a deploy"),
-    open("route-policies", "API keys, JWT and cluster-wide rate limits on routes"),
-    open("websockets", "WebSockets that survive rollouts"),
     open("cron", "components that are called on a schedule"),
     open("job", "jobs that run to their end, such as a migration before a deploy"),
     open("fair-shares", "reserved processor time, priorities and placement rules"),
