@@ -19,7 +19,7 @@ use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use model::Code;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tokio_websockets::{CloseCode, Error, Limits, Message, ServerBuilder, WebSocketStream};
+use tokio_websockets::{CloseCode, Error, Limits, Message, ServerBuilder, WebSocketStream, proto::ProtocolError};
 use tower::{Service, ServiceExt as _};
 
 use super::{
@@ -249,6 +249,10 @@ impl Wire {
             if let Some((code, _)) = message.as_close() {
                 return Poll::Ready(Err(Close::new(code, "")));
             }
+            // The library misses a text that ends within a character when its last fragment is empty.
+            if message.is_text() && std::str::from_utf8(message.as_payload()).is_err() {
+                return Poll::Ready(Err(broken(ProtocolError::InvalidUtf8.into())));
+            }
             if message.is_text() || message.is_binary() {
                 self.gateway.sockets.counts.received.fetch_add(1, Relaxed);
                 return Poll::Ready(Ok(Payload { is_text: message.is_text(), bytes: message.into_payload().into() }));
@@ -299,6 +303,7 @@ impl Wire {
 fn broken(error: Error) -> Close {
     match error {
         Error::PayloadTooLong { .. } => Close::new(CloseCode::MESSAGE_TOO_BIG, "the message is too long"),
+        Error::Protocol(ProtocolError::InvalidUtf8) => Close::new(CloseCode::INVALID_FRAME_PAYLOAD_DATA, "the text is not UTF-8"),
         Error::Protocol(error) => Close::new(CloseCode::PROTOCOL_ERROR, error.to_string()),
         error => Close { code: ABNORMAL, reason: error.to_string() },
     }
