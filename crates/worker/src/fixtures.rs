@@ -62,5 +62,8 @@ pub fn route(host: &str, component: &str, revision: u64) -> AssignedRoute {
         max_body: Bytes(10 << 20),
         certificate: None,
         https: Https::Both,
+        acme: false,
+        policy: Default::default(),
+        api_keys: None,
     }
 }

@@ -15,7 +15,7 @@ use state::command::{
     RotationPhase, SealedBytes, SecretKind, SetScale, Undo, UpdateNode, UpdateStatus, UserCommand,
 };
 
-fn check(command: CommandV1, expected: Expect) {
+pub fn check(command: CommandV1, expected: Expect) {
     let command = Command::V1(command);
     let bytes = bincode::serde::encode_to_vec(&command, bincode::config::standard()).expect("encodes");
     let (read, used): (Command, usize) = bincode::serde::decode_from_slice(&bytes, bincode::config::standard()).expect("decodes");
@@ -29,7 +29,7 @@ fn check(command: CommandV1, expected: Expect) {
     expected.assert_eq(&text);
 }
 
-fn check_change(change: Change, expected: Expect) {
+pub fn check_change(change: Change, expected: Expect) {
     let user = UserCommand {
         at: Timestamp(1_000),
         by: "ann".into(),

@@ -2,6 +2,7 @@
 
 mod app_commands;
 mod authority_rotation;
+mod cluster_settings;
 mod debug_redaction;
 mod golden;
 mod host_ownership;
