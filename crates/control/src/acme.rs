@@ -38,6 +38,13 @@ pub struct Validity {
     pub suggested: Option<(Timestamp, Timestamp)>,
 }
 
+impl Validity {
+    /// Of the certificate in `record`. Issuers date the beginning back; counted from its arrival, no certificate is due at once.
+    pub fn of(record: &SecretRecord, begins: Timestamp, ends: Timestamp) -> Self {
+        Self { begins: record.versions.last().map_or(begins, |version| version.at.max(begins)), ends, suggested: None }
+    }
+}
+
 /// The Secret that keeps the certificate of `host`.
 pub fn secret_id(namespace: &Name, host: &str) -> ObjectId {
     let name = format!("acme-{}", &Digest::of(host.as_bytes()).hex()[..16]);
@@ -91,6 +98,13 @@ pub fn next_order(state: &State, wanted: &WantedCertificate, stored: Option<Vali
     let settings_changed_at = state.settings().map_or(Timestamp(0), |settings| settings.changed_at);
     renewal
         .max(state.acme_failure(&wanted.host).map_or(Timestamp(0), |failure| retry_time(failure, settings_changed_at, wanted.deployed_at)))
+}
+
+/// Whether no order will follow the failure of `wanted`: the Cluster has returned to the issuer of `stored`.
+pub fn is_failure_outdated(state: &State, wanted: &WantedCertificate, stored: Option<Validity>, now: Timestamp) -> bool {
+    let is_changed =
+        state.acme_failure(&wanted.host).zip(state.settings()).is_some_and(|(failure, settings)| settings.changed_at > failure.at);
+    is_changed && next_order(state, wanted, stored) > now
 }
 
 /// Within the issuer's window, or shortly before two thirds of the lifetime. The host decides where, so that certificates of one day

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use certificates::CertificateInfo;
 use http_body_util::{BodyExt as _, Full};
 use instant_acme::{
-    Account, AccountBuilder, AuthorizationStatus, BodyWrapper, BytesResponse, CertificateIdentifier, ChallengeType, Error, HttpClient,
-    Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
+    Account, AccountBuilder, AuthorizationStatus, BodyWrapper, BytesResponse, CertificateIdentifier, ChallengeStatus, ChallengeType, Error,
+    HttpClient, Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
 };
 use model::{id::Timestamp, problem::chain};
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
@@ -120,7 +120,11 @@ async fn request_validation(order: &mut Order) -> Result<(), Error> {
     let mut authorizations = order.authorizations();
     while let Some(mut authorization) = authorizations.next().await.transpose()? {
         if authorization.status == AuthorizationStatus::Pending {
-            authorization.challenge(ChallengeType::Http01).ok_or(Error::Unsupported("the challenge http-01"))?.set_ready().await?;
+            let mut challenge = authorization.challenge(ChallengeType::Http01).ok_or(Error::Unsupported("the challenge http-01"))?;
+            // That of an earlier leader may be in progress.
+            if challenge.status == ChallengeStatus::Pending {
+                challenge.set_ready().await?;
+            }
         }
     }
     Ok(())

@@ -50,7 +50,13 @@ struct Renewer {
     orders: Arc<Orders>,
     /// By Secret.
     hosts: BTreeMap<ObjectId, Host>,
-    running: JoinSet<(ObjectId, Option<Suggestion>)>,
+    running: JoinSet<(ObjectId, Ended)>,
+}
+
+enum Ended {
+    Ordered,
+    /// The issuer was asked when to renew.
+    Asked(Option<Suggestion>),
 }
 
 struct Host {
@@ -84,7 +90,7 @@ impl Renewer {
             if acme::obstacle(&state).is_none() {
                 let wanted = acme::wanted(&state);
                 wait = wait.min(self.start_due(&state, &wanted));
-                self.settle_unwanted(&state, &wanted).await;
+                self.settle_outdated(&state, &wanted).await;
                 if tidy_at <= Instant::now() {
                     tidy_at = Instant::now() + ACME_IDLE_EVERY;
                     self.delete_expired(&state, &wanted).await;
@@ -127,10 +133,10 @@ impl Renewer {
                 let chain = host.stored.as_ref().map(|stored| stored.chain.clone());
                 self.running.spawn(async move {
                     match chain {
-                        Some(chain) if order_at > now => return (id, orders.ask(&chain).await),
+                        Some(chain) if order_at > now => return (id, Ended::Asked(orders.ask(&chain).await)),
                         chain => orders.order(&id, &name, chain.as_deref()).await,
                     }
-                    (id, None)
+                    (id, Ended::Ordered)
                 });
             }
         }
@@ -139,21 +145,23 @@ impl Renewer {
         wait
     }
 
-    fn record_end(&mut self, (id, suggestion): (ObjectId, Option<Suggestion>)) {
+    fn record_end(&mut self, (id, ended): (ObjectId, Ended)) {
         let Some(host) = self.hosts.get_mut(&id) else { return };
         (host.is_busy, host.not_before) = (false, Instant::now() + ACME_SPREAD_WAIT);
-        if let Some(stored) = &mut host.stored {
+        if let (Ended::Asked(suggestion), Some(stored)) = (ended, &mut host.stored) {
             stored.validity.suggested = suggestion.map(|one| one.window).or(stored.validity.suggested);
             let after = suggestion.map_or(ACME_ASK_EVERY, |one| one.ask_again.clamp(ACME_ASK_MIN, ACME_ASK_EVERY));
             stored.ask_at = Timestamp(clock::now().0 + after.as_millis() as u64);
         }
     }
 
-    /// Forgets the failures of hosts that no route has any more.
-    async fn settle_unwanted(&self, state: &State, wanted: &BTreeMap<ObjectId, WantedCertificate>) {
-        let hosts: BTreeSet<&str> = wanted.values().map(|wanted| wanted.host.as_str()).collect();
-        let unwanted: Vec<&str> = state.acme_failed_hosts().filter(|host| !hosts.contains(host)).collect();
-        for host in unwanted {
+    /// Forgets the failures of hosts that no route has any more, or that need no order.
+    async fn settle_outdated(&self, state: &State, wanted: &BTreeMap<ObjectId, WantedCertificate>) {
+        let validity = |id| Some(self.hosts.get(id)?.stored.as_ref()?.validity);
+        let failing = wanted.iter().filter(|(id, wanted)| !acme::is_failure_outdated(state, wanted, validity(*id), clock::now()));
+        let hosts: BTreeSet<&str> = failing.map(|(_, wanted)| wanted.host.as_str()).collect();
+        let outdated: Vec<&str> = state.acme_failed_hosts().filter(|host| !hosts.contains(host)).collect();
+        for host in outdated {
             self.orders.settle(host).await;
         }
     }
@@ -179,10 +187,8 @@ fn read(context: &ServerContext, record: &SecretRecord) -> Option<Stored> {
     let chain = stored_chain(&context.cluster_key, record)?;
     let info = CertificateInfo::parse(&chain).ok()?;
     let time = |seconds: i64| Timestamp(u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000));
-    // Issuers date the beginning back. Counted from its arrival, no certificate is due at once.
-    let stored_at = record.versions.last()?.at;
-    let validity = Validity { begins: time(info.not_before).max(stored_at), ends: time(info.not_after), suggested: None };
+    let validity = Validity::of(record, time(info.not_before), time(info.not_after));
     // An issuer that wants every certificate renewed at once must not get an order every few seconds.
-    let ask_at = Timestamp(stored_at.0 + (validity.ends.millis_since(validity.begins) / 10).min(ACME_ASK_EVERY.as_millis() as u64));
+    let ask_at = Timestamp(validity.begins.0 + (validity.ends.millis_since(validity.begins) / 10).min(ACME_ASK_EVERY.as_millis() as u64));
     Some(Stored { chain, validity, ask_at })
 }

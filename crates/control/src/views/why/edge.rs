@@ -12,15 +12,14 @@ use crate::{
     views::state_view::StateView,
 };
 
-/// Adds the step `issuer` if a route of `host` has `tls: auto`. Returns whether the last order has failed.
+/// Adds the step `issuer` if a route of `host` has `tls: auto`. Returns whether the addresses of `host` may explain a failed order.
 pub fn add_issuer(answer: &mut WhyAnswer, view: &StateView, host: &str, obstacle: Option<&str>) -> bool {
     let state = &view.state;
     let Some((id, wanted)) = acme::wanted(state).into_iter().find(|(_, wanted)| wanted.host == host) else { return false };
     let spec = state.cluster_spec();
     let directory = spec.acme_directory();
     let record = state.secret(&id).filter(|record| acme::issuer_of(record) == Some(directory));
-    let certificate = record.and_then(|record| (view.certificate)(record));
-    let stored = certificate.map(|one| Validity { begins: one.begins_at.0, ends: one.expires_at.0, suggested: None });
+    let stored = record.and_then(|record| (view.certificate)(record).map(|one| Validity::of(record, one.begins_at.0, one.expires_at.0)));
     let next = Time::from(acme::next_order(state, &wanted, stored).max(view.now));
     let held = stored.map(|stored| format!("the certificate is valid until {}; ", Time::from(stored.ends))).unwrap_or_default();
     let failure = state.acme_failure(host);
@@ -28,7 +27,11 @@ pub fn add_issuer(answer: &mut WhyAnswer, view: &StateView, host: &str, obstacle
         (Some(obstacle), ..) => (format!("{held}{obstacle}"), None),
         (None, Some(failure), _) => {
             let text = format!("{held}the order at {} failed: {}; the next one is at {next}", Time::from(failure.at), failure.message);
-            (text, Some(format!("`{host}` must lead to port 80 of the nodes, for every one of its addresses")))
+            let help = match is_about_host(&failure.message) {
+                true => format!("`{host}` must lead to port 80 of the nodes, for every one of its addresses"),
+                false => format!("check `acme` of the Cluster, and that the servers reach {directory}"),
+            };
+            (text, Some(help))
         }
         (None, None, Some(_)) => (format!("{held}{directory} renews it by {next}"), None),
         (None, None, None) => (format!("a certificate is being ordered from {directory}"), None),
@@ -47,7 +50,13 @@ pub fn add_issuer(answer: &mut WhyAnswer, view: &StateView, host: &str, obstacle
         answer.verdict = format!("`{host}` has no valid certificate: {}", step.text);
     }
     answer.steps.insert(blocked.unwrap_or(answer.steps.len()), step);
-    failure.is_some()
+    // Such a name has no address, and no resolver is to be asked for it (RFC 6761, section 6.4).
+    failure.is_some_and(|failure| is_about_host(&failure.message)) && !host.ends_with(".invalid")
+}
+
+/// Whether an order failed when the issuer called the host, by the error type at the end of `message` (RFC 8555, section 6.7).
+fn is_about_host(message: &str) -> bool {
+    ["(connection)", "(dns)", "(unauthorized)", "(incorrectResponse)", "(tls)"].iter().any(|kind| message.ends_with(kind))
 }
 
 /// Adds the step `nodes` if `app` has policies that a node does not know: it was downgraded, or joined later.
