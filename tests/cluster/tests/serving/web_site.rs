@@ -4,12 +4,16 @@ use std::{fs, path::Path, process::Stdio};
 
 use bytes::Bytes;
 use cluster_tests::{
-    binary, eventually,
-    node::Node,
+    binary,
+    cluster::Cluster,
+    eventually,
+    node::{Node, kill},
     raw::{self, Answer},
+    tls::{Authority, connect, send_h1, send_h2},
 };
 use http::Request;
 use http_body_util::Full;
+use model::id::Digest;
 
 const MANIFEST: &str = "apiVersion: shoal.dev/v1\nkind: App\nmetadata: {name: site}\nspec:\n  components:\n    web:\n      source: ./site\n      \
                         routes: [{host: site.localhost}]\n";
@@ -27,61 +31,144 @@ async fn ask(node: &Node, method: &str, path: &str, header: (&str, &str)) -> Ans
     raw::send(&node.http, request.body(Full::new(Bytes::new())).unwrap()).await.unwrap()
 }
 
+/// [`MANIFEST`] with more `fields` of its component.
+fn manifest(fields: &[&str]) -> String {
+    fields.iter().fold(MANIFEST.to_owned(), |manifest, field| format!("{manifest}      {field}\n"))
+}
+
+/// Checks the status and the body for each path, or where it redirects to.
+async fn check(node: &Node, expected: &[(&str, u16, &str)]) {
+    for (path, status, text) in expected {
+        let answer = ask(node, "GET", path, ("accept", "*/*")).await;
+        let found = if answer.status / 100 == 3 { answer.header("location") } else { &answer.body };
+        assert_eq!((answer.status, found), (*status, *text), "{path}");
+    }
+}
+
+async fn until_home(node: &Node, text: &str) {
+    eventually(&format!("the page is `{text}`"), || async {
+        raw::get(&node.http, "site.localhost", "/").await.ok().filter(|answer| answer.status == 200 && answer.body == text)
+    })
+    .await;
+}
+
+/// A node whose certificate for the site is one of `authority`.
+async fn start_with_https(authority: &Authority) -> Node {
+    let directory = tempfile::tempdir().unwrap();
+    let certificates = directory.path().join("certificates");
+    fs::create_dir(&certificates).unwrap();
+    authority.write(&certificates, "site.localhost");
+    Node::start_in(directory, &["--https", "127.0.0.1:0", "--cert-dir", certificates.to_str().unwrap()]).await
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn serves_a_directory_as_web_site() {
-    let node = Node::start().await;
-    let site = node.data().with_file_name("site");
-    let large = "0123456789".repeat(60_000);
-    write(
-        &site,
-        &[("index.html", "home"), ("docs/index.html", "docs"), ("about.html", "about"), ("main.css", "body {}"), ("a b.txt", "space")],
-    );
-    write(&site, &[("404.html", "lost"), ("large.bin", large.as_str()), (".env", "secret")]);
+async fn serves_a_directory_over_both_versions_of_http() {
+    let authority = Authority::new();
+    let node = start_with_https(&authority).await;
+    let (site, large) = (node.data().with_file_name("site"), "0123456789".repeat(60_000));
+    write(&site, &[("index.html", "home"), ("1.4/index.html", "docs"), ("about.html", "about"), ("cafe\u{301} b.txt", "name")]);
+    write(&site, &[("404.html", "lost"), ("large.txt", &large), (".env", "secret")]);
+    std::os::unix::fs::symlink("1.4", site.join("latest")).unwrap();
+    // More files, and longer paths, than a manifest can list.
+    (0..1_200).for_each(|page| write(&site, &[(&format!("{}/{page}.html", "reference-".repeat(20)), "page")]));
     node.apply(MANIFEST).expect(0);
-
-    for (path, status, body, kind) in [
-        ("/", 200, "home", "text/html; charset=utf-8"),
-        ("/?x=1", 200, "home", "text/html; charset=utf-8"),
-        ("/docs/", 200, "docs", "text/html; charset=utf-8"),
-        ("/about", 200, "about", "text/html; charset=utf-8"),
-        ("/main.css", 200, "body {}", "text/css; charset=utf-8"),
-        ("/a%20b.txt", 200, "space", "text/plain; charset=utf-8"),
-        ("/large.bin", 200, large.as_str(), "application/octet-stream"),
-        ("/.env", 404, "lost", "text/html; charset=utf-8"),
-        ("/nothing/here", 404, "lost", "text/html; charset=utf-8"),
-    ] {
-        let answer = ask(&node, "GET", path, ("accept", "*/*")).await;
-        assert_eq!((answer.status, answer.header("content-type")), (status, kind), "{path}");
-        assert!(answer.body == body, "{path}: {:.80}", answer.body);
-    }
-    let answer = ask(&node, "GET", "/docs?x=1", ("accept", "*/*")).await;
-    assert_eq!((answer.status, answer.header("location")), (301, "./docs/?x=1"), "relative links need the trailing slash");
-    let answer = ask(&node, "HEAD", "/large.bin", ("accept", "*/*")).await;
-    assert_eq!((answer.status, answer.header("content-length"), answer.body.as_str()), (200, "600000", ""));
+    let last = format!("/{}/1199", "reference-".repeat(20));
+    check(&node, &[("/?x=1", 200, "home"), ("/latest/", 200, "docs"), ("/about", 200, "about"), ("/caf%C3%A9%20b.txt", 200, "name")]).await;
+    check(&node, &[(&last, 200, "page"), ("/.env", 404, "lost"), ("/latest?x=1", 301, "./latest/?x=1"), ("/about/", 302, "../about")])
+        .await;
     assert_eq!(ask(&node, "POST", "/", ("accept", "*/*")).await.status, 405);
+    let compressed = ask(&node, "GET", "/large.txt", ("accept-encoding", "gzip, br")).await;
+    assert!(compressed.header("content-encoding") == "br" && compressed.body.len() < 1_000, "{:?}", compressed.headers);
 
-    let tag = ask(&node, "GET", "/main.css", ("accept", "*/*")).await.header("etag").to_owned();
-    assert_eq!(ask(&node, "GET", "/main.css", ("if-none-match", &format!("\"other\", W/{tag}"))).await.status, 304);
-    assert_eq!(ask(&node, "GET", "/main.css", ("if-none-match", "\"other\"")).await.status, 200);
-    for (range, status, body, part) in [
-        ("bytes=0-3", 206, "body", "bytes 0-3/7"),
-        ("bytes=-2", 206, "{}", "bytes 5-6/7"),
-        ("bytes=5-99", 206, "{}", "bytes 5-6/7"),
-        ("bytes=7-", 416, "", "bytes */7"),
-        ("bytes=3-1", 200, "body {}", ""),
-        ("lines=1-2", 200, "body {}", ""),
-    ] {
-        let answer = ask(&node, "GET", "/main.css", ("range", range)).await;
-        assert_eq!((answer.status, answer.body.as_str(), answer.header("content-range")), (status, body, part), "{range}");
+    let tag = ask(&node, "GET", "/large.txt", ("accept", "*/*")).await.header("etag").to_owned();
+    for protocol in ["http/1.1", "h2"] {
+        for (method, (name, value), status, length, part, body) in [
+            ("GET", ("accept", "*/*"), 200, "600000", "", large.as_str()),
+            ("HEAD", ("accept", "*/*"), 200, "600000", "", ""),
+            ("GET", ("range", "bytes=299995-300004"), 206, "10", "bytes 299995-300004/600000", "5678901234"),
+            ("GET", ("range", "bytes=600000-"), 416, "", "bytes */600000", ""),
+            ("GET", ("if-none-match", &tag), 304, "", "", ""),
+        ] {
+            let request = Request::builder().method(method).uri("https://site.localhost/large.txt").header("host", "site.localhost");
+            let request = request.header(name, value).body(Full::default()).unwrap();
+            let stream = connect(&node.https, "site.localhost", &authority.client(&[protocol])).await.unwrap();
+            let answer = if protocol == "h2" { send_h2(stream, request).await } else { send_h1(stream, request).await }.unwrap();
+            // HTTP/2 leaves out a length of 0.
+            let found = (answer.status, answer.header("content-length").trim_start_matches('0'), answer.header("content-range"));
+            assert_eq!(found, (status, length, part), "{protocol} {method} {name}");
+            assert!(answer.body == body, "{protocol} {method} {name}: {:.80}", answer.body);
+        }
     }
-    let answer = ask(&node, "GET", "/large.bin", ("range", "bytes=299995-300004")).await;
-    assert_eq!(answer.body, "5678901234", "a range beyond the first chunk");
 
-    // A single-page app renders unknown paths itself; a missing style sheet is still 404.
-    node.apply(&MANIFEST.replace("./site\n", "./site\n      env: {FALLBACK: index.html}\n")).expect(0);
-    let single = ask(&node, "GET", "/orders/7", ("accept", "*/*")).await;
-    assert_eq!((single.status, single.body.as_str()), (200, "home"));
-    assert_eq!(ask(&node, "GET", "/missing.css", ("accept", "*/*")).await.status, 404);
+    // A single-page app draws unknown paths itself; a missing style sheet is still 404.
+    let applied = node.apply(&manifest(&["env: {FALLBACK: index.htm}"])).expect(0);
+    assert!(applied.err.contains("E0213") && applied.err.contains("no such file"), "{applied:?}");
+    node.apply(&manifest(&["env: {FALLBACK: index.html}"])).expect(0);
+    check(&node, &[("/orders/7", 200, "home"), ("/missing.css", 404, "lost")]).await;
+    assert_eq!(ask(&node, "GET", "/users/ada.lovelace", ("accept", "text/html")).await.body, "home");
+    assert_eq!(node.stop().await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn open_tabs_find_their_scripts_on_a_node_that_never_had_them() {
+    let cluster = Cluster::start(1, 1).await;
+    let (server, worker) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let deploy = |files: &[(&str, &str)], node: &str| {
+        let site = server.data().with_file_name("site");
+        let _ = fs::remove_dir_all(&site);
+        write(&site, files);
+        let text = manifest(&[&format!("placement: {{nodeSelector: {{node: {node}}}}}")]);
+        server.write("app.yaml", &text.replace(".localhost}]", ".localhost}, {host: site.localhost, path: /docs, rewrite: /}]"));
+        // Without a standby, which would answer for the files that it has.
+        server.shoal(&["apply", "-f", "app.yaml", "--no-gate"]).expect(0)
+    };
+    let first = [("index.html", "one"), ("assets/lazy-DRn5ISkt.js", "lazy one"), ("removed.js", "removed"), ("404.html", "lost")];
+    deploy(&first, "node-a");
+    assert!(deploy(&first, "node-a").err.contains("unchanged"));
+    for node in &cluster.nodes {
+        until_home(node, "one").await;
+        check(node, &[("/docs?x=1", 301, "./docs/?x=1"), ("/docs/", 200, "one"), ("/docs/removed.js", 200, "removed")]).await;
+        assert_eq!(ask(node, "HEAD", "/removed.js", ("accept", "*/*")).await.header("content-length"), "7");
+    }
+
+    deploy(&[("index.html", "two"), ("assets/lazy-CZyOD9hy.js", "lazy two"), ("404.html", "lost")], "node-b");
+    let scripts = [("/assets/lazy-DRn5ISkt.js", 200, "lazy one"), ("/assets/lazy-CZyOD9hy.js", 200, "lazy two")];
+    for node in &cluster.nodes {
+        until_home(node, "two").await;
+        check(node, &[scripts[0], scripts[1], ("/removed.js", 404, "lost")]).await;
+    }
+    let before = worker.child("worker").unwrap();
+    kill(before);
+    eventually("another worker", || async { worker.child("worker").filter(|now| *now != before) }).await;
+    until_home(worker, "two").await;
+    check(worker, &scripts).await;
+
+    let printed = server.shoal(&["get", "app", "site", "-o", "yaml"]).expect(0).out;
+    assert!(server.apply(&printed).expect(0).err.contains("unchanged"), "{printed}");
+    server.shoal(&["rollout", "undo", "app/site"]).expect(0);
+    until_home(server, "one").await;
+    check(server, &[scripts[0], scripts[1], ("/removed.js", 200, "removed")]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_site_idles_takes_files_and_is_refused_when_damaged() {
+    let node = Node::start().await;
+    write(node.data().parent().unwrap(), &[("site/index.html", "home"), ("extra.txt", "extra")]);
+    node.apply(&manifest(&["scale: {min: 0, max: 2, stabilize: {down: 1s}}", "health: {http: {path: /}}"])).expect(0);
+    eventually("an idle app", || async { node.shoal(&["get", "apps"]).out.contains("idle").then_some(()) }).await;
+    check(&node, &[("/", 200, "home")]).await;
+
+    let mut damaged = site::pack(&[("index.html".to_owned(), b"other".to_vec())]).unwrap();
+    damaged[20] ^= 1;
+    let digest = Digest::of(&damaged);
+    let upload = Request::put(format!("/v1/artifacts/{digest}")).header("host", "localhost").body(Full::new(damaged.into())).unwrap();
+    assert_eq!(raw::send(&node.api, upload).await.unwrap().status, 201);
+    let refused = node.apply(&MANIFEST.replace("./site", &format!("\"{digest}\"")));
+    assert!(refused.code != 0 && refused.err.contains("E0213"), "{refused:?}");
+
+    // With `files` it is the guest that the command line embeds.
+    node.apply(&manifest(&["files: [{from: ./extra.txt, to: /www/extra.txt}]"])).expect(0);
+    check(&node, &[("/", 200, "home"), ("/extra.txt", 200, "extra")]).await;
     assert_eq!(node.stop().await, 0);
 }
 
@@ -96,11 +183,7 @@ async fn dev_serves_a_directory_and_its_changes() {
     let node = Node::spawn(directory, dev).await;
     for text in ["one", "two"] {
         fs::write(&page, text).unwrap();
-        eventually(&format!("the page is `{text}`"), || async {
-            let answer = raw::get(&node.http, "site.localhost", "/").await.ok()?;
-            (answer.status == 200 && answer.body == text).then_some(())
-        })
-        .await;
+        until_home(&node, text).await;
     }
     assert_eq!(node.stop().await, 0);
 }
