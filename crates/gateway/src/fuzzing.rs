@@ -59,3 +59,24 @@ pub fn normalize(parts: &mut Parts) -> Result<(String, String), String> {
     let address = crate::normalize::normalize(parts, HeadFacts::default()).map_err(|refusal| format!("{refusal:?}"))?;
     Ok((address.host, address.path.unwrap_or_else(|| parts.uri.path().to_owned())))
 }
+
+/// Reads `bytes` as everything that policies and WebSockets get from outside. No credentials may pass.
+pub fn read_untrusted(bytes: &[u8]) {
+    use crate::policy::{
+        auth::{Auth, Credentials},
+        compress,
+        jwt::IssuerKeys,
+    };
+    let _ = crate::websocket::channels::decode_broadcasts(bytes);
+    let _ = IssuerKeys::default().set(bytes);
+    let Ok(value) = http::HeaderValue::from_bytes(bytes) else { return };
+    let keys = std::sync::Arc::<IssuerKeys>::default();
+    keys.set(br#"{"keys":[{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#).expect("the key of RFC 8037");
+    let jwt = Some(model::policy::Jwt { issuer: "https://id.example".to_owned(), audience: "shop".to_owned() });
+    let auth = Auth::new(&model::policy::Auth { api_keys: None, jwt }, Credentials::Issuer(keys));
+    for name in ["authorization", "sec-websocket-protocol", "accept-encoding", "content-type"] {
+        let headers = http::HeaderMap::from_iter([(http::HeaderName::from_static(name), value.clone())]);
+        assert!(auth.check(&headers).is_err());
+        let _ = (compress::accepts_gzip(&headers), compress::is_compressible(http::StatusCode::OK, &headers, None));
+    }
+}

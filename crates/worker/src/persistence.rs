@@ -189,6 +189,7 @@ mod tests {
         let routes = vec![route("hello.localhost", "hello/web", 1)];
         let mut wanted = AssignmentPart::from(Assignment { routes, ..assignment(3, vec![place("hello/web", 1, 7, Wanted::Run)]) });
         wanted.apps[0].prepare = vec![Digest([1; 32])];
+        wanted.cluster = Some(AssignedCluster { acme_thumbprint: Some("print".to_owned()), ..AssignedCluster::default() });
         let app = "other".parse().unwrap();
         wanted.apps.push(AssignedApp { prepare: vec![Digest([2; 32])], serving: Some(RevisionNumber(4)), ..AssignedApp::empty(app) });
         let mut state = AssignmentState::default();

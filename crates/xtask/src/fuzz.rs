@@ -14,12 +14,12 @@ use crate::process;
 /// Usage of `fuzz`.
 const USAGE: &str = "usage: cargo xtask fuzz TARGET [--seconds N]
        cargo xtask fuzz --check
-  TARGET      manifest | inspect | frame | normalize
+  TARGET      manifest | inspect | frame | normalize | edge
   --seconds   for how long [60]; what is found lies in tests/fuzz/artifacts
   --check     only compile every target, with the toolchain of the workspace";
 
 /// Every target.
-const TARGETS: [&str; 4] = ["manifest", "inspect", "frame", "normalize"];
+const TARGETS: [&str; 5] = ["manifest", "inspect", "frame", "normalize", "edge"];
 
 /// Memory limit of one input in MiB; above it the input is a finding.
 const MEMORY_MIB_MAX: u32 = 2_048;

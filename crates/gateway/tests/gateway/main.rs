@@ -9,6 +9,7 @@ mod https_redirect;
 mod limits;
 mod lost_nodes;
 mod memory;
+mod policies;
 mod protocols;
 mod queue_wait;
 mod queueing;

@@ -129,7 +129,7 @@ async fn answer(stub: Arc<Stub>, local: LocalRequest) -> Result<Response<StubBod
             dropped.0 = None;
             Response::new(text("waited"))
         }
-        "/stream" => {
+        "/stream" | "/stream.txt" => {
             let mut frames = stub.frames.lock().expect("the lock is not poisoned").take().expect("the test gave frames");
             let (mut sender, body) = Channel::<Bytes, BoxError>::new(1);
             tokio::spawn(async move {
@@ -139,8 +139,10 @@ async fn answer(stub: Arc<Stub>, local: LocalRequest) -> Result<Response<StubBod
                     }
                 }
             });
-            Response::new(body.boxed_unsync())
+            let kind = if parts.uri.path() == "/stream" { None } else { Some(("content-type", "text/plain")) };
+            kind.into_iter().fold(Response::builder(), |head, (name, value)| head.header(name, value)).body(body.boxed_unsync()).expect("a response")
         }
+        "/page" => page(),
         "/trap" => return fail(CallErrorKind::Failed, model::Code::E0304, "wasm trap: the guest's secret"),
         "/late" => return fail(CallErrorKind::Timeout, model::Code::E0306, "epoch deadline"),
         "/busy" => return fail(CallErrorKind::Overloaded, model::Code::E0308, "no slot"),
@@ -184,6 +186,12 @@ fn forged() -> Response<StubBody> {
         .header("keep-alive", "timeout=1")
         .body(text("forged"))
         .expect("a response")
+}
+
+/// 200 kB of text, with headers that policies change.
+fn page() -> Response<StubBody> {
+    let head = Response::builder().header("content-type", "text/html").header("etag", "\"1\"").header("server", "guest");
+    head.header("access-control-allow-origin", "*").body(text("<p>page</p>\n".repeat(17_000))).expect("a response")
 }
 
 /// Trailers only, most of which a component must not set.

@@ -191,14 +191,12 @@ mod tests {
         check(
             "app.spec.components.routes.hashBy",
             expect![[r#"
-            app.spec.components.routes.hashBy
+                app.spec.components.routes.hashBy
 
-              Keep requests with the same value on one instance: `header:NAME`, `cookie:NAME` or `query:NAME`.
+                  Send requests with the same value to one instance while it has room: `ip`, `caller`, `header:NAME`, `cookie:NAME` or `query:NAME`.
 
-              type:     text
-              not supported yet: only its default is accepted
-              instead:  remove it, and keep what such requests share in a Store, with `links.store`
-        "#]],
+                  type:     text
+            "#]],
         );
     }
 

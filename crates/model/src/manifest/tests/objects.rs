@@ -412,14 +412,14 @@ fn rejects_invalid_config_and_secret_references() {
                |
             11 |       routes: [{host: a.com, tls: {acme: le}}, {host: b.com, tls: {secret: s, acme: le}}, {host: c.com, tls: on}]
                |                                    ^^^^ no longer part of the format
-               = help: write   tls: {secret: NAME}   and store the certificate of an ACME client with   shoal secret set NAME --type tls --cert FILE --key FILE
+               = help: write   tls: auto   and name the issuer in `acme` of the Cluster
 
             error[E0107]: `routes[1].tls.acme` of component `web` is retired
               --> app.yaml:11:79
                |
             11 |       routes: [{host: a.com, tls: {acme: le}}, {host: b.com, tls: {secret: s, acme: le}}, {host: c.com, tls: on}]
                |                                                                               ^^^^ no longer part of the format
-               = help: write   tls: {secret: NAME}   and store the certificate of an ACME client with   shoal secret set NAME --type tls --cert FILE --key FILE
+               = help: write   tls: auto   and name the issuer in `acme` of the Cluster
 
             error[E0112]: `secret` and `acme` of `routes[1].tls` of component `web` exclude each other
               --> app.yaml:11:79
@@ -428,12 +428,12 @@ fn rejects_invalid_config_and_secret_references() {
                |                                                                               ^^^^ `secret` is set on line 11
                = help: keep one of them
 
-            error[E0106]: `routes[2].tls` of component `web` is `on`, and it must be off or {secret: NAME}
+            error[E0106]: `routes[2].tls` of component `web` is `on`, and it must be off, auto or {secret: NAME}
               --> app.yaml:11:110
                |
             11 |       routes: [{host: a.com, tls: {acme: le}}, {host: b.com, tls: {secret: s, acme: le}}, {host: c.com, tls: on}]
                |                                                                                                              ^^ not one of the words
-               = help: write off or {secret: NAME}
+               = help: write off, auto or {secret: NAME}
         "#]],
     );
 }

@@ -91,8 +91,10 @@ fn the_table_has_every_retired_field() {
 
 #[test]
 fn written_defaults_leave_the_canonical_form_unchanged() {
-    let planned: [(&str, &[&str]); 7] = [
+    let planned: [(&str, &[&str]); 9] = [
         ("Route.compress", &["false"]),
+        ("Route.websocket", &["false"]),
+        ("Route.responseHeaders", &["{}"]),
         ("Resources.cpu", &["100m"]),
         ("Placement.spread", &["[node, zone]"]),
         ("Placement.affinity", &["[]"]),
@@ -115,7 +117,7 @@ fn other_values_get_one_refusal_with_the_remedy() {
     for (name, _, refused) in RETIRED {
         let (record, field) = split(name);
         let problems = parse(&manifest(record, &format!("{field}: {refused}")), "app.yaml", &vars(&[])).expect_err(name);
-        let problems: Vec<_> = problems.0.iter().filter(|problem| problem.path != "kind").collect();
+        let problems: Vec<_> = problems.0.iter().filter(|problem| !["kind", "metadata.name"].contains(&&*problem.path)).collect();
         let [problem] = problems.as_slice() else { panic!("{name}: {problems:?}") };
         assert!(problem.code == Code::E0107 && problem.message.ends_with("is retired"), "{problem:?}");
         assert_eq!(problem.help, fields[*name].instead);

@@ -168,12 +168,12 @@ fn route_tls_is_off_or_references_secret() {
     check(
         &routed("[{host: a.com, tls: cert}, {host: b.com, tls: {}}, {host: c.com, tls: {secret: }}]"),
         expect![[r#"
-            error[E0106]: `routes[0].tls` of component `web` is `cert`, and it must be off or {secret: NAME}
+            error[E0106]: `routes[0].tls` of component `web` is `cert`, and it must be off, auto or {secret: NAME}
              --> app.yaml:6:61
               |
             6 |     web: {source: ./hello.wasm, routes: [{host: a.com, tls: cert}, {host: b.com, tls: {}}, {host: c.com, tls: {secret: }}]}
               |                                                             ^^^^ not one of the words
-              = help: write off or {secret: NAME}
+              = help: write off, auto or {secret: NAME}
 
             error[E0105]: `routes[1].tls` of component `web` is empty
              --> app.yaml:6:87

@@ -50,19 +50,12 @@ fn rejects_unsupported_fields_unless_default() {
               |                                  ^^^ only its default `100m` is in effect
               = help: remove it: no processor time is reserved; `resources.cpuTime` limits a request, and `placement.nodeSelector` chooses larger nodes
 
-            error[E0107]: `routes[0].compress` of component `web` is not supported yet
-              --> app.yaml:13:30
-               |
-            13 |       routes: [{host: a.com, compress: true, tls: {acme: le}}]
-               |                              ^^^^^^^^ only its default `false` is in effect
-               = help: remove it, and compress in the component or in a proxy in front
-
             error[E0107]: `routes[0].tls.acme` of component `web` is retired
               --> app.yaml:13:52
                |
             13 |       routes: [{host: a.com, compress: true, tls: {acme: le}}]
                |                                                    ^^^^ no longer part of the format
-               = help: write   tls: {secret: NAME}   and store the certificate of an ACME client with   shoal secret set NAME --type tls --cert FILE --key FILE
+               = help: write   tls: auto   and name the issuer in `acme` of the Cluster
         "#]],
     );
 }
@@ -84,27 +77,6 @@ fn rejects_invalid_scale_with_help() {
         assert_eq!(output.matches("error[").count(), usize::from(!expected.is_empty()), "{scale}: {output}");
         assert!(output.contains(expected), "{scale}: {output}");
     }
-}
-
-#[test]
-fn validates_values_of_unsupported_fields() {
-    check(
-        &routed("[{host: a.com, rateLimit: {rps: 5, burst: many}}]"),
-        expect![[r#"
-            error[E0107]: `routes[0].rateLimit` of component `web` is not supported yet
-             --> app.yaml:6:56
-              |
-            6 |     web: {source: ./hello.wasm, routes: [{host: a.com, rateLimit: {rps: 5, burst: many}}]}
-              |                                                        ^^^^^^^^^ not in effect in this version
-              = help: remove it, and limit in a proxy in front; `resources.maxInFlight` and `resources.queue` bound the load of all clients together
-
-            error[E0103]: `routes[0].rateLimit.burst` of component `web` must be a whole number, and this is `many`
-             --> app.yaml:6:83
-              |
-            6 |     web: {source: ./hello.wasm, routes: [{host: a.com, rateLimit: {rps: 5, burst: many}}]}
-              |                                                                                   ^^^^ expected a whole number
-        "#]],
-    );
 }
 
 #[test]
@@ -148,20 +120,6 @@ fn large_manifest_reports_unsupported_fields() {
         6 |   rollout: {maxSurge: 1, autoRollback: true}
           |             ^^^^^^^^ no longer part of the format
           = help: remove it: on a full node a new instance takes over the memory of an old one, so a rollout needs no extra room
-
-        error[E0107]: `routes[0].compress` of component `web` is not supported yet
-          --> app.yaml:10:47
-           |
-        10 |       routes: [{host: "${var.host}", path: /, compress: true}]
-           |                                               ^^^^^^^^ only its default `false` is in effect
-           = help: remove it, and compress in the component or in a proxy in front
-
-        error[E0107]: `routes[0].auth` of component `api` is not supported yet
-          --> app.yaml:15:86
-           |
-        15 |       routes: [{host: "${var.host}", path: /v1, methods: [GET, POST], maxBody: 16Ki, auth: {apiKeys: {secret: drone-keys}}}]
-           |                                                                                      ^^^^ not in effect in this version
-           = help: remove it, and check the key or token in the component, with a value from `secrets`
 
         error[E0107]: `links.wasi:keyvalue` of component `api` is retired
           --> app.yaml:18:9

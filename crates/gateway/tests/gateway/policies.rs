@@ -1,0 +1,321 @@
+//! Route policies: `auth`, `rateLimit`, `cors`, `responseHeaders`, `redirect`, `compress` and `hashBy`, and the challenges of an issuer.
+
+use std::{collections::BTreeSet, io::Write as _, sync::Arc};
+
+use bytes::Bytes;
+use gateway::{Credentials, Endpoint, Instances, IssuerKeys, Policy, RouteRule, TableBuilder};
+use http::Method;
+use model::{
+    id::{Digest, Index, RevisionNumber},
+    release::ReleaseRule,
+    rollout::{RolloutSpec, Split},
+};
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+
+use crate::support::{Bench, BenchOptions, DEADLINE, Reply, Stub, get, one_endpoint, rule, table, wait_until, with_deadline};
+
+fn policy(spec: Value, credentials: Credentials) -> Option<Arc<Policy>> {
+    Policy::new(&serde_json::from_value(spec).expect("a policy"), "route", credentials)
+}
+
+/// With the key `NAME-key` for each of `names`.
+fn with_keys(mut spec: Value, names: &[&str]) -> Option<Arc<Policy>> {
+    spec["auth"] = json!({"apiKeys": {"secret": names.join("-")}});
+    let key = |name: &&str| (Digest::of(format!("{name}-key").as_bytes()).0, (*name).to_owned());
+    policy(spec, Credentials::ApiKeys(names.iter().map(key).collect()))
+}
+
+fn with_issuer(keys: &Arc<IssuerKeys>) -> Option<Arc<Policy>> {
+    policy(json!({"auth": {"jwt": {"issuer": "https://id.example", "audience": "shop"}}}), Credentials::Issuer(keys.clone()))
+}
+
+fn start(policy: Option<Arc<Policy>>) -> Bench {
+    Bench::with(BenchOptions { table: table(&one_endpoint(100), |rule| rule.policy = policy), ..BenchOptions::default() })
+}
+
+/// `head` is the request line without its version, and further header lines.
+fn request(head: &str) -> String {
+    let (line, headers) = head.split_once('\n').unwrap_or((head, "Accept: */*"));
+    format!("{line} HTTP/1.1\r\nHost: hello.localhost\r\n{}\r\n\r\n", headers.replace('\n', "\r\n"))
+}
+
+async fn send(bench: &Bench, head: &str) -> Reply {
+    bench.ask(&request(head)).await
+}
+
+/// The caller that the component sees, or status and code.
+async fn caller(bench: &Bench, headers: &str) -> String {
+    let reply = send(bench, &format!("GET /see\n{headers}")).await;
+    reply.body.lines().find_map(|line| line.strip_prefix("x-shoal-caller: ")).map_or_else(|| reply.status_and_code(), str::to_owned)
+}
+
+fn vectors() -> Value {
+    serde_json::from_str(include_str!("tokens.json")).expect("JSON")
+}
+
+fn bearer(name: &str) -> String {
+    format!("Authorization: Bearer {}", vectors()["tokens"][name].as_str().expect("a token"))
+}
+
+#[tokio::test]
+async fn api_keys_name_the_caller_and_nobody_else_does() {
+    let bench = start(with_keys(json!({}), &["ada", "bob"]));
+    for (headers, expected) in [
+        ("X-Api-Key: ada-key", "ada"),
+        ("Authorization: bEARER  bob-key", "bob"),
+        ("X-Api-Key: ada-key\nX-Shoal-Caller: bob", "ada"),
+        ("X-Api-Key: ada-key\nConnection: x-shoal-caller", "ada"),
+        ("Sec-WebSocket-Protocol: chat, bearer.YWRhLWtleQ", "ada"),
+        ("X-Shoal-Caller: ada", "401 E0517"),
+        ("X-Api-Key: ada", "401 E0517"),
+        ("Authorization: Basic ada-key", "401 E0517"),
+        ("Authorization: Bearer", "401 E0517"),
+    ] {
+        assert_eq!(caller(&bench, headers).await, expected, "{headers}");
+    }
+    assert_eq!(bench.get("/").await.header("www-authenticate"), Some("Bearer"));
+    assert_eq!((bench.calls(), bench.metric("gateway_refused_total{reason=\"E0517\"}")), (5, Some(5.0)));
+    let waiting = start(policy(json!({"auth": {"apiKeys": {"secret": "keys"}}}), Credentials::Missing));
+    assert_eq!(caller(&waiting, "X-Api-Key: ada-key").await, "503 E0519");
+    assert_eq!(waiting.handle.why(&Method::GET, "hello.localhost").code.as_deref(), Some("E0519"));
+}
+
+#[tokio::test]
+async fn only_valid_tokens_of_the_issuer_pass() {
+    let keys = Arc::<IssuerKeys>::default();
+    keys.set(vectors()["keySet"].to_string().as_bytes()).expect("three usable keys");
+    let bench = start(with_issuer(&keys));
+    for name in ["rs256", "es256", "eddsa", "no-kid", "audiences"] {
+        assert_eq!(caller(&bench, &bearer(name)).await, "ada", "{name}");
+    }
+    let claims = bearer("es256").split('.').nth(1).expect("claims").to_owned();
+    assert!(send(&bench, &format!("GET /see\n{}", bearer("es256"))).await.body.contains(&format!("x-shoal-claims: {claims}\n")));
+    let refusals: [(&str, &[&str]); 8] = [
+        ("has expired", &["expired"]),
+        ("is not valid yet", &["early"]),
+        ("is of another issuer", &["other-issuer"]),
+        ("is for another audience", &["other-audience"]),
+        ("lacks one of", &["no-exp", "no-aud", "no-iss"]),
+        ("is not signed with RS256", &["hs256", "hs256-with-public-key", "rs512"]),
+        ("is not signed with a key", &["other-key", "unknown-kid", "key-of-other-algorithm", "changed"]),
+        ("is not a signed JSON", &["unsigned", "nbf-text", "line-break", "critical"]),
+    ];
+    for (reason, name) in refusals.into_iter().flat_map(|(reason, names)| names.iter().map(move |name| (reason, name))) {
+        let reply = send(&bench, &format!("GET /\n{}", bearer(name))).await;
+        assert!(reply.status == 401 && reply.body.contains(&format!("the token {reason}")), "{name}: {reply:?}");
+    }
+    let whole = bearer("es256");
+    for end in (whole.len() - 250..whole.len()).step_by(7).filter(|end| *end > "Authorization:".len()) {
+        assert_eq!(caller(&bench, &whole[..end]).await, "401 E0517", "{}", &whole[..end]);
+    }
+    assert_eq!(bench.calls(), 6);
+    with_deadline("the wish for new keys", keys.unknown_key_seen()).await;
+}
+
+#[tokio::test]
+async fn without_keys_nobody_passes_and_the_last_good_ones_stay() {
+    let keys = Arc::<IssuerKeys>::default();
+    let bench = start(with_issuer(&keys));
+    keys.fail("connection refused".to_owned());
+    assert_eq!(caller(&bench, &bearer("es256")).await, "503 E0519");
+    let why = bench.handle.why(&Method::GET, "hello.localhost");
+    assert!(!why.ok && why.steps.last().is_some_and(|step| step.message.ends_with("connection refused")), "{why:?}");
+    keys.set(vectors()["keySet"].to_string().as_bytes()).expect("three usable keys");
+    assert!([&b"<html>"[..], b"{\"keys\": []}"].iter().all(|broken| keys.set(broken).is_err()));
+    assert_eq!(caller(&bench, &bearer("es256")).await, "ada");
+}
+
+#[tokio::test]
+async fn a_queued_request_passes_the_auth_of_the_table_that_serves_it() {
+    let check = async |before: Option<Arc<Policy>>, after: Option<Arc<Policy>>, header: &str, expected: &str| {
+        let bench = Bench::with(BenchOptions { table: table(&[], |rule| rule.policy = before), ..BenchOptions::default() });
+        let change = async {
+            wait_until("the request to wait", || bench.handle.load_stats().iter().any(|load| load.waiting > 0)).await;
+            bench.handle.publish(table(&one_endpoint(1), |rule| rule.policy = after));
+        };
+        assert_eq!(tokio::join!(caller(&bench, header), change).0, expected);
+    };
+    let keys = |names| with_keys(json!({}), names);
+    check(None, keys(&["ada"]), "Accept: */*", "401 E0517").await;
+    check(None, keys(&["ada"]), "X-Api-Key: ada-key", "ada").await;
+    check(keys(&["ada"]), keys(&["bob"]), "X-Api-Key: ada-key", "401 E0517").await;
+    check(keys(&["ada"]), None, "X-Api-Key: ada-key", "200").await;
+}
+
+/// A release from r1 to r2, each with its policy and the path to which its route rewrites `/`.
+fn release(split: Split, revisions: [(Option<Arc<Policy>>, &str); 2]) -> Bench {
+    let (old, new, gate, preview) = (RevisionNumber(1), RevisionNumber(2), RolloutSpec::usual().gate, Some("token".to_owned()));
+    let mut builder = TableBuilder::new();
+    builder.release(&"hello".parse().expect("an app"), ReleaseRule { id: Index(1), new, old, split, gate, falls_back: true, preview, same_triggers: Vec::new() });
+    for (revision, (policy, behavior)) in (1..).zip(revisions) {
+        let rule = RouteRule { policy, exact: true, rewrite: Some(behavior.to_owned()), ..rule("hello/web", revision) };
+        let (component, endpoints) = (rule.component.clone(), one_endpoint(9));
+        builder.instances(Instances { component, revision: rule.revision, queue_length: 2, queue_wait: DEADLINE, endpoints });
+        builder.route(rule).expect("a valid route");
+    }
+    Bench::with(BenchOptions { table: builder.build(), ..BenchOptions::default() })
+}
+
+#[tokio::test]
+async fn auth_of_either_revision_holds_for_both() {
+    let keys = |names| with_keys(json!({}), names);
+    for split in [Split::Trial, Split::Weight(0), Split::Weight(50), Split::Watch] {
+        for [old, new] in [[keys(&["ada"]), None], [None, keys(&["ada"])]] {
+            let bench = release(split, [(old, "/who"), (new, "/who")]);
+            for head in ["GET /", "POST /", "GET /?shoal-preview=token"].repeat(8) {
+                assert_eq!(send(&bench, head).await.status, 401, "{split:?} {head}");
+            }
+            assert_eq!((send(&bench, "GET /\nX-Api-Key: ada-key").await.status, bench.calls()), (200, 1));
+        }
+    }
+    // The standby would answer a GET that the new revision fails, but wants other keys.
+    let bench = release(Split::Watch, [(keys(&["ada"]), "/who"), (keys(&["bob"]), "/trap")]);
+    assert_eq!((send(&bench, "GET /\nX-Api-Key: bob-key").await.status, bench.calls()), (500, 1));
+    let bench = release(Split::Watch, [(None, "/who"), (keys(&["bob"]), "/trap")]);
+    assert_eq!(send(&bench, "GET /\nX-Api-Key: bob-key").await.body, "hello/web.1 r1");
+}
+
+#[tokio::test]
+async fn rate_limit_counts_each_client_and_obeys_the_other_gateways() {
+    let limit = |by: &str| json!({"rateLimit": {"requests": 2, "every": 7_200_000, "by": by}});
+    let statuses = async |bench: &Bench, headers: &[&str]| {
+        let mut found = Vec::new();
+        for header in headers {
+            found.push(send(bench, &format!("GET /\n{header}")).await.status);
+        }
+        found
+    };
+    let (ada, bob, wrong) = ("X-Api-Key: ada-key", "X-Api-Key: bob-key", "X-Api-Key: guess");
+    let by_caller = start(with_keys(limit("caller"), &["ada", "bob"]));
+    assert_eq!(statuses(&by_caller, &[wrong, wrong, wrong, ada, ada, ada, bob]).await, [401, 401, 401, 200, 200, 429, 200]);
+    let refused = send(&by_caller, &format!("GET /\n{ada}")).await;
+    let wait: u64 = refused.header("retry-after").and_then(|seconds| seconds.parse().ok()).expect("seconds");
+    assert!(refused.status_and_code() == "429 E0518" && (1_800..=3_600).contains(&wait), "{refused:?}");
+    let spent = by_caller.handle.take_rate_spending(10);
+    assert_eq!(spent.iter().map(|(_, nanos)| nanos / 3_600_000_000_000).collect::<BTreeSet<_>>(), [1, 2].into());
+    by_caller.handle.set_rate_levels(spent.iter().map(|(key, _)| (*key, 7_200_000_000_000)));
+    assert_eq!(statuses(&by_caller, &[bob]).await, [429]);
+    // Guessing keys is limited too, and a forged address does not help.
+    let by_address = start(with_keys(limit("ip"), &["ada"]));
+    assert_eq!(statuses(&by_address, &[wrong, wrong, "X-Forwarded-For: 192.0.2.1", ada]).await, [401, 401, 429, 429]);
+    by_address.handle.set_trusted_proxies(vec!["127.0.0.0/8".parse().expect("a network")]);
+    assert_eq!(statuses(&by_address, &["X-Forwarded-For: 192.0.2.1", ada]).await, [401, 429]);
+}
+
+#[tokio::test]
+async fn cors_and_response_headers_are_on_every_response() {
+    let cors = json!({"origins": ["https://shop.example"], "credentials": true, "maxAge": 600_000});
+    let policy = with_keys(json!({"cors": cors, "responseHeaders": {"x-frame-options": "DENY", "server": ""}}), &["ada"]);
+    let change = |rule: &mut RouteRule| (rule.policy, rule.methods) = (policy, vec!["GET".to_owned(), "PUT".to_owned()]);
+    let bench = Bench::with(BenchOptions { table: table(&one_endpoint(1), change), ..BenchOptions::default() });
+    let check = async |head: &str, status: u16, origin: Option<&str>| {
+        let reply = send(&bench, head).await;
+        let credentials = reply.header("access-control-allow-credentials").is_some();
+        assert_eq!((reply.status, reply.header("access-control-allow-origin"), credentials), (status, origin, origin.is_some()), "{head}");
+        assert_eq!((reply.header("x-frame-options"), reply.header("server")), (Some("DENY"), None), "{head}");
+        assert!(reply.headers.contains(&("vary".to_owned(), "origin".to_owned())), "{reply:?}");
+        reply
+    };
+    let (shop, preflight) = (Some("https://shop.example"), "Access-Control-Request-Method: PUT\nAccess-Control-Request-Headers: x-api-key");
+    let allowed = check(&format!("OPTIONS /page\nOrigin: https://shop.example\n{preflight}"), 204, shop).await;
+    let headers = ["allow-methods", "allow-headers", "max-age"].map(|name| allowed.header(&format!("access-control-{name}")));
+    assert_eq!(headers, [Some("PUT"), Some("x-api-key"), Some("600")]);
+    check(&format!("OPTIONS /page\nOrigin: https://evil.example\n{preflight}"), 204, None).await;
+    check("GET /page\nOrigin: https://shop.example", 401, shop).await;
+    assert_eq!(bench.calls(), 0);
+    check("GET /page\nOrigin: https://shop.example\nX-Api-Key: ada-key", 200, shop).await;
+    check("GET /page\nOrigin: https://evil.example\nX-Api-Key: ada-key", 200, None).await;
+    check("GET /trap\nOrigin: https://shop.example\nX-Api-Key: ada-key", 500, shop).await;
+    let other_method = send(&bench, "OPTIONS /\nOrigin: https://shop.example\nAccess-Control-Request-Method: DELETE").await;
+    assert_eq!(other_method.status, 405);
+}
+
+#[tokio::test]
+async fn redirect_keeps_the_rest_of_the_path_and_the_query() {
+    for (path, exact, target, asked, expected) in [
+        ("/", false, "https://shop.example", "/a/b?c=d", "https://shop.example/a/b?c=d"),
+        ("/", false, "https://shop.example", "/", "https://shop.example/"),
+        ("/old", false, "https://shop.example:8443/new/", "/old/a%20b", "https://shop.example:8443/new/a%20b"),
+        ("/old", false, "/new", "/old?x", "/new?x"),
+        ("/old", true, "https://shop.example", "/old", "https://shop.example/"),
+        ("/old", false, "/", "/old//evil.example/", "/evil.example/"),
+    ] {
+        let change = |rule: &mut RouteRule| {
+            (rule.path, rule.exact, rule.policy) = (path.to_owned(), exact, policy(json!({"redirect": target}), Credentials::Missing));
+        };
+        let bench = Bench::with(BenchOptions { table: table(&[], change), ..BenchOptions::default() });
+        let reply = bench.get(asked).await;
+        assert_eq!((reply.status, reply.header("location")), (308, Some(expected)), "{asked}");
+        assert!(bench.handle.why(&Method::GET, &format!("hello.localhost{asked}")).ok, "it needs no instance");
+    }
+}
+
+#[tokio::test]
+async fn compresses_text_for_clients_that_accept_it_and_holds_nothing_back() {
+    let (frames, received) = mpsc::channel(1);
+    let table = table(&one_endpoint(9), |rule| rule.policy = policy(json!({"compress": true}), Credentials::Missing));
+    let bench = Bench::with(BenchOptions { table, stub: Stub { frames: Some(received).into(), ..Stub::default() }, ..BenchOptions::default() });
+    let plain = bench.get("/page").await;
+    assert_eq!(["content-encoding", "vary", "etag"].map(|name| plain.header(name)), [None, Some("accept-encoding"), Some("\"1\"")]);
+    assert_eq!(send(&bench, "GET /\nAccept-Encoding: gzip").await.body, "hello\n");
+    let mut client = bench.connect().await;
+    client.send(request("GET /page\nAccept-Encoding: br, gzip")).await;
+    let head = String::from_utf8(client.read_to(b"\r\n\r\n").await).expect("a head");
+    assert!(["content-encoding: gzip", "etag: W/\"1\"", "vary: accept-encoding"].iter().all(|line| head.contains(line)), "{head}");
+    let (mut decoder, mut bytes) = (flate2::write::GzDecoder::new(Vec::new()), 0);
+    while let chunk @ [_, ..] = &*client.read_chunk().await {
+        decoder.write_all(chunk).expect("gzip");
+        bytes += chunk.len();
+    }
+    assert!(decoder.finish().expect("its end") == plain.body.as_bytes() && bytes < 5_000, "{bytes} bytes");
+
+    let mut client = bench.connect().await;
+    client.send(request("GET /stream.txt\nAccept-Encoding: gzip")).await;
+    client.read_to(b"\r\n\r\n").await;
+    let mut decoder = flate2::write::GzDecoder::new(Vec::new());
+    for line in ["first\n", "second\n"] {
+        frames.send(Bytes::from(line)).await.expect("the stub reads");
+        while !decoder.get_ref().ends_with(line.as_bytes()) {
+            decoder.write_all(&client.read_chunk().await).and_then(|()| decoder.flush()).expect("gzip");
+        }
+    }
+}
+
+#[tokio::test]
+async fn hash_by_keeps_a_value_on_one_instance_while_that_is_there() {
+    let instances = |ordinals: &[u32]| {
+        let endpoints: Vec<_> = ordinals.iter().map(|ordinal| Endpoint { ordinal: *ordinal, capacity: 9 }).collect();
+        table(&endpoints, |rule| rule.policy = policy(json!({"hashBy": "cookie:cart"}), Credentials::Missing))
+    };
+    let bench = Bench::with(BenchOptions { table: instances(&[1, 2, 3]), ..BenchOptions::default() });
+    let answers = async || {
+        let mut answers = Vec::new();
+        for cart in 0..30 {
+            answers.push(send(&bench, &format!("GET /who\nCookie: cart={cart}")).await.body);
+        }
+        answers
+    };
+    let first = answers().await;
+    assert_eq!((first.iter().collect::<BTreeSet<_>>().len(), &answers().await), (3, &first));
+    bench.handle.publish(instances(&[1, 3]));
+    assert!(first.iter().zip(answers().await).all(|(before, now)| *before == now || before.starts_with("hello/web.2")));
+    assert!(!send(&bench, "GET /see\nCookie: cart=1").await.body.contains("x-shoal"));
+}
+
+#[tokio::test]
+async fn answers_challenges_before_routes_and_only_for_hosts_that_order() {
+    let mut builder = TableBuilder::new();
+    for host in ["hello.localhost", "other.localhost"] {
+        builder.route(RouteRule { host: host.to_owned(), policy: with_keys(json!({}), &["ada"]), ..rule("hello/web", 1) }).expect("a route");
+    }
+    builder.acme("print", ["hello.localhost".to_owned()].into_iter());
+    let bench = Bench::with(BenchOptions { table: builder.build(), ..BenchOptions::default() });
+    let challenge = |token: &str| get(&format!("/.well-known/acme-challenge/{token}"));
+    let token = "LoqXcYV8q5ONbJQxbmR7SCTNo3tiAXDfowyjxAjEuX0";
+    let reply = bench.ask(&challenge(token)).await;
+    assert_eq!((reply.header("content-type"), &*reply.body), (Some("text/plain"), &*format!("{token}.print")));
+    for other in [challenge(token).replace("hello.", "other."), challenge("short"), challenge(&format!("{token}%3Cscript%3E"))] {
+        assert_eq!(bench.ask(&other).await.status, 401, "{other}");
+    }
+}
