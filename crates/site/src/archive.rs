@@ -14,7 +14,7 @@ use std::{fs::File, io, ops::Range};
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 
-use crate::{FILES_MAX, PATH_BYTES_MAX};
+use crate::limits::{FILES_MAX, PATH_BYTES_MAX};
 
 pub(crate) const MAGIC: &[u8] = b"\0shoal-site-1\n";
 pub(crate) const HEADER_BYTES: usize = MAGIC.len() + 4;

@@ -13,8 +13,8 @@ use icu_normalizer::ComposingNormalizerBorrowed;
 use sha2::{Digest as _, Sha256};
 
 use crate::{
-    BYTES_MAX, FILES_MAX, PATH_BYTES_MAX,
     archive::{CHECKSUM_BYTES, ENTRY_BYTES, HEADER_BYTES, MAGIC, TAG_BYTES},
+    limits::{BYTES_MAX, FILES_MAX, PATH_BYTES_MAX},
     media_type,
 };
 
