@@ -128,7 +128,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
         sections.extend(cluster::measure_stores(&bench, options.rounds)?);
     }
     if options.selects("edge") {
-        sections.push(edge::measure(&bench, old.as_ref(), &options)?);
+        let Options { rounds, seconds, sockets, .. } = options;
+        sections.push(edge::measure(&edge::Run { bench: &bench, old: old.as_ref(), rounds, seconds, sockets }, &options.only)?);
     }
     sections.iter().for_each(Section::print);
     if options.write {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-use super::{Figure, Run, apply, gateways};
+use super::part::{Figure, Run, apply, gateways};
 use crate::{
     bench::{
         nodes::cluster::{Cluster, poll},
@@ -33,7 +33,7 @@ pub fn measure(run: &Run<'_>) -> Result<Vec<Figure>> {
     // Compiles the component.
     apply(cluster.command(), &run.app("warm", "lean", "scale: {perNode: true}, routes: [{host: warm.localhost}]"))?;
     let mut seconds = Vec::new();
-    for round in 0..run.options.rounds {
+    for round in 0..run.rounds {
         let (name, start) = (format!("secure-{round}"), Instant::now());
         let host = format!("{name}.test");
         apply(cluster.command(), &run.app(&name, "lean", &format!("routes: [{{host: {host}, tls: auto}}]")))?;

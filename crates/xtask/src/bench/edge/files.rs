@@ -4,7 +4,7 @@ use std::{fs, os::unix::fs::PermissionsExt};
 
 use anyhow::{Result, ensure};
 
-use super::{Figure, Run, Subject, apply, manifest};
+use super::part::{Figure, Run, Subject, apply, manifest};
 use crate::{
     bench::{
         client,

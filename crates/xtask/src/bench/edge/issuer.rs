@@ -58,8 +58,8 @@ fn answer(mut stream: &TcpStream, document: &Value) -> std::io::Result<()> {
 fn base64url(bytes: &[u8]) -> String {
     const ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let letters = |chunk: &[u8]| {
-        let bits = chunk.iter().zip([16, 8, 0]).fold(0, |bits, (byte, shift)| bits | usize::from(*byte) << shift);
-        [18, 12, 6, 0].into_iter().take(chunk.len() + 1).map(move |shift| char::from(ALPHABET[bits >> shift & 63]))
+        let bits = chunk.iter().zip([16, 8, 0]).fold(0, |bits, (byte, shift)| bits | (usize::from(*byte) << shift));
+        [18, 12, 6, 0].into_iter().take(chunk.len() + 1).map(move |shift| char::from(ALPHABET[(bits >> shift) & 63]))
     };
     bytes.chunks(3).flat_map(letters).collect()
 }

@@ -5,8 +5,8 @@ use std::{fs, time::Duration};
 use anyhow::{Result, ensure};
 
 use super::{
-    Figure, Run, Subject, apply, gateways,
     issuer::{AUDIENCE, Issuer},
+    part::{Figure, Run, Subject, apply, gateways},
 };
 use crate::{
     bench::{client, nodes::cluster::Cluster, report::median},
@@ -60,7 +60,7 @@ pub fn limit(run: &Run<'_>) -> Result<Vec<Figure>> {
     let route = Limited { host: "limited.localhost", headers: &[], per_second: LIMIT_PER_SECOND };
     let fields = format!("scale: {{perNode: true}}, routes: [{{host: {}, rateLimit: {{requests: {LIMIT_PER_SECOND}}}}}]", route.host);
     apply(cluster.command(), &run.app("limited", "lean", &fields))?;
-    let seconds = run.options.seconds * OVERLOAD_PERIODS;
+    let seconds = run.seconds * OVERLOAD_PERIODS;
     let shares = route.overload(&gateways(&cluster), Duration::from_secs(seconds))?;
     let what = format!("admitted by three gateways in {seconds} s, at {:.1} × a limit of {LIMIT_PER_SECOND} a second", shares.offered);
     let is_met = (shares.admitted - 1.0).abs() <= 0.05;

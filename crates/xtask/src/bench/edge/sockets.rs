@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 
-use super::{Figure, Run, apply, gateways};
+use super::part::{Figure, Run, apply, gateways};
 use crate::{
     bench::{nodes::cluster::Cluster, processes, report::percentile},
     clients::Connection,
@@ -31,7 +31,7 @@ const OTHER_FILES: usize = 1_000;
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub fn idle(run: &Run<'_>) -> Result<Vec<Figure>> {
-    let count = run.options.sockets;
+    let count = run.sockets;
     allow_files(count)?;
     let server = run.bench.start()?;
     apply(run.bench.command(&server), &chat_app(run, 0))?;
@@ -52,7 +52,7 @@ pub fn idle(run: &Run<'_>) -> Result<Vec<Figure>> {
 }
 
 pub fn chat(run: &Run<'_>) -> Result<Vec<Figure>> {
-    let count = (run.options.sockets / 10).div_ceil(ROOM_MEMBERS);
+    let count = (run.sockets / 10).div_ceil(ROOM_MEMBERS);
     allow_files(count * ROOM_MEMBERS)?;
     let cluster = Cluster::start(run.bench, 0)?;
     apply(cluster.command(), &chat_app(run, 0))?;
@@ -73,7 +73,7 @@ pub fn chat(run: &Run<'_>) -> Result<Vec<Figure>> {
 }
 
 pub fn broadcast(run: &Run<'_>) -> Result<Vec<Figure>> {
-    let count = run.options.sockets;
+    let count = run.sockets;
     allow_files(count)?;
     let cluster = Cluster::start(run.bench, 0)?;
     apply(cluster.command(), &chat_app(run, 0))?;
@@ -81,7 +81,7 @@ pub fn broadcast(run: &Run<'_>) -> Result<Vec<Figure>> {
     let open = |number: usize| Socket::open(&gateways[number % gateways.len()], HOST, &format!("/ws?room=all&name=user-{number}"));
     let mut sockets = open_all(count, open)?;
     let mut millis = Vec::new();
-    for (round, gateway) in (0..run.options.rounds).zip(gateways.iter().cycle()) {
+    for (round, gateway) in (0..run.rounds).zip(gateways.iter().cycle()) {
         thread::sleep(PAUSE);
         let (text, start) = (format!("broadcast {round} ends"), Instant::now());
         let answer = Connection::open(gateway)?.post(HOST, "/rooms/all", &[("Content-Type", "text/plain")], &text)?;
