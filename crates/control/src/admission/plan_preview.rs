@@ -156,14 +156,16 @@ fn artifacts_to_compile(state: &State, stored: &StoredArtifacts, observed: &Obse
         .collect();
     let needs = checked.app.spec.components.iter().filter_map(|(name, component)| {
         let digest = component.source.digest().filter(|digest| !running.contains(digest))?;
-        let inspection = checked.inspections.iter().find(|(known, _)| known == name).and_then(|(_, facts)| facts.as_deref());
+        let inspection = checked.inspections.iter().find(|(known, _)| known == name).and_then(|(_, facts)| facts.as_deref()?.as_ref().ok());
         let known = stored.sizes.get(&digest).copied();
-        let size = known.or_else(|| inspection.and_then(|facts| facts.as_ref().ok()).map(|facts| facts.size));
-        Some(CompileNeed { component: name.clone(), digest, size, stored: known.is_some() })
+        let size = known.or(inspection.map(|facts| facts.size));
+        let need = CompileNeed { component: name.clone(), digest, size, stored: known.is_some() };
+        (!inspection.is_some_and(|facts| facts.is_site())).then_some(need)
     });
     needs.collect()
 }
 
+/// A site counts as the one file `/`.
 fn files(stored: &StoredArtifacts, checked: &ValidatedApp) -> Vec<PlannedFile> {
     let components = checked.app.spec.components.iter();
     let files = components.flat_map(|(name, component)| component.files.iter().map(move |file| (name, file)));
@@ -173,7 +175,12 @@ fn files(stored: &StoredArtifacts, checked: &ValidatedApp) -> Vec<PlannedFile> {
         let declared = checked.declared_sizes.iter().find(|(known, _)| *known == digest).map(|(_, size)| *size);
         Some(PlannedFile { component: name.clone(), to: file.to.clone(), digest, size: known.or(declared), stored: known.is_some() })
     });
-    planned.collect()
+    let sites = checked.inspections.iter().filter_map(|(name, facts)| {
+        let site = facts.as_deref()?.as_ref().ok().filter(|facts| facts.is_site())?;
+        let stored = stored.sizes.contains_key(&site.digest);
+        Some(PlannedFile { component: name.clone(), to: "/".to_owned(), digest: site.digest, size: Some(site.size), stored })
+    });
+    planned.chain(sites).collect()
 }
 
 #[cfg(test)]
