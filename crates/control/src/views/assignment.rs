@@ -365,12 +365,18 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
     })
 }
 
-/// The other artifacts that `component` had in the last revisions that served before `revision`, newest first.
+/// The other artifacts that `component` had in the last revisions that served before `revision`, newest first. What needed
+/// `auth` does not become public through a revision without it.
 fn earlier_artifacts(state: &State, revision: &Revision, component: &Name) -> Vec<Digest> {
     let digest = |revision: &Revision| revision.component(component.as_str()).map(|found| found.digest);
     let served = state.revisions(&revision.app).rev().filter(|earlier| earlier.number < revision.number && earlier.unserved.is_none());
     let mut seen = BTreeSet::from_iter(digest(revision));
-    served.filter_map(digest).filter(|digest| seen.insert(*digest)).take(EARLIER_SITES_MAX).collect()
+    let others = served.filter_map(|earlier| Some((earlier, digest(earlier).filter(|digest| seen.insert(*digest))?)));
+    others
+        .take(EARLIER_SITES_MAX)
+        .filter(|(earlier, _)| !earlier.frozen.loses_auth_in(&revision.frozen))
+        .map(|(_, digest)| digest)
+        .collect()
 }
 
 /// Whether `digest` is an earlier artifact of a program on `node`.
