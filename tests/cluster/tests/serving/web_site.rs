@@ -151,7 +151,7 @@ async fn open_tabs_find_their_scripts_on_a_node_that_never_had_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_site_idles_takes_files_and_is_refused_when_damaged() {
+async fn a_site_idles_is_refused_when_damaged_keeps_guarded_files_and_takes_further_ones() {
     let node = Node::start().await;
     write(node.data().parent().unwrap(), &[("site/index.html", "home"), ("extra.txt", "extra")]);
     node.apply(&manifest(&["scale: {min: 0, max: 2, stabilize: {down: 1s}}", "health: {http: {path: /}}"])).expect(0);
@@ -165,6 +165,20 @@ async fn a_site_idles_takes_files_and_is_refused_when_damaged() {
     assert_eq!(raw::send(&node.api, upload).await.unwrap().status, 201);
     let refused = node.apply(&MANIFEST.replace("./site", &format!("\"{digest}\"")));
     assert!(refused.code != 0 && refused.err.contains("E0213"), "{refused:?}");
+
+    // What needed a key does not become public through a later revision.
+    let site = node.data().with_file_name("site");
+    node.write("key", "key");
+    node.shoal(&["secret", "set", "keys", "--type", "apiKeys", "--from-file", "ada=key"]).expect(0);
+    write(&site, &[("admin-a0b12cfe.js", "internal")]);
+    node.apply(&MANIFEST.replace(".localhost}", ".localhost, auth: {apiKeys: {secret: keys}}}")).expect(0);
+    fs::remove_file(site.join("admin-a0b12cfe.js")).unwrap();
+    node.write("app.yaml", MANIFEST);
+    let plan = node.shoal(&["plan", "-f", "app.yaml"]).expect(2).out;
+    assert!(plan.contains("files of web: /") && !plan.contains("compile"), "{plan}");
+    node.shoal(&["apply", "-f", "app.yaml", "--no-gate"]).expect(0);
+    until_home(&node, "home").await;
+    assert_eq!(ask(&node, "GET", "/admin-a0b12cfe.js", ("accept", "*/*")).await.status, 404);
 
     // With `files` it is the guest that the command line embeds.
     node.apply(&manifest(&["files: [{from: ./extra.txt, to: /www/extra.txt}]"])).expect(0);
