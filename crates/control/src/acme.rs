@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use model::{
     app::{Route, RouteTls},
-    id::{Digest, Name, ObjectId, Timestamp},
+    id::{AppId, Digest, Name, ObjectId, Timestamp},
 };
 use state::{
     SecretRecord, State,
@@ -64,10 +64,23 @@ pub fn issuer_of(record: &SecretRecord) -> Option<&str> {
     record.metadata.annotations.get(DIRECTORY_ANNOTATION).map(String::as_str).filter(|_| is_own)
 }
 
+/// The Secrets that may have a certificate for a `host` with `tls: auto`, the best first. Until the ordered one arrives, that of an
+/// earlier revision serves, so that a change to `auto` interrupts nothing.
+pub fn candidates<'a>(state: &'a State, app: &'a AppId, host: &'a str) -> impl Iterator<Item = ObjectId> {
+    let components = state.revisions(app).rev().flat_map(|revision| &revision.frozen.spec.components);
+    let earlier = components.flat_map(|component| &component.certificates).filter(move |used| used.host == host).take(1);
+    let earlier = earlier.map(|used| ObjectId { namespace: app.namespace.clone(), name: used.secret.clone() });
+    std::iter::once(secret_id(&app.namespace, host)).chain(earlier)
+}
+
+/// The Secret that serves a `host` with `tls: auto`.
+pub fn serving_secret(state: &State, app: &AppId, host: &str) -> Option<ObjectId> {
+    candidates(state, app, host).find(|id| state.secret(id).is_some_and(|record| record.kind == SecretKind::Tls))
+}
+
 /// Whether `route` answers plain HTTP because its first certificate has not arrived.
-pub fn serves_plain(state: &State, namespace: &Name, route: &Route) -> bool {
-    let has_certificate = || state.secret(&secret_id(namespace, &route.host)).is_some_and(|record| record.kind == SecretKind::Tls);
-    route.tls == Some(RouteTls::Auto) && route.https.is_none() && !has_certificate()
+pub fn serves_plain(state: &State, app: &AppId, route: &Route) -> bool {
+    route.tls == Some(RouteTls::Auto) && route.https.is_none() && serving_secret(state, app, &route.host).is_none()
 }
 
 /// Why this cluster orders nothing.

@@ -88,7 +88,7 @@ impl ReferencedVersions {
         let mut secrets = BTreeMap::new();
         let revisions: Vec<&Revision> = revisions.collect();
         for frozen in revisions.iter().map(|revision| &revision.frozen) {
-            let ordered = frozen.acme_hosts().iter().map(|host| acme::secret_id(&id.namespace, host));
+            let ordered = frozen.acme_hosts().iter().flat_map(|host| acme::candidates(state, id, host));
             for id in ordered.chain(frozen.api_keys().iter().map(object)) {
                 secrets.insert(id.clone(), state.secret(&id).map(|record| record.version));
             }
@@ -437,14 +437,14 @@ fn routes_of(state: &State, record: &AppRecord, number: RevisionNumber, sources:
         Some(SecretVersionUse { version: found.filter(|found| found.kind == kind)?.version_of(None)?.number, secret: secret.clone() })
     };
     let certificate = |route: &Route| match route.tls.as_ref()? {
-        RouteTls::Auto => newest(&acme::secret_id(&record.id.namespace, &route.host).name, SecretKind::Tls),
+        RouteTls::Auto => newest(&acme::serving_secret(state, &record.id, &route.host)?.name, SecretKind::Tls),
         RouteTls::Secret(tls) => newest(&tls.secret, SecretKind::Tls),
     };
     let routes = app.spec.components.iter().flat_map(|(name, component)| {
         let id = record.id.component(name.clone());
         component.routes.iter().map(move |from| AssignedRoute {
             certificate: certificate(from),
-            https: if acme::serves_plain(state, &record.id.namespace, from) { Https::Both } else { from.https() },
+            https: if acme::serves_plain(state, &record.id, from) { Https::Both } else { from.https() },
             api_keys: from.api_keys().and_then(|secret| newest(secret, SecretKind::ApiKeys)),
             timeout: component.effective_route_timeout(from),
             ..AssignedRoute::of(&id, revision.number, from)

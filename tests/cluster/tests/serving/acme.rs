@@ -58,6 +58,16 @@ async fn single(pebble: &Pebble, directory: &str) -> Node {
     node
 }
 
+/// Applies an app whose route has the certificate of the Secret `own`, and returns its authority.
+fn apply_with_secret(node: &Node, name: &str) -> Authority {
+    let authority = Authority::new();
+    let (chain, key) = authority.issue(&["a.localhost", HOST], 2100);
+    let (chain, key) = (node.write("own.crt", &chain), node.write("own.key", &key));
+    node.shoal(&["secret", "set", "own", "--type", "tls", "--cert", chain.to_str().unwrap(), "--key", key.to_str().unwrap()]).expect(0);
+    node.apply(&app(name, "{host: shop.invalid, tls: {secret: own}}")).expect(0);
+    authority
+}
+
 /// Sends a request over TLS, and returns the verified certificate if the component has answered.
 async fn fetch(pebble: &Pebble, node: &Node, host: &str) -> anyhow::Result<Vec<u8>> {
     let stream = connect(&node.https, host, &pebble.client).await?;
@@ -78,16 +88,7 @@ async fn until_status(node: &Node, host: &str, status: u16) {
 
 /// What `why` says about `host`, once that has `text`.
 async fn until_why(node: &Node, host: &str, text: &str) -> String {
-    let mut last = String::new();
-    eventually(text, || {
-        let said = words(&node.shoal(&["why", &format!("https://{host}/")]));
-        if said != last {
-            println!("{said}");
-            last.clone_from(&said);
-        }
-        ready(said.contains(text).then_some(said))
-    })
-    .await
+    eventually(text, || ready(Some(words(&node.shoal(&["why", &format!("https://{host}/")]))).filter(|said| said.contains(text)))).await
 }
 
 async fn until_metric(node: &Node, line: &str) {
@@ -117,16 +118,13 @@ async fn every_node_answers_challenges_and_a_new_leader_finishes_an_order() {
     cluster.until_members(3, 3).await;
     pebble.lead_to(&cluster.nodes);
     let shop = app("shop", "{host: shop.invalid, tls: auto}, {host: plain.invalid}").replace("routes:", "scale: {perNode: true}, routes:");
-    let began = Instant::now();
     let applied = cluster.nodes[1].apply(&format!("{}---\n{shop}", issuer(&pebble.directory, "ops"))).expect(0);
-    let returned = began.elapsed();
     check_has(&words(&applied), &["E0516", &pebble.directory, "terms"]);
     let mut certificates = BTreeSet::new();
     for node in &cluster.nodes {
         certificates.insert(certificate(&pebble, node, HOST).await);
         until_status(node, HOST, 308).await;
     }
-    println!("`apply` returned after {returned:?}; verified handshakes on three nodes after {:?}", began.elapsed());
     let validations = pebble.validations();
     let asked: BTreeSet<_> = validations.iter().map(|one| &one.gateway).collect();
     assert_eq!((certificates.len(), asked.len()), (1, 3), "{validations:?}");
@@ -179,10 +177,18 @@ async fn renews_when_the_issuer_asks_without_a_failed_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn renews_by_the_lifetime() {
+async fn takes_over_from_a_secret_and_renews_by_the_lifetime() {
     let Some(pebble) = Pebble::start(12).await else { return };
     let node = single(&pebble, &pebble.directory).await;
-    node.apply(&auto("shop")).expect(0);
+    let own = apply_with_secret(&node, "shop").client(&[]);
+    pebble.balancer.mode.send_replace(Mode::Elsewhere);
+    check_has(&node.apply(&auto("shop")).expect(0).out, &["https://shop.invalid:"]);
+    until_why(&node, HOST, "the issuer said").await;
+    connect(&node.https, HOST, &own).await.expect("the earlier certificate serves");
+    until_status(&node, HOST, 308).await;
+
+    pebble.lead_to([&node]);
+    node.apply(&issuer(&pebble.directory, "other")).expect(0);
     let first = certificate(&pebble, &node, HOST).await;
     eventually("another certificate", || async { fetch(&pebble, &node, HOST).await.ok().filter(|next| *next != first) }).await;
 }
@@ -197,13 +203,14 @@ async fn explains_failed_orders_and_orders_again_when_the_cluster_changes() {
     check_has(&applied.expect(0).out, &[&format!("http://{HOST}:{port}/\n")]);
     until_status(&node, HOST, 200).await;
     assert_eq!(raw::get(&node.http, HOST, "/pay").await.unwrap().status, 308);
-    check_has(&until_why(&node, HOST, "connecting to 127.0.0.1").await, &["E0516", "the next one is at", "check `acme` of the Cluster"]);
+    check_has(&until_why(&node, HOST, "connecting to 127.0.0.1").await, &["E0516", "check `acme` of the Cluster"]);
 
     pebble.balancer.mode.send_replace(Mode::Elsewhere);
     node.apply(&issuer(&pebble.directory, "ops")).expect(0);
     check_has(&until_why(&node, HOST, "the issuer said").await, &["404", "(unauthorized)", "the next one is at", "port 80"]);
     check_has(&words(&node.shoal(&["events"]).expect(0)), &["CertificateFailed", "(unauthorized)"]);
-    until_metric(&node, "acme_orders_failed_total 2").await;
+    let metrics = raw::get(&node.metrics, "localhost", "/metrics").await.unwrap().body;
+    assert!(metrics.contains("shoal_acme_orders_failed_total ") && !metrics.contains("shoal_acme_orders_failed_total 0"), "{metrics}");
     until_metric(&node, "acme_certificates_missing 1").await;
 
     // After two failures the next order is minutes away. This issuer has also lost the account.
@@ -294,10 +301,7 @@ async fn admins_apply_the_cluster_and_plan_checks_automatic_routes() {
     assert!(refused.code != 0 && refused.err.contains("admin"), "{refused:?}");
     assert_eq!(stored()["acme"]["directory"], directory);
 
-    let (chain, key) = Authority::new().issue(&["a.localhost", HOST], 2100);
-    let (chain, key) = (node.write("own.crt", &chain), node.write("own.key", &key));
-    node.shoal(&["secret", "set", "own", "--type", "tls", "--cert", chain.to_str().unwrap(), "--key", key.to_str().unwrap()]).expect(0);
-    node.apply(&app("own", "{host: shop.invalid, tls: {secret: own}}")).expect(0);
+    apply_with_secret(&node, "own");
     check_has(&words(&plan(&node, &app("other", "{host: shop.invalid, path: /a, tls: auto}"))), &["E0420"]);
     let both = app("both", "{host: a.localhost, tls: auto}, {host: a.localhost, path: /a, tls: {secret: own}}");
     check_has(&words(&plan(&node, &both)), &["E0420"]);

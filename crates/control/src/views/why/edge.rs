@@ -20,21 +20,22 @@ pub fn add_issuer(answer: &mut WhyAnswer, view: &StateView, host: &str, obstacle
     let directory = spec.acme_directory();
     let record = state.secret(&id).filter(|record| acme::issuer_of(record) == Some(directory));
     let stored = record.and_then(|record| (view.certificate)(record).map(|one| Validity::of(record, one.begins_at.0, one.expires_at.0)));
-    let next = Time::from(acme::next_order(state, &wanted, stored).max(view.now));
+    let next = Some(acme::next_order(state, &wanted, stored)).filter(|at| *at > view.now).map(Time::from);
     let held = stored.map(|stored| format!("the certificate is valid until {}; ", Time::from(stored.ends))).unwrap_or_default();
     let failure = state.acme_failure(host);
-    let (text, help) = match (obstacle.or_else(|| acme::obstacle(state)), failure, stored) {
+    let (text, help) = match (obstacle.or_else(|| acme::obstacle(state)), failure, next) {
         (Some(obstacle), ..) => (format!("{held}{obstacle}"), None),
-        (None, Some(failure), _) => {
-            let text = format!("{held}the order at {} failed: {}; the next one is at {next}", Time::from(failure.at), failure.message);
+        (None, Some(failure), next) => {
+            let next = next.map_or_else(|| "due now".to_owned(), |next| format!("at {next}"));
+            let text = format!("{held}the order at {} failed: {}; the next one is {next}", Time::from(failure.at), failure.message);
             let help = match is_about_host(&failure.message) {
                 true => format!("`{host}` must lead to port 80 of the nodes, for every one of its addresses"),
                 false => format!("check `acme` of the Cluster, and that the servers reach {directory}"),
             };
             (text, Some(help))
         }
-        (None, None, Some(_)) => (format!("{held}{directory} renews it by {next}"), None),
-        (None, None, None) => (format!("a certificate is being ordered from {directory}"), None),
+        (None, None, Some(next)) => (format!("{held}{directory} renews it by {next}"), None),
+        (None, None, None) => (format!("{held}a certificate is being ordered from {directory}"), None),
     };
     let is_valid = stored.is_some_and(|stored| stored.ends > view.now);
     let is_fine = is_valid && failure.is_none();
