@@ -10,6 +10,7 @@ use std::{
 
 use futures_util::future::{Either, Ready, ready};
 use http::{HeaderMap, HeaderValue, Request, StatusCode, header};
+use model::id::AppId;
 use tower::{Service, ServiceExt as _};
 
 use crate::{
@@ -20,11 +21,11 @@ use crate::{
     policy::{
         Policy, ResponsePolicy,
         auth::{Auth, Caller},
-        client_value, compress, cors,
+        client_value, compress, cors, decoded_path,
     },
     refusal::{BadRequest, Refusal},
     request::{HostAndPath, Link, RoutedRequest},
-    table::{Route, RouteMatch, RoutingTable},
+    table::{Route, RouteMatch, RouteQuery, RoutingTable},
 };
 
 #[derive(Debug, Clone)]
@@ -48,11 +49,15 @@ where
     }
 
     fn call(&mut self, mut routed: RoutedRequest) -> Self::Future {
-        // In a release the other revision may have `auth`.
-        if routed.route.rule.policy.is_none() && routed.choice.is_none() {
+        // The other revision of a release may have `auth`, and so may another reading of the path.
+        let is_plain = routed.route.rule.policy.is_none() && routed.choice.is_none();
+        if is_plain && !decoded_path::is_ambiguous(routed.address.path(routed.request.uri())) {
             return Either::Left(self.inner.call(routed));
         }
-        let guard = guard(&routed.exchange.connection.gateway.publisher.live(), &routed.route, &routed.address, &routed.request);
+        let guard = match unambiguous_guard(&routed.exchange.connection.gateway.publisher.live(), &routed) {
+            Ok(guard) => guard,
+            Err(refusal) => return Either::Right(Either::Left(ready(Err(refusal)))),
+        };
         if let Some(keys) = guard.as_deref().and_then(auth_of).and_then(Auth::unfetched_keys).cloned() {
             let inner = self.inner.clone();
             return Either::Right(Either::Right(Box::pin(async move {
@@ -125,16 +130,37 @@ fn auth_of(policy: &Policy) -> Option<&Auth> {
 
 /// The policy whose `auth` a request for `route` must pass: that of the route, or during a release that of the other revision.
 pub(crate) fn guard<B>(live: &LiveTable, route: &Route, address: &HostAndPath, request: &Request<B>) -> Option<Arc<Policy>> {
-    let with_auth = |route: &Route| route.rule.policy.clone().filter(|policy| policy.auth.is_some());
-    let app = &route.rule.component.app;
-    let of_table = |table: &RoutingTable| match table.find(address.query(request)) {
+    with_auth(route).or_else(|| {
+        let app = &route.rule.component.app;
+        let release = live.table.releases.get(app).filter(|_| request.extensions().get::<Link>().is_none())?;
+        guard_in(&release.second, app, address.query(request)).or_else(|| guard_in(&live.table, app, address.query(request)))
+    })
+}
+
+/// As [`guard`], but refuses a path that would need another `auth` if the component decoded it.
+fn unambiguous_guard(live: &LiveTable, routed: &RoutedRequest) -> Result<Option<Arc<Policy>>, Refusal> {
+    let RoutedRequest { route, address, request, .. } = routed;
+    let (guard, query, app) = (guard(live, route, address, request), address.query(request), &route.rule.component.app);
+    if decoded_path::is_ambiguous(query.path) && request.extensions().get::<Link>().is_none() {
+        let path = decoded_path::decoded(query.path);
+        let tables = [Some(&*live.table), live.table.releases.get(app).map(|release| &release.second)];
+        let others: Vec<_> = tables.into_iter().filter_map(|table| guard_in(table?, app, RouteQuery { path: &path, ..query })).collect();
+        if !others.is_empty() && !others.iter().any(|other| guard.as_ref().is_some_and(|guard| guard.spec.auth == other.spec.auth)) {
+            return Err(BadRequest::AmbiguousPath.into());
+        }
+    }
+    Ok(guard)
+}
+
+fn guard_in(table: &RoutingTable, app: &AppId, query: RouteQuery<'_>) -> Option<Arc<Policy>> {
+    match table.find(query) {
         RouteMatch::Route(found) if found.rule.component.app == *app => with_auth(found),
         _ => None,
-    };
-    with_auth(route).or_else(|| {
-        let release = live.table.releases.get(app).filter(|_| request.extensions().get::<Link>().is_none())?;
-        of_table(&release.second).or_else(|| of_table(&live.table))
-    })
+    }
+}
+
+fn with_auth(route: &Route) -> Option<Arc<Policy>> {
+    route.rule.policy.clone().filter(|policy| policy.auth.is_some())
 }
 
 /// Checks a queued request again, whose route is that of a newer table.
@@ -147,7 +173,7 @@ pub(crate) fn recheck(live: &LiveTable, routed: &mut RoutedRequest, before: &Rou
     if let Some(policy) = &rule.policy {
         answer_without_component(routed, policy)?;
     }
-    match guard(live, &routed.route, &routed.address, &routed.request).as_deref().and_then(auth_of) {
+    match unambiguous_guard(live, routed)?.as_deref().and_then(auth_of) {
         Some(auth) => auth.check(routed.request.headers())?,
         None => Caller::default(),
     }

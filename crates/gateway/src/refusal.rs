@@ -145,6 +145,8 @@ pub(crate) enum BadRequest {
     Unescaped(char),
     #[error("{0}")]
     Path(#[from] PathError),
+    #[error("with its escapes decoded the path is that of a route with `auth`; send it without them")]
+    AmbiguousPath,
     #[error("a chunk of the body is malformed")]
     Chunk,
     #[error("Expect is not `100-continue`")]

@@ -5,6 +5,7 @@ pub(crate) mod auth;
 pub(crate) mod client_value;
 pub(crate) mod compress;
 pub(crate) mod cors;
+pub(crate) mod decoded_path;
 pub(crate) mod jwt;
 pub(crate) mod rate_limit;
 

@@ -147,7 +147,10 @@ async fn a_queued_request_passes_the_auth_of_the_table_that_serves_it() {
 fn release(split: Split, revisions: [(Option<Arc<Policy>>, &str); 2]) -> Bench {
     let (old, new, gate, preview) = (RevisionNumber(1), RevisionNumber(2), RolloutSpec::usual().gate, Some("token".to_owned()));
     let mut builder = TableBuilder::new();
-    builder.release(&"hello".parse().expect("an app"), ReleaseRule { id: Index(1), new, old, split, gate, falls_back: true, preview, same_triggers: Vec::new() });
+    builder.release(
+        &"hello".parse().expect("an app"),
+        ReleaseRule { id: Index(1), new, old, split, gate, falls_back: true, preview, same_triggers: Vec::new() },
+    );
     for (revision, (policy, behavior)) in (1..).zip(revisions) {
         let rule = RouteRule { policy, exact: true, rewrite: Some(behavior.to_owned()), ..rule("hello/web", revision) };
         let (component, endpoints) = (rule.component.clone(), one_endpoint(9));
@@ -255,7 +258,8 @@ async fn redirect_keeps_the_rest_of_the_path_and_the_query() {
 async fn compresses_text_for_clients_that_accept_it_and_holds_nothing_back() {
     let (frames, received) = mpsc::channel(1);
     let table = table(&one_endpoint(9), |rule| rule.policy = policy(json!({"compress": true}), Credentials::Missing));
-    let bench = Bench::with(BenchOptions { table, stub: Stub { frames: Some(received).into(), ..Stub::default() }, ..BenchOptions::default() });
+    let bench =
+        Bench::with(BenchOptions { table, stub: Stub { frames: Some(received).into(), ..Stub::default() }, ..BenchOptions::default() });
     let plain = bench.get("/page").await;
     assert_eq!(["content-encoding", "vary", "etag"].map(|name| plain.header(name)), [None, Some("accept-encoding"), Some("\"1\"")]);
     assert_eq!(send(&bench, "GET /\nAccept-Encoding: gzip").await.body, "hello\n");
@@ -307,7 +311,9 @@ async fn hash_by_keeps_a_value_on_one_instance_while_that_is_there() {
 async fn answers_challenges_before_routes_and_only_for_hosts_that_order() {
     let mut builder = TableBuilder::new();
     for host in ["hello.localhost", "other.localhost"] {
-        builder.route(RouteRule { host: host.to_owned(), policy: with_keys(json!({}), &["ada"]), ..rule("hello/web", 1) }).expect("a route");
+        builder
+            .route(RouteRule { host: host.to_owned(), policy: with_keys(json!({}), &["ada"]), ..rule("hello/web", 1) })
+            .expect("a route");
     }
     builder.acme("print", ["hello.localhost".to_owned()].into_iter());
     let bench = Bench::with(BenchOptions { table: builder.build(), ..BenchOptions::default() });
@@ -317,5 +323,25 @@ async fn answers_challenges_before_routes_and_only_for_hosts_that_order() {
     assert_eq!((reply.header("content-type"), &*reply.body), (Some("text/plain"), &*format!("{token}.print")));
     for other in [challenge(token).replace("hello.", "other."), challenge("short"), challenge(&format!("{token}%3Cscript%3E"))] {
         assert_eq!(bench.ask(&other).await.status, 401, "{other}");
+    }
+}
+
+#[tokio::test]
+async fn no_spelling_of_a_guarded_path_passes_another_route() {
+    let open = rule("hello/web", 1);
+    let mut builder = TableBuilder::new();
+    let (component, revision) = (open.component.clone(), open.revision);
+    builder.instances(Instances { component, revision, queue_length: 2, queue_wait: DEADLINE, endpoints: one_endpoint(10) });
+    for (path, caller) in [("/see/Keys", "ada"), ("/see/Keys/root", "bob"), ("/see/@me", "ada"), ("/see/caf%C3%A9", "ada")] {
+        builder.route(RouteRule { path: path.to_owned(), policy: with_keys(json!({}), &[caller]), ..open.clone() }).expect("a route");
+    }
+    builder.route(open).expect("a route");
+    let bench = Bench::with(BenchOptions { table: builder.build(), ..BenchOptions::default() });
+    for path in ["Keys%2Fa", "%2f%2FKeys", "Keys%5Ca", "Keys\\a", "%E2%84%AAeys", "%40me", "cafe%CC%81", "caf\u{e9}", "Keys/root%2Fa"] {
+        assert_eq!(send(&bench, &format!("GET /see/{path}\nX-Api-Key: ada-key")).await.status_and_code(), "400 E0507", "{path}");
+    }
+    for (path, is_guarded) in [("Keys/a%2Fb", true), ("caf%c3%a9", true), ("other%2FKeys", false), ("Keys%252Fa", false)] {
+        let reply = send(&bench, &format!("GET /see/{path}")).await.status_and_code();
+        assert_eq!((reply == "401 E0517", reply.contains("E05")), (is_guarded, is_guarded), "{path}: {reply}");
     }
 }
