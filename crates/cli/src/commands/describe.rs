@@ -45,7 +45,7 @@ pub struct DescribeArgs {
 
 pub async fn run(args: DescribeArgs, session: &Session) -> Outcome {
     let (kind, name) = target::kind_and_name(&args.kind, args.name.as_deref())?;
-    let Some(name) = name else {
+    let Some(name) = name.or_else(|| (kind == Kind::Cluster).then(|| model::cluster::CLUSTER_NAME.to_owned())) else {
         return Err(Failure::usage(format!("which {}?", kind.singular()), format!("shoal describe {} NAME", kind.singular())));
     };
     let now = age::now();
