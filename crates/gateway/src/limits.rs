@@ -111,6 +111,12 @@ pub const SOCKET_UNSENT_BYTES_MAX: usize = 2 * SOCKET_MESSAGE_BYTES_MAX + 1024;
 /// Bytes that wait for all clients of a node.
 pub const SOCKETS_UNSENT_BYTES_MAX: usize = 256 * 1024 * 1024;
 
+/// Bytes of a message that every socket may receive: about the read buffer that it has anyway.
+pub const SOCKET_SMALL_MESSAGE_BYTES: usize = 8 * 1024;
+
+/// Bytes of larger messages that all clients of a node are sending, or whose events are under way.
+pub const SOCKETS_RECEIVED_BYTES_MAX: usize = 256 * 1024 * 1024;
+
 /// Bytes of `websocket-state`, which travels with every event.
 pub const SOCKET_STATE_BYTES_MAX: usize = 4 * 1024;
 

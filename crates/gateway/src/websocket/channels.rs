@@ -43,6 +43,8 @@ pub(crate) struct Sockets {
     registry: Mutex<Registry>,
     /// Of all messages that wait; one for many sockets counts once.
     unsent_bytes: Arc<AtomicUsize>,
+    /// Of the large messages of all clients.
+    pub(crate) received_bytes: Arc<AtomicUsize>,
     pub(crate) counts: SocketCounts,
 }
 

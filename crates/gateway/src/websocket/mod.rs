@@ -4,6 +4,7 @@
 
 pub(crate) mod channels;
 pub(crate) mod handshake;
+mod intake;
 pub(crate) mod outbox;
 mod reply;
 pub(crate) mod session;

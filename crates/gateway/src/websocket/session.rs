@@ -24,6 +24,7 @@ use tower::{Service, ServiceExt as _};
 
 use super::{
     handshake::{Accepted, Event, Upgrader},
+    intake::Intake,
     outbox::{Outbox, Overflow, Payload},
     reply::{Close, Reply},
 };
@@ -91,7 +92,7 @@ struct Session<T> {
 
 /// The frames of a socket.
 struct Wire {
-    stream: WebSocketStream<TokioIo<Upgraded>>,
+    stream: Frames,
     outbox: Arc<Outbox>,
     gateway: Arc<GatewayState>,
     /// A pong is not sent yet. Reading waits for it, or a client that pings and never reads would fill the memory.
@@ -100,6 +101,8 @@ struct Wire {
     is_alive: bool,
 }
 
+type Frames = WebSocketStream<Intake<TokioIo<Upgraded>>>;
+
 type EventCall = Pin<Box<dyn Future<Output = Result<Reply, Close>> + Send>>;
 
 impl<T: Stack> Session<T> {
@@ -107,8 +110,8 @@ impl<T: Stack> Session<T> {
         let close = match timeout(self.connection.gateway.limits.write_timeout, upgrade).await {
             Ok(Ok(upgraded)) => {
                 let bytes_max = usize::try_from(self.socket.message_bytes_max).unwrap_or(usize::MAX).min(SOCKET_MESSAGE_BYTES_MAX);
-                let stream = ServerBuilder::new().limits(Limits::default().max_payload_len(Some(bytes_max))).serve(TokioIo::new(upgraded));
                 let (outbox, gateway) = (self.socket.subscriber.outbox.clone(), self.connection.gateway.clone());
+                let stream = frames(TokioIo::new(upgraded), Limits::default().max_payload_len(Some(bytes_max)), &gateway);
                 let mut wire = Wire { stream, outbox, gateway, owes_pong: false, is_alive: true };
                 let close = match self.socket.close.take() {
                     Some(close) => close,
@@ -215,6 +218,10 @@ impl<T: Stack> Session<T> {
     }
 }
 
+fn frames(io: TokioIo<Upgraded>, limits: Limits, gateway: &GatewayState) -> Frames {
+    ServerBuilder::new().limits(limits).serve(Intake::new(io, gateway.sockets.received_bytes.clone()))
+}
+
 /// The end of a socket whose event the gateway has refused.
 fn close_for(code: Code, status: StatusCode) -> Close {
     let close = match status {
@@ -238,13 +245,20 @@ impl Wire {
     /// Sends what waits, and returns the next message of the client if `may_read`.
     fn poll(&mut self, cx: &mut Context<'_>, may_read: bool) -> Poll<Result<Payload, Close>> {
         loop {
-            if self.poll_send(cx)?.is_ready() {
-                self.owes_pong = false;
-            }
+            let is_flushed = self.poll_send(cx)?.is_ready();
+            self.owes_pong &= !is_flushed;
             if !may_read || self.owes_pong {
                 return Poll::Pending;
             }
-            let message = ready!(self.stream.poll_next_unpin(cx)).unwrap_or(Err(Error::AlreadyClosed)).map_err(broken)?;
+            let next = self.stream.poll_next_unpin(cx);
+            // The library holds nothing now but its buffer, which an idle socket must not keep at the size of its largest message.
+            if let Some(io) = (is_flushed && next.is_pending()).then(|| self.stream.get_mut().take_io()).flatten() {
+                self.stream = frames(io, *self.stream.limits(), &self.gateway);
+            }
+            if self.stream.get_ref().is_over_limit() {
+                return Poll::Ready(Err(Close::new(CloseCode::SERVICE_OVERLOAD, "this node receives too many large messages")));
+            }
+            let message = ready!(next).unwrap_or(Err(Error::AlreadyClosed)).map_err(broken)?;
             (self.is_alive, self.owes_pong) = (true, message.is_ping());
             if let Some((code, _)) = message.as_close() {
                 return Poll::Ready(Err(Close::new(code, "")));
