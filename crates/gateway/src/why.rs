@@ -114,6 +114,10 @@ fn walk(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, url: &str, 
         }
         explain_policy(policy, answer)?;
     }
+    if (url.starts_with("ws://") || url.starts_with("wss://")) && !route.takes_sockets() {
+        answer.note("policies", false, "it takes no WebSockets: the route needs `websocket: true`".to_owned());
+        return Err(Code::E0508);
+    }
     let backend = live.backend(route);
     answer.component = Some(backend.component.id.clone());
     answer.revision = Some(backend.revision);

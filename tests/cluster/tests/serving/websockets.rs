@@ -147,6 +147,15 @@ async fn a_component_gets_events_and_answers_with_messages_state_and_channels() 
     ada.stream.send(Message::binary(largest.clone())).await.unwrap();
     let echoed = ada.next().await;
     assert!(echoed.is_binary() && **echoed.as_payload() == *largest);
+    // The read buffer is replaced after a large message, and what follows it at once must not be lost with it.
+    let large = [frame(0x82, &[1; 20_000]), frame(0x82, &[2; 70_000]), frame(0x82, &[3; 10])].concat();
+    let (first, rest) = large.split_at(20_009);
+    for (piece, lengths) in [(first, &[20_000][..]), (rest, &[70_000, 10])] {
+        ada.stream.get_mut().write_all(piece).await.unwrap();
+        for length in lengths {
+            assert_eq!(ada.next().await.as_payload().len(), *length);
+        }
+    }
     // A ping between the fragments of a message, one of which ends within a character.
     let fragments = [frame(0x01, b"\n\n\xc3"), frame(0x89, b"there?"), frame(0x80, b"\xa4")].concat();
     ada.stream.get_mut().write_all(&fragments).await.unwrap();
@@ -174,7 +183,7 @@ async fn a_component_gets_events_and_answers_with_messages_state_and_channels() 
 
     assert_eq!(metric(&node, "websockets_open").await, 1);
     assert_eq!(metric(&node, "websockets_closed_total{code=\"3000\"}").await, 1);
-    assert_eq!(metric(&node, "websocket_messages_total{direction=\"in\"}").await, 12);
+    assert_eq!(metric(&node, "websocket_messages_total{direction=\"in\"}").await, 15);
     assert_eq!(metric(&node, "websocket_broadcasts_total").await, 7);
     let why = node.shoal(&["why", &format!("ws://{HOST}/")]).expect(0).out;
     assert!(why.contains("it takes WebSockets"), "{why}");
@@ -202,6 +211,8 @@ async fn handshakes_are_refused_and_failures_of_the_component_close_the_socket()
     }
     let refused = handshake(&node, "/", &[("do-status", "402"), ("do-x-price", "5"), ("do-show", "x-shoal-event")]).await;
     assert_eq!((refused.status, refused.header("x-price"), &*refused.body), (402, "5", "open"));
+    let why = node.shoal(&["why", &format!("ws://{HOST}/plain")]).expect(1).out;
+    assert!(why.contains("it takes no WebSockets"), "{why}");
     let forged = [("x-shoal-event", "message"), ("x-shoal-connection", "1"), ("x-shoal-state", "admin")];
     let show = [("do-show", "x-shoal-event x-shoal-connection x-shoal-state")];
     assert_eq!(send(&node, "POST", "/", &[&forged[..], &show].concat(), "").await.body, "- - -");
