@@ -107,7 +107,7 @@ impl Route {
     }
 
     /// Whether it matches every request that `other` matches.
-    pub(crate) fn covers(&self, other: &Self) -> bool {
+    pub fn covers(&self, other: &Self) -> bool {
         let host = self.host == other.host || self.host.strip_prefix('*').is_some_and(|suffix| other.host.ends_with(suffix));
         let rest = other.path.strip_prefix(self.path.trim_end_matches('/'));
         let path = if self.exact {
@@ -120,7 +120,8 @@ impl Route {
         host && path && methods && self.headers.iter().all(|(name, value)| other.headers.get(name) == Some(value))
     }
 
-    pub(crate) fn is_wider_than(&self, other: &Self) -> bool {
+    /// Whether it matches more than `other`, and all of that.
+    pub fn is_wider_than(&self, other: &Self) -> bool {
         self.covers(other) && !other.covers(self)
     }
 

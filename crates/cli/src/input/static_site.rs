@@ -18,6 +18,7 @@ use model::{
     app::{Component, FileMount, Source},
     id::{Digest, Name},
     problem::Problem,
+    route::Route,
 };
 
 use super::{
@@ -55,7 +56,7 @@ pub fn directory_of(component: &Component, directory: &Path) -> Option<PathBuf> 
 /// Replaces a directory as the source of `component` by its artifacts.
 ///
 /// # Errors
-/// E0212 for a directory that cannot be served.
+/// E0212 for a directory that cannot be served, E0213 for a page that would be served without its `auth`.
 pub fn expand(
     component: &mut Component,
     name: &Name,
@@ -78,6 +79,11 @@ pub fn expand(
         let help = "name the directory in which the site's index.html is";
         return Err(refusal(FileError { message: "it has no files".to_owned(), help }));
     }
+    let has_file = |path: &str| files.iter().any(|(name, _)| path.strip_prefix('/') == Some(name));
+    let leaks: Vec<Problem> = (0..component.routes.len()).filter_map(|index| open_alias(component, name, index, has_file)).collect();
+    if !leaks.is_empty() {
+        return Err(leaks);
+    }
     // `files` below /www are a part of the site that only the guest sees.
     if form == SiteForm::Guest || !component.files.is_empty() {
         let mut reading = FileCollector::default();
@@ -96,6 +102,24 @@ pub fn expand(
     component.source = Source::Digest { digest: facts.digest, from };
     artifacts.insert(facts.digest, Artifact { path, facts, packed: Some(packed) });
     Ok(())
+}
+
+/// A page has two paths, with and without `.html`. Refuses the route `index` if it has `auth` for only one of them.
+fn open_alias(component: &Component, name: &Name, index: usize, has_file: impl Fn(&str) -> bool) -> Option<Problem> {
+    let route = Some(&component.routes[index]).filter(|route| route.auth.is_some())?;
+    let alias = match route.path.strip_suffix(".html") {
+        Some(stem) => stem.strip_suffix("/index").map_or_else(|| stem.to_owned(), |directory| format!("{directory}/")),
+        None => Some(format!("{}.html", route.path.trim_end_matches('/'))).filter(|page| has_file(page))?,
+    };
+    let probe = Route { path: alias, exact: true, ..route.clone() };
+    let matching = component.routes.iter().filter(|other| other.covers(&probe));
+    let answering = matching.reduce(|one, other| if one.is_wider_than(other) { other } else { one })?;
+    (answering.auth.is_none() && answering.redirect.is_none()).then(|| {
+        let message =
+            format!("the page `{}` of component `{name}` needs `auth`, and would be served without it as `{}`", route.path, probe.path);
+        let help = format!("add a route with the same `auth` for   path: {}", probe.path);
+        Problem::new(Code::E0213, message).at(format!("spec.components.{name}.routes[{index}]")).help(help)
+    })
 }
 
 /// The warning about a `FALLBACK` that names no file of the site `component`.
@@ -181,6 +205,25 @@ mod tests {
             fs::write(path, file).expect("written");
         }
         root
+    }
+
+    #[test]
+    fn refuses_auth_for_only_one_path_of_a_page() {
+        let root = tree(&["site/index.html", "site/admin.html", "site/team/index.html"]);
+        for (guarded, expected) in [
+            (&["/admin"][..], Some("as `/admin.html`")),
+            (&["/admin.html"], Some("as `/admin`")),
+            (&["/team/index.html"], Some("as `/team/`")),
+            (&["/admin", "/admin.html"], None),
+            (&["/team"], None),
+        ] {
+            let (name, mut component) = component("./site");
+            let auth = serde_json::from_str(r#"{"apiKeys": {"secret": "keys"}}"#).expect("an auth");
+            let like = Route { auth, ..component.routes[0].clone() };
+            component.routes.extend(guarded.iter().map(|path| Route { path: (*path).to_owned(), ..like.clone() }));
+            let problems = expand(&mut component, &name, root.path(), SiteForm::Packed, &mut Artifacts::new()).err().unwrap_or_default();
+            assert_eq!(problems.first().and_then(|problem| problem.message.split("without it ").nth(1)), expected, "{guarded:?}");
+        }
     }
 
     #[test]
