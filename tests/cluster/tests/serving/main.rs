@@ -1,7 +1,9 @@
 //! One node or cluster as its users see it, with real processes: apps and their values, certificates, egress, observability, and rejected input.
 
+mod acme;
 mod bad_input;
 mod certificates;
+mod chat;
 mod consumers;
 mod dashboard;
 mod databases;
@@ -18,6 +20,7 @@ mod logs;
 mod moved_routes;
 mod observability;
 mod placement;
+mod policies;
 mod proxies;
 mod queues;
 mod release_commands;
@@ -28,3 +31,4 @@ mod tls;
 mod values;
 mod walk;
 mod web_site;
+mod websockets;
