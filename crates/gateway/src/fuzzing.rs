@@ -71,7 +71,8 @@ pub fn read_untrusted(bytes: &[u8]) {
     let _ = IssuerKeys::default().set(bytes);
     let Ok(value) = http::HeaderValue::from_bytes(bytes) else { return };
     let keys = std::sync::Arc::<IssuerKeys>::default();
-    keys.set(br#"{"keys":[{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#).expect("the key of RFC 8037");
+    keys.set(br#"{"keys":[{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#)
+        .expect("the key of RFC 8037");
     let jwt = Some(model::policy::Jwt { issuer: "https://id.example".to_owned(), audience: "shop".to_owned() });
     let auth = Auth::new(&model::policy::Auth { api_keys: None, jwt }, Credentials::Issuer(keys));
     for name in ["authorization", "sec-websocket-protocol", "accept-encoding", "content-type"] {

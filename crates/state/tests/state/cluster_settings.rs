@@ -71,18 +71,30 @@ fn a_snapshot_keeps_settings_account_and_failures() {
 
 #[test]
 fn golden_bytes() {
-    check_change(put("{}", Some(Index(7))), expect![[r#"
+    check_change(
+        put("{}", Some(Index(7))),
+        expect![[r#"
         0004fbe80303616e6e010274310a31302e302e302e313a3901016b1a00000002 ......ann..t1.10.0.0.1:9..k.....
         7b7d0107                                                         {}..
-    "#]]);
-    check(account(), expect![[r#"
+    "#]],
+    );
+    check(
+        account(),
+        expect![[r#"
         000d000f68747470733a2f2f63612e74657374086140622e7465737405707269 ....https://ca.test.a@b.test.pri
         6e74020102                                                       nt...
-    "#]]);
-    check(failed(1_000), expect![[r#"
+    "#]],
+    );
+    check(
+        failed(1_000),
+        expect![[r#"
         000d0106682e74657374fbe803026e6f                                 ....h.test....no
-    "#]]);
-    check(settled(), expect![[r#"
+    "#]],
+    );
+    check(
+        settled(),
+        expect![[r#"
         000d0206682e74657374                                             ....h.test
-    "#]]);
+    "#]],
+    );
 }

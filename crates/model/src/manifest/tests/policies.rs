@@ -63,10 +63,18 @@ fn refuses_policies_that_cannot_work() {
         ("redirect: 'https://b.example', auth: {apiKeys: {secret: a}}", "auth"),
         ("websocket: true, methods: [POST]", "methods"),
     ] {
-        assert_eq!(refused_fields(&routed(&format!("[{{host: a.example, {fields}}}]")), "spec.components.web.routes[0]."), [expected], "{fields}");
+        assert_eq!(
+            refused_fields(&routed(&format!("[{{host: a.example, {fields}}}]")), "spec.components.web.routes[0]."),
+            [expected],
+            "{fields}"
+        );
     }
     for host in ["*.a.example", "192.0.2.1", "[2001:db8::1]", "a_b.example"] {
-        assert_eq!(refused_fields(&routed(&format!("[{{host: '{host}', tls: auto}}]")), "spec.components.web.routes[0]."), ["tls"], "{host}");
+        assert_eq!(
+            refused_fields(&routed(&format!("[{{host: '{host}', tls: auto}}]")), "spec.components.web.routes[0]."),
+            ["tls"],
+            "{host}"
+        );
     }
     app("[{host: a.example, exact: true, redirect: /new}, {host: a.example, path: /new-old, redirect: /new}]");
     assert!(!app("[{host: a.localhost, tls: auto}]").routes().any(|(.., route)| route.orders_certificate()));
@@ -99,7 +107,9 @@ fn reads_and_checks_the_cluster() {
     let spec = "{acme: {email: ops@shop.example, directory: 'https://ca.example/dir'}, trustedProxies: [10.0.0.0/8, '::1']}";
     let whole = canonical_bytes(&cluster("cluster", spec));
     assert_eq!(canonical_bytes(&outcome(&cluster("cluster", spec), None, &[])), whole);
-    assert!(whole.contains(r#""trustedProxies":["10.0.0.0/8","::1"]"#) && canonical_bytes(&cluster("cluster", "{}")).contains(r#""spec":{}"#));
+    assert!(
+        whole.contains(r#""trustedProxies":["10.0.0.0/8","::1"]"#) && canonical_bytes(&cluster("cluster", "{}")).contains(r#""spec":{}"#)
+    );
     for (name, spec, expected) in [
         ("main", "{}", "metadata.name"),
         ("cluster", "{acme: {directory: 'http://ca.example/dir'}}", "spec.acme.directory"),
