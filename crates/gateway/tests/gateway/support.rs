@@ -139,11 +139,9 @@ async fn answer(stub: Arc<Stub>, local: LocalRequest) -> Result<Response<StubBod
                     }
                 }
             });
-            let kind = if parts.uri.path() == "/stream" { None } else { Some(("content-type", "text/plain")) };
-            kind.into_iter()
-                .fold(Response::builder(), |head, (name, value)| head.header(name, value))
-                .body(body.boxed_unsync())
-                .expect("a response")
+            let head = Response::builder();
+            let head = if parts.uri.path() == "/stream" { head } else { head.header("content-type", "text/plain") };
+            head.body(body.boxed_unsync()).expect("a response")
         }
         "/page" => page(),
         "/trap" => return fail(CallErrorKind::Failed, model::Code::E0304, "wasm trap: the guest's secret"),
