@@ -4,7 +4,7 @@
 //! with a [`crate::v1::WhyAnswer`], metrics are Prometheus text. The control plane forwards them without parsing.
 
 use model::{
-    id::{ComponentId, Generation, Name, PlacementId, RevisionNumber},
+    id::{ComponentId, Generation, Index, Name, PlacementId, RevisionNumber},
     quantity::Millis,
 };
 use serde::{Deserialize, Serialize};
@@ -29,6 +29,68 @@ pub const FIGURES_PATH: &str = "/mesh/v1/figures";
 
 /// `GET` with a [`crate::v1::TrafficQuery`], a JSON list of [`crate::v1::ComponentTraffic`]. Earlier releases answer 404.
 pub const TRAFFIC_PATH: &str = "/mesh/v1/traffic";
+
+/// `POST` with a [`CronCall`] as its query; JSON of [`CronProgress`], when the call has ended or after two seconds.
+pub const CRON_PATH: &str = "/mesh/v1/cron";
+
+/// One attempt of a run of a cron trigger.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CronCall {
+    /// The component.
+    pub component: ComponentId,
+    /// The path of the request.
+    pub path: String,
+    /// The revision that serves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<RevisionNumber>,
+    /// The id of the run.
+    pub run: Index,
+    /// From 1.
+    pub attempt: u32,
+    /// The scheduled time.
+    pub time: Time,
+    /// Makes the call; otherwise it only asks.
+    #[serde(default)]
+    pub start: bool,
+}
+
+/// How far a [`CronCall`] is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", tag = "state")]
+pub enum CronProgress {
+    /// Ask again.
+    Running,
+    /// It has a result.
+    Ended {
+        /// Absent for a success.
+        failure: Option<CronFailure>,
+    },
+}
+
+/// Why a [`CronCall`] has failed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CronFailure {
+    /// Without text of the guest.
+    pub message: String,
+    /// Another attempt may succeed.
+    pub is_transient: bool,
+}
+
+impl CronCall {
+    /// The target of its request.
+    pub fn target(&self) -> String {
+        crate::client::query::append(CRON_PATH, self)
+    }
+}
+
+impl CronFailure {
+    /// Of a call whose result nobody knows.
+    pub fn lost(why: &str) -> Self {
+        Self { message: format!("its result is unknown: {why}"), is_transient: true }
+    }
+}
 
 /// The query of [`FIGURES_PATH`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

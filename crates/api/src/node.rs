@@ -291,6 +291,9 @@ pub struct AssignedProgram {
     /// The messages that it consumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trigger: Option<model::queue::MessageTrigger>,
+    /// Whether the leader may ask this node to call it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_cron: bool,
     /// Read-only files.
     #[serde(default)]
     pub files: Vec<AssignedFile>,

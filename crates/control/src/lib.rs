@@ -4,6 +4,7 @@
 
 pub mod acme;
 pub mod admission;
+pub mod cron;
 pub mod membership;
 pub mod rate_ledger;
 pub mod reconcile;

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    cron::CronTrigger,
     egress::Egress,
     health::Health,
     id::{AppId, Digest, Name},
@@ -136,7 +137,12 @@ pub struct Component {
 impl Component {
     /// The messages that it consumes.
     pub fn message_trigger(&self) -> Option<&MessageTrigger> {
-        self.triggers.as_ref().map(|triggers| &triggers.messages)
+        self.triggers.as_ref()?.messages.as_ref()
+    }
+
+    /// The times at which it is called.
+    pub fn cron_triggers(&self) -> &[CronTrigger] {
+        self.triggers.as_ref().map_or(&[], |triggers| &triggers.cron)
     }
 
     /// `resources.timeout` as it is enforced: at its default it follows the longest route. The canonical form does not

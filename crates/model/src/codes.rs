@@ -115,6 +115,7 @@ codes! {
     E0436 "the release was aborted"
     E0437 "no such stage of a release"
     E0438 "a route loses its auth"
+    E0439 "a run has not ended"
     E0501 "no route"
     E0502 "method not allowed"
     E0503 "no instance ready in time"

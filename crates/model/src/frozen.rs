@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     app::{App, Component, Source},
+    cron::CronTrigger,
     egress::EgressRule,
     id::{Digest, Name},
     kinds::SecretReference,
@@ -36,6 +37,7 @@ pub struct Frozen {
 struct Derived {
     has_links: bool,
     has_triggers: bool,
+    cron: Vec<(Name, CronTrigger)>,
     has_auth: bool,
     acme_hosts: BTreeSet<String>,
     api_keys: BTreeSet<Name>,
@@ -103,6 +105,11 @@ impl Frozen {
         self.derived().has_auth && app(self).zip(app(other)).is_none_or(|(own, other)| other.routes_opened_since(&own).next().is_some())
     }
 
+    /// The cron triggers, each with its component.
+    pub fn cron(&self) -> &[(Name, CronTrigger)] {
+        &self.derived().cron
+    }
+
     fn derived(&self) -> &Derived {
         self.derived.get_or_init(|| {
             let app = serde_json::from_str::<App>(&self.canonical).ok();
@@ -117,7 +124,10 @@ impl Frozen {
                 acme_hosts: routes().filter(|route| route.orders_certificate()).map(|route| route.host.clone()).collect(),
                 api_keys: routes().filter_map(|route| route.api_keys().cloned()).collect(),
                 has_links: components().any(|component| !component.links.is_empty()),
-                has_triggers: components().any(|component| component.triggers.is_some()),
+                has_triggers: components().any(|component| component.message_trigger().is_some()),
+                cron: (app.iter().flat_map(|app| &app.spec.components))
+                    .flat_map(|(name, component)| component.cron_triggers().iter().map(|trigger| (name.clone(), trigger.clone())))
+                    .collect(),
                 placements: placements.filter(|(_, placement)| !placement.is_empty()).collect(),
                 rollout,
             }

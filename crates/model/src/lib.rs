@@ -8,6 +8,7 @@
 pub mod app;
 pub mod cluster;
 mod codes;
+pub mod cron;
 pub mod data_parts;
 pub mod dead_letter_rings;
 pub mod difference;

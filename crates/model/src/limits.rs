@@ -139,3 +139,6 @@ pub const GATE_REQUESTS_MAX: u32 = 1_000;
 
 /// Answers at which a tally is halved, so that it describes recent requests at any rate and without a clock.
 pub const TALLY_MAX: u32 = 2_048;
+
+/// Cron triggers of a component. Each path is a record of the replicated state.
+pub const SCHEDULES_MAX: usize = 16;

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    cron::{CRON, CronTrigger},
     id::{InvalidId, Name, ObjectId},
     kinds::{
         common::{Metadata, PROVIDER},
@@ -69,7 +70,9 @@ record! {
     /// What starts a component beside requests.
     pub TRIGGERS "Triggers" as Triggers {
         /// Messages of a topic, each as a `POST` in the binary mode of CloudEvents.
-        "messages": record_of!(MESSAGES); required() => messages: MessageTrigger,
+        "messages": record_of!(MESSAGES) => optional messages: Option<MessageTrigger>,
+        /// Times at which one instance gets a `POST`; one schedule, or a list.
+        "cron": Shape::OneOrList(&Shape::Record(&CRON)) => optional cron: Vec<CronTrigger>,
     }
 }
 

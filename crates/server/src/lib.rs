@@ -18,6 +18,7 @@ mod clock;
 mod consensus_network;
 mod context;
 mod credentials;
+mod cron;
 mod dashboard;
 mod deadline;
 mod disk_full;
@@ -229,6 +230,7 @@ async fn run_tasks(context: &Arc<ServerContext>, writes: mpsc::Receiver<batch::Q
     tasks.spawn(renewal::run(context.clone()));
     tasks.spawn(authority::run(context.clone()));
     tasks.spawn(acme::run(context.clone()));
+    tasks.spawn(cron::run(context.clone()));
     tasks.spawn(log_watermark::run(replica.clone(), data.clone()));
     let storage = StorageSettings { data: data.clone(), control_group: context.settings.group, profile: context.settings.profile.into() };
     tasks.spawn(stores::lifecycle::run(context.stores.member.clone(), storage));

@@ -312,3 +312,15 @@ pub(crate) const ACME_ASK_MIN: Duration = Duration::from_secs(60);
 
 /// Time for the addresses of a host that `why` shows after a failed order.
 pub(crate) const HOST_LOOKUP_MAX: Duration = Duration::from_secs(1);
+
+/// Between two decisions about cron triggers while entries are applied, and between two questions to a worker that does not answer.
+pub const CRON_PAUSE: Duration = Duration::from_millis(100);
+
+/// The longest sleep between two decisions about cron triggers: timers do not follow a clock that is set.
+pub const CRON_IDLE_EVERY: Duration = Duration::from_secs(5);
+
+/// Until the call of a cron trigger counts as lost with its node. Longer than a network's hiccup, because the call may then run again.
+pub const CRON_SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// Steps of timers in one write: many apps choose midnight.
+pub const CRON_BATCH_MAX: usize = 256;

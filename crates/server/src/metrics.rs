@@ -7,7 +7,7 @@ use prometheus_client::{
     registry::Registry,
 };
 use scheduler::moves;
-use state::command::{Plan, PlanStep, ReleaseStep};
+use state::command::{Plan, PlanStep, ReleaseStep, TimerStep};
 
 /// Clones share the counters.
 #[derive(Debug, Default, Clone)]
@@ -22,6 +22,9 @@ pub(crate) struct Metrics {
     pub(crate) placements: Counter,
     pub(crate) moves: Counter,
     rollbacks: Counter,
+    cron_succeeded: Counter,
+    cron_failed: Counter,
+    cron_skipped: Counter,
     pub(crate) certificates_issued: Counter,
     pub(crate) certificates_failed: Counter,
     pub(crate) certificates_missing: Gauge,
@@ -51,6 +54,15 @@ impl Metrics {
         self.requests.get_or_create(&label).inc();
     }
 
+    pub(crate) fn count_timer_step(&self, step: &TimerStep) {
+        match step {
+            TimerStep::End { failure: None, .. } => self.cron_succeeded.inc(),
+            TimerStep::End { retry_at: None, .. } => self.cron_failed.inc(),
+            TimerStep::Skip { .. } => self.cron_skipped.inc(),
+            _ => 0,
+        };
+    }
+
     /// Counts the steps of a plan that was written.
     pub(crate) fn count_plan(&self, plan: &Plan) {
         let is_move = |step: &&PlanStep| matches!(step, PlanStep::Stop { why, .. } if moves::is_move(why));
@@ -76,6 +88,9 @@ impl Metrics {
         registry.register("instance_moves", help, self.moves.clone());
         let help = "Releases that this server rolled back as the leader, because they failed their gate";
         registry.register("release_rollbacks", help, self.rollbacks.clone());
+        registry.register("cron_runs_succeeded", "Runs of cron triggers that succeeded under this leader", self.cron_succeeded.clone());
+        registry.register("cron_runs_failed", "Runs of cron triggers that failed for good under this leader", self.cron_failed.clone());
+        registry.register("cron_skips", "How often this leader let scheduled times pass without a run", self.cron_skipped.clone());
         let help = "Certificates that this server got from the issuer as the leader";
         registry.register("acme_certificates_issued", help, self.certificates_issued.clone());
         registry.register("acme_orders_failed", "Orders of certificates that failed on this server", self.certificates_failed.clone());

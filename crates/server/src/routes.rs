@@ -31,7 +31,7 @@ use crate::{
     forward,
     handlers::{
         apply, apps, artifacts, authority, cluster, events, health, join, logs, members, metrics, node, nodes, peer, queues, rate,
-        snapshot, storage_protocol, stores, tokens, top, traffic, values, watch, why,
+        snapshot, storage_protocol, stores, tokens, top, traffic, triggers, values, watch, why,
     },
     listener::limits::ANONYMOUS_BODY_BYTES_MAX,
 };
@@ -83,6 +83,7 @@ fn app_endpoints() -> Vec<Endpoint> {
     const APP: &str = "/v1/namespaces/{namespace}/apps/{app}";
     const REVISIONS: &str = "/v1/namespaces/{namespace}/apps/{app}/revisions";
     const UNDO: &str = "/v1/namespaces/{namespace}/apps/{app}/undo";
+    const TRIGGERS: &str = "/v1/namespaces/{namespace}/apps/{app}/triggers";
     const ROLLOUT: &str = "/v1/namespaces/{namespace}/apps/{app}/rollout";
     const SCALE: &str = "/v1/namespaces/{namespace}/apps/{app}/scale";
     const WATCH: &str = "/v1/namespaces/{namespace}/apps/{app}/watch";
@@ -103,6 +104,11 @@ fn app_endpoints() -> Vec<Endpoint> {
         Endpoint::new(Method::POST, ROLLOUT, "Promote, pause, resume or abort a release", post(apps::steer))
             .request(Content::Json(shape::<v1::SteerRequest>()))
             .response(Content::Json(shape::<v1::Steered>())),
+        Endpoint::new(Method::GET, TRIGGERS, "List an app's cron triggers with their last runs", get(triggers::list))
+            .response(Content::List(shape::<v1::TriggerView>())),
+        Endpoint::new(Method::POST, TRIGGERS, "Run a cron trigger now", post(triggers::run))
+            .request(Content::Json(shape::<v1::TriggerRequest>()))
+            .response(Content::Json(shape::<v1::Triggered>())),
         Endpoint::new(Method::POST, SCALE, "Scale components", post(apps::scale))
             .request(Content::Json(shape::<v1::ScaleRequest>()))
             .response(Content::Json(shape::<v1::ObjectAnswer>())),

@@ -10,7 +10,7 @@ use std::{
 
 use api::{
     client::{ClientError, Server, empty},
-    mesh::{STATUS_PATH, WorkerStatus},
+    mesh::{CronCall, CronProgress, STATUS_PATH, WorkerStatus},
     v1::ErrorBody,
 };
 use axum::{
@@ -73,16 +73,22 @@ impl WorkerClient {
 
     /// Reads a short answer completely.
     pub(crate) async fn read(&self, worker: &WorkerNode, path: &str, query: &str) -> Result<Bytes, ApiError> {
-        let body = self.stream(worker, path, query).await?;
-        let late = |_| unavailable(worker, "no answer in time");
-        let whole = timeout(WORKER_ANSWER_MAX, Limited::new(body, WORKER_ANSWER_BYTES_MAX).collect()).await.map_err(late)?;
-        Ok(whole.map_err(|error| unavailable(worker, &error.to_string()))?.to_bytes())
+        whole(worker, self.stream(worker, path, query).await?).await
+    }
+
+    /// Starts the call of a cron trigger, or asks for its result.
+    pub(crate) async fn call_cron(&self, worker: &WorkerNode, call: &CronCall) -> Result<CronProgress, ApiError> {
+        let answer = whole(worker, self.send(worker, Method::POST, call.target()).await?).await?;
+        serde_json::from_slice(&answer).map_err(|error| unavailable(worker, &error.to_string()))
     }
 
     /// Returns the answer as a stream.
     pub(crate) async fn stream(&self, worker: &WorkerNode, path: &str, query: &str) -> Result<Body, ApiError> {
-        let uri = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
-        let builder = Request::builder().method(Method::GET).uri(uri);
+        self.send(worker, Method::GET, if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") }).await
+    }
+
+    async fn send(&self, worker: &WorkerNode, method: Method, uri: String) -> Result<Body, ApiError> {
+        let builder = Request::builder().method(method).uri(uri);
         let wrong = |error| ApiError::new(Code::E0408, format!("cannot forward the query: {error}"), "");
         let late = |_| unavailable(worker, "no answer in time");
         let (status, body) = if worker.id == self.node {
@@ -99,15 +105,19 @@ impl WorkerClient {
         if status.is_success() {
             return Ok(body);
         }
-        let whole = timeout(WORKER_ANSWER_MAX, Limited::new(body, WORKER_ANSWER_BYTES_MAX).collect()).await.map_err(late)?;
-        let whole = whole.map_err(|error| unavailable(worker, &error.to_string()))?.to_bytes();
-        Err(match serde_json::from_slice::<ErrorBody>(&whole) {
+        Err(match serde_json::from_slice::<ErrorBody>(&whole(worker, body).await?) {
             Ok(ErrorBody { error }) => ApiError::from(error).status(status),
             Err(_) => {
                 ApiError::new(Code::E0407, format!("the worker of {} answered {status}", worker.name), "").status(StatusCode::BAD_GATEWAY)
             }
         })
     }
+}
+
+async fn whole(worker: &WorkerNode, body: Body) -> Result<Bytes, ApiError> {
+    let late = |_| unavailable(worker, "no answer in time");
+    let whole = timeout(WORKER_ANSWER_MAX, Limited::new(body, WORKER_ANSWER_BYTES_MAX).collect()).await.map_err(late)?;
+    Ok(whole.map_err(|error| unavailable(worker, &error.to_string()))?.to_bytes())
 }
 
 fn unavailable(worker: &WorkerNode, why: &str) -> ApiError {

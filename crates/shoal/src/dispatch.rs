@@ -6,7 +6,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 use cli::{
     commands::{
         apply, cluster, completions, data, delete, describe, diff, events, explain, get, http, inspect, lint, logs, new, plan, rollout,
-        run, scale, schema, top, version, wait, why,
+        run, scale, schema, top, trigger, version, wait, why,
     },
     context,
     failure::{Exit, Failure, Outcome},
@@ -68,6 +68,8 @@ enum Command {
     Delete(delete::DeleteArgs),
     /// Set the number of instances of a component.
     Scale(scale::ScaleArgs),
+    /// Run a cron trigger now, and end with its result.
+    Trigger(trigger::TriggerArgs),
     /// Wait until an app is ready or deleted.
     Wait(wait::WaitArgs),
     /// Show component logs and, with --access, answered requests.
@@ -138,6 +140,7 @@ impl Command {
                 | Self::Describe(_)
                 | Self::Delete(_)
                 | Self::Scale(_)
+                | Self::Trigger(_)
                 | Self::Wait(_)
                 | Self::Logs(_)
                 | Self::Events(_)
@@ -256,6 +259,7 @@ async fn dispatch(command: Command, session: &Session) -> Outcome {
         Command::Describe(args) => describe::run(args, session).await,
         Command::Delete(args) => delete::run(args, session).await,
         Command::Scale(args) => scale::run(args, session).await,
+        Command::Trigger(args) => trigger::run(args, session).await,
         Command::Wait(args) => wait::run(args, session).await,
         Command::Logs(args) => logs::run(args, session).await,
         Command::Events(args) => events::run(args, session).await,

@@ -126,6 +126,15 @@ pub enum Applied {
     },
     /// An account, or the result of an order.
     AcmeRecorded,
+    /// A step of a timer.
+    TimerAdvanced {
+        /// False if it no longer fitted.
+        is_done: bool,
+    },
+    /// A run outside the schedule is open.
+    Triggered {
+        run: Index,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

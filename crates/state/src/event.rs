@@ -91,6 +91,10 @@ pub enum EventKind {
     ClusterChanged,
     /// The issuer gave no certificate for a host.
     CertificateFailed,
+    /// A run of a cron trigger has failed for good.
+    CronFailed,
+    /// A scheduled time has passed without a run.
+    CronSkipped,
 }
 
 impl EventKind {
@@ -144,6 +148,8 @@ impl EventKind {
             Self::RolledBack => "RolledBack",
             Self::ClusterChanged => "ClusterChanged",
             Self::CertificateFailed => "CertificateFailed",
+            Self::CronFailed => "CronFailed",
+            Self::CronSkipped => "CronSkipped",
         }
     }
 }

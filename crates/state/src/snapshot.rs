@@ -7,6 +7,7 @@
 use std::{borrow::Cow, collections::BTreeMap, io, sync::Arc};
 
 use model::{
+    cron::TimerId,
     frozen::ScaleV1,
     id::{AppId, Index, Name, NodeId, PlacementId, RevisionNumber},
 };
@@ -20,7 +21,7 @@ use crate::{
     record::{
         AcmeFailure, ApiTokenRecord, AppRecord, AuditEntry, AuditOutcome, Authorities, ClusterRecord, ClusterSettings, ConfigRecord,
         IdempotencyRecord, JoinTokenRecord, NamespaceRecord, NodeRecord, Placement, QueueRecord, Release, Revision, SecretRecord,
-        StorageGroup, StoreRecord, Unserved,
+        StorageGroup, StoreRecord, Timer, Unserved,
     },
     ring_buffer::RingBuffer,
     set_hash::SetMember,
@@ -111,6 +112,7 @@ enum RecordV1<'a> {
     Settings(Cow<'a, ClusterSettings>),
     AcmeAccount(Cow<'a, AcmeAccount>),
     AcmeFailure(String, Cow<'a, AcmeFailure>),
+    Timer(TimerId, Cow<'a, Timer>),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -193,6 +195,7 @@ impl State {
             .chain(self.settings.as_deref().map(Cow::Borrowed).map(RecordV1::Settings))
             .chain(self.acme_account.as_deref().map(Cow::Borrowed).map(RecordV1::AcmeAccount))
             .chain(self.acme_failures.iter().map(|(host, failure)| RecordV1::AcmeFailure(host.clone(), Cow::Borrowed(failure))))
+            .chain(self.timers.iter().map(|(id, timer)| RecordV1::Timer(id.clone(), Cow::Borrowed(timer))))
     }
 
     fn rotated_authorities(&self) -> impl Iterator<Item = &Authorities> {
@@ -352,6 +355,7 @@ impl SnapshotRestore {
             | RecordV1::Scale(..)
             | RecordV1::Availability(..)
             | RecordV1::Release(..)
+            | RecordV1::Timer(..)
             | RecordV1::AcmeFailure(..) => self.merge_supplement(record)?,
             RecordV1::End(count) => {
                 self.ended = true;
@@ -404,6 +408,11 @@ impl SnapshotRestore {
             RecordV1::AcmeFailure(host, failure) => {
                 let twice = state.acme_failures.contains_key(&host);
                 state.acme_failures.insert_mut(host, failure.into_owned());
+                Ok(twice)
+            }
+            RecordV1::Timer(id, timer) => {
+                let twice = state.timers.contains_key(&id);
+                state.timers.insert_mut(id, timer.into_owned());
                 Ok(twice)
             }
             _ => Ok(false),
@@ -474,6 +483,7 @@ fn rank(record: &RecordV1<'_>) -> u8 {
         RecordV1::Settings(_) => 25,
         RecordV1::AcmeAccount(_) => 26,
         RecordV1::AcmeFailure(..) => 27,
+        RecordV1::Timer(..) => 28,
         RecordV1::End(_) => u8::MAX,
     }
 }

@@ -2,7 +2,10 @@
 
 use std::{ops::Bound, sync::Arc};
 
-use model::id::{AppId, ComponentId, Index, InstanceId, NodeId, PlacementId, RevisionNumber};
+use model::{
+    cron::TimerId,
+    id::{AppId, ComponentId, Index, InstanceId, NodeId, PlacementId, RevisionNumber},
+};
 use rpds::RedBlackTreeMapSync;
 
 use crate::{
@@ -13,7 +16,7 @@ use crate::{
     limits::{AUDIT_MAX, EVENTS_MAX},
     record::{
         AcmeFailure, ApiTokenRecord, AppRecord, AuditEntry, Authorities, ClusterRecord, ClusterSettings, ConfigRecord, JoinTokenRecord,
-        NamespaceRecord, NodeRecord, Placement, QueueRecord, Revision, SecretRecord, StorageGroup, StoreRecord,
+        NamespaceRecord, NodeRecord, Placement, QueueRecord, Revision, SecretRecord, StorageGroup, StoreRecord, Timer,
     },
     reported_hashes::ReportedHashes,
     ring_buffer::RingBuffer,
@@ -50,6 +53,7 @@ pub struct State {
     pub(crate) acme_account: Option<Arc<AcmeAccount>>,
     /// By host.
     pub(crate) acme_failures: RedBlackTreeMapSync<String, AcmeFailure>,
+    pub(crate) timers: RedBlackTreeMapSync<TimerId, Timer>,
     pub(crate) indexes: Indexes,
     pub(crate) watch_cache: WatchCache,
     /// Set by [`State::dry_run`]. Neither hashed nor part of a snapshot.
@@ -90,6 +94,7 @@ impl State {
             settings: None,
             acme_account: None,
             acme_failures: RedBlackTreeMapSync::new_sync(),
+            timers: RedBlackTreeMapSync::new_sync(),
             indexes: Indexes::empty(),
             watch_cache: WatchCache::since(Index(0)),
             is_dry_run: false,

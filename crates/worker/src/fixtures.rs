@@ -37,6 +37,7 @@ pub fn place(component: &str, revision: u64, placement: u64, wanted: Wanted) -> 
         stores: Vec::new(),
         queues: Vec::new(),
         trigger: None,
+        has_cron: false,
         files: Vec::new(),
         secrets: Vec::new(),
         health: None,

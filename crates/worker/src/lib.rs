@@ -17,6 +17,7 @@ mod component_metrics;
 mod consumer;
 mod control_plane;
 mod control_plane_transport;
+mod cron_calls;
 mod directories;
 mod drains;
 mod endpoint_watcher;
@@ -216,8 +217,10 @@ where
     let consumers_ended = triggers::spawn(agent.status.clone(), consumers, (worker.supervisor.clone(), stop.clone()), &mut tasks);
     let opened = watch::Sender::new(false);
     let api = worker.mesh_api(&agent, registry, usage.start(agent.status.clone(), &mut tasks), opened.subscribe(), started_at);
-    tasks.spawn(mesh_server::serve_socket(mesh_socket, api.clone()));
-    let port = MeshServer::new(&worker.identity, api.clone().router(), server.mesh(), stop.clone());
+    let cron = cron_calls::CronCalls::new(server.links());
+    let router = api.clone().router().merge(cron.router());
+    tasks.spawn(mesh_server::serve_socket(mesh_socket, router.clone()));
+    let port = MeshServer::new(&worker.identity, router, server.mesh(), stop.clone());
     let gateway_connections = port.gateway_connections();
     listen_for_nodes(&mut tasks, (mesh, port), (metrics, api)).map_err(io("listen for other machines"))?;
 
@@ -226,7 +229,7 @@ where
     tasks.spawn(drain_on_stop(worker.control_plane.clone(), worker.supervisor.clone()));
     let opening = GatewayOpening { status: agent.status, gate, opened, events: worker.events.clone(), started_at };
     let result = run_gateway(server, opening.open_when_ready(before), &mut tasks, stop).await;
-    tokio::join!(gateway_connections.wait_until_closed(), consumers_ended.cancelled());
+    tokio::join!(gateway_connections.wait_until_closed(), consumers_ended.cancelled(), cron.finish());
     tasks.shutdown().await;
     Tracing::end(tracing).await;
     result

@@ -352,3 +352,15 @@ pub const BROADCAST_SENT_MAX: Duration = Duration::from_secs(5);
 
 /// How long the start of a site waits for its earlier versions, which only open tabs need.
 pub const EARLIER_SITES_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// How long a question about the call of a cron trigger waits for its end. Less than the leader waits for an answer.
+pub const CRON_ANSWER_WAIT: Duration = Duration::from_secs(2);
+
+/// Until the response to a cron trigger has ended: an endless one would keep all later times from running.
+pub const CRON_BODY_MAX: Duration = Duration::from_secs(3_600);
+
+/// A worker that stops stays this long after such a call, so that the result reaches the leader.
+pub const CRON_LINGER: Duration = Duration::from_millis(250);
+
+/// How long its result is kept for a new leader: longer than any outage after which a retry would be wanted.
+pub const CRON_RESULT_KEPT: Duration = Duration::from_secs(7 * 86_400);

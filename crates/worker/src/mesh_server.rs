@@ -35,8 +35,8 @@ use crate::{
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Serves the control plane of this node until the worker ends.
-pub async fn serve_socket(listener: tokio::net::UnixListener, api: MeshApi) {
-    if let Err(error) = axum::serve(listener, api.router()).await {
+pub async fn serve_socket(listener: tokio::net::UnixListener, router: Router) {
+    if let Err(error) = axum::serve(listener, router).await {
         tracing::error!(error = %error, "the mesh listener ended");
     }
 }

@@ -60,8 +60,8 @@ fn build_table(state: &AssignmentState, credentials: impl Fn(&AssignedRoute) -> 
     }
     // The app behind a link may have no program on this node.
     let programs = || state.apps().values().flat_map(|part| &part.programs);
-    // Messages reach their consumers like calls over a link.
-    let consumers = programs().filter(|program| program.trigger.is_some()).map(|program| &program.component);
+    // Messages and cron triggers reach their components like calls over a link.
+    let consumers = programs().filter(|program| program.trigger.is_some() || program.has_cron).map(|program| &program.component);
     let linked: BTreeSet<&ComponentId> = programs().flat_map(|program| program.links.values()).chain(consumers).collect();
     for component in linked {
         let Some(part) = state.apps().get(&component.app) else { continue };

@@ -12,7 +12,7 @@ mod local_server;
 mod node;
 mod peer;
 mod public_api;
-mod query;
+pub(crate) mod query;
 mod queues;
 mod server_address;
 mod servers;

@@ -32,7 +32,7 @@ use crate::{
     v1::{
         AppView, ApplyAnswer, ApplyRequest, DataCheck, DeleteAnswer, ErrorDetail, EventQuery, EventView, InstanceView, List, LogEntry,
         LogQuery, NodeView, ObjectAnswer, PlanAnswer, PlanRequest, Principal, ReadyView, RevisionView, ScaleRequest, SteerRequest, Steered,
-        TopQuery, TopView, UndoRequest, VersionView, WatchEvent, WhyAnswer, WhyQuery,
+        TopQuery, TopView, TriggerRequest, TriggerView, Triggered, UndoRequest, VersionView, WatchEvent, WhyAnswer, WhyQuery,
     },
 };
 
@@ -233,6 +233,16 @@ impl Client {
     /// Promotes, pauses, resumes or aborts the release of `app`. A server of 0.1 answers 404.
     pub async fn steer(&self, app: &AppId, request: &SteerRequest) -> Result<Steered, ClientError> {
         self.post(&app_path(app, "/rollout"), request).await
+    }
+
+    /// The cron triggers of `app`, with their last runs.
+    pub async fn triggers(&self, app: &AppId) -> Result<List<TriggerView>, ClientError> {
+        self.get(&app_path(app, "/triggers")).await
+    }
+
+    /// Runs a cron trigger of `app` now.
+    pub async fn trigger(&self, app: &AppId, request: &TriggerRequest) -> Result<Triggered, ClientError> {
+        self.post(&app_path(app, "/triggers"), request).await
     }
 
     /// The app, then every change until it is deleted.

@@ -15,6 +15,7 @@ mod release;
 mod store;
 mod top;
 mod traffic;
+mod trigger;
 mod watch;
 mod why;
 
@@ -48,6 +49,7 @@ pub use top::{
     WorkerUsage,
 };
 pub use traffic::{ComponentTraffic, TrafficInterval, TrafficQuery, TrafficView};
+pub use trigger::{CronRunState, CronRunView, TriggerRequest, TriggerView, Triggered};
 pub use watch::{InvalidPosition, ObjectChange, ObjectEvent, ObjectQuery, Position};
 pub use why::{WhyAnswer, WhyQuery, WhyState, WhyStep};
 

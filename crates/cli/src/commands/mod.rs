@@ -26,6 +26,7 @@ pub mod schema;
 pub mod steer;
 pub mod top;
 mod top_views;
+pub mod trigger;
 pub mod version;
 pub mod wait;
 pub mod why;

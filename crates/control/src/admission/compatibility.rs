@@ -10,7 +10,7 @@ use model::{
 };
 use state::{
     State,
-    command::{EDGE_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, REBALANCE_SCHEMA, RELEASE_SCHEMA, STORE_SCHEMA},
+    command::{CRON_SCHEMA, EDGE_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, REBALANCE_SCHEMA, RELEASE_SCHEMA, STORE_SCHEMA},
 };
 
 use crate::admission::documents::{ArtifactInspection, ValidatedApp};
@@ -36,6 +36,7 @@ pub fn unsupported_field(state: &State, app: &App) -> Option<Problem> {
             ("placement.rebalance", REBALANCE_SCHEMA, component.placement.rebalance.is_some()),
             ("links.store", STORE_SCHEMA, !component.links.store.is_empty()),
             ("links.queue", STORE_SCHEMA, !component.links.queue.is_empty()),
+            ("triggers.cron", CRON_SCHEMA, !component.cron_triggers().is_empty()),
             ("triggers", STORE_SCHEMA, component.triggers.is_some()),
             ("egress.allow", STORE_SCHEMA, component.egress.allows_tcp()),
         ];
@@ -119,6 +120,7 @@ mod tests {
             ("routes[0].auth", "routes: [{host: a.example, auth: {apiKeys: {secret: keys}}}]", EDGE_SCHEMA),
             ("routes[0].websocket", "routes: [{host: a.example, websocket: true}]", EDGE_SCHEMA),
             ("links.store", "links: {store: {a: {to: b, bucket: c}}}", STORE_SCHEMA),
+            ("triggers.cron", "triggers: {cron: {schedule: '@daily'}}", CRON_SCHEMA),
             ("triggers", "triggers: {messages: {from: a, topic: b}}", STORE_SCHEMA),
             ("egress.allow", "egress: {allow: [\"tcp://db.example:5432\"]}", STORE_SCHEMA),
         ] {

@@ -220,7 +220,7 @@ fn release(state: &State, record: &AppRecord, serving: &[AssignedRoute], sources
     let (new_app, old_app) = (sources.app(new)?, sources.app(state.revision(&record.id, old)?)?);
     let messages = |component: &Component| component.message_trigger().map(|one| (one.from.clone(), one.topic.clone(), one.path.clone()));
     let is_same = |(name, new): &(&Name, &Component)| {
-        new.triggers.is_some() && messages(new) == old_app.spec.components.get(*name).and_then(messages)
+        new.message_trigger().is_some() && messages(new) == old_app.spec.components.get(*name).and_then(messages)
     };
     let rule = ReleaseRule {
         id: release.id,
@@ -356,6 +356,7 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         stores: spec.links.store.keys().cloned().collect(),
         queues: spec.links.queue.keys().cloned().collect(),
         trigger: spec.message_trigger().cloned(),
+        has_cron: !spec.cron_triggers().is_empty(),
         files: files.collect::<Option<_>>()?,
         secrets: secret_uses(state, &component.app, spec),
         health: spec.health.clone(),

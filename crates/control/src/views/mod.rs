@@ -13,6 +13,7 @@ mod release;
 pub mod reports;
 pub mod state_view;
 pub mod subscriptions;
+pub mod triggers;
 pub mod watch_events;
 pub mod why;
 

@@ -31,7 +31,7 @@ use crate::views::{
 #[derive(Debug)]
 pub struct WhySubject {
     pub app: AppId,
-    component: Option<Name>,
+    pub component: Option<Name>,
     ordinal: Option<u32>,
 }
 

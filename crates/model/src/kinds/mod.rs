@@ -60,7 +60,7 @@ pub static KINDS: &[Kind] = &[
         doc: "Runs a component to its end, in parallel, with retries; with `schedule.cron` again and again.",
         spec: &data::JOB,
         support: Support::Planned {
-            instead: "give the work to a component with `triggers.messages`, and start it with   shoal queue publish",
+            instead: "give the work to a component with `triggers.messages`, and start it with   shoal queue publish   or give it `triggers.cron`",
         },
     },
     Kind {
@@ -115,7 +115,7 @@ pub static KUBERNETES: &[(&str, &str)] = &[
     ("HTTPRoute", "`routes` of a component: {host, path, methods, headers}"),
     ("Gateway", "nothing: every node has a gateway; hosts and paths are `routes` of a component"),
     ("HorizontalPodAutoscaler", "`scale` of a component: {min, max, target}"),
-    ("CronJob", "a Job, which is not supported yet: let a timer outside call a route of an App"),
+    ("CronJob", "an App whose component has `triggers.cron`"),
     ("ConfigMap", "`config` of a component, or a Config when several apps share it"),
     ("PersistentVolumeClaim", STORE),
     ("PersistentVolume", STORE),

@@ -54,6 +54,8 @@ pub enum Shape {
     Names(&'static Shape),
     /// Values in order.
     List(&'static Shape),
+    /// A list, whose only record may be written without it.
+    OneOrList(&'static Shape),
 }
 
 /// A set of fields.
@@ -206,7 +208,7 @@ impl Shape {
     pub fn record(self) -> Option<&'static Record> {
         match self {
             Self::Record(record) | Self::Partial(record) | Self::WordOr(_, record) | Self::RawOr(record) => Some(record),
-            Self::Map(inner) | Self::Names(inner) | Self::List(inner) => inner.record(),
+            Self::Map(inner) | Self::Names(inner) | Self::List(inner) | Self::OneOrList(inner) => inner.record(),
             _ => None,
         }
     }
@@ -238,6 +240,7 @@ impl Shape {
             Self::Record(record) | Self::Partial(record) => format!("a map of {}", names(record)),
             Self::Settings | Self::Map(_) | Self::Names(_) => "a map".into(),
             Self::List(_) => "a list".into(),
+            Self::OneOrList(_) => "a map, or a list of maps".into(),
         }
     }
 }

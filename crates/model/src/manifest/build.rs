@@ -251,7 +251,9 @@ pub(super) fn canonical(shape: Shape, value: &Json) -> Option<Json> {
         (Shape::WordOr(_, record), Json::Object(_)) => Some(complete(record, value)).filter(|fields| !fields.is_empty()).map(Json::Object),
         // The first word means none.
         (Shape::WordOr(words, _), _) => value.as_str().filter(|word| words.first() != Some(word)).map(Into::into),
-        (Shape::List(inner), Json::Array(items)) => Some(items.iter().filter_map(|item| canonical(*inner, item)).collect()),
+        (Shape::List(inner) | Shape::OneOrList(inner), Json::Array(items)) => {
+            Some(items.iter().filter_map(|item| canonical(*inner, item)).collect())
+        }
         (Shape::Map(inner) | Shape::Names(inner), Json::Object(entries)) => {
             let values = entries.iter().filter_map(|(key, value)| Some((key.clone(), canonical(*inner, value)?)));
             Some(Json::Object(values.collect()))

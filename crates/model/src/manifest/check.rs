@@ -175,6 +175,7 @@ impl Check {
         self.scale(name, &path("scale"), component);
         self.health(name, component);
         self.queues(name, component);
+        self.schedules(name, component);
         self.placement(name, component);
         if component.routes.len() > limits::ROUTES_PER_COMPONENT_MAX {
             let message =

@@ -17,6 +17,7 @@ mod policies;
 mod print;
 mod resources;
 mod rollout;
+mod schedules;
 mod vars;
 mod walk;
 mod warnings;

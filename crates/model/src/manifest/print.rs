@@ -161,7 +161,7 @@ fn printed_value(field: &'static Field, value: &Json) -> Option<Json> {
 fn shown(shape: Shape, value: &Json) -> Json {
     match (shape, value) {
         (Shape::Record(record) | Shape::WordOr(_, record), Json::Object(_)) => Json::Object(printed(record, value)),
-        (Shape::List(inner), Json::Array(items)) => items.iter().map(|item| shown(*inner, item)).collect(),
+        (Shape::List(inner) | Shape::OneOrList(inner), Json::Array(items)) => items.iter().map(|item| shown(*inner, item)).collect(),
         (Shape::Map(inner) | Shape::Names(inner), Json::Object(entries)) => {
             Json::Object(entries.iter().map(|(key, value)| (key.clone(), shown(*inner, value))).collect())
         }

@@ -74,5 +74,6 @@ mod resource_defaults;
 mod retired;
 mod rollout;
 mod routes;
+mod schedules;
 mod timeouts;
 mod unsupported;

@@ -46,7 +46,8 @@ impl Walk {
             (Shape::Settings, Value::Map(entries)) => self.settings(entries, path),
             (Shape::Map(inner), Value::Map(entries)) => Some(self.map(*inner, entries, path)),
             (Shape::Names(inner), Value::Map(entries)) => Some(self.names(*inner, entries, path)),
-            (Shape::List(inner), Value::List(items)) => {
+            (Shape::OneOrList(inner), Value::Map(_)) => Some(Json::Array(self.value(*inner, node, path).into_iter().collect())),
+            (Shape::List(inner) | Shape::OneOrList(inner), Value::List(items)) => {
                 let values = items.iter().enumerate().filter_map(|(index, item)| self.value(*inner, item, &format!("{path}[{index}]")));
                 Some(Json::Array(values.collect()))
             }
@@ -335,10 +336,12 @@ impl Walk {
             {
                 format!("remove the quotes: {key}: {text}")
             }
-            (Shape::List(inner), Value::Scalar(scalar)) => match inner.record().and_then(|record| record.fields.first()) {
-                Some(first) => format!("write   {key}: [{{{}: {}}}]", first.name, scalar.text),
-                None => format!("put it into a list: {key}: [{}]", scalar.text),
-            },
+            (Shape::List(inner) | Shape::OneOrList(inner), Value::Scalar(scalar)) => {
+                match inner.record().and_then(|record| record.fields.first()) {
+                    Some(first) => format!("write   {key}: [{{{}: {}}}]", first.name, scalar.text),
+                    None => format!("put it into a list: {key}: [{}]", scalar.text),
+                }
+            }
             (Shape::List(_), Value::Map(_)) => format!("put a `-` in front: {key} is a list"),
             _ => String::new(),
         };

@@ -144,6 +144,7 @@ fn shape(shape: Shape) -> Value {
             let names = json!({"maxLength": 63, "pattern": "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"});
             json!({"type": "object", "propertyNames": names, "additionalProperties": self::shape(*inner)})
         }
+        Shape::OneOrList(inner) => json!({"anyOf": [self::shape(*inner), self::shape(Shape::List(inner))]}),
         Shape::List(inner) => json!({"type": "array", "items": self::shape(*inner)}),
     }
 }

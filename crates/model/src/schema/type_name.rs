@@ -6,6 +6,7 @@ use crate::kinds::shape::{Field, Shape};
 pub(super) fn type_of(field: &Field) -> String {
     match (field.shape, field.shape.record()) {
         (Shape::List(_), Some(inner)) => format!("list of {}", inner.name),
+        (Shape::OneOrList(_), Some(inner)) => format!("{}, or a list of them", inner.name),
         (shape, Some(inner)) if shape.is_map() => format!("map of {}", inner.name),
         (Shape::WordOr(words, inner), _) => format!("{}, or {}", words.join(", "), inner.name),
         (Shape::RawOr(inner), _) => format!("text, or {}", inner.name),

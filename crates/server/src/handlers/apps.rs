@@ -218,6 +218,6 @@ fn check_secrets_for_undo(context: &ServerContext, app: &AppId, change_request: 
     Ok(CertificateChecker { state: &state, parsed: &parsed, key: &context.cluster_key, now }.check_rollback(&earlier)?)
 }
 
-fn unknown_app(app: &AppId) -> ApiError {
+pub(super) fn unknown_app(app: &AppId) -> ApiError {
     ApiError::not_found(&format!("app `{app}`"))
 }

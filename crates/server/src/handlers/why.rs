@@ -11,7 +11,10 @@ use axum::{
     extract::{RawQuery, State},
 };
 use control::admission::{caller::Caller, principal};
-use control::views::why::{self, WhySubject, data::UsedData, edge, links};
+use control::views::{
+    triggers,
+    why::{self, WhySubject, data::UsedData, edge, links},
+};
 use futures_util::future::join_all;
 use model::{
     Code,
@@ -65,6 +68,7 @@ pub(crate) async fn why(
             let may = |namespace: &Name| principal::check_namespace(&caller.principal, namespace);
             let (mut answer, subject) = why::of_app(&context.state_view(), subject, may)?;
             edge::add_older_nodes(&mut answer, &context.state_view(), &subject.app);
+            triggers::explain(&mut answer, &context.state(), &subject, clock::now());
             add_observations(&context, &mut answer, &subject).await;
             Ok(JsonResponse(answer))
         }

@@ -18,7 +18,8 @@ enum AuditTrail {
 }
 
 /// Every endpoint that is not a plain read.
-const AUDITED: [(&str, &str, AuditTrail); 33] = [
+const AUDITED: [(&str, &str, AuditTrail); 34] = [
+    ("POST", "/v1/namespaces/{namespace}/apps/{app}/triggers", AuditTrail::Change),
     ("DELETE", "/v1/namespaces/{namespace}/apps/{app}", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/apps/{app}/undo", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/apps/{app}/rollout", AuditTrail::Change),

@@ -3,6 +3,7 @@
 mod apps;
 mod authority;
 mod cluster;
+mod cron;
 mod node_removal;
 mod nodes;
 mod objects;
@@ -67,6 +68,7 @@ impl State {
                 applied
             }
             CommandV1::ConfirmAuthority(confirm) => Ok(self.confirm_authority(confirm)),
+            CommandV1::AdvanceTimer(advance) => Ok(self.advance_timer(advance)),
             CommandV1::Acme(step) => Ok(self.record_acme(step)),
             CommandV1::StorageGroup(step) => Ok(self.advance_storage_group(*step)),
         };

@@ -132,6 +132,7 @@ impl State {
             Change::RecordIntent(_) => Ok(Applied::IntentRecorded),
             Change::RotateAuthority(rotate) => self.rotate_authority(user, rotate),
             Change::SetAvailability(set) => self.set_availability(user, set),
+            Change::Trigger(timer) => self.trigger(user, timer),
             Change::PutCluster(put) => self.put_cluster(user, put),
             Change::PutStore(put) => self.put_store(user, put),
             Change::DeleteStore(delete) => self.delete_store(user, delete),

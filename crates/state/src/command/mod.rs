@@ -7,6 +7,7 @@
 mod apps;
 mod authority;
 mod cluster;
+mod cron;
 mod intent;
 mod nodes;
 mod plan;
@@ -16,13 +17,17 @@ mod stores;
 mod tokens;
 mod values;
 
-use model::id::{AppId, Timestamp, TokenId};
+use model::{
+    cron::TimerId,
+    id::{AppId, Timestamp, TokenId},
+};
 use serde::{Deserialize, Serialize};
 
 pub use self::{
     apps::{DeleteApp, Deploy, DeployScaled, SetScale, Undo, UndoScaled},
     authority::{ConfirmAuthority, RotateAuthority, RotationPhase},
     cluster::{AcmeAccount, AcmeStep, PutCluster},
+    cron::{AdvanceTimer, TimerStep},
     intent::{ExternalAction, RecordIntent},
     nodes::{
         Availability, FoundCluster, Join, JoinTokenProof, Locality, NodeAddresses, NodeFacts, NodeKeys, NodeRole, Recover, RemoveNode,
@@ -38,7 +43,7 @@ pub use self::{
 
 /// The newest schema that this program reads. Nodes report it when they join; the cluster writes the lowest one of all
 /// servers.
-pub const SCHEMA: u32 = 13;
+pub const SCHEMA: u32 = 14;
 
 /// The first schema with a scale. Older nodes have no mesh listener for requests, so while one is in the cluster, every
 /// component runs on every node.
@@ -68,6 +73,9 @@ pub const RELEASE_SCHEMA: u32 = 12;
 
 /// The first schema with the Cluster object, certificates by ACME, route policies, WebSockets and sites.
 pub const EDGE_SCHEMA: u32 = 13;
+
+/// The first schema with cron triggers.
+pub const CRON_SCHEMA: u32 = 14;
 
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,6 +117,8 @@ pub enum CommandV1 {
     Restore(Restore),
     /// Written by the leader from schema 13 on.
     Acme(AcmeStep),
+    /// Written by the leader from schema 14 on.
+    AdvanceTimer(AdvanceTimer),
 }
 
 /// A request of a user.
@@ -171,6 +181,8 @@ pub enum Change {
     UndoScaled(UndoScaled),
     /// Written from schema 13 on.
     PutCluster(PutCluster),
+    /// Runs a cron trigger now. Written from schema 14 on.
+    Trigger(TimerId),
 }
 
 impl Change {
@@ -179,6 +191,7 @@ impl Change {
         match self {
             Self::Deploy(_) | Self::DeployScaled(_) => "deploy",
             Self::SetScale(_) => "scale",
+            Self::Trigger(_) => "trigger",
             Self::Undo(_) | Self::UndoScaled(_) => "undo",
             Self::SteerRollout(steer) => steer.action.verb(),
             Self::DeleteApp(_) => "delete",
@@ -215,6 +228,7 @@ impl Change {
             | Self::UndoScaled(UndoScaled { undo: Undo { app, .. }, .. })
             | Self::SteerRollout(SteerRollout { app, .. })
             | Self::DeleteApp(DeleteApp { app }) => Some(app),
+            Self::Trigger(timer) => Some(&timer.component.app),
             _ => None,
         }
     }
@@ -240,6 +254,7 @@ impl Change {
             Self::PutNamespace(PutNamespace { name, .. })
             | Self::PutLimits(PutLimits { put: PutNamespace { name, .. }, .. })
             | Self::DeleteNamespace(DeleteNamespace { name, .. }) => format!("namespace/{name}"),
+            Self::Trigger(timer) => format!("component/{}", timer.component),
             Self::PutCluster(_) => "cluster".to_owned(),
             Self::RotateAuthority(_) => "authority".to_owned(),
         }

@@ -5,6 +5,7 @@ mod apps;
 mod audit;
 pub mod authority;
 mod cluster;
+mod cron;
 mod nodes;
 mod release;
 mod stores;
@@ -16,6 +17,7 @@ pub use self::{
     audit::{AuditEntry, AuditOutcome, IdempotencyRecord},
     authority::{Authorities, AuthorityRotation, RetiredAuthority},
     cluster::{AcmeFailure, ClusterSettings},
+    cron::{CronRun, RunPhase, Timer},
     nodes::{ClusterRecord, FOUNDER, NodeRecord},
     release::Release,
     stores::{BucketRecord, QueueRecord, StorageGroup, StoreRecord, TopicRecord},

@@ -2,7 +2,10 @@
 
 mod problem;
 
-use model::id::{AppId, ComponentId, Index, Name, NodeId, RevisionNumber, TokenId};
+use model::{
+    cron::TimerId,
+    id::{AppId, ComponentId, Index, Name, NodeId, RevisionNumber, TokenId},
+};
 
 use crate::{
     command::{NodeRole, RotationPhase},
@@ -54,6 +57,9 @@ pub enum Refused {
     },
     #[error("cannot {action} app `{app}`: {why}")]
     NoSuchStage { app: AppId, action: &'static str, why: String },
+    /// Runs of one trigger never overlap.
+    #[error("{timer} has a run that has not ended")]
+    RunOpen { timer: TimerId },
     /// The undo names the current revision.
     #[error("app `{app}` is at revision {revision} already")]
     AlreadyWanted { app: AppId, revision: RevisionNumber },

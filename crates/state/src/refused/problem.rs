@@ -41,6 +41,7 @@ impl Refused {
             Self::PolicyViolated { .. } => Code::E0418,
             Self::RotationInProgress { .. } => Code::E0430,
             Self::NoSuchStage { .. } => Code::E0437,
+            Self::RunOpen { .. } => Code::E0439,
         }
     }
 
@@ -93,9 +94,8 @@ impl Refused {
                 format!("name one of {}: `shoal describe app {}`", known.join(", "), argument(&component.app))
             }
             Self::NoEarlierRevision { app, .. } => format!("name one: `shoal rollout history {}` lists them", argument(app)),
-            Self::NoSuchStage { app, .. } => {
-                format!("`shoal rollout status {0}` shows its stage", argument(app))
-            }
+            Self::NoSuchStage { app, .. } => format!("`shoal rollout status {}` shows its stage", argument(app)),
+            Self::RunOpen { timer } => format!("wait for its end: `shoal why {}` shows it", argument(&timer.component.app)),
             Self::AlreadyWanted { app, .. } => format!("name another: `shoal rollout history {}` lists them", argument(app)),
             Self::Conflict { app, .. } => {
                 let read = format!("shoal get app {} -o yaml", argument(app));

@@ -17,4 +17,5 @@ mod route_moves;
 mod scaling;
 mod snapshots;
 mod support;
+mod timers;
 mod watch_cache;

@@ -5,6 +5,7 @@ mod bad_input;
 mod certificates;
 mod chat;
 mod consumers;
+mod cron;
 mod dashboard;
 mod databases;
 mod drones;

@@ -139,7 +139,7 @@ fn help_never_suggests_unsupported_fields() {
     }
     let document = |version: &str, kind: &str| format!("apiVersion: {version}\nkind: {kind}\nmetadata: {{name: a}}\nspec: {{}}\n");
     for (version, kind, expected) in [
-        ("batch/v1", "CronJob", "a Job, which is not supported yet"),
+        ("batch/v1", "CronJob", "`triggers.cron`"),
         ("batch/v1", "Job", "Job is not supported yet"),
         ("shoal.dev/v1", "job", "`Job` is a kind that is not supported yet"),
         ("shoal.dev/v1", "app", "did you mean `App`?"),

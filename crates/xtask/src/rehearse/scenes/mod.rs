@@ -1,5 +1,6 @@
 //! The table of scenes, in the order of the week. docs/contributing/rehearsal.md says how to add one.
 
+mod cron;
 mod data;
 mod edge;
 mod load;
@@ -52,13 +53,13 @@ const SCENES: &[Scene] = &[
     script("open-tabs", "a site is deployed while a tab loads a chunk of the old one", edge::open_tabs),
     script("route-policies", "a stranger and a greedy partner call a route with API keys and a rate limit", edge::route_policies),
     script(WEBSOCKETS, "users chat through a release and its undoing", edge::websockets),
+    script("cron", "an idle component in JavaScript is called on the minute, and by hand", cron::play),
     script("bad-message", "a message that crashes its handler, among good ones", data::bad_message),
     script("slow-link", "a 1 MiB value and a follower that catches up, at 20 Mbit/s", data::slow_link),
     script("drain", "the busiest machine is emptied for maintenance", machines::drain),
     script("join", "a fourth machine joins as a worker, and is removed again", machines::join),
     script("lost-machine", "the leader of the Stores is lost with its disk, and replaced", machines::lose),
     script("restore", "a backup is restored beside the live cluster", restore::drill),
-    open("cron", "components that are called on a schedule"),
     open("job", "jobs that run to their end, such as a migration before a deploy"),
     open("fair-shares", "reserved processor time, priorities and placement rules"),
     open("node-autoscaling", "machines that are added and removed with the load"),

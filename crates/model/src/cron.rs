@@ -1,0 +1,162 @@
+//! `triggers.cron`: its fields, and the times that a schedule means in its zone. Must never read a clock.
+
+use std::fmt;
+
+use croner::{
+    Cron,
+    parser::{CronParser, FixedTimeRule, Seconds, Year},
+};
+use jiff::tz::{TimeZone, TimeZoneDatabase};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    id::{ComponentId, Timestamp},
+    kinds::shape::{Shape, record},
+    limits::MESSAGE_RETRIES_MAX,
+};
+
+record! {
+    /// Times at which one instance gets a `POST`. It is done when the component answers with a 2xx status.
+    pub CRON "Cron" as CronTrigger {
+        /// Minute, hour, day of the month, month and weekday, as in crontab; or `@hourly`, `@daily`, `@weekly`, `@monthly`, `@yearly`.
+        "schedule": Shape::Text; required() => schedule: String,
+        /// A name of the IANA database, such as `Europe/Berlin`.
+        "timeZone": Shape::Text; default("UTC") => time_zone: String,
+        /// The path of the request.
+        "path": Shape::Text; default("/") => path: String,
+        /// How often a failed call is tried again: after 1 s, then twice as long each time, 5 minutes at most.
+        "retries": Shape::Integer { min: 0, max: MESSAGE_RETRIES_MAX as u64 }; default("5") => retries: u32,
+    }
+}
+
+/// What is called. All schedules of a component with one path share a timer, so their calls never overlap.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TimerId {
+    /// The component.
+    pub component: ComponentId,
+    /// The path of the request.
+    pub path: String,
+}
+
+/// A schedule in its zone.
+#[derive(Debug, Clone)]
+pub struct Schedule {
+    cron: Cron,
+    zone: TimeZone,
+}
+
+/// Why a trigger has no times.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ScheduleError {
+    /// Their number, which is not five.
+    Fields(usize),
+    /// What the parser said.
+    Syntax(String),
+    /// Such as 30 February.
+    Never,
+    /// With a zone of a similar name.
+    Zone(Option<String>),
+}
+
+impl CronTrigger {
+    /// Its times. The zones are those in the program, so they do not depend on the machine.
+    ///
+    /// # Errors
+    /// It has none.
+    pub fn parse(&self) -> Result<Schedule, ScheduleError> {
+        let fields = self.schedule.split_whitespace().count();
+        if fields != 5 && !(fields == 1 && self.schedule.trim().starts_with('@')) {
+            return Err(ScheduleError::Fields(fields));
+        }
+        // Times that are written out run once on the days when clocks change; those with `*` follow the clock.
+        let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed).fixed_time_rule(FixedTimeRule::NoWildcard);
+        let cron = parser.sloppy_ranges(true).build().parse(&self.schedule).map_err(|error| ScheduleError::Syntax(error.to_string()))?;
+        let zones = TimeZoneDatabase::bundled();
+        let zone = zones.get(&self.time_zone).ok().filter(|zone| !zone.is_unknown());
+        let schedule = Schedule { cron, zone: zone.ok_or_else(|| ScheduleError::Zone(similar_zone(&zones, &self.time_zone)))? };
+        schedule.next_after(Timestamp(0)).map(|_| schedule).ok_or(ScheduleError::Never)
+    }
+}
+
+fn similar_zone(zones: &TimeZoneDatabase, written: &str) -> Option<String> {
+    let written = written.to_ascii_lowercase().replace(' ', "_");
+    let distance = |name: &str| {
+        let name = name.to_ascii_lowercase();
+        strsim::levenshtein(&name, &written).min(strsim::levenshtein(name.rsplit('/').next().unwrap_or_default(), &written))
+    };
+    let names = zones.available().map(|name| name.as_str().to_owned()).filter(|_| written.len() <= 64);
+    names.map(|name| (distance(&name), name)).filter(|(distance, _)| *distance <= written.len() / 5).min().map(|(_, name)| name)
+}
+
+impl Schedule {
+    /// Its first time after `time`.
+    pub fn next_after(&self, time: Timestamp) -> Option<Timestamp> {
+        let second = jiff::Timestamp::from_second(i64::try_from(time.0 / 1_000).ok()?).ok()?;
+        let next = self.cron.find_next_occurrence(&second.to_zoned_datetime(self.zone.clone()), false).ok()?;
+        u64::try_from(next.timestamp().as_millisecond()).ok().map(Timestamp)
+    }
+}
+
+/// `0 3 * * * Europe/Berlin`
+impl fmt::Display for CronTrigger {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} {}", self.schedule, self.time_zone)
+    }
+}
+
+/// `POST /cleanup of shop/web`
+impl fmt::Display for TimerId {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "POST {} of {}", self.path, self.component)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(schedule: &str, zone: &str) -> Result<Schedule, ScheduleError> {
+        CronTrigger { schedule: schedule.into(), time_zone: zone.into(), path: "/".into(), retries: 0 }.parse()
+    }
+
+    #[test]
+    fn times_follow_the_zone_and_run_once_when_clocks_change() {
+        for (schedule, zone, after, expected) in [
+            ("30 2 * * *", "Europe/Berlin", "2027-03-27T00:00Z", "03-27 01:30, 03-28 01:00, 03-29 00:30"),
+            ("30 2 * * *", "Europe/Berlin", "2027-10-30T00:00Z", "10-30 00:30, 10-31 00:30, 11-01 01:30"),
+            ("30 2 * * *", "Europe/Berlin", "2027-10-31T01:10Z", "11-01 01:30, 11-02 01:30, 11-03 01:30"),
+            ("*/30 * * * *", "Europe/Berlin", "2027-10-31T00:10Z", "10-31 00:30, 10-31 01:00, 10-31 01:30"),
+            ("0 1,13 * * *", "America/New_York", "2027-11-07T00:00Z", "11-07 05:00, 11-07 18:00, 11-08 06:00"),
+            ("15 2 * * *", "Australia/Lord_Howe", "2027-10-01T00:00Z", "10-01 15:45, 10-02 15:30, 10-03 15:15"),
+            ("0 9 * * mon-FRI", "europe/london", "2027-01-01T09:00Z", "01-04 09:00, 01-05 09:00, 01-06 09:00"),
+            ("0 0 1 * MON", "UTC", "2027-03-23T00:00Z", "03-29 00:00, 04-01 00:00, 04-05 00:00"),
+            ("0 0 29 2 *", "UTC", "2027-01-01T00:00Z", "02-29 00:00, 02-29 00:00, 02-29 00:00"),
+            ("@hourly", "Asia/Kolkata", "2027-01-01T00:29:59.999Z", "01-01 00:30, 01-01 01:30, 01-01 02:30"),
+        ] {
+            let parsed = parse(schedule, zone).expect(schedule);
+            let after = Timestamp(after.parse::<jiff::Timestamp>().expect("a time").as_millisecond() as u64);
+            let shown =
+                |time: Timestamp| jiff::Timestamp::from_millisecond(time.0 as i64).expect("a time").strftime("%m-%d %H:%M").to_string();
+            let times: Vec<_> = std::iter::successors(Some(after), |time| parsed.next_after(*time)).skip(1).take(3).map(shown).collect();
+            assert_eq!(times.join(", "), expected, "{schedule} {zone}");
+        }
+    }
+
+    #[test]
+    fn refuses_what_has_no_times() {
+        let zone = |name: &str| ScheduleError::Zone(Some(name.to_owned()).filter(|name| !name.is_empty()));
+        for (schedule, name, expected) in [
+            ("0 0 3 * * *", "UTC", ScheduleError::Fields(6)),
+            ("", "UTC", ScheduleError::Fields(0)),
+            ("0 0 30 2 *", "UTC", ScheduleError::Never),
+            ("@daily", "Europe/Berln", zone("Europe/Berlin")),
+            ("@daily", "new york", zone("America/New_York")),
+            ("@daily", "Etc/Unknown", zone("")),
+        ] {
+            assert_eq!(parse(schedule, name).err(), Some(expected), "{schedule} {name}");
+        }
+        for schedule in ["60 * * * *", "*/0 * * * *", "@reboot", "\u{e9} * * * *"] {
+            assert!(matches!(parse(schedule, "UTC"), Err(ScheduleError::Syntax(_))), "{schedule}");
+        }
+    }
+}
