@@ -43,7 +43,7 @@ pub use body::SandboxBody;
 pub use component_metrics::{ComponentMetrics, ComponentMetricsSnapshot, RequestUsage};
 pub use engine::EngineKind;
 pub use error::{OpenError, SandboxError, StartError};
-pub use links::{BoxError, LinkCall, LinkClient, ResponseFuture};
+pub use links::{BoxError, BroadcastError, LinkCall, LinkClient, ResponseFuture};
 pub use logs::{LogRecord, LogSink, LogSource};
 pub use memory_budget::InstanceMemories;
 pub use metrics::{Histogram, PoolMetrics, RuntimeMetrics};

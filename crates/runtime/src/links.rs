@@ -36,7 +36,18 @@ pub trait LinkClient: Send + Sync {
     /// The ready instances of each component of `app`, on all nodes.
     fn instances_of(&self, app: &AppId) -> BTreeMap<Name, u32>;
 
-    /// Sends `message` to the WebSockets of `app` that have subscribed to `channel`, on all nodes. Returns false if `channel` cannot
-    /// name one.
-    fn broadcast(&self, app: &AppId, channel: &str, content_type: Option<&HeaderValue>, message: Bytes) -> bool;
+    /// Sends `message` to the WebSockets of `app` that have subscribed to `channel`, on all nodes.
+    ///
+    /// # Errors
+    /// Nobody has got it.
+    fn broadcast(&self, app: &AppId, channel: &str, content_type: Option<&HeaderValue>, message: Bytes) -> Result<(), BroadcastError>;
+}
+
+/// Why a broadcast is refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BroadcastError {
+    /// The name is not that of a channel.
+    InvalidChannel,
+    /// Another node has not taken the earlier ones yet.
+    Backpressure,
 }

@@ -1,5 +1,5 @@
 //! Carries the broadcasts of this node's guests to the WebSockets of every node: in order, in batches, and at most once. A node that
-//! does not answer delays no other.
+//! is slow makes the sender wait; one that does not answer delays no other.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -9,6 +9,7 @@ use std::{
 use gateway::{Broadcast, encode_broadcasts};
 use model::{id::NodeId, problem::chain};
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
+use runtime::BroadcastError;
 
 use crate::{
     limits::{BROADCAST_BATCH_BYTES, BROADCASTS_UNSENT_BYTES_MAX},
@@ -29,6 +30,19 @@ pub struct Broadcaster {
 struct Queue {
     broadcasts: VecDeque<Arc<Broadcast>>,
     bytes: usize,
+    /// The last batch did not arrive.
+    is_unreachable: bool,
+}
+
+impl Queue {
+    fn has_room(&self, bytes: usize) -> bool {
+        self.bytes + bytes <= BROADCASTS_UNSENT_BYTES_MAX
+    }
+
+    /// Whether its node would take a broadcast of `bytes` later.
+    fn pushes_back(&self, bytes: usize) -> bool {
+        !self.has_room(bytes) && !self.is_unreachable
+    }
 }
 
 impl Broadcaster {
@@ -38,10 +52,13 @@ impl Broadcaster {
         Self { gateway, mesh_client, queues: Arc::default(), lost }
     }
 
-    /// Delivers `broadcast` here, and queues it for all other nodes.
-    pub fn send(&self, broadcast: Broadcast) {
+    /// Delivers `broadcast` here, and queues it for all other nodes; or for none, if one that answers has no room.
+    pub fn send(&self, broadcast: Broadcast) -> Result<(), BroadcastError> {
         // Locked first, so that all nodes get the broadcasts of this one in the same order.
         let mut queues = self.queues();
+        if queues.values().any(|queue| queue.pushes_back(size(&broadcast))) {
+            return Err(BroadcastError::Backpressure);
+        }
         self.gateway.broadcast(&broadcast);
         let broadcast = Arc::new(broadcast);
         for node in self.mesh_client.nodes() {
@@ -49,19 +66,22 @@ impl Broadcaster {
                 tokio::spawn(self.clone().send_queued(node));
                 Queue::default()
             });
-            if queue.bytes + size(&broadcast) > BROADCASTS_UNSENT_BYTES_MAX {
+            if !queue.has_room(size(&broadcast)) {
                 self.lost.inc();
                 continue;
             }
             queue.bytes += size(&broadcast);
             queue.broadcasts.push_back(broadcast.clone());
         }
+        Ok(())
     }
 
     /// Ends with the queue of `node`, once that is empty.
     async fn send_queued(self, node: NodeId) {
         while let Some(batch) = self.next_batch(node) {
-            if let Err(error) = self.mesh_client.broadcast(node, encode_broadcasts(batch.iter().map(Arc::as_ref)).into()).await {
+            let sent = self.mesh_client.broadcast(node, encode_broadcasts(batch.iter().map(Arc::as_ref)).into()).await;
+            self.queues().entry(node).and_modify(|queue| queue.is_unreachable = sent.is_err());
+            if let Err(error) = sent {
                 tracing::debug!(node.id = %node, error = %chain(&error), "cannot send broadcasts");
                 self.lost.inc_by(batch.len() as u64);
             }
@@ -89,4 +109,17 @@ impl Broadcaster {
 
 fn size(broadcast: &Broadcast) -> usize {
     broadcast.payload.queued_bytes() + broadcast.channel.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_full_queue_of_a_node_that_answers_refuses_a_broadcast() {
+        for (room, is_unreachable, expected) in [(10, false, false), (9, false, true), (9, true, false)] {
+            let queue = Queue { bytes: BROADCASTS_UNSENT_BYTES_MAX - room, is_unreachable, ..Queue::default() };
+            assert_eq!(queue.pushes_back(10), expected, "{room} {is_unreachable}");
+        }
+    }
 }

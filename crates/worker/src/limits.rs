@@ -341,7 +341,7 @@ pub const ISSUER_RETRY_MIN: Duration = Duration::from_millis(500);
 /// How long the answer to a report about rate limits is worth waiting for.
 pub const RATE_ANSWER_MAX: Duration = Duration::from_secs(1);
 
-/// Bytes of broadcasts that wait for one other node. Further ones are lost for it.
+/// Bytes of broadcasts that wait for one other node. Further ones are refused, unless it is unreachable.
 pub const BROADCASTS_UNSENT_BYTES_MAX: usize = 16 << 20;
 
 /// Bytes after which a batch of broadcasts is full. With one more of the largest it stays below what a gateway accepts.

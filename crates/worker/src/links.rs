@@ -8,7 +8,7 @@ use gateway::{BackendService, Broadcast, Link, Payload};
 use http::{HeaderValue, Request};
 use http_body_util::combinators::BoxBody;
 use model::id::{AppId, ComponentId, Name};
-use runtime::{BoxError, LinkCall, ResponseFuture};
+use runtime::{BoxError, BroadcastError, LinkCall, ResponseFuture};
 use tokio::sync::watch;
 
 use crate::{broadcasts::Broadcaster, endpoints::Endpoints};
@@ -29,16 +29,11 @@ impl<S: BackendService> runtime::LinkClient for GatewayLinks<S> {
         self.gateway.has_component(component)
     }
 
-    fn broadcast(&self, app: &AppId, channel: &str, content_type: Option<&HeaderValue>, message: Bytes) -> bool {
-        let is_channel = gateway::is_channel(channel);
-        if is_channel {
-            self.broadcaster.send(Broadcast {
-                app: app.clone(),
-                channel: channel.to_owned(),
-                payload: Payload::new(content_type, message),
-            });
+    fn broadcast(&self, app: &AppId, channel: &str, content_type: Option<&HeaderValue>, message: Bytes) -> Result<(), BroadcastError> {
+        if !gateway::is_channel(channel) {
+            return Err(BroadcastError::InvalidChannel);
         }
-        is_channel
+        self.broadcaster.send(Broadcast { app: app.clone(), channel: channel.to_owned(), payload: Payload::new(content_type, message) })
     }
 
     fn instances_of(&self, app: &AppId) -> BTreeMap<Name, u32> {

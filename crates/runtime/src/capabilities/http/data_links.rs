@@ -15,7 +15,10 @@ use storage::{
 use tokio::sync::Semaphore;
 use wasmtime_wasi_http::{Error, WasiBody};
 
-use crate::{capabilities::retained_memory::QueuedBytes, links::LinkClient};
+use crate::{
+    capabilities::retained_memory::QueuedBytes,
+    links::{BroadcastError, LinkClient},
+};
 
 /// The link name under which a guest asks about its own app.
 pub(super) const OWN_APP_LINK: &str = "shoal";
@@ -81,8 +84,15 @@ fn own_app(app: &AppId, links: Option<&dyn LinkClient>, request: DataRequest<'_>
         (StatusCode::OK, "application/json", format!(r#"{{"components":{{{}}}}}"#, components.join(",")))
     } else if let (&Method::POST, Some(channel), Some(links)) = (request.method, request.path.strip_prefix("channels/"), links) {
         match links.broadcast(app, channel, request.headers.get(header::CONTENT_TYPE), request.body) {
-            true => (StatusCode::ACCEPTED, "text/plain", String::new()),
-            false => (StatusCode::BAD_REQUEST, "text/plain", "a channel has up to 128 letters, digits and - _ . : @ / % ~\n".to_owned()),
+            Ok(()) => (StatusCode::ACCEPTED, "text/plain", String::new()),
+            Err(BroadcastError::Backpressure) => (
+                StatusCode::TOO_MANY_REQUESTS,
+                "text/plain",
+                "too many broadcasts wait for another node; nobody got this one, send it again\n".to_owned(),
+            ),
+            Err(BroadcastError::InvalidChannel) => {
+                (StatusCode::BAD_REQUEST, "text/plain", "a channel has up to 128 letters, digits and - _ . : @ / % ~\n".to_owned())
+            }
         }
     } else {
         (StatusCode::NOT_FOUND, "text/plain", "only GET /app and POST /channels/NAME are answered at http://shoal.internal\n".to_owned())
