@@ -77,6 +77,12 @@ pub const EDGE_SCHEMA: u32 = 13;
 /// The first schema with cron triggers.
 pub const CRON_SCHEMA: u32 = 14;
 
+/// The first schema with booked processor time, spread, affinity, taints and priorities.
+pub const SCHEDULING_SCHEMA: u32 = 14;
+
+/// The first schema with Jobs.
+pub const JOB_SCHEMA: u32 = 14;
+
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
