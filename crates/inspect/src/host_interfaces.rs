@@ -321,7 +321,7 @@ fn handler_problem(inspection: &Inspection, name: &Name, field: &str) -> Problem
     let (label, help) = match inspection.handler {
         Handler::Command => (
             "a program that runs once (`wasi:cli/run`)".to_owned(),
-            "answer requests instead of running once (in Rust `#[wstd::http_server]`)".to_owned(),
+            "use `kind: Job` to run it to its end, or answer requests instead (in Rust `#[wstd::http_server]`)".to_owned(),
         ),
         Handler::Http02 | Handler::Http03 | Handler::None => {
             let exports: Vec<String> = inspection.exports.iter().take(4).map(|export| format!("`{export}`")).collect();

@@ -52,6 +52,14 @@ impl Inspection {
         self.exports.iter().any(|export| export.name == SITE_EXPORT)
     }
 
+    /// Whether it can be the program of a Job: it exports `wasi:cli/run` of WASI 0.2 or 0.3, possibly beside an HTTP handler.
+    pub fn exports_run(&self) -> bool {
+        let is_offered =
+            |version: Version| [host_interfaces::WASI_02, host_interfaces::WASI_03].iter().any(|own| version.is_compatible_with(own));
+        let mut interfaces = self.exports.iter().filter_map(Export::interface);
+        interfaces.any(|one| (one.package, one.name) == ("wasi:cli", "run") && one.version.is_some_and(is_offered))
+    }
+
     /// Builds an inspection from names that another component read from the file.
     pub fn from_names(size: u64, digest: Digest, language: Option<String>, imports: &[String], exports: &[String]) -> Self {
         let kind = |name: &str| if name.contains(':') { ExternKind::Instance } else { ExternKind::Function };

@@ -81,6 +81,12 @@ pub enum OpenError {
         /// wasmtime's message.
         reason: String,
     },
+    /// The component of a Job is not a program.
+    #[error("the component exports no `wasi:cli/run` of WASI 0.2 or 0.3, which a Job needs: {reason}")]
+    NotCommand {
+        /// wasmtime's message.
+        reason: String,
+    },
     /// The engine that the component needs cannot start.
     #[error("starting the engine for the component: {reason}")]
     Engine {
@@ -102,7 +108,7 @@ impl OpenError {
             Self::Read { .. } | Self::Unprotected { .. } | Self::Damaged { .. } | Self::Incompatible { .. } => Code::E0302,
             Self::Import { .. } => Code::E0204,
             Self::Files { .. } => Code::E0212,
-            Self::Handler { .. } => Code::E0205,
+            Self::Handler { .. } | Self::NotCommand { .. } => Code::E0205,
             Self::TooLarge { .. } | Self::Engine { .. } => Code::E0303,
         }
     }
@@ -207,6 +213,19 @@ pub enum SandboxError {
 }
 
 impl SandboxError {
+    /// The error as that of a task, with the setting of the Job that raises the limit.
+    pub fn task_message(&self) -> String {
+        let text = self.to_string().replacen("the component", "the task", 1);
+        let (text, setting) = match self {
+            Self::Timeout { after } => (format!("the task did not end within {} ms", after.as_millis()), "timeout"),
+            Self::Memory { .. } => (text, "resources.memory"),
+            Self::InstanceMemory { .. } => (text, "resources.instanceMemory"),
+            Self::CpuTime { .. } => (text, "resources.cpuTime"),
+            _ => return text,
+        };
+        format!("{text}; raise `{setting}` of the Job")
+    }
+
     /// Whether the same request may succeed later.
     pub fn is_transient(&self) -> bool {
         matches!(self, Self::SlotsExhausted { .. } | Self::Busy { .. } | Self::InstanceMemory { .. })

@@ -124,6 +124,10 @@ impl GuestShare {
         counters.count(&counters.cpu_exhausted);
         metrics.count(&metrics.cpu_exhausted);
         let limit = meter.limit();
+        if meter.log().is_task() {
+            meter.log().write_host_line(SandboxError::CpuTime { limit }.task_message());
+            return SandboxError::CpuTime { limit };
+        }
         meter.log().write_host_line(format!(
             "processor time used up: the component computed for {} ms on one request; the sandbox was ended; raise `resources.cpuTime` of the component",
             limit.as_millis()

@@ -1,5 +1,5 @@
 //! Calls the HTTP handler of a component in either version of `wasi:http`: converts the request for the guest and
-//! returns its response.
+//! returns its response. For a Job the handler is `wasi:cli/run`.
 
 use std::{
     convert::Infallible,
@@ -19,6 +19,7 @@ use wasmtime::{
     Engine, Store,
     component::{Accessor, GuestTaskId, InstancePre, Resource, TypedFuncCallConcurrent},
 };
+use wasmtime_wasi::{p2::bindings as cli02, p3::bindings as cli03};
 use wasmtime_wasi_http::{
     Error as HttpError, FieldMap, WasiBody,
     p2::{
@@ -32,7 +33,11 @@ use wasmtime_wasi_http::{
 };
 
 use crate::{
-    capabilities::host_state::HostState, error::SandboxError, instance_memory::UnusedReservation, meter::CpuMeter, request::Scheme,
+    capabilities::host_state::HostState,
+    error::{OpenError, SandboxError},
+    instance_memory::UnusedReservation,
+    meter::CpuMeter,
+    request::Scheme,
 };
 
 /// The handler of a linked component.
@@ -41,6 +46,10 @@ pub(crate) enum Handler {
     Wasi02(ProxyPre<HostState>),
     /// `wasi:http/handler@0.3`.
     Wasi03(ServicePre<HostState>),
+    /// `wasi:cli/run@0.2`.
+    Command02(cli02::CommandPre<HostState>),
+    /// `wasi:cli/run@0.3`.
+    Command03(cli03::CommandPre<HostState>),
 }
 
 /// The handler of an instantiated component.
@@ -49,6 +58,10 @@ pub(crate) enum HandlerInstance {
     Wasi02(Proxy),
     /// `wasi:http/handler@0.3`.
     Wasi03(Service),
+    /// `wasi:cli/run@0.2`.
+    Command02(cli02::Command),
+    /// `wasi:cli/run@0.3`.
+    Command03(cli03::Command),
 }
 
 /// The guest's response or error.
@@ -65,11 +78,32 @@ impl Handler {
     ///
     /// # Errors
     /// It exports none.
-    pub(crate) fn from_linked(linked: InstancePre<HostState>) -> wasmtime::Result<Self> {
+    pub(crate) fn from_linked(linked: &InstancePre<HostState>, is_task: bool) -> Result<Self, OpenError> {
+        if is_task {
+            return Self::command(linked.clone()).map_err(|error| OpenError::NotCommand { reason: format!("{error:#}") });
+        }
+        Self::http(linked.clone()).map_err(|error| match Self::command(linked.clone()) {
+            Ok(_) => OpenError::Handler { reason: "it is a program that runs once (`wasi:cli/run`); use `kind: Job`".to_owned() },
+            Err(_) => OpenError::Handler { reason: format!("{error:#}") },
+        })
+    }
+
+    fn command(linked: InstancePre<HostState>) -> wasmtime::Result<Self> {
+        match cli03::CommandPre::new(linked.clone()) {
+            Ok(command) => Ok(Self::Command03(command)),
+            Err(_) => cli02::CommandPre::new(linked).map(Self::Command02),
+        }
+    }
+
+    fn http(linked: InstancePre<HostState>) -> wasmtime::Result<Self> {
         match ServicePre::new(linked.clone()) {
             Ok(service) => Ok(Self::Wasi03(service)),
             Err(_) => ProxyPre::new(linked).map(Self::Wasi02),
         }
+    }
+
+    pub(crate) fn is_command(&self) -> bool {
+        matches!(self, Self::Command02(_) | Self::Command03(_))
     }
 
     /// Whether the response body of a failed guest ends without an error.
@@ -81,6 +115,8 @@ impl Handler {
         match self {
             Self::Wasi02(handler) => handler.engine(),
             Self::Wasi03(handler) => handler.engine(),
+            Self::Command02(command) => command.engine(),
+            Self::Command03(command) => command.engine(),
         }
     }
 
@@ -88,6 +124,9 @@ impl Handler {
         match self {
             Self::Wasi02(handler) => handler.instantiate_async(store).await.map(HandlerInstance::Wasi02),
             Self::Wasi03(handler) => handler.instantiate_async(store).await.map(HandlerInstance::Wasi03),
+            // Boxed, so that the future of a request does not grow.
+            Self::Command02(command) => Box::pin(command.instantiate_async(store)).await.map(HandlerInstance::Command02),
+            Self::Command03(command) => Box::pin(command.instantiate_async(store)).await.map(HandlerInstance::Command03),
         }
     }
 
@@ -133,6 +172,7 @@ impl Handler {
         let taken = match self {
             Self::Wasi02(_) => insert_request_02(host, request, scheme, answer),
             Self::Wasi03(_) => insert_request_03(host, request, scheme).map(|request| IncomingRequest::Wasi03 { request, answer }),
+            Self::Command02(_) | Self::Command03(_) => Err(wasmtime::format_err!("it belongs to a Job, which answers no requests")),
         };
         taken.map_err(|error| bad_request(&error))
     }
@@ -158,9 +198,19 @@ impl HandlerInstance {
                 };
                 store.run_concurrent(run).await?
             }
-            (Self::Wasi02(_), IncomingRequest::Wasi03 { .. }) | (Self::Wasi03(_), IncomingRequest::Wasi02 { .. }) => {
-                wasmtime::bail!("the request was inserted by a handler of another version")
-            }
+            _ => wasmtime::bail!("the request was inserted by another handler"),
+        }
+    }
+
+    /// Calls `wasi:cli/run`. As with a process, whatever else the guest has started ends with it.
+    ///
+    /// # Errors
+    /// The guest trapped or exited.
+    pub(crate) async fn run(&self, store: &mut Store<HostState>) -> wasmtime::Result<Result<(), ()>> {
+        match self {
+            Self::Command02(command) => command.wasi_cli_run().call_run(store).await,
+            Self::Command03(command) => store.run_concurrent(async |accessor| command.wasi_cli_run().call_run(accessor).await).await?,
+            Self::Wasi02(_) | Self::Wasi03(_) => wasmtime::bail!("an HTTP handler runs no tasks"),
         }
     }
 }

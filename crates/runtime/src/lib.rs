@@ -1,7 +1,7 @@
 //! Runs WebAssembly components: compiler, code store, sandbox pool, limits and host capabilities.
 //!
 //! The only crate that uses wasmtime; its public interface has no wasmtime types. Start with [`Runtime`]: it opens
-//! [`Code`] and creates a [`Program`] from it, which handles each request in a sandbox. [`compile`] and [`code_store`]
+//! [`Code`] and creates a [`Program`] from it, which handles each request or [`Task`] in a sandbox. [`compile`] and [`code_store`]
 //! run in a separate process, because hostile input can exploit or exhaust a compiler.
 
 pub mod code_store;
@@ -38,6 +38,7 @@ mod runtime;
 mod sandbox;
 mod settings;
 mod shared_state;
+mod task;
 
 pub use body::SandboxBody;
 pub use component_metrics::{ComponentMetrics, ComponentMetricsSnapshot, RequestUsage};
@@ -53,3 +54,4 @@ pub use request::{OwnSandbox, RequestContext, Scheme, Trace};
 pub use room::{InstanceLimits, InstanceRoom, SandboxUsage};
 pub use runtime::{Code, Runtime};
 pub use settings::{Allocator, DirtyPages, Settings, SystemRequirements};
+pub use task::Task;

@@ -56,6 +56,8 @@ pub enum LogSource {
 pub(crate) struct ProgramLog {
     pub(crate) component: ComponentId,
     pub(crate) revision: RevisionNumber,
+    /// Lines of the host speak of a task and its Job.
+    pub(crate) is_task: bool,
     pub(crate) sink: Arc<dyn LogSink>,
     pub(crate) failures: FailureLog,
 }
@@ -101,6 +103,8 @@ impl SandboxLog {
         match self.0.source.failures.record(Instant::now()) {
             FailureDetail::Full if backtrace.is_empty() => self.write_host_line(text.to_owned()),
             FailureDetail::Full => self.write_host_line(format!("{text}\n{backtrace}")),
+            // The log of each task is read alone, and the sink limits the rate.
+            FailureDetail::Summary { .. } | FailureDetail::Suppressed if self.is_task() => self.write_host_line(text.to_owned()),
             FailureDetail::Summary { times } => {
                 self.write_host_line(format!("{text} ({times} failures within a minute; most lines and all backtraces are omitted)"));
             }
@@ -111,6 +115,15 @@ impl SandboxLog {
     /// Sets the request id of the following lines.
     pub(crate) fn set_request_id(&self, request_id: Option<Arc<str>>) {
         *self.0.request_id.lock().unwrap_or_else(PoisonError::into_inner) = request_id;
+    }
+
+    pub(crate) fn is_task(&self) -> bool {
+        self.0.source.is_task
+    }
+
+    /// What lines of the host call the guest.
+    pub(crate) fn subject(&self) -> &'static str {
+        if self.is_task() { "the task" } else { "the component" }
     }
 
     pub(crate) fn component(&self) -> &ComponentId {
@@ -137,6 +150,11 @@ impl GuestOutput {
     pub(crate) fn write_bytes(&self, bytes: &[u8]) {
         // The buffer contains whole writes after a panic.
         self.0.lock().unwrap_or_else(PoisonError::into_inner).write(bytes);
+    }
+
+    /// Logs an unfinished line.
+    pub(crate) fn end_line(&self) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).end_line();
     }
 }
 
@@ -203,6 +221,12 @@ impl LineBuffer {
         self.line.extend_from_slice(&rest);
     }
 
+    fn end_line(&mut self) {
+        if !self.line.is_empty() {
+            self.emit();
+        }
+    }
+
     fn emit(&mut self) {
         let line = self.line.strip_suffix(b"\r").unwrap_or(&self.line);
         let text = String::from_utf8_lossy(line).into_owned();
@@ -213,9 +237,7 @@ impl LineBuffer {
 
 impl Drop for LineBuffer {
     fn drop(&mut self) {
-        if !self.line.is_empty() {
-            self.emit();
-        }
+        self.end_line();
     }
 }
 
@@ -237,6 +259,7 @@ mod tests {
         let source = Arc::new(ProgramLog {
             component: "hello/web".parse().unwrap(),
             revision: RevisionNumber(3),
+            is_task: false,
             sink: Arc::clone(&captured) as _,
             failures: FailureLog::default(),
         });

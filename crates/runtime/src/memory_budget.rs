@@ -115,6 +115,11 @@ impl MemoryBudget {
         metrics.count(&metrics.memory_denials);
         let held_bytes = instance.held_bytes();
         let limit_bytes = instance.total_bytes();
+        if log.is_task() {
+            let error = SandboxError::InstanceMemory { limit_bytes, held_bytes };
+            log.write_host_line(error.task_message());
+            return Err(error);
+        }
         let what = match taken {
             Err(_) => format!("a request got no memory within {} ms", wait_max.as_millis()),
             Ok(_) => format!("{} requests already wait for memory, which is the maximum", self.waiters_max),

@@ -122,12 +122,13 @@ impl MemoryLimit {
                 0 => String::new(),
                 bytes => format!(" ({bytes} of them for requests, responses and headers that it neither sent nor dropped)"),
             };
+            let (owner, or_fewer) = if self.log.is_task() { ("Job", "") } else { ("component", " or lower `resources.maxInFlight`") };
             self.log.write_host_line(match by {
                 MemoryDenialScope::Sandbox => format!(
-                    "memory limit reached: the sandbox asked for {wanted_bytes} bytes{retained}, its limit is {limit_bytes}; raise `resources.memory` of the component"
+                    "memory limit reached: the sandbox asked for {wanted_bytes} bytes{retained}, its limit is {limit_bytes}; raise `resources.memory` of the {owner}"
                 ),
                 MemoryDenialScope::Instance { held_bytes } => format!(
-                    "instance memory is full: the sandbox asked for {wanted_bytes} bytes{retained}, {held_bytes} of {limit_bytes} are reserved for its sandboxes; raise `resources.instanceMemory` of the component or lower `resources.maxInFlight`"
+                    "instance memory is full: the sandbox asked for {wanted_bytes} bytes{retained}, {held_bytes} of {limit_bytes} are reserved for its sandboxes; raise `resources.instanceMemory` of the {owner}{or_fewer}"
                 ),
             });
         }

@@ -59,20 +59,21 @@ impl Program {
         sink: Arc<dyn LogSink>,
         shared: SharedState,
     ) -> Result<Self, OpenError> {
-        let handler = Handler::from_linked(linked).map_err(|error| OpenError::Handler { reason: format!("{error:#}") })?;
+        let handler = Handler::from_linked(&linked, config.is_task)?;
         let reuse = Arc::new(ReusePools::new(ReusePolicy::from_config(&config, &handler)));
         config.instances.set_limits(reuse.policy.instance_limits(&config));
         let grants = Grants::from_config(&config, &shared.host_context)?;
         let memory_budget = MemoryBudget {
             instances: Arc::clone(&config.instances),
             bytes: config.instance_memory_bytes,
-            wait_max: config.queue_wait,
-            waiters_max: config.max_in_flight,
+            // No client waits for a task, and `parallelism` limits their number.
+            wait_max: if config.is_task { config.timeout } else { config.queue_wait },
+            waiters_max: if config.is_task { u32::MAX } else { config.max_in_flight },
         };
         let share = GuestShare::new(&shared.executors);
         let after_response = Arc::new(Semaphore::new(after_response_permits(config.max_in_flight, shared.counters.slots)));
-        let ProgramConfig { component: name, revision, timeout, cpu_time, metrics, .. } = config;
-        let log = Arc::new(ProgramLog { component: name, revision, sink, failures: FailureLog::default() });
+        let ProgramConfig { component: name, revision, is_task, timeout, cpu_time, metrics, .. } = config;
+        let log = Arc::new(ProgramLog { component: name, revision, is_task, sink, failures: FailureLog::default() });
         Ok(Self { handler, grants, memory, shared, metrics, timeout, cpu_time, reuse, memory_budget, after_response, share, log })
     }
 
@@ -191,6 +192,10 @@ impl Program {
         counters.count(&counters.timeouts);
         self.metrics.count(&self.metrics.timeouts);
         let error = SandboxError::Timeout { after };
+        if log.is_task() {
+            log.write_host_line(error.task_message());
+            return error;
+        }
         let setting = match (after < self.timeout, is_check) {
             (false, _) => "`resources.timeout` of the component",
             (true, false) => "`timeout` of its route",

@@ -18,6 +18,8 @@ pub struct ProgramConfig {
     pub component: ComponentId,
     /// The revision.
     pub revision: RevisionNumber,
+    /// True for the program of a Job, which runs tasks by `wasi:cli/run` and answers no requests. Its limits are per task.
+    pub is_task: bool,
     /// Environment variables.
     pub env: BTreeMap<String, String>,
     /// Arguments after the first one, which is the component's name.

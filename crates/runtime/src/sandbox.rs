@@ -60,11 +60,12 @@ impl Sandbox {
         let counters = self.slot.counters();
         let host = self.store.data();
         let log = host.log();
+        let subject = log.subject();
         let metrics = host.memory.metrics();
         counters.count(&counters.traps);
         metrics.count(&metrics.traps);
         if let Some(I32Exit(code)) = error.downcast_ref() {
-            log.log_failure(&format!("the component ended itself with exit code {code}"), "");
+            log.log_failure(&format!("{subject} ended itself with exit code {code}"), "");
             return SandboxError::Exit { code: *code };
         }
         let backtrace = error.downcast_ref::<WasmBacktrace>().map(ToString::to_string).unwrap_or_default();
@@ -73,7 +74,7 @@ impl Sandbox {
             && let Some(reason) = host_limit::reached_limit(error)
         {
             counters.count(&counters.host_limits);
-            log.log_failure(&format!("the component reached a limit of the host that no setting raises: {reason}"), &backtrace);
+            log.log_failure(&format!("{subject} reached a limit of the host that no setting raises: {reason}"), &backtrace);
             return SandboxError::HostLimit { reason };
         }
         let message = match error.downcast_ref::<Trap>() {
@@ -81,10 +82,10 @@ impl Sandbox {
             None => error.root_cause().to_string(),
         };
         if let Some(denied) = host.memory.denied() {
-            log.log_failure(&format!("the component failed after it was denied memory: {message}"), &backtrace);
+            log.log_failure(&format!("{subject} failed after it was denied memory: {message}"), &backtrace);
             return denied.into();
         }
-        log.log_failure(&format!("the component trapped: {message}"), &backtrace);
+        log.log_failure(&format!("{subject} trapped: {message}"), &backtrace);
         SandboxError::Trap { message, backtrace }
     }
 

@@ -207,6 +207,7 @@ impl Engine for SandboxEngine {
         let config = ProgramConfig {
             component: assigned.component.clone(),
             revision: assigned.revision,
+            is_task: false,
             env: with(&assigned.env),
             args: assigned.args.clone(),
             config: with(&assigned.config),
@@ -321,7 +322,9 @@ fn open_error(error: &OpenError) -> JobError {
             RetryPolicy::Recompile
         }
         OpenError::Engine { .. } | OpenError::Files { .. } => RetryPolicy::Limited,
-        OpenError::Import { .. } | OpenError::Handler { .. } | OpenError::TooLarge { .. } => RetryPolicy::Never,
+        OpenError::Import { .. } | OpenError::Handler { .. } | OpenError::NotCommand { .. } | OpenError::TooLarge { .. } => {
+            RetryPolicy::Never
+        }
     };
     JobError::new(again, error.code(), chain(error))
 }

@@ -249,7 +249,7 @@ fn rejects_routes_without_http_handler() {
             Command
             E0205 component `web` has routes, but exports no `wasi:http/incoming-handler` or `wasi:http/handler`
               spec.components.web.routes: a program that runs once (`wasi:cli/run`)
-              help: answer requests instead of running once (in Rust `#[wstd::http_server]`)
+              help: use `kind: Job` to run it to its end, or answer requests instead (in Rust `#[wstd::http_server]`)
         "#]],
     );
     check(
@@ -261,6 +261,24 @@ fn rejects_routes_without_http_handler() {
               help: export `wasi:http/incoming-handler@0.2.12` (in Rust `#[wstd::http_server]`); messages of a Queue arrive as requests too
         "#]],
     );
+}
+
+#[test]
+fn finds_run_export_of_offered_versions() {
+    let cases: [(&[&str], bool); 7] = [
+        (&["wasi:cli/run@0.2.0"], true),
+        (&["wasi:cli/run@0.3.0"], true),
+        (&["wasi:http/incoming-handler@0.2.0", "wasi:cli/run@0.2.6"], true),
+        (&["wasi:http/incoming-handler@0.2.0"], false),
+        (&["wasi:cli/run@0.3.0-rc-2025-09-16"], false),
+        (&["wasi:cli/run@0.1.0"], false),
+        (&["wasi:cli/run"], false),
+    ];
+    for (exports, expected) in cases {
+        let exports: Vec<String> = exports.iter().map(ToString::to_string).collect();
+        let inspection = inspect::Inspection::from_names(0, model::id::Digest::of(b""), None, &[], &exports);
+        assert_eq!(inspection.exports_run(), expected, "{exports:?}");
+    }
 }
 
 #[test]

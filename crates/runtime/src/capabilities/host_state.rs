@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     error::OpenError,
-    logs::SandboxLog,
+    logs::{GuestOutput, SandboxLog},
     memory_limit::MemoryLimit,
     program_config::ProgramConfig,
     request::{Trace, TraceLookup},
@@ -125,6 +125,11 @@ impl HostState {
     /// Starts a request that has the sandbox alone: sets its trace and resets the limits for outgoing requests.
     pub(crate) fn begin_request(&mut self, trace: Option<Trace>) {
         self.http.begin_request(trace);
+    }
+
+    /// Gives the sandbox the variables and arguments of its task. Returns its output streams.
+    pub(crate) fn begin_task(&mut self, variables: Vec<(String, String)>, arguments: Option<Vec<String>>) -> [GuestOutput; 2] {
+        self.cli.begin_task(variables, arguments, &self.log)
     }
 
     /// Prepares the sandbox for concurrent requests, whose traces `trace_lookup` finds.

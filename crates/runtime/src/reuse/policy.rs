@@ -39,7 +39,9 @@ impl ReusePolicy {
     pub(crate) fn from_config(config: &ProgramConfig, handler: &Handler) -> Self {
         let Reuse { mode, sandboxes, max_concurrent, max_requests, max_age } = config.reuse.clone().unwrap_or_default();
         let mode = match (handler, mode) {
-            (_, Some(ReuseMode::Fresh)) | (Handler::Wasi02(_), None) => SandboxMode::Fresh,
+            (Handler::Command02(_) | Handler::Command03(_), _) | (_, Some(ReuseMode::Fresh)) | (Handler::Wasi02(_), None) => {
+                SandboxMode::Fresh
+            }
             (_, Some(ReuseMode::Serial)) | (Handler::Wasi02(_), Some(ReuseMode::Concurrent)) => SandboxMode::Serial,
             (Handler::Wasi03(_), Some(ReuseMode::Concurrent) | None) => SandboxMode::Concurrent,
         };

@@ -13,7 +13,7 @@ use tokio::{
 use crate::support::{TestRuntime, config, fetch, get, read, request_context};
 
 /// Sends `response` on every connection and forwards the requests.
-async fn server(response: &'static str) -> (SocketAddr, mpsc::Receiver<String>) {
+pub async fn server(response: &'static str) -> (SocketAddr, mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let (seen, requests) = mpsc::channel(16);
@@ -34,7 +34,7 @@ async fn server(response: &'static str) -> (SocketAddr, mpsc::Receiver<String>) 
     (address, requests)
 }
 
-fn config_with_egress(rules: &[String]) -> ProgramConfig {
+pub fn config_with_egress(rules: &[String]) -> ProgramConfig {
     ProgramConfig { egress: Egress { allow: rules.iter().map(|rule| rule.parse().unwrap()).collect() }, ..config() }
 }
 
@@ -45,7 +45,7 @@ fn suggested_rules(line: &str) -> Vec<String> {
     rules.split("\", \"").map(str::to_owned).collect()
 }
 
-const HELLO: &str = "HTTP/1.1 200 OK\r\ncontent-length: 5\r\nkeep-alive: 1\r\nx-own: 1\r\n\r\nhello";
+pub const HELLO: &str = "HTTP/1.1 200 OK\r\ncontent-length: 5\r\nkeep-alive: 1\r\nx-own: 1\r\n\r\nhello";
 
 #[tokio::test]
 async fn suggested_rule_allows_denied_request() {

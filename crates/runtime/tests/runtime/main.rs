@@ -12,4 +12,5 @@ mod sandbox_replacement;
 mod sandbox_reuse;
 mod sockets;
 mod support;
+mod tasks;
 mod wasi_03;

@@ -118,6 +118,7 @@ pub fn config() -> ProgramConfig {
     ProgramConfig {
         component: "hello/web".parse().unwrap(),
         revision: RevisionNumber(7),
+        is_task: false,
         env: BTreeMap::new(),
         args: Vec::new(),
         config: BTreeMap::new(),

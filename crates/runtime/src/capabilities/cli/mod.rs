@@ -69,6 +69,23 @@ impl Capability for Cli {
     }
 }
 
+impl Process {
+    /// Adds `variables` and replaces the `arguments` after the first. Returns standard output and standard error.
+    pub(super) fn begin_task(
+        &mut self,
+        variables: Vec<(String, String)>,
+        arguments: Option<Vec<String>>,
+        log: &SandboxLog,
+    ) -> [GuestOutput; 2] {
+        let own = &self.environment;
+        let kept: Vec<_> = own.variables.iter().filter(|(name, _)| variables.iter().all(|(added, _)| added != name)).cloned().collect();
+        let arguments =
+            arguments.map_or_else(|| own.arguments.clone(), |given| own.arguments.iter().take(1).cloned().chain(given).collect());
+        self.environment = Arc::new(Environment { variables: kept.into_iter().chain(variables).collect(), arguments });
+        [shared_output(&mut self.stdout, log, LogSource::Stdout), shared_output(&mut self.stderr, log, LogSource::Stderr)]
+    }
+}
+
 impl environment::Host for View<'_> {
     fn get_environment(&mut self) -> wasmtime::Result<Vec<(String, String)>> {
         Ok(self.process.environment.variables.clone())

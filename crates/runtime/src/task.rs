@@ -1,0 +1,76 @@
+//! Runs the tasks of a Job: each is one call of `wasi:cli/run` in a fresh sandbox.
+
+use std::sync::{Arc, OnceLock};
+
+use wasmtime_wasi::I32Exit;
+
+use crate::{
+    error::SandboxError,
+    guest_task::{GuestExit, GuestTask},
+    handler::Handler,
+    logs::SandboxLog,
+    program::Program,
+    sandbox::Sandbox,
+};
+
+/// One attempt of a task.
+#[derive(Debug, Clone)]
+pub struct Task {
+    /// The instance whose memory the sandbox uses.
+    pub ordinal: u32,
+    /// The request id of its log lines.
+    pub id: String,
+    /// Added to the program's variables; they replace those of the same name.
+    pub env: Vec<(String, String)>,
+    /// Replace the program's arguments after the first.
+    pub args: Option<Vec<String>>,
+}
+
+impl Program {
+    /// Runs a task to its end and returns its exit code: 0 when `run` succeeds, 1 when it fails, or the code that the guest
+    /// exits with. All its output is in the log by then. Dropping the future ends the guest.
+    ///
+    /// # Errors
+    /// The guest trapped or reached a limit; [`SandboxError::task_message`] words it. After a transient error the task may
+    /// succeed later.
+    pub async fn run_task(self: &Arc<Self>, task: Task) -> Result<u8, SandboxError> {
+        if !self.handler.is_command() {
+            return Err(SandboxError::Start { reason: "the program answers requests and runs no tasks".to_owned() });
+        }
+        // A short task ends in its first turn, so a loop of them would keep the thread from requests and timers.
+        tokio::task::yield_now().await;
+        self.metrics.count(&self.metrics.requests);
+        let log = SandboxLog::new(self.log(), Some(task.id.into()));
+        let reservation = self.reserve_memory(task.ordinal, self.timeout, std::time::Duration::ZERO, &log);
+        let (reservation, left) = self.metrics.count_wait(reservation).await?;
+        let mut sandbox = self.create_sandbox(Some(reservation), log.clone())?;
+        let outputs = sandbox.store.data_mut().begin_task(task.env, task.args);
+        let exit_code = Arc::new(OnceLock::new());
+        let (program, exited, written) = (Arc::clone(self), Arc::clone(&exit_code), outputs.clone());
+        let work = async move {
+            let ended = run(&mut sandbox, &program.handler, || written.iter().for_each(|output| output.end_line())).await;
+            // The next task of the instance needs the memory.
+            drop(sandbox);
+            GuestExit::from(ended.map(|code| _ = exited.set(code)))
+        };
+        let ended = tokio::time::timeout(left, GuestTask::new(work, self.meter(&log), self.share())).await;
+        // The background pool drops an interrupted guest later.
+        outputs.iter().for_each(|output| output.end_line());
+        ended.unwrap_or_else(|_| Err(self.timeout_error(self.timeout, false, &log)))?;
+        Ok(*exit_code.get().expect("a guest that did not fail has set it"))
+    }
+}
+
+/// `end_lines` puts the guest's last words before the host's line about its failure.
+async fn run(sandbox: &mut Sandbox, handler: &Handler, end_lines: impl FnOnce()) -> Result<u8, SandboxError> {
+    let instance = sandbox.instantiate(handler).await?;
+    let ended = instance.run(&mut sandbox.store).await;
+    end_lines();
+    match ended {
+        Ok(result) => Ok(result.is_err().into()),
+        Err(error) => match error.downcast_ref() {
+            Some(I32Exit(code)) => Ok(u8::try_from(*code).unwrap_or(u8::MAX)),
+            None => Err(sandbox.failure(&error)),
+        },
+    }
+}
