@@ -42,6 +42,9 @@ pub struct ComponentLoad {
     /// CPU pressure from 0 to 1: the CPU time of the component divided by that time plus the idle time of the node. 0
     /// below a tenth of the node.
     pub pressure: f64,
+    /// Cores in use, averaged over the last second. Older workers omit it.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub cpu: f64,
     /// Requests that one instance can work on at once, where its sandboxes or its memory allow fewer than
     /// `maxInFlight`. Not summed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -49,6 +52,10 @@ pub struct ComponentLoad {
     /// The instances on this node that have open requests now.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub instances: Vec<InstanceLoad>,
+}
+
+fn is_zero(figure: &f64) -> bool {
+    *figure == 0.0
 }
 
 /// An instance with open requests. Streams and messages count as requests.

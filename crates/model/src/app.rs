@@ -197,7 +197,7 @@ pub struct FileMount {
     pub to: String,
 }
 
-/// What one instance may use. Fields that are not in effect yet hold their defaults.
+/// What one instance may use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Resources {
@@ -205,7 +205,7 @@ pub struct Resources {
     pub memory: Bytes,
     /// Hard sum over one instance's sandboxes; what the scheduler books [256Mi].
     pub instance_memory: Bytes,
-    /// Booked by the scheduler [100m].
+    /// Its share of a busy node; above the default also booked by the scheduler [100m].
     pub cpu: CpuMillis,
     /// Requests one instance answers at once [100].
     pub max_in_flight: u32,

@@ -15,6 +15,8 @@ use crate::{
     egress::EgressRule,
     id::{Digest, Name},
     kinds::SecretReference,
+    limits::CPU_UNBOOKED_MAX,
+    links::LinkTarget,
     placement::Constraints,
     quantity::Millis,
     rollout::RolloutSpec,
@@ -67,6 +69,17 @@ impl Frozen {
     /// The constraints of `component`, if it selects nodes.
     pub fn node_selector(&self, component: &Name) -> Option<&Constraints> {
         self.derived().placements.get(component).filter(|placement| !placement.node_selector.is_empty())
+    }
+
+    /// The placement rules of `component`.
+    pub fn placement(&self, component: &Name) -> &Constraints {
+        self.derived().placements.get(component).unwrap_or_else(|| Constraints::none())
+    }
+
+    /// What `antiAffinity` of any component names. For an index that no result of `apply` depends on: only an app with this field is parsed.
+    pub fn avoided(&self) -> impl Iterator<Item = &LinkTarget> {
+        let placements = self.canonical.contains("\"antiAffinity\"").then(|| self.derived().placements.values());
+        placements.into_iter().flatten().flat_map(|placement| &placement.anti_affinity)
     }
 
     /// Whether instances of `component` may move to even out the nodes.
@@ -194,7 +207,7 @@ pub struct ComponentSpecV1 {
     pub replicas: u32,
     /// Bytes booked per instance.
     pub instance_memory_bytes: u64,
-    /// Thousandths of a core booked per instance.
+    /// `resources.cpu` in thousandths of a core.
     pub cpu_millis: u32,
     /// What its routes match on.
     pub routes: Vec<RouteKeyV1>,
@@ -208,6 +221,13 @@ pub struct ComponentSpecV1 {
     pub egress: Vec<EgressRule>,
     /// The interfaces it imports beside those every component may, as found in its bytes; sorted and once each.
     pub imports: Vec<String>,
+}
+
+impl ComponentSpecV1 {
+    /// Thousandths of a core booked per instance.
+    pub fn booked_cpu_millis(&self) -> u32 {
+        if self.cpu_millis > CPU_UNBOOKED_MAX.0 { self.cpu_millis } else { 0 }
+    }
 }
 
 /// One secret value of a component.

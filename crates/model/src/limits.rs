@@ -1,6 +1,6 @@
 //! How large a manifest and what stands in it may be, each with its reason. Owns the numbers; must never be read from configuration.
 
-use crate::quantity::{Bytes, Millis};
+use crate::quantity::{Bytes, CpuMillis, Millis};
 
 /// Largest manifest file. The longest hand-written ones are some hundred lines; a whole file is held in memory several times over.
 pub const MANIFEST_BYTES_MAX: usize = 1 << 20;
@@ -64,6 +64,18 @@ pub const HEALTH_INTERVAL_MIN: Millis = Millis(100);
 
 /// Most labels in `placement.nodeSelector`; a node has no more.
 pub const NODE_SELECTOR_MAX: usize = 64;
+
+/// Most entries in each of `affinity`, `antiAffinity` and `tolerations`: every placement reads them all.
+pub const PLACEMENT_LIST_MAX: usize = 64;
+
+/// Highest `placement.priority`.
+pub const PRIORITY_MAX: u32 = 1_000;
+
+/// The default of `resources.cpu`, and the most that is not booked: booking it would limit two cores to 20 instances.
+pub const CPU_UNBOOKED_MAX: CpuMillis = CpuMillis(100);
+
+/// Highest `resources.cpu`: more cores than a machine has. `500` written for `500m` is below it, and waits for a node.
+pub const CPU_MAX: CpuMillis = CpuMillis(1_024_000);
 
 /// Largest request body a route may allow. Bodies are streamed, so this guards guests and links, not the gateway.
 pub const BODY_BYTES_MAX: Bytes = Bytes(64 << 30);

@@ -57,6 +57,12 @@ pub struct LinkTarget {
 }
 
 impl LinkTarget {
+    /// Reads an entry of `affinity` or `antiAffinity`.
+    pub(crate) fn of_placement(text: &str) -> Result<Self, InvalidId> {
+        let rule = "write COMPONENT, or APP/COMPONENT for one of another app; placement rules stay within a namespace";
+        text.parse().map_err(|invalid| InvalidId { what: "component", rule, ..invalid })
+    }
+
     /// The component that a link of `app` leads to.
     pub fn of(&self, app: &AppId) -> ComponentId {
         let name = self.app.as_ref().unwrap_or(&app.name).clone();

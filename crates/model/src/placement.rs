@@ -1,8 +1,15 @@
 //! `placement`: constraints on the nodes that run a component. Must never know the nodes of a cluster.
 
-use std::{collections::BTreeMap, fmt};
+use std::{collections::BTreeMap, fmt, sync::LazyLock};
 
-use crate::kinds::shape::{Shape, record};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    kinds::shape::{Shape, record},
+    limits::PRIORITY_MAX,
+    links::LinkTarget,
+    selector::is_label_key,
+};
 
 record! {
     /// Where instances may run.
@@ -12,23 +19,101 @@ record! {
         "nodeSelector": Shape::Map(&Shape::Raw) => optional node_selector: BTreeMap<String, String>,
         /// Whether running instances may move to other nodes, to spread them or to give a new node its share [true].
         "rebalance": Shape::Boolean => optional rebalance: Option<bool>,
-        /// What instances are spread over, first to last, as far as there is room.
-        "spread": Shape::List(&Shape::Word(&["node", "zone", "region"])); default("[node, zone]") later("remove it: instances are spread over nodes, then zones; `nodeSelector` keeps them in one zone or region"),
-        /// Apps or components to be near to.
-        "affinity": Shape::List(&Shape::Text); later("remove it, and give both components the same `nodeSelector`; nodes get labels with `--label KEY=VALUE`"),
-        /// Apps or components to be away from.
-        "antiAffinity": Shape::List(&Shape::Text); later("remove it, and give the components a `nodeSelector` for different nodes; the instances of one component are spread already"),
-        /// Taints that do not keep it away.
-        "tolerations": Shape::List(&Shape::Record(&TOLERATION)); later("remove it: nodes have no taints; to set nodes aside, label all nodes with `--label KEY=VALUE` and give every component a `nodeSelector`"),
-        /// Who goes first when room is short; higher first.
-        "priority": Shape::Integer { min: 0, max: 1_000 }; default("0") later("remove it; `scale.min` keeps memory booked for a component, and `quota` of a Namespace limits the others"),
+        /// What instances are spread over, first to last, as far as there is room. `[]` packs them onto the fullest nodes.
+        "spread": Shape::List(&Shape::Word(&["node", "zone", "region"])); default("[node, zone]") omit_default() => optional spread: Option<Vec<Domain>>,
+        /// Components whose nodes new instances prefer, after `spread`: `COMPONENT`, or `APP/COMPONENT` in the same namespace.
+        "affinity": Shape::List(&Shape::Neighbor) => optional affinity: Vec<LinkTarget>,
+        /// Components that never share a node with this one. Its own name allows one instance per node.
+        "antiAffinity": Shape::List(&Shape::Neighbor) => optional anti_affinity: Vec<LinkTarget>,
+        /// Taints that do not keep it away. Nodes get taints with `--taint KEY=VALUE`.
+        "tolerations": Shape::List(&Shape::Record(&TOLERATION)) => optional tolerations: Vec<Toleration>,
+        /// Who gets room first when it is short. An instance without room stops autoscaled ones of a lower priority in its namespace.
+        "priority": Shape::Integer { min: 0, max: PRIORITY_MAX as u64 }; default("0") => optional priority: u32,
+    }
+}
+
+/// A taint is the label of a node with this prefix before its key.
+pub const TAINT_PREFIX: &str = "taint.shoal.dev/";
+
+/// What instances are spread over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Domain {
+    /// Machines.
+    Node,
+    /// `--zone` of the nodes.
+    Zone,
+    /// `--region` of the nodes.
+    Region,
+}
+
+/// A mark on a node that keeps away all components that do not tolerate it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Taint<'a> {
+    /// Without [`TAINT_PREFIX`].
+    pub key: &'a str,
+    /// May be empty.
+    pub value: &'a str,
+}
+
+impl<'a> Taint<'a> {
+    /// Reads `KEY=VALUE` or `KEY`.
+    ///
+    /// # Errors
+    /// What to write instead.
+    pub fn parse(text: &'a str) -> Result<Self, String> {
+        let (key, value) = text.split_once('=').unwrap_or((text, ""));
+        if text.contains(':') {
+            return Err(format!("`{text}` has an effect behind `:`, and all taints have the same: write KEY=VALUE or KEY"));
+        }
+        if !is_label_key(key) {
+            return Err(format!("`{text}` is not KEY=VALUE or KEY, where a key has letters, digits, `-`, `_`, `.` and `/`"));
+        }
+        Ok(Self { key, value })
+    }
+
+    /// The taints among the `labels` of a node.
+    pub fn among(labels: &'a BTreeMap<String, String>) -> impl Iterator<Item = Self> {
+        labels.iter().filter_map(|(key, value)| Some(Self { key: key.strip_prefix(TAINT_PREFIX)?, value }))
+    }
+
+    /// The label that stands for it.
+    pub fn label(self) -> (String, String) {
+        (format!("{TAINT_PREFIX}{}", self.key), self.value.to_owned())
+    }
+}
+
+impl fmt::Display for Taint<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.value.is_empty() { write!(out, "{}", self.key) } else { write!(out, "{}={}", self.key, self.value) }
     }
 }
 
 impl Constraints {
+    /// Those of a component that sets none.
+    pub fn none() -> &'static Self {
+        static NONE: LazyLock<Constraints> = LazyLock::new(Constraints::default);
+        &NONE
+    }
+
     /// Whether no field is set.
     pub fn is_empty(&self) -> bool {
-        self.node_selector.is_empty() && self.rebalance.is_none()
+        self == Self::none()
+    }
+
+    /// `spread` with its default.
+    pub fn domains(&self) -> &[Domain] {
+        self.spread.as_deref().unwrap_or(&[Domain::Node, Domain::Zone])
+    }
+
+    /// Whether instances go to the fullest nodes.
+    pub fn packs(&self) -> bool {
+        self.domains().is_empty()
+    }
+
+    /// Whether `taint` does not keep the component away.
+    pub fn tolerates(&self, taint: Taint<'_>) -> bool {
+        self.tolerations.iter().any(|one| one.key == taint.key && one.value.as_ref().is_none_or(|value| value == taint.value))
     }
 }
 
@@ -45,10 +130,10 @@ impl fmt::Display for Constraints {
 
 record! {
     /// A taint that does not keep a component away.
-    pub TOLERATION "Toleration" {
+    pub TOLERATION "Toleration" as Toleration {
         /// The taint's key.
-        "key": Shape::Text; required(),
+        "key": Shape::Text; required() => key: String,
         /// Its value; left out, any.
-        "value": Shape::Raw,
+        "value": Shape::Raw => optional value: Option<String>,
     }
 }

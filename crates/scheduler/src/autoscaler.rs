@@ -24,8 +24,8 @@ const TARGET_MESSAGE_SHARE: f64 = 0.8;
 /// Share of the requests that the sandboxes and the memory of an instance allow, which is planned for.
 const TARGET_CAPACITY_SHARE: f64 = 0.7;
 
-/// Share of a node's processors that a component may use before it gets another node. Above it, requests delay each
-/// other noticeably.
+/// Share of a node's processors that a component may use before it gets another node, and of its booked processor time
+/// before it gets another instance. Above it, requests delay each other noticeably.
 const TARGET_CPU_SHARE: f64 = 0.7;
 
 /// How often the stabilization window doubles after a scale-down that was too early: up to 8 times `stabilize.down`.
@@ -46,6 +46,8 @@ pub struct AutoscalerConfig {
     pub slots: u32,
     /// Stabilization window: how long the load must be lower before instances are removed.
     pub down_millis: u64,
+    /// Processor time that one instance books; 0 for none.
+    pub booked_cpu_millis: u32,
 }
 
 impl AutoscalerConfig {
@@ -67,6 +69,8 @@ pub struct LoadTotals {
     pub finished: f64,
     /// CPU pressure: 1 for each node whose processors this component could fill.
     pub pressure: f64,
+    /// Cores in use, over the last second.
+    pub cpu: f64,
     /// Messages that are due for it, also those in flight.
     pub lag: f64,
     /// Messages that one instance handles at once.
@@ -96,6 +100,8 @@ pub enum ResizeReason {
     Lag { messages: u32 },
     /// The processors of the nodes with instances are busy.
     Processors { percent: u32 },
+    /// The instances use most of the processor time that they have booked, or more.
+    Booking { used_millis: u32, booked_millis: u32 },
     /// The load was lower for the whole stabilization window.
     LessLoad {
         in_flight: u32,
@@ -119,6 +125,9 @@ impl fmt::Display for ResizeReason {
             Self::Queue { waiting } => write!(f, "{waiting} {} waiting for an instance", requests(*waiting)),
             Self::Lag { messages } => write!(f, "{messages} {} to handle", if *messages == 1 { "message" } else { "messages" }),
             Self::Processors { percent } => write!(f, "processors {percent} % busy"),
+            Self::Booking { used_millis, booked_millis } => {
+                write!(f, "{used_millis}m of processor time in use, {booked_millis}m booked per instance")
+            }
             Self::LessLoad { in_flight, held } => write!(f, "less load for {held}, {in_flight} {} in flight now", requests(*in_flight)),
             Self::Idle { idle } => write!(f, "no requests for {idle}"),
             Self::Limits { min, max } => write!(f, "`scale` asks for {min} to {max} instances"),
@@ -252,8 +261,13 @@ fn required_instances(scale: &AutoscalerConfig, now_size: u32, workers: u32, loa
     let by_processors = round_up(load.pressure / TARGET_CPU_SHARE).min(workers);
     let nodes = now_size.min(workers).max(1);
     let by_lag = instances_for_lag(load);
-    let reason = if by_lag > by_slots.max(by_processors) {
+    // Not limited by the nodes: instances that find no processor time are pending, and that asks for another node.
+    let (used_millis, booked_millis) = (load.cpu * 1_000.0, scale.booked_cpu_millis);
+    let by_booking = if booked_millis > 0 { round_up(used_millis / (TARGET_CPU_SHARE * f64::from(booked_millis))) } else { 0 };
+    let reason = if by_lag > by_slots.max(by_processors).max(by_booking) {
         ResizeReason::Lag { messages: round_up(load.lag) }
+    } else if by_booking > by_slots.max(by_processors) {
+        ResizeReason::Booking { used_millis: round_up(used_millis), booked_millis }
     } else if by_processors > by_slots {
         ResizeReason::Processors { percent: round_up(100.0 * load.pressure / f64::from(nodes)).min(100) }
     } else if backlog > steady {
@@ -263,7 +277,7 @@ fn required_instances(scale: &AutoscalerConfig, now_size: u32, workers: u32, loa
     } else {
         ResizeReason::Concurrency { in_flight: round_up(in_flight) }
     };
-    (by_slots.max(by_processors).max(by_lag).min(scale.max), reason)
+    (by_slots.max(by_processors).max(by_lag).max(by_booking).min(scale.max), reason)
 }
 
 /// Instances that hold the messages in flight and work off the rest in time.

@@ -9,6 +9,8 @@ use state::{AppRecord, Placement, Revision, Rollout, State};
 use crate::{
     observed_state::{ObservedState, is_failed},
     release,
+    rules::NodeFilter,
+    workload::{Planned, Workload},
 };
 
 /// Whether `app` serves its wanted revision with exactly the desired instances, none of them failed, on a node that does
@@ -56,18 +58,13 @@ pub(crate) fn is_settled(observed: &ObservedState, app: &AppRecord) -> bool {
     !app.is_deleting && app.rollout == Rollout::Done && app.serving == Some(app.wanted) && !observed.sizes.contains_key(&app.id)
 }
 
-/// The instances that `component` should have. An idle one has one. Without a scale it has one on every node that it
-/// selects and that is not drained, and one that is pending if there is no such node.
+/// The instances that `component` should have. An idle one has one. Without a scale it has one on every node that its
+/// rules allow and that is not drained, and one that is pending if there is no such node.
 pub fn desired_instances(state: &State, observed: &ObservedState, app: &AppRecord, revision: &Revision, component: &Name) -> usize {
     if let Some(size) = app.scaled_replicas(component.as_str()) {
         return (size as usize).max(usize::from(app.is_idle(component)));
     }
-    let nodes = match revision.frozen.node_selector(component) {
-        None => state.worker_count().saturating_sub(observed.drained.len()),
-        Some(constraints) => state
-            .nodes()
-            .filter(|node| node.is_worker() && !observed.drained.contains(&node.id) && node.matches_constraints(constraints))
-            .count(),
-    };
-    nodes.max(1)
+    let Some(spec) = revision.component(component.as_str()) else { return 0 };
+    let filter = NodeFilter::new(state, &Workload::new(revision, spec), &Planned::default());
+    state.nodes().filter(|node| node.is_worker() && !observed.drained.contains(&node.id) && filter.allows_one(node)).count().max(1)
 }

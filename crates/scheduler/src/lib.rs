@@ -1,8 +1,8 @@
 //! The scheduler: a pure function from the replicated state, observations and the time to a plan.
 //!
 //! Never reads a clock, does I/O or changes anything: [`state::State::apply`] applies a plan and checks every step
-//! again. Start with [`plan`]. [`rollout`] plans one app, [`release`] has its stages, [`placement`] selects a node, [`capacity`] tracks free
-//! memory, [`autoscaler`] computes sizes, [`rebalance`] finds moves, [`spares`] says where code is precompiled, and
+//! again. Start with [`plan`]. [`rollout`] plans one app, [`release`] has its stages, [`rules`] exclude nodes, [`placement`] selects one,
+//! [`capacity`] tracks free room, [`preemption`] makes some, [`autoscaler`] computes sizes, [`rebalance`] finds moves, [`spares`] says where code is precompiled, and
 //! [`pending`] has the reasons why an instance is pending.
 
 pub mod autoscaler;
@@ -11,15 +11,19 @@ pub mod limits;
 pub mod moves;
 pub mod pending;
 pub mod placement;
+pub mod preemption;
 pub mod rebalance;
 pub mod release;
 pub mod rollout;
+pub mod rules;
 pub mod spares;
+pub mod workload;
 
 mod convergence;
 mod observed_state;
+mod spread;
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use model::id::{AppId, InstanceId, Timestamp};
 use state::{
@@ -27,7 +31,12 @@ use state::{
     command::{PlacementPhase, Plan, PlanStep},
 };
 
-use crate::{capacity::FreeCapacity, limits::STEPS_PER_PLAN_MAX, pending::PendingReason};
+use crate::{
+    capacity::FreeCapacity,
+    limits::STEPS_PER_PLAN_MAX,
+    pending::{PendingCause, PendingReason, PriorityWait},
+    workload::Workload,
+};
 pub use crate::{
     convergence::desired_instances,
     observed_state::{ObservedReleases, ObservedState, ReportedPhases},
@@ -44,23 +53,45 @@ pub fn plan(state: &State, observed: &ObservedState, now: Timestamp) -> Plan {
 
 /// As [`plan`], for `apps` only.
 pub fn plan_apps<'a>(state: &'a State, observed: &ObservedState, now: Timestamp, apps: impl Iterator<Item = &'a AppRecord>) -> Plan {
+    let can_displace = rules::can_displace(state);
+    let is_displaced = |app: &AppRecord| can_displace && !rules::displaced(state, &app.id).is_empty();
+    let mut apps: Vec<&AppRecord> = apps.filter(|app| !convergence::is_converged(state, observed, app, now) || is_displaced(app)).collect();
     let mut steps = Vec::new();
-    let mut apps = apps.filter(|app| !convergence::is_converged(state, observed, app, now)).peekable();
-    if apps.peek().is_some() {
+    if !apps.is_empty() {
+        apps.sort_by_cached_key(|app| Reverse(highest_priority(state, app)));
         let mut capacity = FreeCapacity::of(state, observed);
-        for app in apps {
-            for step in rollout::plan_app(state, observed, now, app, &mut capacity) {
-                // Apps that switch traffic together all return the same step.
-                if !matches!(step, PlanStep::ServeTogether { .. }) || !steps.contains(&step) {
-                    steps.push(step);
-                }
-            }
-            if steps.len() >= STEPS_PER_PLAN_MAX {
-                break;
-            }
+        add_steps(state, observed, now, &apps, &mut capacity, &mut steps);
+        if let Some(claimed) = preemption::claim(state, observed, &capacity) {
+            (capacity, steps) = claimed;
+            add_steps(state, observed, now, &apps, &mut capacity, &mut steps);
         }
     }
     Plan { at: now, based_on: state.index(), steps }
+}
+
+fn highest_priority(state: &State, app: &AppRecord) -> Option<u32> {
+    Workload::all(state.revision(&app.id, app.wanted)?).map(|workload| workload.rules().priority).max()
+}
+
+fn add_steps(
+    state: &State,
+    observed: &ObservedState,
+    now: Timestamp,
+    apps: &[&AppRecord],
+    capacity: &mut FreeCapacity,
+    steps: &mut Vec<PlanStep>,
+) {
+    for app in apps {
+        for step in rollout::plan_app(state, observed, now, app, capacity) {
+            // Apps that switch traffic together all return the same step.
+            if !matches!(step, PlanStep::ServeTogether { .. }) || !steps.contains(&step) {
+                steps.push(step);
+            }
+        }
+        if steps.len() >= STEPS_PER_PLAN_MAX {
+            break;
+        }
+    }
 }
 
 /// The time of the next retry of a failed instance, which is due even if nothing changes.
@@ -70,14 +101,27 @@ pub fn next_retry_at(state: &State, observed: &ObservedState) -> Option<Timestam
 
 /// Why instances of `app` without a node are pending, computed from the current state.
 pub fn unplaced_instances(state: &State, observed: &ObservedState, app: &AppId) -> BTreeMap<InstanceId, PendingReason> {
-    state.app(app).map(|record| rollout::unplaced_instances(state, observed, record)).unwrap_or_default()
+    state.app(app).map(|record| unplaced_of(state, observed, record)).unwrap_or_default()
+}
+
+/// Waits for a priority depend on all apps, so they are taken from the record of the last plan.
+fn unplaced_of(state: &State, observed: &ObservedState, app: &AppRecord) -> BTreeMap<InstanceId, PendingReason> {
+    let mut pending = rollout::unplaced_instances(state, observed, app);
+    for (instance, text) in &app.pending {
+        let Some(wait) = [PriorityWait::Preempts, PriorityWait::Held].into_iter().find(|wait| wait.text() == text) else { continue };
+        match pending.get_mut(instance) {
+            Some(PendingReason::Instances { cause, excluded, .. }) => (*cause, *excluded) = (PendingCause::Priority(wait), None),
+            _ => drop(pending.insert(instance.clone(), PendingReason::Priority(wait))),
+        }
+    }
+    pending
 }
 
 /// Why each instance of `app` is pending: it has no node, or it is not ready. For a component with a scale, the first
 /// instance without a node stands for all of them.
 pub fn pending_reasons(state: &State, observed: &ObservedState, app: &AppId) -> BTreeMap<InstanceId, PendingReason> {
     let Some(record) = state.app(app) else { return BTreeMap::new() };
-    let mut pending = if record.pending.is_empty() { BTreeMap::new() } else { rollout::unplaced_instances(state, observed, record) };
+    let mut pending = if record.pending.is_empty() { BTreeMap::new() } else { unplaced_of(state, observed, record) };
     // A fresh plan may be ahead of the recorded reasons, so only instances in both are reported.
     pending.retain(|instance, _| record.pending.contains_key(instance));
     for placement in state.placements_of(app).filter(|placement| placement.should_run()) {

@@ -49,3 +49,9 @@ pub const SUSPICION_MILLIS: u64 = 10_000;
 
 /// Time without a ready instance after which a watched revision is rolled back: longer than the restart of a worker.
 pub const UNREADY_MILLIS: u64 = 5_000;
+
+/// How long an instance is pending before others are stopped for it: a node that only stalls has returned by then.
+pub const PREEMPT_AFTER_MILLIS: u64 = 2_000;
+
+/// Instances that one plan holds room for. Each compares all nodes; the others follow when these are placed.
+pub const CLAIMS_PER_PLAN_MAX: usize = 256;

@@ -45,6 +45,8 @@ pub struct ObservedState {
     pub sizes: BTreeMap<AppId, BTreeMap<Name, Resize>>,
     /// Components with requests that wait.
     pub overloaded: BTreeSet<ComponentId>,
+    /// Components whose instances have been pending long enough to preempt others.
+    pub overdue: BTreeSet<ComponentId>,
     /// Open requests, streams and messages of the instances that have any.
     pub open_requests: BTreeMap<PlacementId, u32>,
     /// Moves of the rebalancer that are under way.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use model::placement::Constraints;
+use model::{id::ComponentId, placement::Constraints};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PendingReason {
@@ -16,6 +16,8 @@ pub enum PendingReason {
         size: u32,
         /// What every node lacks.
         cause: PendingCause,
+        /// A rule that excludes some nodes, while the others lack room.
+        excluded: Option<Exclusion>,
     },
     /// The autoscaler needs more instances than a quota allows.
     Quota {
@@ -34,6 +36,12 @@ pub enum PendingReason {
         /// Unbooked bytes.
         free: u64,
     },
+    /// The node has too little unbooked processor time.
+    Cpu { need_millis: u64, node: String, free_millis: u64 },
+    /// A rule excludes every node that the component selects.
+    Rule(Exclusion),
+    /// Room changes hands.
+    Priority(PriorityWait),
     /// The node has the maximum number of instances.
     InstanceLimit { node: String, limit: usize },
     /// The node does not report. Its instances keep running.
@@ -66,11 +74,88 @@ pub enum PendingCause {
     },
     /// Every node has the maximum number of instances.
     InstanceLimit { limit: usize },
+    /// Unbooked processor time.
+    Cpu {
+        need_millis: u64,
+        /// Bytes that one instance needs, if other nodes lack these.
+        memory: Option<u64>,
+    },
+    /// A rule excludes every node that the component selects.
+    Rule(Exclusion),
+    /// Room changes hands.
+    Priority(PriorityWait),
+}
+
+/// A rule that keeps a component off a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Exclusion {
+    /// `KEY=VALUE`, for which it has no toleration.
+    Taint(String),
+    /// This component runs there, and one of the two avoids the other.
+    AntiAffinity(ComponentId),
+    /// It avoids itself, and runs there.
+    OnePerNode,
+}
+
+/// A wait that ends when some instances have stopped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PriorityWait {
+    /// It gets their room.
+    Preempts,
+    /// Another instance gets their room, and what is free beside it.
+    Held,
+}
+
+impl PendingCause {
+    /// Whether other instances are in the way.
+    pub fn is_lack_of_room(&self) -> bool {
+        matches!(self, Self::Memory { .. } | Self::Cpu { .. } | Self::Priority(_))
+    }
+}
+
+impl PriorityWait {
+    pub(crate) fn text(self) -> &'static str {
+        match self {
+            Self::Preempts => "waits for instances that stop to make room for it, by `placement.priority`",
+            Self::Held => "waits for room: what is free is kept for an instance that comes first by `placement.priority`",
+        }
+    }
+}
+
+impl fmt::Display for Exclusion {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Taint(taint) => write!(out, "the taint {taint} is not in its `placement.tolerations`"),
+            Self::AntiAffinity(other) => write!(out, "`placement.antiAffinity` keeps it apart from {other}"),
+            Self::OnePerNode => write!(out, "`placement.antiAffinity` allows one of its instances per node"),
+        }
+    }
 }
 
 impl fmt::Display for PendingReason {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write_cause(out)?;
         match self {
+            Self::Instances { excluded: Some(rule), .. } => write!(out, ", except nodes that a rule excludes: {rule}"),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl PendingReason {
+    fn write_cause(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Rule(rule) | Self::Instances { cause: PendingCause::Rule(rule), .. } => {
+                write!(out, "waits for a node: {rule}; add a node, or change the rule")
+            }
+            Self::Priority(wait) | Self::Instances { cause: PendingCause::Priority(wait), .. } => out.write_str(wait.text()),
+            Self::Cpu { need_millis, node, free_millis } => {
+                write!(out, "waits for processor time: `resources.cpu` is {need_millis}m, {node} has {free_millis}m that is not booked")
+            }
+            Self::Instances { cause: PendingCause::Cpu { need_millis, memory }, .. } => {
+                let memory = memory.map(|need| format!(" and {} of memory", DisplayBytes(need))).unwrap_or_default();
+                write!(out, "waits for processor time: no node has the {need_millis}m of `resources.cpu`{memory} unbooked")
+            }
             Self::Node => write!(out, "waits for a node: no worker has joined"),
             Self::AllCordoned | Self::Instances { cause: PendingCause::AllCordoned, .. } => {
                 write!(out, "waits for a node: every node is drained or cordoned: shoal node uncordon NODE")

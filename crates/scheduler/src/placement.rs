@@ -1,32 +1,35 @@
 //! Selects the node for the next instance of a component.
 //!
-//! Every node that reports and has capacity gets a [`Score`], and the lowest wins: instances spread over nodes, then
-//! over zones, then prefer nodes that have the compiled code, then those with the fewest instances.
+//! Every node that reports and that the rules allow gets a [`Score`], and the lowest with capacity wins: instances follow
+//! `spread`, then `affinity`, then prefer nodes that have the compiled code, then those with the fewest instances.
 
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet, BinaryHeap},
 };
 
-use model::{frozen::ComponentSpecV1, id::NodeId};
+use model::{id::NodeId, placement::Constraints};
 use state::{AppRecord, NodeRecord, Placement, Revision, State, command::Availability};
 
 use crate::{
     capacity::{CapacityError, FreeCapacity},
     moves::tolerance,
     observed_state::ObservedState,
-    pending::PendingCause,
+    pending::{Exclusion, PendingCause, PendingReason, PriorityWait},
+    rules::NodeFilter,
     spares::Spares,
+    spread::{Crowding, Neighbors, Spread},
+    workload::Workload,
 };
 
 /// Why an instance is on its node, as `shoal get instances` and `shoal plan` show it: the node has `here` of the `size`
 /// instances.
-pub fn reason(size: Option<u32>, workers: usize, here: u32) -> String {
+pub fn reason(rules: &Constraints, size: Option<u32>, workers: usize, here: u32) -> String {
     match size {
         None => "one on every node".to_owned(),
         Some(_) if workers <= 1 => "the only node".to_owned(),
         // An idle component has the size 0 and one instance, and surplus instances run until they are replaced.
-        Some(size) => format!("spread: {here} of {} here", size.max(here)),
+        Some(size) => format!("{}: {here} of {} here", if rules.packs() { "packed" } else { "spread" }, size.max(here)),
     }
 }
 
@@ -37,8 +40,10 @@ struct Score {
     unreachable: bool,
     /// Requests wait, and could not be answered there before a compilation. Rebalancing spreads the instances later.
     too_late: bool,
-    same_on_node: u32,
-    same_in_zone: u32,
+    crowding: Crowding,
+    neighbors: Reverse<u32>,
+    /// Only with `spread: []`: the booked share, and the instances.
+    fullness: Reverse<(u64, usize)>,
     /// Only for the first instances of a revision, for which no request waits: the node is short of memory, and it has
     /// so many instances that one would move away. Otherwise apps with one artifact would gather where it first ran.
     busy: (bool, bool),
@@ -61,8 +66,7 @@ enum Code {
 /// The component that needs more instances.
 pub(crate) struct Request<'a, 'b> {
     pub(crate) app: &'a AppRecord,
-    pub(crate) revision: &'a Revision,
-    pub(crate) component: &'a ComponentSpecV1,
+    pub(crate) workload: Workload<'a>,
     /// Its instances that need no replacement.
     pub(crate) staying: &'b [&'a Placement],
     /// The revision has no instance of it yet.
@@ -74,11 +78,12 @@ pub(crate) struct Request<'a, 'b> {
 /// Nodes that can run instances of one component, updated while a plan is made.
 pub(crate) struct Candidates<'a> {
     state: &'a State,
-    need: u64,
-    /// A score only grows while instances are placed, so the first entry whose score is unchanged is the best.
+    workload: Workload<'a>,
+    /// An instance only raises the scores of other nodes than its own, so the first entry whose score is unchanged is the best.
     heap: BinaryHeap<Reverse<Score>>,
-    on_node: BTreeMap<NodeId, u32>,
-    in_zone: BTreeMap<&'a str, u32>,
+    filter: NodeFilter<'a>,
+    spread: Spread<'a>,
+    neighbors: Neighbors,
     /// Instances of the app that this revision replaces.
     replaced: BTreeMap<NodeId, usize>,
     code: BTreeMap<NodeId, Code>,
@@ -87,15 +92,20 @@ pub(crate) struct Candidates<'a> {
     crowded_from: Option<usize>,
     /// The reason when no node takes an instance.
     missing: PendingCause,
+    /// A rule that has excluded a node.
+    excluded: Option<Exclusion>,
 }
 
 impl<'a> Candidates<'a> {
     pub(crate) fn new(state: &'a State, observed: &ObservedState, capacity: &FreeCapacity, request: &Request<'a, '_>) -> Self {
-        let constraints = request.revision.frozen.node_selector(&request.component.name);
+        let workload = request.workload;
+        let constraints = workload.revision.frozen.node_selector(&workload.spec.name);
+        let filter = NodeFilter::new(state, &workload, &capacity.planned);
         let active = || state.nodes().filter(|node| node.is_worker() && node.availability == Availability::Active);
         let matching = active().filter(|node| constraints.is_none_or(|constraints| node.matches_constraints(constraints)));
         let (open, closed): (Vec<&NodeRecord>, Vec<&NodeRecord>) = matching.partition(|node| observed.takes_scaled(state, node.id));
-        let may_return = |node: &&&NodeRecord| !observed.silent.contains(&node.id) && !observed.leaving.contains(&node.id);
+        let may_return =
+            |node: &&&NodeRecord| !observed.silent.contains(&node.id) && !observed.leaving.contains(&node.id) && filter.allows(node);
         let missing = match (closed.iter().find(may_return), constraints) {
             _ if state.worker_count() == 0 => PendingCause::Node,
             _ if active().next().is_none() => PendingCause::AllCordoned,
@@ -105,32 +115,29 @@ impl<'a> Candidates<'a> {
         };
         let mut candidates = Self {
             state,
-            need: request.component.instance_memory_bytes,
+            workload,
             heap: BinaryHeap::new(),
-            on_node: BTreeMap::new(),
-            in_zone: BTreeMap::new(),
+            filter,
+            spread: Spread::new(&workload, request.staying.iter().filter_map(|placement| state.node(placement.node))),
+            neighbors: Neighbors::new(state, &workload, &capacity.planned),
             replaced: BTreeMap::new(),
             code: nodes_with_code(state, observed, request),
             is_urgent: request.is_overloaded && !request.is_first,
             crowded_from: None,
             missing,
+            excluded: None,
         };
-        request.staying.iter().filter_map(|placement| state.node(placement.node)).for_each(|node| candidates.count(node));
-        for placement in state.placements_of(&request.app.id).filter(|one| one.should_run() && one.revision != request.revision.number) {
+        for placement in state.placements_of(&request.app.id).filter(|one| one.should_run() && one.revision != workload.revision.number) {
             *candidates.replaced.entry(placement.node).or_default() += 1;
         }
         if request.is_first {
-            let roomy = open.iter().filter(|node| !capacity.is_tight(node.id, candidates.need));
+            let roomy =
+                open.iter().filter(|node| candidates.filter.allows(node) && !capacity.is_tight(node.id, workload.need.memory_bytes));
             let counts: Vec<usize> = roomy.map(|node| candidates.instances(node.id, capacity)).collect();
             candidates.crowded_from = Some(counts.iter().min().copied().unwrap_or_default() + tolerance(&counts));
         }
         candidates.heap = open.into_iter().map(|node| Reverse(candidates.score(node, capacity))).collect();
         candidates
-    }
-
-    fn count(&mut self, node: &'a NodeRecord) {
-        *self.on_node.entry(node.id).or_default() += 1;
-        *self.in_zone.entry(node.locality.zone.as_str()).or_default() += 1;
     }
 
     fn instances(&self, node: NodeId, capacity: &FreeCapacity) -> usize {
@@ -139,18 +146,19 @@ impl<'a> Candidates<'a> {
 
     fn score(&self, node: &NodeRecord, capacity: &FreeCapacity) -> Score {
         let code = self.code.get(&node.id).copied().unwrap_or(Code::Missing);
-        let is_tight = capacity.is_tight(node.id, self.need);
+        let is_tight = capacity.is_tight(node.id, self.workload.need.memory_bytes);
         let instances = self.instances(node.id, capacity);
         Score {
             unreachable: self.state.worker_count() > 1 && node.addresses.mesh.is_empty(),
             too_late: self.is_urgent && code == Code::Missing,
-            same_on_node: self.on_node.get(&node.id).copied().unwrap_or_default(),
-            same_in_zone: self.in_zone.get(node.locality.zone.as_str()).copied().unwrap_or_default(),
+            crowding: self.spread.crowding(node),
+            neighbors: Reverse(self.neighbors.on(node.id)),
+            fullness: Reverse(if self.workload.rules().packs() { (capacity.booked_share(node.id, 10_000), instances) } else { (0, 0) }),
             busy: self.crowded_from.map_or((false, false), |crowded_from| (is_tight, instances >= crowded_from)),
             code,
             is_tight,
             instances,
-            booked_sixteenths: capacity.booked_sixteenths(node.id),
+            booked_sixteenths: capacity.booked_share(node.id, 16),
             node: node.id,
         }
     }
@@ -171,28 +179,66 @@ impl<'a> Candidates<'a> {
                 self.heap.push(Reverse(now));
                 continue;
             }
-            // A node without capacity now has none later in this plan, so it leaves the heap.
-            match (place(node.id, capacity), &self.missing) {
-                (Ok(()), _) => {
-                    self.count(node);
+            // A node that is excluded or without capacity now is so for the rest of this plan, so it leaves the heap.
+            if let Some(rule) = self.filter.exclusion(node) {
+                // A taint says least: most nodes with one were never meant for the component.
+                self.excluded = self.excluded.take().filter(|known| !matches!(known, Exclusion::Taint(_))).or(Some(rule));
+                continue;
+            }
+            match place(node.id, capacity) {
+                Ok(()) => {
+                    self.spread.add(node, 1);
+                    self.filter.add(node.id);
                     self.heap.push(Reverse(self.score(node, capacity)));
                     return Ok(());
                 }
-                // The node that does not report may have room, which a moment will show.
-                (Err(_), PendingCause::Report { .. }) | (Err(CapacityError::NotReporting), _) => {}
-                (Err(CapacityError::Memory { .. }), _) => self.missing = PendingCause::Memory { need: self.need },
-                (Err(CapacityError::InstanceLimit { limit }), PendingCause::Node) => self.missing = PendingCause::InstanceLimit { limit },
-                (Err(CapacityError::InstanceLimit { .. }), _) => {}
+                Err(error) => self.note(error),
             }
         }
-        Err(self.missing.clone())
+        match (&self.missing, &self.excluded) {
+            (PendingCause::Node, Some(rule)) => Err(PendingCause::Rule(rule.clone())),
+            (missing, _) => Err(missing.clone()),
+        }
+    }
+
+    /// Keeps the cause that says most.
+    fn note(&mut self, error: CapacityError) {
+        let (need, need_millis) = (self.workload.need.memory_bytes, self.workload.need.cpu_millis);
+        self.missing = match (error, &self.missing) {
+            // The node that does not report may have room, which a moment will show.
+            (_, PendingCause::Report { .. } | PendingCause::Priority(_)) | (CapacityError::NotReporting, _) => return,
+            (CapacityError::Held, _) => PendingCause::Priority(PriorityWait::Held),
+            (CapacityError::Cpu { .. }, PendingCause::Cpu { .. }) => return,
+            (CapacityError::Memory { .. }, PendingCause::Cpu { .. }) | (CapacityError::Cpu { .. }, PendingCause::Memory { .. }) => {
+                PendingCause::Cpu { need_millis, memory: Some(need) }
+            }
+            (CapacityError::Cpu { .. }, _) => PendingCause::Cpu { need_millis, memory: None },
+            (CapacityError::Memory { .. }, _) => PendingCause::Memory { need },
+            (CapacityError::InstanceLimit { limit }, PendingCause::Node) => PendingCause::InstanceLimit { limit },
+            (CapacityError::InstanceLimit { .. }, _) => return,
+        };
+    }
+
+    /// Why `missing` of `size` instances are pending, after [`Self::place_on_best`] has failed with `cause`. Claims room for
+    /// them, and for the `booked` ones that this plan has found some for.
+    pub(crate) fn give_up(
+        self,
+        capacity: &mut FreeCapacity,
+        cause: PendingCause,
+        (missing, booked): (u32, u32),
+        size: u32,
+    ) -> PendingReason {
+        let preempts = cause.is_lack_of_room() && capacity.note_shortage(&self.workload, missing + booked, None);
+        let cause = if preempts { PendingCause::Priority(PriorityWait::Preempts) } else { cause };
+        let excluded = self.excluded.filter(|_| matches!(cause, PendingCause::Memory { .. } | PendingCause::Cpu { .. }));
+        PendingReason::Instances { missing, size, cause, excluded }
     }
 }
 
 /// Nodes that run the artifact for any component, and the spare nodes of the revisions that have run it for this one.
 fn nodes_with_code(state: &State, observed: &ObservedState, request: &Request<'_, '_>) -> BTreeMap<NodeId, Code> {
-    let Request { app, component, .. } = *request;
-    let has_run = |revision: &&Revision| !request.is_first || revision.number != request.revision.number;
+    let Request { app, workload: Workload { revision: own, spec: component, .. }, .. } = *request;
+    let has_run = |revision: &&Revision| !request.is_first || revision.number != own.number;
     let revisions = app.active_revisions().filter_map(|number| state.revision(&app.id, number)).filter(has_run);
     let same_code = revisions.filter_map(|revision| Some((revision, revision.component(component.name.as_str())?)));
     let same_code = same_code.filter(|(_, other)| other.digest == component.digest);
@@ -204,11 +250,11 @@ fn nodes_with_code(state: &State, observed: &ObservedState, request: &Request<'_
 
 #[cfg(test)]
 mod tests {
-    use super::reason;
+    use super::{Constraints, reason};
 
     #[test]
     fn reason_never_counts_more_instances_than_there_are() {
-        assert_eq!(reason(Some(3), 2, 1), "spread: 1 of 3 here");
-        assert_eq!(reason(Some(0), 2, 1), "spread: 1 of 1 here", "an idle component");
+        assert_eq!(reason(Constraints::none(), Some(3), 2, 1), "spread: 1 of 3 here");
+        assert_eq!(reason(Constraints::none(), Some(0), 2, 1), "spread: 1 of 1 here", "an idle component");
     }
 }

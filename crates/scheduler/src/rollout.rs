@@ -1,6 +1,6 @@
 //! Plans the rollout of one app.
 //!
-//! - A component without a scale runs once on every worker, under the ordinal of the worker, so a joining node gets an
+//! - A component without a scale runs once on every worker that its rules allow, under the ordinal of the worker, so a joining node gets an
 //!   instance. A component with a scale has as many instances as its size, on nodes that `placement` selects (see
 //!   `scaled`).
 //! - The first revision gets the traffic at once, and requests wait until it is ready.
@@ -27,11 +27,7 @@ mod traffic_switch;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{
-    frozen::ComponentSpecV1,
-    id::{InstanceId, Name, NodeId, PlacementId, RevisionNumber, Timestamp},
-    placement::Constraints,
-};
+use model::id::{InstanceId, Name, NodeId, PlacementId, RevisionNumber, Timestamp};
 use state::{
     AppRecord, NodeRecord, Placement, Rollout, State,
     command::{PlacementPhase, PlanStep, ReleaseStep, SCALE_SCHEMA},
@@ -42,7 +38,9 @@ use crate::{
     capacity::{CapacityError, FreeCapacity},
     limits::{RETRY_MILLIS, STEPS_PER_PLAN_MAX},
     observed_state::{ObservedState, is_failed},
-    pending::PendingReason,
+    pending::{Exclusion, PendingReason, PriorityWait},
+    rules::{self, NodeFilter},
+    workload::{Planned, Workload},
 };
 
 type Pending = BTreeMap<InstanceId, PendingReason>;
@@ -61,6 +59,8 @@ pub fn plan_app(state: &State, observed: &ObservedState, now: Timestamp, app: &A
     } else {
         planner.reconcile(capacity);
     }
+    planner.note_stops(capacity);
+    capacity.pledged.extend(planner.handover.into_held());
     planner.steps.truncate(STEPS_PER_PLAN_MAX);
     planner.steps
 }
@@ -109,6 +109,8 @@ struct AppPlanner<'a> {
     handover: Handover<'a>,
     /// Parked placements that need memory, and whose node has none for them.
     unbooked: BTreeSet<PlacementId>,
+    /// Placements that break a rule, and are replaced.
+    displaced: BTreeMap<PlacementId, Exclusion>,
     /// New instances of moves, until they are ready. They are neither surplus nor part of the size.
     arriving: BTreeSet<PlacementId>,
     steps: Vec<PlanStep>,
@@ -118,28 +120,37 @@ impl<'a> AppPlanner<'a> {
     fn new(state: &'a State, observed: &'a ObservedState, now: Timestamp, app: &'a AppRecord) -> Self {
         let sizes = app.scale.keys().map(|name| (name, app.replicas.get(name).copied().unwrap_or_default())).collect();
         let (running, handover, unbooked, arriving, steps) = Default::default();
-        Self { state, observed, now, app, running, sizes, handover, unbooked, arriving, steps }
+        let displaced = rules::displaced(state, &app.id);
+        Self { state, observed, now, app, running, sizes, handover, unbooked, displaced, arriving, steps }
     }
 
-    /// `None` allows every node.
-    fn constraints(&self, revision: RevisionNumber, component: &Name) -> Option<&'a Constraints> {
-        self.state.revision(&self.app.id, revision)?.frozen.node_selector(component)
-    }
-
-    fn missing_node_reason(&self, revision: RevisionNumber, component: &Name) -> PendingReason {
-        match self.constraints(revision, component) {
+    /// Why a component without a scale has no node.
+    fn missing_node_reason(&self, workload: &Workload<'a>) -> PendingReason {
+        let filter = NodeFilter::new(self.state, workload, &Planned::default());
+        let workers = self.state.nodes().filter(|node| node.is_worker() && !self.observed.drained.contains(&node.id));
+        match workers.filter(|node| node.matches_constraints(workload.rules())).find_map(|node| filter.exclusion(node)) {
             _ if self.state.worker_count() == 0 => PendingReason::Node,
-            Some(constraints) if !self.all_drained() => PendingReason::Labels { constraints: constraints.clone() },
-            _ => PendingReason::AllCordoned,
+            _ if self.all_drained() => PendingReason::AllCordoned,
+            Some(rule) => PendingReason::Rule(rule),
+            None => PendingReason::Labels { constraints: workload.rules().clone() },
         }
+    }
+
+    /// Lets the rules see which instances this plan has stopped.
+    fn note_stops(&self, capacity: &mut FreeCapacity) {
+        let stopped = |step: &PlanStep| if let PlanStep::Stop { placement, .. } = step { Some(*placement) } else { None };
+        capacity.planned.stopped.extend(self.steps.iter().filter_map(stopped));
     }
 
     fn forget_stopped(&mut self, capacity: &mut FreeCapacity) {
         for placement in self.state.placements_of(&self.app.id) {
             if placement.should_run() {
-                self.running.insert((placement.revision, placement.instance.clone()), placement);
+                // Unless this plan preempts it.
+                if !capacity.planned.stopped.contains(&placement.id) {
+                    self.running.insert((placement.revision, placement.instance.clone()), placement);
+                }
             } else if matches!(self.observed.phase(placement), PlacementPhase::Stopped | PlacementPhase::Failed { .. }) {
-                capacity.release(placement);
+                capacity.release(self.state, placement);
                 self.steps.push(PlanStep::Forget { placement: placement.id });
             }
         }
@@ -214,6 +225,7 @@ impl<'a> AppPlanner<'a> {
         self.advance_moves(capacity);
         targets.iter().for_each(|revision| self.stop_misplaced(*revision));
         targets.iter().for_each(|revision| self.stop_drained(*revision));
+        self.note_stops(capacity);
         pending.extend(self.place_missing(&targets, capacity));
         targets.iter().for_each(|revision| self.stop_surplus(*revision));
         self.park_idle();
@@ -222,14 +234,16 @@ impl<'a> AppPlanner<'a> {
     }
 
     /// Completes a rollout that waits only for silent nodes. When all nodes report, recording the last ready instance
-    /// completes it, unless the app has a scale or node constraints, or a node is drained: then only the scheduler
+    /// completes it, unless the app has a scale, or a node is excluded or drained: then only the scheduler
     /// knows how many instances are enough.
     fn complete_rollout(&mut self) {
         let app = self.app;
         let silent = || self.state.nodes().any(|node| node.is_worker() && self.observed.silent.contains(&node.id));
-        let is_counted_here = !app.scale.is_empty() || app.replicas.keys().any(|name| self.constraints(app.wanted, name).is_some());
-        let is_counted_here = is_counted_here || !self.observed.drained.is_empty();
-        let done = app.rollout == Rollout::Progressing && app.serving == Some(app.wanted) && (is_counted_here || silent());
+        let selects = || {
+            self.state.revision(&app.id, app.wanted).into_iter().flat_map(Workload::all).any(|one| !one.rules().node_selector.is_empty())
+        };
+        let is_counted_here = || !app.scale.is_empty() || selects() || !self.observed.drained.is_empty() || rules::can_displace(self.state);
+        let done = app.rollout == Rollout::Progressing && app.serving == Some(app.wanted) && (is_counted_here() || silent());
         if done && self.all_ready(app.wanted) {
             self.steps.push(PlanStep::CompleteRollout { app: app.id.clone(), revision: app.wanted });
         }
@@ -288,28 +302,51 @@ impl<'a> AppPlanner<'a> {
     fn place_missing(&mut self, targets: &[RevisionNumber], capacity: &mut FreeCapacity) -> Pending {
         let mut pending = Pending::new();
         for revision in targets {
-            for DesiredInstance { component, instance, node } in self.desired_per_node(*revision) {
-                if self.steps.len() >= STEPS_PER_PLAN_MAX {
-                    return pending;
-                }
-                let need = component.instance_memory_bytes;
-                let lacking = match (node, self.running.get(&(*revision, instance.clone()))) {
-                    (Some(node), _) if self.silent_reason(node).is_some() => self.silent_reason(node),
-                    (Some(node), Some(placement)) if self.unbooked.contains(&placement.id) => {
-                        Some(CapacityError::Memory { free: capacity.free_memory(node.id) }.reason(node, need))
-                    }
-                    (_, Some(_)) => None,
-                    (None, None) => Some(self.missing_node_reason(*revision, &component.name)),
-                    (Some(node), None) if self.observed.may_be_lost(self.state, node.id) => {
-                        Some(CapacityError::NotReporting.reason(node, need))
-                    }
-                    (Some(node), None) => {
-                        self.place(&instance, *revision, component, node.id, capacity).err().map(|error| error.reason(node, need))
-                    }
-                };
-                pending.extend(lacking.map(|lacking| (instance, lacking)));
-            }
+            // A component on every node would leave none to those that it must not meet, so it comes last.
+            let is_picky = |one: &DesiredInstance<'a>| {
+                !one.workload.rules().anti_affinity.is_empty() || self.state.revisions_avoiding(&one.instance.component).next().is_some()
+            };
+            let (last, first): (Vec<_>, Vec<_>) = self.desired_per_node(*revision).into_iter().partition(is_picky);
+            pending.extend(self.place_per_node(first, capacity));
             pending.extend(self.place_scaled(*revision, capacity));
+            pending.extend(self.place_per_node(last, capacity));
+        }
+        pending
+    }
+
+    fn place_per_node(&mut self, desired: Vec<DesiredInstance<'a>>, capacity: &mut FreeCapacity) -> Pending {
+        let mut pending = Pending::new();
+        let mut filters = BTreeMap::new();
+        for DesiredInstance { workload, instance, node } in desired {
+            if self.steps.len() >= STEPS_PER_PLAN_MAX {
+                break;
+            }
+            let filter = filters.entry(&workload.spec.name).or_insert_with(|| NodeFilter::new(self.state, &workload, &capacity.planned));
+            let running = self.running.get(&(workload.revision.number, instance.clone()));
+            let Some(node) = node else {
+                let is_placed = running.is_some_and(|placement| !self.displaced.contains_key(&placement.id));
+                pending.extend((!is_placed).then(|| (instance, self.missing_node_reason(&workload))));
+                continue;
+            };
+            let error = match running {
+                _ if self.observed.silent.contains(&node.id) => Some(CapacityError::NotReporting),
+                Some(placement) if self.unbooked.contains(&placement.id) => {
+                    let free = capacity.free_for(node.id, &workload).memory_bytes;
+                    Some(capacity.check(node.id, &workload, workload.need).err().unwrap_or(CapacityError::Memory { free }))
+                }
+                Some(_) => None,
+                // This plan has given the node to a component that it must not meet.
+                None if !filter.allows_one(node) => None,
+                None if self.observed.may_be_lost(self.state, node.id) => Some(CapacityError::NotReporting),
+                None => self.place(&instance, &workload, node.id, capacity).err(),
+            };
+            let Some(error) = error else { continue };
+            let lacks_room = matches!(error, CapacityError::Memory { .. } | CapacityError::Cpu { .. } | CapacityError::Held);
+            let preempts = lacks_room && capacity.note_shortage(&workload, 1, Some(node.id));
+            pending.insert(
+                instance,
+                if preempts { PendingReason::Priority(PriorityWait::Preempts) } else { error.reason(node, workload.need) },
+            );
         }
         pending
     }
@@ -372,17 +409,17 @@ impl<'a> AppPlanner<'a> {
     /// without a node.
     fn desired_per_node(&self, revision: RevisionNumber) -> Vec<DesiredInstance<'a>> {
         let app = self.app;
-        let Some(spec) = self.state.revision(&app.id, revision).map(|revision| &revision.frozen.spec) else { return Vec::new() };
+        let Some(revision) = self.state.revision(&app.id, revision) else { return Vec::new() };
         let stays = |node: &&NodeRecord| node.is_worker() && !self.observed.drained.contains(&node.id);
         let mut workers: Vec<&'a NodeRecord> = self.state.nodes().filter(stays).collect();
         workers.sort_by_key(|node| node.ordinal);
         let first = self.state.nodes().filter(|node| node.is_worker()).map(|node| node.ordinal).min().unwrap_or(1);
-        let of = |component: &'a ComponentSpecV1| {
-            let id = app.id.component(component.name.clone());
-            let constraints = self.constraints(revision, &component.name);
-            let fitting = workers.iter().filter(|node| constraints.is_none_or(|constraints| node.matches_constraints(constraints)));
+        let of = |workload: Workload<'a>| {
+            let id = workload.id();
+            let filter = NodeFilter::new(self.state, &workload, &Planned::default());
+            let fitting = workers.iter().filter(|node| filter.allows_one(node));
             let desired = |ordinal: u32, node: Option<&'a NodeRecord>| DesiredInstance {
-                component,
+                workload,
                 instance: InstanceId { component: id.clone(), ordinal },
                 node,
             };
@@ -392,12 +429,12 @@ impl<'a> AppPlanner<'a> {
             }
             all
         };
-        spec.components.iter().filter(|component| !app.scale.contains_key(&component.name)).flat_map(of).collect()
+        Workload::all(revision).filter(|workload| !app.scale.contains_key(&workload.spec.name)).flat_map(of).collect()
     }
 }
 
 struct DesiredInstance<'a> {
-    component: &'a ComponentSpecV1,
+    workload: Workload<'a>,
     instance: InstanceId,
     /// `None` while no node can run it.
     node: Option<&'a NodeRecord>,

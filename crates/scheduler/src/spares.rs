@@ -13,14 +13,17 @@ use model::{
 };
 use state::{AppRecord, NodeRecord, Revision, Rollout, State, command::Availability};
 
-use crate::limits::{INSTANCES_PER_SPARE, PRECOMPILE_EVERYWHERE_MAX, SPARES_MIN};
+use crate::{
+    limits::{INSTANCES_PER_SPARE, PRECOMPILE_EVERYWHERE_MAX, SPARES_MIN},
+    rules,
+};
 
 /// The spare nodes of one component of a revision.
 #[derive(Debug)]
 pub struct Spares<'a> {
     state: &'a State,
     digest: Digest,
-    constraints: Option<&'a Constraints>,
+    rules: &'a Constraints,
     /// `None` stands for all.
     count: Option<usize>,
     /// Nodes with an instance.
@@ -41,8 +44,8 @@ impl<'a> Spares<'a> {
         let placements = state.placements_of(&app.id).take_while(|_| count != Some(0));
         let running = placements
             .filter(|one| one.should_run() && one.revision == revision.number && one.instance.component.component == component.name);
-        let constraints = revision.frozen.node_selector(&component.name);
-        Self { state, digest: component.digest, constraints, count, running: running.map(|placement| placement.node).collect() }
+        let rules = revision.frozen.placement(&component.name);
+        Self { state, digest: component.digest, rules, count, running: running.map(|placement| placement.node).collect() }
     }
 
     /// Whether `node` is one. For most nodes this looks at a few others only.
@@ -72,7 +75,7 @@ impl<'a> Spares<'a> {
         node.is_worker()
             && (self.count.is_none() || node.availability == Availability::Active)
             && !self.running.contains(&node.id)
-            && self.constraints.is_none_or(|constraints| node.matches_constraints(constraints))
+            && rules::is_eligible(self.state, node, self.rules)
     }
 }
 

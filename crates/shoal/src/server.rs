@@ -110,6 +110,9 @@ pub struct CommonNodeArgs {
     /// Several labels at once; --label overrides them.
     #[arg(long = "labels", env = "SHOAL_LABELS", value_name = "KEY=VALUE,…", value_delimiter = ',', value_parser = parse_label)]
     label_list: Vec<(String, String)>,
+    /// Keeps away all components without this taint in `placement.tolerations`; can be repeated.
+    #[arg(long = "taint", env = "SHOAL_TAINTS", value_name = "KEY[=VALUE]", value_delimiter = ',', value_parser = parse_taint)]
+    taints: Vec<(String, String)>,
     /// The address of the gateway; port 0 selects a free port.
     #[arg(long, env = "SHOAL_HTTP", value_name = "ADDRESS", default_value = "0.0.0.0:8080", value_parser = parse_listen_address)]
     http: SocketAddr,
@@ -264,7 +267,7 @@ impl CommonNodeArgs {
             attributes: NodeAttributes {
                 zone: self.zone,
                 region: self.region,
-                labels: self.label_list.into_iter().chain(self.labels).collect(),
+                labels: self.label_list.into_iter().chain(self.labels).chain(self.taints).collect(),
                 advertise_peer: self.advertise.clone(),
                 advertise_mesh: self.advertise_mesh.or_else(|| self.advertise.clone()),
                 advertise_api: self.advertise,
@@ -328,6 +331,11 @@ fn parse_host(text: &str) -> Result<String, String> {
 fn parse_label(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or_else(|| format!("`{text}` is not KEY=VALUE"))?;
     if key.is_empty() { Err(format!("`{text}` names nothing")) } else { Ok((key.to_owned(), value.to_owned())) }
+}
+
+/// As the label that stands for it.
+fn parse_taint(text: &str) -> Result<(String, String), String> {
+    model::placement::Taint::parse(text).map(model::placement::Taint::label)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Indexes and sums derived from the records. Neither hashed nor part of snapshots; `check` compares them with a fresh
 //! copy.
 
-use model::id::{AppId, Digest, InstanceId, NodeId, PlacementId, RevisionNumber};
+use model::id::{AppId, ComponentId, Digest, InstanceId, NodeId, PlacementId, RevisionNumber};
 use rpds::RedBlackTreeMapSync;
 
 use crate::{
@@ -23,6 +23,8 @@ pub(crate) struct Indexes {
     pub(crate) placements_by_artifact: RedBlackTreeMapSync<(Digest, NodeId), usize>,
     /// The kept revisions with a component of each artifact.
     pub(crate) revisions_by_artifact: RevisionsBy<Digest>,
+    /// The kept revisions whose `antiAffinity` names each component.
+    pub(crate) revisions_by_avoided: RevisionsBy<ComponentId>,
     /// Desired instances on each worker, of the components without a scale.
     pub(crate) desired_per_worker: u64,
     /// Desired instances of the components with a scale.
@@ -44,9 +46,17 @@ type RevisionsBy<K> = RedBlackTreeMapSync<K, RedBlackTreeMapSync<(AppId, Revisio
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct NodeUsage {
     pub(crate) memory_bytes: u64,
+    pub(crate) cpu_millis: u64,
     pub(crate) placements: usize,
     /// Placements that do not stop.
     pub(crate) running: usize,
+}
+
+/// What the indexes need of the revision of a placement.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Footprint {
+    pub(crate) artifact: Option<Digest>,
+    pub(crate) cpu_millis: u32,
 }
 
 impl Indexes {
@@ -58,6 +68,7 @@ impl Indexes {
             usage_by_node: RedBlackTreeMapSync::new_sync(),
             placements_by_artifact: RedBlackTreeMapSync::new_sync(),
             revisions_by_artifact: RedBlackTreeMapSync::new_sync(),
+            revisions_by_avoided: RedBlackTreeMapSync::new_sync(),
             desired_per_worker: 0,
             desired_scaled: 0,
             routes: RouteIndex::empty(),
@@ -86,6 +97,7 @@ impl Indexes {
             .into_iter()
             .for_each(|key| link(&mut self.references, key, revision));
         revision.frozen.spec.components.iter().for_each(|component| link(&mut self.revisions_by_artifact, component.digest, revision));
+        revision.frozen.avoided().for_each(|target| link(&mut self.revisions_by_avoided, target.of(&revision.app), revision));
     }
 
     /// Routes are removed separately, because another kept revision may have them too.
@@ -94,6 +106,7 @@ impl Indexes {
             .into_iter()
             .for_each(|key| unlink(&mut self.references, key, revision));
         revision.frozen.spec.components.iter().for_each(|component| unlink(&mut self.revisions_by_artifact, component.digest, revision));
+        revision.frozen.avoided().for_each(|target| unlink(&mut self.revisions_by_avoided, target.of(&revision.app), revision));
     }
 
     pub(crate) fn add_node(&mut self, node: &NodeRecord) {
@@ -114,7 +127,7 @@ impl Indexes {
         self.workers -= usize::from(node.is_worker());
     }
 
-    pub(crate) fn add_placement(&mut self, placement: &Placement, artifact: Option<Digest>) {
+    pub(crate) fn add_placement(&mut self, placement: &Placement, Footprint { artifact, cpu_millis }: Footprint) {
         let id = placement.id;
         let node = placement.node;
         self.placements_by_app.insert_mut((placement.instance.component.app.clone(), id), ());
@@ -128,7 +141,8 @@ impl Indexes {
         let before = self.usage_by_node.get(&node).copied().unwrap_or_default();
         let memory_bytes = before.memory_bytes.saturating_add(placement.memory_bytes);
         let running = before.running + usize::from(placement.should_run());
-        self.usage_by_node.insert_mut(node, NodeUsage { memory_bytes, placements: before.placements + 1, running });
+        let cpu_millis = before.cpu_millis + u64::from(cpu_millis);
+        self.usage_by_node.insert_mut(node, NodeUsage { memory_bytes, cpu_millis, placements: before.placements + 1, running });
     }
 
     /// The memory stays booked until the placement is removed.
@@ -142,7 +156,7 @@ impl Indexes {
         }
     }
 
-    pub(crate) fn remove_placement(&mut self, placement: &Placement, artifact: Option<Digest>) {
+    pub(crate) fn remove_placement(&mut self, placement: &Placement, Footprint { artifact, cpu_millis }: Footprint) {
         let id = placement.id;
         let node = placement.node;
         self.placements_by_app.remove_mut(&(placement.instance.component.app.clone(), id));
@@ -160,7 +174,8 @@ impl Indexes {
             return;
         }
         let memory_bytes = before.memory_bytes.saturating_sub(placement.memory_bytes);
-        self.usage_by_node.insert_mut(node, NodeUsage { memory_bytes, placements: before.placements - 1, ..before });
+        let cpu_millis = before.cpu_millis.saturating_sub(u64::from(cpu_millis));
+        self.usage_by_node.insert_mut(node, NodeUsage { memory_bytes, cpu_millis, placements: before.placements - 1, ..before });
     }
 }
 

@@ -25,6 +25,7 @@ mod host_ownership;
 mod idempotency;
 mod indexes;
 mod paged_map;
+mod placement_rules;
 mod quota;
 mod references;
 mod referential_integrity;

@@ -233,7 +233,7 @@ impl State {
         self.apps.values().for_each(|app| derived.add_app(app));
         self.revisions.values().for_each(|revision| derived.add_revision(revision));
         self.nodes.values().for_each(|node| derived.add_node(node));
-        self.placements.values().for_each(|placement| derived.add_placement(placement, self.artifact_of(placement)));
+        self.placements.values().for_each(|placement| derived.add_placement(placement, self.footprint_of(placement)));
         let configs: u64 = self.configs.values().map(ConfigRecord::bytes).sum();
         derived.value_bytes = configs + self.secrets.values().map(SecretRecord::bytes).sum::<u64>();
         derived

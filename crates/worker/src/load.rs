@@ -101,6 +101,7 @@ impl LoadAverages {
             waiting: meter.waiting,
             finished: meter.finished.per_second(LOAD_SHORT),
             pressure: self.pressure(meter.cpu.per_second(LOAD_SHORT)),
+            cpu: meter.cpu.per_second(LOAD_SHORT),
             capacity: meter.capacity,
             instances: meter.instances.clone(),
         }

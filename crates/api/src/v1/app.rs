@@ -271,7 +271,7 @@ pub enum InstancePhase {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum WaitCause {
-    /// A node: none has joined or reports.
+    /// A node: none has joined, reports, or is allowed by the placement rules.
     Node,
     /// Free memory.
     Memory,
@@ -285,6 +285,10 @@ pub enum WaitCause {
     Failure,
     /// The quota of its namespace.
     Quota,
+    /// Processor time that is not booked.
+    Cpu,
+    /// Instances that stop, because `placement.priority` gives their room to this or another instance.
+    Priority,
     /// A cause that this version does not know.
     #[serde(other)]
     Unknown,

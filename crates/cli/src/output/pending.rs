@@ -47,10 +47,10 @@ pub fn without_instance(app: &AppView) -> impl Iterator<Item = &Waiting> {
     app.status.waits.iter().filter(move |wait| !placed(wait))
 }
 
-/// Whether it waits for a node, memory or a slot. A failed or starting instance has its capacity.
+/// Whether it waits for a node, memory, processor time or a slot. A failed or starting instance has its capacity.
 fn is_capacity_wait(wait: &Waiting) -> bool {
     if let Some(cause) = wait.cause {
-        return matches!(cause, WaitCause::Node | WaitCause::Memory | WaitCause::Places);
+        return matches!(cause, WaitCause::Node | WaitCause::Memory | WaitCause::Cpu | WaitCause::Places);
     }
     CAPACITY_WAIT_PREFIXES.iter().any(|words| wait.reason.starts_with(words))
 }

@@ -231,6 +231,7 @@ pub fn nodes(nodes: &[NodeView], shape: TableShape) -> Table {
             NodeAvailability::Cordoned => format!("{state}, cordoned"),
             NodeAvailability::Active if node.leaving && node.state == NodeState::Ready => "stopping".to_owned(),
             NodeAvailability::Active if node.quiet => format!("{state}, quiet"),
+            NodeAvailability::Active if model::placement::Taint::among(&node.labels).next().is_some() => format!("{state}, tainted"),
             NodeAvailability::Active => state.to_owned(),
         };
         let usual = [

@@ -212,7 +212,7 @@ pub fn cluster_of(state: &State) -> Cluster {
 fn unsupported_limits(state: &State, namespace: &Namespace) -> Option<Problem> {
     let reads = state.cluster().map_or(0, |cluster| cluster.schema);
     if namespace.spec.limits.is_empty() || reads >= LIMITS_SCHEMA {
-        return None;
+        return compatibility::unsupported_cpu_limit(state, namespace);
     }
     let message = format!("not every server can read `limits` of the Namespace `{}` yet", namespace.metadata.name);
     let help = "start every server with the version of shoal that this one runs, one after the other, then apply it again";

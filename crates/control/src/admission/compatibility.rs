@@ -5,12 +5,16 @@ use model::{
     Code,
     app::{App, RouteTls},
     id::Name,
+    limits::CPU_UNBOOKED_MAX,
     manifest::Document,
+    object::Namespace,
     problem::Problem,
 };
 use state::{
     State,
-    command::{CRON_SCHEMA, EDGE_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, REBALANCE_SCHEMA, RELEASE_SCHEMA, STORE_SCHEMA},
+    command::{
+        CRON_SCHEMA, EDGE_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, REBALANCE_SCHEMA, RELEASE_SCHEMA, SCHEDULING_SCHEMA, STORE_SCHEMA,
+    },
 };
 
 use crate::admission::documents::{ArtifactInspection, ValidatedApp};
@@ -34,6 +38,12 @@ pub fn unsupported_field(state: &State, app: &App) -> Option<Problem> {
             ("health", PLACEMENT_SCHEMA, component.health.is_some()),
             ("placement", PLACEMENT_SCHEMA, !component.placement.node_selector.is_empty()),
             ("placement.rebalance", REBALANCE_SCHEMA, component.placement.rebalance.is_some()),
+            ("placement.spread", SCHEDULING_SCHEMA, component.placement.spread.is_some()),
+            ("placement.affinity", SCHEDULING_SCHEMA, !component.placement.affinity.is_empty()),
+            ("placement.antiAffinity", SCHEDULING_SCHEMA, !component.placement.anti_affinity.is_empty()),
+            ("placement.tolerations", SCHEDULING_SCHEMA, !component.placement.tolerations.is_empty()),
+            ("placement.priority", SCHEDULING_SCHEMA, component.placement.priority > 0),
+            ("resources.cpu", SCHEDULING_SCHEMA, component.resources.cpu != CPU_UNBOOKED_MAX),
             ("links.store", STORE_SCHEMA, !component.links.store.is_empty()),
             ("links.queue", STORE_SCHEMA, !component.links.queue.is_empty()),
             ("triggers.cron", CRON_SCHEMA, !component.cron_triggers().is_empty()),
@@ -76,6 +86,12 @@ pub fn unsupported_cluster(state: &State) -> Option<Problem> {
     Some(older_node(state, "the Cluster", EDGE_SCHEMA)?.at("kind"))
 }
 
+/// E0414 for `limits.cpu` of a Namespace while its apps would be refused for it.
+pub fn unsupported_cpu_limit(state: &State, namespace: &Namespace) -> Option<Problem> {
+    namespace.spec.limits.cpu.filter(|cpu| *cpu != CPU_UNBOOKED_MAX)?;
+    Some(older_node(state, "`limits.cpu`", SCHEDULING_SCHEMA)?.at("spec.limits.cpu"))
+}
+
 /// E0414 for `field` of `component` while a node reads less than `schema`.
 pub(crate) fn schema_problem(state: &State, component: &Name, field: &str, schema: u32) -> Option<Problem> {
     let problem = older_node(state, &format!("`{field}` of component `{component}`"), schema)?;
@@ -116,6 +132,12 @@ mod tests {
             ("health", "health: {http: {path: /health}}", PLACEMENT_SCHEMA),
             ("placement", "placement: {nodeSelector: {disk: ssd}}", PLACEMENT_SCHEMA),
             ("placement.rebalance", "placement: {rebalance: false}", REBALANCE_SCHEMA),
+            ("placement.spread", "placement: {spread: []}", SCHEDULING_SCHEMA),
+            ("placement.affinity", "placement: {affinity: [users/api]}", SCHEDULING_SCHEMA),
+            ("placement.antiAffinity", "placement: {antiAffinity: [web]}", SCHEDULING_SCHEMA),
+            ("placement.tolerations", "placement: {tolerations: [{key: batch}]}", SCHEDULING_SCHEMA),
+            ("placement.priority", "placement: {priority: 1}", SCHEDULING_SCHEMA),
+            ("resources.cpu", "resources: {cpu: 50m}", SCHEDULING_SCHEMA),
             ("routes[0].tls", "routes: [{host: a.example, tls: auto}]", EDGE_SCHEMA),
             ("routes[0].auth", "routes: [{host: a.example, auth: {apiKeys: {secret: keys}}}]", EDGE_SCHEMA),
             ("routes[0].websocket", "routes: [{host: a.example, websocket: true}]", EDGE_SCHEMA),
@@ -127,6 +149,6 @@ mod tests {
             assert_eq!(field(schema - 1, fields), refused(name));
             assert_eq!(field(schema, fields), None);
         }
-        assert_eq!(field(1, "placement: {nodeSelector: {}}"), None, "an empty selector needs no support");
+        assert_eq!(field(1, "placement: {nodeSelector: {}, spread: [node, zone], priority: 0}"), None, "defaults need no support");
     }
 }

@@ -7,6 +7,7 @@ use model::{
     app::App,
     difference,
     id::{AppId, ComponentId, Digest, InstanceId, NodeId, PlacementId, RevisionNumber},
+    placement::Constraints,
     scale::Scale,
 };
 use scheduler::{ObservedState, pending::PendingReason};
@@ -121,7 +122,9 @@ fn placements(state: &State, app: &AppId, plan: &Plan) -> Vec<PlannedPlacement> 
     let placed = placed.map(|(instance, revision, node)| {
         let here = here.entry((&instance.component, revision, node)).or_default();
         *here += 1;
-        let reason = scheduler::placement::reason(size(instance), state.worker_count(), *here);
+        let rules =
+            state.revision(app, revision).map_or(Constraints::none(), |revision| revision.frozen.placement(&instance.component.component));
+        let reason = scheduler::placement::reason(rules, size(instance), state.worker_count(), *here);
         let node = state.node(node).map(|node| node.name.clone()).unwrap_or_default();
         PlannedPlacement { instance: instance.clone(), node, reason }
     });

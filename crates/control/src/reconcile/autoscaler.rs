@@ -46,7 +46,10 @@ impl Autoscaler {
                 }
                 let component = app.id.component(name.clone());
                 let mut memory = self.memory.remove(&component).unwrap_or_default();
-                let auto = AutoscalerConfig { min: min.max(least), max, slots, down_millis };
+                let serving =
+                    state.revision(&app.id, app.serving.unwrap_or(app.wanted)).and_then(|revision| revision.component(name.as_str()));
+                let booked_cpu_millis = serving.map_or(0, |spec| spec.booked_cpu_millis());
+                let auto = AutoscalerConfig { min: min.max(least), max, slots, down_millis, booked_cpu_millis };
                 let size = app.replicas.get(name).copied().unwrap_or_default();
                 let load = LoadTotals {
                     is_incomplete: incomplete.contains(&component),

@@ -8,7 +8,9 @@ mod status;
 use std::collections::BTreeMap;
 
 use model::id::{Digest, NodeId, PlacementId, Timestamp};
-use scheduler::{ObservedReleases, ObservedState, moves::Move, rebalance::Rebalancer, release::is_any_release_due};
+use scheduler::{
+    ObservedReleases, ObservedState, moves::Move, preemption::PendingClock, rebalance::Rebalancer, release::is_any_release_due,
+};
 use state::{
     State,
     command::{PlacementPhase, Plan, PlanStep, RELEASE_SCHEMA, UpdateStatus},
@@ -41,6 +43,7 @@ pub struct Reconciler {
     preview_secret: Digest,
     autoscaler: Autoscaler,
     rebalancer: Rebalancer,
+    pending: PendingClock,
     /// The last recorded status of each placement, so that an update that the state refuses is not proposed again.
     recorded: BTreeMap<PlacementId, PlacementPhase>,
     /// Steps without effect; retried at the next tick.
@@ -50,8 +53,8 @@ pub struct Reconciler {
 impl Reconciler {
     /// `preview_secret` must be random.
     pub fn new(preview_secret: Digest) -> Self {
-        let (autoscaler, rebalancer, recorded, ineffective_steps) = Default::default();
-        Self { preview_secret, autoscaler, rebalancer, recorded, ineffective_steps }
+        let (autoscaler, rebalancer, pending, recorded, ineffective_steps) = Default::default();
+        Self { preview_secret, autoscaler, rebalancer, pending, recorded, ineffective_steps }
     }
 
     /// `None` if only load was reported, and it changes no size and no release.
@@ -78,6 +81,7 @@ impl Reconciler {
             Cause::Load | Cause::Change => {}
         }
         load.add_to(state, &mut observed);
+        observed.overdue = self.pending.update(state, now);
         observed.moves = self.rebalancer.update(state, &observed, now);
         let plan = Some(scheduler::plan(state, &observed, now)).filter(|plan| !plan.is_empty() && plan.steps != self.ineffective_steps);
         Some(Decision { plan, status: status::unrecorded(state, &observed, &self.recorded, now) })

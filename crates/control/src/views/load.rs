@@ -125,6 +125,7 @@ impl LoadReports {
             total.waiting += f64::from(load.waiting);
             total.finished += load.finished;
             total.pressure += load.pressure;
+            total.cpu += load.cpu;
             total.capacity = total.capacity.into_iter().chain(load.capacity).min();
         }
         ClusterLoad { totals, reporting: reports.iter().map(|report| report.node).collect(), reports }
@@ -168,6 +169,7 @@ mod tests {
                 waiting: 3,
                 finished: 10.0,
                 pressure: 0.5,
+                cpu: 0.0,
                 capacity: Some(10 * node as u32),
                 instances: Vec::new(),
             };

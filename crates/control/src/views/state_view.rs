@@ -241,8 +241,13 @@ impl StateView {
         let same =
             |other: &&Placement| other.should_run() && other.revision == placement.revision && other.instance.component == *component;
         let here = size.map_or(1, |_| self.state.placements_on(placement.node).filter(same).count());
-        if placement.should_run() {
-            placement::reason(size, self.state.worker_count(), u32::try_from(here).unwrap_or(u32::MAX))
+        if let Some(revision) = self.state.revision(&component.app, placement.revision).filter(|_| placement.should_run()) {
+            placement::reason(
+                revision.frozen.placement(&component.component),
+                size,
+                self.state.worker_count(),
+                u32::try_from(here).unwrap_or(u32::MAX),
+            )
         } else {
             String::new()
         }
@@ -251,11 +256,6 @@ impl StateView {
     pub fn node(&self, node: &NodeRecord) -> NodeView {
         let seen = self.reports.last.get(&node.id);
         let placements: Vec<_> = self.state.placements_on(node.id).collect();
-        let cpu = placements.iter().filter_map(|placement| {
-            let component = &placement.instance.component;
-            let revision = self.state.revision(&component.app, placement.revision)?;
-            revision.component(component.component.as_str()).map(|spec| spec.cpu_millis)
-        });
         NodeView {
             id: node.id,
             name: node.name.clone(),
@@ -265,7 +265,7 @@ impl StateView {
             memory: Bytes(scheduler::capacity::offered_memory(&self.state, node)),
             memory_booked: Bytes(self.state.booked_memory(node.id)),
             cpu: CpuMillis(node.cpu_millis),
-            cpu_booked: CpuMillis(cpu.fold(0, u32::saturating_add)),
+            cpu_booked: CpuMillis(u32::try_from(self.state.booked_cpu_millis(node.id)).unwrap_or(u32::MAX)),
             instances: placements.iter().filter(|placement| !self.state.is_standby(placement)).count(),
             availability: match node.availability {
                 Availability::Active => NodeAvailability::Active,
@@ -384,7 +384,12 @@ pub fn waiting(instance: InstanceId, reason: &PendingReason) -> Waiting {
     let mut missing = None;
     let mut size = None;
     let cause = match reason {
-        PendingReason::Node | PendingReason::AllCordoned | PendingReason::Labels { .. } => WaitCause::Node,
+        PendingReason::Node | PendingReason::AllCordoned | PendingReason::Labels { .. } | PendingReason::Rule(_) => WaitCause::Node,
+        PendingReason::Priority(_) => WaitCause::Priority,
+        PendingReason::Cpu { node: name, .. } => {
+            node = Some(name.clone());
+            WaitCause::Cpu
+        }
         PendingReason::Memory { node: name, .. } => {
             node = Some(name.clone());
             WaitCause::Memory
@@ -403,10 +408,12 @@ pub fn waiting(instance: InstanceId, reason: &PendingReason) -> Waiting {
         }
         PendingReason::Failed { .. } => WaitCause::Failure,
         PendingReason::Quota { .. } => WaitCause::Quota,
-        PendingReason::Instances { missing: waiting, size: all, cause } => {
+        PendingReason::Instances { missing: waiting, size: all, cause, .. } => {
             (missing, size) = (Some(*waiting), Some(*all));
             match cause {
-                PendingCause::Node | PendingCause::AllCordoned | PendingCause::Labels { .. } => WaitCause::Node,
+                PendingCause::Node | PendingCause::AllCordoned | PendingCause::Labels { .. } | PendingCause::Rule(_) => WaitCause::Node,
+                PendingCause::Cpu { .. } => WaitCause::Cpu,
+                PendingCause::Priority(_) => WaitCause::Priority,
                 PendingCause::Report { .. } => WaitCause::Preparation,
                 PendingCause::Memory { .. } => WaitCause::Memory,
                 PendingCause::InstanceLimit { .. } => WaitCause::Places,

@@ -140,8 +140,8 @@ record! {
         "memory": Shape::Size; default("64Mi"),
         /// Hard sum over one instance's sandboxes; what the scheduler books.
         "instanceMemory": Shape::Size; default("256Mi"),
-        /// What an instance counts against `quota.cpu` of its namespace. The scheduler reserves no processor time.
-        "cpu": Shape::Cpu; default("100m") later("remove it: no processor time is reserved; `resources.cpuTime` limits a request, and `placement.nodeSelector` chooses larger nodes"),
+        /// The share of an instance on a busy node, and what it counts against `quota.cpu`. More than 100m is also booked on the node.
+        "cpu": Shape::Cpu; default("100m"),
         /// Requests one instance answers at once.
         "maxInFlight": Shape::AT_LEAST_ONE; default("100"),
         /// Requests that wait for their turn.

@@ -28,7 +28,7 @@ record! {
     pub QUOTA "Quota" {
         /// Booked memory.
         "memory": Shape::Size,
-        /// Processor: every instance counts as 100m, whatever it uses.
+        /// Processor: every instance counts with its `resources.cpu`, whatever it uses.
         "cpu": Shape::Cpu,
         /// Instances.
         "instances": Shape::Integer { min: 0, max: 1_000_000 },

@@ -15,6 +15,8 @@ pub enum Shape {
     Egress,
     /// A component that a link leads to: `api` or `shop/api`.
     Link,
+    /// A component that a placement rule names: `db` or `shop/db`.
+    Neighbor,
     /// A method of HTTP that a route can take, in upper or lower case.
     Method,
     /// `true` or `false`.
@@ -96,6 +98,8 @@ pub struct Field {
     pub retired_word: Option<RetiredWord>,
     /// Whether a printed manifest has it also where it holds its default.
     pub printed: bool,
+    /// Whether the canonical form leaves it out where it holds its default.
+    pub omit_default: bool,
 }
 
 /// A value of a field that will not be built.
@@ -139,6 +143,7 @@ impl Field {
             misleading: None,
             retired_word: None,
             printed: false,
+            omit_default: false,
         }
     }
 
@@ -151,6 +156,12 @@ impl Field {
     /// Its value when left out, as YAML.
     pub const fn default(mut self, yaml: &'static str) -> Self {
         self.default = Some(yaml);
+        self
+    }
+
+    /// The canonical form leaves its default out, as it did before the field was in effect.
+    pub const fn omit_default(mut self) -> Self {
+        self.omit_default = true;
         self
     }
 
@@ -225,7 +236,7 @@ impl Shape {
             Self::Name => "a name".into(),
             Self::Source => "the path of a file or a digest".into(),
             Self::Egress => "a destination like https://api.example:443".into(),
-            Self::Link => "a component like api".into(),
+            Self::Link | Self::Neighbor => "a component like api".into(),
             Self::Method => "a method like GET".into(),
             Self::Boolean => "true or false".into(),
             Self::Integer { .. } => "a whole number".into(),

@@ -237,6 +237,7 @@ pub(super) fn parse<T: DeserializeOwned>(fields: Map<String, Json>) -> T {
 /// `values` in canonical form: defaults filled in, fields that are not in effect left out.
 pub(super) fn complete(record: &'static Record, values: &Json) -> Map<String, Json> {
     let value = |field: &'static crate::kinds::shape::Field| match values.get(field.name).or_else(|| default_of(field)) {
+        Some(value) if field.omit_default && Some(value) == default_of(field) => None,
         Some(value) => canonical(field.shape, value),
         None => field.required.then(|| placeholder(field.shape)),
     };

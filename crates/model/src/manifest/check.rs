@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     Code,
-    app::{App, Component, FileMount, Resources, Source},
+    app::{App, Component, FileMount, Source},
     frozen::RouteKeyV1,
     id::Name,
     limits,
@@ -54,6 +54,7 @@ pub(super) fn app(app: &App) -> Vec<Finding> {
     }
     check.rollout(&app.spec.rollout);
     check.links(app);
+    check.neighbors(app);
     check.collisions(app);
     check.findings
 }
@@ -61,7 +62,6 @@ pub(super) fn app(app: &App) -> Vec<Finding> {
 /// What is wrong with `app`, which came as canonical JSON: the same, and fields that are not canonical or not in effect.
 pub(super) fn canonical(app: &App) -> Vec<Problem> {
     let mut problems: Vec<Problem> = self::app(app).into_iter().map(|finding| finding.problem).collect();
-    let defaults = Resources::default();
     for (name, component) in &app.spec.components {
         let path = |field: &str| component_path(name.as_str(), field);
         if let Source::File(file) = &component.source {
@@ -77,10 +77,6 @@ pub(super) fn canonical(app: &App) -> Vec<Problem> {
             }
         }
         problems.extend(memory_conflict(&path("resources"), &component.resources, None, None));
-        if component.resources.cpu != defaults.cpu {
-            let message = format!("`resources.cpu` of component `{name}` is not supported yet");
-            problems.push(Problem::new(Code::E0107, message).at(path("resources.cpu")).help("leave it at its default"));
-        }
         if !component.egress.allow.is_sorted_by(|one, other| one < other) {
             let problem = Problem::new(Code::E0106, format!("`egress.allow` of component `{name}` is not in canonical form"));
             problems.push(problem.at(path("egress.allow")).help("sorted and once each"));

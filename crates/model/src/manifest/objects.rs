@@ -9,7 +9,6 @@ use super::{
 };
 use crate::{
     Code,
-    app::Resources,
     cluster::{self, CLUSTER_NAME, Cluster},
     id::DEFAULT_NAMESPACE,
     limits,
@@ -188,10 +187,6 @@ pub fn namespace_from_canonical(value: serde_json::Value) -> Result<Namespace, P
     if read.spec.egress.as_ref().is_some_and(|rules| !rules.is_sorted_by(|one, other| one < other)) {
         let problem = Problem::new(Code::E0106, format!("`egress` of the Namespace `{}` is not in canonical form", read.metadata.name));
         problems.push(problem.at("spec.egress").help("sorted and once each"));
-    }
-    if read.spec.limits.resources().cpu != Resources::default().cpu {
-        let problem = Problem::new(Code::E0107, "`spec.limits.cpu` is not supported yet");
-        problems.push(problem.at("spec.limits.cpu").help("leave it at its default"));
     }
     Problems(problems).into_result(read)
 }

@@ -3,14 +3,19 @@
 use super::{
     field_path::{component_path, join},
     finding::{Check, clip},
+    wording::near,
 };
 use crate::{
     Code,
-    app::Component,
+    app::{App, Component},
     health::HttpCheck,
-    limits::{COUNT_MAX, HEALTH_INTERVAL_MIN, IDLE_TIMEOUT_MAX, NODE_SELECTOR_MAX, PATH_BYTES_MAX, TIMEOUT_MAX},
+    id::Name,
+    limits::{
+        COUNT_MAX, HEALTH_INTERVAL_MIN, IDLE_TIMEOUT_MAX, NODE_SELECTOR_MAX, PATH_BYTES_MAX, PLACEMENT_LIST_MAX, PRIORITY_MAX, TIMEOUT_MAX,
+    },
     problem::Problem,
     quantity::Millis,
+    scale::Scale,
     selector::is_label_key,
 };
 
@@ -55,6 +60,73 @@ impl Check {
         for key in labels.keys().filter(|key| !is_label_key(key)) {
             let problem = Problem::new(Code::E0106, format!("`{}` is not a label key", clip(key)));
             self.add_key(problem.help("use letters, digits, `-`, `_`, `.` and `/`"), join(&at, key));
+        }
+        self.placement_rules(name, component);
+    }
+
+    fn placement_rules(&mut self, name: &str, component: &Component) {
+        let rules = &component.placement;
+        let at = |field: &str| component_path(name, &format!("placement.{field}"));
+        self.outside(at("priority"), rules.priority.to_string(), rules.priority <= PRIORITY_MAX, format!("0 to {PRIORITY_MAX}"));
+        let domains = rules.domains();
+        if let Some(index) = (0..domains.len()).find(|index| domains[..*index].contains(&domains[*index])) {
+            let problem = Problem::new(Code::E0106, format!("`placement.spread` of component `{name}` has a word twice"));
+            self.add(problem.help("name each of node, zone and region at most once"), at(&format!("spread[{index}]")));
+        }
+        let lists =
+            [("affinity", rules.affinity.len()), ("antiAffinity", rules.anti_affinity.len()), ("tolerations", rules.tolerations.len())];
+        for (field, count) in lists.into_iter().filter(|(_, count)| *count > PLACEMENT_LIST_MAX) {
+            let message = format!("`placement.{field}` of component `{name}` has {count} entries, and at most {PLACEMENT_LIST_MAX} fit");
+            self.add(Problem::new(Code::E0106, message).help("group nodes with one label or taint instead"), at(field));
+        }
+        for (index, toleration) in rules.tolerations.iter().enumerate().filter(|(_, toleration)| !is_label_key(&toleration.key)) {
+            let problem = Problem::new(Code::E0106, format!("`{}` is not the key of a taint", clip(&toleration.key)));
+            let help = "use letters, digits, `-`, `_`, `.` and `/`; for `--taint team=db` write {key: team, value: db}";
+            self.add(problem.help(help), at(&format!("tolerations[{index}].key")));
+        }
+        let choices = [("spread", rules.spread.is_some()), ("affinity", !rules.affinity.is_empty())];
+        for (field, _) in choices.into_iter().filter(|(_, is_set)| *is_set && component.scale == Scale::PerNode) {
+            let message = format!("`placement.{field}` and `scale.perNode` of component `{name}` exclude each other");
+            self.add(
+                Problem::new(Code::E0112, message).help("remove one: with an instance on every node there is no node to prefer"),
+                at(field),
+            );
+        }
+    }
+
+    /// Whether `affinity` and `antiAffinity` name components that the app has, and agree. Another app may come later.
+    pub(super) fn neighbors(&mut self, app: &App) {
+        let (id, components) = (app.id(), &app.spec.components);
+        let avoids = |one: &Name, other| {
+            components
+                .get(one)
+                .is_some_and(|one| one.placement.anti_affinity.iter().take(PLACEMENT_LIST_MAX).any(|target| target.of(&id) == other))
+        };
+        for (name, component) in components {
+            let own = id.component(name.clone());
+            for (field, targets) in [("affinity", &component.placement.affinity), ("antiAffinity", &component.placement.anti_affinity)] {
+                for (index, target) in targets.iter().enumerate().take(PLACEMENT_LIST_MAX) {
+                    let other = target.of(&id);
+                    let is_avoided = || avoids(name, other.clone()) || other.app == id && avoids(&other.component, own.clone());
+                    let (code, fault, help) = if other.app == id && !components.contains_key(&other.component) {
+                        let meant = near(other.component.as_str(), components.keys().map(Name::as_str));
+                        let usual = || "write the name of a component of this app, or APP/COMPONENT".to_owned();
+                        (
+                            Code::E0106,
+                            "and the app has no such component",
+                            meant.map_or_else(usual, |name| format!("did you mean `{name}`?")),
+                        )
+                    } else if field == "affinity" && other == own {
+                        (Code::E0106, "which is the component itself", "to keep its instances together write   spread: []".to_owned())
+                    } else if field == "affinity" && is_avoided() {
+                        (Code::E0112, "and `antiAffinity` keeps the two apart", "remove one of the two rules".to_owned())
+                    } else {
+                        continue;
+                    };
+                    let problem = Problem::new(code, format!("`placement.{field}` of component `{name}` names `{target}`, {fault}"));
+                    self.add(problem.help(help), component_path(name.as_str(), &format!("placement.{field}[{index}]")));
+                }
+            }
         }
     }
 }

@@ -14,10 +14,10 @@ use super::{
 use crate::{
     Code,
     app::{App, Resources},
-    limits::{COUNT_MAX, INSTANCE_MEMORY_MAX, SANDBOX_MEMORY_MAX, SANDBOX_MEMORY_MIN, TIMEOUT_MAX},
+    limits::{COUNT_MAX, CPU_MAX, INSTANCE_MEMORY_MAX, SANDBOX_MEMORY_MAX, SANDBOX_MEMORY_MIN, TIMEOUT_MAX},
     object::Limits,
     problem::{Problem, Problems},
-    quantity::{Bytes, Millis},
+    quantity::{Bytes, CpuMillis, Millis},
 };
 
 /// Gives the components of `app` what its manifest leaves to its namespace, whose `limits` these are; `places` are of that manifest. Until then they have the
@@ -123,6 +123,7 @@ impl Check {
         outside("instanceMemory", memory.to_string(), (least..=most).contains(&memory), format!("{least} to {most}"));
         let most = format!("at most {SANDBOX_MEMORY_MAX}, all that a guest can name");
         outside("memory", resources.memory.to_string(), resources.memory <= SANDBOX_MEMORY_MAX, most);
+        outside("cpu", resources.cpu.to_string(), (CpuMillis(1)..=CPU_MAX).contains(&resources.cpu), format!("1m to {CPU_MAX}"));
         for (field, time) in [("timeout", resources.timeout), ("cpuTime", resources.cpu_time)] {
             outside(field, time.to_string(), (Millis(1)..=TIMEOUT_MAX).contains(&time), format!("1ms to {TIMEOUT_MAX}"));
         }

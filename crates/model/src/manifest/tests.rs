@@ -67,6 +67,7 @@ mod egress_warnings;
 mod form;
 mod objects;
 mod parsing;
+mod placement;
 mod policies;
 mod properties;
 mod refusals;

@@ -183,6 +183,9 @@ impl Walk {
             Shape::Link if scalar.resolve() == Resolved::Text => {
                 self.parsed(text.parse::<LinkTarget>().map(|target| target.to_string().into()), node, path)
             }
+            Shape::Neighbor if scalar.resolve() == Resolved::Text => {
+                self.parsed(LinkTarget::of_placement(text).map(|target| target.to_string().into()), node, path)
+            }
             Shape::Method if scalar.resolve() == Resolved::Text => self.method(text, node, path),
             Shape::Boolean if bare => match text {
                 "true" => Some(true.into()),
@@ -323,7 +326,10 @@ impl Walk {
         let help = match (shape, &node.value) {
             (Shape::Text | Shape::Raw, Value::Scalar(_)) if node.is_null() => format!("for the empty text write {key}: \"\""),
             (_, Value::Scalar(_)) if node.is_null() => String::new(),
-            (Shape::Text | Shape::Name | Shape::Source | Shape::Link | Shape::Method | Shape::Raw, Value::Scalar(scalar)) => {
+            (
+                Shape::Text | Shape::Name | Shape::Source | Shape::Link | Shape::Neighbor | Shape::Method | Shape::Raw,
+                Value::Scalar(scalar),
+            ) => {
                 format!("quote it: {key}: \"{}\"", scalar.text)
             }
             (Shape::Boolean, Value::Scalar(scalar)) => match scalar.text.to_ascii_lowercase().as_str() {

@@ -5,7 +5,7 @@ mod simulation;
 use self::simulation::{Random, Service, SimulatedTraffic};
 use super::*;
 
-const SCALE: AutoscalerConfig = AutoscalerConfig { min: 1, max: 1_000, slots: 4, down_millis: 60_000 };
+const SCALE: AutoscalerConfig = AutoscalerConfig { min: 1, max: 1_000, slots: 4, down_millis: 60_000, booked_cpu_millis: 0 };
 
 fn load(in_flight: f64, waiting: f64) -> LoadTotals {
     LoadTotals { in_flight_1s: in_flight, in_flight_10s: in_flight, waiting, finished: in_flight * 10.0, ..LoadTotals::default() }
@@ -196,13 +196,14 @@ fn stays_between_min_and_max_with_random_reports() {
             waiting: figure(),
             finished: figure(),
             pressure: figure(),
+            cpu: figure(),
             lag: figure(),
             message_slots: 16,
             capacity: Some(figure() as u32),
             is_incomplete: figure() > 1.0,
         };
         let min = pick(9.0);
-        let scale = AutoscalerConfig { min, max: min + pick(20.0), slots: pick(3.0), down_millis: u64::from(pick(2_000.0)) };
+        let scale = AutoscalerConfig { min, max: min + pick(20.0), slots: pick(3.0), down_millis: u64::from(pick(2_000.0)), ..SCALE };
         if let Some(resize) = recommend_size(&scale, now_size, pick(5.0), &load, &mut history, Timestamp(pick(100_000.0).into())) {
             assert!(resize.instances >= min && resize.instances <= scale.max, "{resize:?} {scale:?}");
             assert_ne!(resize.instances, now_size);
@@ -271,4 +272,16 @@ fn shrinks_only_after_a_whole_window_of_complete_reports() {
         |second: u32, in_flight| move |tick: u32, _| LoadTotals { is_incomplete: tick < second * 4, ..load(in_flight, 0.0) };
     assert_eq!(simulate_sizes(&SCALE, 7, 400, 3, missing_until(200, 0.0)), [(260, 1)]);
     assert_eq!(simulate_sizes(&SCALE, 7, 10, 3, missing_until(200, 36.0)), [(0, 12)], "it still grows");
+}
+
+#[test]
+fn booked_processor_time_asks_for_instances_beyond_the_nodes() {
+    let resize = |booked_cpu_millis, cpu| {
+        let (scale, load) = (AutoscalerConfig { booked_cpu_millis, ..SCALE }, LoadTotals { cpu, ..load(1.0, 0.0) });
+        recommend_size(&scale, 1, 1, &load, &mut LoadHistory::default(), Timestamp(0)).map(|one| (one.instances, one.reason.to_string()))
+    };
+    assert_eq!(resize(500, 0.34), None);
+    assert_eq!(resize(500, 0.375), Some((2, "375m of processor time in use, 500m booked per instance".to_owned())));
+    assert_eq!(resize(500, 2.0).map(|(instances, _)| instances), Some(6));
+    assert_eq!(resize(0, 2.0), None, "without a booking another instance on the same node gains nothing");
 }

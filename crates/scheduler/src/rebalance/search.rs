@@ -1,8 +1,9 @@
 //! Finds moves between steady nodes.
 //!
-//! A move must lower one of three measures and raise none before it: how unevenly its component is spread over nodes,
-//! how unevenly over zones, and how unevenly all instances are spread over nodes. So moves end and never swing back. The
-//! order is that of `placement`, so a new instance is not moved at once.
+//! A move must lower one of these measures and raise none before it: how unevenly its component is spread over each
+//! domain of its `spread`, and how unevenly all instances are spread over nodes. So moves end and never swing back. The
+//! order is that of `placement`, so a new instance is not moved at once. Components that are packed, or tied by
+//! `affinity`, do not move for the last measure.
 
 use std::{
     cmp::Reverse,
@@ -10,9 +11,8 @@ use std::{
 };
 
 use model::{
-    frozen::ComponentSpecV1,
     id::{AppId, ComponentId, NodeId, Timestamp},
-    placement::Constraints,
+    placement::Domain,
 };
 use state::{
     AppRecord, NodeRecord, Placement, State,
@@ -26,35 +26,21 @@ use crate::{
     limits::{MOVES_MAX, MOVES_PER_NODE_MAX},
     moves::{MOVED, Move, tolerance},
     observed_state::ObservedState,
+    rules::NodeFilter,
+    spread::{Difference, Neighbors, Spread},
+    workload::{Planned, Workload},
 };
 
 /// A component whose instances may move, after the moves found so far.
 struct Movable<'a> {
     id: ComponentId,
-    spec: &'a ComponentSpecV1,
-    constraints: Option<&'a Constraints>,
+    workload: Workload<'a>,
+    filter: NodeFilter<'a>,
     /// Instances that are not chosen yet, on nodes that they may leave.
     instances: Vec<&'a Placement>,
-    on_node: BTreeMap<NodeId, usize>,
-    in_zone: BTreeMap<&'a str, usize>,
+    spread: Spread<'a>,
     /// Nodes that it moves to.
     targets: BTreeSet<NodeId>,
-}
-
-impl Movable<'_> {
-    fn count_on(&self, node: &NodeRecord) -> usize {
-        self.on_node.get(&node.id).copied().unwrap_or_default()
-    }
-
-    fn count_in_zone(&self, node: &NodeRecord) -> usize {
-        self.in_zone.get(node.locality.zone.as_str()).copied().unwrap_or_default()
-    }
-
-    /// Whether a move leaves its spread over nodes and zones at least as good.
-    fn keeps_spread(&self, from: &NodeRecord, to: &NodeRecord) -> bool {
-        self.count_on(from) > self.count_on(to)
-            && (from.locality.zone == to.locality.zone || self.count_in_zone(from) > self.count_in_zone(to))
-    }
 }
 
 struct Search<'a> {
@@ -100,8 +86,17 @@ pub(super) fn find_moves(
         }
     }
     components.iter_mut().for_each(|component| while search.spread(component) {});
+    let tied = tied_components(state);
+    components.retain(|component| !tied.contains(&component.id));
     search.level(&mut components);
     search.found
+}
+
+/// The components that have an `affinity`, or are named in one.
+fn tied_components(state: &State) -> BTreeSet<ComponentId> {
+    let wanted = state.apps().filter_map(|app| state.revision(&app.id, app.wanted)).flat_map(Workload::all);
+    let pairs = wanted.flat_map(|one| one.rules().affinity.iter().map(move |target| [one.id(), target.of(&one.revision.app)]));
+    pairs.flatten().collect()
 }
 
 impl<'a> Search<'a> {
@@ -119,7 +114,8 @@ impl<'a> Search<'a> {
     /// The components of `app` that have a scale, allow moves, and have all their instances ready.
     fn movable_components(&self, app: &'a AppRecord, serving: &[&'a Placement]) -> Vec<Movable<'a>> {
         let Some(revision) = self.state.revision(&app.id, app.wanted) else { return Vec::new() };
-        let movable = |spec: &'a ComponentSpecV1| {
+        let movable = |workload: Workload<'a>| {
+            let spec = workload.spec;
             let mut instances: Vec<&Placement> =
                 serving.iter().copied().filter(|one| one.instance.component.component == spec.name).collect();
             let is_ready = |one: &&Placement| self.observed.keeps_scaled(one.node) && *self.observed.phase(one) == PlacementPhase::Ready;
@@ -127,18 +123,14 @@ impl<'a> Search<'a> {
             {
                 return None;
             }
-            let (mut on_node, mut in_zone) = (BTreeMap::new(), BTreeMap::new());
-            for node in instances.iter().filter_map(|placement| self.state.node(placement.node)) {
-                *on_node.entry(node.id).or_default() += 1;
-                *in_zone.entry(node.locality.zone.as_str()).or_default() += 1;
-            }
+            let spread = Spread::new(&workload, instances.iter().filter_map(|placement| self.state.node(placement.node)));
             // An older worker would cut the streams of a moved instance.
             instances.retain(|placement| self.nodes.get(&placement.node).is_some_and(|node| node.schema >= REBALANCE_SCHEMA));
-            let (id, constraints) = (app.id.component(spec.name.clone()), revision.frozen.node_selector(&spec.name));
-            Some(Movable { id, spec, constraints, instances, on_node, in_zone, targets: BTreeSet::new() })
+            let filter = NodeFilter::new(self.state, &workload, &Planned::default());
+            Some(Movable { id: workload.id(), workload, filter, instances, spread, targets: BTreeSet::new() })
         };
-        let components = revision.frozen.spec.components.iter();
-        components.filter(|spec| app.scale.contains_key(&spec.name) && revision.frozen.rebalances(&spec.name)).filter_map(movable).collect()
+        let allows_moves = |one: &Workload<'_>| revision.frozen.rebalances(&one.spec.name) && !one.rules().packs();
+        Workload::all(revision).filter(|one| app.scale.contains_key(&one.spec.name)).filter(allows_moves).filter_map(movable).collect()
     }
 
     fn is_full(&self) -> bool {
@@ -150,9 +142,9 @@ impl<'a> Search<'a> {
     }
 
     fn fits(&self, component: &Movable<'_>, to: &NodeRecord) -> bool {
-        self.capacity.free_memory(to.id) >= component.spec.instance_memory_bytes
+        self.capacity.free_for(to.id, &component.workload).covers(component.workload.need)
             && self.state.placement_count(to.id) < PLACEMENTS_PER_NODE_MAX
-            && component.constraints.is_none_or(|constraints| to.matches_constraints(constraints))
+            && component.filter.allows(to)
             && (self.failed.is_empty() || !self.failed.contains_key(&(component.id.clone(), to.id)))
     }
 
@@ -162,25 +154,34 @@ impl<'a> Search<'a> {
 
     /// Begins the move that spreads `component` best. Returns whether there was one.
     fn spread(&mut self, component: &mut Movable<'a>) -> bool {
-        let rank = |node: &NodeRecord| (component.count_on(node), component.count_in_zone(node));
-        let sources = component.instances.iter().map(|placement| (*placement, self.nodes[&placement.node]));
-        let source =
-            sources.max_by_key(|(placement, node)| (rank(node), self.open_requests(placement) == 0, self.totals[&node.id], placement.id));
-        let Some((placement, from)) = source.filter(|(_, node)| component.count_in_zone(node) > 1 && !self.is_full()) else { return false };
-        let targets =
-            self.nodes.values().copied().filter(|node| component.count_on(node) < component.count_on(from) && self.fits(component, node));
-        let Some(to) = targets.min_by_key(|node| (rank(node), self.totals[&node.id])) else { return false };
-        let name = &component.spec.name;
-        let why = match (rank(from), rank(to)) {
-            // The best node gets the instance in a later search; another one would have to pass it on.
-            _ if self.is_busy(to.id) || component.targets.contains(&to.id) => return false,
-            ((here, _), (there, _)) if here >= there + 2 => {
-                format!("{} had {here} instances of `{name}`, {} had {there}", from.name, to.name)
-            }
-            ((_, here), (_, there)) if here >= there + 2 => {
-                format!("the zone of {} had {here} instances of `{name}`, that of {} had {there}", from.name, to.name)
-            }
-            _ => return false,
+        let spread = &component.spread;
+        let is_crowded = |(_, node): &(&Placement, &NodeRecord)| spread.crowding(node).iter().any(|count| *count > 1);
+        let mut sources: Vec<_> =
+            component.instances.iter().map(|placement| (*placement, self.nodes[&placement.node])).filter(is_crowded).collect();
+        if sources.is_empty() || self.is_full() {
+            return false;
+        }
+        let neighbors = Neighbors::new(self.state, &component.workload, &Planned::default());
+        let rank = |node: &NodeRecord| (spread.crowding(node), Reverse(neighbors.on(node.id)));
+        sources.sort_by_cached_key(|(one, node)| Reverse((rank(node), self.open_requests(one) == 0, self.totals[&node.id], one.id)));
+        // Where the most crowded node of a zone has no move, no other there has one.
+        let mut localities = BTreeSet::new();
+        sources.retain(|(_, node)| localities.insert((&node.locality.zone, &node.locality.region)));
+        let best = sources.into_iter().find_map(|(placement, from)| {
+            let gain = |to: &'a NodeRecord| Some((to, spread.differences(from, to).next().filter(|first| first.is_gain())?));
+            let targets = self.nodes.values().copied().filter_map(gain).filter(|(to, _)| self.fits(component, to));
+            Some((placement, from, targets.min_by_key(|(to, _)| (rank(to), self.totals[&to.id]))?))
+        });
+        let Some((placement, from, (to, Difference { domain, here, there }))) = best else { return false };
+        // The best node gets the instance in a later search; another one would have to pass it on.
+        if self.is_busy(to.id) || component.targets.contains(&to.id) {
+            return false;
+        }
+        let (name, from) = (&component.id.component, &from.name);
+        let why = match domain {
+            Domain::Node => format!("{from} had {here} instances of `{name}`, {} had {there}", to.name),
+            Domain::Zone => format!("the zone of {from} had {here} instances of `{name}`, that of {} had {there}", to.name),
+            Domain::Region => format!("the region of {from} had {here} instances of `{name}`, that of {} had {there}", to.name),
         };
         self.begin(component, placement, to, &why);
         true
@@ -222,14 +223,14 @@ impl<'a> Search<'a> {
         to: &NodeRecord,
     ) -> Option<(usize, &'a Placement)> {
         let may_move = |(_, component): &(usize, &Movable<'a>)| {
-            component.keeps_spread(from, to)
+            component.spread.differences(from, to).all(Difference::is_gain)
                 && !component.targets.contains(&to.id)
                 && self.fits(component, to)
-                && !self.capacity.is_tight(to.id, component.spec.instance_memory_bytes)
+                && !self.capacity.is_tight(to.id, component.workload.need.memory_bytes)
         };
         let movable = numbers.iter().map(|number| (*number, &components[*number])).filter(may_move);
         let instances = movable.flat_map(|(number, component)| component.instances.iter().map(move |placement| (number, *placement)));
-        let lacks_code = |number: usize| !self.state.runs_artifact(to.id, components[number].spec.digest);
+        let lacks_code = |number: usize| !self.state.runs_artifact(to.id, components[number].workload.spec.digest);
         let on_node = instances.filter(|(_, placement)| placement.node == from.id);
         on_node.min_by_key(|(number, placement)| (self.open_requests(placement), lacks_code(*number), Reverse(placement.id)))
     }
@@ -238,14 +239,11 @@ impl<'a> Search<'a> {
         let from = self.nodes[&placement.node];
         component.instances.retain(|other| other.id != placement.id);
         component.targets.insert(to.id);
-        for (node, change) in [(from, -1), (to, 1)] {
-            let on_node = component.on_node.entry(node.id).or_default();
-            *on_node = on_node.saturating_add_signed(change);
-            let in_zone = component.in_zone.entry(node.locality.zone.as_str()).or_default();
-            *in_zone = in_zone.saturating_add_signed(change);
-            self.add_to_total(node.id, change);
+        for (node, change) in [(from, -1_i8), (to, 1)] {
+            component.spread.add(node, change.into());
+            self.add_to_total(node.id, change.into());
         }
-        self.capacity.reserve_memory(to.id, component.spec.instance_memory_bytes);
+        self.capacity.book(to.id, &component.workload, component.workload.need);
         *self.incoming.entry(to.id).or_default() += 1;
         let reason = format!("{MOVED}{}: {why}", to.name);
         let one = Move { placement: placement.id, to: to.id, reason, based_on: self.state.index(), at: self.now };

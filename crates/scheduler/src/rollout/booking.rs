@@ -1,4 +1,4 @@
-//! Books the memory of instances.
+//! Books the memory of instances, and with it their processor time.
 //!
 //! A parked instance runs without booked memory, for one of two reasons:
 //!
@@ -8,17 +8,17 @@
 //!
 //! A parked instance that needs memory and gets none is replaced on another node, and serves until then.
 
-use model::{
-    frozen::ComponentSpecV1,
-    id::{InstanceId, NodeId, PlacementId, RevisionNumber},
-};
+use model::id::{InstanceId, NodeId, PlacementId, RevisionNumber};
 use state::{
     Placement, Rollout,
     command::{PlacementPhase, PlanStep, REBALANCE_SCHEMA},
 };
 
 use super::AppPlanner;
-use crate::capacity::{CapacityError, FreeCapacity};
+use crate::{
+    capacity::{CapacityError, FreeCapacity},
+    workload::{Amount, Workload},
+};
 
 impl<'a> AppPlanner<'a> {
     /// Places `instance` on `node`, parked if it needs no memory yet and the node has none.
@@ -28,25 +28,25 @@ impl<'a> AppPlanner<'a> {
     pub(super) fn place(
         &mut self,
         instance: &InstanceId,
-        revision: RevisionNumber,
-        component: &'a ComponentSpecV1,
+        workload: &Workload<'a>,
         node: NodeId,
         capacity: &mut FreeCapacity,
     ) -> Result<(), CapacityError> {
-        let need = component.instance_memory_bytes;
+        let (revision, component, need) = (workload.revision.number, workload.spec, workload.need);
         let is_idle = self.may_start_parked() && self.is_idle(&component.name);
-        let lacks_memory = capacity.free_memory(node) < need;
-        let inherited = if revision == self.app.wanted { self.handover.available(node, &component.name).min(need) } else { 0 };
+        let lacks_room = !capacity.free_for(node, workload).covers(need);
+        let inherited =
+            if revision == self.app.wanted { self.handover.available(node, &component.name).at_most(need) } else { Amount::ZERO };
         let instance = instance.clone();
-        if is_idle && (lacks_memory || self.app.rollout != Rollout::Progressing) {
-            capacity.reserve(node, 0)?;
+        if is_idle && (lacks_room || self.app.rollout != Rollout::Progressing) {
+            capacity.reserve(node, workload, Amount::ZERO)?;
             self.steps.push(PlanStep::PlaceParked { instance, revision, node });
-        } else if lacks_memory && inherited > 0 {
-            capacity.reserve(node, need - inherited)?;
+        } else if lacks_room && inherited != Amount::ZERO {
+            capacity.reserve(node, workload, need - inherited)?;
             self.handover.claim(node, &component.name, need, need - inherited);
             self.steps.push(PlanStep::PlaceParked { instance, revision, node });
         } else {
-            capacity.reserve(node, need)?;
+            capacity.reserve(node, workload, need)?;
             self.steps.push(PlanStep::Place { instance, revision, node });
         }
         Ok(())
@@ -63,7 +63,7 @@ impl<'a> AppPlanner<'a> {
             for placement in self.running.values().filter(|placement| placement.revision == *serving) {
                 let name = &placement.instance.component.component;
                 let successor = wanted.and_then(|wanted| wanted.component(name.as_str())).map(|_| name);
-                self.handover.offer(placement.node, successor, placement.memory_bytes);
+                self.handover.offer(placement.node, successor, Amount::booked_by(self.state, placement));
             }
         }
         self.book(targets, capacity);
@@ -71,7 +71,7 @@ impl<'a> AppPlanner<'a> {
 
     /// Books the memory of the wanted revision, after the serving one was stopped.
     pub(super) fn take_over_memory(&mut self, capacity: &mut FreeCapacity) {
-        std::mem::take(&mut self.handover).into_held().into_iter().for_each(|(node, bytes)| capacity.release_memory(node, bytes));
+        std::mem::take(&mut self.handover).into_held().into_iter().for_each(|(node, amount)| capacity.unbook(node, amount));
         self.unbooked.clear();
         self.book(&[self.app.wanted], capacity);
     }
@@ -80,16 +80,17 @@ impl<'a> AppPlanner<'a> {
         let parked = self.running.values().copied().filter(|placement| placement.is_parked() && targets.contains(&placement.revision));
         for placement in parked.collect::<Vec<&'a Placement>>() {
             let (node, name) = (placement.node, &placement.instance.component.component);
-            let component = self.state.revision(&self.app.id, placement.revision).and_then(|revision| revision.component(name.as_str()));
-            let Some(need) = component.map(|component| component.instance_memory_bytes) else { continue };
+            let Some(workload) = Workload::named(self.state, &placement.instance.component, placement.revision) else { continue };
+            let need = workload.need;
             // The size is 0 for an idle component, and for one that stops.
             if self.sizes.get(name) == Some(&0) || self.has_step(placement.id) {
                 continue;
             }
-            let inherited = if placement.revision == self.app.wanted { self.handover.available(node, name).min(need) } else { 0 };
-            if inherited > 0 && capacity.reserve_memory(node, need - inherited) {
+            let inherited =
+                if placement.revision == self.app.wanted { self.handover.available(node, name).at_most(need) } else { Amount::ZERO };
+            if inherited != Amount::ZERO && capacity.book(node, &workload, need - inherited) {
                 self.handover.claim(node, name, need, need - inherited);
-            } else if self.unbook_stopping(node, need, capacity) && capacity.reserve_memory(node, need) {
+            } else if self.unbook_stopping(node, &workload, capacity) && capacity.book(node, &workload, need) {
                 self.steps.push(PlanStep::Book { placement: placement.id });
             } else {
                 self.unbooked.insert(placement.id);
@@ -105,23 +106,24 @@ impl<'a> AppPlanner<'a> {
         })
     }
 
-    /// Frees `need` bytes on `node` by releasing the memory of the app's instances that stop there. Returns false, and
+    /// Frees room for `workload` on `node` by releasing the memory of the app's instances that stop there. Returns false, and
     /// releases nothing, if they have too little.
-    fn unbook_stopping(&mut self, node: NodeId, need: u64, capacity: &mut FreeCapacity) -> bool {
-        if capacity.free_memory(node) >= need || !self.may_start_parked() {
-            return capacity.free_memory(node) >= need;
+    fn unbook_stopping(&mut self, node: NodeId, workload: &Workload<'_>, capacity: &mut FreeCapacity) -> bool {
+        let fits = |capacity: &FreeCapacity, freed: Amount| (capacity.free_for(node, workload) + freed).covers(workload.need);
+        if fits(capacity, Amount::ZERO) || !self.may_start_parked() {
+            return fits(capacity, Amount::ZERO);
         }
         let runs = |placement: &Placement| {
             self.running.get(&(placement.revision, placement.instance.clone())).is_some_and(|one| one.id == placement.id)
         };
         let booked = self.state.placements_of(&self.app.id).filter(|placement| placement.node == node && !placement.is_parked());
         let stopping: Vec<&Placement> = booked.filter(|placement| !runs(placement) && !self.has_step(placement.id)).collect();
-        if capacity.free_memory(node) + stopping.iter().map(|placement| placement.memory_bytes).sum::<u64>() < need {
+        if !fits(capacity, stopping.iter().map(|placement| Amount::booked_by(self.state, placement)).sum()) {
             return false;
         }
         for placement in stopping {
-            if capacity.free_memory(node) < need {
-                capacity.release_memory(node, placement.memory_bytes);
+            if !fits(capacity, Amount::ZERO) {
+                capacity.unbook(node, Amount::booked_by(self.state, placement));
                 self.steps.push(PlanStep::Unbook { placement: placement.id });
             }
         }

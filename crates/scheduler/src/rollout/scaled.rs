@@ -1,12 +1,12 @@
 //! Components with a scale: reaches the size on any nodes with capacity. The size comes from the autoscaler or the
 //! user.
 //!
-//! - Instances on quiet, silent or drained nodes are replaced first, and stopped when enough others are ready (see
+//! - Instances on quiet, silent, drained or tainted nodes are replaced first, and stopped when enough others are ready (see
 //!   `surplus`). A node that returns in time loses nothing.
 //! - With `min: 0` a component without load is idle: one instance stays ready and books no memory until there is load.
 //! - A failed instance keeps its node until its retry, because it would fail on the next node too.
 
-use std::collections::BTreeSet;
+use std::{cmp::Reverse, collections::BTreeSet};
 
 use model::{
     frozen::{ComponentSpecV1, ScaleV1},
@@ -23,6 +23,7 @@ use crate::{
     limits::STEPS_PER_PLAN_MAX,
     pending::PendingReason,
     placement::{Candidates, Request},
+    workload::Workload,
 };
 
 impl<'a> AppPlanner<'a> {
@@ -92,7 +93,7 @@ impl<'a> AppPlanner<'a> {
 
     /// Whether `placement` needs no replacement.
     pub(super) fn stays(&self, placement: &Placement) -> bool {
-        self.observed.keeps_scaled(placement.node) && !self.unbooked.contains(&placement.id)
+        self.observed.keeps_scaled(placement.node) && !self.unbooked.contains(&placement.id) && !self.displaced.contains_key(&placement.id)
     }
 
     pub(super) fn running_placements(&self, revision: RevisionNumber, component: &Name) -> Vec<&'a Placement> {
@@ -117,7 +118,12 @@ impl<'a> AppPlanner<'a> {
     /// Places the missing instances of `revision`. Returns the pending ones.
     pub(super) fn place_scaled(&mut self, revision: RevisionNumber, capacity: &mut FreeCapacity) -> Pending {
         let mut pending = Pending::new();
-        for (component, size) in self.scaled_components(revision) {
+        let Some(record) = self.state.revision(&self.app.id, revision) else { return pending };
+        let mut components: Vec<_> = self.scaled_components(revision).map(|(spec, size)| (Workload::new(record, spec), size)).collect();
+        // A component can only follow one that has its nodes.
+        components.sort_by_key(|(workload, _)| (!workload.rules().affinity.is_empty(), Reverse(workload.rules().priority)));
+        for (workload, size) in components {
+            let component = workload.spec;
             let running = self.running_placements(revision, &component.name);
             let staying: Vec<&Placement> = running.iter().copied().filter(|placement| self.stays(placement)).collect();
             let is_overloaded = self.observed.overloaded.contains(&self.app.id.component(component.name.clone()));
@@ -126,20 +132,21 @@ impl<'a> AppPlanner<'a> {
                 |placement: &&&Placement| !self.observed.keeps_scaled(placement.node) && !self.observed.leaving.contains(&placement.node);
             let present = staying.len() + if waits_for_nodes { running.iter().filter(is_unheard).count() } else { 0 };
             let missing = size.saturating_sub(u32::try_from(present).unwrap_or(u32::MAX));
-            let Some(spec) = self.state.revision(&self.app.id, revision).filter(|_| missing > 0) else { continue };
-            let request =
-                Request { app: self.app, revision: spec, component, staying: &staying, is_first: running.is_empty(), is_overloaded };
+            if missing == 0 {
+                continue;
+            }
+            let request = Request { app: self.app, workload, staying: &staying, is_first: running.is_empty(), is_overloaded };
             let mut candidates = Candidates::new(self.state, self.observed, capacity, &request);
+            let mut booked = 0;
             for (placed, instance) in (0..missing).zip(self.unused_instances(revision, &component.name)) {
                 if self.steps.len() >= STEPS_PER_PLAN_MAX {
                     return pending;
                 }
-                let result =
-                    candidates.place_on_best(capacity, |node, capacity| self.place(&instance, revision, component, node, capacity));
-                if let Err(cause) = result {
-                    pending.insert(instance, PendingReason::Instances { missing: missing - placed, size, cause });
+                if let Err(cause) = candidates.place_on_best(capacity, |node, capacity| self.place(&instance, &workload, node, capacity)) {
+                    pending.insert(instance, candidates.give_up(capacity, cause, (missing - placed, booked), size));
                     break;
                 }
+                booked += u32::from(matches!(self.steps.last(), Some(PlanStep::Place { .. })));
             }
         }
         pending

@@ -4,7 +4,7 @@ use model::id::RevisionNumber;
 use state::command::PlanStep;
 
 use super::AppPlanner;
-use crate::{capacity::FreeCapacity, convergence::reason_to_stop_standby};
+use crate::{capacity::FreeCapacity, convergence::reason_to_stop_standby, workload::Amount};
 
 impl AppPlanner<'_> {
     /// Parks or stops the instances of `standby`, and hides them from all further steps.
@@ -14,7 +14,7 @@ impl AppPlanner<'_> {
             if let Some(why) = reason_to_stop_standby(self.observed, self.app, placement) {
                 self.steps.push(PlanStep::Stop { placement: placement.id, why: why.to_owned() });
             } else if !placement.is_parked() {
-                capacity.release_memory(placement.node, placement.memory_bytes);
+                capacity.unbook(placement.node, Amount::booked_by(self.state, placement));
                 self.steps.push(PlanStep::ParkStandby { placement: placement.id });
             }
         }

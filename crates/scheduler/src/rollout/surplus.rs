@@ -4,26 +4,33 @@
 //!   not ready stops at once: it serves nothing.
 //! - Surplus instances stop in the order of [`StopRank`].
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::cmp::Reverse;
 
-use model::id::{NodeId, PlacementId, RevisionNumber};
+use model::id::{PlacementId, RevisionNumber};
 use state::{
     Placement,
     command::{PlacementPhase, PlanStep},
 };
 
 use super::{AppPlanner, REPLACED};
+use crate::{
+    spread::{Crowding, Neighbors, Spread},
+    workload::{Planned, Workload},
+};
 
 /// The lowest stops first; fields are compared in order.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct StopRank {
     is_ready: bool,
-    is_last_in_zone: bool,
+    /// Of its zone or region.
+    is_last: bool,
     /// A stream would be cut.
     has_requests: bool,
     is_booked: bool,
-    same_on_node: Reverse<usize>,
-    same_in_zone: Reverse<usize>,
+    crowding: Reverse<Crowding>,
+    neighbors: u32,
+    /// Only with `spread: []`, which empties nodes.
+    packed_on_node: usize,
     all_on_node: Reverse<usize>,
     open_requests: u32,
     youngest: Reverse<PlacementId>,
@@ -51,12 +58,16 @@ impl<'a> AppPlanner<'a> {
     /// Why an instance that needs a replacement stops now, if it does.
     fn reason_to_stop(&self, placement: &Placement, is_replaced: bool) -> Option<String> {
         let (observed, node) = (self.observed, &placement.node);
+        let books_cpu =
+            || Workload::named(self.state, &placement.instance.component, placement.revision).is_some_and(|one| one.need.cpu_millis > 0);
+        let broken = self.displaced.get(&placement.id).map(|rule| format!("is ruled out: {rule}"));
         let why = match () {
             () if observed.quiet.contains(node) && !observed.silent.contains(node) => return None,
             () if is_replaced && observed.drained.contains(node) => "is drained",
             () if is_replaced && observed.leaving.contains(node) => "stops",
             () if is_replaced && observed.silent.contains(node) => "does not report",
-            () if is_replaced => "has no memory for it",
+            () if is_replaced && books_cpu() => broken.as_deref().unwrap_or("has no room for it"),
+            () if is_replaced => broken.as_deref().unwrap_or("has no memory for it"),
             () if self.all_drained() => "is drained, like every other",
             () if self.is_unready_on_drained_node(placement) => "is drained, and it is not ready",
             () => return None,
@@ -67,36 +78,31 @@ impl<'a> AppPlanner<'a> {
     /// The instances of `staying` beyond `size`.
     fn surplus(&self, mut staying: Vec<&'a Placement>, size: usize) -> Vec<&'a Placement> {
         let mut surplus = Vec::new();
-        if staying.len() <= size {
-            return surplus;
-        }
-        let zone = |node: NodeId| self.state.node(node).map_or("", |node| node.locality.zone.as_str());
-        let zones: BTreeMap<NodeId, &str> = staying.iter().map(|placement| (placement.node, zone(placement.node))).collect();
-        let (mut on_node, mut in_zone): (BTreeMap<NodeId, usize>, BTreeMap<&str, usize>) = Default::default();
-        for placement in &staying {
-            *on_node.entry(placement.node).or_default() += 1;
-            *in_zone.entry(zones[&placement.node]).or_default() += 1;
-        }
+        let first = staying.first().filter(|_| staying.len() > size);
+        let Some(workload) = first.and_then(|first| Workload::of(self.state, first)) else { return surplus };
+        let node = |placement: &Placement| self.state.node(placement.node).expect("placements leave with their node");
+        let mut spread = Spread::new(&workload, staying.iter().map(|placement| node(placement)));
+        let neighbors = Neighbors::new(self.state, &workload, &Planned::default());
         while staying.len() > size {
             let rank = |placement: &Placement| {
                 let open_requests = self.observed.open_requests.get(&placement.id).copied().unwrap_or_default();
-                let same_in_zone = in_zone[zones[&placement.node]];
+                let all_on_node = self.state.running_count(placement.node);
                 StopRank {
                     is_ready: *self.observed.phase(placement) == PlacementPhase::Ready,
-                    is_last_in_zone: same_in_zone == 1,
+                    is_last: spread.is_last(node(placement)),
                     has_requests: open_requests > 0,
                     is_booked: !placement.is_parked(),
-                    same_on_node: Reverse(on_node[&placement.node]),
-                    same_in_zone: Reverse(same_in_zone),
-                    all_on_node: Reverse(self.state.running_count(placement.node)),
+                    crowding: Reverse(spread.crowding(node(placement))),
+                    neighbors: neighbors.on(placement.node),
+                    packed_on_node: if workload.rules().packs() { all_on_node } else { 0 },
+                    all_on_node: Reverse(all_on_node),
                     open_requests,
                     youngest: Reverse(placement.id),
                 }
             };
             let Some(first) = (0..staying.len()).min_by_key(|at| rank(staying[*at])) else { break };
             let placement = staying.swap_remove(first);
-            on_node.entry(placement.node).and_modify(|count| *count -= 1);
-            in_zone.entry(zones[&placement.node]).and_modify(|count| *count -= 1);
+            spread.add(node(placement), -1);
             surplus.push(placement);
         }
         surplus
@@ -131,10 +137,10 @@ impl<'a> AppPlanner<'a> {
         self.observed.drained.contains(&placement.node) && *self.observed.phase(placement) != PlacementPhase::Ready
     }
 
-    /// Stops instances on drained nodes when one is ready on another node, when they are not ready themselves, or when
+    /// Stops instances on drained or excluded nodes when one is ready on another node, when they are not ready themselves, or when
     /// every node is drained.
     pub(super) fn stop_drained(&mut self, revision: RevisionNumber) {
-        if self.observed.drained.is_empty() {
+        if self.observed.drained.is_empty() && self.displaced.is_empty() {
             return;
         }
         let spec = self.state.revision(&self.app.id, revision).map(|revision| &revision.frozen.spec);
@@ -144,9 +150,13 @@ impl<'a> AppPlanner<'a> {
             let serves = |placement: &&Placement| {
                 self.observed.keeps_per_node(placement.node) && *self.observed.phase(placement) == PlacementPhase::Ready
             };
-            let may_stop = running.iter().any(serves) || self.all_drained();
-            for placement in running.into_iter().filter(|placement| self.observed.drained.contains(&placement.node)) {
-                if may_stop {
+            let may_stop = running.iter().filter(|one| !self.displaced.contains_key(&one.id)).any(serves) || self.all_drained();
+            for placement in running {
+                if !self.observed.drained.contains(&placement.node) {
+                    if let Some(rule) = self.displaced.get(&placement.id).filter(|_| may_stop) {
+                        self.stop(placement, format!("its node is ruled out: {rule}"));
+                    }
+                } else if may_stop {
                     self.stop(placement, "its node is drained".to_owned());
                 } else if self.is_unready_on_drained_node(placement) {
                     self.stop(placement, "its node is drained, and it is not ready".to_owned());

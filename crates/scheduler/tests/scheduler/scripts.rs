@@ -9,6 +9,10 @@
 //! deploy hello web v=1 memory=256MiB      deploys; another v is another revision; web=2 asks for two replicas;
 //!                                         route=h.test/v1 adds a route; on:disk=ssd selects nodes by label
 //!                                         `pinned` sets `rebalance: false`
+//!                                         web.cpu=500 web.priority=9 web.spread=zone,node web.affinity=db
+//!                                         web.antiAffinity=shop/db web.tolerations=team=db,batch set rules of `web`
+//! node a memory=1GiB taint:team=db        a node with a taint; every node has 1000m
+//! admits a hello/web [shop/db …]          whether a node with these instances would take one more
 //! scale hello web=3 | web=1..6 | web=every-node
 //! resize hello/web 4                      sets the size from the autoscaler; without a number removes it
 //! undo hello [r1] | delete hello
@@ -42,9 +46,9 @@ use std::{
 
 use model::{
     frozen::{RouteKeyV1, ScaleV1},
-    id::{InstanceId, Name, RevisionNumber, Timestamp},
+    id::{ComponentId, InstanceId, Name, RevisionNumber, Timestamp},
 };
-use scheduler::spares::Spares;
+use scheduler::{spares::Spares, workload::Workload};
 use state::{
     Applied, NodeRecord, Refused, Rollout,
     command::{Availability, Change, PlacementPhase, Plan, SetAvailability, SetScale},
@@ -158,6 +162,7 @@ impl ScriptRunner {
                 let count = |node: &NodeRecord| format!("{} {}", node.name, self.cluster.state.running_count(node.id));
                 writeln!(out, "{}", self.cluster.state.nodes().map(count).collect::<Vec<_>>().join(", ")).expect("writing to a string");
             }
+            ["admits", node, components @ ..] => self.admits(node, components, out),
             ["spares", app] => self.show_spares(app, out),
             ["schema", number] => self.cluster.schema = number.parse().expect("a schema"),
             ["rollout", options @ ..] => self.cluster.rollout = releases::rollout(options),
@@ -200,6 +205,18 @@ impl ScriptRunner {
         self.cluster.plan()
     }
 
+    fn admits(&self, node: &str, components: &[&str], out: &mut String) {
+        let state = &self.cluster.state;
+        let workload = |text: &&str| {
+            let id: ComponentId = text.parse().expect("a component");
+            Workload::named(state, &id, state.app(&id.app).expect("it exists").wanted).expect("it exists")
+        };
+        let workloads: Vec<_> = components.iter().map(workload).collect();
+        let answer = scheduler::rules::admits(state, state.node_named(node).expect("a node"), &workloads[0], &workloads[1..]);
+        let text = |cause| scheduler::pending::PendingReason::Instances { missing: 1, size: 1, cause, excluded: None }.to_string();
+        writeln!(out, "{}", answer.map_or_else(text, |()| "yes".to_owned())).expect("writing to a string");
+    }
+
     fn show_spares(&self, app: &str, out: &mut String) {
         let state = &self.cluster.state;
         let app = state.app(&app.parse().expect("an app")).expect("it exists");
@@ -214,6 +231,7 @@ impl ScriptRunner {
 
     fn deploy(&mut self, app: &str, options: &[&str], out: &mut String) {
         self.cluster.observed.releases.evidence.clear();
+        self.cluster.rules.clear();
         let mut version = 1;
         let mut memory = 100 << 20;
         let mut routes = Vec::new();
@@ -228,6 +246,10 @@ impl ScriptRunner {
                 ("v", number) => version = number.parse().expect("a version"),
                 ("memory", amount) => memory = bytes(amount),
                 ("route", route) => routes.push(route_of(route)),
+                (field, value) if field.contains('.') => {
+                    let (component, field) = field.split_once('.').expect("it has a dot");
+                    self.cluster.rules.entry(component.to_owned()).or_default().insert(field.to_owned(), rule_of(field, value));
+                }
                 (component, count) => counts.push((component, count.parse().expect("a count"))),
             }
         }
@@ -349,6 +371,16 @@ fn write_outcome(applied: Result<Applied, Refused>, out: &mut String) {
         }
     };
     writeln!(out, "{text}").expect("writing to a string");
+}
+
+fn rule_of(field: &str, value: &str) -> serde_json::Value {
+    let items = value.split(',').filter(|item| !item.is_empty());
+    let toleration = |item: &str| serde_json::json!({"key": item.split('=').next(), "value": item.split('=').nth(1)});
+    match field {
+        "cpu" | "priority" => value.parse::<u32>().expect("a number").into(),
+        "tolerations" => items.map(toleration).collect(),
+        _ => items.collect(),
+    }
 }
 
 fn scale_of(text: &str) -> (Name, ScaleV1) {

@@ -11,6 +11,7 @@ use model::{
 use scheduler::{
     ObservedReleases, ObservedState,
     autoscaler::{Resize, ResizeReason},
+    preemption::PendingClock,
     rebalance::Rebalancer,
 };
 use state::{
@@ -32,15 +33,18 @@ pub struct TestComponent {
     pub rebalance: bool,
 }
 
+/// By component: further fields of `placement`, and `cpu`.
+pub type Rules = BTreeMap<String, serde_json::Map<String, serde_json::Value>>;
+
 /// The parts of the canonical JSON that the scheduler reads.
-fn canonical(version: u8, components: &[TestComponent], rollout: &RolloutSpec) -> String {
+fn canonical(version: u8, components: &[TestComponent], rollout: &RolloutSpec, rules: &Rules) -> String {
     let component = |component: &TestComponent| {
         let labels: serde_json::Map<_, _> =
             component.label.iter().filter_map(|label| label.split_once('=')).map(|(key, value)| (key.to_owned(), value.into())).collect();
-        (
-            component.name.clone(),
-            serde_json::json!({"source": {"file": ""}, "placement": {"nodeSelector": labels, "rebalance": component.rebalance}}),
-        )
+        let mut placement = rules.get(&component.name).cloned().unwrap_or_default();
+        placement.remove("cpu");
+        placement.extend([("nodeSelector".to_owned(), labels.into()), ("rebalance".to_owned(), component.rebalance.into())]);
+        (component.name.clone(), serde_json::json!({"source": {"file": ""}, "placement": placement}))
     };
     let components: serde_json::Map<_, _> = components.iter().map(component).collect();
     serde_json::json!({"version": version, "spec": {"components": components, "rollout": rollout}}).to_string()
@@ -54,7 +58,10 @@ pub struct TestCluster {
     pub schema: u32,
     /// Of the revisions that are deployed. At first without a watch.
     pub rollout: RolloutSpec,
+    /// Of the revisions that are deployed.
+    pub rules: Rules,
     rebalancer: Rebalancer,
+    pending: PendingClock,
 }
 
 impl TestCluster {
@@ -68,7 +75,9 @@ impl TestCluster {
             rollout: RolloutSpec { watch: Millis(0), ..RolloutSpec::default() },
             now: Timestamp(1_000_000),
             schema: SCHEMA,
+            rules: Rules::new(),
             rebalancer: Rebalancer::default(),
+            pending: PendingClock::default(),
         }
     }
 
@@ -95,18 +104,22 @@ impl TestCluster {
         self.observed.sizes.retain(|_, sizes| !sizes.is_empty());
     }
 
-    /// Joins a node with `labels` of the form `KEY=VALUE`; `zone` sets its zone.
+    /// Joins a node with `labels` of the form `KEY=VALUE`; `zone` and `region` set its locality, and `taint:KEY=VALUE` is a taint.
     pub fn join_with(&mut self, name: &str, memory_bytes: u64, labels: &[&str]) {
-        let labels = labels.iter().filter_map(|label| label.split_once('=')).map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let labels = labels
+            .iter()
+            .filter_map(|label| label.split_once('='))
+            .map(|(key, value)| (key.replace("taint:", model::placement::TAINT_PREFIX), value.to_owned()));
         let mut labels: BTreeMap<String, String> = labels.collect();
         let zone = labels.remove("zone").unwrap_or_default();
+        let region = labels.remove("region").unwrap_or_default();
         let key = |role: &str| Digest::of(format!("{role} {name}").as_bytes()).0;
         let first = self.state.cluster().is_none();
         let node = NodeFacts {
             name: name.to_owned(),
             keys: NodeKeys { server: first.then(|| key("server")), worker: Some(key("worker")) },
             addresses: NodeAddresses { mesh: format!("{name}:7072"), ..NodeAddresses::default() },
-            locality: Locality { zone, region: String::new() },
+            locality: Locality { zone, region },
             labels,
             memory_bytes,
             cpu_millis: 1_000,
@@ -158,7 +171,7 @@ impl TestCluster {
             digest: Digest([version; 32]),
             replicas: component.replicas,
             instance_memory_bytes: component.memory,
-            cpu_millis: 100,
+            cpu_millis: self.rules.get(&component.name).and_then(|rules| rules.get("cpu")?.as_u64()).map_or(100, |millis| millis as u32),
             routes: component.routes.clone(),
             config: None,
             secrets: vec![],
@@ -168,9 +181,9 @@ impl TestCluster {
         };
         let but_scale: Vec<_> =
             components.iter().map(|component| (&component.name, component.memory, &component.routes, &component.label)).collect();
-        let identity = Digest::of(format!("{version} {but_scale:?}").as_bytes());
+        let identity = Digest::of(format!("{version} {but_scale:?} {:?}", self.rules).as_bytes());
         let spec = AppSpecV1 { components: components.iter().map(component).collect() };
-        let frozen = Frozen::new(canonical(version, components, &self.rollout), spec);
+        let frozen = Frozen::new(canonical(version, components, &self.rollout, &self.rules), spec);
         self.request(Change::Deploy(Deploy { app: app.clone(), frozen, identity, protected: false, expected_version: None }))
     }
 
@@ -186,6 +199,7 @@ impl TestCluster {
         // Gateways count only during a release.
         let is_gated = |app: &AppId| self.state.app(app).and_then(|app| app.release.as_ref()).is_some_and(|release| release.is_gated());
         self.observed.releases.evidence.retain(|app, _| is_gated(app));
+        self.observed.overdue = self.pending.update(&self.state, self.now);
         self.observed.moves = self.rebalancer.update(&self.state, &self.observed, self.now);
         scheduler::plan(&self.state, &self.observed, self.now)
     }

@@ -123,7 +123,7 @@ pub(crate) async fn load(
         return Err(ApiError::new(Code::E0403, format!("the load report of {} came from {node}", report.node), ""));
     }
     let is_plausible = |load: &ComponentLoad| {
-        let figures = [load.in_flight_1s, load.in_flight_10s, load.finished, load.pressure];
+        let figures = [load.in_flight_1s, load.in_flight_10s, load.finished, load.pressure, load.cpu];
         figures.iter().all(|figure| (0.0..=LOAD_FIGURE_MAX).contains(figure))
     };
     if report.components.len() > REPORTED_PLACEMENTS_MAX || !report.components.iter().all(is_plausible) {

@@ -50,6 +50,7 @@ async fn rejects_load_report_of_another_node() {
         waiting: 2,
         finished: 100.0,
         pressure,
+        cpu: 0.0,
         capacity: None,
         instances: Vec::new(),
     };

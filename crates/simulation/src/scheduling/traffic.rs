@@ -101,6 +101,7 @@ fn idle_load(component: &ComponentId, capacity: Option<u32>) -> ComponentLoad {
         waiting: 0,
         finished: 0.0,
         pressure: 0.0,
+        cpu: 0.0,
         capacity,
         instances: Vec::new(),
     }

@@ -76,7 +76,7 @@ impl State {
             return false;
         }
         self.next_placement = id.next();
-        self.indexes.add_placement(&placement, self.artifact_of(&placement));
+        self.indexes.add_placement(&placement, self.footprint_of(&placement));
         self.placements.insert(placement);
         self.update_app(app, |record| {
             record.pending.remove(instance);
@@ -96,6 +96,8 @@ impl State {
         let held = record.active_revisions().any(|held| held == revision);
         let twice = self.indexes.running_placements.get(&(instance.clone(), revision)).is_some();
         let fits = booking == Booking::Parked || self.booked_memory(node).checked_add(need)? <= self.node(node)?.memory_bytes;
+        // No revision from before `SCHEDULING_SCHEMA` books processor time, so older entries keep their meaning.
+        let fits = fits && (booking == Booking::Parked || self.has_free_cpu(node, component.booked_cpu_millis()));
         let crowded = self.placement_count(node) >= PLACEMENTS_PER_NODE_MAX;
         (held && !failed && !twice && fits && !crowded).then_some(need)
     }
@@ -121,7 +123,8 @@ impl State {
         };
         let ComponentId { app, component } = &placement.instance.component;
         let spec = self.revision(app, placement.revision).and_then(|revision| revision.component(component.as_str()));
-        let Some(need) = spec.map(|spec| spec.instance_memory_bytes) else { return false };
+        let Some(spec) = spec.filter(|spec| self.has_free_cpu(placement.node, spec.booked_cpu_millis())) else { return false };
+        let need = spec.instance_memory_bytes;
         let after = self.booked_memory(placement.node).checked_add(need);
         let fits = self.node(placement.node).is_some_and(|node| after.is_some_and(|after| after <= node.memory_bytes));
         fits && self.set_booked(id, need)
@@ -134,9 +137,8 @@ impl State {
     fn set_booked(&mut self, id: PlacementId, memory_bytes: u64) -> bool {
         let Some(before) = self.placements.get(&id).cloned() else { return false };
         let after = Placement { memory_bytes, ..before.clone() };
-        let artifact = self.artifact_of(&before);
-        self.indexes.remove_placement(&before, artifact);
-        self.indexes.add_placement(&after, artifact);
+        self.indexes.remove_placement(&before, self.footprint_of(&before));
+        self.indexes.add_placement(&after, self.footprint_of(&after));
         self.placements.insert(after);
         self.update_app(&before.instance.component.app, |_| {});
         true
@@ -224,7 +226,7 @@ impl State {
     pub(super) fn remove_placement(&mut self, at: Timestamp, placement: &Placement, kind: EventKind, message: String) {
         let app = &placement.instance.component.app;
         self.placements.remove(&placement.id);
-        self.indexes.remove_placement(placement, self.artifact_of(placement));
+        self.indexes.remove_placement(placement, self.footprint_of(placement));
         self.update_app(app, |_| {});
         self.prune_revisions(app);
         self.record_event(at, kind, Some(app), placement.instance.to_string(), message);

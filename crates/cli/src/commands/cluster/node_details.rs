@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use api::v1::{EventQuery, EventView, InstanceView, MemberView, NodeState, NodeView};
-use model::id::Timestamp;
+use model::{id::Timestamp, placement::Taint};
 
 use super::resources::not_found;
 use crate::{
@@ -12,6 +12,7 @@ use crate::{
     output::{
         age::age,
         cluster as member_views,
+        sanitize::sanitize,
         table::indented,
         views::{self, TableShape, bytes},
     },
@@ -65,6 +66,10 @@ impl NodeDetails {
             field("Worker:", worker_status(node, now));
             field("Memory:", format!("{} of {} booked", bytes(node.memory_booked.0), bytes(node.memory.0)));
             field("Processor:", format!("{}m of {}m booked", node.cpu_booked.0, node.cpu.0));
+            let taints: Vec<String> = Taint::among(&node.labels).map(|taint| taint.to_string()).collect();
+            if !taints.is_empty() {
+                field("Taints:", sanitize(&taints.join(", ")).to_string());
+            }
         }
         let shape = TableShape { wide: true, namespaces: true, now };
         if !self.instances.is_empty() {

@@ -401,7 +401,7 @@ fn validates_canonical_app_json() {
           --> spec.components.web.resources.cpu
           = help: leave it at its default
     "#]]
-    .assert_eq(&refused(&|value| value["spec"]["components"]["web"]["resources"]["cpu"] = 1.into()));
+    .assert_eq(&refused(&|value| value["spec"]["components"]["web"]["resources"]["cpu"] = 0.into()));
     expect![[r#"
         error[E0106]: `resources.memory` of component `web` is 1
           --> spec.components.web.resources.memory

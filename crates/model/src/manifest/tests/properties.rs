@@ -10,7 +10,7 @@ use crate::{
     id::{Digest, Index, Name},
     kinds::{Build, Metadata},
     links::Links,
-    placement::Constraints,
+    placement::{Constraints, Toleration},
     quantity::{Bytes, Millis, Percent},
     reuse::{Reuse, ReuseMode},
     rollout::{self, Gate, RolloutSpec, Step},
@@ -133,7 +133,12 @@ fn operation() -> impl Strategy<Value = (Option<Health>, Constraints)> {
         http: HttpCheck { path, interval: Millis(interval), timeout: Millis(timeout), unhealthy_after },
     });
     let placement = (collection::btree_map("[a-z./]{1,6}", text(), 0..3), any::<Option<bool>>());
-    let placement = placement.prop_map(|(node_selector, rebalance)| Constraints { node_selector, rebalance });
+    let avoided = collection::vec("other/[a-z]{1,3}".prop_map(|text| text.parse().expect("a component")), 0..3);
+    let tolerations = collection::vec(("[a-z]{1,4}", option::of(text())).prop_map(|(key, value)| Toleration { key, value }), 0..3);
+    let placement =
+        (placement, avoided, tolerations, 0..3_u32).prop_map(|((node_selector, rebalance), anti_affinity, tolerations, priority)| {
+            Constraints { node_selector, rebalance, anti_affinity, tolerations, priority, ..Constraints::default() }
+        });
     (option::of(check), placement)
 }
 

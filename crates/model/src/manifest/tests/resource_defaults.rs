@@ -187,9 +187,9 @@ fn canonical_namespace_omits_empty_limits() {
         form.as_object_mut().expect("a map").remove("kind");
         assert!(namespace_from_canonical(form.clone()).is_ok());
     }
-    with["spec"]["limits"]["cpu"] = 7.into();
-    let output = namespace_from_canonical(with).expect_err("`cpu` is not supported");
-    assert!(output.to_string().contains("E0107") && output.to_string().contains("`spec.limits.cpu`"), "{output}");
+    with["spec"]["limits"]["cpu"] = 0.into();
+    let output = namespace_from_canonical(with).expect_err("`cpu` is out of range");
+    assert!(output.to_string().contains("E0106") && output.to_string().contains("`spec.limits.cpu`"), "{output}");
 }
 
 fn some_limits() -> impl Strategy<Value = Limits> {
