@@ -17,5 +17,6 @@ pub mod peer_credentials;
 pub mod rate;
 mod schema;
 pub mod store_client;
+pub mod tasks;
 pub mod time;
 pub mod v1;

@@ -294,6 +294,9 @@ pub struct AssignedProgram {
     /// Whether the leader may ask this node to call it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_cron: bool,
+    /// It belongs to a Job: it runs tasks, and answers no request.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_task: bool,
     /// Read-only files.
     #[serde(default)]
     pub files: Vec<AssignedFile>,

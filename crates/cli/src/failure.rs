@@ -66,7 +66,7 @@ impl Exit {
         let Some(code) = Code::parse(code) else { return Self::Error };
         match code {
             Code::E0402 => Self::NotFound,
-            Code::E0403 | Code::E0416 | Code::E0430 | Code::E0439 => Self::Conflict,
+            Code::E0403 | Code::E0416 | Code::E0430 | Code::E0439 | Code::E0443 => Self::Conflict,
             Code::E0211
             | Code::E0404
             | Code::E0410

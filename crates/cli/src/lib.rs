@@ -15,6 +15,7 @@ pub mod reconnect;
 mod release_verdict;
 mod rollout_report;
 pub mod rollout_watch;
+pub mod run_watch;
 pub mod session;
 pub mod terminal;
 mod verdict;

@@ -20,7 +20,7 @@ const LOG_LINES_ON_FAILURE: u32 = 20;
 const LOG_LINES_SEARCHED: u32 = 1_000;
 
 /// A worker stores lines every 20 ms, and a rollback can be faster.
-const LOG_DELAY: Duration = Duration::from_millis(100);
+pub const LOG_DELAY: Duration = Duration::from_millis(100);
 
 /// Prints `sentence` as the final line, with what the user needs to know about the release.
 pub async fn print(ended: &RolloutEnd, sentence: &str, session: &Session) {
@@ -50,8 +50,12 @@ pub fn next_command(ended: &RolloutEnd, session: &Session) -> Option<String> {
 
 /// Prints the last log lines of an app that failed.
 pub async fn print_last_log_lines(app: &AppId, session: &Session) {
-    let query = LogQuery { app: Some(app.clone()), tail: Some(LOG_LINES_ON_FAILURE), ..LogQuery::default() };
-    print_log(&read_log(&query, session).await, session);
+    print_last_lines(LogQuery { app: Some(app.clone()), ..LogQuery::default() }, session).await;
+}
+
+/// Prints the last lines that `query` selects.
+pub async fn print_last_lines(query: LogQuery, session: &Session) {
+    print_log(&read_log(&LogQuery { tail: Some(LOG_LINES_ON_FAILURE), ..query }, session).await, session);
 }
 
 /// Prints the request that failed the gate with its log lines, or else the last lines of the new revision.

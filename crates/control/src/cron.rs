@@ -52,11 +52,56 @@ pub struct Decision {
     pub next: Option<Timestamp>,
 }
 
-/// Remembers the next times, because most decisions find nothing due.
 #[derive(Debug, Default)]
 pub struct Planner {
-    /// With the `schedules` and `passed` that they follow from.
-    next_times: BTreeMap<TimerId, (String, Timestamp, Option<Timestamp>)>,
+    next_times: NextTimes<TimerId>,
+}
+
+/// Remembers the next time of each timer, with the schedules and the passed time that it follows from: most decisions find nothing due.
+#[derive(Debug)]
+pub(crate) struct NextTimes<K>(BTreeMap<K, (String, Timestamp, Option<Timestamp>)>);
+
+/// What a schedule asks for.
+pub(crate) enum Due {
+    /// Nothing until then.
+    At(Timestamp),
+    /// Times were missed.
+    Skip { until: Timestamp, reason: String },
+    /// A run for this time.
+    Now(Timestamp),
+}
+
+impl<K> Default for NextTimes<K> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<K: Ord + Clone> NextTimes<K> {
+    pub(crate) fn retain(&mut self, is_kept: impl Fn(&K) -> bool) {
+        self.0.retain(|id, _| is_kept(id));
+    }
+
+    /// `text` stands for `triggers`, and no time up to `passed` runs. `None` if no further time comes.
+    pub(crate) fn due(&mut self, id: &K, text: &str, triggers: &[&CronTrigger], passed: Timestamp, now: Timestamp) -> Option<Due> {
+        if self.0.get(id).is_none_or(|(known, after, _)| (known.as_str(), *after) != (text, passed)) {
+            self.0.insert(id.clone(), (text.to_owned(), passed, next_time(triggers, passed)));
+        }
+        let first = self.0.get(id)?.2?;
+        if first > now {
+            return Some(Due::At(first));
+        }
+        let (schedules, oldest) = (parsed(triggers), passed.max(Timestamp(now.0.saturating_sub(CATCH_UP_MILLIS))));
+        let due = std::iter::successors(Some(oldest), |time| next_of(&schedules, *time)).skip(1).take_while(|time| *time <= now);
+        let missed = format!("the cluster had no leader at {}", Time::from(first));
+        Some(match due.last() {
+            None => Due::Skip { until: now, reason: format!("{missed}, and that is more than an hour ago") },
+            Some(time) if time > first => {
+                Due::Skip { until: Timestamp(time.0 - 1), reason: format!("{missed}; only the latest missed time is caught up") }
+            }
+            Some(time) => Due::Now(time),
+        })
+    }
 }
 
 enum Next {
@@ -72,7 +117,7 @@ impl Planner {
             return decision;
         }
         let mut wanted: BTreeMap<_, _> = state.apps().flat_map(|app| triggers(state, app)).collect();
-        self.next_times.retain(|id, _| wanted.contains_key(id));
+        self.next_times.retain(|id| wanted.contains_key(id));
         for (id, _) in state.timers() {
             wanted.entry(id.clone()).or_default();
         }
@@ -99,27 +144,15 @@ impl Planner {
     }
 
     fn fire(&mut self, id: &TimerId, timer: &Timer, triggers: &[&CronTrigger], now: Timestamp) -> Option<Next> {
-        if self.next_times.get(id).is_none_or(|(schedules, passed, _)| (schedules, *passed) != (&timer.schedules, timer.passed)) {
-            self.next_times.insert(id.clone(), (timer.schedules.clone(), timer.passed, next_time(triggers, timer.passed)));
-        }
-        let first = self.next_times.get(id)?.2?;
-        if first > now {
-            return Some(Next::At(first));
-        }
-        let (schedules, oldest) = (parsed(triggers), timer.passed.max(Timestamp(now.0.saturating_sub(CATCH_UP_MILLIS))));
-        let due = std::iter::successors(Some(oldest), |time| next_of(&schedules, *time)).skip(1).take_while(|time| *time <= now);
-        let missed = format!("the cluster had no leader at {}", Time::from(first));
-        Some(Next::Step(match (due.last(), timer.open_run()) {
-            (None, _) => TimerStep::Skip { until: now, reason: format!("{missed}, and that is more than an hour ago") },
-            (Some(time), _) if time > first => {
-                TimerStep::Skip { until: Timestamp(time.0 - 1), reason: format!("{missed}; only the latest missed time is caught up") }
-            }
-            (Some(time), Some(run)) => TimerStep::Skip {
+        Some(match (self.next_times.due(id, &timer.schedules, triggers, timer.passed, now)?, timer.open_run()) {
+            (Due::At(time), _) => Next::At(time),
+            (Due::Skip { until, reason }, _) => Next::Step(TimerStep::Skip { until, reason }),
+            (Due::Now(time), Some(run)) => Next::Step(TimerStep::Skip {
                 until: time,
                 reason: format!("at {} the run of {} had not ended", Time::from(time), Time::from(run.time)),
-            },
-            (Some(time), None) => TimerStep::Fire { time },
-        }))
+            }),
+            (Due::Now(time), None) => Next::Step(TimerStep::Fire { time }),
+        })
     }
 }
 

@@ -150,6 +150,17 @@ pub fn incompatibilities(inspection: &Inspection, component: &Component, name: &
     problems
 }
 
+/// What prevents the artifact from being the source of a Job, beside its [`incompatibilities`].
+pub fn task_problem(inspection: &Inspection, name: &Name) -> Option<Problem> {
+    let (label, help) = match () {
+        () if inspection.exports_run() || wasi_03_prerelease(inspection).is_some() => return None,
+        () if handles_http(inspection) => ("it answers requests", "to call it at scheduled times, use `kind: App` with `triggers.cron`"),
+        () => ("no program", "build a program (in Rust `fn main`, for the target wasm32-wasip2)"),
+    };
+    let problem = Problem::new(Code::E0205, format!("the source of component `{name}` exports no `wasi:cli/run` of WASI 0.2 or 0.3"));
+    Some(problem.at(format!("spec.components.{name}.source")).label(label).help(help))
+}
+
 /// True when the component can handle requests of a route.
 pub fn handles_http(inspection: &Inspection) -> bool {
     let is_offered = |export: &Export| {

@@ -24,6 +24,7 @@ pub struct LogFilter {
     since: Option<Timestamp>,
     grep: Option<String>,
     request: Option<String>,
+    request_prefix: Option<String>,
     status: Option<std::ops::RangeInclusive<u16>>,
     access: bool,
     no_health_checks: bool,
@@ -45,6 +46,7 @@ impl TryFrom<LogQuery> for LogFilter {
             since: query.since.map(|time| time.0),
             grep: query.grep,
             request: query.request,
+            request_prefix: query.request_prefix,
             access: query.access,
             no_health_checks: query.no_health_checks,
             tail: query.tail.map_or(QUERY_LINES_MAX, |tail| (tail as usize).min(QUERY_LINES_MAX)),
@@ -95,6 +97,7 @@ impl LogFilter {
             && self.selects_component(component)
             && self.since.is_none_or(|since| at.0 >= since)
             && self.request.as_deref().is_none_or(|pattern| request == Some(pattern))
+            && self.request_prefix.as_deref().is_none_or(|prefix| request.is_some_and(|id| id.starts_with(prefix)))
             && !(self.no_health_checks && kind == LogKind::Lines && request == Some(HEALTH_CHECK_REQUEST_ID))
             && self.grep.as_deref().is_none_or(|pattern| matches_text(entry, text, pattern))
     }

@@ -10,6 +10,7 @@ use crate::{
     egress::Egress,
     health::Health,
     id::{AppId, Digest, Name},
+    job::JobSpec,
     limits::TIMEOUT_DEFAULT,
     links::Links,
     placement::Constraints,
@@ -62,6 +63,11 @@ impl App {
         self.routes().filter(move |(.., route)| route.auth.is_none() && route.redirect.is_none() && is_opened(route))
     }
 
+    /// `App` or `Job`.
+    pub fn kind(&self) -> &'static str {
+        if self.spec.job.is_some() { "Job" } else { "App" }
+    }
+
     /// The app's id.
     pub fn id(&self) -> AppId {
         AppId { namespace: self.metadata.namespace.clone(), name: self.metadata.name.clone() }
@@ -77,6 +83,9 @@ pub struct AppSpec {
     /// How a new revision takes over.
     #[serde(default, skip_serializing_if = "RolloutSpec::is_usual")]
     pub rollout: RolloutSpec,
+    /// Makes it a Job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<JobSpec>,
 }
 
 /// One named Wasm component of an app.

@@ -14,6 +14,7 @@ use crate::{
     cron::CronTrigger,
     egress::EgressRule,
     id::{Digest, Name},
+    job::JobSpec,
     kinds::SecretReference,
     limits::CPU_UNBOOKED_MAX,
     links::LinkTarget,
@@ -41,6 +42,7 @@ struct Derived {
     has_triggers: bool,
     cron: Vec<(Name, CronTrigger)>,
     has_auth: bool,
+    job: Option<JobSpec>,
     acme_hosts: BTreeSet<String>,
     api_keys: BTreeSet<Name>,
     placements: BTreeMap<Name, Constraints>,
@@ -84,7 +86,7 @@ impl Frozen {
 
     /// Whether instances of `component` may move to even out the nodes.
     pub fn rebalances(&self, component: &Name) -> bool {
-        self.derived().placements.get(component).and_then(|placement| placement.rebalance).unwrap_or(true)
+        self.job().is_none() && self.derived().placements.get(component).and_then(|placement| placement.rebalance).unwrap_or(true)
     }
 
     /// How this revision takes over from the one before.
@@ -123,6 +125,11 @@ impl Frozen {
         &self.derived().cron
     }
 
+    /// What makes it a Job.
+    pub fn job(&self) -> Option<&JobSpec> {
+        self.derived().job.as_ref()
+    }
+
     fn derived(&self) -> &Derived {
         self.derived.get_or_init(|| {
             let app = serde_json::from_str::<App>(&self.canonical).ok();
@@ -136,6 +143,7 @@ impl Frozen {
                 has_auth: routes().any(|route| route.auth.is_some()),
                 acme_hosts: routes().filter(|route| route.orders_certificate()).map(|route| route.host.clone()).collect(),
                 api_keys: routes().filter_map(|route| route.api_keys().cloned()).collect(),
+                job: app.as_ref().and_then(|app| app.spec.job.clone()),
                 has_links: components().any(|component| !component.links.is_empty()),
                 has_triggers: components().any(|component| component.message_trigger().is_some()),
                 cron: (app.iter().flat_map(|app| &app.spec.components))
@@ -323,7 +331,8 @@ const IDLE_MILLIS: u64 = 60_000;
 
 /// The scale of each component of `app` that sets one.
 pub fn scales(app: &App) -> BTreeMap<Name, ScaleV1> {
-    let scale = |component: &Component| match component.scale {
+    let of_job = app.spec.job.as_ref().map(|_| JobSpec::scale());
+    let scale = |component: &Component| match *of_job.as_ref().unwrap_or(&component.scale) {
         Scale::Unset => None,
         Scale::PerNode => Some(ScaleV1::PerNode),
         Scale::Fixed { instances } => Some(ScaleV1::Fixed { instances }),

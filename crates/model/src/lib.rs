@@ -17,6 +17,7 @@ pub mod frozen;
 pub mod gate;
 pub mod health;
 pub mod id;
+pub mod job;
 pub mod kinds;
 pub mod limits;
 pub mod links;

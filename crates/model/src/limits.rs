@@ -154,3 +154,12 @@ pub const TALLY_MAX: u32 = 2_048;
 
 /// Cron triggers of a component. Each path is a record of the replicated state.
 pub const SCHEDULES_MAX: usize = 16;
+
+/// Tasks of a run. A node runs that many empty ones in half an hour; more items than that belong into one task each thousand, or into a Queue.
+pub const COMPLETIONS_MAX: u32 = 10_000_000;
+
+/// One attempt of a task. A drain waits for it.
+pub const TASK_TIMEOUT_MAX: Millis = Millis(7 * 86_400_000);
+
+/// The arguments of one run, which the state keeps with it.
+pub const RUN_ARGS_BYTES_MAX: usize = 8 * 1024;

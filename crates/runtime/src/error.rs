@@ -218,8 +218,7 @@ impl SandboxError {
         let text = self.to_string().replacen("the component", "the task", 1);
         let (text, setting) = match self {
             Self::Timeout { after } => (format!("the task did not end within {} ms", after.as_millis()), "timeout"),
-            Self::Memory { .. } => (text, "resources.memory"),
-            Self::InstanceMemory { .. } => (text, "resources.instanceMemory"),
+            Self::Memory { .. } | Self::InstanceMemory { .. } => (text, "resources.memory"),
             Self::CpuTime { .. } => (text, "resources.cpuTime"),
             _ => return text,
         };

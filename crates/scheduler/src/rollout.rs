@@ -178,10 +178,15 @@ impl<'a> AppPlanner<'a> {
     fn targets(&self) -> Vec<RevisionNumber> {
         let wanted = self.app.wanted;
         let mut targets: Vec<RevisionNumber> = self.app.serving.into_iter().filter(|serving| *serving != wanted).collect();
-        if !self.has_failed() || self.app.serving == Some(wanted) {
+        if !self.has_failed() && !self.waits_for_runs() || self.app.serving == Some(wanted) {
             targets.push(wanted);
         }
         targets
+    }
+
+    /// Whether this is a Job whose serving revision has runs that have not ended. The next one takes over after them.
+    fn waits_for_runs(&self) -> bool {
+        self.state.job(&self.app.id).is_some_and(|job| job.open_runs().any(|run| self.app.serving == Some(run.revision)))
     }
 
     fn has_failed(&self) -> bool {

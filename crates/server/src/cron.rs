@@ -4,7 +4,6 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use api::mesh::{CronCall, CronFailure, CronProgress};
-use consensus::Leadership;
 use control::cron::{self, Planner};
 use model::{
     cron::TimerId,
@@ -23,6 +22,7 @@ use tokio::{
 use crate::{
     clock,
     context::ServerContext,
+    leading::while_leading,
     limits::{CRON_BATCH_MAX, CRON_IDLE_EVERY, CRON_PAUSE, CRON_SILENCE_MAX},
     worker_client::WorkerNode,
 };
@@ -32,15 +32,7 @@ type Attempt = (Index, u32);
 
 /// Runs until the process stops.
 pub(crate) async fn run(context: Arc<ServerContext>) {
-    let mut leadership = context.replica.consensus.leadership();
-    loop {
-        let is_leading = matches!(*leadership.borrow_and_update(), Leadership::Leading { .. });
-        tokio::select! {
-            () = context.replica.stop.cancelled() => return,
-            changed = leadership.changed() => if changed.is_err() { return },
-            () = lead(&context), if is_leading => {}
-        }
-    }
+    while_leading(&context.replica, || lead(&context)).await;
 }
 
 async fn lead(context: &Arc<ServerContext>) {

@@ -29,7 +29,9 @@ mod error;
 mod extract;
 mod forward;
 mod handlers;
+mod jobs;
 mod leader;
+mod leading;
 mod limits;
 mod listener;
 mod liveness;
@@ -231,6 +233,7 @@ async fn run_tasks(context: &Arc<ServerContext>, writes: mpsc::Receiver<batch::Q
     tasks.spawn(authority::run(context.clone()));
     tasks.spawn(acme::run(context.clone()));
     tasks.spawn(cron::run(context.clone()));
+    tasks.spawn(jobs::run(context.clone()));
     tasks.spawn(log_watermark::run(replica.clone(), data.clone()));
     let storage = StorageSettings { data: data.clone(), control_group: context.settings.group, profile: context.settings.profile.into() };
     tasks.spawn(stores::lifecycle::run(context.stores.member.clone(), storage));

@@ -324,3 +324,12 @@ pub const CRON_SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Steps of timers in one write: many apps choose midnight.
 pub const CRON_BATCH_MAX: usize = 256;
+
+/// Between two entries with nothing but the progress of tasks, however many have run. After a lost node at most this much work is repeated.
+pub const JOB_PROGRESS_EVERY: Duration = Duration::from_secs(1);
+
+/// After a question about tasks without an answer, and after steps that could not be written.
+pub const JOB_PAUSE: Duration = Duration::from_millis(200);
+
+/// Steps of runs in one entry: those of the widest run, at about 60 bytes each.
+pub const JOB_STEPS_MAX: usize = 3_000;

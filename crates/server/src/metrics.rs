@@ -7,7 +7,10 @@ use prometheus_client::{
     registry::Registry,
 };
 use scheduler::moves;
-use state::command::{Plan, PlanStep, ReleaseStep, TimerStep};
+use state::{
+    State,
+    command::{Plan, PlanStep, ReleaseStep, RunOutcome, TimerStep},
+};
 
 /// Clones share the counters.
 #[derive(Debug, Default, Clone)]
@@ -25,6 +28,9 @@ pub(crate) struct Metrics {
     cron_succeeded: Counter,
     cron_failed: Counter,
     cron_skipped: Counter,
+    runs_succeeded: Counter,
+    runs_failed: Counter,
+    tasks_succeeded: Counter,
     pub(crate) certificates_issued: Counter,
     pub(crate) certificates_failed: Counter,
     pub(crate) certificates_missing: Gauge,
@@ -63,6 +69,19 @@ impl Metrics {
         };
     }
 
+    /// Counts what the runs that were open `before` have done since.
+    pub(crate) fn count_runs(&self, before: &State, after: &State) {
+        for (id, earlier) in before.jobs().flat_map(|(id, job)| job.open_runs().map(move |run| (id, run))) {
+            let Some(run) = after.job(id).and_then(|job| job.run(earlier.number)) else { continue };
+            self.tasks_succeeded.inc_by(run.succeeded.saturating_sub(earlier.succeeded).into());
+            match run.outcome.as_ref().filter(|_| run.ended_at.is_some()) {
+                Some(RunOutcome::Succeeded) => self.runs_succeeded.inc(),
+                Some(RunOutcome::Failed(_)) => self.runs_failed.inc(),
+                Some(RunOutcome::Cancelled(_)) | None => 0,
+            };
+        }
+    }
+
     /// Counts the steps of a plan that was written.
     pub(crate) fn count_plan(&self, plan: &Plan) {
         let is_move = |step: &&PlanStep| matches!(step, PlanStep::Stop { why, .. } if moves::is_move(why));
@@ -91,6 +110,9 @@ impl Metrics {
         registry.register("cron_runs_succeeded", "Runs of cron triggers that succeeded under this leader", self.cron_succeeded.clone());
         registry.register("cron_runs_failed", "Runs of cron triggers that failed for good under this leader", self.cron_failed.clone());
         registry.register("cron_skips", "How often this leader let scheduled times pass without a run", self.cron_skipped.clone());
+        registry.register("job_runs_succeeded", "Runs of Jobs that succeeded under this leader", self.runs_succeeded.clone());
+        registry.register("job_runs_failed", "Runs of Jobs that failed under this leader", self.runs_failed.clone());
+        registry.register("job_tasks_succeeded", "Tasks of Jobs that succeeded under this leader", self.tasks_succeeded.clone());
         let help = "Certificates that this server got from the issuer as the leader";
         registry.register("acme_certificates_issued", help, self.certificates_issued.clone());
         registry.register("acme_orders_failed", "Orders of certificates that failed on this server", self.certificates_failed.clone());

@@ -30,7 +30,7 @@ use crate::{
     extract::JsonResponse,
     forward,
     handlers::{
-        apply, apps, artifacts, authority, cluster, events, health, join, logs, members, metrics, node, nodes, peer, queues, rate,
+        apply, apps, artifacts, authority, cluster, events, health, jobs, join, logs, members, metrics, node, nodes, peer, queues, rate,
         snapshot, storage_protocol, stores, tokens, top, traffic, triggers, values, watch, why,
     },
     listener::limits::ANONYMOUS_BODY_BYTES_MAX,
@@ -70,6 +70,7 @@ impl Endpoint {
 /// The endpoints for users.
 pub(crate) fn public_endpoints() -> Vec<Endpoint> {
     let mut endpoints = app_endpoints();
+    endpoints.extend(job_endpoints());
     endpoints.extend(write_endpoints());
     endpoints.extend(cluster_endpoints());
     endpoints.extend(member_endpoints());
@@ -113,6 +114,25 @@ fn app_endpoints() -> Vec<Endpoint> {
             .request(Content::Json(shape::<v1::ScaleRequest>()))
             .response(Content::Json(shape::<v1::ObjectAnswer>())),
         Endpoint::new(Method::GET, WATCH, "Watch an app's status", get(apps::watch)).response(Content::Lines(shape::<v1::WatchEvent>())),
+    ]
+}
+
+fn job_endpoints() -> Vec<Endpoint> {
+    const JOB: &str = "/v1/namespaces/{namespace}/jobs/{job}";
+    const RUNS: &str = "/v1/namespaces/{namespace}/jobs/{job}/runs";
+    const CANCEL: &str = "/v1/namespaces/{namespace}/jobs/{job}/cancel";
+    vec![
+        Endpoint::new(Method::GET, "/v1/jobs", "List Jobs in pages: pass `next` as `after` for the next one", get(apps::list_jobs))
+            .query(shape::<apps::Page>())
+            .response(Content::List(shape::<v1::AppView>())),
+        Endpoint::new(Method::GET, JOB, "Read a Job with its runs; the paths of an app watch and delete it", get(jobs::read))
+            .response(Content::Json(shape::<v1::AppView>())),
+        Endpoint::new(Method::POST, RUNS, "Start a run of a Job", post(jobs::run))
+            .request(Content::Json(shape::<v1::RunRequest>()))
+            .response(Content::Json(shape::<v1::RunView>())),
+        Endpoint::new(Method::POST, CANCEL, "Cancel a run of a Job", post(jobs::cancel))
+            .request(Content::Json(shape::<v1::CancelRequest>()))
+            .response(Content::Json(shape::<v1::RunView>())),
     ]
 }
 

@@ -9,13 +9,14 @@ use std::{
 };
 
 use api::{
-    client::{ClientError, Server, empty},
+    client::{ClientError, Server, full},
     mesh::{CronCall, CronProgress, STATUS_PATH, WorkerStatus},
+    tasks::{TASKS_PATH, TaskOrder, TaskReport},
     v1::ErrorBody,
 };
 use axum::{
     body::Body,
-    http::{Method, Request, StatusCode},
+    http::{Method, Request, StatusCode, header::CONTENT_TYPE},
 };
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
@@ -78,26 +79,33 @@ impl WorkerClient {
 
     /// Starts the call of a cron trigger, or asks for its result.
     pub(crate) async fn call_cron(&self, worker: &WorkerNode, call: &CronCall) -> Result<CronProgress, ApiError> {
-        let answer = whole(worker, self.send(worker, Method::POST, call.target()).await?).await?;
+        let answer = whole(worker, self.send(worker, Method::POST, call.target(), Bytes::new()).await?).await?;
+        serde_json::from_slice(&answer).map_err(|error| unavailable(worker, &error.to_string()))
+    }
+
+    /// Gives a worker the tasks of Jobs, and waits a moment for news of them.
+    pub(crate) async fn order_tasks(&self, worker: &WorkerNode, order: &TaskOrder) -> Result<TaskReport, ApiError> {
+        let json = serde_json::to_vec(order).expect("wire types have string keys only");
+        let answer = whole(worker, self.send(worker, Method::POST, TASKS_PATH.to_owned(), json.into()).await?).await?;
         serde_json::from_slice(&answer).map_err(|error| unavailable(worker, &error.to_string()))
     }
 
     /// Returns the answer as a stream.
     pub(crate) async fn stream(&self, worker: &WorkerNode, path: &str, query: &str) -> Result<Body, ApiError> {
-        self.send(worker, Method::GET, if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") }).await
+        self.send(worker, Method::GET, if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") }, Bytes::new()).await
     }
 
-    async fn send(&self, worker: &WorkerNode, method: Method, uri: String) -> Result<Body, ApiError> {
-        let builder = Request::builder().method(method).uri(uri);
+    async fn send(&self, worker: &WorkerNode, method: Method, uri: String, json: Bytes) -> Result<Body, ApiError> {
+        let builder = Request::builder().method(method).uri(uri).header(CONTENT_TYPE, "application/json");
         let wrong = |error| ApiError::new(Code::E0408, format!("cannot forward the query: {error}"), "");
         let late = |_| unavailable(worker, "no answer in time");
         let (status, body) = if worker.id == self.node {
-            let request = builder.body(empty()).map_err(wrong)?;
+            let request = builder.body(full(json)).map_err(wrong)?;
             let unreached = |error: ClientError| unavailable(worker, &chain(&error));
             let (head, body) = timeout(WORKER_ANSWER_MAX, self.own.send(request)).await.map_err(late)?.map_err(unreached)?.into_parts();
             (head.status, Body::new(body))
         } else {
-            let request = builder.body(Body::empty()).map_err(wrong)?;
+            let request = builder.body(Body::from(json)).map_err(wrong)?;
             let answer = self.peers.request(worker.id.0, Lane::Mesh, request, WORKER_ANSWER_MAX).await;
             let (head, body) = answer.map_err(|error| unavailable(worker, &chain(&error)))?.into_parts();
             (head.status, Body::new(body))

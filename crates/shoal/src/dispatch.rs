@@ -5,8 +5,8 @@ use std::{io::Write as _, process::ExitCode};
 use clap::{CommandFactory, Parser, Subcommand};
 use cli::{
     commands::{
-        apply, cluster, completions, data, delete, describe, diff, events, explain, get, http, inspect, lint, logs, new, plan, rollout,
-        run, scale, schema, top, trigger, version, wait, why,
+        apply, cluster, completions, data, delete, describe, diff, events, explain, get, http, inspect, job, lint, logs, new, plan,
+        rollout, run, scale, schema, top, trigger, version, wait, why,
     },
     context,
     failure::{Exit, Failure, Outcome},
@@ -68,6 +68,9 @@ enum Command {
     Delete(delete::DeleteArgs),
     /// Set the number of instances of a component.
     Scale(scale::ScaleArgs),
+    /// Run Jobs, and show and cancel their runs.
+    #[command(subcommand)]
+    Job(job::JobCommand),
     /// Run a cron trigger now, and end with its result.
     Trigger(trigger::TriggerArgs),
     /// Wait until an app is ready or deleted.
@@ -140,6 +143,7 @@ impl Command {
                 | Self::Describe(_)
                 | Self::Delete(_)
                 | Self::Scale(_)
+                | Self::Job(_)
                 | Self::Trigger(_)
                 | Self::Wait(_)
                 | Self::Logs(_)
@@ -160,6 +164,7 @@ impl Command {
             Self::Get(args) => !args.watches(),
             Self::Top(args) => !args.watches(),
             Self::Events(args) => !args.watches(),
+            Self::Job(command) => command.is_read_only(),
             Self::Member(args) => args.is_read_only(),
             Self::Node(args) => args.is_read_only(),
             Self::Secret(args) => args.is_read_only(),
@@ -259,6 +264,7 @@ async fn dispatch(command: Command, session: &Session) -> Outcome {
         Command::Describe(args) => describe::run(args, session).await,
         Command::Delete(args) => delete::run(args, session).await,
         Command::Scale(args) => scale::run(args, session).await,
+        Command::Job(command) => job::run(command, session).await,
         Command::Trigger(args) => trigger::run(args, session).await,
         Command::Wait(args) => wait::run(args, session).await,
         Command::Logs(args) => logs::run(args, session).await,

@@ -135,6 +135,14 @@ pub enum Applied {
     Triggered {
         run: Index,
     },
+    JobsAdvanced {
+        /// The steps that still fitted.
+        done: u32,
+    },
+    /// A run of a Job was started or cancelled.
+    RunChanged {
+        run: u64,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

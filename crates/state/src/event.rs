@@ -95,6 +95,11 @@ pub enum EventKind {
     CronFailed,
     /// A scheduled time has passed without a run.
     CronSkipped,
+    /// A run of a Job has failed.
+    RunFailed,
+    RunCancelled,
+    /// A task was lost with its instance, and runs again.
+    TaskInterrupted,
 }
 
 impl EventKind {
@@ -150,6 +155,9 @@ impl EventKind {
             Self::CertificateFailed => "CertificateFailed",
             Self::CronFailed => "CronFailed",
             Self::CronSkipped => "CronSkipped",
+            Self::RunFailed => "RunFailed",
+            Self::RunCancelled => "RunCancelled",
+            Self::TaskInterrupted => "TaskInterrupted",
         }
     }
 }

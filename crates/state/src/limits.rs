@@ -124,3 +124,18 @@ pub fn truncated(text: &str) -> String {
 /// A recovered group continues at the next multiple of this index, so that lost indexes, node ids and placement ids are
 /// never reused. A cluster with 5,000 entries a second needs two days for as many.
 pub const RECOVERY_STEP: u64 = 1_000_000_000;
+
+/// Runs of one Job that have not ended: a schedule with `overlap: allow` and tasks that hang must not fill the cluster.
+pub const OPEN_RUNS_MAX: usize = 16;
+
+/// Kept runs of one Job that succeeded.
+pub const SUCCEEDED_RUNS_KEPT: usize = 3;
+
+/// Kept runs of one Job that failed or were cancelled; these are the ones that people look for.
+pub const FAILED_RUNS_KEPT: usize = 10;
+
+/// For this long any run is kept, so that the command that waits for it finds its result, also after an election.
+pub const RECENT_RUN_MILLIS: u64 = 60_000;
+
+/// Kept runs of one Job that are recent.
+pub const RECENT_RUNS_KEPT: usize = 64;

@@ -20,8 +20,8 @@ use crate::{
     limits::{AUDIT_MAX, EVENTS_MAX},
     record::{
         AcmeFailure, ApiTokenRecord, AppRecord, AuditEntry, AuditOutcome, Authorities, ClusterRecord, ClusterSettings, ConfigRecord,
-        IdempotencyRecord, JoinTokenRecord, NamespaceRecord, NodeRecord, Placement, QueueRecord, Release, Revision, SecretRecord,
-        StorageGroup, StoreRecord, Timer, Unserved,
+        IdempotencyRecord, JobRecord, JoinTokenRecord, NamespaceRecord, NodeRecord, Placement, QueueRecord, Release, Revision,
+        SecretRecord, StorageGroup, StoreRecord, Timer, Unserved,
     },
     ring_buffer::RingBuffer,
     set_hash::SetMember,
@@ -113,6 +113,7 @@ enum RecordV1<'a> {
     AcmeAccount(Cow<'a, AcmeAccount>),
     AcmeFailure(String, Cow<'a, AcmeFailure>),
     Timer(TimerId, Cow<'a, Timer>),
+    Job(AppId, Cow<'a, JobRecord>),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -196,6 +197,7 @@ impl State {
             .chain(self.acme_account.as_deref().map(Cow::Borrowed).map(RecordV1::AcmeAccount))
             .chain(self.acme_failures.iter().map(|(host, failure)| RecordV1::AcmeFailure(host.clone(), Cow::Borrowed(failure))))
             .chain(self.timers.iter().map(|(id, timer)| RecordV1::Timer(id.clone(), Cow::Borrowed(timer))))
+            .chain(self.jobs.iter().map(|(id, job)| RecordV1::Job(id.clone(), Cow::Borrowed(job))))
     }
 
     fn rotated_authorities(&self) -> impl Iterator<Item = &Authorities> {
@@ -356,6 +358,7 @@ impl SnapshotRestore {
             | RecordV1::Availability(..)
             | RecordV1::Release(..)
             | RecordV1::Timer(..)
+            | RecordV1::Job(..)
             | RecordV1::AcmeFailure(..) => self.merge_supplement(record)?,
             RecordV1::End(count) => {
                 self.ended = true;
@@ -413,6 +416,11 @@ impl SnapshotRestore {
             RecordV1::Timer(id, timer) => {
                 let twice = state.timers.contains_key(&id);
                 state.timers.insert_mut(id, timer.into_owned());
+                Ok(twice)
+            }
+            RecordV1::Job(id, job) => {
+                let twice = state.jobs.contains_key(&id);
+                state.jobs.insert_mut(id, job.into_owned());
                 Ok(twice)
             }
             _ => Ok(false),
@@ -484,6 +492,7 @@ fn rank(record: &RecordV1<'_>) -> u8 {
         RecordV1::AcmeAccount(_) => 26,
         RecordV1::AcmeFailure(..) => 27,
         RecordV1::Timer(..) => 28,
+        RecordV1::Job(..) => 29,
         RecordV1::End(_) => u8::MAX,
     }
 }

@@ -15,8 +15,8 @@ use crate::{
     indexes::Indexes,
     limits::{AUDIT_MAX, EVENTS_MAX},
     record::{
-        AcmeFailure, ApiTokenRecord, AppRecord, AuditEntry, Authorities, ClusterRecord, ClusterSettings, ConfigRecord, JoinTokenRecord,
-        NamespaceRecord, NodeRecord, Placement, QueueRecord, Revision, SecretRecord, StorageGroup, StoreRecord, Timer,
+        AcmeFailure, ApiTokenRecord, AppRecord, AuditEntry, Authorities, ClusterRecord, ClusterSettings, ConfigRecord, JobRecord,
+        JoinTokenRecord, NamespaceRecord, NodeRecord, Placement, QueueRecord, Revision, SecretRecord, StorageGroup, StoreRecord, Timer,
     },
     reported_hashes::ReportedHashes,
     ring_buffer::RingBuffer,
@@ -54,6 +54,7 @@ pub struct State {
     /// By host.
     pub(crate) acme_failures: RedBlackTreeMapSync<String, AcmeFailure>,
     pub(crate) timers: RedBlackTreeMapSync<TimerId, Timer>,
+    pub(crate) jobs: RedBlackTreeMapSync<AppId, JobRecord>,
     pub(crate) indexes: Indexes,
     pub(crate) watch_cache: WatchCache,
     /// Set by [`State::dry_run`]. Neither hashed nor part of a snapshot.
@@ -95,6 +96,7 @@ impl State {
             acme_account: None,
             acme_failures: RedBlackTreeMapSync::new_sync(),
             timers: RedBlackTreeMapSync::new_sync(),
+            jobs: RedBlackTreeMapSync::new_sync(),
             indexes: Indexes::empty(),
             watch_cache: WatchCache::since(Index(0)),
             is_dry_run: false,

@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     assignment_state::{AgentStatus, AssignmentState, ProgramKey, is_same_program},
     backoff::Backoff,
+    busy_instances::BusyInstances,
     control_plane::AssignmentOffer,
     drains::Drains,
     endpoints::Endpoints,
@@ -62,6 +63,7 @@ pub struct Agent<E: Engine> {
     /// Receives the routing table, and counts requests in flight.
     pub gateway: gateway::Handle,
     pub feed: GatewayFeed,
+    pub busy: BusyInstances,
     /// How long a withdrawn instance may finish its requests.
     pub drain_max: Duration,
     pub status: watch::Sender<AgentStatus>,
@@ -112,7 +114,7 @@ impl<E: Engine> Agent<E> {
     ) {
         let mut work = RunningAgent {
             checks: HealthChecks::new(self.programs.clone()),
-            drains: Drains::new(self.gateway.clone(), self.drain_max),
+            drains: Drains::new(self.gateway.clone(), self.busy.clone(), self.drain_max),
             agent: self,
             state: AssignmentState::default(),
             secrets: SecretStore::default(),

@@ -10,11 +10,12 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use crate::assignment_state::AssignmentState;
+use crate::{assignment_state::AssignmentState, busy_instances::BusyInstances};
 
 /// The drains of this node. They advance only in [`Drains::next_ended`].
 pub struct Drains {
     gateway: gateway::Handle,
+    busy: BusyInstances,
     /// How long an instance that has not moved may finish its requests.
     drain_max: Duration,
     /// When the requests of each placement are cut; none while it is marked as moved.
@@ -23,8 +24,8 @@ pub struct Drains {
 }
 
 impl Drains {
-    pub fn new(gateway: gateway::Handle, drain_max: Duration) -> Self {
-        Self { gateway, drain_max, cut_at: BTreeMap::new(), running: FuturesUnordered::new() }
+    pub fn new(gateway: gateway::Handle, busy: BusyInstances, drain_max: Duration) -> Self {
+        Self { gateway, busy, drain_max, cut_at: BTreeMap::new(), running: FuturesUnordered::new() }
     }
 
     /// Begins the drain of an instance that the next table lacks. It lasts at least `callable_for`.
@@ -32,11 +33,13 @@ impl Drains {
         let now = Instant::now();
         let (sender, cut_at) = watch::channel(cut_time(None, is_moved, now + self.drain_max));
         self.cut_at.insert(placement, sender);
-        let gateway = self.gateway.clone();
+        let (gateway, busy) = (self.gateway.clone(), self.busy.clone());
         let drain_max = self.drain_max;
         self.running.push(Box::pin(async move {
             sleep_until(now + callable_for).await;
             drain(&gateway, &target, cut_at, drain_max).await;
+            // A task has its own timeout.
+            busy.until_idle(placement).await;
             placement
         }));
     }

@@ -40,6 +40,11 @@ pub trait Engine: Send + Sync + 'static {
     /// Sends a health check to the instance `ordinal` of `program`.
     fn check(&self, program: &Arc<Self::Program>, ordinal: u32, check: &HttpCheck) -> impl Future<Output = CheckOutcome> + Send;
 
+    /// Runs one attempt of a task of a Job. Dropping the future ends the guest.
+    fn run_task(_: &Arc<Self::Program>, _: runtime::Task) -> impl Future<Output = TaskOutcome> + Send {
+        std::future::ready(TaskOutcome::Failed { how: "cannot run with this engine".to_owned() })
+    }
+
     /// Denies all guests these addresses (`HOST:PORT`), in place of those of the last call.
     fn set_egress_deny_list(&self, places: &[String]);
 
@@ -94,6 +99,19 @@ pub enum CheckOutcome {
     },
     /// The node had no capacity for the check, which shows nothing about the component.
     Skipped,
+}
+
+/// The result of one attempt of a task.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TaskOutcome {
+    /// The guest ended by itself, with this code.
+    Exited(u8),
+    Failed {
+        /// Follows `task 7` in a message.
+        how: String,
+    },
+    /// The node had no sandbox for it, so it has not begun.
+    NoRoom,
 }
 
 /// A job failed.

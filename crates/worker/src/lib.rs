@@ -11,6 +11,7 @@ mod agent;
 mod assignment_state;
 mod backoff;
 mod broadcasts;
+mod busy_instances;
 mod certificate_renewal;
 mod clock;
 mod component_metrics;
@@ -68,6 +69,7 @@ mod site_files;
 mod spans;
 mod store_transport;
 pub mod supervisor_link;
+mod tasks;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -102,6 +104,7 @@ pub use spans::{Collector, InvalidCollector, Ratio, TraceSettings};
 use agent::Agent;
 use assignment_state::AgentStatus;
 use broadcasts::Broadcaster;
+use busy_instances::BusyInstances;
 use component_metrics::ComponentMetrics;
 use control_plane::ControlPlaneClient;
 use endpoint_watcher::EndpointWatcher;
@@ -130,6 +133,7 @@ use secret_handoff::SecretHandoff;
 use secrets::{RouteCertificates, SecretStore};
 use spans::Spans;
 use supervisor_link::SupervisorLink;
+use tasks::Tasks;
 use traffic_history::TrafficHistory;
 use usage::{UsageReader, UsageSources};
 use worker_identity::WorkerIdentity;
@@ -218,7 +222,8 @@ where
     let opened = watch::Sender::new(false);
     let api = worker.mesh_api(&agent, registry, usage.start(agent.status.clone(), &mut tasks), opened.subscribe(), started_at);
     let cron = cron_calls::CronCalls::new(server.links());
-    let router = api.clone().router().merge(cron.router());
+    let job_tasks = worker.start_job_tasks(&agent, &mut tasks);
+    let router = api.clone().router().merge(cron.router()).merge(job_tasks.router());
     tasks.spawn(mesh_server::serve_socket(mesh_socket, router.clone()));
     let port = MeshServer::new(&worker.identity, router, server.mesh(), stop.clone());
     let gateway_connections = port.gateway_connections();
@@ -229,7 +234,7 @@ where
     tasks.spawn(drain_on_stop(worker.control_plane.clone(), worker.supervisor.clone()));
     let opening = GatewayOpening { status: agent.status, gate, opened, events: worker.events.clone(), started_at };
     let result = run_gateway(server, opening.open_when_ready(before), &mut tasks, stop).await;
-    tokio::join!(gateway_connections.wait_until_closed(), consumers_ended.cancelled(), cron.finish());
+    tokio::join!(gateway_connections.wait_until_closed(), consumers_ended.cancelled(), cron.finish(), job_tasks.finish());
     tasks.shutdown().await;
     Tracing::end(tracing).await;
     result
@@ -267,6 +272,7 @@ struct AgentHandle {
     /// An earlier worker of this node left an assignment.
     is_resuming: bool,
     history: watch::Receiver<TrafficHistory>,
+    busy: BusyInstances,
 }
 
 impl<E: Engine> Worker<E> {
@@ -305,6 +311,18 @@ impl<E: Engine> Worker<E> {
         }
     }
 
+    /// Runs the tasks of Jobs. A node that is about to stop starts no further one.
+    fn start_job_tasks(&self, agent: &AgentHandle, tasks: &mut JoinSet<()>) -> Arc<Tasks<Programs<E>>> {
+        let (stopping, supervisor) = (CancellationToken::new(), self.supervisor.clone());
+        let job_tasks = Tasks::new(self.programs.clone(), agent.status.clone(), agent.busy.clone(), stopping.clone());
+        tasks.spawn(async move {
+            supervisor.wait_for_stop().await;
+            stopping.cancel();
+            std::future::pending().await
+        });
+        job_tasks
+    }
+
     fn start_condition(&self, agent: &AgentHandle, endpoints: watch::Receiver<Endpoints>) -> StartCondition {
         if agent.is_resuming {
             return StartCondition::Resumed;
@@ -338,7 +356,9 @@ impl<E: Engine> Worker<E> {
         let saved = persistence::load_or_log(&self.directories.assignment());
         let is_resuming = saved.is_some();
 
+        let busy = BusyInstances::default();
         let agent = Agent {
+            busy: busy.clone(),
             jobs: self.jobs.clone(),
             programs: self.programs.clone(),
             gateway: self.gateway.clone(),
@@ -376,7 +396,7 @@ impl<E: Engine> Worker<E> {
             events: self.events.clone(),
         };
         tasks.spawn(housekeeping.run());
-        AgentHandle { status, connected, is_resuming, history }
+        AgentHandle { status, connected, is_resuming, history, busy }
     }
 }
 

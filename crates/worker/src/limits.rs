@@ -364,3 +364,18 @@ pub const CRON_LINGER: Duration = Duration::from_millis(250);
 
 /// How long its result is kept for a new leader: longer than any outage after which a retry would be wanted.
 pub const CRON_RESULT_KEPT: Duration = Duration::from_secs(7 * 86_400);
+
+/// How long a question about tasks waits for news. The answer has their progress in any case.
+pub const TASK_ANSWER_WAIT: Duration = Duration::from_millis(500);
+
+/// For how long after the last order tasks start. Longer than an election, and half the time until the leader gives the slots to others.
+pub const TASK_LEASE: Duration = Duration::from_secs(5);
+
+/// The pause after the first failed attempt of a task, and the longest: those of messages.
+pub const TASK_RETRY_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(300));
+
+/// Until a task that found no free sandbox is tried again, which costs no retry.
+pub const TASK_ROOM_PAUSE: Duration = Duration::from_millis(100);
+
+/// An order for a node full of instances, each of another run with the most arguments.
+pub const TASK_ORDER_BYTES_MAX: usize = 128 * 1024 * 1024;

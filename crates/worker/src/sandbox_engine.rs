@@ -34,7 +34,7 @@ use storage::{KeyValue, queue::Topics, wire::Target};
 use crate::{
     clock::now,
     directories::Directories,
-    engine::{CheckOutcome, Engine, JobError, RetryPolicy},
+    engine::{CheckOutcome, Engine, JobError, RetryPolicy, TaskOutcome},
     guest_files::GuestFiles,
     program_kind::{AnyCode, AnyProgram},
     secrets::SecretValues,
@@ -207,7 +207,7 @@ impl Engine for SandboxEngine {
         let config = ProgramConfig {
             component: assigned.component.clone(),
             revision: assigned.revision,
-            is_task: false,
+            is_task: assigned.is_task,
             env: with(&assigned.env),
             args: assigned.args.clone(),
             config: with(&assigned.config),
@@ -265,6 +265,17 @@ impl Engine for SandboxEngine {
             let again = if matches!(error, SandboxError::SlotsExhausted { .. }) { RetryPolicy::Limited } else { RetryPolicy::Never };
             JobError::new(again, error.code(), chain(&error))
         })
+    }
+
+    async fn run_task(program: &Arc<AnyProgram>, task: runtime::Task) -> TaskOutcome {
+        let Some(program) = program.guest() else { return TaskOutcome::Failed { how: "is a site".to_owned() } };
+        match program.run_task(task).await {
+            Ok(code) => TaskOutcome::Exited(code),
+            Err(SandboxError::SlotsExhausted { .. } | SandboxError::Busy { .. }) => TaskOutcome::NoRoom,
+            Err(error) => TaskOutcome::Failed {
+                how: format!("was ended ({} {})", error.code(), error.task_message().lines().next().unwrap_or_default()),
+            },
+        }
     }
 
     async fn check(&self, program: &Arc<AnyProgram>, ordinal: u32, check: &HttpCheck) -> CheckOutcome {

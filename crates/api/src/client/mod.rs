@@ -7,6 +7,7 @@ mod cluster;
 mod connection;
 mod download;
 mod error;
+mod jobs;
 mod lines;
 mod local_server;
 mod node;

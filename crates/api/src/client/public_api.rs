@@ -188,7 +188,11 @@ impl Client {
 
     /// All apps, or those of one namespace, in several pages. Apps that change meanwhile may be missing or outdated.
     pub async fn apps(&self, namespace: Option<&Name>) -> Result<List<AppView>, ClientError> {
-        let path = in_namespace("/v1/apps", namespace);
+        self.all_pages("/v1/apps", namespace).await
+    }
+
+    pub(super) async fn all_pages(&self, path: &str, namespace: Option<&Name>) -> Result<List<AppView>, ClientError> {
+        let path = in_namespace(path, namespace);
         let mut all: List<AppView> = self.get(&path).await?;
         while let Some(next) = all.next.take() {
             let separator = if namespace.is_some() { '&' } else { '?' };

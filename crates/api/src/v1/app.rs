@@ -11,7 +11,7 @@ use model::{
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{change::Change, release::ReleaseView};
+use super::{change::Change, job::JobStatus, release::ReleaseView};
 use crate::{node::Wanted, time::Time};
 
 /// An app: its spec and status. Can be applied again without `status`.
@@ -20,7 +20,7 @@ use crate::{node::Wanted, time::Time};
 pub struct AppView {
     /// `shoal.dev/v1`.
     pub api_version: String,
-    /// `App`.
+    /// `App` or `Job`.
     pub kind: String,
     /// Name, labels and annotations. `resourceVersion` is the log index of the last change.
     #[schema(schema_with = crate::schema::metadata)]
@@ -102,6 +102,9 @@ pub struct AppStatus {
     pub urls: Vec<String>,
     /// The app is deleted, and its last instances are stopping.
     pub deleting: bool,
+    /// The schedule and the runs of a Job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<JobStatus>,
 }
 
 /// The status of a rollout.

@@ -85,6 +85,9 @@ pub struct ObjectAnswer {
     /// Its new version.
     #[schema(value_type = u64)]
     pub version: Index,
+    /// It is a Job.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_job: bool,
     /// Its URLs, once it serves.
     pub urls: Vec<String>,
     /// Warnings.

@@ -40,6 +40,9 @@ pub struct LogQuery {
     /// Only lines with this request id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<String>,
+    /// Only lines whose request id begins with this: `12.` for run 12 of a Job, `12.7.` for its task 7.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request_prefix: Option<String>,
     /// Only access lines with this status: `404`, `5xx`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub status: Option<String>,

@@ -6,6 +6,7 @@ mod authority;
 mod change;
 mod cluster;
 mod error;
+mod job;
 mod log;
 mod member;
 mod objects;
@@ -28,6 +29,7 @@ pub use authority::{AuthorityView, HolderView, RetiredView, RotationView};
 pub use change::{Change, Direction, Outcome, PermissionChange};
 pub use cluster::{AvailabilityRequest, EventQuery, EventView, List, NodeAvailability, NodeState, NodeView, ReadyView, VersionView};
 pub use error::{Details, DocumentProblem, ErrorBody, ErrorDetail};
+pub use job::{CancelRequest, JobStatus, RunRequest, RunState, RunView, TaskFailureView};
 pub use log::{AccessLine, HEALTH_CHECK_REQUEST_ID, LogEntry, LogLine, LogQuery, LogStream};
 pub use member::{
     ApiRole, ApiTokenRequest, ApiTokenView, AuditQuery, AuditView, ClusterView, JoinRole, JoinTokenRequest, JoinTokenView, MemberAnswer,

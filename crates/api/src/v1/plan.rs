@@ -84,6 +84,9 @@ impl PlanAnswer {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PlannedObject {
+    /// It is a Job.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_job: bool,
     /// The app.
     #[schema(value_type = String)]
     pub app: AppId,

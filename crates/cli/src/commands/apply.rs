@@ -15,7 +15,7 @@ use model::{
 };
 use tokio::time::Instant;
 
-use super::{data::announce, plan::PlanFile, steer};
+use super::{data::announce, job, plan::PlanFile, steer};
 use crate::{
     failure::{Exit, Failure, Outcome},
     input::{desired_objects::DesiredObjects, manifests::ManifestArgs, sources},
@@ -40,7 +40,7 @@ pub struct ApplyArgs {
     /// Write and return, without waiting for the rollout.
     #[arg(long)]
     detach: bool,
-    /// How long to wait until the rollout has succeeded or failed [default: 5m, plus the stages of a release].
+    /// How long to wait until the rollout has succeeded or failed [default: 5m, plus the stages of a release; for a Job as long as a task runs].
     #[arg(long, value_name = "TIME", value_parser = parse_span)]
     timeout: Option<Duration>,
     /// Switch without steps, trial and watch, and never fall back: for intended 5xx answers and security fixes.
@@ -90,12 +90,15 @@ pub async fn run(args: ApplyArgs, session: &Session) -> Outcome {
         terminal.hint(format!("{} {} ({})", object.app, outcome_word(object.outcome), object.revision));
     }
     steer::hint_ended_watches(&answer.objects, session).await;
+    job::applied::repeat_failed_runs(&answer, session).await?;
     if args.detach {
         for object in &answer.objects {
-            terminal.print(format!("app/{} {} ({})", object.app, outcome_word(object.outcome), object.revision));
+            let kind = if object.is_job { "job" } else { "app" };
+            terminal.print(format!("{kind}/{} {} ({})", object.app, outcome_word(object.outcome), object.revision));
         }
         if let Some(object) = answer.objects.first() {
-            terminal.hint(format!("next: shoal rollout status app/{}{}", object.app.name, session.namespace_flag(&object.app.namespace)));
+            let command = if object.is_job { "job ls " } else { "rollout status app/" };
+            terminal.hint(format!("next: shoal {command}{}{}", object.app.name, session.namespace_flag(&object.app.namespace)));
         }
         return Ok(Exit::Done);
     }
@@ -220,7 +223,8 @@ fn confirm_permissions(gained: &[DocumentProblem], terminal: &Terminal) -> bool 
 /// Waits for the rollouts of `answer`, prints each result and a next command. Returns the worst exit code.
 pub async fn wait_and_hint_next(answer: &ApplyAnswer, timeout: Option<Duration>, session: &Session) -> Outcome {
     let (exit, continuations) = wait_and_print(answer, timeout, session).await?;
-    let usual = answer.objects.first().map(|object| next_command(exit, &object.app, &session.default_namespace()));
+    let usual =
+        answer.objects.iter().find(|object| !object.is_job).map(|object| next_command(exit, &object.app, &session.default_namespace()));
     // Each release that waits for a person needs its command. Otherwise one is enough, of the app that did worst.
     let mut commands: Vec<_> = continuations.iter().filter(|one| one.is_held).map(|one| one.command.clone()).collect();
     if commands.is_empty() || exit != Exit::Done {
@@ -246,7 +250,8 @@ pub async fn wait_for_rollouts(answer: &ApplyAnswer, session: &Session) -> Outco
 async fn wait_and_print(answer: &ApplyAnswer, timeout: Option<Duration>, session: &Session) -> Result<(Exit, Vec<Continuation>), Failure> {
     let since = Instant::now();
     let deadline = &Deadline::after(timeout);
-    let waiting = answer.objects.iter().map(|object| {
+    let (jobs, apps): (Vec<_>, Vec<_>) = answer.objects.iter().partition(|object| object.is_job);
+    let waiting = apps.iter().map(|object| {
         let expected =
             ExpectedRollout { app: object.app.clone(), revision: object.revision, min_index: answer.index, since, goal: Goal::Switch };
         async move { rollout_watch::until_verdict(session, &expected, deadline).await }
@@ -256,7 +261,7 @@ async fn wait_and_print(answer: &ApplyAnswer, timeout: Option<Duration>, session
     let mut continuations = Vec::new();
     // Each watch has its own connection, which limits how many run at once.
     let mut ends = stream::iter(waiting).buffered(CONCURRENT_WATCHES_MAX);
-    for object in &answer.objects {
+    for object in &apps {
         let Some(ended) = ends.next().await else { break };
         let ended = ended?;
         print_verdict(object, &ended, session).await;
@@ -266,8 +271,12 @@ async fn wait_and_print(answer: &ApplyAnswer, timeout: Option<Duration>, session
         done += u32::from(ended.verdict.exit() == Exit::Done && !is_held);
         exit = exit.worse(ended.release_exit());
     }
-    if let [_, _, ..] = answer.objects.as_slice() {
-        session.terminal.print(format!("{done} of {} apps are done", answer.objects.len()));
+    if let [_, _, ..] = apps.as_slice() {
+        session.terminal.print(format!("{done} of {} apps are done", apps.len()));
+    }
+    for object in jobs {
+        exit =
+            exit.worse(job::applied::wait(object, answer, timeout.map(|timeout| timeout.saturating_sub(since.elapsed())), session).await?);
     }
     Ok((exit, continuations))
 }

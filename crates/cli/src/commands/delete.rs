@@ -32,7 +32,7 @@ use crate::{
 
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
-    /// app, config, secret, store, queue or namespace; KIND/NAME works too.
+    /// app, job, config, secret, store, queue or namespace; KIND/NAME works too.
     #[arg(value_name = "KIND")]
     kind: Option<String>,
     /// The names.
@@ -71,6 +71,8 @@ pub async fn run(args: DeleteArgs, session: &Session) -> Outcome {
     if !args.yes && args.kind.is_some() {
         check_any_exists(&targets, session).await?;
     }
+    let jobs = announce_open_runs(&targets, &args, session).await?;
+    let name = |app: &AppId| format!("{}/{app}", if jobs.contains(app) { "job" } else { "app" });
     let is_announced = announce_data_loss(&targets, &args, session).await?;
     require_confirmation(terminal, args.yes, &format!("{list} {are} not deleted"), &format!("Delete {list} with all {everything}?"))?;
     let (apps, objects): (Vec<_>, Vec<_>) = targets.iter().partition(|one| matches!(one, DeleteTarget::App(_)));
@@ -93,9 +95,9 @@ pub async fn run(args: DeleteArgs, session: &Session) -> Outcome {
         return Ok(results.exit);
     }
     if args.detach {
-        leaving.iter().for_each(|(app, instances)| terminal.print(format!("app/{app} deleted{}", stopping_suffix(*instances))));
+        leaving.iter().for_each(|(app, instances)| terminal.print(format!("{} deleted{}", name(app), stopping_suffix(*instances))));
     } else {
-        let gone = wait_until_deleted(&leaving, Instant::now() + args.timeout, session).await?;
+        let gone = wait_until_deleted(&leaving, name, Instant::now() + args.timeout, session).await?;
         results.exit = results.exit.worse(gone);
     }
     if !objects.is_empty() && (results.exit != Exit::Done || args.detach && !leaving.is_empty()) {
@@ -112,6 +114,29 @@ pub async fn run(args: DeleteArgs, session: &Session) -> Outcome {
         terminal.hint(format!("next: {}", wait_command(app, session)));
     }
     Ok(exit)
+}
+
+/// Says which runs are cancelled, and returns the targets that are Jobs.
+///
+/// # Errors
+/// An App that is named as a Job.
+async fn announce_open_runs(targets: &[DeleteTarget], args: &DeleteArgs, session: &Session) -> Result<Vec<AppId>, Failure> {
+    let names_jobs =
+        args.kind.as_deref().is_some_and(|kind| Kind::parse(kind.split('/').next().unwrap_or(kind)).is_ok_and(|kind| kind == Kind::Job));
+    let mut jobs = Vec::new();
+    for one in targets {
+        let DeleteTarget::App(app) = one else { continue };
+        let status = match session.client().await?.job(app).await {
+            Ok(job) => job.status.job,
+            Err(error) if names_jobs => return Err(error.into()),
+            Err(_) => continue,
+        };
+        for run in status.iter().flat_map(|status| &status.runs).filter(|run| !run.has_ended()) {
+            session.terminal.eprint(format!("warning: deleting job/{app} cancels its run {}, and cuts its tasks", run.number));
+        }
+        jobs.push(app.clone());
+    }
+    Ok(jobs)
 }
 
 /// Says which messages and keys are deleted, and returns whether there are any.
@@ -210,19 +235,19 @@ impl DeleteResults {
 
 /// Waits until the last instance of each app has stopped. Only then is the name free and nothing uses the app's configs
 /// and secrets.
-async fn wait_until_deleted(apps: &[(&AppId, usize)], deadline: Instant, session: &Session) -> Outcome {
+async fn wait_until_deleted(apps: &[(&AppId, usize)], name: impl Fn(&AppId) -> String, deadline: Instant, session: &Session) -> Outcome {
     let terminal = &session.terminal;
     let mut exit = Exit::Done;
     for (app, instances) in apps {
         if *instances > 0 {
-            terminal.hint(format!("app/{app} is being deleted{}", stopping_suffix(*instances)));
+            terminal.hint(format!("{} is being deleted{}", name(app), stopping_suffix(*instances)));
         }
     }
     for (app, _) in apps {
         match rollout_watch::until_deleted(session, app, deadline).await? {
-            None => terminal.print(format!("app/{app} deleted")),
+            None => terminal.print(format!("{} deleted", name(app))),
             Some(why) => {
-                let message = format!("app/{app} still exists: {why}");
+                let message = format!("{} still exists: {why}", name(app));
                 let failure = Failure::new(Exit::TimedOut, message, format!("the deletion continues; {}", wait_command(app, session)));
                 terminal.eprint(failure.render(terminal.err_color));
                 exit = exit.worse(Exit::TimedOut);
@@ -305,7 +330,7 @@ fn delete_targets(args: &DeleteArgs, session: &Session) -> Result<Vec<DeleteTarg
     }
     let (kind, names) = target::kind_and_names(kind, &args.names)?;
     match kind {
-        Kind::App | Kind::Config | Kind::Secret | Kind::Store | Kind::Queue | Kind::Namespace => {}
+        Kind::App | Kind::Job | Kind::Config | Kind::Secret | Kind::Store | Kind::Queue | Kind::Namespace => {}
         Kind::Cluster => return Err(Failure::usage("the Cluster cannot be deleted", "to reset it, apply one with an empty `spec`")),
         Kind::Node | Kind::Member => {
             let message = format!("a {} is removed, not deleted", kind.singular());
@@ -315,7 +340,7 @@ fn delete_targets(args: &DeleteArgs, session: &Session) -> Result<Vec<DeleteTarg
             let message = format!("a {} is not deleted by itself", kind.singular());
             return Err(Failure::usage(
                 message,
-                "apps, configs, secrets, stores, queues and namespaces are; change the manifest and apply it",
+                "apps, jobs, configs, secrets, stores, queues and namespaces are; change the manifest and apply it",
             ));
         }
     }
@@ -325,6 +350,7 @@ fn delete_targets(args: &DeleteArgs, session: &Session) -> Result<Vec<DeleteTarg
     }
     let one = |name: &String| match kind {
         Kind::App => Target::app(name, &session.namespace()).map(DeleteTarget::App),
+        Kind::Job => Target::job(name, &session.namespace()).map(DeleteTarget::App),
         _ => resources::parse_name(kind, name).map(|name| DeleteTarget::Object(kind, ObjectId { namespace: session.namespace(), name })),
     };
     names.iter().map(one).collect()

@@ -35,7 +35,7 @@ const EVENTS_SHOWN_MAX: usize = 10;
 
 #[derive(Debug, Args)]
 pub struct DescribeArgs {
-    /// app, component, instance, node, config, secret or member; KIND/NAME works too.
+    /// app, job, component, instance, node, config, secret or member; KIND/NAME works too.
     #[arg(value_name = "KIND")]
     kind: String,
     /// The name.
@@ -50,16 +50,18 @@ pub async fn run(args: DescribeArgs, session: &Session) -> Outcome {
     };
     let now = age::now();
     let text = match kind {
-        Kind::App | Kind::Component | Kind::Instance => {
+        Kind::App | Kind::Job | Kind::Component | Kind::Instance => {
             let target = Target::parse(&name, &session.namespace())?;
             let client = session.client().await?;
-            let app = client.app(&target.app).await?;
+            let app = if kind == Kind::Job { client.job(&target.app).await? } else { client.app(&target.app).await? };
             let events = client.events(&EventQuery { app: Some(target.app.to_string()), ..EventQuery::default() }).await?.items;
             let events = &events[events.len().saturating_sub(EVENTS_SHOWN_MAX)..];
             // The usage is optional: the worker may not answer.
             let question = TopQuery { kind: TopKind::Apps, namespace: Some(target.app.namespace.clone()) };
             let used = client.top(&question).await.ok();
-            target_text(&app, &target, events, used.as_ref(), TableShape::plain(now), &session.namespace_flag(&target.app.namespace))?
+            let (shape, within) = (TableShape::plain(now), session.namespace_flag(&target.app.namespace));
+            let runs = app.status.job.as_ref().map(|job| format!("\n\n{}", super::job::tables::details(job, shape))).unwrap_or_default();
+            target_text(&app, &target, events, used.as_ref(), shape, &within)?.trim_end().to_owned() + &runs
         }
         Kind::Config | Kind::Secret => resources::describe(kind, &name, session, now).await?,
         Kind::Store => super::data::store_objects::describe(&name, session, now).await?,

@@ -38,9 +38,11 @@ const MEMBERS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const USAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
-#[command(after_help = "Kinds: apps, components, instances, revisions, nodes, events, routes, configs, secrets, namespaces, members.")]
+#[command(
+    after_help = "Kinds: apps, jobs, components, instances, revisions, nodes, events, routes, configs, secrets, namespaces, members."
+)]
 pub struct GetArgs {
-    /// apps, components, instances, revisions, nodes, events, routes, configs, secrets, namespaces, members; KIND/NAME
+    /// apps, jobs, components, instances, revisions, nodes, events, routes, configs, secrets, namespaces, members; KIND/NAME
     /// works too.
     #[arg(value_name = "KIND")]
     kind: String,
@@ -99,8 +101,8 @@ pub async fn run(args: GetArgs, session: &Session) -> Outcome {
     let mut is_away = false;
     loop {
         let event = match kind {
-            // Leadership and the Cluster cannot be watched, so they are polled.
-            Kind::Member | Kind::Cluster => timeout(MEMBERS_POLL_INTERVAL, watch.next()).await.ok().transpose()?,
+            // Leadership, the Cluster and the progress of runs cannot be watched, so they are polled.
+            Kind::Member | Kind::Cluster | Kind::Job => timeout(MEMBERS_POLL_INTERVAL, watch.next()).await.ok().transpose()?,
             _ => Some(watch.next().await?),
         };
         if event == Some(WatchOutput::Compacted) {
@@ -209,7 +211,7 @@ async fn start_watch(kind: Kind, session: &Session) -> Result<Watch, Failure> {
 /// None watches all kinds.
 fn watched_kinds(kind: Kind) -> Option<&'static str> {
     match kind {
-        Kind::App | Kind::Component | Kind::Instance | Kind::Revision | Kind::Route => Some("App,Revision,Instance,Node"),
+        Kind::App | Kind::Job | Kind::Component | Kind::Instance | Kind::Revision | Kind::Route => Some("App,Revision,Instance,Node"),
         Kind::Node | Kind::Member => Some("Node"),
         Kind::Config => Some("Config"),
         Kind::Secret => Some("Secret"),
@@ -298,7 +300,7 @@ mod tests {
         let apps = [("stuck", "NodeSilent"), ("going", "Deleted")]
             .map(|(name, reason)| samples::app(name, json!({"deleting": true, "conditions": condition(reason)})));
         let names = apps.iter().map(|app| format!("app/{}", app.metadata.name)).collect();
-        let objects = apps.iter().map(listing::app_object).collect();
+        let objects = apps.iter().map(crate::output::objects::app_object).collect();
         let listing = Listing { table: views::apps(&apps, TableShape::plain(age::now())), objects, names, single: false };
         assert_eq!(stuck_deletions(&listing), ["app/stuck waits for b"]);
     }

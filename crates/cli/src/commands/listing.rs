@@ -1,18 +1,16 @@
 //! Requests objects of one kind and formats them as a listing.
 
 use api::v1::{AppView, EventQuery, EventView, RevisionView};
-use model::{
-    app::App,
-    id::{AppId, InstanceId, Name},
-};
+use model::id::{AppId, InstanceId, Name};
 use serde_json::{Value, json};
 
-use super::{cluster::resources, list_query::ListQuery};
+use super::{cluster::resources, job::tables, list_query::ListQuery};
 use crate::{
     failure::Failure,
     input::target::{Kind, Target},
     output::{
         format::{Listing, values},
+        objects::app_object,
         pending,
         views::{self, TableShape},
     },
@@ -39,6 +37,7 @@ pub async fn list(query: &ListQuery, session: &Session) -> Result<Listing, Failu
             let objects = apps.iter().map(app_object).collect();
             Ok(Listing { table: views::apps(&apps, shape), objects, names, single: query.name.is_some() })
         }
+        Kind::Job => Ok(tables::jobs(&apps(query, session).await?, query.name.is_some(), shape)),
         Kind::Component => {
             let mut apps = apps(query, session).await?;
             if let Some(component) = parse_target(query, session)?.component {
@@ -81,27 +80,16 @@ pub async fn list(query: &ListQuery, session: &Session) -> Result<Listing, Failu
     }
 }
 
-/// An app in the form in which it can be applied again, with its status.
-pub fn app_object(app: &AppView) -> Value {
-    let spec = app.spec_with_scale();
-    let canonical = json!({"metadata": app.metadata, "spec": spec});
-    // A newer server may send unknown fields; then its own form is printed. An accepted spec is printed even if it
-    // would be rejected today.
-    let mut object = match serde_json::from_value::<App>(canonical) {
-        Ok(known) => model::manifest::to_value(&known, &app.limits),
-        Err(_) => json!({"apiVersion": app.api_version, "kind": app.kind, "metadata": app.metadata, "spec": spec}),
-    };
-    object["status"] = json!(app.status);
-    object
-}
-
 async fn apps(query: &ListQuery, session: &Session) -> Result<Vec<AppView>, Failure> {
     let client = session.client().await?;
-    if query.name.is_some() {
-        return Ok(vec![client.app(&parse_target(query, session)?.app).await?]);
-    }
     let namespace = (!query.all_namespaces).then(|| session.namespace());
-    let mut apps = client.apps(namespace.as_ref()).await?.items;
+    let mut apps = match (query.kind, &query.name) {
+        (Kind::Job, Some(name)) => vec![client.job(&Target::job(name, &session.namespace())?).await?],
+        (_, Some(_)) => vec![client.app(&parse_target(query, session)?.app).await?],
+        (Kind::Job, None) => client.jobs(namespace.as_ref()).await?.items,
+        (Kind::Instance | Kind::Revision | Kind::Event, None) => client.workloads(namespace.as_ref()).await?,
+        (_, None) => client.apps(namespace.as_ref()).await?.items,
+    };
     apps.retain(|app| query.selects(&app.metadata.labels));
     Ok(apps)
 }

@@ -103,7 +103,7 @@ fn no_lines_hint(query: &LogQuery) -> &'static str {
 }
 
 /// Follows the log until Ctrl-C, and reconnects.
-async fn follow(mut query: LogQuery, session: &Session, show: impl Fn(&LogEntry)) -> Outcome {
+pub(super) async fn follow(mut query: LogQuery, session: &Session, show: impl Fn(&LogEntry)) -> Outcome {
     let mut reconnect = Reconnect::new(session);
     let mut recent = ShownLines::default();
     loop {
@@ -189,6 +189,7 @@ fn query(args: &LogsArgs, session: &Session) -> Result<LogQuery, Failure> {
         grep: args.grep.clone(),
         access: args.access || args.status.is_some(),
         request: args.request.clone(),
+        request_prefix: None,
         status: args.status.clone(),
         no_health_checks: args.no_health_checks,
     })

@@ -12,6 +12,7 @@ pub mod explain;
 pub mod get;
 pub mod http;
 pub mod inspect;
+pub mod job;
 pub mod lint;
 mod list_query;
 mod listing;

@@ -187,7 +187,7 @@ fn version_of(document: &serde_json::Value, answer: &PlanAnswer) -> Option<Index
     let name = text(&document["metadata"]["name"]);
     let id: AppId = format!("{namespace}/{name}").parse().ok()?;
     match document["kind"].as_str() {
-        None | Some("App") => answer.objects.iter().find(|object| object.app == id).map(|object| object.version),
+        None | Some("App" | "Job") => answer.objects.iter().find(|object| object.app == id).map(|object| object.version),
         Some(kind) => answer.values.iter().find(|value| value.kind == kind && value.name == id.to_string()).map(|value| value.version),
     }
 }

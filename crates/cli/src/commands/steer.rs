@@ -101,7 +101,7 @@ pub async fn follow(expected: &ExpectedRollout, deadline: &Deadline, session: &S
 /// A server that has gates did not take the request.
 pub async fn skip_gates(answer: &mut ApplyAnswer, session: &Session) -> Result<(), Failure> {
     let client = session.client().await?;
-    let skips = answer.objects.iter().filter(|object| object.outcome != Written::Created).map(|object| async move {
+    let skips = answer.objects.iter().filter(|object| object.outcome != Written::Created && !object.is_job).map(|object| async move {
         let request = SteerRequest { action: RolloutAction::PromoteFull, revision: Some(object.revision) };
         (&object.app, client.steer(&object.app, &request).await)
     });

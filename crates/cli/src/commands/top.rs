@@ -109,7 +109,7 @@ async fn read(kind: TopKind, args: &TopArgs, session: &Session) -> Result<TopVie
     let client = session.client().await?;
     let mut view = client.top(&TopQuery { kind, namespace: namespace.clone() }).await?;
     if let Some(selector) = &args.selector {
-        let apps = client.apps(namespace.as_ref()).await?.items;
+        let apps = client.workloads(namespace.as_ref()).await?;
         let wanted: BTreeSet<AppId> = apps.iter().filter(|app| selector.matches(&app.metadata.labels)).map(|app| app.id()).collect();
         view.components.retain(|usage| wanted.contains(&usage.component.app));
         view.instances.retain(|usage| wanted.contains(&usage.instance.component.app));

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use ::inspect::{Inspection, host_interfaces};
 use api::{limits::ARTIFACT_BYTES_MAX, v1::ArtifactFacts};
 use model::{
     Code,
@@ -32,6 +33,7 @@ pub fn resolve(documents: &mut Documents, form: SiteForm) -> Result<Artifacts, F
     for index in 0..documents.apps.len() {
         let number = documents.objects.len() + index;
         let loaded = &mut documents.apps[index];
+        let (is_job, first) = (loaded.app.spec.job.is_some(), problems.len());
         for (name, component) in &mut loaded.app.spec.components {
             let site = static_site::expand(component, name, &loaded.directory, form, &mut artifacts);
             let files = files::expand(component, name, &loaded.directory, &mut artifacts);
@@ -42,15 +44,23 @@ pub fn resolve(documents: &mut Documents, form: SiteForm) -> Result<Artifacts, F
             // Removes the `./` that joining leaves in the middle.
             let path: PathBuf = loaded.directory.join(file).components().collect();
             match read(&path, file, name) {
-                Ok((artifact, unmet)) => {
-                    let unmet = unmet(component, name);
-                    problems.extend(unmet.into_iter().map(|problem| (number, problem)));
+                Ok((artifact, inspection)) => {
+                    let of_job = host_interfaces::task_problem(&inspection, name).filter(|_| is_job);
+                    problems.extend(
+                        host_interfaces::incompatibilities(&inspection, component, name)
+                            .into_iter()
+                            .chain(of_job)
+                            .map(|problem| (number, problem)),
+                    );
                     let digest = artifact.facts.digest;
                     component.source = Source::Digest { digest, from: file.clone() };
                     artifacts.insert(digest, artifact);
                 }
                 Err(problem) => problems.push((number, *problem)),
             }
+        }
+        for (_, problem) in problems[first..].iter_mut().filter(|_| is_job) {
+            *problem = model::manifest::for_job(problem.clone());
         }
     }
     if problems.is_empty() { Ok(artifacts) } else { Err(documents.failure(problems)) }
@@ -87,9 +97,7 @@ pub fn facts(artifacts: &Artifacts) -> Vec<ArtifactFacts> {
     artifacts.values().map(|artifact| artifact.facts.clone()).collect()
 }
 
-type ImportCheck = Box<dyn Fn(&model::app::Component, &Name) -> Vec<Problem>>;
-
-fn read(path: &std::path::Path, shown: &str, name: &Name) -> Result<(Artifact, ImportCheck), Box<Problem>> {
+fn read(path: &std::path::Path, shown: &str, name: &Name) -> Result<(Artifact, Inspection), Box<Problem>> {
     let at = format!("spec.components.{name}.source");
     let unreadable = |error: std::io::Error| {
         let help = "build the component first, or correct the path: it is relative to the manifest";
@@ -106,6 +114,5 @@ fn read(path: &std::path::Path, shown: &str, name: &Name) -> Result<(Artifact, I
     let bytes = std::fs::read(path).map_err(unreadable)?;
     let inspection = ::inspect::inspect(&bytes).map_err(|error| Box::new(error.problem(name)))?;
     let facts = static_site::facts(&inspection);
-    let unmet: ImportCheck = Box::new(move |component, name| ::inspect::host_interfaces::incompatibilities(&inspection, component, name));
-    Ok((Artifact { path: path.to_owned(), facts, packed: None }, unmet))
+    Ok((Artifact { path: path.to_owned(), facts, packed: None }, inspection))
 }

@@ -11,6 +11,7 @@ use crate::failure::Failure;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     App,
+    Job,
     Component,
     Instance,
     Revision,
@@ -27,8 +28,9 @@ pub enum Kind {
 }
 
 impl Kind {
-    const NAMES: [(Self, &'static [&'static str]); 14] = [
+    const NAMES: [(Self, &'static [&'static str]); 15] = [
         (Self::App, &["apps", "app"]),
+        (Self::Job, &["jobs", "job"]),
         (Self::Component, &["components", "component", "comp"]),
         (Self::Instance, &["instances", "instance", "inst"]),
         (Self::Revision, &["revisions", "revision", "rev"]),
@@ -45,7 +47,8 @@ impl Kind {
     ];
 
     /// The names in other orchestrators.
-    const FOREIGN_NAMES: [(Self, &'static [&'static str]); 6] = [
+    const FOREIGN_NAMES: [(Self, &'static [&'static str]); 7] = [
+        (Self::Job, &["cronjobs", "cronjob", "cj"]),
         (Self::App, &["deployments", "deployment", "deploy", "statefulsets", "statefulset", "sts", "daemonsets", "daemonset", "ds"]),
         (Self::Instance, &["pods", "pod", "po", "containers", "container", "allocations", "allocs", "tasks", "machines"]),
         (Self::Revision, &["replicasets", "replicaset", "rs", "releases"]),
@@ -160,6 +163,14 @@ impl Target {
         let is_kind = |(kind, names): &(Kind, &[&str])| *kind == Kind::App && names.contains(&app.name.as_str());
         let name = if Kind::FOREIGN_NAMES.iter().any(is_kind) { &component } else { &app.name };
         Err(Failure::usage(format!("`{text}` is not an app"), format!("write it as app/{name}")))
+    }
+
+    /// Parses `[job/]JOB`.
+    pub fn job(text: &str, namespace: &Name) -> Result<AppId, Failure> {
+        let bare = ["job/", "jobs/"].iter().find_map(|kind| text.strip_prefix(kind)).unwrap_or(text);
+        let wrong =
+            |error: model::id::InvalidId| Failure::usage(format!("`{text}` names no job: {}", error.rule), "write it as NAME or job/NAME");
+        Ok(AppId { namespace: namespace.clone(), name: bare.parse().map_err(wrong)? })
     }
 
     /// Accepts only a component.

@@ -8,6 +8,7 @@ pub mod cluster;
 pub mod columns;
 pub mod format;
 pub mod log_lines;
+pub mod objects;
 pub mod pending;
 pub mod plan_text;
 pub mod progress;

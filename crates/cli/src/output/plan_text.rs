@@ -106,7 +106,11 @@ fn value_head(value: &PlannedValue, PlanFormat { color, wide }: PlanFormat) -> S
 fn app_head(object: &PlannedObject, PlanFormat { color, wide }: PlanFormat) -> String {
     let (style, sign, what) = outcome_words(object.outcome);
     let version = if object.version.0 == 0 || !wide { String::new() } else { format!(", version {}", object.version) };
-    paint(color, style, &format!("{sign} app {} {what} ({}{version})", object.app, object.revision))
+    paint(
+        color,
+        style,
+        &format!("{sign} {} {} {what} ({}{version})", if object.is_job { "job" } else { "app" }, object.app, object.revision),
+    )
 }
 
 pub fn permission(change: &PermissionChange, color: bool) -> String {
@@ -157,7 +161,7 @@ fn placements(object: &PlannedObject, rollout: Option<&RolloutSpec>) -> Vec<Stri
     if object.placements.len() > PLACEMENTS_SHOWN_MAX {
         lines.push(format!("start {} more", object.placements.len() - PLACEMENTS_SHOWN_MAX));
     }
-    lines.extend(rollout.filter(|_| object.outcome == Outcome::Changed).map(release::planned_stages));
+    lines.extend(rollout.filter(|_| object.outcome == Outcome::Changed && !object.is_job).map(release::planned_stages));
     if !object.stops.is_empty() {
         lines.push(format!("then stop {}", object.stops.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")));
     }

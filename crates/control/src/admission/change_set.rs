@@ -25,7 +25,7 @@ use transport::ClusterKey;
 use crate::admission::{
     compatibility,
     documents::{ValidatedApp, ValidatedRequest},
-    links,
+    jobs, links,
     objects::{self, LIMITS_SCHEMA},
     principal::{self, RequiredAccess},
     route_policies, scaling,
@@ -127,6 +127,7 @@ pub fn build(key: &ClusterKey, state: &State, request: &ValidatedRequest) -> Res
     problems.extend(scaled.filter_map(|(number, scale)| Some((number, scaling::unsupported_scale(state, &scale)?))));
     problems.extend(request.apps.iter().filter_map(|one| Some((one.document, compatibility::unsupported_field(state, &one.app)?))));
     problems.extend(request.apps.iter().filter_map(|one| Some((one.document, compatibility::unsupported_site(state, one)?))));
+    problems.extend(request.apps.iter().filter_map(|one| Some((one.document, jobs::other_kind(state, &one.app)?))));
     problems.extend(unresolved_links(state, request));
     problems.extend(route_policies::problems(state, request));
     change_set.changes.extend(deploy_changes(state, request));

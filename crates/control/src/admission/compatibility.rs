@@ -13,7 +13,7 @@ use model::{
 use state::{
     State,
     command::{
-        CRON_SCHEMA, EDGE_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, REBALANCE_SCHEMA, RELEASE_SCHEMA, SCHEDULING_SCHEMA, STORE_SCHEMA,
+        CRON_SCHEMA, EDGE_SCHEMA, JOB_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, REBALANCE_SCHEMA, RELEASE_SCHEMA, SCHEDULING_SCHEMA, STORE_SCHEMA,
     },
 };
 
@@ -21,6 +21,9 @@ use crate::admission::documents::{ArtifactInspection, ValidatedApp};
 
 /// The first field of `app` that a node of an older version cannot read.
 pub fn unsupported_field(state: &State, app: &App) -> Option<Problem> {
+    if let Some(problem) = app.spec.job.as_ref().and_then(|_| older_node(state, "a Job", JOB_SCHEMA)) {
+        return Some(problem.at("kind"));
+    }
     if !app.spec.rollout.is_usual()
         && let Some(problem) = older_node(state, "`rollout`", RELEASE_SCHEMA)
     {

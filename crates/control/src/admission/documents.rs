@@ -123,14 +123,15 @@ impl ParsedRequest {
             };
             let kind = document.kind();
             let metadata = document.metadata();
-            if names.insert((kind, metadata.namespace.clone(), metadata.name.clone()), number).is_some() {
+            if names.insert((document.name_scope(), metadata.namespace.clone(), metadata.name.clone()), number).is_some() {
                 let message = format!("the {} `{}` stands here twice", kind.to_lowercase(), metadata.name);
                 problems.push((number, Problem::new(Code::E0104, message).at("metadata.name")));
             }
             match document {
                 Document::App(mut app) => {
                     app.metadata.resource_version = app.metadata.resource_version.or(expect);
-                    let facts = validate_components(&app, sources, |problem| problems.push((number, problem)));
+                    let worded = |problem| if app.spec.job.is_some() { manifest::for_job(problem) } else { problem };
+                    let facts = validate_components(&app, sources, |problem| problems.push((number, worded(problem))));
                     let sizes = sources.declared.unwrap_or_default().iter().map(|facts| (facts.digest, facts.size)).collect();
                     request.apps.push(ValidatedApp { document: number, app, inspections: facts, declared_sizes: sizes });
                 }
@@ -158,6 +159,10 @@ fn parse_document(mut document: Value) -> Result<Document, Vec<Problem>> {
     let kind = fields.remove("kind").unwrap_or_else(|| KIND_APP.into());
     let read = match kind.as_str() {
         Some(KIND_APP) => manifest::from_canonical(document).map(Document::App),
+        Some("Job") if document["spec"].get("job").is_some() => manifest::from_canonical(document).map(Document::App),
+        Some("Job") => {
+            return Err(vec![Problem::new(Code::E0105, "the Job has no `spec.job`").at("spec").help("send what `shoal apply` sends")]);
+        }
         Some("Config") => manifest::config_from_canonical(document).map(Document::Config),
         Some("Secret") => manifest::secret_from_canonical(document).map(Document::Secret),
         Some("Store") => manifest::store_from_canonical(document).map(Document::Store),
@@ -167,7 +172,7 @@ fn parse_document(mut document: Value) -> Result<Document, Vec<Problem>> {
         _ => {
             let problem = Problem::new(
                 Code::E0110,
-                format!("unknown kind {kind}: this server supports App, Config, Secret, Store, Queue, Namespace and Cluster"),
+                format!("unknown kind {kind}: this server supports App, Job, Config, Secret, Store, Queue, Namespace and Cluster"),
             );
             return Err(vec![problem.at("kind")]);
         }
@@ -193,7 +198,10 @@ fn validate_components(
         };
         let facts = find_inspection(&digest, sources);
         match facts.as_deref() {
-            Some(Ok(inspection)) => host_interfaces::incompatibilities(inspection, component, name).into_iter().for_each(&mut refuse),
+            Some(Ok(inspection)) => {
+                let of_job = app.spec.job.as_ref().and_then(|_| host_interfaces::task_problem(inspection, name));
+                host_interfaces::incompatibilities(inspection, component, name).into_iter().chain(of_job).for_each(&mut refuse);
+            }
             Some(Err(error)) => refuse(error.problem(name)),
             None if sources.declared.is_some() => {}
             None => {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{
     Code,
     id::{AppId, ComponentId},
+    job::TASK_COMPONENT,
     problem::Problem,
 };
 use state::State;
@@ -25,7 +26,10 @@ pub fn unresolved_links(state: &State, request: &ValidatedRequest) -> Vec<(usize
                     continue;
                 }
                 let message = format!("the link `{link}` of component `{name}` leads to `{}`, which does not exist", target.to);
-                let help = "apply the app that has it first, or both together";
+                let help = match to.component.as_str() {
+                    TASK_COMPONENT => "a Job takes no calls; if this is an App, apply it first, or both together",
+                    _ => "apply the app that has it first, or both together",
+                };
                 let problem = Problem::new(Code::E0402, message).at(format!("spec.components.{name}.links.http.{link}.to"));
                 problems.push((one.document, problem.label("no such component").help(help)));
             }
@@ -82,11 +86,13 @@ pub fn broken_link_warnings(after: &State, parsed: ParseRevision<'_>, app: &AppI
 }
 
 fn is_requested(request: &ValidatedRequest, component: &ComponentId) -> bool {
-    request.apps.iter().any(|one| one.app.id() == component.app && one.app.spec.components.contains_key(&component.component))
+    request.apps.iter().any(|one| {
+        one.app.id() == component.app && one.app.spec.job.is_none() && one.app.spec.components.contains_key(&component.component)
+    })
 }
 
 fn exists(state: &State, component: &ComponentId) -> bool {
-    let record = state.app(&component.app).filter(|record| !record.is_deleting);
+    let record = state.app(&component.app).filter(|record| !record.is_deleting && !state.is_job(record));
     let revision = record.and_then(|record| state.revision(&record.id, record.wanted));
     revision.is_some_and(|revision| revision.component(component.component.as_str()).is_some())
 }

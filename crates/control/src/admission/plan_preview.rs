@@ -22,14 +22,22 @@ use crate::admission::{
     permissions,
 };
 
-pub fn object_answers(applied: &[Applied], urls: impl Fn(&AppId) -> Vec<String>) -> Vec<ObjectAnswer> {
+pub fn object_answers(applied: &[Applied], state: &State, urls: impl Fn(&AppId) -> Vec<String>) -> Vec<ObjectAnswer> {
     let answer = |applied: &Applied| {
         let (app, revision, version, outcome) = match applied {
             Applied::Deployed { app, revision, version, outcome } => (app, *revision, *version, outcome_of(*outcome)),
             Applied::Undone { app, revision, version, .. } => (app, *revision, *version, Outcome::Changed),
             _ => return None,
         };
-        Some(ObjectAnswer { app: app.clone(), outcome, revision, version, urls: urls(app), warnings: Vec::new() })
+        Some(ObjectAnswer {
+            app: app.clone(),
+            outcome,
+            revision,
+            version,
+            is_job: state.app(app).is_some_and(|record| state.is_job(record)),
+            urls: urls(app),
+            warnings: Vec::new(),
+        })
     };
     applied.iter().filter_map(answer).collect()
 }
@@ -72,6 +80,7 @@ pub fn plan_answer(context: PlanContext<'_>, checked: &[ValidatedApp], applied: 
         wanted.metadata.resource_version = None;
         set_scale(&mut wanted, after.app(app));
         objects.push(PlannedObject {
+            is_job: wanted.spec.job.is_some(),
             app: app.clone(),
             outcome: outcome_of(*outcome),
             version: record.map(|record| record.version).unwrap_or_default(),

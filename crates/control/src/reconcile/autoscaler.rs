@@ -5,14 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{
     frozen::ScaleV1,
     id::{AppId, ComponentId, Name, Timestamp},
+    job::{TASK_COMPONENT, task_component},
 };
 use scheduler::{
     ObservedState,
-    autoscaler::{self, AutoscalerConfig, LoadHistory, LoadTotals, Resize},
+    autoscaler::{self, AutoscalerConfig, LoadHistory, LoadTotals, Resize, ResizeReason},
 };
 use state::{State, command::LINKS_SCHEMA};
 
-use crate::views::load::ClusterLoad;
+use crate::{jobs, views::load::ClusterLoad};
 
 /// New sizes by app.
 pub(super) type Sizes = BTreeMap<AppId, BTreeMap<Name, Resize>>;
@@ -38,6 +39,13 @@ impl Autoscaler {
         let mut sizes = Sizes::new();
         let mut held = BTreeMap::new();
         for app in state.apps().filter(|app| !app.is_deleting && !app.scale.is_empty()) {
+            if state.job(&app.id).is_some() {
+                let resize = Resize { instances: jobs::size(state, app), reason: ResizeReason::Tasks };
+                if app.scaled_replicas(TASK_COMPONENT) != Some(resize.instances) {
+                    sizes.entry(app.id.clone()).or_default().insert(task_component(), resize);
+                }
+                continue;
+            }
             for (name, scale) in &app.scale {
                 let ScaleV1::Auto { min, max, slots, down_millis, .. } = *scale else { continue };
                 // Skips idle components, which are the majority in a large cluster; this runs several times a second.

@@ -11,7 +11,7 @@ use api::node::{
     AssignedSecret, AssignmentPart, SecretText, SecretUse, SecretVersionUse, Wanted,
 };
 use model::{
-    app::{App, Component, Https, Route, RouteTls},
+    app::{App, Component, Https, Resources, Route, RouteTls},
     id::{AppId, ComponentId, Digest, Generation, Index, Name, NodeId, ObjectId, RevisionNumber},
     object::{TLS_CERTIFICATE, TLS_KEY},
     release::ReleaseRule,
@@ -349,7 +349,10 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         env: spec.env.clone(),
         config: config(state, &component.app, spec),
         args: spec.args.clone(),
-        resources: model::app::Resources { timeout: spec.effective_timeout(), ..spec.resources.clone() },
+        resources: match &app.spec.job {
+            Some(job) => Resources { timeout: job.timeout, cpu_time: job.cpu_time.unwrap_or(job.timeout), ..spec.resources.clone() },
+            None => Resources { timeout: spec.effective_timeout(), ..spec.resources.clone() },
+        },
         reuse: spec.reuse.clone(),
         egress: if state.is_drill() { Default::default() } else { spec.egress.clone() },
         links: spec.links.http.iter().map(|(name, link)| (name.clone(), link.to.of(&component.app))).collect(),
@@ -357,6 +360,7 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         queues: spec.links.queue.keys().cloned().collect(),
         trigger: spec.message_trigger().cloned(),
         has_cron: !spec.cron_triggers().is_empty(),
+        is_task: app.spec.job.is_some(),
         files: files.collect::<Option<_>>()?,
         secrets: secret_uses(state, &component.app, spec),
         health: spec.health.clone(),

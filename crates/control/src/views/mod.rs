@@ -5,6 +5,7 @@
 pub mod app_cache;
 pub mod assignment;
 pub mod endpoints;
+pub mod jobs;
 pub mod live_reports;
 pub mod liveness;
 pub mod load;

@@ -6,8 +6,8 @@ use api::{
     node::{Phase, Wanted},
     v1::{
         API_VERSION, AppStatus, AppView, CertificateView, Change, CompilingView, ComponentStatus, Condition, EventView, InstancePhase,
-        InstanceView, KIND_APP, NodeAvailability, NodeState, NodeView, RevisionComponent, RevisionView, RolloutPhase, RolloutView,
-        UnknownCause, Unserved, WaitCause, Waiting,
+        InstanceView, NodeAvailability, NodeState, NodeView, RevisionComponent, RevisionView, RolloutPhase, RolloutView, UnknownCause,
+        Unserved, WaitCause, Waiting,
     },
 };
 use model::{
@@ -27,7 +27,7 @@ use state::{
     command::{Availability, PlacementPhase},
 };
 
-use crate::views::{app_cache::AppCache, deletion, release, reports::WorkerReports};
+use crate::views::{app_cache::AppCache, deletion, jobs, release, reports::WorkerReports};
 
 /// The command line of 0.1 reads the part before the semicolon.
 const SILENT_NODE_MESSAGE: &str = "its node is silent; it may well still serve";
@@ -63,12 +63,12 @@ impl StateView {
 
     fn view(&self, record: &AppRecord) -> Option<AppView> {
         let mut app = App::clone(self.parsed(record)?.as_ref());
-        let mut scale = BTreeMap::new();
+        let (mut scale, is_job) = (BTreeMap::new(), app.spec.job.is_some());
         for (name, component) in &mut app.spec.components {
             let shown = record.scale.get(name).map_or(Scale::PerNode, |scale| scale.shown(component.resources.max_in_flight));
             // An idle component has an instance that answers. A size of 0 would stop it when an older command line
             // applies this output.
-            let size = record.scaled_replicas(name.as_str()).filter(|size| *size != 1 && !record.is_idle(name));
+            let size = record.scaled_replicas(name.as_str()).filter(|size| *size != 1 && !record.is_idle(name) && !is_job);
             component.scale = size.map_or(Scale::Unset, |instances| Scale::Fixed { instances });
             scale.insert(name.clone(), shown);
         }
@@ -76,7 +76,7 @@ impl StateView {
         app.metadata.resource_version = Some(record.version);
         let spec = serde_json::to_value(&app.spec).expect("a spec has string keys only");
         let api_version = API_VERSION.to_owned();
-        let kind = KIND_APP.to_owned();
+        let kind = app.kind().to_owned();
         let limits = self.state.namespace(&record.id.namespace).map(|namespace| Limits::of_text(&namespace.limits)).unwrap_or_default();
         Some(AppView { api_version, kind, spec, scale, limits, status: self.status(record, &app), metadata: app.metadata })
     }
@@ -102,6 +102,7 @@ impl StateView {
         let mut conditions = conditions(record, &rollout, &instances);
         conditions.extend(record.is_deleting.then(|| deletion::condition(&self.state, &self.reports, self.now, &record.id)));
         AppStatus {
+            job: jobs::status(&self.state, record, &waits, self.now),
             created_at: record.created_at.into(),
             wanted: record.wanted,
             serving: record.serving,

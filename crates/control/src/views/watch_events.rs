@@ -100,7 +100,7 @@ fn event(state_view: &StateView, placed: &PlacementsByInstance<'_>, change: &sta
     };
     let shown_change = ObjectChange {
         at: Position { index: *index, within: Some(*number) },
-        kind: object.kind().to_owned(),
+        kind: if shown.as_ref().is_some_and(|shown| shown["kind"] == "Job") { "Job" } else { object.kind() }.to_owned(),
         namespace: namespace(object).cloned(),
         name: name(object),
         object: shown,

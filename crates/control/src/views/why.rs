@@ -23,6 +23,7 @@ use model::{
 };
 
 use crate::views::{
+    jobs,
     limits::{LOG_LINES_SCANNED_MAX, REQUEST_ID_BYTES_MAX},
     state_view::{self, StateView},
 };
@@ -61,6 +62,9 @@ pub fn of_app(
     let (mut app, parsed) = find_app(state_view, subject, may)?;
     if let Some(component) = parsed.component.as_ref().filter(|name| app.status.components.iter().all(|known| known.name != **name)) {
         return Err(ErrorDetail::not_found(&format!("component `{component}` of app `{}`", parsed.app)));
+    }
+    if let Some(answer) = jobs::explain(subject, &app) {
+        return Ok((answer, parsed));
     }
     if let (Some(record), Some(_)) = (state_view.state.app(&parsed.app), &parsed.component) {
         let asked: Vec<ComponentStatus> = components(&app, &parsed).cloned().collect();

@@ -5,7 +5,7 @@
 pub(crate) mod app;
 pub(crate) mod common;
 mod data;
-mod grants;
+pub(crate) mod grants;
 mod namespace;
 pub(crate) mod shape;
 
@@ -38,11 +38,6 @@ pub struct Kind {
 pub enum Support {
     /// In effect.
     Supported,
-    /// Read and checked, then refused.
-    Planned {
-        /// A way that works in this version.
-        instead: &'static str,
-    },
     /// Written by the cluster only.
     ReadOnly,
 }
@@ -58,10 +53,8 @@ pub static KINDS: &[Kind] = &[
     Kind {
         name: "Job",
         doc: "Runs a component to its end, in parallel, with retries; with `schedule.cron` again and again.",
-        spec: &data::JOB,
-        support: Support::Planned {
-            instead: "give the work to a component with `triggers.messages`, and start it with   shoal queue publish   or give it `triggers.cron`",
-        },
+        spec: &crate::job::JOB,
+        support: Support::Supported,
     },
     Kind {
         name: "Store",
@@ -115,7 +108,7 @@ pub static KUBERNETES: &[(&str, &str)] = &[
     ("HTTPRoute", "`routes` of a component: {host, path, methods, headers}"),
     ("Gateway", "nothing: every node has a gateway; hosts and paths are `routes` of a component"),
     ("HorizontalPodAutoscaler", "`scale` of a component: {min, max, target}"),
-    ("CronJob", "an App whose component has `triggers.cron`"),
+    ("CronJob", "a Job with `schedule.cron`, or an App whose component has `triggers.cron`"),
     ("ConfigMap", "`config` of a component, or a Config when several apps share it"),
     ("PersistentVolumeClaim", STORE),
     ("PersistentVolume", STORE),

@@ -8,6 +8,7 @@ use serde_json::{Map, Value as Json, json};
 
 use super::{
     host,
+    job::task_resources,
     policies::normal_origin,
     walk::{default_of, entries},
 };
@@ -16,6 +17,7 @@ use crate::{
     cluster::{CLUSTER, Cluster},
     egress::EgressRule,
     id::Digest,
+    job::{JOB, task_component},
     kinds::{
         COMPONENT, METADATA, Metadata, QUOTA, RESOURCES, SECRET,
         shape::{Record, Shape},
@@ -34,7 +36,19 @@ use crate::{
 pub(super) fn app(values: &Json) -> App {
     let components = entries(&values["spec"]["components"]);
     let components = components.filter_map(|(name, component)| Some((name.parse().ok()?, self::component(component)))).collect();
-    App { metadata: metadata(values), spec: AppSpec { components, rollout: rollout(&values["spec"]["rollout"]) } }
+    App { metadata: metadata(values), spec: AppSpec { components, rollout: rollout(&values["spec"]["rollout"]), job: None } }
+}
+
+/// The app that stores the Job whose document holds `values`.
+pub(super) fn job(values: &Json) -> App {
+    let spec = &values["spec"];
+    let mut task = component(spec);
+    task.resources = task_resources(&task.resources);
+    let mut own = complete(&JOB, spec);
+    own.retain(|name, _| name != "vars" && COMPONENT.field(name).is_none());
+    own.extend(spec["resources"].get("cpuTime").map(|time| ("cpuTime".to_owned(), time.clone())));
+    let components = BTreeMap::from([(task_component(), task)]);
+    App { metadata: metadata(values), spec: AppSpec { components, rollout: RolloutSpec::default(), job: Some(parse(own)) } }
 }
 
 fn rollout(values: &Json) -> RolloutSpec {

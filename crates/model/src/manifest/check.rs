@@ -53,7 +53,11 @@ pub(super) fn app(app: &App) -> Vec<Finding> {
         check.component(name.as_str(), component);
     }
     check.rollout(&app.spec.rollout);
-    check.links(app);
+    match &app.spec.job {
+        Some(job) => check.job(app, job),
+        None => check.links(app),
+    }
+    components.iter().for_each(|(name, component)| check.link_names(name.as_str(), &component.links));
     check.neighbors(app);
     check.collisions(app);
     check.findings
@@ -240,7 +244,6 @@ impl Check {
     fn links(&mut self, app: &App) {
         let components = &app.spec.components;
         for (name, component) in components {
-            self.link_names(name.as_str(), &component.links);
             for (link, HttpLink { to }) in &component.links.http {
                 let is_own = to.app.as_ref().is_none_or(|other| *other == app.metadata.name);
                 if !is_own || components.contains_key(&to.component) {

@@ -7,6 +7,7 @@ use serde_json::Value as Json;
 use super::{
     build, check,
     finding::{Finding, Mark},
+    job::for_job,
     objects,
     places::Places,
     resources, vars,
@@ -31,7 +32,7 @@ use crate::{
 /// One object a manifest asks for.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Document {
-    /// An app.
+    /// An App or a Job.
     App(App),
     /// Values several apps share.
     Config(Config),
@@ -51,7 +52,7 @@ impl Document {
     /// Its kind.
     pub fn kind(&self) -> &'static str {
         match self {
-            Self::App(_) => "App",
+            Self::App(app) => app.kind(),
             Self::Config(_) => "Config",
             Self::Secret(_) => "Secret",
             Self::Namespace(_) => "Namespace",
@@ -99,13 +100,18 @@ impl Document {
             Self::Cluster(cluster) => serde_json::to_value(cluster),
         };
         let mut value = form.expect("a canonical form has string keys only");
-        if !matches!(self, Self::App(_)) {
+        if self.kind() != "App" {
             value["kind"] = self.kind().into();
         }
         value
     }
 
-    /// Unique among the objects of its kind.
+    /// The kinds with which it shares names.
+    pub fn name_scope(&self) -> &'static str {
+        if matches!(self, Self::App(_)) { "App" } else { self.kind() }
+    }
+
+    /// Unique within [`Self::name_scope`].
     pub(super) fn id(&self) -> AppId {
         let Metadata { namespace, name, .. } = self.metadata();
         AppId { namespace: namespace.clone(), name: name.clone() }
@@ -141,13 +147,7 @@ pub(super) fn read(document: &mut Node, given: &BTreeMap<String, String>, proble
         merge_defaults(document, &mut found);
     }
     let values = walk(document, kind, &mut found);
-    let asked = match kind.support {
-        Support::Supported => Some(build_object(kind, document, &values, &mut found)),
-        Support::Planned { .. } | Support::ReadOnly => {
-            found.push(refuse_kind(kind, document));
-            None
-        }
-    };
+    let asked = Some(build_object(kind, document, &values, &mut found));
     tidy(&mut found, about_vars, &substituted.failed);
     let asked = asked.filter(|_| found.is_empty());
     problems.append(&mut found);
@@ -186,9 +186,6 @@ fn kind(document: &Node) -> Result<&'static Kind, Box<Problem>> {
         let meant = crate::kinds::find(name).or_else(|| near(name, KINDS.iter().map(|kind| kind.name)).and_then(crate::kinds::find));
         let built = || KINDS.iter().filter(|kind| kind.support == Support::Supported).map(|kind| kind.name);
         let help = match meant {
-            Some(Kind { name, support: Support::Planned { instead }, .. }) => {
-                format!("`{name}` is a kind that is not supported yet; {instead}")
-            }
             Some(Kind { name, .. }) => format!("did you mean `{name}`?"),
             None => format!("the kinds are {}", built().collect::<Vec<_>>().join(", ")),
         };
@@ -209,9 +206,6 @@ fn kubernetes(version: &str, kind: &str) -> Option<Problem> {
     let named = if version.is_empty() || !theirs { format!("`{kind}`") } else { format!("`{kind}` of `{version}`") };
     let help = match (foreign, crate::kinds::find(kind)) {
         (Some((_, ours)), _) => format!("here it is {ours}; documents start with   apiVersion: {}", crate::kinds::API_VERSION),
-        (None, Some(Kind { name, support: Support::Planned { instead }, .. })) => {
-            format!("shoal's own {name} is not supported yet; {instead}")
-        }
         (None, Some(kind)) => format!("shoal has its own {}: apiVersion: {}", kind.name, crate::kinds::API_VERSION),
         (None, None) => format!("shoal runs WebAssembly components, declared as   kind: App, apiVersion: {}", crate::kinds::API_VERSION),
     };
@@ -220,14 +214,9 @@ fn kubernetes(version: &str, kind: &str) -> Option<Problem> {
 
 fn refuse_kind(kind: &Kind, document: &Node) -> Problem {
     let span = document.entry("kind").map(|entry| entry.node.place.span());
-    let problem = match kind.support {
-        Support::Planned { instead } => Problem::new(Code::E0107, format!("the kind `{}` is not supported yet", kind.name))
-            .label("not in effect in this version")
-            .help(format!("remove the document; {instead}")),
-        _ => Problem::new(Code::E0106, format!("a {} is written by the cluster only", kind.name))
-            .label("read-only")
-            .help(format!("remove the document; `shoal get {}s` shows them", kind.name.to_lowercase())),
-    };
+    let problem = Problem::new(Code::E0106, format!("a {} is written by the cluster only", kind.name))
+        .label("read-only")
+        .help(format!("remove the document; `shoal get {}s` shows them", kind.name.to_lowercase()));
     problem.at("kind").span(span)
 }
 
@@ -324,6 +313,11 @@ fn build_object(kind: &Kind, document: &Node, values: &Json, problems: &mut Vec<
             let queue = build::queue(values);
             let findings = super::data::queue(&queue);
             (Document::Queue(queue), findings)
+        }
+        "Job" => {
+            let app = build::job(values);
+            let findings = check::app(&app).into_iter().map(|finding| Finding { problem: for_job(finding.problem), ..finding }).collect();
+            (Document::App(app), findings)
         }
         _ => {
             let app = build::app(values);

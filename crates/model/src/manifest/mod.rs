@@ -9,6 +9,7 @@ mod field_path;
 mod finding;
 mod host;
 mod http_syntax;
+mod job;
 mod objects;
 mod operation;
 mod overlay;
@@ -29,6 +30,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use document::Document;
+pub use job::for_job;
 pub use objects::{
     cluster_from_canonical, config_from_canonical, namespace_from_canonical, queue_from_canonical, secret_from_canonical,
     store_from_canonical,
@@ -140,7 +142,7 @@ fn finish(trees: Vec<Node>, files: &[&str], vars: &BTreeMap<String, String>, mut
         if let Some(document) = outcome.asked {
             let places = Places::of(&tree);
             let span = places.span("metadata.name");
-            if let Some(other) = names.insert((document.kind(), document.id()), span.clone()) {
+            if let Some(other) = names.insert((document.name_scope(), document.id()), span.clone()) {
                 let message = format!("the {} `{}` stands here twice", document.kind(), document.id());
                 let label = other.map(|other| format!("also named at {}:{}", other.file, other.line)).unwrap_or_default();
                 let problem = Problem::new(Code::E0104, message).at("metadata.name").label(label).span(span);

@@ -21,6 +21,10 @@ impl Places {
     pub(super) fn of(tree: &Node) -> Self {
         let mut places = Self { places: BTreeMap::new(), keys: BTreeMap::new(), root: Some(tree.place.clone()) };
         places.walk(tree, "");
+        // Checks and servers know a Job as an app.
+        if let (Some("Job"), Some(spec)) = (tree.get("kind").and_then(Node::text), tree.get("spec")) {
+            places.walk(spec, &join("spec.components", crate::job::TASK_COMPONENT));
+        }
         places
     }
 

@@ -4,6 +4,7 @@ use serde_json::{Map, Value as Json, json};
 
 use super::{
     build::{canonical, parse},
+    job::printed_spec,
     resources::fields,
     vars,
     walk::default_of,
@@ -12,6 +13,7 @@ use crate::{
     app::{App, Component, FileMount, Resources, Source},
     cluster::{CLUSTER, Cluster},
     id::Name,
+    job::{JOB, TASK_COMPONENT},
     kinds::{
         API_VERSION, COMPONENT, METADATA, Metadata, QUEUE, QUOTA, RESOURCES,
         shape::{Field, Record, Shape},
@@ -34,6 +36,9 @@ pub fn to_yaml(app: &App) -> String {
 pub fn to_value(app: &App, limits: &Limits) -> Json {
     let component = |(name, component): (&Name, &Component)| (name.to_string(), self::component(component, limits));
     let components: Map<String, Json> = app.spec.components.iter().map(component).collect();
+    if let (Some(job), Some(Json::Object(task))) = (&app.spec.job, components.get(TASK_COMPONENT)) {
+        return document("Job", &app.metadata, printed_spec(task.clone(), printed(&JOB, &json!(job)), job));
+    }
     let mut spec = json!({"components": components});
     if !app.spec.rollout.is_usual() {
         spec["rollout"] = Json::Object(printed(&ROLLOUT, &json!(app.spec.rollout)));

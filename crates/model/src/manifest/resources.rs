@@ -8,6 +8,7 @@ use super::{
     build::parse,
     field_path::{component_path, join},
     finding::{Check, Finding, Mark},
+    job::task_resources,
     places::Places,
     wording::object,
 };
@@ -36,6 +37,9 @@ pub fn complete(app: &mut App, places: &Places, limits: &Limits) -> Result<(), P
         let path = component_path(name.as_str(), "resources");
         let is_set = |field: &str| places.is_written(&join(&path, field));
         component.resources = choose(&component.resources, &given, is_set);
+        if app.spec.job.is_some() {
+            component.resources = task_resources(&component.resources);
+        }
         let memory = (!is_set("memory")).then(|| from(limits.memory));
         let instance_memory = (!is_set("instanceMemory")).then(|| from(limits.instance_memory));
         problems.extend(memory_conflict(&path, &component.resources, memory, instance_memory));

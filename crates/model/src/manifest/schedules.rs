@@ -40,21 +40,37 @@ impl Check {
 
 /// The field, what is wrong with it, and the remedy.
 fn fault(trigger: &CronTrigger) -> Option<(&'static str, String, String)> {
-    const FORM: &str = "write minute, hour, day, month and weekday:   \"30 2 * * *\"   is every day at 2:30";
     if !is_request_target(&trigger.path) {
         return Some(("path", format!("is `{}`", clip(&trigger.path)), "write a path like /cleanup, in visible ASCII".to_owned()));
     }
+    let ScheduleFault { is_of_zone, fault, help } = schedule_fault(trigger)?;
+    Some((if is_of_zone { "timeZone" } else { "schedule" }, fault, help))
+}
+
+/// Why a schedule has no times.
+pub(super) struct ScheduleFault {
+    pub is_of_zone: bool,
+    /// Follows the name of the field.
+    pub fault: String,
+    pub help: String,
+}
+
+pub(super) fn schedule_fault(trigger: &CronTrigger) -> Option<ScheduleFault> {
+    const FORM: &str = "write minute, hour, day, month and weekday:   \"30 2 * * *\"   is every day at 2:30";
     if trigger.schedule.len() > PATH_BYTES_MAX {
-        return Some(("schedule", format!("has more than {PATH_BYTES_MAX} bytes"), FORM.to_owned()));
+        return Some(ScheduleFault { is_of_zone: false, fault: format!("has more than {PATH_BYTES_MAX} bytes"), help: FORM.to_owned() });
     }
-    Some(match trigger.parse().err()? {
-        ScheduleError::Fields(count @ 6..) => ("schedule", format!("has {count} fields"), format!("there are no seconds or years; {FORM}")),
-        ScheduleError::Fields(count) => ("schedule", format!("has {count} of 5 fields"), FORM.to_owned()),
-        ScheduleError::Syntax(reason) => ("schedule", format!("cannot be read: {}", clip(&reason)), FORM.to_owned()),
-        ScheduleError::Never => ("schedule", "names a day that never comes".to_owned(), "`L` is the last day of a month".to_owned()),
+    let error = trigger.parse().err()?;
+    let is_of_zone = matches!(error, ScheduleError::Zone(_));
+    let (fault, help) = match error {
+        ScheduleError::Fields(count @ 6..) => (format!("has {count} fields"), format!("there are no seconds or years; {FORM}")),
+        ScheduleError::Fields(count) => (format!("has {count} of 5 fields"), FORM.to_owned()),
+        ScheduleError::Syntax(reason) => (format!("cannot be read: {}", clip(&reason)), FORM.to_owned()),
+        ScheduleError::Never => ("names a day that never comes".to_owned(), "`L` is the last day of a month".to_owned()),
         ScheduleError::Zone(similar) => {
             let help = similar.map_or_else(|| "write a name like Europe/Berlin, or UTC".to_owned(), |name| format!("write {name}"));
-            ("timeZone", format!("is `{}`, which is no known zone", clip(&trigger.time_zone)), help)
+            (format!("is `{}`, which is no known zone", clip(&trigger.time_zone)), help)
         }
-    })
+    };
+    Some(ScheduleFault { is_of_zone, fault, help })
 }

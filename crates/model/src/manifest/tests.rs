@@ -65,6 +65,7 @@ fn routed(routes: &str) -> String {
 
 mod egress_warnings;
 mod form;
+mod jobs;
 mod objects;
 mod parsing;
 mod placement;

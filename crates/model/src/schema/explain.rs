@@ -84,12 +84,8 @@ impl Place {
 
 fn explain_kind(kind: &Kind) -> String {
     let mut out = format!("{} ({API_VERSION})\n\n  {}\n", kind.name, kind.doc);
-    match kind.support {
-        Support::Supported => {}
-        Support::Planned { instead } => {
-            let _ = writeln!(out, "\n  not supported yet; {instead}");
-        }
-        Support::ReadOnly => out.push_str("\n  read-only: the cluster writes it\n"),
+    if kind.support == Support::ReadOnly {
+        out.push_str("\n  read-only: the cluster writes it\n");
     }
     for (name, record) in [("metadata", &METADATA), ("spec", kind.spec)] {
         if !record.fields.is_empty() {

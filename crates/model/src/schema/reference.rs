@@ -16,7 +16,7 @@ pub fn reference_page() -> String {
     for kind in KINDS {
         let _ = writeln!(out, "\n## {}\n\n{}{}", kind.name, kind.doc, standing(kind));
         if !kind.spec.fields.is_empty() {
-            section(&mut out, "spec", kind.spec, matches!(kind.support, Support::Planned { .. }), &mut written);
+            section(&mut out, "spec", kind.spec, false, &mut written);
         }
     }
     out.push_str("\n## metadata\n\nThe same for every kind.\n");
@@ -35,7 +35,6 @@ const REFERENCE_HEAD: &str = "# Manifest reference\n\n\
 fn standing(kind: &Kind) -> &'static str {
     match kind.support {
         Support::Supported => "",
-        Support::Planned { .. } => " *Later.*",
         Support::ReadOnly => " Read-only: the cluster writes it.",
     }
 }

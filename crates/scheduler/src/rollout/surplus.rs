@@ -4,7 +4,7 @@
 //!   not ready stops at once: it serves nothing.
 //! - Surplus instances stop in the order of [`StopRank`].
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, collections::BTreeSet};
 
 use model::id::{PlacementId, RevisionNumber};
 use state::{
@@ -21,6 +21,8 @@ use crate::{
 /// The lowest stops first; fields are compared in order.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct StopRank {
+    /// It runs the tasks of a Job.
+    has_slot: bool,
     is_ready: bool,
     /// Of its zone or region.
     is_last: bool,
@@ -83,11 +85,14 @@ impl<'a> AppPlanner<'a> {
         let node = |placement: &Placement| self.state.node(placement.node).expect("placements leave with their node");
         let mut spread = Spread::new(&workload, staying.iter().map(|placement| node(placement)));
         let neighbors = Neighbors::new(self.state, &workload, &Planned::default());
+        let bindings = self.state.job(&self.app.id).into_iter().flat_map(|job| job.bindings());
+        let bound: BTreeSet<PlacementId> = bindings.map(|binding| binding.placement).collect();
         while staying.len() > size {
             let rank = |placement: &Placement| {
                 let open_requests = self.observed.open_requests.get(&placement.id).copied().unwrap_or_default();
                 let all_on_node = self.state.running_count(placement.node);
                 StopRank {
+                    has_slot: bound.contains(&placement.id),
                     is_ready: *self.observed.phase(placement) == PlacementPhase::Ready,
                     is_last: spread.is_last(node(placement)),
                     has_requests: open_requests > 0,

@@ -18,6 +18,11 @@ impl<'a> AppPlanner<'a> {
     /// The next step of the release, which may be the one that switches traffic to the wanted revision.
     pub(super) fn release_step(&self) -> Option<PlanStep> {
         let app = self.app;
+        if self.state.is_job(app) {
+            // A Job has no requests to try a revision with.
+            let is_due = app.is_switching() && (app.serving.is_none() || !self.waits_for_runs() && self.all_ready(app.wanted));
+            return is_due.then(|| PlanStep::Serve { app: app.id.clone(), revision: app.wanted });
+        }
         let together: Vec<&'a AppRecord> = if app.is_switching() { self.coupled_apps().collect() } else { Vec::new() };
         let is_coupled = together.len() > 1;
         if is_coupled && is_ungated(self.state, app) {

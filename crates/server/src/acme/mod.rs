@@ -11,7 +11,6 @@ use std::{
 };
 
 use certificates::CertificateInfo;
-use consensus::Leadership;
 use control::{
     acme::{self, Validity, WantedCertificate},
     admission::route_certificates::stored_chain,
@@ -27,21 +26,17 @@ use self::{issuer::Suggestion, orders::Orders};
 use crate::{
     clock,
     context::ServerContext,
+    leading::while_leading,
     limits::{ACME_ASK_EVERY, ACME_ASK_MIN, ACME_IDLE_EVERY, ACME_ORDERS_MAX, ACME_PAUSE, ACME_SPREAD_WAIT},
 };
 
 /// Runs until the process stops.
 pub(crate) async fn run(context: Arc<ServerContext>) {
-    let mut leadership = context.replica.consensus.leadership();
-    loop {
-        let is_leading = matches!(*leadership.borrow_and_update(), Leadership::Leading { .. }) && context.settings.orders_certificates;
-        // Dropping the future ends its orders.
-        tokio::select! {
-            () = context.replica.stop.cancelled() => return,
-            changed = leadership.changed() => if changed.is_err() { return },
-            () = Renewer::new(&context).run(), if is_leading => {}
-        }
+    if !context.settings.orders_certificates {
+        return context.replica.stop.cancelled().await;
     }
+    // Dropping the future ends its orders.
+    while_leading(&context.replica, || Renewer::new(&context).run()).await;
 }
 
 /// What one leader keeps.

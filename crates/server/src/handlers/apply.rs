@@ -102,7 +102,7 @@ async fn write_documents(
     let state_view = context.state_view();
     let mut values = change_set.value_answers(&written.applied);
     values.iter_mut().for_each(|value| value.warnings = data.of_object(&value.kind, &value.name));
-    let mut objects = plan_preview::object_answers(&written.applied, |app| state_view.urls_of(app));
+    let mut objects = plan_preview::object_answers(&written.applied, &state_view.state, |app| state_view.urls_of(app));
     objects.iter_mut().for_each(|object| object.warnings = warnings.remove(&object.app).unwrap_or_default());
     objects.iter_mut().for_each(|object| object.warnings.extend(data.of_app(&object.app)));
     let permissions = initial_permissions(&validated.apps, &objects);

@@ -68,6 +68,18 @@ pub(crate) async fn list(
     Extension(caller): Extension<Caller>,
     Query(page): Query<Page>,
 ) -> Result<JsonResponse<List<AppView>>, ApiError> {
+    page_of(&context, &caller, page, false)
+}
+
+pub(crate) async fn list_jobs(
+    State(context): State<Arc<ServerContext>>,
+    Extension(caller): Extension<Caller>,
+    Query(page): Query<Page>,
+) -> Result<JsonResponse<List<AppView>>, ApiError> {
+    page_of(&context, &caller, page, true)
+}
+
+fn page_of(context: &ServerContext, caller: &Caller, page: Page, of_jobs: bool) -> Result<JsonResponse<List<AppView>>, ApiError> {
     let namespace = principal::listed_namespace(&caller.principal, page.namespace)?;
     let state_view = context.state_view();
     let mut items = Vec::new();
@@ -76,7 +88,7 @@ pub(crate) async fn list(
     let mut last = None;
     let after = |record: &&AppRecord| page.after.as_ref().is_none_or(|after| record.id > *after);
     let within = |record: &&AppRecord| namespace.as_ref().is_none_or(|namespace| record.id.namespace == *namespace);
-    for record in state_view.state.apps().filter(after).filter(within) {
+    for record in state_view.state.apps().filter(after).filter(within).filter(|record| state_view.state.is_job(record) == of_jobs) {
         if items.len() >= APPS_PER_PAGE_MAX || bytes >= PAGE_BYTES {
             next = last;
             break;
@@ -152,7 +164,7 @@ pub(crate) async fn undo(
     data.refuse_if(check, None)?;
     let written = context.write_queue.write(change_request).await?;
     let state_view = context.state_view();
-    plan_preview::object_answers(&written.applied, |app| state_view.urls_of(app))
+    plan_preview::object_answers(&written.applied, &state_view.state, |app| state_view.urls_of(app))
         .into_iter()
         .next()
         .map(|answer| JsonResponse(ObjectAnswer { warnings: data.of_app(&app), ..answer }))
@@ -195,8 +207,9 @@ pub(crate) async fn scale(
     let before = context.state();
     let written = context.write_queue.write(change_request).await?;
     let state_view = context.state_view();
-    let mut answer =
-        plan_preview::object_answers(&written.applied, |app| state_view.urls_of(app)).pop().ok_or_else(|| unknown_app(&app))?;
+    let mut answer = plan_preview::object_answers(&written.applied, &state_view.state, |app| state_view.urls_of(app))
+        .pop()
+        .ok_or_else(|| unknown_app(&app))?;
     if let Some(restored) = state_view.state.revision(&app, answer.revision).and_then(|revision| context.apps.get(revision)) {
         answer.warnings.extend(crate::warnings::lost_auth(&context.apps, &before, &restored));
     }

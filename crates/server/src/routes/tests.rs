@@ -18,7 +18,9 @@ enum AuditTrail {
 }
 
 /// Every endpoint that is not a plain read.
-const AUDITED: [(&str, &str, AuditTrail); 34] = [
+const AUDITED: [(&str, &str, AuditTrail); 36] = [
+    ("POST", "/v1/namespaces/{namespace}/jobs/{job}/runs", AuditTrail::Change),
+    ("POST", "/v1/namespaces/{namespace}/jobs/{job}/cancel", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/apps/{app}/triggers", AuditTrail::Change),
     ("DELETE", "/v1/namespaces/{namespace}/apps/{app}", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/apps/{app}/undo", AuditTrail::Change),

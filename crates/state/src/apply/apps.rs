@@ -209,6 +209,7 @@ impl State {
             self.indexes.remove_app(record);
         }
         self.apps.remove(app);
+        self.jobs.remove_mut(app);
         self.record_event(at, EventKind::AppDeleted, Some(app), app.to_string(), "gone".to_owned());
         true
     }

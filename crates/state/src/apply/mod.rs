@@ -4,6 +4,7 @@ mod apps;
 mod authority;
 mod cluster;
 mod cron;
+mod jobs;
 mod node_removal;
 mod nodes;
 mod objects;
@@ -69,6 +70,7 @@ impl State {
             }
             CommandV1::ConfirmAuthority(confirm) => Ok(self.confirm_authority(confirm)),
             CommandV1::AdvanceTimer(advance) => Ok(self.advance_timer(advance)),
+            CommandV1::AdvanceJobs(advance) => Ok(self.advance_jobs(advance)),
             CommandV1::Acme(step) => Ok(self.record_acme(step)),
             CommandV1::StorageGroup(step) => Ok(self.advance_storage_group(*step)),
         };
@@ -104,7 +106,10 @@ impl State {
     }
 
     fn record_event(&mut self, at: Timestamp, kind: EventKind, app: Option<&AppId>, object: String, message: String) {
-        if self.is_dry_run {
+        // Every run of a Job places and stops instances, which would push all other events out.
+        let is_routine =
+            matches!(kind, EventKind::InstancePlaced | EventKind::InstanceStopping | EventKind::InstanceStopped | EventKind::AppScaled);
+        if self.is_dry_run || is_routine && app.is_some_and(|app| self.jobs.contains_key(app)) {
             return;
         }
         self.events.push(|sequence| Event { sequence, at, kind, app: app.cloned(), object, message });

@@ -48,6 +48,7 @@ impl State {
         }
         let retired = self.retire_other_servers(*at, *node);
         self.disarm_timers(*at);
+        self.interrupt_jobs(*at);
         self.next_placement = PlacementId(next_recovery_step(self.next_placement.0));
         // Watches may have seen lost entries and must list again.
         self.watch_cache = WatchCache::since(Index(self.index.0 - 1));

@@ -133,6 +133,8 @@ impl State {
             Change::RotateAuthority(rotate) => self.rotate_authority(user, rotate),
             Change::SetAvailability(set) => self.set_availability(user, set),
             Change::Trigger(timer) => self.trigger(user, timer),
+            Change::StartRun(start) => self.start_run(user, start),
+            Change::CancelRun(cancel) => self.cancel_run(user, cancel),
             Change::PutCluster(put) => self.put_cluster(user, put),
             Change::PutStore(put) => self.put_store(user, put),
             Change::DeleteStore(delete) => self.delete_store(user, delete),

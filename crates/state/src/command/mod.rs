@@ -9,6 +9,7 @@ mod authority;
 mod cluster;
 mod cron;
 mod intent;
+mod jobs;
 mod nodes;
 mod plan;
 mod release;
@@ -29,6 +30,7 @@ pub use self::{
     cluster::{AcmeAccount, AcmeStep, PutCluster},
     cron::{AdvanceTimer, TimerStep},
     intent::{ExternalAction, RecordIntent},
+    jobs::{AdvanceJobs, CancelRun, JobStep, RunOutcome, RunShape, StartRun},
     nodes::{
         Availability, FoundCluster, Join, JoinTokenProof, Locality, NodeAddresses, NodeFacts, NodeKeys, NodeRole, Recover, RemoveNode,
         Restore, SealedBytes, SetAvailability, UpdateNode,
@@ -125,6 +127,8 @@ pub enum CommandV1 {
     Acme(AcmeStep),
     /// Written by the leader from schema 14 on.
     AdvanceTimer(AdvanceTimer),
+    /// Written by the leader from schema 14 on.
+    AdvanceJobs(AdvanceJobs),
 }
 
 /// A request of a user.
@@ -189,6 +193,10 @@ pub enum Change {
     PutCluster(PutCluster),
     /// Runs a cron trigger now. Written from schema 14 on.
     Trigger(TimerId),
+    /// Written from schema 14 on.
+    StartRun(StartRun),
+    /// Written from schema 14 on.
+    CancelRun(CancelRun),
 }
 
 impl Change {
@@ -198,6 +206,8 @@ impl Change {
             Self::Deploy(_) | Self::DeployScaled(_) => "deploy",
             Self::SetScale(_) => "scale",
             Self::Trigger(_) => "trigger",
+            Self::StartRun(_) => "run",
+            Self::CancelRun(_) => "cancel",
             Self::Undo(_) | Self::UndoScaled(_) => "undo",
             Self::SteerRollout(steer) => steer.action.verb(),
             Self::DeleteApp(_) => "delete",
@@ -234,6 +244,7 @@ impl Change {
             | Self::UndoScaled(UndoScaled { undo: Undo { app, .. }, .. })
             | Self::SteerRollout(SteerRollout { app, .. })
             | Self::DeleteApp(DeleteApp { app }) => Some(app),
+            Self::StartRun(StartRun { job, .. }) | Self::CancelRun(CancelRun { job, .. }) => Some(job),
             Self::Trigger(timer) => Some(&timer.component.app),
             _ => None,
         }
@@ -261,6 +272,7 @@ impl Change {
             | Self::PutLimits(PutLimits { put: PutNamespace { name, .. }, .. })
             | Self::DeleteNamespace(DeleteNamespace { name, .. }) => format!("namespace/{name}"),
             Self::Trigger(timer) => format!("component/{}", timer.component),
+            Self::StartRun(StartRun { job, .. }) | Self::CancelRun(CancelRun { job, .. }) => format!("job/{job}"),
             Self::PutCluster(_) => "cluster".to_owned(),
             Self::RotateAuthority(_) => "authority".to_owned(),
         }

@@ -6,6 +6,7 @@ mod audit;
 pub mod authority;
 mod cluster;
 mod cron;
+mod jobs;
 mod nodes;
 mod release;
 mod stores;
@@ -18,6 +19,7 @@ pub use self::{
     authority::{Authorities, AuthorityRotation, RetiredAuthority},
     cluster::{AcmeFailure, ClusterSettings},
     cron::{CronRun, RunPhase, Timer},
+    jobs::{Binding, JobRecord, Run, RunCause, Slot},
     nodes::{ClusterRecord, FOUNDER, NodeRecord},
     release::Release,
     stores::{BucketRecord, QueueRecord, StorageGroup, StoreRecord, TopicRecord},

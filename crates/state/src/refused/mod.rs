@@ -60,6 +60,10 @@ pub enum Refused {
     /// Runs of one trigger never overlap.
     #[error("{timer} has a run that has not ended")]
     RunOpen { timer: TimerId },
+    #[error("job `{job}` has {open} runs that have not ended")]
+    TooManyRuns { job: AppId, open: usize },
+    #[error("job `{job}` has no run {run}")]
+    UnknownRun { job: AppId, run: u64 },
     /// The undo names the current revision.
     #[error("app `{app}` is at revision {revision} already")]
     AlreadyWanted { app: AppId, revision: RevisionNumber },

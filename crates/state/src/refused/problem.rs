@@ -41,7 +41,8 @@ impl Refused {
             Self::PolicyViolated { .. } => Code::E0418,
             Self::RotationInProgress { .. } => Code::E0430,
             Self::NoSuchStage { .. } => Code::E0437,
-            Self::RunOpen { .. } => Code::E0439,
+            Self::RunOpen { .. } | Self::TooManyRuns { .. } => Code::E0439,
+            Self::UnknownRun { .. } => Code::E0402,
         }
     }
 
@@ -95,6 +96,8 @@ impl Refused {
             }
             Self::NoEarlierRevision { app, .. } => format!("name one: `shoal rollout history {}` lists them", argument(app)),
             Self::NoSuchStage { app, .. } => format!("`shoal rollout status {}` shows its stage", argument(app)),
+            Self::TooManyRuns { job, .. } => format!("wait for the end of one, or cancel it: `shoal job ls {}` lists them", argument(job)),
+            Self::UnknownRun { job, .. } => format!("`shoal job ls {}` lists the runs that are kept", argument(job)),
             Self::RunOpen { timer } => format!("wait for its end: `shoal why {}` shows it", argument(&timer.component.app)),
             Self::AlreadyWanted { app, .. } => format!("name another: `shoal rollout history {}` lists them", argument(app)),
             Self::Conflict { app, .. } => {

@@ -7,6 +7,7 @@ mod debug_redaction;
 mod golden;
 mod host_ownership;
 mod idempotency_and_audit;
+mod jobs;
 mod log_replay;
 mod nodes;
 mod objects;

@@ -14,6 +14,7 @@ mod full_instances;
 mod health;
 mod https;
 mod idle;
+mod jobs;
 mod languages;
 mod limits;
 mod links;

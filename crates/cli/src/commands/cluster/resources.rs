@@ -99,7 +99,7 @@ pub async fn cluster(query: &ListQuery, session: &Session) -> Result<Listing, Fa
 /// Declared namespaces, and those that contain objects.
 pub async fn namespaces(query: &ListQuery, session: &Session) -> Result<Listing, Failure> {
     let client = session.client().await?;
-    let apps = client.apps(None).await?.items.into_iter().map(|app| app.metadata.namespace);
+    let apps = client.workloads(None).await?.into_iter().map(|app| app.metadata.namespace);
     let configs = client.configs(None).await?.items.into_iter().map(|config| config.namespace);
     let secrets = client.secrets(None).await?.items.into_iter().map(|secret| secret.namespace);
     let mut found = count_objects(apps, configs, secrets);
@@ -212,7 +212,8 @@ pub async fn delete(kind: Kind, id: &ObjectId, session: &Session) -> Result<(), 
 /// Why namespace `name` cannot be deleted: it does not exist, or only because of the objects in it.
 async fn explain_undeclared(name: &Name, client: &Client) -> Failure {
     // Lists the caller may not read are left out.
-    let apps = client.apps(Some(name)).await.into_iter().flat_map(|found| found.items).map(|app| format!("app/{}", app.metadata.name));
+    let apps =
+        client.workloads(Some(name)).await.into_iter().flatten().map(|app| format!("{}/{}", app.kind.to_lowercase(), app.metadata.name));
     let configs =
         client.configs(Some(name)).await.into_iter().flat_map(|found| found.items).map(|config| format!("config/{}", config.name));
     let secrets =

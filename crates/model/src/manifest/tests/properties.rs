@@ -209,7 +209,8 @@ fn app() -> impl Strategy<Value = App> {
     );
     let components = (collection::btree_set(name(), 1..3), component(0), component(1))
         .prop_map(|(names, one, other)| names.into_iter().zip([one, other]).collect::<BTreeMap<_, _>>());
-    (metadata, components, rollout()).prop_map(|(metadata, components, rollout)| App { metadata, spec: AppSpec { components, rollout } })
+    (metadata, components, rollout())
+        .prop_map(|(metadata, components, rollout)| App { metadata, spec: AppSpec { components, rollout, job: None } })
 }
 
 proptest! {

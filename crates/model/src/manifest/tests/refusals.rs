@@ -140,8 +140,8 @@ fn help_never_suggests_unsupported_fields() {
     let document = |version: &str, kind: &str| format!("apiVersion: {version}\nkind: {kind}\nmetadata: {{name: a}}\nspec: {{}}\n");
     for (version, kind, expected) in [
         ("batch/v1", "CronJob", "`triggers.cron`"),
-        ("batch/v1", "Job", "Job is not supported yet"),
-        ("shoal.dev/v1", "job", "`Job` is a kind that is not supported yet"),
+        ("batch/v1", "Job", "shoal has its own Job"),
+        ("shoal.dev/v1", "job", "did you mean `Job`?"),
         ("shoal.dev/v1", "app", "did you mean `App`?"),
         ("shoal.dev/v1", "Function", "the kinds are App, Store, Queue, Secret, Config, Namespace"),
     ] {

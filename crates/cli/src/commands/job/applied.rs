@@ -1,0 +1,62 @@
+//! What `apply` does about the Jobs that it has written.
+
+use std::time::Duration;
+
+use api::v1::{AppView, ApplyAnswer, ObjectAnswer, Outcome as Written, RunRequest, RunState};
+use tokio::time::Instant;
+
+use crate::{
+    failure::{Exit, Failure, Outcome},
+    rollout_report,
+    rollout_watch::{self, Deadline, ExpectedRollout, Goal},
+    run_watch::{self, RunChoice},
+    session::Session,
+    verdict::Verdict,
+};
+
+/// Starts another run of each Job whose one run had failed before this apply, as an apply retries a failed rollout.
+pub(crate) async fn repeat_failed_runs(answer: &ApplyAnswer, session: &Session) -> Result<(), Failure> {
+    for object in answer.objects.iter().filter(|object| object.is_job && object.outcome != Written::Created) {
+        let app = session.client().await?.job(&object.app).await?;
+        let last = app.status.job.iter().flat_map(|job| &job.runs).find(|run| run.revision == object.revision);
+        let failed = last.filter(|run| matches!(run.state, RunState::Failed | RunState::Cancelled) && runs_on_apply(&app));
+        if let Some(run) = failed.filter(|run| object.outcome == Written::Unchanged || run.index < object.version) {
+            session.terminal.hint(format!("run {} of {} did not succeed, so it runs again", run.number, object.app));
+            session.client().await?.start_run(&object.app, &RunRequest { args: None, by: session.by() }).await?;
+        }
+    }
+    Ok(())
+}
+
+fn runs_on_apply(app: &AppView) -> bool {
+    app.status.job.as_ref().is_some_and(|job| job.schedule.is_none() && !job.suspended)
+}
+
+/// Waits for the run of the new revision, or until a Job that does not run now is known to start. Prints the result.
+pub(crate) async fn wait(object: &ObjectAnswer, answer: &ApplyAnswer, timeout: Option<Duration>, session: &Session) -> Outcome {
+    let (job, revision, terminal) = (&object.app, object.revision, &session.terminal);
+    let app = session.client().await?.job(job).await?;
+    if runs_on_apply(&app) {
+        let end = run_watch::until_ended(job, RunChoice::OfRevision(revision), timeout, session).await?;
+        end.print_failed_task(job, session).await;
+        let is_earlier = end.exit == Exit::Done && object.outcome == Written::Unchanged;
+        terminal.print(end.line(job, terminal.out_color) + if is_earlier { "; `shoal job run` starts another" } else { "" });
+        end.next_command(job, session).iter().for_each(|command| terminal.hint(format!("next: {command}")));
+        return Ok(end.exit);
+    }
+    let Some(status) = &app.status.job else { return Ok(Exit::Done) };
+    let next = status.next.map_or_else(|| "suspended: only `shoal job run` starts a run".to_owned(), |next| format!("next run at {next}"));
+    if let Some(open) = status.runs.iter().find(|run| !run.has_ended() && app.status.serving == Some(run.revision)) {
+        let turn = if open.revision == revision { String::new() } else { format!("; it takes over when run {} has ended", open.number) };
+        terminal.print(format!("{job} {revision}: {next}{turn}"));
+        return Ok(Exit::Done);
+    }
+    let expected = ExpectedRollout { app: job.clone(), revision, min_index: answer.index, since: Instant::now(), goal: Goal::Switch };
+    let ended = rollout_watch::until_verdict(session, &expected, &Deadline::after(timeout)).await?;
+    let sentence = match &ended.verdict {
+        Verdict::Done { .. } => format!("{job} {revision}: {next}"),
+        verdict => verdict.sentence(job, revision, ended.took),
+    };
+    rollout_report::print(&ended, &sentence, session).await;
+    Ok(ended.verdict.exit())
+}

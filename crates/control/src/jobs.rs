@@ -1,0 +1,321 @@
+//! Runs of Jobs: which steps the leader writes now, how many instances a Job needs, and what each worker should run. Pure; `server`
+//! asks the workers and writes the steps.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::{
+    tasks::{SlotKey, SlotMode, SlotOrder, SlotProgress, SlotReport, TaskOrder, TaskReport},
+    time::Time,
+};
+use model::{
+    id::{AppId, NodeId, PlacementId, RevisionNumber, Timestamp},
+    job::{JobSpec, Overlap, SlotTasks, TASK_COMPONENT},
+    limits::REPLICAS_MAX,
+};
+use state::{
+    AppRecord, Placement, Rollout, State,
+    command::{JOB_SCHEMA, JobStep, RunOutcome, RunShape},
+    limits::OPEN_RUNS_MAX,
+    record::{Binding, JobRecord, Run, RunCause, Slot},
+};
+
+use crate::cron::{Due, NextTimes};
+
+#[cfg(test)]
+mod tests;
+
+/// Until the slots of a worker that does not answer go elsewhere. Twice as long as it starts tasks without an order.
+const SILENCE_MILLIS: u64 = 10_000;
+
+/// The same while many nodes are silent at once: the fault may be in the network, and their tasks go on.
+const MASS_SILENCE_MILLIS: u64 = 60_000;
+
+/// What the leader has heard from the workers that it asks.
+#[derive(Debug, Clone, Default)]
+pub struct Workers {
+    pub nodes: BTreeMap<NodeId, WorkerTasks>,
+    pub mass_silence: bool,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct WorkerTasks {
+    /// Its last answer.
+    pub report: Option<TaskReport>,
+    /// For how long it has not answered; `None` if the last question had an answer.
+    pub silent_millis: Option<u64>,
+}
+
+/// What the leader writes now, and when it has to decide again without a change.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Decision {
+    pub steps: Vec<(AppId, JobStep)>,
+    pub next: Option<Timestamp>,
+}
+
+impl Decision {
+    /// Whether more than progress is written, which alone can wait.
+    pub fn is_urgent(&self) -> bool {
+        self.steps.iter().any(|(_, step)| !matches!(step, JobStep::Progress { .. }))
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Planner {
+    next_times: NextTimes<AppId>,
+}
+
+/// The fields of a revision of a Job.
+pub fn spec<'a>(state: &'a State, app: &AppId, revision: RevisionNumber) -> Option<&'a JobSpec> {
+    state.revision(app, revision)?.frozen.job()
+}
+
+/// The revision of new runs: the wanted one, unless it has failed and another one can run.
+pub fn current<'a>(state: &'a State, app: &AppRecord) -> Option<(RunShape, &'a JobSpec)> {
+    let revision = app.serving.filter(|_| matches!(app.rollout, Rollout::Failed { .. })).unwrap_or(app.wanted);
+    spec(state, &app.id, revision).map(|job| (shape(revision, job), job))
+}
+
+fn shape(revision: RevisionNumber, job: &JobSpec) -> RunShape {
+    RunShape { revision, completions: job.completions, parallelism: job.parallelism }
+}
+
+/// The instances that the runs of the serving revision could use.
+pub fn wanted_size(state: &State, app: &AppRecord) -> u32 {
+    let runs = state.job(&app.id).into_iter().flat_map(JobRecord::open_runs).filter(|run| app.serving == Some(run.revision));
+    let slots: usize = runs.map(|run| run.bindings().count() + run.waiting_slots().count()).sum();
+    u32::try_from(slots).unwrap_or(u32::MAX).min(REPLICAS_MAX)
+}
+
+/// As many of them as quotas allow. It is one if they allow none, so that the scheduler names the quota.
+pub fn size(state: &State, app: &AppRecord) -> u32 {
+    let (wanted, now) = (wanted_size(state, app), app.scaled_replicas(TASK_COMPONENT).unwrap_or_default());
+    let component = app.id.component(model::job::task_component());
+    if wanted <= now || state.may_resize(&component, wanted) {
+        return wanted;
+    }
+    let larger: Vec<u32> = (now + 1..wanted).collect();
+    larger[..larger.partition_point(|size| state.may_resize(&component, *size))].last().copied().unwrap_or(now.max(1))
+}
+
+impl Planner {
+    pub fn decide(&mut self, state: &State, workers: &Workers, now: Timestamp) -> Decision {
+        let mut decision = Decision::default();
+        if state.cluster().is_none_or(|cluster| cluster.schema < JOB_SCHEMA) {
+            return decision;
+        }
+        self.next_times.retain(|id| state.job(id).is_some());
+        // This runs for every entry, and few apps have a component of this name.
+        for app in state.apps().filter(|app| app.scale.contains_key(TASK_COMPONENT) && state.is_job(app)) {
+            let Some(job) = state.job(&app.id) else {
+                decision.steps.push((app.id.clone(), JobStep::Arm { schedule: String::new() }));
+                continue;
+            };
+            let mut steps = Vec::new();
+            let mut free = free_instances(state, app, job, workers);
+            for run in job.open_runs() {
+                RunPlanner { state, workers, app, run, steps: &mut steps }.plan(&mut free);
+            }
+            if !app.is_deleting && !state.is_drill() {
+                let next = self.start_runs(state, app, job, now, &mut steps);
+                decision.next = decision.next.into_iter().chain(next).min();
+            }
+            decision.steps.extend(steps.into_iter().map(|step| (app.id.clone(), step)));
+        }
+        decision
+    }
+
+    /// Returns the next scheduled time, unless one is due.
+    fn start_runs(
+        &mut self,
+        state: &State,
+        app: &AppRecord,
+        job: &JobRecord,
+        now: Timestamp,
+        steps: &mut Vec<JobStep>,
+    ) -> Option<Timestamp> {
+        let is_full = job.open_runs().count() >= OPEN_RUNS_MAX;
+        let new = spec(state, &app.id, app.wanted).filter(|new| new.runs_on_apply() && app.wanted > job.passed_revision && !is_full);
+        steps.extend(new.map(|new| JobStep::RunRevision { shape: shape(app.wanted, new) }));
+        let (shape, spec) = current(state, app)?;
+        let schedule = spec.schedule.as_ref().filter(|_| !spec.suspend);
+        let text = schedule.map(|schedule| schedule.trigger().to_string()).unwrap_or_default();
+        if text != job.schedule {
+            steps.push(JobStep::Arm { schedule: text });
+            return None;
+        }
+        let schedule = schedule?;
+        match (self.next_times.due(&app.id, &text, &[&schedule.trigger()], job.passed, now)?, job.open_runs().last()) {
+            (Due::At(time), _) => return Some(time),
+            (Due::Skip { until, reason }, _) => steps.push(JobStep::Skip { until, reason }),
+            (Due::Now(time), Some(open)) if schedule.overlap == Overlap::Skip || schedule.overlap == Overlap::Allow && is_full => {
+                steps.push(JobStep::Skip { until: time, reason: format!("at {} run {} had not ended", Time::from(time), open.number) });
+            }
+            (Due::Now(time), Some(_)) if schedule.overlap == Overlap::Replace => {
+                let outcome = RunOutcome::Cancelled(format!("for the run of {}", Time::from(time)));
+                let stop = |run: &Run| JobStep::Stop { run: run.number, outcome: outcome.clone(), failure: None };
+                steps.extend(job.open_runs().filter(|run| !is_cancelled(run)).map(stop));
+            }
+            (Due::Now(time), _) => steps.push(JobStep::Fire { time, shape }),
+        }
+        None
+    }
+}
+
+fn is_cancelled(run: &Run) -> bool {
+    matches!(run.outcome, Some(RunOutcome::Cancelled(_)))
+}
+
+/// The instances without a slot that have their memory and are ready by their worker's own word, each with its process.
+fn free_instances<'a>(state: &'a State, app: &AppRecord, job: &JobRecord, workers: &Workers) -> Vec<(&'a Placement, u64)> {
+    let bound: BTreeSet<PlacementId> = job.bindings().map(|binding| binding.placement).collect();
+    let ready = |placement: &'a Placement| {
+        let report = workers.nodes.get(&placement.node).filter(|worker| worker.silent_millis.is_none())?.report.as_ref()?;
+        report.ready.contains(&placement.id).then_some((placement, report.process))
+    };
+    let usable = |placement: &&Placement| placement.should_run() && !placement.is_parked() && app.serving == Some(placement.revision);
+    state.placements_of(&app.id).filter(usable).filter(|placement| !bound.contains(&placement.id)).filter_map(ready).collect()
+}
+
+struct RunPlanner<'a> {
+    state: &'a State,
+    workers: &'a Workers,
+    app: &'a AppRecord,
+    run: &'a Run,
+    steps: &'a mut Vec<JobStep>,
+}
+
+impl RunPlanner<'_> {
+    fn plan(mut self, free: &mut Vec<(&Placement, u64)>) {
+        let run = self.run;
+        let before = self.steps.len();
+        self.steps.extend(self.obstacle().map(|outcome| JobStep::Stop { run: run.number, outcome, failure: None }));
+        for (tasks, slot) in run.slots() {
+            slot.binding.iter().for_each(|binding| self.follow(tasks, slot, binding));
+        }
+        let stops = self.steps[before..].iter().any(|step| matches!(step, JobStep::Stop { .. }));
+        if !stops && self.app.serving == Some(run.revision) {
+            for (tasks, (placement, process)) in run.waiting_slots().zip(std::iter::from_fn(|| free.pop())) {
+                self.steps.push(JobStep::Bind {
+                    run: run.number,
+                    slot: tasks.first,
+                    node: placement.node,
+                    placement: placement.id,
+                    process,
+                });
+            }
+        }
+    }
+
+    /// Why the run cannot go on.
+    fn obstacle(&self) -> Option<RunOutcome> {
+        let (app, revision) = (self.app, self.run.revision);
+        match &app.rollout {
+            _ if app.is_deleting && !is_cancelled(self.run) => Some(RunOutcome::Cancelled("because the Job is deleted".to_owned())),
+            _ if self.run.outcome.is_some() => None,
+            Rollout::Failed { code, message } if app.wanted == revision => {
+                Some(RunOutcome::Failed(format!("{revision} cannot run: {code} {message}")))
+            }
+            _ if app.wanted == revision || app.serving == Some(revision) => None,
+            _ => Some(RunOutcome::Cancelled(format!("because {} was deployed before {revision} had its turn", app.wanted))),
+        }
+    }
+
+    /// Records what the instance of a slot has done, and frees the slot when it has ended or is lost.
+    fn follow(&mut self, tasks: SlotTasks, slot: &Slot, binding: &Binding) {
+        let (run, number, known) = (self.run.number, tasks.first, SlotProgress { done: slot.done, failures: slot.failures });
+        let worker = self.workers.nodes.get(&binding.node);
+        let report = worker.and_then(|worker| worker.report.as_ref());
+        let own = report.filter(|report| report.process == binding.process).and_then(|report| find(report, binding));
+        let progress = own.map_or(known, |own| own.progress.max(known));
+        let failure = own.and_then(|own| own.failure.clone());
+        if progress > known {
+            let SlotProgress { done, failures } = progress;
+            self.steps.push(JobStep::Progress { run, slot: number, binding: binding.id, done, failures, failure: failure.clone() });
+        }
+        let patience = if self.workers.mass_silence { MASS_SILENCE_MILLIS } else { SILENCE_MILLIS };
+        let lost = match (own, self.state.node(binding.node)) {
+            (Some(SlotReport { has_ended: true, was_cut, .. }), _) => was_cut.then(|| "its instance had to stop".to_owned()),
+            (_, None) => Some("its node was removed".to_owned()),
+            (_, Some(node)) if report.is_some_and(|report| report.process != binding.process) => {
+                Some(format!("the worker of node {} has restarted", node.name))
+            }
+            (_, Some(node)) if worker.and_then(|worker| worker.silent_millis).is_some_and(|millis| millis >= patience) => {
+                Some(format!("node {} does not answer", node.name))
+            }
+            _ => return,
+        };
+        let retries = spec(self.state, &self.app.id, self.run.revision).map_or(0, |job| job.retries);
+        let mut lost = lost.zip(tasks.after(progress.done)).filter(|_| self.run.outcome.is_none());
+        let failed = match (&lost, &failure) {
+            (_, Some(last)) if progress.failures > retries => {
+                let attempts = if last.attempt == 1 { String::new() } else { format!(" after {} attempts", last.attempt) };
+                Some(format!("task {} {}{attempts}", last.index, last.message))
+            }
+            (Some((why, task)), _) if retries == 0 => {
+                Some(format!("the result of task {task} is unknown, and `retries: 0` forbids another attempt: {why}"))
+            }
+            _ => None,
+        };
+        if let Some(why) = failed.filter(|_| self.run.outcome.is_none()) {
+            lost = None;
+            self.steps.push(JobStep::Stop { run, outcome: RunOutcome::Failed(why), failure });
+        }
+        let lost = lost.map(|(why, task)| format!("task {task} starts again: {why}"));
+        self.steps.push(JobStep::Release { run, slot: number, binding: binding.id, lost });
+    }
+}
+
+fn key(binding: &Binding) -> SlotKey {
+    SlotKey { placement: binding.placement, binding: binding.id }
+}
+
+/// The slots of a report are in the order of their keys.
+fn find<'a>(report: &'a TaskReport, binding: &Binding) -> Option<&'a SlotReport> {
+    report.slots.binary_search_by_key(&key(binding), |slot| slot.key).ok().map(|at| &report.slots[at])
+}
+
+/// The order of each worker that has slots, may get one, or may still run a task that was taken from it.
+pub fn orders(state: &State, now: Timestamp) -> BTreeMap<NodeId, TaskOrder> {
+    let mut orders = BTreeMap::<NodeId, TaskOrder>::new();
+    for (id, job) in state.jobs() {
+        let is_active = job.open_runs().next().is_some();
+        for placement in state.placements_of(id).filter(|placement| is_active || !placement.should_run()) {
+            orders.entry(placement.node).or_default().instances.extend(placement.should_run().then_some(placement.id));
+        }
+        for run in job.open_runs() {
+            for (tasks, slot) in run.slots() {
+                let Some(binding) = slot.binding.filter(|binding| state.node(binding.node).is_some()) else { continue };
+                let slots = &mut orders.entry(binding.node).or_default().slots;
+                let is_first = slots.last().is_none_or(|last| (&last.job, last.run) != (id, run.number));
+                slots.push(SlotOrder {
+                    key: key(&binding),
+                    process: binding.process,
+                    job: id.clone(),
+                    run: run.number,
+                    scheduled_at: if let RunCause::Schedule(time) = run.cause { time } else { run.started_at }.into(),
+                    args: run.args.as_ref().filter(|_| is_first).cloned(),
+                    tasks,
+                    progress: SlotProgress { done: slot.done, failures: slot.failures },
+                    retries: spec(state, id, run.revision).map_or(0, |job| job.retries),
+                    mode: mode(state, run, &binding, now),
+                });
+            }
+        }
+    }
+    orders.values_mut().for_each(|order| order.index = state.index());
+    orders
+}
+
+fn mode(state: &State, run: &Run, binding: &Binding, now: Timestamp) -> SlotMode {
+    let placement = state.placement(binding.placement);
+    match () {
+        () if is_cancelled(run) || placement.is_some_and(|placement| is_overdue(placement, now)) => SlotMode::Cut,
+        () if run.outcome.is_some() || placement.is_none_or(|placement| !placement.should_run()) => SlotMode::Finish,
+        () => SlotMode::Run,
+    }
+}
+
+/// Whether another instance has waited long enough for the room of this one.
+fn is_overdue(_placement: &Placement, _now: Timestamp) -> bool {
+    false
+}

@@ -1,0 +1,57 @@
+//! `kind: Job`.
+
+use super::*;
+use crate::{object::Limits, quantity::Bytes};
+
+fn job(fields: &str) -> String {
+    format!(
+        "apiVersion: shoal.dev/v1\nkind: Job\nmetadata: {{name: report}}\nspec: {{source: \"{}\", {fields}}}\n",
+        crate::id::Digest::of(b"a")
+    )
+}
+
+#[test]
+fn is_printed_as_written_and_accepted_in_canonical_form() {
+    let text =
+        job("args: [a], completions: 9, parallelism: 2, retries: 0, timeout: 2d, suspend: true, resources: {memory: 1Gi, cpuTime: 3h}, \
+                    schedule: {cron: '@daily', overlap: replace}, links: {http: {api: {to: shop/api}}}");
+    let printed = outcome(&text, None, &[]);
+    expect![[]].assert_eq(&printed);
+    assert_eq!(canonical_bytes(&printed), canonical_bytes(&text));
+    assert!(from_canonical(serde_json::from_str(&canonical_bytes(&text)).expect("JSON")).is_ok());
+    // Stored logs have this form.
+    expect![[]].assert_eq(&canonical_bytes(&job("")));
+}
+
+#[test]
+fn books_the_memory_of_one_task_also_by_the_limits_of_its_namespace() {
+    for (fields, mebibytes) in [("", 512), ("resources: {memory: 8Mi}", 8)] {
+        let mut parsed = parse_with_places(&job(fields), "job.yaml", &vars(&[])).expect("a manifest");
+        let Document::App(app) = &mut parsed.documents[0] else { panic!("a Job") };
+        let limits = Limits { memory: Some(Bytes(512 << 20)), max_in_flight: Some(3), ..Limits::default() };
+        complete(app, &parsed.places[0], &limits).expect("it fits");
+        assert_eq!(app.spec.components["task"].resources.instance_memory, Bytes(mebibytes << 20));
+        assert!(from_canonical(serde_json::json!(app)).is_ok());
+    }
+}
+
+#[test]
+fn refusals_name_the_cause_and_the_remedy() {
+    for (fields, expected) in [
+        ("completions: 1000000000", ["`spec.completions`", "10000000"]),
+        ("parallelism: 4", ["above its `completions` of 1", "completions: 4"]),
+        ("timeout: 8d", ["`spec.timeout` is 8d", "1ms to 7d"]),
+        ("schedule: {cron: '0 0 3 * * *'}", ["`schedule.cron` of the Job has 6 fields", "there are no seconds"]),
+        ("schedule: {cron: '0 0 30 2 *'}", ["a day that never comes", "`L` is the last day"]),
+        ("schedule: {cron: '@daily', timeZone: Berlin}", ["no known zone", "write Europe/Berlin"]),
+        ("links: {http: {api: {to: api}}}", ["names no other app", "APP/COMPONENT"]),
+        ("resources: {memory: 5Gi}", ["`resources.memory` of the Job is 5Gi", "at most 4Gi"]),
+        ("resources: {maxInFlight: 5}", ["unknown field `maxInFlight`", "job.yaml"]),
+        ("routes: []", ["unknown field `routes`", "job.yaml"]),
+    ] {
+        let output = outcome(&job(fields), None, &[]).replace("app.yaml", "job.yaml");
+        assert!(output.matches("error[").count() == 1 && expected.iter().all(|part| output.contains(part)), "{fields}: {output}");
+    }
+    let both = format!("{}---\n{}", job("").replace("report", "hello"), hello("{source: ./a.wasm}"));
+    assert!(outcome(&both, None, &[]).contains("stands here twice"));
+}

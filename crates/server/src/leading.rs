@@ -1,0 +1,18 @@
+//! Runs work of the leader for as long as this server leads.
+
+use consensus::Leadership;
+
+use crate::replica::Replica;
+
+/// Starts `lead` anew in every term of this server, and drops it when the term ends. Runs until the process stops.
+pub(crate) async fn while_leading<F: Future<Output = ()>>(replica: &Replica, lead: impl Fn() -> F) {
+    let mut leadership = replica.consensus.leadership();
+    loop {
+        let is_leading = matches!(*leadership.borrow_and_update(), Leadership::Leading { .. });
+        tokio::select! {
+            () = replica.stop.cancelled() => return,
+            changed = leadership.changed() => if changed.is_err() { return },
+            () = lead(), if is_leading => {}
+        }
+    }
+}
