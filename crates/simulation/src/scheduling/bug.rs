@@ -17,4 +17,10 @@ pub enum SchedulingBug {
     Restless,
     /// Workers do not report what their gateways count during a release.
     LostVerdicts,
+    /// The leader places every instance of a component with a scale on the first node.
+    IgnoresRules,
+    /// The leader never stops a victim.
+    NoPreemption,
+    /// The leader preempts an instance after every second.
+    Preempts,
 }

@@ -15,9 +15,9 @@ use control::{
     },
 };
 use model::id::{AppId, ComponentId, Index, NodeId, Timestamp};
-use scheduler::{ObservedState, moves::Move};
+use scheduler::{ObservedState, moves::Move, preemption::is_preemption};
 use state::{
-    State,
+    FOUNDER, State,
     command::{Plan, PlanStep},
 };
 
@@ -168,12 +168,34 @@ impl ControlPlane {
         }
         let observed = self.observed(state);
         let mut decision = self.reconciler.as_mut()?.decide(state, observed, &load, cause, now)?;
-        if self.bug == Some(SchedulingBug::Restless) && cause == Cause::Tick && decision.plan.is_none() {
-            let stop =
-                state.placements().filter(|one| one.should_run()).map(|one| PlanStep::Stop { placement: one.id, why: "a bug".to_owned() });
-            decision.plan = Some(Plan { at: now, based_on: state.index(), steps: stop.take(1).collect() });
-        }
+        self.plant_bug(state, &mut decision, cause, now);
         Some(decision)
+    }
+
+    fn plant_bug(&self, state: &State, decision: &mut Decision, cause: Cause, now: Timestamp) {
+        match (self.bug, &mut decision.plan) {
+            (Some(bug @ (SchedulingBug::Restless | SchedulingBug::Preempts)), None) if cause == Cause::Tick => {
+                let why = if bug == SchedulingBug::Preempts { "preempted by a bug" } else { "a bug" };
+                let stop =
+                    state.placements().filter(|one| one.should_run()).map(|one| PlanStep::Stop { placement: one.id, why: why.to_owned() });
+                decision.plan = Some(Plan { at: now, based_on: state.index(), steps: stop.take(1).collect() });
+            }
+            (Some(SchedulingBug::NoPreemption), Some(plan))
+                if plan.steps.iter().any(|step| matches!(step, PlanStep::Stop { why, .. } if is_preemption(why))) =>
+            {
+                decision.plan = None;
+            }
+            (Some(SchedulingBug::IgnoresRules), Some(plan)) => {
+                for step in &mut plan.steps {
+                    if let PlanStep::Place { instance, node, .. } = step
+                        && state.app(&instance.component.app).is_some_and(|app| app.scale.contains_key(&instance.component.component))
+                    {
+                        *node = FOUNDER;
+                    }
+                }
+            }
+            _ => {}
+        }
     }
 
     pub(super) fn view(&self, state: &State, apps: &Arc<AppCache>, now: Timestamp) -> StateView {

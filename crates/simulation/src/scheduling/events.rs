@@ -13,24 +13,28 @@ use crate::{
     scheduling::{control_plane::Process, manifests::Manifest, worker::Outage, world::World},
 };
 
+const TAINTS: [Option<&str>; 3] = [None, Some("team=db"), Some("team=web")];
+
 pub(super) struct Events {
     random: Random,
     manifests: Vec<Manifest>,
     /// Memory is short in this world.
     is_tight: bool,
     has_zones: bool,
+    /// Nodes have taints, and components placement rules and booked processor time.
+    has_rules: bool,
 }
 
 impl Events {
     /// Forms the cluster, and deploys its apps.
     pub(super) fn new(mut random: Random, world: &mut World) -> Self {
-        let (is_tight, has_zones) = (random.chance(350), random.chance(500));
+        let (is_tight, has_zones, has_rules) = (random.chance(350), random.chance(500), random.chance(600));
         let servers = if random.chance(250) { 1 } else { 3 };
         // Above eight nodes not all of them precompile.
         let workers = if random.chance(200) { random.between(6, 9) } else { random.between(0, 4) };
         let apps = if random.chance(200) { random.between(8, 16) } else { random.between(1, 5) };
-        let manifests = (0..apps).map(|number| Manifest::draw(format!("app{number}"), &mut random)).collect();
-        let mut events = Self { random, manifests, is_tight, has_zones };
+        let manifests = (0..apps).map(|number| Manifest::draw(format!("app{number}"), has_rules, &mut random)).collect();
+        let mut events = Self { random, manifests, is_tight, has_zones, has_rules };
         (0..servers + workers).for_each(|number| events.join(world, number < servers));
         world.advance(1_000);
         (0..events.manifests.len()).for_each(|number| events.deploy(world, number));
@@ -42,7 +46,7 @@ impl Events {
     pub(super) fn perform(&mut self, world: &mut World) {
         let app = self.random.below(self.manifests.len() as u64) as usize;
         let node = self.random.pick(&world.cluster.workers.keys().copied().collect::<Vec<_>>()).expect("a server is never removed");
-        match self.random.below(22) {
+        match self.random.below(if self.has_rules { 25 } else { 22 }) {
             0..=3 => self.change_load(world),
             4 => self.release_at_peak(world, app),
             5..=7 => {
@@ -61,7 +65,9 @@ impl Events {
             16 => self.remove_lost_worker(world),
             17 | 18 => self.interrupt_control_plane(world),
             19 | 20 => self.steer(world),
-            _ => world.transfer_leadership(),
+            21 => world.transfer_leadership(),
+            22 => world.set_taint(node, self.random.pick(&TAINTS).flatten()),
+            _ => self.fill_cluster(world),
         }
     }
 
@@ -91,7 +97,10 @@ impl Events {
     fn join(&mut self, world: &mut World, is_server: bool) {
         let zone = if self.has_zones { self.random.pick(&["east", "east", "west", "north"]).unwrap_or_default() } else { "" };
         let gibibytes = self.random.pick(if self.is_tight { &[1, 1, 2] } else { &[16, 64, 64] }).unwrap_or(1);
-        world.join(is_server, zone, self.random.chance(600), gibibytes << 30);
+        let node = world.join(is_server, zone, self.random.chance(600), gibibytes << 30);
+        if self.has_rules && self.random.chance(300) {
+            world.set_taint(node, self.random.pick(&TAINTS).flatten());
+        }
     }
 
     fn deploy(&mut self, world: &mut World, number: usize) {
@@ -110,6 +119,14 @@ impl Events {
         world.advance(2_000);
         if self.random.chance(700) {
             world.set_demand(component, 0);
+        }
+    }
+
+    /// One app after the other gets much load, so that the later ones find the room taken.
+    fn fill_cluster(&mut self, world: &mut World) {
+        for app in (0..self.manifests.len()).rev().take(4) {
+            world.set_demand(format!("app{app}/web").parse().expect("a valid name"), 200);
+            world.advance(1_000);
         }
     }
 

@@ -34,12 +34,15 @@ const ROLLOUTS: [&str; 8] = [
     "{steps: [{weight: 50, hold: 4s}], watch: 10s, autoRollback: false}",
 ];
 
-/// The sections of one component, each empty or a line of YAML.
+/// The sections of one component, each empty or a line of YAML; for `placement` and `resources` the fields inside.
 #[derive(Debug, Clone)]
 struct ComponentDraft {
     name: &'static str,
     source: Digest,
     sections: [&'static str; SECTIONS.len()],
+    /// Each empty or a field of `placement`.
+    rules: [&'static str; RULES.len()],
+    cpu: &'static str,
 }
 
 const SECTIONS: [&[&str]; 6] = [
@@ -54,27 +57,39 @@ const SECTIONS: [&[&str]; 6] = [
         "scale: {min: 1, max: 20, stabilize: {down: 15s}}",
         "scale: {min: 2, max: 6, target: {concurrency: 10}, stabilize: {down: 5s}}",
     ],
-    &["", "", "", "placement: {nodeSelector: {disk: ssd}}", "placement: {nodeSelector: {zone: east}}", "placement: {rebalance: false}"],
-    &["", "resources: {maxInFlight: 20}", "resources: {memory: 16Mi, instanceMemory: 16Mi}", "resources: {instanceMemory: 512Mi}"],
+    &["", "", "", "nodeSelector: {disk: ssd}", "nodeSelector: {zone: east}", "rebalance: false"],
+    &["", "maxInFlight: 20", "memory: 16Mi, instanceMemory: 16Mi", "instanceMemory: 512Mi"],
     &["", "", "reuse: {mode: serial, sandboxes: 4}", "reuse: {mode: concurrent}"],
     &["", "health: {http: {path: /health}}"],
     &["", "", "", "triggers: {messages: {from: jobs, topic: work}}"],
 ];
+
+const RULES: [&[&str]; 5] = [
+    &["", "", "", "spread: []", "spread: [zone, node]", "spread: [region, zone]", "spread: [node]"],
+    &["", "", "", "affinity: [app0/web]"],
+    &["", "", "", "", "", "antiAffinity: [web]", "antiAffinity: [app1/web]"],
+    &["", "", "tolerations: [{key: team}]", "tolerations: [{key: team, value: db}]"],
+    &["", "", "priority: 10", "priority: 100"],
+];
+
+const CPUS: [&str; 5] = ["", "", "cpu: 50m", "cpu: 500m", "cpu: 1500m"];
 
 /// The manifest of one app, which changes from deploy to deploy.
 #[derive(Debug, Clone)]
 pub(super) struct Manifest {
     name: String,
     version: u32,
+    /// Whether `rules` and `cpu` of its components are written.
+    has_rules: bool,
     rollout: &'static str,
     components: Vec<ComponentDraft>,
 }
 
 impl Manifest {
-    pub(super) fn draw(name: String, random: &mut Random) -> Self {
+    pub(super) fn draw(name: String, has_rules: bool, random: &mut Random) -> Self {
         let names: &[&str] = if random.chance(300) { &["web", "api"] } else { &["web"] };
         let rollout = random.pick(&ROLLOUTS).unwrap_or_default();
-        Self { name, version: 1, rollout, components: names.iter().map(|name| draw_component(name, random)).collect() }
+        Self { name, version: 1, has_rules, rollout, components: names.iter().map(|name| draw_component(name, random)).collect() }
     }
 
     /// A new revision: other code, another section, a component more or less, or only another variable.
@@ -85,7 +100,7 @@ impl Manifest {
             .iter_mut()
             .filter(|draft| [broken_artifact(), failing_artifact()].contains(&draft.source))
             .for_each(|draft| draft.source = draw_source(random));
-        match random.below(13) {
+        match random.below(16) {
             0 => self.components[component].source = broken_artifact(),
             1..=3 => self.components[component].source = draw_source(random),
             4..=6 => {
@@ -95,14 +110,18 @@ impl Manifest {
             7 if self.components.len() == 1 => self.components.push(draw_component("api", random)),
             7 => self.components.truncate(1),
             8..=10 => self.components[component].source = failing_artifact(),
+            11 | 12 => {
+                let rule = random.below(RULES.len() as u64) as usize;
+                self.components[component].rules[rule] = random.pick(RULES[rule]).unwrap_or_default();
+            }
+            13 => self.components[component].cpu = random.pick(&CPUS).unwrap_or_default(),
             _ => {}
         }
     }
 
     pub(super) fn text(&self) -> String {
         let component = |draft: &ComponentDraft| {
-            let sections: String = draft.sections.iter().filter(|line| !line.is_empty()).map(|line| format!(", {line}")).collect();
-            format!("{}: {{source: \"{}\", env: {{V: \"{}\"}}{sections}}}", draft.name, draft.source, self.version)
+            format!("{}: {{source: \"{}\", env: {{V: \"{}\"}}, {}}}", draft.name, draft.source, self.version, self.sections(draft))
         };
         let components: Vec<String> = self.components.iter().map(component).collect();
         format!(
@@ -111,6 +130,22 @@ impl Manifest {
             self.rollout,
             components.join(", ")
         )
+    }
+
+    /// Without the rules that a manifest may not combine.
+    fn sections(&self, draft: &ComponentDraft) -> String {
+        let join = |parts: &[&str]| parts.iter().copied().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(", ");
+        let [scale, selector, resources, reuse, health, triggers] = draft.sections;
+        let ([mut spread, mut affinity, avoided, tolerations, priority], cpu) =
+            if self.has_rules { (draft.rules, draft.cpu) } else { Default::default() };
+        if scale.contains("perNode") {
+            (spread, affinity) = ("", "");
+        }
+        if self.name == "app0" && (draft.name == "web" || !avoided.is_empty()) {
+            affinity = "";
+        }
+        let placement = format!("placement: {{{}}}", join(&[selector, spread, affinity, avoided, tolerations, priority]));
+        join(&[scale, &placement, &format!("resources: {{{}}}", join(&[resources, cpu])), reuse, health, triggers])
     }
 
     /// The change that `shoal apply` would write.
@@ -129,7 +164,9 @@ impl Manifest {
 }
 
 fn draw_component(name: &'static str, random: &mut Random) -> ComponentDraft {
-    ComponentDraft { name, source: draw_source(random), sections: SECTIONS.map(|choices| random.pick(choices).unwrap_or_default()) }
+    let sections = SECTIONS.map(|choices| random.pick(choices).unwrap_or_default());
+    let rules = RULES.map(|choices| random.pick(choices).unwrap_or_default());
+    ComponentDraft { name, source: draw_source(random), sections, rules, cpu: random.pick(&CPUS).unwrap_or_default() }
 }
 
 /// Some apps share their artifact.

@@ -13,6 +13,7 @@ mod gateway;
 mod manifests;
 mod oracle;
 mod outcome;
+mod rules;
 mod traffic;
 mod worker;
 mod world;
@@ -43,6 +44,7 @@ pub struct SchedulingOutcome {
     pub needless: u64,
     pub moves: u64,
     pub rollbacks: u64,
+    pub preemptions: u64,
     pub virtual_ms: u64,
 }
 
@@ -77,6 +79,7 @@ pub fn run(seed: u64, bug: Option<SchedulingBug>) -> SchedulingOutcome {
         needless,
         moves,
         rollbacks,
+        preemptions: world.oracle.preemptions,
         virtual_ms: world.cluster.elapsed_ms(),
         trace: world.oracle.trace,
     }

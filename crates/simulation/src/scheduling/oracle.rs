@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::{node::Phase, v1::WhyState};
 use model::id::{ComponentId, InstanceId, NodeId, PlacementId, RevisionNumber, Timestamp};
+use scheduler::preemption::is_preemption;
 use state::{
     Applied, NodeRecord, Placement, Refused, State,
     command::{Availability, PlacementPhase, Plan, PlanStep, ReleaseStep},
 };
 
-use crate::scheduling::{cluster::Cluster, manifests::failing_artifact};
+use crate::scheduling::{cluster::Cluster, manifests::failing_artifact, rules};
 
 /// Outage after which every leader must avoid a node: a second of missing heartbeats, and the longest pause of a leader.
 const KNOWN_DEAD_MS: u64 = 5_000;
@@ -26,6 +27,9 @@ const REFUSED_MAX_MS: u64 = 6_000;
 /// How long a gateway may hold a verdict without a rollback: a pause, an election, and the search for another server.
 const VERDICT_MAX_MS: u64 = 7_000;
 
+/// Victims of one component between two events: twice the largest `max` of the manifests, for two revisions.
+const VICTIMS_MAX: u32 = 40;
+
 #[derive(Debug, Default)]
 pub(super) struct Oracle {
     pub(super) violations: Vec<String>,
@@ -33,6 +37,9 @@ pub(super) struct Oracle {
     pub(super) placements: u64,
     pub(super) moves: u64,
     pub(super) rollbacks: u64,
+    pub(super) preemptions: u64,
+    /// Since the last event.
+    victims: BTreeMap<ComponentId, u32>,
     /// Placements that were lost or asked for, less those that were made.
     credit: BTreeMap<(ComponentId, RevisionNumber), i64>,
     /// Desired instances after the last write. The flag is whether they run on every node.
@@ -44,7 +51,12 @@ pub(super) struct Oracle {
 }
 
 impl Oracle {
-    pub(super) fn note(&mut self, cluster: &Cluster, text: &str) {
+    pub(super) fn note_event(&mut self, cluster: &Cluster, text: &str) {
+        self.victims.clear();
+        self.note(cluster, text);
+    }
+
+    fn note(&mut self, cluster: &Cluster, text: &str) {
         self.trace.push(format!("{:8.3}  {text}", cluster.elapsed_ms() as f64 / 1e3));
     }
 
@@ -64,7 +76,12 @@ impl Oracle {
                 PlanStep::Place { instance, revision, node } | PlanStep::PlaceParked { instance, revision, node } => {
                     self.placements += 1;
                     self.add_credit(&instance.component, *revision, if is_move(cluster, instance, *node) { 0 } else { -1 });
-                    (outage_ms(cluster, *node) > KNOWN_DEAD_MS).then_some("placed on a dead node")
+                    let suits = state.node(*node).is_some_and(|node| rules::suits(node, rules::of(state, &instance.component, *revision)));
+                    let is_dead = outage_ms(cluster, *node) > KNOWN_DEAD_MS;
+                    is_dead.then_some("placed on a dead node").or((!suits).then_some("placed against a selector or a taint"))
+                }
+                PlanStep::Stop { placement, why } if is_preemption(why) => {
+                    state.placement(*placement).and_then(|one| self.check_victim(cluster, plan, one))
                 }
                 PlanStep::Stop { placement, why } => {
                     self.moves += u64::from(scheduler::moves::is_move(why));
@@ -87,13 +104,44 @@ impl Oracle {
         }
     }
 
+    fn check_victim(&mut self, cluster: &Cluster, plan: &Plan, victim: &Placement) -> Option<&'static str> {
+        let (state, id) = (&cluster.state, &victim.instance.component);
+        self.preemptions += 1;
+        self.add_credit(id, victim.revision, 1);
+        let count = self.victims.entry(id.clone()).or_default();
+        *count += 1;
+        let is_other_victim = |one: &Placement| {
+            let stops = |step: &PlanStep| matches!(step, PlanStep::Stop { placement, why } if *placement == one.id && is_preemption(why));
+            one.id != victim.id && plan.steps.iter().any(stops)
+        };
+        let outranks =
+            |pending: &ComponentId, revision| rules::of(state, pending, revision).priority > rules::of(state, id, victim.revision).priority;
+        let has_claimant =
+            state.apps().any(|app| app.pending.keys().any(|one| app.active_revisions().any(|revision| outranks(&one.component, revision))));
+        match () {
+            () if *count > VICTIMS_MAX => Some("preemption goes in a circle"),
+            () if !has_claimant => Some("preempted while no higher priority waits"),
+            () if rules::spare_instances(state, victim, |one| !is_other_victim(one)) == 0 => Some("preempted below the minimum"),
+            () => is_needed(cluster, plan, victim).then_some("the last ready instance stops"),
+        }
+    }
+
     /// Checks the state after a write, and counts the instances that it asks for.
     pub(super) fn check_write(&mut self, cluster: &Cluster, answer: Result<Applied, Refused>) {
         if let Ok(Applied::PlanApplied { stale: stale @ 1.., .. }) = answer {
             self.violate(format!("a fresh plan has {stale} stale steps"));
         }
-        for node in cluster.state.nodes().filter(|node| cluster.state.booked_memory(node.id) > node.memory_bytes) {
+        let state = &cluster.state;
+        let lacks_cpu = |node: &NodeRecord| rules::booked_cpu(state, state.placements_on(node.id)) > node.cpu_millis.into();
+        for node in state.nodes().filter(|node| state.booked_memory(node.id) > node.memory_bytes || lacks_cpu(node)) {
             self.violate(format!("{} is overbooked", node.name));
+        }
+        let avoids =
+            |one: &&Placement| one.should_run() && !rules::of(state, &one.instance.component, one.revision).anti_affinity.is_empty();
+        for one in state.placements().filter(avoids) {
+            if let Some(other) = rules::opponents(state, one.node, &one.instance.component, one.revision).find(|other| other.id != one.id) {
+                self.violate(format!("`antiAffinity` is broken: {} and {} share {}", one.instance, other.instance, cluster.name(one.node)));
+            }
         }
         let desired = desired_instances(&cluster.state);
         for (key, count) in &desired {
@@ -133,13 +181,15 @@ impl Oracle {
         }
     }
 
-    /// Counts a replacement as asked for, once for each time that an instance is on an absent or drained node, has failed,
+    /// Counts a replacement as asked for, once for each time that an instance is on an absent, drained or tainted node, has failed,
     /// or needs memory that its node may lack.
     fn count_lost(&mut self, cluster: &Cluster) {
         let state = &cluster.state;
         let is_lost = |placement: &&Placement| {
             let component = &placement.instance.component;
-            let is_drained = state.node(placement.node).is_some_and(|node| node.availability == Availability::Drained);
+            let is_drained = state.node(placement.node).is_some_and(|node| {
+                node.availability == Availability::Drained || !rules::suits(node, rules::of(state, component, placement.revision))
+            });
             let needs_memory = placement.is_parked() && state.app(&component.app).is_some_and(|app| !app.is_idle(&component.component));
             was_absent(cluster, placement.node) || is_drained || needs_memory || matches!(placement.phase, PlacementPhase::Failed { .. })
         };
@@ -200,9 +250,9 @@ fn is_needed(cluster: &Cluster, plan: &Plan, placement: &Placement) -> bool {
 
 /// The nodes that should run a component that runs on every node.
 pub(super) fn matching_nodes<'a>(state: &'a State, id: &ComponentId, revision: RevisionNumber) -> Vec<&'a NodeRecord> {
-    let constraints = state.revision(&id.app, revision).and_then(|revision| revision.frozen.node_selector(&id.component));
+    let is_free = |node: &NodeRecord| rules::opponents(state, node.id, id, revision).all(|other| other.instance.component == *id);
     let active = state.nodes().filter(|node| node.availability == Availability::Active);
-    active.filter(|node| constraints.is_none_or(|constraints| node.matches_constraints(constraints))).collect()
+    active.filter(|node| rules::suits(node, rules::of(state, id, revision)) && is_free(node)).collect()
 }
 
 fn desired_instances(state: &State) -> BTreeMap<(ComponentId, RevisionNumber, bool), u64> {

@@ -1,13 +1,14 @@
 //! What must hold once the events have stopped, as far as there is room: rollouts have ended, and every component has
-//! its size, spread over zones and nodes.
+//! its size, spread as it asks. Where room is short, no lower priority has what it could give up.
 
 use model::{
     frozen::{ComponentSpecV1, ScaleV1},
     id::{ComponentId, NodeId, RevisionNumber},
+    placement::{Constraints, Domain},
 };
-use state::{AppRecord, NodeRecord, Placement, Rollout};
+use state::{AppRecord, NodeRecord, Placement, Rollout, command::PlacementPhase};
 
-use crate::scheduling::{cluster::Cluster, manifests::broken_artifact, oracle::matching_nodes};
+use crate::scheduling::{cluster::Cluster, manifests::broken_artifact, oracle::matching_nodes, rules};
 
 /// One component of a revision, and what runs of it on living nodes.
 struct Deployed<'a> {
@@ -52,6 +53,14 @@ fn is_alive(cluster: &Cluster, node: NodeId) -> bool {
     cluster.workers.get(&node).is_some_and(|worker| worker.outage.is_none())
 }
 
+fn shares(domain: Domain, one: &NodeRecord, other: &NodeRecord) -> bool {
+    match domain {
+        Domain::Node => one.id == other.id,
+        Domain::Zone => one.locality.zone == other.locality.zone,
+        Domain::Region => one.locality.region == other.locality.region,
+    }
+}
+
 fn instances_on(cluster: &Cluster, node: NodeId) -> usize {
     let serves = |one: &&Placement| cluster.state.app(&one.instance.component.app).is_some_and(|app| app.serving == Some(one.revision));
     cluster.state.placements_on(node).filter(|one| one.should_run()).filter(serves).count()
@@ -72,6 +81,10 @@ impl<'a> Deployed<'a> {
         self.app.scale.get(&self.spec.name)
     }
 
+    fn rules(&self) -> &'a Constraints {
+        rules::of(&self.cluster.state, &self.id, self.revision)
+    }
+
     fn size(&self) -> usize {
         let size = self.app.scaled_replicas(self.spec.name.as_str());
         size.map_or(self.nodes.len(), |size| (size as usize).max(usize::from(self.app.is_idle(&self.spec.name))))
@@ -90,17 +103,51 @@ impl<'a> Deployed<'a> {
         let on_node = || self.cluster.state.placements_on(node.id).filter(|one| one.instance.component == self.id);
         let replaced: u64 = on_node().filter(|one| one.revision != self.revision).map(|one| one.memory_bytes).sum();
         let unbooked = on_node().filter(|one| one.revision == self.revision && one.is_parked()).count() as u64;
+        let replaced_cpu = rules::booked_cpu(&self.cluster.state, on_node().filter(|one| one.revision != self.revision));
         self.free_memory(node) + replaced >= (unbooked + 1) * self.spec.instance_memory_bytes
+            && self.free_cpu(node) + replaced_cpu >= (unbooked + 1) * self.cpu_need()
+    }
+
+    fn free_cpu(&self, node: &NodeRecord) -> u64 {
+        u64::from(node.cpu_millis).saturating_sub(rules::booked_cpu(&self.cluster.state, self.cluster.state.placements_on(node.id)))
+    }
+
+    fn cpu_need(&self) -> u64 {
+        rules::cpu_need(&self.cluster.state, &self.id, self.revision)
+    }
+
+    /// Whether the rules let `node` have one more instance.
+    fn is_open(&self, node: &NodeRecord) -> bool {
+        (self.scale().is_some() || self.count_on(node) == 0)
+            && rules::opponents(&self.cluster.state, node.id, &self.id, self.revision).next().is_none()
+    }
+
+    /// Whether one instance of a lower priority could make room on `node`. Rollouts hold room that no placement shows.
+    fn could_preempt(&self, node: &NodeRecord) -> bool {
+        let state = &self.cluster.state;
+        let is_switching = |one: &Placement| state.app(&one.instance.component.app).is_some_and(AppRecord::is_switching);
+        let yields = |one: &Placement| {
+            one.instance.component != self.id
+                && rules::of(state, &one.instance.component, one.revision).priority < self.rules().priority
+                && rules::spare_instances(state, one, |other| is_alive(self.cluster, other.node) && other.phase == PlacementPhase::Ready)
+                    > 0
+                && self.free_memory(node) + one.memory_bytes >= self.spec.instance_memory_bytes
+                && self.free_cpu(node) + rules::booked_cpu(state, std::iter::once(one)) >= self.cpu_need()
+        };
+        !state.placements_on(node.id).any(is_switching) && state.placements_on(node.id).filter(|one| one.should_run()).any(yields)
     }
 
     fn check_size(&self) -> Option<String> {
         let (id, size, running) = (&self.id, self.size(), self.running.len());
-        let takes_one = |node: &&NodeRecord| self.has_room(node) && (self.scale().is_some() || self.count_on(node) == 0);
+        let takes_one = |node: &&NodeRecord| self.has_room(node) && self.is_open(node);
         let on_dead_node = |one: &Placement| one.should_run() && one.instance.component == *id && !is_alive(self.cluster, one.node);
         let is_heard = !self.cluster.state.placements_of(&self.app.id).any(on_dead_node);
         let is_unused = self.cluster.demand.get(id).is_none_or(|demand| *demand == 0);
         match self.scale() {
             _ if running < size && self.nodes.iter().any(takes_one) => Some(format!("instances are missing: {id} has {running} of {size}")),
+            _ if running < size && self.nodes.iter().any(|node| self.is_open(node) && self.could_preempt(node)) => {
+                Some(format!("a lower priority keeps the room: {id} has {running} of {size}"))
+            }
             _ if running > size => Some(format!("surplus instances: {id} has {running} of {size}")),
             Some(ScaleV1::Auto { min, .. }) if is_unused && is_heard && size > (*min).max(1) as usize => {
                 Some(format!("no scale-down without load: {id} has the size {size}"))
@@ -123,24 +170,38 @@ impl<'a> Deployed<'a> {
         let cluster = self.cluster;
         self.scale()?;
         cluster.state.revision(&self.app.id, self.revision).filter(|revision| revision.frozen.rebalances(&self.spec.name))?;
-        let in_zone = |node: &NodeRecord| {
-            self.nodes.iter().filter(|other| other.locality.zone == node.locality.zone).map(|other| self.count_on(other)).sum::<usize>()
+        let domains = Some(self.rules().domains()).filter(|domains| !domains.is_empty())?;
+        let in_domain = |domain: Domain, node: &NodeRecord| {
+            self.nodes.iter().filter(|other| shares(domain, node, other)).map(|other| self.count_on(other)).sum::<usize>()
         };
+        let names_it = |app: &AppRecord| {
+            app.replicas.keys().any(|name| {
+                rules::of(&cluster.state, &app.id.component(name.clone()), app.wanted)
+                    .affinity
+                    .iter()
+                    .any(|target| target.of(&app.id) == self.id)
+            })
+        };
+        let is_tied = !self.rules().affinity.is_empty() || cluster.state.apps().any(names_it);
         let living: Vec<usize> =
             cluster.workers.keys().filter(|node| is_alive(cluster, **node)).map(|node| instances_on(cluster, *node)).collect();
         let tolerance = (living.iter().sum::<usize>() / living.iter().filter(|count| **count > 0).count().max(1) / 4).max(1);
         let need = self.spec.instance_memory_bytes;
         for from in self.nodes.iter().filter(|node| self.count_on(node) > 0) {
-            for to in self.nodes.iter().filter(|node| self.free_memory(node) >= need && self.count_on(node) < self.count_on(from)) {
-                let keeps_zones = from.locality.zone == to.locality.zone || in_zone(from) > in_zone(to);
+            for to in self
+                .nodes
+                .iter()
+                .filter(|node| self.free_memory(node) >= need && self.free_cpu(node) >= self.cpu_need() && self.is_open(node))
+            {
+                let crossed = domains.iter().filter(|domain| !shares(**domain, from, to));
+                let mut changes = crossed.map(|domain| (domain, in_domain(*domain, from).cmp(&(in_domain(*domain, to) + 1))));
                 let is_roomy = self.free_memory(to) >= need + to.memory_bytes / 4;
-                let what = match () {
-                    () if self.count_on(from) >= self.count_on(to) + 2 => "not spread over nodes",
-                    () if in_zone(from) >= in_zone(to) + 2 => "not spread over zones",
-                    () if keeps_zones && is_roomy && instances_on(cluster, from.id) > instances_on(cluster, to.id) + tolerance => {
-                        "nodes are uneven"
+                let what = match changes.find(|(_, change)| change.is_ne()) {
+                    Some((domain, change)) if change.is_gt() => format!("not spread over {domain:?}"),
+                    None if !is_tied && is_roomy && instances_on(cluster, from.id) > instances_on(cluster, to.id) + tolerance => {
+                        "nodes are uneven".to_owned()
                     }
-                    () => continue,
+                    _ => continue,
                 };
                 return Some(format!("{what}: {} could move from {} to {}", self.id, from.name, to.name));
             }

@@ -21,6 +21,9 @@ const SANDBOX_BYTES: u64 = 8 << 20;
 /// Requests that one slot finishes in a second.
 const REQUESTS_PER_SLOT: f64 = 10.0;
 
+/// Processor time that one open request uses.
+const CORES_PER_REQUEST: f64 = 0.02;
+
 /// The load of one moment.
 #[derive(Debug, Default)]
 pub(super) struct Traffic {
@@ -77,6 +80,7 @@ impl Traffic {
             let load = loads.last_mut().expect("it was just added");
             load.in_flight_1s += f64::from(open);
             load.in_flight_10s += f64::from(open);
+            load.cpu += f64::from(open) * CORES_PER_REQUEST;
             load.finished += f64::from(open) * REQUESTS_PER_SLOT;
             load.waiting += share.min(if trigger_slots.is_some() { slots } else { u32::MAX }) - open;
             load.instances.extend((open > 0).then_some(InstanceLoad { open, ..instance }));

@@ -3,12 +3,15 @@
 
 use api::load::LoadReport;
 use control::reconcile::Decision;
-use model::id::{AppId, ComponentId, Digest, NodeId, Timestamp, TokenId};
+use model::{
+    id::{AppId, ComponentId, Digest, NodeId, Timestamp, TokenId},
+    placement::{TAINT_PREFIX, Taint},
+};
 use state::{
     Command, Rollout,
     command::{
         Change, CommandV1, CreateJoinToken, FoundCluster, Join, JoinTokenProof, Locality, NodeAddresses, NodeFacts, NodeKeys, NodeRole,
-        Plan, PlanStep, SCHEMA, SealedBytes,
+        Plan, PlanStep, SCHEMA, SealedBytes, UpdateNode,
     },
 };
 
@@ -56,18 +59,18 @@ impl World {
     }
 
     fn note(&mut self, text: String) {
-        self.oracle.note(&self.cluster, &text);
+        self.oracle.note_event(&self.cluster, &text);
         self.written_at = self.cluster.now;
     }
 
-    pub(super) fn join(&mut self, is_server: bool, zone: &str, has_ssd: bool, memory_bytes: u64) {
+    pub(super) fn join(&mut self, is_server: bool, zone: &str, has_ssd: bool, memory_bytes: u64) -> NodeId {
         let name = format!("{}{}", if is_server { "s" } else { "w" }, self.cluster.state.index().0);
         let key = |role: &str| Digest::of(format!("{role} {name}").as_bytes()).0;
         let node = NodeFacts {
             name: name.clone(),
             keys: NodeKeys { server: is_server.then(|| key("server")), worker: Some(key("worker")) },
             addresses: NodeAddresses { mesh: format!("{name}:7072"), peer: format!("{name}:7071"), ..NodeAddresses::default() },
-            locality: Locality { zone: zone.to_owned(), region: String::new() },
+            locality: Locality { zone: zone.to_owned(), region: if zone == "north" { "eu" } else { "us" }.to_owned() },
             labels: has_ssd.then(|| ("disk".to_owned(), "ssd".to_owned())).into_iter().collect(),
             memory_bytes,
             cpu_millis: 4_000,
@@ -83,6 +86,16 @@ impl World {
         }
         let server = if is_server { Some(id) } else { self.random.pick(&self.cluster.servers.keys().copied().collect::<Vec<_>>()) };
         self.cluster.workers.insert(id, Worker::new(id, server.expect("servers join first"), self.cluster.now));
+        id
+    }
+
+    /// Replaces the taints of `node`.
+    pub(super) fn set_taint(&mut self, node: NodeId, taint: Option<&str>) {
+        let Some(mut facts) = self.cluster.state.node(node).map(|node| node.facts()) else { return };
+        self.note(format!("{} has the taint {taint:?}", facts.name));
+        facts.labels.retain(|key, _| !key.starts_with(TAINT_PREFIX));
+        facts.labels.extend(taint.map(|text| Taint::parse(text).expect("a taint").label()));
+        self.write(CommandV1::UpdateNode(UpdateNode { at: self.cluster.now, node, facts }));
     }
 
     fn admit(&mut self, node: NodeFacts) {

@@ -10,14 +10,15 @@ const PLANTED_WORLDS_MAX: u64 = 300;
 
 #[test]
 fn guarantees_hold_in_random_clusters() {
-    let (mut placements, mut moves, mut rollbacks) = (0, 0, 0);
+    let (mut placements, mut moves, mut rollbacks, mut preemptions) = (0, 0, 0, 0);
     for seed in 0..WORLDS {
         let outcome = run(seed, None);
         assert!(outcome.violations.is_empty(), "cargo xtask simulate scheduling --rounds 1 --seed {seed}: {:#?}", outcome.violations);
         (placements, moves, rollbacks) = (placements + outcome.placements, moves + outcome.moves, rollbacks + outcome.rollbacks);
+        preemptions += outcome.preemptions;
     }
     assert!(placements > 20 * WORLDS && moves > WORLDS, "hardly anything happened: {placements} placements, {moves} moves");
-    assert!(rollbacks >= 5, "{rollbacks} rollbacks");
+    assert!(rollbacks >= 5 && preemptions >= 5, "{rollbacks} rollbacks, {preemptions} preemptions");
 }
 
 #[test]
@@ -30,6 +31,11 @@ fn planted_bugs_are_found() {
         (SchedulingBug::NoRebalancing, "nodes are uneven"),
         (SchedulingBug::NoRebalancing, "not spread over"),
         (SchedulingBug::LostVerdicts, "a condemned release goes on"),
+        (SchedulingBug::IgnoresRules, "placed against a selector or a taint"),
+        (SchedulingBug::IgnoresRules, "`antiAffinity` is broken"),
+        (SchedulingBug::NoPreemption, "a lower priority keeps the room"),
+        (SchedulingBug::Preempts, "preempted while no higher priority waits"),
+        (SchedulingBug::Preempts, "preemption goes in a circle"),
         (SchedulingBug::Restless, "needless placements"),
         (SchedulingBug::Restless, "the cluster still changes"),
     ] {

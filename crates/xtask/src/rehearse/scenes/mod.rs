@@ -5,6 +5,7 @@ mod data;
 mod edge;
 mod load;
 mod machines;
+mod placement;
 mod releases;
 mod restore;
 mod secret;
@@ -54,6 +55,7 @@ const SCENES: &[Scene] = &[
     script("route-policies", "a stranger and a greedy partner call a route with API keys and a rate limit", edge::route_policies),
     script(WEBSOCKETS, "users chat through a release and its undoing", edge::websockets),
     script("cron", "an idle component in JavaScript is called on the minute, and by hand", cron::play),
+    script("fair-shares", "components keep apart, and a higher priority gets room on full machines", placement::play),
     script("bad-message", "a message that crashes its handler, among good ones", data::bad_message),
     script("slow-link", "a 1 MiB value and a follower that catches up, at 20 Mbit/s", data::slow_link),
     script("drain", "the busiest machine is emptied for maintenance", machines::drain),
@@ -61,7 +63,6 @@ const SCENES: &[Scene] = &[
     script("lost-machine", "the leader of the Stores is lost with its disk, and replaced", machines::lose),
     script("restore", "a backup is restored beside the live cluster", restore::drill),
     open("job", "jobs that run to their end, such as a migration before a deploy"),
-    open("fair-shares", "reserved processor time, priorities and placement rules"),
     open("node-autoscaling", "machines that are added and removed with the load"),
     open("registry", "components and Spin apps from an OCI registry"),
     open("postgresql", "Stores and Queues in PostgreSQL"),

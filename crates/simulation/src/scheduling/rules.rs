@@ -1,0 +1,56 @@
+//! The placement rules as the manual states them, for the guarantees. Shares no code with the scheduler.
+
+use model::{
+    frozen::ScaleV1,
+    id::{ComponentId, NodeId, RevisionNumber},
+    placement::{Constraints, TAINT_PREFIX},
+};
+use state::{NodeRecord, Placement, State};
+
+pub(super) fn of<'a>(state: &'a State, id: &ComponentId, revision: RevisionNumber) -> &'a Constraints {
+    state.revision(&id.app, revision).map_or(Constraints::none(), |revision| revision.frozen.placement(&id.component))
+}
+
+/// Whether `node` has the selected labels, and no taint without a toleration.
+pub(super) fn suits(node: &NodeRecord, rules: &Constraints) -> bool {
+    let is_tolerated = |key: &str, value: &String| {
+        rules.tolerations.iter().any(|one| one.key == key && one.value.as_ref().is_none_or(|tolerated| tolerated == value))
+    };
+    let mut taints = node.labels.iter().filter_map(|(key, value)| Some((key.strip_prefix(TAINT_PREFIX)?, value)));
+    node.matches_constraints(rules) && taints.all(|(key, value)| is_tolerated(key, value))
+}
+
+/// The running instances on `node` that an instance of `id` must not meet, its own included.
+pub(super) fn opponents<'a>(
+    state: &'a State,
+    node: NodeId,
+    id: &'a ComponentId,
+    revision: RevisionNumber,
+) -> impl Iterator<Item = &'a Placement> {
+    let avoids = |one: &ComponentId, revision, other: &ComponentId| {
+        of(state, one, revision).anti_affinity.iter().any(|target| target.of(&one.app) == *other)
+    };
+    state.placements_on(node).filter(move |placement| {
+        let other = &placement.instance.component;
+        let counts = placement.should_run() && (other.app != id.app || placement.revision == revision);
+        counts && (avoids(id, revision, other) || avoids(other, placement.revision, id))
+    })
+}
+
+/// Thousandths of a core that an instance books.
+pub(super) fn cpu_need(state: &State, id: &ComponentId, revision: RevisionNumber) -> u64 {
+    let spec = state.revision(&id.app, revision).and_then(|revision| revision.component(id.component.as_str()));
+    spec.map(|spec| u64::from(spec.cpu_millis)).filter(|millis| *millis > 100).unwrap_or_default()
+}
+
+pub(super) fn booked_cpu<'a>(state: &State, placements: impl Iterator<Item = &'a Placement>) -> u64 {
+    placements.filter(|one| !one.is_parked()).map(|one| cpu_need(state, &one.instance.component, one.revision)).sum()
+}
+
+/// How many running instances the component of `placement` has beyond those that it keeps against any priority.
+pub(super) fn spare_instances(state: &State, placement: &Placement, counts: impl Fn(&Placement) -> bool) -> usize {
+    let id = &placement.instance.component;
+    let Some(ScaleV1::Auto { min, .. }) = state.app(&id.app).and_then(|app| app.scale.get(&id.component)) else { return 0 };
+    let same = |one: &&Placement| one.should_run() && one.instance.component == *id && one.revision == placement.revision;
+    state.placements_of(&id.app).filter(same).filter(|one| counts(one)).count().saturating_sub((*min).max(1) as usize)
+}
