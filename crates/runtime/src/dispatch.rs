@@ -108,7 +108,7 @@ impl Program {
             GuestExit { result, sandbox: Some(sandbox), on_exit: None }
         };
         Ok(PendingResponse {
-            guest: GuestTask::new(work, meter, self.share()),
+            guest: GuestTask::new(work, meter, self.share(), context.ordinal),
             answer,
             limit,
             left,

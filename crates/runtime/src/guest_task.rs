@@ -2,20 +2,26 @@
 
 use std::{
     pin::Pin,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     task::{Context, Poll, ready},
 };
 
-use tokio::{
-    runtime::Handle,
-    sync::{Semaphore, oneshot},
-    task::AbortHandle,
-};
-use tokio_util::{sync::PollSemaphore, task::TaskTracker};
+use model::{limits::CPU_UNBOOKED_MAX, quantity::CpuMillis};
+use tokio::{runtime::Handle, sync::oneshot};
+use tokio_util::task::TaskTracker;
 
 use crate::{
-    background_pool::BackgroundPool, epoch_ticker::EpochTicker, error::SandboxError, io_budget::IoBudget, meter::CpuMeter,
-    metrics::Counters, sandbox::Sandbox,
+    background_pool::{BackgroundPool, PoolHandle},
+    epoch_ticker::EpochTicker,
+    error::SandboxError,
+    fair_queue::{Claim, InstanceKey},
+    io_budget::IoBudget,
+    meter::CpuMeter,
+    metrics::Counters,
+    sandbox::Sandbox,
 };
 
 /// The executors for guests.
@@ -23,6 +29,8 @@ pub(crate) struct GuestExecutors {
     pub(crate) ticker: EpochTicker,
     counters: Arc<Counters>,
     tasks: TaskTracker,
+    /// Processor time that the tasks of all Jobs may use inline before they show whether they compute.
+    pub(crate) task_starts: IoBudget,
     /// Started for the first guest that needs it; none when it is disabled or the system has no more threads.
     background: OnceLock<Option<BackgroundPool>>,
 }
@@ -30,9 +38,10 @@ pub(crate) struct GuestExecutors {
 /// Limits of one program for guests of both kinds.
 pub(crate) struct GuestShare {
     executors: Arc<GuestExecutors>,
-    /// Limits guests of the program in the queue of the background pool, so that a thousand of them delay others no
-    /// longer than a few.
-    background_permits: Arc<Semaphore>,
+    /// That of its first instance in the background pool.
+    claim: Claim,
+    /// All instances have one claim together.
+    is_pooled: bool,
     /// Processor time for I/O that the program may use inline.
     io: IoBudget,
 }
@@ -41,6 +50,8 @@ pub(crate) struct GuestShare {
 /// background pool.
 pub(crate) struct GuestTask {
     location: GuestLocation,
+    /// Its instance.
+    ordinal: u32,
     meter: Arc<CpuMeter>,
     share: Arc<GuestShare>,
 }
@@ -64,7 +75,7 @@ enum GuestLocation {
     /// In a task of the background pool.
     Background {
         back: oneshot::Receiver<BackgroundOutcome>,
-        task: AbortHandle,
+        task: PoolHandle,
     },
     Ended,
 }
@@ -78,22 +89,32 @@ enum BackgroundOutcome {
 impl GuestExecutors {
     pub(crate) fn new(ticker: EpochTicker, counters: Arc<Counters>, tasks: TaskTracker, background_pool: bool) -> Self {
         let background = if background_pool { OnceLock::new() } else { OnceLock::from(None) };
-        Self { ticker, counters, tasks, background }
+        Self { ticker, counters, tasks, task_starts: IoBudget::new(BackgroundPool::threads()), background }
     }
 
-    fn background(&self) -> Option<&Handle> {
-        self.background.get_or_init(BackgroundPool::start).as_ref().map(BackgroundPool::handle)
+    fn background(&self) -> Option<&BackgroundPool> {
+        self.background.get_or_init(|| BackgroundPool::start(BackgroundPool::threads())).as_ref()
     }
 }
 
 impl GuestShare {
-    pub(crate) fn new(executors: &Arc<GuestExecutors>) -> Arc<Self> {
-        let processors = BackgroundPool::threads();
+    /// The share of a program whose instances have `cpu` each.
+    pub(crate) fn new(executors: &Arc<GuestExecutors>, cpu: CpuMillis, is_task: bool) -> Arc<Self> {
+        static PROGRAMS: AtomicU64 = AtomicU64::new(0);
+        let books = cpu > CPU_UNBOOKED_MAX;
+        let is_booked = books && executors.background().is_some_and(BackgroundPool::start_booked_lane);
+        let instance = InstanceKey { program: PROGRAMS.fetch_add(1, Relaxed), ordinal: 0 };
         Arc::new(Self {
             executors: Arc::clone(executors),
-            background_permits: Arc::new(Semaphore::new(processors)),
-            io: IoBudget::new(processors),
+            claim: Claim { instance, cpu_millis: cpu.0.max(1), is_booked },
+            // Otherwise `parallelism` would multiply a share that costs nothing.
+            is_pooled: is_task && !books,
+            io: IoBudget::new(BackgroundPool::threads()),
         })
+    }
+
+    fn claim(&self, ordinal: u32) -> Claim {
+        if self.is_pooled { self.claim } else { Claim { instance: InstanceKey { ordinal, ..self.claim.instance }, ..self.claim } }
     }
 
     /// Polls a guest once: measures the time, registers the turn with the epoch ticker, and ends the guest when its
@@ -136,10 +157,23 @@ impl GuestShare {
     }
 }
 
+impl Drop for GuestShare {
+    fn drop(&mut self) {
+        if let Some(Some(pool)) = self.executors.background.get() {
+            pool.forget(self.claim.instance.program);
+        }
+    }
+}
+
 impl GuestTask {
-    /// Creates a guest that has not started.
-    pub(crate) fn new(work: impl Future<Output = GuestExit> + Send + 'static, meter: Arc<CpuMeter>, share: &Arc<GuestShare>) -> Self {
-        Self { location: GuestLocation::Inline(Box::pin(work)), meter, share: Arc::clone(share) }
+    /// Creates a guest of the instance `ordinal` that has not started.
+    pub(crate) fn new(
+        work: impl Future<Output = GuestExit> + Send + 'static,
+        meter: Arc<CpuMeter>,
+        share: &Arc<GuestShare>,
+        ordinal: u32,
+    ) -> Self {
+        Self { location: GuestLocation::Inline(Box::pin(work)), ordinal, meter, share: Arc::clone(share) }
     }
 
     pub(crate) fn meter(&self) -> &CpuMeter {
@@ -152,7 +186,7 @@ impl GuestTask {
 
     /// Whether it needs too much processor time to run inline: for this request, or typically for its component.
     fn belongs_in_background(&self) -> bool {
-        self.meter.is_heavy(&self.share.io) || (self.meter.request_nanos() == 0 && self.meter.metrics().is_cpu_heavy())
+        self.meter.is_heavy(&self.share.io) || (self.meter.request_nanos() == 0 && self.meter.starts_in_background())
     }
 
     /// Moves the guest to the background pool. False when there is no pool or no tokio runtime.
@@ -170,7 +204,7 @@ impl GuestTask {
         }
         let (sender, back) = oneshot::channel();
         let guest = BackgroundGuest { work: Some(work), origin, meter: Arc::clone(&self.meter), share: Arc::clone(&self.share) };
-        let task = executors.tasks.spawn_on(guest.run(sender), background).abort_handle();
+        let task = background.spawn(self.share.claim(self.ordinal), executors.tasks.track_future(guest.run(sender)));
         self.location = GuestLocation::Background { back, task };
         true
     }
@@ -260,8 +294,9 @@ struct BackgroundGuest {
 
 impl BackgroundGuest {
     async fn run(mut self, sender: oneshot::Sender<BackgroundOutcome>) {
-        let mut permits = PollSemaphore::new(Arc::clone(&self.share.background_permits));
-        let back = std::future::poll_fn(|context| self.poll_turn(&mut permits, context)).await;
+        let origin = self.origin.clone();
+        // Never blocks. Unlike `enter` it has tokio's budget, which ends the turn of a host call whose I/O is always ready.
+        let back = std::future::poll_fn(|context| origin.block_on(async { self.poll_turn(context) })).await;
         match back {
             Ok(work) => drop(sender.send(BackgroundOutcome::Return(work))),
             Err(GuestExit { result, sandbox, on_exit }) => {
@@ -285,12 +320,9 @@ impl BackgroundGuest {
         act();
     }
 
-    fn poll_turn(&mut self, permits: &mut PollSemaphore, context: &mut Context<'_>) -> Poll<Result<GuestFuture, GuestExit>> {
-        let _turn = ready!(permits.poll_acquire(context));
-        let _runtime = self.origin.enter();
+    fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<Result<GuestFuture, GuestExit>> {
         // The component's average is only a guess until the request itself has used enough time.
-        let is_light =
-            (self.meter.exceeds_heavy_threshold() || !self.meter.metrics().is_cpu_heavy()) && !self.meter.is_heavy(&self.share.io);
+        let is_light = (self.meter.exceeds_heavy_threshold() || !self.meter.starts_in_background()) && !self.meter.is_heavy(&self.share.io);
         match &mut self.work {
             Some(_) if is_light => Poll::Ready(Ok(self.work.take().expect("checked by the match"))),
             Some(work) => self.share.poll_turn(&self.meter, work, context, Err),

@@ -23,8 +23,18 @@ impl IoBudget {
     pub(crate) fn try_spend(&self, owed_nanos: u64, io: IoUsage, now_nanos: u64) -> bool {
         // A heavy guest moves after its current turn, and its time in the background pool does not affect others.
         let price_nanos = owed_nanos.min(2 * limits::HEAVY_CPU_NANOS);
+        io.cpu_allowance_nanos() >= price_nanos && self.try_take(price_nanos, now_nanos)
+    }
+
+    /// Takes `price_nanos`, unless less has accrued.
+    pub(crate) fn try_take(&self, price_nanos: u64, now_nanos: u64) -> bool {
         let spend = |since_nanos| spend(since_nanos, now_nanos, price_nanos, self.processors);
-        io.cpu_allowance_nanos() >= price_nanos && self.since_nanos.fetch_update(Relaxed, Relaxed, spend).is_ok()
+        self.since_nanos.fetch_update(Relaxed, Relaxed, spend).is_ok()
+    }
+
+    /// Returns a part of what was taken.
+    pub(crate) fn refund(&self, nanos: u64) {
+        self.since_nanos.fetch_sub(nanos * limits::IO_CPU_DIVISOR / self.processors, Relaxed);
     }
 }
 
@@ -74,6 +84,14 @@ mod tests {
         check(32, 32, Some(0));
         check(1_000, 33, None);
         check(1_000, 2, Some(30));
+    }
+
+    #[test]
+    fn refund_can_be_taken_again() {
+        let (budget, now) = (IoBudget::new(2), 1_000 * MILLI);
+        assert!(budget.try_take(32 * MILLI, now) && !budget.try_take(MILLI, now));
+        budget.refund(MILLI);
+        assert!(budget.try_take(MILLI, now) && !budget.try_take(MILLI, now));
     }
 
     /// Milliseconds that guests run inline within ten seconds. All have a turn of 100 µs with `io` at the same time, and

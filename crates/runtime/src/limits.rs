@@ -118,6 +118,18 @@ pub(crate) const CPU_REPORT_NANOS: u64 = 1_000_000;
 /// Nice value of the one background thread that always gets some processor time: the lowest priority.
 pub(crate) const BACKGROUND_NICE: i32 = 19;
 
+/// Time of its share that an instance saves while it does not compute. A request after a pause then goes first, and at
+/// the default share delays others by 10 ms at most.
+pub(crate) const SHARE_SAVED_NANOS_MAX: u64 = 100_000_000;
+
+/// Time of its booking that an instance saves. A thread of idle priority on a busy node may stand still for a second with
+/// a guest in its turn, and the instance must be able to catch up.
+pub(crate) const BOOKING_SAVED_NANOS_MAX: u64 = 2_000_000_000;
+
+/// Processor time beyond its booking that an instance must make up for: a few turns in a row. What it used beyond that,
+/// nobody else wanted.
+pub(crate) const SPARE_DEBT_NANOS_MAX: u64 = 8_000_000;
+
 /// Unit of instance memory: a WebAssembly page.
 pub(crate) const MEMORY_UNIT_BYTES: u64 = 64 << 10;
 

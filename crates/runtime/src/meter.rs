@@ -12,9 +12,10 @@ use std::{
 
 use bytes::Bytes;
 use http_body::Frame;
-use rustix::time::{ClockId, clock_gettime};
+use rustix::time::ClockId;
 
 use crate::{
+    clock::read_clock,
     component_metrics::ComponentMetrics,
     io_budget::{IoBudget, IoUsage},
     limits,
@@ -44,6 +45,8 @@ pub(crate) struct CpuMeter {
     recorded: AtomicU64,
     /// The current request ran in the background pool.
     was_in_background: AtomicBool,
+    /// It starts in the background pool, however light its component is.
+    is_deferred: AtomicBool,
     metrics: Arc<ComponentMetrics>,
     log: SandboxLog,
 }
@@ -64,6 +67,7 @@ impl CpuMeter {
             reported_nanos: zero(),
             recorded: zero(),
             was_in_background: AtomicBool::new(false),
+            is_deferred: AtomicBool::new(false),
             metrics,
             log,
         })
@@ -151,6 +155,16 @@ impl CpuMeter {
             self.settle();
         }
         !is_paid
+    }
+
+    /// Makes the guest start in the background pool.
+    pub(crate) fn defer(&self) {
+        self.is_deferred.store(true, Relaxed);
+    }
+
+    /// Whether it belongs in the background pool until its own use tells.
+    pub(crate) fn starts_in_background(&self) -> bool {
+        self.is_deferred.load(Relaxed) || self.metrics.is_cpu_heavy()
     }
 
     /// Whether the current request alone shows that it is heavy.
@@ -279,12 +293,6 @@ impl ClockReading {
     }
 }
 
-fn read_clock(clock: ClockId) -> u64 {
-    let time = clock_gettime(clock);
-    let [seconds, nanos] = [time.tv_sec, time.tv_nsec].map(|part| u64::try_from(part).expect("both clocks are never negative"));
-    seconds * 1_000_000_000 + nanos
-}
-
 fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
@@ -296,7 +304,7 @@ mod tests {
         task::{Context, Waker},
     };
 
-    use model::id::RevisionNumber;
+    use model::{id::RevisionNumber, quantity::CpuMillis};
     use tokio_util::task::TaskTracker;
 
     use super::*;
@@ -324,7 +332,7 @@ mod tests {
 
     fn share() -> Arc<GuestShare> {
         let ticker = EpochTicker::start(Duration::from_millis(1)).unwrap();
-        GuestShare::new(&Arc::new(GuestExecutors::new(ticker, Arc::new(Counters::new(1)), TaskTracker::new(), true)))
+        GuestShare::new(&Arc::new(GuestExecutors::new(ticker, Arc::new(Counters::new(1)), TaskTracker::new(), true)), CpuMillis(100), false)
     }
 
     fn use_up(meter: &CpuMeter) {
@@ -368,7 +376,7 @@ mod tests {
             std::hint::black_box((0..1_000).sum::<u64>());
             GuestExit { result: Ok(()), sandbox: None, on_exit: Some(Box::new(on_exit)) }
         };
-        let mut guest = GuestTask::new(work, Arc::clone(&meter), &share());
+        let mut guest = GuestTask::new(work, Arc::clone(&meter), &share(), 0);
         assert!(Pin::new(&mut guest).poll(&mut Context::from_waker(Waker::noop())).is_ready());
         drop(guest);
         assert!(measured.load(Relaxed) > 0);
@@ -390,7 +398,7 @@ mod tests {
             let _ = waiting.await;
             GuestExit { result: Ok(()), sandbox: None, on_exit: Some(Box::new(on_exit)) }
         };
-        let mut guest = GuestTask::new(work, Arc::clone(&meter), &share());
+        let mut guest = GuestTask::new(work, Arc::clone(&meter), &share(), 0);
         assert!(Pin::new(&mut guest).poll(&mut Context::from_waker(Waker::noop())).is_pending() && guest.is_in_background());
         drop(may_end);
         tokio::time::timeout(Duration::from_secs(60), taken).await.expect("in time").expect("it is returned");
@@ -471,7 +479,7 @@ mod tests {
                 use_heavy_cpu(&of);
                 GuestExit::from(Ok(()))
             };
-            tokio::time::timeout(Duration::from_secs(60), GuestTask::new(work, meter, &share)).await.expect("in time").unwrap();
+            tokio::time::timeout(Duration::from_secs(60), GuestTask::new(work, meter, &share, 0)).await.expect("in time").unwrap();
         }
         assert_eq!(metrics.read().moved_to_background, 20);
     }
@@ -486,7 +494,7 @@ mod tests {
         for (piece, in_background) in [(megabyte(), false), (Frame::data(Bytes::from_static(b"a word")), true)] {
             let (meter, metrics) = heavy_meter();
             meter.count_body_frame(&piece);
-            let mut guest = GuestTask::new(std::future::pending(), meter, &share());
+            let mut guest = GuestTask::new(std::future::pending(), meter, &share(), 0);
             assert!(Pin::new(&mut guest).poll(&mut Context::from_waker(Waker::noop())).is_pending());
             assert_eq!((guest.is_in_background(), metrics.read().moved_to_background), (in_background, u64::from(in_background)));
         }
@@ -504,7 +512,7 @@ mod tests {
             }
             GuestExit::from(Ok(()))
         };
-        tokio::time::timeout(Duration::from_secs(60), GuestTask::new(work, meter, &share())).await.expect("in time").unwrap();
+        tokio::time::timeout(Duration::from_secs(60), GuestTask::new(work, meter, &share(), 0)).await.expect("in time").unwrap();
         assert_eq!(metrics.read().moved_to_background, 1, "it ran in the background");
     }
 

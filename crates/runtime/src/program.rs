@@ -70,7 +70,7 @@ impl Program {
             wait_max: if config.is_task { config.timeout } else { config.queue_wait },
             waiters_max: if config.is_task { u32::MAX } else { config.max_in_flight },
         };
-        let share = GuestShare::new(&shared.executors);
+        let share = GuestShare::new(&shared.executors, config.cpu, config.is_task);
         let after_response = Arc::new(Semaphore::new(after_response_permits(config.max_in_flight, shared.counters.slots)));
         let ProgramConfig { component: name, revision, is_task, timeout, cpu_time, metrics, .. } = config;
         let log = Arc::new(ProgramLog { component: name, revision, is_task, sink, failures: FailureLog::default() });
@@ -104,7 +104,7 @@ impl Program {
             let result = sandbox.instantiate(&program.handler).await.map(drop);
             GuestExit { result, sandbox: Some(sandbox), on_exit: None }
         };
-        let guest = GuestTask::new(start, self.meter(&log), &self.share);
+        let guest = GuestTask::new(start, self.meter(&log), &self.share, 0);
         match tokio::time::timeout(self.timeout, guest).await {
             Ok(started) => started,
             Err(_) => Err(self.timeout_error(self.timeout, false, &log)),

@@ -6,6 +6,7 @@ use model::{
     app::Reuse,
     egress::Egress,
     id::{ComponentId, Name, RevisionNumber},
+    quantity::CpuMillis,
 };
 use storage::KeyValue;
 
@@ -30,6 +31,8 @@ pub struct ProgramConfig {
     pub memory_bytes: u64,
     /// Memory limit for all sandboxes of an instance in bytes.
     pub instance_memory_bytes: u64,
+    /// The weight of each instance among guests that compute. Above the default it is also a guaranteed rate.
+    pub cpu: CpuMillis,
     /// Processor time limit per request. It starts again with every part of the response.
     pub cpu_time: Duration,
     /// Longest time that a request waits for memory of its instance.

@@ -2,12 +2,15 @@
 
 use std::sync::{Arc, OnceLock};
 
+use rustix::time::ClockId;
 use wasmtime_wasi::I32Exit;
 
 use crate::{
+    clock::read_clock,
     error::SandboxError,
     guest_task::{GuestExit, GuestTask},
     handler::Handler,
+    limits,
     logs::SandboxLog,
     program::Program,
     sandbox::Sandbox,
@@ -53,11 +56,31 @@ impl Program {
             drop(sandbox);
             GuestExit::from(ended.map(|code| _ = exited.set(code)))
         };
-        let ended = tokio::time::timeout(left, GuestTask::new(work, self.meter(&log), self.share())).await;
+        let ended = tokio::time::timeout(left, self.drive(work, &log, task.ordinal)).await;
         // The background pool drops an interrupted guest later.
         outputs.iter().for_each(|output| output.end_line());
         ended.unwrap_or_else(|_| Err(self.timeout_error(self.timeout, false, &log)))?;
         Ok(*exit_code.get().expect("a guest that did not fail has set it"))
+    }
+
+    /// Tasks follow each other without a pause, so even light ones would crowd out requests. They start inline within a
+    /// budget of the node, which keeps a few of them quick on a busy node, and otherwise in the background pool.
+    async fn drive(
+        &self,
+        work: impl Future<Output = GuestExit> + Send + 'static,
+        log: &SandboxLog,
+        ordinal: u32,
+    ) -> Result<(), SandboxError> {
+        let (meter, budget) = (self.meter(log), &self.shared.executors.task_starts);
+        let is_inline = !meter.starts_in_background() && budget.try_take(limits::HEAVY_CPU_NANOS, read_clock(ClockId::Monotonic));
+        if !is_inline {
+            meter.defer();
+        }
+        let ended = GuestTask::new(work, Arc::clone(&meter), self.share(), ordinal).await;
+        if is_inline {
+            budget.refund(limits::HEAVY_CPU_NANOS.saturating_sub(meter.request_nanos()));
+        }
+        ended
     }
 }
 

@@ -213,6 +213,7 @@ impl Engine for SandboxEngine {
             config: with(&assigned.config),
             memory_bytes: assigned.resources.memory.0,
             instance_memory_bytes: assigned.resources.instance_memory.0,
+            cpu: assigned.resources.cpu,
             cpu_time: assigned.resources.cpu_time.duration(),
             queue_wait: assigned.resources.queue_wait.duration(),
             max_in_flight: assigned.resources.max_in_flight,

@@ -124,7 +124,7 @@ impl ActiveSandbox {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn Error + Send + Sync>>,
     {
-        let RequestParams { request_id, scheme, limit, is_check, trace, .. } = params;
+        let RequestParams { request_id, scheme, ordinal, limit, is_check, trace, .. } = params;
         let response_context = ResponseContext::new(request.method(), Arc::clone(program), Arc::clone(&request_id));
         self.log.set_request_id(Some(request_id));
         let (sender, answer) = oneshot::channel();
@@ -145,7 +145,7 @@ impl ActiveSandbox {
             self.meter.begin_request();
         }
         let meter = Arc::clone(&self.meter);
-        let guest = GuestTask::new(self.run(Arc::clone(program), pool, incoming, permit), meter, program.share());
+        let guest = GuestTask::new(self.run(Arc::clone(program), pool, incoming, permit), meter, program.share(), ordinal);
         Ok(PendingResponse { guest, answer, limit, left, is_check, response_context })
     }
 

@@ -141,7 +141,7 @@ fn start_driver(
     let work = Box::pin(Arc::clone(&driver_run).execute(warm));
     let work =
         GuestDriver { work, driver_run: Arc::clone(&driver_run), idle_cpu: IdleCpuBudget::default(), abandon_timer: None, finished: false };
-    let guest = GuestTask::new(work, Arc::clone(&driver_run.shared_sandbox.meter), driver_run.program.share());
+    let guest = GuestTask::new(work, Arc::clone(&driver_run.shared_sandbox.meter), driver_run.program.share(), driver_run.pool.ordinal);
     Box::pin(async move {
         // The failure was logged and reported to all requests.
         let _ = guest.await;

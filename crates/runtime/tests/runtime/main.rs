@@ -10,6 +10,7 @@ mod key_value;
 mod responses;
 mod sandbox_replacement;
 mod sandbox_reuse;
+mod shares;
 mod sockets;
 mod support;
 mod tasks;

@@ -124,6 +124,7 @@ pub fn config() -> ProgramConfig {
         config: BTreeMap::new(),
         memory_bytes: 64 << 20,
         instance_memory_bytes: 256 << 20,
+        cpu: model::quantity::CpuMillis(100),
         cpu_time: Duration::from_secs(5),
         queue_wait: Duration::from_secs(5),
         max_in_flight: 100,
