@@ -10,6 +10,7 @@ mod endpoints;
 mod hop;
 mod hostile;
 mod idle;
+mod jobs;
 mod lost;
 mod many;
 mod neighbors;
@@ -22,6 +23,7 @@ mod report;
 mod requests;
 mod rollout;
 pub mod server;
+mod shares;
 mod step;
 mod wrk;
 
@@ -34,13 +36,15 @@ use server::Bench;
 
 /// Usage of `bench`.
 const USAGE: &str =
-    "usage: cargo xtask bench [requests|rollout|releases|recovery|neighbors|cold|idle|many|hop|endpoints|step|lost|nodes|cluster|store|hostile|edge|all] [--rounds N] [--seconds N]
+    "usage: cargo xtask bench [requests|rollout|releases|recovery|neighbors|jobs|cold|idle|many|hop|endpoints|step|lost|nodes|cluster|store|hostile|edge|all] [--rounds N] [--seconds N]
                          [--workers N] [--apps N] [--only PART] [--sockets N] [--binary BINARY] [--against BINARY] [--write]
   requests   CPU per request of `hello` against `wasmtime serve` 48, interleaved (needs wrk)
   rollout    from `shoal apply` of compiled code to its first 200
   releases   what a release that fails or hangs costs at 1,000 requests a second
   recovery   from `kill -9` of the worker to the next 200
-  neighbors  what `hello` notices of guests that burn processor time and take memory (needs wrk)
+  neighbors  what `hello` notices of guests that burn processor time and take memory, and how a busy node divides its
+             processors by `resources.cpu` between services and Jobs (needs wrk)
+  jobs       tasks per second, the first line of a run, lateness of schedules, 100,000 tasks through a killed worker and leader
   hostile    whether anything is left of attacking guests after --rounds rounds (10000 are meant); not part of `all`
   cold       the first request after code was unloaded
   idle       what 1,000 deployed apps of different artifacts cost while nobody asks for them
@@ -63,11 +67,13 @@ const USAGE: &str =
 type Measure = fn(&Bench, &Options) -> Result<Section>;
 
 /// Benchmarks without a baseline program.
-const SINGLE: [(&str, Measure); 13] = [
+const SINGLE: [(&str, Measure); 15] = [
     ("rollout", |bench, options| rollout::measure(bench, options.rounds * 8)),
     ("releases", |bench, _| releases::measure(bench)),
     ("recovery", |bench, options| recovery::measure(bench, options.rounds * 2)),
     ("neighbors", |bench, options| neighbors::measure(bench, options.rounds, options.seconds)),
+    ("neighbors", |bench, options| shares::measure(bench, options.rounds, options.seconds)),
+    ("jobs", |bench, options| jobs::measure(bench, options.rounds)),
     ("cold", |bench, options| cold::measure(bench, options.rounds * 40)),
     ("idle", |bench, _| idle::measure(bench, 1_000)),
     ("many", |bench, _| many::measure(bench, 10_000, 100)),
