@@ -37,6 +37,7 @@ spec:
         store:
           fleet: {to: fleet, bucket: positions}
           tracks: {to: fleet, bucket: tracks}
+          reports: {to: fleet, bucket: reports}
           users: {to: fleet, bucket: users, access: write}
     processor:
       source: ../target/wasm32-wasip2/release/drones_processor.wasm
@@ -68,6 +69,7 @@ spec:
     positions: {ttl: 1h, maxBytes: 16Mi}
     tracks: {ttl: 10m}
     users: {maxBytes: 8Mi}
+    reports: {ttl: 30d, maxBytes: 1Mi}
 ---
 apiVersion: shoal.dev/v1
 kind: Secret

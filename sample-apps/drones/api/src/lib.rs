@@ -38,6 +38,7 @@ async fn route(request: Request) -> Result<Response, Failure> {
             list(&request, "fleet", &format!("latest/{}", request.parameter("prefix").unwrap_or_default())).await
         }
         (Method::Get, ["v1", "drones", id, "track"]) if is_id(id) => list(&request, "tracks", &format!("track/{id}/")).await,
+        (Method::Get, ["v1", "reports"]) => list(&request, "reports", "report/").await,
         _ => Err(Failure::not_found()),
     }
 }

@@ -83,6 +83,25 @@ async fn only_the_key_or_a_flight_may_report() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_nightly_report_sums_up_the_fleet() {
+    let node = start().await;
+    let mut weak = report("weak", 4);
+    weak["battery"] = json!(5);
+    for report in [report("one", 1), report("one", 2), weak] {
+        assert_eq!(post(&node, "/v1/positions", &drone_key(), &report).await.status, 202);
+    }
+    until_received(&node, "one", 2).await;
+    until_received(&node, "weak", 1).await;
+    node.shoal(&["apply", "-f", directory().join("report.yaml").to_str().expect("the path is text")]).expect(0);
+    let run = node.shoal(&["job", "run", "drones-report"]);
+    run.expect(0);
+    assert!(run.out.contains("drones: 2, reports received: 3, missing: 3"), "{}", run.out);
+    let reports = body(&raw::get(&node.http, HOST, "/v1/reports").await.expect("the reports"));
+    let first = &reports["items"][0];
+    assert_eq!(json!([first["run"], first["drones"], first["missing"], first["toCharge"]]), json!([1, 2, 3, ["weak"]]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn accepted_reports_survive_the_loss_of_the_leader() {
     let mut cluster = Cluster::start(3, 0).await;
     apply(&cluster.nodes[0]);
