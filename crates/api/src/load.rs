@@ -23,6 +23,9 @@ pub struct LoadReport {
     /// The releases in which the gateway of this node had requests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub releases: Vec<ReleaseReport>,
+    /// As [`ComponentLoad::pressure`], for all components together.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pressure: Option<f64>,
 }
 
 /// The load of one component on one node, over all revisions. The figures can be summed over nodes.

@@ -10,6 +10,7 @@ pub mod globals;
 pub mod inline_logs;
 pub mod input;
 pub mod interrupt;
+pub mod node_autoscaler;
 pub mod output;
 pub mod reconnect;
 mod release_verdict;

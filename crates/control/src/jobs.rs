@@ -12,6 +12,7 @@ use model::{
     job::{JobSpec, Overlap, SlotTasks, TASK_COMPONENT},
     limits::REPLICAS_MAX,
 };
+use scheduler::preemption::is_preemption;
 use state::{
     AppRecord, Placement, Rollout, State,
     command::{JOB_SCHEMA, JobStep, RunOutcome, RunShape},
@@ -29,6 +30,9 @@ const SILENCE_MILLIS: u64 = 10_000;
 
 /// The same while many nodes are silent at once: the fault may be in the network, and their tasks go on.
 const MASS_SILENCE_MILLIS: u64 = 60_000;
+
+/// How long the task of a preempted instance may go on before it is cut, and starts again elsewhere.
+const PREEMPTION_GRACE_MILLIS: u64 = 30_000;
 
 /// What the leader has heard from the workers that it asks.
 #[derive(Debug, Clone, Default)]
@@ -308,14 +312,15 @@ pub fn orders(state: &State, now: Timestamp) -> BTreeMap<NodeId, TaskOrder> {
 
 fn mode(state: &State, run: &Run, binding: &Binding, now: Timestamp) -> SlotMode {
     let placement = state.placement(binding.placement);
+    let may_start_again = |placement: &&Placement| spec(state, &placement.instance.component.app, run.revision).is_some_and(|job| job.retries > 0);
     match () {
-        () if is_cancelled(run) || placement.is_some_and(|placement| is_overdue(placement, now)) => SlotMode::Cut,
+        () if is_cancelled(run) || placement.filter(may_start_again).is_some_and(|placement| is_overdue(placement, now)) => SlotMode::Cut,
         () if run.outcome.is_some() || placement.is_none_or(|placement| !placement.should_run()) => SlotMode::Finish,
         () => SlotMode::Run,
     }
 }
 
 /// Whether another instance has waited long enough for the room of this one.
-fn is_overdue(_placement: &Placement, _now: Timestamp) -> bool {
-    false
+fn is_overdue(placement: &Placement, now: Timestamp) -> bool {
+    placement.stopping.as_deref().is_some_and(is_preemption) && now.millis_since(placement.since) >= PREEMPTION_GRACE_MILLIS
 }

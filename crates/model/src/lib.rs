@@ -21,6 +21,7 @@ pub mod job;
 pub mod kinds;
 pub mod limits;
 pub mod links;
+pub mod machine_name;
 pub mod manifest;
 pub mod object;
 pub mod path;

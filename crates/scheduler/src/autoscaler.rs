@@ -132,7 +132,7 @@ impl fmt::Display for ResizeReason {
             }
             Self::LessLoad { in_flight, held } => write!(f, "less load for {held}, {in_flight} {} in flight now", requests(*in_flight)),
             Self::Idle { idle } => write!(f, "no requests for {idle}"),
-            Self::Tasks => write!(out, "its runs have that many tasks at once"),
+            Self::Tasks => write!(f, "its runs have that many tasks at once"),
             Self::Limits { min, max } => write!(f, "`scale` asks for {min} to {max} instances"),
         }
     }

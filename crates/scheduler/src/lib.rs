@@ -3,12 +3,13 @@
 //! Never reads a clock, does I/O or changes anything: [`state::State::apply`] applies a plan and checks every step
 //! again. Start with [`plan`]. [`rollout`] plans one app, [`release`] has its stages, [`rules`] exclude nodes, [`placement`] selects one,
 //! [`capacity`] tracks free room, [`preemption`] makes some, [`autoscaler`] computes sizes, [`rebalance`] finds moves, [`spares`] says where code is precompiled, and
-//! [`pending`] has the reasons why an instance is pending.
+//! [`pending`] has the reasons why an instance is pending. [`node_demand`] says how many nodes are missing or spare.
 
 pub mod autoscaler;
 pub mod capacity;
 pub mod limits;
 pub mod moves;
+pub mod node_demand;
 pub mod pending;
 pub mod placement;
 pub mod preemption;

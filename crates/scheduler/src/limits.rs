@@ -55,3 +55,15 @@ pub const PREEMPT_AFTER_MILLIS: u64 = 2_000;
 
 /// Instances that one plan holds room for. Each compares all nodes; the others follow when these are placed.
 pub const CLAIMS_PER_PLAN_MAX: usize = 256;
+
+/// Busy share of its processors from which a node asks for another one: requests then delay each other noticeably.
+pub const BUSY_NODE_MIN: f64 = 0.7;
+
+/// Busy share that the remaining nodes may have after a removal: far enough below [`BUSY_NODE_MIN`] that none is added again.
+pub const BUSY_AFTER_REMOVAL_MAX: f64 = 0.5;
+
+/// Booked share that the remaining nodes may have after a removal. The rest is for growth while a machine starts.
+pub const BOOKED_AFTER_REMOVAL_PERCENT_MAX: u64 = 70;
+
+/// New nodes that are counted for waiting instances: each costs a pass over all that wait.
+pub const NODES_WANTED_MAX: usize = 1_000;

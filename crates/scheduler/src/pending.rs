@@ -192,7 +192,7 @@ impl PendingReason {
 }
 
 /// Bytes in the units of a manifest, rounded down.
-struct DisplayBytes(u64);
+pub(crate) struct DisplayBytes(pub(crate) u64);
 
 impl fmt::Display for DisplayBytes {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -37,6 +37,8 @@ const PREEMPTED: &str = "preempted ";
 struct Standing {
     /// First, so that the order is that of the claims.
     priority: Reverse<u32>,
+    /// Of equal priorities, services come first.
+    is_job: bool,
     namespace: Name,
 }
 
@@ -46,20 +48,32 @@ struct Yielding {
     /// Instances that it keeps.
     keep: u32,
     /// The lowest stop first.
-    order: u32,
+    order: StopOrder,
+}
+
+/// Lower stops first; fields are compared in order.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct StopOrder {
+    /// It runs a task that must not start twice, so its room comes only when that task has ended.
+    is_never_cut: bool,
+    priority: u32,
+    is_service: bool,
 }
 
 /// Whether instances of `other`, a component of `app`, may be victims of a pending instance with `claimant`, and in which
 /// order. No two components may yield to each other, also not through others, or they would stop each other for ever.
 fn yields_to(claimant: &Standing, app: &AppRecord, other: &Workload<'_>) -> Option<Yielding> {
     let Some(ScaleV1::Auto { min, .. }) = app.scale.get(&other.spec.name) else { return None };
-    let priority = other.rules().priority;
-    (priority < claimant.priority.0 && app.id.namespace == claimant.namespace).then_some(Yielding { keep: (*min).max(1), order: priority })
+    let (priority, job) = (other.rules().priority, other.revision.frozen.job());
+    let is_outranked = priority < claimant.priority.0 && app.id.namespace == claimant.namespace;
+    let gives_way = job.is_some() && !claimant.is_job && priority <= claimant.priority.0;
+    let order = StopOrder { is_never_cut: job.is_some_and(|job| job.retries == 0), priority, is_service: job.is_none() };
+    (is_outranked || gives_way).then_some(Yielding { keep: if job.is_some() { 0 } else { (*min).max(1) }, order })
 }
 
 impl Standing {
     fn of(workload: &Workload<'_>) -> Self {
-        Self { priority: Reverse(workload.rules().priority), namespace: workload.revision.app.namespace.clone() }
+        Self { priority: Reverse(workload.rules().priority), is_job: workload.revision.frozen.job().is_some(), namespace: workload.revision.app.namespace.clone() }
     }
 }
 
@@ -133,7 +147,7 @@ struct Room<'a> {
 struct Offer {
     victims: usize,
     must_wait: bool,
-    highest_order: u32,
+    highest_order: StopOrder,
     crowding: Crowding,
     node: NodeId,
     /// Indexes into the victims of the node.
@@ -151,7 +165,7 @@ struct Victims<'a> {
 struct Victim<'a> {
     placement: &'a Placement,
     amount: Amount,
-    order: u32,
+    order: StopOrder,
     is_ready: bool,
     /// Index into [`Victims::spare`].
     group: usize,
@@ -224,10 +238,13 @@ impl<'a> Claims<'a> {
         }
         let is_neighbor = id.app.namespace == victim.instance.component.app.namespace;
         let who = if is_neighbor { id.to_string() } else { "a component of another namespace".to_owned() };
+        let priority = claimant.rules().priority;
+        let is_outranked = Workload::of(self.state, victim).is_some_and(|own| own.rules().priority < priority);
+        let right = if is_outranked { format!("has priority {priority}") } else { "is a service".to_owned() };
         self.capacity.planned.stopped.insert(victim.id);
         self.steps.push(PlanStep::Stop {
             placement: victim.id,
-            why: format!("{PREEMPTED}by {who}, which has priority {}", claimant.rules().priority),
+            why: format!("{PREEMPTED}by {who}, which {right}"),
         });
     }
 }
@@ -280,7 +297,7 @@ impl<'a> Victims<'a> {
                 freed -= victims[chosen.remove(at)].amount;
             }
         }
-        let highest_order = chosen.last().map_or(0, |index| victims[*index].order);
+        let highest_order = chosen.last().map_or_else(StopOrder::default, |index| victims[*index].order);
         Some(Offer {
             victims: chosen.len(),
             must_wait: lack(Amount::ZERO) != Amount::ZERO,

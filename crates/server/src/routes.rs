@@ -30,7 +30,7 @@ use crate::{
     extract::JsonResponse,
     forward,
     handlers::{
-        apply, apps, artifacts, authority, cluster, events, health, jobs, join, logs, members, metrics, node, nodes, peer, queues, rate,
+        apply, apps, artifacts, authority, capacity, cluster, events, health, jobs, join, logs, members, metrics, node, nodes, peer, queues, rate,
         snapshot, storage_protocol, stores, tokens, top, traffic, triggers, values, watch, why,
     },
     listener::limits::ANONYMOUS_BODY_BYTES_MAX,
@@ -157,6 +157,8 @@ fn cluster_endpoints() -> Vec<Endpoint> {
             .query(shape::<apps::Selection>())
             .response(Content::List(shape::<v1::InstanceView>())),
         Endpoint::new(Method::GET, "/v1/nodes", "List nodes", get(cluster::nodes)).response(Content::List(shape::<v1::NodeView>())),
+        Endpoint::new(Method::GET, "/v1/capacity", "How many nodes are missing, and which ones are not needed", get(capacity::read))
+            .response(Content::Json(shape::<v1::CapacityView>())),
         Endpoint::new(Method::GET, "/v1/events", "List events; with `watch` a stream of lines, one EventView each", get(events::events))
             .query(shape::<v1::EventQuery>())
             .response(Content::List(shape::<v1::EventView>())),

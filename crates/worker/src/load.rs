@@ -107,6 +107,12 @@ impl LoadAverages {
         }
     }
 
+    /// The pressure of all components together, if there is any.
+    fn node_pressure(&self) -> Option<f64> {
+        let used = self.components.values().map(|meter| meter.cpu.per_second(LOAD_SHORT)).sum();
+        Some(self.pressure(used)).filter(|pressure| *pressure > 0.0)
+    }
+
     /// The share of a component that uses `used` processors, relative to its own use plus the idle time.
     fn pressure(&self, used: f64) -> f64 {
         // Without idle time there is no CPU pressure.
@@ -209,8 +215,9 @@ impl<E: Engine> LoadReporter<E> {
         let mut sequence = now().0;
         loop {
             let components = averages.update(started_at.elapsed(), procfs::cpu_idle_seconds(), self.read_totals());
+            let pressure = averages.node_pressure();
             sequence += 1;
-            let report = LoadReport { node: self.node, sequence, components, releases: self.gateway.release_reports() };
+            let report = LoadReport { node: self.node, sequence, components, releases: self.gateway.release_reports(), pressure };
             reports.send_replace(serde_json::to_vec(&report).expect("a load report has string keys only").into());
             // At full load queues form and empty all the time.
             sleep(LOAD_INTERVAL_MIN).await;
@@ -314,6 +321,17 @@ mod tests {
         let instances = vec![InstanceLoad { revision: model::id::RevisionNumber(1), ordinal: 2, open: 1 }];
         let load = load_after(&[(0, ComponentTotals { instances: instances.clone(), ..ComponentTotals::default() })], 4.0);
         assert_eq!(load.map(|load| load.instances), Some(instances));
+    }
+
+    #[test]
+    fn small_components_add_up_to_the_pressure_of_the_node() {
+        let mut averages = LoadAverages::new(4);
+        for second in [0, 1] {
+            let component = |number| (format!("app{number}/web").parse().expect("an id"), counted(0.0, 0, 0.25 * f64::from(second), 0));
+            assert_eq!(averages.node_pressure(), None);
+            averages.update(Duration::from_secs(second as u64), Some(f64::from(second)), (0..12).map(component).collect());
+        }
+        assert_eq!(averages.node_pressure(), Some(0.75));
     }
 
     #[test]

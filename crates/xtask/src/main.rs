@@ -10,6 +10,7 @@ mod embed;
 mod fleet;
 mod fuzz;
 mod guests;
+mod local_workers;
 mod overload;
 mod package;
 mod pebble;

@@ -12,15 +12,20 @@ use super::{
     query,
 };
 use crate::v1::{
-    ApiTokenRequest, ApiTokenView, AuditQuery, AuditView, AuthorityView, AvailabilityRequest, ClusterView, ConfigRequest, ConfigView,
-    JoinTokenRequest, JoinTokenView, List, MemberAnswer, NamespaceView, NewApiToken, NewJoinToken, Principal, SecretPatch, SecretRequest,
-    SecretView, TransferRequest, WriteAnswer,
+    ApiTokenRequest, ApiTokenView, AuditQuery, AuditView, AuthorityView, AvailabilityRequest, CapacityView, ClusterView, ConfigRequest,
+    ConfigView, JoinTokenRequest, JoinTokenView, List, MemberAnswer, NamespaceView, NewApiToken, NewJoinToken, Principal, SecretPatch,
+    SecretRequest, SecretView, TransferRequest, WriteAnswer,
 };
 
 impl Client {
     /// The Raft group of servers.
     pub async fn cluster(&self) -> Result<ClusterView, ClientError> {
         self.get("/v1/cluster").await
+    }
+
+    /// How many nodes are missing, and which ones are not needed.
+    pub async fn capacity(&self) -> Result<CapacityView, ClientError> {
+        self.get("/v1/capacity").await
     }
 
     /// Promotes the learner `node` to a voter.

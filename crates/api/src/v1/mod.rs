@@ -3,6 +3,7 @@
 mod app;
 mod apply;
 mod authority;
+mod capacity;
 mod change;
 mod cluster;
 mod error;
@@ -26,6 +27,7 @@ pub use app::{
 };
 pub use apply::{ApplyAnswer, ApplyRequest, DataCheck, DeleteAnswer, ObjectAnswer, ScaleRequest, UndoRequest};
 pub use authority::{AuthorityView, HolderView, RetiredView, RotationView};
+pub use capacity::{CapacityNode, CapacityView, Cure, ShortageView};
 pub use change::{Change, Direction, Outcome, PermissionChange};
 pub use cluster::{AvailabilityRequest, EventQuery, EventView, List, NodeAvailability, NodeState, NodeView, ReadyView, VersionView};
 pub use error::{Details, DocumentProblem, ErrorBody, ErrorDetail};

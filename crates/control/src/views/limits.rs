@@ -52,3 +52,6 @@ pub const PENDING_EVENT_AGE_MAX: Duration = Duration::from_secs(30);
 /// Earlier versions of a site whose fingerprinted files are still served. With two, open tabs also survive a fix that follows a deploy;
 /// each takes its size on disk.
 pub const EARLIER_SITES_MAX: usize = 2;
+
+/// Shortages in one answer, which is read every second: about 200 KB.
+pub const SHORTAGES_SHOWN_MAX: usize = 1_000;

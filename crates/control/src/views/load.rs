@@ -50,6 +50,12 @@ impl ClusterLoad {
         observed.releases.busy = self.totals.keys().cloned().collect();
     }
 
+    /// The busy share of each node's processors. A worker that reports no sum counts with its busiest component.
+    pub fn node_pressure(&self) -> BTreeMap<NodeId, f64> {
+        let busiest = |report: &LoadReport| report.components.iter().map(|load| load.pressure).fold(0.0, f64::max);
+        self.reports.iter().map(|report| (report.node, report.pressure.unwrap_or_else(|| busiest(report)).clamp(0.0, 1.0))).collect()
+    }
+
     /// Open requests of the running instances that have any.
     fn open_requests(&self, state: &State) -> BTreeMap<PlacementId, u32> {
         let mut open = BTreeMap::new();
@@ -173,8 +179,13 @@ mod tests {
                 capacity: Some(10 * node as u32),
                 instances: Vec::new(),
             };
-            let report =
-                LoadReport { node: NodeId(node), sequence, components: in_flight.iter().map(load).collect(), releases: Vec::new() };
+            let report = LoadReport {
+                node: NodeId(node),
+                sequence,
+                components: in_flight.iter().map(load).collect(),
+                releases: Vec::new(),
+                pressure: None,
+            };
             loads.report(report, Timestamp(now));
         };
         let total = |now: u64| {

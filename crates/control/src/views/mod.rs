@@ -4,6 +4,7 @@
 
 pub mod app_cache;
 pub mod assignment;
+pub mod capacity;
 pub mod endpoints;
 pub mod jobs;
 pub mod live_reports;

@@ -1,6 +1,7 @@
 //! Tests the scheduler with a real state and simulated workers: recorded scripts and random actions.
 
 mod convergence;
+mod node_demand;
 mod releases;
 mod scripts;
 mod storage_memory;

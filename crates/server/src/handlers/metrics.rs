@@ -20,6 +20,7 @@ async fn page(context: &ServerContext) -> String {
     let mut page = context.metrics.counters();
     gauges(context, &mut page);
     group_gauges(context, &mut page);
+    capacity_gauges(context, &mut page);
     store_gauges(context, &mut page);
     process_metrics(context, &mut page);
     let own = context.worker_client.workers(&context.state()).into_iter().find(|worker| worker.id == context.replica.node);
@@ -74,6 +75,20 @@ fn group_gauges(context: &ServerContext, page: &mut String) {
         let behind = group.members.iter().filter_map(|member| Some((member.name.clone(), member.behind?)));
         member_gauges(page, "members_behind", "Log entries that each member lacks", behind);
     }
+}
+
+/// The figures of `GET /v1/capacity`.
+fn capacity_gauges(context: &ServerContext, page: &mut String) {
+    let view = super::capacity::current(context);
+    gauge(page, "capacity_memory_bytes", "Memory of the nodes that take instances", view.memory.0);
+    gauge(page, "capacity_memory_booked_bytes", "Booked memory of the nodes that take instances", view.memory_booked.0);
+    gauge(page, "capacity_cpu_millis", "CPU of the nodes that take instances", view.cpu);
+    gauge(page, "capacity_cpu_booked_millis", "Booked CPU of the nodes that take instances", view.cpu_booked);
+    let pending = view.shortages.iter().map(|shortage| u64::from(shortage.instances)).sum();
+    gauge(page, "capacity_pending_instances", "Instances that wait for a node", pending);
+    gauge(page, "capacity_nodes_wanted", "New nodes that would end the waits for room", u64::from(view.nodes_wanted));
+    let removable = view.nodes.iter().filter(|node| node.autoscaled && node.needed.is_none()).count();
+    gauge(page, "capacity_nodes_removable", "Autoscaled nodes that are not needed while the others stay", removable as u64);
 }
 
 /// Only the leader knows the progress of the members.

@@ -4,6 +4,7 @@ pub(crate) mod apply;
 pub(crate) mod apps;
 pub(crate) mod artifacts;
 pub(crate) mod authority;
+pub(crate) mod capacity;
 pub(crate) mod cluster;
 mod data_warnings;
 pub(crate) mod events;

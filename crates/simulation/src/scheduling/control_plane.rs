@@ -212,6 +212,10 @@ impl ControlPlane {
         }
     }
 
+    pub(super) fn capacity(&self, state: &State, now: Timestamp) -> api::v1::CapacityView {
+        control::views::capacity::capacity_view(state, self.observed(state), &self.loads.current(now))
+    }
+
     /// `None` if the component does not exist any more.
     pub(super) fn why(&self, state: &State, apps: &Arc<AppCache>, component: &ComponentId, now: Timestamp) -> Option<WhyAnswer> {
         let view = self.view(state, apps, now);

@@ -10,6 +10,7 @@ mod cluster;
 mod control_plane;
 mod events;
 mod gateway;
+mod machines;
 mod manifests;
 mod oracle;
 mod outcome;
@@ -18,7 +19,10 @@ mod traffic;
 mod worker;
 mod world;
 
-pub use self::bug::SchedulingBug;
+pub use self::{
+    bug::SchedulingBug,
+    machines::{MachinesOutcome, run_with_machines},
+};
 use crate::{
     random::Random,
     scheduling::{events::Events, world::World},

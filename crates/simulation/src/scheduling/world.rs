@@ -65,6 +65,10 @@ impl World {
 
     pub(super) fn join(&mut self, is_server: bool, zone: &str, has_ssd: bool, memory_bytes: u64) -> NodeId {
         let name = format!("{}{}", if is_server { "s" } else { "w" }, self.cluster.state.index().0);
+        self.join_as(name, is_server, zone, has_ssd, memory_bytes);
+    }
+
+    pub(super) fn join_as(&mut self, name: String, is_server: bool, zone: &str, has_ssd: bool, memory_bytes: u64) {
         let key = |role: &str| Digest::of(format!("{role} {name}").as_bytes()).0;
         let node = NodeFacts {
             name: name.clone(),
@@ -281,7 +285,7 @@ impl World {
                     worker.gateway.serve(&self.cluster.state, component, self.cluster.now, &mut self.random);
                 }
                 let releases = if self.bug == Some(SchedulingBug::LostVerdicts) { Vec::new() } else { worker.gateway.reports() };
-                let report = LoadReport { node: worker.node, sequence: worker.next_sequence(), components, releases };
+                let report = LoadReport { node: worker.node, sequence: worker.next_sequence(), components, releases, pressure: None };
                 self.cluster.servers.entry(heartbeat_to).and_modify(|server| server.accept(Message::Load(report)));
             }
         }

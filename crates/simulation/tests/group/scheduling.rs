@@ -1,6 +1,6 @@
 //! Placement, scaling and failover keep their guarantees in random clusters, and each guarantee notices a planted bug.
 
-use simulation::scheduling::{SchedulingBug, run};
+use simulation::scheduling::{SchedulingBug, run, run_with_machines};
 
 /// Worlds from seed 0 on. `cargo xtask simulate scheduling` runs more.
 const WORLDS: u64 = 60;
@@ -19,6 +19,17 @@ fn guarantees_hold_in_random_clusters() {
     }
     assert!(placements > 20 * WORLDS && moves > WORLDS, "hardly anything happened: {placements} placements, {moves} moves");
     assert!(rollbacks >= 5 && preemptions >= 5, "{rollbacks} rollbacks, {preemptions} preemptions");
+}
+
+#[test]
+fn machines_come_and_go_without_flapping() {
+    let (mut added, mut removed) = (0, 0);
+    for seed in 0..WORLDS / 2 {
+        let outcome = run_with_machines(seed);
+        assert!(outcome.violations.is_empty(), "seed {seed}: {:#?}\n{}", outcome.violations, outcome.steps.join("\n"));
+        (added, removed) = (added + outcome.added, removed + outcome.removed);
+    }
+    assert!(added >= 20 && removed >= 10, "hardly anything happened: {added} machines came, {removed} went");
 }
 
 #[test]

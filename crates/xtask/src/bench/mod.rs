@@ -12,6 +12,7 @@ mod hostile;
 mod idle;
 mod jobs;
 mod lost;
+mod machines;
 mod many;
 mod neighbors;
 mod nginx;
@@ -36,7 +37,7 @@ use server::Bench;
 
 /// Usage of `bench`.
 const USAGE: &str =
-    "usage: cargo xtask bench [requests|rollout|releases|recovery|neighbors|jobs|cold|idle|many|hop|endpoints|step|lost|nodes|cluster|store|hostile|edge|all] [--rounds N] [--seconds N]
+    "usage: cargo xtask bench [requests|rollout|releases|recovery|neighbors|jobs|cold|idle|many|hop|endpoints|step|lost|nodes|machines|cluster|store|hostile|edge|all] [--rounds N] [--seconds N]
                          [--workers N] [--apps N] [--only PART] [--sockets N] [--binary BINARY] [--against BINARY] [--write]
   requests   CPU per request of `hello` against `wasmtime serve` 48, interleaved (needs wrk)
   rollout    from `shoal apply` of compiled code to its first 200
@@ -56,6 +57,7 @@ const USAGE: &str =
   step       3,000 requests a second all at once, on a component that grows with load (needs wrk)
   lost       from the loss of a machine until its instances run elsewhere
   nodes      three servers, --workers (40) and --apps (1000) under traffic: machines are killed and return; not part of `all`
+  machines   `shoal node autoscale` from 3 to --workers (40) machines and back, under rising and falling load; not part of `all`
   edge       files beside nginx, route policies, --sockets (10000) WebSockets and certificates, each beside its goal (needs wrk and
              openssl; nginx, pebble and curl for their parts); not part of `all`. --only, which can be repeated, selects among files,
              policies, limit, idle, chat, broadcast and certificate
@@ -67,7 +69,7 @@ const USAGE: &str =
 type Measure = fn(&Bench, &Options) -> Result<Section>;
 
 /// Benchmarks without a baseline program.
-const SINGLE: [(&str, Measure); 15] = [
+const SINGLE: [(&str, Measure); 16] = [
     ("rollout", |bench, options| rollout::measure(bench, options.rounds * 8)),
     ("releases", |bench, _| releases::measure(bench)),
     ("recovery", |bench, options| recovery::measure(bench, options.rounds * 2)),
@@ -82,11 +84,12 @@ const SINGLE: [(&str, Measure); 15] = [
     ("step", |bench, options| step::measure(bench, options.rounds, options.seconds)),
     ("lost", |bench, options| lost::measure(bench, options.rounds * 2)),
     ("nodes", |bench, options| nodes::measure(bench, options.workers, options.apps)),
+    ("machines", |bench, options| machines::measure(bench, options.workers)),
     ("hostile", |bench, options| hostile::measure(bench, options.rounds)),
 ];
 
 /// Benchmarks that `all` does not include, because they take long.
-const NAMED_ONLY: [&str; 5] = ["nodes", "cluster", "store", "hostile", "edge"];
+const NAMED_ONLY: [&str; 6] = ["nodes", "machines", "cluster", "store", "hostile", "edge"];
 
 /// Options of a run.
 #[derive(Default)]

@@ -35,7 +35,7 @@ const FILES: [&str; 12] = [
 ];
 
 /// The manual, at the same paths as in the repository, so that its links work.
-const MANUAL: [&str; 3] = ["docs", "deploy/systemd", "deploy/package/README.md"];
+const MANUAL: [&str; 4] = ["docs", "deploy/autoscale", "deploy/systemd", "deploy/package/README.md"];
 
 /// Builds the archive and prints its path.
 ///

@@ -1,6 +1,7 @@
 //! Cluster membership with real processes: formation, joining, voting, leadership, draining, removal.
 
 mod addresses;
+mod autoscaling;
 mod deletion;
 mod draining;
 mod failover;

@@ -2,10 +2,12 @@
 //! the permissions.
 
 pub mod audit;
+mod autoscale;
 pub mod ca;
 mod drain;
 pub mod formation_token;
 pub mod join_token;
+mod machine_command;
 pub mod member;
 pub mod node;
 pub mod node_details;

@@ -1,9 +1,12 @@
-//! `shoal node`: lists, cordons, drains and removes nodes.
+//! `shoal node`: lists, cordons, drains, removes and autoscales nodes.
 
 use api::v1::NodeAvailability;
 use clap::{Args, Subcommand};
 
-use super::drain::{self, DrainArgs};
+use super::{
+    autoscale::{self, AutoscaleArgs},
+    drain::{self, DrainArgs},
+};
 use crate::{
     commands::{list_query::ListQuery, listing, output_args::ListOutputArgs},
     failure::{Exit, Outcome},
@@ -55,6 +58,8 @@ enum NodeCommand {
     /// Move all instances of a node to other nodes without a failed request, and wait until it is empty; use it before
     /// a long stop or a removal.
     Drain(DrainArgs),
+    /// Add machines when instances lack room, and drain and remove those that are not needed; runs until Ctrl-C.
+    Autoscale(AutoscaleArgs),
 }
 
 pub async fn run(args: NodeArgs, session: &Session) -> Outcome {
@@ -63,6 +68,7 @@ pub async fn run(args: NodeArgs, session: &Session) -> Outcome {
         NodeCommand::Cordon { name } => return drain::set_availability(&name, NodeAvailability::Cordoned, session).await,
         NodeCommand::Uncordon { name } => return drain::set_availability(&name, NodeAvailability::Active, session).await,
         NodeCommand::Drain(args) => return drain::run(args, session).await,
+        NodeCommand::Autoscale(args) => return autoscale::run(args, session).await,
         NodeCommand::List(args) => {
             let query = ListQuery { kind: Kind::Node, name: None, all_namespaces: false, selector: None, shape: args.shape() };
             return args.print(&listing::list(&query, session).await?, "no nodes", session);

@@ -148,7 +148,7 @@ impl<'a> Cluster<'a> {
         self.machines.iter().rfind(|machine| machine.is_server && machine.is_running()).map_or("", |server| server.address("api"))
     }
 
-    fn get(&self, path: &str) -> Option<Value> {
+    pub fn get(&self, path: &str) -> Option<Value> {
         let answer = Connection::open_with_timeout(self.api(), Duration::from_secs(10)).ok()?.get("localhost", path).ok()?;
         serde_json::from_str(&answer.body).ok().filter(|_| answer.status == 200)
     }

@@ -3,7 +3,7 @@
 
 pub(super) mod cluster;
 mod machine;
-mod traffic;
+pub(super) mod traffic;
 
 use std::{
     thread::sleep,

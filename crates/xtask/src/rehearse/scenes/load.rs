@@ -63,7 +63,7 @@ pub fn release_at_peak(stage: &mut Stage) -> Result<()> {
     released
 }
 
-fn count_searches(stage: &Stage, clients: &Clients) {
+pub fn count_searches(stage: &Stage, clients: &Clients) {
     let (answered, failed) = clients.counts();
     stage.traffic.seen().gets += answered + failed;
     if failed > 0 {

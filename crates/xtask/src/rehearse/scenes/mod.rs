@@ -1,5 +1,6 @@
 //! The table of scenes, in the order of the week. docs/contributing/rehearsal.md says how to add one.
 
+mod autoscale;
 mod cron;
 mod data;
 mod edge;
@@ -60,10 +61,10 @@ const SCENES: &[Scene] = &[
     script("slow-link", "a 1 MiB value and a follower that catches up, at 20 Mbit/s", data::slow_link),
     script("drain", "the busiest machine is emptied for maintenance", machines::drain),
     script("join", "a fourth machine joins as a worker, and is removed again", machines::join),
+    script("node-autoscaling", "a sale needs two more machines, the first order fails, and both go when it is over", autoscale::play),
     script("lost-machine", "the leader of the Stores is lost with its disk, and replaced", machines::lose),
     script("restore", "a backup is restored beside the live cluster", restore::drill),
     open("job", "jobs that run to their end, such as a migration before a deploy"),
-    open("node-autoscaling", "machines that are added and removed with the load"),
     open("registry", "components and Spin apps from an OCI registry"),
     open("postgresql", "Stores and Queues in PostgreSQL"),
 ];

@@ -1,0 +1,94 @@
+//! What the cluster lacks and what it could do without.
+
+use model::{
+    id::{ComponentId, RevisionNumber},
+    quantity::Bytes,
+};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::cluster::NodeAvailability;
+
+/// `GET /v1/capacity`: the demand for nodes at this moment.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct CapacityView {
+    /// Bytes that the nodes which take instances offer.
+    #[schema(value_type = u64)]
+    pub memory: Bytes,
+    /// Booked bytes on them.
+    #[schema(value_type = u64)]
+    pub memory_booked: Bytes,
+    /// Thousandths of a core that they offer.
+    pub cpu: u64,
+    /// Thousandths of a core that are booked on them.
+    pub cpu_booked: u64,
+    /// New nodes that would end the shortages, each like the newest autoscaled one. At most 1 while there is none.
+    pub nodes_wanted: u32,
+    /// What waits; first what a new node may cure. At most 1,000.
+    pub shortages: Vec<ShortageView>,
+    /// All nodes with a worker.
+    pub nodes: Vec<CapacityNode>,
+    /// So many nodes are silent at once that the network may be the cause. The figures are no basis for a change.
+    pub mass_silence: bool,
+    /// `HOST:PORT` at which a new node can join; empty if this server has no peer port.
+    pub join: String,
+}
+
+/// A component that lacks something.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ShortageView {
+    /// The component.
+    #[schema(value_type = String)]
+    pub component: ComponentId,
+    /// Its revision.
+    #[schema(value_type = u64)]
+    pub revision: RevisionNumber,
+    /// Its pending instances; 0 if it lacks only processor time.
+    pub instances: u32,
+    /// What it waits for, as a sentence without a subject.
+    pub reason: String,
+    /// Whether a new node would end the wait.
+    pub cure: Cure,
+    /// What a new node lacks, with `unfit`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub lack: String,
+}
+
+/// Whether a new node would end a wait.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum Cure {
+    /// It would.
+    Yes,
+    /// No autoscaled node shows what a new one is like.
+    Unknown,
+    /// Only another kind of node would.
+    Unfit,
+    /// The wait is not for one more node, but for a quota or a particular node, for example.
+    No,
+}
+
+/// A node, and whether the cluster needs it.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct CapacityNode {
+    /// Its name.
+    pub name: String,
+    /// Whether the scheduler may use it.
+    pub availability: NodeAvailability,
+    /// It has not reported for 10 s.
+    pub silent: bool,
+    /// It is not silent, but stops, or was not heard in the last second.
+    pub unsure: bool,
+    /// Its instances that are to run.
+    pub running: u32,
+    /// Its instances that finish their work.
+    pub stopping: u32,
+    /// It is a worker without a control plane that `shoal node autoscale` has added.
+    pub autoscaled: bool,
+    /// Why an autoscaled node must stay. Absent if the cluster could do without it, given that the others stay.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub needed: Option<String>,
+}

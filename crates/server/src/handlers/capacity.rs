@@ -1,0 +1,27 @@
+//! The demand for nodes.
+
+use std::sync::Arc;
+
+use api::v1::CapacityView;
+use axum::{Extension, extract::State};
+use control::{
+    admission::{caller::Caller, principal},
+    views::capacity::capacity_view,
+};
+
+use crate::{api_error::ApiError, clock, context::ServerContext, extract::JsonResponse};
+
+pub(crate) async fn read(
+    State(context): State<Arc<ServerContext>>,
+    Extension(caller): Extension<Caller>,
+) -> Result<JsonResponse<CapacityView>, ApiError> {
+    if caller.principal.namespace.is_some() {
+        return Err(principal::cluster_scope_denied(&caller.principal, "what waits for a node", "use a token without a namespace").into());
+    }
+    Ok(JsonResponse(CapacityView { join: context.settings.introduction.peer.clone().unwrap_or_default(), ..current(&context) }))
+}
+
+pub(crate) fn current(context: &ServerContext) -> CapacityView {
+    let state = context.state();
+    capacity_view(&state, context.live.observed(&state), &context.loads.reports.current(clock::now()))
+}
