@@ -29,6 +29,7 @@ const SCRIPT: &str = concat!(
     include_str!("traffic.js"),
     include_str!("release.js"),
     include_str!("storage.js"),
+    include_str!("jobs.js"),
     include_str!("logs.js"),
     include_str!("views.js"),
     include_str!("session.js"),

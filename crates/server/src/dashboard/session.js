@@ -55,8 +55,8 @@ async function refresh(signal) {
 const readEvents = async (app, signal) => (await read("v1/events", { app, after: state.events.at(-1)?.sequence }, signal)).items;
 
 async function readOverview(signal) {
-  const [apps, events] = await Promise.all([list("v1/apps", signal), readEvents("", signal)]);
-  return { apps, events };
+  const [apps, jobs, events] = await Promise.all([list("v1/apps", signal), readJobs(signal), readEvents("", signal)]);
+  return { apps, jobs, events };
 }
 
 async function readApp(id, signal) {

@@ -6,7 +6,7 @@ const ROWS_MAX = 50, DOTS_MAX = 60, PROBLEMS_MAX = 4, LINES_MAX = 200;
 // `selected` is the app of the URL; then `apps` has only that one, or `absence` says why not.
 const emptyView = () => ({
   selected: new URLSearchParams(location.search).get("app")?.replace(/^default\//, "") ?? "",
-  isLoaded: false, absence: "", apps: [], revisions: [], revisionsKey: "", traffic: null, trafficNote: "",
+  isLoaded: false, absence: "", apps: [], jobs: [], revisions: [], revisionsKey: "", traffic: null, trafficNote: "",
   events: [], logs: [], logNote: "", peek: null,
 });
 const emptyState = () => ({ user: null, paths: {}, leader: "", nodes: [], stores: [], queues: [], ...emptyView() });

@@ -7,7 +7,8 @@ function render() {
   all.sort((a, b) => RANK[a.tone] - RANK[b.tone] || a.id.localeCompare(b.id));
   const app = selected ? all[0] : undefined;
   const apps = selected ? all : all.filter(app => app.id.includes($("filter").value.trim().toLowerCase()));
-  const byNode = Map.groupBy(all.flatMap(instancesOf), instance => instance.node);
+  const jobs = state.jobs.map(assessJob);
+  const byNode = Map.groupBy([...all, ...jobs].flatMap(instancesOf), instance => instance.node);
   const nodes = state.nodes.toSorted((a, b) => RANK[nodeTone(a)] - RANK[nodeTone(b)] || a.name.localeCompare(b.name, "en", { numeric: true }));
   $("cluster").hidden = false;
   $("logout").hidden = !sessionStorage.getItem("token");
@@ -15,7 +16,7 @@ function render() {
   if (user) setText($("user"), [user.name, user.namespace ? `${user.role} in ${user.namespace}` : user.role].join(", "));
   $("apps-section").hidden = Boolean(selected);
   for (const name of ["nodes", "routes", "events", "logs"]) $(`${name}-section`).hidden = Boolean(state.absence);
-  patch($("summary"), selected ? appSummaryView(app) : summaryView(all));
+  patch($("summary"), selected ? appSummaryView(app) : summaryView(all, jobs));
   patch($("apps"), selected ? [] : rows(apps, appView, ...all.length ? ["No app matches."] : ["Deploy one with ", h("code", "", "shoal apply -f app.yaml")]));
   patch($("nodes"), rows(nodes, node => nodeView(node, byNode.get(node.name) ?? []), "No nodes."));
   patch($("routes"), rows(apps.flatMap(routesOf), routeView, "No routes."));
@@ -23,6 +24,7 @@ function render() {
   renderRelease(app);
   renderTraffic(app);
   renderRevisions(app);
+  renderJobs(jobs);
   renderStorage();
 }
 
@@ -30,12 +32,13 @@ const figure = (value, label) => h("li", "", h("b", "", value), h("span", "muted
 const readyFigure = components => figure(`${number(sum(components, c => c.ready))} of ${number(sum(components, c => c.wanted))}`, "instances ready");
 const leaderFigure = () => figure(state.leader || "none", "leader");
 
-function summaryView(apps) {
+function summaryView(apps, jobs) {
   const nodes = state.nodes.filter(node => node.state !== "absent");
   const some = (items, noun, one, many) => items.length > 0 && `${count(items.length, noun)} ${items.length === 1 ? one : many}`;
   const labeled = (...labels) => apps.filter(app => labels.includes(app.label));
   const problems = [
     some(apps.filter(app => app.tone === "bad"), "app", "needs attention", "need attention"),
+    some(jobs.filter(job => job.tone === "bad"), "job", "has failed", "have failed"),
     some(nodes.filter(node => node.state === "silent"), "node", "is silent", "are silent"),
   ].filter(Boolean).join(", ");
   const remarks = [

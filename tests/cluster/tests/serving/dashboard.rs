@@ -111,6 +111,24 @@ async fn shows_changes_live_with_problems_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn shows_the_progress_of_jobs() {
+    let Some(browser) = Browser::start().await else { return };
+    let node = Node::start().await;
+    let spec = format!("{{source: {:?}, completions: 4, retries: 0, suspend: true}}", guest("task"));
+    node.apply(&format!("apiVersion: shoal.dev/v1\nkind: Job\nmetadata: {{name: resize}}\nspec: {spec}\n")).expect(0);
+    browser.open(&format!("http://{}/", node.api)).await;
+    until_shown(&browser, "jobs", "suspended").await;
+    node.shoal(&["job", "run", "resize", "--", "fail-index", "3"]).expect(8);
+    until_shown(&browser, "jobs", "3 of 4 tasks").await;
+    until_shown(&browser, "summary", "1 job has failed").await;
+    node.shoal(&["job", "run", "resize", "--detach", "--", "sleep", "600000"]).expect(0);
+    until_shown(&browser, "jobs", "0 of 4 tasks, 1 running").await;
+    until_shown(&browser, "nodes", "resize/task").await;
+    check_layout(&browser, "dashboard-jobs").await;
+    assert_eq!(browser.console_errors().await, [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn works_by_keyboard_and_keeps_the_focus() {
     let Some(browser) = Browser::start().await else { return };
     let node = Node::start().await;
