@@ -28,7 +28,7 @@ use crate::{guests, pebble, process};
 use network::Network;
 use options::Options;
 use scenes::{Play, Scene};
-use stage::{CHAT_COMPONENT, Programs, Stage};
+use stage::{CHAT_COMPONENT, Programs, Stage, TASK_COMPONENT};
 use verdict::{Outcome, Row};
 
 /// Plays the scenes and prints their table.
@@ -42,6 +42,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let plays = |name: &str| scenes.iter().any(|scene| scene.name == name);
     ensure!(!plays(scenes::CERTIFICATES) || pebble::is_installed(), "the scene `{}` {}", scenes::CERTIFICATES, pebble::NEEDS);
     let chat = if plays(scenes::WEBSOCKETS) { guests::build_named(root, &["chat"])?.pop() } else { None };
+    let task = if plays(scenes::JOB) { guests::build_named(root, &["task"])?.pop() } else { None };
     let component = guests::build_language(root, "shop")?;
     let programs = programs(root, &options, plays(scenes::UPGRADE))?;
     let parent = process::target_directory(root).join("rehearsals");
@@ -52,8 +53,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let network = Network::enter()?;
     let mut stage = Stage::new(&network, &directory, programs, options)?;
     stage.copy_shop(&root.join("sample-apps/shop"), &component)?;
-    if let Some(chat) = chat {
-        stage.laptop.write(CHAT_COMPONENT, fs::read(chat)?)?;
+    for (name, built) in [(CHAT_COMPONENT, chat), (TASK_COMPONENT, task)] {
+        built.iter().try_for_each(|built| stage.laptop.write(name, fs::read(built)?))?;
     }
     if plays(scenes::CERTIFICATES) {
         stage.trust_pebble()?;

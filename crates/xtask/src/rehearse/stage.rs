@@ -37,6 +37,9 @@ pub const COMPONENT: &str = "./target/languages/shop.wasm";
 /// The component of sample-apps/chat on the laptop.
 pub const CHAT_COMPONENT: &str = "./chat.wasm";
 
+/// The sample `task` on the laptop.
+pub const TASK_COMPONENT: &str = "./task.wasm";
+
 pub struct Programs {
     /// What is installed at the start: the previous release if the week has an upgrade.
     pub first: PathBuf,
