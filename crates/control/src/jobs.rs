@@ -15,7 +15,7 @@ use model::{
 use scheduler::preemption::is_preemption;
 use state::{
     AppRecord, Placement, Rollout, State,
-    command::{JOB_SCHEMA, JobStep, RunOutcome, RunShape},
+    command::{JOB_SCHEMA, JobStep, PlacementPhase, RunOutcome, RunShape},
     limits::OPEN_RUNS_MAX,
     record::{Binding, JobRecord, Run, RunCause, Slot},
 };
@@ -312,7 +312,8 @@ pub fn orders(state: &State, now: Timestamp) -> BTreeMap<NodeId, TaskOrder> {
 
 fn mode(state: &State, run: &Run, binding: &Binding, now: Timestamp) -> SlotMode {
     let placement = state.placement(binding.placement);
-    let may_start_again = |placement: &&Placement| spec(state, &placement.instance.component.app, run.revision).is_some_and(|job| job.retries > 0);
+    let may_start_again =
+        |placement: &&Placement| spec(state, &placement.instance.component.app, run.revision).is_some_and(|job| job.retries > 0);
     match () {
         () if is_cancelled(run) || placement.filter(may_start_again).is_some_and(|placement| is_overdue(placement, now)) => SlotMode::Cut,
         () if run.outcome.is_some() || placement.is_none_or(|placement| !placement.should_run()) => SlotMode::Finish,
@@ -322,5 +323,6 @@ fn mode(state: &State, run: &Run, binding: &Binding, now: Timestamp) -> SlotMode
 
 /// Whether another instance has waited long enough for the room of this one.
 fn is_overdue(placement: &Placement, now: Timestamp) -> bool {
-    placement.stopping.as_deref().is_some_and(is_preemption) && now.millis_since(placement.since) >= PREEMPTION_GRACE_MILLIS
+    let is_preempted = placement.phase == PlacementPhase::Draining && placement.stopping.as_deref().is_some_and(is_preemption);
+    is_preempted && now.millis_since(placement.since) >= PREEMPTION_GRACE_MILLIS
 }

@@ -27,7 +27,7 @@ pub enum PendingReason {
         wanted: u32,
     },
     /// No node has the labels that the component selects.
-    Labels { constraints: Constraints },
+    Labels { constraints: Box<Constraints> },
     /// The node has too little unbooked memory.
     Memory {
         /// Bytes that the instance needs.
@@ -64,7 +64,7 @@ pub enum PendingCause {
     /// The only nodes that could take it do not report at the moment.
     Report { node: String },
     /// The labels that the component selects.
-    Labels { constraints: Constraints },
+    Labels { constraints: Box<Constraints> },
     /// Every node is drained or cordoned.
     AllCordoned,
     /// Unbooked memory.

@@ -110,7 +110,7 @@ impl<'a> Candidates<'a> {
             _ if state.worker_count() == 0 => PendingCause::Node,
             _ if active().next().is_none() => PendingCause::AllCordoned,
             (Some(node), _) => PendingCause::Report { node: node.name.clone() },
-            (None, Some(constraints)) if open.is_empty() => PendingCause::Labels { constraints: constraints.clone() },
+            (None, Some(constraints)) if open.is_empty() => PendingCause::Labels { constraints: Box::new(constraints.clone()) },
             (None, _) => PendingCause::Node,
         };
         let mut candidates = Self {

@@ -73,7 +73,11 @@ fn yields_to(claimant: &Standing, app: &AppRecord, other: &Workload<'_>) -> Opti
 
 impl Standing {
     fn of(workload: &Workload<'_>) -> Self {
-        Self { priority: Reverse(workload.rules().priority), is_job: workload.revision.frozen.job().is_some(), namespace: workload.revision.app.namespace.clone() }
+        Self {
+            priority: Reverse(workload.rules().priority),
+            is_job: workload.revision.frozen.job().is_some(),
+            namespace: workload.revision.app.namespace.clone(),
+        }
     }
 }
 
@@ -242,10 +246,7 @@ impl<'a> Claims<'a> {
         let is_outranked = Workload::of(self.state, victim).is_some_and(|own| own.rules().priority < priority);
         let right = if is_outranked { format!("has priority {priority}") } else { "is a service".to_owned() };
         self.capacity.planned.stopped.insert(victim.id);
-        self.steps.push(PlanStep::Stop {
-            placement: victim.id,
-            why: format!("{PREEMPTED}by {who}, which {right}"),
-        });
+        self.steps.push(PlanStep::Stop { placement: victim.id, why: format!("{PREEMPTED}by {who}, which {right}") });
     }
 }
 

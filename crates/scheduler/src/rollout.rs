@@ -132,7 +132,7 @@ impl<'a> AppPlanner<'a> {
             _ if self.state.worker_count() == 0 => PendingReason::Node,
             _ if self.all_drained() => PendingReason::AllCordoned,
             Some(rule) => PendingReason::Rule(rule),
-            None => PendingReason::Labels { constraints: workload.rules().clone() },
+            None => PendingReason::Labels { constraints: Box::new(workload.rules().clone()) },
         }
     }
 

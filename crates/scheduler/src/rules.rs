@@ -32,7 +32,7 @@ pub fn admits(state: &State, node: &NodeRecord, workload: &Workload<'_>, others:
         return Err(PendingCause::Node);
     }
     if !node.matches_constraints(workload.rules()) {
-        return Err(PendingCause::Labels { constraints: workload.rules().clone() });
+        return Err(PendingCause::Labels { constraints: Box::new(workload.rules().clone()) });
     }
     if let Some(taint) = untolerated_taint(state, node, workload.rules()) {
         return Err(PendingCause::Rule(Exclusion::Taint(taint.to_string())));

@@ -30,8 +30,8 @@ use crate::{
     extract::JsonResponse,
     forward,
     handlers::{
-        apply, apps, artifacts, authority, capacity, cluster, events, health, jobs, join, logs, members, metrics, node, nodes, peer, queues, rate,
-        snapshot, storage_protocol, stores, tokens, top, traffic, triggers, values, watch, why,
+        apply, apps, artifacts, authority, capacity, cluster, events, health, jobs, join, logs, members, metrics, node, nodes, peer,
+        queues, rate, snapshot, storage_protocol, stores, tokens, top, traffic, triggers, values, watch, why,
     },
     listener::limits::ANONYMOUS_BODY_BYTES_MAX,
 };

@@ -11,7 +11,7 @@ use model::{
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{change::Change, job::JobStatus, release::ReleaseView};
+use super::{change::Change, job::JobStatus, release::ReleaseView, wait::WaitCause};
 use crate::{node::Wanted, time::Time};
 
 /// An app: its spec and status. Can be applied again without `status`.
@@ -267,33 +267,6 @@ pub enum InstancePhase {
     /// Cannot run.
     Failed,
     /// The node is silent or has not reported to this server yet.
-    Unknown,
-}
-
-/// What a pending instance waits for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub enum WaitCause {
-    /// A node: none has joined, reports, or is allowed by the placement rules.
-    Node,
-    /// Free memory.
-    Memory,
-    /// A node below its limit of instances.
-    Places,
-    /// Its node, which does not report.
-    SilentNode,
-    /// The preparation on its node.
-    Preparation,
-    /// A retry after a failure.
-    Failure,
-    /// The quota of its namespace.
-    Quota,
-    /// Processor time that is not booked.
-    Cpu,
-    /// Instances that stop, because `placement.priority` gives their room to this or another instance.
-    Priority,
-    /// A cause that this version does not know.
-    #[serde(other)]
     Unknown,
 }
 

@@ -4,7 +4,7 @@ use model::id::{Index, RevisionNumber};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::app::WaitCause;
+use super::wait::WaitCause;
 use crate::time::Time;
 
 /// The schedule and the runs of a Job.

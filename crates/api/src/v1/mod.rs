@@ -18,12 +18,13 @@ mod store;
 mod top;
 mod traffic;
 mod trigger;
+mod wait;
 mod watch;
 mod why;
 
 pub use app::{
     AppStatus, AppView, CompilingView, ComponentStatus, Condition, InstancePhase, InstanceView, RevisionComponent, RevisionView,
-    RolloutPhase, RolloutView, UnknownCause, Unserved, WaitCause, Waiting, WatchEvent, put_scale,
+    RolloutPhase, RolloutView, UnknownCause, Unserved, Waiting, WatchEvent, put_scale,
 };
 pub use apply::{ApplyAnswer, ApplyRequest, DataCheck, DeleteAnswer, ObjectAnswer, ScaleRequest, UndoRequest};
 pub use authority::{AuthorityView, HolderView, RetiredView, RotationView};
@@ -54,6 +55,7 @@ pub use top::{
 };
 pub use traffic::{ComponentTraffic, TrafficInterval, TrafficQuery, TrafficView};
 pub use trigger::{CronRunState, CronRunView, TriggerRequest, TriggerView, Triggered};
+pub use wait::WaitCause;
 pub use watch::{InvalidPosition, ObjectChange, ObjectEvent, ObjectQuery, Position};
 pub use why::{WhyAnswer, WhyQuery, WhyState, WhyStep};
 

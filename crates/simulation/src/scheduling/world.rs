@@ -65,10 +65,10 @@ impl World {
 
     pub(super) fn join(&mut self, is_server: bool, zone: &str, has_ssd: bool, memory_bytes: u64) -> NodeId {
         let name = format!("{}{}", if is_server { "s" } else { "w" }, self.cluster.state.index().0);
-        self.join_as(name, is_server, zone, has_ssd, memory_bytes);
+        self.join_as(name, is_server, zone, has_ssd, memory_bytes)
     }
 
-    pub(super) fn join_as(&mut self, name: String, is_server: bool, zone: &str, has_ssd: bool, memory_bytes: u64) {
+    pub(super) fn join_as(&mut self, name: String, is_server: bool, zone: &str, has_ssd: bool, memory_bytes: u64) -> NodeId {
         let key = |role: &str| Digest::of(format!("{role} {name}").as_bytes()).0;
         let node = NodeFacts {
             name: name.clone(),

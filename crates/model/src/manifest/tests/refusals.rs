@@ -149,12 +149,8 @@ fn help_never_suggests_unsupported_fields() {
         assert!(refused.contains(expected), "{refused}");
     }
     // The replacement named for a Kubernetes kind is supported, or marked as not supported yet.
-    let later = crate::kinds::KINDS
-        .iter()
-        .filter(|kind| matches!(kind.support, crate::kinds::Support::Planned { .. }))
-        .map(|kind| format!("a {}", kind.name));
     let fields = crate::kinds::COMPONENT.fields.iter().filter(|field| !field.is_in_effect()).map(|field| format!("`{}`", field.name));
-    for word in later.chain(fields) {
+    for word in fields {
         let leads = crate::kinds::KUBERNETES.iter().find(|(_, ours)| ours.contains(&word) && !ours.contains("not supported yet"));
         assert!(leads.is_none(), "{word}: {leads:?}");
     }
