@@ -254,7 +254,7 @@ mod tests {
             ("cm", "they are called configs here"),
             ("all", "`shoal get apps` lists what runs"),
             ("thief", "did you mean `app/thief`?"),
-            ("No_Name", "one of apps, components"),
+            ("No_Name", "one of apps, jobs, components"),
         ] {
             assert!(message(text).contains(expected), "{}", message(text));
         }

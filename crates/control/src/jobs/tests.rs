@@ -49,6 +49,9 @@ impl World {
     fn new(fields: &str) -> Self {
         let mut state = founded_with(SCHEMA);
         join(&mut state, worker("two", 3, SCHEMA));
+        let mut facts = state.node(state::FOUNDER).expect("the founder").facts();
+        facts.addresses.mesh = "one:7072".to_owned();
+        apply(&mut state, CommandV1::UpdateNode(state::command::UpdateNode { at: Timestamp(0), node: state::FOUNDER, facts }));
         let workers = state.nodes().map(|node| (node.id, Worker::default())).collect();
         let (planner, observed, reconciler) = (Planner::default(), ObservedState::default(), Reconciler::new(Digest::of(b"")));
         let mut world = Self { state, now: 0, planner, reconciler, observed, workers, failing: None, attempts: Vec::new() };

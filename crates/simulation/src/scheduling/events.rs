@@ -1,7 +1,7 @@
 //! What happens to a cluster: load, deploys, and the faults of nodes and servers. A majority of the servers always
 //! remains.
 
-use model::id::{AppId, ComponentId, NodeId, Timestamp};
+use model::id::{AppId, ComponentId, Digest, NodeId, Timestamp};
 use scheduler::release::duration_millis;
 use state::{
     AppRecord,
@@ -10,7 +10,12 @@ use state::{
 
 use crate::{
     random::Random,
-    scheduling::{control_plane::Process, manifests::Manifest, worker::Outage, world::World},
+    scheduling::{
+        control_plane::Process,
+        manifests::{self, Manifest},
+        worker::Outage,
+        world::World,
+    },
 };
 
 const TAINTS: [Option<&str>; 3] = [None, Some("team=db"), Some("team=web")];
@@ -67,7 +72,8 @@ impl Events {
             19 | 20 => self.steer(world),
             21 => world.transfer_leadership(),
             22 => world.set_taint(node, self.random.pick(&TAINTS).flatten()),
-            _ => self.fill_cluster(world),
+            23 => self.fill_cluster(world),
+            _ => self.contend_for_processors(world),
         }
     }
 
@@ -104,9 +110,8 @@ impl Events {
     }
 
     fn deploy(&mut self, world: &mut World, number: usize) {
-        let manifest = &self.manifests[number];
-        let change = manifest.change(&world.cluster.state);
-        world.request(format!("apply {}", manifest.text()), change);
+        let text = self.manifests[number].text();
+        world.request(format!("apply {text}"), manifests::change(&text, &world.cluster.state));
     }
 
     /// Deploys while the app has much load, which mostly ends soon after.
@@ -130,8 +135,21 @@ impl Events {
         }
     }
 
+    /// An app books all processors by its load, and then one of a higher priority wants some.
+    fn contend_for_processors(&mut self, world: &mut World) {
+        let replicas = format!("scale: {{replicas: {}}}, placement: {{priority: 200}}", self.random.between(1, 3));
+        for (name, fields) in [("crunch", "scale: {min: 1, max: 20, target: {concurrency: 10}}"), ("vip", &replicas)] {
+            let web = format!("{{source: \"{}\", resources: {{cpu: 1500m, instanceMemory: 64Mi}}, {fields}}}", Digest::of(b"contender"));
+            let text = format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: {name}}}, spec: {{components: {{web: {web}}}}}}}");
+            world.request(format!("apply {text}"), manifests::change(&text, &world.cluster.state));
+            world.set_demand("crunch/web".parse().expect("a valid name"), 200);
+            world.advance(6_000);
+        }
+    }
+
     fn change_load(&mut self, world: &mut World) {
-        let all = world.cluster.state.apps().flat_map(|app| app.replicas.keys().map(|name| app.id.component(name.clone()))).collect();
+        let services = world.cluster.state.apps().filter(|app| !world.cluster.state.is_job(app));
+        let all = services.flat_map(|app| app.replicas.keys().map(|name| app.id.component(name.clone()))).collect();
         let busy: Vec<ComponentId> = world.cluster.demand.iter().filter(|(_, demand)| **demand > 0).map(|(id, _)| id.clone()).collect();
         let choices = if busy.is_empty() || self.random.chance(600) { all } else { busy };
         let Some(component) = self.random.pick(&choices) else { return };

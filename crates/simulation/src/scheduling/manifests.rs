@@ -2,7 +2,6 @@
 
 use control::admission::scaling::scale_on_apply;
 use model::{
-    app::App,
     id::Digest,
     manifest::{self, Document},
 };
@@ -147,20 +146,16 @@ impl Manifest {
         let placement = format!("placement: {{{}}}", join(&[selector, spread, affinity, avoided, tolerations, priority]));
         join(&[scale, &placement, &format!("resources: {{{}}}", join(&[resources, cpu])), reuse, health, triggers])
     }
+}
 
-    /// The change that `shoal apply` would write.
-    pub(super) fn change(&self, state: &State) -> Change {
-        let app = self.parse();
-        let deploy = Deploy::of(&app).expect("every source is a digest");
-        Change::DeployScaled(DeployScaled { deploy, scale: scale_on_apply(state, &app) })
-    }
-
-    fn parse(&self) -> App {
-        match manifest::parse(&self.text(), "app.yaml", &Default::default()).map(|documents| documents.into_iter().next()) {
-            Ok(Some(Document::App(app))) => app,
-            other => panic!("{} is no app: {other:?}", self.text()),
-        }
-    }
+/// The change that `shoal apply` would write for the manifest `text`.
+pub(super) fn change(text: &str, state: &State) -> Change {
+    let app = match manifest::parse(text, "app.yaml", &Default::default()).map(|documents| documents.into_iter().next()) {
+        Ok(Some(Document::App(app))) => app,
+        other => panic!("{text} is no app: {other:?}"),
+    };
+    let deploy = Deploy::of(&app).expect("every source is a digest");
+    Change::DeployScaled(DeployScaled { deploy, scale: scale_on_apply(state, &app) })
 }
 
 fn draw_component(name: &'static str, random: &mut Random) -> ComponentDraft {

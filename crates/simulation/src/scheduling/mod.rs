@@ -10,6 +10,7 @@ mod cluster;
 mod control_plane;
 mod events;
 mod gateway;
+mod jobs;
 mod machines;
 mod manifests;
 mod oracle;
@@ -21,6 +22,7 @@ mod world;
 
 pub use self::{
     bug::SchedulingBug,
+    jobs::{JobsOutcome, run_with_jobs},
     machines::{MachinesOutcome, run_with_machines},
 };
 use crate::{

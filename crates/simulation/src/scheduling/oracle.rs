@@ -93,7 +93,7 @@ impl Oracle {
                     (!components.any(|one| one.digest == failing_artifact())).then_some("a good release fails its gate")
                 }
                 PlanStep::Resize { component, instances, .. } => {
-                    let shrinks = size(state, component) > Some(*instances);
+                    let shrinks = size(state, component) > Some(*instances) && !rules::is_job(state, component);
                     let mut running =
                         state.placements_of(&component.app).filter(|one| one.should_run() && one.instance.component == *component);
                     (shrinks && running.any(|one| outage_ms(cluster, one.node) > LOAD_MISSING_MS)).then_some("shrinks on missing reports")
@@ -114,8 +114,7 @@ impl Oracle {
             let stops = |step: &PlanStep| matches!(step, PlanStep::Stop { placement, why } if *placement == one.id && is_preemption(why));
             one.id != victim.id && plan.steps.iter().any(stops)
         };
-        let outranks =
-            |pending: &ComponentId, revision| rules::of(state, pending, revision).priority > rules::of(state, id, victim.revision).priority;
+        let outranks = |pending: &ComponentId, revision| rules::rank(state, pending, revision) > rules::rank(state, id, victim.revision);
         let has_claimant =
             state.apps().any(|app| app.pending.keys().any(|one| app.active_revisions().any(|revision| outranks(&one.component, revision))));
         match () {
@@ -233,7 +232,9 @@ fn outage_ms(cluster: &Cluster, node: NodeId) -> u64 {
 /// Whether `plan` leaves a component that has traffic and nodes without a ready instance, by stopping `placement`.
 fn is_needed(cluster: &Cluster, plan: &Plan, placement: &Placement) -> bool {
     let (state, component) = (&cluster.state, &placement.instance.component);
-    let Some(app) = state.app(&component.app).filter(|app| app.serving == Some(placement.revision)) else { return false };
+    let Some(app) = state.app(&component.app).filter(|app| app.serving == Some(placement.revision) && !state.is_job(app)) else {
+        return false;
+    };
     let switches = plan.steps.iter().any(|step| matches!(step, PlanStep::Serve { app: id, .. } if *id == app.id));
     let is_stopped = app.scaled_replicas(component.component.as_str()) == Some(0) && !app.is_idle(&component.component);
     let stops = |one: &Placement| plan.steps.iter().any(|step| matches!(step, PlanStep::Stop { placement, .. } if *placement == one.id));

@@ -42,7 +42,7 @@ pub(super) fn check(cluster: &Cluster) -> Vec<String> {
         }
         if app.rollout == Rollout::Progressing {
             violations.push(format!("the rollout does not end: {} {revision}", app.id));
-        } else if !has_failed {
+        } else if !has_failed && !cluster.state.is_job(app) {
             violations.extend(components.iter().filter_map(|component| component.check_status().or_else(|| component.check_spread())));
         }
     }
@@ -128,7 +128,7 @@ impl<'a> Deployed<'a> {
         let is_switching = |one: &Placement| state.app(&one.instance.component.app).is_some_and(AppRecord::is_switching);
         let yields = |one: &Placement| {
             one.instance.component != self.id
-                && rules::of(state, &one.instance.component, one.revision).priority < self.rules().priority
+                && rules::rank(state, &one.instance.component, one.revision) < rules::rank(state, &self.id, self.revision)
                 && rules::spare_instances(state, one, |other| is_alive(self.cluster, other.node) && other.phase == PlacementPhase::Ready)
                     > 0
                 && self.free_memory(node) + one.memory_bytes >= self.spec.instance_memory_bytes
@@ -142,7 +142,7 @@ impl<'a> Deployed<'a> {
         let takes_one = |node: &&NodeRecord| self.has_room(node) && self.is_open(node);
         let on_dead_node = |one: &Placement| one.should_run() && one.instance.component == *id && !is_alive(self.cluster, one.node);
         let is_heard = !self.cluster.state.placements_of(&self.app.id).any(on_dead_node);
-        let is_unused = self.cluster.demand.get(id).is_none_or(|demand| *demand == 0);
+        let is_unused = self.cluster.demand.get(id).is_none_or(|demand| *demand == 0) && !rules::is_job(&self.cluster.state, id);
         match self.scale() {
             _ if running < size && self.nodes.iter().any(takes_one) => Some(format!("instances are missing: {id} has {running} of {size}")),
             _ if running < size && self.nodes.iter().any(|node| self.is_open(node) && self.could_preempt(node)) => {

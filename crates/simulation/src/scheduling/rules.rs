@@ -51,6 +51,16 @@ pub(super) fn booked_cpu<'a>(state: &State, placements: impl Iterator<Item = &'a
 pub(super) fn spare_instances(state: &State, placement: &Placement, counts: impl Fn(&Placement) -> bool) -> usize {
     let id = &placement.instance.component;
     let Some(ScaleV1::Auto { min, .. }) = state.app(&id.app).and_then(|app| app.scale.get(&id.component)) else { return 0 };
+    let keep = if is_job(state, id) { 0 } else { (*min).max(1) as usize };
     let same = |one: &&Placement| one.should_run() && one.instance.component == *id && one.revision == placement.revision;
-    state.placements_of(&id.app).filter(same).filter(|one| counts(one)).count().saturating_sub((*min).max(1) as usize)
+    state.placements_of(&id.app).filter(same).filter(|one| counts(one)).count().saturating_sub(keep)
+}
+
+pub(super) fn is_job(state: &State, id: &ComponentId) -> bool {
+    state.app(&id.app).is_some_and(|app| state.is_job(app))
+}
+
+/// The higher may take the room of the lower.
+pub(super) fn rank(state: &State, id: &ComponentId, revision: RevisionNumber) -> (u32, bool) {
+    (of(state, id, revision).priority, !is_job(state, id))
 }

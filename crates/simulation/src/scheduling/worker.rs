@@ -57,7 +57,7 @@ pub(super) struct Worker {
     code: BTreeMap<Digest, Timestamp>,
     sent: SentAssignment,
     followed: Index,
-    pid: u32,
+    pub(super) pid: u32,
     sequence: u64,
     reported: Option<(Timestamp, Vec<ReportedPlacement>)>,
 }

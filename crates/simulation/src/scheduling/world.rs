@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// Virtual time between two steps: half the interval of load reports.
-const STEP_MS: u64 = 125;
+pub(super) const STEP_MS: u64 = 125;
 
 /// Until the worker of a server sends its load reports to another server.
 const FALLBACK_MS: u64 = 375;
@@ -108,7 +108,7 @@ impl World {
             let (ca_certificate, ca_key) = (Vec::new(), SealedBytes(Vec::new()));
             return self.write(CommandV1::FoundCluster(FoundCluster { at, cluster: [1; 16], ca_certificate, ca_key, node }));
         }
-        let id: TokenId = node.name.parse().expect("a name is a valid id");
+        let id: TokenId = node.name.replace('-', "").parse().expect("a name is a valid id");
         let role = if node.keys.server.is_some() { NodeRole::Server } else { NodeRole::Worker };
         let token = CreateJoinToken {
             id: id.clone(),
@@ -242,7 +242,7 @@ impl World {
         }
     }
 
-    fn write(&mut self, command: CommandV1) {
+    pub(super) fn write(&mut self, command: CommandV1) {
         self.written_at = self.cluster.now;
         let answer = self.cluster.state.apply(self.cluster.state.index().next(), &Command::V1(command));
         self.oracle.check_write(&self.cluster, answer);

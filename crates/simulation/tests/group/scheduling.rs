@@ -1,6 +1,6 @@
 //! Placement, scaling and failover keep their guarantees in random clusters, and each guarantee notices a planted bug.
 
-use simulation::scheduling::{SchedulingBug, run, run_with_machines};
+use simulation::scheduling::{SchedulingBug, run, run_with_jobs, run_with_machines};
 
 /// Worlds from seed 0 on. `cargo xtask simulate scheduling` runs more.
 const WORLDS: u64 = 60;
@@ -30,6 +30,21 @@ fn machines_come_and_go_without_flapping() {
         (added, removed) = (added + outcome.added, removed + outcome.removed);
     }
     assert!(added >= 20 && removed >= 10, "hardly anything happened: {added} machines came, {removed} went");
+}
+
+#[test]
+fn jobs_lose_no_task_and_starve_no_service() {
+    let (mut succeeded, mut repeated, mut preemptions) = (0, 0, 0);
+    for seed in 0..WORLDS / 2 {
+        let outcome = run_with_jobs(seed);
+        assert!(outcome.violations.is_empty(), "{}\nseed {seed}: {:#?}", outcome.trace.join("\n"), outcome.violations);
+        (succeeded, repeated, preemptions) =
+            (succeeded + outcome.succeeded_runs, repeated + outcome.repeated, preemptions + outcome.preemptions);
+    }
+    assert!(
+        succeeded >= 50 && repeated >= 20 && preemptions >= 20,
+        "{succeeded} runs, {repeated} repeated tasks, {preemptions} preemptions"
+    );
 }
 
 #[test]

@@ -61,7 +61,7 @@ fn a_snapshot_keeps_runs_with_their_slots() {
     let runs: Vec<_> = restored.job(&job()).expect("kept").runs.iter().map(|run| (run.succeeded, run.ended_at.is_some())).collect();
     assert_eq!(runs, [(1, false), (0, true), (0, true)]);
     let hash: String = restored.hash()[..8].iter().map(|byte| format!("{byte:02x}")).collect();
-    expect![[]].assert_eq(&hash);
+    expect![[""]].assert_eq(&hash);
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn bounds_open_and_kept_runs() {
 
 #[test]
 fn golden_bytes() {
-    check_change(start(), expect![[]]);
-    check_change(Change::CancelRun(CancelRun { job: job(), run: 3 }), expect![[]]);
-    check(advance(5, all_steps(Index(7))), expect![[]]);
+    check_change(start(), expect![[""]]);
+    check_change(Change::CancelRun(CancelRun { job: job(), run: 3 }), expect![[""]]);
+    check(advance(5, all_steps(Index(7))), expect![[""]]);
 }

@@ -16,11 +16,11 @@ fn is_printed_as_written_and_accepted_in_canonical_form() {
         job("args: [a], completions: 9, parallelism: 2, retries: 0, timeout: 2d, suspend: true, resources: {memory: 1Gi, cpuTime: 3h}, \
                     schedule: {cron: '@daily', overlap: replace}, links: {http: {api: {to: shop/api}}}");
     let printed = outcome(&text, None, &[]);
-    expect![[]].assert_eq(&printed);
+    expect![[""]].assert_eq(&printed);
     assert_eq!(canonical_bytes(&printed), canonical_bytes(&text));
     assert!(from_canonical(serde_json::from_str(&canonical_bytes(&text)).expect("JSON")).is_ok());
     // Stored logs have this form.
-    expect![[]].assert_eq(&canonical_bytes(&job("")));
+    expect![[""]].assert_eq(&canonical_bytes(&job("")));
 }
 
 #[test]

@@ -380,7 +380,7 @@ fn validates_canonical_app_json() {
     };
     let web = |value: &mut serde_json::Value, field: &str, to: serde_json::Value| value["spec"]["components"]["web"][field] = to;
     expect![[r#"
-        error[E0103]: the body is not an App in canonical form: unknown field `more`, expected `components` or `rollout`
+        error[E0103]: the body is not an App in canonical form: unknown field `more`, expected one of `components`, `rollout`, `job`
           = help: send what `shoal apply` sends: every default filled in, quantities as numbers
     "#]]
     .assert_eq(&refused(&|value| value["spec"]["more"] = 1.into()));
@@ -397,9 +397,9 @@ fn validates_canonical_app_json() {
     "#]]
     .assert_eq(&refused(&|value| web(value, "source", serde_json::json!({"file": "./a.wasm"}))));
     expect![[r#"
-        error[E0107]: `resources.cpu` of component `web` is not supported yet
+        error[E0106]: `resources.cpu` of component `web` is 0
           --> spec.components.web.resources.cpu
-          = help: leave it at its default
+          = help: write 1m to 1024
     "#]]
     .assert_eq(&refused(&|value| value["spec"]["components"]["web"]["resources"]["cpu"] = 0.into()));
     expect![[r#"

@@ -143,7 +143,7 @@ fn help_never_suggests_unsupported_fields() {
         ("batch/v1", "Job", "shoal has its own Job"),
         ("shoal.dev/v1", "job", "did you mean `Job`?"),
         ("shoal.dev/v1", "app", "did you mean `App`?"),
-        ("shoal.dev/v1", "Function", "the kinds are App, Store, Queue, Secret, Config, Namespace"),
+        ("shoal.dev/v1", "Function", "the kinds are App, Job, Store, Queue, Secret, Config, Namespace"),
     ] {
         let refused = outcome(&document(version, kind), None, &[]);
         assert!(refused.contains(expected), "{refused}");
@@ -526,13 +526,6 @@ fn validates_health_checks_and_node_selectors() {
             6 |     web: {source: ./a.wasm, health: {http: {path: health, interval: 1ms, timeout: 2h}}, placement: {nodeSelector: {"a b": c}, priority: 3}}
               |                                                                                                                    ^^^^^
               = help: use letters, digits, `-`, `_`, `.` and `/`
-
-            error[E0107]: `placement.priority` of component `web` is not supported yet
-             --> app.yaml:6:127
-              |
-            6 |     web: {source: ./a.wasm, health: {http: {path: health, interval: 1ms, timeout: 2h}}, placement: {nodeSelector: {"a b": c}, priority: 3}}
-              |                                                                                                                               ^^^^^^^^ only its default `0` is in effect
-              = help: remove it; `scale.min` keeps memory booked for a component, and `quota` of a Namespace limits the others
         "#]],
     );
 }

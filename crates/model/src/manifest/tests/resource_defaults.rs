@@ -148,13 +148,6 @@ fn rejects_invalid_namespace_limits() {
               |                                       ^^ out of range
               = help: write 1ms to 1h
 
-            error[E0107]: `spec.limits.cpu` is not supported yet
-             --> app.yaml:4:43
-              |
-            4 | spec: {limits: {memory: 1Gi, timeout: 2h, cpu: 2, maxInFlight: 0}}
-              |                                           ^^^ only its default `100m` is in effect
-              = help: remove it: no processor time is reserved; `resources.cpuTime` limits a request, and `placement.nodeSelector` chooses larger nodes
-
             error[E0106]: `spec.limits.maxInFlight` is 0, and it must be 1 to 1000000
              --> app.yaml:4:64
               |

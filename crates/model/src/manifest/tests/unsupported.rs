@@ -43,13 +43,6 @@ fn rejects_unsupported_fields_unless_default() {
               |               ^^^^^^^^^^^^^^^^^^^^^^^^ not in effect in this version
               = help: download it and write the file's path: source: ./app.wasm
 
-            error[E0107]: `resources.cpu` of component `web` is not supported yet
-             --> app.yaml:8:34
-              |
-            8 |       resources: {memory: 128Mi, cpu: 2}
-              |                                  ^^^ only its default `100m` is in effect
-              = help: remove it: no processor time is reserved; `resources.cpuTime` limits a request, and `placement.nodeSelector` chooses larger nodes
-
             error[E0107]: `routes[0].tls.acme` of component `web` is retired
               --> app.yaml:13:52
                |
