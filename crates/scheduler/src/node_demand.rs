@@ -18,21 +18,19 @@ use model::{
 use state::{NodeRecord, State, command::Availability};
 
 use self::room::{Need, Pool, Room};
-pub use self::{
-    room::Resources,
-    shortage::{Cure, Shortage},
-};
+pub use self::shortage::{Cure, Shortage};
 use crate::{
     limits::{BOOKED_AFTER_REMOVAL_PERCENT_MAX, BUSY_AFTER_REMOVAL_MAX},
     observed_state::ObservedState,
+    workload::Amount,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeDemand {
     /// By the nodes that take instances.
-    pub offered: Resources,
+    pub offered: Amount,
     /// On those nodes.
-    pub booked: Resources,
+    pub booked: Amount,
     pub shortages: Vec<Shortage>,
     /// New nodes that would end the shortages. At most 1 while no node shows what a new one is like.
     pub nodes_wanted: u32,
@@ -104,10 +102,10 @@ struct Cluster<'a> {
     is_short: bool,
 }
 
-impl Cluster<'_> {
+impl<'a> Cluster<'a> {
     fn why_needed(&self, node: &NodeRecord) -> Option<Needed> {
         let running = self.state.placements_on(node.id).filter(|placement| placement.should_run() && !self.state.is_standby(placement));
-        let needs: Vec<Need<'_>> =
+        let needs: Vec<Need<'a>> =
             running.filter_map(|placement| Need::of(self.state, &placement.instance.component, placement.revision)).collect();
         match node.availability {
             Availability::Cordoned => Some(Needed::Cordoned),
@@ -118,7 +116,7 @@ impl Cluster<'_> {
         }
     }
 
-    fn why_instances_stay(&self, node: &NodeRecord, mut needs: Vec<Need<'_>>) -> Option<Needed> {
+    fn why_instances_stay(&self, node: &NodeRecord, mut needs: Vec<Need<'a>>) -> Option<Needed> {
         if let Some(pinned) = needs.iter().find(|need| need.is_pinned()) {
             return Some(Needed::Pinned(pinned.id.clone()));
         }
@@ -126,18 +124,18 @@ impl Cluster<'_> {
         needs.sort_by_key(|need| std::cmp::Reverse(need.size));
         for need in &needs {
             let has_place = match need.is_per_node() {
-                true => others.iter().any(|room| need.is_allowed_on(room.node)),
+                true => others.iter().any(|room| need.is_allowed_on(room.node) && room.would_keep(need)),
                 false => others.iter_mut().any(|room| room.take(need, 1) == 1),
             };
             if !has_place {
                 return Some(Needed::NoRoom(need.id.clone()));
             }
         }
-        let moved: Resources = needs.iter().filter(|need| !need.is_per_node()).map(|need| need.size).sum();
-        let offered: Resources = others.iter().map(|room| room.offered).sum();
-        let booked: Resources = others.iter().map(|room| room.booked).sum();
+        let moved: Amount = needs.iter().filter(|need| !need.is_per_node()).map(|need| need.size).sum();
+        let offered: Amount = others.iter().map(|room| room.offered).sum();
+        let booked: Amount = others.iter().map(|room| room.booked).sum();
         // A node from which nothing moves is no reserve that anything uses, however full the others are.
-        let reserve = |resource, amount: fn(Resources) -> u64| {
+        let reserve = |resource, amount: fn(Amount) -> u64| {
             let percent = amount(booked).saturating_mul(100).div_ceil(amount(offered).max(1));
             (amount(moved) > 0 && percent > BOOKED_AFTER_REMOVAL_PERCENT_MAX).then_some(Needed::Reserve { resource })
         };

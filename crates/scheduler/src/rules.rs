@@ -37,8 +37,7 @@ pub fn admits(state: &State, node: &NodeRecord, workload: &Workload<'_>, others:
     if let Some(taint) = untolerated_taint(state, node, workload.rules()) {
         return Err(PendingCause::Rule(Exclusion::Taint(taint.to_string())));
     }
-    let mut counted = others.iter().filter(|other| meets(workload, &other.revision.app, other.revision.number));
-    if let Some(other) = counted.find(|other| other.avoids(&id) || workload.avoids(&other.id())) {
+    if let Some(other) = opponent(workload, others) {
         return Err(PendingCause::Rule(if other.is(&id) { Exclusion::OnePerNode } else { Exclusion::AntiAffinity(other.id()) }));
     }
     match CapacityError::of(offered(state, node) - others.iter().map(|other| other.need).sum(), need) {
@@ -47,6 +46,12 @@ pub fn admits(state: &State, node: &NodeRecord, workload: &Workload<'_>, others:
         None if others.len() >= PLACEMENTS_PER_NODE_MAX => Err(PendingCause::InstanceLimit { limit: PLACEMENTS_PER_NODE_MAX }),
         None => Ok(()),
     }
+}
+
+/// The first of `others` that `workload` must not share a node with.
+pub(crate) fn opponent<'a, 'b>(workload: &Workload<'_>, others: &'a [Workload<'b>]) -> Option<&'a Workload<'b>> {
+    let mut counted = others.iter().filter(|other| meets(workload, &other.revision.app, other.revision.number));
+    counted.find(|other| other.avoids(&workload.id()) || workload.avoids(&other.id()))
 }
 
 /// Whether `nodeSelector` and the taints let a component with `rules` run on `node`.

@@ -23,7 +23,7 @@ pub struct Workload<'a> {
 }
 
 /// Memory and processor time. Sums and differences saturate.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Amount {
     pub memory_bytes: u64,
     pub cpu_millis: u64,

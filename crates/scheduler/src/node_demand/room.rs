@@ -1,6 +1,6 @@
 //! What instances need and what nodes have left, for packing them without a plan.
 
-use std::{collections::BTreeMap, iter::Sum};
+use std::collections::BTreeMap;
 
 use model::{
     frozen::ScaleV1,
@@ -8,29 +8,12 @@ use model::{
 };
 use state::{AppRecord, NodeRecord, Revision, State, limits::PLACEMENTS_PER_NODE_MAX};
 
-use crate::{capacity::offered_memory, observed_state::ObservedState};
-
-/// What is booked.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Resources {
-    pub memory_bytes: u64,
-    pub cpu_millis: u64,
-}
-
-impl Resources {
-    fn plus(self, other: Self, times: u64) -> Self {
-        Self {
-            memory_bytes: self.memory_bytes.saturating_add(other.memory_bytes.saturating_mul(times)),
-            cpu_millis: self.cpu_millis.saturating_add(other.cpu_millis.saturating_mul(times)),
-        }
-    }
-}
-
-impl Sum for Resources {
-    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
-        all.fold(Self::default(), |sum, one| sum.plus(one, 1))
-    }
-}
+use crate::{
+    capacity,
+    observed_state::ObservedState,
+    rules,
+    workload::{Amount, Workload},
+};
 
 /// One instance of a component.
 #[derive(Debug, Clone)]
@@ -38,16 +21,24 @@ pub(super) struct Need<'a> {
     pub(super) id: ComponentId,
     pub(super) revision: &'a Revision,
     app: &'a AppRecord,
+    state: &'a State,
+    pub(super) workload: Workload<'a>,
     /// Nothing while the component is idle.
-    pub(super) size: Resources,
+    pub(super) size: Amount,
 }
 
 impl<'a> Need<'a> {
     pub(super) fn of(state: &'a State, id: &ComponentId, revision: RevisionNumber) -> Option<Self> {
         let (app, revision) = (state.app(&id.app)?, state.revision(&id.app, revision)?);
-        let spec = revision.component(id.component.as_str())?;
-        let size = Resources { memory_bytes: spec.instance_memory_bytes, cpu_millis: 0 };
-        Some(Self { id: id.clone(), revision, app, size: if app.is_idle(&id.component) { Resources::default() } else { size } })
+        let workload = Workload::new(revision, revision.component(id.component.as_str())?);
+        Some(Self {
+            id: id.clone(),
+            revision,
+            app,
+            state,
+            workload,
+            size: if app.is_idle(&id.component) { Amount::ZERO } else { workload.need },
+        })
     }
 
     pub(super) fn is_per_node(&self) -> bool {
@@ -69,7 +60,7 @@ impl<'a> Need<'a> {
 
     /// By what the node is, whatever runs on it.
     pub(super) fn is_allowed_on(&self, node: &NodeRecord) -> bool {
-        self.revision.frozen.node_selector(&self.id.component).is_none_or(|constraints| node.matches_constraints(constraints))
+        rules::is_eligible(self.state, node, self.workload.rules())
     }
 }
 
@@ -77,16 +68,30 @@ impl<'a> Need<'a> {
 #[derive(Debug, Clone)]
 pub(super) struct Room<'a> {
     pub(super) node: &'a NodeRecord,
-    pub(super) offered: Resources,
-    pub(super) booked: Resources,
+    pub(super) offered: Amount,
+    pub(super) booked: Amount,
     pub(super) instances: usize,
+    /// Empty while no component has `antiAffinity`.
+    residents: Vec<Workload<'a>>,
 }
 
 impl<'a> Room<'a> {
     pub(super) fn of(state: &'a State, node: &'a NodeRecord) -> Self {
-        let offered = Resources { memory_bytes: offered_memory(state, node), cpu_millis: u64::from(node.cpu_millis) };
-        let booked = Resources { memory_bytes: state.booked_memory(node.id), cpu_millis: 0 };
-        Self { node, offered, booked, instances: state.placement_count(node.id) }
+        let running = state.placements_on(node.id).take_while(|_| state.has_anti_affinity()).filter(|placement| placement.should_run());
+        let residents = running.filter_map(|placement| Workload::of(state, placement)).collect();
+        let (offered, booked) = (capacity::offered(state, node), capacity::booked(state, node.id));
+        Self { node, offered, booked, instances: state.placement_count(node.id), residents }
+    }
+
+    /// Whether `antiAffinity` keeps `need` away from an instance here.
+    fn has_opponent(&self, need: &Need<'_>) -> bool {
+        rules::opponent(&need.workload, &self.residents).is_some()
+    }
+
+    /// Whether `need`, which runs on every node, may be here: its own instance is no obstacle.
+    pub(super) fn would_keep(&self, need: &Need<'_>) -> bool {
+        let others: Vec<Workload<'_>> = self.residents.iter().copied().filter(|other| !other.is(&need.id)).collect();
+        rules::opponent(&need.workload, &others).is_none()
     }
 
     /// A node that has just joined, with the instances that every node gets.
@@ -104,18 +109,20 @@ impl<'a> Room<'a> {
 
     /// How many instances of `need` fit.
     pub(super) fn fits(&self, need: &Need<'_>) -> u32 {
-        let fit = |amount: fn(Resources) -> u64| {
+        let fit = |amount: fn(Amount) -> u64| {
             amount(self.offered).saturating_sub(amount(self.booked)).checked_div(amount(need.size)).unwrap_or(u64::MAX)
         };
         let slots = PLACEMENTS_PER_NODE_MAX.saturating_sub(self.instances) as u64;
         let count = fit(|resources| resources.memory_bytes).min(fit(|resources| resources.cpu_millis)).min(slots);
-        if count > 0 && need.is_allowed_on(self.node) { count as u32 } else { 0 }
+        let count = if need.workload.avoids(&need.id) { count.min(1) } else { count };
+        if count > 0 && need.is_allowed_on(self.node) && !self.has_opponent(need) { count as u32 } else { 0 }
     }
 
     /// Books up to `count` instances, and returns how many fit.
-    pub(super) fn take(&mut self, need: &Need<'_>, count: u32) -> u32 {
+    pub(super) fn take(&mut self, need: &Need<'a>, count: u32) -> u32 {
         let taken = self.fits(need).min(count);
-        self.booked = self.booked.plus(need.size, u64::from(taken));
+        self.booked += std::iter::repeat_n(need.size, taken as usize).sum();
+        self.residents.extend((taken > 0 && need.state.has_anti_affinity()).then_some(need.workload));
         self.instances += taken as usize;
         taken
     }

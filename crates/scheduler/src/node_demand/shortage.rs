@@ -73,7 +73,7 @@ fn waits_of<'a>(state: &'a State, observed: &ObservedState, app: &'a AppRecord) 
         let Some(need) = Need::of(state, id, newest).or_else(|| Need::of(state, id, app.serving?)) else { continue };
         let (instances, is_for_room) = match current.get(instance) {
             Some(PendingReason::Instances { missing, cause, .. }) => (*missing, !matches!(cause, PendingCause::Report { .. })),
-            Some(PendingReason::Node | PendingReason::AllCordoned | PendingReason::Labels { .. }) => (1, true),
+            Some(PendingReason::Node | PendingReason::AllCordoned | PendingReason::Labels { .. } | PendingReason::Rule(_)) => (1, true),
             // A quota, or the instance of one particular node.
             _ => (1, false),
         };
@@ -132,8 +132,10 @@ impl<'a> Packing<'a> {
         let free_cpu = blank.offered.cpu_millis.saturating_sub(blank.booked.cpu_millis);
         Cure::Unfit(match () {
             () if selector.is_some_and(|selector| !blank.node.matches_constraints(selector)) => "it lacks the labels".to_owned(),
+            () if !need.is_allowed_on(blank.node) => "it has a taint that is not tolerated".to_owned(),
+            () if !blank.would_keep(need) => "`antiAffinity` keeps it from an instance that every node has".to_owned(),
             // The instance of a component that runs on every node may be booked on it already.
-            () if blank.fits(need) > 0 || need.is_per_node() && need.size.memory_bytes <= blank.offered.memory_bytes => return Cure::Yes,
+            () if blank.fits(need) > 0 || need.is_per_node() && blank.offered.covers(need.size) => return Cure::Yes,
             () if need.size.memory_bytes > free_memory => format!("it has only {} for instances", DisplayBytes(free_memory)),
             () if need.size.cpu_millis > free_cpu => format!("it has only {} CPU for instances", CpuMillis(free_cpu as u32)),
             () => "the instances that every node has leave no place for it".to_owned(),

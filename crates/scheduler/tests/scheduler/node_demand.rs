@@ -2,6 +2,7 @@
 
 use model::{frozen::ScaleV1, id::NodeId};
 use scheduler::node_demand::{Cure, Needed, NodeDemand, node_demand};
+use serde_json::json;
 use state::command::{Availability, Change, SetAvailability, SetScale};
 
 use crate::support::{TestCluster, TestComponent};
@@ -172,4 +173,22 @@ fn busy_processors_add_and_keep_nodes() {
     check(on_ssd, [0.0, 0.4, 0.4], 0, Some(Needed::Busy));
     // A further node would get no instance.
     check(("a", 3, 10, ""), [0.9, 0.9, 0.9], 0, Some(Needed::Busy));
+}
+
+#[test]
+fn bookings_taints_and_anti_affinity_count_as_in_placement() {
+    // The labels of the added machine, a rule, and the instances; then the machines that are wanted, and why the added one stays.
+    let no_room = Some(Needed::NoRoom("shop/web".parse().expect("a component")));
+    for (labels, (field, value), instances, expected) in [
+        (&[][..], ("cpu", json!(600)), 2, (0, no_room.clone())),
+        (&[], ("cpu", json!(600)), 5, (3, Some(Needed::Shortage))),
+        (&[], ("antiAffinity", json!(["web"])), 2, (0, no_room)),
+        (&[], ("antiAffinity", json!(["web"])), 4, (2, Some(Needed::Shortage))),
+        (&["taint:team=db"], ("cpu", json!(600)), 2, (0, None)),
+    ] {
+        let mut cluster = cluster(&[("a", 4096, &[]), (A, 4096, labels)], &[]);
+        cluster.rules.entry("web".to_owned()).or_default().insert(field.to_owned(), value);
+        deploy(&mut cluster, ("shop", instances, 64, ""), true);
+        assert_eq!((demand(&cluster, &[]).nodes_wanted, needed(&cluster, &[])), expected, "{field}, {instances} instances, {labels:?}");
+    }
 }
