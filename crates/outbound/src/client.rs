@@ -20,7 +20,7 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-use crate::roots::root_certificates;
+use crate::roots::tls_config;
 
 /// One request from the lookup to the last byte.
 const REQUEST_MAX: Duration = Duration::from_secs(20);
@@ -31,11 +31,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(4);
 /// Bytes of a response. Certificate chains and key sets have some kilobytes.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-static TLS: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| {
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    let builder = builder.with_safe_default_protocol_versions().expect("ring supports them");
-    Arc::new(builder.with_root_certificates(root_certificates()).with_no_client_auth())
-});
+static TLS: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| Arc::new(tls_config()));
 
 /// Says in a few words that complete "the address is …" why no connection may go there. It may block.
 pub type AddressFilter = Arc<dyn Fn(SocketAddr) -> Result<(), &'static str> + Send + Sync>;

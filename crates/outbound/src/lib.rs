@@ -1,4 +1,4 @@
-//! HTTP requests of the node itself to servers outside the cluster, such as issuers of certificates and tokens.
+//! HTTP requests of the program itself to servers outside the cluster, such as issuers of certificates and tokens.
 //!
 //! Owns the trusted certificates of the machine, and a client with limits for size and time. Must never decide which destination is
 //! allowed: its caller does.
@@ -7,4 +7,4 @@ mod client;
 mod roots;
 
 pub use client::{AddressFilter, Client, RequestError};
-pub use roots::root_certificates;
+pub use roots::{root_certificates, tls_config};

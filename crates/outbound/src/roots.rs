@@ -1,6 +1,15 @@
 //! The certificate authorities that outgoing TLS trusts.
 
-use rustls::RootCertStore;
+use std::sync::Arc;
+
+use rustls::{ClientConfig, RootCertStore};
+
+/// The settings of a client that trusts [`root_certificates`].
+pub fn tls_config() -> ClientConfig {
+    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = builder.with_safe_default_protocol_versions().expect("ring supports them");
+    builder.with_root_certificates(root_certificates()).with_no_client_auth()
+}
 
 /// The certificates of this machine, or of `SSL_CERT_FILE` and `SSL_CERT_DIR`; the built-in Mozilla roots when there
 /// are none. Blocks for some milliseconds.

@@ -11,7 +11,7 @@ use super::offence::Offence;
 const LAYERS: [(&str, &[&str]); 7] = [
     ("domain", &["model", "atomic_file", "site"]),
     ("foundation", &["state", "storage", "inspect", "certificates", "transport", "procfs", "outbound"]),
-    ("engines", &["scheduler", "consensus", "runtime", "gateway", "api"]),
+    ("engines", &["scheduler", "consensus", "runtime", "gateway", "api", "registry"]),
     ("control", &["bootstrap", "control", "logs"]),
     ("services", &["server", "worker", "cli"]),
     ("node", &["supervisor"]),
@@ -22,7 +22,7 @@ const LAYERS: [(&str, &[&str]); 7] = [
 const TOOL: &str = "xtask";
 
 /// A library and the only crates that may name it. A name that ends in `*` covers every library that starts so.
-const OWNERS: [(&str, &[&str]); 16] = [
+const OWNERS: [(&str, &[&str]); 17] = [
     ("wasmtime*", &["runtime"]),
     ("openraft", &["consensus"]),
     ("openraft-rt-sim", &["simulation"]),
@@ -33,6 +33,7 @@ const OWNERS: [(&str, &[&str]); 16] = [
     ("axum", &["server", "worker"]),
     ("rustls*", &["certificates", "transport", "gateway", "runtime", "outbound"]),
     ("instant-acme", &["server"]),
+    ("reqwest", &["registry"]),
     ("jsonwebtoken", &["gateway"]),
     ("brotli", &["site"]),
     ("serde-saphyr", &["model"]),
