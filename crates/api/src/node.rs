@@ -297,6 +297,9 @@ pub struct AssignedProgram {
     /// It belongs to a Job: it runs tasks, and answers no request.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_task: bool,
+    /// What a component of Spin expects.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spin: Option<model::spin::Spin>,
     /// Read-only files.
     #[serde(default)]
     pub files: Vec<AssignedFile>,

@@ -78,6 +78,7 @@ impl Exit {
             | Code::E0420
             | Code::E0421
             | Code::E0423
+            | Code::E0440
             | Code::E0610 => Self::NotAllowed,
             // Not E0431: the change may have been written, so scripts must not retry it.
             Code::E0407 | Code::E0422 | Code::E0605 | Code::E0622 => Self::Unreachable,

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 pub struct Globals {
     /// The server: https://HOST:PORT (or several, with commas), http://HOST:PORT or unix:PATH [env: SHOAL_SERVER, with
     /// SHOAL_TOKEN and SHOAL_CA_DIGEST].

@@ -18,5 +18,6 @@ mod rollout_report;
 pub mod rollout_watch;
 pub mod run_watch;
 pub mod session;
+pub mod spin;
 pub mod terminal;
 mod verdict;

@@ -3,7 +3,10 @@
 use std::{
     fmt::Display,
     io::{self, IsTerminal, Write},
-    sync::Mutex,
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 pub use crate::output::style::{Style, paint};
@@ -24,6 +27,8 @@ pub struct Terminal {
     /// `-q`: no hints and no progress.
     pub quiet: bool,
     live_line: Mutex<bool>,
+    /// Stdout is kept for one JSON document.
+    is_diverted: AtomicBool,
 }
 
 impl Terminal {
@@ -41,6 +46,7 @@ impl Terminal {
             interactive: io::stdin().is_terminal() && err,
             quiet,
             live_line: Mutex::new(false),
+            is_diverted: AtomicBool::new(false),
         }
     }
 
@@ -56,9 +62,18 @@ impl Terminal {
     /// # Errors
     /// The exit code when stdout is closed.
     pub fn try_print(&self, text: impl Display) -> Result<(), Exit> {
+        if self.is_diverted.load(Ordering::Relaxed) {
+            self.eprint(text);
+            return Ok(());
+        }
         self.clear_live_line();
         let mut out = io::stdout().lock();
         writeln!(out, "{text}").and_then(|()| out.flush()).map_err(|error| self.output_failed(&error))
+    }
+
+    /// While `is_diverted`, [`Self::print`] writes to stderr.
+    pub fn divert(&self, is_diverted: bool) {
+        self.is_diverted.store(is_diverted, Ordering::Relaxed);
     }
 
     pub fn print_bytes(&self, bytes: &[u8]) {

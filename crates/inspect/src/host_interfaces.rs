@@ -72,9 +72,10 @@ const WASI_03_INTERFACES: [(&str, &[&str]); 6] = [
 
 /// Interfaces beyond WASI 0.2 and 0.3: `config` values of the manifest, log lines with a level, and buckets. A draft
 /// matches only itself.
-const OTHER_INTERFACES: [(&str, &[&str], &str); 8] = [
+const OTHER_INTERFACES: [(&str, &[&str], &str); 9] = [
     ("wasi:config", &["store"], "0.2.0-rc.1"),
     ("wasi:config", &["store"], "0.2.0-draft-2024-09-27"),
+    ("wasi:config", &["store"], "0.2.0-draft"),
     ("wasi:logging", &["logging"], "0.1.0-draft"),
     ("wasi:keyvalue", &["store", "atomics", "batch"], "0.2.0-draft2"),
     ("wasi:keyvalue", &["store", "atomics", "batch"], "0.2.0-draft"),
@@ -239,7 +240,7 @@ fn prerelease_problem(inspection: &Inspection, name: &Name, version: &Version) -
         Handler::Http02 | Handler::Command | Handler::None => "imports interfaces of WASI 0.3",
     };
     let message = format!("component `{name}` is made for WASI {version}, a release candidate, and this host supports only releases");
-    let help = "build it for the final WASI 0.3.0 with a newer toolchain, or for WASI 0.2";
+    let help = "build it for the final WASI 0.3.0, or for WASI 0.2; with Spin use spin-sdk 7 (Rust) or 5 (Python)";
     Problem::new(Code::E0203, message).at(format!("spec.components.{name}.source")).label(label).help(help)
 }
 
@@ -280,7 +281,7 @@ fn imports_problem(imports: &[&Import], component: &Component, name: &Name) -> P
 /// Label and help for a missing import.
 fn explain_missing_import(import: &Import, component: &Component) -> (String, String) {
     let compose = || {
-        let (Source::File(source) | Source::Digest { from: source, .. }) = &component.source;
+        let (Source::File(source) | Source::Remote(source) | Source::Digest { from: source, .. }) = &component.source;
         format!("compose it with the component that exports it: `wac plug {source} --plug other.wasm -o composed.wasm`")
     };
     let Some(interface) = import.interface() else {

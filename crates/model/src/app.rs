@@ -141,6 +141,9 @@ pub struct Component {
     /// What starts it beside requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub triggers: Option<Triggers>,
+    /// What a component of Spin expects.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spin: Option<crate::spin::Spin>,
 }
 
 impl Component {
@@ -177,6 +180,8 @@ impl Component {
 pub enum Source {
     /// A file beside the manifest. The CLI reads and uploads it; a server only ever sees `Digest`.
     File(String),
+    /// A [`crate::remote::Remote`] as it is written. The CLI fetches and uploads it.
+    Remote(String),
     /// An artifact by digest; `from` is the text the user wrote, kept for display.
     Digest {
         /// The artifact.
@@ -190,7 +195,7 @@ impl Source {
     /// The digest, once the source is resolved.
     pub fn digest(&self) -> Option<Digest> {
         match self {
-            Self::File(_) => None,
+            Self::File(_) | Self::Remote(_) => None,
             Self::Digest { digest, .. } => Some(*digest),
         }
     }

@@ -7,6 +7,7 @@ use crate::kinds::{
     common::Metadata,
     shape::{Shape, record, record_of},
 };
+use crate::signature::{SIGNER, Signer};
 
 /// The name of the one Cluster.
 pub const CLUSTER_NAME: &str = "cluster";
@@ -35,8 +36,10 @@ record! {
         "acme": record_of!(ACME) => optional acme: Option<Acme>,
         /// Addresses or networks of proxies whose forwarding headers are believed. `--trusted-proxies` replaces the list on its node.
         "trustedProxies": Shape::List(&Shape::Text) => optional trusted_proxies: Vec<String>,
+        /// Keys of cosign. A namespace that one of them covers runs only components that one of them has signed.
+        "signatures": Shape::List(&Shape::Record(&SIGNER)) => optional signatures: Vec<Signer>,
         /// Registries by host.
-        "registries": Shape::Map(&Shape::Record(&REGISTRY)); retired("remove it: the cluster pulls from no registry; download the component and write its path as `source`"),
+        "registries": Shape::Map(&Shape::Record(&REGISTRY)); retired("remove it: the command line pulls `source: oci://…`, with the login of `docker login`"),
         /// Where logs and traces are sent.
         "drains": record_of!(DRAINS); retired("remove it; start each node with `--otlp URL` for traces, and read logs with   shoal logs"),
         /// Merged into every component of every app.

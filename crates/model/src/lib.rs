@@ -32,6 +32,7 @@ pub mod quantity;
 pub mod queue;
 pub mod recent;
 pub mod release;
+pub mod remote;
 pub mod render;
 pub mod reuse;
 pub mod rollout;
@@ -39,6 +40,8 @@ pub mod route;
 pub mod scale;
 pub mod schema;
 pub mod selector;
+pub mod signature;
+pub mod spin;
 pub mod store;
 pub mod text;
 

@@ -25,7 +25,7 @@ impl Program {
     /// request is in its sandbox when this function returns.
     pub fn handle<B>(
         self: &Arc<Self>,
-        request: http::Request<B>,
+        mut request: http::Request<B>,
         context: RequestContext,
     ) -> impl Future<Output = Result<http::Response<SandboxBody>, SandboxError>> + Send + use<B>
     where
@@ -34,6 +34,9 @@ impl Program {
     {
         if !context.is_check {
             self.metrics.count(&self.metrics.requests);
+        }
+        if let Some(spin) = &self.spin {
+            crate::capabilities::http::spin::add_headers(&spin.routes, &mut request, context.scheme);
         }
         let limit = context.timeout.map_or(self.timeout, |timeout| timeout.min(self.timeout));
         let own = request.extensions().get::<OwnSandbox>();

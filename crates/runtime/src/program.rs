@@ -49,6 +49,7 @@ pub struct Program {
     after_response: Arc<Semaphore>,
     share: Arc<GuestShare>,
     log: Arc<ProgramLog>,
+    pub(crate) spin: Option<model::spin::Spin>,
 }
 
 impl Program {
@@ -72,9 +73,9 @@ impl Program {
         };
         let share = GuestShare::new(&shared.executors, config.cpu, config.is_task);
         let after_response = Arc::new(Semaphore::new(after_response_permits(config.max_in_flight, shared.counters.slots)));
-        let ProgramConfig { component: name, revision, is_task, timeout, cpu_time, metrics, .. } = config;
+        let ProgramConfig { component: name, revision, is_task, timeout, cpu_time, metrics, spin, .. } = config;
         let log = Arc::new(ProgramLog { component: name, revision, is_task, sink, failures: FailureLog::default() });
-        Ok(Self { handler, grants, memory, shared, metrics, timeout, cpu_time, reuse, memory_budget, after_response, share, log })
+        Ok(Self { handler, grants, memory, shared, metrics, timeout, cpu_time, reuse, memory_budget, after_response, share, log, spin })
     }
 
     /// Reserved memory of the instance `ordinal` in bytes.

@@ -47,6 +47,8 @@ pub struct ProgramConfig {
     pub egress: Egress,
     /// Linked components by link name.
     pub links: BTreeMap<Name, ComponentId>,
+    /// What a component of Spin expects.
+    pub spin: Option<model::spin::Spin>,
     /// Linked buckets by link name.
     pub buckets: BTreeMap<Name, Arc<dyn KeyValue>>,
     /// Linked Queues by link name.

@@ -18,7 +18,12 @@ const ALIASES: [(&str, &[&str]); 4] =
     [("ps", &["get", "instances"]), ("status", &["get", "apps"]), ("rollback", &["rollout", "undo"]), ("deploy", &["apply"])];
 
 /// Names, why there is no such command, and what to use.
-const SUGGESTIONS: [(&[&str], &str, &str); 11] = [
+const SUGGESTIONS: [(&[&str], &str, &str); 12] = [
+    (
+        &["dev", "server", "worker", "snapshot", "recover", "doctor"],
+        "this program is a client alone, and the command needs a node",
+        "on Linux, install the package, or build it without --no-default-features",
+    ),
     (
         &["restart", "reload"],
         "there is nothing to restart: a request gets a new sandbox",

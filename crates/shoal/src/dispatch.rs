@@ -5,20 +5,19 @@ use std::{io::Write as _, process::ExitCode};
 use clap::{CommandFactory, Parser, Subcommand};
 use cli::{
     commands::{
-        apply, cluster, completions, data, delete, describe, diff, events, explain, get, http, inspect, job, lint, logs, new, plan,
-        rollout, run, scale, schema, top, trigger, version, wait, why,
+        apply, build, cluster, completions, convert, data, delete, describe, diff, events, explain, get, http, inspect, job, lint, logs,
+        new, plan, push, rollout, run, scale, schema, top, trigger, version, wait, why,
     },
     context,
-    failure::{Exit, Failure, Outcome},
+    failure::{Exit, Outcome},
     globals::Globals,
     session::Session,
     terminal::Terminal,
 };
 
-use crate::{
-    command_aliases::{self, AliasMatch},
-    dev, doctor, recover, server, snapshot,
-};
+use crate::command_aliases::{self, AliasMatch};
+#[cfg(feature = "node")]
+use crate::{dev, doctor, recover, server, snapshot};
 
 /// Runs WebAssembly components the way Kubernetes runs containers.
 #[derive(Debug, Parser)]
@@ -43,12 +42,21 @@ const EXAMPLES: &str = "Examples:
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run a local node and an app, and rebuild when sources change.
+    #[cfg(feature = "node")]
     Dev(dev::DevArgs),
     /// Create a small project: a component, its manifest and a test.
     New(new::NewArgs),
+    /// Run the build commands of the components.
+    Build(build::BuildArgs),
+    /// Publish a component in an OCI registry, and print its reference with the digest.
+    Push(push::PushArgs),
+    /// Print the manifest of a Spin app.
+    Convert(convert::ConvertArgs),
     /// Run a node: control plane, gateway and sandboxes.
+    #[cfg(feature = "node")]
     Server(server::ServerArgs),
     /// Run a node that only runs instances, for a control plane elsewhere.
+    #[cfg(feature = "node")]
     Worker(server::WorkerArgs),
     /// Run a component as a temporary app until Ctrl-C.
     Run(run::RunArgs),
@@ -114,10 +122,13 @@ enum Command {
     /// List requested changes with their authors.
     Audit(cluster::audit::AuditArgs),
     /// Save the state of the cluster to a file, or restore it.
+    #[cfg(feature = "node")]
     Snapshot(snapshot::SnapshotArgs),
     /// Restart the cluster from the server on this machine after most servers are lost for good.
+    #[cfg(feature = "node")]
     Recover(recover::RecoverArgs),
     /// Check whether this machine and its network are fit for a cluster.
+    #[cfg(feature = "node")]
     Doctor(doctor::DoctorArgs),
     /// Show size, language, imports and exports of a .wasm file.
     Inspect(inspect::InspectArgs),
@@ -181,7 +192,9 @@ impl Command {
     fn is_non_mutating(&self) -> bool {
         match self {
             Self::Plan(_) | Self::Diff(_) | Self::Get(_) | Self::Top(_) | Self::Events(_) | Self::Wait(_) | Self::Logs(_) => true,
-            Self::Snapshot(_) | Self::Version(_) | Self::Doctor(_) => true,
+            #[cfg(feature = "node")]
+            Self::Snapshot(_) | Self::Doctor(_) => true,
+            Self::Version(_) => true,
             Self::Rollout(args) => args.is_non_mutating(),
             _ => self.is_read_only(),
         }
@@ -189,6 +202,7 @@ impl Command {
 }
 
 /// Subcommands with which the supervisor starts its own processes. Hidden from help and completions.
+#[cfg(feature = "node")]
 #[derive(Debug, Parser)]
 #[command(name = "shoal internal")]
 struct Internal {
@@ -197,6 +211,7 @@ struct Internal {
 }
 
 pub fn run() -> ExitCode {
+    #[cfg(feature = "node")]
     if std::env::args_os().nth(1).is_some_and(|word| word == "internal") {
         return match Internal::try_parse_from(std::env::args_os().skip(1)) {
             Ok(internal) => {
@@ -219,7 +234,9 @@ pub fn run() -> ExitCode {
     };
     let terminal = Terminal::detect(cli.globals.quiet);
     match cli.command {
+        #[cfg(feature = "node")]
         Command::Server(args) => run_node(server::server_options(args, &cli.globals), &terminal),
+        #[cfg(feature = "node")]
         Command::Worker(args) => run_node(server::worker_options(args, &cli.globals), &terminal),
         command => {
             let terminal = std::sync::Arc::new(terminal);
@@ -253,8 +270,12 @@ fn run_async(command: Command, mut session: Session) -> ExitCode {
 
 async fn dispatch(command: Command, session: &Session) -> Outcome {
     match command {
+        #[cfg(feature = "node")]
         Command::Dev(args) => dev::run(args, session).await,
         Command::New(args) => new::run(&args, session),
+        Command::Build(args) => build::run(args, session).await,
+        Command::Push(args) => push::run(args, session).await,
+        Command::Convert(args) => convert::run(args, session).await,
         Command::Run(args) => run::run(args, session).await,
         Command::Apply(args) => apply::run(args, session).await,
         Command::Plan(args) => plan::run(args, session).await,
@@ -286,21 +307,26 @@ async fn dispatch(command: Command, session: &Session) -> Outcome {
         Command::FormationToken(args) => cluster::formation_token::run(args, session),
         Command::Token(args) => cluster::token::run(args, session).await,
         Command::Audit(args) => cluster::audit::run(args, session).await,
+        #[cfg(feature = "node")]
         Command::Snapshot(args) => snapshot::run(args, session).await,
+        #[cfg(feature = "node")]
         Command::Recover(args) => recover::run(args, session).await,
+        #[cfg(feature = "node")]
         Command::Doctor(args) => doctor::run(args, session).await,
         Command::Inspect(args) => inspect::run(&args, session),
         Command::Explain(args) => explain::run(&args, session),
         Command::Schema(args) => schema::run(&args, session),
         Command::Completions(args) => completions::run(&args, &mut Cli::command(), session),
         Command::Version(args) => version::run(args, session).await,
+        #[cfg(feature = "node")]
         Command::Server(_) | Command::Worker(_) => unreachable!("nodes are started by `run_node`"),
     }
 }
 
 /// A node creates its own runtime.
-fn run_node(options: Result<supervisor::ServerOptions, Failure>, terminal: &Terminal) -> ExitCode {
-    match options.and_then(|options| supervisor::run_server(options).map_err(Failure::from)) {
+#[cfg(feature = "node")]
+fn run_node(options: Result<supervisor::ServerOptions, cli::failure::Failure>, terminal: &Terminal) -> ExitCode {
+    match options.and_then(|options| supervisor::run_server(options).map_err(Into::into)) {
         Ok(code) => code,
         Err(failure) => report_end(terminal, Err(failure)),
     }

@@ -2,13 +2,18 @@
 //! and the crate `supervisor` the processes of a node.
 
 mod command_aliases;
-#[cfg(test)]
+#[cfg(all(test, feature = "node"))]
 mod command_reference;
+#[cfg(feature = "node")]
 mod dev;
 mod dispatch;
+#[cfg(feature = "node")]
 mod doctor;
+#[cfg(feature = "node")]
 mod recover;
+#[cfg(feature = "node")]
 mod server;
+#[cfg(feature = "node")]
 mod snapshot;
 
 use std::process::ExitCode;

@@ -39,6 +39,7 @@ pub fn place(component: &str, revision: u64, placement: u64, wanted: Wanted) -> 
         trigger: None,
         has_cron: false,
         is_task: false,
+        spin: None,
         files: Vec::new(),
         secrets: Vec::new(),
         health: None,

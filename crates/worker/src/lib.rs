@@ -221,8 +221,7 @@ where
     let consumers_ended = triggers::spawn(agent.status.clone(), consumers, (worker.supervisor.clone(), stop.clone()), &mut tasks);
     let opened = watch::Sender::new(false);
     let api = worker.mesh_api(&agent, registry, usage.start(agent.status.clone(), &mut tasks), opened.subscribe(), started_at);
-    let cron = cron_calls::CronCalls::new(server.links());
-    let job_tasks = worker.start_job_tasks(&agent, &mut tasks);
+    let (cron, job_tasks) = (cron_calls::CronCalls::new(server.links()), worker.start_job_tasks(&agent, &mut tasks));
     let router = api.clone().router().merge(cron.router()).merge(job_tasks.router());
     tasks.spawn(mesh_server::serve_socket(mesh_socket, router.clone()));
     let port = MeshServer::new(&worker.identity, router, server.mesh(), stop.clone());

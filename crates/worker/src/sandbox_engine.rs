@@ -221,6 +221,7 @@ impl Engine for SandboxEngine {
             reuse: assigned.reuse.clone(),
             egress: assigned.egress.clone(),
             links: assigned.links.clone(),
+            spin: assigned.spin.clone(),
             buckets: self.buckets(assigned),
             queues: self.queues(assigned),
             files: self.files.directory(&assigned.files),

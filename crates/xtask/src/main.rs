@@ -6,6 +6,7 @@ mod clients;
 mod cluster;
 mod conformance;
 mod demo;
+mod docker_registry;
 mod embed;
 mod fleet;
 mod fuzz;

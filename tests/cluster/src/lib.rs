@@ -16,6 +16,7 @@ pub mod proxy;
 pub mod queue;
 pub mod queued_requests;
 pub mod raw;
+pub mod registry;
 pub mod session;
 pub mod store;
 pub mod tls;

@@ -1,13 +1,16 @@
 //! Finds the user of the process at the other end of a local connection, and binds sockets with long paths.
 
+#[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only servers look for a connection"))]
 mod proc_net;
 mod short_path;
+#[cfg(target_os = "linux")]
 mod sock_diag;
 mod socket_info;
 
 use std::{io, net::SocketAddr};
 
 pub use short_path::ShortPath;
+#[cfg(target_os = "linux")]
 use socket_info::SocketInfo;
 
 /// A user id.
@@ -34,6 +37,7 @@ pub enum UnknownPeer {
 }
 
 /// `TCP_ESTABLISHED`.
+#[cfg(target_os = "linux")]
 const ESTABLISHED: u8 = 1;
 
 impl User {
@@ -53,6 +57,7 @@ impl User {
 ///
 /// # Errors
 /// The user is unknown. This includes a closed socket, which the kernel assigns to root.
+#[cfg(target_os = "linux")]
 pub fn connection_user(from: SocketAddr, to: SocketAddr) -> Result<User, UnknownPeer> {
     let from = canonical(from);
     let to = canonical(to);
@@ -73,6 +78,7 @@ pub fn listener_users(at: SocketAddr) -> io::Result<Vec<User>> {
     Ok(seen.into_iter().map(|seen| User(seen.user)).collect())
 }
 
+#[cfg(target_os = "linux")]
 impl SocketInfo {
     /// `None` if no process has the socket or one end is closed.
     fn user(self) -> Option<User> {

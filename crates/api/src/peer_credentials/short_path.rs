@@ -8,6 +8,12 @@ use std::{
 
 use rustix::fs::{Mode, OFlags};
 
+/// Execute permission is enough to traverse a directory. Other systems have no local server, and no `/proc` for a long path to go through.
+#[cfg(target_os = "linux")]
+const TRAVERSE: OFlags = OFlags::PATH;
+#[cfg(not(target_os = "linux"))]
+const TRAVERSE: OFlags = OFlags::RDONLY;
+
 /// The size of `sun_path` without the terminating zero (unix(7)).
 const SOCKET_PATH_BYTES_MAX: usize = 107;
 
@@ -29,8 +35,7 @@ impl ShortPath {
             return Ok(Self { path: socket.to_owned(), _directory: None });
         }
         let (Some(directory), Some(name)) = (socket.parent(), socket.file_name()) else { return Err(io::ErrorKind::InvalidInput.into()) };
-        // Execute permission is enough to traverse a directory.
-        let directory = rustix::fs::open(directory, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
+        let directory = rustix::fs::open(directory, TRAVERSE | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
         let path = Path::new("/proc/self/fd").join(directory.as_raw_fd().to_string()).join(name);
         Ok(Self { path, _directory: Some(directory) })
     }

@@ -34,6 +34,10 @@ pub struct ApplyRequest {
     /// Accept new permissions. Without it, an apply that adds permissions to an existing app is rejected (E0211).
     #[serde(default)]
     pub accept_permissions: bool,
+    /// Cosign signatures of the components, where the Cluster demands them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<Object>)]
+    pub signatures: Vec<model::signature::Signature>,
 }
 
 /// Documents can contain secret values, so only their number is shown.

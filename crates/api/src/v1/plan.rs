@@ -29,6 +29,10 @@ pub struct PlanRequest {
     /// Facts about artifacts that the server may not have.
     #[serde(default)]
     pub artifacts: Vec<ArtifactFacts>,
+    /// Cosign signatures of the components, where the Cluster demands them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<Object>)]
+    pub signatures: Vec<model::signature::Signature>,
 }
 
 /// Documents can contain secret values, so only their number is shown.

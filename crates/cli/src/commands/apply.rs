@@ -58,6 +58,12 @@ pub struct ApplyArgs {
     /// Apply exactly what `plan --out` wrote, and only if nothing changed since.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["files", "named", "check_index"])]
     plan: Option<PathBuf>,
+    /// Run `build` of the components first.
+    #[arg(long, conflicts_with = "plan")]
+    build: bool,
+    /// Print what was written and the result of each app as JSON; other lines go to stderr.
+    #[arg(short, long, value_name = "FORMAT", value_parser = ["json"])]
+    output: Option<String>,
 }
 
 /// The command that continues the release of one app.
@@ -67,12 +73,35 @@ struct Continuation {
     command: String,
 }
 
+/// The result of each rollout and run.
+type Exits = BTreeMap<AppId, Exit>;
+
 pub async fn run(args: ApplyArgs, session: &Session) -> Outcome {
+    session.terminal.divert(args.output.is_some());
+    let (answer, exits) = write_and_wait(&args, session).await?;
+    session.terminal.divert(false);
+    let exit = worst(&exits);
+    if args.output.is_some() {
+        let mut printed = serde_json::json!(answer);
+        for (index, object) in answer.objects.iter().enumerate() {
+            printed["objects"][index]["exitCode"] = exits.get(&object.app).map(|exit| *exit as u8).into();
+        }
+        printed["exitCode"] = (exit as u8).into();
+        session.terminal.print(format!("{printed:#}"));
+    }
+    Ok(exit)
+}
+
+fn worst(exits: &Exits) -> Exit {
+    exits.values().copied().fold(Exit::Done, Exit::worse)
+}
+
+async fn write_and_wait(args: &ApplyArgs, session: &Session) -> Result<(ApplyAnswer, Exits), Failure> {
     let mut desired = match &args.plan {
-        Some(path) => PlanFile::read(path)?.desired_objects()?,
+        Some(path) => PlanFile::read(path)?.desired_objects(session).await?,
         None => DesiredObjects {
             expected_version: args.check_index.map(Index),
-            ..DesiredObjects::load(&args.manifests.files()?, session).await?
+            ..DesiredObjects::load_built(&args.manifests.files()?, args.build, session).await?
         },
     };
     desired.accept_permissions = args.accept_permissions;
@@ -100,9 +129,10 @@ pub async fn run(args: ApplyArgs, session: &Session) -> Outcome {
             let command = if object.is_job { "job ls " } else { "rollout status app/" };
             terminal.hint(format!("next: shoal {command}{}{}", object.app.name, session.namespace_flag(&object.app.namespace)));
         }
-        return Ok(Exit::Done);
+        return Ok((answer, Exits::new()));
     }
-    wait_and_hint_next(&answer, args.timeout, session).await
+    let exits = wait_and_hint(&answer, args.timeout, session).await?;
+    Ok((answer, exits))
 }
 
 /// Uploads missing artifacts and writes all objects, in several requests when one would be too large.
@@ -118,6 +148,7 @@ pub async fn write(desired: &DesiredObjects, session: &Session) -> Result<ApplyA
             expect: desired.expected_version,
             by: session.by(),
             accept_permissions: desired.accept_permissions,
+            signatures: desired.signatures.clone(),
         };
         let client = session.client().await?;
         let send = async |accepted: bool| {
@@ -222,7 +253,12 @@ fn confirm_permissions(gained: &[DocumentProblem], terminal: &Terminal) -> bool 
 
 /// Waits for the rollouts of `answer`, prints each result and a next command. Returns the worst exit code.
 pub async fn wait_and_hint_next(answer: &ApplyAnswer, timeout: Option<Duration>, session: &Session) -> Outcome {
-    let (exit, continuations) = wait_and_print(answer, timeout, session).await?;
+    Ok(worst(&wait_and_hint(answer, timeout, session).await?))
+}
+
+async fn wait_and_hint(answer: &ApplyAnswer, timeout: Option<Duration>, session: &Session) -> Result<Exits, Failure> {
+    let (exits, continuations) = wait_and_print(answer, timeout, session).await?;
+    let exit = worst(&exits);
     let usual =
         answer.objects.iter().find(|object| !object.is_job).map(|object| next_command(exit, &object.app, &session.default_namespace()));
     // Each release that waits for a person needs its command. Otherwise one is enough, of the app that did worst.
@@ -232,7 +268,7 @@ pub async fn wait_and_hint_next(answer: &ApplyAnswer, timeout: Option<Duration>,
         commands.extend(worst.map(|one| one.command).or(usual));
     }
     commands.iter().for_each(|command| session.terminal.hint(format!("next: {command}")));
-    Ok(exit)
+    Ok(exits)
 }
 
 /// The command to run after a rollout that ended with `exit`. `usual` is the namespace that a command uses without
@@ -244,10 +280,10 @@ fn next_command(exit: Exit, app: &AppId, usual: &Name) -> String {
 
 /// Waits for the rollouts of `answer` and prints each result. Returns the worst exit code.
 pub async fn wait_for_rollouts(answer: &ApplyAnswer, session: &Session) -> Outcome {
-    Ok(wait_and_print(answer, None, session).await?.0)
+    Ok(worst(&wait_and_print(answer, None, session).await?.0))
 }
 
-async fn wait_and_print(answer: &ApplyAnswer, timeout: Option<Duration>, session: &Session) -> Result<(Exit, Vec<Continuation>), Failure> {
+async fn wait_and_print(answer: &ApplyAnswer, timeout: Option<Duration>, session: &Session) -> Result<(Exits, Vec<Continuation>), Failure> {
     let since = Instant::now();
     let deadline = &Deadline::after(timeout);
     let (jobs, apps): (Vec<_>, Vec<_>) = answer.objects.iter().partition(|object| object.is_job);
@@ -256,7 +292,7 @@ async fn wait_and_print(answer: &ApplyAnswer, timeout: Option<Duration>, session
             ExpectedRollout { app: object.app.clone(), revision: object.revision, min_index: answer.index, since, goal: Goal::Switch };
         async move { rollout_watch::until_verdict(session, &expected, deadline).await }
     });
-    let mut exit = Exit::Done;
+    let mut exits = Exits::new();
     let mut done = 0;
     let mut continuations = Vec::new();
     // Each watch has its own connection, which limits how many run at once.
@@ -269,16 +305,16 @@ async fn wait_and_print(answer: &ApplyAnswer, timeout: Option<Duration>, session
         let command = rollout_report::next_command(&ended, session);
         continuations.extend(command.map(|command| Continuation { exit: ended.verdict.exit(), is_held, command }));
         done += u32::from(ended.verdict.exit() == Exit::Done && !is_held);
-        exit = exit.worse(ended.release_exit());
+        exits.insert(object.app.clone(), ended.release_exit());
     }
     if let [_, _, ..] = apps.as_slice() {
         session.terminal.print(format!("{done} of {} apps are done", apps.len()));
     }
     for object in jobs {
-        exit =
-            exit.worse(job::applied::wait(object, answer, timeout.map(|timeout| timeout.saturating_sub(since.elapsed())), session).await?);
+        let left = timeout.map(|timeout| timeout.saturating_sub(since.elapsed()));
+        exits.insert(object.app.clone(), job::applied::wait(object, answer, left, session).await?);
     }
-    Ok((exit, continuations))
+    Ok((exits, continuations))
 }
 
 async fn print_verdict(object: &ObjectAnswer, ended: &RolloutEnd, session: &Session) {

@@ -169,11 +169,12 @@ fn component_text(app: &AppView, name: &str, component: &Component, used: Option
         field("ready:", views::component_ready_count(app, status));
     }
     let from = match &component.source {
-        model::app::Source::File(file) => file.clone(),
+        model::app::Source::File(file) | model::app::Source::Remote(file) => file.clone(),
         model::app::Source::Digest { digest, from } if *from == digest.to_string() => digest.to_string(),
         model::app::Source::Digest { digest, from } => format!("{digest} from {from}"),
     };
-    field("source:", from);
+    let origin = app.metadata.annotations.get(&format!("{}{name}", model::remote::ORIGIN_ANNOTATION));
+    field("source:", origin.map_or_else(|| from.clone(), |origin| format!("{from} from {origin}")));
     for route in &component.routes {
         let methods = if route.methods.is_empty() { String::new() } else { format!(" [{}]", route.methods.join(", ")) };
         let exact = if route.exact { " exactly" } else { "" };

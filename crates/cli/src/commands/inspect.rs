@@ -1,6 +1,6 @@
 //! `shoal inspect`: describes a .wasm file without running or compiling it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use ::inspect::{Handler, Import, Inspection, estimate, host_interfaces, inspect};
 use clap::Args;
@@ -26,17 +26,24 @@ pub struct InspectArgs {
     output: Option<String>,
 }
 
-pub fn run(args: &InspectArgs, session: &Session) -> Outcome {
-    let shown = args.file.display();
+/// # Errors
+/// `file` cannot be read, or is no component.
+pub(super) fn read(file: &Path) -> Result<(Vec<u8>, Inspection), Failure> {
+    let shown = file.display();
     let unreadable = |error: std::io::Error| {
         Failure::from_problem(Problem::new(Code::E0207, format!("cannot read `{shown}`: {}", io_error_text(&error))))
     };
-    let content = std::fs::read(&args.file).map_err(unreadable)?;
+    let content = std::fs::read(file).map_err(unreadable)?;
     let inspection = inspect(&content).map_err(|error| {
         // The problem text names a component of an app; here there is only a file.
-        let problem = error.problem(&temporary_app::name_for_file(&args.file));
+        let problem = error.problem(&temporary_app::name_for_file(file));
         Failure::from_problem(Problem { message: format!("`{shown}` {error}"), path: String::new(), label: String::new(), ..problem })
     })?;
+    Ok((content, inspection))
+}
+
+pub fn run(args: &InspectArgs, session: &Session) -> Outcome {
+    let (shown, (_, inspection)) = (args.file.display(), read(&args.file)?);
     let terminal = &session.terminal;
     if args.output.is_some() {
         terminal.print(serde_json::to_string_pretty(&inspection).expect("an inspection has string keys only"));

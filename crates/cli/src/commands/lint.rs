@@ -27,7 +27,12 @@ pub fn run(args: &LintArgs, session: &Session) -> Outcome {
     let files = args.manifests.files()?;
     let mut documents = Documents::load(&files, session.globals.namespace.as_ref())?;
     documents.apply_limits(BTreeMap::new())?;
-    let artifacts = sources::resolve(&mut documents, SiteForm::Packed)?;
+    let artifacts = sources::resolve(&mut documents, SiteForm::Packed, &BTreeMap::new())?;
+    let sources = documents.apps.iter().flat_map(|loaded| loaded.app.spec.components.values());
+    if sources.into_iter().any(|component| component.source.digest().is_none()) {
+        session.terminal.hint("sources in registries and on web servers are not fetched; `shoal plan` checks them");
+    }
+    documents.notes.iter().for_each(|note| session.terminal.hint(format!("note: {note}")));
     let count = |number: usize, what: &str| format!("{number} {what}{}", if number == 1 { "" } else { "s" });
     let apps = count(documents.apps.len(), "app");
     let objects =

@@ -1,8 +1,10 @@
 //! One module per command, with its arguments and its `run`, and what several commands share.
 
 pub mod apply;
+pub mod build;
 pub mod cluster;
 pub mod completions;
+pub mod convert;
 pub mod data;
 pub mod delete;
 pub mod describe;
@@ -20,6 +22,7 @@ pub mod logs;
 pub mod new;
 mod output_args;
 pub mod plan;
+pub mod push;
 pub mod rollout;
 pub mod run;
 pub mod scale;

@@ -6,6 +6,7 @@ use std::{
 };
 
 use api::v1::{Direction, Outcome as Written, PlanAnswer, PlanRequest};
+use bytes::Bytes;
 use clap::Args;
 use model::{
     Code,
@@ -23,7 +24,7 @@ use crate::{
         artifact::Artifact,
         desired_objects::DesiredObjects,
         manifests::{self, ManifestArgs, shell_quoted},
-        sources,
+        remote, sources, static_site,
     },
     output::{plan_text, release},
     session::Session,
@@ -56,6 +57,9 @@ pub struct PlanFile {
     index: Index,
     documents: Vec<serde_json::Value>,
     sources: BTreeMap<Digest, PathBuf>,
+    /// Sources in registries and on web servers, as they are written.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    remote: BTreeMap<Digest, String>,
 }
 
 pub async fn run(args: PlanArgs, session: &Session) -> Outcome {
@@ -121,6 +125,7 @@ pub async fn request_plan(desired: &DesiredObjects, session: &Session) -> Result
         documents: desired.canonical.clone(),
         expect: desired.expected_version,
         artifacts: sources::facts(&desired.artifacts),
+        signatures: desired.signatures.clone(),
     };
     session.client().await?.plan(&request).await.map_err(|error| desired.failure(error))
 }
@@ -133,8 +138,9 @@ impl PlanFile {
             document["metadata"]["resourceVersion"] = serde_json::json!(version);
         }
         let absolute = |artifact: &Artifact| std::path::absolute(&artifact.path).unwrap_or_else(|_| artifact.path.clone());
-        let sources = desired.artifacts.iter().map(|(digest, artifact)| (*digest, absolute(artifact))).collect();
-        Self { version: PLAN_FILE_VERSION, index: answer.index, documents, sources }
+        let local = desired.artifacts.iter().filter(|(digest, _)| !desired.remote.contains_key(digest));
+        let sources = local.map(|(digest, artifact)| (*digest, absolute(artifact))).collect();
+        Self { version: PLAN_FILE_VERSION, index: answer.index, documents, sources, remote: desired.remote.clone() }
     }
 
     fn write(&self, path: &Path) -> Result<(), Failure> {
@@ -158,25 +164,35 @@ impl PlanFile {
     }
 
     /// # Errors
-    /// E0207 for a component file that cannot be read, E0209 for one that changed.
-    pub fn desired_objects(self) -> Result<DesiredObjects, Failure> {
+    /// E0207 for a component file that cannot be read, E0209 for one that changed and for a tag that has moved.
+    pub async fn desired_objects(self, session: &Session) -> Result<DesiredObjects, Failure> {
         let mut desired = DesiredObjects { canonical: self.documents, ..DesiredObjects::default() };
-        for (digest, path) in self.sources {
-            let shown = path.display();
-            let bytes = std::fs::read(&path).map_err(|error| {
-                Failure::from_problem(
-                    Problem::new(Code::E0207, format!("cannot read `{shown}`, a component of the plan: {error}")).help("plan again"),
-                )
-            })?;
-            if Digest::of(&bytes) != digest {
-                let message = format!("`{shown}` is not the component that was planned: it changed since");
+        let mut add = |digest: Digest, path: PathBuf, bytes: &[u8], packed: Option<Bytes>, change: &str| {
+            if Digest::of(bytes) != digest {
+                let message = format!("`{}` is not the component that was planned: it {change} since", path.display());
                 return Err(Failure::from_problem(Problem::new(Code::E0209, message).help("plan again")));
             }
-            let size = bytes.len() as u64;
-            let facts = api::v1::ArtifactFacts { digest, size, language: None, imports: Vec::new(), exports: Vec::new() };
-            desired.artifacts.insert(digest, Artifact { path, facts, packed: None });
+            let facts =
+                api::v1::ArtifactFacts { digest, size: bytes.len() as u64, language: None, imports: Vec::new(), exports: Vec::new() };
+            desired.artifacts.insert(digest, Artifact { path, facts, packed });
+            Ok(())
+        };
+        for (digest, path) in self.sources {
+            let packed = path.is_dir().then(|| static_site::repack(&path, digest).unwrap_or_default());
+            let bytes = packed.clone().map_or_else(|| std::fs::read(&path).map(Bytes::from), Ok).map_err(|error| {
+                let message = format!("cannot read `{}`, a component of the plan: {error}", path.display());
+                Failure::from_problem(Problem::new(Code::E0207, message).help("plan again"))
+            })?;
+            add(digest, path, &bytes, packed, "changed")?;
         }
-        Ok(desired)
+        let mut downloads = remote::Downloads::new();
+        for (digest, source) in self.remote {
+            let fetched = remote::fetch(&source, &session.terminal).await.map_err(|problem| Failure::from_problem(*problem))?;
+            let shown = source.split('?').next().unwrap_or_default();
+            add(digest, shown.into(), &fetched.bytes, Some(fetched.bytes.clone()), "has moved")?;
+            downloads.insert(source, fetched);
+        }
+        Ok(DesiredObjects { signatures: remote::signatures(&mut downloads, session).await?, ..desired })
     }
 }
 
@@ -210,17 +226,22 @@ mod tests {
         check(0, "gained", "");
     }
 
-    #[test]
-    fn rejects_plan_after_component_changed() {
+    #[tokio::test]
+    async fn rejects_plan_after_component_changed() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let wasm = directory.path().join("a.wasm");
         let plan = directory.path().join("p.json");
         std::fs::write(&wasm, b"one").expect("written");
         let sources = BTreeMap::from([(Digest::of(b"one"), wasm.clone())]);
-        PlanFile { version: 1, index: Index(3), documents: Vec::new(), sources }.write(&plan).expect("written");
-        assert!(PlanFile::read(&plan).and_then(PlanFile::desired_objects).is_ok());
+        PlanFile { version: 1, index: Index(3), documents: Vec::new(), sources, remote: BTreeMap::new() }.write(&plan).expect("written");
+        let session = Session::with_server(
+            Default::default(),
+            crate::terminal::Terminal::detect(true).into(),
+            api::client::Server::Socket(plan.clone()),
+        );
+        assert!(PlanFile::read(&plan).expect("a plan").desired_objects(&session).await.is_ok());
         std::fs::write(&wasm, b"two").expect("written");
-        let failure = PlanFile::read(&plan).and_then(PlanFile::desired_objects).expect_err("another component");
+        let failure = PlanFile::read(&plan).expect("a plan").desired_objects(&session).await.expect_err("another component");
         assert!(failure.render(false).contains("E0209"), "{}", failure.render(false));
         std::fs::write(&plan, r#"{"version": 9, "index": 1, "documents": [], "sources": {}}"#).expect("written");
         assert!(PlanFile::read(&plan).is_err());

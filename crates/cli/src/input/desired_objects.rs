@@ -8,20 +8,24 @@ use std::{
 use api::client::ClientError;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use model::{
-    id::{Index, Name},
+    app::Source,
+    id::{Digest, Index, Name},
     object::Limits,
+    signature::Signature,
 };
 
 use super::{
     artifact::Artifacts,
+    builds,
     documents::{Documents, FileArgs, LoadedApp},
-    read_values, sources,
+    read_values, remote, sources,
     static_site::{self, SiteForm},
 };
 use crate::{
     failure::Failure,
     output::plan_text,
     session::{self, Session},
+    spin,
 };
 
 /// Namespaces requested at the same time.
@@ -34,6 +38,10 @@ pub struct DesiredObjects {
     pub canonical: Vec<serde_json::Value>,
     /// The files of the components by digest.
     pub artifacts: Artifacts,
+    /// The remote sources as they are written, by the digest of their component.
+    pub remote: BTreeMap<Digest, String>,
+    /// Of those, where the Cluster demands any.
+    pub signatures: Vec<Signature>,
     /// The manifests, to locate problems in them; empty when the objects did not come from YAML.
     pub documents: Documents,
     /// The app must still have this version.
@@ -60,9 +68,24 @@ impl DesiredObjects {
     /// # Errors
     /// The problems of all documents and components together.
     pub async fn load(args: &FileArgs, session: &Session) -> Result<Self, Failure> {
-        let documents = Documents::load(args, session.globals.namespace.as_ref())?;
-        for (secret, warning) in documents.plaintext_secrets() {
-            session.terminal.hint(plan_text::warning(&secret, &warning, session.terminal.err_color));
+        Self::load_built(args, false, session).await
+    }
+
+    /// As [`Self::load`], after the builds of the components if `builds`.
+    pub async fn load_built(args: &FileArgs, builds: bool, session: &Session) -> Result<Self, Failure> {
+        let (terminal, namespace) = (&session.terminal, session.globals.namespace.as_ref());
+        let mut args = if builds { args.clone().buffer_pipes()? } else { args.clone() };
+        for file in &mut args.files {
+            *file = spin::registry_app::local(file.clone(), terminal).await?;
+        }
+        if builds {
+            builds::run_all(&builds::of(&Documents::load(&args, namespace)?).collect::<Vec<_>>(), terminal).await?;
+        }
+        // A build may make files that the patterns of a Spin app match.
+        let documents = Documents::load(&args, namespace)?;
+        let outdated = if builds { Vec::new() } else { builds::outdated(&documents) };
+        for (object, warning) in documents.plaintext_secrets().into_iter().chain(outdated) {
+            terminal.hint(plan_text::warning(&object, &warning, terminal.err_color));
         }
         Self::resolve(documents, session).await
     }
@@ -80,13 +103,26 @@ impl DesiredObjects {
             session.terminal.hint(plan_text::warning(&app, &warning, session.terminal.err_color));
         }
         let form = site_form(&documents, session).await?;
-        let artifacts = sources::resolve(&mut documents, form)?;
+        documents.notes.iter().for_each(|note| session.terminal.hint(format!("note: {note}")));
+        let mut downloads = remote::fetch_all(&mut documents, &session.terminal).await?;
+        let signatures = remote::signatures(&mut downloads, session).await?;
+        let artifacts = sources::resolve(&mut documents, form, &downloads)?;
+        let written =
+            |from: &String| downloads.iter().find(|(_, fetched)| fetched.pinned.to_string() == *from).map(|(text, _)| text.clone());
+        let components = documents.apps.iter().flat_map(|loaded| loaded.app.spec.components.values());
+        let remote = components.filter_map(|component| match &component.source {
+            Source::Digest { digest, from } => Some((*digest, written(from)?)),
+            Source::File(_) | Source::Remote(_) => None,
+        });
+        let remote = remote.collect();
         for (app, warning) in sources::warnings(&documents, &artifacts) {
             session.terminal.hint(plan_text::warning(&app, &warning, session.terminal.err_color));
         }
         Ok(Self {
             canonical: documents.canonical(),
             artifacts,
+            remote,
+            signatures,
             documents,
             expected_version: None,
             accept_permissions: false,

@@ -1,6 +1,7 @@
 //! `-f`: loads manifests from files, directories and standard input with variables and overlays, and collects all
 //! problems.
 
+mod spin_apps;
 mod var_file;
 
 use std::{
@@ -21,13 +22,14 @@ use model::{
     text,
 };
 
+use self::spin_apps::SpinApps;
 use crate::failure::{Exit, Failure, io_error_text};
 
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct FileArgs {
-    /// A manifest, a directory of manifests, or - for standard input; can be repeated.
+    /// A manifest, a directory of manifests, a Spin app (spin.toml or oci://…), or - for standard input; can be repeated.
     #[arg(short = 'f', long = "file", value_name = "FILE|DIR|-")]
     pub files: Vec<PathBuf>,
     /// The value of a variable that the manifest declares; can be repeated.
@@ -94,6 +96,8 @@ pub struct Documents {
     pub apps: Vec<LoadedApp>,
     /// The text of every file by the name that spans use; empty for a generated manifest.
     pub texts: BTreeMap<String, String>,
+    /// Where a Spin app behaves otherwise than in Spin.
+    pub notes: Vec<String>,
 }
 
 /// A Config, a Secret or a Namespace and its source.
@@ -138,7 +142,7 @@ impl Documents {
         if args.files.is_empty() {
             return Err(Failure::usage("no manifest was named", "give a file, a directory or - with -f"));
         }
-        let vars = variables(args)?;
+        let mut vars = variables(args)?;
         let mut unread = Vec::new();
         let mut read_all = |paths: &[PathBuf]| -> Vec<(String, String)> {
             let text = |path: &PathBuf| match args.text(path) {
@@ -150,21 +154,26 @@ impl Documents {
             };
             paths.iter().filter_map(text).collect()
         };
-        let bases = read_all(&manifest_files(&args.files)?);
+        let mut bases = read_all(&manifest_files(&args.files)?);
         let overlays = read_all(&args.overlays);
         if bases.is_empty() && unread.is_empty() {
             let names: Vec<String> = args.files.iter().map(|path| display_path(path)).collect();
             return Err(Failure::new(Exit::Error, format!("no manifest in {}", names.join(", ")), "manifests end in .yaml, .yml or .json"));
         }
+        let spin = SpinApps::convert(&mut bases, &mut vars)?;
         let parsed = match unread.is_empty() {
-            true => manifest::merge_overlays(&files(&bases), &files(&overlays), &vars).and_then(|parsed| check_declared(args, parsed)),
+            true => {
+                manifest::merge_overlays(&files(&bases), &files(&overlays), &vars).and_then(|parsed| check_declared(args, parsed, &spin))
+            }
             // An overlay may belong to the unreadable file, and a variable may be declared there, so the other files
             // are checked without them.
             false => {
                 Err(unread.into_iter().chain(manifest::merge_overlays(&files(&bases), &[], &vars).err().into_iter().flatten()).collect())
             }
         };
-        Self::from_parsed(parsed, bases.into_iter().chain(overlays).collect(), namespace)
+        let mut documents = Self::from_parsed(parsed, bases.into_iter().chain(overlays).collect(), namespace)?;
+        documents.objects.iter_mut().for_each(|object| spin.fill_secret(object.places.file(), &mut object.document));
+        Ok(Self { notes: spin.notes, ..documents })
     }
 
     /// Parses a generated text. Its sources are relative to the current directory, and later problems have no position,
@@ -197,7 +206,7 @@ impl Documents {
                 document => objects.push(LoadedObject { document, directory, places }),
             }
         }
-        Ok(Self { objects, apps: loaded, texts })
+        Ok(Self { objects, apps: loaded, texts, notes: Vec::new() })
     }
 
     /// The files and directories that values and mounts come from: the name in the manifest, and the path.
@@ -207,7 +216,7 @@ impl Documents {
             let mounts = loaded.app.spec.components.values().flat_map(|component| &component.files);
             mounts.filter_map(|mount| match &mount.source {
                 Source::File(from) => Some((from.as_str(), &loaded.directory)),
-                Source::Digest { .. } => None,
+                Source::Remote(_) | Source::Digest { .. } => None,
             })
         });
         let input = |(file, directory): (&str, &PathBuf)| {
@@ -249,7 +258,7 @@ impl Documents {
     /// excluded: it may have been decrypted for this call.
     pub fn plaintext_secrets(&self) -> Vec<(AppId, Problem)> {
         let warning = |object: &LoadedObject| match &object.document {
-            Document::Secret(secret) if object.places.file() != "-" => {
+            Document::Secret(secret) if object.places.file() != "-" && !object.places.file().ends_with(spin_apps::CONVERTED) => {
                 let Metadata { namespace, name, .. } = &secret.metadata;
                 Some((AppId { namespace: namespace.clone(), name: name.clone() }, manifest::open_secret(secret)?))
             }
@@ -294,9 +303,9 @@ fn files(texts: &[(String, String)]) -> Vec<File<'_>> {
 }
 
 /// An undeclared `--var` is a typing error. An env file may contain variables of other programs.
-fn check_declared(args: &FileArgs, parsed: Parsed) -> Result<Parsed, Problems> {
+fn check_declared(args: &FileArgs, parsed: Parsed, spin: &SpinApps) -> Result<Parsed, Problems> {
     let named: BTreeSet<&str> = args.vars.iter().filter_map(|pair| Some(pair.split_once('=')?.0)).collect();
-    let undeclared = named.into_iter().filter(|name| !parsed.vars.contains(*name)).map(|name| {
+    let undeclared = named.into_iter().filter(|name| !parsed.vars.contains(*name) && !spin.variables.contains(*name)).map(|name| {
         let problem = Problem::new(Code::E0111, format!("no manifest declares the variable `{name}`"));
         problem.help(format!("leave it out, or declare it   spec: {{vars: {{{name}: {{default: VALUE}}}}}}"))
     });
@@ -340,13 +349,14 @@ fn manifest_files(paths: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
         let is_manifest = |path: &Path| path.extension().is_some_and(|ending| EXTENSIONS.iter().any(|known| ending == *known));
         found.retain(|path| path.is_file() && is_manifest(path) && !is_hidden(path));
         found.sort();
+        found.extend(Some(path.join(crate::spin::MANIFEST)).filter(|spin| spin.is_file() && found.is_empty()));
         files.extend(found);
     }
     Ok(files)
 }
 
 /// Decodes UTF-8, UTF-16 and byte order marks.
-fn read(path: &Path) -> Result<String, Box<Problem>> {
+pub(crate) fn read(path: &Path) -> Result<String, Box<Problem>> {
     let mut bytes = Vec::new();
     let read = match path.as_os_str() == "-" {
         true => std::io::stdin().read_to_end(&mut bytes),

@@ -10,10 +10,15 @@ use crate::failure::Failure;
 /// The manifest that is used when none is named.
 pub const DEFAULT_MANIFEST: &str = "app.yaml";
 
+/// The name of the manifest in `directory`.
+pub fn default_in(directory: &Path) -> Option<&'static str> {
+    [DEFAULT_MANIFEST, crate::spin::MANIFEST].into_iter().find(|name| directory.join(name).is_file())
+}
+
 /// Arguments of commands that only read manifests.
 #[derive(Debug, Clone, Args)]
 pub struct ManifestArgs {
-    /// The same as -f [default: ./app.yaml if it exists].
+    /// The same as -f [default: ./app.yaml or ./spin.toml if it exists].
     #[arg(value_name = "FILE|DIR")]
     named: Vec<PathBuf>,
     #[command(flatten)]
@@ -32,8 +37,8 @@ impl ManifestArgs {
     fn files_in(&self, directory: &Path) -> Result<FileArgs, Failure> {
         let mut files = self.files.clone();
         files.files.extend(self.named.iter().cloned());
-        if files.files.is_empty() && directory.join(DEFAULT_MANIFEST).is_file() {
-            files.files.push(DEFAULT_MANIFEST.into());
+        if files.files.is_empty() {
+            files.files.extend(default_in(directory).map(PathBuf::from));
         }
         if let Some(component) = files.files.iter().find(|file| file.extension().is_some_and(|ending| ending == "wasm")) {
             let component = shell_quoted(component);

@@ -4,17 +4,20 @@ use std::path::PathBuf;
 
 use ::inspect::{Inspection, host_interfaces};
 use api::{limits::ARTIFACT_BYTES_MAX, v1::ArtifactFacts};
+use bytes::Bytes;
 use model::{
     Code,
     app::Source,
     id::{AppId, Name},
     problem::Problem,
 };
+use registry::Fetched;
 
 use super::{
     artifact::{Artifact, Artifacts},
     documents::Documents,
     files,
+    remote::Downloads,
     static_site::{self, SiteForm},
 };
 use crate::{
@@ -23,11 +26,12 @@ use crate::{
     session::Session,
 };
 
-/// Reads all sources and files, replaces them by their digests and checks the imports.
+/// Reads all sources and files, replaces them by their digests and checks the imports. A remote source that is not among `downloads`
+/// stays as it is.
 ///
 /// # Errors
 /// E0201 to E0212 for all components together, located in the manifest.
-pub fn resolve(documents: &mut Documents, form: SiteForm) -> Result<Artifacts, Failure> {
+pub fn resolve(documents: &mut Documents, form: SiteForm, downloads: &Downloads) -> Result<Artifacts, Failure> {
     let mut artifacts = Artifacts::new();
     let mut problems = Vec::new();
     for index in 0..documents.apps.len() {
@@ -40,10 +44,16 @@ pub fn resolve(documents: &mut Documents, form: SiteForm) -> Result<Artifacts, F
             for wrong in [site, files].into_iter().filter_map(Result::err) {
                 problems.extend(wrong.into_iter().map(|problem| (number, problem)));
             }
-            let Source::File(file) = &component.source else { continue };
-            // Removes the `./` that joining leaves in the middle.
-            let path: PathBuf = loaded.directory.join(file).components().collect();
-            match read(&path, file, name) {
+            let (file, read) = match &component.source {
+                // Removes the `./` that joining leaves in the middle.
+                Source::File(file) => (file.clone(), read(&loaded.directory.join(file).components().collect::<PathBuf>(), file, name)),
+                Source::Remote(source) if downloads.contains_key(source) => {
+                    let Fetched { bytes, pinned, .. } = &downloads[source];
+                    (pinned.to_string(), inspected(pinned.to_string().into(), bytes, name, Some(bytes.clone())))
+                }
+                Source::Remote(_) | Source::Digest { .. } => continue,
+            };
+            match read {
                 Ok((artifact, inspection)) => {
                     let of_job = host_interfaces::task_problem(&inspection, name).filter(|_| is_job);
                     problems.extend(
@@ -53,7 +63,7 @@ pub fn resolve(documents: &mut Documents, form: SiteForm) -> Result<Artifacts, F
                             .map(|problem| (number, problem)),
                     );
                     let digest = artifact.facts.digest;
-                    component.source = Source::Digest { digest, from: file.clone() };
+                    component.source = Source::Digest { digest, from: file };
                     artifacts.insert(digest, artifact);
                 }
                 Err(problem) => problems.push((number, *problem)),
@@ -112,7 +122,10 @@ fn read(path: &std::path::Path, shown: &str, name: &Name) -> Result<(Artifact, I
         return Err(Box::new(problem.help("leave out debug information: `wasm-tools strip x.wasm -o y.wasm`")));
     }
     let bytes = std::fs::read(path).map_err(unreadable)?;
-    let inspection = ::inspect::inspect(&bytes).map_err(|error| Box::new(error.problem(name)))?;
-    let facts = static_site::facts(&inspection);
-    Ok((Artifact { path: path.to_owned(), facts, packed: None }, inspection))
+    inspected(path.to_owned(), &bytes, name, None)
+}
+
+fn inspected(path: PathBuf, bytes: &[u8], name: &Name, packed: Option<Bytes>) -> Result<(Artifact, Inspection), Box<Problem>> {
+    let inspection = ::inspect::inspect(bytes).map_err(|error| Box::new(error.problem(name)))?;
+    Ok((Artifact { path, facts: static_site::facts(&inspection), packed }, inspection))
 }

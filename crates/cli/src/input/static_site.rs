@@ -3,9 +3,7 @@
 
 use std::{
     fs,
-    io::Write as _,
     ops::Deref,
-    os::fd::{AsRawFd as _, OwnedFd},
     path::{Path, PathBuf},
 };
 
@@ -146,8 +144,8 @@ pub fn documents(site: &Path, namespace: Option<&Name>) -> Result<Documents, Fai
 
 pub struct ReadableFile {
     path: PathBuf,
-    /// Keeps a memory file open.
-    _file: Option<OwnedFd>,
+    /// Keeps a temporary file.
+    _file: Option<Box<dyn Send + Sync>>,
 }
 
 impl Deref for ReadableFile {
@@ -158,17 +156,35 @@ impl Deref for ReadableFile {
     }
 }
 
-/// The file to upload for `artifact`. What has no file is written to one in memory.
+/// The file to upload for `artifact`. What has no file is written to a temporary one.
 pub fn readable(artifact: &Artifact) -> Result<ReadableFile, Failure> {
     let Some(packed) = &artifact.packed else { return Ok(ReadableFile { path: artifact.path.clone(), _file: None }) };
-    let write = || {
-        let file = rustix::fs::memfd_create("site", rustix::fs::MemfdFlags::CLOEXEC)?;
-        let mut file = fs::File::from(file);
-        file.write_all(packed)?;
-        std::io::Result::Ok(OwnedFd::from(file))
-    };
-    let file = write().context("writing the site to memory")?;
-    Ok(ReadableFile { path: format!("/proc/self/fd/{}", file.as_raw_fd()).into(), _file: Some(file) })
+    Ok(temporary_file(packed).with_context(|| format!("holding {} for its upload", artifact.path.display()))?)
+}
+
+/// In memory, as a container may have no writable directory.
+#[cfg(target_os = "linux")]
+fn temporary_file(bytes: &[u8]) -> std::io::Result<ReadableFile> {
+    let mut file = fs::File::from(rustix::fs::memfd_create("artifact", rustix::fs::MemfdFlags::CLOEXEC)?);
+    std::io::Write::write_all(&mut file, bytes)?;
+    Ok(ReadableFile { path: format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&file)).into(), _file: Some(Box::new(file)) })
+}
+
+#[cfg(not(target_os = "linux"))]
+fn temporary_file(bytes: &[u8]) -> std::io::Result<ReadableFile> {
+    let file = tempfile::NamedTempFile::new()?;
+    fs::write(&file, bytes)?;
+    Ok(ReadableFile { path: file.path().to_owned(), _file: Some(Box::new(file)) })
+}
+
+/// The artifact that the directory `site` stands for in a plan: the file server if that has `digest`, or its files as they are now.
+pub fn repack(site: &Path, digest: Digest) -> Option<Bytes> {
+    if Digest::of(FILE_SERVER) == digest {
+        return Some(Bytes::from_static(FILE_SERVER));
+    }
+    // The plan has checked where links lead, and the digest shows any change.
+    let files = site_directory::list(site, Path::new("/")).and_then(site_directory::read).ok()?;
+    site::pack(&files).ok().map(Bytes::from)
 }
 
 /// What a plan needs to know of an artifact.

@@ -110,7 +110,7 @@ pub fn build(key: &ClusterKey, state: &State, request: &ValidatedRequest) -> Res
                 put_queue(state, queue)
             }
             Document::Cluster(cluster) => {
-                problems.extend(compatibility::unsupported_cluster(state).map(|problem| (*number, problem)));
+                problems.extend(compatibility::unsupported_cluster(state, &cluster.spec).map(|problem| (*number, problem)));
                 put_cluster(state, cluster)
             }
             Document::App(_) => continue,

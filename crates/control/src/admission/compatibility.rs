@@ -14,7 +14,7 @@ use state::{
     State,
     command::{
         CRON_SCHEMA, EDGE_SCHEMA, JOB_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, REBALANCE_SCHEMA, RELEASE_SCHEMA, SCHEDULING_SCHEMA,
-        STORE_SCHEMA,
+        SOURCES_SCHEMA, STORE_SCHEMA,
     },
 };
 
@@ -48,6 +48,7 @@ pub fn unsupported_field(state: &State, app: &App) -> Option<Problem> {
             ("placement.tolerations", SCHEDULING_SCHEMA, !component.placement.tolerations.is_empty()),
             ("placement.priority", SCHEDULING_SCHEMA, component.placement.priority > 0),
             ("resources.cpu", SCHEDULING_SCHEMA, component.resources.cpu != CPU_UNBOOKED_MAX),
+            ("spin", SOURCES_SCHEMA, component.spin.is_some()),
             ("links.store", STORE_SCHEMA, !component.links.store.is_empty()),
             ("links.queue", STORE_SCHEMA, !component.links.queue.is_empty()),
             ("triggers.cron", CRON_SCHEMA, !component.cron_triggers().is_empty()),
@@ -86,8 +87,9 @@ pub fn serves_sites(state: &State) -> bool {
 }
 
 /// E0414 while a node would ignore the Cluster.
-pub fn unsupported_cluster(state: &State) -> Option<Problem> {
-    Some(older_node(state, "the Cluster", EDGE_SCHEMA)?.at("kind"))
+pub fn unsupported_cluster(state: &State, spec: &model::cluster::ClusterSpec) -> Option<Problem> {
+    let signatures = || older_node(state, "`signatures`", SOURCES_SCHEMA).filter(|_| !spec.signatures.is_empty());
+    older_node(state, "the Cluster", EDGE_SCHEMA).map(|problem| problem.at("kind")).or_else(|| Some(signatures()?.at("spec.signatures")))
 }
 
 /// E0414 for `limits.cpu` of a Namespace while its apps would be refused for it.

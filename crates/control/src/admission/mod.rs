@@ -25,6 +25,7 @@ pub mod route_certificates;
 pub mod route_policies;
 pub mod scaling;
 pub mod secret_values;
+pub mod signatures;
 mod storage_memory;
 pub mod store_access;
 pub mod stores;

@@ -361,6 +361,7 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         trigger: spec.message_trigger().cloned(),
         has_cron: !spec.cron_triggers().is_empty(),
         is_task: app.spec.job.is_some(),
+        spin: spec.spin.clone(),
         files: files.collect::<Option<_>>()?,
         secrets: secret_uses(state, &component.app, spec),
         health: spec.health.clone(),

@@ -26,6 +26,7 @@ pub fn component() -> Component {
         egress: Egress::default(),
         links: Links::default(),
         triggers: None,
+        spin: None,
         health: None,
         placement: Default::default(),
     }

@@ -5,7 +5,8 @@ use super::{
     shape::{Shape, record, record_of},
 };
 use crate::{
-    health::HEALTH, limits::REPLICAS_MAX, links::LINKS, placement::PLACEMENT, queue::TRIGGERS, reuse::REUSE, rollout::ROLLOUT, route::ROUTE,
+    health::HEALTH, limits::REPLICAS_MAX, links::LINKS, placement::PLACEMENT, queue::TRIGGERS, reuse::REUSE, rollout::ROLLOUT,
+    route::ROUTE, spin::SPIN,
 };
 
 const INSTANCES: Shape = Shape::Integer { min: 0, max: REPLICAS_MAX as u64 };
@@ -37,7 +38,7 @@ record! {
 record! {
     /// One named Wasm component of an app.
     pub COMPONENT "Component" {
-        /// Where its bytes come from: a file beside the manifest, a directory whose files are served as a web site, or `sha256:…` already stored.
+        /// Where its bytes come from: a file beside the manifest, a directory whose files are served as a web site, `oci://…`, `https://…`, or `sha256:…` already stored.
         "source": Shape::Source; required(),
         /// How the bytes are made on the developer's machine; the cluster never runs it.
         "build": record_of!(BUILD),
@@ -69,11 +70,13 @@ record! {
         "egress": record_of!(EGRESS),
         /// Where its instances may run.
         "placement": record_of!(PLACEMENT),
+        /// What a component that was written for Spin expects of its host.
+        "spin": record_of!(SPIN),
     }
 }
 
 record! {
-    /// A build on the developer's machine, run by `shoal dev`.
+    /// A build on the developer's machine, run by `shoal build`, `apply --build` and `shoal dev`.
     pub BUILD "Build" as Build {
         /// Run through `sh -c`.
         "command": Shape::Text; required() => command: String,

@@ -111,6 +111,7 @@ fn rules(mut rules: Vec<EgressRule>) -> Vec<EgressRule> {
 fn source(text: &str) -> Source {
     match text.parse::<Digest>() {
         Ok(digest) => Source::Digest { digest, from: text.to_owned() },
+        Err(_) if crate::remote::is_remote(text) => Source::Remote(text.to_owned()),
         Err(_) => Source::File(text.to_owned()),
     }
 }

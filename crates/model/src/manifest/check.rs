@@ -68,13 +68,13 @@ pub(super) fn canonical(app: &App) -> Vec<Problem> {
     let mut problems: Vec<Problem> = self::app(app).into_iter().map(|finding| finding.problem).collect();
     for (name, component) in &app.spec.components {
         let path = |field: &str| component_path(name.as_str(), field);
-        if let Source::File(file) = &component.source {
+        if let Source::File(file) | Source::Remote(file) = &component.source {
             let problem =
                 Problem::new(Code::E0106, format!("the source of component `{name}` is the file `{file}`, and a server reads no files"));
             problems.push(problem.at(path("source")).help("upload the file and send its digest: sha256:…"));
         }
         for (index, file) in component.files.iter().enumerate() {
-            if let Source::File(from) = &file.source {
+            if let Source::File(from) | Source::Remote(from) = &file.source {
                 let message = format!("`files[{index}]` of component `{name}` is the file `{from}`, and a server reads no files");
                 let problem = Problem::new(Code::E0106, message).at(path(&format!("files[{index}].from")));
                 problems.push(problem.help("upload the file and send its digest: sha256:…"));
@@ -135,6 +135,7 @@ impl Check {
             let problem = Problem::new(Code::E0106, format!("the source of component `{name}` names no file"));
             self.add(problem.help("write the file's path: source: ./app.wasm"), path("source"));
         }
+        self.spin(name, component);
         for (key, value) in &component.env {
             if key.is_empty() || key.contains(['=', '\0']) {
                 let problem = Problem::new(Code::E0106, format!("`{}` cannot name an environment variable", key.replace('\0', "\\0")));

@@ -127,6 +127,10 @@ pub(super) fn cluster(cluster: &Cluster) -> Vec<Finding> {
             format!("`trustedProxies` has {} entries, and at most {} fit", spec.trusted_proxies.len(), limits::CEILING_ENTRIES_MAX);
         wrong("spec.trustedProxies".to_owned(), message, "use larger networks");
     }
+    for index in (0..spec.signatures.len()).filter(|index| spec.signatures[*index].point().is_none()) {
+        let help = "write the text of cosign.pub, which `cosign generate-key-pair` makes";
+        wrong(format!("spec.signatures[{index}].key"), format!("`signatures[{index}].key` is no public ECDSA P-256 key in PEM"), help);
+    }
     check.findings
 }
 

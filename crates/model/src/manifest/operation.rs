@@ -64,6 +64,21 @@ impl Check {
         self.placement_rules(name, component);
     }
 
+    pub(super) fn spin(&mut self, name: &str, component: &Component) {
+        let Some(spin) = &component.spin else { return };
+        let mut wrong = |field: &str, fault: String, help: &str| {
+            let problem = Problem::new(Code::E0106, format!("`spin.{field}` of component `{name}` {fault}"));
+            self.add(problem.help(help), component_path(name, &format!("spin.{field}")));
+        };
+        let routes = spin.routes.iter().map(|route| ("routes", route)).chain(spin.self_routes.keys().map(|route| ("selfRoutes", route)));
+        for (field, route) in routes.filter(|(_, route)| !route.starts_with('/') || route.len() > PATH_BYTES_MAX) {
+            wrong(field, format!("has `{}`, which is no route", clip(route)), "write it as in spin.toml: /users/:id/...");
+        }
+        for link in spin.self_routes.values().filter(|link| !component.links.http.contains_key(*link)) {
+            wrong("selfRoutes", format!("names `{link}`, which is not in `links.http`"), "add the link, or correct the name");
+        }
+    }
+
     fn placement_rules(&mut self, name: &str, component: &Component) {
         let rules = &component.placement;
         let at = |field: &str| component_path(name, &format!("placement.{field}"));

@@ -143,7 +143,7 @@ fn component(component: &Component, limits: &Limits) -> Json {
 
 fn source(source: &Source) -> String {
     match source {
-        Source::File(file) => file.clone(),
+        Source::File(file) | Source::Remote(file) => file.clone(),
         Source::Digest { digest, .. } => digest.to_string(),
     }
 }

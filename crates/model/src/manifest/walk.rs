@@ -21,6 +21,7 @@ use crate::{
     links::LinkTarget,
     problem::Problem,
     quantity::{Bytes, CpuMillis, Millis},
+    remote,
     text::{FALSE_SPACE_HELP, false_space},
     tree::{Entry, Node, Place, Resolved, Scalar, Style, Value},
     yaml,
@@ -273,13 +274,12 @@ impl Walk {
     }
 
     fn source(&mut self, text: &str, node: &Node, path: &str) -> Option<Json> {
-        if let Some((scheme @ ("http" | "https" | "oci"), _)) = text.split_once("://") {
-            let problem = Problem::new(Code::E0107, format!("{}: a source from {scheme}:// is not supported yet", object(path)));
-            self.report(
-                problem.label("not in effect in this version").help("download it and write the file's path: source: ./app.wasm"),
-                path,
-                &node.place,
-            );
+        if remote::is_remote(text) && path.ends_with(".source") {
+            return self.parsed(text.parse::<remote::Remote>().map(|_| text.into()), node, path);
+        }
+        if remote::is_remote(text) {
+            let problem = Problem::new(Code::E0107, format!("{}: only `source` can be a URL", object(path)));
+            self.report(problem.label("not in effect in this version").help("download the file, and write its path"), path, &node.place);
             return None;
         }
         if text.starts_with("sha256:") {

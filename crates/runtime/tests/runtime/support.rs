@@ -119,6 +119,7 @@ pub fn config() -> ProgramConfig {
         component: "hello/web".parse().unwrap(),
         revision: RevisionNumber(7),
         is_task: false,
+        spin: None,
         env: BTreeMap::new(),
         args: Vec::new(),
         config: BTreeMap::new(),

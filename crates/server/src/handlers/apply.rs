@@ -24,6 +24,7 @@ use control::admission::{
     plan_preview::{self, PlanContext},
     proposal::{self, ChangeRequest},
     route_certificates::CertificateChecker,
+    signatures,
 };
 use control::views::state_view;
 use model::{
@@ -52,12 +53,13 @@ pub(crate) async fn apply(
     Query(check): Query<DataCheck>,
     Json(request): Json<ApplyRequest>,
 ) -> Result<JsonResponse<ApplyAnswer>, ApiError> {
-    let ApplyRequest { documents, expect, by, accept_permissions } = request;
+    let ApplyRequest { documents, expect, by, accept_permissions, signatures } = request;
     let documents = documents::parse_documents(documents)?;
     context.artifacts.fetch_missing(&caller.principal, &documents).await;
     let mut stored = load_artifacts(&context, &documents).await?;
     let validated = documents.validate(expect, ArtifactSources { stored: &stored, declared: None })?;
     change_set::authorize(&caller.principal, &validated)?;
+    signatures::check(&context.state(), &validated, &signatures)?;
     let key = caller.idempotency_key.as_ref().map(|key| change_set::idempotency_key(&context.cluster_key, key, &validated));
     let caller = Caller { idempotency_key: key, ..caller };
     let mut retry = ConflictRetry::of(validated.unversioned_documents());
@@ -144,6 +146,7 @@ async fn compute_plan(context: Arc<ServerContext>, caller: Caller, text: Bytes) 
     change_set::authorize(&caller.principal, &validated)?;
     let now = clock::now();
     let before = context.state();
+    signatures::check(&before, &validated, &request.signatures)?;
     let observed = context.observed();
     let change_set = change_set::build(&context.cluster_key, &before, &validated)?;
     super::stores::check_reduced_parts(&context, &before, &validated).await?;

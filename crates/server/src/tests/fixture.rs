@@ -137,7 +137,7 @@ impl ControlPlane {
     }
 
     pub(super) async fn apply(&self, documents: Vec<Value>) -> Result<ApplyAnswer, ErrorDetail> {
-        let request = ApplyRequest { documents, expect: None, by: "ana@laptop".into(), accept_permissions: false };
+        let request = ApplyRequest { signatures: Vec::new(), documents, expect: None, by: "ana@laptop".into(), accept_permissions: false };
         self.client.apply(&request).await.map_err(refusal)
     }
 

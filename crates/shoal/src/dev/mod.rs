@@ -1,6 +1,5 @@
 //! `shoal dev`: runs a local node, and builds and applies an app whenever its sources change.
 
-mod build;
 mod data;
 mod file_watch;
 mod object_watch;
@@ -21,7 +20,11 @@ use cli::{
     discovery::{API_SOCKET, DEV_DATA_DIRECTORY},
     failure::{Exit, Failure, Outcome},
     inline_logs::{self, AccessFilter},
-    input::{documents::FileArgs, manifests::shell_quoted},
+    input::{
+        builds::{self, BuildCommand},
+        documents::FileArgs,
+        manifests::shell_quoted,
+    },
     interrupt,
     output::{style::Style, urls},
     session::{self, Session},
@@ -41,8 +44,8 @@ const DEFAULT_LOG_FILTER: &str = "warn,server::startup_probe=error,chunked_wal::
     after_help = "The data directory is --data-dir or SHOAL_DATA_DIR [default: ./.shoal]; the next start continues with it, and with the ports that no flag selected."
 )]
 pub struct DevArgs {
-    /// A manifest, a component or a directory (its app.yaml, else served as a web site) [default: ./app.yaml if it
-    /// exists, else only a node].
+    /// A manifest, a component, a Spin app (spin.toml or oci://…) or a directory (its app.yaml or spin.toml, else served as a web site)
+    /// [default: ./app.yaml or ./spin.toml if it exists, else only a node].
     #[arg(value_name = "app.yaml|app.wasm|DIR")]
     file: Option<PathBuf>,
     /// Start with an empty data directory.
@@ -98,7 +101,11 @@ pub async fn run(args: DevArgs, session: &Session) -> Outcome {
     let vars = args.vars.clone();
     let var_files = args.var_files.clone();
     let overlays = args.overlays.clone();
-    let project = Project::find(args.file.clone(), FileArgs { vars, var_files, overlays, ..FileArgs::default() })?;
+    let file = match args.file.clone() {
+        Some(file) => Some(cli::spin::registry_app::local(file, terminal).await?),
+        None => None,
+    };
+    let project = Project::find(file, FileArgs { vars, var_files, overlays, ..FileArgs::default() })?;
     let data = session::data_directory(&session.globals).unwrap_or_else(|| DEV_DATA_DIRECTORY.into());
     let mut ports = Ports::load(&data);
     if args.fresh {
@@ -166,7 +173,7 @@ async fn run_loop(project: Option<Project>, args: &DevArgs, session: &Session) -
 
 /// Builds and applies, and prints errors. After an error it returns the index from which on a change of another object
 /// may fix it.
-async fn apply_and_report(project: &mut Project, builds: Vec<(ComponentId, build::BuildCommand)>, session: &Session) -> Option<Index> {
+async fn apply_and_report(project: &mut Project, builds: Vec<(ComponentId, BuildCommand)>, session: &Session) -> Option<Index> {
     let terminal = &session.terminal;
     let mut since = None;
     let kept = project.failure_hint();
@@ -184,14 +191,12 @@ async fn apply_and_report(project: &mut Project, builds: Vec<(ComponentId, build
 /// Sets `since` as soon as the server is asked to write.
 async fn build_and_apply(
     project: &mut Project,
-    builds: Vec<(ComponentId, build::BuildCommand)>,
+    builds: Vec<(ComponentId, BuildCommand)>,
     session: &Session,
     since: &mut Option<Index>,
 ) -> Outcome {
     let terminal = &session.terminal;
-    for (name, work) in builds {
-        build::run(&name, &work, terminal).await?;
-    }
+    builds::run_all(&builds, terminal).await?;
     let mut desired = project.desired_objects(session).await?;
     desired.accept_permissions = true;
     let start = Instant::now();

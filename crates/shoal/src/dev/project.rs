@@ -8,9 +8,10 @@ use std::{
 use cli::{
     failure::{Exit, Failure},
     input::{
+        builds::{self, BuildCommand},
         desired_objects::DesiredObjects,
         documents::{Documents, FileArgs},
-        manifests::DEFAULT_MANIFEST,
+        manifests::{self, DEFAULT_MANIFEST},
         static_site, temporary_app,
     },
     session::Session,
@@ -20,10 +21,7 @@ use model::{
     id::{AppId, ComponentId, Digest, Name},
 };
 
-use super::{
-    build::BuildCommand,
-    file_watch::{Changes, WatchedPath},
-};
+use super::file_watch::{Changes, WatchedPath};
 
 #[derive(Debug)]
 pub struct Project {
@@ -46,7 +44,8 @@ impl Project {
     /// # Errors
     /// A missing file, a directory that is neither, or a variable without a value.
     pub fn find(file: Option<PathBuf>, values: FileArgs) -> Result<Option<Self>, Failure> {
-        let file = file.map(|file| if file.join(DEFAULT_MANIFEST).is_file() { file.join(DEFAULT_MANIFEST) } else { file });
+        let file = file.map(|file| manifests::default_in(&file).map_or_else(|| file.clone(), |name| file.join(name)));
+        let file = file.or_else(|| manifests::default_in(Path::new(".")).map(PathBuf::from));
         let file = match file {
             Some(file) if file.is_dir() && !file.join("index.html").is_file() => {
                 let message = format!("{} has neither an {DEFAULT_MANIFEST} nor an index.html", file.display());
@@ -56,7 +55,6 @@ impl Project {
                 return Err(Failure::new(Exit::Error, format!("there is no file {}", file.display()), "name a manifest or a component"));
             }
             Some(file) => file,
-            None if Path::new(DEFAULT_MANIFEST).is_file() => DEFAULT_MANIFEST.into(),
             None if Path::new("index.html").is_file() => ".".into(),
             None => return Ok(None),
         };
@@ -120,19 +118,10 @@ impl Project {
         {
             self.documents = documents;
         }
-        let mut builds = Vec::new();
-        for loaded in &self.documents.apps {
-            for (name, component) in &loaded.app.spec.components {
-                let Some(build) = &component.build else { continue };
-                let id = loaded.app.id().component(name.clone());
-                let work = BuildCommand { command: build.command.clone(), directory: loaded.directory.join(&build.dir) };
-                if changes.sources.contains(&id) || self.last_builds.get(&id) != Some(&work) {
-                    builds.push((id.clone(), work.clone()));
-                    self.last_builds.insert(id, work);
-                }
-            }
-        }
-        builds
+        let is_due = |(id, work): &(ComponentId, BuildCommand)| changes.sources.contains(id) || self.last_builds.get(id) != Some(work);
+        let due: Vec<_> = builds::of(&self.documents).filter(is_due).collect();
+        self.last_builds.extend(due.iter().cloned());
+        due
     }
 
     /// Records the applied apps, and reports those that are no longer in the manifest.

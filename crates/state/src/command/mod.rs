@@ -85,6 +85,9 @@ pub const SCHEDULING_SCHEMA: u32 = 14;
 /// The first schema with Jobs.
 pub const JOB_SCHEMA: u32 = 14;
 
+/// From this schema on a node knows `spin` of a component, and `signatures` of the Cluster.
+pub const SOURCES_SCHEMA: u32 = 14;
+
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {

@@ -96,8 +96,7 @@ impl Refused {
             }
             Self::NoEarlierRevision { app, .. } => format!("name one: `shoal rollout history {}` lists them", argument(app)),
             Self::NoSuchStage { app, .. } => format!("`shoal rollout status {}` shows its stage", argument(app)),
-            Self::TooManyRuns { job, .. } => format!("wait for the end of one, or cancel it: `shoal job ls {}` lists them", argument(job)),
-            Self::UnknownRun { job, .. } => format!("`shoal job ls {}` lists the runs that are kept", argument(job)),
+            Self::TooManyRuns { job, .. } | Self::UnknownRun { job, .. } => format!("`shoal job ls {}` lists its runs", argument(job)),
             Self::RunOpen { timer } => format!("wait for its end: `shoal why {}` shows it", argument(&timer.component.app)),
             Self::AlreadyWanted { app, .. } => format!("name another: `shoal rollout history {}` lists them", argument(app)),
             Self::Conflict { app, .. } => {

@@ -18,6 +18,7 @@ mod neighbors;
 mod nginx;
 mod nodes;
 mod processes;
+mod pull;
 mod recovery;
 mod releases;
 mod report;
@@ -37,7 +38,7 @@ use server::Bench;
 
 /// Usage of `bench`.
 const USAGE: &str =
-    "usage: cargo xtask bench [requests|rollout|releases|recovery|neighbors|jobs|cold|idle|many|hop|endpoints|step|lost|nodes|machines|cluster|store|hostile|edge|all] [--rounds N] [--seconds N]
+    "usage: cargo xtask bench [requests|rollout|releases|recovery|neighbors|jobs|cold|idle|many|hop|endpoints|step|lost|nodes|machines|pull|cluster|store|hostile|edge|all] [--rounds N] [--seconds N]
                          [--workers N] [--apps N] [--only PART] [--sockets N] [--binary BINARY] [--against BINARY] [--write]
   requests   CPU per request of `hello` against `wasmtime serve` 48, interleaved (needs wrk)
   rollout    from `shoal apply` of compiled code to its first 200
@@ -58,6 +59,7 @@ const USAGE: &str =
   lost       from the loss of a machine until its instances run elsewhere
   nodes      three servers, --workers (40) and --apps (1000) under traffic: machines are killed and return; not part of `all`
   machines   `shoal node autoscale` from 3 to --workers (40) machines and back, under rising and falling load; not part of `all`
+  pull       50 MiB from a registry, beside skopeo (needs it and docker-registry); not part of `all`
   edge       files beside nginx, route policies, --sockets (10000) WebSockets and certificates, each beside its goal (needs wrk and
              openssl; nginx, pebble and curl for their parts); not part of `all`. --only, which can be repeated, selects among files,
              policies, limit, idle, chat, broadcast and certificate
@@ -69,7 +71,7 @@ const USAGE: &str =
 type Measure = fn(&Bench, &Options) -> Result<Section>;
 
 /// Benchmarks without a baseline program.
-const SINGLE: [(&str, Measure); 16] = [
+const SINGLE: [(&str, Measure); 17] = [
     ("rollout", |bench, options| rollout::measure(bench, options.rounds * 8)),
     ("releases", |bench, _| releases::measure(bench)),
     ("recovery", |bench, options| recovery::measure(bench, options.rounds * 2)),
@@ -85,11 +87,12 @@ const SINGLE: [(&str, Measure); 16] = [
     ("lost", |bench, options| lost::measure(bench, options.rounds * 2)),
     ("nodes", |bench, options| nodes::measure(bench, options.workers, options.apps)),
     ("machines", |bench, options| machines::measure(bench, options.workers)),
+    ("pull", |bench, options| pull::measure(bench, options.rounds * 3)),
     ("hostile", |bench, options| hostile::measure(bench, options.rounds)),
 ];
 
 /// Benchmarks that `all` does not include, because they take long.
-const NAMED_ONLY: [&str; 6] = ["nodes", "machines", "cluster", "store", "hostile", "edge"];
+const NAMED_ONLY: [&str; 7] = ["pull", "nodes", "machines", "cluster", "store", "hostile", "edge"];
 
 /// Options of a run.
 #[derive(Default)]

@@ -24,7 +24,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::{guests, pebble, process};
+use crate::{docker_registry, guests, pebble, process};
 use network::Network;
 use options::Options;
 use scenes::{Play, Scene};
@@ -41,6 +41,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     network::check()?;
     let plays = |name: &str| scenes.iter().any(|scene| scene.name == name);
     ensure!(!plays(scenes::CERTIFICATES) || pebble::is_installed(), "the scene `{}` {}", scenes::CERTIFICATES, pebble::NEEDS);
+    ensure!(!plays(scenes::REGISTRY) || docker_registry::is_installed(), "the scene `{}` {}", scenes::REGISTRY, docker_registry::NEEDS);
     let chat = if plays(scenes::WEBSOCKETS) { guests::build_named(root, &["chat"])?.pop() } else { None };
     let task = if plays(scenes::JOB) { guests::build_named(root, &["task"])?.pop() } else { None };
     let component = guests::build_language(root, "shop")?;

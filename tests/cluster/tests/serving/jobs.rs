@@ -69,7 +69,7 @@ async fn failures_and_waits_name_their_cause() {
     says(&node.apply(&slow).expect(8).out, "raise `timeout` of the Job");
     says(&node.apply(&slow).expect(8).out, "run 2 failed");
     says(&node.apply(&job("greedy", "task", "args: [allocate, 100], retries: 0")).expect(8).out, "`resources.memory`");
-    says(&node.apply(&job("web", "hello", "")).expect(1).err, "exports no `wasi:cli/run`");
+    says(&node.apply(&job("web", "lean", "")).expect(1).err, "exports no `wasi:cli/run`");
     says(&node.apply(&job("far", "task", "placement: {nodeSelector: {disk: ssd}}")).expect(5).out, "disk");
     says(&run(&node, "job cancel far").expect(0).out, "run 1 was cancelled");
     says(&node.apply(&cluster_tests::cluster::hello(&guest("hello"), "").replace("name: hello", "name: slow")).expect(9).err, "is a Job");

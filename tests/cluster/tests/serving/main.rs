@@ -28,6 +28,7 @@ mod queues;
 mod release_commands;
 mod releases;
 mod replicas;
+mod sources;
 mod stores;
 mod tls;
 mod values;

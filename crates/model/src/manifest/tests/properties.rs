@@ -156,6 +156,7 @@ fn component(index: usize) -> impl Strategy<Value = Component> {
     let memory = (1_u64 << 20)..=(256 << 20);
     (source, build, texts(), texts(), collection::vec(text(), 0..3), routes, (memory, scale()), abilities(), operation()).prop_map(
         |(source, build, env, config, args, routes, (memory, scale), (files, reuse, egress), (health, placement))| Component {
+            spin: None,
             config_from: None,
             secrets: BTreeMap::new(),
             source,

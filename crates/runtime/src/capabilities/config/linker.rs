@@ -1,4 +1,4 @@
-//! Links both drafts of `wasi:config/store`, and Spin's variables.
+//! Links the drafts of `wasi:config/store`, and Spin's variables.
 
 use wasmtime::{
     StoreContextMut,
@@ -34,7 +34,7 @@ enum VariableError {
 }
 
 pub(crate) fn link_wasi_02(linker: &mut Linker<HostState>) -> wasmtime::Result<()> {
-    for name in ["wasi:config/store@0.2.0-rc.1", "wasi:config/store@0.2.0-draft-2024-09-27"] {
+    for name in ["wasi:config/store@0.2.0-rc.1", "wasi:config/store@0.2.0-draft-2024-09-27", "wasi:config/store@0.2.0-draft"] {
         let mut config = linker.instance(name)?;
         config.func_wrap("get", |store: Store<'_>, (key,): (String,)| {
             Ok((Ok::<_, ConfigError>(store.data().config.0.get(&key).cloned()),))

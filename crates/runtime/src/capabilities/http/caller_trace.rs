@@ -1,5 +1,5 @@
 //! Finds the request on whose behalf a guest sends another one, when it handles several at once. wasmtime knows the
-//! calling task, the driver of the sandbox knows the task's request.
+//! calling task, the driver of the sandbox knows the task's request. Also gives a host to requests of Spin apps that have none.
 
 use wasmtime::{
     AsContextMut, StoreContextMut,
@@ -18,19 +18,19 @@ use wasmtime_wasi_http::{
     },
 };
 
-use super::Http;
+use super::{Http, spin::SELF_HOST};
 use crate::capabilities::host_state::HostState;
 
 /// The WASI 0.2 interface name that wasmtime links. A test verifies it.
 const OUTGOING_HANDLER: &str = "wasi:http/outgoing-handler@0.2.12";
 
-/// Links the client of WASI 0.3, and that of 0.2 again: language runtimes adopt new versions later than handlers do.
-pub(super) fn link(linker: &mut Linker<HostState>) -> wasmtime::Result<()> {
-    client::add_to_linker::<_, Http>(linker, HostState::http_for_guest)?;
-    linker.allow_shadowing(true);
-    linker.instance(OUTGOING_HANDLER)?.func_wrap("handle", handle)?;
-    linker.allow_shadowing(false);
-    Ok(())
+/// Replaces the function that wasmtime has linked. Also guests of WASI 0.3 call it: language runtimes adopt new versions later than handlers do.
+pub(super) fn link_wasi_02(linker: &mut Linker<HostState>) -> wasmtime::Result<()> {
+    linker.instance(OUTGOING_HANDLER)?.func_wrap("handle", handle)
+}
+
+pub(super) fn link_wasi_03(linker: &mut Linker<HostState>) -> wasmtime::Result<()> {
+    client::add_to_linker::<_, Http>(linker, HostState::http_for_guest)
 }
 
 impl HasData for Http {
@@ -43,7 +43,12 @@ impl client::HostWithStore<HostState> for Http {
         request: Resource<p3::Request>,
     ) -> Result<Resource<p3::Response>, TrappableError<ErrorCode>> {
         // The next call passes the request on before its first await, so no other task can send in between.
-        store.with(|mut store| set_caller_trace(store.as_context_mut()));
+        store.with(|mut store| {
+            set_caller_trace(store.as_context_mut());
+            if let Some(request) = to_complete(store.data_mut(), &request) {
+                request.authority.get_or_insert(http::uri::Authority::from_static(SELF_HOST));
+            }
+        });
         <WasiHttp as client::HostWithStore<HostState>>::send(&store.with_getter::<WasiHttp>(HostState::http_for_guest), request).await
     }
 }
@@ -53,6 +58,9 @@ type HandleResult02 = (Result<Resource<HostFutureIncomingResponse>, wasi02::Erro
 
 fn handle(mut store: StoreContextMut<'_, HostState>, (request, options): HandleParams02) -> wasmtime::Result<HandleResult02> {
     set_caller_trace(store.as_context_mut());
+    if let Some(request) = to_complete(store.data_mut(), &request) {
+        request.authority = request.authority.take().filter(|host| !host.is_empty()).or_else(|| Some(SELF_HOST.to_owned()));
+    }
     let mut view = store.data_mut().http_for_guest();
     match outgoing_handler::Host::handle(&mut view, request, options) {
         Ok(response) => Ok((Ok(response),)),
@@ -65,4 +73,9 @@ fn set_caller_trace(mut store: StoreContextMut<'_, HostState>) {
     let Some(trace_lookup) = store.data().http.outbound.trace_lookup.clone() else { return };
     let trace = store.async_call_stack().ok().and_then(|mut tasks| tasks.find_map(|task| trace_lookup.trace_of_task(task)));
     store.data_mut().http.outbound.trace = trace;
+}
+
+/// The request, if the guest may leave out its host. wasmtime refuses such a request before it asks where to send it.
+fn to_complete<'a, T: 'static>(host: &'a mut HostState, request: &Resource<T>) -> Option<&'a mut T> {
+    if host.http.outbound.egress.self_routes.is_empty() { None } else { host.table().get_mut(request).ok() }
 }

@@ -21,6 +21,7 @@ pub(crate) fn link_wasi_02(linker: &mut Linker<HostState>) -> wasmtime::Result<(
     types::add_to_linker::<_, WasiHttp>(linker, &types::LinkOptions::default(), HostState::http_for_guest)?;
     outgoing_handler::add_to_linker::<_, WasiHttp>(linker, HostState::http_for_guest)?;
     linker.allow_shadowing(true);
+    caller_trace::link_wasi_02(linker)?;
     let mut instance = linker.instance(HTTP_TYPES)?;
     instance.resource("future-trailers", ResourceType::host::<HostFutureTrailers>(), |mut store, dropped| {
         delete_resource::<HostFutureTrailers>(store.data_mut().table(), dropped).map(drop)
@@ -34,5 +35,5 @@ pub(crate) fn link_wasi_02(linker: &mut Linker<HostState>) -> wasmtime::Result<(
 
 pub(crate) fn link_wasi_03(linker: &mut Linker<HostState>) -> wasmtime::Result<()> {
     wasi03::types::add_to_linker::<_, Http>(linker, HostState::http_for_guest)?;
-    caller_trace::link(linker)
+    caller_trace::link_wasi_03(linker)
 }

@@ -86,9 +86,10 @@ pub(super) fn plain_link_name(destination: &Destination) -> Option<&str> {
     link_name(destination).filter(|_| destination.scheme == Scheme::Http && destination.port == 80)
 }
 
-/// The link name in `destination`.
+/// The link name in `destination`. Spin writes `NAME.spin.internal`.
 fn link_name(destination: &Destination) -> Option<&str> {
-    destination.host.strip_suffix(LINK_DOMAIN)?.strip_suffix('.').filter(|name| !name.contains('.') && !name.is_empty())
+    let name = destination.host.strip_suffix(LINK_DOMAIN)?.strip_suffix('.')?;
+    Some(name.strip_suffix(".spin").unwrap_or(name)).filter(|name| !name.contains('.') && !name.is_empty())
 }
 
 /// A response body from another component. Dropping it cancels the call.

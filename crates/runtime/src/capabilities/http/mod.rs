@@ -14,6 +14,7 @@ pub(crate) mod http_context;
 pub(super) mod linker;
 mod links;
 pub(super) mod resolver;
+pub(crate) mod spin;
 mod stream;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -61,6 +62,8 @@ pub(super) struct Http;
 pub(super) struct EgressGrant {
     client: EgressClient,
     links: LinkTable,
+    /// The link for each route of a Spin app.
+    self_routes: BTreeMap<String, Name>,
     caller: (AppId, RevisionNumber),
     data_links: BTreeMap<Name, DataLink>,
     metrics: Arc<ComponentMetrics>,
@@ -131,6 +134,7 @@ impl Capability for Http {
             client,
             caller: (config.component.app.clone(), config.revision),
             links: LinkTable(config.links.clone()),
+            self_routes: config.spin.iter().flat_map(|spin| spin.self_routes.clone()).collect(),
             data_links: buckets.chain(queues).collect(),
             metrics: Arc::clone(&config.metrics),
         }))
@@ -187,6 +191,12 @@ impl WasiHttpHooks for OutboundHttp {
 
     fn send_request(&mut self, mut request: Request<WasiBody>, options: Option<RequestOptions>, _: SendCompletion) -> OutboundResponse {
         let egress = Arc::clone(&self.egress);
+        if !spin::route_to_self(&egress.self_routes, &mut request) {
+            egress.client.drain_in_background(RequestBody::new(request.into_body()));
+            let mut response = Response::new(WasiBody::default());
+            *response.status_mut() = http::StatusCode::NOT_FOUND;
+            return Box::new(async { Ok((response, Box::new(async { Ok(()) }) as SendCompletion)) });
+        }
         if let Some(link) = egress.data_link(&request, &self.log.component().app) {
             if let Some(trace) = &self.trace {
                 propagate_trace(trace, request.headers_mut());

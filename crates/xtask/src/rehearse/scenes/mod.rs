@@ -8,6 +8,7 @@ mod job;
 mod load;
 mod machines;
 mod placement;
+mod registry;
 mod releases;
 mod restore;
 mod secret;
@@ -40,6 +41,7 @@ pub const UPGRADE: &str = "upgrade";
 /// These need preparation before the machines start.
 pub const CERTIFICATES: &str = "certificates";
 pub const JOB: &str = "job";
+pub const REGISTRY: &str = "registry";
 pub const WEBSOCKETS: &str = "websockets";
 
 const SCENES: &[Scene] = &[
@@ -59,6 +61,7 @@ const SCENES: &[Scene] = &[
     script(WEBSOCKETS, "users chat through a release and its undoing", edge::websockets),
     script("cron", "an idle component in JavaScript is called on the minute, and by hand", cron::play),
     script(JOB, "a migration fails and is mended, and 600 tasks run through a drain", job::play),
+    script(REGISTRY, "a Spin app is deployed from a registry, then undone and scaled without it", registry::play),
     script("fair-shares", "components keep apart, and a higher priority gets room on full machines", placement::play),
     script("bad-message", "a message that crashes its handler, among good ones", data::bad_message),
     script("slow-link", "a 1 MiB value and a follower that catches up, at 20 Mbit/s", data::slow_link),
@@ -67,7 +70,6 @@ const SCENES: &[Scene] = &[
     script("node-autoscaling", "a sale needs two more machines, the first order fails, and both go when it is over", autoscale::play),
     script("lost-machine", "the leader of the Stores is lost with its disk, and replaced", machines::lose),
     script("restore", "a backup is restored beside the live cluster", restore::drill),
-    open("registry", "components and Spin apps from an OCI registry"),
     open("postgresql", "Stores and Queues in PostgreSQL"),
 ];
 

@@ -1,0 +1,128 @@
+//! `build` of components: runs the commands on this machine, and finds components that are older than their sources.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    process::Stdio,
+    time::{Duration, Instant, SystemTime},
+};
+
+use model::{
+    Code,
+    app::{Build, Source},
+    id::{AppId, ComponentId},
+    problem::Problem,
+};
+use tokio::process::Command;
+
+use super::documents::Documents;
+use crate::{
+    failure::{Exit, Failure},
+    output::style::Style,
+    terminal::Terminal,
+};
+
+/// Files and directories below one path that are compared: the warning must not delay an apply.
+const ENTRIES_MAX: usize = 20_000;
+
+/// A checkout writes sources and a committed component in any order.
+const CHECKOUT_SPAN: Duration = Duration::from_secs(1);
+
+/// Written by tools, also by the build itself and by tests.
+const GENERATED: [&str; 3] = ["node_modules", "target", "__pycache__"];
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BuildCommand {
+    /// Run through `sh -c`.
+    pub command: String,
+    pub directory: PathBuf,
+}
+
+/// The builds of `documents`.
+pub fn of(documents: &Documents) -> impl Iterator<Item = (ComponentId, BuildCommand)> {
+    with_build(documents)
+        .map(|(id, _, build, directory)| (id, BuildCommand { command: build.command.clone(), directory: directory.join(&build.dir) }))
+}
+
+fn with_build(documents: &Documents) -> impl Iterator<Item = (ComponentId, &Source, &Build, &Path)> {
+    documents.apps.iter().flat_map(|loaded| {
+        loaded.app.spec.components.iter().filter_map(|(name, component)| {
+            Some((loaded.app.id().component(name.clone()), &component.source, component.build.as_ref()?, loaded.directory.as_path()))
+        })
+    })
+}
+
+/// Runs `builds` in their order; a command that several components share runs once.
+///
+/// # Errors
+/// The first command that cannot start or fails. It has printed the reason itself.
+pub async fn run_all(builds: &[(ComponentId, BuildCommand)], terminal: &Terminal) -> Result<(), Failure> {
+    for (index, (name, work)) in builds.iter().enumerate() {
+        if builds[..index].iter().all(|(_, earlier)| earlier != work) {
+            run(name, work, terminal).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The process is killed when the future is dropped.
+async fn run(name: &ComponentId, work: &BuildCommand, terminal: &Terminal) -> Result<(), Failure> {
+    terminal.hint(terminal.err(Style::Dim, &format!("building {name}: {}", work.command)));
+    let start = Instant::now();
+    let mut child = Command::new("sh");
+    // The terminal input belongs to the user, and standard output to the result of the command.
+    child.arg("-c").arg(&work.command).current_dir(&work.directory).stdin(Stdio::null()).stdout(io::stderr()).kill_on_drop(true);
+    let failed = |what: String| Failure::new(Exit::Error, format!("the build of `{name}` {what}"), "");
+    let status = child.status().await.map_err(|error| failed(format!("cannot start in {}: {error}", work.directory.display())))?;
+    if !status.success() {
+        return Err(failed(format!("failed ({status})")));
+    }
+    terminal.hint(terminal.err(Style::Dim, &format!("built {name} in {:.1}s", start.elapsed().as_secs_f64())));
+    Ok(())
+}
+
+/// A warning for each component with a newer file in `build.watch`.
+pub fn outdated(documents: &Documents) -> Vec<(AppId, Problem)> {
+    let warning = |(id, source, build, directory): (ComponentId, &Source, &Build, &Path)| {
+        let (Source::File(from) | Source::Digest { from, .. }) = source else { return None };
+        let (built_at, _) = newest(directory.join(from))?;
+        let (changed_at, path) = build.watch.iter().filter_map(|path| newest(directory.join(&build.dir).join(path))).max()?;
+        let shown = path.strip_prefix(directory).unwrap_or(&path).components().collect::<PathBuf>();
+        let message = format!("`{}` is newer than `{from}`, the source of component `{}`", shown.display(), id.component);
+        let problem = Problem::new(Code::E0216, message).help("run `shoal build`, or apply with --build");
+        (changed_at > built_at + CHECKOUT_SPAN).then_some((id.app, problem))
+    };
+    with_build(documents).filter_map(warning).collect()
+}
+
+/// The file at or below `path` that was changed last.
+fn newest(path: PathBuf) -> Option<(SystemTime, PathBuf)> {
+    let (mut open, mut found) = (vec![path], None);
+    for _ in 0..ENTRIES_MAX {
+        let Some(path) = open.pop() else { break };
+        let Ok(entries) = fs::read_dir(&path) else {
+            found = found.max(path.metadata().and_then(|one| one.modified()).ok().map(|at| (at, path)));
+            continue;
+        };
+        let is_source = |name: &str| !name.starts_with('.') && !GENERATED.contains(&name);
+        open.extend(entries.flatten().filter(|entry| is_source(&entry.file_name().to_string_lossy())).map(|entry| entry.path()));
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_shared_command_runs_once_and_a_failure_ends_the_builds() {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        let build = |name: &str, command: &str| {
+            (format!("shop/{name}").parse().expect("a name"), BuildCommand { command: command.to_owned(), directory: root.path().into() })
+        };
+        let builds = [build("a", "echo 1 >> log"), build("b", "echo 1 >> log"), build("c", "exit 3"), build("d", "echo 2 >> log")];
+        let failure = run_all(&builds, &Terminal::detect(true)).await.expect_err("`c` fails").render(false);
+        assert!(failure.contains("the build of `shop/c` failed (exit status: 3)"), "{failure}");
+        assert_eq!(fs::read_to_string(root.path().join("log")).expect("written"), "1\n");
+    }
+}

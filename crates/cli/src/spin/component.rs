@@ -1,0 +1,252 @@
+//! One component of a Spin app as a component of a manifest.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
+
+use model::{Code, problem::Problem, spin::without_wildcard};
+use serde_json::{Map, Value, json};
+
+use super::{
+    files,
+    variables::{self, Variables, literal},
+};
+
+const NO_SQL: &str = "keep the data in `key_value_stores`, or reach a database server with a client library over tcp://HOST:PORT";
+
+/// Fields that cannot work, each with the way around it.
+const REFUSED: [(&str, &str); 4] = [
+    ("sqlite_databases", NO_SQL),
+    ("ai_models", "call a model over HTTP, and add its host to `allowed_outbound_hosts`"),
+    ("dependencies", "compose them into the component with `wac plug`, and name the result as `source`"),
+    ("allowed_http_hosts", "write `allowed_outbound_hosts`, with a scheme for each host"),
+];
+
+/// Fields that are translated, or that say nothing about how the component runs.
+const KNOWN: [&str; 13] = [
+    "source",
+    "variables",
+    "environment",
+    "files",
+    "exclude_files",
+    "allowed_outbound_hosts",
+    "key_value_stores",
+    "build",
+    "description",
+    "targets",
+    "tool",
+    "profile",
+    "dependencies_inherit_configuration",
+];
+
+/// What the components of an app share, and what they add to it.
+pub(super) struct App<'a> {
+    pub(super) name: String,
+    pub(super) directory: &'a Path,
+    pub(super) variables: Variables,
+    /// The variable with the host of all routes.
+    pub(super) host: &'static str,
+    pub(super) components: Vec<String>,
+    /// Each public route with its component.
+    pub(super) routes: Vec<(String, String)>,
+    pub(super) buckets: BTreeSet<String>,
+    /// The template of each key of the Secret.
+    pub(super) secrets: BTreeMap<String, String>,
+    pub(super) notes: Vec<String>,
+    pub(super) problems: Vec<Problem>,
+}
+
+pub(super) fn entries(table: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    table.as_object().into_iter().flatten()
+}
+
+pub(super) fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+fn texts(list: &Value) -> Vec<&str> {
+    items(list).iter().chain([list]).filter_map(Value::as_str).collect()
+}
+
+pub(super) fn is_empty(value: &Value) -> bool {
+    value.is_null() || *value == json!([]) || *value == json!({})
+}
+
+impl App<'_> {
+    pub(super) fn refuse(&mut self, field: &str, why: &str, help: &str) {
+        self.problems.push(Problem::new(Code::E0215, format!("`{field}` {why}")).help(help));
+    }
+
+    pub(super) fn component(&mut self, id: &str, given: &Value) -> Value {
+        for (field, _) in entries(given).filter(|(field, value)| !KNOWN.contains(&field.as_str()) && !is_empty(value)) {
+            let help = REFUSED.iter().find(|(known, _)| known == field).map_or("remove it", |(_, help)| help);
+            self.refuse(&format!("component.{id}.{field}"), "is not supported", help);
+        }
+        if let Some(site) = self.site(id, given) {
+            return site;
+        }
+        let own: Vec<&String> = self.routes.iter().filter(|(_, to)| to == id).map(|(route, _)| route).collect();
+        let env: Map<_, _> = entries(&given["environment"]).map(|(key, value)| (key.clone(), text_of(value).into())).collect();
+        let mut out =
+            json!({"source": null, "build": self.build(&given["build"]), "env": env, "routes": self.routes(id), "spin": {"routes": own}});
+        out["source"] = self.source(id, &given["source"]);
+        out["files"] = self.files(id, given);
+        for (key, value) in entries(&given["variables"]) {
+            self.setting(id, key, value.as_str().unwrap_or_default(), &mut out);
+        }
+        for label in texts(&given["key_value_stores"]).into_iter().map(|label| label.replace('_', "-")) {
+            out["links"]["store"][&label] = json!({"to": self.name, "bucket": label, "access": "write"});
+            self.buckets.insert(label);
+        }
+        let rules: Vec<String> =
+            texts(&given["allowed_outbound_hosts"]).iter().flat_map(|host| self.outbound(id, host, &mut out)).collect();
+        out["egress"] = if rules.is_empty() { Value::Null } else { json!({"allow": rules}) };
+        without_empty(out)
+    }
+
+    fn source(&mut self, id: &str, source: &Value) -> Value {
+        let text = |field: &str| source[field].as_str();
+        match (source.as_str(), text("url").zip(text("digest")), text("registry").zip(text("package")).zip(text("version"))) {
+            (Some(path), ..) => literal(path).into(),
+            (_, Some((url, digest)), _) => literal(&format!("{url}@{digest}")).into(),
+            (.., Some(((registry, package), version))) => format!("oci://{registry}/{}:{version}", package.replace(':', "/")).into(),
+            _ => {
+                self.refuse(
+                    &format!("component.{id}.source"),
+                    "names no file",
+                    "write a path, {url, digest} or {registry, package, version}",
+                );
+                Value::Null
+            }
+        }
+    }
+
+    /// Nodes serve files themselves, in place of Spin's file server.
+    fn site(&self, id: &str, given: &Value) -> Option<Value> {
+        given["source"]["url"].as_str().filter(|url| url.ends_with("/spin_static_fs.wasm"))?;
+        let [mount] = items(&given["files"]) else { return None };
+        let directory = mount["source"].as_str().filter(|_| mount["destination"] == "/" && is_empty(&given["exclude_files"]))?;
+        let mut out = json!({"source": literal(directory), "routes": self.routes(id)});
+        for route in out["routes"].as_array_mut()?.iter_mut().filter(|route| route["path"] != "/") {
+            route["rewrite"] = "/".into();
+        }
+        for (key, value) in entries(&given["environment"]) {
+            match key.as_str() {
+                "FALLBACK_PATH" => out["env"]["FALLBACK"] = format!("/{}", text_of(value).trim_start_matches('/')).into(),
+                "CACHE_CONTROL" => {
+                    out["routes"].as_array_mut()?.iter_mut().for_each(|route| route["responseHeaders"] = json!({"cache-control": value}));
+                }
+                _ => return None,
+            }
+        }
+        Some(without_empty(out))
+    }
+
+    fn routes(&self, id: &str) -> Vec<Value> {
+        let paths: BTreeSet<_> = self.routes.iter().filter(|(_, to)| to == id).map(|(route, _)| path_of(route)).collect();
+        let route = |(path, exact): (String, bool)| {
+            without_empty(json!({"host": format!("${{var.{}}}", self.host), "path": literal(&path), "exact": exact.then_some(true)}))
+        };
+        paths.into_iter().map(route).collect()
+    }
+
+    fn build(&self, build: &Value) -> Option<Value> {
+        let (commands, dir) = (texts(&build["command"]), build["workdir"].as_str());
+        let directory = self.directory.join(dir.unwrap_or("."));
+        let watch: BTreeSet<String> = texts(&build["watch"]).iter().flat_map(|pattern| files::watched(pattern, &directory)).collect();
+        let command = match commands[..] {
+            [] => return None,
+            [only] => only.to_owned(),
+            _ => commands.iter().map(|command| format!("({command})")).collect::<Vec<_>>().join(" && "),
+        };
+        Some(without_empty(json!({"command": literal(&command), "dir": dir, "watch": watch})))
+    }
+
+    fn files(&mut self, id: &str, given: &Value) -> Value {
+        let mut mounts = Vec::new();
+        for entry in items(&given["files"]) {
+            match files::mounts(entry, &texts(&given["exclude_files"]), self.directory) {
+                Ok(found) => mounts.extend(found.into_iter().filter(|mount| !mounts.contains(mount)).collect::<Vec<_>>()),
+                Err(why) => {
+                    self.refuse(&format!("component.{id}.files"), &format!("cannot be read: {why}"), "correct it, or build the app first")
+                }
+            }
+        }
+        mounts.into()
+    }
+
+    /// A value with a secret in it goes into the Secret.
+    fn setting(&mut self, id: &str, key: &str, template: &str, out: &mut Value) {
+        let is_secret = |name: &str| self.variables.get(name).is_some_and(|variable| variable.is_secret);
+        let has_secret = variables::render(template, literal, |name| (!is_secret(name)).then(String::new)).is_err();
+        let Some(text) = self.with_vars(&format!("component.{id}.variables.{key}"), template) else { return };
+        if !has_secret {
+            out["config"][key] = text.into();
+            return;
+        }
+        let only = text.strip_prefix("${var.").and_then(|rest| rest.strip_suffix('}')).filter(|name| self.variables.contains_key(*name));
+        let name = only.map_or_else(|| format!("{id}_{key}").replace('-', "_"), str::to_owned);
+        out["secrets"][key] = json!({"secret": format!("{}-variables", self.name), "key": name});
+        self.secrets.insert(name, template.to_owned());
+    }
+
+    fn with_vars(&mut self, field: &str, template: &str) -> Option<String> {
+        let text = variables::render(template, literal, |name| self.variables.contains_key(name).then(|| format!("${{var.{name}}}")));
+        text.map_err(|name| self.refuse(field, &format!("uses `{name}`, which is not declared"), "add it to `[variables]`")).ok()
+    }
+
+    /// The egress rules for an allowed host. Hosts of the app itself become links in `out`.
+    fn outbound(&mut self, id: &str, allowed: &str, out: &mut Value) -> Vec<String> {
+        let field = format!("component.{id}.allowed_outbound_hosts");
+        let Some(allowed) = self.with_vars(&field, allowed) else { return Vec::new() };
+        let Some((scheme, authority)) = allowed.trim_end_matches('/').split_once("://") else { return vec![allowed] };
+        let (host, port) = authority.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')).unwrap_or((authority, ""));
+        let called = host.strip_suffix(".spin.internal");
+        for other in self.components.iter().filter(|other| host == "*" || called == Some("*") || called == Some(other.as_str())) {
+            out["links"]["http"][other] = json!({"to": other});
+        }
+        for (route, other) in self.routes.iter().filter(|_| ["self", "self.alt", "*"].contains(&host)) {
+            out["links"]["http"][other] = json!({"to": other});
+            out["spin"]["selfRoutes"][route] = other.as_str().into();
+        }
+        let is_number = port.parse::<u16>().is_ok() || port.starts_with("${var.");
+        let schemes = match scheme {
+            _ if called.is_some() || host == "self" || host == "self.alt" => return Vec::new(),
+            "*" if is_number => vec!["http", "https", "tcp"],
+            "*" => vec!["http", "https"],
+            "redis" | "rediss" | "postgres" | "mysql" | "mqtt" | "mqtts" => {
+                let help = "of Spin's interfaces there are variables and key-value; use a client library over tcp://HOST:PORT";
+                self.refuse(&field, &format!("has {allowed}, which is not supported"), help);
+                return Vec::new();
+            }
+            other => vec![other],
+        };
+        let is_narrowed = host == "*" || !is_number && !port.is_empty();
+        let port = if is_number { format!(":{port}") } else { String::new() };
+        let hosts = if host == "*" { vec!["0.0.0.0/0", "[::/0]"] } else { vec![host] };
+        let rules: Vec<String> =
+            schemes.iter().flat_map(|scheme| hosts.iter().map(|host| format!("{scheme}://{host}{port}")).collect::<Vec<_>>()).collect();
+        if is_narrowed {
+            let rest = "other ports and loopback need rules of their own, in an --overlay";
+            self.notes.push(format!("{allowed} of component `{id}` becomes {}: {rest}", rules.join(", ")));
+        }
+        rules
+    }
+}
+
+/// The path of a manifest that takes all requests of `route`, and whether it is exact.
+pub(super) fn path_of(route: &str) -> (String, bool) {
+    let (prefix, has_wildcard) = without_wildcard(route);
+    let fixed = prefix.split("/:").next().unwrap_or(prefix);
+    (format!("/{}", fixed.trim_matches('/')), !has_wildcard && fixed == prefix)
+}
+
+fn text_of(value: &Value) -> String {
+    literal(&value.as_str().map_or_else(|| value.to_string(), str::to_owned))
+}
+
+pub(super) fn without_empty(mut fields: Value) -> Value {
+    fields.as_object_mut().into_iter().for_each(|fields| fields.retain(|_, value| !is_empty(value)));
+    fields
+}

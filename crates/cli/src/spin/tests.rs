@@ -1,0 +1,94 @@
+//! Spin manifests and what they become.
+
+use std::{collections::BTreeMap, fs, path::Path};
+
+use expect_test::expect;
+
+use super::convert;
+use crate::input::documents::{Documents, FileArgs};
+
+const HEAD: &str = "spin_manifest_version = 2\n[application]\nname = \"My_Shop\"\n";
+
+const SHOP: &str = r#"
+[variables]
+greeting = { default = "Hello" }
+api_host = { required = true }
+token = { required = true, secret = true }
+
+[[trigger.http]]
+route = "/users/:id/..."
+component = "api"
+[[trigger.http]]
+route = "/health"
+component = "api"
+[[trigger.http]]
+route = { private = true }
+component = "queries"
+[[trigger.http]]
+route = "/static/..."
+component = { source = { url = "https://a.example/spin_static_fs.wasm", digest = "sha256:00" }, files = [{ source = "assets", destination = "/" }] }
+
+[component.api]
+source = "api.wasm"
+environment = { PRICE = "${var.none}" }
+key_value_stores = ["default", "my_cache"]
+allowed_outbound_hosts = ["https://{{ api_host }}/", "http://self", "http://queries.spin.internal"]
+files = ["assets/*.txt", { source = "assets", destination = "/all" }]
+exclude_files = ["**/draft.txt"]
+variables = { message = "{{greeting}}, world", key = "{{ token }}", header = "Bearer {{ token }}" }
+build = { command = ["npm install", "npm run build"], watch = ["assets/**/*.txt"] }
+
+[component.queries]
+source = { registry = "r.example", package = "shop:queries", version = "1.0.0" }
+allowed_outbound_hosts = ["https://*.example:*"]
+"#;
+
+fn project(rest: &str) -> tempfile::TempDir {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    fs::create_dir(root.path().join("assets")).expect("made");
+    for (name, text) in [("assets/a.txt", "a"), ("assets/draft.txt", ""), ("spin.toml", &format!("{HEAD}{rest}"))] {
+        fs::write(root.path().join(name), text).expect("written");
+    }
+    root
+}
+
+#[test]
+fn an_app_becomes_an_app_a_store_and_a_secret() {
+    let root = project(SHOP);
+    let converted = convert(&root.path().join("spin.toml"), &format!("{HEAD}{SHOP}")).expect("it can run");
+    expect![[""]].assert_eq(&format!("{}\n{}\n", converted.manifest, converted.notes.join("\n")));
+}
+
+#[test]
+fn variables_come_from_flags_and_from_the_env_file() {
+    let root = project(SHOP);
+    let args = FileArgs { vars: vec!["token=s3".to_owned()], ..FileArgs::single(root.path().join("spin.toml")) };
+    let missing = Documents::load(&args, None).expect_err("`api_host` is required").render(false);
+    assert!(missing.contains("--var api_host=VALUE"), "{missing}");
+    fs::write(root.path().join(".env"), "SPIN_VARIABLE_API_HOST=pay.example\nSPIN_VARIABLE_TOKEN=other\n").expect("written");
+    let documents = Documents::load(&args, None).expect("all have values");
+    let [_, secret, app] = &documents.canonical()[..] else { panic!("{documents:?}") };
+    assert_eq!(secret["spec"]["data"], serde_json::json!({"api_header": "Bearer s3", "token": "s3"}));
+    let api = &app["spec"]["components"]["api"];
+    assert_eq!([&api["egress"]["allow"][0], &api["env"]["PRICE"]], ["https://pay.example:443", "${var.none}"]);
+    assert!(documents.plaintext_secrets().is_empty() && documents.texts.values().all(|text| !text.contains("s3")));
+    let converted = convert(&args.files[0], &format!("{HEAD}{SHOP}")).expect("it can run");
+    assert!(converted.secret_values(&BTreeMap::new()).is_err_and(|problem| problem.help.contains("SPIN_VARIABLE_TOKEN")));
+}
+
+#[test]
+fn what_cannot_work_is_refused_with_its_field() {
+    let app = r#"
+trigger.redis = [{ channel = "a", component = "a" }]
+trigger.http = [
+    { route = "/users/:id/a", component = "a", executor = { type = "wagi" } },
+    { route = "/users/:id/b", component = "b" },
+    { route = "/ok", static_response = { status_code = 200 } },
+]
+component.a = { source = "a.wasm", sqlite_databases = ["default"], ai_models = [], allowed_outbound_hosts = ["redis://localhost"] }
+component.b = { source = "b.wasm", variables = { x = "{{ y }}" }, files = ["gone.txt"], colour = "red" }
+"#;
+    let refusal = |text: &str| convert(Path::new("spin.toml"), text).expect_err("it cannot run").render(false);
+    let text = format!("spin_manifest_version = 2\napplication.name = \"a\"\n{app}");
+    expect![[""]].assert_eq(&[refusal(&text), refusal("spin_manifest_version = \"1\""), refusal("a = 1\nb =")].join("\n"));
+}

@@ -1,0 +1,113 @@
+//! A Spin app as a whole: its triggers, its variables, and the documents that it becomes.
+
+use std::{collections::BTreeMap, path::Path};
+
+use model::{Code, id::Name, problem::Problem};
+use serde_json::{Map, Value, json};
+
+use super::{
+    component::{App, entries, is_empty, items, path_of, without_empty},
+    variables::{self, Variables, environment_name, literal},
+};
+use crate::{input::temporary_app, output::yaml};
+
+/// A Spin app as a manifest.
+#[derive(Debug, Clone)]
+pub struct Converted {
+    /// YAML, without any secret value.
+    pub manifest: String,
+    /// Where it behaves otherwise than in Spin.
+    pub notes: Vec<String>,
+    pub variables: Variables,
+    /// The template of each key of its Secret.
+    pub secrets: BTreeMap<String, String>,
+}
+
+impl Converted {
+    /// The values of its Secret, from `given` variables and the defaults.
+    ///
+    /// # Errors
+    /// E0111 for a variable without a value.
+    pub fn secret_values(&self, given: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Box<Problem>> {
+        let value = |name: &str| given.get(name).cloned().or_else(|| self.variables.get(name)?.default.clone());
+        let missing = |name: String| {
+            let help = format!("set {}, or give --var {name}=VALUE", environment_name(&name));
+            Box::new(Problem::new(Code::E0111, format!("the variable `{name}` has no value")).help(help))
+        };
+        self.secrets
+            .iter()
+            .map(|(key, template)| Ok((key.clone(), variables::render(template, str::to_owned, value).map_err(missing)?)))
+            .collect()
+    }
+}
+
+pub(super) fn translate(given: &Value, directory: &Path) -> Result<Converted, Vec<Problem>> {
+    let name = given["application"]["name"].as_str().filter(|_| given["spin_manifest_version"] == 2).ok_or_else(|| {
+        let help = "it needs `spin_manifest_version = 2` and `[application]` with a `name`; `spin doctor` upgrades version 1";
+        vec![Problem::new(Code::E0215, "this is no Spin manifest of version 2").help(help)]
+    })?;
+    let name: Name = temporary_app::name_for_file(Path::new(&format!("{}.toml", name.replace('/', "-"))));
+    let variables = variables::declared(&given["variables"]);
+    let host = if variables.contains_key("host") { "route-host" } else { "host" };
+    let (components, routes, buckets, secrets, notes, problems) = Default::default();
+    let mut app = App { name: name.to_string(), directory, variables, host, components, routes, buckets, secrets, notes, problems };
+    let mut specs: Map<String, Value> = entries(&given["component"]).map(|(id, spec)| (id.clone(), spec.clone())).collect();
+    read_triggers(&mut app, given, &mut specs);
+    app.components = specs.keys().cloned().collect();
+    let components: Map<String, Value> = specs.iter().map(|(id, spec)| (id.clone(), app.component(id, spec))).collect();
+    if !app.problems.is_empty() {
+        return Err(app.problems);
+    }
+    let manifest = documents(&app, &components).iter().map(yaml::to_yaml).collect::<Vec<_>>().join("\n---\n");
+    Ok(Converted { manifest, notes: app.notes, variables: app.variables, secrets: app.secrets })
+}
+
+/// Collects the routes, and adds components that are written inside a trigger to `specs`.
+fn read_triggers(app: &mut App<'_>, given: &Value, specs: &mut Map<String, Value>) {
+    for (kind, _) in entries(&given["trigger"]).filter(|(kind, _)| *kind != "http") {
+        let help = match kind.as_str() {
+            "cron" | "command" => "make it a Job, or give an HTTP component `triggers.cron`",
+            _ => "let an HTTP component consume a Queue with `triggers.messages`",
+        };
+        app.refuse(&format!("trigger.{kind}"), "is not supported", help);
+    }
+    let base = given["application"]["trigger"]["http"]["base"].as_str().unwrap_or_default().trim_end_matches('/');
+    for (index, trigger) in items(&given["trigger"]["http"]).iter().enumerate() {
+        let is_usual =
+            |field: &str, value: &Value| ["id", "route", "component"].contains(&field) || is_empty(value) || value["type"] == "http";
+        for (field, _) in entries(trigger).filter(|(field, value)| !is_usual(field, value)) {
+            app.refuse(&format!("trigger.http[{index}].{field}"), "is not supported", "answer from a component of `wasi:http`");
+        }
+        let id =
+            trigger["component"].as_str().or_else(|| trigger["id"].as_str()).map_or_else(|| format!("http-{}", index + 1), str::to_owned);
+        if trigger["component"].is_object() {
+            specs.insert(id.clone(), trigger["component"].clone());
+        } else if !specs.contains_key(&id) && trigger["static_response"].is_null() {
+            app.refuse(&format!("trigger.http[{index}].component"), "names no component of the app", "correct the name");
+        }
+        let Some(route) = trigger["route"].as_str().map(|route| format!("{base}/{}", route.trim_start_matches('/'))) else { continue };
+        if let Some((other, _)) = app.routes.iter().find(|(other, to)| *to != id && path_of(other) == path_of(&route)) {
+            let why = format!("is {route}, and {other} of another component begins the same before its first parameter");
+            app.refuse(&format!("trigger.http[{index}].route"), &why, "give each component a prefix of its own");
+        }
+        app.routes.push((route, id));
+    }
+}
+
+fn documents(app: &App<'_>, components: &Map<String, Value>) -> Vec<Value> {
+    let document =
+        |kind: &str, name: &str, spec: Value| json!({"apiVersion": "shoal.dev/v1", "kind": kind, "metadata": {"name": name}, "spec": spec});
+    let buckets: Map<_, _> = app.buckets.iter().map(|bucket| (bucket.clone(), json!({}))).collect();
+    let secrets: Map<_, _> = app.secrets.keys().map(|key| (key.clone(), json!({"fromEnv": environment_name(key)}))).collect();
+    let mut vars = json!({app.host: {"default": format!("{}.localhost", app.name)}});
+    // A secret is declared only where the manifest itself needs it: in a host.
+    let text = json!(components).to_string();
+    for (name, variable) in
+        app.variables.iter().filter(|(name, variable)| !variable.is_secret || text.contains(&format!("${{var.{name}}}")))
+    {
+        vars[name] = without_empty(json!({"default": variable.default}));
+    }
+    let store = (!buckets.is_empty()).then(|| document("Store", &app.name, json!({"buckets": buckets})));
+    let secret = (!secrets.is_empty()).then(|| document("Secret", &format!("{}-variables", app.name), json!({"data": secrets})));
+    store.into_iter().chain(secret).chain([document("App", &literal(&app.name), json!({"vars": vars, "components": components}))]).collect()
+}

@@ -1,0 +1,278 @@
+//! Where components come from: builds, registries, web servers, signatures, and Spin apps.
+
+use std::{
+    fs,
+    io::{Read as _, Write as _},
+    net::TcpStream,
+    path::Path,
+    process::Command,
+    time::{Duration, SystemTime},
+};
+
+use cluster_tests::{
+    guest,
+    node::{CommandOutput, Node},
+    raw,
+    registry::{self, Registry},
+};
+use model::id::Digest;
+use serde_json::{Value, json};
+
+/// A node, and the command line of a user with a cache and logins of their own.
+struct User {
+    node: Node,
+    docker: std::path::PathBuf,
+}
+
+impl User {
+    async fn with_logins(docker: &Path) -> Self {
+        Self { node: Node::start().await, docker: docker.to_owned() }
+    }
+
+    fn run(&self, words: &str) -> CommandOutput {
+        let mut command = self.node.command(&words.split(' ').collect::<Vec<_>>());
+        command.env("DOCKER_CONFIG", &self.docker).env("XDG_CACHE_HOME", self.path("cache")).output().expect("shoal runs").into()
+    }
+
+    fn path(&self, name: &str) -> std::path::PathBuf {
+        self.node.data().with_file_name(name)
+    }
+
+    /// Applies the app `web` from `source`.
+    fn apply(&self, source: &str) -> CommandOutput {
+        self.node.write("app.yaml", &app(source, ""));
+        self.run("apply --no-gate")
+    }
+
+    fn push(&self, name: &str, reference: &str) -> String {
+        self.run(&format!("push {} {reference}", guest(name).display())).expect(0).out.trim().to_owned()
+    }
+
+    fn tool(&self, words: &str) {
+        let mut words = words.split(' ');
+        let mut command = Command::new(words.next().expect("a program"));
+        command
+            .args(words)
+            .current_dir(self.path(""))
+            .env("HOME", self.path(""))
+            .env("DOCKER_CONFIG", &self.docker)
+            .env("COSIGN_PASSWORD", "");
+        CommandOutput::from(command.output().expect("it runs")).expect(0);
+    }
+
+    async fn get(&self, host: &str, path: &str) -> String {
+        let answer = raw::get(&self.node.http, host, path).await.expect("an answer");
+        format!("{} {}", answer.status, answer.body)
+    }
+}
+
+fn app(source: &str, fields: &str) -> String {
+    let web = format!("{{source: \"{source}\", routes: [{{host: web.localhost}}], {fields}}}");
+    format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: web}}, spec: {{components: {{web: {web}}}}}}}")
+}
+
+fn says(text: &str, part: &str) {
+    assert!(text.contains(part), "`{part}` is not in:\n{text}");
+}
+
+fn respond(stream: &mut TcpStream, head: &str, body: &[u8]) -> std::io::Result<()> {
+    write!(stream, "HTTP/1.1 {head}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", body.len())?;
+    stream.write_all(body)
+}
+
+fn layer(media_type: &str, bytes: &[u8]) -> Value {
+    json!({"mediaType": media_type, "digest": Digest::of(bytes).to_string(), "size": bytes.len()})
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn apply_builds_or_warns_and_prints_json() {
+    let user = User::with_logins(Path::new("none")).await;
+    let build = format!("build: {{command: \"echo building; cp {} web.wasm\", watch: [main.rs]}}", guest("hello").display());
+    user.node.write("app.yaml", &app("./web.wasm", &build));
+    let source = user.node.write("main.rs", "");
+    let printed: Value = serde_json::from_str(&user.run("apply --build -o json").expect(0).out).expect("JSON alone");
+    assert_eq!(json!([printed["exitCode"], printed["objects"][0]["outcome"], printed["objects"][0]["exitCode"]]), json!([0, "created", 0]));
+
+    let age =
+        |path: &Path, seconds| fs::File::open(path).and_then(|file| file.set_modified(SystemTime::now() - Duration::from_secs(seconds)));
+    age(&user.path("web.wasm"), 120).and_then(|()| age(&source, 60)).expect("aged");
+    says(&user.run("apply").expect(0).err, "`main.rs` is newer than `./web.wasm`");
+    user.run("build").expect(0);
+    assert!(!user.run("apply").expect(0).err.contains("E0216"));
+    says(&user.run("build -c api").expect(6).err, "name one of web");
+
+    fs::create_dir(user.path("site")).and_then(|()| fs::write(user.path("site/index.html"), "page")).expect("written");
+    user.node.write("app.yaml", &app("./site", ""));
+    user.run("plan --out plan.json").expect(2);
+    user.run("apply --plan plan.json --no-gate").expect(0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pushes_and_pulls_and_undoes_without_the_registry() {
+    let Some(registry) = Registry::start().await.filter(|_| registry::is_installed("skopeo")) else { return };
+    let (mut user, host) = (User::with_logins(&registry.login("wrong")).await, registry.host.clone());
+    let tag = format!("oci://{host}/shop/web:1");
+    says(&user.apply(&tag).expect(1).err, "does not let `ana` pull shop/web");
+    user.docker = registry.login("secret");
+    says(&user.apply(&tag).expect(1).err, "has no `1` of shop/web");
+
+    let pinned = user.push("hello", &tag);
+    let copy = format!("skopeo copy --insecure-policy --src-tls-verify=false --src-creds ana:secret docker://{host}/shop/web:1 dir:copy");
+    user.tool(&copy);
+    let hello = fs::read(guest("hello")).expect("the guest");
+    assert_eq!(fs::read(user.path("copy").join(Digest::of(&hello).hex())).expect("skopeo has the layer"), hello);
+    user.node.write("app.yaml", &app(&tag, ""));
+    says(&user.run("plan --out plan.json").expect(2).err, &pinned);
+    user.run("apply --plan plan.json").expect(0);
+    says(&user.run("describe app web").out, &pinned);
+    let first = user.get("web.localhost", "/").await;
+    says(&first, "200 ");
+
+    user.run("plan --out plan.json").expect(0);
+    user.push("echo", &tag);
+    says(&user.run("apply --plan plan.json").expect(1).err, "has moved");
+    says(&user.apply(&tag).expect(0).err, "web changed (r2)");
+    drop(registry);
+    user.run("rollout undo app/web").expect(0);
+    cluster_tests::eventually("the first revision", || async { (user.get("web.localhost", "/").await == first).then_some(()) }).await;
+    user.apply(&pinned).expect(0);
+    says(&user.apply(&tag).expect(1).err, "E0214");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_demands_signatures_of_cosign() {
+    let Some(registry) = Registry::start().await.filter(|_| registry::is_installed("cosign")) else { return };
+    let user = User::with_logins(&registry.login("secret")).await;
+    let [old, bundled, simple] = ["lean", "hello", "echo"].map(|name| user.push(name, &format!("oci://{}/{name}:1", registry.host)));
+    user.apply(&old).expect(0);
+    ["ours", "theirs"].iter().for_each(|key| user.tool(&format!("cosign generate-key-pair --output-key-prefix {key}")));
+    let sign = |key: &str, reference: &str, is_bundle: bool| {
+        let flags = format!("--use-signing-config=false --tlog-upload=false --new-bundle-format={is_bundle}");
+        user.tool(&format!("cosign sign -y --key {key}.key {flags} {}", reference.trim_start_matches("oci://")));
+    };
+    let cluster = |key: &str| json!({"apiVersion": "shoal.dev/v1", "kind": "Cluster", "metadata": {"name": "cluster"}, "spec": {"signatures": [{"key": key, "namespaces": ["default"]}]}});
+    says(&user.node.apply(&cluster("ssh-ed25519 AAAA").to_string()).expect(1).err, "no public ECDSA P-256 key");
+    user.node.apply(&cluster(&fs::read_to_string(user.path("ours.pub")).expect("the key")).to_string()).expect(0);
+
+    says(&user.apply(&guest("hello").display().to_string()).expect(7).err, "has no signature");
+    user.node.write("other.yaml", &app(&guest("hello").display().to_string(), "").replace("web.localhost", "other.localhost"));
+    user.run("apply other.yaml -n other").expect(0);
+    sign("theirs", &bundled, true);
+    says(&user.apply(&bundled).expect(7).err, "is signed with another key");
+    user.run("plan").expect(7);
+    sign("ours", &bundled, true);
+    user.apply(&bundled).expect(0);
+    sign("ours", &simple, false);
+    user.apply(&simple).expect(0);
+    user.apply(&old).expect(0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bad_download_is_an_error_and_deploys_nothing() {
+    let wasm = fs::read(guest("lean")).expect("the guest");
+    let (digest, served) = (Digest::of(&wasm), wasm.clone());
+    let storage =
+        registry::scripted(move |_, head, stream| respond(stream, "200 OK", if head.contains("authorization") { b"" } else { &served }));
+    let file = storage.clone();
+    let host = registry::scripted(move |own, head, stream| {
+        let path = head.split(' ').nth(1).unwrap_or_default();
+        let media_type = if path.contains("/image/") { "application/vnd.oci.image.layer.v1.tar+gzip" } else { "application/wasm" };
+        match path {
+            _ if path.starts_with("/token") && head.contains("authorization: basic") => respond(stream, "200 OK", br#"{"token": "t"}"#),
+            _ if !head.contains("bearer t") => {
+                respond(stream, &format!("401 No\r\nwww-authenticate: Bearer realm=\"http://{own}/token\""), b"")
+            }
+            _ if path.contains("/silent/") => stream.read(&mut [0]).map(drop),
+            _ if path.contains("/manifests/") => {
+                respond(stream, "200 OK", json!({"layers": [layer(media_type, &wasm)]}).to_string().as_bytes())
+            }
+            _ if path.contains("/damaged/") => respond(stream, "200 OK", &wasm[1..]),
+            _ if path.contains("/endless/") => {
+                stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").and_then(|()| (0..1 << 20).try_for_each(|_| stream.write_all(&[0; 4096])))
+            }
+            _ => respond(stream, &format!("307 There\r\nlocation: http://{storage}/blob"), b""),
+        }
+    });
+    let logins = tempfile::tempdir().expect("a temporary directory");
+    let user = User::with_logins(logins.path()).await;
+    says(&user.apply(&format!("oci://{host}/good")).expect(1).err, "wants a login to pull good");
+    registry::write_login(logins.path(), &host, "secret");
+    for (source, cause) in [
+        (format!("oci://{host}/image"), "is a container image"),
+        (format!("oci://{host}/silent"), "does not answer in time"),
+        (format!("oci://{host}/damaged"), "has sent the bytes of"),
+        (format!("oci://{host}/endless"), "has sent more bytes than it has"),
+        (format!("oci://{host}/good@{digest}"), "has sent the bytes of"),
+        (format!("http://{file}/web.wasm@{}", Digest::of(b"")), "has sent the bytes of"),
+        ("http://files.example/web.wasm".to_owned(), "use https://"),
+    ] {
+        says(&user.apply(&source).expect(1).err, cause);
+    }
+    user.run("get app web").expect(6);
+    user.apply(&format!("http://{file}/web.wasm?token=s3")).expect(0);
+    assert!(!user.run("get app web -o yaml").expect(0).out.contains("s3"));
+    user.apply(&format!("oci://{host}/good")).expect(0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_spin_app_runs_from_its_manifest() {
+    let user = User::with_logins(Path::new("none")).await;
+    let manifest = format!(
+        r#"spin_manifest_version = 2
+application.name = "shop"
+variables = {{ greeting = {{ default = "hello" }}, token = {{ required = true, secret = true }} }}
+trigger.http = [
+    {{ route = "/...", component = "front" }},
+    {{ route = "/settings/:id", component = "settings" }},
+    {{ route = {{ private = true }}, component = "queries" }},
+    {{ route = "/static/...", component = "files" }},
+]
+component.front = {{ source = {:?}, allowed_outbound_hosts = ["http://self", "http://queries.spin.internal"] }}
+component.settings = {{ source = {:?}, key_value_stores = ["default"], variables = {{ message = "{{{{ greeting }}}} there", key = "{{{{ token }}}}" }} }}
+component.queries = {{ source = {:?} }}
+component.files = {{ source = {{ url = "https://a.example/spin_static_fs.wasm", digest = "sha256:0" }}, files = [{{ source = "www", destination = "/" }}] }}
+"#,
+        guest("caller"),
+        guest("settings"),
+        guest("hello")
+    );
+    user.node.write("spin.toml", &manifest);
+    fs::create_dir(user.path("www")).and_then(|()| fs::write(user.path("www/a.txt"), "a file")).expect("written");
+    says(&user.run("apply").expect(1).err, "set SPIN_VARIABLE_TOKEN");
+    user.run("apply --var token=s3 --var greeting=moin").expect(0);
+    says(&user.get("shop.localhost", "/?url=http://self.alt/settings/1").await, "moin there");
+    says(&user.get("shop.localhost", "/?url=http://queries.spin.internal/").await, "200 ");
+    assert_eq!(user.get("shop.localhost", "/static/a.txt").await, "200 a file");
+
+    user.node.write("app.yaml", &user.run("convert").expect(0).out);
+    let mut plan = user.node.command(&["plan", "--var", "greeting=moin"]);
+    CommandOutput::from(plan.env("SPIN_VARIABLE_TOKEN", "s3").output().expect("shoal runs")).expect(0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_spin_app_runs_from_a_registry() {
+    let [reader, hello] = ["reader", "hello"].map(|name| fs::read(guest(name)).expect("the guest"));
+    let source = |bytes: &[u8]| json!({"content_type": "application/wasm", "digest": Digest::of(bytes).to_string()});
+    let trigger = |id: &str, route: &str| json!({"id": id, "trigger_type": "http", "trigger_config": {"component": id, "route": route}});
+    let files = json!([{"inline": "c21hbGw", "path": "a.txt"}, {"digest": Digest::of(b"large").to_string(), "path": "docs/b.txt"}]);
+    let locked = json!({
+        "spin_lock_version": 1,
+        "metadata": {"name": "shop"},
+        "triggers": [trigger("reader", "/..."), trigger("hello", "/hello")],
+        "components": [{"id": "reader", "source": source(&reader), "files": files}, {"id": "hello", "source": source(&hello)}],
+    });
+    let kinds =
+        ["fermyon.spin.application.v1+config", "wasm.content.layer.v1+wasm", "wasm.content.layer.v1+wasm", "wasm.content.layer.v1+data"];
+    let blobs = [locked.to_string().into_bytes(), reader, hello, b"large".to_vec()];
+    let layers: Vec<Value> = kinds.iter().zip(&blobs).map(|(kind, bytes)| layer(&format!("application/vnd.{kind}"), bytes)).collect();
+    let manifest = json!({"layers": layers}).to_string().into_bytes();
+    let host = registry::scripted(move |_, head, stream| {
+        respond(stream, "200 OK", blobs.iter().find(|blob| head.contains(&Digest::of(blob).hex())).unwrap_or(&manifest))
+    });
+    let user = User::with_logins(Path::new("none")).await;
+    user.run(&format!("apply oci://{host}/shop:1 --var host=shop.example")).expect(0);
+    says(&user.get("shop.example", "/?read=/a.txt").await, "small");
+    says(&user.get("shop.example", "/?read=/docs/b.txt").await, "large");
+    says(&user.apply(&format!("oci://{host}/shop:1")).expect(1).err, "one of #reader, #hello");
+    user.apply(&format!("oci://{host}/shop:1#hello")).expect(0);
+}
