@@ -15,3 +15,4 @@ mod sockets;
 mod support;
 mod tasks;
 mod wasi_03;
+mod worlds;
