@@ -17,29 +17,101 @@ const PLACEHOLDER: &str = "NAME";
 /// Cargo uses directories with these names and rejects them as package names.
 const RESERVED_BY_CARGO: [&str; 4] = ["build", "deps", "examples", "incremental"];
 
-const RUST: &[(&str, &str)] = &[
+/// Paths in the project, with their text.
+type Files = &'static [(&'static str, &'static str)];
+
+const RUST: Files = &[
     ("Cargo.toml", include_str!("../../templates/rust/package.toml")),
     ("rust-toolchain.toml", include_str!("../../templates/rust/toolchain.toml")),
     ("src/main.rs", include_str!("../../templates/rust/main.rs")),
-    ("app.yaml", include_str!("../../templates/rust/app.yaml")),
     ("README.md", include_str!("../../templates/rust/README.md")),
+    ("app.yaml", include_str!("../../templates/rust/app.yaml")),
+    ("build.sh", include_str!("../../templates/rust/build.sh")),
     (".gitignore", include_str!("../../templates/rust/gitignore")),
 ];
 
-const JAVASCRIPT: &[(&str, &str)] = &[
+const JAVASCRIPT: Files = &[
     ("package.json", include_str!("../../templates/javascript/package.json")),
-    ("app.js", include_str!("../../templates/javascript/app.js")),
-    ("greet.js", include_str!("../../templates/javascript/greet.js")),
-    ("greet.test.js", include_str!("../../templates/javascript/greet.test.js")),
-    ("wit/world.wit", include_str!("../../templates/javascript/wit/world.wit")),
-    ("wit/deps/cli.wit", include_str!("../../templates/javascript/wit/deps/cli.wit")),
-    ("wit/deps/clocks.wit", include_str!("../../templates/javascript/wit/deps/clocks.wit")),
-    ("wit/deps/http.wit", include_str!("../../templates/javascript/wit/deps/http.wit")),
-    ("wit/deps/io.wit", include_str!("../../templates/javascript/wit/deps/io.wit")),
-    ("app.yaml", include_str!("../../templates/javascript/app.yaml")),
+    ("src/app.js", include_str!("../../templates/javascript/app.js")),
+    ("src/app.test.js", include_str!("../../templates/javascript/app.test.js")),
     ("README.md", include_str!("../../templates/javascript/README.md")),
+];
+
+const TYPESCRIPT: Files = &[
+    ("package.json", include_str!("../../templates/typescript/package.json")),
+    ("tsconfig.json", include_str!("../../templates/typescript/tsconfig.json")),
+    ("src/app.ts", include_str!("../../templates/typescript/app.ts")),
+    ("src/app.test.ts", include_str!("../../templates/typescript/app.test.ts")),
+    ("README.md", include_str!("../../templates/typescript/README.md")),
+];
+
+/// What JavaScript and TypeScript share.
+const NPM_BUILD: Files = &[
+    ("tools/build.js", include_str!("../../templates/javascript/build.js")),
+    ("tools/host.js", include_str!("../../templates/javascript/host.js")),
+    ("app.yaml", include_str!("../../templates/javascript/app.yaml")),
+    ("build.sh", include_str!("../../templates/javascript/build.sh")),
     (".gitignore", include_str!("../../templates/javascript/gitignore")),
 ];
+
+const PYTHON: Files = &[
+    ("requirements.txt", include_str!("../../templates/python/requirements.txt")),
+    ("src/app.py", include_str!("../../templates/python/app.py")),
+    ("src/host.py", include_str!("../../templates/python/host.py")),
+    ("tests/test_app.py", include_str!("../../templates/python/test_app.py")),
+    ("tools/component.py", include_str!("../../templates/python/component.py")),
+    ("README.md", include_str!("../../templates/python/README.md")),
+    ("app.yaml", include_str!("../../templates/python/app.yaml")),
+    ("build.sh", include_str!("../../templates/python/build.sh")),
+    (".gitignore", include_str!("../../templates/python/gitignore")),
+];
+
+const GO: Files = &[
+    ("go.mod", include_str!("../../templates/go/go.mod")),
+    ("src/main.go", include_str!("../../templates/go/main.go")),
+    ("src/main_test.go", include_str!("../../templates/go/main_test.go")),
+    ("src/host/host.go", include_str!("../../templates/go/host.go")),
+    ("src/host/host_bindings_wasip1.go", include_str!("../../templates/go/host_bindings_wasip1.go")),
+    ("src/host/host_http_wasip1.go", include_str!("../../templates/go/host_http_wasip1.go")),
+    ("tools/package.json", include_str!("../../templates/go/package.json")),
+    ("tools/link.mjs", include_str!("../../templates/go/link.mjs")),
+    ("README.md", include_str!("../../templates/go/README.md")),
+    ("app.yaml", include_str!("../../templates/go/app.yaml")),
+    ("build.sh", include_str!("../../templates/go/build.sh")),
+    (".gitignore", include_str!("../../templates/go/gitignore")),
+];
+
+/// The worlds for WASI 0.2. Rust needs none: its target and `wstd` bring the same interfaces.
+const WIT: Files = &[
+    ("wit/shoal.wit", include_str!("../../../../wit/0.2/shoal.wit")),
+    ("wit/deps/cli.wit", include_str!("../../../../wit/0.2/deps/cli.wit")),
+    ("wit/deps/clocks.wit", include_str!("../../../../wit/0.2/deps/clocks.wit")),
+    ("wit/deps/filesystem.wit", include_str!("../../../../wit/0.2/deps/filesystem.wit")),
+    ("wit/deps/http.wit", include_str!("../../../../wit/0.2/deps/http.wit")),
+    ("wit/deps/io.wit", include_str!("../../../../wit/0.2/deps/io.wit")),
+    ("wit/deps/random.wit", include_str!("../../../../wit/0.2/deps/random.wit")),
+    ("wit/deps/sockets.wit", include_str!("../../../../wit/0.2/deps/sockets.wit")),
+];
+
+/// A program that a build needs. The `build.sh` of the project prints the same advice.
+struct Tool {
+    program: &'static str,
+    advice: &'static str,
+}
+
+const CARGO: Tool = Tool { program: "cargo", advice: "Rust is needed: `curl -sSf https://sh.rustup.rs | sh`, or see https://rustup.rs" };
+const NPM: Tool = Tool {
+    program: "npm",
+    advice: "Node.js 20 or later with npm is needed: `brew install node`, `sudo apt install nodejs npm`, or see https://nodejs.org",
+};
+const PYTHON3: Tool = Tool {
+    program: "python3",
+    advice: "Python 3.10 or later with venv is needed: `brew install python`, `sudo apt install python3-venv`, or see https://www.python.org",
+};
+const GO_COMPILER: Tool = Tool {
+    program: "go",
+    advice: "Go 1.24 or later is needed: `brew install go`, `sudo snap install go --classic`, or see https://go.dev/dl",
+};
 
 #[derive(Debug, Args)]
 pub struct NewArgs {
@@ -55,28 +127,41 @@ pub struct NewArgs {
 enum Language {
     Rust,
     Javascript,
+    Typescript,
+    Python,
+    Go,
 }
 
 impl Language {
-    fn files(self) -> &'static [(&'static str, &'static str)] {
-        match self {
-            Self::Rust => RUST,
-            Self::Javascript => JAVASCRIPT,
-        }
+    /// The paths and texts of the project `name`.
+    fn files(self, name: &str) -> Vec<(&'static str, String)> {
+        let (templates, wit): (&[Files], Files) = match self {
+            Self::Rust => (&[RUST], &[]),
+            Self::Javascript => (&[JAVASCRIPT, NPM_BUILD], WIT),
+            Self::Typescript => (&[TYPESCRIPT, NPM_BUILD], WIT),
+            Self::Python => (&[PYTHON], WIT),
+            Self::Go => (&[GO], WIT),
+        };
+        let named = templates.iter().copied().flatten().map(|(path, text)| (*path, text.replace(PLACEHOLDER, name)));
+        // WASI's comments have the placeholder in words such as ENAMETOOLONG.
+        named.chain(wit.iter().map(|(path, text)| (*path, (*text).to_owned()))).collect()
     }
 
-    /// The build tool and where to get it.
-    fn tool(self) -> (&'static str, &'static str) {
+    fn tools(self) -> &'static [Tool] {
         match self {
-            Self::Rust => ("cargo", "Rust: https://rustup.rs"),
-            Self::Javascript => ("npm", "Node.js 20 or later: https://nodejs.org"),
+            Self::Rust => &[CARGO],
+            Self::Javascript | Self::Typescript => &[NPM],
+            Self::Python => &[PYTHON3],
+            Self::Go => &[GO_COMPILER, NPM],
         }
     }
 
     fn first_build(self) -> &'static str {
         match self {
             Self::Rust => "the first build takes a minute or two",
-            Self::Javascript => "the first build fetches 390 MB of tools from npm, and each takes about half a minute",
+            Self::Javascript | Self::Typescript => "the first build fetches 400 MB of tools from npm, and each takes about 20 s",
+            Self::Python => "the first build fetches 120 MB of tools from PyPI, and each takes about 20 s",
+            Self::Go => "the first build fetches 340 MB of tools from npm and takes a minute",
         }
     }
 }
@@ -90,9 +175,8 @@ pub fn run(args: &NewArgs, session: &Session) -> Outcome {
     write(Path::new(name), name, language)?;
     let terminal = &session.terminal;
     terminal.hint(format!("{name}/ has a component, its test and its app.yaml; {}", language.first_build()));
-    let (program, from) = language.tool();
-    if !is_installed(program) {
-        terminal.hint(format!("`{program}` is not installed here; it comes with {from}"));
+    for Tool { program, advice } in language.tools().iter().filter(|tool| !is_installed(tool.program)) {
+        terminal.hint(format!("`{program}` is not installed here. {advice}"));
     }
     terminal.hint(format!("next: cd {name} && shoal dev"));
     Ok(Exit::Done)
@@ -100,16 +184,16 @@ pub fn run(args: &NewArgs, session: &Session) -> Outcome {
 
 /// Writes all files of the project, or none when one of them exists.
 fn write(directory: &Path, name: &str, language: Language) -> Result<(), Failure> {
-    let files = language.files();
+    let files = language.files(name);
     if let Some(taken) = files.iter().map(|(path, _)| directory.join(path)).find(|path| path.symlink_metadata().is_ok()) {
         let message = format!("{} exists, so nothing was written", taken.display());
         return Err(Failure::new(Exit::Error, message, "choose another name, or move the file away"));
     }
-    for (path, template) in files {
+    for (path, text) in files {
         let path = directory.join(path);
         let write = || {
             fs::create_dir_all(path.parent().unwrap_or(directory))?;
-            fs::File::create_new(&path)?.write_all(template.replace(PLACEHOLDER, name).as_bytes())
+            fs::File::create_new(&path)?.write_all(text.as_bytes())
         };
         write().with_context(|| format!("writing {}", path.display()))?;
     }
@@ -137,10 +221,24 @@ mod tests {
             assert_eq!(app.id().to_string(), "shop");
             let build = component.build.as_ref().expect("it is built");
             assert!(build.watch.iter().all(|path| project.join(path).exists()), "{build:?}");
-            for (path, _) in language.files() {
+            for (path, _) in language.files("shop").into_iter().filter(|(path, _)| !path.starts_with("wit/")) {
                 let text = fs::read_to_string(project.join(path)).expect("written");
                 assert!(!text.contains(PLACEHOLDER), "{path}");
             }
+        }
+    }
+
+    #[test]
+    fn build_without_toolchain_says_how_to_install_it() {
+        for language in Language::value_variants() {
+            let project = tempfile::tempdir().expect("a temporary directory");
+            write(project.path(), "shop", *language).expect("written");
+            let script = fs::read_to_string(project.path().join("build.sh")).expect("written");
+            assert!(language.tools().iter().all(|tool| script.contains(tool.advice)), "{language:?}");
+            let mut build = std::process::Command::new("/bin/sh");
+            let output = build.arg("build.sh").current_dir(project.path()).env("PATH", project.path()).output().expect("a shell");
+            let said = String::from_utf8_lossy(&output.stderr);
+            assert_eq!((output.status.code(), said.trim_end()), (Some(127), language.tools()[0].advice));
         }
     }
 

@@ -1,19 +1,28 @@
-// An HTTP server that answers JSON with JSON. Put your logic into greet.js.
-import { getEnvironment } from "wasi:cli/environment@0.2.10";
-import { greet } from "./greet.js";
+// An HTTP server that answers JSON with JSON. The default export is anything with `fetch(request)`.
+import { Hono } from "hono";
 
-addEventListener("fetch", (event) => event.respondWith(answer(event.request)));
+// Set by `env` in app.yaml.
+const greet = (name) => ({ message: `${process.env.GREETING ?? "Hello"}, ${name}!` });
 
-async function answer(request) {
-  let question = { name: "world" };
-  if (request.method !== "GET" && request.method !== "HEAD") {
-    try {
-      question = await request.json();
-    } catch (error) {
-      return Response.json({ message: `invalid JSON: ${error.message}` }, { status: 400 });
-    }
+const app = new Hono();
+
+app.get("/", (c) => c.json(greet("world")));
+
+app.post("/", async (c) => {
+  const question = await c.req.json().catch(() => null);
+  if (typeof question?.name !== "string") {
+    return c.json({ message: 'expected JSON like {"name": "Ada"}' }, 400);
   }
-  // Set by `env` in app.yaml.
-  const { GREETING = "Hello" } = Object.fromEntries(getEnvironment());
-  return Response.json(greet(GREETING, question));
-}
+  return c.json(greet(question.name));
+});
+
+// `counters` is the link to the Store in app.yaml.
+app.post("/visits", async (c) => {
+  const response = await fetch("http://counters.internal/visits?add=1", { method: "POST" });
+  if (!response.ok) {
+    throw new Error(`the Store answered ${response.status}: ${await response.text()}`);
+  }
+  return c.json({ visits: await response.json() });
+});
+
+export default app;

@@ -6,7 +6,17 @@ spec:
     web:
       source: ./app.wasm
       build:
-        command: (test -d node_modules || npm install --no-audit --no-fund) && npm run build
-        watch: [app.js, greet.js, package.json]
+        command: sh build.sh
+        watch: [src, package.json]
       env: {GREETING: Hello}
+      links:
+        store:
+          counters: {to: NAME, bucket: counters, access: write}
       routes: [{host: NAME.localhost}]
+---
+apiVersion: shoal.dev/v1
+kind: Store
+metadata: {name: NAME}
+spec:
+  buckets:
+    counters: {maxBytes: 1Mi}

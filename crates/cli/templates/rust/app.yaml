@@ -6,7 +6,17 @@ spec:
     web:
       source: ./target/wasm32-wasip2/release/NAME.wasm
       build:
-        command: cargo build --release --target wasm32-wasip2 --target-dir target
+        command: sh build.sh
         watch: [src, Cargo.toml]
       env: {GREETING: Hello}
+      links:
+        store:
+          counters: {to: NAME, bucket: counters, access: write}
       routes: [{host: NAME.localhost}]
+---
+apiVersion: shoal.dev/v1
+kind: Store
+metadata: {name: NAME}
+spec:
+  buckets:
+    counters: {maxBytes: 1Mi}

@@ -1,7 +1,7 @@
 //! An HTTP server that answers JSON with JSON. Put your logic into `greet`.
 
 use serde::{Deserialize, Serialize};
-use wstd::http::{Body, Error, Method, Request, Response, StatusCode};
+use wstd::http::{Body, Client, Error, Method, Request, Response, StatusCode};
 
 #[derive(Debug, Deserialize)]
 struct Question {
@@ -13,8 +13,16 @@ struct Answer {
     message: String,
 }
 
+#[derive(Debug, Serialize)]
+struct Visits {
+    visits: u64,
+}
+
 #[wstd::http_server]
 async fn main(mut request: Request<Body>) -> Result<Response<Body>, Error> {
+    if request.method() == Method::POST && request.uri().path() == "/visits" {
+        return json(StatusCode::OK, &count_visit().await?);
+    }
     let question = match *request.method() {
         Method::GET | Method::HEAD => Question { name: "world".to_owned() },
         _ => match request.body_mut().json().await {
@@ -31,7 +39,17 @@ fn greet(greeting: &str, question: &Question) -> Answer {
     Answer { message: format!("{greeting}, {}!", question.name) }
 }
 
-fn json(status: StatusCode, answer: &Answer) -> Result<Response<Body>, Error> {
+async fn count_visit() -> Result<Visits, Error> {
+    // `counters` is the link to the Store in app.yaml.
+    let request = Request::post("http://counters.internal/visits?add=1").body(Body::empty())?;
+    let mut response = Client::new().send(request).await?;
+    if !response.status().is_success() {
+        return Err(Error::msg(format!("the Store answered {}", response.status())));
+    }
+    Ok(Visits { visits: response.body_mut().json().await? })
+}
+
+fn json(status: StatusCode, answer: &impl Serialize) -> Result<Response<Body>, Error> {
     Ok(Response::builder().status(status).header("content-type", "application/json").body(Body::from_json(answer)?)?)
 }
 

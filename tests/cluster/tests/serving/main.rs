@@ -30,6 +30,7 @@ mod releases;
 mod replicas;
 mod sources;
 mod stores;
+mod templates;
 mod tls;
 mod values;
 mod walk;

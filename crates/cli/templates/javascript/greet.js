@@ -1,3 +1,0 @@
-export function greet(greeting, question) {
-  return { message: `${greeting}, ${question.name}!` };
-}

@@ -1,0 +1,11 @@
+#!/bin/sh
+# Builds the component. rustup installs the target that rust-toolchain.toml names.
+# Run it in the directory of the project.
+set -eu
+
+if ! command -v cargo > /dev/null; then
+    echo 'Rust is needed: `curl -sSf https://sh.rustup.rs | sh`, or see https://rustup.rs' >&2
+    exit 127
+fi
+
+exec cargo build --release --target wasm32-wasip2 --target-dir target
