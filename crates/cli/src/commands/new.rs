@@ -135,16 +135,15 @@ enum Language {
 impl Language {
     /// The paths and texts of the project `name`.
     fn files(self, name: &str) -> Vec<(&'static str, String)> {
-        let (templates, wit): (&[Files], Files) = match self {
-            Self::Rust => (&[RUST], &[]),
-            Self::Javascript => (&[JAVASCRIPT, NPM_BUILD], WIT),
-            Self::Typescript => (&[TYPESCRIPT, NPM_BUILD], WIT),
-            Self::Python => (&[PYTHON], WIT),
-            Self::Go => (&[GO], WIT),
+        let parts: &[Files] = match self {
+            Self::Rust => &[RUST],
+            Self::Javascript => &[JAVASCRIPT, NPM_BUILD, WIT],
+            Self::Typescript => &[TYPESCRIPT, NPM_BUILD, WIT],
+            Self::Python => &[PYTHON, WIT],
+            Self::Go => &[GO, WIT],
         };
-        let named = templates.iter().copied().flatten().map(|(path, text)| (*path, text.replace(PLACEHOLDER, name)));
-        // WASI's comments have the placeholder in words such as ENAMETOOLONG.
-        named.chain(wit.iter().map(|(path, text)| (*path, (*text).to_owned()))).collect()
+        let named = |path: &str, text: &str| if is_verbatim(path) { text.to_owned() } else { text.replace(PLACEHOLDER, name) };
+        parts.iter().copied().flatten().map(|&(path, text)| (path, named(path, text))).collect()
     }
 
     fn tools(self) -> &'static [Tool] {
@@ -200,6 +199,11 @@ fn write(directory: &Path, name: &str, language: Language) -> Result<(), Failure
     Ok(())
 }
 
+/// These files are the same in every project, and have the placeholder in words such as `SERVER_NAME`.
+fn is_verbatim(path: &str) -> bool {
+    path.starts_with("wit/") || path.starts_with("tools/")
+}
+
 fn is_installed(program: &str) -> bool {
     std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(|directory| directory.join(program).is_file()))
 }
@@ -221,10 +225,17 @@ mod tests {
             assert_eq!(app.id().to_string(), "shop");
             let build = component.build.as_ref().expect("it is built");
             assert!(build.watch.iter().all(|path| project.join(path).exists()), "{build:?}");
-            for (path, _) in language.files("shop").into_iter().filter(|(path, _)| !path.starts_with("wit/")) {
+            for (path, _) in language.files("shop").into_iter().filter(|(path, _)| !is_verbatim(path)) {
                 let text = fs::read_to_string(project.join(path)).expect("written");
                 assert!(!text.contains(PLACEHOLDER), "{path}");
             }
+        }
+    }
+
+    #[test]
+    fn name_replaces_no_part_of_a_word() {
+        for (path, text) in Language::value_variants().iter().flat_map(|language| language.files("shop")) {
+            assert!(!text.contains("_shop") && !text.contains("Eshop"), "{path}");
         }
     }
 

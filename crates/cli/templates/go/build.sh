@@ -3,7 +3,9 @@
 # Run it in the directory of the project.
 set -eu
 
-if ! command -v go > /dev/null; then
+minor=$(go env GOVERSION 2> /dev/null || echo go1.0)
+minor=${minor#*go1.}
+if [ "${minor%%[!0-9]*}" -lt 24 ]; then
     echo 'Go 1.24 or later is needed: `brew install go`, `sudo snap install go --classic`, or see https://go.dev/dl' >&2
     exit 127
 fi
