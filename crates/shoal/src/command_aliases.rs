@@ -129,7 +129,10 @@ mod tests {
 
     #[test]
     fn aliases_hide_no_command() {
-        let aliases = ALIASES.iter().map(|(alias, _)| *alias).chain(SUGGESTIONS.iter().flat_map(|(aliases, ..)| aliases.iter().copied()));
+        // The first suggestion is for a client alone, which lacks these commands.
+        assert!(SUGGESTIONS[0].0.iter().all(|name| Cli::command().find_subcommand(name).is_some()));
+        let aliases =
+            ALIASES.iter().map(|(alias, _)| *alias).chain(SUGGESTIONS[1..].iter().flat_map(|(aliases, ..)| aliases.iter().copied()));
         for alias in aliases {
             assert!(Cli::command().find_subcommand(alias).is_none(), "{alias}");
         }

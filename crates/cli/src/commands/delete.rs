@@ -126,7 +126,9 @@ async fn announce_open_runs(targets: &[DeleteTarget], args: &DeleteArgs, session
     let mut jobs = Vec::new();
     for one in targets {
         let DeleteTarget::App(app) = one else { continue };
-        let status = match session.client().await?.job(app).await {
+        // Without a server the deletion itself fails, after the confirmation.
+        let Ok(client) = session.client().await else { break };
+        let status = match client.job(app).await {
             Ok(job) => job.status.job,
             Err(error) if names_jobs => return Err(error.into()),
             Err(_) => continue,

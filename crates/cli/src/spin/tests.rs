@@ -56,7 +56,110 @@ fn project(rest: &str) -> tempfile::TempDir {
 fn an_app_becomes_an_app_a_store_and_a_secret() {
     let root = project(SHOP);
     let converted = convert(&root.path().join("spin.toml"), &format!("{HEAD}{SHOP}")).expect("it can run");
-    expect![[""]].assert_eq(&format!("{}\n{}\n", converted.manifest, converted.notes.join("\n")));
+    expect![[r#"
+        apiVersion: shoal.dev/v1
+        kind: Store
+        metadata:
+          name: my-shop
+        spec:
+          buckets:
+            default: {}
+            my-cache: {}
+        ---
+        apiVersion: shoal.dev/v1
+        kind: Secret
+        metadata:
+          name: my-shop-variables
+        spec:
+          data:
+            api_header:
+              fromEnv: SPIN_VARIABLE_API_HEADER
+            token:
+              fromEnv: SPIN_VARIABLE_TOKEN
+        ---
+        apiVersion: shoal.dev/v1
+        kind: App
+        metadata:
+          name: my-shop
+        spec:
+          vars:
+            host:
+              default: my-shop.localhost
+            api_host: {}
+            greeting:
+              default: Hello
+          components:
+            api:
+              source: api.wasm
+              build:
+                command: "(npm install) && (npm run build)"
+                watch:
+                - assets
+              env:
+                PRICE: $${var.none}
+              routes:
+              - host: ${var.host}
+                path: /health
+                exact: true
+              - host: ${var.host}
+                path: /users
+              spin:
+                routes:
+                - /users/:id/...
+                - /health
+                selfRoutes:
+                  /users/:id/...: api
+                  /health: api
+                  /static/...: http-4
+              files:
+              - from: assets/a.txt
+                to: /assets/a.txt
+              - from: assets/a.txt
+                to: /all/a.txt
+              secrets:
+                header:
+                  secret: my-shop-variables
+                  key: api_header
+                key:
+                  secret: my-shop-variables
+                  key: token
+              config:
+                message: ${var.greeting}, world
+              links:
+                store:
+                  default:
+                    to: my-shop
+                    bucket: default
+                    access: write
+                  my-cache:
+                    to: my-shop
+                    bucket: my-cache
+                    access: write
+                http:
+                  api:
+                    to: api
+                  http-4:
+                    to: http-4
+                  queries:
+                    to: queries
+              egress:
+                allow:
+                - https://${var.api_host}
+            queries:
+              source: oci://r.example/shop/queries:1.0.0
+              spin:
+                routes: []
+              egress:
+                allow:
+                - "https://*.example"
+            http-4:
+              source: assets
+              routes:
+              - host: ${var.host}
+                path: /static
+                rewrite: /
+        https://*.example:* of component `queries` becomes https://*.example: other ports and loopback need rules of their own, in an --overlay
+    "#]].assert_eq(&format!("{}\n{}\n", converted.manifest, converted.notes.join("\n")));
 }
 
 #[test]
@@ -90,5 +193,34 @@ component.b = { source = "b.wasm", variables = { x = "{{ y }}" }, files = ["gone
 "#;
     let refusal = |text: &str| convert(Path::new("spin.toml"), text).expect_err("it cannot run").render(false);
     let text = format!("spin_manifest_version = 2\napplication.name = \"a\"\n{app}");
-    expect![[""]].assert_eq(&[refusal(&text), refusal("spin_manifest_version = \"1\""), refusal("a = 1\nb =")].join("\n"));
+    expect![[r#"
+        error[E0215]: spin.toml: `trigger.redis` is not supported
+          = help: let an HTTP component consume a Queue with `triggers.messages`
+
+        error[E0215]: spin.toml: `trigger.http[0].executor` is not supported
+          = help: answer from a component of `wasi:http`
+
+        error[E0215]: spin.toml: `trigger.http[1].route` is /users/:id/b, and /users/:id/a of another component begins the same before its first parameter
+          = help: give each component a prefix of its own
+
+        error[E0215]: spin.toml: `trigger.http[2].static_response` is not supported
+          = help: answer from a component of `wasi:http`
+
+        error[E0215]: spin.toml: `component.a.sqlite_databases` is not supported
+          = help: keep the data in `key_value_stores`, or reach a database server with a client library over tcp://HOST:PORT
+
+        error[E0215]: spin.toml: `component.a.allowed_outbound_hosts` has redis://localhost, which is not supported
+          = help: of Spin's interfaces there are variables and key-value; use a client library over tcp://HOST:PORT
+
+        error[E0215]: spin.toml: `component.b.colour` is not supported
+          = help: remove it
+
+        error[E0215]: spin.toml: `component.b.files` cannot be read: there is no `gone.txt`
+          = help: correct it, or build the app first
+
+        error[E0215]: spin.toml: `component.b.variables.x` uses `y`, which is not declared
+          = help: add it to `[variables]`
+        error[E0215]: spin.toml: this is no Spin manifest of version 2
+          = help: it needs `spin_manifest_version = 2` and `[application]` with a `name`; `spin doctor` upgrades version 1
+        error[E0101]: spin.toml:2: string values must be quoted, expected literal string"#]].assert_eq(&[refusal(&text), refusal("spin_manifest_version = \"1\""), refusal("a = 1\nb =")].join("\n"));
 }

@@ -170,17 +170,17 @@ fn rejects_wasi_03_release_candidates() {
             Http03
             E0203 component `web` is made for WASI 0.3.0-rc-2025-09-16, a release candidate, and this host supports only releases
               spec.components.web.source: answers requests by `wasi:http/handler`
-              help: build it for the final WASI 0.3.0 with a newer toolchain, or for WASI 0.2
+              help: build it for the final WASI 0.3.0, or for WASI 0.2; with Spin use spin-sdk 7 (Rust) or 5 (Python)
         "#]],
     );
     check(
         &with_imports(&["wasi:clocks/monotonic-clock@0.3.0-draft"]),
         expect![[r#"
-        Http02
-        E0203 component `web` is made for WASI 0.3.0-draft, a release candidate, and this host supports only releases
-          spec.components.web.source: imports interfaces of WASI 0.3
-          help: build it for the final WASI 0.3.0 with a newer toolchain, or for WASI 0.2
-    "#]],
+            Http02
+            E0203 component `web` is made for WASI 0.3.0-draft, a release candidate, and this host supports only releases
+              spec.components.web.source: imports interfaces of WASI 0.3
+              help: build it for the final WASI 0.3.0, or for WASI 0.2; with Spin use spin-sdk 7 (Rust) or 5 (Python)
+        "#]],
     );
     check(
         &made_for("0.3.0"),
@@ -220,7 +220,7 @@ fn names_release_candidate_despite_unknown_encoding() {
             None
             E0203 component `web` is made for WASI 0.3.0-rc-2025-09-16, a release candidate, and this host supports only releases
               spec.components.web.source: imports interfaces of WASI 0.3
-              help: build it for the final WASI 0.3.0 with a newer toolchain, or for WASI 0.2
+              help: build it for the final WASI 0.3.0, or for WASI 0.2; with Spin use spin-sdk 7 (Rust) or 5 (Python)
         "#]],
     );
 }

@@ -61,7 +61,7 @@ fn a_snapshot_keeps_runs_with_their_slots() {
     let runs: Vec<_> = restored.job(&job()).expect("kept").runs.iter().map(|run| (run.succeeded, run.ended_at.is_some())).collect();
     assert_eq!(runs, [(1, false), (0, true), (0, true)]);
     let hash: String = restored.hash()[..8].iter().map(|byte| format!("{byte:02x}")).collect();
-    expect![[""]].assert_eq(&hash);
+    expect!["5523f80bdab77e66"].assert_eq(&hash);
 }
 
 #[test]
@@ -79,7 +79,25 @@ fn bounds_open_and_kept_runs() {
 
 #[test]
 fn golden_bytes() {
-    check_change(start(), expect![[""]]);
-    check_change(Change::CancelRun(CancelRun { job: job(), run: 3 }), expect![[""]]);
-    check(advance(5, all_steps(Index(7))), expect![[""]]);
+    check_change(
+        start(),
+        expect![[r#"
+        0004fbe80303616e6e010274310a31302e302e302e313a3901016b1c01610105 ......ann..t1.10.0.0.1:9..k..a..
+        0201010178                                                       ....x
+    "#]],
+    );
+    check_change(
+        Change::CancelRun(CancelRun { job: job(), run: 3 }),
+        expect![[r#"
+        0004fbe80303616e6e010274310a31302e302e302e313a3901016b1d016103   ......ann..t1.10.0.0.1:9..k..a.
+    "#]],
+    );
+    check(
+        advance(5, all_steps(Index(7))),
+        expect![[r#"
+        000f050801610001730161010801050201610209017201610301050201610401 .....a..s.a......a...r.a.....a..
+        0001040601610501000701010102010103016d01610601010701016c01610702 .....a............m.a......l.a..
+        0101660102010103016d                                             ..f......m
+    "#]],
+    );
 }

@@ -16,11 +16,36 @@ fn is_printed_as_written_and_accepted_in_canonical_form() {
         job("args: [a], completions: 9, parallelism: 2, retries: 0, timeout: 2d, suspend: true, resources: {memory: 1Gi, cpuTime: 3h}, \
                     schedule: {cron: '@daily', overlap: replace}, links: {http: {api: {to: shop/api}}}");
     let printed = outcome(&text, None, &[]);
-    expect![[""]].assert_eq(&printed);
+    expect![[r#"
+        apiVersion: shoal.dev/v1
+        kind: Job
+        metadata:
+          name: report
+        spec:
+          source: sha256:ca978112ca1bbdcafac231b39a23dc4da786eff8147c4e72b9807785afee48bb
+          args:
+          - a
+          links:
+            http:
+              api:
+                to: shop/api
+          resources:
+            memory: 1Gi
+            cpuTime: 3h
+          completions: 9
+          parallelism: 2
+          retries: 0
+          timeout: 2d
+          schedule:
+            cron: "@daily"
+            overlap: replace
+          suspend: true
+    "#]]
+    .assert_eq(&printed);
     assert_eq!(canonical_bytes(&printed), canonical_bytes(&text));
     assert!(from_canonical(serde_json::from_str(&canonical_bytes(&text)).expect("JSON")).is_ok());
     // Stored logs have this form.
-    expect![[""]].assert_eq(&canonical_bytes(&job("")));
+    expect![[r#"{"metadata":{"name":"report","namespace":"default","labels":{},"annotations":{},"protected":false},"spec":{"components":{"task":{"source":{"digest":{"digest":"sha256:ca978112ca1bbdcafac231b39a23dc4da786eff8147c4e72b9807785afee48bb","from":"sha256:ca978112ca1bbdcafac231b39a23dc4da786eff8147c4e72b9807785afee48bb"}},"env":{},"config":{},"args":[],"routes":[],"scale":{"replicas":1},"resources":{"memory":67108864,"instanceMemory":67108864,"cpu":100,"maxInFlight":100,"queueLength":1024,"queueWait":5000,"timeout":30000,"cpuTime":5000}}},"job":{"completions":1,"parallelism":1,"retries":3,"timeout":3600000,"suspend":false}}}"#]].assert_eq(&canonical_bytes(&job("")));
 }
 
 #[test]

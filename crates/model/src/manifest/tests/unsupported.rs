@@ -36,13 +36,6 @@ fn rejects_unsupported_fields_unless_default() {
              routes: [{host: a.com, compress: true, tls: {acme: le}}]\n",
         ),
         expect![[r#"
-            error[E0107]: `source` of component `web`: a source from oci:// is not supported yet
-             --> app.yaml:7:15
-              |
-            7 |       source: oci://ghcr.io/acme/web:1
-              |               ^^^^^^^^^^^^^^^^^^^^^^^^ not in effect in this version
-              = help: download it and write the file's path: source: ./app.wasm
-
             error[E0107]: `routes[0].tls.acme` of component `web` is retired
               --> app.yaml:13:52
                |
