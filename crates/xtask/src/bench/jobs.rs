@@ -24,7 +24,8 @@ use crate::{
     process, signals,
 };
 
-const EMPTY_TASKS: u32 = 50_000;
+/// Each instance also costs about five entries at the start and the end of a run, which a run of a few seconds would show as a rate.
+const EMPTY_TASKS: u32 = 300_000;
 const EMPTY_PARALLELISM: u32 = 8;
 
 const RECORDED_TASKS: u64 = 100_000;

@@ -30,7 +30,7 @@ pub fn measure(bench: &Bench, rounds: usize) -> Result<Section> {
         peer.push(millis(skopeo.arg(format!("dir:{}", scratch.path().join("copy").display())), 0)?);
     }
     let (own, peer) = (median(own.into_iter()), median(peer.into_iter()));
-    let how = format!("`docker-registry` on loopback, an empty cache; medians of {rounds} alternating rounds.");
+    let how = format!("`docker-registry` on loopback, an empty cache; medians of {rounds} alternating rounds");
     let mut section = Section::new("Pulling a component of 50 MiB", &how, &["", "time", "× skopeo"]);
     for (what, time) in [("`shoal plan`, which also inspects it and asks the server", own), ("`skopeo copy`", peer)] {
         section.row(vec![what.to_owned(), format!("{time:.0} ms"), format!("{:.2}", time / peer)]);
