@@ -29,7 +29,7 @@ const CLOCK_SKEW_MILLIS: u64 = 60_000;
 #[derive(Debug, Clone, Copy)]
 pub enum RunChoice {
     Number(u64),
-    /// The newest run of this revision, once it has one.
+    /// The newest run of this revision with its own `args`, once it has one.
     OfRevision(RevisionNumber),
 }
 
@@ -87,7 +87,7 @@ impl RunWatch<'_> {
     fn observe(&mut self, app: &AppView) -> Option<RunEnd> {
         let run = app.status.job.iter().flat_map(|job| &job.runs).find(|run| match self.choice {
             RunChoice::Number(number) => run.number == number,
-            RunChoice::OfRevision(revision) => run.revision == revision,
+            RunChoice::OfRevision(revision) => run.revision == revision && run.args.is_none(),
         });
         let Some(run) = run else {
             return match self.choice {

@@ -219,9 +219,21 @@ impl RunPlanner<'_> {
             Rollout::Failed { code, message } if app.wanted == revision => {
                 Some(RunOutcome::Failed(format!("{revision} cannot run: {code} {message}")))
             }
-            _ if app.wanted == revision || app.serving == Some(revision) => None,
+            _ if app.wanted == revision => None,
+            _ if self.has_never_had_room() => {
+                Some(RunOutcome::Cancelled(format!("because {} was deployed while it waited for a node", app.wanted)))
+            }
+            _ if app.serving == Some(revision) => None,
             _ => Some(RunOutcome::Cancelled(format!("because {} was deployed before {revision} had its turn", app.wanted))),
         }
+    }
+
+    /// Such a run must not hold back the revision that corrects its placement.
+    fn has_never_had_room(&self) -> bool {
+        let (app, run) = (self.app, self.run);
+        let is_its_own = |placement: &Placement| placement.revision == run.revision && !placement.is_parked();
+        let has_begun = run.succeeded > 0 || run.failure.is_some() || run.bindings().next().is_some();
+        app.serving == Some(run.revision) && !has_begun && !app.pending.is_empty() && !self.state.placements_of(&app.id).any(is_its_own)
     }
 
     /// Records what the instance of a slot has done, and frees the slot when it has ended or is lost.
@@ -238,7 +250,10 @@ impl RunPlanner<'_> {
         }
         let patience = if self.workers.mass_silence { MASS_SILENCE_MILLIS } else { SILENCE_MILLIS };
         let lost = match (own, self.state.node(binding.node)) {
-            (Some(SlotReport { has_ended: true, was_cut, .. }), _) => was_cut.then(|| "its instance had to stop".to_owned()),
+            (Some(SlotReport { has_ended: true, was_cut, .. }), _) => was_cut.then(|| {
+                let why = self.state.placement(binding.placement).and_then(|placement| placement.stopping.as_deref());
+                why.filter(|why| is_preemption(why)).map_or_else(|| "its instance had to stop".to_owned(), |why| format!("it was {why}"))
+            }),
             (_, None) => Some("its node was removed".to_owned()),
             (_, Some(node)) if report.is_some_and(|report| report.process != binding.process) => {
                 Some(format!("the worker of node {} has restarted", node.name))

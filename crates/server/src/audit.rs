@@ -125,6 +125,7 @@ fn describe_entry(entry: &AuditEntry) -> String {
         "give" => "given".to_owned(),
         "transfer" => "transferred".to_owned(),
         verb if verb.ends_with('e') => format!("{verb}d"),
+        "run" => "run".to_owned(),
         verb => format!("{verb}ed"),
     };
     let AuditEntry { object, by, .. } = entry;

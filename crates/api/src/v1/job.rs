@@ -40,6 +40,9 @@ pub struct RunView {
     pub state: RunState,
     /// `schedule`, `apply`, or a user.
     pub started_by: String,
+    /// Those of `shoal job run`, in place of `args` of the Job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub args: Option<Vec<String>>,
     /// When it was started.
     #[schema(value_type = String)]
     pub started_at: Time,

@@ -104,6 +104,7 @@ async fn write_and_wait(args: &ApplyArgs, session: &Session) -> Result<(ApplyAns
             ..DesiredObjects::load_built(&args.manifests.files()?, args.build, session).await?
         },
     };
+    job::applied::warn_of_order(&desired.documents, &session.terminal);
     desired.accept_permissions = args.accept_permissions;
     desired.confirm_data_changes = !args.yes;
     let mut answer = write(&desired, session).await?;

@@ -32,7 +32,7 @@ impl EventsArgs {
 }
 
 pub async fn run(args: EventsArgs, session: &Session) -> Outcome {
-    let app = args.app.as_deref().map(|text| Target::app(text, &session.namespace())).transpose()?;
+    let app = args.app.as_deref().map(|text| Target::app(text.strip_prefix("job/").unwrap_or(text), &session.namespace())).transpose()?;
     let format = args.output.unwrap_or_default();
     let shape = || TableShape { wide: format == Format::Wide, ..TableShape::plain(age::now()) };
     let terminal = &session.terminal;

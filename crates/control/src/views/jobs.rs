@@ -57,6 +57,7 @@ fn run_view(state: &State, app: &AppRecord, job: &JobRecord, run: &Run, waits: &
             RunCause::Schedule(_) => "schedule".to_owned(),
             RunCause::User(by) => by.clone(),
         },
+        args: run.args.clone(),
         started_at: run.started_at.into(),
         ended_at: run.ended_at.map(Time::from),
         completions: run.completions,

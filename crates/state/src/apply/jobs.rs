@@ -190,13 +190,15 @@ fn end_if_over(run: &mut Run, at: Timestamp) -> Option<(EventKind, String)> {
 
 fn prune(job: &mut JobRecord, at: Timestamp) {
     let (mut succeeded, mut failed) = (0, 0);
+    // It says whether the revision has done its work; runs with other arguments do not.
+    let deciding = job.runs.iter().rfind(|run| run.args.is_none()).map(|run| run.number);
     job.runs.reverse();
     job.runs.retain(|run| {
         let Some(ended_at) = run.ended_at else { return true };
         let is_success = run.outcome == Some(RunOutcome::Succeeded);
         *(if is_success { &mut succeeded } else { &mut failed }) += 1;
         let is_recent = at.millis_since(ended_at) < RECENT_RUN_MILLIS && succeeded + failed <= RECENT_RUNS_KEPT;
-        is_recent || if is_success { succeeded <= SUCCEEDED_RUNS_KEPT } else { failed <= FAILED_RUNS_KEPT }
+        is_recent || deciding == Some(run.number) || if is_success { succeeded <= SUCCEEDED_RUNS_KEPT } else { failed <= FAILED_RUNS_KEPT }
     });
     job.runs.reverse();
 }

@@ -68,6 +68,12 @@ async fn failures_and_waits_name_their_cause() {
     let slow = job("slow", "task", "args: [sleep, 600000], timeout: 100ms, retries: 0");
     says(&node.apply(&slow).expect(8).out, "raise `timeout` of the Job");
     says(&node.apply(&slow).expect(8).out, "run 2 failed");
+    let gate = job("gate", "task", "args: [exit, 1], retries: 0");
+    node.apply(&gate).expect(8);
+    run(&node, "job run gate -- print dry").expect(0);
+    says(&node.apply(&gate).expect(8).out, "run 3 failed");
+    node.apply(&job("picky", "task", "placement: {nodeSelector: {disk: ssd}}")).expect(5);
+    says(&node.apply(&job("picky", "task", "")).expect(0).out, "run 2 succeeded");
     says(&node.apply(&job("greedy", "task", "args: [allocate, 100], retries: 0")).expect(8).out, "`resources.memory`");
     says(&node.apply(&job("web", "lean", "")).expect(1).err, "exports no `wasi:cli/run`");
     says(&node.apply(&job("far", "task", "placement: {nodeSelector: {disk: ssd}}")).expect(5).out, "disk");

@@ -3,22 +3,36 @@
 use std::time::Duration;
 
 use api::v1::{AppView, ApplyAnswer, ObjectAnswer, Outcome as Written, RunRequest, RunState};
+use model::job::JobSpec;
 use tokio::time::Instant;
 
 use crate::{
     failure::{Exit, Failure, Outcome},
+    input::documents::Documents,
     rollout_report,
     rollout_watch::{self, Deadline, ExpectedRollout, Goal},
     run_watch::{self, RunChoice},
     session::Session,
+    terminal::Terminal,
     verdict::Verdict,
 };
+
+/// Says that apps do not wait for a Job of the same apply.
+pub(crate) fn warn_of_order(documents: &Documents, terminal: &Terminal) {
+    let mut all = documents.apps.iter().map(|loaded| &loaded.app);
+    let job = all.clone().find(|app| app.spec.job.as_ref().is_some_and(JobSpec::runs_on_apply));
+    if let Some((job, app)) = job.zip(all.find(|app| app.spec.job.is_none())) {
+        let (job, app) = (job.id(), app.id());
+        terminal
+            .eprint(format!("warning: app/{app} is deployed whatever the result of job/{job}; for a migration, apply the Job alone first"));
+    }
+}
 
 /// Starts another run of each Job whose one run had failed before this apply, as an apply retries a failed rollout.
 pub(crate) async fn repeat_failed_runs(answer: &ApplyAnswer, session: &Session) -> Result<(), Failure> {
     for object in answer.objects.iter().filter(|object| object.is_job && object.outcome != Written::Created) {
         let app = session.client().await?.job(&object.app).await?;
-        let last = app.status.job.iter().flat_map(|job| &job.runs).find(|run| run.revision == object.revision);
+        let last = app.status.job.iter().flat_map(|job| &job.runs).find(|run| run.revision == object.revision && run.args.is_none());
         let failed = last.filter(|run| matches!(run.state, RunState::Failed | RunState::Cancelled) && runs_on_apply(&app));
         if let Some(run) = failed.filter(|run| object.outcome == Written::Unchanged || run.index < object.version) {
             session.terminal.hint(format!("run {} of {} did not succeed, so it runs again", run.number, object.app));

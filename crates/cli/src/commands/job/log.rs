@@ -100,10 +100,20 @@ pub(super) async fn show_while<T>(job: &AppId, run: &RunView, task: Option<u32>,
         }
         end
     };
-    tokio::select! {
+    let end = tokio::select! {
         end = finish => end,
         never = follow => never,
+    };
+    // A followed log begins late while a node does not answer.
+    if shown.get() == 0
+        && let Ok(client) = session.client().await
+        && let Ok(mut entries) = client.logs(&run_watch::log_query(job, run, task)).await
+    {
+        while let Ok(Some(entry)) = entries.next().await {
+            show(&entry);
+        }
     }
+    end
 }
 
 /// Bounds the wait for the last lines to half a minute.

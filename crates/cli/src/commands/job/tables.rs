@@ -67,7 +67,7 @@ pub(super) fn runs(runs: &[RunView], shape: TableShape) -> Listing {
             run.running.to_string(),
             age::age(run.started_at.0, shape.now),
             age::brief(run_watch::took(run, shape.now)),
-            run.started_by.clone(),
+            run.args.as_ref().map_or_else(|| run.started_by.clone(), |_| format!("{} (with arguments)", run.started_by)),
             run.message.clone(),
         ]);
     }
