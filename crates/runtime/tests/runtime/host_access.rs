@@ -129,6 +129,8 @@ async fn propagates_trace_per_request_in_shared_sandbox() {
     let bench = TestRuntime::new();
     let program = bench.sample_with("keeper", config_with_egress(&[format!("http://{address}")]));
     let trace = |name: &str| format!("00-0af7651916cd43dd8448eb211c80319c-b7ad6b716920333{}-01", name.len());
+    // Two requests that find no started sandbox may each get one.
+    read(program.handle(get("/count"), request_context("request-0")).await.unwrap()).await.unwrap();
     for how in ["ask", "ask-older"] {
         let ask = async |name: &str| {
             let call = RequestContext {
