@@ -116,10 +116,7 @@ impl<'a> Readiness<'a> {
         if begins_for_others && (node.options.ready_file.is_some() || reader == OutputTarget::Terminal) {
             join_instructions::create_join_tokens(node, &mut ready).await;
         }
-        if let Some(path) = &node.options.ready_file {
-            ready_file::write(path, &ready).map_err(unwritten)?;
-        }
-        match missing {
+        let status = match missing {
             None => {
                 let ReadyInfo { api, http, https, peer, node, .. } = &ready;
                 let dashboard = api.as_ref().map(|api| format!("{api}/"));
@@ -127,7 +124,7 @@ impl<'a> Readiness<'a> {
                 if begins_for_others {
                     join_instructions::print_instructions(reader, &ready, self.node);
                 }
-                notify("READY=1\nSTATUS=ready");
+                "ready".to_owned()
             }
             Some(why) => {
                 tracing::error!(
@@ -136,9 +133,14 @@ impl<'a> Readiness<'a> {
                     missing = why,
                     "the node serves in part; what is missing is tried again and again"
                 );
-                notify(&format!("READY=1\nSTATUS=serves in part: {why}"));
+                format!("serves in part: {why}")
             }
+        };
+        // Last, so that whoever waits for the file finds in the log what it means.
+        if let Some(path) = &node.options.ready_file {
+            ready_file::write(path, &ready).map_err(unwritten)?;
         }
+        notify(&format!("READY=1\nSTATUS={status}"));
         Ok(ready)
     }
 }
