@@ -9,6 +9,40 @@ use serde::{Deserialize, Serialize};
 /// `GET`, NDJSON of [`EndpointUpdate`]: the whole table first, then each change. The same lines go to every worker.
 pub const ENDPOINTS_PATH: &str = "/node/v1/endpoints";
 
+/// The path for a worker that has the table of `index`. The first line then is the whole table, or a change with a `checksum`.
+pub fn resume_path(index: Index) -> String {
+    format!("{ENDPOINTS_PATH}?since={}", index.0)
+}
+
+/// The query of [`resume_path`].
+#[derive(Debug, Clone, Copy, Default, Deserialize)]
+pub struct EndpointsQuery {
+    /// The index of the worker's table.
+    pub since: Option<Index>,
+}
+
+/// The sum of the hashes of all entries of a table. Servers hear reports at different times, so only this proves that the changes of one
+/// server fit the table of another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct TableChecksum(u64);
+
+impl TableChecksum {
+    /// Counts a [`MeshNode`] or a [`ComponentEndpoints`].
+    pub fn add(&mut self, entry: &impl Serialize) {
+        self.0 = self.0.wrapping_add(Self::hash(entry));
+    }
+
+    /// Reverses [`Self::add`].
+    pub fn remove(&mut self, entry: &impl Serialize) {
+        self.0 = self.0.wrapping_sub(Self::hash(entry));
+    }
+
+    fn hash(entry: &impl Serialize) -> u64 {
+        let digest = Digest::of(&serde_json::to_vec(entry).expect("wire types have string keys only"));
+        u64::from_le_bytes(std::array::from_fn(|at| digest.0[at]))
+    }
+}
+
 /// One line of the endpoint stream.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -18,6 +52,9 @@ pub struct EndpointUpdate {
     /// Replaces the complete table: entries that are not included are removed.
     #[serde(default)]
     pub whole: bool,
+    /// Of the table after this change, in the first line of a resumed stream. A worker that has another one asks for the whole table.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checksum: Option<TableChecksum>,
     /// New or changed nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<MeshNode>,

@@ -12,6 +12,7 @@ pub mod load;
 pub mod mesh;
 pub mod node;
 pub mod openapi;
+pub mod pace;
 pub mod peer;
 pub mod peer_credentials;
 pub mod rate;

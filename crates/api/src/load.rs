@@ -6,11 +6,12 @@ use model::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::pace::Pace;
+
 /// `POST`, JSON of [`LoadReport`]; answers 204. The server passes it on to the other servers.
 pub const LOAD_PATH: &str = "/node/v1/load";
 
-/// The load on one node. Sent every 250 ms, also when idle, and at once when a queue forms. A node without a report for
-/// a second is quiet.
+/// The load on one node. Sent every [`Pace::heartbeat_every`], also when idle, and at once when a queue forms.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LoadReport {
@@ -26,6 +27,9 @@ pub struct LoadReport {
     /// As [`ComponentLoad::pressure`], for all components together.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pressure: Option<f64>,
+    /// The pace that it keeps.
+    #[serde(default, skip_serializing_if = "Pace::is_normal")]
+    pub pace: Pace,
 }
 
 /// The load of one component on one node, over all revisions. The figures can be summed over nodes.

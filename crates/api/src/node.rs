@@ -1,5 +1,6 @@
 //! Messages between control plane and worker, over `control.sock` on one node and over the network between nodes.
 
+mod position;
 mod report;
 
 use std::{collections::BTreeMap, fmt};
@@ -8,7 +9,7 @@ use model::{
     app::{Https, Resources, Reuse},
     egress::Egress,
     health::Health,
-    id::{AppId, ComponentId, Digest, Generation, Name, NodeId, PlacementId, RevisionNumber},
+    id::{AppId, ComponentId, Digest, Generation, Index, Name, NodeId, PlacementId, RevisionNumber},
     policy::RoutePolicy,
     quantity::{Bytes, Millis},
     release::ReleaseRule,
@@ -16,9 +17,9 @@ use model::{
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-pub use self::report::*;
+pub use self::{position::AssignmentPosition, report::*};
 
-/// `GET`, NDJSON of [`AssignmentPart`]: the complete assignment, then changes.
+/// `GET`, NDJSON of [`AssignmentPart`]: the complete assignment, or the changes since an [`AssignmentPosition`]; then changes.
 pub const ASSIGNMENTS_PATH: &str = "/node/v1/assignments";
 /// `POST`, JSON of [`Report`]; answers [`ReportAnswer`].
 pub const REPORT_PATH: &str = "/node/v1/report";
@@ -41,7 +42,7 @@ pub const ARTIFACTS_PATH: &str = "/node/v1/artifacts";
 /// part. A worker rejects an older generation than its own.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct AssignmentPart {
+pub struct AssignmentPart<App = AssignedApp> {
     /// The log index of the state it was derived from. Only increases.
     pub generation: Generation,
     /// The node.
@@ -49,14 +50,17 @@ pub struct AssignmentPart {
     /// The generation that this part changes. Absent for a complete assignment, which replaces everything.
     pub since: Option<Generation>,
     /// New and changed apps.
-    pub apps: Vec<AssignedApp>,
-    /// Apps that the node no longer has.
+    pub apps: Vec<App>,
+    /// Apps that the node no longer has. It may never have had them.
     pub gone: Vec<AppId>,
     /// More parts follow.
     pub more: bool,
     /// What holds on every node, if it has changed. Absent from a complete assignment, it is the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<AssignedCluster>,
+    /// The line changes nothing, and only says that the assignment is still the same at this index.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checked: Option<Index>,
 }
 
 /// What every gateway needs of the Cluster.
@@ -237,7 +241,8 @@ impl From<Assignment> for AssignmentPart {
         }
         let generation = assignment.generation;
         let node = assignment.node;
-        Self { generation, node, since: None, apps: apps.into_values().collect(), gone: Vec::new(), more: false, cluster: None }
+        let apps = apps.into_values().collect();
+        Self { generation, node, since: None, apps, gone: Vec::new(), more: false, cluster: None, checked: None }
     }
 }
 

@@ -29,6 +29,8 @@ pub const STORAGE_REMOVE_PATH: &str = "/peer/v1/storage/remove";
 pub const CLUSTER_KEY_PATH: &str = "/peer/v1/cluster-key";
 /// `POST` [`crate::node::Report`], forwarded by the server that received it; answers 204.
 pub const REPORT_PATH: &str = "/peer/v1/report";
+/// `POST`, JSON of a list of [`crate::node::Report`]; answers 204. For clusters at [`crate::pace::Pace::Slow`].
+pub const REPORTS_PATH: &str = "/peer/v1/reports";
 /// `POST`, JSON list of [`crate::load::LoadReport`], forwarded to every other server, also when it is empty; answers
 /// 204 with [`QUIET_NODES_HEADER`].
 pub const LOADS_PATH: &str = "/peer/v1/loads";

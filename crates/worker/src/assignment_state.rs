@@ -340,6 +340,7 @@ impl AssignmentState {
             events: Vec::new(),
             authorities: None,
             introduction: None,
+            pace: Default::default(),
             leaving: false,
             precompiling: false,
             failing: Default::default(),
@@ -440,6 +441,7 @@ mod tests {
         state.accept(assignment(1, programs.collect()).into()).unwrap();
         let fresh = place("hello/web", 2, 4, Wanted::Run);
         let change = |since| AssignmentPart {
+            checked: None,
             since: Some(Generation(since)),
             gone: vec!["other".parse().unwrap()],
             ..assignment(3, vec![fresh.clone()]).into()

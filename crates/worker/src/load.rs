@@ -217,7 +217,14 @@ impl<E: Engine> LoadReporter<E> {
             let components = averages.update(started_at.elapsed(), procfs::cpu_idle_seconds(), self.read_totals());
             let pressure = averages.node_pressure();
             sequence += 1;
-            let report = LoadReport { node: self.node, sequence, components, releases: self.gateway.release_reports(), pressure };
+            let report = LoadReport {
+                node: self.node,
+                sequence,
+                components,
+                releases: self.gateway.release_reports(),
+                pressure,
+                pace: Default::default(),
+            };
             reports.send_replace(serde_json::to_vec(&report).expect("a load report has string keys only").into());
             // At full load queues form and empty all the time.
             sleep(LOAD_INTERVAL_MIN).await;

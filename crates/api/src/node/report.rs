@@ -6,7 +6,7 @@ use model::id::{ComponentId, Digest, Generation, NodeId, PlacementId};
 use serde::{Deserialize, Serialize};
 use transport::{AuthorityDigest, AuthorityList};
 
-use crate::{peer::Introduction, time::Time};
+use crate::{pace::Pace, peer::Introduction, time::Time};
 
 /// A report of a worker: the complete status, sent on every change and every few seconds as a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +41,9 @@ pub struct Report {
     /// Facts about a node without a control plane. Its version and address may have changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub introduction: Option<Introduction>,
+    /// The pace that it keeps.
+    #[serde(default, skip_serializing_if = "Pace::is_normal")]
+    pub pace: Pace,
 }
 
 /// An event on a worker.
@@ -144,6 +147,9 @@ pub struct ReportAnswer {
     /// The server has too many workers: this one should move to a server that has fewer than this number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub move_below: Option<u32>,
+    /// The pace that the worker should keep.
+    #[serde(default, skip_serializing_if = "Pace::is_normal")]
+    pub pace: Pace,
 }
 
 /// The workers of other nodes at one server.

@@ -121,8 +121,16 @@ impl SentAssignment {
         let partial = self.in_progress.take().unwrap_or_else(|| PartialAssignment { state: state.clone(), after: None, begun: false });
         let generation = Generation(partial.state.index().0);
         let cluster = self.changed_cluster(&partial.state);
-        let mut part =
-            AssignmentPart { generation, node, since: self.generation, apps: Vec::new(), gone: Vec::new(), more: false, cluster };
+        let mut part = AssignmentPart {
+            generation,
+            node,
+            since: self.generation,
+            apps: Vec::new(),
+            gone: Vec::new(),
+            more: false,
+            cluster,
+            checked: None,
+        };
         let mut bytes = 0;
         let nodes = partial.state.nodes().fold((0, Index(0)), |(count, newest), node| (count + 1, newest.max(node.version)));
         let due = partial.state.apps().filter(|record| partial.after.as_ref().is_none_or(|after| record.id > *after));

@@ -180,6 +180,7 @@ mod tests {
                 instances: Vec::new(),
             };
             let report = LoadReport {
+                pace: Default::default(),
                 node: NodeId(node),
                 sequence,
                 components: in_flight.iter().map(load).collect(),

@@ -180,7 +180,16 @@ pub(crate) async fn report(
     let wished = state.desired_per_worker();
     // Without contact no replacement can be placed.
     let may_leave = !leaves || !has_contact || !has_instances_to_replace(&state, &context.live.observed(&state), node);
-    Ok(JsonResponse(ReportAnswer { servers, complete_to, closed, authorities, wished, may_leave, move_below: ask_to_move(&context, node) }))
+    Ok(JsonResponse(ReportAnswer {
+        servers,
+        complete_to,
+        closed,
+        authorities,
+        wished,
+        may_leave,
+        move_below: ask_to_move(&context, node),
+        pace: Default::default(),
+    }))
 }
 
 /// Whether `node`, which is about to stop, runs instances that need a replacement first.

@@ -54,7 +54,8 @@ async fn rejects_load_report_of_another_node() {
         capacity: None,
         instances: Vec::new(),
     };
-    let good = LoadReport { releases: Vec::new(), node, sequence: 1, pressure: None, components: vec![load(0.5)] };
+    let good =
+        LoadReport { releases: Vec::new(), node, sequence: 1, pressure: None, pace: Default::default(), components: vec![load(0.5)] };
     plane.node.load(&good).await.expect("a good report");
     let check = async |report: LoadReport, code: &str| {
         let refused = plane.node.load(&report).await.expect_err("a bad report");

@@ -353,6 +353,7 @@ impl FakeWorker {
             events: Vec::new(),
             authorities: None,
             introduction: None,
+            pace: Default::default(),
             leaving: false,
             precompiling: false,
             failing: Default::default(),

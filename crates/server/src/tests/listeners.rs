@@ -103,6 +103,7 @@ fn report_of(node: NodeId) -> Vec<u8> {
         events: Vec::new(),
         authorities: None,
         introduction: None,
+        pace: Default::default(),
         leaving: false,
         precompiling: false,
         failing: Default::default(),

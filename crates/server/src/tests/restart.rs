@@ -75,6 +75,7 @@ async fn rejects_report_of_another_node() {
         events: Vec::new(),
         authorities: None,
         introduction: None,
+        pace: Default::default(),
         leaving: false,
         precompiling: false,
         failing: Default::default(),

@@ -181,6 +181,7 @@ impl Worker {
             events: Vec::new(),
             authorities: None,
             introduction: None,
+            pace: Default::default(),
             leaving: false,
             precompiling: self.code.values().any(|compiled_at| *compiled_at > now),
             failing: Default::default(),

@@ -285,7 +285,14 @@ impl World {
                     worker.gateway.serve(&self.cluster.state, component, self.cluster.now, &mut self.random);
                 }
                 let releases = if self.bug == Some(SchedulingBug::LostVerdicts) { Vec::new() } else { worker.gateway.reports() };
-                let report = LoadReport { node: worker.node, sequence: worker.next_sequence(), components, releases, pressure: None };
+                let report = LoadReport {
+                    node: worker.node,
+                    sequence: worker.next_sequence(),
+                    components,
+                    releases,
+                    pressure: None,
+                    pace: Default::default(),
+                };
                 self.cluster.servers.entry(heartbeat_to).and_modify(|server| server.accept(Message::Load(report)));
             }
         }

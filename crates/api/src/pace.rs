@@ -1,0 +1,75 @@
+//! How often a worker speaks to its server. Thousands of workers must speak less often than a few, and are missed later.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// Workers up to which a cluster keeps the normal pace: a server then takes 700 heartbeats a second, a twentieth of a processor.
+pub const NORMAL_PACE_WORKERS_MAX: usize = 512;
+
+/// A server offers a pace with its answer to a report. The worker names the one that it keeps in each message, and is judged by that.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Pace {
+    /// A new generation of the assignment is reported only if it concerns an app with programs on the node.
+    Slow,
+    /// Every change is reported. Also that of a worker that names none.
+    #[default]
+    #[serde(other)]
+    Normal,
+}
+
+impl Pace {
+    /// The pace for a cluster with `workers`.
+    pub fn of(workers: usize) -> Self {
+        if workers > NORMAL_PACE_WORKERS_MAX { Self::Slow } else { Self::Normal }
+    }
+
+    /// Whether it can be left out of a message.
+    pub fn is_normal(&self) -> bool {
+        *self == Self::Normal
+    }
+
+    /// Between two load reports, which are the heartbeat.
+    pub const fn heartbeat_every(self) -> Duration {
+        self.millis(250, 1_000)
+    }
+
+    /// Between two reports without a change.
+    pub const fn report_every(self) -> Duration {
+        self.millis(3_000, 12_000)
+    }
+
+    /// From a change to its report. An instance passes several phases meanwhile.
+    pub const fn report_delay(self) -> Duration {
+        self.millis(0, 25)
+    }
+
+    /// Three heartbeats are missing, and the third is a quarter of a second late: instances of the node are replaced elsewhere.
+    pub const fn quiet_after(self) -> Duration {
+        self.millis(1_000, 3_250)
+    }
+
+    /// The same for a worker whose server was lost or has stalled: it must notice that, and connect to another one with all others.
+    pub const fn quiet_after_lost_server(self) -> Duration {
+        self.millis(5_000, 20_000)
+    }
+
+    /// Three reports are missing.
+    pub const fn silent_after(self) -> Duration {
+        self.millis(10_000, 40_000)
+    }
+
+    const fn millis(self, normal: u64, slow: u64) -> Duration {
+        Duration::from_millis(match self {
+            Self::Normal => normal,
+            Self::Slow => slow,
+        })
+    }
+}
+
+/// How long a server with `streams` collects changes before it sends them to all of them. Writing to one takes about 30 µs, so this keeps
+/// a server that never runs out of changes at a fifth of a processor.
+pub fn broadcast_window(streams: usize) -> Duration {
+    (Duration::from_micros(150) * u32::try_from(streams.min(100_000)).unwrap_or(u32::MAX)).min(Duration::from_millis(250))
+}
