@@ -7,7 +7,8 @@ use model::{
 };
 
 use crate::{
-    command::NodeRole,
+    command::{LARGE_CLUSTER_SCHEMA, NodeRole},
+    limits::{EARLIER_INSTANCES_MAX, INSTANCES_MAX},
     record::{
         ApiTokenRecord, AuditEntry, BucketRecord, ClusterRecord, ConfigRecord, JoinTokenRecord, NamespaceRecord, NodeRecord, QueueRecord,
         SecretRecord, StorageGroup, StoreRecord, TopicRecord,
@@ -22,9 +23,18 @@ impl State {
         self.cluster.get(&())
     }
 
+    /// Whether all servers are made for the largest clusters.
+    pub fn may_be_large(&self) -> bool {
+        self.cluster().is_some_and(|cluster| cluster.schema >= LARGE_CLUSTER_SCHEMA)
+    }
+
+    pub(crate) fn instances_max(&self) -> u64 {
+        if self.may_be_large() { INSTANCES_MAX } else { EARLIER_INSTANCES_MAX }
+    }
+
     /// The nodes with a control plane, ordered by id.
     pub fn servers(&self) -> impl Iterator<Item = &NodeRecord> {
-        self.nodes.values().filter(|node| node.is_server())
+        self.indexes.servers.keys().filter_map(|id| self.nodes.get(id))
     }
 
     /// The certificate keys of all nodes with their roles, ordered by key.

@@ -36,7 +36,7 @@ pub(crate) struct Indexes {
     pub(crate) value_bytes: u64,
     pub(crate) node_names: RedBlackTreeMapSync<String, NodeId>,
     pub(crate) node_keys: RedBlackTreeMapSync<[u8; 32], (NodeId, NodeRole)>,
-    pub(crate) servers: usize,
+    pub(crate) servers: RedBlackTreeMapSync<NodeId, ()>,
     pub(crate) workers: usize,
 }
 
@@ -76,7 +76,7 @@ impl Indexes {
             value_bytes: 0,
             node_names: RedBlackTreeMapSync::new_sync(),
             node_keys: RedBlackTreeMapSync::new_sync(),
-            servers: 0,
+            servers: RedBlackTreeMapSync::new_sync(),
             workers: 0,
         }
     }
@@ -114,7 +114,9 @@ impl Indexes {
         for (role, key) in node.keys.roles() {
             self.node_keys.insert_mut(key, (node.id, role));
         }
-        self.servers += usize::from(node.is_server());
+        if node.is_server() {
+            self.servers.insert_mut(node.id, ());
+        }
         self.workers += usize::from(node.is_worker());
     }
 
@@ -123,7 +125,7 @@ impl Indexes {
         for (_, key) in node.keys.roles() {
             self.node_keys.remove_mut(&key);
         }
-        self.servers -= usize::from(node.is_server());
+        self.servers.remove_mut(&node.id);
         self.workers -= usize::from(node.is_worker());
     }
 

@@ -1,6 +1,6 @@
 //! Limits of the state and their reasons.
 
-/// A plan looks at every app; 10,000 take a few milliseconds.
+/// Every worker has the routes and endpoints of all apps, 6 MB for this many.
 pub const APPS_MAX: usize = 10_000;
 
 /// An app is read, planned and switched as a whole; a larger one should be several apps.
@@ -9,15 +9,20 @@ pub const COMPONENTS_PER_APP_MAX: usize = 64;
 /// A deployment compares every route with every other route of its host.
 pub const ROUTES_PER_APP_MAX: usize = 256;
 
-/// Instances of all apps on all workers. Keeps the state below 200 MiB without the history, so that it fits into the
-/// memory of a small server.
-pub const INSTANCES_MAX: u64 = 100_000;
+/// Instances of all apps on all workers: 150,000 with a third more for their growth. The state then takes about 300 MiB.
+pub const INSTANCES_MAX: u64 = 200_000;
+
+/// The same in a cluster below [`LARGE_CLUSTER_SCHEMA`](crate::command::LARGE_CLUSTER_SCHEMA).
+pub const EARLIER_INSTANCES_MAX: u64 = 100_000;
 
 /// The apps of a whole cluster with some reserve. At about 1 KiB each, an assignment is sent in parts of bounded size.
 pub const PLACEMENTS_PER_NODE_MAX: usize = 16_384;
 
-/// One Raft group was tested with 5,000 workers. Larger installations are several clusters joined by routes.
-pub const NODES_MAX: usize = 5_000;
+/// 5,000 workers, their servers, and machines that replace others. Larger installations are several clusters joined by routes.
+pub const NODES_MAX: usize = 5_100;
+
+/// The same in a cluster below [`LARGE_CLUSTER_SCHEMA`](crate::command::LARGE_CLUSTER_SCHEMA).
+pub const EARLIER_NODES_MAX: usize = 5_000;
 
 /// Revisions kept per app besides those that serve or run: a week with ten deployments a day.
 pub const REVISIONS_PER_APP_MAX: usize = 50;

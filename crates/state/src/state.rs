@@ -125,6 +125,11 @@ impl State {
         self.apps.values()
     }
 
+    /// The apps behind `id`; all without one.
+    pub fn apps_after(&self, id: Option<AppId>) -> impl Iterator<Item = &AppRecord> {
+        self.apps.range((id.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)).map(|(_, app)| app)
+    }
+
     pub fn apps_count(&self) -> usize {
         self.apps.size()
     }

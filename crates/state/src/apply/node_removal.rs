@@ -15,7 +15,7 @@ use crate::{
 impl State {
     pub(super) fn remove_node(&mut self, user: &UserCommand, remove: &RemoveNode) -> Result<Applied, Refused> {
         let Some(node) = self.node(remove.node).cloned() else { return Err(Refused::UnknownNode { node: remove.node.to_string() }) };
-        if node.is_server() && self.indexes.servers == 1 {
+        if node.is_server() && self.indexes.servers.size() == 1 {
             return Err(Refused::LastServer { name: node.name });
         }
         let why = if remove.lost { "is lost" } else { "was removed" };

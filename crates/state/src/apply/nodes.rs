@@ -7,7 +7,7 @@ use crate::{
     applied::Applied,
     command::{Availability, FoundCluster, Join, NodeFacts, SetAvailability, UpdateNode, UserCommand},
     event::EventKind,
-    limits::{AUTHORITY_BYTES_MAX, INSTANCES_MAX, LABELS_PER_NODE_MAX, NODE_TEXT_BYTES_MAX, NODES_MAX, TEXT_BYTES_MAX, truncated},
+    limits::{AUTHORITY_BYTES_MAX, EARLIER_NODES_MAX, LABELS_PER_NODE_MAX, NODE_TEXT_BYTES_MAX, NODES_MAX, TEXT_BYTES_MAX, truncated},
     record::{ClusterRecord, FOUNDER, NodeRecord},
     refused::Refused,
     state::State,
@@ -214,10 +214,11 @@ impl State {
 
     fn refuse_too_many_nodes(&self, name: &str, new_workers: u64) -> Result<(), Refused> {
         let what = || format!("joining node `{name}`");
-        refuse_above(what(), "nodes", self.nodes.size() as u64 + 1, NODES_MAX as u64)?;
+        let nodes_max = if self.may_be_large() { NODES_MAX } else { EARLIER_NODES_MAX };
+        refuse_above(what(), "nodes", self.nodes.size() as u64 + 1, nodes_max as u64)?;
         let per_node = self.indexes.desired_per_worker.saturating_mul(self.indexes.workers as u64 + new_workers);
         let instances = per_node.saturating_add(self.indexes.desired_scaled);
-        refuse_above(what(), "instances in the cluster", instances, INSTANCES_MAX)
+        refuse_above(what(), "instances in the cluster", instances, self.instances_max())
     }
 
     pub(super) fn refuse_old_schema(&self, facts: &NodeFacts) -> Result<(), Refused> {

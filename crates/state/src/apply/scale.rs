@@ -8,7 +8,6 @@ use crate::{
     applied::{Applied, DeployOutcome},
     command::{SetScale, UserCommand},
     event::EventKind,
-    limits::INSTANCES_MAX,
     record::{AppRecord, Rollout},
     refused::Refused,
     state::State,
@@ -57,7 +56,7 @@ impl State {
     /// Checks the instances of the whole cluster with `after` as the scale of `app`. A component without a scale counts
     /// once per worker, at least once.
     pub(super) fn refuse_too_many_instances(&self, what: String, app: &AppId, after: &AppScale) -> Result<(), Refused> {
-        refuse_above(what, "instances in the cluster", self.instances_with(app, after), INSTANCES_MAX)
+        refuse_above(what, "instances in the cluster", self.instances_with(app, after), self.instances_max())
     }
 
     fn instances_with(&self, app: &AppId, after: &AppScale) -> u64 {
@@ -78,7 +77,7 @@ impl State {
     pub(super) fn is_within_limits(&self, after: &AppRecord) -> bool {
         let sizes = AppScale::of(Some(after));
         let fits = |spec| self.refuse_policy_violation(&after.id, spec, &sizes).is_ok();
-        self.instances_with(&after.id, &sizes) <= INSTANCES_MAX
+        self.instances_with(&after.id, &sizes) <= self.instances_max()
             && self.revision(&after.id, after.wanted).is_none_or(|revision| fits(&revision.frozen.spec))
     }
 }

@@ -88,6 +88,9 @@ pub const JOB_SCHEMA: u32 = 14;
 /// From this schema on a node knows `spin` of a component, and `signatures` of the Cluster.
 pub const SOURCES_SCHEMA: u32 = 14;
 
+/// The first schema with more than 5,000 nodes and 100,000 instances, and with servers that know a slower pace of workers.
+pub const LARGE_CLUSTER_SCHEMA: u32 = 14;
+
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {

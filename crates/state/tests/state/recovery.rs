@@ -10,7 +10,7 @@ use state::{
         Change, Command, CommandV1, NodeAddresses, NodeFacts, NodeKeys, NodeRole, PlanStep, RESTORE_SCHEMA, Recover, Restore,
         RotateAuthority, SealedBytes,
     },
-    limits::{INSTANCES_MAX, RECOVERY_STEP},
+    limits::{EARLIER_INSTANCES_MAX, RECOVERY_STEP},
 };
 
 use crate::support::{Cluster, app, facts, join_token, joining, test_app, text, worker};
@@ -105,12 +105,12 @@ fn recovery_ignores_the_instance_limit() {
     for number in 0..40 {
         cluster.request(large(&format!("app{number}"))).expect("the limit is not reached");
     }
-    assert_eq!(cluster.state.desired_instances(), INSTANCES_MAX);
+    assert_eq!(cluster.state.desired_instances(), EARLIER_INSTANCES_MAX);
     let refused = cluster.apply(CommandV1::Join(joining(worker("one-more"), "workers"))).expect_err("the limit is reached");
-    assert!(matches!(refused, Refused::LimitReached { limit: INSTANCES_MAX, .. }), "{refused:?}");
+    assert!(matches!(refused, Refused::LimitReached { limit: EARLIER_INSTANCES_MAX, .. }), "{refused:?}");
     let id = NodeId(state::recovery_start_index(cluster.state.index()).0);
     recover(&mut cluster, id, facts("z")).expect("recovery ignores the limit");
-    assert!(cluster.state.desired_instances() > INSTANCES_MAX);
+    assert!(cluster.state.desired_instances() > EARLIER_INSTANCES_MAX);
     let restored = State::restore(&mut cluster.state.records().map(Ok)).expect("the snapshot is valid");
     assert_eq!(restored.hash(), cluster.state.hash());
 }
