@@ -17,6 +17,8 @@ use crate::{
 #[derive(Debug, Default)]
 pub struct FreeCapacity {
     nodes: BTreeMap<NodeId, NodeCapacity>,
+    /// Also those that do not report.
+    pub(crate) workers: Vec<NodeId>,
     pub(crate) planned: Planned,
     /// What has found no room in this plan.
     pub(crate) shortages: Vec<Shortage>,
@@ -116,7 +118,8 @@ impl FreeCapacity {
             placements: state.placement_count(node.id),
             running: state.running_count(node.id),
         };
-        Self { nodes: reporting.map(|node| (node.id, capacity(node))).collect(), ..Self::default() }
+        let workers = state.nodes().filter(|node| node.is_worker()).map(|node| node.id).collect();
+        Self { nodes: reporting.map(|node| (node.id, capacity(node))).collect(), workers, ..Self::default() }
     }
 
     /// Returns what a placement has booked that this plan removes.

@@ -1,7 +1,8 @@
 //! The scheduler: a pure function from the replicated state, observations and the time to a plan.
 //!
 //! Never reads a clock, does I/O or changes anything: [`state::State::apply`] applies a plan and checks every step
-//! again. Start with [`plan`]. [`rollout`] plans one app, [`release`] has its stages, [`rules`] exclude nodes, [`placement`] selects one,
+//! again. Start with [`plan`]; a [`Planner`] makes the same plans and reads only what has changed.
+//! [`rollout`] plans one app, [`release`] has its stages, [`rules`] exclude nodes, [`placement`] selects one,
 //! [`capacity`] tracks free room, [`preemption`] makes some, [`autoscaler`] computes sizes, [`rebalance`] finds moves, [`spares`] says where code is precompiled, and
 //! [`pending`] has the reasons why an instance is pending. [`node_demand`] says how many nodes are missing or spare.
 
@@ -22,25 +23,24 @@ pub mod workload;
 
 mod convergence;
 mod observed_state;
+mod planner;
+mod planning;
+mod sample;
 mod spread;
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::collections::BTreeMap;
 
 use model::id::{AppId, InstanceId, Timestamp};
 use state::{
     AppRecord, State,
-    command::{PlacementPhase, Plan, PlanStep},
+    command::{PlacementPhase, Plan},
 };
 
-use crate::{
-    capacity::FreeCapacity,
-    limits::STEPS_PER_PLAN_MAX,
-    pending::{PendingCause, PendingReason, PriorityWait},
-    workload::Workload,
-};
+use crate::pending::{PendingCause, PendingReason, PriorityWait};
 pub use crate::{
     convergence::desired_instances,
     observed_state::{ObservedReleases, ObservedState, ReportedPhases},
+    planner::Planner,
 };
 
 /// Plans the next steps. An empty plan means that the state is converged until something changes or [`next_retry_at`]
@@ -54,45 +54,7 @@ pub fn plan(state: &State, observed: &ObservedState, now: Timestamp) -> Plan {
 
 /// As [`plan`], for `apps` only.
 pub fn plan_apps<'a>(state: &'a State, observed: &ObservedState, now: Timestamp, apps: impl Iterator<Item = &'a AppRecord>) -> Plan {
-    let can_displace = rules::can_displace(state);
-    let is_displaced = |app: &AppRecord| can_displace && !rules::displaced(state, &app.id).is_empty();
-    let mut apps: Vec<&AppRecord> = apps.filter(|app| !convergence::is_converged(state, observed, app, now) || is_displaced(app)).collect();
-    let mut steps = Vec::new();
-    if !apps.is_empty() {
-        apps.sort_by_cached_key(|app| Reverse(highest_priority(state, app)));
-        let mut capacity = FreeCapacity::of(state, observed);
-        add_steps(state, observed, now, &apps, &mut capacity, &mut steps);
-        if let Some(claimed) = preemption::claim(state, observed, &capacity) {
-            (capacity, steps) = claimed;
-            add_steps(state, observed, now, &apps, &mut capacity, &mut steps);
-        }
-    }
-    Plan { at: now, based_on: state.index(), steps }
-}
-
-fn highest_priority(state: &State, app: &AppRecord) -> Option<u32> {
-    Workload::all(state.revision(&app.id, app.wanted)?).map(|workload| workload.rules().priority).max()
-}
-
-fn add_steps(
-    state: &State,
-    observed: &ObservedState,
-    now: Timestamp,
-    apps: &[&AppRecord],
-    capacity: &mut FreeCapacity,
-    steps: &mut Vec<PlanStep>,
-) {
-    for app in apps {
-        for step in rollout::plan_app(state, observed, now, app, capacity) {
-            // Apps that switch traffic together all return the same step.
-            if !matches!(step, PlanStep::ServeTogether { .. }) || !steps.contains(&step) {
-                steps.push(step);
-            }
-        }
-        if steps.len() >= STEPS_PER_PLAN_MAX {
-            break;
-        }
-    }
+    planning::plan_and_find_idle(state, observed, now, apps).0
 }
 
 /// The time of the next retry of a failed instance, which is due even if nothing changes.

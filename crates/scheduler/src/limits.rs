@@ -3,6 +3,15 @@
 /// Keeps a plan far below the largest log entry, and applying it within a millisecond or two.
 pub const STEPS_PER_PLAN_MAX: usize = 1_024;
 
+/// Placements whose apps one sweep wakes: a few milliseconds of planning. The largest cluster takes 100 sweeps.
+pub const SWEPT_PLACEMENTS_MAX: usize = 2_000;
+
+/// Workers up to which every one is scored for an instance. Scoring takes a microsecond, and each component has its own scores.
+pub const SCORE_ALL_NODES_MAX: usize = 200;
+
+/// Nodes with room that are scored in a larger cluster, unless more instances are missing.
+pub const SAMPLED_NODES_MIN: usize = 100;
+
 /// Delay before an instance that failed after its rollout is retried: long enough that repeated compilation costs
 /// little, short enough that a full disk recovers without an operator.
 pub const RETRY_MILLIS: u64 = 30_000;
@@ -36,6 +45,9 @@ pub const REBALANCE_EVERY_MILLIS: u64 = 1_000;
 
 /// The same after a search that found some.
 pub const REBALANCE_BUSY_EVERY_MILLIS: u64 = 100;
+
+/// Both intervals grow by their length for this many instances, so that searches take the same share of a processor in every cluster.
+pub const REBALANCE_INSTANCES_PER_INTERVAL: u64 = 5_000;
 
 /// A trial ends after this time, unless a component has had no success yet: a busy app deploys this much later at most.
 pub const TRIAL_MILLIS: u64 = 2_000;

@@ -89,6 +89,24 @@ impl ObservedState {
         !self.silent.contains(&node) && !self.drained.contains(&node)
     }
 
+    /// A copy of the phases and of the nodes that do not keep their instances.
+    pub fn of_nodes(&self) -> Self {
+        let [silent, quiet, drained, leaving] = [&self.silent, &self.quiet, &self.drained, &self.leaving].map(BTreeSet::clone);
+        Self { phases: self.phases.clone(), silent, quiet, drained, leaving, mass_silence: self.mass_silence, ..Self::default() }
+    }
+
+    /// The placements with another reported phase than in `before`.
+    pub fn changed_phases<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = PlacementId> {
+        let differing = |one: &'a Self, other: &'a Self| {
+            let nodes = one.phases.iter().map(|(node, phases)| (phases, other.phases.get(node)));
+            // Most reports repeat the last one, and are the same allocation.
+            nodes.filter(|(phases, others)| Some(*phases) != *others).flat_map(|(phases, others)| {
+                phases.iter().filter(move |(id, phase)| others.and_then(|others| others.get(id)) != Some(phase)).map(|(id, _)| *id)
+            })
+        };
+        differing(self, before).chain(differing(before, self))
+    }
+
     /// The reported phase, or the recorded one if there is no report.
     pub fn phase<'a>(&'a self, placement: &'a Placement) -> &'a PlacementPhase {
         self.phases.get(&placement.node).and_then(|seen| seen.get(&placement.id)).unwrap_or(&placement.phase)

@@ -1,11 +1,13 @@
 //! Selects the node for the next instance of a component.
 //!
 //! Every node that reports and that the rules allow gets a [`Score`], and the lowest with capacity wins: instances follow
-//! `spread`, then `affinity`, then prefer nodes that have the compiled code, then those with the fewest instances.
+//! `spread`, then `affinity`, then prefer nodes that have the compiled code, then those with the fewest instances. In a
+//! large cluster the nodes with code or neighbors and a sample of the others are scored first, and all if none of them fits.
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BTreeSet, BinaryHeap},
+    collections::{BTreeMap, BinaryHeap},
+    hash::{DefaultHasher, Hash, Hasher},
 };
 
 use model::{id::NodeId, placement::Constraints};
@@ -13,10 +15,12 @@ use state::{AppRecord, NodeRecord, Placement, Revision, State, command::Availabi
 
 use crate::{
     capacity::{CapacityError, FreeCapacity},
+    limits::{SAMPLED_NODES_MIN, SCORE_ALL_NODES_MAX},
     moves::tolerance,
     observed_state::ObservedState,
     pending::{Exclusion, PendingCause, PendingReason, PriorityWait},
     rules::NodeFilter,
+    sample::scattered,
     spares::Spares,
     spread::{Crowding, Neighbors, Spread},
     workload::Workload,
@@ -69,6 +73,7 @@ pub(crate) struct Request<'a, 'b> {
     pub(crate) workload: Workload<'a>,
     /// Its instances that need no replacement.
     pub(crate) staying: &'b [&'a Placement],
+    pub(crate) missing: u32,
     /// The revision has no instance of it yet.
     pub(crate) is_first: bool,
     /// Its requests wait.
@@ -78,6 +83,7 @@ pub(crate) struct Request<'a, 'b> {
 /// Nodes that can run instances of one component, updated while a plan is made.
 pub(crate) struct Candidates<'a> {
     state: &'a State,
+    observed: &'a ObservedState,
     workload: Workload<'a>,
     /// An instance only raises the scores of other nodes than its own, so the first entry whose score is unchanged is the best.
     heap: BinaryHeap<Reverse<Score>>,
@@ -86,7 +92,10 @@ pub(crate) struct Candidates<'a> {
     neighbors: Neighbors,
     /// Instances of the app that this revision replaces.
     replaced: BTreeMap<NodeId, usize>,
-    code: BTreeMap<NodeId, Code>,
+    spares: BTreeMap<NodeId, Code>,
+    /// Not all nodes are in the heap.
+    is_sampled: bool,
+    is_first: bool,
     is_urgent: bool,
     /// For the first instances of a revision: the number of instances from which a node is crowded.
     crowded_from: Option<usize>,
@@ -97,47 +106,96 @@ pub(crate) struct Candidates<'a> {
 }
 
 impl<'a> Candidates<'a> {
-    pub(crate) fn new(state: &'a State, observed: &ObservedState, capacity: &FreeCapacity, request: &Request<'a, '_>) -> Self {
+    pub(crate) fn new(state: &'a State, observed: &'a ObservedState, capacity: &FreeCapacity, request: &Request<'a, '_>) -> Self {
         let workload = request.workload;
-        let constraints = workload.revision.frozen.node_selector(&workload.spec.name);
-        let filter = NodeFilter::new(state, &workload, &capacity.planned);
+        let mut candidates = Self {
+            state,
+            observed,
+            workload,
+            heap: BinaryHeap::new(),
+            filter: NodeFilter::new(state, &workload, &capacity.planned),
+            spread: Spread::new(&workload, request.staying.iter().filter_map(|placement| state.node(placement.node))),
+            neighbors: Neighbors::new(state, &workload, &capacity.planned),
+            replaced: BTreeMap::new(),
+            spares: spare_nodes(state, observed, &capacity.workers, request),
+            is_sampled: false,
+            is_first: request.is_first,
+            is_urgent: request.is_overloaded && !request.is_first,
+            crowded_from: None,
+            missing: PendingCause::Node,
+            excluded: None,
+        };
+        for placement in state.placements_of(&request.app.id).filter(|one| one.should_run() && one.revision != workload.revision.number) {
+            *candidates.replaced.entry(placement.node).or_default() += 1;
+        }
+        let sample = candidates.sample(capacity, request.missing);
+        candidates.is_sampled = sample.is_some();
+        let nodes = sample.unwrap_or_else(|| candidates.open_nodes());
+        candidates.score_all(nodes, capacity);
+        candidates
+    }
+
+    /// Some of the nodes of a large cluster, for `missing` instances. `None` if all have to be scored.
+    fn sample(&self, capacity: &FreeCapacity, missing: u32) -> Option<Vec<&'a NodeRecord>> {
+        let (state, workload) = (self.state, &self.workload);
+        // The fullest nodes are few.
+        if capacity.workers.len() <= SCORE_ALL_NODES_MAX || workload.rules().packs() {
+            return None;
+        }
+        let fitting = |node: NodeId| {
+            let node = state.node(node).filter(|node| node.availability == Availability::Active && self.filter.allows(node))?;
+            (self.observed.takes_scaled(state, node.id) && capacity.check(node.id, workload, workload.need).is_ok()).then_some(node)
+        };
+        let mut seed = DefaultHasher::new();
+        (workload.id(), state.index()).hash(&mut seed);
+        let size = SAMPLED_NODES_MIN.max(2 * missing as usize);
+        let mut nodes: Vec<_> = scattered(&capacity.workers, seed.finish()).filter_map(fitting).take(size).collect();
+        if nodes.len() < size {
+            return None;
+        }
+        let with_code = state.nodes_running(workload.spec.digest).take(SAMPLED_NODES_MIN).chain(self.replaced.keys().copied());
+        nodes.extend(with_code.chain(self.spares.keys().copied()).chain(self.neighbors.nodes()).filter_map(fitting));
+        nodes.sort_unstable_by_key(|node| node.id);
+        nodes.dedup_by_key(|node| node.id);
+        Some(nodes)
+    }
+
+    /// All nodes that match `nodeSelector` and take instances. Notes why there may be none.
+    fn open_nodes(&mut self) -> Vec<&'a NodeRecord> {
+        let (state, observed) = (self.state, self.observed);
+        let constraints = self.workload.revision.frozen.node_selector(&self.workload.spec.name);
         let active = || state.nodes().filter(|node| node.is_worker() && node.availability == Availability::Active);
         let matching = active().filter(|node| constraints.is_none_or(|constraints| node.matches_constraints(constraints)));
         let (open, closed): (Vec<&NodeRecord>, Vec<&NodeRecord>) = matching.partition(|node| observed.takes_scaled(state, node.id));
         let may_return =
-            |node: &&&NodeRecord| !observed.silent.contains(&node.id) && !observed.leaving.contains(&node.id) && filter.allows(node);
-        let missing = match (closed.iter().find(may_return), constraints) {
+            |node: &&&NodeRecord| !observed.silent.contains(&node.id) && !observed.leaving.contains(&node.id) && self.filter.allows(node);
+        self.missing = match (closed.iter().find(may_return), constraints) {
             _ if state.worker_count() == 0 => PendingCause::Node,
             _ if active().next().is_none() => PendingCause::AllCordoned,
             (Some(node), _) => PendingCause::Report { node: node.name.clone() },
             (None, Some(constraints)) if open.is_empty() => PendingCause::Labels { constraints: Box::new(constraints.clone()) },
             (None, _) => PendingCause::Node,
         };
-        let mut candidates = Self {
-            state,
-            workload,
-            heap: BinaryHeap::new(),
-            filter,
-            spread: Spread::new(&workload, request.staying.iter().filter_map(|placement| state.node(placement.node))),
-            neighbors: Neighbors::new(state, &workload, &capacity.planned),
-            replaced: BTreeMap::new(),
-            code: nodes_with_code(state, observed, request),
-            is_urgent: request.is_overloaded && !request.is_first,
-            crowded_from: None,
-            missing,
-            excluded: None,
-        };
-        for placement in state.placements_of(&request.app.id).filter(|one| one.should_run() && one.revision != workload.revision.number) {
-            *candidates.replaced.entry(placement.node).or_default() += 1;
-        }
-        if request.is_first {
+        open
+    }
+
+    fn score_all(&mut self, nodes: Vec<&'a NodeRecord>, capacity: &FreeCapacity) {
+        if self.is_first {
             let roomy =
-                open.iter().filter(|node| candidates.filter.allows(node) && !capacity.is_tight(node.id, workload.need.memory_bytes));
-            let counts: Vec<usize> = roomy.map(|node| candidates.instances(node.id, capacity)).collect();
-            candidates.crowded_from = Some(counts.iter().min().copied().unwrap_or_default() + tolerance(&counts));
+                nodes.iter().filter(|node| self.filter.allows(node) && !capacity.is_tight(node.id, self.workload.need.memory_bytes));
+            let counts: Vec<usize> = roomy.map(|node| self.instances(node.id, capacity)).collect();
+            self.crowded_from = Some(counts.iter().min().copied().unwrap_or_default() + tolerance(&counts));
         }
-        candidates.heap = open.into_iter().map(|node| Reverse(candidates.score(node, capacity))).collect();
-        candidates
+        self.heap = nodes.into_iter().map(|node| Reverse(self.score(node, capacity))).collect();
+    }
+
+    /// The score of the best node when it was last looked at.
+    fn pop(&mut self, capacity: &FreeCapacity) -> Option<Score> {
+        if self.heap.is_empty() && std::mem::take(&mut self.is_sampled) {
+            let nodes = self.open_nodes();
+            self.score_all(nodes, capacity);
+        }
+        self.heap.pop().map(|Reverse(score)| score)
     }
 
     fn instances(&self, node: NodeId, capacity: &FreeCapacity) -> usize {
@@ -145,7 +203,8 @@ impl<'a> Candidates<'a> {
     }
 
     fn score(&self, node: &NodeRecord, capacity: &FreeCapacity) -> Score {
-        let code = self.code.get(&node.id).copied().unwrap_or(Code::Missing);
+        let has_run = self.state.runs_artifact(node.id, self.workload.spec.digest);
+        let code = if has_run { Code::Compiled } else { self.spares.get(&node.id).copied().unwrap_or(Code::Missing) };
         let is_tight = capacity.is_tight(node.id, self.workload.need.memory_bytes);
         let instances = self.instances(node.id, capacity);
         Score {
@@ -172,7 +231,7 @@ impl<'a> Candidates<'a> {
         capacity: &mut FreeCapacity,
         mut place: impl FnMut(NodeId, &mut FreeCapacity) -> Result<(), CapacityError>,
     ) -> Result<(), PendingCause> {
-        while let Some(Reverse(score)) = self.heap.pop() {
+        while let Some(score) = self.pop(capacity) {
             let Some(node) = self.state.node(score.node) else { continue };
             let now = self.score(node, capacity);
             if now > score {
@@ -235,17 +294,15 @@ impl<'a> Candidates<'a> {
     }
 }
 
-/// Nodes that run the artifact for any component, and the spare nodes of the revisions that have run it for this one.
-fn nodes_with_code(state: &State, observed: &ObservedState, request: &Request<'_, '_>) -> BTreeMap<NodeId, Code> {
+/// The spare nodes of the revisions that have run the artifact for this component.
+fn spare_nodes(state: &State, observed: &ObservedState, workers: &[NodeId], request: &Request<'_, '_>) -> BTreeMap<NodeId, Code> {
     let Request { app, workload: Workload { revision: own, spec: component, .. }, .. } = *request;
     let has_run = |revision: &&Revision| !request.is_first || revision.number != own.number;
     let revisions = app.active_revisions().filter_map(|number| state.revision(&app.id, number)).filter(has_run);
     let same_code = revisions.filter_map(|revision| Some((revision, revision.component(component.name.as_str())?)));
     let same_code = same_code.filter(|(_, other)| other.digest == component.digest);
-    let spares: BTreeSet<NodeId> =
-        same_code.flat_map(|(revision, component)| Spares::of(state, app, revision, component).nodes()).collect();
-    let spares = spares.into_iter().map(|node| (node, if observed.precompiling.contains(&node) { Code::Due } else { Code::Compiled }));
-    spares.chain(state.nodes_running(component.digest).map(|node| (node, Code::Compiled))).collect()
+    let spares = same_code.flat_map(|(revision, component)| Spares::of(state, app, revision, component).among(workers).0);
+    spares.map(|node| (node, if observed.precompiling.contains(&node) { Code::Due } else { Code::Compiled })).collect()
 }
 
 #[cfg(test)]

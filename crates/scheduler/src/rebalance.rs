@@ -15,7 +15,10 @@ use state::{
 };
 
 use crate::{
-    limits::{MOVE_MILLIS_MAX, MOVE_PLACED_MILLIS_MAX, MOVE_RETRY_MILLIS, REBALANCE_BUSY_EVERY_MILLIS, REBALANCE_EVERY_MILLIS},
+    limits::{
+        MOVE_MILLIS_MAX, MOVE_PLACED_MILLIS_MAX, MOVE_RETRY_MILLIS, REBALANCE_BUSY_EVERY_MILLIS, REBALANCE_EVERY_MILLIS,
+        REBALANCE_INSTANCES_PER_INTERVAL,
+    },
     moves::Move,
     observed_state::{ObservedState, is_failed},
 };
@@ -67,6 +70,7 @@ impl Rebalancer {
     fn is_search_due(&self, state: &State, observed: &ObservedState, now: Timestamp) -> bool {
         self.last_search.as_ref().is_none_or(|last| {
             let interval = if last.has_found || !self.moves.is_empty() { REBALANCE_BUSY_EVERY_MILLIS } else { REBALANCE_EVERY_MILLIS };
+            let interval = interval * (state.desired_instances() / REBALANCE_INSTANCES_PER_INTERVAL).max(1);
             let has_news = last.has_found || last.index != state.index() || last.steady != observed.steady;
             // The clock may have been set back.
             has_news && now.0.abs_diff(last.at.0) >= interval

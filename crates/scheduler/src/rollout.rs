@@ -415,6 +415,9 @@ impl<'a> AppPlanner<'a> {
     fn desired_per_node(&self, revision: RevisionNumber) -> Vec<DesiredInstance<'a>> {
         let app = self.app;
         let Some(revision) = self.state.revision(&app.id, revision) else { return Vec::new() };
+        if revision.frozen.spec.components.iter().all(|component| app.scale.contains_key(&component.name)) {
+            return Vec::new();
+        }
         let stays = |node: &&NodeRecord| node.is_worker() && !self.observed.drained.contains(&node.id);
         let mut workers: Vec<&'a NodeRecord> = self.state.nodes().filter(stays).collect();
         workers.sort_by_key(|node| node.ordinal);

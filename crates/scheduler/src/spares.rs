@@ -4,7 +4,7 @@
 //! In a small cluster every node that could run the component is one. In a large one a few are, chosen by rendezvous
 //! hashing: every server finds the same ones in the state, and a node that joins or leaves changes few of them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, BinaryHeap};
 
 use model::{
     frozen::ComponentSpecV1,
@@ -28,6 +28,21 @@ pub struct Spares<'a> {
     count: Option<usize>,
     /// Nodes with an instance.
     running: BTreeSet<NodeId>,
+}
+
+/// The rank of the last spare node of a component.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Cutoff {
+    digest: Digest,
+    rank: u64,
+}
+
+impl Cutoff {
+    /// Whether a change of `node` can change the spares.
+    #[inline]
+    pub fn admits(&self, node: NodeId) -> bool {
+        rank(self.digest, node) <= self.rank
+    }
 }
 
 impl<'a> Spares<'a> {
@@ -57,13 +72,25 @@ impl<'a> Spares<'a> {
         self.count.is_none_or(|count| self.eligible().filter(|other| self::rank(self.digest, *other) < rank).nth(count - 1).is_none())
     }
 
-    pub fn nodes(&self) -> Vec<NodeId> {
-        let mut nodes: Vec<NodeId> = self.eligible().take_while(|_| self.count != Some(0)).collect();
-        if let Some(count) = self.count.filter(|count| *count < nodes.len()) {
-            nodes.select_nth_unstable_by_key(count, |node| rank(self.digest, *node));
-            nodes.truncate(count);
+    /// The spare nodes among `workers`, which are all of the state, and which other nodes could replace one of them.
+    pub fn among(&self, workers: &[NodeId]) -> (Vec<NodeId>, Option<Cutoff>) {
+        let count = self.count.unwrap_or(usize::MAX);
+        if count == 0 {
+            return (Vec::new(), None);
         }
-        nodes
+        let mut best: BinaryHeap<(u64, NodeId)> = BinaryHeap::new();
+        let mut cutoff = Cutoff { digest: self.digest, rank: u64::MAX };
+        // The rank is far cheaper than the rules, and excludes nearly all nodes.
+        for node in workers.iter().copied() {
+            if cutoff.admits(node) && self.state.node(node).is_some_and(|node| self.is_eligible(node)) {
+                best.push((rank(self.digest, node), node));
+                if best.len() > count {
+                    best.pop();
+                }
+                cutoff.rank = best.peek().filter(|_| best.len() == count).map_or(u64::MAX, |(rank, _)| *rank);
+            }
+        }
+        (best.into_iter().map(|(_, node)| node).collect(), Some(cutoff))
     }
 
     fn eligible(&self) -> impl Iterator<Item = NodeId> {
@@ -81,6 +108,7 @@ impl<'a> Spares<'a> {
 
 /// By the artifact, so that components that share it share their spares. The mixer of SplitMix64, which gives every
 /// node another rank and is the same in every release.
+#[inline]
 fn rank(digest: Digest, node: NodeId) -> u64 {
     let mut mixed = u64::from_le_bytes(std::array::from_fn(|at| digest.0[at])) ^ node.0;
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -64,6 +64,12 @@ impl<'a> Spread<'a> {
         differences.filter(|difference| difference.here != difference.there + 1)
     }
 
+    /// Whether a move from `from` can spread the instances better, given one node of each zone in `zones`.
+    pub(crate) fn may_gain(&self, from: &NodeRecord, zones: &[&NodeRecord]) -> bool {
+        let is_wider_gain = |difference: Difference| difference.domain != Domain::Node && difference.is_gain();
+        self.count(Domain::Node, from) > 1 || zones.iter().any(|to| self.differences(from, to).any(is_wider_gain))
+    }
+
     fn count(&self, domain: Domain, node: &NodeRecord) -> u32 {
         self.counts.get(&(domain, name(domain, node))).copied().unwrap_or_default()
     }
@@ -90,6 +96,10 @@ impl Neighbors {
             nodes.into_iter().for_each(|node| *neighbors.0.entry(node).or_default() += 1);
         }
         neighbors
+    }
+
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.0.keys().copied()
     }
 
     pub(crate) fn on(&self, node: NodeId) -> u32 {

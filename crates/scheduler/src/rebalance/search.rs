@@ -51,6 +51,8 @@ struct Search<'a> {
     capacity: FreeCapacity,
     /// Steady nodes that take instances.
     nodes: BTreeMap<NodeId, &'a NodeRecord>,
+    /// One of them for each zone.
+    zones: Vec<&'a NodeRecord>,
     /// Instances of serving revisions, once all moves are done.
     totals: BTreeMap<NodeId, usize>,
     /// Moves under way, by their target.
@@ -73,7 +75,9 @@ pub(super) fn find_moves(
         observed.steady.iter().filter_map(|node| state.node(*node)).filter(takes).map(|node| (node.id, node)).collect();
     let totals = nodes.keys().map(|node| (*node, 0)).collect();
     let capacity = FreeCapacity::of(state, observed);
-    let mut search = Search { state, observed, failed, now, capacity, nodes, totals, incoming: BTreeMap::new(), found: Vec::new() };
+    let zones: BTreeMap<_, _> = nodes.values().map(|node| ((&node.locality.zone, &node.locality.region), *node)).collect();
+    let zones = zones.into_values().collect();
+    let mut search = Search { state, observed, failed, now, capacity, nodes, zones, totals, incoming: BTreeMap::new(), found: Vec::new() };
     let mut components = Vec::new();
     for app in state.apps() {
         let serving: Vec<&Placement> =
@@ -167,6 +171,7 @@ impl<'a> Search<'a> {
         // Where the most crowded node of a zone has no move, no other there has one.
         let mut localities = BTreeSet::new();
         sources.retain(|(_, node)| localities.insert((&node.locality.zone, &node.locality.region)));
+        sources.retain(|(_, node)| spread.may_gain(node, &self.zones));
         let best = sources.into_iter().find_map(|(placement, from)| {
             let gain = |to: &'a NodeRecord| Some((to, spread.differences(from, to).next().filter(|first| first.is_gain())?));
             let targets = self.nodes.values().copied().filter_map(gain).filter(|(to, _)| self.fits(component, to));
@@ -196,18 +201,24 @@ impl<'a> Search<'a> {
                 on_node.entry(placement.node).or_default().insert(number);
             }
         }
+        let mut by_total: BTreeSet<_> = self.totals.iter().map(|(node, total)| (*total, Reverse(*node))).collect();
         while !self.is_full() {
-            let from = on_node.keys().map(|node| self.nodes[node]).max_by_key(|node| (self.totals[&node.id], Reverse(node.id)));
-            let Some(from) = from else { return };
-            let here = self.totals[&from.id];
-            let mut targets: Vec<&NodeRecord> =
-                self.nodes.values().copied().filter(|node| self.totals[&node.id] + tolerance < here).collect();
-            targets.sort_by_key(|node| self.totals[&node.id]);
+            let mut sources = by_total.iter().rev().filter(|(_, Reverse(node))| on_node.contains_key(node));
+            let Some((here, from)) = sources.next().map(|(total, Reverse(node))| (*total, self.nodes[node])) else { return };
+            let mut targets: Vec<(usize, NodeId)> =
+                by_total.iter().take_while(|(total, _)| total + tolerance < here).map(|(total, Reverse(node))| (*total, *node)).collect();
+            if targets.is_empty() {
+                return;
+            }
+            targets.sort_unstable();
             let best = |to: &'a NodeRecord| Some((to, self.best_to_move(components, &on_node[&from.id], from, to)?));
-            match targets.into_iter().find_map(best) {
+            match targets.iter().map(|(_, node)| self.nodes[node]).find_map(best) {
                 Some((to, (number, placement))) if !self.is_busy(to.id) => {
                     let why = format!("{} had {here} instances, {} had {}", from.name, to.name, self.totals[&to.id]);
+                    let entries = |search: &Self| [from.id, to.id].map(|node| (search.totals[&node], Reverse(node)));
+                    entries(self).iter().for_each(|entry| _ = by_total.remove(entry));
                     self.begin(&mut components[number], placement, to, &why);
+                    by_total.extend(entries(self));
                 }
                 _ => drop(on_node.remove(&from.id)),
             }

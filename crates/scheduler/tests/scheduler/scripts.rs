@@ -222,7 +222,7 @@ impl ScriptRunner {
         let app = state.app(&app.parse().expect("an app")).expect("it exists");
         let revision = state.revision(&app.id, app.wanted).expect("it is kept");
         let spares = Spares::of(state, app, revision, &revision.frozen.spec.components[0]);
-        let mut nodes = spares.nodes();
+        let mut nodes = spares.among(&state.nodes().map(|node| node.id).collect::<Vec<_>>()).0;
         nodes.sort();
         assert_eq!(nodes, state.nodes().map(|node| node.id).filter(|node| spares.contains(*node)).collect::<Vec<_>>());
         writeln!(out, "spares: [{}]", nodes.into_iter().map(|node| self.cluster.node_name(node)).collect::<Vec<_>>().join(" "))
