@@ -1,6 +1,5 @@
 //! Messages between control plane and worker, over `control.sock` on one node and over the network between nodes.
 
-mod position;
 mod report;
 
 use std::{collections::BTreeMap, fmt};
@@ -17,7 +16,7 @@ use model::{
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-pub use self::{position::AssignmentPosition, report::*};
+pub use self::report::*;
 
 /// `GET`, NDJSON of [`AssignmentPart`]: the complete assignment, or the changes since an [`AssignmentPosition`]; then changes.
 pub const ASSIGNMENTS_PATH: &str = "/node/v1/assignments";
@@ -61,6 +60,30 @@ pub struct AssignmentPart<App = AssignedApp> {
     /// The line changes nothing, and only says that the assignment is still the same at this index.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checked: Option<Index>,
+}
+
+/// How far a process has followed its assignment; also the query of the stream. A server that does not know the query, or the changes
+/// since then, sends the complete assignment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
+#[serde(default)]
+pub struct AssignmentPosition {
+    /// The generation that the worker has; absent before its first.
+    pub since: Option<Generation>,
+    /// The assignment is the same up to this index. Only a worker that sends it gets lines with [`AssignmentPart::checked`].
+    pub checked: Option<Index>,
+}
+
+impl AssignmentPosition {
+    /// The path of a stream that goes on from here.
+    pub fn path(&self) -> String {
+        let since = self.since.map(|since| format!("&since={}", since.0)).unwrap_or_default();
+        format!("{ASSIGNMENTS_PATH}?checked={}{since}", self.checked.unwrap_or_default().0)
+    }
+
+    /// Notes a line with `more: false` that the worker has accepted. Its apps are not read.
+    pub fn advance(&mut self, part: &AssignmentPart) {
+        *self = Self { since: Some(part.generation), checked: Some(part.checked.unwrap_or(Index(part.generation.0))) };
+    }
 }
 
 /// What every gateway needs of the Cluster.

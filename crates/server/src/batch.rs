@@ -139,10 +139,13 @@ impl BatchWriter {
         let leadership = self.replica.consensus.leadership().borrow().clone();
         let state = self.replica.state();
         let now = clock::now();
-        let mut observed = self.live.observed(&state);
-        // A smaller scale stops the instances without requests.
-        self.loads.reports.current(now).add_to(&state, &mut observed);
-        let batch = build_batch(state, &observed, now, writes);
+        let observe = |state: &State, apps: &BTreeSet<&AppId>| {
+            let mut observed = self.live.observed(state);
+            // A smaller scale stops the instances without requests.
+            self.loads.reports.current_of(|app| apps.contains(app), now).add_to(state, &mut observed);
+            observed
+        };
+        let batch = build_batch(state, observe, now, writes);
         self.propose(&leadership, batch).await
     }
 
@@ -229,7 +232,12 @@ fn named_app(command: &Command) -> Option<&AppId> {
 }
 
 /// Evaluates each change request on the state after the previous ones, and plans for the changed apps on the result.
-fn build_batch(mut state: State, observed: &ObservedState, now: Timestamp, writes: Vec<PendingWrite>) -> Batch {
+fn build_batch(
+    mut state: State,
+    observe: impl FnOnce(&State, &BTreeSet<&AppId>) -> ObservedState,
+    now: Timestamp,
+    writes: Vec<PendingWrite>,
+) -> Batch {
     let mut batch = Batch { commands: Vec::new(), waiting: Vec::new(), rest: Leftover::default() };
     let mut bytes = 0;
     for write in writes {
@@ -251,8 +259,11 @@ fn build_batch(mut state: State, observed: &ObservedState, now: Timestamp, write
     }
     // The leader loop plans for the other apps.
     let apps: BTreeSet<&AppId> = batch.commands.iter().filter_map(named_app).collect();
-    let plan = scheduler::plan_apps(&state, observed, now, apps.into_iter().filter_map(|app| state.app(app)));
-    if !batch.commands.is_empty() && !plan.steps.is_empty() {
+    if apps.is_empty() {
+        return batch;
+    }
+    let plan = scheduler::plan_apps(&state, &observe(&state, &apps), now, apps.into_iter().filter_map(|app| state.app(app)));
+    if !plan.steps.is_empty() {
         batch.commands.push(Command::V1(CommandV1::ApplyPlan(plan)));
     }
     batch
@@ -318,8 +329,7 @@ mod tests {
 
     /// The number of commands, and of written, unwritten and deferred requests.
     fn batch_counts(writes: Vec<PendingWrite>) -> (usize, usize, usize, usize) {
-        let observed = ObservedState::default();
-        let batch = build_batch(State::empty(), &observed, Timestamp(1), writes);
+        let batch = build_batch(State::empty(), |_, _| ObservedState::default(), Timestamp(1), writes);
         (batch.commands.len(), batch.waiting.len(), batch.rest.unwritten.len(), batch.rest.deferred.len())
     }
 
@@ -384,7 +394,7 @@ mod tests {
         put_x(&context, "1").await;
         let leadership = context.replica.consensus.leadership().borrow().clone();
         let (asked, answered) = write(&[("x", "1"), ("y", "1")]);
-        let batch = build_batch(context.state(), &context.observed(), Timestamp(1), vec![asked]);
+        let batch = build_batch(context.state(), |_, _| context.observed(), Timestamp(1), vec![asked]);
         context.replica.consensus.shutdown().await;
         drop(context);
         let context = fixture::leading_context(directory.path()).await;

@@ -17,6 +17,7 @@ use transport::{ClusterKey, LiveCredentials};
 
 use crate::{
     artifact_replication::ArtifactReplicator,
+    assignments::AssignmentStreams,
     batch::{BatchWriter, WriteQueue},
     clock,
     divergence::DivergenceDetector,
@@ -32,7 +33,6 @@ use crate::{
     report_fanout::ReportFanout,
     settings::Settings,
     stores::service::StoreService,
-    streams::BuildQueue,
     worker_client::WorkerClient,
 };
 
@@ -59,6 +59,7 @@ pub(crate) struct ServerContext {
 
     pub(crate) peers: Arc<Peers>,
     pub(crate) worker_client: WorkerClient,
+    pub(crate) assignments: Arc<AssignmentStreams<Sources>>,
     /// Ready instances by node.
     pub(crate) endpoints: Arc<EndpointStreams>,
     pub(crate) loads: Arc<LoadForwarder>,
@@ -66,7 +67,6 @@ pub(crate) struct ServerContext {
     pub(crate) report_fanout: Arc<ReportFanout>,
 
     pub(crate) remote_workers: RemoteWorkerCount,
-    pub(crate) full_assignments: BuildQueue,
     pub(crate) downloads: Downloads,
     /// Upload slots of API tokens.
     pub(crate) upload_slots: TokenSlots,
@@ -121,7 +121,13 @@ impl ServerContext {
     }
 }
 
-impl AssignmentSources for ServerContext {
+/// Parses apps and opens Secrets for assignments.
+pub(crate) struct Sources {
+    pub(crate) apps: Arc<AppCache>,
+    pub(crate) cluster_key: ClusterKey,
+}
+
+impl AssignmentSources for Sources {
     fn app(&self, revision: &Revision) -> Option<Arc<App>> {
         self.apps.get(revision)
     }

@@ -3,27 +3,25 @@
 
 use std::{
     collections::VecDeque,
-    convert::Infallible,
     sync::{Arc, Mutex, PoisonError},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
-use api::{endpoints::EndpointUpdate, limits::KEEP_ALIVE};
-use axum::{
-    body::{Body, Bytes},
-    http::{HeaderValue, header},
-    response::Response,
-};
+use api::pace::broadcast_window;
+use axum::{body::Bytes, response::Response};
 use control::views::{app_cache::AppCache, endpoints::EndpointTable, live_reports::LiveReports};
 use futures_util::stream;
 use model::id::{Index, NodeId};
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
 
 use crate::{
-    limits::{ENDPOINT_BYTES_KEPT_MAX, ENDPOINTS_EVERY, RECOMPUTE_PAUSE_FACTOR, RECOMPUTE_PAUSE_MAX},
-    listener::token_slots::NDJSON,
+    limits::{ENDPOINT_BYTES_KEPT_MAX, ENDPOINTS_EVERY},
     metrics::Metrics,
     replica::Replica,
+    streams::{self, catch_up_max, json_line, pause_after},
 };
 
 /// The endpoint table and its latest changes, serialized.
@@ -37,7 +35,11 @@ pub(crate) struct EndpointStreams {
     lines: Mutex<ChangeBuffer>,
     /// Counts updates; wakes the streams.
     updates: watch::Sender<u64>,
+    /// Of the table.
+    index: watch::Sender<Index>,
 }
+
+type FirstLineKey = (u64, Index, Option<Index>);
 
 #[derive(Debug, Default)]
 struct ChangeBuffer {
@@ -46,8 +48,8 @@ struct ChangeBuffer {
     changes: VecDeque<Bytes>,
     /// Total size of the buffered changes.
     bytes: usize,
-    /// The serialized full table, with the number of the next change and its index.
-    full_table: Option<((u64, Index), Bytes)>,
+    /// The serialized full table and the last line that has resumed a stream, each with the number of the next change and its indexes.
+    first_lines: [Option<(FirstLineKey, Bytes)>; 2],
 }
 
 impl ChangeBuffer {
@@ -56,12 +58,13 @@ impl ChangeBuffer {
         self.first + self.changes.len() as u64
     }
 
-    /// The full table after the last change. Reports change it within one index. The index counts too, because a worker rejects a table
-    /// with a lower one than another server has sent.
-    fn full_table(&mut self, index: Index, serialize: impl FnOnce() -> Bytes) -> Bytes {
-        let key = (self.end(), index);
-        self.full_table.take_if(|(known, _)| *known != key);
-        self.full_table.get_or_insert_with(|| (key, serialize())).1.clone()
+    /// The first line of a stream after the last change. Reports change it within one index. The index counts too, because a worker rejects
+    /// a table with a lower one than another server has sent. The workers of a lost server all come with the same `since`.
+    fn first_line(&mut self, index: Index, since: Option<Index>, serialize: impl FnOnce() -> Bytes) -> Bytes {
+        let key = (self.end(), index, since);
+        let cached = &mut self.first_lines[usize::from(since.is_some())];
+        cached.take_if(|(known, _)| *known != key);
+        cached.get_or_insert_with(|| (key, serialize())).1.clone()
     }
 
     fn push(&mut self, line: Bytes) {
@@ -78,6 +81,8 @@ impl ChangeBuffer {
 struct StreamReader {
     streams: Arc<EndpointStreams>,
     node: NodeId,
+    /// The index of the worker's table, until the first line.
+    since: Option<Index>,
     updates: watch::Receiver<u64>,
     /// The number of the next change; `None` if the full table comes first.
     next: Option<u64>,
@@ -86,7 +91,16 @@ struct StreamReader {
 impl EndpointStreams {
     pub(crate) fn new(replica: Replica, live: Arc<LiveReports>, apps: Arc<AppCache>, metrics: Metrics) -> Self {
         let updates = watch::Sender::default();
-        Self { replica, live, apps, metrics, table: tokio::sync::Mutex::default(), lines: Mutex::default(), updates }
+        Self {
+            replica,
+            live,
+            apps,
+            metrics,
+            table: tokio::sync::Mutex::default(),
+            lines: Mutex::default(),
+            updates,
+            index: watch::Sender::default(),
+        }
     }
 
     /// Updates the table after state changes and reports, until the process stops.
@@ -105,54 +119,55 @@ impl EndpointStreams {
                 return;
             }
             let begin = Instant::now();
-            self.refresh().await;
-            // Groups the changes of the pause into one line. The pause grows with the cost of an update, so that this does not occupy a
-            // whole processor.
-            tokio::time::sleep((begin.elapsed() * RECOMPUTE_PAUSE_FACTOR).clamp(ENDPOINTS_EVERY, RECOMPUTE_PAUSE_MAX)).await;
+            let has_news = self.refresh().await;
+            // Groups the changes of the pause into one line.
+            let window = if has_news { broadcast_window(self.updates.receiver_count()) } else { Duration::ZERO };
+            sleep(pause_after(begin.elapsed()).max(window).max(ENDPOINTS_EVERY)).await;
         }
     }
 
-    /// The stream for the worker of `node`.
-    pub(crate) fn stream(self: &Arc<Self>, node: NodeId) -> Response {
-        let reader = StreamReader { streams: self.clone(), node, updates: self.updates.subscribe(), next: None };
-        let lines = stream::unfold(reader, |mut reader| async move {
-            let line = match timeout(KEEP_ALIVE, reader.next_line()).await {
-                Ok(line) => line?,
-                Err(_) => Bytes::from_static(b"\n"),
-            };
-            Some((Ok::<_, Infallible>(line), reader))
-        });
-        let mut response = Response::new(Body::from_stream(lines));
-        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(NDJSON));
-        response
+    /// The stream for the worker of `node`, which has the table of the index `since`.
+    pub(crate) fn stream(self: &Arc<Self>, node: NodeId, since: Option<Index>) -> Response {
+        let reader = StreamReader { streams: self.clone(), node, since, updates: self.updates.subscribe(), next: None };
+        streams::with_keep_alives(stream::unfold(reader, |mut reader| async move { Some((reader.next_line().await?, reader)) }))
     }
 
-    async fn refresh(&self) {
+    /// Returns whether the table has changed.
+    async fn refresh(&self) -> bool {
         let mut table = self.table.lock().await;
         let state = self.replica.state();
         let observed = self.live.observed(&state);
-        if let Some(update) = table.update(&state, observed, &self.apps) {
+        let update = table.update(&state, observed, &self.apps);
+        if let Some(update) = &update {
             self.metrics.endpoint_changes.inc();
-            self.lines().push(json_line(&update));
+            self.lines().push(json_line(update).into());
+            self.updates.send_modify(|count| *count += 1);
         }
-        drop(table);
-        self.updates.send_modify(|looks| *looks += 1);
+        self.index.send_replace(table.index());
+        update.is_some()
     }
 
     fn lines(&self) -> std::sync::MutexGuard<'_, ChangeBuffer> {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The full table and the number of the next change. `None` while the table does not list `node`: this server lags or the node was
-    /// removed, and an empty table would stop its traffic.
-    async fn full_table(&self, node: NodeId) -> Option<(Bytes, u64)> {
+    /// The full table, or what has changed `since`, and the number of the next change. `None` while the table does not list `node`: this
+    /// server lags or the node was removed, and an empty table would stop its traffic.
+    async fn first_line(&self, node: NodeId, since: Option<Index>) -> Option<(Bytes, u64)> {
+        if let Some(since) = since {
+            // After this the worker gets an older table than its own, and tries another server.
+            let _ = timeout(catch_up_max(self.updates.receiver_count()), self.index.subscribe().wait_for(|index| *index >= since)).await;
+        }
         let table = self.table.lock().await;
         if !table.lists(node) {
             return None;
         }
         let mut lines = self.lines();
-        let whole = lines.full_table(table.index(), || json_line(&table.whole()));
-        Some((whole, lines.end()))
+        let line = match since.filter(|since| table.has_changes_since(*since)) {
+            Some(since) => lines.first_line(table.index(), Some(since), || json_line(&table.since(since)).into()),
+            None => lines.first_line(table.index(), None, || json_line(&table.whole()).into()),
+        };
+        Some((line, lines.end()))
     }
 
     /// The change with this number; `None` if it does not exist yet.
@@ -192,16 +207,10 @@ impl StreamReader {
                 Err(ChangeDropped) => self.next = None,
             }
         }
-        let (whole, next) = self.streams.full_table(self.node).await?;
-        self.next = Some(next);
-        Some(whole)
+        let (line, next) = self.streams.first_line(self.node, self.since).await?;
+        (self.next, self.since) = (Some(next), None);
+        Some(line)
     }
-}
-
-fn json_line(update: &EndpointUpdate) -> Bytes {
-    let mut text = serde_json::to_vec(update).expect("wire types have string keys only");
-    text.push(b'\n');
-    text.into()
 }
 
 #[cfg(test)]
@@ -211,11 +220,11 @@ mod tests {
     #[test]
     fn full_table_is_serialized_again_after_a_change_within_one_index() {
         let mut lines = ChangeBuffer::default();
-        assert_eq!(lines.full_table(Index(7), || "first".into()), "first");
-        assert_eq!(lines.full_table(Index(7), || "needless".into()), "first");
+        assert_eq!(lines.first_line(Index(7), None, || "first".into()), "first");
+        assert_eq!(lines.first_line(Index(7), None, || "needless".into()), "first");
         lines.push("an instance is ready".into());
-        assert_eq!(lines.full_table(Index(7), || "changed".into()), "changed");
-        assert_eq!(lines.full_table(Index(8), || "newer".into()), "newer");
+        assert_eq!(lines.first_line(Index(7), None, || "changed".into()), "changed");
+        assert_eq!(lines.first_line(Index(8), None, || "newer".into()), "newer");
     }
 
     #[test]

@@ -5,22 +5,26 @@ use std::sync::Arc;
 use consensus::Leadership;
 use control::{
     reconcile::{Cause, Decision, Reconciler},
-    views::live_reports::LiveReports,
+    views::{live_reports::LiveReports, load::ClusterLoad},
 };
 use model::{id::Digest, problem::chain};
 use state::{
     Applied, Command,
     command::{CommandV1, LINKS_SCHEMA, RecordEvents},
 };
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
+use tokio::{
+    sync::watch,
+    time::{Instant, MissedTickBehavior, interval, sleep, sleep_until},
+};
 
 use crate::{
     clock,
-    limits::{LOAD_DECISION_EVERY, RECOMPUTE_CHEAP, RECOMPUTE_PAUSE_FACTOR, RECOMPUTE_PAUSE_MAX, STATUS_BATCH_WAIT, TICK},
+    limits::{LOAD_DECISION_EVERY, LOAD_DECISION_PAUSE_FACTOR, STATUS_BATCH_WAIT, TICK},
     load::LoadForwarder,
     metrics::Metrics,
     replica::Replica,
     stores::member::StorageMember,
+    streams::pause_after,
 };
 
 pub(crate) struct LeaderLoop {
@@ -49,6 +53,8 @@ enum Wake {
 #[derive(Debug)]
 struct LoopState {
     reconciler: Reconciler,
+    /// When the reconciler last needed it.
+    load: ClusterLoad,
     /// When the waiting status updates must be recorded.
     status_due: Option<Instant>,
     /// The last plan could not be written, and the error was logged.
@@ -59,7 +65,13 @@ struct LoopState {
 
 impl LoopState {
     fn new(term: u64) -> Self {
-        Self { reconciler: Reconciler::new(Digest(transport::random())), status_due: None, write_failed: false, term }
+        Self {
+            reconciler: Reconciler::new(Digest(transport::random())),
+            load: ClusterLoad::default(),
+            status_due: None,
+            write_failed: false,
+            term,
+        }
     }
 }
 
@@ -100,39 +112,49 @@ impl LeaderLoop {
                 Ok(()) = async { sleep_until(load_due).await; loaded.changed().await } => Wake::LoadChanged,
             };
             // The decision sees all of these.
-            loaded.mark_unchanged();
-            if wake == Wake::LoadChanged {
-                load_due = Instant::now() + LOAD_DECISION_EVERY;
-            } else {
+            if wake != Wake::LoadChanged {
                 applied.mark_unchanged();
                 reported.mark_unchanged();
             }
             let begin = Instant::now();
-            let decision = self.decide(&mut loop_state.reconciler, wake);
+            let decision = self.decide(&mut loop_state, wake, &mut loaded);
             let decision_time = begin.elapsed();
+            let load_pause = (decision_time * LOAD_DECISION_PAUSE_FACTOR).min(TICK);
+            if wake == Wake::LoadChanged || wake == Wake::Tick && load_pause > LOAD_DECISION_EVERY {
+                load_due = begin + load_pause.max(LOAD_DECISION_EVERY);
+            }
             if let Some(decision) = decision {
                 self.carry_out(&mut loop_state, decision).await;
             }
-            if decision_time > RECOMPUTE_CHEAP {
-                // With very many apps a decision takes milliseconds. The pause groups the changes in between.
-                sleep((decision_time * RECOMPUTE_PAUSE_FACTOR).min(RECOMPUTE_PAUSE_MAX)).await;
+            // With very many apps a decision takes milliseconds. The pause groups the changes in between.
+            let pause = pause_after(decision_time);
+            if !pause.is_zero() {
+                sleep(pause).await;
             }
         }
     }
 
-    fn decide(&self, reconciler: &mut Reconciler, wake: Wake) -> Option<Decision> {
+    fn decide(
+        &self,
+        LoopState { reconciler, load, .. }: &mut LoopState,
+        wake: Wake,
+        loaded: &mut watch::Receiver<u64>,
+    ) -> Option<Decision> {
         let (state, now) = (self.replica.state(), clock::now());
         if wake == Wake::Tick && state.cluster().is_some_and(|cluster| cluster.schema >= LINKS_SCHEMA) {
             self.live.record_silence_events(&state, now);
         }
-        let mut load = self.loads.reports.current(now);
-        self.storage.add_lag(&mut load.totals, now);
         let cause = match wake {
             Wake::Tick => Cause::Tick,
             Wake::LoadChanged => Cause::Load,
             Wake::StatusDue | Wake::Applied | Wake::Reported | Wake::Verdict => Cause::Change,
         };
-        reconciler.decide(&state, self.live.observed(&state), &load, cause, now)
+        if wake == Wake::Verdict || reconciler.needs_load(&state, cause) {
+            loaded.mark_unchanged();
+            *load = self.loads.reports.current(now);
+            self.storage.add_lag(&mut load.totals, now);
+        }
+        reconciler.decide(&state, self.live.observed(&state), load, cause, now)
     }
 
     /// Proposes a plan at once. Status updates and events go with it, or wait a moment for further ones.

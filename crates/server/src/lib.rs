@@ -9,6 +9,7 @@ mod acme;
 mod api_error;
 mod artifact_replication;
 mod artifacts;
+mod assignments;
 mod audit;
 mod authentication;
 mod authority;
@@ -82,9 +83,10 @@ use transport::{Dialer, LiveCredentials, SystemClock};
 use crate::{
     artifact_replication::ArtifactReplicator,
     artifacts::ArtifactStore,
+    assignments::AssignmentStreams,
     batch::WriteQueue,
     consensus_network::{Group, PeerNetwork},
-    context::ServerContext,
+    context::{ServerContext, Sources},
     credentials::ServerCredentials,
     divergence::DivergenceDetector,
     endpoints::EndpointStreams,
@@ -222,6 +224,7 @@ async fn run_tasks(context: &Arc<ServerContext>, writes: mpsc::Receiver<batch::Q
     };
     tasks.spawn(leader_loop.run());
     tasks.spawn(liveness::run(replica.clone(), context.live.clone()));
+    tasks.spawn(context.assignments.clone().run());
     tasks.spawn(context.endpoints.clone().run());
     tasks.spawn(context.loads.clone().run());
     tasks.spawn(context.membership.clone().run());
@@ -279,6 +282,7 @@ async fn start(
     let (store_client, lanes) = StoreClient::new(stores.clone());
     // Ends with the last client. If it fails, calls fail with it.
     tokio::spawn(lanes);
+    let assignments = Arc::new(AssignmentStreams::new(replica.clone(), Sources { apps: apps.clone(), cluster_key: cluster_key.clone() }));
     let context = Arc::new(ServerContext {
         started,
         identity,
@@ -291,7 +295,7 @@ async fn start(
         loads: Arc::new(LoadForwarder::new(replica.clone(), live.clone(), peers.clone(), metrics.clone())),
         report_fanout: Arc::new(ReportFanout::new(replica.clone(), peers.clone())),
         remote_workers: remote_workers::RemoteWorkerCount::default(),
-        full_assignments: streams::BuildQueue::default(),
+        assignments,
         downloads: downloads::Downloads::default(),
         upload_slots: TokenSlots::new(artifacts::limits::UPLOADS_MAX),
         stream_slots: TokenSlots::new(listener::limits::STREAMS_MAX),

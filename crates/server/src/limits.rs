@@ -68,6 +68,9 @@ pub const LEADER_HEARD_MAX: Duration = Duration::from_secs(1);
 /// Shortest interval between two decisions for load alone, which every busy node reports four times a second.
 pub const LOAD_DECISION_EVERY: Duration = Duration::from_millis(100);
 
+/// The same as a multiple of the duration of the last one, which grows with the cluster: a thirtieth of a processor.
+pub const LOAD_DECISION_PAUSE_FACTOR: u32 = 30;
+
 /// How often the leader plans without an event: silence causes none.
 pub const TICK: Duration = Duration::from_secs(1);
 
@@ -157,8 +160,17 @@ pub const DISK_FULL_TRANSFER_RETRY: Duration = Duration::from_secs(5);
 /// Until another server has accepted a forwarded report; the next one follows in a few seconds.
 pub const REPORT_SENT_MAX: Duration = Duration::from_secs(3);
 
-/// Concurrent reports to one server. 5,000 workers report every 3 s, a fifth of them to this server: at 30 ms per request 10 are enough.
+/// Concurrent reports to one server. Up to 512 workers report every 3 s, and after each change: at 30 ms per request 10 are enough.
 pub const REPORT_SENDERS_MAX: usize = 16;
+
+/// Pause between two messages with reports in a larger cluster. A message costs as much as three reports in it.
+pub const REPORTS_EVERY: Duration = Duration::from_millis(25);
+
+/// Bytes that end such a message: with the largest report it stays below the limit of a body.
+pub const REPORTS_BYTES: usize = 512 << 10;
+
+/// How long a stream waits for this server to reach the index of its worker, which the other server may have applied a moment earlier.
+pub const CATCH_UP_MIN: Duration = Duration::from_millis(100);
 
 /// Shortest pause between updates of the endpoint table; the changes in between are sent as one line.
 pub const ENDPOINTS_EVERY: Duration = Duration::from_millis(2);

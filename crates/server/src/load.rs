@@ -61,7 +61,7 @@ impl LoadForwarder {
 
     pub(crate) fn receive(&self, via: Via, reports: Vec<LoadReport>) {
         let now = clock::now();
-        self.live.record_heartbeats(via, reports.iter().map(|report| report.node), now);
+        self.live.record_load_reports(via, &reports, now);
         reports.into_iter().for_each(|report| self.reports.report(report, now));
     }
 

@@ -335,8 +335,8 @@ fn queue_endpoints() -> Vec<Endpoint> {
 
 fn peer_endpoints() -> Vec<Endpoint> {
     use api::peer::{
-        ARTIFACTS_PATH, CLUSTER_KEY_PATH, JOIN_PATH, LOADS_PATH, MEMBER_PATH, RENEW_PATH, REPORT_PATH, STORAGE_CONSENSUS_PATH,
-        STORAGE_PROPOSE_PATH, STORAGE_PULL_PATH, STORAGE_REMOVE_PATH, STORAGE_WATCH_PATH,
+        ARTIFACTS_PATH, CLUSTER_KEY_PATH, JOIN_PATH, LOADS_PATH, MEMBER_PATH, RENEW_PATH, REPORT_PATH, REPORTS_PATH,
+        STORAGE_CONSENSUS_PATH, STORAGE_PROPOSE_PATH, STORAGE_PULL_PATH, STORAGE_REMOVE_PATH, STORAGE_WATCH_PATH,
     };
     const ARTIFACT: &str = "/peer/v1/artifacts/{digest}";
     debug_assert!(ARTIFACT.starts_with(ARTIFACTS_PATH));
@@ -355,6 +355,7 @@ fn peer_endpoints() -> Vec<Endpoint> {
         Endpoint::new(Method::POST, STORAGE_REMOVE_PATH, "Remove a server from the storage group", post(storage_protocol::remove)),
         Endpoint::new(Method::GET, CLUSTER_KEY_PATH, "The cluster key", get(peer::cluster_key)),
         Endpoint::new(Method::POST, REPORT_PATH, "A forwarded worker report", post(peer::report)),
+        Endpoint::new(Method::POST, REPORTS_PATH, "Forwarded worker reports", post(peer::reports)),
         Endpoint::new(Method::POST, LOADS_PATH, "Forwarded load reports", post(peer::loads)),
         Endpoint::new(Method::POST, MEMBER_PATH, "Changed facts of a node", post(peer::member)),
         Endpoint::new(Method::POST, bootstrap::founding::discovery::PATH, "The addresses of the servers", post(peer::addresses)),

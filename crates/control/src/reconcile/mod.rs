@@ -5,19 +5,16 @@ mod autoscaler;
 mod limits;
 mod status;
 
-use std::collections::BTreeMap;
-
-use model::id::{Digest, NodeId, PlacementId, Timestamp};
-use scheduler::{
-    ObservedReleases, ObservedState, moves::Move, preemption::PendingClock, rebalance::Rebalancer, release::is_any_release_due,
-};
+use api::pace::Pace;
+use model::id::{Digest, NodeId, Timestamp};
+use scheduler::{ObservedState, Planner, moves::Move, preemption::PendingClock, rebalance::Rebalancer, release::is_any_release_due};
 use state::{
     State,
-    command::{PlacementPhase, Plan, PlanStep, RELEASE_SCHEMA, UpdateStatus},
+    command::{Plan, PlanStep, RELEASE_SCHEMA, UpdateStatus},
 };
 
-use self::autoscaler::Autoscaler;
-use crate::views::load::ClusterLoad;
+use self::{autoscaler::Autoscaler, status::StatusRecorder};
+use crate::views::{liveness::pace_of, load::ClusterLoad};
 
 /// Why the leader decides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,17 +41,30 @@ pub struct Reconciler {
     autoscaler: Autoscaler,
     rebalancer: Rebalancer,
     pending: PendingClock,
-    /// The last recorded status of each placement, so that an update that the state refuses is not proposed again.
-    recorded: BTreeMap<PlacementId, PlacementPhase>,
+    planner: Planner,
+    status: StatusRecorder,
+    /// What followed from the load in the last decision.
+    load: Option<ObservedState>,
     /// Steps without effect; retried at the next tick.
     ineffective_steps: Vec<PlanStep>,
+    checks_plans: bool,
 }
 
 impl Reconciler {
     /// `preview_secret` must be random.
     pub fn new(preview_secret: Digest) -> Self {
-        let (autoscaler, rebalancer, pending, recorded, ineffective_steps) = Default::default();
-        Self { preview_secret, autoscaler, rebalancer, pending, recorded, ineffective_steps }
+        let (autoscaler, rebalancer, pending, planner, status, ineffective_steps) = Default::default();
+        Self { preview_secret, autoscaler, rebalancer, pending, planner, status, load: None, ineffective_steps, checks_plans: false }
+    }
+
+    /// For simulations: panics if a plan differs from one that reads all apps.
+    pub fn checking_plans(self) -> Self {
+        Self { checks_plans: true, ..self }
+    }
+
+    /// Whether a decision needs the current load. Summing it up takes far longer than a change in a large cluster, where the last one does.
+    pub fn needs_load(&self, state: &State, cause: Cause) -> bool {
+        cause != Cause::Change || self.load.is_none() || pace_of(state) == Pace::Normal
     }
 
     /// `None` if only load was reported, and it changes no size and no release.
@@ -66,25 +76,42 @@ impl Reconciler {
         cause: Cause,
         now: Timestamp,
     ) -> Option<Decision> {
-        observed.sizes = self.autoscaler.decide(state, &observed, load, now);
+        let needs_load = self.needs_load(state, cause);
+        match self.load.take().filter(|_| !needs_load) {
+            Some(ObservedState { sizes, overloaded, open_requests, releases, .. }) => {
+                observed = ObservedState { sizes, overloaded, open_requests, releases, ..observed };
+            }
+            None => self.add_load(state, &mut observed, load, now),
+        }
+        observed.releases.evidence = load.release_evidence(state);
+        let is_due = cause != Cause::Load || !observed.sizes.is_empty() || is_any_release_due(state, &observed, now);
+        let decision = is_due.then(|| self.plan(state, &mut observed, cause, now));
+        self.load = Some(observed);
+        decision
+    }
+
+    fn add_load(&mut self, state: &State, observed: &mut ObservedState, load: &ClusterLoad, now: Timestamp) {
+        observed.sizes = self.autoscaler.decide(state, observed, load, now);
+        load.add_to(state, observed);
         let is_lost = |node: NodeId| observed.quiet.contains(&node) || observed.silent.contains(&node);
         let mut gateways = state.nodes().filter(|node| node.is_worker() && node.schema >= RELEASE_SCHEMA);
-        observed.releases = ObservedReleases {
-            evidence: load.release_evidence(state),
-            busy: load.totals.keys().cloned().collect(),
-            is_complete: gateways.all(|node| load.reporting.contains(&node.id) || is_lost(node.id)),
-            preview_secret: Some(self.preview_secret),
-        };
-        match cause {
-            Cause::Load if observed.sizes.is_empty() && !is_any_release_due(state, &observed, now) => return None,
-            Cause::Tick => self.ineffective_steps.clear(),
-            Cause::Load | Cause::Change => {}
+        observed.releases.is_complete = gateways.all(|node| load.reporting.contains(&node.id) || is_lost(node.id));
+        observed.releases.preview_secret = Some(self.preview_secret);
+    }
+
+    fn plan(&mut self, state: &State, observed: &mut ObservedState, cause: Cause, now: Timestamp) -> Decision {
+        if cause == Cause::Tick {
+            self.ineffective_steps.clear();
+            self.planner.sweep(state);
         }
-        load.add_to(state, &mut observed);
         observed.overdue = self.pending.update(state, now);
-        observed.moves = self.rebalancer.update(state, &observed, now);
-        let plan = Some(scheduler::plan(state, &observed, now)).filter(|plan| !plan.is_empty() && plan.steps != self.ineffective_steps);
-        Some(Decision { plan, status: status::unrecorded(state, &observed, &self.recorded, now) })
+        observed.moves = self.rebalancer.update(state, observed, now);
+        let plan = self.planner.plan(state, observed, now);
+        if self.checks_plans {
+            assert_eq!(plan, scheduler::plan(state, observed, now), "an app that needs a step is asleep");
+        }
+        let plan = Some(plan).filter(|plan| !plan.is_empty() && plan.steps != self.ineffective_steps);
+        Decision { plan, status: self.status.unrecorded(state, observed, now) }
     }
 
     /// The moves that are under way.
@@ -94,8 +121,7 @@ impl Reconciler {
 
     /// Notes that `status` was written, which led to `state`.
     pub fn record_status(&mut self, state: &State, status: Vec<UpdateStatus>) {
-        self.recorded.extend(status.into_iter().flat_map(|update| update.phases));
-        self.recorded.retain(|placement, _| state.placement(*placement).is_some());
+        self.status.record(state, status);
     }
 
     /// Notes that `plan` was not written, or changed nothing. It is not proposed again before the next tick.

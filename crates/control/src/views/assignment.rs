@@ -1,18 +1,17 @@
-//! The assignment of one worker, derived from the state, and the difference to what was sent before.
+//! What one worker needs of one app, derived from the state.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
-    hash::{DefaultHasher, Hasher},
     sync::Arc,
 };
 
 use api::node::{
-    API_KEY_PREFIX, AssignedApp, AssignedCluster, AssignedFile, AssignedPlacement, AssignedProgram, AssignedRelease, AssignedRoute,
-    AssignedSecret, AssignmentPart, SecretText, SecretUse, SecretVersionUse, Wanted,
+    API_KEY_PREFIX, AssignedApp, AssignedFile, AssignedPlacement, AssignedProgram, AssignedRelease, AssignedRoute, AssignedSecret,
+    SecretText, SecretUse, SecretVersionUse, Wanted,
 };
 use model::{
     app::{App, Component, Https, Resources, Route, RouteTls},
-    id::{AppId, ComponentId, Digest, Generation, Index, Name, NodeId, ObjectId, RevisionNumber},
+    id::{AppId, ComponentId, Digest, Index, Name, NodeId, ObjectId, RevisionNumber},
     object::{TLS_CERTIFICATE, TLS_KEY},
     release::ReleaseRule,
     rollout::Split,
@@ -22,23 +21,8 @@ use state::{
     AppRecord, Placement, Revision, Rollout, SecretRecord, State,
     command::{Availability, SCALE_SCHEMA, SecretKind, Stage},
 };
-use zeroize::Zeroizing;
 
-use crate::{
-    acme,
-    views::limits::{ASSIGNMENT_PART_BYTES, EARLIER_SITES_MAX},
-};
-
-/// What was sent to one worker. Only differences are sent again.
-#[derive(Debug, Default)]
-pub struct SentAssignment {
-    generation: Option<Generation>,
-    apps: BTreeMap<AppId, SentApp>,
-    in_progress: Option<PartialAssignment>,
-    /// The nodes when the apps were last compared: their number, and the newest change of one.
-    nodes: (usize, Index),
-    cluster: AssignedCluster,
-}
+use crate::{acme, views::limits::EARLIER_SITES_MAX};
 
 /// Parsed apps and opened Secrets.
 pub trait AssignmentSources {
@@ -49,40 +33,20 @@ pub trait AssignmentSources {
     fn values(&self, secret: &SecretRecord, number: u64) -> BTreeMap<String, SecretText>;
 }
 
-/// Enough to detect a change, without the content.
-#[derive(Debug, Clone)]
-struct SentApp {
-    /// The version of the app's record.
-    version: Index,
-    /// Of the serialized assignment.
-    hash: u64,
-    /// Whether the worker has a part of the app.
-    is_present: bool,
-    references: ReferencedVersions,
-    /// The artifacts for which the worker is a spare node.
-    precompiled: Vec<Digest>,
-}
-
-impl SentApp {
-    fn is_current(&self, state: &State, record: &AppRecord) -> bool {
-        self.version == record.status_version && !self.references.changed(state)
-    }
-}
-
 /// Versions of referenced Configs and Secrets, which change independently of the app.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct ReferencedVersions {
+pub(super) struct ReferencedVersions {
     configs: Vec<(ObjectId, Option<Index>)>,
     secrets: Vec<(ObjectId, Option<Index>)>,
 }
 
 impl ReferencedVersions {
-    fn changed(&self, state: &State) -> bool {
+    pub(super) fn changed(&self, state: &State) -> bool {
         self.configs.iter().any(|(id, version)| state.config(id).map(|record| record.version) != *version)
             || self.secrets.iter().any(|(id, version)| state.secret(id).map(|record| record.version) != *version)
     }
 
-    fn of<'a>(state: &State, id: &AppId, revisions: impl Iterator<Item = &'a Revision>) -> Self {
+    pub(super) fn of<'a>(state: &State, id: &AppId, revisions: impl Iterator<Item = &'a Revision>) -> Self {
         let object = |name: &Name| ObjectId { namespace: id.namespace.clone(), name: name.clone() };
         let mut configs = BTreeMap::new();
         let mut secrets = BTreeMap::new();
@@ -106,114 +70,28 @@ impl ReferencedVersions {
     }
 }
 
-/// An assignment of which only some apps are sent.
-#[derive(Debug)]
-struct PartialAssignment {
-    state: State,
-    after: Option<AppId>,
-    begun: bool,
-}
-
-impl SentAssignment {
-    /// The next part of the assignment for `node`. Finishes a partly sent state first. `None` if the worker is up to
-    /// date.
-    pub fn next_part(&mut self, state: &State, node: NodeId, sources: &impl AssignmentSources) -> Option<AssignmentPart> {
-        let partial = self.in_progress.take().unwrap_or_else(|| PartialAssignment { state: state.clone(), after: None, begun: false });
-        let generation = Generation(partial.state.index().0);
-        let cluster = self.changed_cluster(&partial.state);
-        let mut part = AssignmentPart {
-            generation,
-            node,
-            since: self.generation,
-            apps: Vec::new(),
-            gone: Vec::new(),
-            more: false,
-            cluster,
-            checked: None,
-        };
-        let mut bytes = 0;
-        let nodes = partial.state.nodes().fold((0, Index(0)), |(count, newest), node| (count + 1, newest.max(node.version)));
-        let due = partial.state.apps().filter(|record| partial.after.as_ref().is_none_or(|after| record.id > *after));
-        for record in due {
-            let is_current = |sent: &SentApp| {
-                // Other nodes decide whether this one is a spare, and a drain of this one ends the patience with moved instances.
-                let depends_on_nodes =
-                    || has_moved_instance(&partial.state, record, node) || sent.precompiled != precompiled(&partial.state, record, node);
-                sent.is_current(&partial.state, record) && (nodes == self.nodes || !depends_on_nodes())
-            };
-            if self.apps.get(&record.id).is_some_and(is_current) {
-                continue;
-            }
-            let precompiled = precompiled(&partial.state, record, node);
-            let app = assigned(&partial.state, node, record, &precompiled, sources);
-            let text = Zeroizing::new(serde_json::to_vec(&app).expect("an assignment has string keys only"));
-            let there = !app.programs.is_empty() || !app.routes.is_empty() || !app.prepare.is_empty() || app.serving.is_some();
-            let named = ReferencedVersions::of(&partial.state, &record.id, partial.state.revisions(&record.id));
-            let version = record.status_version;
-            let hash = hash(&text);
-            let before = self.apps.insert(record.id.clone(), SentApp { version, hash, is_present: there, references: named, precompiled });
-            let was_there = before.as_ref().is_some_and(|before| before.is_present);
-            if there && before.is_none_or(|before| before.hash != hash) {
-                bytes += text.len();
-                part.apps.push(app);
-            } else if was_there && !there {
-                part.gone.push(record.id.clone());
-            }
-            if bytes >= ASSIGNMENT_PART_BYTES {
-                part.more = true;
-                self.in_progress = Some(PartialAssignment { after: Some(record.id.clone()), begun: true, state: partial.state.clone() });
-                return Some(part);
-            }
-        }
-        self.nodes = nodes;
-        part.gone.extend(self.forget_deleted(&partial.state));
-        let news = partial.begun || self.generation.is_none() || !part.apps.is_empty() || !part.gone.is_empty() || part.cluster.is_some();
-        if news {
-            self.generation = Some(generation);
-        }
-        news.then_some(part)
-    }
-
-    pub fn has_more_parts(&self) -> bool {
-        self.in_progress.is_some()
-    }
-
-    /// What the worker needs of the Cluster, unless it has that.
-    fn changed_cluster(&mut self, state: &State) -> Option<AssignedCluster> {
-        let acme_thumbprint = state.acme_account().map(|account| account.thumbprint.clone());
-        let cluster = AssignedCluster { trusted_proxies: state.cluster_spec().trusted_proxies, acme_thumbprint };
-        (cluster != std::mem::replace(&mut self.cluster, cluster.clone())).then_some(cluster)
-    }
-
-    /// Removes the apps that `state` no longer has, and returns those that the worker has.
-    fn forget_deleted(&mut self, state: &State) -> Vec<AppId> {
-        if self.apps.len() == state.apps_count() {
-            // All known apps exist in the state.
-            return Vec::new();
-        }
-        let deleted: Vec<_> = self.apps.keys().filter(|app| state.app(app).is_none()).cloned().collect();
-        deleted.into_iter().filter(|app| self.apps.remove(app).is_some_and(|sent| sent.is_present)).collect()
-    }
-}
-
-fn hash(text: &[u8]) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    hasher.write(text);
-    hasher.finish()
-}
-
-fn assigned(state: &State, node: NodeId, record: &AppRecord, precompiled: &[Digest], sources: &impl AssignmentSources) -> AssignedApp {
-    let programs = programs(state, node, record, sources);
+/// What a worker needs of an app, of which it has `placements` and is a spare for `precompiled`; `None` if nothing.
+pub(super) fn assigned(
+    state: &State,
+    record: &AppRecord,
+    placements: &[&Placement],
+    precompiled: &[Digest],
+    sources: &impl AssignmentSources,
+) -> Option<AssignedApp> {
+    let programs = programs(state, placements, record, sources);
     // Every gateway terminates TLS for every route, so all nodes need all certificates.
-    let routes = routes(state, node, record, sources);
+    let routes = routes(state, placements, record, sources);
+    let prepare: Vec<_> = precompiled.iter().copied().filter(|digest| programs.iter().all(|program| program.digest != *digest)).collect();
+    let serving = record.routed_revision();
+    if programs.is_empty() && prepare.is_empty() && serving.is_none() {
+        return None;
+    }
     let release = release(state, record, &routes, sources);
     let all_routes = routes.iter().chain(release.iter().flat_map(|release| &release.routes));
     let secrets = secrets(state, &record.id, &programs, all_routes, sources);
-    let prepare = precompiled.iter().copied().filter(|digest| programs.iter().all(|program| program.digest != *digest)).collect();
-    let serving = record.routed_revision();
     let mut app = AssignedApp { app: record.id.clone(), programs, routes, secrets, prepare, serving, release, guarded: None };
     app.guard();
-    app
+    Some(app)
 }
 
 fn release(state: &State, record: &AppRecord, serving: &[AssignedRoute], sources: &impl AssignmentSources) -> Option<AssignedRelease> {
@@ -254,18 +132,6 @@ pub fn is_precompiled(state: &State, node: NodeId, digest: &Digest) -> bool {
         let mut components = revision.frozen.spec.components.iter();
         components.any(|component| component.digest == *digest && Spares::of(state, record, revision, component).contains(node))
     })
-}
-
-/// Artifacts of the components for which `node` is a spare. A new instance then starts without compiling.
-fn precompiled(state: &State, record: &AppRecord, node: NodeId) -> Vec<Digest> {
-    let revisions = record.active_revisions().filter_map(|number| state.revision(&record.id, number));
-    let components = revisions.flat_map(|revision| revision.frozen.spec.components.iter().map(move |component| (revision, component)));
-    let spare = components.filter(|(revision, component)| Spares::of(state, record, revision, component).contains(node));
-    spare.map(|(_, component)| component.digest).collect::<BTreeSet<_>>().into_iter().collect()
-}
-
-fn has_moved_instance(state: &State, record: &AppRecord, node: NodeId) -> bool {
-    state.placements_of(&record.id).any(|placement| placement.node == node && placement.stopping.as_deref().is_some_and(moves::is_move))
 }
 
 /// Whether `placement` stops only because it has moved, so that nothing waits for its end.
@@ -312,10 +178,10 @@ fn api_key_digests(values: &BTreeMap<String, SecretText>) -> Vec<(String, Secret
     keys.map(|(name, key)| (format!("{API_KEY_PREFIX}{name}"), SecretText::new(Digest::of(key.as_bytes()).to_string()))).collect()
 }
 
-fn programs(state: &State, node: NodeId, record: &AppRecord, sources: &impl AssignmentSources) -> Vec<AssignedProgram> {
+fn programs(state: &State, placements: &[&Placement], record: &AppRecord, sources: &impl AssignmentSources) -> Vec<AssignedProgram> {
     let app = &record.id;
     let mut programs: BTreeMap<(ComponentId, RevisionNumber), AssignedProgram> = BTreeMap::new();
-    for placement in state.placements_of(app).filter(|placement| placement.node == node) {
+    for placement in placements {
         let component = &placement.instance.component;
         let program = match programs.entry((component.clone(), placement.revision)) {
             Entry::Occupied(entry) => entry.into_mut(),
@@ -425,13 +291,11 @@ fn secret_uses(state: &State, app: &AppId, spec: &Component) -> Vec<SecretUse> {
 
 /// The routes of the serving revision. A worker that cannot forward requests and missed the rollout keeps the routes of
 /// its running revision, for hosts that both revisions have.
-fn routes(state: &State, node: NodeId, record: &AppRecord, sources: &impl AssignmentSources) -> Vec<AssignedRoute> {
+fn routes(state: &State, placements: &[&Placement], record: &AppRecord, sources: &impl AssignmentSources) -> Vec<AssignedRoute> {
     let Some(serving) = record.routed_revision() else { return Vec::new() };
     let mut routes = routes_of(state, record, serving, sources);
-    if state.node(node).is_some_and(|node| node.schema >= SCALE_SCHEMA) {
-        return routes;
-    }
-    let running = state.placements_of(&record.id).filter(|placement| placement.node == node && placement.should_run());
+    let is_alone = |placement: &&&Placement| state.node(placement.node).is_none_or(|node| node.schema < SCALE_SCHEMA);
+    let running = placements.iter().filter(is_alone).filter(|placement| placement.should_run());
     let earliest = running.map(|placement| placement.revision).min();
     if let Some(earlier) = earliest.filter(|earliest| *earliest < serving) {
         let mut kept = routes_of(state, record, earlier, sources);

@@ -1,17 +1,17 @@
 //! The endpoint table: which nodes have ready instances of which component, and its changes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use api::endpoints::{ComponentEndpoints, EndpointUpdate, MeshNode};
-use model::id::{AppId, Digest, Index, Name, NodeId, PlacementId, RevisionNumber};
-use scheduler::{ObservedState, ReportedPhases};
+use api::endpoints::{ComponentEndpoints, EndpointUpdate, MeshNode, TableChecksum};
+use model::id::{AppId, ComponentId, Digest, Index, Name, NodeId, RevisionNumber};
+use scheduler::ObservedState;
 use state::{
     AppRecord, NodeRecord, Placement, State,
     command::{PlacementPhase, SCALE_SCHEMA},
     watch_cache::ObjectKey,
 };
 
-use crate::views::app_cache::AppCache;
+use crate::views::{app_cache::AppCache, limits::ENDPOINT_CHANGES_KEPT};
 
 /// Endpoints by component. Updates cost as much as the change, not as the table.
 #[derive(Debug, Default)]
@@ -21,6 +21,17 @@ pub struct EndpointTable {
     /// In order of component and revision.
     apps: BTreeMap<AppId, Vec<ComponentEndpoints>>,
     observed: ObservedState,
+    checksum: TableChecksum,
+    /// What has changed, and at which index; oldest first.
+    changes: VecDeque<(Index, EntryKey)>,
+    /// The changes up to this index are incomplete.
+    incomplete_to: Index,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum EntryKey {
+    Node(NodeId),
+    Component(ComponentId, RevisionNumber),
 }
 
 struct Dirty {
@@ -48,6 +59,33 @@ impl EndpointTable {
         }
     }
 
+    /// Whether [`Self::since`] knows all that has changed.
+    pub fn has_changes_since(&self, index: Index) -> bool {
+        index > self.incomplete_to && index <= self.index
+    }
+
+    /// The first line for a worker with the table of `index` from any server. Reports change a table within one index, so the changes at
+    /// `index` are included.
+    pub fn since(&self, index: Index) -> EndpointUpdate {
+        let changed: BTreeSet<&EntryKey> = self.changes.iter().rev().take_while(|(at, _)| *at >= index).map(|(_, key)| key).collect();
+        let mut update = EndpointUpdate { index: self.index, checksum: Some(self.checksum), ..EndpointUpdate::default() };
+        for key in changed {
+            match key {
+                EntryKey::Node(id) => match self.nodes.get(id) {
+                    Some(node) => update.nodes.push(node.clone()),
+                    None => update.removed_nodes.push(*id),
+                },
+                EntryKey::Component(id, revision) => {
+                    match self.apps.get(&id.app).into_iter().flatten().find(|one| (&one.component, one.revision) == (id, *revision)) {
+                        Some(endpoints) => update.components.push(endpoints.clone()),
+                        None => update.removed_components.push((id.clone(), *revision)),
+                    }
+                }
+            }
+        }
+        update
+    }
+
     /// Updates the table to `state` and `observed`, which must not be older than in the last call. Returns the changes.
     pub fn update(&mut self, state: &State, observed: ObservedState, apps: &AppCache) -> Option<EndpointUpdate> {
         let dirty = self.dirty(state, &observed);
@@ -61,8 +99,10 @@ impl EndpointTable {
             let is_gone =
                 |old: &&ComponentEndpoints| !now.iter().any(|new| (&new.component, new.revision) == (&old.component, old.revision));
             update.removed_components.extend(before.iter().filter(is_gone).map(|old| (old.component.clone(), old.revision)));
-            update.components.extend(now.into_iter().filter(|new| !before.contains(new)));
+            before.iter().filter(|old| !now.contains(old)).for_each(|old| self.checksum.remove(old));
+            update.components.extend(now.into_iter().filter(|new| !before.contains(new)).inspect(|new| self.checksum.add(new)));
         }
+        self.remember(&update);
         self.index = state.index();
         self.observed = observed;
         let is_empty = update.nodes.is_empty()
@@ -76,7 +116,23 @@ impl EndpointTable {
         let nodes: BTreeMap<_, _> = state.nodes().map(|node| (node.id, mesh_node(node, observed))).collect();
         update.nodes.extend(nodes.values().filter(|node| self.nodes.get(&node.node) != Some(node)).cloned());
         update.removed_nodes.extend(self.nodes.keys().filter(|node| !nodes.contains_key(node)));
+        let replaced = update.nodes.iter().map(|node| &node.node).chain(&update.removed_nodes).filter_map(|node| self.nodes.get(node));
+        replaced.for_each(|old| self.checksum.remove(old));
+        update.nodes.iter().for_each(|new| self.checksum.add(new));
         self.nodes = nodes;
+    }
+
+    fn remember(&mut self, update: &EndpointUpdate) {
+        if self.index == Index(0) {
+            self.incomplete_to = update.index;
+            return;
+        }
+        let nodes = update.nodes.iter().map(|node| node.node).chain(update.removed_nodes.iter().copied()).map(EntryKey::Node);
+        let components = update.components.iter().map(|one| (one.component.clone(), one.revision)).chain(update.removed_components.clone());
+        let components = components.map(|(component, revision)| EntryKey::Component(component, revision));
+        self.changes.extend(nodes.chain(components).map(|key| (update.index, key)));
+        let surplus = self.changes.len().saturating_sub(ENDPOINT_CHANGES_KEPT);
+        self.incomplete_to = self.changes.drain(..surplus).next_back().map_or(self.incomplete_to, |(index, _)| index);
     }
 
     fn dirty(&self, state: &State, observed: &ObservedState) -> Dirty {
@@ -92,26 +148,10 @@ impl EndpointTable {
                 _ => {}
             }
         }
-        let forgotten = self.observed.phases.keys().filter(|node| !observed.phases.contains_key(node));
-        for node in observed.phases.keys().chain(forgotten) {
-            let reported = changed_phases(self.observed.phases.get(node), observed.phases.get(node));
-            dirty.apps.extend(reported.into_iter().filter_map(|id| Some(state.placement(id)?.instance.component.app.clone())));
-        }
+        let reported = observed.changed_phases(&self.observed).filter_map(|id| state.placement(id));
+        dirty.apps.extend(reported.map(|placement| placement.instance.component.app.clone()));
         dirty
     }
-}
-
-/// Placements with another reported phase than before.
-fn changed_phases(before: Option<&ReportedPhases>, now: Option<&ReportedPhases>) -> Vec<PlacementId> {
-    // Most reports repeat the last one.
-    if before == now {
-        return Vec::new();
-    }
-    let before = before.cloned().unwrap_or_default();
-    let now = now.cloned().unwrap_or_default();
-    let changed = now.iter().filter(|(id, phase)| before.get(id) != Some(phase)).map(|(id, _)| *id);
-    let missing = before.keys().filter(|id| !now.contains_key(id)).copied();
-    changed.chain(missing).collect()
 }
 
 fn mesh_node(node: &NodeRecord, observed: &ObservedState) -> MeshNode {
@@ -199,10 +239,15 @@ mod tests {
 
         /// Updates the table and compares it with a new one.
         fn follow(&mut self) -> String {
+            let before = self.table.index();
             let update = self.table.update(&self.state, self.observed.clone(), &self.apps);
             let mut fresh = EndpointTable::default();
             fresh.update(&self.state, self.observed.clone(), &self.apps);
-            assert_eq!(self.table.whole(), fresh.whole());
+            assert_eq!((self.table.whole(), self.table.checksum), (fresh.whole(), fresh.checksum));
+            if let Some(update) = update.as_ref().filter(|_| self.table.has_changes_since(before)) {
+                let resumed = shown(&self.table.since(before));
+                assert!(shown(update).split(", ").all(|change| resumed.contains(change)), "{resumed}");
+            }
             update.map(|update| shown(&update)).unwrap_or_default()
         }
     }

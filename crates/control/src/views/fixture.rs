@@ -73,7 +73,7 @@ pub(crate) fn state_view(commands: &[CommandV1]) -> StateView {
     StateView {
         state,
         observed: Default::default(),
-        reports: WorkerReports { listening_since: Timestamp(0), last: Default::default() },
+        reports: WorkerReports::default(),
         now: Timestamp(0),
         apps: Default::default(),
         gateway_port: 80,

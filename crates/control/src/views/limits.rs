@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
-/// Three reports are missing.
-pub const SILENT_AFTER: Duration = Duration::from_secs(10);
+use api::pace::Pace;
 
-/// Four load reports are missing: instances of the node are replaced elsewhere. A node that only stalled keeps them if
-/// it returns before the replacements are ready.
-pub const QUIET_AFTER: Duration = Duration::from_secs(1);
+/// A node that is quiet for this long is silent, at any pace.
+pub const SILENT_AFTER: Duration = Pace::Normal.silent_after();
 
-/// The same for a worker whose server was lost or has stalled: it must notice that, and connect to another one.
-pub const QUIET_AFTER_LOST_SERVER: Duration = Duration::from_secs(5);
+/// Instances of a quiet node are replaced elsewhere. A node that only stalled keeps them if it returns before the
+/// replacements are ready.
+pub const QUIET_AFTER: Duration = Pace::Normal.quiet_after();
 
 /// How long a node must be live before instances move to it or from it: one that keeps failing gets none.
 pub const STEADY_AFTER: Duration = Duration::from_secs(10);
@@ -27,6 +26,12 @@ pub const FORWARD_GAP_MAX: Duration = Duration::from_millis(500);
 
 /// Bytes of JSON that end a part. With the largest app added it stays far below the line limit of a stream.
 pub const ASSIGNMENT_PART_BYTES: usize = 256 * 1024;
+
+/// Deleted apps that a server remembers. A worker that has missed more gets its complete assignment.
+pub const DELETED_APPS_KEPT: usize = 10_000;
+
+/// Changes of endpoints that a server remembers for workers that come from another one. With more the whole table is as small.
+pub const ENDPOINT_CHANGES_KEPT: usize = 20_000;
 
 /// Watch events per batch. Bounds what a slow watcher makes the server build.
 pub const WATCH_EVENTS_MAX: usize = 100;

@@ -7,6 +7,7 @@ use std::{
 };
 
 use api::{
+    load::LoadReport,
     node::{Report, ReportedEvent},
     v1::NodeState,
 };
@@ -20,8 +21,8 @@ use tokio::sync::watch;
 
 use crate::views::{
     limits::{PENDING_EVENT_AGE_MAX, PENDING_EVENTS_MAX},
-    liveness::{Liveness, NodeStates, Role, Via},
-    reports::{LastReport, LastReports, WorkerReports, event_for_log, is_silent, phase_for_log},
+    liveness::{Liveness, NodeStates, Role, Via, pace_of},
+    reports::{LastReport, WorkerReports, event_for_log, is_silent, phase_for_log},
 };
 
 /// Worker events that are not in the log yet.
@@ -35,9 +36,8 @@ struct PendingEvents {
 
 #[derive(Debug)]
 pub struct LiveReports {
-    since: Timestamp,
     liveness: Mutex<Liveness>,
-    nodes: Mutex<LastReports>,
+    reports: Mutex<WorkerReports>,
     events: Mutex<PendingEvents>,
     /// The liveness at the last check, and the nodes that were shown as silent. `None` stands for all that never reported.
     checked: Mutex<(NodeStates, BTreeSet<Option<NodeId>>)>,
@@ -50,9 +50,8 @@ impl LiveReports {
     /// For the server `node`, which starts to listen at `since`.
     pub fn new(node: NodeId, since: Timestamp) -> Self {
         Self {
-            since,
             liveness: Mutex::new(Liveness::new(node, since)),
-            nodes: Mutex::default(),
+            reports: Mutex::new(WorkerReports { listening_since: since, ..WorkerReports::default() }),
             events: Mutex::default(),
             checked: Mutex::default(),
             recorded_silent: Mutex::default(),
@@ -62,6 +61,10 @@ impl LiveReports {
 
     fn liveness(&self) -> MutexGuard<'_, Liveness> {
         self.liveness.lock().expect("the lock is not poisoned")
+    }
+
+    fn last_reports(&self) -> MutexGuard<'_, WorkerReports> {
+        self.reports.lock().expect("the lock is not poisoned")
     }
 
     /// Reads which nodes an earlier leader has recorded as silent.
@@ -100,32 +103,30 @@ impl LiveReports {
 
     /// Takes a report. Drops one that a newer report has overtaken on another path.
     pub fn report(&self, via: Via, report: Report, now: Timestamp) {
-        self.liveness().record_report(via, report.node);
+        let Report { node, pid, generation, sequence, authorities, leaving, precompiling, failing, pace, .. } = report;
+        let mut liveness = self.liveness();
+        liveness.record_report(via, node);
+        liveness.set_pace(node, pace);
+        drop(liveness);
         let phases: BTreeMap<_, _> = report.placements.into_iter().map(|placement| (placement.placement, placement.phase)).collect();
-        let recorded = Arc::new(phases.iter().map(|(placement, phase)| (*placement, phase_for_log(phase))).collect());
-        let Report { pid, generation, sequence, authorities, leaving, precompiling, failing, .. } = report;
-        let seen = LastReport {
-            at: now,
-            pid,
-            generation,
-            sequence,
-            phases: Arc::new(phases),
-            recorded,
-            authorities,
-            leaving,
-            precompiling,
-            failing,
+        let has_events = self.take_events((node, pid), report.events, now);
+        let mut reports = self.last_reports();
+        let known = reports.last.get(&node);
+        // After a clock step backwards the sequence restarts lower. If no newer report arrives, the lower one is the latest.
+        let is_overtaken =
+            known.is_some_and(|known| known.pid == pid && known.sequence > sequence && !is_silent(known.at, known.pace, now));
+        // Readers find what has not changed by its address.
+        let (phases, recorded) = match known.filter(|known| *known.phases == phases) {
+            Some(known) => (known.phases.clone(), known.recorded.clone()),
+            None => {
+                let recorded = phases.iter().map(|(placement, phase)| (*placement, phase_for_log(phase))).collect();
+                (Arc::new(phases), Arc::new(recorded))
+            }
         };
-        let has_events = self.take_events((report.node, report.pid), report.events, now);
-        let news = {
-            let mut nodes = self.nodes.lock().expect("the lock is not poisoned");
-            // After a clock step backwards the sequence restarts lower. If no newer report arrives, the lower one is
-            // the latest.
-            let overtakes = |known: &LastReport| known.pid == seen.pid && known.sequence > seen.sequence;
-            let overtaken = nodes.get(&report.node).is_some_and(|known| overtakes(known) && !is_silent(known.at, now));
-            let before = if overtaken { Some(seen.clone()) } else { Arc::make_mut(&mut nodes).insert(report.node, seen.clone()) };
-            before.is_none_or(|before| LastReport { at: now, sequence: seen.sequence, ..before } != seen)
-        };
+        let seen = LastReport { at: now, pid, generation, sequence, phases, recorded, authorities, leaving, precompiling, failing, pace };
+        let before = if is_overtaken { Some(seen.clone()) } else { Arc::make_mut(&mut reports.last).insert(node, seen.clone()) };
+        drop(reports);
+        let news = before.is_none_or(|before| LastReport { at: now, sequence, ..before } != seen);
         if news || has_events {
             self.changes.send_modify(|version| *version += 1);
         }
@@ -136,11 +137,18 @@ impl LiveReports {
         self.liveness().record_heartbeats(via, nodes, now);
     }
 
+    /// As [`Self::record_heartbeats`], with the pace of each node.
+    pub fn record_load_reports(&self, via: Via, reports: &[LoadReport], now: Timestamp) {
+        let mut liveness = self.liveness();
+        liveness.record_heartbeats(via, reports.iter().map(|report| report.node), now);
+        reports.iter().for_each(|report| liveness.set_pace(report.node, report.pace));
+    }
+
     /// Drops nodes that `state` no longer has.
     pub fn retain_nodes(&self, state: &State) {
         let is_gone = |node: &NodeId| node.0 <= state.index().0 && state.node(*node).is_none();
         self.liveness().forget(is_gone);
-        Arc::make_mut(&mut self.nodes.lock().expect("the lock is not poisoned")).retain(|node, _| !is_gone(node));
+        Arc::make_mut(&mut self.last_reports().last).retain(|node, _| !is_gone(node));
         self.events.lock().expect("the lock is not poisoned").last_sequences.retain(|node, _| !is_gone(node));
     }
 
@@ -176,8 +184,10 @@ impl LiveReports {
     /// Lets time pass for the liveness of nodes, and notifies watchers when it has changed. No report announces that.
     pub fn check_liveness(&self, state: &State, role: Role, now: Timestamp) {
         let checked = (self.liveness().check(state, role, now), self.reports().silent_nodes(now));
+        self.last_reports().pace = pace_of(state);
         let mut known = self.checked.lock().expect("the lock is not poisoned");
         if *known != checked {
+            self.last_reports().lost = Arc::new(checked.0.silent.clone());
             *known = checked;
             self.changes.send_modify(|version| *version += 1);
         }
@@ -194,7 +204,7 @@ impl LiveReports {
     }
 
     pub fn reports(&self) -> WorkerReports {
-        WorkerReports { listening_since: self.since, last: self.nodes.lock().expect("the lock is not poisoned").clone() }
+        self.last_reports().clone()
     }
 
     /// The scheduler's input.

@@ -10,15 +10,14 @@ use std::{
     time::Duration,
 };
 
+use api::pace::Pace;
 use model::id::{NodeId, Timestamp};
 use state::{
     NodeRecord, State,
     command::{LINKS_SCHEMA, REBALANCE_SCHEMA},
 };
 
-use crate::views::limits::{
-    CHECK_GAP_MAX, FORWARD_GAP_MAX, MASS_SILENCE_MAX, QUIET_AFTER, QUIET_AFTER_LOST_SERVER, SILENT_AFTER, STEADY_AFTER,
-};
+use crate::views::limits::{CHECK_GAP_MAX, FORWARD_GAP_MAX, MASS_SILENCE_MAX, QUIET_AFTER, SILENT_AFTER, STEADY_AFTER};
 
 /// The way by which a message came.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,9 +41,9 @@ pub enum Role {
 /// The workers in each state but the normal one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeStates {
-    /// No report for [`SILENT_AFTER`].
+    /// No report for [`Pace::silent_after`], or quiet for [`SILENT_AFTER`].
     pub silent: BTreeSet<NodeId>,
-    /// No message for [`QUIET_AFTER`], or for [`QUIET_AFTER_LOST_SERVER`].
+    /// No message for [`Pace::quiet_after`], or for [`Pace::quiet_after_lost_server`].
     pub quiet: BTreeSet<NodeId>,
     /// Neither quiet nor known to follow a server.
     pub unheard: BTreeSet<NodeId>,
@@ -88,6 +87,7 @@ struct LastHeard {
     /// The first message since it was quiet.
     live_since: Duration,
     was_quiet: bool,
+    pace: Pace,
 }
 
 impl ListeningClock {
@@ -126,19 +126,31 @@ impl Liveness {
     pub fn record_report(&mut self, via: Via, node: NodeId) {
         let at = self.own.listened;
         let heard = self.record_message(via, node);
-        if at - heard.reported_at > SILENT_AFTER {
+        if at - heard.reported_at > heard.pace.silent_after() {
             heard.live_since = at;
         }
         heard.reported_at = at;
     }
 
+    /// Notes the pace that the last message of `node` has named.
+    pub fn set_pace(&mut self, node: NodeId, pace: Pace) {
+        self.nodes.entry(node).and_modify(|heard| heard.pace = pace);
+    }
+
     fn record_message(&mut self, via: Via, node: NodeId) -> &mut LastHeard {
         let (at, way) = (self.own.listened, self.clock(via));
-        let heard =
-            self.nodes.entry(node).or_insert(LastHeard { at, via, way, reported_at: Duration::ZERO, live_since: at, was_quiet: false });
+        let heard = self.nodes.entry(node).or_insert(LastHeard {
+            at,
+            via,
+            way,
+            reported_at: Duration::ZERO,
+            live_since: at,
+            was_quiet: false,
+            pace: Pace::Normal,
+        });
         let live_since = if heard.was_quiet { at } else { heard.live_since };
         // A late message does not say which server the node follows now.
-        let is_late = way.has_just_resumed() && via != heard.via && at - heard.at <= QUIET_AFTER;
+        let is_late = way.has_just_resumed() && via != heard.via && at - heard.at <= heard.pace.quiet_after();
         let (via, way) = if is_late { (heard.via, heard.way) } else { (via, way) };
         *heard = LastHeard { at, via, way, live_since, was_quiet: false, ..*heard };
         heard
@@ -173,14 +185,15 @@ impl Liveness {
 
     pub fn states(&self, state: &State) -> NodeStates {
         let mut states = NodeStates::default();
-        let (mut lost_lately, mut lost_long_ago) = (0, 0);
+        let (mut lost_lately, mut lost_long_ago, mut steady) = (0, 0, Vec::new());
         for node in state.nodes().filter(|node| node.is_worker()) {
             let heard = self.nodes.get(&node.id);
             let since = |at: fn(&LastHeard) -> Duration| self.own.listened - heard.map_or(Duration::ZERO, at);
-            let is_silent = since(|heard| heard.reported_at) > SILENT_AFTER;
             // Nodes of older schemas send load reports only while they are busy.
             let has_heartbeat = node.schema >= LINKS_SCHEMA;
             let is_quiet = has_heartbeat && heard.is_some_and(|heard| self.is_quiet(node, heard));
+            let pace = heard.map_or(Pace::Normal, |heard| heard.pace);
+            let is_silent = since(|heard| heard.reported_at) > pace.silent_after() || is_quiet && since(|heard| heard.at) > SILENT_AFTER;
             states.silent.extend(is_silent.then_some(node.id));
             states.quiet.extend(is_quiet.then_some(node.id));
             if is_silent || is_quiet {
@@ -189,30 +202,40 @@ impl Liveness {
             } else if has_heartbeat && heard.is_none_or(|heard| !self.follows_server(node, heard)) {
                 states.unheard.insert(node.id);
             } else if heard.is_some() && since(|heard| heard.live_since) >= STEADY_AFTER {
-                states.steady.insert(node.id);
+                steady.push(node.id);
             }
         }
+        states.steady = steady.into_iter().collect();
         states.mass_silence = is_mass_silence(lost_lately, state.worker_count() - lost_long_ago);
         states
     }
 
     fn is_quiet(&self, node: &NodeRecord, heard: &LastHeard) -> bool {
         let missing = self.own.listened - heard.at;
+        let quiet_after = heard.pace.quiet_after();
+        if missing <= quiet_after {
+            return heard.was_quiet;
+        }
         let way = self.clock(heard.via);
-        let was_missed = way.interruptions == heard.way.interruptions && way.listened.saturating_sub(heard.way.listened) > QUIET_AFTER;
+        let was_missed = way.interruptions == heard.way.interruptions && way.listened.saturating_sub(heard.way.listened) > quiet_after;
         // The worker of a server reaches another one at once, so it was lost with its machine. An older server forwards
         // to the leader only.
         let has_led = self.leading_since.is_some_and(|since| self.own.listened - since > QUIET_AFTER);
         let has_no_grace = node.is_server() && (node.schema >= REBALANCE_SCHEMA || has_led);
-        heard.was_quiet || missing > QUIET_AFTER_LOST_SERVER || missing > QUIET_AFTER && (was_missed || has_no_grace)
+        heard.was_quiet || missing > heard.pace.quiet_after_lost_server() || was_missed || has_no_grace
     }
 
     /// Whether `node` would get a new assignment. The worker of a server follows only its own control plane, and sends
     /// heartbeats to another one while that does not answer.
     fn follows_server(&self, node: &NodeRecord, heard: &LastHeard) -> bool {
         let own_way = if node.id == self.node { Via::Direct } else { Via::Server(node.id) };
-        self.own.listened - heard.at <= QUIET_AFTER && (!node.is_server() || heard.via == own_way)
+        self.own.listened - heard.at <= heard.pace.quiet_after() && (!node.is_server() || heard.via == own_way)
     }
+}
+
+/// The pace that the workers of `state` should keep. An older server would take slow ones for lost.
+pub fn pace_of(state: &State) -> Pace {
+    if state.may_be_large() { Pace::of(state.worker_count()) } else { Pace::Normal }
 }
 
 fn elapsed(since: Timestamp, now: Timestamp) -> Duration {

@@ -15,7 +15,7 @@ use scheduler::{ObservedState, autoscaler::LoadTotals};
 use state::State;
 use tokio::sync::watch;
 
-/// Eight reports are missing: the counted requests have ended or moved.
+/// Eight reports are missing: the counted requests have ended or moved. That of a slow node counts until the node is quiet.
 const LOAD_REPORT_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// The last load report of each node. Not replicated: servers forward them to each other.
@@ -60,7 +60,7 @@ impl ClusterLoad {
     fn open_requests(&self, state: &State) -> BTreeMap<PlacementId, u32> {
         let mut open = BTreeMap::new();
         for (node, load) in self.reports.iter().flat_map(|report| report.components.iter().map(|load| (report.node, load))) {
-            for instance in &load.instances {
+            for instance in load.instances.iter().filter(|_| self.totals.contains_key(&load.component)) {
                 let placement = state.running_placement(&load.component, instance.ordinal, instance.revision);
                 open.extend(placement.filter(|placement| placement.node == node).map(|placement| (placement.id, instance.open)));
             }
@@ -92,7 +92,7 @@ fn bad_verdicts(report: &LoadReport) -> usize {
 
 impl Received {
     fn counts(&self, now: Timestamp) -> bool {
-        u128::from(now.millis_since(self.at)) <= LOAD_REPORT_AGE_MAX.as_millis()
+        u128::from(now.millis_since(self.at)) <= LOAD_REPORT_AGE_MAX.max(self.report.pace.quiet_after()).as_millis()
     }
 }
 
@@ -119,12 +119,17 @@ impl LoadReports {
     }
 
     pub fn current(&self, now: Timestamp) -> ClusterLoad {
+        self.current_of(|_| true, now)
+    }
+
+    /// The load of some apps only.
+    pub fn current_of(&self, is_wanted: impl Fn(&AppId) -> bool, now: Timestamp) -> ClusterLoad {
         let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         nodes.retain(|_, received| received.counts(now));
         let reports: Vec<Arc<LoadReport>> = nodes.values().map(|received| received.report.clone()).collect();
         drop(nodes);
         let mut totals: BTreeMap<ComponentId, LoadTotals> = BTreeMap::new();
-        for load in reports.iter().flat_map(|report| &report.components) {
+        for load in reports.iter().flat_map(|report| &report.components).filter(|load| is_wanted(&load.component.app)) {
             let total = totals.entry(load.component.clone()).or_default();
             total.in_flight_1s += load.in_flight_1s;
             total.in_flight_10s += load.in_flight_10s;

@@ -4,6 +4,7 @@
 
 pub mod app_cache;
 pub mod assignment;
+pub mod assignment_table;
 pub mod capacity;
 pub mod endpoints;
 pub mod jobs;
@@ -13,6 +14,7 @@ pub mod load;
 pub mod object_views;
 mod release;
 pub mod reports;
+pub mod sent_assignment;
 pub mod state_view;
 pub mod subscriptions;
 pub mod triggers;

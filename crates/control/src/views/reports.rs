@@ -7,6 +7,7 @@ use std::{
 
 use api::{
     node::{HeldAuthorities, Phase, ReportedEvent, ReportedEventKind},
+    pace::Pace,
     v1::NodeState,
 };
 use model::id::{ComponentId, Generation, NodeId, PlacementId, Timestamp};
@@ -17,7 +18,7 @@ use state::{
     limits::truncated,
 };
 
-use crate::views::{limits::SILENT_AFTER, liveness::NodeStates};
+use crate::views::liveness::NodeStates;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LastReport {
@@ -37,15 +38,20 @@ pub struct LastReport {
     pub precompiling: bool,
     /// Components whose requests through this node's gateway all failed recently.
     pub failing: BTreeSet<ComponentId>,
+    pub pace: Pace,
 }
 
 pub type LastReports = Arc<BTreeMap<NodeId, LastReport>>;
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct WorkerReports {
     /// When this server started to receive reports.
     pub listening_since: Timestamp,
     pub last: LastReports,
+    /// Of the cluster.
+    pub pace: Pace,
+    /// The silent nodes by their heartbeats, which are missed long before a slow report.
+    pub lost: Arc<BTreeSet<NodeId>>,
 }
 
 impl WorkerReports {
@@ -61,20 +67,19 @@ impl WorkerReports {
     /// Drained nodes, and drained plus stopping nodes. A stopping node keeps its instances until it returns if no other
     /// node is left.
     fn leaving(&self, state: &State, silent: &BTreeSet<NodeId>) -> (BTreeSet<NodeId>, BTreeSet<NodeId>) {
-        let ids = |which: &dyn Fn(&NodeRecord) -> bool| -> BTreeSet<NodeId> {
-            state.nodes().filter(|node| node.is_worker() && which(node)).map(|node| node.id).collect()
-        };
-        let drained = ids(&|node| node.availability == Availability::Drained);
-        let stopping = ids(&|node| self.last.get(&node.id).is_some_and(|seen| seen.leaving));
-        let leaving: BTreeSet<NodeId> = drained.union(&stopping).copied().collect();
-        let stays = ids(&|node| !silent.contains(&node.id) && !leaving.contains(&node.id));
-        if stays.is_empty() { (drained.clone(), drained) } else { (drained, leaving) }
+        let drained = state.nodes().filter(|node| node.is_worker() && node.availability == Availability::Drained);
+        let drained: BTreeSet<NodeId> = drained.map(|node| node.id).collect();
+        let stopping = self.last.iter().filter(|(node, seen)| seen.leaving && state.node(**node).is_some_and(NodeRecord::is_worker));
+        let leaving: BTreeSet<NodeId> = stopping.map(|(node, _)| *node).chain(drained.iter().copied()).collect();
+        let stays = |node: &NodeRecord| node.is_worker() && !silent.contains(&node.id) && !leaving.contains(&node.id);
+        if state.nodes().any(stays) { (drained, leaving) } else { (drained.clone(), drained) }
     }
 
     /// Silent nodes at `now`. `None` stands for all that never reported.
     pub fn silent_nodes(&self, now: Timestamp) -> BTreeSet<Option<NodeId>> {
-        let last_seen = self.last.iter().map(|(node, seen)| (Some(*node), seen.at));
-        last_seen.chain([(None, self.listening_since)]).filter(|(_, at)| is_silent(*at, now)).map(|(node, _)| node).collect()
+        let last_seen = self.last.iter().map(|(node, seen)| (Some(*node), seen.at, seen.pace));
+        let all = last_seen.chain([(None, self.listening_since, self.pace)]);
+        all.filter(|(_, at, pace)| is_silent(*at, *pace, now)).map(|(node, ..)| node).collect()
     }
 
     /// `Absent` for a node without a worker.
@@ -84,16 +89,17 @@ impl WorkerReports {
 
     pub fn node_state(&self, node: NodeId, now: Timestamp) -> NodeState {
         match self.last.get(&node) {
-            Some(seen) if !is_silent(seen.at, now) => NodeState::Ready,
+            Some(seen) if seen.pace == Pace::Slow && self.lost.contains(&node) => NodeState::Silent,
+            Some(seen) if !is_silent(seen.at, seen.pace, now) => NodeState::Ready,
             Some(_) => NodeState::Silent,
-            None if is_silent(self.listening_since, now) => NodeState::Silent,
+            None if is_silent(self.listening_since, self.pace, now) => NodeState::Silent,
             None => NodeState::Unknown,
         }
     }
 }
 
-pub fn is_silent(at: Timestamp, now: Timestamp) -> bool {
-    u128::from(now.millis_since(at)) > SILENT_AFTER.as_millis()
+pub fn is_silent(at: Timestamp, pace: Pace, now: Timestamp) -> bool {
+    u128::from(now.millis_since(at)) > pace.silent_after().as_millis()
 }
 
 pub fn event_for_log(event: ReportedEvent) -> NodeEvent {
@@ -129,6 +135,7 @@ mod tests {
         let node = NodeId(1);
         let (phases, recorded) = Default::default();
         let seen = LastReport {
+            pace: Pace::Normal,
             at: Timestamp(0),
             pid: 7,
             generation: Generation(1),
@@ -140,7 +147,7 @@ mod tests {
             precompiling: false,
             failing: Default::default(),
         };
-        let reports = WorkerReports { listening_since: Timestamp(0), last: Arc::new([(node, seen)].into()) };
+        let reports = WorkerReports { last: Arc::new([(node, seen)].into()), ..WorkerReports::default() };
         let check = |state: &State, expected: &BTreeSet<NodeId>| {
             let observed = reports.observed(state, NodeStates::default());
             assert_eq!((&observed.drained, &observed.leaving), (expected, expected));

@@ -218,7 +218,7 @@ mod tests {
         let state_view = StateView {
             state: state.clone(),
             observed: ObservedState::default(),
-            reports: WorkerReports { listening_since: Timestamp(0), last: Arc::default() },
+            reports: WorkerReports::default(),
             now: Timestamp(0),
             apps: Arc::default(),
             gateway_port: 80,

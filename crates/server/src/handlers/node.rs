@@ -6,15 +6,13 @@ use std::{
 };
 
 use api::{
+    endpoints::EndpointsQuery,
     load::{ComponentLoad, LoadReport},
-    node::{KnownServer, RemoteWorkers, Report, ReportAnswer},
+    node::{AssignmentPosition, KnownServer, RemoteWorkers, Report, ReportAnswer},
     peer::{Certified, NodeRole, RenewRequest},
 };
 use axum::{Extension, body::Body, extract::State, http::StatusCode, response::Response};
-use control::views::{
-    assignment,
-    liveness::{Role, Via},
-};
+use control::views::liveness::{Role, Via, pace_of};
 use futures_util::StreamExt;
 use model::{
     Code,
@@ -27,12 +25,11 @@ use crate::{
     api_error::ApiError,
     certificates, clock,
     context::ServerContext,
-    extract::{Json, JsonResponse},
+    extract::{Json, JsonResponse, Query},
     handlers::peer,
     limits::{LOAD_FIGURE_MAX, REPORTED_PLACEMENTS_MAX, TAKES_WORKERS_AFTER},
     liveness, quorum_contact,
     remote_workers::ClusterSize,
-    streams::{self, NextLines},
     warnings,
 };
 
@@ -43,33 +40,21 @@ pub(crate) struct Worker(pub(crate) NodeId);
 pub(crate) async fn assignments(
     State(context): State<Arc<ServerContext>>,
     Extension(Worker(node)): Extension<Worker>,
+    Query(position): Query<AssignmentPosition>,
 ) -> Result<Response, ApiError> {
     check_stream(&context, node)?;
-    let mut sent = assignment::SentAssignment::default();
-    let sources = context.clone();
     let counted = (node != context.replica.node).then(|| context.remote_workers.count(node));
-    let response = streams::lines_after_build(context.replica.clone(), context.full_assignments.clone(), move || {
-        let _lives_with_the_stream = &counted;
-        let state = sources.state();
-        if state.node(node).is_none() {
-            // This server may lag, or the node was removed. An empty assignment would stop its instances.
-            return NextLines::Nothing;
-        }
-        match sent.next_part(&state, node, &*sources) {
-            None => NextLines::Nothing,
-            Some(part) if sent.has_more_parts() => NextLines::More(vec![part]),
-            Some(part) => NextLines::Lines(vec![part]),
-        }
-    });
+    let response = context.assignments.stream(node, position, counted);
     Ok(while_in_contact(context, node, response))
 }
 
 pub(crate) async fn endpoints(
     State(context): State<Arc<ServerContext>>,
     Extension(Worker(node)): Extension<Worker>,
+    Query(EndpointsQuery { since }): Query<EndpointsQuery>,
 ) -> Result<Response, ApiError> {
     check_stream(&context, node)?;
-    let response = context.endpoints.stream(node);
+    let response = context.endpoints.stream(node, since);
     Ok(while_in_contact(context, node, response))
 }
 
@@ -88,7 +73,7 @@ pub(crate) async fn workers(
 /// See [`ReportAnswer::move_below`].
 fn ask_to_move(context: &ServerContext, node: NodeId) -> Option<u32> {
     context.remote_workers.ask_to_move(node, Instant::now(), || {
-        let (state, silent) = (context.state(), context.observed().silent);
+        let (state, silent) = (context.state(), context.live.reports().lost);
         let workers = state.nodes().filter(|node| !node.is_server() && !silent.contains(&node.id)).count();
         ClusterSize { servers: state.servers().count(), workers }
     })
@@ -188,7 +173,7 @@ pub(crate) async fn report(
         wished,
         may_leave,
         move_below: ask_to_move(&context, node),
-        pace: Default::default(),
+        pace: pace_of(&state),
     }))
 }
 

@@ -154,6 +154,19 @@ pub(crate) async fn report(
     Ok(StatusCode::NO_CONTENT)
 }
 
+pub(crate) async fn reports(
+    State(context): State<Arc<ServerContext>>,
+    Extension(from): Extension<PeerCaller>,
+    Json(reports): Json<Vec<Report>>,
+) -> Result<StatusCode, ApiError> {
+    let via = Via::Server(from.server()?.node);
+    for report in reports {
+        introduce_worker(&context.replica, &report);
+        context.live.report(via, report, clock::now());
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
+
 /// Forwarded load reports. The response names the quiet nodes, for a sender of an older version, which shows them.
 pub(crate) async fn loads(
     State(context): State<Arc<ServerContext>>,
@@ -161,7 +174,8 @@ pub(crate) async fn loads(
     Json(reports): Json<Vec<LoadReport>>,
 ) -> Result<(StatusCode, [(&'static str, String); 1]), ApiError> {
     context.loads.receive(Via::Server(from.server()?.node), reports);
-    let quiet: Vec<String> = context.live.quiet_nodes().iter().map(|node| node.0.to_string()).collect();
+    let quiet = if context.state().may_be_large() { Default::default() } else { context.live.quiet_nodes() };
+    let quiet: Vec<String> = quiet.iter().map(|node| node.0.to_string()).collect();
     Ok((StatusCode::NO_CONTENT, [(api::peer::QUIET_NODES_HEADER, quiet.join(","))]))
 }
 

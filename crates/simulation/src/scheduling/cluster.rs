@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use control::views::app_cache::AppCache;
+use control::views::{app_cache::AppCache, assignment_table::AssignmentTable};
 use model::id::{ComponentId, NodeId, Timestamp};
 use state::State;
 
@@ -18,6 +18,7 @@ pub(super) struct Cluster {
     pub(super) now: Timestamp,
     pub(super) state: State,
     pub(super) apps: Arc<AppCache>,
+    pub(super) assignments: AssignmentTable,
     pub(super) workers: BTreeMap<NodeId, Worker>,
     pub(super) servers: BTreeMap<NodeId, ControlPlane>,
     pub(super) leader: Option<NodeId>,
@@ -28,8 +29,8 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn new() -> Self {
-        let (apps, workers, servers, demand, traffic) = Default::default();
-        Self { now: START, state: State::empty(), apps, workers, servers, leader: None, demand, traffic }
+        let (apps, assignments, workers, servers, demand, traffic) = Default::default();
+        Self { now: START, state: State::empty(), apps, assignments, workers, servers, leader: None, demand, traffic }
     }
 
     pub(super) fn elapsed_ms(&self) -> u64 {

@@ -91,7 +91,7 @@ impl ControlPlane {
     }
 
     pub(super) fn set_leading(&mut self, leads: bool, state: &State, now: Timestamp) {
-        self.reconciler = leads.then(|| Reconciler::new(model::id::Digest([7; 32])));
+        self.reconciler = leads.then(|| Reconciler::new(model::id::Digest([7; 32])).checking_plans());
         if leads && self.bug == Some(SchedulingBug::ForgetsDeadNodes) {
             state.nodes().for_each(|node| self.live.record_heartbeats(Via::Direct, [node.id], now));
         }

@@ -2,16 +2,18 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use api::node::{AssignedApp, Phase, Report, ReportedPlacement, SecretText, Wanted};
+use api::node::{AssignedApp, AssignmentPosition, Phase, Report, ReportedPlacement, SecretText, Wanted};
 use control::views::{
     app_cache::AppCache,
-    assignment::{AssignmentSources, SentAssignment},
+    assignment::AssignmentSources,
+    assignment_table::Snapshot,
+    sent_assignment::{SentAssignment, decoded},
 };
 use model::{
     app::App,
     id::{AppId, ComponentId, Digest, Generation, Index, NodeId, PlacementId, RevisionNumber, Timestamp},
 };
-use state::{Revision, SecretRecord, State};
+use state::{Revision, SecretRecord};
 
 use crate::{
     random::Random,
@@ -62,7 +64,7 @@ pub(super) struct Worker {
     reported: Option<(Timestamp, Vec<ReportedPlacement>)>,
 }
 
-struct Sources<'a>(&'a AppCache);
+pub(super) struct Sources<'a>(pub(super) &'a AppCache);
 
 impl AssignmentSources for Sources<'_> {
     fn app(&self, revision: &Revision) -> Option<Arc<App>> {
@@ -76,7 +78,7 @@ impl AssignmentSources for Sources<'_> {
 
 impl Worker {
     pub(super) fn new(node: NodeId, server: NodeId, now: Timestamp) -> Self {
-        let (instances, code, sent, followed) = Default::default();
+        let (instances, code, followed) = Default::default();
         Self {
             node,
             server,
@@ -86,7 +88,7 @@ impl Worker {
             instances,
             gateway: Gateway::default(),
             code,
-            sent,
+            sent: SentAssignment::new(node, AssignmentPosition::default()),
             followed,
             pid: 1,
             sequence: 0,
@@ -100,7 +102,8 @@ impl Worker {
 
     /// A new process on the same disk.
     pub(super) fn restart(&mut self) {
-        (self.instances, self.gateway, self.sent, self.followed, self.reported) = Default::default();
+        (self.instances, self.gateway, self.followed, self.reported) = Default::default();
+        self.sent = SentAssignment::new(self.node, AssignmentPosition::default());
         self.pid += 1;
     }
 
@@ -109,11 +112,11 @@ impl Worker {
         self.sequence
     }
 
-    pub(super) fn follow(&mut self, state: &State, apps: &AppCache, now: Timestamp, random: &mut Random) {
-        if std::mem::replace(&mut self.followed, state.index()) == state.index() {
+    pub(super) fn follow(&mut self, table: &Snapshot, apps: &AppCache, now: Timestamp, random: &mut Random) {
+        if std::mem::replace(&mut self.followed, table.index()) == table.index() {
             return;
         }
-        while let Some(part) = self.sent.next_part(state, self.node, &Sources(apps)) {
+        while let Some(part) = self.sent.next_part(table, &Sources(apps)).as_ref().map(decoded) {
             part.gone.iter().for_each(|app| self.remove_unassigned(app, |_| false));
             part.apps.iter().for_each(|app| self.accept(app, now, random));
         }

@@ -23,7 +23,7 @@ use crate::{
         control_plane::{ControlPlane, Message, Process},
         oracle::Oracle,
         traffic::Traffic,
-        worker::{Outage, Worker},
+        worker::{Outage, Sources, Worker},
     },
 };
 
@@ -265,7 +265,8 @@ impl World {
             let mut heartbeat_to = worker.server;
             if is_served {
                 worker.switches_at = None;
-                worker.follow(&self.cluster.state, &self.cluster.apps, self.cluster.now, &mut self.random);
+                self.cluster.assignments.update(&self.cluster.state, &Sources(&self.cluster.apps));
+                worker.follow(self.cluster.assignments.snapshot(), &self.cluster.apps, self.cluster.now, &mut self.random);
             } else if worker.outage.is_none() {
                 let wait_ms = if is_local { FALLBACK_MS } else { self.random.between(250, 2_500) };
                 let is_due = *worker.switches_at.get_or_insert(Timestamp(self.cluster.now.0 + wait_ms)) <= self.cluster.now;

@@ -1,6 +1,6 @@
 //! Assignments of one worker, as the state changes.
 
-use api::node::AssignmentParts;
+use api::node::{AssignmentPart, AssignmentParts, AssignmentPosition};
 use model::{
     frozen::ScaleV1,
     id::{PlacementId, Timestamp},
@@ -11,7 +11,11 @@ use state::command::{
 };
 
 use super::*;
-use crate::views::fixture;
+use crate::views::{
+    assignment_table::AssignmentTable,
+    fixture,
+    sent_assignment::{SentAssignment, decoded},
+};
 
 /// Returns sealed values as plain text.
 struct Plain;
@@ -30,13 +34,14 @@ impl AssignmentSources for Plain {
 
 struct Fixture {
     state: State,
+    table: AssignmentTable,
     sent: SentAssignment,
     parts: usize,
 }
 
 impl Fixture {
     fn new() -> Self {
-        Self { state: fixture::founded(), sent: SentAssignment::default(), parts: 0 }
+        Self { state: fixture::founded(), table: AssignmentTable::default(), sent: new_stream(NodeId(1)), parts: 0 }
     }
 
     fn apply(&mut self, command: CommandV1) {
@@ -73,14 +78,18 @@ impl Fixture {
     fn send(&mut self) -> Option<AssignmentPart> {
         let mut parts = AssignmentParts::default();
         loop {
-            let state = self.state.clone();
-            let part = self.sent.next_part(&state, NodeId(1), &Plain)?;
+            self.table.update(&self.state, &Plain);
+            let part = decoded(&self.sent.next_part(self.table.snapshot(), &Plain)?);
             self.parts += 1;
             if let Some(whole) = parts.add(part) {
                 return Some(whole);
             }
         }
     }
+}
+
+fn new_stream(node: NodeId) -> SentAssignment {
+    SentAssignment::new(node, AssignmentPosition::default())
 }
 
 fn names(part: &AssignmentPart) -> BTreeSet<&str> {
@@ -177,7 +186,7 @@ fn old_node_keeps_earlier_routes_until_it_catches_up() {
     assert_eq!(routes(&mut world), "both.test/ r2, new.test/ r2");
 
     // A node that can forward requests switches at once.
-    let mut world = Fixture { state: before, sent: SentAssignment::default(), parts: 0 };
+    let mut world = Fixture { state: before, ..Fixture::new() };
     let facts = NodeFacts { schema: SCALE_SCHEMA, ..world.state.node(NodeId(1)).expect("the founder").facts() };
     fixture::apply(&mut world.state, CommandV1::UpdateNode(UpdateNode { at: Timestamp(1), node: NodeId(1), facts }));
     assert_eq!(routes(&mut world), "both.test/ r2, new.test/ r2");
@@ -279,10 +288,15 @@ fn scaled_cluster(workers: u8) -> Fixture {
 fn spare_nodes_follow_the_nodes_of_a_large_cluster() {
     let mut world = scaled_cluster(7);
     let mut sent: BTreeMap<NodeId, (SentAssignment, bool)> = BTreeMap::new();
+    let mut table = AssignmentTable::default();
     let mut spares = |state: &State| {
+        table.update(state, &Plain);
         for node in state.nodes() {
-            let (sent, prepares) = sent.entry(node.id).or_default();
-            sent.next_part(state, node.id, &Plain).iter().flat_map(|part| &part.apps).for_each(|app| *prepares = !app.prepare.is_empty());
+            let (sent, prepares) = sent.entry(node.id).or_insert_with(|| (new_stream(node.id), false));
+            sent.next_part(table.snapshot(), &Plain)
+                .iter()
+                .flat_map(|part| decoded(part).apps)
+                .for_each(|app| *prepares = !app.prepare.is_empty());
         }
         sent.iter().filter(|(_, (_, prepares))| *prepares).map(|(node, _)| *node).collect::<Vec<_>>()
     };
@@ -321,4 +335,113 @@ fn parked_instance_of_a_new_revision_is_health_checked() {
     fixture::apply(&mut world.state, CommandV1::ApplyPlan(place));
     let part = world.send().expect("an app");
     assert_eq!(part.apps[0].programs.iter().map(|program| program.health.is_some()).collect::<Vec<_>>(), [true, true]);
+}
+
+/// What a worker has, and how it got it.
+#[derive(Default)]
+struct Follower {
+    apps: BTreeMap<AppId, AssignedApp>,
+    position: AssignmentPosition,
+    complete_assignments: usize,
+}
+
+impl Follower {
+    fn follow(&mut self, sent: &mut SentAssignment, table: &AssignmentTable) {
+        while let Some(part) = sent.next_part(table.snapshot(), &Plain).or_else(|| sent.progress()).as_ref().map(decoded) {
+            if part.since.is_none() {
+                (self.apps, self.complete_assignments) = (BTreeMap::new(), self.complete_assignments + 1);
+            } else {
+                assert_eq!(part.since, self.position.since);
+            }
+            self.position.advance(&part);
+            self.apps.retain(|app, _| !part.gone.contains(app));
+            self.apps.extend(part.apps.into_iter().map(|app| (app.app.clone(), app)));
+        }
+    }
+}
+
+impl Fixture {
+    /// One of the changes that concern assignments. Many are refused, or change nothing.
+    fn change_somehow(&mut self, kind: u8, number: u8) {
+        let name = format!("app{}", number % 4);
+        let (app, node) = (name.parse().expect("an id"), self.state.nodes().nth(usize::from(number) % self.state.worker_count()));
+        let node = node.expect("a worker").id;
+        let command = match kind {
+            0 | 1 => fixture::deploy(&name, &format!("env: {{A: \"{number}\"}}, routes: [{{host: {name}.test, tls: {{secret: web}}}}]")),
+            2 => fixture::user_command(Change::DeleteApp(DeleteApp { app })),
+            3 => {
+                let scale = [("web".parse().expect("a name"), ScaleV1::Fixed { instances: u32::from(number % 5) })].into();
+                fixture::user_command(Change::SetScale(SetScale { app, scale }))
+            }
+            4 => {
+                let availability = [Availability::Active, Availability::Cordoned, Availability::Drained][usize::from(number % 3)];
+                fixture::user_command(Change::SetAvailability(SetAvailability { node, availability }))
+            }
+            5 => return self.put_secret("web", SecretKind::Tls, &[TLS_CERTIFICATE, TLS_KEY], &number.to_string()),
+            6 => {
+                let next = self.state.worker_count() as u8;
+                return fixture::join(&mut self.state, fixture::worker(&format!("j{next}"), 100 + next, SCHEMA));
+            }
+            _ => {
+                let phase = |one: &Placement| (one.id, if one.should_run() { PlacementPhase::Ready } else { PlacementPhase::Stopped });
+                CommandV1::UpdateStatus(UpdateStatus {
+                    at: Timestamp(1),
+                    node,
+                    phases: self.state.placements_on(node).map(phase).collect(),
+                })
+            }
+        };
+        let _ = self.state.apply(Index(self.state.index().0 + 1), &state::Command::V1(command));
+        fixture::apply_plan(&mut self.state);
+    }
+}
+
+proptest::proptest! {
+    #![proptest_config(proptest::test_runner::Config { cases: 24, rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..Default::default() })]
+
+    /// Two servers look at the state at different times. Every worker changes between them, and needs no second complete assignment.
+    #[test]
+    fn followed_and_resumed_assignments_equal_a_complete_one(steps in proptest::collection::vec((0_u8..9, 0_u8..255, 0_u8..4), 1..40)) {
+        let mut world = scaled_cluster(6);
+        world.put_secret("web", SecretKind::Tls, &[TLS_CERTIFICATE, TLS_KEY], "first");
+        let mut tables = [AssignmentTable::default(), AssignmentTable::default()];
+        tables.iter_mut().for_each(|table| table.update(&world.state, &Plain));
+        let mut workers: Vec<_> = world.state.nodes().map(|node| (node.id, new_stream(node.id), Follower::default())).collect();
+        let mut server = 0;
+        for (kind, number, then) in steps {
+            world.change_somehow(kind, number);
+            if then == 0 {
+                continue;
+            }
+            server = if then == 1 { 1 - server } else { server };
+            let mut fresh = AssignmentTable::default();
+            [&mut tables[server], &mut fresh].into_iter().for_each(|table| table.update(&world.state, &Plain));
+            for (node, sent, worker) in &mut workers {
+                if then == 1 {
+                    *sent = SentAssignment::new(*node, worker.position);
+                }
+                worker.follow(sent, &tables[server]);
+                let mut expected = Follower::default();
+                expected.follow(&mut new_stream(*node), &fresh);
+                proptest::prop_assert_eq!((&worker.apps, worker.complete_assignments), (&expected.apps, 1));
+            }
+        }
+    }
+}
+
+#[test]
+fn resumes_only_from_what_the_server_has_seen() {
+    let mut world = Fixture::new();
+    world.deploy("hello", "1");
+    let early = world.state.index();
+    world.deploy("other", "1");
+    let now = Index(world.send().expect("an assignment").generation.0);
+    let mut resumes = |index: Index| {
+        world.sent =
+            SentAssignment::new(NodeId(1), AssignmentPosition { since: Some(model::id::Generation(index.0)), checked: Some(index) });
+        world.send().expect("a first line").since.is_some()
+    };
+    assert!(resumes(now));
+    assert!(!resumes(early), "an app may have been deleted before this server started");
+    assert!(!resumes(Index(now.0 + 1)), "this server lags");
 }
