@@ -159,6 +159,11 @@ impl Handle {
         self.shared.publisher.set_remote_endpoints(changed);
     }
 
+    /// Sets how much longer than in a small cluster other gateways may take to learn that an instance is withdrawn.
+    pub fn set_propagation_delay(&self, delay: std::time::Duration) {
+        self.shared.publisher.set_propagation_delay(delay);
+    }
+
     /// Replaces the trusted proxies, for connections from now on.
     pub fn set_trusted_proxies(&self, networks: Vec<IpNet>) {
         self.shared.trusted_proxies.store(Arc::new(networks));

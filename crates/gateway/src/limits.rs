@@ -209,7 +209,7 @@ pub const REPLAY_BODY_BYTES_MAX: usize = 384 * 1024;
 pub const REPLAY_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// How long an instance that left the table still accepts requests from other nodes: their gateways are updated within
-/// 20 ms, 100 ms in large clusters.
+/// 20 ms. A large cluster adds its propagation delay.
 pub const WITHDRAWN_GRACE: Duration = Duration::from_millis(250);
 
 /// Concurrent requests on one connection from another node. Senders count on it: it must never become smaller.

@@ -137,6 +137,8 @@ struct Registry {
     releases: HashMap<AppId, ReleaseCounts>,
     /// Requests in flight at a local instance before other nodes are considered.
     local_first: u32,
+    /// The grace period of a withdrawn instance begins this much later.
+    propagation_micros: u64,
 }
 
 impl Publisher {
@@ -149,6 +151,7 @@ impl Publisher {
             nodes: HashMap::new(),
             releases: HashMap::new(),
             local_first: processors.saturating_mul(LOCAL_FIRST_PER_PROCESSOR),
+            propagation_micros: 0,
         };
         let changed = watch::Sender::new(());
         let queue_starts = watch::Sender::new(0);
@@ -165,6 +168,10 @@ impl Publisher {
     /// The current table. The guard must not be held longer than one decision.
     pub(crate) fn live(&self) -> Guard<Arc<LiveTable>> {
         self.live.load()
+    }
+
+    pub(crate) fn set_propagation_delay(&self, delay: Duration) {
+        self.registry().propagation_micros = delay.as_micros() as u64;
     }
 
     /// Changes with every table published from now on.
@@ -371,7 +378,7 @@ impl Registry {
             if named.contains(&Arc::as_ptr(endpoint)) {
                 return true;
             }
-            endpoint.withdraw(now);
+            endpoint.withdraw(now + self.propagation_micros);
             let is_in_grace = is_in_grace(endpoint, now);
             if is_in_grace {
                 withdrawn.entry((target.component.clone(), target.revision)).or_default().push(endpoint.clone());

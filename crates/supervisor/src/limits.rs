@@ -142,9 +142,14 @@ pub const START_EXTENSION_EVERY: Duration = Duration::from_secs(30);
 /// many levels. Only a compromised worker exceeds it.
 pub const DEPTH_MAX: usize = 1_100;
 
-/// Interval between membership checks. Each check asks one server over a new connection: a thousand nodes cause 33
-/// handshakes per second on each of three servers.
+/// Shortest interval between membership checks. Each check asks one server over a new connection.
 pub const MEMBERSHIP_CHECK_EVERY: Duration = Duration::from_secs(10);
+
+/// The interval for each node of a larger cluster, so that all servers together have 17 of these handshakes a second.
+pub const MEMBERSHIP_CHECK_PER_NODE: Duration = Duration::from_millis(60);
+
+/// Nodes that count for it, five minutes. The worker writes the list, and is untrusted.
+pub const NODES_COUNTED_MAX: usize = 5_000;
 
 /// Size limit of the worker's file with the known servers: some thousands of them.
 pub const SERVER_LIST_BYTES_MAX: u64 = 1 << 20;

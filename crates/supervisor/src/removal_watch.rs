@@ -19,7 +19,7 @@ use transport::{Credentials, Role};
 
 use super::{
     enrollment::Enrollment,
-    limits::{MEMBERSHIP_CHECK_EVERY, SERVER_LIST_BYTES_MAX},
+    limits::{MEMBERSHIP_CHECK_EVERY, MEMBERSHIP_CHECK_PER_NODE, NODES_COUNTED_MAX, SERVER_LIST_BYTES_MAX},
     node::Node,
     openat,
 };
@@ -45,7 +45,8 @@ pub async fn wait_until_removed(node: &Node) -> MembershipProblem {
         {
             return problem;
         }
-        sleep(MEMBERSHIP_CHECK_EVERY).await;
+        let nodes = membership_check::known_members(&node.directory.path, role).keys.len();
+        sleep(MEMBERSHIP_CHECK_EVERY.max(MEMBERSHIP_CHECK_PER_NODE * nodes.min(NODES_COUNTED_MAX) as u32)).await;
     }
     pending().await
 }

@@ -338,8 +338,12 @@ impl<E: Engine> RunningAgent<E> {
                 self.state.program(&key).map_or(PlacementState::Ready, |program| self.checks.track(program, Health::Unknown))
             }
             PlacementStep::Withdraw => {
-                let has_other_nodes = self.agent.endpoints.borrow().has_other_nodes();
-                let callable_for = if has_other_nodes { INSTANCE_DRAIN_REMOTE_MIN } else { INSTANCE_DRAIN_MIN };
+                let endpoints = self.agent.endpoints.borrow().clone();
+                let callable_for = if endpoints.has_other_nodes() {
+                    INSTANCE_DRAIN_REMOTE_MIN + endpoints.propagation_delay()
+                } else {
+                    INSTANCE_DRAIN_MIN
+                };
                 self.drains.begin(placement, local.target(), local.is_moved, callable_for);
                 self.table_changed = true;
                 self.publish_now = true;

@@ -75,6 +75,8 @@ impl AppAssignment {
 pub struct AssignmentState {
     node: Option<NodeId>,
     generation: Generation,
+    /// The last one that has changed an app with programs on this node.
+    own_generation: Generation,
     apps: RedBlackTreeMapSync<AppId, Arc<AppAssignment>>,
     cluster: Arc<AssignedCluster>,
     placements: RedBlackTreeMapSync<PlacementId, LocalPlacement>,
@@ -115,6 +117,11 @@ impl AssignmentState {
     /// The current generation; 0 before the first assignment.
     pub fn generation(&self) -> Generation {
         self.generation
+    }
+
+    /// The last generation that has changed an app with programs on this node.
+    pub fn own_generation(&self) -> Generation {
+        self.own_generation
     }
 
     /// The assigned apps.
@@ -181,6 +188,9 @@ impl AssignmentState {
             return;
         }
         let after = Arc::new(part);
+        if !before.programs.is_empty() || !after.programs.is_empty() {
+            self.own_generation = self.generation;
+        }
         for program in &after.programs {
             let key = ProgramKey::of(program);
             let known = before.programs.iter().find(|known| ProgramKey::of(known) == key);

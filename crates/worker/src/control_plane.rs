@@ -1,6 +1,8 @@
 //! Client of the control plane: receives assignments, sends reports, fetches artifacts. Owns the requests and their
 //! retries. Without a control plane assignments stop changing, and traffic goes on.
 
+mod reports;
+
 use std::{
     io,
     path::{Path, PathBuf},
@@ -12,15 +14,16 @@ use std::{
 
 use api::{
     limits::{ARTIFACT_BYTES_MAX, JSON_BYTES_MAX},
-    node::{ASSIGNMENTS_PATH, AssignmentPart, AssignmentParts, RENEW_PATH, REPORT_PATH, Report, ReportAnswer},
-    peer::{Certified, Introduction, RenewRequest},
+    node::{AssignmentPart, AssignmentParts, AssignmentPosition, RENEW_PATH},
+    pace::Pace,
+    peer::{Certified, RenewRequest},
     rate::{RATE_PATH, RateLevels, RateReport},
 };
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use model::id::{Digest, Generation};
+use model::id::Digest;
 use serde::{Serialize, de::DeserializeOwned};
 use sha2::Digest as _;
 use tokio::{
@@ -31,16 +34,13 @@ use tokio::{
 use transport::Dialer;
 
 use crate::{
-    assignment_state::AgentStatus,
     backoff::Backoff,
-    clock::now,
     control_plane_transport::{ControlPlaneResponse, ControlPlaneTransport, ServerHandle},
     endpoints::Endpoints,
-    event_buffer::EventBuffer,
     json_lines::JsonLines,
-    limits::{CONTROL_WAIT_MAX, DOWNLOAD_QUEUE_MAX, REPORT_EVERY},
+    limits::{CONTROL_WAIT_MAX, DOWNLOAD_QUEUE_MAX},
     server_move::move_below,
-    servers::{Server, other_servers},
+    servers::Server,
     worker_identity::WorkerIdentity,
 };
 
@@ -102,6 +102,7 @@ pub struct ControlPlaneClient {
     fetches: Arc<AtomicU64>,
     egress_deny_list: watch::Sender<Vec<String>>,
     component_count: watch::Sender<Option<u64>>,
+    pace: watch::Sender<Pace>,
     drain_state: watch::Sender<DrainState>,
     endpoints: watch::Receiver<Endpoints>,
     /// On a node with a control plane: the other servers, from the answer to the last report.
@@ -138,6 +139,7 @@ impl ControlPlaneClient {
             fetches: Arc::default(),
             egress_deny_list: watch::Sender::default(),
             component_count: watch::Sender::default(),
+            pace: watch::Sender::default(),
             drain_state: watch::Sender::default(),
             endpoints,
             peers: watch::Sender::default(),
@@ -184,6 +186,11 @@ impl ControlPlaneClient {
         self.component_count.subscribe()
     }
 
+    /// The pace that the answer to the last report has offered.
+    pub fn pace(&self) -> watch::Receiver<Pace> {
+        self.pace.subscribe()
+    }
+
     /// Reports that this node is about to stop, and waits until other nodes have replaced its instances. Returns at
     /// once without a control plane.
     pub async fn drain_node(&self) {
@@ -201,8 +208,10 @@ impl ControlPlaneClient {
     /// whether a stream is open.
     pub async fn stream_assignments(&self, offers: mpsc::Sender<AssignmentOffer>, connected: watch::Sender<bool>) {
         let mut backoff = Backoff::default();
+        // Not from the disk: a new process needs the secrets of a complete assignment.
+        let mut position = AssignmentPosition::default();
         while !offers.is_closed() {
-            let ended = self.stream_once(&offers, &connected, &mut backoff).await;
+            let ended = self.stream_once(&offers, &connected, &mut position, &mut backoff).await;
             if !matches!(ended, Ok(StreamEnd::Moved)) && connected.send_replace(false) {
                 tracing::warn!(
                     error = ended.err().map(tracing::field::display),
@@ -219,12 +228,13 @@ impl ControlPlaneClient {
         &self,
         offers: &mpsc::Sender<AssignmentOffer>,
         connected: &watch::Sender<bool>,
+        position: &mut AssignmentPosition,
         backoff: &mut Backoff,
     ) -> Result<StreamEnd, ControlPlaneError> {
-        let (lines, server) = self.open_stream(STREAM, ASSIGNMENTS_PATH).await?;
+        let (lines, server) = self.open_stream(STREAM, &position.path()).await?;
         connected.send_replace(true);
         let mut progress = StreamProgress::Nothing;
-        let Some(ended) = server.while_followed(forward_parts(lines, offers, &mut progress, backoff)).await else {
+        let Some(ended) = server.while_followed(forward_parts(lines, offers, &mut progress, position, backoff)).await else {
             return Ok(StreamEnd::Moved);
         };
         if progress != StreamProgress::Applied || ended.is_err() {
@@ -238,110 +248,6 @@ impl ControlPlaneClient {
         let answer = self.request(Method::GET, path, Bytes::new()).await?;
         let body = expect_success(what, answer.response).await?.into_body();
         Ok((JsonLines::new(body), answer.server))
-    }
-
-    /// Sends a report whenever the status changes, and every few seconds as a heartbeat; ends with the agent. A report
-    /// waits until its assignment is on disk (`kept`): an instance that was reported as ready is back after a power
-    /// failure.
-    pub async fn send_reports(
-        &self,
-        mut status: watch::Receiver<AgentStatus>,
-        mut kept: watch::Receiver<Generation>,
-        event_buffer: &EventBuffer,
-        introduction: Option<Introduction>,
-    ) {
-        let mut backoff = Backoff::default();
-        let mut events = event_buffer.subscribe();
-        let mut authorities = self.identity.subscribe();
-        let mut leaving = self.drain_state.subscribe();
-        // Above the numbers of earlier workers: in a container the next one has the same process id.
-        let mut sequence = now().0;
-        loop {
-            events.mark_unchanged();
-            authorities.mark_unchanged();
-            let leaves = *leaving.borrow_and_update() != DrainState::Running;
-            let report = {
-                let current = status.borrow_and_update();
-                let mut report = current.assignment.report(std::process::id());
-                sequence += 1;
-                report.iter_mut().for_each(|report| {
-                    report.sequence = sequence;
-                    report.authorities = Some(self.identity.authorities());
-                    report.introduction.clone_from(&introduction);
-                    report.leaving = leaves;
-                    report.precompiling = current.precompiling;
-                    event_buffer.fill_report(report, &current.assignment);
-                });
-                report
-            };
-            let generation = report.as_ref().map(|report| report.generation).unwrap_or_default();
-            if kept.wait_for(|kept| *kept >= generation).await.is_err() {
-                return;
-            }
-            let wait = match report {
-                None => REPORT_EVERY,
-                Some(report) => match self.report(&report).await {
-                    Ok(()) => {
-                        event_buffer.acknowledge(&report.events);
-                        backoff = Backoff::default();
-                        REPORT_EVERY
-                    }
-                    Err(error) => {
-                        if leaves {
-                            self.drain_state.send_replace(DrainState::Drained);
-                        }
-                        tracing::debug!(error = %error, "cannot send a report");
-                        let wait = backoff.next_delay();
-                        tokio::time::sleep(wait).await;
-                        continue;
-                    }
-                },
-            };
-            tokio::select! {
-                changed = status.changed() => if changed.is_err() { return },
-                // The event buffer outlives this loop, so its stream never ends.
-                Ok(()) = events.changed() => {}
-                Ok(()) = authorities.changed() => {}
-                Ok(()) = leaving.changed() => {}
-                () = tokio::time::sleep(wait) => {}
-            }
-        }
-    }
-
-    async fn report(&self, report: &Report) -> Result<(), ControlPlaneError> {
-        let answer: ReportAnswer = self.exchange("a report", REPORT_PATH, report).await?;
-        answer.authorities.iter().for_each(|authorities| self.identity.update_authorities(authorities));
-        self.egress_deny_list.send_if_modified(|closed| {
-            let news = *closed != answer.closed;
-            closed.clone_from(&answer.closed);
-            news
-        });
-        self.component_count.send_replace(Some(answer.wished));
-        if report.leaving && answer.may_leave {
-            self.drain_state.send_if_modified(|leaving| {
-                *leaving != DrainState::Drained && {
-                    *leaving = DrainState::Drained;
-                    true
-                }
-            });
-        }
-        self.update_servers(&answer);
-        Ok(())
-    }
-
-    fn update_servers(&self, answer: &ReportAnswer) {
-        let Some(servers) = self.transport.servers() else {
-            self.peers.send_replace(other_servers(answer, self.identity.identity()));
-            return;
-        };
-        // An endpoint table has the keys of all nodes.
-        if matches!(*self.endpoints.borrow(), Endpoints::Unsupported) {
-            servers.update_keys(answer);
-        }
-        servers.update_addresses(answer);
-        if answer.move_below.is_some() {
-            self.moves.send_replace(answer.move_below);
-        }
     }
 
     /// Asks for a new certificate.
@@ -423,20 +329,32 @@ async fn forward_parts(
     mut lines: JsonLines<Incoming>,
     offers: &mpsc::Sender<AssignmentOffer>,
     progress: &mut StreamProgress,
+    position: &mut AssignmentPosition,
     backoff: &mut Backoff,
 ) -> Result<(), ControlPlaneError> {
     let mut parts = AssignmentParts::default();
     while let Some(part) = lines.next().await.map_err(|source| ControlPlaneError::Interrupted { what: STREAM.into(), source })? {
         let Some(part) = parts.add(part) else { continue };
+        let mut next = *position;
+        next.advance(&part);
+        if part.checked.is_some() {
+            *position = next;
+            continue;
+        }
+        let is_change = part.since.is_some();
+        // The stream may end before it is known whether the agent has taken the part.
+        let before = std::mem::take(position);
         let (rejected, is_rejected) = oneshot::channel();
         if offers.send(AssignmentOffer { part, rejected }).await.is_err() {
             return Ok(());
         }
         if is_rejected.await.is_ok() {
+            // After the complete assignment of a server that lags, the next one can still resume.
+            *position = if is_change { AssignmentPosition::default() } else { before };
             *progress = StreamProgress::Rejected;
             return Ok(());
         }
-        *progress = StreamProgress::Applied;
+        (*progress, *position) = (StreamProgress::Applied, next);
         *backoff = Backoff::default();
     }
     Ok(())

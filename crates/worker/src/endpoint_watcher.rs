@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use api::endpoints::{ENDPOINTS_PATH, EndpointUpdate};
+use api::endpoints::{ENDPOINTS_PATH, EndpointUpdate, resume_path};
 use model::problem::chain;
 use tokio::{sync::watch, time::sleep};
 
@@ -49,8 +49,15 @@ impl EndpointWatcher {
     /// Follows the endpoint stream until the worker ends.
     pub async fn follow(self, control: ControlPlaneClient) {
         let mut backoff = Backoff::default();
+        let mut resumes = true;
         loop {
-            let wait = match self.follow_once(&control, &mut backoff).await {
+            let ended = self.follow_once(&control, resumes, &mut backoff).await;
+            resumes = !matches!(ended, Err(StreamError::Differs));
+            let wait = match ended {
+                Err(StreamError::Differs) => {
+                    tracing::debug!("this server has heard other reports than the last one; asking for the whole endpoint table");
+                    continue;
+                }
                 Ok(()) => backoff.next_delay(),
                 Err(StreamError::Control(error)) if error.is_unknown_path() => {
                     self.endpoints.send_if_modified(|endpoints| {
@@ -76,8 +83,12 @@ impl EndpointWatcher {
     }
 
     /// Reads one stream, and switches to another server when it broke or is stale.
-    async fn follow_once(&self, control: &ControlPlaneClient, backoff: &mut Backoff) -> Result<(), StreamError> {
-        let (mut lines, server) = control.open_stream(STREAM, ENDPOINTS_PATH).await?;
+    async fn follow_once(&self, control: &ControlPlaneClient, resumes: bool, backoff: &mut Backoff) -> Result<(), StreamError> {
+        let path = match &*self.endpoints.borrow() {
+            Endpoints::Known(table) if resumes => resume_path(table.index()),
+            _ => ENDPOINTS_PATH.to_owned(),
+        };
+        let (mut lines, server) = control.open_stream(STREAM, &path).await?;
         let mut take = async || {
             while let Some(update) = lines.next().await.map_err(|source| ControlPlaneError::Interrupted { what: STREAM.into(), source })? {
                 self.apply(update)?;
@@ -85,17 +96,26 @@ impl EndpointWatcher {
             }
             Ok(())
         };
-        server.while_followed(take()).await.unwrap_or(Ok(())).inspect_err(|_| server.try_next_server())
+        let ended = server.while_followed(take()).await.unwrap_or(Ok(()));
+        if !matches!(ended, Ok(()) | Err(StreamError::Differs)) {
+            server.try_next_server();
+        }
+        ended
     }
 
-    fn apply(&self, update: EndpointUpdate) -> Result<(), StaleTable> {
+    fn apply(&self, update: EndpointUpdate) -> Result<(), StreamError> {
         let mut table = match &*self.endpoints.borrow() {
             Endpoints::Known(table) => table.clone(),
             Endpoints::Pending | Endpoints::Unsupported => EndpointTable::default(),
         };
+        let checksum = update.checksum;
         let changes = table.update(update)?;
+        if checksum.is_some_and(|checksum| checksum != table.checksum()) {
+            return Err(StreamError::Differs);
+        }
         let own = self.identity.identity();
         if changes.nodes {
+            self.gateway.set_propagation_delay(table.propagation_delay());
             self.identity.set_members(table.members(own.cluster));
             self.mesh_client.set_addresses(table.addresses().filter(|(node, _)| *node != own.node));
         }
@@ -114,6 +134,8 @@ enum StreamError {
     Control(#[from] ControlPlaneError),
     #[error(transparent)]
     Stale(#[from] StaleTable),
+    #[error("the changes do not fit the table")]
+    Differs,
 }
 
 /// Writes the newest table to `path`, and the known nodes to their file, once per [`ENDPOINTS_SAVE_EVERY`] at most;

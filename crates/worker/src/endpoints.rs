@@ -6,7 +6,10 @@ use std::{
     time::Duration,
 };
 
-use api::endpoints::{ComponentEndpoints, EndpointUpdate, MeshNode};
+use api::{
+    endpoints::{ComponentEndpoints, EndpointUpdate, MeshNode, TableChecksum},
+    pace::broadcast_window,
+};
 use gateway::{RemoteEndpoints, RemoteNode};
 use model::id::{AppId, Index, Name, NodeId, RevisionNumber};
 use rpds::RedBlackTreeMapSync;
@@ -30,6 +33,11 @@ impl Endpoints {
     /// Whether gateways of other nodes call instances of this one, and the other way round.
     pub fn has_other_nodes(&self) -> bool {
         matches!(self, Self::Known(table) if table.nodes.size() > 1)
+    }
+
+    /// See [`EndpointTable::propagation_delay`].
+    pub fn propagation_delay(&self) -> Duration {
+        if let Self::Known(table) = self { table.propagation_delay() } else { Duration::ZERO }
     }
 }
 
@@ -103,6 +111,22 @@ impl EndpointTable {
             named.extend(self.components.iter().filter(is_there).map(|(key, _)| key.clone()));
         }
         Ok(EndpointChanges { nodes: !named_nodes.is_empty(), components: named })
+    }
+
+    pub fn index(&self) -> Index {
+        self.index
+    }
+
+    pub fn checksum(&self) -> TableChecksum {
+        let mut checksum = TableChecksum::default();
+        self.nodes.values().for_each(|node| checksum.add(node));
+        self.components.values().for_each(|endpoints| checksum.add(&**endpoints));
+        checksum
+    }
+
+    /// How long a change may wait for the other nodes: a server collects changes, and then writes them to one node after the other.
+    pub fn propagation_delay(&self) -> Duration {
+        broadcast_window(self.nodes.size()) * 2
     }
 
     /// The ready instances of each component of `app`, without those on silent nodes.

@@ -25,12 +25,6 @@ pub const DIGESTS_PER_LINE: usize = 80;
 /// Shortest interval between two lists of needed code: a rollout of a thousand apps does not cause a thousand lists.
 pub const NEEDED_CODE_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-/// Interval between heartbeats to the control plane; it marks a node as silent after several missing ones.
-pub const REPORT_EVERY: Duration = Duration::from_secs(3);
-
-/// Between load reports while a component is busy: the autoscaler reacts within half a second, and a node with 20 busy components sends 5 KB/s.
-pub const LOAD_EVERY: Duration = Duration::from_millis(250);
-
 /// Shortest interval between two load reports, even when queues form all the time.
 pub const LOAD_INTERVAL_MIN: Duration = Duration::from_millis(25);
 
@@ -48,7 +42,7 @@ pub const SANDBOX_MEMORY_WINDOW: Duration = Duration::from_secs(3);
 /// autoscaler leaves free.
 pub const CAPACITY_TOLERANCE: f64 = 0.1;
 
-/// A load report that is not accepted by then goes to another server too. With [`LOAD_EVERY`] that leaves time for a handshake
+/// A load report that is not accepted by then goes to another server too. At the normal pace that leaves time for a handshake
 /// and a third server within the second after which the node is quiet.
 pub const HEARTBEAT_LATE_AFTER: Duration = Duration::from_millis(300);
 

@@ -8,7 +8,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use api::load::{ComponentLoad, InstanceLoad, LoadReport};
+use api::{
+    load::{ComponentLoad, InstanceLoad, LoadReport},
+    pace::Pace,
+};
 use bytes::Bytes;
 use model::id::{ComponentId, NodeId};
 use runtime::SandboxUsage;
@@ -19,7 +22,7 @@ use crate::{
     control_plane::ControlPlaneClient,
     engine::Engine,
     heartbeat,
-    limits::{LOAD_EVERY, LOAD_INTERVAL_MIN, LOAD_LONG, LOAD_SHORT, PRESSURE_SHARE_MIN},
+    limits::{LOAD_INTERVAL_MIN, LOAD_LONG, LOAD_SHORT, PRESSURE_SHARE_MIN},
     sandbox_load::CapacityMeter,
 };
 
@@ -199,14 +202,14 @@ pub struct LoadReporter<E: Engine> {
 }
 
 impl<E: Engine> LoadReporter<E> {
-    /// Sends a report every [`LOAD_EVERY`], also as a heartbeat, and at once when a queue forms or a release has news; runs until the worker
+    /// Sends a report every [`Pace::heartbeat_every`], also as a heartbeat, and at once when a queue forms or a release has news; runs until the worker
     /// ends.
     pub async fn run(self, control: ControlPlaneClient) {
         let (reports, newest) = watch::channel(Bytes::new());
-        tokio::join!(self.sample(reports), heartbeat::deliver(&control, newest));
+        tokio::join!(self.sample(reports, control.pace()), heartbeat::deliver(&control, newest));
     }
 
-    async fn sample(&self, reports: watch::Sender<Bytes>) {
+    async fn sample(&self, reports: watch::Sender<Bytes>, pace: watch::Receiver<Pace>) {
         let started_at = Instant::now();
         let mut averages = LoadAverages::new(available_parallelism().map_or(1, usize::from));
         let mut queues = self.gateway.watch_queues();
@@ -217,19 +220,13 @@ impl<E: Engine> LoadReporter<E> {
             let components = averages.update(started_at.elapsed(), procfs::cpu_idle_seconds(), self.read_totals());
             let pressure = averages.node_pressure();
             sequence += 1;
-            let report = LoadReport {
-                node: self.node,
-                sequence,
-                components,
-                releases: self.gateway.release_reports(),
-                pressure,
-                pace: Default::default(),
-            };
+            let pace = *pace.borrow();
+            let report = LoadReport { node: self.node, sequence, components, releases: self.gateway.release_reports(), pressure, pace };
             reports.send_replace(serde_json::to_vec(&report).expect("a load report has string keys only").into());
             // At full load queues form and empty all the time.
             sleep(LOAD_INTERVAL_MIN).await;
             tokio::select! {
-                () = sleep(LOAD_EVERY - LOAD_INTERVAL_MIN) => {}
+                () = sleep(pace.heartbeat_every() - LOAD_INTERVAL_MIN) => {}
                 Ok(()) = queues.changed() => {}
                 Ok(()) = releases.changed() => {}
             }

@@ -1,0 +1,149 @@
+//! Sends the reports of the worker, and takes what their answers say about the cluster.
+
+use api::{
+    node::{REPORT_PATH, Report, ReportAnswer},
+    pace::Pace,
+    peer::Introduction,
+};
+use model::id::Generation;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, sleep_until},
+};
+
+use super::{ControlPlaneClient, ControlPlaneError, DrainState};
+use crate::{
+    assignment_state::AgentStatus, backoff::Backoff, clock::now, endpoints::Endpoints, event_buffer::EventBuffer, servers::other_servers,
+};
+
+/// Whether `report` can wait for the next regular one. A route of any app is a new generation on all nodes, and thousands of them must
+/// not report that at once. `own` is the last generation that concerned a program of this node.
+fn can_wait(report: &Report, own: Generation, last: &Report) -> bool {
+    let is_same = || *last == Report { generation: last.generation, sequence: last.sequence, ..report.clone() };
+    report.pace == Pace::Slow && own <= last.generation && is_same()
+}
+
+impl ControlPlaneClient {
+    /// Sends a report whenever the status changes, and every few seconds; ends with the agent. A report waits until its assignment is on
+    /// disk (`kept`): an instance that was reported as ready is back after a power failure.
+    pub async fn send_reports(
+        &self,
+        mut status: watch::Receiver<AgentStatus>,
+        mut kept: watch::Receiver<Generation>,
+        event_buffer: &EventBuffer,
+        introduction: Option<Introduction>,
+    ) {
+        let mut backoff = Backoff::default();
+        let (mut events, mut authorities, mut leaving) =
+            (event_buffer.subscribe(), self.identity.subscribe(), self.drain_state.subscribe());
+        // Above the numbers of earlier workers: in a container the next one has the same process id.
+        let mut sequence = now().0;
+        let (mut last, mut due) = (None, Instant::now());
+        loop {
+            events.mark_unchanged();
+            authorities.mark_unchanged();
+            let leaves = *leaving.borrow_and_update() != DrainState::Running;
+            let (pace, current) = (*self.pace.borrow(), status.borrow_and_update().clone());
+            sequence += 1;
+            let report = current.assignment.report(std::process::id()).map(|report| {
+                let (authorities, introduction) = (Some(self.identity.authorities()), introduction.clone());
+                let mut report =
+                    Report { sequence, authorities, introduction, leaving: leaves, precompiling: current.precompiling, pace, ..report };
+                event_buffer.fill_report(&mut report, &current.assignment);
+                report
+            });
+            let own = current.assignment.own_generation();
+            drop(current);
+            match report {
+                None => due = Instant::now() + pace.report_every(),
+                Some(report) if Instant::now() < due && last.as_ref().is_some_and(|last| can_wait(&report, own, last)) => {}
+                Some(report) => {
+                    if kept.wait_for(|kept| *kept >= report.generation).await.is_err() {
+                        return;
+                    }
+                    if let Err(error) = self.report(&report).await {
+                        if leaves {
+                            self.drain_state.send_replace(DrainState::Drained);
+                        }
+                        tracing::debug!(error = %error, "cannot send a report");
+                        // It may have arrived.
+                        last = None;
+                        sleep(backoff.next_delay()).await;
+                        continue;
+                    }
+                    event_buffer.acknowledge(&report.events);
+                    backoff = Backoff::default();
+                    // The servers expect the next report by the pace of this one. A node that leaves waits for an answer.
+                    due = Instant::now() + if leaves { Pace::Normal } else { pace }.report_every();
+                    last = Some(report);
+                }
+            }
+            tokio::select! {
+                changed = status.changed() => if changed.is_err() { return },
+                // The event buffer outlives this loop, so its stream never ends.
+                Ok(()) = events.changed() => {}
+                Ok(()) = authorities.changed() => {}
+                Ok(()) = leaving.changed() => {}
+                () = sleep_until(due) => continue,
+            }
+            if !pace.report_delay().is_zero() {
+                sleep(pace.report_delay()).await;
+            }
+        }
+    }
+
+    async fn report(&self, report: &Report) -> Result<(), ControlPlaneError> {
+        let answer: ReportAnswer = self.exchange("a report", REPORT_PATH, report).await?;
+        answer.authorities.iter().for_each(|authorities| self.identity.update_authorities(authorities));
+        self.egress_deny_list.send_if_modified(|closed| {
+            let news = *closed != answer.closed;
+            closed.clone_from(&answer.closed);
+            news
+        });
+        self.pace.send_replace(answer.pace);
+        self.component_count.send_replace(Some(answer.wished));
+        if report.leaving && answer.may_leave {
+            self.drain_state.send_if_modified(|leaving| {
+                *leaving != DrainState::Drained && {
+                    *leaving = DrainState::Drained;
+                    true
+                }
+            });
+        }
+        self.update_servers(&answer);
+        Ok(())
+    }
+
+    fn update_servers(&self, answer: &ReportAnswer) {
+        let Some(servers) = self.transport.servers() else {
+            self.peers.send_replace(other_servers(answer, self.identity.identity()));
+            return;
+        };
+        // An endpoint table has the keys of all nodes.
+        if matches!(*self.endpoints.borrow(), Endpoints::Unsupported) {
+            servers.update_keys(answer);
+        }
+        servers.update_addresses(answer);
+        if answer.move_below.is_some() {
+            self.moves.send_replace(answer.move_below);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{assignment_state::AssignmentState, fixtures::assignment};
+
+    #[test]
+    fn slow_worker_reports_only_what_concerns_it() {
+        let mut state = AssignmentState::default();
+        state.accept(assignment(5, Vec::new()).into()).unwrap();
+        let last = Report { pace: Pace::Slow, ..state.report(1).unwrap() };
+        let next = Report { generation: Generation(9), sequence: 2, ..last.clone() };
+        assert!(can_wait(&next, Generation(5), &last), "another app has a new route");
+        assert!(!can_wait(&next, Generation(9), &last), "`apply` waits until the nodes of its app have switched");
+        assert!(!can_wait(&Report { leaving: true, ..next.clone() }, Generation(5), &last));
+        assert!(!can_wait(&Report { pace: Pace::Normal, ..next }, Generation(5), &Report { pace: Pace::Normal, ..last }));
+    }
+}
