@@ -9,6 +9,7 @@ pub mod clients;
 pub mod cluster;
 pub mod disk;
 pub mod history;
+pub mod hollow;
 pub mod linearizable;
 pub mod load;
 pub mod node;

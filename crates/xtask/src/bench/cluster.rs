@@ -26,10 +26,16 @@ pub fn measure(bench: &Bench, rounds: usize) -> Result<Vec<Section>> {
 }
 
 fn figure(bench: &Bench, name: &str, count: usize) -> Result<Section> {
+    figure_with(bench, name, &[count.to_string()])
+}
+
+/// Runs `cluster-figures NAME ARGUMENTS`, which lies beside the measured program.
+pub fn figure_with(bench: &Bench, name: &str, arguments: &[String]) -> Result<Section> {
     let program = bench.shoal.with_file_name("cluster-figures");
     let background = BackgroundLoad::start()?;
     let output = Command::new(&program)
-        .args([name, &count.to_string()])
+        .arg(name)
+        .args(arguments)
         .env("SHOAL_BINARY", &bench.shoal)
         .stdin(Stdio::null())
         .stderr(Stdio::inherit())

@@ -7,6 +7,7 @@ mod cluster;
 mod cold;
 mod edge;
 mod endpoints;
+mod hollow;
 mod hop;
 mod hostile;
 mod idle;
@@ -38,8 +39,9 @@ use server::Bench;
 
 /// Usage of `bench`.
 const USAGE: &str =
-    "usage: cargo xtask bench [requests|rollout|releases|recovery|neighbors|jobs|cold|idle|many|hop|endpoints|step|lost|nodes|machines|pull|cluster|store|hostile|edge|all] [--rounds N] [--seconds N]
-                         [--workers N] [--apps N] [--only PART] [--sockets N] [--binary BINARY] [--against BINARY] [--write]
+    "usage: cargo xtask bench [requests|rollout|releases|recovery|neighbors|jobs|cold|idle|many|hop|endpoints|step|lost|nodes|machines|hollow|pull|cluster|store|hostile|edge|all] [--rounds N] [--seconds N]
+                         [--workers N] [--nodes N] [--apps N] [--instances N] [--only PART] [--sockets N]
+                         [--binary BINARY] [--against BINARY] [--write]
   requests   CPU per request of `hello` against `wasmtime serve` 48, interleaved (needs wrk)
   rollout    from `shoal apply` of compiled code to its first 200
   releases   what a release that fails or hangs costs at 1,000 requests a second
@@ -59,6 +61,9 @@ const USAGE: &str =
   lost       from the loss of a machine until its instances run elsewhere
   nodes      three servers, --workers (40) and --apps (1000) under traffic: machines are killed and return; not part of `all`
   machines   `shoal node autoscale` from 3 to --workers (40) machines and back, under rising and falling load; not part of `all`
+  hollow     three servers, three workers and --nodes (5000) that run no guests, with --apps (10000) and --instances (150000); not part of
+             `all`. They join and deploy; --only, which can be repeated, selects among idle, apply, rollout, commands, node, quarter and
+             leader. SHOAL_SCENARIO_SECONDS (180) limits each
   pull       50 MiB from a registry, beside skopeo (needs it and docker-registry); not part of `all`
   edge       files beside nginx, route policies, --sockets (10000) WebSockets and certificates, each beside its goal (needs wrk and
              openssl; nginx, pebble and curl for their parts); not part of `all`. --only, which can be repeated, selects among files,
@@ -71,7 +76,7 @@ const USAGE: &str =
 type Measure = fn(&Bench, &Options) -> Result<Section>;
 
 /// Benchmarks without a baseline program.
-const SINGLE: [(&str, Measure); 17] = [
+const SINGLE: [(&str, Measure); 18] = [
     ("rollout", |bench, options| rollout::measure(bench, options.rounds * 8)),
     ("releases", |bench, _| releases::measure(bench)),
     ("recovery", |bench, options| recovery::measure(bench, options.rounds * 2)),
@@ -87,12 +92,13 @@ const SINGLE: [(&str, Measure); 17] = [
     ("lost", |bench, options| lost::measure(bench, options.rounds * 2)),
     ("nodes", |bench, options| nodes::measure(bench, options.workers, options.apps)),
     ("machines", |bench, options| machines::measure(bench, options.workers)),
+    ("hollow", |bench, options| hollow::measure(bench, options.hollow, &options.only)),
     ("pull", |bench, options| pull::measure(bench, options.rounds * 3)),
     ("hostile", |bench, options| hostile::measure(bench, options.rounds)),
 ];
 
 /// Benchmarks that `all` does not include, because they take long.
-const NAMED_ONLY: [&str; 7] = ["pull", "nodes", "machines", "cluster", "store", "hostile", "edge"];
+const NAMED_ONLY: [&str; 8] = ["pull", "nodes", "machines", "hollow", "cluster", "store", "hostile", "edge"];
 
 /// Options of a run.
 #[derive(Default)]
@@ -102,7 +108,8 @@ struct Options {
     seconds: u64,
     workers: usize,
     apps: usize,
-    /// The parts of `edge`; empty for all.
+    hollow: hollow::Size,
+    /// The parts of `edge` or the scenarios of `hollow`; empty for all.
     only: Vec<String>,
     sockets: usize,
     binary: Option<PathBuf>,
@@ -168,7 +175,12 @@ fn parse(arguments: &[String]) -> Result<Options> {
             "--rounds" => options.rounds = value()?.parse::<usize>().context(USAGE)?.clamp(1, 100_000),
             "--seconds" => seconds = Some(value()?.parse::<u64>().context(USAGE)?.clamp(1, 600)),
             "--workers" => options.workers = value()?.parse::<usize>().context(USAGE)?.clamp(4, 500),
-            "--apps" => options.apps = value()?.parse::<usize>().context(USAGE)?.clamp(1, 9_000),
+            "--apps" => {
+                options.hollow.apps = value()?.parse().context(USAGE)?;
+                options.apps = options.hollow.apps.clamp(1, 9_000);
+            }
+            "--nodes" => options.hollow.nodes = value()?.parse().context(USAGE)?,
+            "--instances" => options.hollow.instances = value()?.parse().context(USAGE)?,
             "--only" => options.only.push(value()?.clone()),
             "--sockets" => options.sockets = value()?.parse::<usize>().context(USAGE)?.clamp(10, 25_000),
             "--binary" => options.binary = Some(value()?.into()),
@@ -178,7 +190,9 @@ fn parse(arguments: &[String]) -> Result<Options> {
         }
     }
     let is_edge = options.selection == "edge";
-    ensure!(options.only.iter().all(|only| is_edge && edge::PARTS.iter().any(|(name, _)| name == only)), USAGE);
+    let is_part = |only: &str| is_edge && edge::PARTS.iter().any(|(name, _)| *name == only);
+    let is_scenario = |only: &str| options.selection == "hollow" && hollow::SCENARIOS.contains(&only);
+    ensure!(options.only.iter().all(|only| is_part(only) || is_scenario(only)), USAGE);
     // It has many subjects, and short rounds keep those that it compares close in time.
     options.seconds = seconds.unwrap_or(if is_edge { 2 } else { 5 });
     Ok(options)

@@ -6,6 +6,7 @@ mod deletion;
 mod draining;
 mod failover;
 mod formation;
+mod hollow;
 mod installation;
 mod join_commands;
 mod joining;

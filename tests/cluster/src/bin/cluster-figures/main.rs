@@ -4,6 +4,7 @@
 mod begin;
 mod etcd;
 mod failover;
+mod hollow;
 mod lost;
 mod queue;
 mod store;
@@ -26,7 +27,10 @@ const USAGE: &str = "usage: cluster-figures WHAT COUNT
   store SECONDS       64 clients that write and read keys of a Store, beside etcd
   store-apply SECONDS `apply` while a Store gets 5,000 writes a second
   store-kill KILLS    the gap in writes to a Store when its leader is killed, beside etcd
-  queue SECONDS       64 clients that publish messages, and a component that consumes them";
+  queue SECONDS       64 clients that publish messages, and a component that consumes them
+  hollow NODES APPS INSTANCES [SCENARIO]...
+                      a large cluster of nodes that run no guests. They join and deploy; the other scenarios are idle, apply, rollout,
+                      commands, node, quarter and leader. SHOAL_SCENARIO_SECONDS (180) limits each";
 
 /// One result table: title, method, column heads, rows.
 pub struct Table {
@@ -56,6 +60,7 @@ async fn main() -> ExitCode {
         "store-apply" => store::apply_beside_writes(Duration::from_secs(count.into())).await,
         "queue" => queue::throughput(Duration::from_secs(count.into())).await,
         "store-kill" => store::killed_leaders(count).await,
+        "hollow" if let Some(options) = hollow::Options::parse(&arguments[1..]) => hollow::measure(options).await,
         _ => {
             eprintln!("{USAGE}");
             return ExitCode::from(64);
