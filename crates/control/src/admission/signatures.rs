@@ -1,10 +1,13 @@
 //! Refuses components without a cosign signature where the Cluster demands one. Needs no registry: the request has the signed manifests.
 
+use std::collections::BTreeSet;
+
 use api::v1::ErrorDetail;
 use data_encoding::BASE64;
 use model::{
     Code,
     id::{Digest, Name},
+    manifest::near,
     problem::Problem,
     signature::{Signature, Signer},
 };
@@ -52,6 +55,25 @@ pub fn check(state: &State, request: &ValidatedRequest, signatures: &[Signature]
         }
     }
     if problems.is_empty() { Ok(()) } else { Err(ErrorDetail::problems(problems)) }
+}
+
+/// A warning for each namespace in `signatures` of the Cluster that nothing in `state` uses: a typo there protects nothing.
+pub fn unused_namespaces(state: &State) -> Vec<Problem> {
+    let listed: BTreeSet<Name> = state.cluster_spec().signatures.into_iter().flat_map(|signer| signer.namespaces).collect();
+    let objects = state.configs().map(|one| &one.id).chain(state.secrets().map(|one| &one.id));
+    let objects = objects.chain(state.stores().map(|one| &one.id)).chain(state.queues().map(|one| &one.id));
+    let homes = objects.map(|id| &id.namespace).chain(state.apps().map(|app| &app.id.namespace));
+    // `default` is there before its first object.
+    let known: BTreeSet<&str> = homes.chain(state.namespaces().map(|one| &one.name)).map(Name::as_str).chain(["default"]).collect();
+    let warning = |name: &Name| {
+        let message = format!("the Cluster demands signatures in namespace `{name}`, which has no objects and no Namespace");
+        let help = near(name.as_str(), known.iter().copied()).map_or_else(
+            || "correct the name, unless the namespace is meant for later".to_owned(),
+            |near| format!("did you mean `{near}`?"),
+        );
+        Problem::new(Code::E0440, message).at("spec.signatures").help(help)
+    };
+    listed.iter().filter(|name| !known.contains(name.as_str())).map(warning).collect()
 }
 
 fn unsigned(component: &Name, namespace: &Name, is_signed: bool) -> Problem {
