@@ -1,4 +1,4 @@
-//! Downloads by digest, in the cache directory of the user. Every read is checked, so a damaged or missing cache costs only time.
+//! Downloads by digest, in the cache directory of the user. They are checked before use, so a damaged or missing cache costs only time.
 
 use std::{
     fs,
@@ -25,9 +25,18 @@ pub(crate) fn put(digest: Digest, bytes: &[u8]) {
     directory().iter().for_each(|directory| write(&directory.join("blobs"), digest, bytes));
 }
 
+/// What was put under `key`, which is not its digest. For signatures, which the server verifies.
+pub(crate) fn get_unchecked(key: Digest) -> Option<Bytes> {
+    read_unchecked(&directory()?.join("blobs"), key)
+}
+
 fn read(blobs: &Path, digest: Digest) -> Option<Bytes> {
-    let path = blobs.join(digest.hex());
-    let bytes = fs::read(&path).ok().filter(|bytes| Digest::of(bytes) == digest)?;
+    read_unchecked(blobs, digest).filter(|bytes| Digest::of(bytes) == digest)
+}
+
+fn read_unchecked(blobs: &Path, key: Digest) -> Option<Bytes> {
+    let path = blobs.join(key.hex());
+    let bytes = fs::read(&path).ok()?;
     let _ = fs::File::open(path).and_then(|file| file.set_modified(SystemTime::now()));
     Some(bytes.into())
 }

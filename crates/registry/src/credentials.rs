@@ -1,6 +1,10 @@
 //! The logins of Docker: `config.json` and its `docker-credential-*` programs.
 
-use std::{path::PathBuf, process::Stdio};
+use std::{
+    path::PathBuf,
+    process::{Output, Stdio},
+    time::Duration,
+};
 
 use data_encoding::BASE64;
 use serde_json::Value;
@@ -33,7 +37,8 @@ pub(crate) async fn find(server: &str) -> Result<Option<Login>> {
         Ok(text) => text.ok().and_then(|text| serde_json::from_str(&text).ok()).ok_or_else(|| unreadable("it is not JSON".to_owned()))?,
     };
     let helper = config["credHelpers"][host_of(server)].as_str().or_else(|| config["credsStore"].as_str()).filter(|name| !name.is_empty());
-    let helped = if let Some(helper) = helper { ask_helper(helper, server).await } else { Ok(None) };
+    let helped =
+        if let Some(helper) = helper { ask_helper(&format!("docker-credential-{helper}"), server, HELPER_MAX).await } else { Ok(None) };
     match (helped, stored(&config, server)) {
         (Ok(None) | Err(_), Some(login)) => Ok(Some(login)),
         (helped, _) => helped,
@@ -56,28 +61,71 @@ fn stored(config: &Value, server: &str) -> Option<Login> {
     Some(Login { user: user.to_owned(), password: password.to_owned() })
 }
 
-/// A helper fails for a server that it does not know.
-async fn ask_helper(name: &str, server: &str) -> Result<Option<Login>> {
-    let program = format!("docker-credential-{name}");
+async fn ask_helper(program: &str, server: &str, limit: Duration) -> Result<Option<Login>> {
     let ask = async {
-        let mut child = Command::new(&program).arg("get").stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
+        let mut child = Command::new(program)
+            .arg("get")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()?;
         if let Some(mut input) = child.stdin.take() {
             // A helper may answer without reading.
             let _ = input.write_all(server.as_bytes()).await;
         }
         child.wait_with_output().await
     };
-    let output = timeout(HELPER_MAX, ask).await.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| {
-        failure(format!("`{program}` gives no login for {server}: {error}"), "install it, or take it out of Docker's config.json")
-    })?;
-    let answer: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    let mend = format!("mend it until `echo {server} | {program} get` works, or take it out of Docker's config.json");
+    let (fault, help) = match timeout(limit, ask).await {
+        Ok(Ok(output)) => match login_of(&output) {
+            Ok(login) => return Ok(login),
+            Err(fault) => (fault, mend.as_str()),
+        },
+        Ok(Err(error)) => (format!("cannot start: {error}"), "install it, or take it out of Docker's config.json"),
+        Err(_) => (format!("does not answer within {} s", limit.as_secs()), mend.as_str()),
+    };
+    Err(failure(format!("the credential helper `{program}` {fault}"), help))
+}
+
+/// The login in the output of a helper, or what is wrong with it.
+fn login_of(output: &Output) -> std::result::Result<Option<Login>, String> {
+    let [out, err] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    let said = |text: &str| {
+        let line = text.lines().map(str::trim).rfind(|line| !line.is_empty()).filter(|_| !text.contains("\"Secret\""))?;
+        Some(format!(": {:.200}", line.replace(char::is_control, " ")))
+    };
+    let answer = match serde_json::from_str::<Value>(&out) {
+        Ok(answer) if output.status.success() && answer.is_object() => answer,
+        // How a helper says that it does not know the server.
+        _ if [&out, &err].iter().any(|text| text.to_lowercase().contains("credentials not found")) => return Ok(None),
+        // Its stdout may be the password in another form.
+        _ if output.status.success() => return Err(format!("prints no login as JSON{}", said(&err).unwrap_or_default())),
+        _ => return Err(format!("has failed ({}){}", output.status, said(&out).or_else(|| said(&err)).unwrap_or_default())),
+    };
     let pair = answer["Username"].as_str().zip(answer["Secret"].as_str()).filter(|(_, secret)| !secret.is_empty());
     Ok(pair.map(|(user, password)| Login { user: user.to_owned(), password: password.to_owned() }))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::process::ExitStatusExt as _;
+
     use super::*;
+
+    #[test]
+    fn tells_a_broken_helper_from_a_missing_login() {
+        let check = |code: i32, out: &str, err: &str, expected: &str| {
+            let output = Output { status: std::process::ExitStatus::from_raw(code << 8), stdout: out.into(), stderr: err.into() };
+            assert_eq!(login_of(&output).map_or_else(|fault| fault, |login| login.map(|login| login.user).unwrap_or_default()), expected);
+        };
+        check(0, r#"{"Username": "ana", "Secret": "s3"}"#, "", "ana");
+        check(1, "credentials not found in native keychain\n", "", "");
+        check(1, "", "keyring is locked\n", "has failed (exit status: 1): keyring is locked");
+        check(1, "keyring is locked\n", "", "has failed (exit status: 1): keyring is locked");
+        check(1, r#"{"Secret": "s3"}"#, "", "has failed (exit status: 1)");
+        check(0, "s3", "", "prints no login as JSON");
+    }
 
     #[test]
     fn finds_the_login_of_a_host_in_each_form() {

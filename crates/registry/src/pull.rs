@@ -76,7 +76,8 @@ async fn download(remote: &Remote, url: &str, digest: Option<Digest>, bytes_max:
     }
     let bytes = transfer::read(response, &host, bytes_max, progress).await?.ok_or_else(|| too_large(remote, bytes_max))?;
     let Some(digest) = digest else { return Ok(bytes) };
-    transfer::verified(Some(bytes), digest, &host).inspect(|bytes| cache::put(digest, bytes))
+    let help = "the file has changed or is damaged: restore it on the server, or correct the digest after `@`";
+    transfer::verified(Some(bytes), digest, &host, help).inspect(|bytes| cache::put(digest, bytes))
 }
 
 fn too_large(source: &impl fmt::Display, bytes_max: u64) -> Box<Problem> {
@@ -175,7 +176,22 @@ impl Image {
         for first in 0..self.manifests.len() {
             found.extend(signatures::of(&mut self.repository, &self.manifests[first..]).await?);
         }
+        cache::put(self.signatures_key(), &serde_json::to_vec(&found).expect("a signature has string keys only"));
         Ok(found)
+    }
+
+    /// What [`Self::signatures`] has last found on this machine.
+    pub fn cached_signatures(&self) -> Vec<Signature> {
+        cache::get_unchecked(self.signatures_key()).and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+    }
+
+    /// Whether the last request got no answer at all.
+    pub fn is_unreachable(&self) -> bool {
+        self.repository.is_unreachable
+    }
+
+    fn signatures_key(&self) -> Digest {
+        Digest::of(format!("signatures of {}", Reference { tag: None, component: None, ..self.pinned.clone() }).as_bytes())
     }
 }
 

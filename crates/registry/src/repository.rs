@@ -9,7 +9,7 @@ use model::{
     problem::Problem,
     remote::{Reference, is_loopback},
 };
-use reqwest::{Client, Method, Response, StatusCode, Url, header};
+use reqwest::{Client, Method, RequestBuilder, Response, StatusCode, Url, header};
 use serde_json::Value;
 
 use crate::{
@@ -23,6 +23,8 @@ use crate::{
 /// The name of Docker's own registry in references, the host that answers for it, and the key of its login.
 const DOCKER: [&str; 3] = ["docker.io", "registry-1.docker.io", "https://index.docker.io/v1/"];
 
+const DAMAGED: &str = "it is damaged in the registry: `shoal push` the component again, which replaces it or says what to delete there";
+
 pub(crate) struct Repository {
     host: String,
     name: String,
@@ -31,8 +33,11 @@ pub(crate) struct Repository {
     pushes: bool,
     /// Made at the first request: what is cached needs none.
     client: Option<Client>,
-    login: Option<Login>,
+    /// Looked up once, at the first challenge. An error counts only if the registry refuses to work without a login.
+    login: Option<Result<Option<Login>>>,
     authorization: Option<String>,
+    /// The last request got no answer.
+    pub(crate) is_unreachable: bool,
 }
 
 /// A request. Its `target` is relative to the repository, or a URL that the registry has named.
@@ -56,7 +61,7 @@ impl Repository {
         let (scheme, server) = (if is_loopback(&host) { "http" } else { "https" }, if host == DOCKER[0] { DOCKER[1] } else { &host });
         let base = Url::parse(&format!("{scheme}://{server}/v2/{name}/"));
         let base = base.map_err(|error| failure(format!("`{host}` is no host: {error}"), "write oci://HOST/REPOSITORY:TAG"))?;
-        Ok(Self { host, name, base, pushes, client: None, login: None, authorization: None })
+        Ok(Self { host, name, base, pushes, client: None, login: None, authorization: None, is_unreachable: false })
     }
 
     /// The manifest or index of a tag or a digest.
@@ -67,7 +72,7 @@ impl Repository {
         }
         let Some(manifest) = self.document(&format!("manifests/{version}")).await? else { return Ok(None) };
         if let Some(digest) = pinned {
-            transfer::verified(Some(manifest.text.clone().into()), digest, &self.host)?;
+            transfer::verified(Some(manifest.text.clone().into()), digest, &self.host, DAMAGED)?;
         }
         cache::put(manifest.digest(), manifest.text.as_bytes());
         Ok(Some(manifest))
@@ -90,7 +95,7 @@ impl Repository {
         }
         let response = self.send(Call { bytes: blob.size, ..Call::of(Method::GET, &format!("blobs/{}", blob.digest)) }).await?;
         let bytes = transfer::read(self.succeeded(response).await?, &self.host, blob.size, progress).await?;
-        transfer::verified(bytes, blob.digest, &self.host).inspect(|bytes| cache::put(blob.digest, bytes))
+        transfer::verified(bytes, blob.digest, &self.host, DAMAGED).inspect(|bytes| cache::put(blob.digest, bytes))
     }
 
     pub(crate) async fn send(&mut self, call: Call<'_>) -> Result<Response> {
@@ -122,7 +127,13 @@ impl Repository {
             None if call.method == Method::POST => request.header(header::CONTENT_LENGTH, 0),
             None => request,
         };
-        transfer::send(request, &self.host, call.bytes).await
+        self.exchange(request, call.bytes).await
+    }
+
+    async fn exchange(&mut self, request: RequestBuilder, bytes: u64) -> Result<Response> {
+        let response = transfer::send(request, &self.host, bytes).await;
+        self.is_unreachable = response.is_err();
+        response
     }
 
     pub(crate) fn url(&self, target: &str) -> Result<Url> {
@@ -138,11 +149,18 @@ impl Repository {
         Ok(self.client.insert(client).clone())
     }
 
+    fn login(&self) -> Option<&Login> {
+        self.login.as_ref()?.as_ref().ok()?.as_ref()
+    }
+
     async fn log_in(&mut self, challenge: &str) -> Result<()> {
-        self.login = credentials::find(if self.host == DOCKER[0] { DOCKER[2] } else { &self.host }).await?;
+        if self.login.is_none() {
+            self.login = Some(credentials::find(if self.host == DOCKER[0] { DOCKER[2] } else { &self.host }).await);
+        }
+        self.authorization = None;
         let Some(parameters) = bearer_parameters(challenge) else {
             let basic = |login: &Login| format!("Basic {}", BASE64.encode(format!("{}:{}", login.user, login.password).as_bytes()));
-            self.authorization = self.login.as_ref().map(basic);
+            self.authorization = self.login().map(basic);
             return Ok(());
         };
         let realm = self.url(parameters.get("realm").copied().unwrap_or_default())?;
@@ -150,7 +168,7 @@ impl Repository {
         let mut fields = vec![("scope", scope.as_str())];
         fields.extend(parameters.get("service").map(|service| ("service", *service)));
         let client = self.client()?;
-        let request = match &self.login {
+        let request = match self.login() {
             Some(login) if login.user == TOKEN_USER => {
                 fields.extend([("grant_type", "refresh_token"), ("client_id", "shoal"), ("refresh_token", login.password.as_str())]);
                 client.post(realm).form(&fields)
@@ -158,7 +176,8 @@ impl Repository {
             Some(login) => client.get(realm).query(&fields).basic_auth(&login.user, Some(&login.password)),
             None => client.get(realm).query(&fields),
         };
-        let answer = self.json(self.succeeded(transfer::send(request, &self.host, 0).await?).await?).await;
+        let response = self.exchange(request, 0).await?;
+        let answer = self.json(self.succeeded(response).await?).await;
         self.authorization = answer["token"].as_str().or_else(|| answer["access_token"].as_str()).map(|token| format!("Bearer {token}"));
         Ok(())
     }
@@ -172,7 +191,15 @@ impl Repository {
         let said = self.json(response).await["errors"][0]["message"].as_str().map(|said| format!(": {said:.200}")).unwrap_or_default();
         let work = if self.pushes { "push to" } else { "pull" };
         let log_in = format!("check the name, and log in: docker login {host}");
-        match (status, &self.login) {
+        if let (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, Some(Err(problem))) = (status, &self.login) {
+            return problem.clone();
+        }
+        // Who got a token has the right password, and lacks only the permission.
+        let has_token = self.authorization.as_ref().is_some_and(|value| value.starts_with("Bearer "));
+        match (status, self.login()) {
+            (StatusCode::UNAUTHORIZED, Some(Login { user, .. })) if !has_token => {
+                failure(format!("{host} has refused the login of `{user}`{said}"), &format!("log in again: docker login {host}"))
+            }
             (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, Some(Login { user, .. })) => {
                 failure(format!("{host} does not let `{user}` {work} {name}{said}"), &log_in)
             }

@@ -43,9 +43,10 @@ fn of_envelope(envelope: &Value, manifests: &[String]) -> Option<Signature> {
 /// The newest layers of everything that refers to `signed`. The `artifactType` of a referrer is often wrong.
 async fn layers(repository: &mut Repository, signed: &Manifest) -> Result<Vec<Descriptor>> {
     let (digest, tag) = (signed.digest(), format!("sha256-{}", signed.digest().hex()));
-    // Registries without this API refuse it in several ways, and have the index under a tag.
+    // Registries without this API refuse it in several ways, and have the index under a tag. A silent one is not asked again.
     let referrers = match repository.document(&format!("referrers/{digest}")).await {
         Ok(Some(index)) => Some(index),
+        Err(problem) if repository.is_unreachable => return Err(problem),
         Ok(None) | Err(_) => repository.manifest(&tag).await?,
     };
     let referrers = referrers.and_then(|index| index.manifests).unwrap_or_default();

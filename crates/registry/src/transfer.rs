@@ -1,6 +1,9 @@
 //! HTTP with limits for size and time. Honors `HTTPS_PROXY` and `NO_PROXY`.
 
-use std::time::Duration;
+use std::{
+    error::Error,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use model::{
@@ -11,7 +14,7 @@ use model::{
 };
 use reqwest::{Client, RequestBuilder, Response, Url, redirect::Policy};
 
-use crate::limits::{BYTES_PER_SECOND_MIN, CONNECT_MAX, REDIRECTS_MAX, SILENCE_MAX, TRANSFER_MAX};
+use crate::limits::{BYTES_PER_SECOND_MIN, CONNECT_MAX, PACE_BYTES_MIN, PACE_SPAN, REDIRECTS_MAX, SILENCE_MAX, TRANSFER_MAX};
 
 /// Every failure has a code, a sentence and a remedy.
 pub(crate) type Result<T> = std::result::Result<T, Box<Problem>>;
@@ -20,6 +23,8 @@ pub(crate) type Result<T> = std::result::Result<T, Box<Problem>>;
 pub type Progress<'a> = &'a (dyn Fn(u64, Option<u64>) + Sync);
 
 pub(crate) const SILENT: Progress<'static> = &|_, _| {};
+
+const TRY_AGAIN: &str = "try again; if it happens again, check the network, or ask who runs the server";
 
 pub(crate) fn failure(message: String, help: &str) -> Box<Problem> {
     Problem::new(Code::E0214, message).help(help).into()
@@ -57,24 +62,55 @@ pub(crate) async fn read(mut response: Response, host: &str, bytes_max: u64, pro
         return Ok(None);
     }
     let mut body = Vec::with_capacity(announced.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or_default());
-    while let Some(chunk) = response.chunk().await.map_err(|error| broken(host, error))? {
+    let (mut span_start, mut bytes_before) = (Instant::now(), 0);
+    while let Some(chunk) = response.chunk().await.map_err(|error| cut(host, body.len(), error))? {
         if (body.len() + chunk.len()) as u64 > bytes_max {
             return Ok(None);
         }
         body.extend_from_slice(&chunk);
         progress(body.len() as u64, announced);
+        if span_start.elapsed() >= PACE_SPAN && announced != Some(body.len() as u64) {
+            let (bytes, seconds) = (body.len() - bytes_before, span_start.elapsed().as_secs());
+            if bytes < PACE_BYTES_MIN {
+                return Err(failure(format!("the download from {host} is too slow: {bytes} bytes in {seconds} s"), TRY_AGAIN));
+            }
+            (span_start, bytes_before) = (Instant::now(), body.len());
+        }
     }
     Ok(Some(body.into()))
 }
 
 /// `bytes` if they are those of `digest`; `None` stands for too many.
-pub(crate) fn verified(bytes: Option<Bytes>, digest: Digest, host: &str) -> Result<Bytes> {
+pub(crate) fn verified(bytes: Option<Bytes>, digest: Digest, host: &str, help: &str) -> Result<Bytes> {
     let got = bytes.as_deref().map(Digest::of);
     bytes.filter(|_| got == Some(digest)).ok_or_else(|| {
-        let got = got.map_or_else(|| "more bytes than it has".to_owned(), |got| format!("the bytes of {}", got.short()));
-        let help = "the file was changed, or is damaged there: publish it again, or correct the digest";
-        Problem::new(Code::E0209, format!("for {} {host} has sent {got}", digest.short())).help(help).into()
+        let fault = got.map_or_else(|| "it is longer than announced".to_owned(), |got| format!("its digest is {}", got.short()));
+        let message = format!("the file from {host} does not match the digest {}: {fault}", digest.short());
+        Problem::new(Code::E0209, message).help(help).into()
     })
+}
+
+/// An error within a body, so the address and the proxy are right.
+fn cut(host: &str, bytes: usize, error: reqwest::Error) -> Box<Problem> {
+    if error.is_timeout() {
+        return failure(format!("the download from {host} is too slow: the time is up after {bytes} bytes"), TRY_AGAIN);
+    }
+    let error = error.without_url();
+    let mut root: &dyn Error = &error;
+    while let Some(cause) = root.source() {
+        root = cause;
+    }
+    // rustls appends a link to its manual.
+    let cause = root.to_string();
+    let cause = cause.split(": https://").next().unwrap_or_default();
+    failure(format!("the download from {host} broke off after {bytes} bytes: {cause}"), TRY_AGAIN)
+}
+
+/// Why the file that `SSL_CERT_FILE` names cannot be read.
+fn unreadable_authorities() -> Option<String> {
+    let path = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty())?;
+    let error = std::fs::read(&path).err()?;
+    Some(format!("cannot read {}, the file of SSL_CERT_FILE: {error}", path.display()))
 }
 
 fn broken(host: &str, error: reqwest::Error) -> Box<Problem> {
@@ -83,6 +119,9 @@ fn broken(host: &str, error: reqwest::Error) -> Box<Problem> {
     }
     // A URL may hold a token.
     let cause = chain(&error.without_url());
+    if let Some(why) = cause.contains("certificate").then(unreadable_authorities).flatten() {
+        return failure(format!("the certificate of {host} is not trusted: {why}"), "correct SSL_CERT_FILE, or unset it");
+    }
     let help = if cause.contains("certificate") {
         "the authority of a private registry belongs into SSL_CERT_FILE"
     } else {

@@ -50,6 +50,11 @@ impl Registry {
         Some(registry)
     }
 
+    /// Where it stores the blob with the digest `hex`.
+    pub fn blob_file(&self, hex: &str) -> PathBuf {
+        self.directory.path().join(format!("data/docker/registry/v2/blobs/sha256/{}/{hex}/data", &hex[..2]))
+    }
+
     /// A directory for `DOCKER_CONFIG`, with the login of `ana`.
     pub fn login(&self, password: &str) -> PathBuf {
         let directory = self.directory.path().join(password);

@@ -108,6 +108,7 @@ async fn write_and_wait(args: &ApplyArgs, session: &Session) -> Result<(ApplyAns
     desired.accept_permissions = args.accept_permissions;
     desired.confirm_data_changes = !args.yes;
     let mut answer = write(&desired, session).await?;
+    answer.objects.iter_mut().for_each(|object| object.warnings.extend(desired.local_warnings(&object.app)));
     if args.no_gate {
         steer::skip_gates(&mut answer, session).await?;
     }
@@ -149,7 +150,7 @@ pub async fn write(desired: &DesiredObjects, session: &Session) -> Result<ApplyA
             expect: desired.expected_version,
             by: session.by(),
             accept_permissions: desired.accept_permissions,
-            signatures: desired.signatures.clone(),
+            signatures: desired.signatures.found.clone(),
         };
         let client = session.client().await?;
         let send = async |accepted: bool| {
@@ -183,6 +184,9 @@ pub async fn write(desired: &DesiredObjects, session: &Session) -> Result<ApplyA
         if warning.code != Code::E0433 {
             announce::warn_about_app(&object.app, warning, &session.terminal);
         }
+    }
+    for warning in answer.values.iter().flat_map(|value| &value.warnings).filter(|warning| warning.code != Code::E0433) {
+        announce::warn(warning, &session.terminal);
     }
     // The first apply of an app accepts its permissions without a question, so they are at least shown.
     for (app, change) in answer.permissions.iter().flat_map(|(app, changes)| changes.iter().map(move |change| (app, change))) {

@@ -69,6 +69,8 @@ pub async fn run(args: PlanArgs, session: &Session) -> Outcome {
     let terminal = &session.terminal;
     let wide = args.output.as_deref() == Some("wide");
     if args.output.as_deref() == Some("json") {
+        let mut answer = answer.clone();
+        answer.objects.iter_mut().for_each(|object| object.warnings.extend(desired.local_warnings(&object.app)));
         terminal.print(serde_json::to_string_pretty(&answer).expect("an answer has string keys only"));
     } else {
         terminal.print(plan_text::plan(&answer, &rollouts(&desired), plan_text::PlanFormat { color: terminal.out_color, wide }));
@@ -125,7 +127,7 @@ pub async fn request_plan(desired: &DesiredObjects, session: &Session) -> Result
         documents: desired.canonical.clone(),
         expect: desired.expected_version,
         artifacts: sources::facts(&desired.artifacts),
-        signatures: desired.signatures.clone(),
+        signatures: desired.signatures.found.clone(),
     };
     session.client().await?.plan(&request).await.map_err(|error| desired.failure(error))
 }

@@ -26,7 +26,9 @@ pub struct PushArgs {
 /// Prints the reference with its digest, for a manifest or for cosign.
 pub async fn run(args: PushArgs, session: &Session) -> Outcome {
     let reference = match args.reference.parse() {
-        Ok(Remote::Oci(reference @ Reference { digest: None, component: None, .. })) => reference,
+        Ok(Remote::Oci(reference @ Reference { digest: None, component: None, .. })) => {
+            Reference { tag: Some(reference.version()), ..reference }
+        }
         Err(error) => return Err(Failure::usage(error.to_string(), "")),
         Ok(_) => return Err(Failure::usage("a component is pushed to a tag", "write oci://HOST/REPOSITORY:TAG")),
     };
@@ -35,7 +37,7 @@ pub async fn run(args: PushArgs, session: &Session) -> Outcome {
         imports: inspection.imports.into_iter().map(|import| import.name).collect(),
         exports: inspection.exports.into_iter().map(|export| export.name).collect(),
     };
-    session.terminal.hint(format!("pushing {} ({}) to {reference}", args.file.display(), views::bytes(content.len() as u64)));
+    session.terminal.hint(format!("pushing {} ({}) to {reference}", args.file.display(), views::file_size(content.len() as u64)));
     let name = args.file.file_name().unwrap_or_default().to_string_lossy();
     let pushed = registry::push(&reference, &name, content.into(), &interfaces).await;
     session.terminal.print(pushed.map_err(|problem| Failure::from_problem(*problem))?);

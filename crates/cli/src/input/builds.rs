@@ -38,6 +38,16 @@ pub struct BuildCommand {
     pub directory: PathBuf,
 }
 
+/// When a path was changed.
+type Change = (SystemTime, PathBuf);
+
+/// What was changed last at or below a path.
+#[derive(Default)]
+struct Newest {
+    file: Option<Change>,
+    directory: Option<Change>,
+}
+
 /// The builds of `documents`.
 pub fn of(documents: &Documents) -> impl Iterator<Item = (ComponentId, BuildCommand)> {
     with_build(documents)
@@ -81,31 +91,45 @@ async fn run(name: &ComponentId, work: &BuildCommand, terminal: &Terminal) -> Re
     Ok(())
 }
 
-/// A warning for each component with a newer file in `build.watch`.
+/// A warning for each component with a newer file in `build.watch`, or else a newer directory: only that shows a removed file.
 pub fn outdated(documents: &Documents) -> Vec<(AppId, Problem)> {
     let warning = |(id, source, build, directory): (ComponentId, &Source, &Build, &Path)| {
         let (Source::File(from) | Source::Digest { from, .. }) = source else { return None };
-        let (built_at, _) = newest(directory.join(from))?;
-        let (changed_at, path) = build.watch.iter().filter_map(|path| newest(directory.join(&build.dir).join(path))).max()?;
-        let shown = path.strip_prefix(directory).unwrap_or(&path).components().collect::<PathBuf>();
-        let message = format!("`{}` is newer than `{from}`, the source of component `{}`", shown.display(), id.component);
-        let problem = Problem::new(Code::E0216, message).help("run `shoal build`, or apply with --build");
-        (changed_at > built_at + CHECKOUT_SPAN).then_some((id.app, problem))
+        let (built_at, _) = newest(directory.join(from)).file?;
+        let (files, directories): (Vec<_>, Vec<_>) =
+            build.watch.iter().map(|path| newest(directory.join(&build.dir).join(path))).map(|one| (one.file, one.directory)).unzip();
+        let newer = |changes: Vec<Option<Change>>| {
+            let (_, path) = changes.into_iter().flatten().max().filter(|(at, _)| *at > built_at + CHECKOUT_SPAN)?;
+            let shown = path.strip_prefix(directory).unwrap_or(&path).components().collect::<PathBuf>();
+            Some(if shown.as_os_str().is_empty() { ".".to_owned() } else { shown.display().to_string() })
+        };
+        let change = newer(files)
+            .map(|file| format!("`{file}` is newer than"))
+            .or_else(|| newer(directories).map(|directory| format!("a file in `{directory}` was removed or renamed after the build of")))?;
+        let message = format!("{change} `{from}`, the source of component `{}`", id.component);
+        Some((id.app, Problem::new(Code::E0216, message).help("run `shoal build`, or apply with --build")))
     };
     with_build(documents).filter_map(warning).collect()
 }
 
-/// The file at or below `path` that was changed last.
-fn newest(path: PathBuf) -> Option<(SystemTime, PathBuf)> {
-    let (mut open, mut found) = (vec![path], None);
+fn newest(path: PathBuf) -> Newest {
+    let (mut open, mut found) = (vec![path], Newest::default());
     for _ in 0..ENTRIES_MAX {
         let Some(path) = open.pop() else { break };
+        let Ok(changed_at) = path.metadata().and_then(|one| one.modified()) else { continue };
         let Ok(entries) = fs::read_dir(&path) else {
-            found = found.max(path.metadata().and_then(|one| one.modified()).ok().map(|at| (at, path)));
+            found.file = found.file.max(Some((changed_at, path)));
             continue;
         };
         let is_source = |name: &str| !name.starts_with('.') && !GENERATED.contains(&name);
-        open.extend(entries.flatten().filter(|entry| is_source(&entry.file_name().to_string_lossy())).map(|entry| entry.path()));
+        let (sources, others): (Vec<_>, Vec<_>) = entries.flatten().partition(|entry| is_source(&entry.file_name().to_string_lossy()));
+        open.extend(sources.iter().map(fs::DirEntry::path));
+        // A new swap file or `__pycache__` changes its directory too.
+        let is_cause =
+            |entry: &fs::DirEntry| entry.metadata().and_then(|one| one.created()).is_ok_and(|at| at + CHECKOUT_SPAN >= changed_at);
+        if !others.iter().any(is_cause) {
+            found.directory = found.directory.max(Some((changed_at, path)));
+        }
     }
     found
 }

@@ -9,9 +9,9 @@ use api::client::ClientError;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use model::{
     app::Source,
-    id::{Digest, Index, Name},
+    id::{AppId, Digest, Index, Name},
     object::Limits,
-    signature::Signature,
+    problem::Problem,
 };
 
 use super::{
@@ -41,7 +41,9 @@ pub struct DesiredObjects {
     /// The remote sources as they are written, by the digest of their component.
     pub remote: BTreeMap<Digest, String>,
     /// Of those, where the Cluster demands any.
-    pub signatures: Vec<Signature>,
+    pub signatures: remote::Signatures,
+    /// The warnings about components that are older than their sources; they were printed already.
+    pub outdated: Vec<(AppId, Problem)>,
     /// The manifests, to locate problems in them; empty when the objects did not come from YAML.
     pub documents: Documents,
     /// The app must still have this version.
@@ -84,10 +86,10 @@ impl DesiredObjects {
         // A build may make files that the patterns of a Spin app match.
         let documents = Documents::load(&args, namespace)?;
         let outdated = if builds { Vec::new() } else { builds::outdated(&documents) };
-        for (object, warning) in documents.plaintext_secrets().into_iter().chain(outdated) {
+        for (object, warning) in documents.plaintext_secrets().into_iter().chain(outdated.clone()) {
             terminal.hint(plan_text::warning(&object, &warning, terminal.err_color));
         }
-        Self::resolve(documents, session).await
+        Ok(Self { outdated, ..Self::resolve(documents, session).await? })
     }
 
     /// Resolves the components of `documents`. Asks the server first for the limits of their namespaces, because the
@@ -123,11 +125,17 @@ impl DesiredObjects {
             artifacts,
             remote,
             signatures,
+            outdated: Vec::new(),
             documents,
             expected_version: None,
             accept_permissions: false,
             confirm_data_changes: false,
         })
+    }
+
+    /// The warnings about `app` that the server cannot know, for JSON output.
+    pub fn local_warnings(&self, app: &AppId) -> Vec<Problem> {
+        self.outdated.iter().filter(|(id, _)| id == app).map(|(_, warning)| warning.clone()).collect()
     }
 
     /// Converts an error of the server into a failure that locates each problem in the user's files.
@@ -139,7 +147,11 @@ impl DesiredObjects {
     pub fn failure_from(&self, error: ClientError, first: usize) -> Failure {
         match error {
             ClientError::Refused { error, .. } if !error.details.problems.is_empty() => {
-                self.documents.failure(error.details.problems.into_iter().map(|found| (first + found.document, found.problem)).collect())
+                let problems = error.details.problems.into_iter().map(|found| {
+                    let number = first + found.document;
+                    (number, self.signatures.explain(found.problem, self.canonical.get(number)))
+                });
+                self.documents.failure(problems.collect())
             }
             ClientError::Refused { error, .. } => session::refused(*error),
             other => other.into(),

@@ -1,22 +1,42 @@
 //! Sources in registries and on web servers: fetches them, and the signatures that the Cluster demands.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, PoisonError},
+    time::{Duration, Instant},
+};
 
 use api::limits::ARTIFACT_BYTES_MAX;
 use model::{
     Code,
     app::Source,
+    id::Digest,
     problem::Problem,
-    remote::{ORIGIN_ANNOTATION, Remote},
+    remote::{ORIGIN_ANNOTATION, Reference, Remote},
     signature::Signature,
 };
 use registry::Fetched;
+use serde_json::Value;
 
 use super::documents::Documents;
 use crate::{failure::Failure, output::views, session::Session, terminal::Terminal};
 
+/// Between two lines of progress without a terminal.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
 /// By the source as it is written.
 pub type Downloads = BTreeMap<String, Fetched>;
+
+/// Host, repository and digest of a manifest.
+type ImageKey = (String, String, Option<Digest>);
+
+/// The signatures of the remote sources.
+#[derive(Debug, Default)]
+pub struct Signatures {
+    pub found: Vec<Signature>,
+    /// Why a registry could not be asked. Only the server knows whether that matters: what an app has already needs no signature.
+    outages: BTreeMap<ImageKey, Problem>,
+}
 
 /// Fetches each remote source once, and records in its app where it came from.
 ///
@@ -46,32 +66,70 @@ pub async fn fetch_all(documents: &mut Documents, terminal: &Terminal) -> Result
 /// Shows the progress, and the digest that the source has now.
 pub async fn fetch(source: &str, terminal: &Terminal) -> Result<Fetched, Box<Problem>> {
     let remote: Remote = source.parse().map_err(|error| Problem::new(Code::E0106, format!("a source is invalid: {error}")))?;
+    let printed_at = Mutex::new(Instant::now());
     let progress = |done, all: Option<u64>| {
-        let all = all.map(|all| format!("/{}", views::bytes(all))).unwrap_or_default();
-        terminal.live(&format!("downloading {remote}  {}{all}", views::bytes(done)));
+        let all = all.map(|all| format!("/{}", views::file_size(all))).unwrap_or_default();
+        let line = format!("downloading {remote}  {}{all}", views::file_size(done));
+        let mut printed_at = printed_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if terminal.live {
+            terminal.live(&line);
+        } else if printed_at.elapsed() >= PROGRESS_INTERVAL {
+            *printed_at = Instant::now();
+            terminal.hint(line);
+        }
     };
     let fetched = registry::fetch(&remote, ARTIFACT_BYTES_MAX, &progress).await?;
-    terminal.hint(format!("using {} ({})", fetched.pinned, views::bytes(fetched.bytes.len() as u64)));
+    terminal.hint(format!("using {} ({})", fetched.pinned, views::file_size(fetched.bytes.len() as u64)));
     Ok(fetched)
 }
 
 /// None unless the Cluster demands any: older servers refuse the field.
-pub async fn signatures(downloads: &mut Downloads, session: &Session) -> Result<Vec<Signature>, Failure> {
-    let mut images: BTreeMap<_, _> = downloads
-        .values_mut()
-        .filter_map(|fetched| fetched.image.as_mut())
-        .map(|image| ((image.pinned.host.clone(), image.pinned.repository.clone(), image.pinned.digest), image))
-        .collect();
+pub async fn signatures(downloads: &mut Downloads, session: &Session) -> Result<Signatures, Failure> {
+    let mut images: BTreeMap<_, _> =
+        downloads.values_mut().filter_map(|fetched| fetched.image.as_mut()).map(|image| (key_of(&image.pinned), image)).collect();
     if images.is_empty() || session.client().await?.settings().await?.is_none_or(|settings| settings.cluster.spec.signatures.is_empty()) {
-        return Ok(Vec::new());
+        return Ok(Signatures::default());
     }
-    let mut found = Vec::new();
-    for image in images.values_mut() {
-        match image.signatures().await {
-            Ok(signatures) => found.extend(signatures),
-            // The server knows whether they are needed: what an app has already needs none.
-            Err(problem) => session.terminal.hint(format!("warning: no signatures of {}: {}", image.pinned, problem.message)),
+    let mut signatures = Signatures::default();
+    // By host, so that a silent one is waited for once.
+    let mut unreachable: BTreeMap<String, Box<Problem>> = BTreeMap::new();
+    for (key, image) in &mut images {
+        let asked = match unreachable.get(&image.pinned.host) {
+            Some(problem) => Err(problem.clone()),
+            None => image.signatures().await,
+        };
+        match asked {
+            Ok(found) => signatures.found.extend(found),
+            Err(problem) => {
+                if image.is_unreachable() {
+                    unreachable.insert(image.pinned.host.clone(), problem.clone());
+                }
+                let cached = image.cached_signatures();
+                let what = if cached.is_empty() { "warning: cannot fetch the" } else { "note: using the cached" };
+                session.terminal.hint(format!("{what} signatures of {}: {}", image.pinned, problem.message));
+                signatures.found.extend(cached);
+                signatures.outages.insert(key.clone(), *problem);
+            }
         }
     }
-    Ok(found)
+    Ok(signatures)
+}
+
+fn key_of(pinned: &Reference) -> ImageKey {
+    (pinned.host.clone(), pinned.repository.clone(), pinned.digest)
+}
+
+impl Signatures {
+    /// `refusal` of the canonical `document`, or the outage behind it: the signature that the server misses may well exist.
+    pub fn explain(&self, refusal: Problem, document: Option<&Value>) -> Problem {
+        let outage = || {
+            let name = refusal.path.strip_prefix("spec.components.")?.strip_suffix(".source")?;
+            let origin = document?["metadata"]["annotations"][format!("{ORIGIN_ANNOTATION}{name}")].as_str()?;
+            let Ok(Remote::Oci(pinned)) = origin.parse() else { return None };
+            let outage = self.outages.get(&key_of(&pinned))?;
+            let message = format!("cannot fetch the signatures of component `{name}`, which the Cluster demands: {}", outage.message);
+            Some(Problem { message, ..outage.clone() }.at(refusal.path.as_str()))
+        };
+        (refusal.code == Code::E0440).then(outage).flatten().unwrap_or(refusal)
+    }
 }

@@ -10,6 +10,7 @@ use model::{
     app::Source,
     id::{AppId, Name},
     problem::Problem,
+    remote::Remote,
 };
 use registry::Fetched;
 
@@ -97,7 +98,7 @@ pub async fn upload(artifacts: &Artifacts, session: &Session) -> Result<u64, Fai
         let label = name.to_string();
         let progress = move |sent, all| terminal.live(&format!("uploading {label}  {}/{}", views::bytes(sent), views::bytes(all)));
         client.put_artifact(&artifact.facts.digest, &static_site::readable(artifact)?, progress).await?;
-        session.terminal.hint(format!("uploaded {name} ({}, {})", views::bytes(total), artifact.facts.digest.short()));
+        session.terminal.hint(format!("uploaded {name} ({}, {})", views::file_size(total), artifact.facts.digest.short()));
         sent_total += total;
     }
     Ok(sent_total)
@@ -110,7 +111,10 @@ pub fn facts(artifacts: &Artifacts) -> Vec<ArtifactFacts> {
 fn read(path: &std::path::Path, shown: &str, name: &Name) -> Result<(Artifact, Inspection), Box<Problem>> {
     let at = format!("spec.components.{name}.source");
     let unreadable = |error: std::io::Error| {
-        let help = "build the component first, or correct the path: it is relative to the manifest";
+        let help = match as_reference(shown) {
+            Some(reference) => format!("for a component in a registry write `source: {reference}`"),
+            None => "build the component first, or correct the path: it is relative to the manifest".to_owned(),
+        };
         let message = format!("cannot read `{shown}`, the source of component `{name}`: {}", io_error_text(&error));
         Box::new(Problem::new(Code::E0207, message).at(&at).label(io_error_text(&error)).help(help))
     };
@@ -123,6 +127,12 @@ fn read(path: &std::path::Path, shown: &str, name: &Name) -> Result<(Artifact, I
     }
     let bytes = std::fs::read(path).map_err(unreadable)?;
     inspected(path.to_owned(), &bytes, name, None)
+}
+
+/// `text` with `oci://`, if it looks like what `docker pull` takes.
+fn as_reference(text: &str) -> Option<Remote> {
+    let (host, _) = text.split_once('/').filter(|_| !text.starts_with('.') && !text.ends_with(".wasm"))?;
+    format!("oci://{text}").parse().ok().filter(|_| host.contains(['.', ':']) || host == "localhost")
 }
 
 fn inspected(path: PathBuf, bytes: &[u8], name: &Name, packed: Option<Bytes>) -> Result<(Artifact, Inspection), Box<Problem>> {

@@ -323,6 +323,11 @@ pub fn bytes(amount: u64) -> String {
     }
 }
 
+/// As [`bytes`], for a sentence, where no column header says what a small number counts: `18B`.
+pub fn file_size(amount: u64) -> String {
+    if amount < 1 << 10 { format!("{amount}B") } else { bytes(amount) }
+}
+
 /// A field path without `spec.components.`.
 pub fn short_path(path: &str) -> &str {
     path.strip_prefix("spec.components.").or_else(|| path.strip_prefix("spec.")).unwrap_or(path)
@@ -464,5 +469,6 @@ mod tests {
         for (amount, text) in [(0, "0"), (1023, "1023"), (1024, "1Ki"), (64 << 20, "64Mi"), (3 << 29, "1.5Gi"), (1_500, "1.5Ki")] {
             assert_eq!(bytes(amount), text);
         }
+        assert_eq!([18, 1024].map(file_size), ["18B", "1Ki"]);
     }
 }

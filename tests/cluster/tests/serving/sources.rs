@@ -4,8 +4,13 @@ use std::{
     fs,
     io::{Read as _, Write as _},
     net::TcpStream,
+    os::unix::fs::PermissionsExt as _,
     path::Path,
     process::Command,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
+    },
     time::{Duration, SystemTime},
 };
 
@@ -31,6 +36,8 @@ impl User {
 
     fn run(&self, words: &str) -> CommandOutput {
         let mut command = self.node.command(&words.split(' ').collect::<Vec<_>>());
+        // For credential helpers.
+        command.env("PATH", format!("{}:{}", self.docker.display(), std::env::var("PATH").unwrap_or_default()));
         command.env("DOCKER_CONFIG", &self.docker).env("XDG_CACHE_HOME", self.path("cache")).output().expect("shoal runs").into()
     }
 
@@ -112,7 +119,7 @@ async fn pushes_and_pulls_and_undoes_without_the_registry() {
     let Some(registry) = Registry::start().await.filter(|_| registry::is_installed("skopeo")) else { return };
     let (mut user, host) = (User::with_logins(&registry.login("wrong")).await, registry.host.clone());
     let tag = format!("oci://{host}/shop/web:1");
-    says(&user.apply(&tag).expect(1).err, "does not let `ana` pull shop/web");
+    says(&user.apply(&tag).expect(1).err, "has refused the login of `ana`");
     user.docker = registry.login("secret");
     says(&user.apply(&tag).expect(1).err, "has no `1` of shop/web");
 
@@ -187,6 +194,7 @@ async fn a_bad_download_is_an_error_and_deploys_nothing() {
                 respond(stream, "200 OK", json!({"layers": [layer(media_type, &wasm)]}).to_string().as_bytes())
             }
             _ if path.contains("/damaged/") => respond(stream, "200 OK", &wasm[1..]),
+            _ if path.contains("/cut/") => write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\nabc", wasm.len()),
             _ if path.contains("/endless/") => {
                 stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").and_then(|()| (0..1 << 20).try_for_each(|_| stream.write_all(&[0; 4096])))
             }
@@ -200,10 +208,12 @@ async fn a_bad_download_is_an_error_and_deploys_nothing() {
     for (source, cause) in [
         (format!("oci://{host}/image"), "is a container image"),
         (format!("oci://{host}/silent"), "does not answer in time"),
-        (format!("oci://{host}/damaged"), "has sent the bytes of"),
-        (format!("oci://{host}/endless"), "has sent more bytes than it has"),
-        (format!("oci://{host}/good@{digest}"), "has sent the bytes of"),
-        (format!("http://{file}/web.wasm@{}", Digest::of(b"")), "has sent the bytes of"),
+        (format!("oci://{host}/damaged"), "does not match the digest"),
+        (format!("oci://{host}/endless"), "is longer than announced"),
+        (format!("oci://{host}/good@{digest}"), "does not match the digest"),
+        (format!("http://{file}/web.wasm@{}", Digest::of(b"")), "does not match the digest"),
+        (format!("oci://{host}/cut"), "broke off after"),
+        (format!("{host}/good:1"), "write `source: oci://"),
         ("http://files.example/web.wasm".to_owned(), "use https://"),
     ] {
         says(&user.apply(&source).expect(1).err, cause);
@@ -212,6 +222,136 @@ async fn a_bad_download_is_an_error_and_deploys_nothing() {
     user.apply(&format!("http://{file}/web.wasm?token=s3")).expect(0);
     assert!(!user.run("get app web -o yaml").expect(0).out.contains("s3"));
     user.apply(&format!("oci://{host}/good")).expect(0);
+}
+
+/// A Cluster that demands signatures of `key`.
+fn demand(key: &rcgen::KeyPair, namespaces: &[&str]) -> String {
+    let spec = json!({"signatures": [{"key": key.public_key_pem(), "namespaces": namespaces}]});
+    json!({"apiVersion": "shoal.dev/v1", "kind": "Cluster", "metadata": {"name": "cluster"}, "spec": spec}).to_string()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn warns_of_signatures_for_an_unused_namespace() {
+    let user = User::with_logins(Path::new("none")).await;
+    let key = rcgen::KeyPair::generate().expect("a key");
+    user.node.write("app.yaml", &demand(&key, &["defualt"]));
+    for (command, exit) in [("plan", 2), ("apply", 0)] {
+        let output = user.run(command).expect(exit);
+        says(&output.err, "namespace `defualt`, which has no objects");
+        says(&output.err, "did you mean `default`?");
+    }
+    user.node.write("app.yaml", &demand(&key, &["default"]));
+    assert!(!user.run("apply").expect(0).err.contains("E0440"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cached_signatures_outlast_the_registry() {
+    let wasm = fs::read(guest("lean")).expect("the guest");
+    let manifest = json!({"layers": [layer("application/wasm", &wasm)]}).to_string();
+    let digest = Digest::of(manifest.as_bytes());
+    let payload = json!({"critical": {"image": {"docker-manifest-digest": digest.to_string()}}}).to_string();
+    let (is_down, unanswered) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let user = User::with_logins(Path::new("none")).await;
+    let key = rcgen::KeyPair::generate().expect("a key");
+    let mut signed = layer("application/json", payload.as_bytes());
+    let signature = data_encoding::BASE64.encode(&rcgen::SigningKey::sign(&key, payload.as_bytes()).expect("signed"));
+    signed["annotations"] = json!({"dev.cosignproject.cosign/signature": signature});
+    let (down, count) = (is_down.clone(), unanswered.clone());
+    let host = registry::scripted(move |_, head, stream| match head.split(' ').nth(1).unwrap_or_default() {
+        _ if down.load(SeqCst) => {
+            count.fetch_add(1, SeqCst);
+            Ok(())
+        }
+        path if path.ends_with(".sig") => respond(stream, "200 OK", json!({"layers": [signed]}).to_string().as_bytes()),
+        path if path.ends_with(&format!("manifests/{digest}")) => respond(stream, "200 OK", manifest.as_bytes()),
+        path if path.ends_with(&Digest::of(&wasm).hex()) => respond(stream, "200 OK", &wasm),
+        path if path.contains("/blobs/") => respond(stream, "200 OK", payload.as_bytes()),
+        _ => respond(stream, "404 Not Found", b""),
+    });
+    user.node.apply(&demand(&key, &["default"])).expect(0);
+    let [planned, unasked] = ["planned", "unasked"].map(|name| format!("oci://{host}/{name}@{digest}"));
+    user.node.write("app.yaml", &app(&planned, ""));
+    user.run("plan").expect(2);
+
+    is_down.store(true, SeqCst);
+    let refused = user.apply(&unasked).expect(1);
+    says(&refused.err, "cannot fetch the signatures of component `web`");
+    assert!(!refused.err.contains("E0440"), "{}", refused.err);
+    assert_eq!(unanswered.load(SeqCst), 1, "a registry without an answer is asked once");
+    says(&user.apply(&planned).expect(0).err, "using the cached signatures");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broken_credential_helper_is_named() {
+    let host = registry::scripted(|_, _, stream| respond(stream, "401 No\r\nwww-authenticate: Basic realm=\"test\"", b""));
+    let logins = tempfile::tempdir().expect("a temporary directory");
+    let user = User::with_logins(logins.path()).await;
+    let helper = logins.path().join("docker-credential-test");
+    fs::write(logins.path().join("config.json"), r#"{"credsStore": "test"}"#).expect("written");
+    for (script, cause) in [
+        ("echo keyring is locked >&2; exit 1", "`docker-credential-test` has failed (exit status: 1): keyring is locked"),
+        ("echo garbage", "`docker-credential-test` prints no login"),
+        ("echo credentials not found in native keychain; exit 1", "wants a login"),
+        ("exec sleep 45", "`docker-credential-test` does not answer within 20 s"),
+    ] {
+        fs::write(&helper, format!("#!/bin/sh\n{script}\n")).expect("written");
+        fs::set_permissions(&helper, fs::Permissions::from_mode(0o755)).expect("executable");
+        let output = user.run(&format!("push {} oci://{host}/web:1", guest("lean").display())).expect(1);
+        says(&output.err, cause);
+        assert!(output.err.matches("keyring").count() <= 1, "{}", output.err);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dripping_download_shows_progress_and_ends() {
+    let host = registry::scripted(|_, _, stream| {
+        stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 1000\r\n\r\n")?;
+        stream.set_read_timeout(Some(Duration::from_millis(500)))?;
+        // A byte after each timeout, until the client closes the connection.
+        while stream.read(&mut [0]).is_err() {
+            stream.write_all(b"x")?;
+        }
+        Ok(())
+    });
+    let output = User::with_logins(Path::new("none")).await.apply(&format!("http://{host}/web.wasm")).expect(1);
+    says(&output.err, "downloading http://");
+    says(&output.err, "is too slow");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn push_notices_a_damaged_blob() {
+    let Some(registry) = Registry::start().await else { return };
+    let user = User::with_logins(&registry.login("secret")).await;
+    let (tag, wasm) = (format!("oci://{}/web", registry.host), fs::read(guest("lean")).expect("the guest"));
+    says(&user.push("lean", &tag), "/web:latest@sha256:");
+    let stored = registry.blob_file(&Digest::of(&wasm).hex());
+    for damaged in [wasm[..100].to_vec(), vec![0; wasm.len()]] {
+        fs::write(&stored, damaged).expect("written");
+        says(&user.apply(&tag).expect(1).err, "does not match the digest");
+        says(&user.run(&format!("push {} {tag}", guest("lean").display())).expect(1).err, "has a damaged copy");
+    }
+    fs::remove_file(stored).expect("removed");
+    user.push("lean", &tag);
+    user.apply(&tag).expect(0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removed_source_file_is_a_warning_in_json() {
+    let user = User::with_logins(Path::new("none")).await;
+    user.node.write("app.yaml", &app("./web.wasm", "build: {command: \"true\", watch: [src]}"));
+    fs::create_dir(user.path("src")).and_then(|()| fs::copy(guest("lean"), user.path("web.wasm"))).expect("written");
+    let removed = user.node.write("src/util.js", "");
+    for name in ["src/util.js", "src", "web.wasm"] {
+        fs::File::open(user.path(name)).and_then(|file| file.set_modified(SystemTime::now() - Duration::from_secs(60))).expect("aged");
+    }
+    assert!(!user.run("plan").expect(2).err.contains("E0216"));
+    fs::remove_file(removed).expect("removed");
+    for (command, exit) in [("plan -o json", 2), ("apply -o json", 0)] {
+        let output = user.run(command).expect(exit);
+        let printed: Value = serde_json::from_str(&output.out).expect("JSON alone");
+        says(&printed["objects"][0]["warnings"].to_string(), "a file in `src` was removed");
+        assert_eq!(output.err.matches("E0216").count(), 1, "{}", output.err);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
