@@ -57,6 +57,7 @@ mod streams;
 mod warnings;
 mod watch;
 mod worker_client;
+mod worker_selection;
 
 #[cfg(test)]
 mod tests;
@@ -290,7 +291,7 @@ async fn start(
         write_queue: WriteQueue(writes),
         membership: Arc::new(membership),
         divergence: Arc::new(DivergenceDetector::new(replica.clone(), peers.clone(), metrics.clone(), &settings, diverged_at)),
-        worker_client: WorkerClient::new(settings.data.join("worker").join("mesh.sock"), settings.node_id, peers.clone()),
+        worker_client: WorkerClient::new(settings.data.join("worker").join("mesh.sock"), settings.node_id, peers.clone(), live.clone()),
         endpoints: Arc::new(EndpointStreams::new(replica.clone(), live.clone(), apps.clone(), metrics.clone())),
         loads: Arc::new(LoadForwarder::new(replica.clone(), live.clone(), peers.clone(), metrics.clone())),
         report_fanout: Arc::new(ReportFanout::new(replica.clone(), peers.clone())),

@@ -38,6 +38,12 @@ pub const RECOMPUTE_PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Apps in one page of a list: usually 1.5 MB.
 pub const APPS_PER_PAGE_MAX: usize = 500;
 
+/// The same with `summary`: usually 3 MB.
+pub const SUMMARIES_PER_PAGE_MAX: usize = 2_000;
+
+/// Instances that end a page of apps: usually 6 MB.
+pub const PAGE_INSTANCES: usize = 20_000;
+
 /// Bytes of manifests that end a page: with their status they stay below the client's limit.
 pub const PAGE_BYTES: usize = 2 * 1024 * 1024;
 
@@ -82,6 +88,36 @@ pub const REPLICATED_CACHED_MAX: usize = 128;
 
 /// Until a worker answers a query.
 pub const WORKER_ANSWER_MAX: Duration = Duration::from_secs(5);
+
+/// Workers that one query asks, unless it demands all. Each new connection is a TLS handshake of about 1 ms.
+pub const WORKERS_ASKED_MAX: usize = 200;
+
+/// Concurrent requests of one query in a cluster with more workers than that.
+pub const WORKERS_ASKED_AT_ONCE: usize = 64;
+
+/// Places among the asked workers that are kept for those with failing requests, and as many for those with the load of an app.
+pub const WORKERS_RESERVED: usize = 50;
+
+/// The busiest nodes that a query about an app asks too: outside traffic goes to few gateways, which have the access lines.
+pub const GATEWAYS_ASKED_MAX: usize = 16;
+
+/// Until a query of all workers answers with what it has: below `HANDLER_MAX`.
+pub const ALL_WORKERS_MAX: Duration = Duration::from_secs(20);
+
+/// Workers without an answer that a large cluster names; the others are counted.
+pub const ABSENT_NAMED_MAX: usize = 10;
+
+/// How long the same busiest workers are asked: a rate needs two readings of the same nodes, and their connections are open.
+pub const SAMPLE_KEPT_FOR: Duration = Duration::from_secs(30);
+
+/// Namespaces for which they are remembered.
+pub const SAMPLES_KEPT_MAX: usize = 64;
+
+/// Until a large cluster closes an unused connection to a worker: longer than the pause between two commands of a person.
+pub const MESH_IDLE_MAX: Duration = Duration::from_secs(30);
+
+/// How often a followed log of a large cluster looks for instances on other nodes.
+pub const FOLLOWED_NODES_CHECK_EVERY: Duration = Duration::from_secs(2);
 
 /// How long a worker may take to send its traffic, which it has in memory. A lost node must not stop the charts of the others.
 pub const TRAFFIC_ANSWER_MAX: Duration = Duration::from_secs(2);

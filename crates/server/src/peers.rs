@@ -23,7 +23,7 @@ use transport::{
 
 use crate::{
     api_error::ApiError,
-    limits::{ANSWER_GRACE, HANDLER_MAX, PEER_ANSWER_BYTES_MAX},
+    limits::{ANSWER_GRACE, HANDLER_MAX, MESH_IDLE_MAX, PEER_ANSWER_BYTES_MAX, WORKERS_ASKED_MAX},
 };
 
 /// Traffic classes with separate connections, so that none delays another.
@@ -218,7 +218,8 @@ impl Peers {
         }
         let role = if lane == Lane::Mesh { Role::Worker } else { Role::Server };
         let expected = ExpectedPeer::Node(NodeIdentity { cluster: self.cluster, node, role });
-        let channel = Channel::new(ChannelConfig::new(self.dialer.clone(), address, expected));
+        let idle_max = (lane == Lane::Mesh && addresses.len() > WORKERS_ASKED_MAX).then_some(MESH_IDLE_MAX);
+        let channel = Channel::new(ChannelConfig { idle_max, ..ChannelConfig::new(self.dialer.clone(), address, expected) });
         channels.insert((node, lane), channel.clone());
         channel
     }

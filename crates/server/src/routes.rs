@@ -153,10 +153,12 @@ fn write_endpoints() -> Vec<Endpoint> {
 
 fn cluster_endpoints() -> Vec<Endpoint> {
     vec![
-        Endpoint::new(Method::GET, "/v1/instances", "List instances", get(cluster::instances))
-            .query(shape::<apps::Selection>())
+        Endpoint::new(Method::GET, "/v1/instances", "List instances; with `limit` in pages", get(cluster::instances))
+            .query(shape::<v1::InstanceQuery>())
             .response(Content::List(shape::<v1::InstanceView>())),
-        Endpoint::new(Method::GET, "/v1/nodes", "List nodes", get(cluster::nodes)).response(Content::List(shape::<v1::NodeView>())),
+        Endpoint::new(Method::GET, "/v1/nodes", "List nodes; with `limit` in pages", get(cluster::nodes))
+            .query(shape::<v1::NodeQuery>())
+            .response(Content::List(shape::<v1::NodeView>())),
         Endpoint::new(Method::GET, "/v1/capacity", "How many nodes are missing, and which ones are not needed", get(capacity::read))
             .response(Content::Json(shape::<v1::CapacityView>())),
         Endpoint::new(Method::GET, "/v1/events", "List events; with `watch` a stream of lines, one EventView each", get(events::events))

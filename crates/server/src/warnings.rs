@@ -58,7 +58,7 @@ pub(crate) fn lost_auth(cache: &AppCache, before: &State, app: &App) -> Vec<Prob
 
 /// The name of the nearest node, if its gateway has no TLS listener.
 async fn node_without_https(worker_client: &WorkerClient, state: &State) -> Option<String> {
-    let worker = worker_client.workers(state).into_iter().next()?;
+    let worker = worker_client.nearest(state)?;
     let answer = timeout(WARNINGS_MAX, worker_client.read(&worker, WHY_PATH, "url=https://localhost/")).await.ok()?.ok()?;
     let why: WhyAnswer = serde_json::from_slice(&answer).ok()?;
     why.steps.iter().any(|step| step.name == "https" && step.state == WhyState::Blocks).then(|| worker.name.clone())
@@ -76,7 +76,7 @@ async fn hosts_without_certificate(worker_client: &WorkerClient, state: &State, 
     if hosts.is_empty() {
         return found;
     }
-    let Some(worker) = worker_client.workers(state).into_iter().next() else { return found };
+    let Some(worker) = worker_client.nearest(state) else { return found };
     let ask = async {
         for host in hosts.iter().take(HOSTS_CHECKED_MAX) {
             let Ok(answer) = worker_client.read(&worker, WHY_PATH, &format!("url=https://{host}/")).await else { break };

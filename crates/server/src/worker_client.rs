@@ -1,9 +1,10 @@
 //! Queries workers for logs, metrics and other figures: the local one over its socket, the others over the peer connections.
 
 use std::{
+    collections::BTreeMap,
     path::PathBuf,
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -12,21 +13,27 @@ use api::{
     client::{ClientError, Server, full},
     mesh::{CronCall, CronProgress, STATUS_PATH, WorkerStatus},
     tasks::{TASKS_PATH, TaskOrder, TaskReport},
-    v1::ErrorBody,
+    v1::{ErrorBody, NodeState},
 };
 use axum::{
     body::Body,
     http::{Method, Request, StatusCode, header::CONTENT_TYPE},
 };
 use bytes::Bytes;
+use control::views::live_reports::LiveReports;
 use http_body_util::{BodyExt, Limited};
-use model::{Code, id::NodeId, problem::chain};
+use model::{
+    Code,
+    id::{Name, NodeId},
+    problem::chain,
+};
 use state::State;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::{
     api_error::ApiError,
-    limits::{GATEWAY_STATUS_WAIT_MAX, WORKER_ANSWER_BYTES_MAX, WORKER_ANSWER_MAX},
+    clock,
+    limits::{GATEWAY_STATUS_WAIT_MAX, SAMPLE_KEPT_FOR, SAMPLES_KEPT_MAX, WORKER_ANSWER_BYTES_MAX, WORKER_ANSWER_MAX},
     peers::{Lane, Peers},
 };
 
@@ -38,6 +45,15 @@ pub(crate) struct WorkerClient {
     peers: Arc<Peers>,
     /// Whether the local gateway was reachable once; it stays so.
     gateway_was_open: Arc<AtomicBool>,
+    live: Arc<LiveReports>,
+    samples: Arc<Mutex<BTreeMap<Option<Name>, Sample>>>,
+}
+
+/// The workers that were last chosen for a namespace, or for all.
+#[derive(Debug)]
+struct Sample {
+    at: Instant,
+    nodes: Vec<NodeId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,16 +64,37 @@ pub(crate) struct WorkerNode {
 
 impl WorkerClient {
     /// `socket` belongs to the worker of `node`, which is this one.
-    pub(crate) fn new(socket: PathBuf, node: NodeId, peers: Arc<Peers>) -> Self {
-        Self { own: Server::Socket(socket), node, peers, gateway_was_open: Arc::default() }
+    pub(crate) fn new(socket: PathBuf, node: NodeId, peers: Arc<Peers>, live: Arc<LiveReports>) -> Self {
+        Self { own: Server::Socket(socket), node, peers, gateway_was_open: Arc::default(), live, samples: Arc::default() }
     }
 
     /// All reachable workers, the local one first.
     pub(crate) fn workers(&self, state: &State) -> Vec<WorkerNode> {
-        let reached = state.nodes().filter(|node| node.is_worker() && (node.id == self.node || !node.addresses.mesh.is_empty()));
-        let mut workers: Vec<_> = reached.map(|node| WorkerNode { id: node.id, name: node.name.clone() }).collect();
-        workers.sort_by_key(|worker| (worker.id != self.node, worker.id));
-        workers
+        self.reachable(state).collect()
+    }
+
+    /// The first of [`Self::workers`] that is not silent. If all are, the first: its error says more than a guess.
+    pub(crate) fn nearest(&self, state: &State) -> Option<WorkerNode> {
+        let (reports, now) = (self.live.reports(), clock::now());
+        self.reachable(state)
+            .find(|worker| reports.node_state(worker.id, now) != NodeState::Silent)
+            .or_else(|| self.reachable(state).next())
+    }
+
+    fn reachable(&self, state: &State) -> impl Iterator<Item = WorkerNode> {
+        let others = state.nodes().filter(|node| node.id != self.node && !node.addresses.mesh.is_empty());
+        let workers = state.node(self.node).into_iter().chain(others).filter(|node| node.is_worker());
+        workers.map(|node| WorkerNode { id: node.id, name: node.name.clone() })
+    }
+
+    /// The nodes that `choose` returned for `namespace` a short time ago, or else returns now.
+    pub(crate) fn sample(&self, namespace: Option<&Name>, choose: impl FnOnce() -> Vec<NodeId>) -> Vec<NodeId> {
+        let mut samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
+        samples.retain(|_, sample| sample.at.elapsed() < SAMPLE_KEPT_FOR);
+        if samples.len() >= SAMPLES_KEPT_MAX {
+            samples.pop_last();
+        }
+        samples.entry(namespace.cloned()).or_insert_with(|| Sample { at: Instant::now(), nodes: choose() }).nodes.clone()
     }
 
     /// Whether the local worker reports that its gateway is not reachable yet.

@@ -9,6 +9,7 @@ mod download;
 mod error;
 mod jobs;
 mod lines;
+mod lists;
 mod local_server;
 mod node;
 mod peer;

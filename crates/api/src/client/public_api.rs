@@ -30,9 +30,9 @@ use crate::{
     limits::{CALL_MAX, JSON_BYTES_MAX},
     time::Time,
     v1::{
-        AppView, ApplyAnswer, ApplyRequest, DataCheck, DeleteAnswer, ErrorDetail, EventQuery, EventView, InstanceView, List, LogEntry,
-        LogQuery, NodeView, ObjectAnswer, PlanAnswer, PlanRequest, Principal, ReadyView, RevisionView, ScaleRequest, SteerRequest, Steered,
-        TopQuery, TopView, TriggerRequest, TriggerView, Triggered, UndoRequest, VersionView, WatchEvent, WhyAnswer, WhyQuery,
+        AppView, ApplyAnswer, ApplyRequest, DataCheck, DeleteAnswer, ErrorDetail, EventQuery, EventView, List, LogEntry, LogQuery,
+        ObjectAnswer, PlanAnswer, PlanRequest, Principal, ReadyView, RevisionView, ScaleRequest, SteerRequest, Steered, TopQuery, TopView,
+        TriggerRequest, TriggerView, Triggered, UndoRequest, VersionView, WatchEvent, WhyAnswer, WhyQuery,
     },
 };
 
@@ -254,19 +254,18 @@ impl Client {
         self.stream(&app_path(app, "/watch")).await
     }
 
-    /// All instances, or those of one namespace.
-    pub async fn instances(&self, namespace: Option<&Name>) -> Result<List<InstanceView>, ClientError> {
-        self.get(&in_namespace("/v1/instances", namespace)).await
-    }
-
-    /// All nodes.
-    pub async fn nodes(&self) -> Result<List<NodeView>, ClientError> {
-        self.get("/v1/nodes").await
-    }
-
     /// Resource usage. Counters start with each process.
     pub async fn top(&self, question: &TopQuery) -> Result<TopView, ClientError> {
-        self.get(&query::append("/v1/top", question)).await
+        let plain = TopQuery::new(question.kind, question.namespace.clone());
+        match self.get(&query::append("/v1/top", question)).await {
+            // An older server always asks all nodes.
+            Err(error) if error.is_refused_query() && *question != plain => {
+                let mut view = self.get(&query::append("/v1/top", &plain)).await?;
+                question.filter(&mut view);
+                Ok(view)
+            }
+            answer => answer,
+        }
     }
 
     /// Events, oldest first.
@@ -282,7 +281,14 @@ impl Client {
     /// Log lines. With `follow` the stream does not end. Workers store the logs, so a server without a leader can still
     /// query the workers it knows.
     pub async fn logs(&self, question: &LogQuery) -> Result<JsonLines<LogEntry>, ClientError> {
-        self.stream(&query::append("/v1/logs?consistency=known", question)).await
+        const PATH: &str = "/v1/logs?consistency=known";
+        match self.stream(&query::append(PATH, question)).await {
+            // An older server always asks all nodes. A newer one says in the stream what it leaves out.
+            Err(error) if error.is_refused_query() && question.all_nodes => {
+                self.stream(&query::append(PATH, &LogQuery { all_nodes: false, ..question.clone() })).await
+            }
+            answer => answer,
+        }
     }
 
     /// Explains why an app or a request does not work.

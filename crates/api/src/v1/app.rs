@@ -96,6 +96,9 @@ pub struct AppStatus {
     pub components: Vec<ComponentStatus>,
     /// All instances, except the standby of a release.
     pub instances: Vec<InstanceView>,
+    /// With `summary`: how many ready instances of the desired and serving revision are not in `instances`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub omitted_instances: Option<usize>,
     /// Pending instances with the reason.
     pub waits: Vec<Waiting>,
     /// The URLs of the app.

@@ -9,6 +9,9 @@ use crate::time::Time;
 /// The request id of what a component writes during a health check.
 pub const HEALTH_CHECK_REQUEST_ID: &str = "health-check";
 
+/// The `node` of the [`LogEntry::Absent`] that stands for all nodes that a large cluster has left out.
+pub const OTHER_NODES: &str = "*";
+
 /// The query of `GET /v1/logs`. Absent fields do not filter.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -49,6 +52,12 @@ pub struct LogQuery {
     /// Leave out what components wrote during health checks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_health_checks: bool,
+    /// Ask only the node with this name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+    /// Ask all nodes, also in a cluster of more than 200 workers. That takes seconds.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub all_nodes: bool,
 }
 
 /// A line of the response.
@@ -61,7 +70,7 @@ pub enum LogEntry {
     Access(AccessLine),
     /// The log of a node is missing, because its worker does not answer.
     Absent {
-        /// The node.
+        /// The node; `*` for all that a cluster of more than 200 workers has left out.
         node: String,
         /// The cause.
         reason: String,

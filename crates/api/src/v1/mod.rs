@@ -6,11 +6,13 @@ mod authority;
 mod capacity;
 mod change;
 mod cluster;
+mod coverage;
 mod error;
 mod job;
 mod log;
 mod member;
 mod objects;
+mod page;
 mod plan;
 mod queue;
 mod release;
@@ -31,9 +33,10 @@ pub use authority::{AuthorityView, HolderView, RetiredView, RotationView};
 pub use capacity::{CapacityNode, CapacityView, Cure, ShortageView};
 pub use change::{Change, Direction, Outcome, PermissionChange};
 pub use cluster::{AvailabilityRequest, EventQuery, EventView, List, NodeAvailability, NodeState, NodeView, ReadyView, VersionView};
+pub use coverage::Coverage;
 pub use error::{Details, DocumentProblem, ErrorBody, ErrorDetail};
 pub use job::{CancelRequest, JobStatus, RunRequest, RunState, RunView, TaskFailureView};
-pub use log::{AccessLine, HEALTH_CHECK_REQUEST_ID, LogEntry, LogLine, LogQuery, LogStream};
+pub use log::{AccessLine, HEALTH_CHECK_REQUEST_ID, LogEntry, LogLine, LogQuery, LogStream, OTHER_NODES};
 pub use member::{
     ApiRole, ApiTokenRequest, ApiTokenView, AuditQuery, AuditView, ClusterView, JoinRole, JoinTokenRequest, JoinTokenView, MemberAnswer,
     MemberRole, MemberView, NewApiToken, NewJoinToken, Principal, SnapshotQuery, TransferRequest,
@@ -42,6 +45,7 @@ pub use objects::{
     About, CertificateView, ConfigRequest, ConfigView, NamespaceView, PlannedValue, SecretPatch, SecretRequest, SecretVersionView,
     SecretView, SettingsView, ValueAnswer, WriteAnswer,
 };
+pub use page::{InstanceQuery, NodeQuery, Page};
 pub use plan::{ArtifactFacts, CompileNeed, PlanAnswer, PlanRequest, PlannedFile, PlannedObject, PlannedPlacement};
 pub use queue::{
     ConsumerView, DeadLetterView, MessageCount, MessageList, MessageQuery, MessageView, PublishAnswer, PublishRequest, QueueView,

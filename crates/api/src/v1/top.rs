@@ -3,11 +3,11 @@
 //! All counters start at `since`, when the counting process started. Clients compute rates from two readings. A
 //! different `since` means that the counters restarted at zero.
 
-use model::id::{ComponentId, InstanceId, Name, RevisionNumber};
+use model::id::{AppId, ComponentId, InstanceId, Name, RevisionNumber};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::cluster::NodeState;
+use super::{cluster::NodeState, coverage::Coverage};
 use crate::time::Time;
 
 /// The query of `GET /v1/top`.
@@ -20,6 +20,32 @@ pub struct TopQuery {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub namespace: Option<Name>,
+    /// Only components and instances of this app: `hello` or `team/hello`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub app: Option<AppId>,
+    /// Ask only the node with this name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+    /// Ask all nodes, also in a cluster of more than 200 workers. That takes seconds.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub all_nodes: bool,
+}
+
+impl TopQuery {
+    /// The query without the parameters that older servers refuse.
+    pub fn new(kind: TopKind, namespace: Option<Name>) -> Self {
+        Self { kind, namespace, app: None, node: None, all_nodes: false }
+    }
+
+    /// Removes the rows of other apps and nodes from `view`.
+    pub fn filter(&self, view: &mut TopView) {
+        let is_node = |node: &String| self.node.as_ref().is_none_or(|wanted| wanted == node);
+        let is_app = |app: &AppId| self.app.as_ref().is_none_or(|wanted| wanted == app);
+        view.nodes.retain(|usage| is_node(&usage.node));
+        view.components.retain(|usage| is_node(&usage.node) && is_app(&usage.component.app));
+        view.instances.retain(|usage| is_node(&usage.node) && is_app(&usage.instance.component.app));
+    }
 }
 
 /// The kinds of objects with usage data.
@@ -50,6 +76,9 @@ pub struct TopView {
     /// Instances, in order of id.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub instances: Vec<InstanceUsage>,
+    /// Present if the figures are those of some nodes only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub coverage: Option<Coverage>,
 }
 
 /// The usage of a node.

@@ -4,7 +4,7 @@ use model::id::{AppId, ComponentId, Name};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::top::LatencyBucket;
+use super::{coverage::Coverage, top::LatencyBucket};
 use crate::time::Time;
 
 /// The query of `GET /v1/traffic`.
@@ -35,6 +35,9 @@ pub struct TrafficView {
     /// Nodes whose requests are not included: the worker does not answer, or its version keeps no history.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_nodes: Vec<String>,
+    /// Present if the figures are those of some nodes only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub coverage: Option<Coverage>,
 }
 
 /// The traffic of a component, over all its revisions.

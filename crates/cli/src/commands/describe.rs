@@ -57,9 +57,13 @@ pub async fn run(args: DescribeArgs, session: &Session) -> Outcome {
             let events = client.events(&EventQuery { app: Some(target.app.to_string()), ..EventQuery::default() }).await?.items;
             let events = &events[events.len().saturating_sub(EVENTS_SHOWN_MAX)..];
             // The usage is optional: the worker may not answer.
-            let question = TopQuery { kind: TopKind::Apps, namespace: Some(target.app.namespace.clone()) };
+            let question = TopQuery { app: Some(target.app.clone()), ..TopQuery::new(TopKind::Apps, Some(target.app.namespace.clone())) };
             let used = client.top(&question).await.ok();
             let (shape, within) = (TableShape::plain(now), session.namespace_flag(&target.app.namespace));
+            if let Some(coverage) = used.as_ref().and_then(|used| used.coverage.as_ref()) {
+                let all = format!("shoal top apps --app {}{within} --all-nodes", target.app.name);
+                session.terminal.hint(format!("the usage is that of {coverage}, chosen by instances and load; for all: {all}"));
+            }
             let runs = app.status.job.as_ref().map(|job| format!("\n\n{}", super::job::tables::details(job, shape))).unwrap_or_default();
             target_text(&app, &target, events, used.as_ref(), shape, &within)?.trim_end().to_owned() + &runs
         }

@@ -83,13 +83,17 @@ pub async fn run(args: GetArgs, session: &Session) -> Outcome {
         true => Some(start_watch(kind, session).await?),
         false => None,
     };
-    let mut seen = list_all(&query, &more, session).await?;
+    let (mut seen, omission) = match format {
+        Format::Table | Format::Wide if !args.watch && query.name.is_none() => listing::table(&query, session).await?,
+        _ => (list_all(&query, &more, session).await?, None),
+    };
     let text = if args.watch && format == Format::Json { seen.json_lines() } else { seen.text(&format, terminal.width) };
     if !text.is_empty() {
         terminal.print(text);
     } else if !args.watch {
         terminal.hint(empty_hint(&query, &session.namespace()));
     }
+    omission.into_iter().for_each(|line| terminal.eprint(line));
     let mut stuck = Vec::new();
     print_stuck(&seen, &format, &mut stuck, terminal);
     let Some(mut watch) = watch else {
@@ -142,11 +146,14 @@ fn empty_hint(query: &ListQuery, namespace: &Name) -> String {
 /// Prints errors of apps whose instances are ready. Does not wait for slow workers.
 async fn print_errors(listing: &Listing, query: &ListQuery, session: &Session) {
     let Ok(client) = session.client().await else { return };
-    let question = TopQuery { kind: TopKind::Apps, namespace: (!query.all_namespaces).then(|| session.namespace()) };
+    let question = TopQuery::new(TopKind::Apps, (!query.all_namespaces).then(|| session.namespace()));
     let Ok(Ok(used)) = timeout(USAGE_TIMEOUT, client.top(&question)).await else { return };
     let apps: BTreeMap<AppId, Option<Time>> = listing.objects.iter().filter_map(app_and_creation).collect();
     for line in error_lines(&used, &apps, |app| session.namespace_flag(&app.namespace)) {
         session.terminal.hint(line);
+    }
+    if let Some(coverage) = &used.coverage {
+        session.terminal.hint(format!("errors were counted on {coverage}; `shoal why APP` asks the nodes of an app"));
     }
 }
 

@@ -1,6 +1,9 @@
 //! Requests objects of one kind and formats them as a listing.
 
-use api::v1::{AppView, EventQuery, EventView, RevisionView};
+use api::{
+    client::ClientError,
+    v1::{AppView, EventQuery, EventView, RevisionView},
+};
 use model::id::{AppId, InstanceId, Name};
 use serde_json::{Value, json};
 
@@ -17,6 +20,9 @@ use crate::{
     session::Session,
 };
 
+/// Instances in a table: more take seconds to print, and nobody reads them.
+const INSTANCE_ROWS_MAX: usize = 20_000;
+
 /// # Errors
 /// E0402 when the named object does not exist.
 pub async fn list(query: &ListQuery, session: &Session) -> Result<Listing, Failure> {
@@ -31,12 +37,7 @@ pub async fn list(query: &ListQuery, session: &Session) -> Result<Listing, Failu
         Kind::Namespace => resources::namespaces(query, session).await,
         Kind::Cluster => resources::cluster(query, session).await,
         Kind::Member => resources::members(query, session).await,
-        Kind::App => {
-            let apps = apps(query, session).await?;
-            let names = apps.iter().map(|app| format!("app/{}", app.metadata.name)).collect();
-            let objects = apps.iter().map(app_object).collect();
-            Ok(Listing { table: views::apps(&apps, shape), objects, names, single: query.name.is_some() })
-        }
+        Kind::App => Ok(apps_listing(&apps(query, session).await?, query)),
         Kind::Job => Ok(tables::jobs(&apps(query, session).await?, query.name.is_some(), shape)),
         Kind::Component => {
             let mut apps = apps(query, session).await?;
@@ -49,23 +50,7 @@ pub async fn list(query: &ListQuery, session: &Session) -> Result<Listing, Failu
                 parts.map(|(app, component)| (format!("component/{}/{}", app.name, component.name), with_app(&app, component))).unzip();
             Ok(Listing { table: views::components(&apps, shape), objects, names, single: is_part(query) })
         }
-        Kind::Instance => {
-            let wanted = parse_target(query, session)?;
-            let is_wanted = |instance: &InstanceId| {
-                wanted.component.as_ref().is_none_or(|component| instance.component.component == *component)
-                    && wanted.ordinal.is_none_or(|ordinal| instance.ordinal == ordinal)
-            };
-            let mut instances = Vec::new();
-            let mut waits = Vec::new();
-            for app in apps(query, session).await? {
-                waits.extend(pending::without_instance(&app).filter(|wait| is_wanted(&wait.instance)).cloned());
-                instances.extend(app.status.instances.into_iter().filter(|view| is_wanted(&view.instance)));
-            }
-            require_found(wanted.component.is_none() || !instances.is_empty() || !waits.is_empty(), query)?;
-            let names = instances.iter().map(|view| format!("instance/{}", view.instance)).collect();
-            let table = views::instances(&instances, &waits, shape);
-            Ok(Listing { table, objects: values(&instances), names, single: wanted.ordinal.is_some() })
-        }
+        Kind::Instance => instances_listing(apps(query, session).await?, query, session),
         Kind::Revision => {
             let revisions = revisions(query, session).await?;
             let names = revisions.iter().map(|view| format!("revision/{}.{}", view.app.name, view.number)).collect();
@@ -78,6 +63,74 @@ pub async fn list(query: &ListQuery, session: &Session) -> Result<Listing, Failu
             Ok(Listing { table: views::routes(&routes, &apps, shape), objects: values(&routes), names, single: false })
         }
     }
+}
+
+/// As [`list`] without a name, for a table: reads no more than it shows. Also returns a line about rows that were left out.
+pub async fn table(query: &ListQuery, session: &Session) -> Result<(Listing, Option<String>), Failure> {
+    let namespace = (!query.all_namespaces).then(|| session.namespace());
+    match query.kind {
+        Kind::App => {
+            let mut apps = session.client().await?.app_summaries(namespace.as_ref()).await?;
+            apps.retain(|app| query.selects(&app.metadata.labels));
+            Ok((apps_listing(&apps, query), None))
+        }
+        Kind::Instance => first_instances(query, namespace.as_ref(), session).await,
+        _ => Ok((list(query, session).await?, None)),
+    }
+}
+
+/// The instances of the first apps, up to the page with which they reach `INSTANCE_ROWS_MAX`.
+async fn first_instances(query: &ListQuery, namespace: Option<&Name>, session: &Session) -> Result<(Listing, Option<String>), Failure> {
+    let client = session.client().await?;
+    let is_selected = |app: &AppView| query.selects(&app.metadata.labels);
+    let (mut apps, mut after) = (Vec::new(), None);
+    loop {
+        let page = client.apps_after(namespace, after.as_ref()).await?;
+        apps.extend(page.items.into_iter().filter(is_selected));
+        after = page.next;
+        let shown: usize = apps.iter().map(|app| app.status.instances.len()).sum();
+        let Some(last) = &after else { break };
+        if shown >= INSTANCE_ROWS_MAX {
+            // The server does not count by labels, and an older one not at all.
+            let total = if query.selector.is_none() { client.instance_count(namespace).await.ok() } else { None };
+            return Ok((instances_listing(apps, query, session)?, Some(omission(shown, total, last))));
+        }
+    }
+    match client.jobs(namespace).await {
+        Ok(jobs) => apps.extend(jobs.items.into_iter().filter(is_selected)),
+        // A server of an earlier release has neither Jobs nor their path.
+        Err(ClientError::Refused { .. }) => {}
+        Err(error) => return Err(error.into()),
+    }
+    Ok((instances_listing(apps, query, session)?, None))
+}
+
+fn omission(shown: usize, total: Option<usize>, last: &AppId) -> String {
+    let total = total.map(|total| format!(" of {total}")).unwrap_or_default();
+    format!("these are the first {shown}{total} instances, up to app {last}; name an app, or list all with -o name, -o json or -o yaml")
+}
+
+fn apps_listing(apps: &[AppView], query: &ListQuery) -> Listing {
+    let names = apps.iter().map(|app| format!("app/{}", app.metadata.name)).collect();
+    Listing { table: views::apps(apps, query.shape), objects: apps.iter().map(app_object).collect(), names, single: query.name.is_some() }
+}
+
+fn instances_listing(apps: Vec<AppView>, query: &ListQuery, session: &Session) -> Result<Listing, Failure> {
+    let wanted = parse_target(query, session)?;
+    let is_wanted = |instance: &InstanceId| {
+        wanted.component.as_ref().is_none_or(|component| instance.component.component == *component)
+            && wanted.ordinal.is_none_or(|ordinal| instance.ordinal == ordinal)
+    };
+    let mut instances = Vec::new();
+    let mut waits = Vec::new();
+    for app in apps {
+        waits.extend(pending::without_instance(&app).filter(|wait| is_wanted(&wait.instance)).cloned());
+        instances.extend(app.status.instances.into_iter().filter(|view| is_wanted(&view.instance)));
+    }
+    require_found(wanted.component.is_none() || !instances.is_empty() || !waits.is_empty(), query)?;
+    let names = instances.iter().map(|view| format!("instance/{}", view.instance)).collect();
+    let table = views::instances(&instances, &waits, query.shape);
+    Ok(Listing { table, objects: values(&instances), names, single: wanted.ordinal.is_some() })
 }
 
 async fn apps(query: &ListQuery, session: &Session) -> Result<Vec<AppView>, Failure> {

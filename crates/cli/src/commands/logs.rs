@@ -1,11 +1,11 @@
-//! `shoal logs`: streams component logs and access lines from all nodes.
+//! `shoal logs`: streams component logs and access lines from the nodes.
 
 use std::{
     collections::{HashSet, VecDeque},
     hash::{DefaultHasher, Hash, Hasher},
 };
 
-use api::v1::{LogEntry, LogQuery};
+use api::v1::{LogEntry, LogQuery, OTHER_NODES};
 use clap::Args;
 use model::id::Timestamp;
 
@@ -20,8 +20,8 @@ use crate::{
 #[derive(Debug, Args)]
 #[command(after_help = "Marks: `|` written to stdout, `!` to stderr, `#` from the host about the guest, `>` a request that was answered.")]
 pub struct LogsArgs {
-    /// An app or one of its components; optional with --request.
-    #[arg(value_name = "APP[/COMPONENT]", required_unless_present = "request")]
+    /// An app or one of its components; optional with --request or --node.
+    #[arg(value_name = "APP[/COMPONENT]", required_unless_present_any = ["request", "node"])]
     target: Option<String>,
     /// Keep following the log.
     #[arg(short, long)]
@@ -47,6 +47,12 @@ pub struct LogsArgs {
     /// Leave out what the component wrote during health checks.
     #[arg(long)]
     no_health_checks: bool,
+    /// Only lines of this node.
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
+    /// Ask all nodes, which takes seconds. Above 200 workers the default is those with the app's instances, load or failures.
+    #[arg(long, conflicts_with_all = ["node", "follow"])]
+    all_nodes: bool,
     /// Print the time before each line.
     #[arg(short, long)]
     timestamps: bool,
@@ -61,7 +67,10 @@ pub async fn run(args: LogsArgs, session: &Session) -> Outcome {
     let shape = log_lines::LogLineFormat { color: terminal.out_color, timestamps: args.timestamps, request_ids: args.request.is_some() };
     let show = |entry: &LogEntry| match args.output {
         Some(_) => terminal.print(serde_json::to_string(entry).expect("an entry has string keys only")),
-        None => terminal.print(log_lines::text(entry, shape)),
+        None => match entry {
+            LogEntry::Absent { node, reason } if node == OTHER_NODES => terminal.eprint(reason),
+            _ => terminal.print(log_lines::text(entry, shape)),
+        },
     };
     if args.follow {
         // An unknown name would never get a line.
@@ -71,7 +80,7 @@ pub async fn run(args: LogsArgs, session: &Session) -> Outcome {
     let mut entries = reconnect::open_stream(session, async |client| client.logs(&query).await).await?;
     let mut shown = 0_u64;
     while let Some(entry) = entries.next().await? {
-        shown += 1;
+        shown += u64::from(!matches!(&entry, LogEntry::Absent { node, .. } if node == OTHER_NODES));
         show(&entry);
     }
     if shown == 0 {
@@ -192,6 +201,8 @@ fn query(args: &LogsArgs, session: &Session) -> Result<LogQuery, Failure> {
         request_prefix: None,
         status: args.status.clone(),
         no_health_checks: args.no_health_checks,
+        node: args.node.clone(),
+        all_nodes: args.all_nodes,
     })
 }
 

@@ -2,14 +2,14 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use api::v1::{NodeUsage, TopKind, TopQuery, TopView};
+use api::v1::{NodeState, NodeUsage, TopKind, TopQuery, TopView};
 use clap::Args;
 use model::{id::AppId, selector::Selector};
 
 use super::top_views::{self, SortBy};
 use crate::{
     failure::{Exit, Failure, Outcome},
-    input::target::{self, Kind},
+    input::target::{self, Kind, Target},
     output::{
         age,
         format::{Format, Listing, values},
@@ -38,6 +38,15 @@ pub struct TopArgs {
     /// Only apps with these labels, and instances of such apps: KEY=VALUE, KEY!=VALUE, KEY, !KEY.
     #[arg(short = 'l', long, value_name = "LABELS")]
     selector: Option<Selector>,
+    /// Only this app, and its instances.
+    #[arg(long, value_name = "APP", conflicts_with = "all_namespaces")]
+    app: Option<String>,
+    /// Only what this node counts.
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
+    /// Ask all nodes, which takes seconds. Above 200 workers the default is the busiest 200, or those of --app.
+    #[arg(long, conflicts_with = "node")]
+    all_nodes: bool,
     /// Sort by this column, largest first.
     #[arg(long, value_enum)]
     sort: Option<SortBy>,
@@ -64,6 +73,7 @@ pub async fn run(args: TopArgs, session: &Session) -> Outcome {
     let terminal = &session.terminal;
     let rewrites = args.watch && terminal.out_color && matches!(format, Format::Table | Format::Wide);
     let mut before = read(kind, &args, session).await?;
+    let mut is_first = true;
     loop {
         tokio::time::sleep(args.interval.max(INTERVAL_MIN)).await;
         let now = match read(kind, &args, session).await {
@@ -75,7 +85,7 @@ pub async fn run(args: TopArgs, session: &Session) -> Outcome {
             }
             Err(failure) => return Err(failure),
         };
-        let listing = listing(kind, &args, &format, &before, &now);
+        let listing = listing(kind, &args, &format, &before, &comparable(&before, &now, &format));
         let over = format!("rates over {}", age::brief(usage::window(&before, &now)));
         let text = listing.text(&format, terminal.width);
         match (rewrites, args.watch, &format) {
@@ -88,11 +98,30 @@ pub async fn run(args: TopArgs, session: &Session) -> Outcome {
                 terminal.print(text);
             }
         }
+        if let Some(coverage) = now.coverage.as_ref().filter(|_| rewrites || std::mem::take(&mut is_first)) {
+            terminal.eprint(format!("these are the figures of {coverage}; for others: --app APP, --node NAME or --all-nodes"));
+        }
         if !args.watch {
             return Ok(Exit::Done);
         }
         before = now;
     }
+}
+
+/// `now` without the nodes that a large cluster did not ask for `before`: all they ever counted would pass for one interval's.
+/// A table has no rows for ready nodes without figures.
+fn comparable(before: &TopView, now: &TopView, format: &Format) -> TopView {
+    let mut now = now.clone();
+    if let Some(coverage) = &before.coverage {
+        let asked: BTreeSet<&String> = coverage.nodes.iter().collect();
+        now.components.retain(|usage| asked.contains(&usage.node));
+        now.instances.retain(|usage| asked.contains(&usage.node));
+        now.nodes.iter_mut().filter(|usage| !asked.contains(&usage.node)).for_each(|usage| usage.serving = None);
+    }
+    if now.coverage.is_some() && matches!(format, Format::Table | Format::Wide) {
+        now.nodes.retain(|usage| usage.serving.is_some() || usage.control_plane.is_some() || usage.state != NodeState::Ready);
+    }
+    now
 }
 
 fn kind_of(text: &str) -> Result<TopKind, Failure> {
@@ -105,9 +134,12 @@ fn kind_of(text: &str) -> Result<TopKind, Failure> {
 }
 
 async fn read(kind: TopKind, args: &TopArgs, session: &Session) -> Result<TopView, Failure> {
-    let namespace = (!args.all_namespaces && kind != TopKind::Nodes).then(|| session.namespace());
+    let app = args.app.as_deref().map(|app| Target::app(app, &session.namespace())).transpose()?;
+    let namespace = app.as_ref().map_or_else(|| session.namespace(), |app| app.namespace.clone());
+    let namespace = (!args.all_namespaces && kind != TopKind::Nodes).then_some(namespace);
     let client = session.client().await?;
-    let mut view = client.top(&TopQuery { kind, namespace: namespace.clone() }).await?;
+    let mut view =
+        client.top(&TopQuery { kind, namespace: namespace.clone(), app, node: args.node.clone(), all_nodes: args.all_nodes }).await?;
     if let Some(selector) = &args.selector {
         let apps = client.workloads(namespace.as_ref()).await?;
         let wanted: BTreeSet<AppId> = apps.iter().filter(|app| selector.matches(&app.metadata.labels)).map(|app| app.id()).collect();
@@ -163,6 +195,23 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+
+    #[test]
+    fn compares_only_nodes_of_both_readings() {
+        let reading = |nodes: &[&str], is_partial: bool| -> TopView {
+            let usage = |node: &&str| json!({"component": "hello/web", "node": node, "since": "2026-01-01T00:00:00.000Z", "requests": 9});
+            let coverage = is_partial.then(|| json!({"nodes": nodes, "total": 5_000, "silent": 0}));
+            let components: Vec<_> = nodes.iter().map(usage).collect();
+            serde_json::from_value(json!({"at": "2026-01-01T00:00:01.000Z", "components": components, "coverage": coverage}))
+                .expect("valid")
+        };
+        let check = |is_partial: bool, expected: &[&str]| {
+            let now = comparable(&reading(&["a", "b"], is_partial), &reading(&["b", "c"], is_partial), &Format::Table);
+            assert_eq!(now.components.iter().map(|usage| usage.node.as_str()).collect::<Vec<_>>(), expected);
+        };
+        check(true, &["b"]);
+        check(false, &["b", "c"]);
+    }
 
     /// A server that answers only the second reading must not show a thousand cores. The process has used one hour of
     /// CPU time.

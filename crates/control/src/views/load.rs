@@ -56,6 +56,11 @@ impl ClusterLoad {
         self.reports.iter().map(|report| (report.node, report.pressure.unwrap_or_else(|| busiest(report)).clamp(0.0, 1.0))).collect()
     }
 
+    /// The last report of each node.
+    pub fn reports(&self) -> impl Iterator<Item = &LoadReport> {
+        self.reports.iter().map(AsRef::as_ref)
+    }
+
     /// Open requests of the running instances that have any.
     fn open_requests(&self, state: &State) -> BTreeMap<PlacementId, u32> {
         let mut open = BTreeMap::new();

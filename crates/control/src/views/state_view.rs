@@ -1,13 +1,14 @@
 //! Apps, instances and nodes as the API shows them, from the state and the last reports.
 
+mod instances;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use api::{
     node::{Phase, Wanted},
     v1::{
-        API_VERSION, AppStatus, AppView, CertificateView, Change, CompilingView, ComponentStatus, Condition, EventView, InstancePhase,
-        InstanceView, NodeAvailability, NodeState, NodeView, RevisionComponent, RevisionView, RolloutPhase, RolloutView, UnknownCause,
-        Unserved, WaitCause, Waiting,
+        API_VERSION, AppStatus, AppView, CertificateView, Change, ComponentStatus, Condition, EventView, InstancePhase, InstanceView,
+        NodeAvailability, NodeState, NodeView, RevisionComponent, RevisionView, RolloutPhase, RolloutView, Unserved, WaitCause, Waiting,
     },
 };
 use model::{
@@ -20,23 +21,14 @@ use model::{
 use scheduler::{
     ObservedState,
     pending::{PendingCause, PendingReason},
-    placement,
 };
-use state::{
-    AppRecord, Event, EventKind, NodeRecord, Placement, Revision, Rollout, SecretRecord, State,
-    command::{Availability, PlacementPhase},
-};
+use state::{AppRecord, Event, EventKind, NodeRecord, Placement, Revision, Rollout, SecretRecord, State, command::Availability};
 
+pub use self::instances::summarize;
 use crate::views::{app_cache::AppCache, deletion, jobs, release, reports::WorkerReports};
 
-/// The command line of 0.1 reads the part before the semicolon.
-const SILENT_NODE_MESSAGE: &str = "its node is silent; it may well still serve";
-
-const REPLACED_MESSAGE: &str = "its node is silent; other instances replaced it";
-
-const QUIET_NODE_MESSAGE: &str = "its node is quiet: it has not reported for a second and may be lost";
-
-const NO_REPORT_MESSAGE: &str = "its node has not reported to this server yet";
+/// The nodes where every recent request to a component failed.
+type FailingNodes<'a> = BTreeMap<&'a ComponentId, Vec<String>>;
 
 /// The certificate of a `tls` Secret, if it can be opened.
 pub type CertificateLookup = dyn Fn(&SecretRecord) -> Option<CertificateView> + Send + Sync;
@@ -58,10 +50,16 @@ pub struct StateView {
 impl StateView {
     /// `None` if the app does not exist or this version cannot read it.
     pub fn app(&self, id: &AppId) -> Option<AppView> {
-        self.view(self.state.app(id)?)
+        self.view(self.state.app(id)?, &self.failing_nodes())
     }
 
-    fn view(&self, record: &AppRecord) -> Option<AppView> {
+    /// As [`Self::app`] for a list: the reports of all nodes are read once.
+    pub fn app_viewer(&self) -> impl Fn(&AppRecord) -> Option<AppView> {
+        let failing = self.failing_nodes();
+        move |record| self.view(record, &failing)
+    }
+
+    fn view(&self, record: &AppRecord, failing: &FailingNodes<'_>) -> Option<AppView> {
         let mut app = App::clone(self.parsed(record)?.as_ref());
         let (mut scale, is_job) = (BTreeMap::new(), app.spec.job.is_some());
         for (name, component) in &mut app.spec.components {
@@ -78,21 +76,21 @@ impl StateView {
         let api_version = API_VERSION.to_owned();
         let kind = app.kind().to_owned();
         let limits = self.state.namespace(&record.id.namespace).map(|namespace| Limits::of_text(&namespace.limits)).unwrap_or_default();
-        Some(AppView { api_version, kind, spec, scale, limits, status: self.status(record, &app), metadata: app.metadata })
+        Some(AppView { api_version, kind, spec, scale, limits, status: self.status(record, &app, failing), metadata: app.metadata })
     }
 
     fn parsed(&self, record: &AppRecord) -> Option<Arc<App>> {
         self.apps.get(self.state.revision(&record.id, record.wanted)?)
     }
 
-    fn status(&self, record: &AppRecord, app: &App) -> AppStatus {
-        let instances: Vec<_> =
-            self.state.placements_of(&record.id).filter(|one| !record.is_standby(one)).map(|one| self.instance(one)).collect();
+    fn status(&self, record: &AppRecord, app: &App, failing: &FailingNodes<'_>) -> AppStatus {
+        let placements: Vec<_> = self.state.placements_of(&record.id).collect();
+        let instances = self.instances(placements.iter().copied().filter(|one| !record.is_standby(one)));
         let mut components = components(record, app, &instances, |name| self.desired_instances(record, name));
         for component in &mut components {
-            component.failing = self.failing_nodes(&record.id.component(component.name.clone()));
+            component.failing = failing.get(&record.id.component(component.name.clone())).cloned().unwrap_or_default();
         }
-        let waits: Vec<_> = self.pending_instances(&record.id);
+        let waits: Vec<_> = self.pending_instances(&record.id, &placements);
         let urls = self.urls(app);
         let release = release::view(&self.state, &self.observed, record, urls.first().map(String::as_str));
         let mut rollout = rollout(record, &components, &waits);
@@ -106,13 +104,14 @@ impl StateView {
             created_at: record.created_at.into(),
             wanted: record.wanted,
             serving: record.serving,
-            observed_generation: self.observed_generation(&record.id),
-            routed: self.is_routed(record),
+            observed_generation: self.observed_generation(&placements),
+            routed: self.is_routed(record, &placements),
             conditions,
             rollout,
             release,
             components,
             instances,
+            omitted_instances: None,
             waits,
             urls,
             deleting: record.is_deleting,
@@ -125,8 +124,8 @@ impl StateView {
     }
 
     /// The pending instances of `app`. A reason from the worker replaces that of the scheduler.
-    fn pending_instances(&self, app: &AppId) -> Vec<Waiting> {
-        let named = self.state.placements_of(app).filter_map(|placement| match self.live_phase(placement) {
+    fn pending_instances(&self, app: &AppId, placements: &[&Placement]) -> Vec<Waiting> {
+        let named = placements.iter().filter_map(|placement| match self.live_phase(placement) {
             Some(Phase::Waiting { message }) => Some((&placement.instance, message)),
             _ => None,
         });
@@ -144,11 +143,14 @@ impl StateView {
         self.reports.last.get(&placement.node)?.phases.get(&placement.id)
     }
 
-    /// The nodes where every recent request to `component` failed.
-    fn failing_nodes(&self, component: &ComponentId) -> Vec<String> {
-        let seen = self.reports.last.iter().filter(|(_, seen)| seen.failing.contains(component));
-        let speaking = seen.filter(|(node, _)| self.reports.node_state(**node, self.now) == NodeState::Ready);
-        speaking.filter_map(|(node, _)| Some(self.state.node(*node)?.name.clone())).collect()
+    fn failing_nodes(&self) -> FailingNodes<'_> {
+        let mut failing = FailingNodes::new();
+        let seen = self.reports.last.iter().filter(|(_, seen)| !seen.failing.is_empty());
+        for (node, seen) in seen.filter(|(node, _)| self.reports.node_state(**node, self.now) == NodeState::Ready) {
+            let Some(node) = self.state.node(*node) else { continue };
+            seen.failing.iter().for_each(|component| failing.entry(component).or_default().push(node.name.clone()));
+        }
+        failing
     }
 
     /// The last resize by the autoscaler, while its event is kept.
@@ -159,19 +161,18 @@ impl StateView {
         self.state.events_after(0).filter(resized).last().map(event)
     }
 
-    /// The lowest generation among the workers with instances of `app`.
-    fn observed_generation(&self, app: &AppId) -> Generation {
-        let nodes = self.state.placements_of(app).map(|placement| placement.node);
+    /// The lowest generation among the workers of `placements`.
+    fn observed_generation(&self, placements: &[&Placement]) -> Generation {
+        let nodes = placements.iter().map(|placement| placement.node);
         let generations = nodes.map(|node| self.reports.last.get(&node).map_or(Generation(0), |seen| seen.generation));
         generations.min().unwrap_or(Generation(self.state.index().0))
     }
 
     /// Whether every worker with instances of the app routes to the serving revision and no longer serves an earlier
     /// one. Silent workers are skipped; those that have not reported yet are not.
-    fn is_routed(&self, record: &AppRecord) -> bool {
+    fn is_routed(&self, record: &AppRecord, placements: &[&Placement]) -> bool {
         let Some(serving) = record.serving else { return false };
-        let placements = self.state.placements_of(&record.id);
-        let mut speaking = placements.filter(|placement| self.reports.node_state(placement.node, self.now) != NodeState::Silent);
+        let mut speaking = placements.iter().filter(|placement| self.reports.node_state(placement.node, self.now) != NodeState::Silent);
         speaking.all(|placement| {
             let seen = self.reports.last.get(&placement.node).filter(|seen| seen.generation.0 >= record.serving_since.0);
             let is_current = placement.revision >= serving || record.is_standby(placement);
@@ -200,58 +201,9 @@ impl StateView {
         routes(app).into_iter().map(url).collect()
     }
 
-    pub fn instance(&self, placement: &Placement) -> InstanceView {
-        let node = self.state.node(placement.node);
-        let state = self.reports.node_state(placement.node, self.now);
-        let silent = state == NodeState::Silent;
-        let live = self.live_phase(placement);
-        let (mut phase, code, mut message) = phase(placement, live, state);
-        let mut cause = (phase == InstancePhase::Unknown).then_some(if silent { UnknownCause::SilentNode } else { UnknownCause::NoReport });
-        if phase == InstancePhase::Ready && self.is_quiet(placement.node) {
-            (phase, cause, message) = (InstancePhase::Unknown, Some(UnknownCause::QuietNode), QUIET_NODE_MESSAGE.to_owned());
-        }
-        let compiling = match live {
-            Some(Phase::Compiling { since: Some(since), bytes }) if !silent => Some(CompilingView { since: *since, bytes: *bytes }),
-            _ => None,
-        };
-        InstanceView {
-            instance: placement.instance.clone(),
-            revision: placement.revision,
-            placement: placement.id,
-            node: node.map(|node| node.name.clone()).unwrap_or_default(),
-            wanted: if placement.should_run() { Wanted::Run } else { Wanted::Stop },
-            phase,
-            since: placement.at.into(),
-            code,
-            message: if message.is_empty() { placement.stopping.clone().unwrap_or_default() } else { message },
-            placed: self.placement_reason(placement),
-            compiling,
-            cause,
-        }
-    }
-
     /// Whether `node` is quiet and not yet silent.
     fn is_quiet(&self, node: NodeId) -> bool {
         self.observed.quiet.contains(&node) && self.reports.node_state(node, self.now) == NodeState::Ready
-    }
-
-    /// Why the scheduler chose this node.
-    fn placement_reason(&self, placement: &Placement) -> String {
-        let component = &placement.instance.component;
-        let size = self.state.app(&component.app).and_then(|app| app.scaled_replicas(component.component.as_str()));
-        let same =
-            |other: &&Placement| other.should_run() && other.revision == placement.revision && other.instance.component == *component;
-        let here = size.map_or(1, |_| self.state.placements_on(placement.node).filter(same).count());
-        if let Some(revision) = self.state.revision(&component.app, placement.revision).filter(|_| placement.should_run()) {
-            placement::reason(
-                revision.frozen.placement(&component.component),
-                size,
-                self.state.worker_count(),
-                u32::try_from(here).unwrap_or(u32::MAX),
-            )
-        } else {
-            String::new()
-        }
     }
 
     pub fn node(&self, node: &NodeRecord) -> NodeView {
@@ -350,33 +302,6 @@ pub fn event(event: &Event) -> EventView {
         kind: event.kind.as_str().to_owned(),
         object: event.object.clone(),
         message: event.message.clone(),
-    }
-}
-
-/// The phase of a placement. The worker's report wins. Without one, a recorded phase may be outdated, except a failure.
-fn phase(placement: &Placement, live: Option<&Phase>, node: NodeState) -> (InstancePhase, Option<String>, String) {
-    let plain = |phase| (phase, None, String::new());
-    let unknown = |why: &str| (InstancePhase::Unknown, None, why.to_owned());
-    match (live, &placement.phase) {
-        _ if node == NodeState::Silent && placement.stopping.as_ref().is_some_and(|why| why.ends_with(scheduler::rollout::REPLACED)) => {
-            unknown(REPLACED_MESSAGE)
-        }
-        _ if node == NodeState::Silent => unknown(SILENT_NODE_MESSAGE),
-        (None, PlacementPhase::Preparing | PlacementPhase::Ready | PlacementPhase::Draining) if node == NodeState::Unknown => {
-            unknown(NO_REPORT_MESSAGE)
-        }
-        (Some(Phase::Failed { code, message }), _) | (None, PlacementPhase::Failed { code, message }) => {
-            (InstancePhase::Failed, Some(code.clone()), message.clone())
-        }
-        // The worker reports, but not this placement: it has restarted.
-        (Some(Phase::Assigned), _) | (None, PlacementPhase::Preparing | PlacementPhase::Ready) => plain(InstancePhase::Assigned),
-        (Some(Phase::Fetching), _) => plain(InstancePhase::Fetching),
-        (Some(Phase::Compiling { .. }), _) => plain(InstancePhase::Compiling),
-        (Some(Phase::Starting), _) => plain(InstancePhase::Starting),
-        (Some(Phase::Waiting { message }), _) => (InstancePhase::Starting, None, message.clone()),
-        (Some(Phase::Ready), _) => plain(InstancePhase::Ready),
-        (Some(Phase::Draining), _) | (None, PlacementPhase::Draining) => plain(InstancePhase::Draining),
-        (Some(Phase::Stopped), _) | (None, PlacementPhase::Stopped) => plain(InstancePhase::Stopped),
     }
 }
 
@@ -488,25 +413,8 @@ fn conditions(record: &AppRecord, rollout: &RolloutView, instances: &[InstanceVi
 
 #[cfg(test)]
 mod tests {
-    use model::id::{Index, PlacementId, RevisionNumber};
-
     use super::*;
     use crate::views::fixture;
-
-    fn placed(recorded: PlacementPhase) -> Placement {
-        Placement {
-            id: PlacementId(1),
-            instance: "hello/web.1".parse().expect("an instance"),
-            revision: RevisionNumber(1),
-            node: NodeId(1),
-            decided_at_index: Index(1),
-            memory_bytes: 0,
-            at: Timestamp(1),
-            stopping: None,
-            phase: recorded,
-            since: Timestamp(1),
-        }
-    }
 
     #[test]
     fn lists_own_url_first() {
@@ -534,34 +442,5 @@ mod tests {
         let ready = InstanceView { phase: InstancePhase::Ready, ..view.instance(placement) };
         let found = components(record, &app, &[ready.clone(), ready], |_| 1);
         assert_eq!((found[0].ready, found[0].wanted), (1, 1));
-    }
-
-    #[test]
-    fn says_that_an_instance_on_a_silent_node_was_replaced() {
-        let message = |stopping: Option<&str>| {
-            phase(&Placement { stopping: stopping.map(str::to_owned), ..placed(PlacementPhase::Ready) }, None, NodeState::Silent).2
-        };
-        assert_eq!(message(Some("its node does not report, and other instances replaced it")), REPLACED_MESSAGE);
-        assert_eq!(message(Some("`web` is scaled to 0")), SILENT_NODE_MESSAGE);
-        assert_eq!(message(None), SILENT_NODE_MESSAGE);
-    }
-
-    /// A recorded `Ready` is shown only if the node still reports it.
-    #[test]
-    fn instance_phase_follows_latest_report() {
-        let failed = || PlacementPhase::Failed { code: "E0303".into(), message: "no".into() };
-        let check = |node: NodeState, live: Option<Phase>, recorded: PlacementPhase, expected: InstancePhase| {
-            let (found, ..) = phase(&placed(recorded.clone()), live.as_ref(), node);
-            assert_eq!(found, expected, "{node:?} {live:?} {recorded:?}");
-        };
-        check(NodeState::Ready, Some(Phase::Ready), PlacementPhase::Preparing, InstancePhase::Ready);
-        check(NodeState::Ready, Some(Phase::Fetching), PlacementPhase::Ready, InstancePhase::Fetching);
-        check(NodeState::Ready, None, PlacementPhase::Ready, InstancePhase::Assigned);
-        check(NodeState::Ready, None, PlacementPhase::Stopped, InstancePhase::Stopped);
-        check(NodeState::Unknown, None, PlacementPhase::Ready, InstancePhase::Unknown);
-        check(NodeState::Unknown, None, PlacementPhase::Preparing, InstancePhase::Unknown);
-        check(NodeState::Unknown, None, failed(), InstancePhase::Failed);
-        check(NodeState::Silent, Some(Phase::Ready), PlacementPhase::Ready, InstancePhase::Unknown);
-        check(NodeState::Silent, None, failed(), InstancePhase::Unknown);
     }
 }

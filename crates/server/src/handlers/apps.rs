@@ -14,6 +14,7 @@ use control::admission::{
     route_certificates::CertificateChecker,
     scaling,
 };
+use control::views::state_view::summarize;
 use model::id::{AppId, Name, Timestamp};
 use serde::Deserialize;
 use state::{
@@ -28,7 +29,7 @@ use crate::{
     clock,
     context::ServerContext,
     extract::{AppPath, Json, JsonResponse, Query},
-    limits::{APPS_PER_PAGE_MAX, PAGE_BYTES},
+    limits::{APPS_PER_PAGE_MAX, PAGE_BYTES, PAGE_INSTANCES, SUMMARIES_PER_PAGE_MAX},
     stores::subscribing,
     streams::{self, NextLines},
 };
@@ -52,6 +53,9 @@ pub(crate) struct Page {
     /// Only apps after this one, in order of namespace and name: the `next` of the previous page.
     #[schema(value_type = Option<String>)]
     pub(crate) after: Option<AppId>,
+    /// Leave out the instances that are ready and serve the desired revision; `status.omittedInstances` counts them.
+    #[serde(default)]
+    pub(crate) summary: bool,
 }
 
 /// The user of a change.
@@ -83,17 +87,24 @@ fn page_of(context: &ServerContext, caller: &Caller, page: Page, of_jobs: bool) 
     let namespace = principal::listed_namespace(&caller.principal, page.namespace)?;
     let state_view = context.state_view();
     let mut items = Vec::new();
-    let mut bytes = 0;
+    let (mut bytes, mut instances) = (0, 0);
     let mut next = None;
     let mut last = None;
-    let after = |record: &&AppRecord| page.after.as_ref().is_none_or(|after| record.id > *after);
+    let items_max = if page.summary { SUMMARIES_PER_PAGE_MAX } else { APPS_PER_PAGE_MAX };
+    let view = state_view.app_viewer();
     let within = |record: &&AppRecord| namespace.as_ref().is_none_or(|namespace| record.id.namespace == *namespace);
-    for record in state_view.state.apps().filter(after).filter(within).filter(|record| state_view.state.is_job(record) == of_jobs) {
-        if items.len() >= APPS_PER_PAGE_MAX || bytes >= PAGE_BYTES {
+    for record in state_view.state.apps_after(page.after).filter(within).filter(|record| state_view.state.is_job(record) == of_jobs) {
+        if items.len() >= items_max || bytes >= PAGE_BYTES || instances >= PAGE_INSTANCES {
             next = last;
             break;
         }
-        items.extend(state_view.app(&record.id));
+        if let Some(mut app) = view(record) {
+            if page.summary {
+                summarize(&mut app.status);
+            }
+            instances += app.status.instances.len();
+            items.push(app);
+        }
         bytes += state_view.state.revision(&record.id, record.wanted).map_or(0, |revision| revision.frozen.canonical.len());
         last = Some(record.id.clone());
     }

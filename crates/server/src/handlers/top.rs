@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use api::{
     mesh::{FIGURES_PATH, WorkerFigures},
-    v1::{NodeUsage, ProcessUsage, TopKind, TopQuery, TopView, WorkerUsage},
+    v1::{Coverage, NodeUsage, ProcessUsage, TopKind, TopQuery, TopView, WorkerUsage},
 };
 use axum::{Extension, extract::State, http::Method};
 use control::admission::{caller::Caller, principal};
@@ -24,6 +24,7 @@ use crate::{
     listener::request_source::RequestSource,
     peers::Lane,
     worker_client::WorkerNode,
+    worker_selection::{Scope, SelectedWorkers},
 };
 
 /// Requests the process usage of another server. Releases that answer with all nodes include their own.
@@ -39,25 +40,29 @@ pub(crate) async fn top(
         return Err(principal::cluster_scope_denied(&caller.principal, "the load of a node", help).into());
     }
     let parameters = TopQuery { namespace: principal::listed_namespace(&caller.principal, parameters.namespace)?, ..parameters };
-    let mut view = TopView { at: clock::now().into(), nodes: Vec::new(), components: Vec::new(), instances: Vec::new() };
+    if let Some(app) = &parameters.app {
+        principal::check_namespace(&caller.principal, &app.namespace)?;
+    }
+    let mut view = TopView { at: clock::now().into(), nodes: Vec::new(), components: Vec::new(), instances: Vec::new(), coverage: None };
     match parameters.kind {
         // Another hop would loop.
         TopKind::Nodes if source == RequestSource::Server => view.nodes = local_usage(&context),
-        TopKind::Nodes => view.nodes = node_usages(&context, &caller).await,
-        TopKind::Apps => {
-            for figures in query_workers(&context, &with_namespace("components=true", &parameters)).await? {
-                view.at = view.at.max(figures.at);
-                view.components.extend(figures.components);
-            }
-        }
-        TopKind::Instances => {
-            for figures in query_workers(&context, &with_namespace("instances=true", &parameters)).await? {
-                view.at = view.at.max(figures.at);
-                view.instances.extend(figures.instances);
-            }
-        }
+        TopKind::Nodes => (view.nodes, view.coverage) = node_usages(&context, &caller, &select_workers(&context, &parameters)?).await,
+        TopKind::Apps => add_figures(&context, &parameters, "components=true", &mut view).await?,
+        TopKind::Instances => add_figures(&context, &parameters, "instances=true", &mut view).await?,
     }
+    parameters.filter(&mut view);
     Ok(JsonResponse(view))
+}
+
+fn select_workers(context: &ServerContext, parameters: &TopQuery) -> Result<SelectedWorkers, ApiError> {
+    let scope = match (&parameters.node, &parameters.app) {
+        (Some(node), _) => return SelectedWorkers::named(context, &context.state(), node),
+        _ if parameters.all_nodes => Scope::All,
+        (None, Some(app)) => Scope::App(app),
+        (None, None) => Scope::Busiest(parameters.namespace.as_ref()),
+    };
+    Ok(SelectedWorkers::new(context, &context.state(), scope))
 }
 
 fn with_namespace(what: &str, parameters: &TopQuery) -> String {
@@ -70,18 +75,26 @@ async fn query_worker(context: &ServerContext, worker: &WorkerNode, query: &str)
         .map_err(|error| ApiError::new(Code::E0407, format!("cannot parse the usage of the worker: {error}"), ""))
 }
 
-/// Queries all workers and returns the answers that arrive.
+/// Queries the workers for `what` and adds the answers that arrive to `view`.
 ///
 /// # Errors
 /// No worker answered.
-async fn query_workers(context: &ServerContext, query: &str) -> Result<Vec<WorkerFigures>, ApiError> {
-    let workers = context.worker_client.workers(&context.state());
-    let answers = join_all(workers.iter().map(|worker| query_worker(context, worker, query))).await;
-    let (figures, mut errors): (Vec<_>, Vec<_>) = answers.into_iter().partition(Result::is_ok);
-    match errors.pop() {
-        Some(Err(error)) if figures.is_empty() => Err(error),
-        _ => Ok(figures.into_iter().flatten().collect()),
+async fn add_figures(context: &ServerContext, parameters: &TopQuery, what: &str, view: &mut TopView) -> Result<(), ApiError> {
+    let (selected, query) = (select_workers(context, parameters)?, with_namespace(what, parameters));
+    let answers = selected.ask(WORKER_ANSWER_MAX, |worker| query_worker(context, worker, &query)).await;
+    view.coverage = selected.coverage(answers.iter().map(|answer| matches!(answer, Some(Ok(_)))));
+    let (figures, mut errors): (Vec<_>, Vec<_>) = answers.into_iter().flatten().partition(Result::is_ok);
+    if let (true, Some(Err(error))) = (figures.is_empty(), errors.pop()) {
+        return Err(error);
     }
+    for figures in figures.into_iter().flatten() {
+        view.at = view.at.max(figures.at);
+        match parameters.kind {
+            TopKind::Instances => view.instances.extend(figures.instances),
+            _ => view.components.extend(figures.components),
+        }
+    }
+    Ok(())
 }
 
 /// The processes of one node, as far as they are known.
@@ -126,15 +139,16 @@ fn local_usage(context: &ServerContext) -> Vec<NodeUsage> {
 }
 
 /// The usage of all nodes. Nodes without an answer are included with the known values: users look when something is wrong.
-async fn node_usages(context: &ServerContext, caller: &Caller) -> Vec<NodeUsage> {
+async fn node_usages(context: &ServerContext, caller: &Caller, selected: &SelectedWorkers) -> (Vec<NodeUsage>, Option<Coverage>) {
     let state = context.state();
     let here = Processes::local(context);
-    let workers = context.worker_client.workers(&state);
-    let serving = join_all(workers.iter().map(|worker| async { (worker.id, query_worker(context, worker, "").await.ok()) }));
+    let serving = selected.ask(WORKER_ANSWER_MAX, |worker| query_worker(context, worker, ""));
     let others = state.servers().filter(|server| server.id != context.replica.node);
     let processes = join_all(others.map(|server| async { (server.id, Processes::fetch(context, caller, server).await) }));
     let (serving, processes) = join(serving, processes).await;
-    let mut serving: BTreeMap<_, _> = serving.into_iter().collect();
+    let coverage = selected.coverage(serving.iter().map(|answer| matches!(answer, Some(Ok(_)))));
+    let mut serving: BTreeMap<_, _> =
+        selected.workers.iter().zip(serving).map(|(worker, answer)| (worker.id, answer.and_then(Result::ok))).collect();
     let mut processes: BTreeMap<_, _> = processes.into_iter().collect();
     processes.insert(context.replica.node, here);
     let state_view = context.state_view();
@@ -145,7 +159,7 @@ async fn node_usages(context: &ServerContext, caller: &Caller) -> Vec<NodeUsage>
         processes.worker = processes.worker.or_else(|| figures.as_ref()?.process);
         node_usage(&state_view, node, processes, figures.map(|figures| figures.worker))
     };
-    state_view.state.nodes().map(usage_of).collect()
+    (state_view.state.nodes().map(usage_of).collect(), coverage)
 }
 
 fn node_usage(state_view: &StateView, node: &NodeRecord, processes: Processes, serving: Option<WorkerUsage>) -> NodeUsage {
@@ -179,7 +193,7 @@ mod tests {
         context.peers.update_members(&context.state());
         let principal = Principal { name: "ann".into(), role: ApiRole::Viewer, namespace: None };
         let caller = Caller { principal, by_token: false, token: None, source_address: String::new(), idempotency_key: None };
-        let all = node_usages(&context, &caller).await;
+        let (all, _) = node_usages(&context, &caller, &SelectedWorkers::new(&context, &context.state(), Scope::All)).await;
         let known: Vec<_> = all.iter().map(|usage| (usage.node.as_str(), usage.control_plane.is_some())).collect();
         assert_eq!(known, [("one", true), ("two", false)]);
         let own = local_usage(&context);

@@ -10,7 +10,6 @@ use api::{
 };
 use axum::{Extension, extract::State};
 use control::admission::{caller::Caller, principal};
-use futures_util::future::join_all;
 use model::id::{AppId, ComponentId, Timestamp};
 use tokio::time::timeout;
 
@@ -21,6 +20,7 @@ use crate::{
     extract::{JsonResponse, Query},
     limits::TRAFFIC_ANSWER_MAX,
     worker_client::WorkerNode,
+    worker_selection::{Scope, SelectedWorkers},
 };
 
 pub(crate) async fn traffic(
@@ -34,13 +34,15 @@ pub(crate) async fn traffic(
         principal::check_namespace(&caller.principal, &app.namespace)?;
         state.app(app).ok_or_else(|| ApiError::not_found(&format!("app `{app}`")))?;
     }
+    let selected = SelectedWorkers::new(&context, &state, query.app.as_ref().map_or(Scope::Busiest(query.namespace.as_ref()), Scope::App));
     let query = client::append("", &query);
-    let workers = context.worker_client.workers(&state);
-    let answers = join_all(workers.iter().map(|worker| query_worker(&context, worker, query.trim_start_matches('?')))).await;
+    let answers = selected.ask(TRAFFIC_ANSWER_MAX, |worker| query_worker(&context, worker, query.trim_start_matches('?'))).await;
+    let answers: Vec<_> = answers.into_iter().map(Option::flatten).collect();
+    let coverage = selected.coverage(answers.iter().map(Option::is_some));
     let missing_nodes =
-        workers.iter().zip(&answers).filter(|(_, answer)| answer.is_none()).map(|(worker, _)| worker.name.clone()).collect();
+        selected.workers.iter().zip(&answers).filter(|(_, answer)| answer.is_none()).map(|(worker, _)| worker.name.clone()).collect();
     let components = sum(answers.into_iter().flatten().flatten(), |app| state.app(app).map(|record| record.created_at));
-    Ok(JsonResponse(TrafficView { at: clock::now().into(), interval_ms: TrafficInterval::LENGTH_MS, components, missing_nodes }))
+    Ok(JsonResponse(TrafficView { at: clock::now().into(), interval_ms: TrafficInterval::LENGTH_MS, components, missing_nodes, coverage }))
 }
 
 /// `None` if the worker does not answer in time, or does not know the path.

@@ -4,18 +4,19 @@ use std::{sync::Arc, time::Duration};
 
 use api::{
     mesh::{LOGS_PATH, WHY_PATH},
-    v1::{LogEntry, WhyAnswer, WhyQuery, WhyState},
+    v1::{Coverage, LogEntry, WhyAnswer, WhyQuery, WhyState, WhyStep},
 };
 use axum::{
     Extension,
     extract::{RawQuery, State},
 };
+use bytes::Bytes;
 use control::admission::{caller::Caller, principal};
 use control::views::{
+    state_view::StateView,
     triggers,
     why::{self, WhySubject, data::UsedData, edge, links},
 };
-use futures_util::future::join_all;
 use model::{
     Code,
     id::{Name, NodeId},
@@ -27,8 +28,9 @@ use crate::{
     clock,
     context::ServerContext,
     extract::{JsonResponse, Query},
-    limits::{HOST_LOOKUP_MAX, RECENT_REQUESTS_WAIT_MAX, STORAGE_BARRIER_MAX, WORKER_ANSWER_MAX},
+    limits::{ABSENT_NAMED_MAX, HOST_LOOKUP_MAX, RECENT_REQUESTS_WAIT_MAX, STORAGE_BARRIER_MAX, WORKER_ANSWER_MAX},
     worker_client::WorkerNode,
+    worker_selection::{Scope, SelectedWorkers},
 };
 
 pub(crate) async fn why(
@@ -51,41 +53,47 @@ pub(crate) async fn why(
             for step in answer.steps.iter_mut().filter(|step| step.name == "endpoints") {
                 step.text = with_node_names(&step.text, |node| context.peers.name(node.0));
             }
+            let state_view = context.state_view();
             if let Some(component) = answer.component.clone() {
-                edge::add_older_nodes(&mut answer, &context.state_view(), &component.app);
-                add_observations(&context, &mut answer, &component.into()).await;
+                edge::add_older_nodes(&mut answer, &state_view, &component.app);
+                add_observations(&context, &state_view, &mut answer, &component.into()).await;
             }
-            add_issuer(&context, &mut answer, url).await;
+            add_issuer(&context, &state_view, &mut answer, url).await;
             // A route may use a host of this form.
             let is_routed = answer.steps.iter().any(|step| step.name == "host" && step.state == WhyState::Passes);
             if let (false, Some(link)) = (is_routed, links::link_name(url)) {
                 let namespace = parameters.namespace.clone().unwrap_or_else(Name::default_namespace);
-                answer = links::of_link(&context.state_view(), url, &link, &namespace);
+                answer = links::of_link(&state_view, url, &link, &namespace);
             }
             Ok(JsonResponse(answer))
         }
         (None, Some(subject), None) => {
             let may = |namespace: &Name| principal::check_namespace(&caller.principal, namespace);
-            let (mut answer, subject) = why::of_app(&context.state_view(), subject, may)?;
-            edge::add_older_nodes(&mut answer, &context.state_view(), &subject.app);
+            let state_view = context.state_view();
+            let (mut answer, subject) = why::of_app(&state_view, subject, may)?;
+            edge::add_older_nodes(&mut answer, &state_view, &subject.app);
             triggers::explain(&mut answer, &context.state(), &subject, clock::now());
-            add_observations(&context, &mut answer, &subject).await;
+            add_observations(&context, &state_view, &mut answer, &subject).await;
             Ok(JsonResponse(answer))
         }
         (None, None, Some(request)) => {
-            let entries = query_logs(&context, &why::log_query(request)?, 2 * WORKER_ANSWER_MAX).await;
-            Ok(JsonResponse(why::of_request(request, &entries)))
+            let (entries, coverage) = query_logs(&context, Scope::All, &why::log_query(request)?, 2 * WORKER_ANSWER_MAX).await;
+            let mut answer = why::of_request(request, &entries);
+            if let Some(coverage) = coverage {
+                add_coverage(&mut answer, &coverage, format!("`shoal logs --request {request} --access --node NAME` asks another node"));
+            }
+            Ok(JsonResponse(answer))
         }
         _ => Err(ApiError::new(Code::E0408, "ask about exactly one of `url`, `app` and `request`", "")),
     }
 }
 
 /// Adds the orders of the certificate for the host of `url`, and after a failed one where that host leads.
-async fn add_issuer(context: &ServerContext, answer: &mut WhyAnswer, url: &str) {
+async fn add_issuer(context: &ServerContext, state_view: &StateView, answer: &mut WhyAnswer, url: &str) {
     let authority = url.split_once("://").map_or(url, |(_, rest)| rest).split(['/', '?', ':']).next().unwrap_or_default();
     let host = authority.trim_end_matches('.').to_ascii_lowercase();
     let obstacle = (!context.settings.orders_certificates).then_some("`shoal dev` orders no certificates");
-    if !edge::add_issuer(answer, &context.state_view(), &host, obstacle) {
+    if !edge::add_issuer(answer, state_view, &host, obstacle) {
         return;
     }
     let found = timeout(HOST_LOOKUP_MAX, tokio::net::lookup_host((host.as_str(), 80))).await;
@@ -107,35 +115,50 @@ fn with_node_names(text: &str, name: impl Fn(NodeId) -> String) -> String {
 }
 
 /// Adds to `answer` the results of the latest requests, from the logs of the workers, and the state of the Stores and Queues in use.
-async fn add_observations(context: &ServerContext, answer: &mut WhyAnswer, subject: &WhySubject) {
-    let serving = context.state().app(&subject.app).and_then(|record| record.serving);
+async fn add_observations(context: &ServerContext, state_view: &StateView, answer: &mut WhyAnswer, subject: &WhySubject) {
+    let serving = state_view.state.app(&subject.app).and_then(|record| record.serving);
     let Some(serving) = serving else { return };
-    why::capacity::add_waiting_requests(answer, &context.state_view(), subject, &context.loads.reports.current(clock::now()).totals);
-    why::recent_requests::add_failed_requests(
-        answer,
-        subject,
-        serving,
-        &query_logs(context, &subject.log_query(), RECENT_REQUESTS_WAIT_MAX).await,
-    );
-    let Some(used) = UsedData::of(&context.state_view(), subject) else { return };
+    let load = context.loads.reports.current_of(|app| *app == subject.app, clock::now());
+    why::capacity::add_waiting_requests(answer, state_view, subject, &load.totals);
+    let (entries, coverage) = query_logs(context, Scope::App(&subject.app), &subject.log_query(), RECENT_REQUESTS_WAIT_MAX).await;
+    why::recent_requests::add_failed_requests(answer, subject, serving, &entries);
+    if let Some(coverage) = coverage {
+        let (name, within) = (&subject.app.name, subject.app.namespace.within());
+        add_coverage(answer, &coverage, format!("`shoal logs {name}{within} --status 5xx --all-nodes` lists the failed requests of all"));
+    }
+    let Some(used) = UsedData::of(state_view, subject) else { return };
     let stored = context.stores.member.current_within(STORAGE_BARRIER_MAX).await.map(|consensus| consensus.state());
     used.explain(answer, &context.state(), stored.as_ref().map(|stored| &stored.0).map_err(ToString::to_string), clock::now());
 }
 
-/// Queries the logs of all workers that answer within `patience`: any gateway may have received the request.
-async fn query_logs(context: &ServerContext, query: &str, patience: Duration) -> Vec<LogEntry> {
-    let workers = context.worker_client.workers(&context.state());
-    let answers = join_all(workers.iter().map(|worker| timeout(patience, context.worker_client.read(worker, LOGS_PATH, query)))).await;
-    let lines = answers.iter().flatten().flatten().flat_map(|lines| lines.split(|byte| *byte == b'\n'));
-    let silent = workers.iter().zip(&answers).filter(|(_, answer)| !matches!(answer, Ok(Ok(_))));
+/// Says that requests may have failed at the gateways of other nodes.
+fn add_coverage(answer: &mut WhyAnswer, coverage: &Coverage, help: String) {
+    let text = format!("only the requests through {coverage} were checked");
+    answer.verdict.push_str(&format!("; {text}"));
+    answer.steps.push(WhyStep { name: "coverage".to_owned(), state: WhyState::Warns, text, code: None, help: Some(help) });
+}
+
+/// Queries the logs of the workers that answer within `patience`: any gateway may have received the request.
+async fn query_logs(context: &ServerContext, scope: Scope<'_>, query: &str, patience: Duration) -> (Vec<LogEntry>, Option<Coverage>) {
+    let selected = SelectedWorkers::new(context, &context.state(), scope);
+    let answers = selected.ask(patience, |worker| read_log(context, worker, query, patience)).await;
+    let answers: Vec<_> = answers.into_iter().map(Option::flatten).collect();
+    let coverage = selected.coverage(answers.iter().map(Option::is_some));
+    let lines = answers.iter().flatten().flat_map(|lines| lines.split(|byte| *byte == b'\n'));
+    let named = if selected.is_large() { ABSENT_NAMED_MAX } else { usize::MAX };
+    let silent = selected.workers.iter().zip(&answers).filter(|(_, answer)| answer.is_none()).take(named);
     let absent = silent.map(|(worker, _)| LogEntry::Absent { node: worker.name.clone(), reason: "its worker does not answer".to_owned() });
-    lines.filter_map(|line| serde_json::from_slice(line).ok()).chain(absent).collect()
+    (lines.filter_map(|line| serde_json::from_slice(line).ok()).chain(absent).collect(), coverage)
+}
+
+async fn read_log(context: &ServerContext, worker: &WorkerNode, query: &str, patience: Duration) -> Option<Bytes> {
+    timeout(patience, context.worker_client.read(worker, LOGS_PATH, query)).await.ok()?.ok()
 }
 
 /// The worker whose gateway is asked about a URL, preferably the local one. All gateways have the same routes.
 fn gateway_worker(context: &ServerContext) -> Result<WorkerNode, ApiError> {
-    let workers = context.worker_client.workers(&context.state());
-    workers.into_iter().next().ok_or_else(|| ApiError::new(Code::E0402, "no node of the cluster has a gateway", "join a worker"))
+    let nearest = context.worker_client.nearest(&context.state());
+    nearest.ok_or_else(|| ApiError::new(Code::E0402, "no node of the cluster has a gateway", "join a worker"))
 }
 
 #[cfg(test)]

@@ -55,7 +55,7 @@ pub async fn run(args: DrainArgs, session: &Session) -> Outcome {
         all_drained || nodes.iter().any(|node| node.state == NodeState::Ready && node.availability == NodeAvailability::Active);
     let mut shown = None;
     loop {
-        let all = client.instances(None).await?.items;
+        let all = client.instances_on(name).await?;
         let left = instances_on(name, &all);
         if left.is_empty() {
             session.terminal.print(format!("node/{name} runs no instances"));
@@ -68,13 +68,14 @@ pub async fn run(args: DrainArgs, session: &Session) -> Outcome {
             let message = format!("no other node can take the instances of {name}: they keep running there");
             return Err(Failure::new(Exit::CannotPlace, message, "start another node, or uncordon one"));
         }
-        let reason = first_pending_reason(&left, session).await?.or_else(|| unready_replacement(&left, &all));
+        let reason = first_pending_reason(&left, session).await?;
         let draining: Vec<&InstanceView> = left.iter().copied().filter(|instance| instance.phase == InstancePhase::Draining).collect();
-        // Requests are counted only when something else has changed: that asks every node.
+        // Requests are counted only when something else has changed: that asks the node.
         let progress = Some((left.len(), draining.len(), reason.clone()));
         let is_late = Instant::now() >= deadline;
         if progress != shown || is_late {
-            let reasons: Vec<String> = open_requests(&draining, &usage(&draining, session).await?).into_iter().chain(reason).collect();
+            let reasons: Vec<String> =
+                open_requests(&draining, &usage(name, &draining, session).await?).into_iter().chain(reason).collect();
             let colon = if reasons.is_empty() { "" } else { ": " };
             let status = format!("{} left on {name}{colon}{}", instance_count(left.len()), reasons.join("; "));
             if is_late {
@@ -92,12 +93,12 @@ fn instances_on<'a>(name: &str, all: &'a [InstanceView]) -> Vec<&'a InstanceView
     all.iter().filter(|instance| instance.node == name && instance.phase != InstancePhase::Stopped).collect()
 }
 
-/// The load of all instances, if any is `draining`. It only explains the wait, so a failure to read it ends no drain.
-async fn usage(draining: &[&InstanceView], session: &Session) -> Result<Vec<InstanceUsage>, Failure> {
+/// The load of the instances on `node`, if any is `draining`. It only explains the wait, so a failure to read it ends no drain.
+async fn usage(node: &str, draining: &[&InstanceView], session: &Session) -> Result<Vec<InstanceUsage>, Failure> {
     if draining.is_empty() {
         return Ok(Vec::new());
     }
-    let top = session.client().await?.top(&TopQuery { kind: TopKind::Instances, namespace: None }).await;
+    let top = session.client().await?.top(&TopQuery { node: Some(node.to_owned()), ..TopQuery::new(TopKind::Instances, None) }).await;
     Ok(top.map(|top| top.instances).unwrap_or_default())
 }
 
@@ -135,16 +136,19 @@ fn instance_count(instances: usize) -> String {
     if instances == 1 { "1 instance".to_owned() } else { format!("{instances} instances") }
 }
 
-/// The first reason why an app of `left` has an instance that no other node can start.
+/// The first reason why an app of `left` has an instance that no other node can start, or else a replacement that is not ready.
 async fn first_pending_reason(left: &[&InstanceView], session: &Session) -> Result<Option<String>, Failure> {
     let apps: BTreeSet<AppId> = left.iter().map(|instance| instance.instance.component.app.clone()).collect();
+    let mut instances = Vec::new();
     for app in apps {
         let view = session.client().await?.app(&app).await?;
         if let Some(wait) = view.status.waits.first() {
             return Ok(Some(wait.sentence()));
         }
+        instances.extend(view.status.instances);
     }
-    Ok(None)
+    instances.sort_by(|left, right| (&left.instance, left.revision).cmp(&(&right.instance, right.revision)));
+    Ok(unready_replacement(left, &instances))
 }
 
 #[cfg(test)]

@@ -41,8 +41,7 @@ pub async fn describe(kind: Kind, name: &str, session: &Session, now: Timestamp)
     if !exists {
         return Err(not_found(kind, name));
     }
-    let mut instances = client.instances(None).await?.items;
-    instances.retain(|instance| instance.node == name);
+    let instances = client.instances_on(name).await?;
     let mut events = client.events(&EventQuery::default()).await?.items;
     events.retain(|event| event.object == name);
     events.drain(..events.len().saturating_sub(EVENTS_SHOWN_MAX));
