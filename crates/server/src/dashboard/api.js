@@ -25,11 +25,11 @@ async function read(path, query, signal) {
   return { ...await response.json(), silence: Number(response.headers.get("shoal-silence")) };
 }
 
-async function list(path, signal) {
+async function list(path, signal, query = {}) {
   const items = [];
   let after;
   do {
-    const page = await read(path, { namespace: state.user.namespace, after }, signal);
+    const page = await read(path, { ...query, namespace: state.user.namespace, after }, signal);
     items.push(...page.items);
     after = page.next;
   } while (after);
@@ -43,7 +43,8 @@ async function repeat(signal, step) {
   while (!signal.aborted) {
     const start = performance.now();
     await step();
-    await sleep(Math.min(REFRESH_MS + 2 * (performance.now() - start), 5 * REFRESH_MS));
+    const [factor, max] = isLarge() ? [5, 15] : [2, 5];
+    await sleep(Math.min(REFRESH_MS + factor * (performance.now() - start), max * REFRESH_MS));
   }
 }
 

@@ -7,13 +7,16 @@ let logKey = "", logCount = 0, logTimer = 0;
 async function followLogs(sessionSignal) {
   const query = { follow: true, tail: LINES_MAX, app: state.selected, access: $("access").checked };
   if (!$("checks").checked) query.noHealthChecks = true;
-  const key = JSON.stringify([query, state.nodes.map(node => [node.id, node.workerPid, node.state])]);
+  // Among thousands of nodes some always change.
+  const placed = new Set(isLarge() && state.selected ? state.apps.flatMap(app => app.status.instances.map(({ node }) => node)) : []);
+  const nodes = state.nodes.filter(node => !isLarge() || placed.has(node.name));
+  const key = JSON.stringify([query, nodes.map(node => [node.id, node.workerPid, node.state])]);
   if (key === logKey) return;
   logKey = key;
   logStream.abort();
   logStream = new AbortController();
   const signal = AbortSignal.any([sessionSignal, logStream.signal]);
-  if (state.user.namespace && !state.selected) return resetLogs("Select an app to see its logs.");
+  if ((state.user.namespace || isLarge()) && !state.selected) return resetLogs("Select an app to see its logs.");
   try {
     const response = await request("v1/logs", query, signal);
     resetLogs("No lines yet.");
@@ -46,7 +49,7 @@ function logView(entry) {
     case "line": return line(entry.stream === "host" ? "warn" : "", entry.component, withoutColors(entry.text));
     case "access": return line(entry.status >= 500 ? "bad" : "quiet", entry.component ?? "gateway",
       `${withCode(entry.status, entry.code)} ${entry.method} ${entry.host}${entry.path} ${(entry.durationMicros / 1000).toFixed(1)} ms`);
-    case "absent": return line("bad", entry.node, `its log is missing: ${entry.reason}`);
+    case "absent": return entry.node === "*" ? line("warn", "log", entry.reason) : line("bad", entry.node, `its log is missing: ${entry.reason}`);
     case "dropped": return line("warn", entry.component ?? "log", `${count(entry.lines, "line")} dropped`);
   }
 }

@@ -29,9 +29,10 @@ async function refresh(signal) {
     Object.assign(state, { user, server, paths, events: [] });
     logKey = "";
   }
+  const nodesRead = read("v1/nodes", {}, signal);
   const [view, nodes, cluster] = await Promise.all([
-    state.selected ? readApp(state.selected, signal) : readOverview(signal),
-    read("v1/nodes", {}, signal),
+    state.selected ? readApp(state.selected, signal) : readOverview(nodesRead, signal),
+    nodesRead,
     read("v1/cluster", {}, signal),
   ]);
   signal.throwIfAborted();
@@ -54,8 +55,9 @@ async function refresh(signal) {
 
 const readEvents = async (app, signal) => (await read("v1/events", { app, after: state.events.at(-1)?.sequence }, signal)).items;
 
-async function readOverview(signal) {
-  const [apps, jobs, events] = await Promise.all([list("v1/apps", signal), readJobs(signal), readEvents("", signal)]);
+async function readOverview(nodesRead, signal) {
+  const summary = isLarge(state.nodes.length ? state.nodes : (await nodesRead).items);
+  const [apps, jobs, events] = await Promise.all([list("v1/apps", signal, { summary }), readJobs(signal), readEvents("", signal)]);
   return { apps, jobs, events };
 }
 
@@ -150,7 +152,7 @@ $("cluster").addEventListener("click", event => {
   event.preventDefault();
   visit(target.href);
 });
-$("filter").addEventListener("input", render);
+for (const id of ["filter", "node-filter"]) $(id).addEventListener("input", render);
 for (const id of ["access", "checks"]) $(id).addEventListener("change", () => state.user && followLogs(session.signal));
 $("pause").addEventListener("change", renderLogs);
 document.addEventListener("keydown", ({ key }) => key === "Escape" && state.selected && visit(location.pathname));

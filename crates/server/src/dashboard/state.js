@@ -2,6 +2,8 @@
 
 // Limits of what is drawn. Apps, nodes and instances with a problem are sorted first.
 const ROWS_MAX = 50, DOTS_MAX = 60, PROBLEMS_MAX = 4, LINES_MAX = 200;
+// Above this number of nodes the overview reads summaries of the apps, and no logs.
+const SMALL_CLUSTER_NODES_MAX = 200;
 
 // `selected` is the app of the URL; then `apps` has only that one, or `absence` says why not.
 const emptyView = () => ({
@@ -12,5 +14,6 @@ const emptyView = () => ({
 const emptyState = () => ({ user: null, paths: {}, leader: "", nodes: [], stores: [], queues: [], ...emptyView() });
 let state = emptyState();
 
+const isLarge = (nodes = state.nodes) => nodes.length > SMALL_CLUSTER_NODES_MAX;
 const idOf = ({ namespace, name }) => namespace === "default" ? name : `${namespace}/${name}`;
 const partsOf = id => id.includes("/") ? id.split("/") : ["default", id];

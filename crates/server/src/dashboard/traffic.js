@@ -5,15 +5,18 @@ const CHART_MS = 15 * 60_000;
 const SETTLED_AFTER_MS = 3000;
 
 // The answer of `v1/traffic`, with times as numbers and components by id.
-function parseTraffic({ at, intervalMs, components, missingNodes = [] }) {
+function parseTraffic({ at, intervalMs, components, missingNodes = [], coverage }) {
   const entry = ({ component, intervals }) => [component, intervals.map(one => ({ latency: [], ...one, at: Date.parse(one.at) }))];
-  return { at: Date.parse(at), intervalMs, missingNodes, components: new Map(components.map(entry)) };
+  return { at: Date.parse(at), intervalMs, missingNodes, coverage, components: new Map(components.map(entry)) };
 }
+
+const coverageText = ({ nodes, total }) => `${number(nodes.length)} of ${number(total)}`;
 
 function renderTraffic(app) {
   const missing = state.traffic?.missingNodes ?? [];
+  const partial = state.traffic?.coverage && `Requests of ${coverageText(state.traffic.coverage)} nodes, chosen by instances and load`;
   $("traffic-section").hidden = !app;
-  setText($("traffic-note"), state.trafficNote || (missing.length ? `Without the requests of ${missing.length === 1 ? "node" : "nodes"} ${missing.join(", ")}` : ""));
+  setText($("traffic-note"), state.trafficNote || partial || (missing.length ? `Without the requests of ${missing.length === 1 ? "node" : "nodes"} ${missing.join(", ")}` : ""));
   patch($("traffic"), app ? rows(app.components, componentView, "No components.") : []);
 }
 

@@ -1,5 +1,7 @@
 // The page as a whole: headline, apps, nodes, routes and events.
 
+const NUMERIC_ORDER = new Intl.Collator("en", { numeric: true });
+
 function render() {
   const { user, server, selected } = state;
   if (!state.isLoaded) return;
@@ -9,7 +11,9 @@ function render() {
   const apps = selected ? all : all.filter(app => app.id.includes($("filter").value.trim().toLowerCase()));
   const jobs = state.jobs.map(assessJob);
   const byNode = Map.groupBy([...all, ...jobs].flatMap(instancesOf), instance => instance.node);
-  const nodes = state.nodes.toSorted((a, b) => RANK[nodeTone(a)] - RANK[nodeTone(b)] || a.name.localeCompare(b.name, "en", { numeric: true }));
+  const nodes = state.nodes.filter(node => node.name.includes($("node-filter").value.trim().toLowerCase()) && (!isLarge() || !selected || byNode.has(node.name)));
+  nodes.sort((a, b) => RANK[nodeTone(a)] - RANK[nodeTone(b)] || NUMERIC_ORDER.compare(a.name, b.name));
+  $("node-filter").hidden = !isLarge() && !$("node-filter").value;
   $("cluster").hidden = false;
   $("logout").hidden = !sessionStorage.getItem("token");
   setText($("server"), `${server.version} on ${server.node}`);
@@ -18,7 +22,7 @@ function render() {
   for (const name of ["nodes", "routes", "events", "logs"]) $(`${name}-section`).hidden = Boolean(state.absence);
   patch($("summary"), selected ? appSummaryView(app) : summaryView(all, jobs));
   patch($("apps"), selected ? [] : rows(apps, appView, ...all.length ? ["No app matches."] : ["Deploy one with ", h("code", "", "shoal apply -f app.yaml")]));
-  patch($("nodes"), rows(nodes, node => nodeView(node, byNode.get(node.name) ?? []), "No nodes."));
+  patch($("nodes"), rows(nodes, node => nodeView(node, byNode.get(node.name) ?? []), isLarge() ? "No node matches." : "No nodes."));
   patch($("routes"), rows(apps.flatMap(routesOf), routeView, "No routes."));
   patch($("events"), state.events.length ? state.events.map(eventView).reverse() : [h("li", "empty", "No events.")]);
   renderRelease(app);
@@ -54,7 +58,8 @@ function summaryView(apps, jobs) {
       figure(number(apps.length), apps.length === 1 ? "app" : "apps"),
       readyFigure(apps.flatMap(app => app.components)),
       figure(`${nodes.filter(node => node.state === "ready").length} of ${nodes.length}`, "nodes ready"),
-      leaderFigure()),
+      leaderFigure(),
+      state.traffic?.coverage && figure(coverageText(state.traffic.coverage), "nodes asked for requests and errors")),
   ];
 }
 
@@ -111,7 +116,9 @@ function nodeView(node, instances) {
     h("div", "row", h("h3", "", node.name), node.name === state.leader && h("span", "muted", "leader"), badge("end", label)),
     bar(node.memoryBooked, node.memory),
     h("p", "muted", `${Math.ceil(100 * node.memoryBooked / (node.memory || 1))}% of ${bytes(node.memory)} booked`),
-    h("ul", "", groups.length ? rows(groups, placedView) : h("li", "muted", "No instances")));
+    // Summaries of apps have only the instances that are changing or in trouble.
+    isLarge() && !state.selected ? h("ul", "", h("li", "muted", count(node.instances, "instance")), groups.length > 0 && rows(groups, placedView))
+      : h("ul", "", groups.length ? rows(groups, placedView) : h("li", "muted", "No instances")));
 }
 
 function placedView([component, instances]) {
