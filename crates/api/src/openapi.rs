@@ -182,7 +182,9 @@ fn list(shape: Shape, schemas: &mut Map<String, Value>) -> Value {
     let name = format!("{}List", (shape.name)());
     let version = json!({"type": "integer", "minimum": 0, "description": "The log index of the list."});
     let next = json!({"type": "string", "description": "The value of `after` for the next page. Absent on the last page."});
-    let properties = json!({"resourceVersion": version, "items": {"type": "array", "items": refer(shape, schemas)}, "next": next});
+    let total = json!({"type": "integer", "minimum": 0, "description": "The items of all pages, on the first of several pages of nodes or instances."});
+    let properties =
+        json!({"resourceVersion": version, "total": total, "items": {"type": "array", "items": refer(shape, schemas)}, "next": next});
     let schema = json!({"type": "object", "required": ["resourceVersion", "items"], "properties": properties});
     schemas.entry(name.clone()).or_insert(schema);
     json!({"$ref": format!("#/components/schemas/{name}")})

@@ -4,8 +4,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Workers up to which a cluster keeps the normal pace: a server then takes 700 heartbeats a second, a twentieth of a processor.
-pub const NORMAL_PACE_WORKERS_MAX: usize = 512;
+/// Workers up to which a cluster keeps the normal pace: each of three servers then takes 340 heartbeats a second, a tenth of a processor.
+pub const NORMAL_PACE_WORKERS_MAX: usize = 256;
+
+/// Silence after which a worker pings its server: longer than the pause between slow heartbeats, whose answers show the same.
+pub const SERVER_PING_AFTER: Duration = Duration::from_secs(4);
+
+/// Streams up to which the pause after a broadcast is fixed: writing to all of them takes a few milliseconds.
+const FIXED_PAUSE_STREAMS_MAX: usize = 64;
 
 /// A server offers a pace with its answer to a report. The worker names the one that it keeps in each message, and is judged by that.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -32,12 +38,12 @@ impl Pace {
 
     /// Between two load reports, which are the heartbeat.
     pub const fn heartbeat_every(self) -> Duration {
-        self.millis(250, 1_000)
+        self.millis(250, 3_000)
     }
 
     /// Between two reports without a change.
     pub const fn report_every(self) -> Duration {
-        self.millis(3_000, 12_000)
+        self.millis(3_000, 20_000)
     }
 
     /// From a change to its report. An instance passes several phases meanwhile.
@@ -45,9 +51,9 @@ impl Pace {
         self.millis(0, 25)
     }
 
-    /// Three heartbeats are missing, and the third is a quarter of a second late: instances of the node are replaced elsewhere.
+    /// The next heartbeat is most of a second late: instances of the node are replaced elsewhere.
     pub const fn quiet_after(self) -> Duration {
-        self.millis(1_000, 3_250)
+        self.millis(1_000, 4_000)
     }
 
     /// The same for a worker whose server was lost or has stalled: it must notice that, and connect to another one with all others.
@@ -57,7 +63,7 @@ impl Pace {
 
     /// Three reports are missing.
     pub const fn silent_after(self) -> Duration {
-        self.millis(10_000, 40_000)
+        self.millis(10_000, 65_000)
     }
 
     const fn millis(self, normal: u64, slow: u64) -> Duration {
@@ -68,8 +74,12 @@ impl Pace {
     }
 }
 
-/// How long a server with `streams` collects changes before it sends them to all of them. Writing to one takes about 30 µs, so this keeps
-/// a server that never runs out of changes at a fifth of a processor.
+/// The least time between two changes that a server sends to all of its `streams`. Those in between are sent together.
 pub fn broadcast_window(streams: usize) -> Duration {
     (Duration::from_micros(150) * u32::try_from(streams.min(100_000)).unwrap_or(u32::MAX)).min(Duration::from_millis(250))
+}
+
+/// The longest such time, for a server that is slow to write to all of them.
+pub fn broadcast_pause_max(streams: usize) -> Duration {
+    broadcast_window(streams) * if streams > FIXED_PAUSE_STREAMS_MAX { 8 } else { 1 }
 }

@@ -9,7 +9,9 @@ pub fn of(inspection: &Inspection, component: &Component, name: &Name) -> Vec<Pr
     let at = |field: &str| format!("spec.components.{name}{field}");
     let mut warnings = Vec::new();
     let own = || inspection.imports.iter().filter(|import| !inspection.is_runtime_import(import));
-    if let Some(import) = own().find(|import| host_interfaces::is_key_value(&import.name)).filter(|_| component.links.store.is_empty()) {
+    // The SDKs of Spin import every interface, whatever the app uses.
+    let lacks_bucket = component.links.store.is_empty() && component.spin.is_none();
+    if let Some(import) = own().find(|import| host_interfaces::is_key_value(&import.name)).filter(|_| lacks_bucket) {
         let message = format!("component `{name}` imports `{import}` and has no link to a bucket, so it can open none");
         let help = "under the name that it opens, add   links: {store: {default: {to: STORE, bucket: BUCKET, access: write}}}";
         warnings.push(Problem::new(Code::E0204, message).at(at("")).help(help));

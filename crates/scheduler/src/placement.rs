@@ -86,7 +86,9 @@ pub(crate) struct Candidates<'a> {
     observed: &'a ObservedState,
     workload: Workload<'a>,
     /// An instance only raises the scores of other nodes than its own, so the first entry whose score is unchanged is the best.
-    heap: BinaryHeap<Reverse<Score>>,
+    heap: BinaryHeap<Reverse<(Score, usize)>>,
+    /// The nodes of the heap, by their number there.
+    nodes: Vec<&'a NodeRecord>,
     filter: NodeFilter<'a>,
     spread: Spread<'a>,
     neighbors: Neighbors,
@@ -113,6 +115,7 @@ impl<'a> Candidates<'a> {
             observed,
             workload,
             heap: BinaryHeap::new(),
+            nodes: Vec::new(),
             filter: NodeFilter::new(state, &workload, &capacity.planned),
             spread: Spread::new(&workload, request.staying.iter().filter_map(|placement| state.node(placement.node))),
             neighbors: Neighbors::new(state, &workload, &capacity.planned),
@@ -153,7 +156,7 @@ impl<'a> Candidates<'a> {
         if nodes.len() < size {
             return None;
         }
-        let with_code = state.nodes_running(workload.spec.digest).take(SAMPLED_NODES_MIN).chain(self.replaced.keys().copied());
+        let with_code = state.nodes_running(workload.spec.digest).take(SAMPLED_NODES_MIN / 2).chain(self.replaced.keys().copied());
         nodes.extend(with_code.chain(self.spares.keys().copied()).chain(self.neighbors.nodes()).filter_map(fitting));
         nodes.sort_unstable_by_key(|node| node.id);
         nodes.dedup_by_key(|node| node.id);
@@ -186,11 +189,12 @@ impl<'a> Candidates<'a> {
             let counts: Vec<usize> = roomy.map(|node| self.instances(node.id, capacity)).collect();
             self.crowded_from = Some(counts.iter().min().copied().unwrap_or_default() + tolerance(&counts));
         }
-        self.heap = nodes.into_iter().map(|node| Reverse(self.score(node, capacity))).collect();
+        self.heap = nodes.iter().enumerate().map(|(number, node)| Reverse((self.score(node, capacity), number))).collect();
+        self.nodes = nodes;
     }
 
-    /// The score of the best node when it was last looked at.
-    fn pop(&mut self, capacity: &FreeCapacity) -> Option<Score> {
+    /// The best node, with its score when it was last looked at.
+    fn pop(&mut self, capacity: &FreeCapacity) -> Option<(Score, usize)> {
         if self.heap.is_empty() && std::mem::take(&mut self.is_sampled) {
             let nodes = self.open_nodes();
             self.score_all(nodes, capacity);
@@ -231,11 +235,12 @@ impl<'a> Candidates<'a> {
         capacity: &mut FreeCapacity,
         mut place: impl FnMut(NodeId, &mut FreeCapacity) -> Result<(), CapacityError>,
     ) -> Result<(), PendingCause> {
-        while let Some(score) = self.pop(capacity) {
-            let Some(node) = self.state.node(score.node) else { continue };
-            let now = self.score(node, capacity);
-            if now > score {
-                self.heap.push(Reverse(now));
+        while let Some((score, number)) = self.pop(capacity) {
+            let node = self.nodes[number];
+            // Nothing else changes with an instance on another node.
+            let crowding = self.spread.crowding(node);
+            if crowding > score.crowding {
+                self.heap.push(Reverse((Score { crowding, ..score }, number)));
                 continue;
             }
             // A node that is excluded or without capacity now is so for the rest of this plan, so it leaves the heap.
@@ -248,7 +253,7 @@ impl<'a> Candidates<'a> {
                 Ok(()) => {
                     self.spread.add(node, 1);
                     self.filter.add(node.id);
-                    self.heap.push(Reverse(self.score(node, capacity)));
+                    self.heap.push(Reverse((self.score(node, capacity), number)));
                     return Ok(());
                 }
                 Err(error) => self.note(error),

@@ -1,24 +1,29 @@
 //! The assignment streams of workers. One task follows the state and publishes a table; each stream sends what its worker lacks of it.
 //! `control::views::assignment_table` and `sent_assignment` decide.
 
-use std::{sync::Arc, time::Instant};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, MutexGuard, PoisonError},
+    time::Instant,
+};
 
-use api::{limits::KEEP_ALIVE, node::AssignmentPosition, pace::broadcast_window};
+use api::{node::AssignmentPosition, pace::broadcast_window};
 use axum::{body::Bytes, response::Response};
 use control::views::{
     assignment::AssignmentSources,
-    assignment_table::{AssignmentTable, Snapshot},
+    assignment_table::{AssignmentTable, Audience, Snapshot},
     sent_assignment::SentAssignment,
 };
 use futures_util::{StreamExt, stream};
 use model::id::NodeId;
 use tokio::{
     sync::{Mutex, watch},
-    time::{sleep, timeout, timeout_at},
+    time::{sleep_until, timeout, timeout_at},
 };
 
 use crate::{
-    limits::RECOMPUTE_CHEAP,
+    broadcast::Broadcast,
+    limits::{RECOMPUTE_CHEAP, WORKER_KEEP_ALIVE},
     remote_workers::CountedStream,
     replica::Replica,
     streams::{self, catch_up_max, json_line, pause_after},
@@ -28,6 +33,9 @@ pub(crate) struct AssignmentStreams<S> {
     replica: Replica,
     sources: S,
     table: watch::Sender<Snapshot>,
+    /// Wakes the streams of a node. Waking all for the change of one would cost a third as much as writing to them.
+    news: std::sync::Mutex<BTreeMap<NodeId, watch::Sender<()>>>,
+    broadcast: Broadcast,
     /// Large parts are built one at a time on a blocking thread, so that they delay no heartbeat.
     builds: Arc<Mutex<()>>,
 }
@@ -35,14 +43,21 @@ pub(crate) struct AssignmentStreams<S> {
 struct StreamReader<S> {
     streams: Arc<AssignmentStreams<S>>,
     node: NodeId,
-    table: watch::Receiver<Snapshot>,
+    news: watch::Receiver<()>,
     sent: SentAssignment,
     _counted: Option<CountedStream>,
 }
 
 impl<S: AssignmentSources + Send + Sync + 'static> AssignmentStreams<S> {
     pub(crate) fn new(replica: Replica, sources: S) -> Self {
-        Self { replica, sources, table: watch::Sender::default(), builds: Arc::default() }
+        Self {
+            replica,
+            sources,
+            table: watch::Sender::default(),
+            news: Default::default(),
+            broadcast: Broadcast::default(),
+            builds: Arc::default(),
+        }
     }
 
     /// Updates the table after state changes, until the process stops.
@@ -54,31 +69,51 @@ impl<S: AssignmentSources + Send + Sync + 'static> AssignmentStreams<S> {
             let (streams, state) = (self.clone(), self.replica.state());
             let update = move || {
                 let begin = Instant::now();
-                table.update(&state, &streams.sources);
-                (table, begin.elapsed())
+                let audience = table.update(&state, &streams.sources);
+                (table, audience, begin.elapsed())
             };
-            let took;
-            (table, took) =
+            let (audience, took);
+            (table, audience, took) =
                 if is_expensive { tokio::task::spawn_blocking(update).await.expect("an update does not panic") } else { update() };
             is_expensive = took > RECOMPUTE_CHEAP;
             self.table.send_replace(table.snapshot().clone());
-            // Every stream wakes for every table.
-            let pause = pause_after(took).max(broadcast_window(self.table.receiver_count()));
+            let now = tokio::time::Instant::now();
+            let pause = pause_after(took).max(broadcast_window(self.wake(audience).await));
             if pause > RECOMPUTE_CHEAP {
-                sleep(pause).await;
+                sleep_until(now + pause).await;
             }
         }
     }
 
+    /// Returns the number of nodes that were woken.
+    async fn wake(&self, audience: Audience) -> usize {
+        match audience {
+            Audience::Nodes(nodes) => {
+                let news = self.news();
+                nodes.iter().filter_map(|node| news.get(node)).filter(|news| news.send(()).is_ok()).count()
+            }
+            Audience::All => {
+                let streams = self.news().len();
+                self.broadcast.send(streams, || self.news().retain(|_, news| news.send(()).is_ok())).await;
+                streams
+            }
+        }
+    }
+
+    fn news(&self) -> MutexGuard<'_, BTreeMap<NodeId, watch::Sender<()>>> {
+        self.news.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// The stream for the worker of `node`, which is at `position`.
     pub(crate) fn stream(self: &Arc<Self>, node: NodeId, position: AssignmentPosition, counted: Option<CountedStream>) -> Response {
-        let (sent, table) = (SentAssignment::new(node, position), self.table.subscribe());
-        let mut reader = StreamReader { streams: self.clone(), node, table, sent, _counted: counted };
-        let (index, wait) = (position.since.unwrap_or_default().0, catch_up_max(self.table.receiver_count()));
+        let (sent, mut news) = (SentAssignment::new(node, position), self.news().entry(node).or_default().subscribe());
+        news.mark_changed();
+        let reader = StreamReader { streams: self.clone(), node, news, sent, _counted: counted };
+        let (index, wait) = (position.since.unwrap_or_default().0, catch_up_max(self.news().len()));
+        let mut table = self.table.subscribe();
         let first = stream::once(async move {
             // After this the worker gets an older assignment than its own, and tries another server.
-            let _ = timeout(wait, reader.table.wait_for(|table| table.index().0 >= index)).await;
-            reader.table.mark_changed();
+            let _ = timeout(wait, table.wait_for(|table| table.index().0 >= index)).await;
             stream::unfold(reader, StreamReader::next)
         });
         streams::with_keep_alives(first.flatten().take_until(self.replica.stop.clone().cancelled_owned()))
@@ -89,19 +124,18 @@ impl<S: AssignmentSources + Send + Sync + 'static> StreamReader<S> {
     /// The next line; `None` when the process stops.
     async fn next(mut self) -> Option<(Bytes, Self)> {
         // In place of the empty line that would follow a moment later.
-        let progress_due = tokio::time::Instant::now() + KEEP_ALIVE * 9 / 10;
+        let progress_due = tokio::time::Instant::now() + WORKER_KEEP_ALIVE * 9 / 10;
         loop {
-            if timeout_at(progress_due, self.table.changed()).await.map_or(true, |changed| changed.is_err()) {
-                let line = self.sent.progress().map_or_else(|| b"\n".to_vec(), |part| json_line(&part));
-                return Some((line.into(), self));
-            }
-            // This server may lag, or the node was removed. An empty assignment would stop its instances.
-            if !self.table.borrow().lists(self.node) {
-                continue;
-            }
+            let is_idle = !matches!(timeout_at(progress_due, self.news.changed()).await, Ok(Ok(())));
             let line;
-            (line, self) = if self.sent.has_more_parts() { self.build_in_turn().await? } else { self.build() };
-            if let Some(line) = line {
+            (line, self) = if self.sent.has_more_parts() {
+                self.build_in_turn().await?
+            } else {
+                self.streams.broadcast.note_taken();
+                self.build()
+            };
+            let progress = || is_idle.then(|| self.sent.progress().map_or_else(|| b"\n".to_vec(), |part| json_line(&part)).into());
+            if let Some(line) = line.or_else(progress) {
                 return Some((line, self));
             }
         }
@@ -118,12 +152,14 @@ impl<S: AssignmentSources + Send + Sync + 'static> StreamReader<S> {
     }
 
     fn build(mut self) -> (Option<Bytes>, Self) {
-        let table = self.table.borrow_and_update().clone();
+        self.news.mark_unchanged();
+        let table = self.streams.table.borrow().clone();
         let was_partial = self.sent.has_more_parts();
+        // This server may lag, or the node was removed. An empty assignment would stop its instances.
         let part = table.lists(self.node).then(|| self.sent.next_part(&table, &self.streams.sources)).flatten();
         // The last of several parts is of an older table.
         if part.is_some() && (was_partial || self.sent.has_more_parts()) {
-            self.table.mark_changed();
+            self.news.mark_changed();
         }
         (part.map(|part| json_line(&part).into()), self)
     }

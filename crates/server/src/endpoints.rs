@@ -4,20 +4,20 @@
 use std::{
     collections::VecDeque,
     sync::{Arc, Mutex, PoisonError},
-    time::{Duration, Instant},
+    time::Instant,
 };
 
-use api::pace::broadcast_window;
 use axum::{body::Bytes, response::Response};
 use control::views::{app_cache::AppCache, endpoints::EndpointTable, live_reports::LiveReports};
 use futures_util::stream;
 use model::id::{Index, NodeId};
 use tokio::{
     sync::watch,
-    time::{sleep, timeout},
+    time::{sleep_until, timeout},
 };
 
 use crate::{
+    broadcast::Broadcast,
     limits::{ENDPOINT_BYTES_KEPT_MAX, ENDPOINTS_EVERY},
     metrics::Metrics,
     replica::Replica,
@@ -35,6 +35,7 @@ pub(crate) struct EndpointStreams {
     lines: Mutex<ChangeBuffer>,
     /// Counts updates; wakes the streams.
     updates: watch::Sender<u64>,
+    broadcast: Broadcast,
     /// Of the table.
     index: watch::Sender<Index>,
 }
@@ -99,6 +100,7 @@ impl EndpointStreams {
             table: tokio::sync::Mutex::default(),
             lines: Mutex::default(),
             updates,
+            broadcast: Broadcast::default(),
             index: watch::Sender::default(),
         }
     }
@@ -121,8 +123,11 @@ impl EndpointStreams {
             let begin = Instant::now();
             let has_news = self.refresh().await;
             // Groups the changes of the pause into one line.
-            let window = if has_news { broadcast_window(self.updates.receiver_count()) } else { Duration::ZERO };
-            sleep(pause_after(begin.elapsed()).max(window).max(ENDPOINTS_EVERY)).await;
+            let next = tokio::time::Instant::now() + pause_after(begin.elapsed()).max(ENDPOINTS_EVERY);
+            if has_news {
+                self.broadcast.send(self.updates.receiver_count(), || self.updates.send_modify(|count| *count += 1)).await;
+            }
+            sleep_until(next).await;
         }
     }
 
@@ -141,7 +146,6 @@ impl EndpointStreams {
         if let Some(update) = &update {
             self.metrics.endpoint_changes.inc();
             self.lines().push(json_line(update).into());
-            self.updates.send_modify(|count| *count += 1);
         }
         self.index.send_replace(table.index());
         update.is_some()
@@ -194,6 +198,7 @@ impl StreamReader {
                 () = self.streams.replica.stop.cancelled() => return None,
                 changed = self.updates.changed() => changed.ok()?,
             }
+            self.streams.broadcast.note_taken();
         }
     }
 

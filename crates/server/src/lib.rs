@@ -14,6 +14,7 @@ mod audit;
 mod authentication;
 mod authority;
 mod batch;
+mod broadcast;
 mod certificates;
 mod clock;
 mod consensus_network;

@@ -196,7 +196,7 @@ pub const DISK_FULL_TRANSFER_RETRY: Duration = Duration::from_secs(5);
 /// Until another server has accepted a forwarded report; the next one follows in a few seconds.
 pub const REPORT_SENT_MAX: Duration = Duration::from_secs(3);
 
-/// Concurrent reports to one server. Up to 512 workers report every 3 s, and after each change: at 30 ms per request 10 are enough.
+/// Concurrent reports to one server. Up to 256 workers report every 3 s, and after each change: at 30 ms per request 10 are enough.
 pub const REPORT_SENDERS_MAX: usize = 16;
 
 /// Pause between two messages with reports in a larger cluster. A message costs as much as three reports in it.
@@ -207,6 +207,16 @@ pub const REPORTS_BYTES: usize = 512 << 10;
 
 /// How long a stream waits for this server to reach the index of its worker, which the other server may have applied a moment earlier.
 pub const CATCH_UP_MIN: Duration = Duration::from_millis(100);
+
+/// Interval of empty lines on the idle streams of a worker, which gives up after 35 s. Its heartbeats notice a lost server sooner.
+pub const WORKER_KEEP_ALIVE: Duration = Duration::from_secs(25);
+
+/// Time between two broadcasts as a multiple of what the streams needed to take the last. Writing takes as long again, so each of the two
+/// kinds of streams gets a third of the server at most.
+pub const BROADCAST_PAUSE_FACTOR: u32 = 6;
+
+/// How often a server looks whether they have taken it.
+pub const BROADCAST_CHECK_EVERY: Duration = Duration::from_millis(10);
 
 /// Shortest pause between updates of the endpoint table; the changes in between are sent as one line.
 pub const ENDPOINTS_EVERY: Duration = Duration::from_millis(2);
@@ -251,7 +261,10 @@ pub const INTRODUCTION_RETRY: Duration = Duration::from_secs(1);
 /// Pause between two checks of the members: an election takes longer.
 pub const MEMBERSHIP_CHECK_PAUSE: Duration = Duration::from_millis(20);
 
-/// Shortest interval between two updates of the watermark while the log grows: each one reads all nodes.
+/// The same as a multiple of the time that publishing the members took: it reads all nodes, and thousands may join.
+pub const MEMBERSHIP_PAUSE_FACTOR: u32 = 20;
+
+/// Shortest interval between two updates of the watermark while the log grows.
 pub const WATERMARK_CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// Missing artifacts that a snapshot lists: its header must fit into 64 KiB.

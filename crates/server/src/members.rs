@@ -22,7 +22,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use crate::{
     artifact_replication::ArtifactReplicator,
     clock,
-    limits::{MEMBERSHIP_CHECK_EVERY, MEMBERSHIP_CHECK_PAUSE},
+    limits::{MEMBERSHIP_CHECK_EVERY, MEMBERSHIP_CHECK_PAUSE, MEMBERSHIP_PAUSE_FACTOR},
     metrics::Metrics,
     peers::Peers,
     replica::Replica,
@@ -87,7 +87,9 @@ impl MembershipController {
                 self.metrics.elections.inc();
             }
             let voters: BTreeSet<u64> = membership.borrow().voters.iter().map(|peer| peer.id).collect();
+            let begin = Instant::now();
             self.publish(&mut published, &self.replica.state(), voters);
+            let pause = MEMBERSHIP_CHECK_PAUSE.max((begin.elapsed() * MEMBERSHIP_PAUSE_FACTOR).min(MEMBERSHIP_CHECK_EVERY));
             let leads = leadership.borrow().is_leading();
             if leads {
                 let (group, state) = self.current_group(&refused);
@@ -97,7 +99,7 @@ impl MembershipController {
                 }
             }
             // Groups entries, most of which do not concern nodes.
-            tokio::time::sleep(MEMBERSHIP_CHECK_PAUSE).await;
+            tokio::time::sleep(pause).await;
         }
     }
 

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use api::{limits::KEEP_ALIVE, pace::broadcast_window};
+use api::{limits::KEEP_ALIVE, pace::broadcast_pause_max};
 use axum::{
     body::{Body, Bytes},
     http::{HeaderValue, header},
@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use crate::{
-    limits::{CATCH_UP_MIN, RECOMPUTE_CHEAP, RECOMPUTE_PAUSE_FACTOR, RECOMPUTE_PAUSE_MAX, STREAM_RECHECK_EVERY},
+    limits::{CATCH_UP_MIN, RECOMPUTE_CHEAP, RECOMPUTE_PAUSE_FACTOR, RECOMPUTE_PAUSE_MAX, STREAM_RECHECK_EVERY, WORKER_KEEP_ALIVE},
     listener::token_slots::NDJSON,
     replica::Replica,
 };
@@ -54,10 +54,10 @@ where
     response(LineSource::new(replica, reported, produce).pieces())
 }
 
-/// A response with `pieces`, and with an empty line whenever they pause.
+/// A response for a worker with `pieces`, and with an empty line whenever they pause.
 pub(crate) fn with_keep_alives(pieces: impl Stream<Item = Bytes> + Send + 'static) -> Response {
     response(stream::unfold(pieces.boxed(), |mut pieces| async move {
-        let piece = timeout(KEEP_ALIVE, pieces.next()).await.unwrap_or(Some(Bytes::from_static(b"\n")))?;
+        let piece = timeout(WORKER_KEEP_ALIVE, pieces.next()).await.unwrap_or(Some(Bytes::from_static(b"\n")))?;
         Some((piece, pieces))
     }))
 }
@@ -69,7 +69,7 @@ pub(crate) fn pause_after(took: Duration) -> Duration {
 
 /// How long a server with `streams` may need to publish what another one has published.
 pub(crate) fn catch_up_max(streams: usize) -> Duration {
-    CATCH_UP_MIN + broadcast_window(streams) * 8
+    CATCH_UP_MIN + broadcast_pause_max(streams) * 2
 }
 
 fn response(pieces: impl Stream<Item = Bytes> + Send + 'static) -> Response {

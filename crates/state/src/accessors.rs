@@ -32,6 +32,11 @@ impl State {
         if self.may_be_large() { INSTANCES_MAX } else { EARLIER_INSTANCES_MAX }
     }
 
+    /// The first node that reads less than `schema`.
+    pub fn node_below(&self, schema: u32) -> Option<&NodeRecord> {
+        self.nodes.get(&self.indexes.nodes_by_schema.range(..(schema, NodeId(0))).map(|((_, node), ())| *node).min()?)
+    }
+
     /// The nodes with a control plane, ordered by id.
     pub fn servers(&self) -> impl Iterator<Item = &NodeRecord> {
         self.indexes.servers.keys().filter_map(|id| self.nodes.get(id))

@@ -38,6 +38,7 @@ pub(crate) struct Indexes {
     pub(crate) node_keys: RedBlackTreeMapSync<[u8; 32], (NodeId, NodeRole)>,
     pub(crate) servers: RedBlackTreeMapSync<NodeId, ()>,
     pub(crate) workers: usize,
+    pub(crate) nodes_by_schema: RedBlackTreeMapSync<(u32, NodeId), ()>,
 }
 
 type RevisionsBy<K> = RedBlackTreeMapSync<K, RedBlackTreeMapSync<(AppId, RevisionNumber), ()>>;
@@ -78,6 +79,7 @@ impl Indexes {
             node_keys: RedBlackTreeMapSync::new_sync(),
             servers: RedBlackTreeMapSync::new_sync(),
             workers: 0,
+            nodes_by_schema: RedBlackTreeMapSync::new_sync(),
         }
     }
 
@@ -117,6 +119,7 @@ impl Indexes {
         if node.is_server() {
             self.servers.insert_mut(node.id, ());
         }
+        self.nodes_by_schema.insert_mut((node.schema, node.id), ());
         self.workers += usize::from(node.is_worker());
     }
 
@@ -126,6 +129,7 @@ impl Indexes {
             self.node_keys.remove_mut(&key);
         }
         self.servers.remove_mut(&node.id);
+        self.nodes_by_schema.remove_mut(&(node.schema, node.id));
         self.workers -= usize::from(node.is_worker());
     }
 

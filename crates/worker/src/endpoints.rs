@@ -8,7 +8,7 @@ use std::{
 
 use api::{
     endpoints::{ComponentEndpoints, EndpointUpdate, MeshNode, TableChecksum},
-    pace::broadcast_window,
+    pace::{broadcast_pause_max, broadcast_window},
 };
 use gateway::{RemoteEndpoints, RemoteNode};
 use model::id::{AppId, Index, Name, NodeId, RevisionNumber};
@@ -126,7 +126,7 @@ impl EndpointTable {
 
     /// How long a change may wait for the other nodes: a server collects changes, and then writes them to one node after the other.
     pub fn propagation_delay(&self) -> Duration {
-        broadcast_window(self.nodes.size()) * 2
+        broadcast_pause_max(self.nodes.size()) + broadcast_window(self.nodes.size())
     }
 
     /// The ready instances of each component of `app`, without those on silent nodes.

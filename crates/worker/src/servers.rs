@@ -154,7 +154,7 @@ impl Servers {
 
 impl Server {
     pub fn channel_config(&self, dialer: Dialer) -> ChannelConfig {
-        ChannelConfig::new(dialer, self.address.clone(), self.expected)
+        ChannelConfig { ping_every: api::pace::SERVER_PING_AFTER, ..ChannelConfig::new(dialer, self.address.clone(), self.expected) }
     }
 }
 

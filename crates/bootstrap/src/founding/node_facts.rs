@@ -29,7 +29,7 @@ pub fn facts(node: &Introduction, keys: NodeKeys) -> NodeFacts {
 
 /// The peer addresses of all servers in `state`.
 pub fn server_addresses(state: &State) -> Vec<ServerAddress> {
-    let servers = state.nodes().filter(|node| node.is_server() && !node.addresses.peer.is_empty());
+    let servers = state.servers().filter(|node| !node.addresses.peer.is_empty());
     servers.map(|node| ServerAddress { node: node.id, peer: node.addresses.peer.clone() }).collect()
 }
 

@@ -75,8 +75,9 @@ pub fn apps(before: &TopView, now: &TopView) -> Vec<WithRates<ComponentUsage, Co
     let counting: BTreeSet<_> = now.components.iter().map(key).collect();
     // Excludes workers that restarted or do not answer now from the previous reading as well.
     let earlier = sum_over_nodes(before.components.iter().filter(|usage| counting.contains(&key(usage))));
+    let earlier: BTreeMap<_, _> = earlier.iter().map(|usage| (&usage.component, usage)).collect();
     let rated = sum_over_nodes(&now.components).into_iter().map(|usage| {
-        let same = earlier.iter().find(|before| before.component == usage.component);
+        let same = earlier.get(&usage.component).copied();
         let rates = component_rates(same, &usage, window(before, now));
         WithRates { usage, rates }
     });

@@ -83,7 +83,7 @@ pub fn unsupported_site(state: &State, checked: &ValidatedApp) -> Option<Problem
 
 /// Whether every node can serve a site by itself.
 pub fn serves_sites(state: &State) -> bool {
-    state.nodes().all(|node| node.schema >= EDGE_SCHEMA)
+    state.node_below(EDGE_SCHEMA).is_none()
 }
 
 /// E0414 while a node would ignore the Cluster.
@@ -105,7 +105,7 @@ pub(crate) fn schema_problem(state: &State, component: &Name, field: &str, schem
 }
 
 fn older_node(state: &State, what: &str, schema: u32) -> Option<Problem> {
-    let node = state.nodes().find(|node| node.schema < schema)?;
+    let node = state.node_below(schema)?;
     let message = format!("{what} needs every node to be new enough, and {} runs shoal {}", node.name, node.release);
     let help = concat!("upgrade every node to shoal ", env!("CARGO_PKG_VERSION"), ", one after the other, then apply it again");
     Some(Problem::new(Code::E0414, message).label("newer than a node").help(help))

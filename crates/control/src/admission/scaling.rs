@@ -49,7 +49,7 @@ pub fn requested_scale(state: &State, app: &App, components: &BTreeMap<Name, Sca
 pub fn scale_on_apply(state: &State, app: &App) -> BTreeMap<Name, ScaleV1> {
     let mut scale = frozen::scales(app);
     // Older nodes do not support idle instances.
-    if state.nodes().any(|node| node.schema < LINKS_SCHEMA) {
+    if state.node_below(LINKS_SCHEMA).is_some() {
         return scale;
     }
     let record = state.app(&app.id());
@@ -66,7 +66,7 @@ pub fn scale_on_apply(state: &State, app: &App) -> BTreeMap<Name, ScaleV1> {
 
 /// The change for `undo`. Components that return with the earlier revision get the default scale.
 pub fn undo(state: &State, parsed: ParseRevision<'_>, undo: Undo) -> Change {
-    let is_supported = state.nodes().all(|node| node.schema >= RELEASE_SCHEMA);
+    let is_supported = state.node_below(RELEASE_SCHEMA).is_none();
     let target = state.app(&undo.app).filter(|_| is_supported).and_then(|record| state.undo_target(record, undo.to).ok());
     let Some(app) = target.and_then(parsed) else { return Change::Undo(undo) };
     let scale = app.spec.components.iter().map(|(name, component)| (name.clone(), frozen::default_scale(component))).collect();

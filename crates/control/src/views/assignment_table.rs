@@ -80,6 +80,13 @@ pub struct EncodedApp(Arc<Json>);
 
 struct Json(Box<RawValue>);
 
+/// The workers that may have news after an update.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Audience {
+    All,
+    Nodes(BTreeSet<NodeId>),
+}
+
 /// What has changed since the last update.
 #[derive(Debug, Default)]
 struct Changes {
@@ -97,9 +104,9 @@ impl AssignmentTable {
     }
 
     /// Updates the table to `state`, which must not be older than in the last call.
-    pub fn update(&mut self, state: &State, sources: &impl AssignmentSources) {
+    pub fn update(&mut self, state: &State, sources: &impl AssignmentSources) -> Audience {
         if state.index() == self.snapshot.index() {
-            return;
+            return Audience::Nodes(BTreeSet::new());
         }
         let mut changes = self.changes(state);
         if changes.all_nodes || !changes.nodes.is_empty() {
@@ -110,10 +117,17 @@ impl AssignmentTable {
         }
         self.add_dependents(state, &mut changes);
         let acme_thumbprint = state.acme_account().map(|account| account.thumbprint.clone());
-        self.snapshot.cluster = Arc::new(AssignedCluster { trusted_proxies: state.cluster_spec().trusted_proxies, acme_thumbprint });
+        let cluster = Arc::new(AssignedCluster { trusted_proxies: state.cluster_spec().trusted_proxies, acme_thumbprint });
+        let mut is_shared = std::mem::replace(&mut self.snapshot.cluster, cluster.clone()) != cluster;
         self.snapshot.state = state.clone();
-        changes.apps.into_iter().for_each(|app| self.update_app(state, app, sources));
+        let mut nodes = changes.nodes;
+        for app in changes.apps {
+            let [before, now] = self.update_app(state, app, sources);
+            is_shared |= now.shared_changed == state.index();
+            nodes.extend(before.nodes().chain(now.nodes()));
+        }
         self.forget_deleted();
+        if is_shared { Audience::All } else { Audience::Nodes(nodes) }
     }
 
     fn changes(&mut self, state: &State) -> Changes {
@@ -165,7 +179,8 @@ impl AssignmentTable {
         }
     }
 
-    fn update_app(&mut self, state: &State, app: AppId, sources: &impl AssignmentSources) {
+    /// Returns the old and the new entry.
+    fn update_app(&mut self, state: &State, app: AppId, sources: &impl AssignmentSources) -> [Arc<AppEntry>; 2] {
         let before = self.apps.remove(&app).unwrap_or_default();
         self.snapshot.entries.remove_mut(&(before.changed, app.clone()));
         let mut entry = state.app(&app).map(|record| AppEntry::of(state, record, &self.workers, sources)).unwrap_or_default();
@@ -176,7 +191,8 @@ impl AssignmentTable {
         }
         let entry = Arc::new(entry);
         self.snapshot.entries.insert_mut((entry.changed, app.clone()), entry.clone());
-        self.apps.insert(app, entry);
+        self.apps.insert(app, entry.clone());
+        [before, entry]
     }
 
     fn forget_deleted(&mut self) {
@@ -230,6 +246,11 @@ impl AppEntry {
             spares: SpareNodes::of(state, record, workers),
             ..Self::default()
         }
+    }
+
+    /// The workers with more than the shared part.
+    fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.placements.iter().map(|(node, _)| *node).chain(self.spares.artifacts.iter().map(|(node, _)| *node))
     }
 
     /// What `node` needs of the app, if that is more than the shared part.

@@ -21,7 +21,10 @@ pub const MASS_SILENCE_MAX: Duration = Duration::from_secs(30);
 /// nothing.
 pub const CHECK_GAP_MAX: Duration = Duration::from_millis(300);
 
-/// The same between two messages of a server that forwards load reports.
+/// At the slow pace a server reads all nodes this often, and its readers share the result. That takes 3 ms for 5,000 nodes.
+pub const SLOW_CHECK_EVERY: Duration = Duration::from_millis(300);
+
+/// Longest time between two messages of a server that forwards load reports.
 pub const FORWARD_GAP_MAX: Duration = Duration::from_millis(500);
 
 /// Bytes of JSON that end a part. With the largest app added it stays far below the line limit of a stream.

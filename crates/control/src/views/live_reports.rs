@@ -9,6 +9,7 @@ use std::{
 use api::{
     load::LoadReport,
     node::{Report, ReportedEvent},
+    pace::Pace,
     v1::NodeState,
 };
 use model::id::{NodeId, Timestamp};
@@ -20,7 +21,7 @@ use state::{
 use tokio::sync::watch;
 
 use crate::views::{
-    limits::{PENDING_EVENT_AGE_MAX, PENDING_EVENTS_MAX},
+    limits::{PENDING_EVENT_AGE_MAX, PENDING_EVENTS_MAX, SLOW_CHECK_EVERY},
     liveness::{Liveness, NodeStates, Role, Via, pace_of},
     reports::{LastReport, WorkerReports, event_for_log, is_silent, phase_for_log},
 };
@@ -41,6 +42,7 @@ pub struct LiveReports {
     events: Mutex<PendingEvents>,
     /// The liveness at the last check, and the nodes that were shown as silent. `None` stands for all that never reported.
     checked: Mutex<(NodeStates, BTreeSet<Option<NodeId>>)>,
+    checked_at: Mutex<Timestamp>,
     /// Silent nodes with an event in the log.
     recorded_silent: Mutex<BTreeSet<NodeId>>,
     changes: watch::Sender<u64>,
@@ -54,6 +56,7 @@ impl LiveReports {
             reports: Mutex::new(WorkerReports { listening_since: since, ..WorkerReports::default() }),
             events: Mutex::default(),
             checked: Mutex::default(),
+            checked_at: Mutex::default(),
             recorded_silent: Mutex::default(),
             changes: watch::Sender::new(0),
         }
@@ -183,6 +186,11 @@ impl LiveReports {
 
     /// Lets time pass for the liveness of nodes, and notifies watchers when it has changed. No report announces that.
     pub fn check_liveness(&self, state: &State, role: Role, now: Timestamp) {
+        let mut checked_at = self.checked_at.lock().expect("the lock is not poisoned");
+        if pace_of(state) == Pace::Slow && u128::from(now.0.abs_diff(checked_at.0)) < SLOW_CHECK_EVERY.as_millis() {
+            return self.liveness().advance(role, now);
+        }
+        *checked_at = now;
         let checked = (self.liveness().check(state, role, now), self.reports().silent_nodes(now));
         self.last_reports().pace = pace_of(state);
         let mut known = self.checked.lock().expect("the lock is not poisoned");
@@ -209,7 +217,10 @@ impl LiveReports {
 
     /// The scheduler's input.
     pub fn observed(&self, state: &State) -> ObservedState {
-        let nodes = self.liveness().states(state);
+        let nodes = match pace_of(state) {
+            Pace::Normal => self.liveness().states(state),
+            Pace::Slow => self.checked.lock().expect("the lock is not poisoned").0.clone(),
+        };
         self.reports().observed(state, nodes)
     }
 

@@ -165,16 +165,21 @@ impl Liveness {
 
     /// Lets time pass, unless this server is cut off. Must be called more often than [`CHECK_GAP_MAX`].
     pub fn check(&mut self, state: &State, role: Role, now: Timestamp) -> NodeStates {
-        let hears_server = self.forwarders.values().any(|clock| elapsed(clock.advanced_at, now) <= FORWARD_GAP_MAX);
-        if role != Role::Leaderless || hears_server {
-            self.own.advance(now, CHECK_GAP_MAX);
-        }
-        self.leading_since = (role == Role::Leader).then(|| self.leading_since.unwrap_or(self.own.listened));
+        self.advance(role, now);
         let states = self.states(state);
         for node in &states.quiet {
             self.nodes.entry(*node).and_modify(|heard| heard.was_quiet = true);
         }
         states
+    }
+
+    /// As [`Self::check`], without reading the nodes.
+    pub fn advance(&mut self, role: Role, now: Timestamp) {
+        let hears_server = self.forwarders.values().any(|clock| elapsed(clock.advanced_at, now) <= FORWARD_GAP_MAX);
+        if role != Role::Leaderless || hears_server {
+            self.own.advance(now, CHECK_GAP_MAX);
+        }
+        self.leading_since = (role == Role::Leader).then(|| self.leading_since.unwrap_or(self.own.listened));
     }
 
     /// Drops the nodes for which `is_gone` holds.

@@ -1,6 +1,7 @@
 //! Tests the scheduler with a real state and simulated workers: recorded scripts and random actions.
 
 mod convergence;
+mod large;
 mod node_demand;
 mod releases;
 mod scripts;

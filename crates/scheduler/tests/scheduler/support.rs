@@ -62,6 +62,7 @@ pub struct TestCluster {
     pub rules: Rules,
     rebalancer: Rebalancer,
     pending: PendingClock,
+    planner: scheduler::Planner,
 }
 
 impl TestCluster {
@@ -78,6 +79,7 @@ impl TestCluster {
             rules: Rules::new(),
             rebalancer: Rebalancer::default(),
             pending: PendingClock::default(),
+            planner: scheduler::Planner::default(),
         }
     }
 
@@ -201,7 +203,9 @@ impl TestCluster {
         self.observed.releases.evidence.retain(|app, _| is_gated(app));
         self.observed.overdue = self.pending.update(&self.state, self.now);
         self.observed.moves = self.rebalancer.update(&self.state, &self.observed, self.now);
-        scheduler::plan(&self.state, &self.observed, self.now)
+        let plan = scheduler::plan(&self.state, &self.observed, self.now);
+        assert_eq!(self.planner.plan(&self.state, &self.observed, self.now), plan, "an app that needs a step is asleep");
+        plan
     }
 
     /// Returns the number of stale steps.

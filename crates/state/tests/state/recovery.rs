@@ -213,3 +213,18 @@ fn refuses_restore_that_older_servers_could_join() {
     assert!(matches!(restore(&mut cluster, &entry), Err(Refused::SchemaTooOld { .. })));
     assert_eq!(cluster.state.nodes().count(), 4);
 }
+
+#[test]
+fn instance_limit_is_higher_in_a_cluster_of_new_servers() {
+    let mut cluster = Cluster::with_schema(state::command::LARGE_CLUSTER_SCHEMA);
+    cluster.join_workers(&[]);
+    for number in 1..100 {
+        let facts = state::command::NodeFacts { schema: state::command::LARGE_CLUSTER_SCHEMA, ..worker(&format!("worker{number}")) };
+        cluster.apply(CommandV1::Join(joining(facts, "workers"))).expect("joins");
+    }
+    for number in 0..40 {
+        cluster.request(large(&format!("app{number}"))).expect("the limit is not reached");
+    }
+    let refused = cluster.request(large("one-more")).expect_err("the limit is reached");
+    assert!(matches!(refused, Refused::LimitReached { limit: state::limits::INSTANCES_MAX, .. }), "{refused:?}");
+}

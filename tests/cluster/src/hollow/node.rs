@@ -13,7 +13,7 @@ use api::{
     endpoints::{ENDPOINTS_PATH, EndpointUpdate, resume_path},
     load::{LOAD_PATH, LoadReport},
     node::{ARTIFACTS_PATH, ASSIGNMENTS_PATH, AssignmentPart, AssignmentParts, HeldAuthorities, REPORT_PATH, Report, ReportAnswer},
-    pace::Pace,
+    pace::{Pace, SERVER_PING_AFTER},
 };
 use bytes::Bytes;
 use http::{Method, Request, header};
@@ -123,7 +123,9 @@ impl HollowNode {
         let credentials = self.member.credentials.clone();
         let dialer =
             Dialer { credentials, members: SharedMemberList::default(), clock: Arc::new(SystemClock), connect_max: ANSWER_WAIT_MAX };
-        Channel::new(ChannelConfig { flow_control: Some(FLOW_CONTROL), ..ChannelConfig::new(dialer, server, ExpectedPeer::AnyServer) })
+        let config = ChannelConfig::new(dialer, server, ExpectedPeer::AnyServer);
+        // The answer to a ping may wait behind those of thousands of other nodes in this process.
+        Channel::new(ChannelConfig { flow_control: Some(FLOW_CONTROL), ping_every: SERVER_PING_AFTER, ping_max: ANSWER_WAIT_MAX, ..config })
     }
 
     /// Passes lines to `take` until that returns a value.
@@ -285,7 +287,7 @@ impl HollowNode {
                 LoadReport { node: self.id, sequence: heartbeats.sequence, components, releases: Vec::new(), pressure: None, pace };
             let is_accepted = post(channel, LOAD_PATH, serde_json::to_vec(&report)?).await.is_ok();
             // With a margin for the way from this server to the leader.
-            let late_after = if is_first { pace.quiet_after_lost_server() } else { pace.quiet_after() } * 2 / 3;
+            let late_after = every + (if is_first { pace.quiet_after_lost_server() } else { pace.quiet_after() } - every) / 2;
             if heartbeats.accepted.elapsed() > late_after {
                 self.counters.late_heartbeats.fetch_add(1, Relaxed);
             }

@@ -12,7 +12,7 @@ use state::command::{
 
 use super::*;
 use crate::views::{
-    assignment_table::AssignmentTable,
+    assignment_table::{AssignmentTable, Audience},
     fixture,
     sent_assignment::{SentAssignment, decoded},
 };
@@ -405,7 +405,7 @@ proptest::proptest! {
         let mut world = scaled_cluster(6);
         world.put_secret("web", SecretKind::Tls, &[TLS_CERTIFICATE, TLS_KEY], "first");
         let mut tables = [AssignmentTable::default(), AssignmentTable::default()];
-        tables.iter_mut().for_each(|table| table.update(&world.state, &Plain));
+        tables.iter_mut().for_each(|table| drop(table.update(&world.state, &Plain)));
         let mut workers: Vec<_> = world.state.nodes().map(|node| (node.id, new_stream(node.id), Follower::default())).collect();
         let mut server = 0;
         for (kind, number, then) in steps {
@@ -415,12 +415,15 @@ proptest::proptest! {
             }
             server = if then == 1 { 1 - server } else { server };
             let mut fresh = AssignmentTable::default();
-            [&mut tables[server], &mut fresh].into_iter().for_each(|table| table.update(&world.state, &Plain));
+            fresh.update(&world.state, &Plain);
+            let audience = tables[server].update(&world.state, &Plain);
             for (node, sent, worker) in &mut workers {
                 if then == 1 {
                     *sent = SentAssignment::new(*node, worker.position);
                 }
-                worker.follow(sent, &tables[server]);
+                if sent.has_more_parts() || !matches!(&audience, Audience::Nodes(nodes) if !nodes.contains(node)) {
+                    worker.follow(sent, &tables[server]);
+                }
                 let mut expected = Follower::default();
                 expected.follow(&mut new_stream(*node), &fresh);
                 proptest::prop_assert_eq!((&worker.apps, worker.complete_assignments), (&expected.apps, 1));

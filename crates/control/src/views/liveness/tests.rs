@@ -162,3 +162,26 @@ fn restarted_server_knows_no_node_until_it_hears_it() {
     cluster.run(7_200, &["far"]);
     cluster.check("far silent");
 }
+
+#[test]
+fn slow_node_is_missed_later_and_silent_after_the_same_time() {
+    let slow = |name: &str| {
+        let mut cluster = Cluster::new(SCHEMA);
+        cluster.liveness.set_pace(cluster.id(name), Pace::Slow);
+        cluster
+    };
+    let mut cluster = slow("near");
+    cluster.run(4_000, &["near"]);
+    cluster.check("");
+    cluster.run(100, &["near"]);
+    cluster.check("near quiet");
+    cluster.run(6_000, &["near"]);
+    cluster.check("near silent");
+
+    // Thousands of workers need some time to connect to the other servers.
+    let mut cluster = slow("far");
+    cluster.run(20_000, &["two"]);
+    cluster.check("two silent, far unheard");
+    cluster.run(100, &["two"]);
+    cluster.check("two silent, far silent, mass");
+}
