@@ -125,6 +125,9 @@ impl State {
             return Ok(false);
         }
         let resources = (known.memory_bytes, known.cpu_millis) != (facts.memory_bytes, facts.cpu_millis);
+        let earlier_schema = known.schema;
+        self.indexes.nodes_by_schema.remove_mut(&(earlier_schema, id));
+        self.indexes.nodes_by_schema.insert_mut((after.schema, id), ());
         self.nodes.insert(after);
         if resources {
             let message = format!("offers {} MiB and {} millicores now", facts.memory_bytes >> 20, facts.cpu_millis);
