@@ -3,6 +3,10 @@
 /// Keeps a plan far below the largest log entry, and applying it within a millisecond or two.
 pub const STEPS_PER_PLAN_MAX: usize = 1_024;
 
+/// The same for all apps of a cluster with more than [`SCORE_ALL_NODES_MAX`] workers, where a plan costs a tenth of a second however few
+/// steps it has.
+pub const STEPS_PER_LARGE_PLAN_MAX: usize = 4_096;
+
 /// Placements whose apps one sweep wakes: a few milliseconds of planning. The largest cluster takes 100 sweeps.
 pub const SWEPT_PLACEMENTS_MAX: usize = 2_000;
 

@@ -49,6 +49,8 @@ pub struct ObservedState {
     pub overdue: BTreeSet<ComponentId>,
     /// Open requests, streams and messages of the instances that have any.
     pub open_requests: BTreeMap<PlacementId, u32>,
+    /// The last plan was full. Moves can wait until the rest is placed.
+    pub has_backlog: bool,
     /// Moves of the rebalancer that are under way.
     pub moves: BTreeMap<AppId, Vec<Move>>,
     pub releases: ObservedReleases,

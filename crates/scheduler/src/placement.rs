@@ -146,8 +146,9 @@ impl<'a> Candidates<'a> {
             return None;
         }
         let fitting = |node: NodeId| {
-            let node = state.node(node).filter(|node| node.availability == Availability::Active && self.filter.allows(node))?;
-            (self.observed.takes_scaled(state, node.id) && capacity.check(node.id, workload, workload.need).is_ok()).then_some(node)
+            // The record of a node is the slowest to find.
+            let has_room = self.observed.takes_scaled(state, node) && capacity.check(node, workload, workload.need).is_ok();
+            has_room.then(|| state.node(node))?.filter(|node| node.availability == Availability::Active && self.filter.allows(node))
         };
         let mut seed = DefaultHasher::new();
         (workload.id(), state.index()).hash(&mut seed);

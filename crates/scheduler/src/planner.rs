@@ -8,18 +8,9 @@
 use std::collections::BTreeSet;
 
 use model::id::{AppId, Index, NodeId, Timestamp};
-use state::{
-    AppRecord, Placement, State,
-    command::{Plan, Stage},
-    watch_cache::ObjectKey,
-};
+use state::{State, command::Plan, watch_cache::ObjectKey};
 
-use crate::{
-    convergence::is_settled,
-    limits::SWEPT_PLACEMENTS_MAX,
-    observed_state::{ObservedState, is_failed},
-    planning::plan_and_find_idle,
-};
+use crate::{limits::SWEPT_PLACEMENTS_MAX, observed_state::ObservedState, planning::plan_and_find_idle};
 
 #[derive(Debug, Default)]
 pub struct Planner {
@@ -43,7 +34,7 @@ impl Planner {
         let mut apps = Vec::new();
         self.awake.retain(|app| state.app(app).map(|record| apps.push(record)).is_some());
         let (plan, idle) = plan_and_find_idle(state, observed, now, apps.into_iter());
-        for app in idle.into_iter().filter(|app| may_sleep(state, observed, app)) {
+        for app in idle {
             self.awake.remove(&app.id);
         }
         plan
@@ -109,17 +100,4 @@ impl Planner {
             self.awake.insert(app.clone());
         }
     }
-}
-
-/// Whether `app`, which needs no step now, needs none until it wakes.
-fn may_sleep(state: &State, observed: &ObservedState, app: &AppRecord) -> bool {
-    let waits = |placement: &Placement| {
-        let lacks_room = placement.is_parked() && !app.is_idle(&placement.instance.component.component);
-        placement.should_run() && (lacks_room || is_failed(observed.phase(placement)))
-    };
-    is_settled(observed, app)
-        && app.pending.is_empty()
-        && !observed.moves.contains_key(&app.id)
-        && app.release.as_ref().is_none_or(|release| matches!(release.stage, Stage::Ended(_)))
-        && !state.placements_of(&app.id).any(waits)
 }

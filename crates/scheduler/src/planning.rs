@@ -1,19 +1,23 @@
 //! One plan for several apps: their order, and a second attempt when priorities claim room.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, collections::BTreeSet};
 
-use model::id::Timestamp;
+use model::id::{AppId, Timestamp};
 use state::{
-    AppRecord, State,
-    command::{Plan, PlanStep},
+    AppRecord, Placement, State,
+    command::{Plan, PlanStep, Stage},
 };
 
 use crate::{
-    capacity::FreeCapacity, convergence::is_converged, limits::STEPS_PER_PLAN_MAX, observed_state::ObservedState, preemption, rollout,
-    rules, workload::Workload,
+    capacity::FreeCapacity,
+    convergence::{is_converged, is_settled},
+    limits::{SCORE_ALL_NODES_MAX, STEPS_PER_LARGE_PLAN_MAX, STEPS_PER_PLAN_MAX},
+    observed_state::{ObservedState, is_failed},
+    preemption, rollout, rules,
+    workload::Workload,
 };
 
-/// The plan for `apps`, and those of them that need no step. Apps beyond the limit of a plan are in neither.
+/// The plan for `apps`, and those of them that [`may_sleep`]. Apps beyond the limit of a plan are in neither.
 pub(crate) fn plan_and_find_idle<'a>(
     state: &'a State,
     observed: &ObservedState,
@@ -24,16 +28,21 @@ pub(crate) fn plan_and_find_idle<'a>(
     let mut is_displaced =
         |app: &AppRecord| *can_displace.get_or_insert_with(|| rules::can_displace(state)) && !rules::displaced(state, &app.id).is_empty();
     let (mut idle, mut apps): (Vec<_>, Vec<_>) = apps.partition(|app| is_converged(state, observed, app, now) && !is_displaced(app));
+    idle.retain(|app| may_sleep(state, observed, app));
     let mut steps = Vec::new();
     if !apps.is_empty() {
         apps.sort_by_cached_key(|app| Reverse(highest_priority(state, app)));
         let mut capacity = FreeCapacity::of(state, observed);
-        let mut without_steps = add_steps(state, observed, now, &apps, &mut capacity, &mut steps);
+        let mut asleep = add_steps(state, observed, now, &apps, &mut capacity, &mut steps);
+        asleep.retain(|app| may_sleep(state, observed, app));
         if let Some(claimed) = preemption::claim(state, observed, &capacity) {
             (capacity, steps) = claimed;
-            without_steps = add_steps(state, observed, now, &apps, &mut capacity, &mut steps);
+            // Like a converged app, one of these that is preempted now is replaced by the next plan.
+            let skipped: BTreeSet<&AppId> = asleep.iter().map(|app| &app.id).collect();
+            apps.retain(|app| !skipped.contains(&app.id));
+            add_steps(state, observed, now, &apps, &mut capacity, &mut steps);
         }
-        idle.extend(without_steps);
+        idle.extend(asleep);
     }
     (Plan { at: now, based_on: state.index(), steps }, idle)
 }
@@ -51,19 +60,35 @@ fn add_steps<'a>(
     capacity: &mut FreeCapacity,
     steps: &mut Vec<PlanStep>,
 ) -> Vec<&'a AppRecord> {
-    let mut idle = Vec::new();
+    let steps_max = if state.worker_count() > SCORE_ALL_NODES_MAX { STEPS_PER_LARGE_PLAN_MAX } else { STEPS_PER_PLAN_MAX };
+    let (mut idle, mut failures) = (Vec::new(), 0);
     for app in apps {
         let own = rollout::plan_app(state, observed, now, app, capacity);
         idle.extend(own.is_empty().then_some(*app));
+        // Their messages may be long, and a plan is one log entry.
+        failures += own.iter().filter(|step| matches!(step, PlanStep::FailRollout { .. })).count();
         for step in own {
             // Apps that switch traffic together all return the same step.
             if !matches!(step, PlanStep::ServeTogether { .. }) || !steps.contains(&step) {
                 steps.push(step);
             }
         }
-        if steps.len() >= STEPS_PER_PLAN_MAX {
+        if steps.len() >= steps_max || failures >= STEPS_PER_PLAN_MAX {
             break;
         }
     }
     idle
+}
+
+/// Whether `app`, which needs no step now, needs none until it or one of its nodes changes.
+fn may_sleep(state: &State, observed: &ObservedState, app: &AppRecord) -> bool {
+    let waits = |placement: &Placement| {
+        let lacks_room = placement.is_parked() && !app.is_idle(&placement.instance.component.component);
+        placement.should_run() && (lacks_room || is_failed(observed.phase(placement)))
+    };
+    is_settled(observed, app)
+        && app.pending.is_empty()
+        && !observed.moves.contains_key(&app.id)
+        && app.release.as_ref().is_none_or(|release| matches!(release.stage, Stage::Ended(_)))
+        && !state.placements_of(&app.id).any(waits)
 }

@@ -54,7 +54,12 @@ impl Rebalancer {
         }
         // Servers of an older schema would let the streams of a moved instance be cut.
         let is_supported = state.cluster().is_some_and(|cluster| cluster.schema >= REBALANCE_SCHEMA);
-        if is_supported && !observed.mass_silence && observed.steady.len() > 1 && self.is_search_due(state, observed, now) {
+        if is_supported
+            && !observed.mass_silence
+            && !observed.has_backlog
+            && observed.steady.len() > 1
+            && self.is_search_due(state, observed, now)
+        {
             let found = search::find_moves(state, observed, &self.moves, &self.failed, now);
             self.last_search =
                 Some(LastSearch { at: now, index: state.index(), steady: observed.steady.clone(), has_found: !found.is_empty() });

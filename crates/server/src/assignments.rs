@@ -1,13 +1,9 @@
 //! The assignment streams of workers. One task follows the state and publishes a table; each stream sends what its worker lacks of it.
 //! `control::views::assignment_table` and `sent_assignment` decide.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, MutexGuard, PoisonError},
-    time::Instant,
-};
+use std::{sync::Arc, time::Instant};
 
-use api::{node::AssignmentPosition, pace::broadcast_window};
+use api::node::AssignmentPosition;
 use axum::{body::Bytes, response::Response};
 use control::views::{
     assignment::AssignmentSources,
@@ -18,7 +14,7 @@ use futures_util::{StreamExt, stream};
 use model::id::NodeId;
 use tokio::{
     sync::{Mutex, watch},
-    time::{sleep_until, timeout, timeout_at},
+    time::{sleep, timeout, timeout_at},
 };
 
 use crate::{
@@ -33,8 +29,6 @@ pub(crate) struct AssignmentStreams<S> {
     replica: Replica,
     sources: S,
     table: watch::Sender<Snapshot>,
-    /// Wakes the streams of a node. Waking all for the change of one would cost a third as much as writing to them.
-    news: std::sync::Mutex<BTreeMap<NodeId, watch::Sender<()>>>,
     broadcast: Broadcast,
     /// Large parts are built one at a time on a blocking thread, so that they delay no heartbeat.
     builds: Arc<Mutex<()>>,
@@ -50,14 +44,7 @@ struct StreamReader<S> {
 
 impl<S: AssignmentSources + Send + Sync + 'static> AssignmentStreams<S> {
     pub(crate) fn new(replica: Replica, sources: S) -> Self {
-        Self {
-            replica,
-            sources,
-            table: watch::Sender::default(),
-            news: Default::default(),
-            broadcast: Broadcast::default(),
-            builds: Arc::default(),
-        }
+        Self { replica, sources, table: watch::Sender::default(), broadcast: Broadcast::default(), builds: Arc::default() }
     }
 
     /// Updates the table after state changes, until the process stops.
@@ -77,39 +64,21 @@ impl<S: AssignmentSources + Send + Sync + 'static> AssignmentStreams<S> {
                 if is_expensive { tokio::task::spawn_blocking(update).await.expect("an update does not panic") } else { update() };
             is_expensive = took > RECOMPUTE_CHEAP;
             self.table.send_replace(table.snapshot().clone());
-            let now = tokio::time::Instant::now();
-            let pause = pause_after(took).max(broadcast_window(self.wake(audience).await));
+            // Waking all for the change of one would cost a third as much as writing to them.
+            let nodes = if let Audience::Nodes(nodes) = &audience { Some(nodes) } else { None };
+            let pause = self.broadcast.wake(nodes).await.max(pause_after(took));
             if pause > RECOMPUTE_CHEAP {
-                sleep_until(now + pause).await;
+                sleep(pause).await;
             }
         }
-    }
-
-    /// Returns the number of nodes that were woken.
-    async fn wake(&self, audience: Audience) -> usize {
-        match audience {
-            Audience::Nodes(nodes) => {
-                let news = self.news();
-                nodes.iter().filter_map(|node| news.get(node)).filter(|news| news.send(()).is_ok()).count()
-            }
-            Audience::All => {
-                let streams = self.news().len();
-                self.broadcast.send(streams, || self.news().retain(|_, news| news.send(()).is_ok())).await;
-                streams
-            }
-        }
-    }
-
-    fn news(&self) -> MutexGuard<'_, BTreeMap<NodeId, watch::Sender<()>>> {
-        self.news.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The stream for the worker of `node`, which is at `position`.
     pub(crate) fn stream(self: &Arc<Self>, node: NodeId, position: AssignmentPosition, counted: Option<CountedStream>) -> Response {
-        let (sent, mut news) = (SentAssignment::new(node, position), self.news().entry(node).or_default().subscribe());
+        let (sent, mut news) = (SentAssignment::new(node, position), self.broadcast.subscribe(node));
         news.mark_changed();
         let reader = StreamReader { streams: self.clone(), node, news, sent, _counted: counted };
-        let (index, wait) = (position.since.unwrap_or_default().0, catch_up_max(self.news().len()));
+        let (index, wait) = (position.since.unwrap_or_default().0, catch_up_max(self.broadcast.nodes()));
         let mut table = self.table.subscribe();
         let first = stream::once(async move {
             // After this the worker gets an older assignment than its own, and tries another server.
@@ -128,12 +97,7 @@ impl<S: AssignmentSources + Send + Sync + 'static> StreamReader<S> {
         loop {
             let is_idle = !matches!(timeout_at(progress_due, self.news.changed()).await, Ok(Ok(())));
             let line;
-            (line, self) = if self.sent.has_more_parts() {
-                self.build_in_turn().await?
-            } else {
-                self.streams.broadcast.note_taken();
-                self.build()
-            };
+            (line, self) = if self.sent.has_more_parts() { self.build_in_turn().await? } else { self.build() };
             let progress = || is_idle.then(|| self.sent.progress().map_or_else(|| b"\n".to_vec(), |part| json_line(&part)).into());
             if let Some(line) = line.or_else(progress) {
                 return Some((line, self));

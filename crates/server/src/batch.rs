@@ -28,6 +28,7 @@ use crate::{
     load::LoadForwarder,
     metrics::Metrics,
     replica::Replica,
+    streams::computing,
 };
 
 #[derive(Debug)]
@@ -145,7 +146,7 @@ impl BatchWriter {
             self.loads.reports.current_of(|app| apps.contains(app), now).add_to(state, &mut observed);
             observed
         };
-        let batch = build_batch(state, observe, now, writes);
+        let batch = computing(&state, || build_batch(state.clone(), observe, now, writes));
         self.propose(&leadership, batch).await
     }
 

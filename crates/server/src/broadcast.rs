@@ -1,67 +1,86 @@
-//! The pause after a change that goes to all workers. Writing to thousands of them takes a while, and a server that never runs out of
-//! changes must still have time for heartbeats and plans.
+//! Wakes the streams of workers. Writing to thousands of them takes a while, and heartbeats must not wait for that.
 
 use std::{
-    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    collections::{BTreeMap, BTreeSet},
+    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use api::pace::{broadcast_pause_max, broadcast_window};
-use tokio::time::{Instant, sleep, sleep_until};
+use model::id::NodeId;
+use tokio::{sync::watch, task::yield_now, time::Instant};
 
-use crate::limits::{BROADCAST_CHECK_EVERY, BROADCAST_PAUSE_FACTOR};
+use crate::limits::{BROADCAST_PAUSE_FACTOR, WOKEN_AT_ONCE_MAX};
 
-/// Counts the streams that have taken the last change.
+/// The streams of one kind, by node.
 #[derive(Debug, Default)]
-pub(crate) struct Broadcast(AtomicUsize);
+pub(crate) struct Broadcast(Mutex<BTreeMap<NodeId, watch::Sender<()>>>);
 
 impl Broadcast {
-    pub(crate) fn note_taken(&self) {
-        self.0.fetch_add(1, Relaxed);
+    pub(crate) fn subscribe(&self, node: NodeId) -> watch::Receiver<()> {
+        self.streams().entry(node).or_default().subscribe()
     }
 
-    /// Calls `wake`, which wakes `streams`, and returns when the next change may follow.
-    pub(crate) async fn send(&self, streams: usize, wake: impl FnOnce()) {
-        let (begin, window, longest) = (Instant::now(), broadcast_window(streams), broadcast_pause_max(streams));
-        self.0.store(0, Relaxed);
-        wake();
-        let mut took = Duration::ZERO;
-        // A few workers that read slowly do not delay the others.
-        while longest > window && self.0.load(Relaxed) < streams * 9 / 10 && took * BROADCAST_PAUSE_FACTOR < longest {
-            sleep(BROADCAST_CHECK_EVERY).await;
-            took = begin.elapsed();
-        }
-        let pause = (took * BROADCAST_PAUSE_FACTOR).clamp(window, longest);
-        // Timers count in milliseconds.
-        if pause >= Duration::from_millis(1) {
-            sleep_until(begin + pause).await;
-        }
+    /// Also those that have left since the last broadcast to all.
+    pub(crate) fn nodes(&self) -> usize {
+        self.streams().len()
     }
+
+    /// Wakes the streams of `nodes`, or all. Returns the pause until the next change may follow.
+    pub(crate) async fn wake(&self, nodes: Option<&BTreeSet<NodeId>>) -> Duration {
+        let streams: Vec<_> = {
+            let mut streams = self.streams();
+            match nodes {
+                Some(nodes) => nodes.iter().filter_map(|node| streams.get(node)).cloned().collect(),
+                None => {
+                    streams.retain(|_, stream| !stream.is_closed());
+                    streams.values().cloned().collect()
+                }
+            }
+        };
+        let begin = Instant::now();
+        for (number, stream) in streams.iter().enumerate() {
+            if number > 0 && number % WOKEN_AT_ONCE_MAX == 0 {
+                // Tasks run in the order of their waking, so these write before the next ones wake, and after the requests that have come.
+                yield_now().await;
+            }
+            stream.send_replace(());
+        }
+        pause(streams.len(), begin.elapsed())
+    }
+
+    fn streams(&self) -> MutexGuard<'_, BTreeMap<NodeId, watch::Sender<()>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The pause after a broadcast to `streams` that `took` this long.
+fn pause(streams: usize, took: Duration) -> Duration {
+    (took * BROADCAST_PAUSE_FACTOR).clamp(broadcast_window(streams), broadcast_pause_max(streams)).saturating_sub(took)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn pauses_longer_when_the_streams_take_long() {
-        let pause = async |streams: usize, taken_after_ms: u64| {
-            let (broadcast, begin) = (Broadcast::default(), Instant::now());
-            let take = async {
-                sleep(Duration::from_millis(taken_after_ms)).await;
-                (0..streams).for_each(|_| broadcast.note_taken());
-                std::future::pending().await
-            };
-            tokio::select! {
-                biased;
-                () = broadcast.send(streams, || ()) => begin.elapsed().as_millis(),
-                never = take => never,
-            }
-        };
-        assert_eq!(pause(3, 500).await, 0);
-        assert_eq!(pause(40, 500).await, 6);
-        assert_eq!(pause(2_000, 15).await, 250);
-        assert_eq!(pause(2_000, 195).await, 1_200);
-        assert_eq!(pause(2_000, 60_000).await, 2_000);
+    #[test]
+    fn pauses_longer_when_the_streams_take_long() {
+        for (streams, took_ms, expected_ms) in
+            [(3, 0, 0), (40, 1, 5), (40, 500, 0), (2_000, 20, 230), (2_000, 200, 600), (2_000, 900, 1_100)]
+        {
+            assert_eq!(pause(streams, Duration::from_millis(took_ms)).as_millis(), expected_ms, "{streams} streams in {took_ms} ms");
+        }
+    }
+
+    #[tokio::test]
+    async fn wakes_the_named_streams_or_all_and_forgets_closed_ones() {
+        let broadcast = Broadcast::default();
+        let mut streams: Vec<_> = (0..100).map(|node| broadcast.subscribe(NodeId(node))).collect();
+        let woken = |streams: &[watch::Receiver<()>]| streams.iter().filter(|stream| stream.has_changed().expect("it is open")).count();
+        broadcast.wake(Some(&[NodeId(7), NodeId(700)].into())).await;
+        assert_eq!(woken(&streams), 1);
+        streams.truncate(90);
+        broadcast.wake(None).await;
+        assert_eq!((woken(&streams), broadcast.nodes()), (90, 90));
     }
 }

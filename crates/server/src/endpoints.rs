@@ -13,7 +13,7 @@ use futures_util::stream;
 use model::id::{Index, NodeId};
 use tokio::{
     sync::watch,
-    time::{sleep_until, timeout},
+    time::{sleep, timeout},
 };
 
 use crate::{
@@ -21,7 +21,7 @@ use crate::{
     limits::{ENDPOINT_BYTES_KEPT_MAX, ENDPOINTS_EVERY},
     metrics::Metrics,
     replica::Replica,
-    streams::{self, catch_up_max, json_line, pause_after},
+    streams::{self, catch_up_max, computing, json_line, pause_after},
 };
 
 /// The endpoint table and its latest changes, serialized.
@@ -33,8 +33,6 @@ pub(crate) struct EndpointStreams {
     /// Locked during an update and at the start of a stream.
     table: tokio::sync::Mutex<EndpointTable>,
     lines: Mutex<ChangeBuffer>,
-    /// Counts updates; wakes the streams.
-    updates: watch::Sender<u64>,
     broadcast: Broadcast,
     /// Of the table.
     index: watch::Sender<Index>,
@@ -84,14 +82,13 @@ struct StreamReader {
     node: NodeId,
     /// The index of the worker's table, until the first line.
     since: Option<Index>,
-    updates: watch::Receiver<u64>,
+    updates: watch::Receiver<()>,
     /// The number of the next change; `None` if the full table comes first.
     next: Option<u64>,
 }
 
 impl EndpointStreams {
     pub(crate) fn new(replica: Replica, live: Arc<LiveReports>, apps: Arc<AppCache>, metrics: Metrics) -> Self {
-        let updates = watch::Sender::default();
         Self {
             replica,
             live,
@@ -99,7 +96,6 @@ impl EndpointStreams {
             metrics,
             table: tokio::sync::Mutex::default(),
             lines: Mutex::default(),
-            updates,
             broadcast: Broadcast::default(),
             index: watch::Sender::default(),
         }
@@ -123,17 +119,14 @@ impl EndpointStreams {
             let begin = Instant::now();
             let has_news = self.refresh().await;
             // Groups the changes of the pause into one line.
-            let next = tokio::time::Instant::now() + pause_after(begin.elapsed()).max(ENDPOINTS_EVERY);
-            if has_news {
-                self.broadcast.send(self.updates.receiver_count(), || self.updates.send_modify(|count| *count += 1)).await;
-            }
-            sleep_until(next).await;
+            let pause = pause_after(begin.elapsed()).max(ENDPOINTS_EVERY);
+            sleep(if has_news { self.broadcast.wake(None).await.max(pause) } else { pause }).await;
         }
     }
 
     /// The stream for the worker of `node`, which has the table of the index `since`.
     pub(crate) fn stream(self: &Arc<Self>, node: NodeId, since: Option<Index>) -> Response {
-        let reader = StreamReader { streams: self.clone(), node, since, updates: self.updates.subscribe(), next: None };
+        let reader = StreamReader { streams: self.clone(), node, since, updates: self.broadcast.subscribe(node), next: None };
         streams::with_keep_alives(stream::unfold(reader, |mut reader| async move { Some((reader.next_line().await?, reader)) }))
     }
 
@@ -142,7 +135,7 @@ impl EndpointStreams {
         let mut table = self.table.lock().await;
         let state = self.replica.state();
         let observed = self.live.observed(&state);
-        let update = table.update(&state, observed, &self.apps);
+        let update = computing(&state, || table.update(&state, observed, &self.apps));
         if let Some(update) = &update {
             self.metrics.endpoint_changes.inc();
             self.lines().push(json_line(update).into());
@@ -160,7 +153,7 @@ impl EndpointStreams {
     async fn first_line(&self, node: NodeId, since: Option<Index>) -> Option<(Bytes, u64)> {
         if let Some(since) = since {
             // After this the worker gets an older table than its own, and tries another server.
-            let _ = timeout(catch_up_max(self.updates.receiver_count()), self.index.subscribe().wait_for(|index| *index >= since)).await;
+            let _ = timeout(catch_up_max(self.broadcast.nodes()), self.index.subscribe().wait_for(|index| *index >= since)).await;
         }
         let table = self.table.lock().await;
         if !table.lists(node) {
@@ -198,7 +191,6 @@ impl StreamReader {
                 () = self.streams.replica.stop.cancelled() => return None,
                 changed = self.updates.changed() => changed.ok()?,
             }
-            self.streams.broadcast.note_taken();
         }
     }
 

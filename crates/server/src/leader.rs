@@ -24,7 +24,7 @@ use crate::{
     metrics::Metrics,
     replica::Replica,
     stores::member::StorageMember,
-    streams::pause_after,
+    streams::{computing, pause_after},
 };
 
 pub(crate) struct LeaderLoop {
@@ -117,7 +117,7 @@ impl LeaderLoop {
                 reported.mark_unchanged();
             }
             let begin = Instant::now();
-            let decision = self.decide(&mut loop_state, wake, &mut loaded);
+            let decision = computing(&self.replica.state(), || self.decide(&mut loop_state, wake, &mut loaded));
             let decision_time = begin.elapsed();
             let load_pause = (decision_time * LOAD_DECISION_PAUSE_FACTOR).min(TICK);
             if wake == Wake::LoadChanged || wake == Wake::Tick && load_pause > LOAD_DECISION_EVERY {

@@ -211,12 +211,11 @@ pub const CATCH_UP_MIN: Duration = Duration::from_millis(100);
 /// Interval of empty lines on the idle streams of a worker, which gives up after 35 s. Its heartbeats notice a lost server sooner.
 pub const WORKER_KEEP_ALIVE: Duration = Duration::from_secs(25);
 
-/// Time between two broadcasts as a multiple of what the streams needed to take the last. Writing takes as long again, so each of the two
-/// kinds of streams gets a third of the server at most.
-pub const BROADCAST_PAUSE_FACTOR: u32 = 6;
+/// From one broadcast to the next, as a multiple of its duration: each of the two kinds of streams gets a quarter of the time.
+pub const BROADCAST_PAUSE_FACTOR: u32 = 4;
 
-/// How often a server looks whether they have taken it.
-pub const BROADCAST_CHECK_EVERY: Duration = Duration::from_millis(10);
+/// Streams that a broadcast wakes before it lets other tasks run: a few milliseconds of writing.
+pub const WOKEN_AT_ONCE_MAX: usize = 16;
 
 /// Shortest pause between updates of the endpoint table; the changes in between are sent as one line.
 pub const ENDPOINTS_EVERY: Duration = Duration::from_millis(2);

@@ -5,14 +5,19 @@ use std::{
     time::{Duration, Instant},
 };
 
-use api::{limits::KEEP_ALIVE, pace::broadcast_pause_max};
+use api::{
+    limits::KEEP_ALIVE,
+    pace::{Pace, broadcast_pause_max},
+};
 use axum::{
     body::{Body, Bytes},
     http::{HeaderValue, header},
     response::Response,
 };
+use control::views::liveness::pace_of;
 use futures_util::{Stream, StreamExt, stream};
 use serde::Serialize;
+use state::State;
 use tokio::{
     sync::watch,
     time::{timeout, timeout_at},
@@ -65,6 +70,11 @@ pub(crate) fn with_keep_alives(pieces: impl Stream<Item = Bytes> + Send + 'stati
 /// The pause after a computation that `took` this long, so that repeating it does not occupy a whole processor.
 pub(crate) fn pause_after(took: Duration) -> Duration {
     if took > RECOMPUTE_CHEAP { (took * RECOMPUTE_PAUSE_FACTOR).min(RECOMPUTE_PAUSE_MAX) } else { Duration::ZERO }
+}
+
+/// Runs `compute`. In a large cluster it may take long, so the other tasks of this thread move to another one.
+pub(crate) fn computing<T>(state: &State, compute: impl FnOnce() -> T) -> T {
+    if pace_of(state) == Pace::Slow { tokio::task::block_in_place(compute) } else { compute() }
 }
 
 /// How long a server with `streams` may need to publish what another one has published.

@@ -49,9 +49,9 @@ pub const AUTHORITY_BYTES_MAX: usize = 16 * 1024;
 /// verify the newest.
 pub const AUTHORITIES_RETIRED_MAX: usize = 3;
 
-/// Changes kept for watches. A rollout of 100 components on 20 workers makes about 10,000. A watch that is further
+/// Changes kept for watches, and for the tables of a server: three of the largest plans with their status. A watch that is further
 /// behind must list again.
-pub const CHANGES_MAX: usize = 10_000;
+pub const CHANGES_MAX: usize = 30_000;
 
 /// Two UUIDs as text with some reserve.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;

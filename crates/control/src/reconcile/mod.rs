@@ -7,7 +7,10 @@ mod status;
 
 use api::pace::Pace;
 use model::id::{Digest, NodeId, Timestamp};
-use scheduler::{ObservedState, Planner, moves::Move, preemption::PendingClock, rebalance::Rebalancer, release::is_any_release_due};
+use scheduler::{
+    ObservedState, Planner, limits::STEPS_PER_PLAN_MAX, moves::Move, preemption::PendingClock, rebalance::Rebalancer,
+    release::is_any_release_due,
+};
 use state::{
     State,
     command::{Plan, PlanStep, RELEASE_SCHEMA, UpdateStatus},
@@ -47,6 +50,7 @@ pub struct Reconciler {
     load: Option<ObservedState>,
     /// Steps without effect; retried at the next tick.
     ineffective_steps: Vec<PlanStep>,
+    has_backlog: bool,
     checks_plans: bool,
 }
 
@@ -54,7 +58,18 @@ impl Reconciler {
     /// `preview_secret` must be random.
     pub fn new(preview_secret: Digest) -> Self {
         let (autoscaler, rebalancer, pending, planner, status, ineffective_steps) = Default::default();
-        Self { preview_secret, autoscaler, rebalancer, pending, planner, status, load: None, ineffective_steps, checks_plans: false }
+        Self {
+            preview_secret,
+            autoscaler,
+            rebalancer,
+            pending,
+            planner,
+            status,
+            load: None,
+            ineffective_steps,
+            has_backlog: false,
+            checks_plans: false,
+        }
     }
 
     /// For simulations: panics if a plan differs from one that reads all apps.
@@ -105,8 +120,10 @@ impl Reconciler {
             self.planner.sweep(state);
         }
         observed.overdue = self.pending.update(state, now);
+        observed.has_backlog = self.has_backlog;
         observed.moves = self.rebalancer.update(state, observed, now);
         let plan = self.planner.plan(state, observed, now);
+        self.has_backlog = plan.steps.len() >= STEPS_PER_PLAN_MAX;
         if self.checks_plans {
             assert_eq!(plan, scheduler::plan(state, observed, now), "an app that needs a step is asleep");
         }

@@ -1,9 +1,9 @@
 //! Finds the reported phases that the log does not have yet.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::id::{Index, NodeId, PlacementId, Timestamp};
-use scheduler::{ObservedState, ReportedPhases};
+use scheduler::ObservedState;
 use state::{
     State,
     command::{PlacementPhase, UpdateStatus},
@@ -12,13 +12,15 @@ use state::{
 
 use super::limits::{PHASES_PER_BATCH_MAX, PHASES_PER_COMMAND_MAX};
 
-/// Remembers the reports that the log has, so that only the others are compared with it.
+type Phases = Vec<(PlacementId, PlacementPhase)>;
+
+/// Compares reported phases with the log when one of both has changed.
 #[derive(Debug, Default)]
 pub(super) struct StatusRecorder {
-    /// The state of the last comparison.
-    index: Index,
-    /// The reports without news.
-    compared: BTreeMap<NodeId, ReportedPhases>,
+    /// The state and the reports of the last comparison.
+    compared: Option<(Index, ObservedState)>,
+    /// The placements that had news then.
+    open: BTreeSet<PlacementId>,
     /// Updates that the state has refused. They are not proposed again.
     refused: BTreeMap<PlacementId, PlacementPhase>,
 }
@@ -26,25 +28,24 @@ pub(super) struct StatusRecorder {
 impl StatusRecorder {
     /// Reported status that the state does not contain, by node.
     pub(super) fn unrecorded(&mut self, state: &State, observed: &ObservedState, now: Timestamp) -> Vec<UpdateStatus> {
-        self.forget_changed(state);
-        let mut nodes = Vec::new();
-        for (node, seen) in &observed.phases {
-            if self.compared.get(node) == Some(seen) {
-                continue;
+        let before = self.compared.replace((state.index(), observed.of_nodes()));
+        match before.as_ref().and_then(|(index, before)| Some((state.changes_after(*index).ok()?, before))) {
+            Some((changes, before)) => {
+                let changed = changes.filter_map(|change| if let ObjectKey::Placement(id, _) = change.object { Some(id) } else { None });
+                self.open.extend(changed.chain(observed.changed_phases(before)));
             }
-            // A worker may only report its own placements.
-            let is_news = |(id, phase): &(&PlacementId, &PlacementPhase)| {
-                let placement = state.placement(**id).filter(|placement| placement.node == *node);
-                placement.is_some_and(|placement| placement.phase != **phase) && self.refused.get(id) != Some(phase)
-            };
-            let news: Vec<_> = seen.iter().filter(is_news).map(|(id, phase)| (*id, phase.clone())).collect();
-            if news.is_empty() {
-                self.compared.insert(*node, seen.clone());
-            } else {
-                self.compared.remove(node);
-                nodes.push((*node, news));
-            }
+            None => self.open = state.placements().map(|placement| placement.id).collect(),
         }
+        let mut nodes: BTreeMap<NodeId, Phases> = BTreeMap::new();
+        self.open.retain(|id| {
+            let Some(placement) = state.placement(*id) else { return false };
+            let phase = observed.phase(placement);
+            let is_news = *phase != placement.phase && self.refused.get(id) != Some(phase);
+            if is_news {
+                nodes.entry(placement.node).or_default().push((*id, phase.clone()));
+            }
+            is_news
+        });
         commands(&nodes, now)
     }
 
@@ -53,19 +54,9 @@ impl StatusRecorder {
         self.refused.extend(status.into_iter().flat_map(|update| update.phases));
         self.refused.retain(|id, phase| state.placement(*id).is_some_and(|placement| placement.phase != *phase));
     }
-
-    fn forget_changed(&mut self, state: &State) {
-        let Ok(changes) = state.changes_after(std::mem::replace(&mut self.index, state.index())) else { return self.compared.clear() };
-        let nodes = changes.filter_map(|change| match &change.object {
-            ObjectKey::Placement(id, _) => state.placement(*id).map(|placement| placement.node),
-            ObjectKey::Node(node, _) => Some(*node),
-            _ => None,
-        });
-        nodes.for_each(|node| drop(self.compared.remove(&node)));
-    }
 }
 
-fn commands(nodes: &[(NodeId, Vec<(PlacementId, PlacementPhase)>)], now: Timestamp) -> Vec<UpdateStatus> {
+fn commands(nodes: &BTreeMap<NodeId, Phases>, now: Timestamp) -> Vec<UpdateStatus> {
     let pieces = nodes.iter().flat_map(|(node, phases)| phases.chunks(PHASES_PER_COMMAND_MAX).map(move |phases| (*node, phases.to_vec())));
     let mut count = 0;
     // The rest stays unrecorded until the next time.

@@ -1,6 +1,6 @@
 //! Apps, instances and nodes as the API shows them, from the state and the last reports.
 
-mod instances;
+pub mod instances;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -24,7 +24,6 @@ use scheduler::{
 };
 use state::{AppRecord, Event, EventKind, NodeRecord, Placement, Revision, Rollout, SecretRecord, State, command::Availability};
 
-pub use self::instances::summarize;
 use crate::views::{app_cache::AppCache, deletion, jobs, release, reports::WorkerReports};
 
 /// The nodes where every recent request to a component failed.

@@ -14,7 +14,7 @@ use control::admission::{
     route_certificates::CertificateChecker,
     scaling,
 };
-use control::views::state_view::summarize;
+use control::views::state_view::instances::summarize;
 use model::id::{AppId, Name, Timestamp};
 use serde::Deserialize;
 use state::{

@@ -34,8 +34,8 @@ use super::{
     state::{Connection, Counters, NodeState, Tables},
 };
 
-/// How long a worker waits for a connection, and for the head of a response.
-const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
+/// The wait for a connection, and for the head of a response. A worker waits 5 s, but has a machine of its own.
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The time that an instance takes to start or to stop.
 const SETTLE_TIME: Duration = Duration::from_millis(50);

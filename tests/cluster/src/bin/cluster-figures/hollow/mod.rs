@@ -156,6 +156,7 @@ impl Run {
             let answers = async || raw::get(gateway, &host, "/").await.is_ok_and(|answer| answer.status == 200);
             eventually("an answer of every gateway", || async { answers().await.then_some(()) }).await;
         }
+        processes::take_precedence();
         let hollow = HollowNodes::new(&cluster, options.witnesses());
         Self { options, hollow, cluster, workers, wanted: Wanted::default(), idle_shares: None, rows: Vec::new() }
     }

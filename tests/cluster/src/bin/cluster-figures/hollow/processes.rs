@@ -66,3 +66,15 @@ fn mib(pid: &str, field: &str) -> Option<f64> {
     let kib: f64 = status.lines().find_map(|line| line.strip_prefix(field))?.split_whitespace().next()?.parse().ok()?;
     Some(kib / 1024.0)
 }
+
+/// Raises the priority of this process, if the user may. It stands for thousands of machines, and would otherwise get as much processor time
+/// as one server: its nodes would look dead whenever the servers are busy.
+pub fn take_precedence() {
+    const NICENESS: i32 = -10;
+    let threads = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
+    for thread in threads.filter_map(|entry| rustix::process::Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)) {
+        if let Err(error) = rustix::process::setpriority_process(Some(thread), NICENESS) {
+            return eprintln!("the hollow nodes keep the priority of the servers: {error}");
+        }
+    }
+}
