@@ -9,7 +9,7 @@ pub const COMPONENTS_PER_APP_MAX: usize = 64;
 /// A deployment compares every route with every other route of its host.
 pub const ROUTES_PER_APP_MAX: usize = 256;
 
-/// Instances of all apps on all workers: 150,000 with a third more for their growth. The state then takes about 300 MiB.
+/// Instances of all apps on all workers: 150,000 with a third more for their growth. A server with 150,000 takes 400 MiB.
 pub const INSTANCES_MAX: u64 = 200_000;
 
 /// The same in a cluster below [`LARGE_CLUSTER_SCHEMA`](crate::command::LARGE_CLUSTER_SCHEMA).

@@ -4,7 +4,7 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use cluster_tests::{
     hollow::apps::{self, App},
-    session,
+    raw, session,
 };
 use tokio::time::{sleep, timeout, timeout_at};
 
@@ -115,9 +115,28 @@ impl Run {
         self.row(&start, "mass deploy", format!("{result}; last placement {}", self.placements_since(&start)), "120 s");
     }
 
+    /// Waits until the log stands still: after a mass deploy it records the status of instances that are ready long since.
+    async fn until_calm(&self) {
+        let index = async || {
+            let list = raw::get(&self.cluster.nodes[0].api, "localhost", "/v1/namespaces").await.ok()?;
+            serde_json::from_str::<serde_json::Value>(&list.body).ok()?["resourceVersion"].as_u64()
+        };
+        let calm = async {
+            loop {
+                let before = index().await;
+                sleep(CALM_TIME).await;
+                if index().await == before {
+                    return;
+                }
+            }
+        };
+        // The row then shows what a busy server takes.
+        let _ = timeout(self.options.limit, calm).await;
+    }
+
     /// Returns the share of a core of each server.
     async fn idle(&mut self) -> Vec<f64> {
-        sleep(CALM_TIME).await;
+        self.until_calm().await;
         let start = self.begin();
         sleep(IDLE_TIME).await;
         let seconds = Reading::of(&self.cluster.nodes).server_seconds_since(&start.reading);
