@@ -148,7 +148,9 @@ impl Namespace {
     pub fn kill_processes(&self) {
         loop {
             let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-            let inside = entries.filter(|entry| fs::read_link(entry.path().join("ns/net")).is_ok_and(|link| link == self.identity));
+            // The last thread of a killed process keeps its sockets, and one of a low priority may wait long for its turn to end.
+            let is_inside = |thread: fs::DirEntry| fs::read_link(thread.path().join("ns/net")).is_ok_and(|link| link == self.identity);
+            let inside = entries.filter(|entry| fs::read_dir(entry.path().join("task")).into_iter().flatten().flatten().any(is_inside));
             let ids: Vec<u32> = inside.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
             if ids.is_empty() {
                 return;

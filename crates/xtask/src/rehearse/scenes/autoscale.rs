@@ -62,9 +62,16 @@ fn start_loop(stage: &Stage) -> Result<LocalWorkers> {
     spare.shell.write("create-vm", ADD)?;
     fs::set_permissions(spare.shell.directory.join("create-vm"), fs::Permissions::from_mode(0o755))?;
     let (min, max) = (stage.servers.len(), stage.servers.len() + ADDED);
-    let mut command = spare.shell.command(&format!("node autoscale --min {min} --max {max} --add ./create-vm --remove-after 10s"));
-    command.env_remove("SHOAL_DATA_DIR").env("SHOAL_SERVER", format!("https://{}:7070", server.address));
-    command.env("SHOAL_TOKEN", token.trim()).env("SHOAL_CA_DIGEST", authority.as_str().context("`member list` shows no authority")?);
+    let authority = authority.as_str().context("`member list` shows no authority")?;
+    let as_admin = |line: &str| {
+        let mut command = spare.shell.command(line);
+        command.env_remove("SHOAL_DATA_DIR").env("SHOAL_SERVER", format!("https://{}:7070", server.address));
+        command.env("SHOAL_TOKEN", token.trim()).env("SHOAL_CA_DIGEST", authority);
+        command
+    };
+    // A link that was just plugged in has no route for a moment.
+    wait::until(PATIENCE, || crate::process::output(&mut as_admin("get nodes")))?;
+    let mut command = as_admin(&format!("node autoscale --min {min} --max {max} --add ./create-vm --remove-after 10s"));
     command.env("ADD", script("add-local-worker")).env("SHOAL_LOCAL_HOST", spare.address);
     LocalWorkers::start(&mut command, &spare.shell.directory)
 }
