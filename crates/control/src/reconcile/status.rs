@@ -6,7 +6,7 @@ use model::id::{Index, NodeId, PlacementId, Timestamp};
 use scheduler::ObservedState;
 use state::{
     State,
-    command::{PlacementPhase, UpdateStatus},
+    command::{CommandV1, GROUPED_STATUS_SCHEMA, PlacementPhase, UpdateStatus},
     watch_cache::ObjectKey,
 };
 
@@ -46,7 +46,7 @@ impl StatusRecorder {
             }
             is_news
         });
-        commands(&nodes, now)
+        updates(&nodes, now)
     }
 
     /// Notes that `status` was written, which led to `state`.
@@ -56,7 +56,7 @@ impl StatusRecorder {
     }
 }
 
-fn commands(nodes: &BTreeMap<NodeId, Phases>, now: Timestamp) -> Vec<UpdateStatus> {
+fn updates(nodes: &BTreeMap<NodeId, Phases>, now: Timestamp) -> Vec<UpdateStatus> {
     let pieces = nodes.iter().flat_map(|(node, phases)| phases.chunks(PHASES_PER_COMMAND_MAX).map(move |phases| (*node, phases.to_vec())));
     let mut count = 0;
     // The rest stays unrecorded until the next time.
@@ -65,4 +65,49 @@ fn commands(nodes: &BTreeMap<NodeId, Phases>, now: Timestamp) -> Vec<UpdateStatu
         count <= PHASES_PER_BATCH_MAX
     });
     fitting.map(|(node, phases)| UpdateStatus { at: now, node, phases }).collect()
+}
+
+/// The log entries for `status`. Servers hash and save the whole state by the number of entries, so nodes share them.
+pub fn status_commands(state: &State, status: &[UpdateStatus]) -> Vec<CommandV1> {
+    let may_group = state.cluster().is_some_and(|cluster| cluster.schema >= GROUPED_STATUS_SCHEMA);
+    group(status, if may_group { PHASES_PER_COMMAND_MAX } else { 0 })
+}
+
+fn group(status: &[UpdateStatus], phases_max: usize) -> Vec<CommandV1> {
+    let (mut commands, mut rest) = (Vec::new(), status);
+    while !rest.is_empty() {
+        let sums = rest.iter().scan(0, |sum, update| {
+            *sum += update.phases.len();
+            Some(*sum)
+        });
+        let grouped;
+        (grouped, rest) = rest.split_at(sums.take_while(|sum| *sum <= phases_max).count().max(1));
+        commands.push(match grouped {
+            [update] => CommandV1::UpdateStatus(update.clone()),
+            _ => CommandV1::UpdateStatuses(grouped.to_vec()),
+        });
+    }
+    commands
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_the_updates_that_fit_one_command() {
+        let check = |sizes: &[usize], phases_max, expected: &[usize]| {
+            let update = |size: &usize| UpdateStatus {
+                at: Timestamp(0),
+                node: NodeId(1),
+                phases: vec![(PlacementId(1), PlacementPhase::Ready); *size],
+            };
+            let length = |command: &CommandV1| if let CommandV1::UpdateStatuses(updates) = command { updates.len() } else { 1 };
+            let commands = group(&sizes.iter().map(update).collect::<Vec<_>>(), phases_max);
+            assert_eq!(commands.iter().map(length).collect::<Vec<_>>(), expected, "{sizes:?}");
+        };
+        check(&[], 4, &[]);
+        check(&[1, 2, 1, 4, 3, 1], 4, &[3, 1, 2]);
+        check(&[1, 1], 0, &[1, 1]);
+    }
 }

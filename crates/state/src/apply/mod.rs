@@ -55,7 +55,8 @@ impl State {
             CommandV1::UpdateNode(update) => self.update_node(update),
             CommandV1::User(user) => self.apply_user_command(user),
             CommandV1::ApplyPlan(plan) => Ok(self.apply_plan(plan)),
-            CommandV1::UpdateStatus(observe) => Ok(self.update_status(observe)),
+            CommandV1::UpdateStatus(observe) => Ok(self.update_status(std::slice::from_ref(observe))),
+            CommandV1::UpdateStatuses(updates) => Ok(self.update_status(updates)),
             CommandV1::RecordEvents(note) => Ok(self.record_events(note)),
             CommandV1::ReportStateHash(attest) => Ok(self.report_state_hash(attest)),
             CommandV1::Recover(recover) => {

@@ -11,14 +11,16 @@ use crate::{
 };
 
 impl State {
-    pub(super) fn update_status(&mut self, observe: &UpdateStatus) -> Applied {
+    pub(super) fn update_status(&mut self, updates: &[UpdateStatus]) -> Applied {
         let mut changed = 0;
         let mut stale = 0;
-        for (placement, phase) in &observe.phases {
-            match self.update_phase(observe.at, observe.node, *placement, phase) {
-                PhaseUpdate::Changed => changed += 1,
-                PhaseUpdate::Unchanged => {}
-                PhaseUpdate::Stale => stale += 1,
+        for UpdateStatus { at, node, phases } in updates {
+            for (placement, phase) in phases {
+                match self.update_phase(*at, *node, *placement, phase) {
+                    PhaseUpdate::Changed => changed += 1,
+                    PhaseUpdate::Unchanged => {}
+                    PhaseUpdate::Stale => stale += 1,
+                }
             }
         }
         Applied::StatusUpdated { changed, stale }

@@ -45,7 +45,7 @@ pub use self::{
 
 /// The newest schema that this program reads. Nodes report it when they join; the cluster writes the lowest one of all
 /// servers.
-pub const SCHEMA: u32 = 14;
+pub const SCHEMA: u32 = 15;
 
 /// The first schema with a scale. Older nodes have no mesh listener for requests, so while one is in the cluster, every
 /// component runs on every node.
@@ -91,6 +91,9 @@ pub const SOURCES_SCHEMA: u32 = 14;
 /// The first schema with more than 5,000 nodes and 100,000 instances, and with servers that know a slower pace of workers.
 pub const LARGE_CLUSTER_SCHEMA: u32 = 14;
 
+/// The first schema with the phases of many workers in one entry.
+pub const GROUPED_STATUS_SCHEMA: u32 = 15;
+
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
@@ -135,6 +138,8 @@ pub enum CommandV1 {
     AdvanceTimer(AdvanceTimer),
     /// Written by the leader from schema 14 on.
     AdvanceJobs(AdvanceJobs),
+    /// As one `UpdateStatus` after the other. Written by the leader from schema 15 on.
+    UpdateStatuses(Vec<UpdateStatus>),
 }
 
 /// A request of a user.
