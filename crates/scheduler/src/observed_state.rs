@@ -99,14 +99,17 @@ impl ObservedState {
 
     /// The placements with another reported phase than in `before`.
     pub fn changed_phases<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = PlacementId> {
-        let differing = |one: &'a Self, other: &'a Self| {
-            let nodes = one.phases.iter().map(|(node, phases)| (phases, other.phases.get(node)));
-            // Most reports repeat the last one, and are the same allocation.
-            nodes.filter(|(phases, others)| Some(*phases) != *others).flat_map(|(phases, others)| {
-                phases.iter().filter(move |(id, phase)| others.and_then(|others| others.get(id)) != Some(phase)).map(|(id, _)| *id)
-            })
+        // Both are in the order of nodes, and most reports are the same allocation as the last one.
+        let (mut now, mut earlier) = (self.phases.iter().peekable(), before.phases.iter().peekable());
+        let pairs = std::iter::from_fn(move || {
+            let node = now.peek().into_iter().chain(earlier.peek()).map(|(node, _)| **node).min()?;
+            Some([&mut now, &mut earlier].map(|side| side.next_if(|(other, _)| **other == node).map(|(_, phases)| phases)))
+        });
+        let differing = |one: Option<&'a ReportedPhases>, other: Option<&'a ReportedPhases>| {
+            let phases = one.into_iter().flat_map(|phases| phases.iter());
+            phases.filter(move |(id, phase)| other.and_then(|other| other.get(id)) != Some(phase)).map(|(id, _)| *id)
         };
-        differing(self, before).chain(differing(before, self))
+        pairs.filter(|[now, earlier]| now != earlier).flat_map(move |[now, earlier]| differing(now, earlier).chain(differing(earlier, now)))
     }
 
     /// The reported phase, or the recorded one if there is no report.

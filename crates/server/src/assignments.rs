@@ -3,11 +3,11 @@
 
 use std::{sync::Arc, time::Instant};
 
-use api::node::AssignmentPosition;
+use api::node::{AssignmentPart, AssignmentPosition};
 use axum::{body::Bytes, response::Response};
 use control::views::{
     assignment::AssignmentSources,
-    assignment_table::{AssignmentTable, Audience, Snapshot},
+    assignment_table::{AssignmentTable, Audience, EncodedApp, Snapshot},
     sent_assignment::SentAssignment,
 };
 use futures_util::{StreamExt, stream};
@@ -125,6 +125,14 @@ impl<S: AssignmentSources + Send + Sync + 'static> StreamReader<S> {
         if part.is_some() && (was_partial || self.sent.has_more_parts()) {
             self.news.mark_changed();
         }
-        (part.map(|part| json_line(&part).into()), self)
+        (part.map(|part| part_line(&part)), self)
     }
+}
+
+/// As [`json_line`], in a buffer that need not grow.
+fn part_line(part: &AssignmentPart<EncodedApp>) -> Bytes {
+    let mut line = Vec::with_capacity(256 + part.apps.iter().map(|app| app.text().len() + 1).sum::<usize>());
+    serde_json::to_writer(&mut line, part).expect("an assignment has string keys only");
+    line.push(b'\n');
+    line.into()
 }

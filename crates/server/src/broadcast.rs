@@ -2,7 +2,9 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    future::poll_fn,
     sync::{Mutex, MutexGuard, PoisonError},
+    task::Poll,
     time::Duration,
 };
 
@@ -41,7 +43,8 @@ impl Broadcast {
         let begin = Instant::now();
         for (number, stream) in streams.iter().enumerate() {
             if number > 0 && number % WOKEN_AT_ONCE_MAX == 0 {
-                // Tasks run in the order of their waking, so these write before the next ones wake, and after the requests that have come.
+                // These write before the next ones wake, and after the requests that have come.
+                queue_last().await;
                 yield_now().await;
             }
             stream.send_replace(());
@@ -52,6 +55,19 @@ impl Broadcast {
     fn streams(&self) -> MutexGuard<'_, BTreeMap<NodeId, watch::Sender<()>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Lets the tasks run that are ready on this thread. After `yield_now` alone, which looks for requests, a task is ahead of them.
+async fn queue_last() {
+    let mut is_queued = false;
+    poll_fn(|context| {
+        if std::mem::replace(&mut is_queued, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 /// The pause after a broadcast to `streams` that `took` this long.

@@ -8,7 +8,7 @@ use std::{
 };
 
 use axum::{body::Bytes, response::Response};
-use control::views::{app_cache::AppCache, endpoints::EndpointTable, live_reports::LiveReports};
+use control::views::{app_cache::AppCache, endpoints::EndpointTable, live_reports::LiveReports, liveness::pace_of};
 use futures_util::stream;
 use model::id::{Index, NodeId};
 use tokio::{
@@ -18,10 +18,10 @@ use tokio::{
 
 use crate::{
     broadcast::Broadcast,
-    limits::{ENDPOINT_BYTES_KEPT_MAX, ENDPOINTS_EVERY},
+    limits::{ENDPOINT_BYTES_KEPT_MIN, ENDPOINT_BYTES_KEPT_PER_ENTRY, ENDPOINTS_EVERY},
     metrics::Metrics,
     replica::Replica,
-    streams::{self, catch_up_max, computing, json_line, pause_after},
+    streams::{self, catch_up_max, computing, json_line, pause_after, reading_nodes_pause},
 };
 
 /// The endpoint table and its latest changes, serialized.
@@ -66,10 +66,10 @@ impl ChangeBuffer {
         cached.get_or_insert_with(|| (key, serialize())).1.clone()
     }
 
-    fn push(&mut self, line: Bytes) {
+    fn push(&mut self, line: Bytes, bytes_max: usize) {
         self.bytes += line.len();
         self.changes.push_back(line);
-        while self.bytes > ENDPOINT_BYTES_KEPT_MAX && self.changes.len() > 1 {
+        while self.bytes > bytes_max && self.changes.len() > 1 {
             self.bytes -= self.changes.pop_front().map_or(0, |line| line.len());
             self.first += 1;
         }
@@ -119,7 +119,7 @@ impl EndpointStreams {
             let begin = Instant::now();
             let has_news = self.refresh().await;
             // Groups the changes of the pause into one line.
-            let pause = pause_after(begin.elapsed()).max(ENDPOINTS_EVERY);
+            let pause = pause_after(begin.elapsed()).max(ENDPOINTS_EVERY).max(reading_nodes_pause(&self.replica.state()));
             sleep(if has_news { self.broadcast.wake(None).await.max(pause) } else { pause }).await;
         }
     }
@@ -134,11 +134,13 @@ impl EndpointStreams {
     async fn refresh(&self) -> bool {
         let mut table = self.table.lock().await;
         let state = self.replica.state();
+        self.apps.set_pace(pace_of(&state));
         let observed = self.live.observed(&state);
         let update = computing(&state, || table.update(&state, observed, &self.apps));
         if let Some(update) = &update {
             self.metrics.endpoint_changes.inc();
-            self.lines().push(json_line(update).into());
+            let bytes_max = ENDPOINT_BYTES_KEPT_MIN.max(table.entries() * ENDPOINT_BYTES_KEPT_PER_ENTRY);
+            self.lines().push(json_line(update).into(), bytes_max);
         }
         self.index.send_replace(table.index());
         update.is_some()
@@ -219,7 +221,7 @@ mod tests {
         let mut lines = ChangeBuffer::default();
         assert_eq!(lines.first_line(Index(7), None, || "first".into()), "first");
         assert_eq!(lines.first_line(Index(7), None, || "needless".into()), "first");
-        lines.push("an instance is ready".into());
+        lines.push("an instance is ready".into(), 100);
         assert_eq!(lines.first_line(Index(7), None, || "changed".into()), "changed");
         assert_eq!(lines.first_line(Index(8), None, || "newer".into()), "newer");
     }
@@ -229,12 +231,12 @@ mod tests {
         let mut lines = ChangeBuffer::default();
         let line = |bytes: usize| Bytes::from(vec![b' '; bytes]);
         let kept = |lines: &ChangeBuffer| (lines.first, lines.end());
-        lines.push(line(ENDPOINT_BYTES_KEPT_MAX / 2));
-        lines.push(line(ENDPOINT_BYTES_KEPT_MAX / 2));
+        lines.push(line(50), 100);
+        lines.push(line(50), 100);
         assert_eq!(kept(&lines), (0, 2));
-        lines.push(line(1));
+        lines.push(line(1), 100);
         assert_eq!(kept(&lines), (1, 3));
-        lines.push(line(ENDPOINT_BYTES_KEPT_MAX + 1));
+        lines.push(line(101), 100);
         assert_eq!(kept(&lines), (3, 4));
     }
 }

@@ -24,7 +24,10 @@ use tokio::{
 };
 
 use crate::{
-    limits::{CATCH_UP_MIN, RECOMPUTE_CHEAP, RECOMPUTE_PAUSE_FACTOR, RECOMPUTE_PAUSE_MAX, STREAM_RECHECK_EVERY, WORKER_KEEP_ALIVE},
+    limits::{
+        APP_SCAN_CHEAP, APP_SCAN_PAUSE_FACTOR, CATCH_UP_MIN, READING_NODES_PAUSE, RECOMPUTE_CHEAP, RECOMPUTE_PAUSE_FACTOR,
+        RECOMPUTE_PAUSE_MAX, STREAM_RECHECK_EVERY, WORKER_KEEP_ALIVE,
+    },
     listener::token_slots::NDJSON,
     replica::Replica,
 };
@@ -70,6 +73,16 @@ pub(crate) fn with_keep_alives(pieces: impl Stream<Item = Bytes> + Send + 'stati
 /// The pause after a computation that `took` this long, so that repeating it does not occupy a whole processor.
 pub(crate) fn pause_after(took: Duration) -> Duration {
     if took > RECOMPUTE_CHEAP { (took * RECOMPUTE_PAUSE_FACTOR).min(RECOMPUTE_PAUSE_MAX) } else { Duration::ZERO }
+}
+
+/// The pause of a loop that reads all apps after each change, which `took` this long.
+pub(crate) fn app_scan_pause(took: Duration) -> Duration {
+    if took > APP_SCAN_CHEAP { (took * APP_SCAN_PAUSE_FACTOR).min(RECOMPUTE_PAUSE_MAX) } else { Duration::ZERO }
+}
+
+/// The least pause of a loop that reads the reports of all nodes: in a large cluster one has always changed.
+pub(crate) fn reading_nodes_pause(state: &State) -> Duration {
+    if pace_of(state) == Pace::Slow { READING_NODES_PAUSE } else { Duration::ZERO }
 }
 
 /// Runs `compute`. In a large cluster it may take long, so the other tasks of this thread move to another one.

@@ -2,9 +2,13 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
+use api::pace::Pace;
 use model::{
     app::App,
     frozen::Frozen,
@@ -12,19 +16,27 @@ use model::{
 };
 use state::Revision;
 
-use crate::views::limits::APPS_CACHED_MAX;
+use crate::views::limits::{APPS_CACHED_LARGE_MAX, APPS_CACHED_MAX};
 
 /// With the frozen spec as a check: a deleted app can return with the same revision numbers.
 type CachedApps = HashMap<(AppId, RevisionNumber), (Arc<Frozen>, Arc<App>)>;
 
 #[derive(Debug, Default)]
-pub struct AppCache(Mutex<CachedApps>);
+pub struct AppCache {
+    parsed: Mutex<CachedApps>,
+    is_large: AtomicBool,
+}
 
 impl AppCache {
+    /// Sizes the cache for a cluster of `pace`.
+    pub fn set_pace(&self, pace: Pace) {
+        self.is_large.store(pace == Pace::Slow, Relaxed);
+    }
+
     /// The app of `revision`. `None` if this version cannot read it.
     pub fn get(&self, revision: &Revision) -> Option<Arc<App>> {
         let key = (revision.app.clone(), revision.number);
-        let mut parsed = self.0.lock().expect("the lock is not poisoned");
+        let mut parsed = self.parsed.lock().expect("the lock is not poisoned");
         if let Some((frozen, app)) = parsed.get(&key)
             && Arc::ptr_eq(frozen, &revision.frozen)
         {
@@ -34,7 +46,7 @@ impl AppCache {
             .inspect_err(|error| tracing::error!(app.id = %revision.app, app.revision = revision.number.0, error = %error, "a frozen app cannot be read"))
             .ok()?;
         let app = Arc::new(app);
-        if parsed.len() >= APPS_CACHED_MAX {
+        if parsed.len() >= if self.is_large.load(Relaxed) { APPS_CACHED_LARGE_MAX } else { APPS_CACHED_MAX } {
             parsed.clear();
         }
         parsed.insert(key, (revision.frozen.clone(), app.clone()));

@@ -5,24 +5,28 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    ops::Bound,
     sync::Arc,
 };
 
 use api::node::{AssignedApp, AssignedCluster};
 use model::id::{AppId, Digest, Index, NodeId, PlacementId};
-use rpds::RedBlackTreeMapSync;
 use scheduler::{
     limits::PRECOMPILE_EVERYWHERE_MAX,
+    moves::is_move,
     spares::{Cutoff, Spares},
 };
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
-use state::{AppRecord, State, limits::RECOVERY_STEP, watch_cache::ObjectKey};
+use state::{
+    AppRecord, Placement, State,
+    limits::RECOVERY_STEP,
+    watch_cache::{ObjectKey, Op},
+};
 use zeroize::Zeroize;
 
 use crate::views::{
     assignment::{AssignmentSources, ReferencedVersions, assigned},
+    change_order::{ChangeOrder, Position},
     limits::DELETED_APPS_KEPT,
 };
 
@@ -31,10 +35,12 @@ use crate::views::{
 pub struct AssignmentTable {
     snapshot: Snapshot,
     /// Also those in `deleted`.
-    apps: BTreeMap<AppId, Arc<AppEntry>>,
+    apps: BTreeMap<AppId, (Position, Arc<AppEntry>)>,
     /// Oldest first.
-    deleted: VecDeque<(Index, AppId)>,
+    deleted: VecDeque<(Position, AppId)>,
     workers: Vec<NodeId>,
+    /// The last [`AppEntry::number`].
+    numbered: u64,
 }
 
 /// The table at one index. Clones share their data.
@@ -42,29 +48,55 @@ pub struct AssignmentTable {
 pub struct Snapshot {
     pub(super) state: State,
     pub(super) cluster: Arc<AssignedCluster>,
-    /// By the index of their last change.
-    entries: RedBlackTreeMapSync<EntryKey, Arc<AppEntry>>,
+    entries: ChangeOrder<Listed>,
     /// Every app that has changed after this index has an entry with a higher one.
     complete_after: Index,
     /// No app is missing that was deleted after this index.
     deletions_after: Index,
 }
 
-pub(super) type EntryKey = (Index, AppId);
+/// An entry, with a copy of what the stream of a worker reads that runs nothing of the app.
+#[derive(Debug, Clone)]
+pub(super) struct Listed {
+    pub(super) changed: Index,
+    pub(super) number: u64,
+    pub(super) shared: Option<EncodedApp>,
+    pub(super) shared_changed: Index,
+    own_nodes: NodeBits,
+    pub(super) app: Arc<AppId>,
+    pub(super) entry: Arc<AppEntry>,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct AppEntry {
-    /// When anything of it has changed last.
+    /// Stands for the app in every stream, where names would take too long to compare. Never 0.
+    number: u64,
+    /// When anything of it has changed last, other than the phases of its instances.
     changed: Index,
     /// Of the app's record; `None` once it is deleted.
     version: Option<Index>,
     references: ReferencedVersions,
     /// For workers that neither run nor precompile anything of it; `None` if they need nothing.
-    pub(super) shared: Option<EncodedApp>,
-    pub(super) shared_changed: Index,
+    shared: Option<EncodedApp>,
+    shared_changed: Index,
     /// Sorted.
-    placements: Vec<(NodeId, PlacementId)>,
+    placements: Vec<(NodeId, Placed)>,
     spares: SpareNodes,
+    /// The workers with more than the shared part, and when theirs may have changed last. Sorted.
+    own_changed: Vec<(NodeId, Index)>,
+}
+
+/// A Bloom filter of nodes.
+#[derive(Debug, Clone, Default)]
+struct NodeBits([u64; 4]);
+
+/// What can change in a placement and is part of an assignment. Its phase is not.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Placed {
+    id: PlacementId,
+    /// If it stops, whether it has moved.
+    stops: Option<bool>,
+    is_parked: bool,
 }
 
 #[derive(Debug, Default, PartialEq)]
@@ -91,11 +123,25 @@ pub enum Audience {
 #[derive(Debug, Default)]
 struct Changes {
     apps: BTreeSet<AppId>,
+    /// Apps that may differ in more than their record, their placements and what they refer to.
+    revised: BTreeSet<AppId>,
+    /// Apps that have gained or lost a placement, if only for a moment.
+    placed: BTreeSet<AppId>,
+    /// The changes are not known, so that holds for all.
+    are_all_revised: bool,
     nodes: BTreeSet<NodeId>,
     /// Any app, Config or Secret may have.
     versions: bool,
     /// Any node may have, or the rules that choose spares.
     all_nodes: bool,
+}
+
+/// What may have changed of an app. Its entry shows more: the spares, what it refers to, and placements that stop.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Extent {
+    Status,
+    Placements,
+    Any,
 }
 
 impl AssignmentTable {
@@ -119,12 +165,22 @@ impl AssignmentTable {
         let acme_thumbprint = state.acme_account().map(|account| account.thumbprint.clone());
         let cluster = Arc::new(AssignedCluster { trusted_proxies: state.cluster_spec().trusted_proxies, acme_thumbprint });
         let mut is_shared = std::mem::replace(&mut self.snapshot.cluster, cluster.clone()) != cluster;
-        self.snapshot.state = state.clone();
+        let earlier = std::mem::replace(&mut self.snapshot.state, state.clone());
         let mut nodes = changes.nodes;
         for app in changes.apps {
-            let [before, now] = self.update_app(state, app, sources);
+            let is_revised =
+                changes.are_all_revised || changes.revised.contains(&app) || !is_same_record(earlier.app(&app), state.app(&app));
+            let extent = if is_revised {
+                Extent::Any
+            } else if changes.placed.contains(&app) {
+                Extent::Placements
+            } else {
+                Extent::Status
+            };
+            let [before, now] = self.update_app(state, app, extent, sources);
             is_shared |= now.shared_changed == state.index();
-            nodes.extend(before.nodes().chain(now.nodes()));
+            let left = before.own_changed.iter().filter(|(node, _)| now.own_changed(*node).is_none());
+            nodes.extend(now.own_changed.iter().filter(|(_, at)| *at == state.index()).chain(left).map(|(node, _)| *node));
         }
         self.forget_deleted();
         if is_shared { Audience::All } else { Audience::Nodes(nodes) }
@@ -137,10 +193,13 @@ impl AssignmentTable {
             // An app may have come and gone, and another server may have sent it.
             self.snapshot.complete_after = state.index();
             let other_nodes = state.nodes().filter(|node| before.node(node.id) != Some(node)).map(|node| node.id);
-            let apps = state.apps().filter(|app| self.apps.get(&app.id).is_none_or(|entry| entry.version.is_none()));
+            let apps = state.apps().filter(|app| self.apps.get(&app.id).is_none_or(|(_, entry)| entry.version.is_none()));
             return Changes {
                 apps: apps.map(|app| app.id.clone()).collect(),
                 nodes: other_nodes.collect(),
+                revised: BTreeSet::new(),
+                placed: BTreeSet::new(),
+                are_all_revised: true,
                 versions: true,
                 all_nodes: true,
             };
@@ -149,8 +208,14 @@ impl AssignmentTable {
         let mut changes = Changes { all_nodes: schema(before) != schema(state), ..Changes::default() };
         for change in changed {
             match &change.object {
-                ObjectKey::App(app) | ObjectKey::Revision(app, _) => drop(changes.apps.insert(app.clone())),
-                ObjectKey::Placement(_, instance) => drop(changes.apps.insert(instance.component.app.clone())),
+                ObjectKey::App(app) => drop(changes.apps.insert(app.clone())),
+                ObjectKey::Revision(app, _) => drop(changes.revised.insert(app.clone())),
+                ObjectKey::Placement(_, instance) => {
+                    let apps = if change.op == Op::Modified { &mut changes.apps } else { &mut changes.placed };
+                    if !apps.contains(&instance.component.app) {
+                        apps.insert(instance.component.app.clone());
+                    }
+                }
                 ObjectKey::Node(node, _) => drop(changes.nodes.insert(*node)),
                 ObjectKey::Config(_) | ObjectKey::Secret(_) => changes.versions = true,
                 _ => {}
@@ -162,12 +227,13 @@ impl AssignmentTable {
     /// Adds the apps that depend on a changed node, Config or Secret.
     fn add_dependents(&self, state: &State, changes: &mut Changes) {
         let placed = changes.nodes.iter().flat_map(|node| state.placements_on(*node));
-        changes.apps.extend(placed.map(|placement| placement.instance.component.app.clone()));
+        changes.revised.extend(placed.map(|placement| placement.instance.component.app.clone()));
+        changes.apps.extend(changes.revised.iter().chain(&changes.placed).cloned());
         if !changes.versions && !changes.all_nodes && changes.nodes.is_empty() {
             return;
         }
         let nodes: Vec<NodeId> = changes.nodes.iter().copied().collect();
-        for (app, entry) in self.apps.iter().filter(|(_, entry)| entry.version.is_some()) {
+        for (app, (_, entry)) in self.apps.iter().filter(|(_, (_, entry))| entry.version.is_some()) {
             let is_outdated = || state.app(app).map(|record| record.status_version) != entry.version || entry.references.changed(state);
             let has_other_spares = || {
                 (changes.all_nodes || entry.spares.cutoffs.iter().any(|cutoff| nodes.iter().any(|node| cutoff.admits(*node))))
@@ -180,28 +246,39 @@ impl AssignmentTable {
     }
 
     /// Returns the old and the new entry.
-    fn update_app(&mut self, state: &State, app: AppId, sources: &impl AssignmentSources) -> [Arc<AppEntry>; 2] {
-        let before = self.apps.remove(&app).unwrap_or_default();
-        self.snapshot.entries.remove_mut(&(before.changed, app.clone()));
+    fn update_app(&mut self, state: &State, app: AppId, extent: Extent, sources: &impl AssignmentSources) -> [Arc<AppEntry>; 2] {
+        let (mut position, before) = self.apps.remove(&app).unwrap_or_default();
         let mut entry = state.app(&app).map(|record| AppEntry::of(state, record, &self.workers, sources)).unwrap_or_default();
         let is_shared = entry.shared != before.shared;
-        (entry.changed, entry.shared_changed) = (state.index(), if is_shared { state.index() } else { before.shared_changed });
-        if entry.version.is_none() {
-            self.deleted.push_back((entry.changed, app.clone()));
-        }
+        let is_new_to_all = extent == Extent::Any || is_shared || entry.references != before.references || entry.version.is_none();
+        // Every stream reads an entry that has changed.
+        let is_same =
+            !is_new_to_all && extent == Extent::Status && (&entry.placements, &entry.spares) == (&before.placements, &before.spares);
+        entry.changed = if is_same { before.changed } else { state.index() };
+        entry.shared_changed = if is_shared { state.index() } else { before.shared_changed };
+        self.numbered += u64::from(before.number == 0);
+        entry.number = if before.number == 0 { self.numbered } else { before.number };
+        entry.own_changed = entry.changes_by_node(Some(&*before).filter(|_| !is_new_to_all));
         let entry = Arc::new(entry);
-        self.snapshot.entries.insert_mut((entry.changed, app.clone()), entry.clone());
-        self.apps.insert(app, entry.clone());
+        if !is_same {
+            self.snapshot.entries.remove(position);
+            position = self.snapshot.entries.push(Listed::of(&app, &entry));
+        }
+        if entry.version.is_none() {
+            self.deleted.push_back((position, app.clone()));
+        }
+        self.apps.insert(app, (position, entry.clone()));
         [before, entry]
     }
 
     fn forget_deleted(&mut self) {
         let surplus = self.deleted.len().saturating_sub(DELETED_APPS_KEPT);
-        for key in self.deleted.drain(..surplus) {
+        for (position, app) in self.deleted.drain(..surplus) {
             // Unless the app has returned.
-            if self.snapshot.entries.remove_mut(&key) {
-                self.apps.remove(&key.1);
-                self.snapshot.deletions_after = key.0;
+            if self.snapshot.entries.remove(position)
+                && let Some((_, entry)) = self.apps.remove(&app)
+            {
+                self.snapshot.deletions_after = entry.changed;
             }
         }
     }
@@ -226,17 +303,31 @@ impl Snapshot {
         self.continues(index) && index >= self.complete_after && index.0 / RECOVERY_STEP == self.index().0 / RECOVERY_STEP
     }
 
-    /// The entries that have changed after `index`, from behind `key` on.
-    pub(super) fn entries(&self, index: Index, key: Option<EntryKey>) -> impl Iterator<Item = (&EntryKey, &AppEntry)> {
-        // No id is lower.
-        let first = || Bound::Included((Index(index.0 + 1), "0/0".parse().expect("digits are names")));
-        self.entries.range((key.map_or_else(first, Bound::Excluded), Bound::Unbounded)).map(|(key, entry)| (key, &**entry))
+    /// The entries behind `position` that have changed after `index`.
+    pub(super) fn entries(&self, index: Index, position: Position) -> impl Iterator<Item = &(Position, Listed)> {
+        self.entries.after(move |other, listed| listed.changed <= index || other <= position)
+    }
+}
+
+impl Listed {
+    fn of(app: &AppId, entry: &Arc<AppEntry>) -> Self {
+        let mut own_nodes = NodeBits::default();
+        entry.own_changed.iter().for_each(|(node, _)| own_nodes.insert(*node));
+        let AppEntry { changed, number, shared_changed, .. } = **entry;
+        Self { changed, number, shared: entry.shared.clone(), shared_changed, own_nodes, app: Arc::new(app.clone()), entry: entry.clone() }
+    }
+
+    /// As [`AppEntry::own_changed`].
+    pub(super) fn own_changed(&self, node: NodeId) -> Option<Index> {
+        self.own_nodes.may_contain(node).then(|| self.entry.own_changed(node))?
     }
 }
 
 impl AppEntry {
     fn of(state: &State, record: &AppRecord, workers: &[NodeId], sources: &impl AssignmentSources) -> Self {
-        let mut placements: Vec<_> = state.placements_of(&record.id).map(|placement| (placement.node, placement.id)).collect();
+        let placed =
+            |one: &Placement| (one.node, Placed { id: one.id, stops: one.stopping.as_deref().map(is_move), is_parked: one.is_parked() });
+        let mut placements: Vec<_> = state.placements_of(&record.id).map(placed).collect();
         placements.sort_unstable();
         Self {
             version: Some(record.status_version),
@@ -248,26 +339,60 @@ impl AppEntry {
         }
     }
 
-    /// The workers with more than the shared part.
-    fn nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.placements.iter().map(|(node, _)| *node).chain(self.spares.artifacts.iter().map(|(node, _)| *node))
+    /// The value of `own_changed`. `before` is the last entry, if only placements and spares may differ from it.
+    fn changes_by_node(&self, before: Option<&Self>) -> Vec<(NodeId, Index)> {
+        let placed = self.placements.iter().map(|(node, _)| *node);
+        let nodes: BTreeSet<NodeId> = placed.chain(self.spares.artifacts.iter().map(|(node, _)| *node)).collect();
+        let earlier = |node| before.filter(|before| before.work_of(node) == self.work_of(node))?.own_changed(node);
+        nodes.into_iter().map(|node| (node, earlier(node).unwrap_or(self.changed))).collect()
     }
 
-    /// What `node` needs of the app, if that is more than the shared part.
+    /// When the part of `node` may have changed last; `None` if it needs no more than the shared part.
+    fn own_changed(&self, node: NodeId) -> Option<Index> {
+        self.own_changed.binary_search_by_key(&node, |(other, _)| *other).ok().map(|at| self.own_changed[at].1)
+    }
+
+    /// What `node` runs and precompiles.
+    fn work_of(&self, node: NodeId) -> (OfNode<'_, Placed>, OfNode<'_, Digest>) {
+        (of_node(&self.placements, node), of_node(&self.spares.artifacts, node))
+    }
+
+    /// What `node` needs of the app, for which [`Self::own_changed`] has an index.
     pub(super) fn own_part(&self, state: &State, app: &AppId, node: NodeId, sources: &impl AssignmentSources) -> Option<EncodedApp> {
-        let (placements, precompiled) = (of_node(&self.placements, node), of_node(&self.spares.artifacts, node));
-        if placements.is_empty() && precompiled.is_empty() {
-            return None;
-        }
-        let placements: Vec<_> = placements.iter().filter_map(|(_, id)| state.placement(*id)).collect();
+        let (placements, precompiled) = self.work_of(node);
+        let placements: Vec<_> = placements.iter().filter_map(|(_, placed)| state.placement(placed.id)).collect();
         let precompiled: Vec<Digest> = precompiled.iter().map(|(_, digest)| *digest).collect();
         assigned(state, state.app(app)?, &placements, &precompiled, sources).as_ref().map(EncodedApp::of)
     }
 }
 
-fn of_node<T>(sorted: &[(NodeId, T)], node: NodeId) -> &[(NodeId, T)] {
+/// Whether both are the same app with the same assignments. Every phase of an instance changes the record's status.
+fn is_same_record(before: Option<&AppRecord>, now: Option<&AppRecord>) -> bool {
+    let without_status = |record: &AppRecord| AppRecord { status_version: Index(0), pending: BTreeMap::new(), ..record.clone() };
+    before.map(without_status) == now.map(without_status)
+}
+
+type OfNode<'a, T> = &'a [(NodeId, T)];
+
+fn of_node<T>(sorted: &[(NodeId, T)], node: NodeId) -> OfNode<'_, T> {
     let rest = &sorted[sorted.partition_point(|(other, _)| *other < node)..];
     &rest[..rest.iter().take_while(|(other, _)| *other == node).count()]
+}
+
+impl NodeBits {
+    fn insert(&mut self, node: NodeId) {
+        let (word, bit) = Self::place(node);
+        self.0[word] |= bit;
+    }
+
+    fn may_contain(&self, node: NodeId) -> bool {
+        let (word, bit) = Self::place(node);
+        self.0[word] & bit != 0
+    }
+
+    fn place(node: NodeId) -> (usize, u64) {
+        ((node.0 / 64 % 4) as usize, 1 << (node.0 % 64))
+    }
 }
 
 impl SpareNodes {

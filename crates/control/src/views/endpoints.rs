@@ -44,6 +44,11 @@ impl EndpointTable {
         self.index
     }
 
+    /// The number of nodes and apps.
+    pub fn entries(&self) -> usize {
+        self.nodes.len() + self.apps.len()
+    }
+
     pub fn lists(&self, node: NodeId) -> bool {
         self.nodes.contains_key(&node)
     }

@@ -6,6 +6,7 @@ pub mod app_cache;
 pub mod assignment;
 pub mod assignment_table;
 pub mod capacity;
+mod change_order;
 pub mod endpoints;
 pub mod jobs;
 pub mod live_reports;

@@ -11,7 +11,8 @@ use model::id::{AppId, Generation, Index, NodeId};
 
 use crate::views::{
     assignment::AssignmentSources,
-    assignment_table::{EncodedApp, EntryKey, Snapshot},
+    assignment_table::{EncodedApp, Snapshot},
+    change_order::Position,
     limits::ASSIGNMENT_PART_BYTES,
 };
 
@@ -25,8 +26,8 @@ pub struct SentAssignment {
     sent: Option<(Generation, Index)>,
     /// The index that the worker was told last.
     announced: Index,
-    /// The hashes of the apps of which the worker has more than the shared part.
-    own: BTreeMap<AppId, u64>,
+    /// The hashes of the apps of which the worker has more than the shared part, by their numbers in the table.
+    own: BTreeMap<u64, u64>,
     cluster: Option<Arc<AssignedCluster>>,
     in_progress: Option<Pass>,
 }
@@ -37,7 +38,7 @@ struct Pass {
     table: Snapshot,
     base: Base,
     /// The last entry of the last part.
-    after: Option<EntryKey>,
+    after: Option<Position>,
 }
 
 /// What the worker has before a pass.
@@ -73,24 +74,27 @@ impl SentAssignment {
         let mut part = AssignmentPart { since, cluster, ..self.empty_part(Generation(table.index().0)) };
         let is_news = is_first || after.is_some();
         let mut bytes = 0;
-        for (key, entry) in table.entries(if is_first { Index(0) } else { changed_after }, after) {
-            let (changed, app) = key;
-            let due = match entry.own_part(&table.state, app, self.node, sources) {
-                Some(own) => (self.own.insert(app.clone(), hash(&own)) != Some(hash(&own))).then_some(Some(own)),
+        for (position, listed) in table.entries(if is_first { Index(0) } else { changed_after }, after.unwrap_or_default()) {
+            let own_changed = listed.own_changed(self.node);
+            if !is_first && own_changed.is_some_and(|at| at <= changed_after) {
+                continue;
+            }
+            let due = match own_changed.and_then(|_| listed.entry.own_part(&table.state, &listed.app, self.node, sources)) {
+                Some(own) => Some(hash(&own)).filter(|hash| self.own.insert(listed.number, *hash) != Some(*hash)).map(|_| Some(own)),
                 // Another server may have sent a state of the app that this one has skipped.
-                None if is_first => (*changed > changed_after).then(|| entry.shared.clone()),
-                None => (self.own.remove(app).is_some() || entry.shared_changed > changed_after).then(|| entry.shared.clone()),
+                None if is_first => (listed.changed > changed_after).then(|| listed.shared.clone()),
+                None => (self.own.remove(&listed.number).is_some() || listed.shared_changed > changed_after).then(|| listed.shared.clone()),
             };
             match due {
                 Some(Some(encoded)) => {
                     bytes += encoded.text().len();
                     part.apps.push(encoded);
                 }
-                Some(None) if since.is_some() => part.gone.push(app.clone()),
+                Some(None) if since.is_some() => part.gone.push(AppId::clone(&listed.app)),
                 Some(None) | None => {}
             }
             if bytes >= ASSIGNMENT_PART_BYTES {
-                self.in_progress = Some(Pass { table: table.clone(), base, after: Some(key.clone()) });
+                self.in_progress = Some(Pass { table: table.clone(), base, after: Some(*position) });
                 return Some(AssignmentPart { more: true, ..part });
             }
         }

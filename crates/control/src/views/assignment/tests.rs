@@ -310,6 +310,24 @@ fn spare_nodes_follow_the_nodes_of_a_large_cluster() {
 }
 
 #[test]
+fn a_phase_concerns_no_worker_and_a_placement_only_its_own() {
+    let mut world = scaled_cluster(12);
+    let mut table = AssignmentTable::default();
+    let mut audience = |command: Option<CommandV1>, state: &mut State| {
+        command.into_iter().for_each(|command| fixture::apply(state, command));
+        table.update(state, &Plain)
+    };
+    let ready = |phase| CommandV1::UpdateStatus(UpdateStatus { at: Timestamp(1), node: NodeId(1), phases: vec![(PlacementId(1), phase)] });
+    audience(None, &mut world.state);
+    assert_eq!(audience(Some(ready(PlacementPhase::Draining)), &mut world.state), Audience::Nodes([].into()));
+    let steps = vec![PlanStep::Stop { placement: PlacementId(1), why: "it is surplus".into() }];
+    let stop = CommandV1::ApplyPlan(Plan { at: Timestamp(1), based_on: world.state.index(), steps });
+    let Audience::Nodes(nodes) = audience(Some(stop), &mut world.state) else { panic!("no route has changed") };
+    // The founder may take the place of a spare.
+    assert!(nodes.contains(&NodeId(1)) && nodes.len() <= 2, "{nodes:?}");
+}
+
+#[test]
 fn moved_instance_finishes_its_streams_until_its_node_is_drained() {
     let mut world = scaled_cluster(1);
     let is_patient = |world: &mut Fixture| world.send().expect("another assignment").apps[0].programs[0].placements[0].moved;
@@ -397,7 +415,7 @@ impl Fixture {
 }
 
 proptest::proptest! {
-    #![proptest_config(proptest::test_runner::Config { cases: 24, rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..Default::default() })]
+    #![proptest_config(proptest::test_runner::Config { cases: 48, rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..Default::default() })]
 
     /// Two servers look at the state at different times. Every worker changes between them, and needs no second complete assignment.
     #[test]
