@@ -24,6 +24,7 @@ use crate::{
     context::ServerContext,
     leading::while_leading,
     limits::{CRON_BATCH_MAX, CRON_IDLE_EVERY, CRON_PAUSE, CRON_SILENCE_MAX},
+    streams::app_scan_pause,
     worker_client::WorkerNode,
 };
 
@@ -40,7 +41,9 @@ async fn lead(context: &Arc<ServerContext>) {
     let (mut planner, mut calls, mut followed) = (Planner::default(), JoinSet::new(), BTreeSet::<Attempt>::new());
     loop {
         applied.mark_unchanged();
+        let begin = Instant::now();
         let mut decision = planner.decide(&context.state(), &context.live.quiet_nodes(), clock::now());
+        let pause = CRON_PAUSE.max(app_scan_pause(begin.elapsed()));
         decision.steps.truncate(CRON_BATCH_MAX);
         let done = write(context, decision.steps).await;
         let begun = |step: &AdvanceTimer| if let TimerStep::Begin { run, attempt, .. } = step.step { Some((run, attempt)) } else { None };
@@ -61,7 +64,7 @@ async fn lead(context: &Arc<ServerContext>) {
             decision.next.map_or(CRON_IDLE_EVERY, |next| Duration::from_millis(next.millis_since(clock::now())).min(CRON_IDLE_EVERY));
         tokio::select! {
             Some(ended) = calls.join_next() => drop(followed.remove(&ended.expect("a call neither panics nor is aborted"))),
-            Ok(()) = async { sleep(CRON_PAUSE).await; applied.changed().await } => {}
+            Ok(()) = async { sleep(pause).await; applied.changed().await } => {}
             () = sleep(wait) => {}
         }
     }

@@ -3,8 +3,10 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use api::pace::Pace;
 use api::tasks::{TaskOrder, TaskReport};
 use control::jobs::{self, Decision, Planner, WorkerTasks, Workers};
+use control::views::liveness::pace_of;
 use model::id::NodeId;
 use state::{
     Applied, Command, State,
@@ -21,6 +23,7 @@ use crate::{
     context::ServerContext,
     leading::while_leading,
     limits::{CRON_IDLE_EVERY, JOB_PAUSE, JOB_PROGRESS_EVERY, JOB_STEPS_MAX},
+    streams::app_scan_pause,
     worker_client::WorkerNode,
 };
 
@@ -48,7 +51,7 @@ async fn lead(context: &Arc<ServerContext>) {
     let mut progress_due = Instant::now();
     loop {
         applied.mark_unchanged();
-        let state = context.state();
+        let (state, begin) = (context.state(), Instant::now());
         give_orders(context, &state, &mut conversations, &answered);
         let decision = planner.decide(&state, &workers(context, &state, &conversations), clock::now());
         // The clock may be set while it sleeps.
@@ -60,9 +63,16 @@ async fn lead(context: &Arc<ServerContext>) {
         } else if !decision.steps.is_empty() {
             wait = wait.min(progress_due.saturating_duration_since(Instant::now()));
         }
+        let pause = if pace_of(&state) == Pace::Slow { app_scan_pause(begin.elapsed()) } else { Duration::ZERO };
         drop(state);
+        let changed = async {
+            if !pause.is_zero() {
+                sleep(pause).await;
+            }
+            applied.changed().await
+        };
         tokio::select! {
-            Ok(()) = applied.changed() => {}
+            Ok(()) = changed => {}
             () = answered.notified() => {}
             () = sleep(wait.min(CRON_IDLE_EVERY)) => {}
         }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use consensus::Leadership;
 use control::{
-    reconcile::{Cause, Decision, Reconciler},
-    views::{live_reports::LiveReports, load::ClusterLoad},
+    reconcile::{Cause, Decision, Reconciler, status_commands},
+    views::{live_reports::LiveReports, liveness::pace_of, load::ClusterLoad},
 };
 use model::{id::Digest, problem::chain};
 use state::{
@@ -24,7 +24,7 @@ use crate::{
     metrics::Metrics,
     replica::Replica,
     stores::member::StorageMember,
-    streams::{computing, pause_after},
+    streams::{computing, pause_after, reading_nodes_pause},
 };
 
 pub(crate) struct LeaderLoop {
@@ -119,15 +119,15 @@ impl LeaderLoop {
             let begin = Instant::now();
             let decision = computing(&self.replica.state(), || self.decide(&mut loop_state, wake, &mut loaded));
             let decision_time = begin.elapsed();
-            let load_pause = (decision_time * LOAD_DECISION_PAUSE_FACTOR).min(TICK);
-            if wake == Wake::LoadChanged || wake == Wake::Tick && load_pause > LOAD_DECISION_EVERY {
-                load_due = begin + load_pause.max(LOAD_DECISION_EVERY);
+            if wake == Wake::LoadChanged {
+                let pause_max = TICK.max(pace_of(&self.replica.state()).heartbeat_every());
+                load_due = begin + (decision_time * LOAD_DECISION_PAUSE_FACTOR).clamp(LOAD_DECISION_EVERY, pause_max);
             }
             if let Some(decision) = decision {
                 self.carry_out(&mut loop_state, decision).await;
             }
             // With very many apps a decision takes milliseconds. The pause groups the changes in between.
-            let pause = pause_after(decision_time);
+            let pause = pause_after(decision_time).max(reading_nodes_pause(&self.replica.state()));
             if !pause.is_zero() {
                 sleep(pause).await;
             }
@@ -149,7 +149,7 @@ impl LeaderLoop {
             Wake::LoadChanged => Cause::Load,
             Wake::StatusDue | Wake::Applied | Wake::Reported | Wake::Verdict => Cause::Change,
         };
-        if wake == Wake::Verdict || reconciler.needs_load(&state, cause) {
+        if wake == Wake::Verdict || reconciler.needs_load(&state, cause, now) {
             loaded.mark_unchanged();
             *load = self.loads.reports.current(now);
             self.storage.add_lag(&mut load.totals, now);
@@ -169,7 +169,7 @@ impl LeaderLoop {
     }
 
     async fn propose(&self, loop_state: &mut LoopState, Decision { plan, status }: Decision, events: Vec<RecordEvents>) {
-        let commands = status.iter().cloned().map(CommandV1::UpdateStatus);
+        let commands = status_commands(&self.replica.state(), &status).into_iter();
         let commands = commands.chain(events.into_iter().map(CommandV1::RecordEvents)).chain(plan.clone().map(CommandV1::ApplyPlan));
         let commands: Vec<Command> = commands.map(Command::V1).collect();
         self.metrics.proposals.inc_by(commands.len() as u64);

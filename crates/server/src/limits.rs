@@ -35,11 +35,20 @@ pub const RECOMPUTE_PAUSE_FACTOR: u32 = 2;
 /// Longest such pause.
 pub const RECOMPUTE_PAUSE_MAX: Duration = Duration::from_millis(500);
 
+/// Least pause in a large cluster after reading the reports of all nodes, which takes a millisecond or two.
+pub const READING_NODES_PAUSE: Duration = Duration::from_millis(30);
+
+/// A loop over all apps that is as quick as this, with some thousands, runs after every change.
+pub const APP_SCAN_CHEAP: Duration = Duration::from_micros(500);
+
+/// Pause of a slower one, as a multiple of its last run: a fiftieth of a processor.
+pub const APP_SCAN_PAUSE_FACTOR: u32 = 50;
+
 /// Apps in one page of a list: usually 1.5 MB.
 pub const APPS_PER_PAGE_MAX: usize = 500;
 
-/// The same with `summary`: usually 3 MB.
-pub const SUMMARIES_PER_PAGE_MAX: usize = 2_000;
+/// The same with `summary`: usually 1.5 MB, and a quarter of a second with 15 instances each.
+pub const SUMMARIES_PER_PAGE_MAX: usize = 1_000;
 
 /// Instances that end a page of apps: usually 6 MB.
 pub const PAGE_INSTANCES: usize = 20_000;
@@ -220,9 +229,11 @@ pub const WOKEN_AT_ONCE_MAX: usize = 16;
 /// Shortest pause between updates of the endpoint table; the changes in between are sent as one line.
 pub const ENDPOINTS_EVERY: Duration = Duration::from_millis(2);
 
-/// Bytes of endpoint changes that are buffered for slow streams. A stream that needs older ones gets the full table, which is about as
-/// large.
-pub const ENDPOINT_BYTES_KEPT_MAX: usize = 1 << 20;
+/// Bytes of endpoint changes that are buffered for slow streams, at least. A stream that needs older ones gets the full table.
+pub const ENDPOINT_BYTES_KEPT_MIN: usize = 1 << 20;
+
+/// The same for each node and app: twice what it takes in the full table, which must not be the usual way to catch up.
+pub const ENDPOINT_BYTES_KEPT_PER_ENTRY: usize = 700;
 
 /// Interval between messages with load reports to the leader: a tenth of the interval of the workers.
 pub const LOADS_EVERY: Duration = Duration::from_millis(25);

@@ -11,7 +11,7 @@ use crate::{api_error::ApiError, context::ServerContext};
 fn remaining_contact(context: &ServerContext) -> Option<Duration> {
     let health = context.replica.consensus.health().borrow().clone();
     let status = ContactStatus {
-        is_listed: context.state().node(context.replica.node).is_some(),
+        is_listed: context.replica.consensus.state().0.node(context.replica.node).is_some(),
         is_leader: context.replica.consensus.leadership().borrow().is_leading(),
         health: &health,
         silence: context.replica.consensus.last_quorum_contact().unwrap_or_else(|| Duration::from_millis(context.started.uptime().0)),

@@ -1,6 +1,9 @@
 //! Runs the autoscaler on the leader. `scheduler::autoscaler` decides; this module keeps the memory of each component.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use model::{
     frozen::ScaleV1,
@@ -31,11 +34,11 @@ impl Autoscaler {
         let workers = u32::try_from(reporting).unwrap_or(u32::MAX);
         // Servers of older schemas do not support idle components.
         let least = u32::from(state.cluster().map_or(0, |cluster| cluster.schema) < LINKS_SCHEMA);
-        let busy: BTreeSet<&AppId> = load.totals.keys().map(|component| &component.app).collect();
+        let busy = LazyCell::new(|| load.totals.keys().map(|component| &component.app).collect::<BTreeSet<&AppId>>());
         // Workers of older schemas report only while they are busy.
         let unreported = state.nodes().filter(|node| node.schema >= LINKS_SCHEMA && !load.reporting.contains(&node.id));
         let unreported = unreported.flat_map(|node| state.placements_on(node.id)).filter(|placement| placement.should_run());
-        let incomplete: BTreeSet<&ComponentId> = unreported.map(|placement| &placement.instance.component).collect();
+        let incomplete = LazyCell::new(|| unreported.map(|placement| &placement.instance.component).collect::<BTreeSet<&ComponentId>>());
         let mut sizes = Sizes::new();
         let mut held = BTreeMap::new();
         for app in state.apps().filter(|app| !app.is_deleting && !app.scale.is_empty()) {

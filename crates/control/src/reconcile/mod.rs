@@ -16,6 +16,7 @@ use state::{
     command::{Plan, PlanStep, RELEASE_SCHEMA, UpdateStatus},
 };
 
+pub use self::status::status_commands;
 use self::{autoscaler::Autoscaler, status::StatusRecorder};
 use crate::views::{liveness::pace_of, load::ClusterLoad};
 
@@ -48,6 +49,7 @@ pub struct Reconciler {
     status: StatusRecorder,
     /// What followed from the load in the last decision.
     load: Option<ObservedState>,
+    load_at: Timestamp,
     /// Steps without effect; retried at the next tick.
     ineffective_steps: Vec<PlanStep>,
     has_backlog: bool,
@@ -66,6 +68,7 @@ impl Reconciler {
             planner,
             status,
             load: None,
+            load_at: Timestamp(0),
             ineffective_steps,
             has_backlog: false,
             checks_plans: false,
@@ -78,8 +81,9 @@ impl Reconciler {
     }
 
     /// Whether a decision needs the current load. Summing it up takes far longer than a change in a large cluster, where the last one does.
-    pub fn needs_load(&self, state: &State, cause: Cause) -> bool {
-        cause != Cause::Change || self.load.is_none() || pace_of(state) == Pace::Normal
+    pub fn needs_load(&self, state: &State, cause: Cause, now: Timestamp) -> bool {
+        let is_old = u128::from(now.0.abs_diff(self.load_at.0)) >= Pace::Slow.heartbeat_every().as_millis();
+        cause == Cause::Load || cause == Cause::Tick && is_old || self.load.is_none() || pace_of(state) == Pace::Normal
     }
 
     /// `None` if only load was reported, and it changes no size and no release.
@@ -91,7 +95,7 @@ impl Reconciler {
         cause: Cause,
         now: Timestamp,
     ) -> Option<Decision> {
-        let needs_load = self.needs_load(state, cause);
+        let needs_load = self.needs_load(state, cause, now);
         match self.load.take().filter(|_| !needs_load) {
             Some(ObservedState { sizes, overloaded, open_requests, releases, .. }) => {
                 observed = ObservedState { sizes, overloaded, open_requests, releases, ..observed };
@@ -106,6 +110,7 @@ impl Reconciler {
     }
 
     fn add_load(&mut self, state: &State, observed: &mut ObservedState, load: &ClusterLoad, now: Timestamp) {
+        self.load_at = now;
         observed.sizes = self.autoscaler.decide(state, observed, load, now);
         load.add_to(state, observed);
         let is_lost = |node: NodeId| observed.quiet.contains(&node) || observed.silent.contains(&node);

@@ -11,6 +11,18 @@ pub const SILENT_AFTER: Duration = Pace::Normal.silent_after();
 /// replacements are ready.
 pub const QUIET_AFTER: Duration = Pace::Normal.quiet_after();
 
+/// At the slow pace a heartbeat is late after this: a check follows before the node is quiet.
+pub const LATE_AFTER: Duration = Duration::from_millis(3_400);
+
+/// Heartbeats are congested when those of one node in so many are late.
+pub const CONGESTED_ONE_IN: usize = 200;
+
+/// The least number of such nodes: a few machines may fail together.
+pub const CONGESTED_NODES_MIN: usize = 5;
+
+/// After a congestion, and for as long, a node of the slow pace is quiet after this. Less than [`SILENT_AFTER`].
+pub const QUIET_AFTER_CONGESTION: Duration = Duration::from_secs(9);
+
 /// How long a node must be live before instances move to it or from it: one that keeps failing gets none.
 pub const STEADY_AFTER: Duration = Duration::from_secs(10);
 
@@ -41,6 +53,9 @@ pub const WATCH_EVENTS_MAX: usize = 100;
 
 /// Parsing takes 15 µs. At 3 KB per app, a thousand cached apps would cost a tenth of the memory budget of an idle app.
 pub const APPS_CACHED_MAX: usize = 128;
+
+/// The same in a cluster of the slow pace, where the streams of many workers need the same apps one after the other.
+pub const APPS_CACHED_LARGE_MAX: usize = 12_000;
 
 /// Longer request ids are never stored.
 pub const REQUEST_ID_BYTES_MAX: usize = 128;

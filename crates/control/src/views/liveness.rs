@@ -17,7 +17,10 @@ use state::{
     command::{LINKS_SCHEMA, REBALANCE_SCHEMA},
 };
 
-use crate::views::limits::{CHECK_GAP_MAX, FORWARD_GAP_MAX, MASS_SILENCE_MAX, QUIET_AFTER, SILENT_AFTER, STEADY_AFTER};
+use crate::views::limits::{
+    CHECK_GAP_MAX, CONGESTED_NODES_MIN, CONGESTED_ONE_IN, FORWARD_GAP_MAX, LATE_AFTER, MASS_SILENCE_MAX, QUIET_AFTER,
+    QUIET_AFTER_CONGESTION, SILENT_AFTER, STEADY_AFTER,
+};
 
 /// The way by which a message came.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,7 +46,7 @@ pub enum Role {
 pub struct NodeStates {
     /// No report for [`Pace::silent_after`], or quiet for [`SILENT_AFTER`].
     pub silent: BTreeSet<NodeId>,
-    /// No message for [`Pace::quiet_after`], or for [`Pace::quiet_after_lost_server`].
+    /// No message for [`Pace::quiet_after`], for [`QUIET_AFTER_CONGESTION`], or for [`Pace::quiet_after_lost_server`].
     pub quiet: BTreeSet<NodeId>,
     /// Neither quiet nor known to follow a server.
     pub unheard: BTreeSet<NodeId>,
@@ -62,6 +65,8 @@ pub struct Liveness {
     nodes: BTreeMap<NodeId, LastHeard>,
     /// On the own clock.
     leading_since: Option<Duration>,
+    /// When many heartbeats were late last, on the own clock.
+    congested_at: Option<Duration>,
 }
 
 /// Time in which messages could arrive on one way.
@@ -110,7 +115,7 @@ impl Liveness {
     /// For the server `node`, which starts to listen at `now`.
     pub fn new(node: NodeId, now: Timestamp) -> Self {
         let own = ListeningClock { advanced_at: now, ..ListeningClock::default() };
-        Self { node, own, forwarders: BTreeMap::new(), nodes: BTreeMap::new(), leading_since: None }
+        Self { node, own, forwarders: BTreeMap::new(), nodes: BTreeMap::new(), leading_since: None, congested_at: None }
     }
 
     /// Takes the load reports of `nodes`. A server forwards them also when there are none, to show that it listens.
@@ -166,11 +171,26 @@ impl Liveness {
     /// Lets time pass, unless this server is cut off. Must be called more often than [`CHECK_GAP_MAX`].
     pub fn check(&mut self, state: &State, role: Role, now: Timestamp) -> NodeStates {
         self.advance(role, now);
+        if self.is_congested() {
+            self.congested_at = Some(self.own.listened);
+        }
         let states = self.states(state);
         for node in &states.quiet {
             self.nodes.entry(*node).and_modify(|heard| heard.was_quiet = true);
         }
         states
+    }
+
+    /// Whether many nodes of the slow pace are late at once. Servers that are busy delay heartbeats, and would get busier by replacing
+    /// the instances of living nodes.
+    fn is_congested(&self) -> bool {
+        let is_late = |heard: &&LastHeard| heard.pace == Pace::Slow && !heard.was_quiet && self.own.listened - heard.at > LATE_AFTER;
+        self.nodes.values().filter(is_late).count() >= CONGESTED_NODES_MIN.max(self.nodes.len() / CONGESTED_ONE_IN)
+    }
+
+    fn quiet_after(&self, pace: Pace) -> Duration {
+        let is_congested = self.congested_at.is_some_and(|at| self.own.listened - at <= QUIET_AFTER_CONGESTION);
+        if pace == Pace::Slow && is_congested { QUIET_AFTER_CONGESTION } else { pace.quiet_after() }
     }
 
     /// As [`Self::check`], without reading the nodes.
@@ -217,7 +237,7 @@ impl Liveness {
 
     fn is_quiet(&self, node: &NodeRecord, heard: &LastHeard) -> bool {
         let missing = self.own.listened - heard.at;
-        let quiet_after = heard.pace.quiet_after();
+        let quiet_after = self.quiet_after(heard.pace);
         if missing <= quiet_after {
             return heard.was_quiet;
         }

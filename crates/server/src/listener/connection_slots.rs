@@ -94,14 +94,15 @@ impl ConnectionSlots {
     /// The connection to evict for `newcomer`: the oldest unauthenticated one if there are too many; else one of the client with the most,
     /// preferably without a pending request, the oldest first.
     fn eviction_candidate(&self, newcomer: &ConnectionOwner) -> Option<usize> {
-        let mut held = BTreeMap::<_, usize>::new();
-        self.open.iter().for_each(|(_, owner)| *held.entry(owner.0.client.get()).or_default() += 1);
-        if !newcomer.is_known() && held.get(&None).is_some_and(|anonymous| *anonymous >= self.anonymous_max) {
-            return self.open.iter().position(|(_, owner)| !owner.is_known());
+        let is_anonymous = |(_, owner): &(AbortHandle, ConnectionOwner)| !owner.is_known();
+        if !newcomer.is_known() && self.open.iter().filter(|open| is_anonymous(open)).count() >= self.anonymous_max {
+            return self.open.iter().position(is_anonymous);
         }
         if self.open.len() < self.max {
             return None;
         }
+        let mut held = BTreeMap::<_, usize>::new();
+        self.open.iter().for_each(|(_, owner)| *held.entry(owner.0.client.get()).or_default() += 1);
         let weight = |(place, (_, owner)): &(usize, &(AbortHandle, ConnectionOwner))| {
             (held.get(&owner.0.client.get()).copied(), !owner.has_pending_request(), Reverse(*place))
         };

@@ -19,6 +19,9 @@ pub const STREAMS_MAX: usize = 256;
 /// one.
 pub const HANDSHAKES_MAX: usize = 256;
 
+/// The same for the peer port, to which the workers of a lost server come at once: an evicted one would only begin again.
+pub const PEER_HANDSHAKES_MAX: usize = 2_048;
+
 /// TLS connections to the API without an authenticated request; the rest is for callers with a token.
 pub const API_ANONYMOUS_CONNECTIONS_MAX: usize = 256;
 
@@ -58,3 +61,7 @@ pub const KEEP_ALIVE_MAX: Duration = Duration::from_secs(10);
 
 /// HTTP/2 window for other nodes: an artifact at 30 MiB/s between continents.
 pub const WINDOW_BYTES: u32 = 4 << 20;
+
+/// Connections of the peer port above which those of servers get threads of their own: writing to as many workers takes 15 ms, a third
+/// of the shortest interval between two heartbeats.
+pub const PRIORITY_CONNECTIONS_MIN: usize = 150;

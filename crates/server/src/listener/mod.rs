@@ -10,6 +10,7 @@ pub mod error_response;
 pub mod limits;
 pub mod local;
 pub mod local_client;
+mod priority;
 pub mod request_source;
 pub mod tls_listener;
 pub mod token_slots;

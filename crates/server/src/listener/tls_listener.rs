@@ -20,15 +20,16 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
-use transport::{Accepted, Acceptor, Caller, Protocol};
+use transport::{Accepted, Acceptor, Caller, Protocol, Role};
 
 use crate::listener::{
     connection_slots::{ConnectionOwner, ConnectionSlots},
     limits::{
         ACCEPT_BACKOFF, ANONYMOUS_STREAMS_MAX, ANONYMOUS_WINDOW_BYTES, API_ANONYMOUS_CONNECTIONS_MAX, API_ANONYMOUS_TIME_MAX,
         CONNECTIONS_MAX, HANDSHAKES_MAX, HEADER_READ_MAX, KEEP_ALIVE_EVERY, KEEP_ALIVE_MAX, MEMBER_CONNECTIONS_MAX, MEMBER_STREAMS_MAX,
-        PEER_ANONYMOUS_CONNECTIONS_MAX, PEER_ANONYMOUS_TIME_MAX, WINDOW_BYTES,
+        PEER_ANONYMOUS_CONNECTIONS_MAX, PEER_ANONYMOUS_TIME_MAX, PEER_HANDSHAKES_MAX, PRIORITY_CONNECTIONS_MIN, WINDOW_BYTES,
     },
+    priority::PriorityThreads,
     request_source::RequestSource,
 };
 
@@ -76,7 +77,7 @@ impl TlsListener {
         let limits = ConnectionLimits {
             connections: MEMBER_CONNECTIONS_MAX,
             anonymous: PEER_ANONYMOUS_CONNECTIONS_MAX,
-            handshakes: HANDSHAKES_MAX,
+            handshakes: PEER_HANDSHAKES_MAX,
             anonymous_time: PEER_ANONYMOUS_TIME_MAX,
         };
         Self { acceptor, router, kind: ListenerKind::Peer, limits }
@@ -85,7 +86,7 @@ impl TlsListener {
     /// Serves until `stop`, then drains open requests.
     pub async fn serve(self, listener: TcpListener, stop: CancellationToken) {
         let mut handshakes = JoinSet::new();
-        let mut connections = JoinSet::new();
+        let (mut connections, priority) = (JoinSet::new(), PriorityThreads::default());
         let mut handshake_slots = ConnectionSlots::new(self.limits.handshakes, self.limits.handshakes);
         let mut connection_slots = ConnectionSlots::new(self.limits.connections, self.limits.anonymous);
         loop {
@@ -96,8 +97,13 @@ impl TlsListener {
                 // An evicted handshake has no result.
                 Some(ended) = handshakes.join_next() => if let Ok(Some((accepted, from))) = ended {
                     let owner = self.identify(&accepted);
-                    let task = connections.spawn(self.serve_connection(accepted, from, owner.clone(), stop.clone()));
+                    let is_server = matches!(accepted.caller, Caller::Node(peer) if peer.identity.role == Role::Server);
+                    let serving = self.serve_connection(accepted, from, owner.clone(), stop.clone());
+                    let task = if is_server { connections.spawn(priority.clone().run(serving)) } else { connections.spawn(serving) };
                     connection_slots.add(task, owner);
+                    if self.kind == ListenerKind::Peer && connections.len() > PRIORITY_CONNECTIONS_MIN {
+                        priority.start();
+                    }
                 },
                 accepted = listener.accept() => match accepted {
                     Ok((stream, from)) => {

@@ -185,3 +185,21 @@ fn slow_node_is_missed_later_and_silent_after_the_same_time() {
     cluster.run(100, &["two"]);
     cluster.check("two silent, far silent, mass");
 }
+
+#[test]
+fn slow_nodes_that_are_late_together_are_missed_later() {
+    let mut state = fixture::founded_with(SCHEMA);
+    (3..23).for_each(|key| fixture::join(&mut state, fixture::worker(&format!("w{key}"), key, SCHEMA)));
+    let nodes: Vec<NodeId> = state.nodes().filter(|node| !node.is_server()).map(|node| node.id).collect();
+    for (late, expected_ms) in [(CONGESTED_NODES_MIN - 1, 4_100), (CONGESTED_NODES_MIN, 9_100)] {
+        let mut liveness = Liveness::new(NodeId(1), Timestamp(0));
+        liveness.record_heartbeats(Via::Direct, nodes.iter().copied(), Timestamp(0));
+        nodes.iter().for_each(|node| liveness.set_pace(*node, Pace::Slow));
+        let first_quiet = (100..20_000).step_by(100).find_map(|now| {
+            let quiet = liveness.check(&state, Role::Leader, Timestamp(now)).quiet;
+            liveness.record_heartbeats(Via::Direct, nodes[late..].iter().copied(), Timestamp(now));
+            (!quiet.is_empty()).then_some((now, quiet.len()))
+        });
+        assert_eq!(first_quiet, Some((expected_ms, late)));
+    }
+}
