@@ -41,14 +41,35 @@ impl Pace {
         self.millis(250, 3_000)
     }
 
+    /// A heartbeat that is not accepted by then goes to another server too. At the normal pace that leaves time for a handshake and a third
+    /// server before the node is quiet. Thousands of workers must not answer a busy moment of their server with a handshake each.
+    pub const fn heartbeat_late_after(self) -> Duration {
+        self.millis(300, 2_000)
+    }
+
+    /// A worker leaves a server that has accepted no heartbeat for this long: longer than a stall of a busy machine.
+    pub const fn server_silence_max(self) -> Duration {
+        self.millis(2_000, 6_000)
+    }
+
     /// Between two reports without a change.
     pub const fn report_every(self) -> Duration {
         self.millis(3_000, 20_000)
     }
 
+    /// How long a worker may keep changes of other nodes' apps from its disk: it writes the routes of all apps each time.
+    pub const fn save_delay(self) -> Duration {
+        self.millis(0, 5_000)
+    }
+
     /// From a change to its report. An instance passes several phases meanwhile.
     pub const fn report_delay(self) -> Duration {
         self.millis(0, 25)
+    }
+
+    /// The same at most while instances start, most of which are ready by then.
+    pub const fn report_delay_while_starting(self) -> Duration {
+        self.millis(0, 250)
     }
 
     /// The next heartbeat is most of a second late: instances of the node are replaced elsewhere.

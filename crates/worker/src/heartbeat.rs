@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use api::load::LOAD_PATH;
+use api::{load::LOAD_PATH, pace::Pace};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use http::{Request, StatusCode, header};
@@ -16,8 +16,8 @@ use transport::{Channel, ChannelConfig};
 
 use crate::{
     control_plane::ControlPlaneClient,
-    control_plane_transport::{ControlPlaneTransport, send_over},
-    limits::{HEARTBEAT_LATE_AFTER, SERVER_SILENCE_MAX, SPARE_CONNECTION_IDLE_MAX, UNKNOWN_PATH_RETRY},
+    control_plane_transport::send_over,
+    limits::{SPARE_CONNECTION_IDLE_MAX, UNKNOWN_PATH_RETRY},
     servers::{Connection, Server},
 };
 
@@ -43,13 +43,18 @@ impl Standing {
         if matches!(self, Self::Unanswered(_)) { self } else { Self::Unanswered(now) }
     }
 
-    fn after_acceptance(took: Duration) -> Self {
-        if took < HEARTBEAT_LATE_AFTER { Self::OnTime } else { Self::Slow }
+    fn after_acceptance(took: Duration, pace: Pace) -> Self {
+        if took < pace.heartbeat_late_after() { Self::OnTime } else { Self::Slow }
     }
 
     /// Counts from when the miss was noticed, so that a pause of the worker is not held against the server.
-    fn is_lost(self, now: Instant) -> bool {
-        matches!(self, Self::Unanswered(since) if now >= since + (SERVER_SILENCE_MAX - HEARTBEAT_LATE_AFTER))
+    fn lost_at(self, pace: Pace) -> Option<Instant> {
+        let Self::Unanswered(since) = self else { return None };
+        Some(since + (pace.server_silence_max() - pace.heartbeat_late_after()))
+    }
+
+    fn is_lost(self, now: Instant, pace: Pace) -> bool {
+        self.lost_at(pace).is_some_and(|at| now >= at)
     }
 }
 
@@ -57,14 +62,16 @@ impl Standing {
 pub async fn deliver(control: &ControlPlaneClient, reports: watch::Receiver<Bytes>) {
     let own = watch::Sender::new(OwnServer { connection: None, standing: Standing::OnTime });
     tokio::select! {
-        () = send_to_own(control.transport(), reports.clone(), &own) => {}
+        () = send_to_own(control, reports.clone(), &own) => {}
         () = send_to_others(control, reports, own.subscribe()) => {}
     }
 }
 
 /// One heartbeat at a time. A late one is still waited for: its answer tells a slow server from a lost one.
-async fn send_to_own(transport: &ControlPlaneTransport, mut reports: watch::Receiver<Bytes>, own: &watch::Sender<OwnServer>) {
+async fn send_to_own(control: &ControlPlaneClient, mut reports: watch::Receiver<Bytes>, own: &watch::Sender<OwnServer>) {
+    let transport = control.transport();
     while reports.changed().await.is_ok() {
+        let pace = *control.pace().borrow();
         let report = request(reports.borrow_and_update().clone());
         let connection = transport.servers().and_then(|servers| servers.connection().ok());
         own.send_modify(|own| {
@@ -75,7 +82,7 @@ async fn send_to_own(transport: &ControlPlaneTransport, mut reports: watch::Rece
         });
         let miss = || own.send_modify(|own| own.standing = own.standing.after_miss(Instant::now()));
         let begin = Instant::now();
-        let attempt = timeout(SERVER_SILENCE_MAX, async {
+        let attempt = timeout(pace.server_silence_max(), async {
             match &connection {
                 Some(connection) => {
                     Some(connection.replaced.run_until_cancelled(send_over(&connection.channel, report)).await?.ok()?.status())
@@ -84,7 +91,7 @@ async fn send_to_own(transport: &ControlPlaneTransport, mut reports: watch::Rece
             }
         });
         tokio::pin!(attempt);
-        let status = match timeout(HEARTBEAT_LATE_AFTER, &mut attempt).await {
+        let status = match timeout(pace.heartbeat_late_after(), &mut attempt).await {
             Ok(answered) => answered,
             Err(_) => {
                 miss();
@@ -92,7 +99,7 @@ async fn send_to_own(transport: &ControlPlaneTransport, mut reports: watch::Rece
             }
         };
         match status.ok().flatten() {
-            Some(status) if status.is_success() => own.send_modify(|own| own.standing = Standing::after_acceptance(begin.elapsed())),
+            Some(status) if status.is_success() => own.send_modify(|own| own.standing = Standing::after_acceptance(begin.elapsed(), pace)),
             Some(StatusCode::NOT_FOUND) => {
                 own.send_modify(|own| own.standing = Standing::OnTime);
                 sleep(UNKNOWN_PATH_RETRY).await;
@@ -111,7 +118,7 @@ async fn send_to_others(control: &ControlPlaneClient, mut reports: watch::Receiv
     let mut channels: BTreeMap<String, (Server, Channel)> = BTreeMap::new();
     let mut last_accepted = None;
     while own.wait_for(|own| own.standing != Standing::OnTime).await.is_ok() {
-        let report = reports.borrow_and_update().clone();
+        let (report, pace) = (reports.borrow_and_update().clone(), *control.pace().borrow());
         let mut others = control.other_servers();
         others.sort_by_key(|server| Some(server) != last_accepted.as_ref());
         channels.retain(|_, (server, _)| others.contains(server));
@@ -121,29 +128,33 @@ async fn send_to_others(control: &ControlPlaneClient, mut reports: watch::Receiv
         };
         let attempts = others.into_iter().map(&mut open).collect::<Vec<_>>().into_iter().map(|(server, channel)| {
             let report = request(report.clone());
-            async move { timeout(SERVER_SILENCE_MAX, send_over(&channel, report)).await.ok()?.ok()?.status().is_success().then_some(server) }
+            async move {
+                timeout(pace.server_silence_max(), send_over(&channel, report)).await.ok()?.ok()?.status().is_success().then_some(server)
+            }
         });
-        last_accepted = first_success(attempts).await;
+        last_accepted = first_success(attempts, pace).await;
         let OwnServer { connection, standing } = own.borrow().clone();
         if let (Some(servers), Some(old), Some(server)) = (control.transport().servers(), connection, &last_accepted)
-            && standing.is_lost(Instant::now())
+            && standing.is_lost(Instant::now(), pace)
             && servers.replace(&old, server.clone())
         {
             tracing::warn!(from = old.server.address, to = server.address, "the server does not answer; moved to another one");
             old.lost.cancel();
         }
-        if reports.changed().await.is_err() {
+        // At the slow pace the next heartbeat may follow seconds after the own server is lost.
+        let wait = standing.lost_at(pace).filter(|_| pace == Pace::Slow).and_then(|at| at.checked_duration_since(Instant::now()));
+        if let Ok(Err(_)) = timeout(wait.unwrap_or(Duration::MAX), reports.changed()).await {
             return;
         }
     }
 }
 
 /// Starts one attempt after the other, each when the one before has failed or is late.
-async fn first_success<T>(mut attempts: impl Iterator<Item = impl Future<Output = Option<T>>>) -> Option<T> {
+async fn first_success<T>(mut attempts: impl Iterator<Item = impl Future<Output = Option<T>>>, pace: Pace) -> Option<T> {
     let mut running = FuturesUnordered::new();
     loop {
         running.extend(attempts.next());
-        match timeout(HEARTBEAT_LATE_AFTER, running.next()).await {
+        match timeout(pace.heartbeat_late_after(), running.next()).await {
             Ok(Some(Some(success))) => return Some(success),
             Ok(None) => return None,
             Ok(Some(None)) | Err(_) => {}
@@ -161,15 +172,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn server_is_lost_after_two_seconds_without_an_acceptance() {
+    fn server_is_lost_after_some_seconds_without_an_acceptance() {
         let sent = Instant::now();
         let at = |millis| sent + Duration::from_millis(millis);
+        let is_lost = |standing: Standing, millis| standing.is_lost(at(millis), Pace::Normal);
         let unanswered = Standing::OnTime.after_miss(at(300)).after_miss(at(1_500));
-        assert!(!unanswered.is_lost(at(1_999)) && unanswered.is_lost(at(2_000)));
-        let slow = Standing::after_acceptance(Duration::from_millis(1_900));
-        assert!(slow == Standing::Slow && !slow.is_lost(at(60_000)));
-        assert!(!slow.after_miss(at(2_200)).is_lost(at(3_800)), "an acceptance starts the time anew");
-        assert_eq!(Standing::after_acceptance(Duration::from_millis(5)), Standing::OnTime);
+        assert!(!is_lost(unanswered, 1_999) && is_lost(unanswered, 2_000));
+        let slow = Standing::after_acceptance(Duration::from_millis(1_900), Pace::Normal);
+        assert!(slow == Standing::Slow && !is_lost(slow, 60_000));
+        assert!(!is_lost(slow.after_miss(at(2_200)), 3_800), "an acceptance starts the time anew");
+        assert_eq!(Standing::after_acceptance(Duration::from_millis(5), Pace::Normal), Standing::OnTime);
+
+        assert_eq!(Standing::after_acceptance(Duration::from_millis(1_900), Pace::Slow), Standing::OnTime);
+        let unanswered = Standing::OnTime.after_miss(at(2_000));
+        assert!(!unanswered.is_lost(at(5_999), Pace::Slow) && unanswered.is_lost(at(6_000), Pace::Slow));
     }
 
     #[tokio::test(start_paused = true)]
@@ -181,7 +197,7 @@ mod tests {
                 sleep(Duration::from_millis(*millis)).await;
                 accepts.then_some(number)
             });
-            assert_eq!((first_success(attempts).await, begin.elapsed().as_millis()), expected, "{servers:?}");
+            assert_eq!((first_success(attempts, Pace::Normal).await, begin.elapsed().as_millis()), expected, "{servers:?}");
         };
         check(&[], (None, 0)).await;
         check(&[(10, true), (1, true)], (Some(0), 10)).await;

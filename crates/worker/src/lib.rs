@@ -350,7 +350,12 @@ impl<E: Engine> Worker<E> {
         let saved_generation = watch::Sender::new(Generation::default());
         let saved_secrets = watch::Sender::new(Arc::default());
         let reported = saved_generation.subscribe();
-        tasks.spawn(persistence::persist(self.directories.assignment(), saved_assignment.subscribe(), saved_generation));
+        tasks.spawn(persistence::persist(
+            self.directories.assignment(),
+            saved_assignment.subscribe(),
+            saved_generation,
+            self.control_plane.pace(),
+        ));
         let previous_secrets = start_secret_handoff(handoff, saved_secrets.subscribe(), tasks);
         let saved = persistence::load_or_log(&self.directories.assignment());
         let is_resuming = saved.is_some();

@@ -42,14 +42,6 @@ pub const SANDBOX_MEMORY_WINDOW: Duration = Duration::from_secs(3);
 /// autoscaler leaves free.
 pub const CAPACITY_TOLERANCE: f64 = 0.1;
 
-/// A load report that is not accepted by then goes to another server too. At the normal pace that leaves time for a handshake
-/// and a third server within the second after which the node is quiet.
-pub const HEARTBEAT_LATE_AFTER: Duration = Duration::from_millis(300);
-
-/// A worker leaves a server that has accepted no load report for this long. Longer than a stall of a busy machine, because each
-/// move costs a full assignment.
-pub const SERVER_SILENCE_MAX: Duration = Duration::from_secs(2);
-
 /// Idle time after which a connection for load reports to another server is closed: one overload needs one handshake.
 pub const SPARE_CONNECTION_IDLE_MAX: Duration = Duration::from_secs(30);
 

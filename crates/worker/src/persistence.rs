@@ -11,13 +11,17 @@ use std::{
 use api::node::{
     AssignedApp, AssignedCluster, AssignedProgram, AssignedRelease, AssignedRoute, Assignment, AssignmentPart, GuardedRoutes, has_auth,
 };
+use api::pace::Pace;
 use atomic_file::AtomicFile;
 use model::{
     id::{AppId, Digest, Generation, NodeId, RevisionNumber},
     problem::chain,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout, timeout_at},
+};
 
 use crate::{assignment_state::AssignmentState, backoff::Backoff};
 
@@ -142,7 +146,13 @@ pub fn write_json(path: &Path, value: &impl Serialize) -> Result<(), PersistErro
 
 /// Writes every new assignment to disk and shows its generation in `kept`; ends with the sender. Reports wait for the
 /// disk, routing does not. A failed write only affects a restart, so `kept` advances in any case; the write is retried.
-pub async fn persist(path: PathBuf, mut states: watch::Receiver<Option<AssignmentState>>, kept: watch::Sender<Generation>) {
+pub async fn persist(
+    path: PathBuf,
+    mut states: watch::Receiver<Option<AssignmentState>>,
+    kept: watch::Sender<Generation>,
+    pace: watch::Receiver<Pace>,
+) {
+    let mut saved_at = Instant::now();
     // Present while the newest assignment is not on disk.
     let mut failing: Option<Backoff> = None;
     loop {
@@ -153,6 +163,12 @@ pub async fn persist(path: PathBuf, mut states: watch::Receiver<Option<Assignmen
         };
         if changed.is_err() {
             return;
+        }
+        let (due, saved) = (saved_at + pace.borrow().save_delay(), *kept.borrow());
+        if due > Instant::now() {
+            let is_own = |state: &Option<AssignmentState>| state.as_ref().is_some_and(|state| state.own_generation() > saved);
+            // Without a change of its own programs the newest routes are written when the time is over.
+            let _ = timeout_at(due, states.wait_for(is_own)).await;
         }
         let Some(newest) = states.borrow_and_update().clone() else { continue };
         let path = path.clone();
@@ -172,11 +188,14 @@ pub async fn persist(path: PathBuf, mut states: watch::Receiver<Option<Assignmen
             Err(error) => tracing::debug!(error, "cannot save the assignment for a restart yet"),
         }
         kept.send_replace(generation);
+        saved_at = Instant::now();
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::fixtures::{assignment, place, route};
     use api::node::Wanted;
@@ -207,13 +226,31 @@ mod tests {
         assert!(load(&path).unwrap_err().to_string().contains("assignment.json"));
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn at_the_slow_pace_only_own_programs_are_saved_at_once() {
+        let directory = tempfile::tempdir().unwrap();
+        let (sender, states) = watch::channel(None);
+        let (keeping, mut kept) = watch::channel(Generation::default());
+        let keeper = persist(directory.path().join("assignment.json"), states, keeping, watch::channel(Pace::Slow).1);
+        let _keeper = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(keeper));
+        let mut state = AssignmentState::default();
+        for (generation, placement, expected) in [(3, 7, Duration::ZERO), (4, 7, Pace::Slow.save_delay()), (5, 8, Duration::ZERO)] {
+            let begin = Instant::now();
+            state.accept(assignment(generation, vec![place("hello/web", 1, placement, Wanted::Run)]).into()).unwrap();
+            sender.send_replace(Some(state.clone()));
+            kept.wait_for(|kept| kept.0 == generation).await.unwrap();
+            assert_eq!(begin.elapsed().as_secs(), expected.as_secs(), "generation {generation}");
+        }
+    }
+
     #[tokio::test]
     async fn retries_failed_save() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("worker/assignment.json");
         let (sender, states) = watch::channel(None);
         let (keeping, mut kept) = watch::channel(Generation::default());
-        let _keeper = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(persist(path.clone(), states, keeping)));
+        let _keeper =
+            tokio_util::task::AbortOnDropHandle::new(tokio::spawn(persist(path.clone(), states, keeping, watch::channel(Pace::Normal).1)));
         let mut state = AssignmentState::default();
         state.accept(assignment(3, vec![place("hello/web", 1, 7, Wanted::Run)]).into()).unwrap();
         sender.send_replace(Some(state));

@@ -2,6 +2,7 @@
 //! to one that is down or unreachable would come back.
 
 use api::node::{RemoteWorkers, WORKERS_PATH};
+use api::pace::Pace;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::Request;
@@ -11,7 +12,6 @@ use transport::{Channel, Dialer};
 
 use crate::{
     control_plane_transport::send_over,
-    limits::SERVER_SILENCE_MAX,
     servers::{Server, Servers},
 };
 
@@ -23,7 +23,7 @@ pub async fn move_below(limit: u32, servers: &Servers, dialer: &Dialer) {
     let Ok(current) = servers.connection() else { return };
     let others = servers.listed().into_iter().filter(|server| server.address != current.server.address);
     let answers = join_all(others.map(|server| async move {
-        let workers = timeout(SERVER_SILENCE_MAX, workers_of(&server, dialer)).await.ok().flatten();
+        let workers = timeout(Pace::Normal.server_silence_max(), workers_of(&server, dialer)).await.ok().flatten();
         (server, workers)
     }));
     if let Some(server) = emptiest(answers.await, limit)

@@ -8,7 +8,7 @@ use api::{
 use model::id::Generation;
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, sleep_until},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 
 use super::{ControlPlaneClient, ControlPlaneError, DrainState};
@@ -87,6 +87,7 @@ impl ControlPlaneClient {
                 () = sleep_until(due) => continue,
             }
             if !pace.report_delay().is_zero() {
+                let _ = timeout(pace.report_delay_while_starting(), status.wait_for(|status| status.settled)).await;
                 sleep(pace.report_delay()).await;
             }
         }
