@@ -16,11 +16,11 @@ const INSTANCES_PER_PAGE: usize = 10_000;
 const NODES_PER_PAGE: usize = 2_000;
 
 impl Client {
-    /// As [`Self::apps`], without the instances that are ready and serve the desired revision. An older server includes them.
-    pub async fn app_summaries(&self, namespace: Option<&Name>) -> Result<Vec<AppView>, ClientError> {
-        match self.join_pages(&query::append("/v1/apps?summary=true", &json!({"namespace": namespace}))).await {
-            Err(error) if error.is_refused_query() => Ok(self.apps(namespace).await?.items),
-            answer => Ok(answer?.items),
+    /// One page of [`Self::apps`], without the instances that are ready and serve the desired revision. An older server includes them.
+    pub async fn app_summaries(&self, namespace: Option<&Name>, after: Option<&AppId>) -> Result<List<AppView>, ClientError> {
+        match self.get(&query::append("/v1/apps?summary=true", &json!({"namespace": namespace, "after": after}))).await {
+            Err(error) if error.is_refused_query() => self.apps_after(namespace, after).await,
+            answer => answer,
         }
     }
 

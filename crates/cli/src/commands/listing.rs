@@ -20,8 +20,14 @@ use crate::{
     session::Session,
 };
 
+/// Apps in a table on a terminal: they arrive within a second.
+const APP_ROWS_MAX: usize = 1_000;
+
 /// Instances in a table: more take seconds to print, and nobody reads them.
 const INSTANCE_ROWS_MAX: usize = 20_000;
+
+/// The same on a terminal: they arrive within a second.
+const TERMINAL_INSTANCE_ROWS_MAX: usize = 5_000;
 
 /// # Errors
 /// E0402 when the named object does not exist.
@@ -69,13 +75,26 @@ pub async fn list(query: &ListQuery, session: &Session) -> Result<Listing, Failu
 pub async fn table(query: &ListQuery, session: &Session) -> Result<(Listing, Option<String>), Failure> {
     let namespace = (!query.all_namespaces).then(|| session.namespace());
     match query.kind {
-        Kind::App => {
-            let mut apps = session.client().await?.app_summaries(namespace.as_ref()).await?;
-            apps.retain(|app| query.selects(&app.metadata.labels));
-            Ok((apps_listing(&apps, query), None))
-        }
+        Kind::App => first_apps(query, namespace.as_ref(), session).await,
         Kind::Instance => first_instances(query, namespace.as_ref(), session).await,
         _ => Ok((list(query, session).await?, None)),
+    }
+}
+
+/// All apps; on a terminal those up to the page with which they reach `APP_ROWS_MAX`.
+async fn first_apps(query: &ListQuery, namespace: Option<&Name>, session: &Session) -> Result<(Listing, Option<String>), Failure> {
+    let client = session.client().await?;
+    let rows_max = if session.terminal.width.is_some() { APP_ROWS_MAX } else { usize::MAX };
+    let (mut apps, mut after) = (Vec::new(), None);
+    loop {
+        let page = client.app_summaries(namespace, after.as_ref()).await?;
+        apps.extend(page.items.into_iter().filter(|app| query.selects(&app.metadata.labels)));
+        after = page.next;
+        if after.is_none() || apps.len() >= rows_max {
+            let rest = "choose with -l or -n, or list all through a pipe: shoal get apps | less";
+            let omission = after.map(|last| format!("these are the first {} apps, up to {last}; {rest}", apps.len()));
+            return Ok((apps_listing(&apps, query), omission));
+        }
     }
 }
 
@@ -90,7 +109,7 @@ async fn first_instances(query: &ListQuery, namespace: Option<&Name>, session: &
         after = page.next;
         let shown: usize = apps.iter().map(|app| app.status.instances.len()).sum();
         let Some(last) = &after else { break };
-        if shown >= INSTANCE_ROWS_MAX {
+        if shown >= if session.terminal.width.is_some() { TERMINAL_INSTANCE_ROWS_MAX } else { INSTANCE_ROWS_MAX } {
             // The server does not count by labels, and an older one not at all.
             let total = if query.selector.is_none() { client.instance_count(namespace).await.ok() } else { None };
             return Ok((instances_listing(apps, query, session)?, Some(omission(shown, total, last))));

@@ -206,8 +206,20 @@ impl StateView {
     }
 
     pub fn node(&self, node: &NodeRecord) -> NodeView {
+        self.node_with(node, self.state.placements_on(node.id).filter(|placement| self.state.is_standby(placement)).count())
+    }
+
+    /// As [`Self::node`] for a list: reads only the placements of apps with a standby.
+    pub fn node_viewer(&self) -> impl Fn(&NodeRecord) -> NodeView {
+        let mut standbys: BTreeMap<NodeId, usize> = BTreeMap::new();
+        for app in self.state.apps().filter(|app| app.standby().is_some()) {
+            self.state.placements_of(&app.id).filter(|one| app.is_standby(one)).for_each(|one| *standbys.entry(one.node).or_default() += 1);
+        }
+        move |node| self.node_with(node, standbys.get(&node.id).copied().unwrap_or_default())
+    }
+
+    fn node_with(&self, node: &NodeRecord, standbys: usize) -> NodeView {
         let seen = self.reports.last.get(&node.id);
-        let placements: Vec<_> = self.state.placements_on(node.id).collect();
         NodeView {
             id: node.id,
             name: node.name.clone(),
@@ -218,7 +230,7 @@ impl StateView {
             memory_booked: Bytes(self.state.booked_memory(node.id)),
             cpu: CpuMillis(node.cpu_millis),
             cpu_booked: CpuMillis(u32::try_from(self.state.booked_cpu_millis(node.id)).unwrap_or(u32::MAX)),
-            instances: placements.iter().filter(|placement| !self.state.is_standby(placement)).count(),
+            instances: self.state.placement_count(node.id) - standbys,
             availability: match node.availability {
                 Availability::Active => NodeAvailability::Active,
                 Availability::Cordoned => NodeAvailability::Cordoned,

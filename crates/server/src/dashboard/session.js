@@ -51,14 +51,19 @@ async function refresh(signal) {
   onArrival?.();
   onArrival = null;
   if (!state.absence) followLogs(signal);
+  if (state.hasMoreApps) await refresh(signal);
 }
 
 const readEvents = async (app, signal) => (await read("v1/events", { app, after: state.events.at(-1)?.sequence }, signal)).items;
 
 async function readOverview(nodesRead, signal) {
   const summary = isLarge(state.nodes.length ? state.nodes : (await nodesRead).items);
-  const [apps, jobs, events] = await Promise.all([list("v1/apps", signal, { summary }), readJobs(signal), readEvents("", signal)]);
-  return { apps, jobs, events };
+  // Thousands of apps take a while, so their first page is drawn alone.
+  const appsRead = state.isLoaded
+    ? list("v1/apps", signal, { summary }).then(items => ({ items }))
+    : read("v1/apps", { summary, namespace: state.user.namespace }, signal);
+  const [apps, jobs, events] = await Promise.all([appsRead, readJobs(signal), readEvents("", signal)]);
+  return { apps: apps.items, hasMoreApps: Boolean(apps.next), jobs, events };
 }
 
 async function readApp(id, signal) {

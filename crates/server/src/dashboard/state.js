@@ -8,7 +8,7 @@ const SMALL_CLUSTER_NODES_MAX = 200;
 // `selected` is the app of the URL; then `apps` has only that one, or `absence` says why not.
 const emptyView = () => ({
   selected: new URLSearchParams(location.search).get("app")?.replace(/^default\//, "") ?? "",
-  isLoaded: false, absence: "", apps: [], jobs: [], revisions: [], revisionsKey: "", traffic: null, trafficNote: "",
+  isLoaded: false, absence: "", apps: [], hasMoreApps: false, jobs: [], revisions: [], revisionsKey: "", traffic: null, trafficNote: "",
   events: [], logs: [], logNote: "", peek: null,
 });
 const emptyState = () => ({ user: null, paths: {}, leader: "", nodes: [], stores: [], queues: [], ...emptyView() });

@@ -53,9 +53,9 @@ function summaryView(apps, jobs) {
   ].filter(Boolean).join(", ");
   document.title = problems ? `Shoal: ${problems}` : "Shoal";
   return [
-    h("h2", { class: problems ? "bad toned" : "", tabindex: -1 }, problems || remarks || (apps.length ? "All apps are healthy" : "No apps yet")),
+    h("h2", { class: problems ? "bad toned" : "", tabindex: -1 }, state.hasMoreApps ? "Reading more apps…" : problems || remarks || (apps.length ? "All apps are healthy" : "No apps yet")),
     h("ul", "figures",
-      figure(number(apps.length), apps.length === 1 ? "app" : "apps"),
+      figure(number(apps.length), state.hasMoreApps ? "apps so far" : apps.length === 1 ? "app" : "apps"),
       readyFigure(apps.flatMap(app => app.components)),
       figure(`${nodes.filter(node => node.state === "ready").length} of ${nodes.length}`, "nodes ready"),
       leaderFigure(),

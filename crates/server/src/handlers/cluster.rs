@@ -50,7 +50,7 @@ pub(crate) async fn instances(
 pub(crate) async fn nodes(State(context): State<Arc<ServerContext>>, Query(query): Query<NodeQuery>) -> JsonResponse<Page<NodeView>> {
     let state_view = context.state_view();
     let nodes = state_view.state.nodes().filter(|node| query.after.is_none_or(|after| node.id.0 > after));
-    let (items, next) = first_page(nodes.map(|node| state_view.node(node)), query.limit, |view| &view.id.0);
+    let (items, next) = first_page(nodes.map(state_view.node_viewer()), query.limit, |view| &view.id.0);
     let total = (next.is_some() && query.after.is_none()).then(|| state_view.state.nodes().count());
     JsonResponse(Page { resource_version: state_view.state.index(), items, next, total })
 }
