@@ -99,6 +99,17 @@ impl HollowNodes {
         }
     }
 
+    /// Joins `count` nodes that never speak again.
+    pub async fn join_and_leave(&self, count: usize) {
+        for first in (0..count).step_by(JOINS_AT_ONCE) {
+            let joins = (first..count.min(first + JOINS_AT_ONCE)).map(|number| {
+                let introduction = Introduction { name: format!("silent-{number}"), ..self.introduction.clone() };
+                join::join(self.peer.clone(), self.token.clone(), introduction)
+            });
+            JoinSet::from_iter(joins).join_all().await;
+        }
+    }
+
     /// Drops the connections of `count` nodes, the last ones that have instances first. Returns the number of their instances.
     pub fn kill(&mut self, count: usize) -> usize {
         let witnesses = self.witnesses.min(self.living.len());

@@ -246,8 +246,11 @@ impl HollowNode {
                 wait = if std::mem::replace(&mut state.connection.has_reported, true) { every } else { random_part(every) };
             }
             if timeout(wait, self.report_is_due.notified()).await.is_ok() {
-                let delay = self.state().pace.report_delay();
-                sleep(delay).await;
+                let (pace, begin) = (self.state().pace, Instant::now());
+                while self.state().is_starting() && begin.elapsed() < pace.report_delay_while_starting() {
+                    let _ = timeout(pace.report_delay_while_starting(), self.report_is_due.notified()).await;
+                }
+                sleep(pace.report_delay()).await;
                 // This report has what changed meanwhile.
                 std::pin::pin!(self.report_is_due.notified()).enable();
             }

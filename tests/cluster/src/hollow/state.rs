@@ -133,6 +133,10 @@ impl NodeState {
         has_programs || before != self.reported()
     }
 
+    pub fn is_starting(&self) -> bool {
+        self.placements().any(|placement| placement.phase == Phase::Starting)
+    }
+
     /// The placements that start or drain, with their artifacts.
     pub fn unsettled(&self) -> BTreeMap<PlacementId, Digest> {
         let unsettled = self.placements().filter(|placement| matches!(placement.phase, Phase::Starting | Phase::Draining));

@@ -1,15 +1,18 @@
-//! Thirty hollow nodes: the counts of placements after losses, and the tables that nodes keep from changes.
+//! Hollow nodes: the counts of placements after losses, the tables that nodes keep from changes, and a real worker among many.
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use api::pace::NORMAL_PACE_WORKERS_MAX;
 use cluster_tests::{
     DEADLINE,
     cluster::Cluster,
     eventually,
     hollow::{
         HollowNodes,
-        apps::{self, App, Wanted},
+        apps::{self, App, POOL_LABEL, Wanted},
     },
+    node::Node,
+    raw,
 };
 
 struct Fixture {
@@ -69,4 +72,20 @@ async fn only_lost_instances_are_placed_again() {
     // Its one placement shows that a new leader has planned.
     fixture.deploy(["marker".to_owned()], 1).await;
     fixture.check_placements(before, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_real_worker_deploys_and_rolls_out_at_the_slow_pace() {
+    let cluster = Cluster::start_with(1, &["--no-worker"]).await;
+    let hollow = HollowNodes::new(&cluster, 0);
+    // They only make the cluster large, and a node that speaks four times a second is costly until it is.
+    hollow.join_and_leave(NORMAL_PACE_WORKERS_MAX).await;
+    let (token, label) = (cluster.token("worker"), format!("{POOL_LABEL}=real"));
+    let flags = ["--name", "real", "--join", &cluster.peer, "--token-file", token.to_str().expect("text"), "--label", &label];
+    let worker = Node::start_worker_in(tempfile::tempdir().expect("a temporary directory"), &flags).await;
+    for revision in [1, 2] {
+        let app = App { pool: "real", revision, ..App::hollow("shop".to_owned(), 2) };
+        eventually("a rollout", || async { apps::apply(&cluster.nodes[0], std::slice::from_ref(&app), &["--no-gate"]).await.ok() }).await;
+        assert_eq!(raw::get(&worker.http, "shop.localhost", "/").await.expect("the gateway answers").status, 200);
+    }
 }

@@ -20,7 +20,7 @@ const SINGLE_APPLY_PAUSE: Duration = Duration::from_secs(2);
 /// Lets the status of the last change reach the log before anything is measured.
 const CALM_TIME: Duration = Duration::from_secs(3);
 
-const IDLE_TIME: Duration = Duration::from_secs(10);
+const IDLE_TIME: Duration = Duration::from_secs(20);
 
 /// One app in so many is rolled out.
 const ROLLOUT_EVERY: usize = 100;
@@ -29,6 +29,9 @@ const COMMAND_MAX: Duration = Duration::from_secs(30);
 
 /// After the loss of a leader: longer than servers wait for a silent node.
 const NEEDLESS_PLACEMENTS_WAIT: Duration = Duration::from_secs(15);
+
+/// What the dashboard reads before it draws. The first is also `get apps` on a terminal; through a pipe, as here, that lists all.
+const FIRST_PAGES: [&str; 3] = ["/v1/apps?summary=true", "/v1/nodes", "/v1/traffic"];
 
 const COMMANDS: [&[&str]; 7] = [
     &["get", "apps"],
@@ -86,6 +89,11 @@ impl Run {
             let late = |_| format!("MISSED: {} of {} apps applied", number * BATCH_APPS, apps.len());
             timeout_at((start.at + self.options.limit).into(), attempts).await.map_err(late)?;
             self.wanted.add(batch);
+            if apps.len() > BATCH_APPS {
+                let late = self.hollow.counters().late_heartbeats.load(Relaxed);
+                let (applied, placements) = (number * BATCH_APPS + batch.len(), self.placements_since(start));
+                eprintln!("after {:.0?}: {applied} apps applied, {placements} placements, {late} late heartbeats", start.at.elapsed());
+            }
         }
         Ok(())
     }
@@ -118,20 +126,31 @@ impl Run {
     /// Waits until the log stands still: after a mass deploy it records the status of instances that are ready long since.
     async fn until_calm(&self) {
         let index = async || {
-            let list = raw::get(&self.cluster.nodes[0].api, "localhost", "/v1/namespaces").await.ok()?;
-            serde_json::from_str::<serde_json::Value>(&list.body).ok()?["resourceVersion"].as_u64()
+            let list =
+                self.read("/v1/namespaces").await.inspect_err(|error| eprintln!("cannot read the index of the log: {error}")).ok()?;
+            serde_json::from_str::<serde_json::Value>(&list).ok()?["resourceVersion"].as_u64()
         };
         let calm = async {
             loop {
                 let before = index().await;
                 sleep(CALM_TIME).await;
-                if index().await == before {
+                if before.is_some() && index().await == before {
                     return;
                 }
             }
         };
         // The row then shows what a busy server takes.
         let _ = timeout(self.options.limit, calm).await;
+    }
+
+    /// The body of a `GET` from the API.
+    async fn read(&self, path: &str) -> Result<String, String> {
+        match timeout(COMMAND_MAX, raw::get(&self.cluster.nodes[0].api, "localhost", path)).await {
+            Ok(Ok(answer)) if answer.status == 200 => Ok(answer.body),
+            Ok(Ok(answer)) => Err(format!("status {}: {}", answer.status, answer.body.trim())),
+            Ok(Err(error)) => Err(format!("{error:#}")),
+            Err(_) => Err("no answer".to_owned()),
+        }
     }
 
     /// Returns the share of a core of each server.
@@ -201,6 +220,11 @@ impl Run {
     }
 
     async fn commands(&mut self) {
+        for path in FIRST_PAGES {
+            let start = self.begin();
+            let result = self.read(path).await.map_or_else(|error| format!("MISSED: {error}"), |body| format!("{} kB", body.len() / 1_000));
+            self.row(&start, &format!("`GET {path}`"), result, "1 s");
+        }
         for arguments in COMMANDS {
             let start = self.begin();
             let result = match timeout(COMMAND_MAX, apps::run(&self.cluster.nodes[0], arguments)).await {
