@@ -28,7 +28,7 @@ const COMPONENTIZE_PY: &str = "componentize-py==0.25.1";
 /// How a guest is built.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Engine {
-    /// JavaScript on StarlingMonkey, WASI 0.2. It exports only `wasi:http` 0.2.10, so the sample has the interfaces of that release.
+    /// JavaScript on StarlingMonkey, WASI 0.2. It exports only `wasi:http` 0.2.10, so `hello-js` has the interfaces of that release.
     StarlingMonkey,
     /// JavaScript on QuickJS, WASI 0.3.
     QuickJs,
@@ -37,8 +37,9 @@ enum Engine {
 }
 
 /// All guests by directory in sample-apps.
-const GUESTS: [(&str, Engine); 5] = [
+const GUESTS: [(&str, Engine); 6] = [
     ("hello-js", Engine::StarlingMonkey),
+    ("calls-js", Engine::StarlingMonkey),
     ("hello-qjs", Engine::QuickJs),
     ("shop", Engine::QuickJs),
     ("hello-py", Engine::Python { wit_of: "wasip2", world: "wasi:http/proxy@0.2.12" }),
@@ -138,10 +139,13 @@ fn python(home: &Path) -> Result<PathBuf> {
 fn componentize(apps: &Path, name: &str, engine: Engine, tool: &Path, output: &Path) -> Result<()> {
     let mut command = Command::new(tool);
     command.current_dir(apps.join(name));
+    let wit = apps.join("target/languages").join(format!("{name}-wit"));
     match engine {
-        Engine::StarlingMonkey => jco(&mut command, Path::new("wit"), output),
+        Engine::StarlingMonkey => {
+            collect_wit(&apps.join(name).join("wit"), &apps.join("hello-js/wit"), &wit)?;
+            jco(&mut command, &wit, output);
+        }
         Engine::QuickJs => {
-            let wit = apps.join("target/languages").join(format!("{name}-wit"));
             collect_wit(&apps.join(name).join("wit"), &wit_of(apps, "wasip3")?, &wit)?;
             jco(&mut command, &wit, output);
             command.args(["--backend", "qjs"]);

@@ -26,9 +26,12 @@ const HOST_ONLY: [&str; 5] =
 /// Extensions of the files that go into a guest: code, and what it embeds.
 const SOURCES: [&str; 9] = ["rs", "toml", "lock", "html", "css", "js", "json", "svg", "gz"];
 
+/// Guests that no test uses, which are built only by name.
+const NAMED_ONLY: [&str; 1] = ["calls"];
+
 const USAGE: &str = "usage: cargo xtask guests [--toolchain rustup|debian | --languages] [NAME…]
   builds sample-apps/ for wasm32-wasip2 and prints the paths of the components
-  NAME          a directory of sample-apps/, like `hello` or `drones`, or one component of an app, like `drones-api`
+  NAME          a directory of sample-apps/, like `hello` or `drones`, or one component of an app, like `drones-api`; without one, all but `calls`
   --languages   build those in JavaScript and Python instead, with tools from npm and PyPI in the user's cache; skips what cannot be had
   --toolchain   use this compiler and build even when nothing changed; without it rustup's is tried first";
 
@@ -45,7 +48,7 @@ pub fn command(root: &Path, arguments: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Builds all outdated guests; returns all components.
+/// Builds all outdated guests but [`NAMED_ONLY`]; returns their components.
 ///
 /// # Errors
 /// There is no compiler for the target, or a guest does not compile.
@@ -66,7 +69,15 @@ pub fn build_named(root: &Path, names: &[&str]) -> Result<Vec<PathBuf>> {
 /// # Errors
 /// Its tool cannot be had, or it does not build.
 pub fn build_language(root: &Path, name: &str) -> Result<PathBuf> {
-    languages::build(root, &[name.to_owned()])?.pop().with_context(|| format!("`{name}` cannot be built without its tool"))
+    try_build_language(root, name)?.with_context(|| format!("`{name}` cannot be built without its tool"))
+}
+
+/// The same; `None` if its tool cannot be had.
+///
+/// # Errors
+/// It does not build.
+pub fn try_build_language(root: &Path, name: &str) -> Result<Option<PathBuf>> {
+    Ok(languages::build(root, &[name.to_owned()])?.pop())
 }
 
 /// The selected kind of guests, and the compiler for those in Rust.
@@ -118,11 +129,11 @@ fn output(apps: &Path, name: &str, directory: &Path) -> PathBuf {
     apps.join(format!("target/{TARGET}/release/{stem}.wasm"))
 }
 
-/// Package and directory of the guests to build: those of `names`, or all.
+/// Package and directory of the guests to build: those of `names`, or all but [`NAMED_ONLY`].
 fn select(apps: &Path, names: &[String]) -> Result<Vec<(String, PathBuf)>> {
     let known = discover(apps)?;
     if names.is_empty() {
-        return Ok(known.into_iter().collect());
+        return Ok(known.into_iter().filter(|(package, _)| !NAMED_ONLY.contains(&package.as_str())).collect());
     }
     let mut selected = Vec::new();
     for name in names {
@@ -258,6 +269,13 @@ mod tests {
         assert_eq!(packages(apps.path(), &[]), ["shop-api", "shop-p3", "shop-web"]);
         assert_eq!(packages(apps.path(), &["shop".into()]), ["shop-api", "shop-web"]);
         assert_eq!(packages(apps.path(), &["shop-web".into()]), ["shop-web"]);
+    }
+
+    #[test]
+    fn guest_of_a_benchmark_is_built_only_by_name() {
+        let apps = process::root().join("sample-apps");
+        assert!(!packages(&apps, &[]).contains(&"calls".to_owned()));
+        assert_eq!(packages(&apps, &["calls".into()]), ["calls"]);
     }
 
     fn packages(apps: &Path, names: &[String]) -> Vec<String> {
