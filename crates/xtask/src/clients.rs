@@ -139,8 +139,13 @@ impl Connection {
 
     /// `POST path` for `host`.
     pub fn post(&mut self, host: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Result<Answer> {
+        self.request("POST", host, path, headers, body)
+    }
+
+    /// A request with any method and a body.
+    pub fn request(&mut self, method: &str, host: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Result<Answer> {
         let headers: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
-        self.send(&format!("POST {path} HTTP/1.1\r\nHost: {host}\r\n{headers}Content-Length: {}\r\n\r\n{body}", body.len()))
+        self.send(&format!("{method} {path} HTTP/1.1\r\nHost: {host}\r\n{headers}Content-Length: {}\r\n\r\n{body}", body.len()))
     }
 
     /// `GET path` for a response without end; [`Self::read_chunk`] reads its body.
@@ -173,7 +178,7 @@ impl Connection {
         let line = self.line()?;
         let status = line.strip_prefix("HTTP/1.1 ").and_then(|rest| rest.get(..3)?.parse().ok());
         let status = status.with_context(|| format!("the answer is not HTTP: {line:.80}"))?;
-        let mut head = Head { status, length: None, keeps_open: true };
+        let mut head = Head { status, length: (status == 204).then_some(0), keeps_open: true };
         loop {
             let line = self.line()?.to_ascii_lowercase();
             match line.split_once(": ") {

@@ -111,6 +111,11 @@ impl Cluster {
         Ok(node.name.clone())
     }
 
+    /// The name of the node that leads the group of `store`.
+    pub fn storage_leader(&self, store: &str) -> Result<String> {
+        Ok(self.storage_group(store)?["leader"].as_str().with_context(|| format!("no node leads `{store}`"))?.to_owned())
+    }
+
     fn storage_group(&self, store: &str) -> Result<Value> {
         let shown = self.nodes[0].shoal(&["get", "store", store, "-o", "json"]).output().context("asking for the Store")?;
         Ok(serde_json::from_slice::<Value>(&shown.stdout).unwrap_or_default()["status"]["storage"].clone())

@@ -17,7 +17,7 @@ use super::{
 use crate::{cluster::Cluster, process};
 
 /// The response body of `lean`, and of the upstream behind nginx.
-const ANSWER: &str = "Hello from Shoal, lean";
+pub const ANSWER: &str = "Hello from Shoal, lean";
 
 /// One gateway or proxy with its measurements.
 struct Subject {
@@ -97,15 +97,15 @@ fn section(subjects: &[Subject; 3], others: &str) -> Section {
 }
 
 /// Two nginx processes: a reverse proxy and its upstream.
-struct Proxy {
-    front: Nginx,
+pub struct Proxy {
+    pub front: Nginx,
     _back: Nginx,
-    address: String,
+    pub address: String,
 }
 
 impl Proxy {
     /// Starts both with a certificate for mutual TLS.
-    fn start(directory: &Path) -> Result<Self> {
+    pub fn start(directory: &Path) -> Result<Self> {
         let mut openssl = Command::new("openssl");
         openssl.args(["req", "-x509", "-nodes", "-days", "2", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"]);
         openssl.args(["-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost", "-keyout", "nginx.key", "-out", "nginx.pem"]);

@@ -2,6 +2,7 @@
 //! must never tune the product for it: it starts the release binary as a user does.
 
 mod background_load;
+mod calls;
 mod client;
 mod cluster;
 mod cold;
@@ -39,7 +40,7 @@ use server::Bench;
 
 /// Usage of `bench`.
 const USAGE: &str =
-    "usage: cargo xtask bench [requests|rollout|releases|recovery|neighbors|jobs|cold|idle|many|hop|endpoints|step|lost|nodes|machines|hollow|pull|cluster|store|hostile|edge|all] [--rounds N] [--seconds N]
+    "usage: cargo xtask bench [requests|rollout|releases|recovery|neighbors|jobs|cold|idle|many|hop|endpoints|step|lost|nodes|machines|hollow|pull|cluster|store|hostile|edge|calls|all] [--rounds N] [--seconds N]
                          [--workers N] [--nodes N] [--apps N] [--instances N] [--only PART] [--sockets N]
                          [--binary BINARY] [--against BINARY] [--write]
   requests   CPU per request of `hello` against `wasmtime serve` 48, interleaved (needs wrk)
@@ -68,6 +69,10 @@ const USAGE: &str =
   edge       files beside nginx, route policies, --sockets (10000) WebSockets and certificates, each beside its goal (needs wrk and
              openssl; nginx, pebble and curl for their parts); not part of `all`. --only, which can be repeated, selects among files,
              policies, limit, idle, chat, broadcast and certificate
+  calls      CPU per request on three nodes with a hop, a link, a Store or a Queue, from Rust and JavaScript, each beside its goal (needs
+             wrk; npm, wasmtime, nginx and etcd for their rows); not part of `all`. --only, which can be repeated, selects rows: hello, hop,
+             link-local, link-remote, read, read-keyvalue, write, write-keyvalue and message, each also with -js; hello-wasmtime,
+             hello-js-wasmtime, link-remote-wasmtime, link-remote-js-wasmtime, hop-nginx, read-etcd, write-etcd and idle
   --binary   measure the program BINARY instead of building one, as SHOAL_BINARY does
   --against  measure the program BINARY in the same run, for example one of an older commit, and show the ratios
   --write    put the figures into docs/benchmarks.md";
@@ -98,7 +103,7 @@ const SINGLE: [(&str, Measure); 18] = [
 ];
 
 /// Benchmarks that `all` does not include, because they take long.
-const NAMED_ONLY: [&str; 8] = ["pull", "nodes", "machines", "hollow", "cluster", "store", "hostile", "edge"];
+const NAMED_ONLY: [&str; 9] = ["pull", "nodes", "machines", "hollow", "cluster", "store", "hostile", "edge", "calls"];
 
 /// Options of a run.
 #[derive(Default)]
@@ -109,7 +114,7 @@ struct Options {
     workers: usize,
     apps: usize,
     hollow: hollow::Size,
-    /// The parts of `edge` or the scenarios of `hollow`; empty for all.
+    /// The parts of `edge`, the rows of `calls` or the scenarios of `hollow`; empty for all.
     only: Vec<String>,
     sockets: usize,
     binary: Option<PathBuf>,
@@ -149,6 +154,10 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     if options.selects("edge") {
         let Options { rounds, seconds, sockets, .. } = options;
         sections.push(edge::measure(&edge::Run { bench: &bench, old: old.as_ref(), rounds, seconds, sockets }, &options.only)?);
+    }
+    if options.selects("calls") {
+        let Options { rounds, seconds, .. } = options;
+        sections.push(calls::measure(&calls::Run { root, bench: &bench, old: old.as_ref(), rounds, seconds }, &options.only)?);
     }
     sections.iter().for_each(Section::print);
     if options.write {
@@ -192,7 +201,8 @@ fn parse(arguments: &[String]) -> Result<Options> {
     let is_edge = options.selection == "edge";
     let is_part = |only: &str| is_edge && edge::PARTS.iter().any(|(name, _)| *name == only);
     let is_scenario = |only: &str| options.selection == "hollow" && hollow::SCENARIOS.contains(&only);
-    ensure!(options.only.iter().all(|only| is_part(only) || is_scenario(only)), USAGE);
+    let is_row = |only: &str| options.selection == "calls" && calls::has_row(only);
+    ensure!(options.only.iter().all(|only| is_part(only) || is_scenario(only) || is_row(only)), USAGE);
     // It has many subjects, and short rounds keep those that it compares close in time.
     options.seconds = seconds.unwrap_or(if is_edge { 2 } else { 5 });
     Ok(options)

@@ -41,6 +41,20 @@ pub fn cpu_micros_with_exited(root: u32) -> Result<f64> {
     micros(root, &[11, 12, 13, 14])
 }
 
+/// Run time in microseconds of `root` and its running descendants, by their clocks: [`cpu_micros`] counts in ticks of 10 ms, too coarse for an
+/// idle process.
+pub fn run_micros(root: u32) -> Result<f64> {
+    let own = clock_micros(root).with_context(|| format!("process {root} has ended"))?;
+    Ok(own + descendants(root)?.into_iter().skip(1).filter_map(clock_micros).sum::<f64>())
+}
+
+fn clock_micros(pid: u32) -> Option<f64> {
+    let (pid, mut clock, mut time) = (i32::try_from(pid).ok()?, 0, libc::timespec { tv_sec: 0, tv_nsec: 0 });
+    // SAFETY: each call writes only to the variable that it is given.
+    let is_read = unsafe { libc::clock_getcpuclockid(pid, &raw mut clock) == 0 && libc::clock_gettime(clock, &raw mut time) == 0 };
+    is_read.then(|| time.tv_sec as f64 * 1e6 + time.tv_nsec as f64 / 1e3)
+}
+
 /// See proc(5): after the name, utime is field 12, stime field 13, and the next two are those of waited-for children.
 fn micros(root: u32, times: &[usize]) -> Result<f64> {
     let mut parents = BTreeMap::new();

@@ -168,13 +168,14 @@ pub fn load(process: u32, address: &str, host: &str, seconds: u64) -> Result<Run
     Ok(Run { cpu_micros: (after - before) / report.requests, requests_per_second: report.requests / seconds as f64, p99_ms: report.p99_ms })
 }
 
-struct Baseline {
-    process: Child,
-    address: String,
+/// A server to compare with; killed when dropped.
+pub struct Baseline {
+    pub process: Child,
+    pub address: String,
 }
 
 impl Baseline {
-    fn wasmtime(wasmtime: &Path, guest: &Path, flags: &[&str]) -> Result<Self> {
+    pub fn wasmtime(wasmtime: &Path, guest: &Path, flags: &[&str]) -> Result<Self> {
         let address = free_address()?;
         Self::start(Command::new(wasmtime).args(["serve", "-S", "cli", "--addr", &address]).args(flags).arg(guest), address)
     }
@@ -211,7 +212,7 @@ impl Drop for Baseline {
 }
 
 /// `WASMTIME`, or the packaged binary in the user's cache.
-fn find_wasmtime() -> Result<PathBuf> {
+pub fn find_wasmtime() -> Result<PathBuf> {
     if let Some(path) = std::env::var_os("WASMTIME") {
         return Ok(path.into());
     }

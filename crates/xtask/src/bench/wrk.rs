@@ -1,6 +1,9 @@
 //! Load by wrk. Owns its command line and parsing its report; must never interpret the figures.
 
-use std::process::{Child, Command, Stdio};
+use std::{
+    fs,
+    process::{Child, Command, Stdio},
+};
 
 use anyhow::{Context, Result, ensure};
 
@@ -19,6 +22,18 @@ pub struct Report {
     pub p99_ms: f64,
 }
 
+/// Requests that all get the same answer.
+pub struct Exchange<'a> {
+    pub host: &'a str,
+    pub method: &'a str,
+    /// A `%d` in it takes the numbers below `paths` in turn.
+    pub path: &'a str,
+    pub paths: u32,
+    pub body: &'a str,
+    /// The body of each response, whose status is 200.
+    pub answer: &'a str,
+}
+
 /// A running wrk; killed when dropped before its end.
 #[derive(Debug)]
 pub struct Run(Option<Child>);
@@ -31,23 +46,33 @@ impl Run {
 
     /// The same with more headers, each as `NAME: VALUE`.
     pub fn start_with(address: &str, host: &str, path: &str, headers: &[String], connections: u32, seconds: u64) -> Result<Self> {
-        let child = Command::new("wrk")
+        Self::spawn(Self::command(address, host, path, headers, connections, seconds))
+    }
+
+    fn command(address: &str, host: &str, path: &str, headers: &[String], connections: u32, seconds: u64) -> Command {
+        let mut command = Command::new("wrk");
+        command
             .args(["-t1", "--latency", "-c", &connections.to_string(), "-d", &format!("{seconds}s"), "--timeout", "30s"])
             .args(headers.iter().flat_map(|header| ["-H", header]))
-            .args(["-H", &format!("Host: {host}"), &format!("http://{address}{path}")])
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .context("wrk is needed: apt-get install wrk")?;
+            .args(["-H", &format!("Host: {host}"), &format!("http://{address}{path}")]);
+        command
+    }
+
+    fn spawn(mut command: Command) -> Result<Self> {
+        let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().context("wrk is needed: apt-get install wrk")?;
         Ok(Self(Some(child)))
     }
 
     /// Waits for the end of the run.
-    pub fn finish(mut self) -> Result<Report> {
+    pub fn finish(self) -> Result<Report> {
+        parse_report(&self.output()?)
+    }
+
+    fn output(mut self) -> Result<String> {
         let child = self.0.take().context("a run is finished once")?;
         let output = child.wait_with_output()?;
         ensure!(output.status.success(), "wrk failed: {}", String::from_utf8_lossy(&output.stderr));
-        parse_report(&String::from_utf8_lossy(&output.stdout))
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 }
 
@@ -63,6 +88,26 @@ impl Drop for Run {
 /// One complete run.
 pub fn load(address: &str, host: &str, connections: u32, seconds: u64) -> Result<Report> {
     Run::start(address, host, "/", connections, seconds)?.finish()
+}
+
+/// One complete run that compares every response with that of `exchange`; a difference is an error.
+pub fn load_checked(address: &str, exchange: &Exchange<'_>, connections: u32, seconds: u64) -> Result<Report> {
+    let Exchange { host, method, path, paths, body, answer } = *exchange;
+    let script = tempfile::NamedTempFile::new()?;
+    fs::write(&script, include_str!("checked.lua"))?;
+    let mut command = Run::command(address, host, "/", &[], connections, seconds);
+    command.arg("-s").arg(script.path()).args(["--", method, path, &paths.to_string(), body, answer]);
+    parse_checked_report(&Run::spawn(command)?.output()?).with_context(|| format!("{method} {host}{path}"))
+}
+
+/// Requires the count of right answers, because wrk also runs when its script does not.
+fn parse_checked_report(text: &str) -> Result<Report> {
+    let report = parse_report(text)?;
+    let (_, checked) = text.split_once("Right answers: ").context("wrk did not run its script")?;
+    let (right, first_wrong) = checked.split_once('\n').unwrap_or((checked, ""));
+    ensure!(right.parse::<f64>()? == report.requests, "{right} of {} answers were right. {}", report.requests, first_wrong.trim());
+    ensure!(report.socket_errors == 0.0, "{} requests got no answer", report.socket_errors);
+    Ok(report)
 }
 
 fn parse_report(text: &str) -> Result<Report> {
@@ -97,5 +142,14 @@ mod tests {
         let report = parse_report(text).unwrap();
         assert_eq!(report, Report { requests: 12345.0, bad: 17.0, socket_errors: 7.0, p50_ms: 0.812, p99_ms: 1250.0 });
         assert!(parse_report("nothing").is_err());
+    }
+
+    #[test]
+    fn checked_report_needs_every_answer_right() {
+        let check = |rest: &str| parse_checked_report(&format!("  7 requests in 1.00s\n{rest}")).map_err(|error| error.to_string());
+        assert_eq!(check("Right answers: 7\n").unwrap().requests, 7.0);
+        assert_eq!(check("Right answers: 6\nThe first other: 200 no\n").unwrap_err(), "6 of 7 answers were right. The first other: 200 no");
+        assert_eq!(check("  Socket errors: read 2\nRight answers: 7\n").unwrap_err(), "2 requests got no answer");
+        assert_eq!(check("").unwrap_err(), "wrk did not run its script");
     }
 }

@@ -1,0 +1,166 @@
+//! The rows of `bench calls`: what is done, in which language and by which program. Must never start or measure anything.
+
+use std::path::{Path, PathBuf};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Row {
+    pub work: Work,
+    /// Rust for rows without a guest.
+    pub language: Language,
+    pub program: Program,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Work {
+    Hello,
+    Hop,
+    LocalLink,
+    RemoteLink,
+    Read(Interface),
+    Write(Interface),
+    Message,
+    Idle,
+}
+
+/// How a guest reaches a Store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Interface {
+    Http,
+    KeyValue,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Language {
+    Rust,
+    JavaScript,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Program {
+    Shoal,
+    Wasmtime,
+    Nginx,
+    Etcd,
+}
+
+/// The components.
+pub struct Guests {
+    pub hello: PathBuf,
+    pub calls: PathBuf,
+    /// `calls-js`, which also stands for `hello`.
+    pub javascript: Option<PathBuf>,
+}
+
+/// All rows, in the order of measurement: a baseline follows the row that is compared with it.
+pub fn all() -> Vec<Row> {
+    use {Interface::*, Work::*};
+    let mut rows = Vec::new();
+    for language in [Language::Rust, Language::JavaScript] {
+        for work in [Hello, Hop, LocalLink, RemoteLink, Read(Http), Read(KeyValue), Write(Http), Write(KeyValue), Message] {
+            let row = Row { work, language, program: Program::Shoal };
+            rows.push(row);
+            rows.extend(row.baseline().filter(|baseline| !rows.contains(baseline)));
+        }
+    }
+    rows.push(Row { work: Idle, language: Language::Rust, program: Program::Shoal });
+    rows
+}
+
+impl Row {
+    /// For `--only`.
+    pub fn name(&self) -> String {
+        let work = match self.work {
+            Work::Hello => "hello",
+            Work::Hop => "hop",
+            Work::LocalLink => "link-local",
+            Work::RemoteLink => "link-remote",
+            Work::Read(Interface::Http) => "read",
+            Work::Read(Interface::KeyValue) => "read-keyvalue",
+            Work::Write(Interface::Http) => "write",
+            Work::Write(Interface::KeyValue) => "write-keyvalue",
+            Work::Message => "message",
+            Work::Idle => "idle",
+        };
+        let program = match self.program {
+            Program::Shoal => "",
+            Program::Wasmtime => "-wasmtime",
+            Program::Nginx => "-nginx",
+            Program::Etcd => "-etcd",
+        };
+        format!("{work}{}{program}", self.language.suffix())
+    }
+
+    pub fn title(&self) -> String {
+        let work = match (self.work, self.program) {
+            (_, Program::Nginx) => return "nginx as a proxy, without its upstream".to_owned(),
+            (Work::Write(_), Program::Etcd) => return "etcd, a write by gRPC, without a guest".to_owned(),
+            (_, Program::Etcd) => return "etcd, a linearizable read by gRPC, without a guest".to_owned(),
+            (Work::Idle, _) => return "an idle node: one server with its worker, no app".to_owned(),
+            (Work::Hello, Program::Wasmtime) => "`hello` on `wasmtime serve`",
+            (_, Program::Wasmtime) => "a call from one `wasmtime serve` to `hello` on another",
+            (Work::Hello, _) => "`hello`",
+            (Work::Hop, _) => "`hello` through another node",
+            (Work::LocalLink, _) => "a call over a link to `hello` on the same node",
+            (Work::RemoteLink, _) => "a call over a link to `hello` on another node",
+            (Work::Read(Interface::Http), _) => "a linearizable Store read by HTTP",
+            (Work::Read(Interface::KeyValue), _) => "a linearizable Store read by `wasi:keyvalue`",
+            (Work::Write(Interface::Http), _) => "a Store write by HTTP",
+            (Work::Write(Interface::KeyValue), _) => "a Store write by `wasi:keyvalue`",
+            (Work::Message, _) => "a message, published and handled by `hello`",
+        };
+        format!("{}, {work}", if self.language == Language::Rust { "Rust" } else { "JavaScript" })
+    }
+
+    /// The row of another program that does the same.
+    pub fn baseline(&self) -> Option<Self> {
+        let without_guest = |work, program| Some(Self { work, language: Language::Rust, program });
+        match self.work {
+            _ if self.program != Program::Shoal => None,
+            Work::Hello | Work::RemoteLink => Some(Self { program: Program::Wasmtime, ..*self }),
+            Work::Hop => without_guest(Work::Hop, Program::Nginx),
+            Work::Read(_) => without_guest(Work::Read(Interface::Http), Program::Etcd),
+            Work::Write(_) => without_guest(Work::Write(Interface::Http), Program::Etcd),
+            Work::LocalLink | Work::Message | Work::Idle => None,
+        }
+    }
+
+    pub fn needs_cluster(&self) -> bool {
+        self.program == Program::Shoal && self.work != Work::Idle
+    }
+}
+
+impl Language {
+    pub fn suffix(self) -> &'static str {
+        if self == Self::Rust { "" } else { "-js" }
+    }
+}
+
+impl Guests {
+    /// The component that only answers, and the one that calls.
+    pub fn of(&self, language: Language) -> (&Path, &Path) {
+        match language {
+            Language::Rust => (&self.hello, &self.calls),
+            Language::JavaScript => {
+                let both = self.javascript.as_ref().expect("rows without their guest are skipped");
+                (both, both)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn every_row_has_its_own_name_and_the_usage_gives_it() {
+        let names: BTreeSet<String> = all().iter().map(Row::name).collect();
+        assert_eq!(names.len(), all().len());
+        let words: Vec<&str> = crate::bench::USAGE.split([' ', ',', ';', '\n']).collect();
+        for name in names {
+            assert!(words.contains(&name.trim_end_matches("-js")), "{name}");
+        }
+    }
+}
