@@ -36,7 +36,9 @@ async fn main(request: Request<Body>) -> Result<Response<Body>, Error> {
 }
 
 async fn get(url: String) -> Result<Body, Error> {
-    Ok(call(Request::get(url).body(Body::empty())?).await?.contents().await?.into())
+    // For `Body::empty()` wstd writes zero bytes, which fails once a host has sent the GET and closed its body.
+    let no_frames = Body::from_http_body(Body::empty().into_boxed_body());
+    Ok(call(Request::get(url).body(no_frames)?).await?.contents().await?.into())
 }
 
 async fn send(method: Method, url: String, body: &[u8]) -> Result<Body, Error> {
