@@ -177,7 +177,10 @@ pub struct Baseline {
 impl Baseline {
     pub fn wasmtime(wasmtime: &Path, guest: &Path, flags: &[&str]) -> Result<Self> {
         let address = free_address()?;
-        Self::start(Command::new(wasmtime).args(["serve", "-S", "cli", "--addr", &address]).args(flags).arg(guest), address)
+        let mut command = Command::new(wasmtime);
+        // It would resolve a backtrace for each request that wrk abandons at its end, and answer nothing meanwhile.
+        command.env_remove("RUST_BACKTRACE");
+        Self::start(command.args(["serve", "-S", "cli", "--addr", &address]).args(flags).arg(guest), address)
     }
 
     /// The server in tests/cluster/src/bin, with the response `body`.
