@@ -193,13 +193,18 @@ impl Topics for QueueLinkClient {
     }
 }
 
-/// A request that is refused after a lost attempt may have been applied by that one: its link or its bucket may have gone in between.
+/// A request that is refused after a lost attempt may have been applied by that one: its link, its bucket or its database may have gone in between.
 async fn write_batch(transport: &dyn StoreTransport, batch: &WriteBatch, deadline: Instant) -> WriteAnswer {
     let bytes: usize = batch.requests.iter().map(|(_, change)| change.size().1).sum();
     let transit = STORE_TRANSIT_PER_MIB.mul_f64(bytes as f64 / f64::from(1 << 20));
     let (mut results, doubt) = retry(deadline + transit, transit, || transport.write(batch)).await?;
     for result in &mut results {
-        if let (Some(doubt), Err(StoreError::Denied(_) | StoreError::NotFound(_))) = (&doubt, &result) {
+        if let (Some(doubt), Err(error)) = (&doubt, &result)
+            && matches!(
+                error,
+                StoreError::Denied(_) | StoreError::NotFound(_) | StoreError::DiskFull | StoreError::Provider(_) | StoreError::NotOwner(_)
+            )
+        {
             *result = Err(doubt.clone());
         }
     }
@@ -314,13 +319,16 @@ mod tests {
     struct Flaky {
         errors: std::sync::Mutex<Vec<StoreError>>,
         attempts: std::sync::Mutex<Vec<(Session, usize)>>,
+        /// The result of each request.
+        refusal: std::sync::Mutex<Option<StoreError>>,
     }
 
     impl StoreTransport for Flaky {
         fn write<'a>(&'a self, batch: &'a WriteBatch) -> StoreFuture<'a, Vec<Result<Vec<Written>, StoreError>>> {
             self.attempts.lock().unwrap().push((batch.session, batch.requests.len()));
             let error = self.errors.lock().unwrap().pop();
-            Box::pin(std::future::ready(error.map_or_else(|| Ok(vec![Ok(Vec::new()); batch.requests.len()]), Err)))
+            let result = self.refusal.lock().unwrap().clone().map_or(Ok(Vec::new()), Err);
+            Box::pin(std::future::ready(error.map_or_else(|| Ok(vec![result; batch.requests.len()]), Err)))
         }
 
         /// Answers one request at a time, with its key as the value.
@@ -354,6 +362,15 @@ mod tests {
         let (bucket, _) = bucket(vec![doubt.clone(), StoreError::DiskFull, StoreError::DiskFull]);
         assert_eq!(bucket.write(vec![Write::set("a", "1")]).await, Err(doubt));
         assert_eq!(bucket.write(vec![Write::set("a", "1")]).await, Err(StoreError::DiskFull));
+    }
+
+    #[tokio::test]
+    async fn a_database_that_is_away_does_not_end_the_doubt_either() {
+        let (doubt, away) = (StoreError::InDoubt("lost".to_owned()), StoreError::Provider("away".to_owned()));
+        let (bucket, transport) = bucket(vec![doubt.clone()]);
+        *transport.refusal.lock().unwrap() = Some(away.clone());
+        assert_eq!(bucket.write(vec![Write::set("a", "1")]).await, Err(doubt));
+        assert_eq!(bucket.write(vec![Write::set("a", "1")]).await, Err(away));
     }
 
     #[tokio::test]

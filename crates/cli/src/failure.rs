@@ -81,7 +81,7 @@ impl Exit {
             | Code::E0440
             | Code::E0610 => Self::NotAllowed,
             // Not E0431: the change may have been written, so scripts must not retry it.
-            Code::E0407 | Code::E0422 | Code::E0605 | Code::E0622 => Self::Unreachable,
+            Code::E0407 | Code::E0422 | Code::E0441 | Code::E0605 | Code::E0622 => Self::Unreachable,
             _ => Self::Error,
         }
     }

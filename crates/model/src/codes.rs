@@ -120,6 +120,8 @@ codes! {
     E0438 "a route loses its auth"
     E0439 "a run has not ended"
     E0440 "a component is not signed"
+    E0441 "the database cannot be used"
+    E0442 "the data belongs to another cluster"
     E0443 "an App and a Job have one name"
     E0501 "no route"
     E0502 "method not allowed"

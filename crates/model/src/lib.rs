@@ -28,6 +28,7 @@ pub mod path;
 pub mod placement;
 pub mod policy;
 pub mod problem;
+pub mod provider;
 pub mod quantity;
 pub mod queue;
 pub mod recent;

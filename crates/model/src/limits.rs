@@ -131,6 +131,9 @@ pub const BUCKETS_MAX: usize = 256;
 /// `maxBytes` of all buckets and topics together: every server holds all data in memory.
 pub const STORAGE_BYTES_MAX: crate::quantity::Bytes = crate::quantity::Bytes(1 << 30);
 
+/// `maxBytes` of a bucket or topic in PostgreSQL, which has at most 32 TiB in a table.
+pub const PROVIDED_BYTES_MAX: crate::quantity::Bytes = crate::quantity::Bytes(16 << 40);
+
 /// The smallest `maxBytes`: room for a few keys. A smaller number has probably lost its unit.
 pub const BUCKET_BYTES_MIN: crate::quantity::Bytes = crate::quantity::Bytes(4 << 10);
 

@@ -1,4 +1,4 @@
-//! Queues: topics of messages, the links that publish to them, and the triggers that consume them. Must never know where the messages are kept.
+//! Queues: topics of messages, the links that publish to them, and the triggers that consume them.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -8,10 +8,11 @@ use crate::{
     cron::{CRON, CronTrigger},
     id::{InvalidId, Name, ObjectId},
     kinds::{
-        common::{Metadata, PROVIDER},
+        common::Metadata,
         shape::{Shape, record, record_of},
     },
     limits::{MESSAGE_RETRIES_MAX, MESSAGES_IN_FLIGHT_MAX},
+    provider::{PROVIDER, Provider},
     quantity::{Bytes, Millis},
 };
 
@@ -37,8 +38,8 @@ record! {
     pub QUEUE_SPEC "QueueSpec" as QueueSpec {
         /// The topics by name.
         "topics": Shape::Names(&Shape::Record(&TOPIC)); required() => topics: BTreeMap<Name, Topic>,
-        /// Keep the messages outside the cluster.
-        "provider": record_of!(PROVIDER); later("remove it to keep the messages in the cluster, or let the component reach a broker itself with   egress: {allow: [\"tcp://HOST:PORT\"]}"),
+        /// Keep the messages in PostgreSQL. Left out, the servers hold them in memory.
+        "provider": record_of!(PROVIDER) => optional provider: Option<Provider>,
         /// What happens to the messages when the Queue is deleted.
         "onDelete": Shape::Word(&["retain", "delete"]); default("retain") retired("remove it: only `shoal delete queue NAME --with-data` deletes the messages"),
         /// Apps of other namespaces that may link to it.
@@ -51,7 +52,7 @@ record! {
     pub TOPIC "Topic" as Topic {
         /// Age at which a message is deleted, handled or not. Left out, it stays until every consumer has handled it.
         "retention": Shape::Duration => optional retention: Option<Millis>,
-        /// Most bytes it holds, with an overhead per message. All buckets and topics of a cluster have 1Gi together.
+        /// Most bytes it holds, with an overhead per message. All buckets and topics without a `provider` have 1Gi together.
         "maxBytes": Shape::Size; default("64Mi") => max_bytes: Bytes,
     }
 }

@@ -1,4 +1,4 @@
-//! Stores: key-value buckets that outlive apps, and the links of components to them. Must never know where the data is kept.
+//! Stores: key-value buckets that outlive apps, and the links of components to them.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -7,9 +7,10 @@ use serde::{Deserialize, Serialize};
 use crate::{
     id::{InvalidId, Name, ObjectId},
     kinds::{
-        common::{Metadata, PROVIDER},
+        common::Metadata,
         shape::{Shape, record, record_of},
     },
+    provider::{PROVIDER, Provider},
     quantity::{Bytes, Millis},
 };
 
@@ -35,8 +36,8 @@ record! {
     pub STORE "StoreSpec" as StoreSpec {
         /// The buckets by name.
         "buckets": Shape::Names(&Shape::Record(&BUCKET)); required() => buckets: BTreeMap<Name, Bucket>,
-        /// Keep the data outside the cluster.
-        "provider": record_of!(PROVIDER); later("remove it to keep the data in the cluster, or let the component reach a database itself with   egress: {allow: [\"tcp://HOST:PORT\"]}"),
+        /// Keep the data in PostgreSQL. Left out, the servers hold it in memory.
+        "provider": record_of!(PROVIDER) => optional provider: Option<Provider>,
         /// What happens to the data when the Store is deleted.
         "onDelete": Shape::Word(&["retain", "delete"]); default("retain") retired("remove it: only `shoal delete store NAME --with-data` deletes the data"),
         /// Apps of other namespaces that may link to it.
@@ -49,7 +50,7 @@ record! {
     pub BUCKET "Bucket" as Bucket {
         /// Time to live: a key is deleted this long after it was set. Left out, keys stay. A change holds for keys that are set afterwards.
         "ttl": Shape::Duration => optional ttl: Option<Millis>,
-        /// Most bytes it holds, with an overhead per key. All buckets and topics of a cluster have 1Gi together.
+        /// Most bytes it holds, with an overhead per key. All buckets and topics without a `provider` have 1Gi together.
         "maxBytes": Shape::Size; default("64Mi") => max_bytes: Bytes,
     }
 }

@@ -237,9 +237,9 @@ pub fn offered_memory(state: &State, node: &NodeRecord) -> u64 {
     }
 }
 
-/// The `maxBytes` of all buckets and topics.
+/// The `maxBytes` of all buckets and topics that the servers hold.
 pub fn storage_memory(state: &State) -> u64 {
-    let buckets = state.stores().flat_map(|store| store.buckets.values()).map(|bucket| bucket.limits.max_bytes);
-    let topics = state.queues().flat_map(|queue| queue.topics.values()).map(|topic| topic.limits.max_bytes);
+    let buckets = state.stores().flat_map(state::StoreRecord::booked);
+    let topics = state.queues().flat_map(state::QueueRecord::booked);
     buckets.chain(topics).fold(0, u64::saturating_add)
 }

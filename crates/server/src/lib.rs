@@ -101,7 +101,7 @@ use crate::{
     peers::Peers,
     replica::Replica,
     report_fanout::ReportFanout,
-    stores::{lifecycle::StorageSettings, member::StorageMember, service::StoreService},
+    stores::{databases::Databases, lifecycle::StorageSettings, member::StorageMember, service::StoreService},
     worker_client::WorkerClient,
 };
 pub use crate::{
@@ -242,6 +242,7 @@ async fn run_tasks(context: &Arc<ServerContext>, writes: mpsc::Receiver<batch::Q
     tasks.spawn(log_watermark::run(replica.clone(), data.clone()));
     let storage = StorageSettings { data: data.clone(), control_group: context.settings.group, profile: context.settings.profile.into() };
     tasks.spawn(stores::lifecycle::run(context.stores.member.clone(), storage));
+    tasks.spawn(stores::upkeep::run(context.stores.member.clone()));
     let probe = startup_probe::run(replica.clone(), data.clone(), context.settings.profile);
     tasks.spawn(async move {
         probe.await;
@@ -279,7 +280,7 @@ async fn start(
     let artifacts = Arc::new(ArtifactReplicator::new(store, replica.clone(), peers.clone()));
     let membership = MembershipController::new(replica.clone(), live.clone(), peers.clone(), artifacts.clone(), metrics.clone());
     let (writes, waiting) = mpsc::channel(WRITES_WAITING_MAX);
-    let member = Arc::new(StorageMember::new(replica.clone(), peers.clone(), apps.clone()));
+    let member = Arc::new(StorageMember::new(replica.clone(), peers.clone(), apps.clone(), Databases::new(cluster_key.clone())));
     let stores = Arc::new(StoreService { member, metrics: metrics.clone() });
     let (store_client, lanes) = StoreClient::new(stores.clone());
     // Ends with the last client. If it fails, calls fail with it.

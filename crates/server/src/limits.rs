@@ -343,6 +343,18 @@ pub const CONSUMER_SCAN_PAUSE_FACTOR: u32 = 10;
 /// How often a stream looks again at something that announces no change to it.
 pub const STREAM_RECHECK_EVERY: Duration = Duration::from_millis(20);
 
+/// How often each server reads the sums of the buckets and topics in a database, and the leader looks there for expired data.
+pub const DATABASE_SURVEY_EVERY: Duration = Duration::from_millis(500);
+
+/// The shortest pause between two surveys, while the control plane changes or work is left.
+pub const DATABASE_SURVEY_PAUSE: Duration = Duration::from_millis(20);
+
+/// How long the leader tries to remove the data of the last Store or Queue of a database that does not answer.
+pub const DATABASE_CLEANUP_MAX: Duration = Duration::from_secs(600);
+
+/// Messages that a pull looks at in a database beyond those it has room for: other pulls may take some, and suspects wait for their turn.
+pub const PULL_SPARE_MESSAGES: usize = 32;
+
 /// How often a waiting pull looks for messages whose delay or lease has ended.
 pub const DELAYED_CHECK_EVERY: Duration = Duration::from_millis(200);
 

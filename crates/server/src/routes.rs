@@ -307,6 +307,13 @@ fn store_endpoints() -> Vec<Endpoint> {
         Endpoint::new(Method::PUT, KEY, "Set a key to the body; takes `ttl`, If-Match and If-None-Match", put(stores::keys))
             .request(Content::Value),
         Endpoint::new(Method::DELETE, KEY, "Delete a key; takes If-Match", delete(stores::keys)),
+        Endpoint::new(
+            Method::POST,
+            "/v1/cluster/adopt",
+            "Take over the data in the databases of providers, after a restore",
+            post(stores::adopt),
+        )
+        .response(Content::Json(shape::<v1::AdoptAnswer>())),
     ]
 }
 

@@ -100,7 +100,9 @@ async fn save_command(file: &Path, query: SnapshotQuery, yes: bool, session: &Se
             .eprint(format!("warning: these artifacts of apps are on no server and therefore not in the file: {}", list.join(", ")));
     }
     if about.format == bootstrap::backup::FORMAT_WITH_STORES {
-        session.terminal.hint("it contains the data of all stores and queues, not encrypted: protect the file like the data");
+        session
+            .terminal
+            .hint("it contains the data of all stores and queues without a provider, not encrypted: protect the file like the data");
     }
     session.terminal.hint(if about.with_keys {
         "it contains the key of the cluster, which decrypts all secrets and signs certificates: protect the file"
@@ -116,7 +118,7 @@ fn restore(file: &Path, terms: &RestoreOptions<'_>, session: &Session) -> Outcom
     };
     session.terminal.live("restoring …");
     let restored = tokio::task::block_in_place(|| supervisor::restore(file, &data, terms))?;
-    let Restored { info: about, state_hash, artifacts, missing, nodes, messages, authority, .. } = restored;
+    let Restored { info: about, state_hash, artifacts, missing, nodes, messages, provided, authority, .. } = restored;
     session.terminal.print(format!("{} restored: entry {}, state {state_hash}, {artifacts} artifacts", data.display(), about.index));
     if !missing.is_empty() {
         let count = missing.len();
@@ -127,6 +129,14 @@ fn restore(file: &Path, terms: &RestoreOptions<'_>, session: &Session) -> Outcom
     ));
     if let Some(notice) = first_start_notice(messages, terms.is_drill) {
         session.terminal.eprint(notice);
+    }
+    if provided > 0 {
+        let until = if terms.is_drill {
+            "a drill never reaches their databases"
+        } else {
+            "their databases refuse this cluster until   shoal store adopt"
+        };
+        session.terminal.eprint(format!("the data of stores and queues with a provider ({provided}) is not in the file: {until}"));
     }
     let beside = if terms.is_drill { DRILL_ADDRESSES } else { "" };
     session.terminal.hint(format!("next: shoal server --data-dir {}{beside}", shell_quoted(&data)));

@@ -10,8 +10,8 @@ use crate::{
     command::{LARGE_CLUSTER_SCHEMA, NodeRole},
     limits::{EARLIER_INSTANCES_MAX, INSTANCES_MAX},
     record::{
-        ApiTokenRecord, AuditEntry, BucketRecord, ClusterRecord, ConfigRecord, JoinTokenRecord, NamespaceRecord, NodeRecord, QueueRecord,
-        SecretRecord, StorageGroup, StoreRecord, TopicRecord,
+        ApiTokenRecord, AuditEntry, BucketRecord, ClusterRecord, ConfigRecord, JoinTokenRecord, NamespaceRecord, NodeRecord, Provided,
+        QueueRecord, SecretRecord, StorageGroup, StoreRecord, TopicRecord,
     },
     state::State,
     watch_cache::{Compacted, ObjectChange},
@@ -112,6 +112,16 @@ impl State {
 
     pub fn topic(&self, id: &TopicId) -> Option<&TopicRecord> {
         self.queue(&id.queue)?.topics.get(&id.topic)
+    }
+
+    /// The Stores and Queues in databases.
+    pub fn provided(&self) -> impl Iterator<Item = Provided<'_>> {
+        self.stores().filter_map(StoreRecord::provided).chain(self.queues().filter_map(QueueRecord::provided))
+    }
+
+    /// The Store or Queue of the bucket or topic `part`, if it is in a database.
+    pub fn provider_of(&self, part: u64) -> Option<Provided<'_>> {
+        self.provided().find(|provided| provided.parts.iter().any(|(_, id)| *id == part))
     }
 
     pub fn has_stores_or_queues(&self) -> bool {

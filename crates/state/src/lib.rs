@@ -48,8 +48,8 @@ pub use crate::{
     event::{Event, EventKind},
     record::{
         ApiTokenRecord, AppRecord, AuditEntry, AuditOutcome, Authorities, BucketRecord, ClusterRecord, ConfigRecord, FOUNDER,
-        JoinTokenRecord, NamespaceRecord, NodeRecord, Placement, QueueRecord, Release, Revision, Rollout, SecretRecord, SecretVersion,
-        StorageGroup, StoreRecord, TopicRecord, Unserved,
+        JoinTokenRecord, NamespaceRecord, NodeRecord, Placement, Provided, ProviderRecord, QueueRecord, Release, Revision, Rollout,
+        SecretRecord, SecretVersion, StorageGroup, StoreRecord, TopicRecord, Unserved,
     },
     refused::{Refused, RouteCollision},
     required_secrets::RequiredSecret,

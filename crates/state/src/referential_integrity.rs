@@ -63,8 +63,18 @@ impl State {
         })
     }
 
-    /// Describes the first kept revision that refers to `reference`.
+    /// Describes the first Store or Queue whose provider has the Secret `id`.
+    pub(crate) fn describe_provider_with(&self, id: &ObjectId) -> Option<String> {
+        self.provided().find(|provided| provided.secret() == *id).map(|provided| format!("{} `{}`", provided.kind.words()[0], provided.id))
+    }
+
+    /// Describes the first provider or kept revision that refers to `reference`.
     pub(crate) fn describe_first_referent(&self, reference: &Reference) -> Option<String> {
+        if let Reference::Secret(id) = reference
+            && let Some(provided) = self.describe_provider_with(id)
+        {
+            return Some(provided);
+        }
         self.revisions_referring_to(reference).next().map(|revision| {
             let is_going = self.app(&revision.app).is_some_and(|app| app.is_deleting);
             format!("{} of app `{}`{}", revision.number, revision.app, if is_going { ", which is being deleted," } else { "" })

@@ -9,7 +9,7 @@ use std::{borrow::Cow, collections::BTreeMap, io, sync::Arc};
 use model::{
     cron::TimerId,
     frozen::ScaleV1,
-    id::{AppId, Index, Name, NodeId, PlacementId, RevisionNumber},
+    id::{AppId, Index, Name, NodeId, ObjectId, PlacementId, RevisionNumber},
 };
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -20,8 +20,8 @@ use crate::{
     limits::{AUDIT_MAX, EVENTS_MAX},
     record::{
         AcmeFailure, ApiTokenRecord, AppRecord, AuditEntry, AuditOutcome, Authorities, ClusterRecord, ClusterSettings, ConfigRecord,
-        IdempotencyRecord, JobRecord, JoinTokenRecord, NamespaceRecord, NodeRecord, Placement, QueueRecord, Release, Revision,
-        SecretRecord, StorageGroup, StoreRecord, Timer, Unserved,
+        IdempotencyRecord, JobRecord, JoinTokenRecord, NamespaceRecord, NodeRecord, Placement, ProviderRecord, QueueRecord, Release,
+        Revision, SecretRecord, StorageGroup, StoreRecord, Timer, Unserved,
     },
     ring_buffer::RingBuffer,
     set_hash::SetMember,
@@ -114,6 +114,8 @@ enum RecordV1<'a> {
     AcmeFailure(String, Cow<'a, AcmeFailure>),
     Timer(TimerId, Cow<'a, Timer>),
     Job(AppId, Cow<'a, JobRecord>),
+    StoreProvider(ObjectId, ProviderRecord),
+    QueueProvider(ObjectId, ProviderRecord),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -198,6 +200,8 @@ impl State {
             .chain(self.acme_failures.iter().map(|(host, failure)| RecordV1::AcmeFailure(host.clone(), Cow::Borrowed(failure))))
             .chain(self.timers.iter().map(|(id, timer)| RecordV1::Timer(id.clone(), Cow::Borrowed(timer))))
             .chain(self.jobs.iter().map(|(id, job)| RecordV1::Job(id.clone(), Cow::Borrowed(job))))
+            .chain(self.stores.values().filter_map(|row| Some(RecordV1::StoreProvider(row.id.clone(), row.provider.clone()?))))
+            .chain(self.queues.values().filter_map(|row| Some(RecordV1::QueueProvider(row.id.clone(), row.provider.clone()?))))
     }
 
     fn rotated_authorities(&self) -> impl Iterator<Item = &Authorities> {
@@ -360,6 +364,7 @@ impl SnapshotRestore {
             | RecordV1::Timer(..)
             | RecordV1::Job(..)
             | RecordV1::AcmeFailure(..) => self.merge_supplement(record)?,
+            RecordV1::StoreProvider(..) | RecordV1::QueueProvider(..) => self.merge_provider(record)?,
             RecordV1::End(count) => {
                 self.ended = true;
                 count != self.records - 1
@@ -425,6 +430,23 @@ impl SnapshotRestore {
             }
             _ => Ok(false),
         }
+    }
+
+    /// Returns whether its Store or Queue had one already.
+    fn merge_provider(&mut self, record: RecordV1<'_>) -> Result<bool, RestoreError> {
+        let state = &mut self.state;
+        let twice = match record {
+            RecordV1::StoreProvider(id, provider) => state.stores.get(&id).cloned().map(|row| {
+                state.stores.load(StoreRecord { provider: Some(provider), ..row.clone() });
+                row.provider.is_some()
+            }),
+            RecordV1::QueueProvider(id, provider) => state.queues.get(&id).cloned().map(|row| {
+                state.queues.load(QueueRecord { provider: Some(provider), ..row.clone() });
+                row.provider.is_some()
+            }),
+            _ => None,
+        };
+        twice.ok_or_else(|| self.misplaced("belongs to a Store or a Queue that does not exist"))
     }
 
     fn refuse_wrong_order(&mut self, record: &RecordV1<'_>) -> Result<(), RestoreError> {
@@ -493,6 +515,8 @@ fn rank(record: &RecordV1<'_>) -> u8 {
         RecordV1::AcmeFailure(..) => 27,
         RecordV1::Timer(..) => 28,
         RecordV1::Job(..) => 29,
+        RecordV1::StoreProvider(..) => 30,
+        RecordV1::QueueProvider(..) => 31,
         RecordV1::End(_) => u8::MAX,
     }
 }

@@ -7,7 +7,7 @@ use model::id::Timestamp;
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use crate::{
-    command::{Condition, Refusal, Write, Written},
+    command::{Condition, Refusal, Write, Written, add_to},
     keyvalue::{Entry, Item, ListQuery, Page},
     limits::{ENTRY_OVERHEAD_BYTES, PAGE_BYTES, PAGE_ITEMS_MAX, PAGE_SCAN_MAX, TOMBSTONE_BYTES_MAX},
 };
@@ -87,8 +87,7 @@ impl Bucket {
             }
             Write::Add { key, delta, ttl_ms, condition } => {
                 let before = self.check(key, *condition, context.at)?;
-                let number = before.map_or(Some(0), |entry| str::from_utf8(entry.value.trim_ascii()).ok()?.parse::<i64>().ok());
-                let sum = number.ok_or(Refusal::NotANumber)?.checked_add(*delta).ok_or(Refusal::Overflow)?;
+                let sum = add_to(before.map(|entry| &*entry.value), *delta)?;
                 let expires_at = before.map_or(context.expiry(*ttl_ms), |entry| entry.expires_at);
                 let version = context.next_version();
                 self.insert(key, Entry { value: Bytes::from(sum.to_string()), version, expires_at });
@@ -105,14 +104,7 @@ impl Bucket {
     /// The live entry of `key`, if `condition` holds for it.
     fn check(&self, key: &str, condition: Condition, now: Timestamp) -> Result<Option<&Entry>, Refusal> {
         let entry = self.get(key, now);
-        let found = entry.map(|entry| entry.version);
-        let holds = match condition {
-            Condition::Always => true,
-            Condition::Absent => found.is_none(),
-            Condition::Present => found.is_some(),
-            Condition::Version(version) => found == Some(version),
-        };
-        if holds { Ok(entry) } else { Err(Refusal::ConditionFailed { found }) }
+        condition.check(entry.map(|entry| entry.version)).map(|()| entry)
     }
 
     pub(crate) fn insert(&mut self, key: &str, entry: Entry) {

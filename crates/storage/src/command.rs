@@ -214,6 +214,42 @@ impl Command {
     }
 }
 
+impl Operation {
+    /// The id of its bucket or topic.
+    pub fn part(&self) -> u64 {
+        match self {
+            Self::Write { bucket, .. } => bucket.id,
+            Self::Publish { topic, .. } => topic.id,
+            Self::Settle { topic, .. } | Self::Redrive { topic, .. } | Self::Purge { topic } => *topic,
+        }
+    }
+}
+
+impl Condition {
+    /// `found` is the version of the key, if it exists.
+    ///
+    /// # Errors
+    /// The condition does not hold.
+    pub fn check(self, found: Option<u64>) -> Result<(), Refusal> {
+        let holds = match self {
+            Self::Always => true,
+            Self::Absent => found.is_none(),
+            Self::Present => found.is_some(),
+            Self::Version(version) => found == Some(version),
+        };
+        if holds { Ok(()) } else { Err(Refusal::ConditionFailed { found }) }
+    }
+}
+
+/// The sum of a [`Write::Add`] to `value`.
+///
+/// # Errors
+/// The value is no number, or the sum is too large.
+pub fn add_to(value: Option<&[u8]>, delta: i64) -> Result<i64, Refusal> {
+    let number = value.map_or(Some(0), |value| str::from_utf8(value.trim_ascii()).ok()?.parse::<i64>().ok());
+    number.ok_or(Refusal::NotANumber)?.checked_add(delta).ok_or(Refusal::Overflow)
+}
+
 impl Write {
     /// Sets `key` without a condition and without a time to live of its own.
     pub fn set(key: impl Into<String>, value: impl Into<Bytes>) -> Self {

@@ -4,7 +4,10 @@ use http::StatusCode;
 use model::{Code, quantity::Bytes};
 use serde::{Deserialize, Serialize};
 
-use crate::{command::Refusal, limits::ENTRY_OVERHEAD_BYTES};
+use crate::{
+    command::{Outcome, Refusal, Written},
+    limits::ENTRY_OVERHEAD_BYTES,
+};
 
 /// Sent between nodes: variants are only appended. Nothing was written, except after [`StoreError::InDoubt`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -30,6 +33,23 @@ pub enum StoreError {
     Unavailable(String),
     #[error("the write may or may not have been applied: {0}")]
     InDoubt(String),
+    /// The database of a Store or a Queue is away, or refuses. Sent from schema 15 on, like the next.
+    #[error("{0}")]
+    Provider(String),
+    /// The database has another cluster as the owner of the data.
+    #[error("{0}")]
+    NotOwner(String),
+}
+
+impl Outcome {
+    /// # Errors
+    /// It is a refusal.
+    pub fn into_result(self) -> Result<Vec<Written>, StoreError> {
+        match self {
+            Self::Written(written) => Ok(written),
+            Self::Refused(refusal) => Err(StoreError::Refused(refusal)),
+        }
+    }
 }
 
 impl StoreError {
@@ -45,6 +65,8 @@ impl StoreError {
             Self::DiskFull => Code::E0406,
             Self::Unavailable(_) => Code::E0422,
             Self::InDoubt(_) => Code::E0431,
+            Self::Provider(_) => Code::E0441,
+            Self::NotOwner(_) => Code::E0442,
         }
     }
 
@@ -58,7 +80,7 @@ impl StoreError {
             Self::Refused(Refusal::ConditionFailed { .. }) => StatusCode::PRECONDITION_FAILED,
             Self::Refused(Refusal::BucketFull { .. } | Refusal::TopicFull { .. }) | Self::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
             Self::Compacted(_) => StatusCode::GONE,
-            Self::Unavailable(_) | Self::InDoubt(_) => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Unavailable(_) | Self::InDoubt(_) | Self::Provider(_) | Self::NotOwner(_) => StatusCode::SERVICE_UNAVAILABLE,
         }
     }
 
@@ -81,6 +103,8 @@ impl StoreError {
             Self::DiskFull => "free disk space under the data directory; nothing was changed",
             Self::Unavailable(_) => "try again in a moment; stores and queues need a majority of the servers: `shoal member list`",
             Self::InDoubt(_) => "read the key to see whether it was; publish a message again with the same Idempotency-Key",
+            Self::Provider(_) => "check the database, and the URL and the Secret in `provider`; nothing was changed",
+            Self::NotOwner(_) => "if this cluster was restored to replace that one, take the data over:   shoal store adopt",
         };
         help.to_owned()
     }

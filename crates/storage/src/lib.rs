@@ -10,6 +10,7 @@ pub mod queue;
 pub mod wire;
 
 mod bucket;
+mod contents;
 mod error;
 mod garbage;
 mod keyvalue;
@@ -19,6 +20,7 @@ mod snapshot;
 
 pub use crate::{
     bucket::BucketUsage,
+    contents::{Contents, PartSummary, Summary},
     error::StoreError,
     garbage::Garbage,
     keyvalue::{Entry, Item, KeyValue, ListQuery, Page, StoreFuture, check_key, check_writes},

@@ -15,6 +15,7 @@ mod local_workers;
 mod overload;
 mod package;
 mod pebble;
+mod postgres;
 mod process;
 mod rehearse;
 mod signals;

@@ -13,6 +13,7 @@ pub mod hollow;
 pub mod linearizable;
 pub mod load;
 pub mod node;
+pub mod postgres;
 pub mod proxy;
 pub mod queue;
 pub mod queued_requests;

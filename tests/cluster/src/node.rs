@@ -26,6 +26,7 @@ pub struct Node {
     pub metrics: String,
     ready: Value,
     flags: Vec<String>,
+    data_field: std::sync::OnceLock<String>,
 }
 
 /// Output and exit code of one command.
@@ -113,6 +114,7 @@ impl Node {
             directory,
             ready,
             flags: Vec::new(),
+            data_field: Default::default(),
         }
     }
 
@@ -141,8 +143,17 @@ impl Node {
     /// Writes the file `name` beside the data directory and returns its path.
     pub fn write(&self, name: &str, text: &str) -> PathBuf {
         let path = self.directory.path().join(name);
+        let mut text = text.to_owned();
+        for (field, parts) in self.data_field.get().into_iter().flat_map(|field| [(field, "buckets"), (field, "topics")]) {
+            text = text.replace(&format!("spec: {{{parts}:"), &format!("spec: {{{field}, {parts}:"));
+        }
         fs::write(&path, text).expect("a manifest is written");
         path
+    }
+
+    /// Gives `field` to each Store and Queue that [`Self::write`] finds in the form `spec: {buckets: …}` or `spec: {topics: …}`.
+    pub fn add_to_stores_and_queues(&self, field: String) {
+        self.data_field.set(field).expect("a node has one back end");
     }
 
     /// Applies a manifest and waits for the rollout.

@@ -40,16 +40,40 @@ pub async fn request(address: &str, method: &str, target: &str, headers: &[(&str
 
 /// The Store as `shoal get` shows it; none while no majority answers.
 pub fn status(node: &Node) -> Option<Value> {
-    let store: Value = serde_json::from_str(&node.shoal(&["get", "store", "data", "-o", "json"]).out).ok()?;
+    status_of(node, "data")
+}
+
+fn status_of(node: &Node, name: &str) -> Option<Value> {
+    let store: Value = serde_json::from_str(&node.shoal(&["get", "store", name, "-o", "json"]).out).ok()?;
     Some(store["status"].clone()).filter(|status| status["storage"].is_object())
 }
 
 /// Waits until the storage group has `voters` and a leader among the nodes of `cluster`, and returns the position of that.
 pub async fn until_voters(cluster: &Cluster, voters: usize) -> usize {
+    until_voters_of(cluster, "data", voters).await
+}
+
+async fn until_voters_of(cluster: &Cluster, store: &str, voters: usize) -> usize {
     eventually("the voters of the storage group", || async {
-        let storage = status(&cluster.nodes[0])?["storage"].take();
+        let storage = status_of(&cluster.nodes[0], store)?["storage"].take();
         let leader = cluster.nodes.iter().position(|node| node.ready()["node"] == storage["leader"]);
         leader.filter(|_| storage["voters"].as_array().is_some_and(|names| names.len() == voters))
     })
     .await
+}
+
+/// Waits until the metrics of `node` have `line`.
+pub async fn until_metric(node: &Node, line: &str) {
+    eventually(line, || async {
+        raw::get(&node.metrics, "localhost", "/metrics").await.ok()?.body.lines().any(|one| one == line).then_some(())
+    })
+    .await;
+}
+
+/// The position of the node that leads a storage group of all nodes of `cluster`, also where no Store shows that group.
+pub async fn until_leader(cluster: &Cluster) -> usize {
+    // Written past the back end of the node, because its `spec` has another form.
+    let probe = "apiVersion: shoal.dev/v1\nkind: Store\nmetadata: {name: probe}\nspec:\n  buckets: {a: {maxBytes: 4Ki}}\n";
+    eventually("a Store of the servers", || async { (cluster.nodes[0].apply(probe).code == 0).then_some(()) }).await;
+    until_voters_of(cluster, "probe", cluster.nodes.len()).await
 }

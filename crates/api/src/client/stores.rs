@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     limits::JSON_BYTES_MAX,
-    v1::{DeleteStoreQuery, KeyList, KeyQuery, List, StoreView, WriteAnswer},
+    v1::{AdoptAnswer, DeleteStoreQuery, KeyList, KeyQuery, List, StoreView, WriteAnswer},
 };
 
 impl Client {
@@ -32,6 +32,11 @@ impl Client {
     /// Deletes a Store.
     pub async fn delete_store(&self, id: &ObjectId, how: &DeleteStoreQuery) -> Result<WriteAnswer, ClientError> {
         self.call(Method::DELETE, &query::append(&store_path(id), how), None).await
+    }
+
+    /// Makes the cluster the owner of the data of its Stores and Queues in databases.
+    pub async fn adopt_providers(&self) -> Result<AdoptAnswer, ClientError> {
+        self.call(Method::POST, "/v1/cluster/adopt", None).await
     }
 
     /// A page of the keys of a bucket, or of its changes.

@@ -52,7 +52,9 @@ pub use queue::{
     RetryRequest, TopicView,
 };
 pub use release::{FailedRequestView, ReleaseCounts, ReleaseStage, ReleaseView, RolloutAction, SteerRequest, Steered};
-pub use store::{BucketView, DeleteStoreQuery, KeyList, KeyQuery, KeyView, StorageStatus, StoreView};
+pub use store::{
+    AdoptAnswer, BucketView, DeleteStoreQuery, KeyList, KeyQuery, KeyView, ProviderError, ProviderView, StorageStatus, StoreView,
+};
 pub use top::{
     ComponentCounts, ComponentUsage, InstanceUsage, LatencyBucket, NodeUsage, ProcessUsage, RecentCounts, TopKind, TopQuery, TopView,
     WorkerUsage,

@@ -9,7 +9,10 @@ use model::{
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{objects::About, store::StorageStatus};
+use super::{
+    objects::About,
+    store::{ProviderView, StorageStatus},
+};
 use crate::time::Time;
 
 /// Topics of messages.
@@ -27,9 +30,12 @@ pub struct QueueView {
     pub about: About,
     /// Its topics, in order of name.
     pub topics: Vec<TopicView>,
-    /// The servers that hold the messages. Missing while no majority of them answers, and in watches.
+    /// The servers that hold the messages. Missing while no majority of them answers, with a `provider`, and in watches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<StorageStatus>,
+    /// The database that holds the data in place of the servers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provider: Option<ProviderView>,
     /// Its version, for conditional writes.
     #[schema(value_type = u64)]
     pub version: Index,

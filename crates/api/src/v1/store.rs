@@ -25,9 +25,12 @@ pub struct StoreView {
     pub about: About,
     /// Its buckets, in order of name.
     pub buckets: Vec<BucketView>,
-    /// The servers that hold the data. Missing while no majority of them answers, and in watches.
+    /// The servers that hold the data. Missing while no majority of them answers, with a `provider`, and in watches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<StorageStatus>,
+    /// The database that holds the data in place of the servers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provider: Option<ProviderView>,
     /// Its version, for conditional writes.
     #[schema(value_type = u64)]
     pub version: Index,
@@ -53,10 +56,10 @@ pub struct BucketView {
     /// Most bytes it holds.
     #[schema(value_type = u64)]
     pub max_bytes: Bytes,
-    /// Its keys. Missing when `storage` is.
+    /// Its keys. Missing while its data does not answer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys: Option<u64>,
-    /// Its bytes, as counted against `maxBytes`. Missing when `storage` is.
+    /// Its bytes, as counted against `maxBytes`. Missing when `keys` is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
 }
@@ -71,6 +74,35 @@ pub struct StorageStatus {
     pub voters: Vec<String>,
     /// Servers that keep a copy without a vote.
     pub learners: Vec<String>,
+}
+
+/// The database of a Store or a Queue.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ProviderView {
+    /// Its URL.
+    pub url: String,
+    /// The Secret with the credentials.
+    #[schema(value_type = String)]
+    pub secret: Name,
+    /// Why the server that answers cannot use it. Missing while it can, and in watches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<ProviderError>,
+}
+
+/// Why a database cannot be used.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ProviderError {
+    /// The error code.
+    pub code: String,
+    /// What is wrong.
+    pub message: String,
+}
+
+/// What a cluster has taken over in its databases.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AdoptAnswer {
+    /// The buckets and topics that had another owner.
+    pub adopted: u64,
 }
 
 /// How a Store or a Queue is deleted.

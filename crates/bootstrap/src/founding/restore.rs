@@ -74,6 +74,8 @@ pub struct Restored {
     pub nodes: usize,
     /// Messages in Queues. The saved cluster may have handled them since.
     pub messages: u64,
+    /// Stores and Queues whose data is in a database, and not in the file.
+    pub provided: usize,
     /// The new authority, which clients pin.
     pub authority: AuthorityDigest,
 }
@@ -130,6 +132,7 @@ pub fn restore(from: impl Read, data: &Path, options: &RestoreOptions<'_>) -> Re
         missing: recovered.machine().0.artifacts().into_iter().filter(|digest| !artifacts.contains(digest)).collect(),
         nodes: recovered.machine().0.nodes().count(),
         messages: stored.as_ref().map_or(0, |stored| stored.machine().message_count()),
+        provided: recovered.machine().0.provided().count(),
         authority: authority.digest(),
         info: about,
     };

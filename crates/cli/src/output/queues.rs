@@ -24,7 +24,7 @@ pub fn queues(queues: &[QueueView], shape: TableShape) -> Table {
         let names: Vec<&str> = queue.topics.iter().map(|topic| topic.name.as_str()).collect();
         let usual = [
             queue.name.to_string(),
-            status(queue.storage.as_ref()),
+            status(queue.storage.as_ref(), queue.provider.as_ref()),
             names.join(","),
             count(queue.topics.iter().map(|topic| topic.messages).sum()),
             size(queue.topics.iter().map(|topic| topic.bytes).sum(), Bytes(queue.topics.iter().map(|topic| topic.max_bytes.0).sum())),
@@ -43,7 +43,7 @@ pub fn topics(queues: &[QueueView], shape: TableShape) -> Table {
         for consumer in topic.consumers.iter().map(Some).chain(topic.consumers.is_empty().then_some(None)) {
             let usual = [
                 format!("{}/{}", queue.name, topic.name),
-                status(queue.storage.as_ref()),
+                status(queue.storage.as_ref(), queue.provider.as_ref()),
                 count(topic.messages),
                 size(topic.bytes, topic.max_bytes),
                 consumer.map_or_else(|| "-".to_owned(), |consumer| sanitize_line(&consumer.component)),

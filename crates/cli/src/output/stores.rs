@@ -1,7 +1,8 @@
 //! Tables of stores and of their keys.
 
-use api::v1::{KeyView, StorageStatus, StoreView};
+use api::v1::{KeyView, ProviderView, StorageStatus, StoreView};
 use model::{
+    Code,
     id::{AppId, Timestamp},
     quantity::Bytes,
 };
@@ -20,7 +21,7 @@ pub fn stores(stores: &[StoreView], shape: TableShape) -> Table {
         let names: Vec<&str> = store.buckets.iter().map(|bucket| bucket.name.as_str()).collect();
         let usual = [
             store.name.to_string(),
-            status(store.storage.as_ref()),
+            status(store.storage.as_ref(), store.provider.as_ref()),
             names.join(","),
             count(store.buckets.iter().map(|bucket| bucket.keys).sum()),
             size(store.buckets.iter().map(|bucket| bucket.bytes).sum(), Bytes(store.buckets.iter().map(|bucket| bucket.max_bytes.0).sum())),
@@ -38,7 +39,7 @@ pub fn buckets(stores: &[StoreView], shape: TableShape) -> Table {
         let ttl = bucket.ttl.map_or_else(|| "-".to_owned(), |ttl| ttl.to_string());
         let usual = [
             format!("{}/{}", store.name, bucket.name),
-            status(store.storage.as_ref()),
+            status(store.storage.as_ref(), store.provider.as_ref()),
             count(bucket.keys),
             size(bucket.bytes, bucket.max_bytes),
             ttl,
@@ -58,16 +59,26 @@ pub fn keys(keys: &[KeyView], now: Timestamp) -> Table {
     table
 }
 
-pub(super) fn status(storage: Option<&StorageStatus>) -> String {
-    if storage.is_some() { "ready" } else { "no majority" }.to_owned()
+pub(super) fn status(storage: Option<&StorageStatus>, provider: Option<&ProviderView>) -> String {
+    let status = match provider.map(|provider| &provider.error) {
+        Some(Some(error)) if error.code == Code::E0442 => "other owner",
+        Some(Some(_)) => "no database",
+        None if storage.is_none() => "no majority",
+        Some(None) | None => "ready",
+    };
+    status.to_owned()
 }
 
 fn id(store: &StoreView) -> AppId {
     AppId { namespace: store.namespace.clone(), name: store.name.clone() }
 }
 
-/// The servers that hold the data, in a sentence.
-pub fn copies(storage: Option<&StorageStatus>) -> String {
+/// The servers or the database that hold the data, in a sentence.
+pub fn copies(storage: Option<&StorageStatus>, provider: Option<&ProviderView>) -> String {
+    if let Some(ProviderView { url, error, .. }) = provider {
+        let error = error.as_ref().map(|error| format!("; {}: {}", error.code, error.message));
+        return sanitize_line(&format!("none on the servers; the data is in {url}{}", error.unwrap_or_default()));
+    }
     let Some(storage) = storage else { return "no majority of the servers answers; `shoal member list` shows them".to_owned() };
     let role = |name: &String| if storage.leader.as_ref() == Some(name) { format!("{name} (leader)") } else { name.clone() };
     let learners = storage.learners.iter().map(|name| format!("{name} (no vote)"));

@@ -28,7 +28,7 @@ use crate::admission::{
     jobs, links,
     objects::{self, LIMITS_SCHEMA},
     principal::{self, RequiredAccess},
-    route_policies, scaling,
+    providers, route_policies, scaling,
     secret_values::{self, SecretValues},
     stores,
 };
@@ -129,6 +129,7 @@ pub fn build(key: &ClusterKey, state: &State, request: &ValidatedRequest) -> Res
     problems.extend(request.apps.iter().filter_map(|one| Some((one.document, compatibility::unsupported_site(state, one)?))));
     problems.extend(request.apps.iter().filter_map(|one| Some((one.document, jobs::other_kind(state, &one.app)?))));
     problems.extend(unresolved_links(state, request));
+    problems.extend(providers::problems(state, request));
     problems.extend(route_policies::problems(state, request));
     change_set.changes.extend(deploy_changes(state, request));
     if problems.is_empty() { Ok(change_set) } else { Err(ErrorDetail::problems(problems)) }
@@ -181,7 +182,11 @@ fn put_store(state: &State, store: &Store) -> (ObjectDifference, Option<Change>)
     let before = known.map(|known| Store { metadata: metadata(&known.id, &known.metadata, known.version), spec: known.spec() });
     let changes = differences(before.as_ref().map_or(Value::Null, manifest::store_to_value), manifest::store_to_value(store));
     let version = known.map(|known| known.version).unwrap_or_default();
-    (ObjectDifference { kind: "Store", name: store.id().to_string(), version, changes }, Some(Change::PutStore(stores::put_store(store))))
+    let change = match &store.spec.provider {
+        Some(provider) => Change::PutProvidedStore(stores::put_store(store), providers::command(provider)),
+        None => Change::PutStore(stores::put_store(store)),
+    };
+    (ObjectDifference { kind: "Store", name: store.id().to_string(), version, changes }, Some(change))
 }
 
 fn put_queue(state: &State, queue: &Queue) -> (ObjectDifference, Option<Change>) {
@@ -189,7 +194,11 @@ fn put_queue(state: &State, queue: &Queue) -> (ObjectDifference, Option<Change>)
     let before = known.map(|known| Queue { metadata: metadata(&known.id, &known.metadata, known.version), spec: known.spec() });
     let changes = differences(before.as_ref().map_or(Value::Null, manifest::queue_to_value), manifest::queue_to_value(queue));
     let version = known.map(|known| known.version).unwrap_or_default();
-    (ObjectDifference { kind: "Queue", name: queue.id().to_string(), version, changes }, Some(Change::PutQueue(stores::put_queue(queue))))
+    let change = match &queue.spec.provider {
+        Some(provider) => Change::PutProvidedQueue(stores::put_queue(queue), providers::command(provider)),
+        None => Change::PutQueue(stores::put_queue(queue)),
+    };
+    (ObjectDifference { kind: "Queue", name: queue.id().to_string(), version, changes }, Some(change))
 }
 
 fn put_cluster(state: &State, cluster: &Cluster) -> (ObjectDifference, Option<Change>) {

@@ -13,8 +13,8 @@ use model::{
 use state::{
     State,
     command::{
-        CRON_SCHEMA, EDGE_SCHEMA, JOB_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, REBALANCE_SCHEMA, RELEASE_SCHEMA, SCHEDULING_SCHEMA,
-        SOURCES_SCHEMA, STORE_SCHEMA,
+        CRON_SCHEMA, EDGE_SCHEMA, JOB_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, PROVIDER_SCHEMA, REBALANCE_SCHEMA, RELEASE_SCHEMA,
+        SCHEDULING_SCHEMA, SOURCES_SCHEMA, STORE_SCHEMA,
     },
 };
 
@@ -74,6 +74,11 @@ pub fn unsupported_kind(state: &State, document: &Document) -> Option<Problem> {
     Some(Problem::new(Code::E0414, message).at("kind").label("newer than a server").help(help))
 }
 
+/// E0414 while a server cannot read a provider, or a worker its errors.
+pub fn unsupported_provider(state: &State) -> Option<Problem> {
+    Some(older_node(state, "`provider`", PROVIDER_SCHEMA)?.at("spec.provider"))
+}
+
 /// E0414 for a site in `checked` while a node would try to compile it.
 pub fn unsupported_site(state: &State, checked: &ValidatedApp) -> Option<Problem> {
     let is_site = |facts: &Option<ArtifactInspection>| facts.as_deref().is_some_and(|facts| facts.as_ref().is_ok_and(Inspection::is_site));
@@ -125,6 +130,12 @@ pub fn unsupported_steering(state: &State) -> Option<Problem> {
 mod tests {
     use super::*;
     use crate::admission::links::tests::{app, cluster};
+
+    #[test]
+    fn refuses_a_provider_beside_an_old_node() {
+        assert_eq!(unsupported_provider(&cluster(PROVIDER_SCHEMA - 1)).map(|problem| problem.code).as_deref(), Some("E0414"));
+        assert!(unsupported_provider(&cluster(PROVIDER_SCHEMA)).is_none());
+    }
 
     #[test]
     fn refuses_fields_that_an_old_node_cannot_read() {

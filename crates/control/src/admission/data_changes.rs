@@ -14,7 +14,7 @@ use model::{
     store::BucketId,
 };
 use state::State;
-use storage::Storage;
+use storage::{Contents, Storage};
 
 use crate::{
     admission::parse_revision::ParseRevision,
@@ -31,7 +31,7 @@ pub enum Cause {
 /// A change of the bucket or topic `id`.
 #[derive(Debug)]
 pub struct DataChange {
-    id: u64,
+    pub id: u64,
     effect: Effect,
 }
 
@@ -106,14 +106,27 @@ fn triggers(
 }
 
 impl DataChange {
+    /// The retention, if the change is a shorter one.
+    pub fn retention_ms(&self) -> Option<u64> {
+        if let Effect::ShorterRetention(_, retention) = self.effect { Some(retention.0) } else { None }
+    }
+
     /// E0433 with the number of messages or keys, if there are any. `storage` is none while no majority answers, and the number is unknown.
     pub fn warnings(&self, storage: Option<&Storage>, now: Timestamp) -> Vec<(Cause, Problem)> {
+        let outlived = storage.zip(self.retention_ms()).map(|(storage, retention_ms)| {
+            let is_lost =
+                |at: Timestamp, due: Option<Timestamp>| at.0.saturating_add(retention_ms) <= due.map_or(now, |due| due.max(now)).0;
+            storage.messages(self.id, 0).filter(|(_, one)| is_lost(one.at, one.due)).count() as u64
+        });
+        self.warnings_by(storage.map(|storage| storage as &dyn Contents), outlived)
+    }
+
+    /// As [`Self::warnings`], wherever the data is kept. `outlived` counts the messages that [`Self::retention_ms`] deletes.
+    pub fn warnings_by(&self, storage: Option<&dyn Contents>, outlived: Option<u64>) -> Vec<(Cause, Problem)> {
         match &self.effect {
             Effect::Consumers(topic, change) => change.warnings(topic, storage.map(|storage| Backlogs::of(storage, self.id))),
             Effect::ShorterRetention(topic, retention) => {
-                let is_lost =
-                    |at: Timestamp, due: Option<Timestamp>| at.0.saturating_add(retention.0) <= due.map_or(now, |due| due.max(now)).0;
-                let count = storage.map(|storage| storage.messages(self.id, 0).filter(|(_, one)| is_lost(one.at, one.due)).count() as u64);
+                let count = outlived;
                 let message = format!("`retention: {retention}` deletes {} of the topic `{topic}`", counted(count, "message"));
                 let help = "they are older than that, or delayed beyond it; to keep them, let the consumers handle them first";
                 let problem = Problem::new(Code::E0433, message).at(format!("spec.topics.{}.retention", topic.topic)).help(help);
@@ -141,7 +154,7 @@ struct Backlogs {
 }
 
 impl Backlogs {
-    fn of(storage: &Storage, topic: u64) -> Self {
+    fn of(storage: &dyn Contents, topic: u64) -> Self {
         let stats = storage.topic_stats(topic, Timestamp::default());
         Self { held: stats.messages, pending: stats.consumers.into_iter().map(|(name, one)| (name, one.lag + one.delayed)).collect() }
     }

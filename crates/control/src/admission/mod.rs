@@ -20,6 +20,7 @@ pub mod permissions;
 pub mod plan_preview;
 pub mod principal;
 pub mod proposal;
+pub mod providers;
 pub mod request_target;
 pub mod route_certificates;
 pub mod route_policies;

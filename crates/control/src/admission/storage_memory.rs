@@ -36,11 +36,11 @@ pub(super) fn problem<'a>(
 fn growing(before: &State, change: &Change) -> Option<(String, &'static str)> {
     match change {
         Change::PutStore(put) => {
-            let known = before.store(&put.id).map_or(0, |store| sum(store.buckets.values().map(|bucket| bucket.limits.max_bytes)));
+            let known = before.store(&put.id).map_or(0, |store| sum(store.booked()));
             (sum(put.buckets.values().map(|bucket| bucket.max_bytes)) > known).then(|| (format!("Store `{}`", put.id), "spec.buckets"))
         }
         Change::PutQueue(put) => {
-            let known = before.queue(&put.id).map_or(0, |queue| sum(queue.topics.values().map(|topic| topic.limits.max_bytes)));
+            let known = before.queue(&put.id).map_or(0, |queue| sum(queue.booked()));
             (sum(put.topics.values().map(|topic| topic.max_bytes)) > known).then(|| (format!("Queue `{}`", put.id), "spec.topics"))
         }
         _ => None,

@@ -43,6 +43,15 @@ pub enum Resource {
 }
 
 impl Resource {
+    /// The id of its bucket or topic.
+    pub fn part(&self) -> u64 {
+        match self {
+            Self::Bucket(bucket) => bucket.id,
+            Self::Topic { settings, .. } => settings.id,
+            Self::Subscription { topic, .. } => *topic,
+        }
+    }
+
     /// The operation of the log for `change`.
     ///
     /// # Errors

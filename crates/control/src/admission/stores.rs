@@ -16,7 +16,7 @@ use state::{
     State,
     command::{BucketLimits, PutQueue, PutStore, TopicLimits},
 };
-use storage::Storage;
+use storage::Contents;
 
 use crate::admission::{
     documents::{ValidatedApp, ValidatedRequest},
@@ -32,8 +32,16 @@ pub fn parts(kind: DataKind, state: &State, id: &ObjectId) -> Option<BTreeMap<Na
     }
 }
 
+/// The id of the data of `part`.
+pub fn id_of(part: &Part, state: &State) -> Option<u64> {
+    match part.kind {
+        DataKind::Store => Some(state.store(&part.object)?.buckets.get(&part.name)?.id),
+        DataKind::Queue => Some(state.queue(&part.object)?.topics.get(&part.name)?.id),
+    }
+}
+
 /// The keys or messages of `part`, and their bytes.
-pub fn usage(part: &Part, state: &State, storage: &Storage) -> (u64, u64) {
+pub fn usage(part: &Part, state: &State, storage: &dyn Contents) -> (u64, u64) {
     let usage = match part.kind {
         DataKind::Store => state.bucket(&BucketId { store: part.object.clone(), bucket: part.name.clone() }).map(|bucket| {
             let usage = storage.usage(bucket.id);

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use api::v1::{
-    About, AuditView, BucketView, CertificateView, ConfigView, ConsumerView, NamespaceView, QueueView, SecretVersionView, SecretView,
-    StorageStatus, StoreView, TopicView,
+    About, AuditView, BucketView, CertificateView, ConfigView, ConsumerView, NamespaceView, ProviderError, ProviderView, QueueView,
+    SecretVersionView, SecretView, StorageStatus, StoreView, TopicView,
 };
 use model::id::{NodeId, Timestamp};
 use state::{
-    AuditEntry, AuditOutcome, ConfigRecord, NamespaceRecord, QueueRecord, SecretRecord, State, StoreRecord, command::ObjectMetadata,
+    AuditEntry, AuditOutcome, ConfigRecord, NamespaceRecord, ProviderRecord, QueueRecord, SecretRecord, State, StoreRecord,
+    command::ObjectMetadata,
 };
-use storage::Storage;
+use storage::{Contents, StoreError};
 
 pub fn config(record: &ConfigRecord) -> ConfigView {
     ConfigView {
@@ -24,10 +25,24 @@ pub fn config(record: &ConfigRecord) -> ConfigView {
     }
 }
 
-/// `stored` is the data with its group, if that answers.
-pub fn store(record: &StoreRecord, stored: Option<(&Storage, &StorageStatus)>) -> StoreView {
+/// What is known of the data of a Store or a Queue. The default is nothing.
+#[derive(Clone, Copy, Default)]
+pub struct Stored<'a> {
+    pub contents: Option<&'a dyn Contents>,
+    pub group: Option<&'a StorageStatus>,
+    /// Why there are no contents.
+    pub error: Option<&'a StoreError>,
+    pub now: Timestamp,
+}
+
+fn provider(record: Option<&ProviderRecord>, stored: Stored<'_>) -> Option<ProviderView> {
+    let error = stored.error.map(|error| ProviderError { code: error.code().into(), message: error.to_string() });
+    record.map(|record| ProviderView { url: record.url.clone(), secret: record.secret.clone(), error })
+}
+
+pub fn store(record: &StoreRecord, stored: Stored<'_>) -> StoreView {
     let buckets = record.spec().buckets.into_iter().zip(record.buckets.values()).map(|((name, spec), bucket)| {
-        let usage = stored.map(|(storage, _)| storage.usage(bucket.id));
+        let usage = stored.contents.map(|storage| storage.usage(bucket.id));
         BucketView {
             name,
             ttl: spec.ttl,
@@ -41,19 +56,19 @@ pub fn store(record: &StoreRecord, stored: Option<(&Storage, &StorageStatus)>) -
         name: record.id.name.clone(),
         about: about(&record.metadata),
         buckets: buckets.collect(),
-        storage: stored.map(|(_, status)| status.clone()),
+        storage: stored.group.cloned(),
+        provider: provider(record.provider.as_ref(), stored),
         version: record.version,
         created_at: record.created_at.into(),
         changed_at: record.changed_at.into(),
     }
 }
 
-/// `stored` is the data with its group and the time, if that answers.
-pub fn queue(record: &QueueRecord, stored: Option<(&Storage, &StorageStatus, Timestamp)>) -> QueueView {
+pub fn queue(record: &QueueRecord, stored: Stored<'_>) -> QueueView {
     let topics = record.spec().topics.into_iter().zip(record.topics.values()).map(|((name, spec), topic)| {
-        let stats = stored.map(|(storage, _, now)| storage.topic_stats(topic.id, now));
+        let stats = stored.contents.map(|storage| storage.topic_stats(topic.id, stored.now));
         let consumers = stats.iter().flat_map(|stats| &stats.consumers);
-        let bulk = stored.into_iter().flat_map(|(storage, ..)| storage.bulk_counters(topic.id).named()).filter(|(_, count)| *count > 0);
+        let bulk = stored.contents.into_iter().flat_map(|storage| storage.bulk_counters(topic.id).named()).filter(|(_, count)| *count > 0);
         let totals = stats.iter().flat_map(|stats| stats.counters.named()).chain(bulk);
         TopicView {
             name,
@@ -72,7 +87,8 @@ pub fn queue(record: &QueueRecord, stored: Option<(&Storage, &StorageStatus, Tim
         name: record.id.name.clone(),
         about: about(&record.metadata),
         topics: topics.collect(),
-        storage: stored.map(|(_, status, _)| status.clone()),
+        storage: stored.group.cloned(),
+        provider: provider(record.provider.as_ref(), stored),
         version: record.version,
         created_at: record.created_at.into(),
         changed_at: record.changed_at.into(),

@@ -150,8 +150,8 @@ fn view(state_view: &StateView, object: &ObjectKey) -> Option<Value> {
         ObjectKey::Node(id, _) => state.node(*id).map(|node| json!(state_view.node(node))),
         ObjectKey::Config(id) => state.config(id).map(|config| json!(object_views::config(config))),
         ObjectKey::Secret(id) => state.secret(id).map(|secret| json!(object_views::secret(secret, (state_view.certificate)(secret)))),
-        ObjectKey::Store(id) => state.store(id).map(|store| json!(object_views::store(store, None))),
-        ObjectKey::Queue(id) => state.queue(id).map(|queue| json!(object_views::queue(queue, None))),
+        ObjectKey::Store(id) => state.store(id).map(|store| json!(object_views::store(store, Default::default()))),
+        ObjectKey::Queue(id) => state.queue(id).map(|queue| json!(object_views::queue(queue, Default::default()))),
         ObjectKey::Namespace(name) => state.namespace(name).map(|namespace| json!(object_views::namespace(namespace))),
         ObjectKey::Placement(..) | ObjectKey::Cluster | ObjectKey::JoinToken(_) | ObjectKey::ApiToken(_) => None,
     }

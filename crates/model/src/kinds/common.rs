@@ -22,13 +22,3 @@ record! {
         "resourceVersion": Shape::Integer { min: 0, max: u64::MAX } => optional resource_version: Option<Index>,
     }
 }
-
-record! {
-    /// Redis, Valkey or NATS outside the cluster.
-    pub PROVIDER "Provider" {
-        /// `redis://host:port` or `nats://host:port`.
-        "url": Shape::Text; required(),
-        /// The Secret with its credentials.
-        "secret": Shape::Name,
-    }
-}

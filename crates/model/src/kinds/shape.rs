@@ -86,8 +86,6 @@ pub struct Field {
     pub required: bool,
     /// Its value when it is left out, as YAML.
     pub default: Option<&'static str>,
-    /// Whether it is not built yet, and refused unless it holds its default.
-    pub later: bool,
     /// Whether it will not be built: it is refused unless it holds its default, and is not shown.
     pub retired: bool,
     /// What to do instead of writing a refused value; a way that works in this version.
@@ -137,7 +135,6 @@ impl Field {
             shape,
             required: false,
             default: None,
-            later: false,
             retired: false,
             instead: "",
             misleading: None,
@@ -165,13 +162,6 @@ impl Field {
         self
     }
 
-    /// It is not built yet. Anything but its default is refused, with `instead` as the help.
-    pub const fn later(mut self, instead: &'static str) -> Self {
-        self.later = true;
-        self.instead = instead;
-        self
-    }
-
     /// It will not be built. Anything but its default is refused, with `instead` as the help: what to do, and why.
     pub const fn retired(mut self, instead: &'static str) -> Self {
         self.retired = true;
@@ -193,7 +183,7 @@ impl Field {
 
     /// Whether its value does something and is part of the canonical form.
     pub const fn is_in_effect(&self) -> bool {
-        !self.later && !self.retired
+        !self.retired
     }
 
     /// A printed manifest has it also where it holds its default.

@@ -9,9 +9,10 @@ use crate::{
     Code,
     app::Component,
     id::Name,
-    limits::{BUCKET_BYTES_MIN, BUCKETS_MAX, MESSAGE_RETRIES_MAX, MESSAGES_IN_FLIGHT_MAX, STORAGE_BYTES_MAX},
+    limits::{BUCKET_BYTES_MIN, BUCKETS_MAX, MESSAGE_RETRIES_MAX, MESSAGES_IN_FLIGHT_MAX, PROVIDED_BYTES_MAX, STORAGE_BYTES_MAX},
     links::Links,
     problem::Problem,
+    provider::{DatabaseUrl, Provider},
     quantity::{Bytes, Millis},
     queue::{MessageTrigger, Queue},
     store::Store,
@@ -30,7 +31,11 @@ pub(super) fn store(store: &Store) -> Vec<Finding> {
     let words = Words { kind: "Store", part: "bucket", lifetime: "ttl", without_lifetime: "keys until they are deleted" };
     let mut check = Check::default();
     check.metadata(&store.metadata);
-    check.parts(&words, &store.metadata.name, store.spec.buckets.iter().map(|(name, bucket)| (name, bucket.ttl, bucket.max_bytes)));
+    check.parts(
+        &words,
+        (&store.metadata.name, store.spec.provider.as_ref()),
+        store.spec.buckets.iter().map(|(name, bucket)| (name, bucket.ttl, bucket.max_bytes)),
+    );
     check.findings
 }
 
@@ -39,22 +44,37 @@ pub(super) fn queue(queue: &Queue) -> Vec<Finding> {
     let words = Words { kind: "Queue", part: "topic", lifetime: "retention", without_lifetime: "messages until they are handled" };
     let mut check = Check::default();
     check.metadata(&queue.metadata);
-    check.parts(&words, &queue.metadata.name, queue.spec.topics.iter().map(|(name, topic)| (name, topic.retention, topic.max_bytes)));
+    check.parts(
+        &words,
+        (&queue.metadata.name, queue.spec.provider.as_ref()),
+        queue.spec.topics.iter().map(|(name, topic)| (name, topic.retention, topic.max_bytes)),
+    );
     check.findings
 }
 
 impl Check {
-    /// The buckets or topics of the object `name`.
-    fn parts<'a>(&mut self, words: &Words, name: &Name, parts: impl ExactSizeIterator<Item = (&'a Name, Option<Millis>, Bytes)>) {
+    /// The provider and the buckets or topics of the object `name`.
+    fn parts<'a>(
+        &mut self,
+        words: &Words,
+        (name, provider): (&Name, Option<&Provider>),
+        parts: impl ExactSizeIterator<Item = (&'a Name, Option<Millis>, Bytes)>,
+    ) {
         let Words { kind, part, lifetime, without_lifetime } = words;
+        if let Some(Err(help)) = provider.map(|provider| provider.url.parse::<DatabaseUrl>()) {
+            let problem = Problem::new(Code::E0106, format!("`provider.url` of the {kind} `{name}` is not the URL of a database"));
+            self.add(problem.label("invalid").help(help), "spec.provider.url".to_owned());
+        }
+        let most = if provider.is_some() { PROVIDED_BYTES_MAX } else { STORAGE_BYTES_MAX };
         if !(1..=BUCKETS_MAX).contains(&parts.len()) {
             let problem = Problem::new(Code::E0106, format!("the {kind} `{name}` has {} {part}s", parts.len()));
             self.add(problem.help(format!("declare 1 to {BUCKETS_MAX}:   {part}s: {{NAME: {{}}}}")), format!("spec.{part}s"));
         }
         for (own, kept_for, max_bytes) in parts {
-            if !(BUCKET_BYTES_MIN..=STORAGE_BYTES_MAX).contains(&max_bytes) {
+            if !(BUCKET_BYTES_MIN..=most).contains(&max_bytes) {
                 let problem = Problem::new(Code::E0106, format!("`maxBytes` of the {part} `{name}/{own}` is {max_bytes}"));
-                let help = format!("write {BUCKET_BYTES_MIN} to {STORAGE_BYTES_MAX}");
+                let more = if provider.is_none() && max_bytes > most { "; more needs a `provider`" } else { "" };
+                let help = format!("write {BUCKET_BYTES_MIN} to {most}{more}");
                 self.add(problem.label("out of range").help(help), format!("spec.{part}s.{own}.maxBytes"));
             }
             if kept_for == Some(Millis(0)) {

@@ -72,15 +72,7 @@ impl Walk {
             if self.retired(field, entry, &path) {
                 continue;
             }
-            let shape = match field.shape {
-                // While one value alone is in effect, a range would only lead to the next refusal.
-                Shape::Integer { .. } if field.later => Shape::Integer { min: 0, max: u64::MAX },
-                shape => shape,
-            };
-            let Some(value) = self.entry(shape, entry, &path) else { continue };
-            if field.later && !is_default(field, &value) {
-                self.refuse_unsupported(field, entry, &path);
-            }
+            let Some(value) = self.entry(field.shape, entry, &path) else { continue };
             values.insert(entry.key.clone(), value);
         }
         if complete {
@@ -363,13 +355,10 @@ impl Walk {
         let has_it = |field: &&Field| field.shape.record().and_then(|inner| inner.field(key)).is_some_and(Field::is_in_effect);
         let inside = record.fields.iter().filter(in_effect).find(has_it);
         let names = || record.listed().map(|field| field.name);
-        let meant = super::wording::foreign(key).and_then(|name| record.field(name)).or_else(|| record.field(near(key, names())?));
         let problem = if key == "<<" {
             merge_key(problem, path)
         } else if let Some((_, name)) = false_space(key) {
             problem.label(format!("it holds {name}")).help(FALSE_SPACE_HELP)
-        } else if let Some(later) = meant.filter(|field| field.later) {
-            problem.label(format!("`{}` is not supported yet", later.name)).help(later.instead)
         } else if let Some(name) = super::wording::foreign(key).filter(|name| record.field(name).is_some()) {
             problem.label(format!("here it is called `{name}`")).help(format!("write `{name}`"))
         } else if let Some(name) = near(key, names()) {
@@ -389,15 +378,6 @@ impl Walk {
         let problem = Problem::new(Code::E0105, format!("{} has no `{}`", object(path), field.name));
         let label = format!("`{}` is missing here", field.name);
         self.report(problem.label(label).help(format!("add   {}", line_of(field))), &join(path, field.name), place);
-    }
-
-    fn refuse_unsupported(&mut self, field: &Field, entry: &Entry, path: &str) {
-        let problem = Problem::new(Code::E0107, format!("{} is not supported yet", object(path)));
-        let label = match field.default {
-            Some(default) => format!("only its default `{default}` is in effect"),
-            None => "not in effect in this version".to_owned(),
-        };
-        self.report(problem.label(label).help(field.instead), path, &entry.key_place);
     }
 
     fn exclusive(&mut self, record: &Record, node: &Node, path: &str) {

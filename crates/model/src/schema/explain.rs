@@ -68,10 +68,6 @@ impl Place {
             if let Some(default) = field.default {
                 let _ = writeln!(out, "  default:  {default}");
             }
-            if field.later {
-                let _ = writeln!(out, "  not supported yet: only its default is accepted");
-                let _ = writeln!(out, "  instead:  {}", field.instead);
-            }
         } else if let Some(record) = self.record {
             let _ = writeln!(out, "\n  {}", record.text());
         }
@@ -105,9 +101,6 @@ fn fields(out: &mut String, record: &Record) {
             notes.push("required".to_owned());
         }
         notes.extend(field.default.map(|default| format!("[{default}]")));
-        if field.later {
-            notes.push("(not supported yet)".to_owned());
-        }
         let notes = if notes.is_empty() { String::new() } else { format!(" {}", notes.join(" ")) };
         let _ = writeln!(out, "  {:width$}  {}{notes}", field.name, field.text());
     }

@@ -97,9 +97,6 @@ fn property(field: &Field) -> Value {
         description = format!("Retired; {}", field.instead);
         schema["deprecated"] = true.into();
     }
-    if field.later {
-        description.push_str(" (not supported yet)");
-    }
     schema["description"] = description.into();
     if let Some(default) = field.default {
         schema["default"] = match default.strip_prefix('[').and_then(|list| list.strip_suffix(']')) {

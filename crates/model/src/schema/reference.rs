@@ -16,18 +16,17 @@ pub fn reference_page() -> String {
     for kind in KINDS {
         let _ = writeln!(out, "\n## {}\n\n{}{}", kind.name, kind.doc, standing(kind));
         if !kind.spec.fields.is_empty() {
-            section(&mut out, "spec", kind.spec, false, &mut written);
+            section(&mut out, "spec", kind.spec, &mut written);
         }
     }
     out.push_str("\n## metadata\n\nThe same for every kind.\n");
-    table(&mut out, &METADATA, false);
+    table(&mut out, &METADATA);
     out
 }
 
 const REFERENCE_HEAD: &str = "# Manifest reference\n\n\
     Every field a manifest may hold. `shoal explain app.spec.components` shows the same in the terminal, `shoal schema` prints it as JSON Schema for\n\
-    editors. Fields marked *later* are read and checked, and refused unless they hold their default. Until 1.0 a field marked *later* may still change;\n\
-    the others change only with a new `apiVersion`.\n\n\
+    editors. A field changes only with a new `apiVersion`.\n\n\
     A document holds `apiVersion: shoal.dev/v1`, `kind`, `metadata` and `spec`; `status` is written by the cluster and ignored. A file may hold\n\
     several documents between `---` lines. `${var.NAME}` stands for a variable of `spec.vars`, and `$${var.` for the text `${var.`. Durations are written\n\
     `500ms`, `30s`, `5m`, `2h`, `7d`; sizes `16Ki`, `64Mi`, `1Gi`, `10M` or bytes; processors `250m` or `1`.\n";
@@ -39,14 +38,14 @@ fn standing(kind: &Kind) -> &'static str {
     }
 }
 
-/// The table of `record` and, after it, those of the records inside that were not shown before. `is_later`: what contains it is not in effect.
-fn section(out: &mut String, path: &str, record: &'static Record, is_later: bool, written: &mut Vec<&'static str>) {
+/// The table of `record` and, after it, those of the records inside that were not shown before.
+fn section(out: &mut String, path: &str, record: &'static Record, written: &mut Vec<&'static str>) {
     if written.contains(&record.name) {
         return;
     }
     written.push(record.name);
     let _ = writeln!(out, "\n### {}\n\n`{path}`: {}", record.name, record.text());
-    table(out, record, is_later);
+    table(out, record);
     for field in record.listed() {
         if let Some(inner) = field.shape.record() {
             let step = match field.shape {
@@ -56,13 +55,13 @@ fn section(out: &mut String, path: &str, record: &'static Record, is_later: bool
             };
             // `defaults` repeats the component, which is shown where it belongs.
             if !matches!(field.shape, Shape::Partial(_)) {
-                section(out, &step, inner, is_later || field.later, written);
+                section(out, &step, inner, written);
             }
         }
     }
 }
 
-fn table(out: &mut String, record: &Record, is_later: bool) {
+fn table(out: &mut String, record: &Record) {
     let _ = writeln!(out, "\n| field | type | default | what |\n|---|---|---|---|");
     for field in record.listed() {
         let default = match field.default {
@@ -70,8 +69,7 @@ fn table(out: &mut String, record: &Record, is_later: bool) {
             None if field.required => "required".to_owned(),
             None => String::new(),
         };
-        let later = if is_later || field.later { " *Later.*" } else { "" };
-        let _ = writeln!(out, "| `{}` | {} | {default} | {}{later} |", field.name, type_of(field), field.text());
+        let _ = writeln!(out, "| `{}` | {} | {default} | {} |", field.name, type_of(field), field.text());
     }
 }
 

@@ -23,6 +23,7 @@ use control::admission::{
     permissions,
     plan_preview::{self, PlanContext},
     proposal::{self, ChangeRequest},
+    providers,
     route_certificates::CertificateChecker,
     signatures,
 };
@@ -91,13 +92,14 @@ async fn write_documents(
     }
     let state = context.state();
     let now = clock::now();
+    providers::authorize(&caller.principal, &state, validated)?;
     let change_set = change_set::build(&context.cluster_key, &state, validated)?;
     super::stores::check_reduced_parts(context, &state, validated).await?;
     let change_request = ChangeRequest::from_documents(caller, by, now, change_set.changes.clone()).expecting_revisions(revisions);
     let parsed = |revision: &_| context.apps.get(revision);
     CertificateChecker { state: &state, parsed: &parsed, key: &context.cluster_key, now }
         .check(validated, &change_request.applied_documents(&state))?;
-    let data = DataWarnings::of_request(context, &change_request, &app_ids(validated)).await;
+    let data = DataWarnings::of_request(context, &change_request, &app_ids(validated)).await.with_providers(&state, validated);
     data.refuse_if(check, Some(validated))?;
     let written = context.write_queue.write(change_request).await?;
     let mut warnings = warnings::warnings_by_app(&context.worker_client, &context.apps, &validated.apps, &state, &context.state()).await;
@@ -150,6 +152,7 @@ async fn compute_plan(context: Arc<ServerContext>, caller: Caller, text: Bytes) 
     let now = clock::now();
     let before = context.state();
     signatures::check(&before, &validated, &request.signatures)?;
+    providers::authorize(&caller.principal, &before, &validated)?;
     let observed = context.observed();
     let change_set = change_set::build(&context.cluster_key, &before, &validated)?;
     super::stores::check_reduced_parts(&context, &before, &validated).await?;
@@ -160,7 +163,7 @@ async fn compute_plan(context: Arc<ServerContext>, caller: Caller, text: Bytes) 
     let plan = scheduler::plan(&decision.state, &observed, now);
     add_inspections(&context, &mut stored, permissions::replaced_artifacts(&before, &validated.apps, &parsed)).await;
     let mut warnings = warnings::warnings_by_app(&context.worker_client, &context.apps, &validated.apps, &before, &decision.state).await;
-    let data = DataWarnings::between(&context, &before, &decision.state, &app_ids(&validated)).await;
+    let data = DataWarnings::between(&context, &before, &decision.state, &app_ids(&validated)).await.with_providers(&before, &validated);
     let plan_context = PlanContext {
         before: &before,
         after: &decision.state,

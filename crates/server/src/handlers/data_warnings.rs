@@ -5,12 +5,13 @@ use control::admission::{
     data_changes::{self, Cause},
     documents::ValidatedRequest,
     proposal::{self, ChangeRequest},
-    stores,
+    providers, stores,
 };
 use model::{id::AppId, problem::Problem};
 use state::State;
+use storage::Contents;
 
-use crate::{api_error::ApiError, clock, context::ServerContext, limits::STORAGE_BARRIER_MAX};
+use crate::{api_error::ApiError, clock, context::ServerContext, limits::STORAGE_BARRIER_MAX, stores::databases::patiently};
 
 #[derive(Default)]
 pub(super) struct DataWarnings(Vec<(Cause, Problem)>);
@@ -20,12 +21,30 @@ impl DataWarnings {
     pub(super) async fn between(context: &ServerContext, before: &State, after: &State, apps: &[AppId]) -> Self {
         let member = &context.stores.member;
         let changes = data_changes::between(before, after, &|revision| context.apps.get(revision), apps);
-        if changes.is_empty() || !member.is_established() {
-            return Self::default();
+        let (provided, embedded): (Vec<_>, Vec<_>) = changes.into_iter().partition(|change| before.provider_of(change.id).is_some());
+        let mut warnings = Vec::new();
+        if !embedded.is_empty() && member.is_established() {
+            let stored = member.current_within(STORAGE_BARRIER_MAX).await.ok().map(|consensus| consensus.state());
+            let now = clock::now();
+            warnings.extend(embedded.iter().flat_map(|change| change.warnings(stored.as_ref().map(|stored| &stored.0), now)));
         }
-        let stored = member.current_within(STORAGE_BARRIER_MAX).await.ok().map(|consensus| consensus.state());
-        let now = clock::now();
-        Self(changes.iter().flat_map(|change| change.warnings(stored.as_ref().map(|stored| &stored.0), now)).collect())
+        for change in provided {
+            let summary = member.summary(before, &[change.id], STORAGE_BARRIER_MAX).await.ok();
+            let outlived = match (change.retention_ms(), member.databases.of_part(before, change.id)) {
+                (Some(retention_ms), Some(Ok(located))) => {
+                    patiently(|| located.open.database.outlived(located.part(change.id), retention_ms)).await.ok()
+                }
+                _ => None,
+            };
+            warnings.extend(change.warnings_by(summary.as_ref().map(|summary| summary as &dyn Contents), outlived));
+        }
+        Self(warnings)
+    }
+
+    /// Adds the warnings about the providers in `request` that get another database.
+    pub(super) fn with_providers(mut self, before: &State, request: &ValidatedRequest) -> Self {
+        self.0.extend(providers::warnings(before, request));
+        self
     }
 
     /// None for a request that is refused: its write reports that.

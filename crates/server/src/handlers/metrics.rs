@@ -8,8 +8,9 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use consensus::ReplicationProgress;
+use storage::{Contents as _, Summary};
 
-use crate::{clock, context::ServerContext, quorum_contact};
+use crate::{clock, context::ServerContext, quorum_contact, stores::databases::Surveyed};
 
 pub(crate) async fn read(State(context): State<Arc<ServerContext>>) -> Response {
     ([(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], page(&context).await).into_response()
@@ -129,6 +130,7 @@ fn store_gauges(context: &ServerContext, page: &mut String) {
         "Whether this server has contact with a majority for the data of Stores and Queues",
         u64::from(has_leader),
     );
+    let mut stored = provider_gauges(context, &state, page);
     let Some(log) = log else { return };
     gauge(page, "store_leads", "Whether this server leads the storage group", u64::from(log.leadership().borrow().is_leading()));
     gauge(
@@ -138,23 +140,46 @@ fn store_gauges(context: &ServerContext, page: &mut String) {
         u64::from(log.snapshot_error().is_some()),
     );
     store_lag_gauges(context, &log.progress(), page);
-    let stored = log.state();
+    let buckets = state.stores().filter(|store| store.provider.is_none()).flat_map(|store| store.buckets.values().map(|bucket| bucket.id));
+    let topics = state.queues().filter(|queue| queue.provider.is_none()).flat_map(|queue| queue.topics.values().map(|topic| topic.id));
+    buckets.chain(topics).for_each(|id| stored.add(&log.state().0, id, clock::now()));
     let mut family = |name: &str, help: &str, value: &dyn Fn(&state::BucketRecord) -> u64| {
         let _ = write!(page, "# HELP shoal_store_{name} {help}.\n# TYPE shoal_store_{name} gauge\n");
         for store in state.stores() {
-            for (bucket, record) in &store.buckets {
+            for (bucket, record) in store.buckets.iter().filter(|(_, record)| stored.0.contains_key(&record.id)) {
                 let labels = format!("namespace=\"{}\",store=\"{}\",bucket=\"{bucket}\"", store.id.namespace, store.id.name);
                 let _ = writeln!(page, "shoal_store_{name}{{{labels}}} {}", value(record));
             }
         }
     };
-    family("keys", "Keys of a bucket", &|bucket| stored.0.usage(bucket.id).keys);
-    family("bytes", "Bytes of a bucket, as counted against its limit", &|bucket| stored.0.usage(bucket.id).bytes);
+    family("keys", "Keys of a bucket", &|bucket| stored.usage(bucket.id).keys);
+    family("bytes", "Bytes of a bucket, as counted against its limit", &|bucket| stored.usage(bucket.id).bytes);
     family("max_bytes", "The limit of a bucket", &|bucket| bucket.limits.max_bytes);
-    topic_metrics(&state, &stored.0, page);
+    topic_metrics(&state, &stored, page);
 }
 
-fn topic_metrics(state: &state::State, stored: &storage::Storage, page: &mut String) {
+/// Also returns the numbers of the buckets and topics whose database answers.
+fn provider_gauges(context: &ServerContext, state: &state::State, page: &mut String) -> Summary {
+    let mut stored = Summary::default();
+    for (number, provided) in state.provided().enumerate() {
+        if number == 0 {
+            page.push_str("# HELP shoal_provider_up Whether this server can use the database of a Store or a Queue.\n# TYPE shoal_provider_up gauge\n");
+        }
+        for (_, id) in &provided.parts {
+            context.stores.member.databases.surveyed(state, *id, |surveyed| {
+                if let Surveyed::Found(summary) = surveyed {
+                    stored.add(summary, *id, clock::now());
+                }
+            });
+        }
+        let is_up = provided.parts.iter().all(|(_, id)| stored.0.contains_key(id));
+        let labels = format!("namespace=\"{}\",kind=\"{}\",name=\"{}\"", provided.id.namespace, provided.kind.words()[0], provided.id.name);
+        let _ = writeln!(page, "shoal_provider_up{{{labels}}} {}", u8::from(is_up));
+    }
+    stored
+}
+
+fn topic_metrics(state: &state::State, stored: &Summary, page: &mut String) {
     let mut families = [
         ("messages", "gauge", "Messages that a topic holds", Vec::new()),
         ("bytes", "gauge", "Bytes of a topic, as counted against its limit", Vec::new()),
@@ -165,6 +190,9 @@ fn topic_metrics(state: &state::State, stored: &storage::Storage, page: &mut Str
     ];
     let [(.., messages), (.., bytes), (.., max_bytes), (.., events), (.., lag), (.., delayed)] = &mut families;
     for (queue, name, topic) in state.queues().flat_map(|queue| queue.topics.iter().map(move |(name, topic)| (queue, name, topic))) {
+        if !stored.0.contains_key(&topic.id) {
+            continue;
+        }
         let labels = format!("namespace=\"{}\",queue=\"{}\",topic=\"{name}\"", queue.id.namespace, queue.id.name);
         let stats = stored.topic_stats(topic.id, crate::clock::now());
         let totals = stats.counters.named().into_iter().chain(stored.bulk_counters(topic.id).named());

@@ -24,13 +24,17 @@ use storage::{
     wire::{Change, Target},
 };
 
-use super::{apps::Selection, stores::delete_object, values::object_id};
+use super::{
+    apps::Selection,
+    stores::{delete_object, views_of},
+    values::object_id,
+};
 use crate::{
     api_error::ApiError,
-    clock,
     context::ServerContext,
     extract::{Json, JsonResponse, Query},
-    limits::{READ_BARRIER_MAX, STORAGE_BARRIER_MAX},
+    limits::READ_BARRIER_MAX,
+    stores::databases::patiently,
 };
 
 /// The namespace, the Queue and the topic.
@@ -59,13 +63,8 @@ pub(crate) async fn read(
 }
 
 async fn views(context: &ServerContext, records: Vec<&QueueRecord>) -> Vec<QueueView> {
-    if records.is_empty() {
-        return Vec::new();
-    }
-    let member = &context.stores.member;
-    let stored = member.current_within(STORAGE_BARRIER_MAX).await.ok().map(|consensus| (consensus.state(), member.status(&consensus)));
-    let stored = stored.as_ref().map(|(stored, status)| (&stored.0, status, clock::now()));
-    records.into_iter().map(|record| object_views::queue(record, stored)).collect()
+    let provided = records.iter().map(|record| record.provided()).collect();
+    views_of(context, provided, |position, stored| object_views::queue(records[position], stored)).await
 }
 
 pub(crate) async fn delete(
@@ -87,8 +86,14 @@ pub(crate) async fn peek(
     crate::forward::wait_for_current_state(&context.replica, Some(caller)).await?;
     let state = context.state();
     let settings = store_access::topic_settings(&state, &topic)?;
-    let stored = context.stores.member.current_within(READ_BARRIER_MAX).await?.state();
     let limit = query.limit.map_or(PAGE_ITEMS_MAX, |limit| PAGE_ITEMS_MAX.min(limit as usize));
+    if let Some(located) = context.stores.member.databases.of_part(&state, settings.id).transpose()? {
+        let (messages, more) =
+            patiently(|| located.open.database.messages(located.part(settings.id), query.after.unwrap_or(0), limit)).await?;
+        let items = messages.iter().map(|(id, message)| message_view(*id, message, state.queue(&topic.queue))).collect();
+        return Ok(JsonResponse(MessageList { items, more }));
+    }
+    let stored = context.stores.member.current_within(READ_BARRIER_MAX).await?.state();
     let mut page = MessageList { items: Vec::new(), more: false };
     let mut bytes = 0;
     for (id, message) in stored.0.messages(settings.id, query.after.unwrap_or(0)) {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::v1::{DeleteStoreQuery, List, StoreView, WriteAnswer};
+use api::v1::{AdoptAnswer, DeleteStoreQuery, List, StoreView, WriteAnswer};
 use axum::{
     Extension,
     body::Body,
@@ -10,9 +10,10 @@ use axum::{
     response::Response,
 };
 use control::{
-    admission::{caller::Caller, documents::ValidatedRequest, principal, proposal::ChangeRequest, stores},
-    views::object_views,
+    admission::{caller::Caller, documents::ValidatedRequest, principal, proposal::ChangeRequest, providers, stores},
+    views::object_views::{self, Stored},
 };
+use futures_util::future::join_all;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use model::{
     Code,
@@ -22,11 +23,11 @@ use model::{
 };
 use serde::Deserialize;
 use state::{
-    StoreRecord,
-    command::{Change, DeleteObject},
+    Provided, StoreRecord,
+    command::{Change, DeleteObject, ExternalAction},
 };
 use storage::{
-    StoreError,
+    StoreError, Summary,
     http::{DataRequest, bucket::serve},
     limits::VALUE_BYTES_MAX,
     wire::Target,
@@ -35,10 +36,11 @@ use storage::{
 use super::{apps::Selection, values::object_id};
 use crate::{
     api_error::ApiError,
-    clock,
+    audit, clock,
     context::ServerContext,
     extract::{JsonResponse, Query},
     limits::{READ_BARRIER_MAX, STORAGE_BARRIER_MAX},
+    stores::databases::patiently,
 };
 
 /// Segments of the path before the key.
@@ -74,12 +76,56 @@ pub(crate) async fn read(
 }
 
 async fn views(context: &ServerContext, records: Vec<&StoreRecord>) -> Vec<StoreView> {
-    if records.is_empty() {
-        return Vec::new();
+    let provided = records.iter().map(|record| record.provided()).collect();
+    views_of(context, provided, |position, stored| object_views::store(records[position], stored)).await
+}
+
+/// Calls `view` for each of some Stores or Queues with its position and what is known of its data. `provided` has one item for each.
+pub(super) async fn views_of<V>(
+    context: &ServerContext,
+    provided: Vec<Option<Provided<'_>>>,
+    view: impl Fn(usize, Stored<'_>) -> V,
+) -> Vec<V> {
+    let (member, state) = (&context.stores.member, &context.state());
+    let has_embedded = provided.iter().any(Option::is_none);
+    let embedded = async {
+        let consensus = if has_embedded { member.current_within(STORAGE_BARRIER_MAX).await.ok() } else { None };
+        consensus.map(|consensus| (consensus.state(), member.status(&consensus)))
+    };
+    let mut summaries = Vec::new();
+    for provided in &provided {
+        summaries.push(async move { Some(member.databases.summary(state, provided.as_ref()?).await) });
     }
-    let member = &context.stores.member;
-    let stored = member.current_within(STORAGE_BARRIER_MAX).await.ok().map(|consensus| (consensus.state(), member.status(&consensus)));
-    records.into_iter().map(|record| object_views::store(record, stored.as_ref().map(|(stored, status)| (&stored.0, status)))).collect()
+    let (embedded, summaries) = tokio::join!(embedded, join_all(summaries));
+    let unknown = Stored { now: clock::now(), ..Stored::default() };
+    let one = |(position, summary): (usize, &Option<Result<Summary, StoreError>>)| match (summary, &embedded) {
+        (Some(Ok(summary)), _) => view(position, Stored { contents: Some(summary), ..unknown }),
+        (Some(Err(error)), _) => view(position, Stored { error: Some(error), ..unknown }),
+        (None, Some((stored, group))) => view(position, Stored { contents: Some(&stored.0), group: Some(group), ..unknown }),
+        (None, None) => view(position, unknown),
+    };
+    summaries.iter().enumerate().map(one).collect()
+}
+
+/// Takes over the data of all Stores and Queues with a provider. Can be repeated after a failure.
+pub(crate) async fn adopt(
+    State(context): State<Arc<ServerContext>>,
+    Extension(caller): Extension<Caller>,
+) -> Result<JsonResponse<AdoptAnswer>, ApiError> {
+    if caller.principal.namespace.is_some() {
+        return Err(principal::cluster_scope_denied(&caller.principal, "a database", "use a token that is not bound to a namespace").into());
+    }
+    let state = context.state();
+    let all = state.provided().map(|provided| context.stores.member.databases.locate(&state, &provided)).collect::<Result<Vec<_>, _>>()?;
+    if !all.is_empty() {
+        audit::record_intent(&context.write_queue, &caller, ExternalAction::Adopt, "cluster/providers".to_owned()).await?;
+    }
+    let mut adopted = 0;
+    for located in &all {
+        let parts: Vec<_> = located.parts.iter().collect();
+        adopted += patiently(|| located.open.database.adopt(&parts)).await?;
+    }
+    Ok(JsonResponse(AdoptAnswer { adopted }))
 }
 
 pub(crate) async fn delete(
@@ -119,7 +165,8 @@ pub(super) async fn delete_object(
     Ok(JsonResponse(WriteAnswer { index: written.index, version: None }))
 }
 
-/// Refuses a request that removes a bucket or topic that holds data or that another app uses, or that makes one smaller than its data.
+/// Refuses a request that removes a bucket or topic that holds data or that another app uses, or that makes one smaller than its data. Adding or
+/// removing a provider removes them all.
 pub(crate) async fn check_reduced_parts(context: &ServerContext, state: &state::State, request: &ValidatedRequest) -> Result<(), ApiError> {
     let mut problems = Vec::new();
     for (document, part, max_bytes) in stores::reduced_parts(state, request) {
@@ -131,11 +178,20 @@ pub(crate) async fn check_reduced_parts(context: &ServerContext, state: &state::
         };
         problems.extend(problem.map(|problem| (document, problem)));
     }
+    for (document, part) in providers::moved_parts(state, request) {
+        let obstacle = match usage(context, state, &part).await? {
+            // What a component wrote after this look would be lost.
+            (0, _) => stores::use_problem(state, &|revision| context.apps.get(revision), &part, &[]).map(|problem| problem.message),
+            (count, _) => Some(format!("the {part} holds {count}")),
+        };
+        problems.extend(obstacle.map(|obstacle| (document, providers::move_problem(&part, &obstacle))));
+    }
     if problems.is_empty() { Ok(()) } else { Err(ApiError::problems(problems)) }
 }
 
 async fn usage(context: &ServerContext, state: &state::State, part: &Part) -> Result<(u64, u64), StoreError> {
-    Ok(control::admission::stores::usage(part, state, &context.stores.member.current_within(READ_BARRIER_MAX).await?.state().0))
+    let summary = context.stores.member.summary(state, stores::id_of(part, state).as_slice(), READ_BARRIER_MAX).await?;
+    Ok(stores::usage(part, state, &summary))
 }
 
 /// The HTTP form of a bucket.

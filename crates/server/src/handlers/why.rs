@@ -127,8 +127,9 @@ async fn add_observations(context: &ServerContext, state_view: &StateView, answe
         add_coverage(answer, &coverage, format!("`shoal logs {name}{within} --status 5xx --all-nodes` lists the failed requests of all"));
     }
     let Some(used) = UsedData::of(state_view, subject) else { return };
-    let stored = context.stores.member.current_within(STORAGE_BARRIER_MAX).await.map(|consensus| consensus.state());
-    used.explain(answer, &context.state(), stored.as_ref().map(|stored| &stored.0).map_err(ToString::to_string), clock::now());
+    let state = context.state();
+    let summary = context.stores.member.summary(&state, &used.ids(&state), STORAGE_BARRIER_MAX).await;
+    used.explain(answer, &state, summary.as_ref().map(|summary| summary as &dyn storage::Contents), clock::now());
 }
 
 /// Says that requests may have failed at the gateways of other nodes.

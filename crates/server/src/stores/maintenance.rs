@@ -88,7 +88,8 @@ async fn configure_topics(member: &StorageMember, consensus: &StorageConsensus) 
     let (index, topics) = member.subscriptions();
     for topic in topics.iter().filter(|_| member.is_established()) {
         let consumers = topic.names();
-        if !consensus.state().0.needs_configuration(topic.settings, &consumers, index.0) {
+        let needs_it = consensus.state().0.needs_configuration(topic.settings, &consumers, index.0);
+        if !needs_it || member.replica.consensus.state().0.provider_of(topic.settings.id).is_some() {
             continue;
         }
         let before = consensus.state().0.topic_stats(topic.settings.id, clock::now()).consumers;

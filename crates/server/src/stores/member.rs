@@ -19,10 +19,13 @@ use model::{
     problem::chain,
 };
 use scheduler::autoscaler::LoadTotals;
-use storage::{StoreError, queue::Leases};
+use state::State;
+use storage::{Contents as _, StoreError, Summary, queue::Leases};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::databases::{Databases, Surveyed};
 use crate::{
+    clock,
     limits::{STORAGE_BARRIER_MAX, STORAGE_FOUNDING_CHECK_EVERY, STORAGE_REMOVAL_HOLD},
     peers::Peers,
     replica::Replica,
@@ -35,6 +38,7 @@ pub(crate) struct StorageMember {
     pub(crate) replica: Replica,
     pub(crate) peers: Arc<Peers>,
     pub(crate) apps: Arc<AppCache>,
+    pub(crate) databases: Databases,
     /// Used while this server leads.
     pub(super) leases: Mutex<Leases>,
     /// Messages that were deleted with their topic while this server led.
@@ -48,11 +52,12 @@ pub(crate) struct StorageMember {
 }
 
 impl StorageMember {
-    pub(crate) fn new(replica: Replica, peers: Arc<Peers>, apps: Arc<AppCache>) -> Self {
+    pub(crate) fn new(replica: Replica, peers: Arc<Peers>, apps: Arc<AppCache>, databases: Databases) -> Self {
         Self {
             replica,
             peers,
             apps,
+            databases,
             leases: Mutex::default(),
             deleted_messages: AtomicU64::default(),
             subscriptions: Mutex::default(),
@@ -75,7 +80,12 @@ impl StorageMember {
     pub(crate) fn add_lag(&self, loads: &mut BTreeMap<ComponentId, LoadTotals>, now: Timestamp) {
         let Some(stored) = self.open_log().map(|log| log.state()) else { return };
         for topic in self.subscriptions().1.iter().filter(|topic| !topic.consumers.is_empty()) {
-            let stats = stored.0.topic_stats(topic.settings.id, now);
+            let id = topic.settings.id;
+            let surveyed = self.databases.surveyed(&self.replica.consensus.state().0, id, |surveyed| match surveyed {
+                Surveyed::Found(summary) => summary.topic_stats(id, now),
+                Surveyed::Unknown | Surveyed::Failed => Default::default(),
+            });
+            let stats = surveyed.unwrap_or_else(|| stored.0.topic_stats(id, now));
             for (component, slots) in &topic.consumers {
                 if let Some(lag @ 1..) = stats.consumers.get(&subscriptions::consumer_name(component)).map(|stats| stats.lag) {
                     let load = loads.entry(component.clone()).or_default();
@@ -138,6 +148,25 @@ impl StorageMember {
                 ended => return ended,
             }
         }
+    }
+
+    /// The current numbers of the buckets and topics `ids`, wherever they are kept. Waits `patience` for the storage group.
+    pub(crate) async fn summary(&self, state: &State, ids: &[u64], patience: Duration) -> Result<Summary, StoreError> {
+        let mut summary = Summary::default();
+        let mut embedded = ids.to_vec();
+        let all: Vec<_> = state.provided().collect();
+        for provided in &all {
+            let before = embedded.len();
+            embedded.retain(|id| provided.parts.iter().all(|(_, own)| own != id));
+            if embedded.len() < before {
+                summary.0.extend(self.databases.summary(state, provided).await?.0);
+            }
+        }
+        if !embedded.is_empty() {
+            let stored = self.current_within(patience).await?.state();
+            embedded.into_iter().for_each(|id| summary.add(&stored.0, id, clock::now()));
+        }
+        Ok(summary)
     }
 
     pub(crate) fn status(&self, consensus: &StorageConsensus) -> StorageStatus {

@@ -2,10 +2,15 @@
 //!
 //! `member` is this server's handle to the group, `lifecycle` creates and opens it, `maintenance` has the duties of its leader, `service` answers
 //! reads and writes, `subscribing` tells when a topic has a new consumer, and `dispatch` hands messages to workers.
+//!
+//! A Store or a Queue with a provider has its data in one of the `databases`. `provided` passes calls on to them, and `upkeep` has the duties of the leader.
 
+pub(crate) mod databases;
 pub(crate) mod dispatch;
 pub(crate) mod lifecycle;
 pub(crate) mod maintenance;
 pub(crate) mod member;
+pub(crate) mod provided;
 pub(crate) mod service;
 pub(crate) mod subscribing;
+pub(crate) mod upkeep;

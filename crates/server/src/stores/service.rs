@@ -6,20 +6,24 @@ use api::{limits::STORE_WATCH_ATTEMPT_MAX, peer::STORAGE_PROPOSE_PATH, store_cli
 use axum::body::Body;
 use consensus::{Leadership, ProposeError};
 use control::admission::store_access::{self, Resource, StoreCaller};
+use futures_util::future::join_all;
 use http_body_util::{BodyExt, Limited};
 use hyper::Request;
 use model::{id::Timestamp, problem::chain, store::Access};
 use serde::{Serialize, de::DeserializeOwned};
 use storage::{
-    ListQuery, Page, StoreError, StoreFuture,
-    command::{Batch, Command, Outcome, Outcomes, Written},
+    ListQuery, Page, Storage, StoreError, StoreFuture,
+    command::{Batch, Command, Operation, Outcomes, Session, Written},
     limits::{ANSWER_BYTES, MESSAGE_BYTES_MAX, WRITES_MAX},
     wire::{self, Read, ReadAnswer, ReadBatch, ReadResult, Target, WriteAnswer, WriteBatch},
 };
 use tokio::time::{Instant, timeout_at};
 use transport::Delivery;
 
-use super::member::{StorageConsensus, StorageMember};
+use super::{
+    member::{StorageConsensus, StorageMember},
+    provided::{Answers, ProvidedReads, SplitWrites, Transaction, is_transient},
+};
 use crate::{
     clock,
     limits::{HANDLER_MAX, STORAGE_BARRIER_MAX},
@@ -50,17 +54,44 @@ impl StoreService {
         if operations.is_empty() {
             return Ok(results);
         }
-        for (position, outcome) in self.propose(Batch { session: batch.session, operations }).await? {
-            let Some(result) = results.get_mut(position as usize) else { continue };
-            *result = match outcome {
-                Outcome::Written(written) => Ok(written),
-                Outcome::Refused(refusal) => Err(StoreError::Refused(refusal)),
-            };
+        for (position, answer) in self.apply(batch.session, operations).await? {
+            if let Some(result) = results.get_mut(position as usize) {
+                *result = answer;
+            }
         }
         let of_key = |written: &&Written| !matches!(written, Written::Published { .. } | Written::Messages { .. });
         self.metrics.store_writes.inc_by(results.iter().flatten().flatten().filter(of_key).count() as u64);
         self.metrics.store_writes_refused.inc_by(results.iter().filter(|result| result.is_err()).count() as u64);
         Ok(results)
+    }
+
+    /// Applies each operation in its back end, all at the same time.
+    async fn apply(&self, session: Session, operations: Vec<(u32, Operation)>) -> Result<Answers, StoreError> {
+        let split = SplitWrites::new(&self.member.databases, &self.member.replica.consensus.state().0, session, operations);
+        let SplitWrites { embedded, transactions, refused: mut answers } = split;
+        let is_split = usize::from(!embedded.is_empty()) + transactions.len() > 1;
+        let propose = async {
+            let positions: Vec<u32> = embedded.iter().map(|(position, _)| *position).collect();
+            if positions.is_empty() {
+                return Ok(Answers::new());
+            }
+            match self.propose(Batch { session, operations: embedded }).await {
+                Ok(outcomes) => Ok(outcomes.into_iter().map(|(position, outcome)| (position, outcome.into_result())).collect()),
+                Err(error) if is_split && !is_transient(&error) => {
+                    Ok(positions.into_iter().map(|position| (position, Err(error.clone()))).collect())
+                }
+                Err(error) => Err(error),
+            }
+        };
+        let (proposed, committed) = tokio::join!(propose, join_all(transactions.into_iter().map(Transaction::run)));
+        for share in committed.into_iter().chain([proposed]) {
+            answers.extend(share.map_err(|error| match error {
+                // The other shares may have been applied.
+                StoreError::Unavailable(why) if is_split => StoreError::InDoubt(why),
+                error => error,
+            })?);
+        }
+        Ok(answers)
     }
 
     /// Proposes `batch` here or at the leader.
@@ -95,24 +126,27 @@ impl StoreService {
     }
 
     pub(crate) async fn read(&self, caller: StoreCaller, batch: &ReadBatch) -> ReadAnswer {
-        let buckets = self.resolve(caller, &batch.requests, Access::Read).await?;
-        let consensus = self.member.current().await?;
-        let stored = consensus.state();
-        let now = leader_time(&consensus);
+        let resources = self.resolve(caller, &batch.requests, Access::Read).await?;
+        let mut provided = ProvidedReads::new(&self.member.databases, &self.member.replica.consensus.state().0, &resources);
+        let has_embedded = resources.iter().enumerate().any(|(position, resource)| resource.is_ok() && !provided.has(position));
+        let current = async { if has_embedded { self.member.current().await.map(Some) } else { Ok(None) } };
+        let (consensus, ()) = tokio::try_join!(current, provided.get_keys(&resources, batch))?;
+        let embedded = consensus.map(|consensus| (consensus.state(), leader_time(&consensus), consensus));
         let mut results = Vec::new();
         let mut bytes = 0;
-        for (bucket, (_, read)) in buckets.into_iter().zip(&batch.requests) {
-            let result = match (bucket, read) {
-                (Err(refused), _) => Err(refused),
-                (Ok(Resource::Bucket(bucket)), Read::Get { key }) => Ok(ReadResult::Entry(stored.0.get(bucket.id, key, now))),
-                (Ok(Resource::Bucket(bucket)), Read::List { query, wait_ms: 0 }) => {
-                    stored.0.list(bucket.id, query, now).map(ReadResult::Page)
+        for (position, (resource, (_, read))) in resources.iter().zip(&batch.requests).enumerate() {
+            let result = match (resource, &embedded) {
+                (Err(refused), _) => Err(refused.clone()),
+                (Ok(resource), Some((stored, now, consensus))) if !provided.has(position) => {
+                    read_embedded(consensus, (&stored.0, *now), resource, read).await
                 }
-                (Ok(Resource::Bucket(bucket)), Read::List { query, wait_ms }) => {
-                    watch(&consensus, bucket.id, query.clone(), Duration::from_millis(*wait_ms)).await.map(ReadResult::Page)
-                }
-                (Ok(Resource::Topic { settings, .. }), Read::Stats) => Ok(ReadResult::Stats(stored.0.topic_stats(settings.id, now))),
-                _ => Err(store_access::wrong_kind()),
+                (Ok(resource), _) => match provided.read(position, resource, read).await {
+                    Some(Err(error)) if is_transient(&error) && results.is_empty() => return Err(error),
+                    // The client asks again for the rest.
+                    Some(Err(error)) if is_transient(&error) => break,
+                    None => break,
+                    Some(result) => result,
+                },
             };
             bytes += result.as_ref().map_or(0, ReadResult::bytes);
             results.push(result);
@@ -198,6 +232,23 @@ pub(crate) async fn propose_as_leader(member: &StorageMember, batch: Batch) -> R
         ProposeError::Storage { .. } => StoreError::DiskFull,
         ProposeError::TooLarge { .. } | ProposeError::Encode { .. } => StoreError::TooLarge(chain(&error)),
     })
+}
+
+async fn read_embedded(
+    consensus: &StorageConsensus,
+    (stored, now): (&Storage, Timestamp),
+    resource: &Resource,
+    read: &Read,
+) -> Result<ReadResult, StoreError> {
+    match (resource, read) {
+        (Resource::Bucket(bucket), Read::Get { key }) => Ok(ReadResult::Entry(stored.get(bucket.id, key, now))),
+        (Resource::Bucket(bucket), Read::List { query, wait_ms: 0 }) => stored.list(bucket.id, query, now).map(ReadResult::Page),
+        (Resource::Bucket(bucket), Read::List { query, wait_ms }) => {
+            watch(consensus, bucket.id, query.clone(), Duration::from_millis(*wait_ms)).await.map(ReadResult::Page)
+        }
+        (Resource::Topic { settings, .. }, Read::Stats) => Ok(ReadResult::Stats(stored.topic_stats(settings.id, now))),
+        _ => Err(store_access::wrong_kind()),
+    }
 }
 
 /// The time by which keys expire. Writes are judged by the clock of the leader, so reads must not use that of another server.

@@ -7,7 +7,7 @@ use model::{id::AppId, queue::TopicId};
 use state::State;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::member::StorageMember;
+use super::{databases::Surveyed, member::StorageMember};
 use crate::limits::CONSUMER_SCAN_PAUSE_FACTOR;
 
 /// Whether every message published from now on is kept for the consumers of the serving revision of `app`. What this server has applied is committed, so
@@ -21,7 +21,14 @@ pub(crate) fn is_subscribed(member: &StorageMember, state: &State, app: &AppId) 
         let topic =
             component.message_trigger().and_then(|trigger| state.topic(&TopicId::new(&app.namespace, &trigger.from, &trigger.topic)));
         topic.is_none_or(|topic| {
-            stored.as_ref().is_some_and(|stored| stored.0.has_consumer(topic.id, &consumer_name(&app.component(name.clone()))))
+            let consumer = consumer_name(&app.component(name.clone()));
+            let surveyed = member.databases.surveyed(state, topic.id, |surveyed| match surveyed {
+                Surveyed::Found(summary) => summary.0.get(&topic.id).is_some_and(|part| part.stats.consumers.contains_key(&consumer)),
+                Surveyed::Unknown => false,
+                // Nothing can be published, and a deploy must not wait for the database.
+                Surveyed::Failed => true,
+            });
+            surveyed.unwrap_or_else(|| stored.as_ref().is_some_and(|stored| stored.0.has_consumer(topic.id, &consumer)))
         })
     })
 }

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, fmt::Display};
 use model::{
     id::{Index, Name, ObjectId},
     limits::{CEILING_ENTRIES_MAX, CONFIG_BYTES_MAX, CONFIG_VALUE_BYTES_MAX, DATA_KEY_BYTES_MAX, METADATA_BYTES_MAX},
+    provider::{PASSWORD, USERNAME},
 };
 
 use super::apps::refuse_above;
@@ -196,8 +197,13 @@ impl State {
         self.describe_first_referent(of).map_or(Ok(()), |by| Err(Refused::InUse { object, by }))
     }
 
-    /// Refuses a version without a key that a wanted or serving revision reads from the newest version.
+    /// Refuses a version without a key that a provider, or a wanted or serving revision, reads from the newest version.
     fn refuse_key_in_use(&self, object: &str, put: &PutSecret) -> Result<(), Refused> {
+        if let Some(key) = [USERNAME, PASSWORD].into_iter().find(|key| !put.keys.contains(*key))
+            && let Some(by) = self.describe_provider_with(&put.id)
+        {
+            return Err(Refused::InUse { object: format!("the key `{key}` of {object}"), by });
+        }
         for revision in self.revisions_referring_to(&Reference::Secret(put.id.clone())) {
             let held = self.app(&revision.app).is_some_and(|app| app.active_revisions().any(|number| number == revision.number));
             let uses = revision.frozen.spec.components.iter().flat_map(|component| &component.secrets);

@@ -1,6 +1,9 @@
 //! Writes and deletes Stores and Queues, and records the creation of the storage group.
 
-use model::limits::{BUCKETS_MAX, STORAGE_BYTES_MAX};
+use model::{
+    id::ObjectId,
+    limits::{BUCKETS_MAX, STORAGE_BYTES_MAX},
+};
 
 use super::{
     apps::refuse_above,
@@ -8,40 +11,43 @@ use super::{
 };
 use crate::{
     applied::{Applied, PutOutcome},
-    command::{DeleteObject, PutQueue, PutStore, StorageGroupStep, UserCommand},
+    command::{DeleteObject, ProviderV1, PutQueue, PutStore, StorageGroupStep, UserCommand},
     event::EventKind,
-    limits::truncated,
-    record::{BucketRecord, QueueRecord, StorageGroup, StoreRecord, TopicRecord},
+    limits::{TEXT_BYTES_MAX, truncated},
+    record::{BucketRecord, ProviderRecord, QueueRecord, StorageGroup, StoreRecord, TopicRecord},
     refused::Refused,
     state::State,
 };
 
 impl State {
-    pub(super) fn put_store(&mut self, user: &UserCommand, put: &PutStore) -> Result<Applied, Refused> {
+    pub(super) fn put_store(&mut self, user: &UserCommand, put: &PutStore, provider: Option<&ProviderV1>) -> Result<Applied, Refused> {
         let object = format!("Store `{}`", put.id);
         let known = self.stores.get(&put.id);
         refuse_version_conflict(&object, put.expected_version, known.map(|known| known.version))?;
         refuse_long_metadata(&object, &put.metadata)?;
+        let provider = self.provider_record(&object, &put.id, provider, known.and_then(|known| known.provider.as_ref()))?;
         let others = self.stores.values().filter(|store| store.id != put.id).flat_map(StoreRecord::booked);
         refuse_overbooking(
             &object,
-            put.buckets.values().map(|bucket| bucket.max_bytes),
+            put.buckets.values().map(|bucket| if provider.is_some() { 0 } else { bucket.max_bytes }),
             others.chain(self.queues.values().flat_map(QueueRecord::booked)),
         )?;
+        let kept = known.filter(|known| known.provider.is_some() == provider.is_some());
         let buckets = put.buckets.iter().enumerate().map(|(position, (name, limits))| {
-            let id = known.and_then(|known| known.buckets.get(name)).map_or(BucketRecord::new_id(self.index, position), |known| known.id);
+            let id = kept.and_then(|known| known.buckets.get(name)).map_or(BucketRecord::new_id(self.index, position), |known| known.id);
             (name.clone(), BucketRecord { id, limits: *limits })
         });
         let record = StoreRecord {
             id: put.id.clone(),
             metadata: put.metadata.clone(),
             buckets: buckets.collect(),
+            provider,
             created_at: known.map_or(user.at, |known| known.created_at),
             changed_at: user.at,
             version: self.index,
         };
         let outcome = match known {
-            Some(known) if (&known.buckets, &known.metadata) == (&record.buckets, &record.metadata) => {
+            Some(known) if (&known.buckets, &known.metadata, &known.provider) == (&record.buckets, &record.metadata, &record.provider) => {
                 return Ok(Applied::Put { version: known.version, number: None, outcome: PutOutcome::Unchanged });
             }
             Some(_) => PutOutcome::Changed,
@@ -64,31 +70,34 @@ impl State {
         Ok(Applied::ObjectDeleted)
     }
 
-    pub(super) fn put_queue(&mut self, user: &UserCommand, put: &PutQueue) -> Result<Applied, Refused> {
+    pub(super) fn put_queue(&mut self, user: &UserCommand, put: &PutQueue, provider: Option<&ProviderV1>) -> Result<Applied, Refused> {
         let object = format!("Queue `{}`", put.id);
         let known = self.queues.get(&put.id);
         refuse_version_conflict(&object, put.expected_version, known.map(|known| known.version))?;
         refuse_long_metadata(&object, &put.metadata)?;
+        let provider = self.provider_record(&object, &put.id, provider, known.and_then(|known| known.provider.as_ref()))?;
         let others = self.queues.values().filter(|queue| queue.id != put.id).flat_map(QueueRecord::booked);
         refuse_overbooking(
             &object,
-            put.topics.values().map(|topic| topic.max_bytes),
+            put.topics.values().map(|topic| if provider.is_some() { 0 } else { topic.max_bytes }),
             others.chain(self.stores.values().flat_map(StoreRecord::booked)),
         )?;
+        let kept = known.filter(|known| known.provider.is_some() == provider.is_some());
         let topics = put.topics.iter().enumerate().map(|(position, (name, limits))| {
-            let id = known.and_then(|known| known.topics.get(name)).map_or(BucketRecord::new_id(self.index, position), |known| known.id);
+            let id = kept.and_then(|known| known.topics.get(name)).map_or(BucketRecord::new_id(self.index, position), |known| known.id);
             (name.clone(), TopicRecord { id, limits: *limits })
         });
         let record = QueueRecord {
             id: put.id.clone(),
             metadata: put.metadata.clone(),
             topics: topics.collect(),
+            provider,
             created_at: known.map_or(user.at, |known| known.created_at),
             changed_at: user.at,
             version: self.index,
         };
         let outcome = match known {
-            Some(known) if (&known.topics, &known.metadata) == (&record.topics, &record.metadata) => {
+            Some(known) if (&known.topics, &known.metadata, &known.provider) == (&record.topics, &record.metadata, &record.provider) => {
                 return Ok(Applied::Put { version: known.version, number: None, outcome: PutOutcome::Unchanged });
             }
             Some(_) => PutOutcome::Changed,
@@ -109,6 +118,23 @@ impl State {
         self.queues.remove(&delete.id);
         self.record_event(user.at, EventKind::QueueDeleted, None, delete.id.to_string(), format!("by {}", truncated(&user.by)));
         Ok(Applied::ObjectDeleted)
+    }
+
+    fn provider_record(
+        &self,
+        object: &str,
+        id: &ObjectId,
+        provider: Option<&ProviderV1>,
+        known: Option<&ProviderRecord>,
+    ) -> Result<Option<ProviderRecord>, Refused> {
+        let Some(ProviderV1 { url, secret }) = provider else { return Ok(None) };
+        refuse_above(object, "bytes in a URL", url.len() as u64, TEXT_BYTES_MAX as u64)?;
+        let secret = ObjectId { namespace: id.namespace.clone(), name: secret.clone() };
+        if self.secret(&secret).is_none() {
+            return Err(Refused::UnknownObject { object: format!("Secret `{secret}`") });
+        }
+        let cluster = self.cluster().ok_or_else(|| Refused::NotFounded { what: format!("putting {object}") })?;
+        Ok(Some(ProviderRecord { url: url.clone(), secret: secret.name, origin: known.map_or(cluster.id, |known| known.origin) }))
     }
 
     pub(super) fn advance_storage_group(&mut self, step: StorageGroupStep) -> Applied {

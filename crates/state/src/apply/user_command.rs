@@ -136,9 +136,11 @@ impl State {
             Change::StartRun(start) => self.start_run(user, start),
             Change::CancelRun(cancel) => self.cancel_run(user, cancel),
             Change::PutCluster(put) => self.put_cluster(user, put),
-            Change::PutStore(put) => self.put_store(user, put),
+            Change::PutStore(put) => self.put_store(user, put, None),
+            Change::PutProvidedStore(put, provider) => self.put_store(user, put, Some(provider)),
             Change::DeleteStore(delete) => self.delete_store(user, delete),
-            Change::PutQueue(put) => self.put_queue(user, put),
+            Change::PutQueue(put) => self.put_queue(user, put, None),
+            Change::PutProvidedQueue(put, provider) => self.put_queue(user, put, Some(provider)),
             Change::DeleteQueue(delete) => self.delete_queue(user, delete),
         }
     }

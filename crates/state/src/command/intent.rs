@@ -21,6 +21,8 @@ pub enum ExternalAction {
     RemoveMember,
     /// The user gets the key of the cluster.
     GiveKey,
+    /// The cluster becomes the owner of its data in databases. Written from schema 15 on.
+    Adopt,
 }
 
 impl ExternalAction {
@@ -31,6 +33,7 @@ impl ExternalAction {
             Self::Transfer => "transfer",
             Self::RemoveMember => "remove",
             Self::GiveKey => "give",
+            Self::Adopt => "adopt",
         }
     }
 }

@@ -38,14 +38,14 @@ pub use self::{
     plan::{NodeEvent, NodeEventKind, PlacementPhase, Plan, PlanStep, RecordEvents, UpdateStatus},
     release::{ComponentResult, FailedRequestV1, ReleaseResult, ReleaseStep, Stage, SteerAction, SteerRollout},
     state_hash::ReportStateHash,
-    stores::{BucketLimits, PutQueue, PutStore, StorageGroupStep, TopicLimits},
+    stores::{BucketLimits, ProviderV1, PutQueue, PutStore, StorageGroupStep, TopicLimits},
     tokens::{ApiRole, CreateApiToken, CreateJoinToken, RevokeApiToken, RevokeJoinToken},
     values::{DeleteNamespace, DeleteObject, NamespacePolicy, ObjectMetadata, PutConfig, PutLimits, PutNamespace, PutSecret, SecretKind},
 };
 
 /// The newest schema that this program reads. Nodes report it when they join; the cluster writes the lowest one of all
 /// servers.
-pub const SCHEMA: u32 = 14;
+pub const SCHEMA: u32 = 15;
 
 /// The first schema with a scale. Older nodes have no mesh listener for requests, so while one is in the cluster, every
 /// component runs on every node.
@@ -90,6 +90,9 @@ pub const SOURCES_SCHEMA: u32 = 14;
 
 /// The first schema with more than 5,000 nodes and 100,000 instances, and with servers that know a slower pace of workers.
 pub const LARGE_CLUSTER_SCHEMA: u32 = 14;
+
+/// The first schema with Stores and Queues in PostgreSQL.
+pub const PROVIDER_SCHEMA: u32 = 15;
 
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -203,6 +206,10 @@ pub enum Change {
     StartRun(StartRun),
     /// Written from schema 14 on.
     CancelRun(CancelRun),
+    /// As `PutStore`, with the data in a database. Written from schema 15 on.
+    PutProvidedStore(PutStore, ProviderV1),
+    /// As `PutQueue`, with the messages in a database. Written from schema 15 on.
+    PutProvidedQueue(PutQueue, ProviderV1),
 }
 
 impl Change {
@@ -226,7 +233,9 @@ impl Change {
             | Self::PutLimits(_)
             | Self::PutCluster(_)
             | Self::PutStore(_)
-            | Self::PutQueue(_) => "put",
+            | Self::PutQueue(_)
+            | Self::PutProvidedStore(..)
+            | Self::PutProvidedQueue(..) => "put",
             Self::DeleteConfig(_) | Self::DeleteSecret(_) | Self::DeleteNamespace(_) | Self::DeleteStore(_) | Self::DeleteQueue(_) => {
                 "delete"
             }
@@ -271,8 +280,12 @@ impl Change {
             Self::RemoveNode(RemoveNode { node, .. }) | Self::SetAvailability(SetAvailability { node, .. }) => format!("node/{node}"),
             Self::PutConfig(PutConfig { id, .. }) | Self::DeleteConfig(DeleteObject { id, .. }) => format!("config/{id}"),
             Self::PutSecret(PutSecret { id, .. }) | Self::DeleteSecret(DeleteObject { id, .. }) => format!("secret/{id}"),
-            Self::PutStore(PutStore { id, .. }) | Self::DeleteStore(DeleteObject { id, .. }) => format!("store/{id}"),
-            Self::PutQueue(PutQueue { id, .. }) | Self::DeleteQueue(DeleteObject { id, .. }) => format!("queue/{id}"),
+            Self::PutStore(PutStore { id, .. })
+            | Self::PutProvidedStore(PutStore { id, .. }, _)
+            | Self::DeleteStore(DeleteObject { id, .. }) => format!("store/{id}"),
+            Self::PutQueue(PutQueue { id, .. })
+            | Self::PutProvidedQueue(PutQueue { id, .. }, _)
+            | Self::DeleteQueue(DeleteObject { id, .. }) => format!("queue/{id}"),
             Self::RecordIntent(RecordIntent { object, .. }) => object.clone(),
             Self::PutNamespace(PutNamespace { name, .. })
             | Self::PutLimits(PutLimits { put: PutNamespace { name, .. }, .. })

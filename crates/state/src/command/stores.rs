@@ -39,6 +39,14 @@ pub struct TopicLimits {
     pub max_bytes: u64,
 }
 
+/// A database. Adding or removing one deletes the data: all buckets or topics get new ids.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProviderV1 {
+    pub url: String,
+    /// In the namespace of the Store or the Queue.
+    pub secret: Name,
+}
+
 /// A step in the creation of the storage group. Ignored once the group is established.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StorageGroupStep {

@@ -1,9 +1,11 @@
-//! Records of Stores and Queues. Their data is in the storage group.
+//! Records of Stores and Queues. Their data is in the storage group, or in a database.
 
 use std::collections::BTreeMap;
 
 use model::{
+    data_parts::DataKind,
     id::{Index, Name, NodeId, ObjectId, Timestamp},
+    provider::Provider,
     quantity::{Bytes, Millis},
     queue::{QueueSpec, Topic},
     store::{Bucket, StoreSpec},
@@ -30,6 +32,9 @@ pub struct StoreRecord {
     pub changed_at: Timestamp,
     /// Index of the last change, for compare-and-set.
     pub version: Index,
+    /// A record of its own in snapshots.
+    #[serde(skip)]
+    pub provider: Option<ProviderRecord>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +53,9 @@ pub struct QueueRecord {
     pub changed_at: Timestamp,
     /// Index of the last change, for compare-and-set.
     pub version: Index,
+    /// A record of its own in snapshots.
+    #[serde(skip)]
+    pub provider: Option<ProviderRecord>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +63,25 @@ pub struct TopicRecord {
     /// Made like the id of a bucket, and never the same as one.
     pub id: u64,
     pub limits: TopicLimits,
+}
+
+/// The database of a Store or a Queue.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProviderRecord {
+    pub url: String,
+    pub secret: Name,
+    /// The cluster that added the provider. With the id of a bucket or topic it names the data, also after a restore as a new cluster.
+    pub origin: [u8; 16],
+}
+
+/// A Store or a Queue with a provider.
+#[derive(Debug, Clone)]
+pub struct Provided<'a> {
+    pub kind: DataKind,
+    pub id: &'a ObjectId,
+    pub provider: &'a ProviderRecord,
+    /// Its buckets or topics with their ids.
+    pub parts: Vec<(&'a Name, u64)>,
 }
 
 /// The Raft group that holds the data of Stores and Queues.
@@ -65,6 +92,19 @@ pub struct StorageGroup {
     pub founder: NodeId,
     /// Until then it holds no data, and another generation may replace it.
     pub is_established: bool,
+}
+
+impl ProviderRecord {
+    /// As a manifest contains it.
+    pub fn spec(&self) -> Provider {
+        Provider { url: self.url.clone(), secret: self.secret.clone() }
+    }
+}
+
+impl Provided<'_> {
+    pub fn secret(&self) -> ObjectId {
+        ObjectId { namespace: self.id.namespace.clone(), name: self.provider.secret.clone() }
+    }
 }
 
 impl BucketRecord {
@@ -79,26 +119,54 @@ impl BucketRecord {
 }
 
 impl StoreRecord {
+    pub fn provided(&self) -> Option<Provided<'_>> {
+        let provider = self.provider.as_ref()?;
+        Some(Provided {
+            kind: DataKind::Store,
+            id: &self.id,
+            provider,
+            parts: self.buckets.iter().map(|(name, one)| (name, one.id)).collect(),
+        })
+    }
+
     /// The buckets as a manifest contains them.
     pub fn spec(&self) -> StoreSpec {
         let bucket = |BucketLimits { ttl_ms, max_bytes }| Bucket { ttl: ttl_ms.map(Millis), max_bytes: Bytes(max_bytes) };
-        StoreSpec { buckets: self.buckets.iter().map(|(name, record)| (name.clone(), bucket(record.limits))).collect() }
+        StoreSpec {
+            buckets: self.buckets.iter().map(|(name, record)| (name.clone(), bucket(record.limits))).collect(),
+            provider: self.provider.as_ref().map(ProviderRecord::spec),
+        }
     }
 
-    pub(crate) fn booked(&self) -> impl Iterator<Item = u64> {
-        self.buckets.values().map(|bucket| bucket.limits.max_bytes)
+    /// The memory that each part takes on the servers.
+    pub fn booked(&self) -> impl Iterator<Item = u64> {
+        self.buckets.values().map(|bucket| if self.provider.is_some() { 0 } else { bucket.limits.max_bytes })
     }
 }
 
 impl QueueRecord {
+    pub fn provided(&self) -> Option<Provided<'_>> {
+        let provider = self.provider.as_ref()?;
+        Some(Provided {
+            kind: DataKind::Queue,
+            id: &self.id,
+            provider,
+            parts: self.topics.iter().map(|(name, one)| (name, one.id)).collect(),
+        })
+    }
+
     /// The topics as a manifest contains them.
     pub fn spec(&self) -> QueueSpec {
         let topic = |TopicLimits { retention_ms, max_bytes }| Topic { retention: retention_ms.map(Millis), max_bytes: Bytes(max_bytes) };
-        QueueSpec { topics: self.topics.iter().map(|(name, record)| (name.clone(), topic(record.limits))).collect() }
+        QueueSpec {
+            topics: self.topics.iter().map(|(name, record)| (name.clone(), topic(record.limits))).collect(),
+            provider: self.provider.as_ref().map(ProviderRecord::spec),
+        }
     }
 
-    pub(crate) fn booked(&self) -> impl Iterator<Item = u64> {
-        self.topics.values().map(|topic| topic.limits.max_bytes)
+    /// The memory that each part takes on the servers.
+    pub fn booked(&self) -> impl Iterator<Item = u64> {
+        self.topics.values().map(|topic| if self.provider.is_some() { 0 } else { topic.limits.max_bytes })
     }
 }
 

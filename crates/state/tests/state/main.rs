@@ -11,6 +11,7 @@ mod jobs;
 mod log_replay;
 mod nodes;
 mod objects;
+mod providers;
 mod random_commands;
 mod recovery;
 mod revision_identity;

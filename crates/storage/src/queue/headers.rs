@@ -71,13 +71,13 @@ impl Message {
     }
 
     /// Whether the message, now in `topic`, has gone from there to the dead-letter topic `target` before.
-    pub(super) fn has_gone(&self, topic: u64, target: u64) -> bool {
+    pub fn has_gone(&self, topic: u64, target: u64) -> bool {
         let topics: Vec<u64> = self.trail().into_iter().map(|(topic, _)| topic).chain([topic]).collect();
         topics.windows(2).any(|hop| hop == [topic, target])
     }
 
     /// Records that it failed in `topic`.
-    pub(super) fn extend_trail(&mut self, topic: u64, arrival: Arrival) {
+    pub fn extend_trail(&mut self, topic: u64, arrival: Arrival) {
         let mut trail = self.trail();
         trail.push((topic, arrival));
         self.set_trail(&trail);
@@ -85,7 +85,7 @@ impl Message {
     }
 
     /// Undoes the last step of the trail, for a dead letter that goes back to `topic`.
-    pub(super) fn return_to(&mut self, topic: u64) {
+    pub fn return_to(&mut self, topic: u64) {
         let mut trail = self.trail();
         let arrival = trail.pop_if(|(last, _)| *last == topic).map(|(_, arrival)| arrival.to_string());
         self.set_trail(&trail);

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     crashes::{Admission, Crashes, Subscription},
-    message::Delivery,
+    message::{Delivery, Message},
 };
 use crate::{
     limits::{ANSWER_BYTES, LEASE_MS, LEASED_MAX, WRITES_MAX},
@@ -52,9 +52,8 @@ fn is_valid(renewed_at: Timestamp, now: Timestamp) -> bool {
 
 impl Leases {
     /// Renews the leases of `pull`, and leases messages to it that are due and that no other worker has.
-    pub fn take(&mut self, storage: &Storage, (topic, consumer): (u64, &str), pull: &Pull, now: Timestamp) -> Vec<Delivery> {
-        let leases = self.by_subscription.entry((topic, consumer.to_owned())).or_default();
-        lease(leases, storage, (topic, consumer), pull, None, now)
+    pub fn take(&mut self, storage: &Storage, subscription: (u64, &str), pull: &Pull, now: Timestamp) -> Vec<Delivery> {
+        self.take_stored(None, storage, subscription, pull, now).0
     }
 
     /// Notes that `process` is the worker of its node. The messages of an earlier one are free at once, and count a crash.
@@ -73,26 +72,69 @@ impl Leases {
         pull: &Pull,
         now: Timestamp,
     ) -> (Vec<Delivery>, BTreeMap<u64, u32>) {
+        self.take_stored(Some(process), storage, (topic, consumer), pull, now)
+    }
+
+    fn take_stored(
+        &mut self,
+        process: Option<WorkerProcess>,
+        storage: &Storage,
+        (topic, consumer): (u64, &str),
+        pull: &Pull,
+        now: Timestamp,
+    ) -> (Vec<Delivery>, BTreeMap<u64, u32>) {
+        let stored = storage.topics.get(&topic);
+        let due = stored.into_iter().flat_map(|topic| topic.due(consumer, now));
+        let bytes = |id| stored.and_then(|topic| topic.messages.get(&id)).map_or(0, Message::bytes);
+        let (ids, crashes) = self.take_among(process, (due, bytes), (topic, consumer), pull, now);
+        (ids.into_iter().filter_map(|id| stored?.delivery(consumer, id)).collect(), crashes)
+    }
+
+    /// As [`Self::take_for`], wherever the messages are kept: `due` are their ids in the order of delivery, with a function for the bytes of each.
+    pub fn take_among(
+        &mut self,
+        process: Option<WorkerProcess>,
+        due: (impl Iterator<Item = u64>, impl Fn(u64) -> u64),
+        (topic, consumer): (u64, &str),
+        pull: &Pull,
+        now: Timestamp,
+    ) -> (Vec<u64>, BTreeMap<u64, u32>) {
+        let subscription = (topic, consumer.to_owned());
+        let Some(process) = process else {
+            return (lease(self.by_subscription.entry(subscription).or_default(), due, pull, None, now), BTreeMap::new());
+        };
         // A pull may still wait when its process has ended.
         if !self.crashes.is_current(process.node, process.id) {
             return Default::default();
         }
-        let subscription = (topic, consumer.to_owned());
         let holder = (process.node, pull.puller);
         self.crashes.hold(holder, &subscription, &pull.holding, now);
         let admission = self.crashes.admission(process.node, &subscription, |at| is_valid(at, now));
         let leases = self.by_subscription.entry(subscription.clone()).or_default();
-        let deliveries = lease(leases, storage, (topic, consumer), pull, Some(admission), now);
-        if !deliveries.is_empty() {
+        let ids = lease(leases, due, pull, Some(admission), now);
+        if !ids.is_empty() {
             self.crashes.hold(holder, &subscription, &leases[&pull.puller].ids, now);
         }
-        let crashes = self.crashes.of(&subscription, deliveries.iter().map(|delivery| delivery.id));
-        (deliveries, crashes)
+        let crashes = self.crashes.of(&subscription, ids.iter().copied());
+        (ids, crashes)
+    }
+
+    /// The messages that workers have, apart from those of `puller`.
+    pub fn leased(&self, (topic, consumer): (u64, &str), puller: Option<[u8; 16]>, now: Timestamp) -> BTreeSet<u64> {
+        let leases = self.by_subscription.get(&(topic, consumer.to_owned())).into_iter().flatten();
+        let others = leases.filter(|(holder, lease)| Some(**holder) != puller && is_valid(lease.renewed_at, now));
+        others.flat_map(|(_, lease)| lease.ids.iter().copied()).collect()
     }
 
     /// Whether a pull from `node` would get a message.
     pub fn has_free(&self, node: u64, storage: &Storage, (topic, consumer): (u64, &str), now: Timestamp) -> bool {
-        let mut due = storage.topics.get(&topic).into_iter().flat_map(|topic| topic.due(consumer, now)).peekable();
+        let due = storage.topics.get(&topic).into_iter().flat_map(|topic| topic.due(consumer, now));
+        self.has_free_among(node, due, (topic, consumer), now)
+    }
+
+    /// Whether a pull from `node` would get one of the messages `due`.
+    pub fn has_free_among(&self, node: u64, due: impl Iterator<Item = u64>, (topic, consumer): (u64, &str), now: Timestamp) -> bool {
+        let mut due = due.peekable();
         if due.peek().is_none() {
             return false;
         }
@@ -119,30 +161,25 @@ impl Storage {
 
 fn lease(
     leases: &mut HashMap<[u8; 16], Lease>,
-    storage: &Storage,
-    (topic, consumer): (u64, &str),
+    (due, bytes_of): (impl Iterator<Item = u64>, impl Fn(u64) -> u64),
     pull: &Pull,
     mut admission: Option<Admission<'_>>,
     now: Timestamp,
-) -> Vec<Delivery> {
+) -> Vec<u64> {
     leases.retain(|puller, lease| *puller != pull.puller && is_valid(lease.renewed_at, now));
     let most = (pull.free as usize).min(WRITES_MAX).min(LEASED_MAX.saturating_sub(pull.holding.len()));
     let is_free = |id: &u64| !pull.holding.contains(id) && leases.values().all(|lease| !lease.ids.contains(id));
-    let topic = storage.topics.get(&topic);
-    let mut deliveries = Vec::new();
+    let mut taken = Vec::new();
     let mut bytes = 0;
-    for id in topic.into_iter().flat_map(|topic| topic.due(consumer, now)).filter(is_free) {
-        if deliveries.len() >= most || bytes >= ANSWER_BYTES as u64 || admission.as_ref().is_some_and(|admission| !admission.is_open()) {
+    for id in due.filter(is_free) {
+        if taken.len() >= most || bytes >= ANSWER_BYTES as u64 || admission.as_ref().is_some_and(|admission| !admission.is_open()) {
             break;
         }
-        if admission.as_mut().is_none_or(|admission| admission.admit(id))
-            && let Some(delivery) = topic.and_then(|topic| topic.delivery(consumer, id))
-        {
-            bytes += delivery.message.bytes();
-            deliveries.push(delivery);
+        if admission.as_mut().is_none_or(|admission| admission.admit(id)) {
+            bytes += bytes_of(id);
+            taken.push(id);
         }
     }
-    let ids = pull.holding.iter().copied().chain(deliveries.iter().map(|delivery| delivery.id)).collect();
-    leases.insert(pull.puller, Lease { ids, renewed_at: now });
-    deliveries
+    leases.insert(pull.puller, Lease { ids: pull.holding.iter().chain(&taken).copied().collect(), renewed_at: now });
+    taken
 }

@@ -13,7 +13,7 @@ const FIGURES: [(&str, usize); 7] =
     [("begin", 2), ("idle", 12), ("writes", 2), ("transfer", 20), ("failover", 40), ("group", 10), ("lost", 10)];
 
 /// The same for Stores.
-const STORE_FIGURES: [(&str, usize); 4] = [("store", 2), ("store-apply", 2), ("store-kill", 4), ("queue", 2)];
+const STORE_FIGURES: [(&str, usize); 5] = [("store", 2), ("store-apply", 2), ("store-kill", 4), ("queue", 2), ("store-postgres", 2)];
 
 /// Measures the figures of Stores.
 pub fn measure_stores(bench: &Bench, rounds: usize) -> Result<Vec<Section>> {

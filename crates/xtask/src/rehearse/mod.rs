@@ -24,7 +24,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::{docker_registry, guests, pebble, process};
+use crate::{docker_registry, guests, pebble, postgres, process};
 use network::Network;
 use options::Options;
 use scenes::{Play, Scene};
@@ -42,6 +42,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let plays = |name: &str| scenes.iter().any(|scene| scene.name == name);
     ensure!(!plays(scenes::CERTIFICATES) || pebble::is_installed(), "the scene `{}` {}", scenes::CERTIFICATES, pebble::NEEDS);
     ensure!(!plays(scenes::REGISTRY) || docker_registry::is_installed(), "the scene `{}` {}", scenes::REGISTRY, docker_registry::NEEDS);
+    ensure!(!plays(scenes::POSTGRESQL) || postgres::programs().is_some(), "the scene `{}` {}", scenes::POSTGRESQL, postgres::NEEDS);
     let chat = if plays(scenes::WEBSOCKETS) { guests::build_named(root, &["chat"])?.pop() } else { None };
     let task = if plays(scenes::JOB) { guests::build_named(root, &["task"])?.pop() } else { None };
     let component = guests::build_language(root, "shop")?;
@@ -94,7 +95,6 @@ fn play_all(stage: &mut Stage, scenes: &[&Scene]) -> Vec<Row> {
     let mut can_go_on = true;
     for scene in scenes {
         let row = match scene.play {
-            Play::Open(lack) => Row::open(scene.name, lack),
             _ if !can_go_on => Row::skipped(scene.name),
             Play::Setup(script) | Play::Script(script) => {
                 println!("{}: {}", scene.name, scene.story);

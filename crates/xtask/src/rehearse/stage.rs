@@ -145,7 +145,7 @@ impl Stage {
             for server in &self.servers {
                 ensure!(nodes.iter().any(|node| node["name"] == server.name && node["state"] == "ready"), "{} is not ready", server.name);
             }
-            for store in self.laptop.list("get stores")? {
+            for store in self.laptop.list("get stores")?.iter().filter(|store| store["spec"]["provider"].is_null()) {
                 let voters = &store["status"]["storage"]["voters"];
                 ensure!(
                     self.servers.iter().all(|server| voters.as_array().is_some_and(|all| all.contains(&server.name.into()))),

@@ -30,8 +30,6 @@ pub struct Observations {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     Ok,
-    /// Nothing failed but what needs a capability that Shoal lacks.
-    Open,
     Failed,
     /// An earlier scene left no cluster to play it on.
     Skipped,
@@ -41,7 +39,6 @@ impl Outcome {
     fn word(self) -> &'static str {
         match self {
             Self::Ok => "ok",
-            Self::Open => "open",
             Self::Failed => "FAILED",
             Self::Skipped => "skipped",
         }
@@ -59,10 +56,6 @@ pub struct Row {
 }
 
 impl Row {
-    pub fn open(name: &'static str, lack: &str) -> Self {
-        Self { name, outcome: Outcome::Open, figures: None, remarks: vec![(Outcome::Open, format!("needs {lack}"))] }
-    }
-
     pub fn skipped(name: &'static str) -> Self {
         Self { name, outcome: Outcome::Skipped, figures: None, remarks: Vec::new() }
     }
@@ -119,7 +112,7 @@ pub fn table(rows: &[Row]) -> String {
         let line = format!("{:width$}  {:7}  {}", row.name, row.outcome.word(), cells.collect::<Vec<_>>().join("  "));
         let _ = writeln!(text, "{}", line.trim_end());
     }
-    for (kind, title) in [(Outcome::Ok, "Notes"), (Outcome::Open, "Open"), (Outcome::Failed, "Failed")] {
+    for (kind, title) in [(Outcome::Ok, "Notes"), (Outcome::Failed, "Failed")] {
         let remarks = rows.iter().flat_map(|row| row.remarks.iter().map(move |remark| (row.name, remark)));
         let lines: Vec<_> =
             remarks.filter(|(_, remark)| remark.0 == kind).map(|(name, remark)| format!("  {name:width$}  {}", remark.1)).collect();
@@ -128,8 +121,8 @@ pub fn table(rows: &[Row]) -> String {
         }
     }
     let count = |outcome| rows.iter().filter(|row| row.outcome == outcome).count();
-    let [ok, open, failed, skipped] = [Outcome::Ok, Outcome::Open, Outcome::Failed, Outcome::Skipped].map(count);
-    format!("{text}\n{ok} ok, {open} open, {failed} failed, {skipped} skipped")
+    let [ok, failed, skipped] = [Outcome::Ok, Outcome::Failed, Outcome::Skipped].map(count);
+    format!("{text}\n{ok} ok, {failed} failed, {skipped} skipped")
 }
 
 #[cfg(test)]
@@ -188,26 +181,21 @@ mod tests {
                 seen.findings.insert((Finding::LostWrite, "order-7".to_owned()));
             }),
             Row::skipped("restore"),
-            Row::open("cron", "schedules"),
         ];
         expect![[r#"
             SCENE         RESULT   SECONDS   GETS  FAILED  WRITES  FAILED  LOST  DOUBLED  WRONG WHY
             peak          ok            12    900       0      80       0     0        0          0
             lost-machine  FAILED        12    900       2      80       0     1        0          0
             restore       skipped
-            cron          open
 
             Notes:
               peak          2 to 5 instances
-
-            Open:
-              cron          needs schedules
 
             Failed:
               lost-machine  failed GETs of small apps: 2 with 503 E0503
               lost-machine  acknowledged writes that are not in the Store: 1, such as order-7
 
-            1 ok, 1 open, 1 failed, 1 skipped"#]]
+            1 ok, 1 failed, 1 skipped"#]]
         .assert_eq(&table(&rows));
     }
 }

@@ -11,7 +11,7 @@ use super::offence::Offence;
 const LAYERS: [(&str, &[&str]); 7] = [
     ("domain", &["model", "atomic_file", "site"]),
     ("foundation", &["state", "storage", "inspect", "certificates", "transport", "procfs", "outbound"]),
-    ("engines", &["scheduler", "consensus", "runtime", "gateway", "api", "registry"]),
+    ("engines", &["scheduler", "consensus", "runtime", "gateway", "api", "registry", "providers"]),
     ("control", &["bootstrap", "control", "logs"]),
     ("services", &["server", "worker", "cli"]),
     ("node", &["supervisor"]),
@@ -22,7 +22,7 @@ const LAYERS: [(&str, &[&str]); 7] = [
 const TOOL: &str = "xtask";
 
 /// A library and the only crates that may name it. A name that ends in `*` covers every library that starts so.
-const OWNERS: [(&str, &[&str]); 17] = [
+const OWNERS: [(&str, &[&str]); 18] = [
     ("wasmtime*", &["runtime"]),
     ("openraft", &["consensus"]),
     ("openraft-rt-sim", &["simulation"]),
@@ -31,7 +31,8 @@ const OWNERS: [(&str, &[&str]); 17] = [
     ("bincode", &["consensus", "state", "storage"]),
     ("wasmparser", &["inspect"]),
     ("axum", &["server", "worker"]),
-    ("rustls*", &["certificates", "transport", "gateway", "runtime", "outbound"]),
+    ("rustls*", &["certificates", "transport", "gateway", "runtime", "outbound", "providers"]),
+    ("tokio-postgres*", &["providers"]),
     ("instant-acme", &["server"]),
     ("reqwest", &["registry"]),
     ("jsonwebtoken", &["gateway"]),

@@ -1,38 +1,23 @@
 //! Ordinary client libraries reach real database servers through `tcp` rules. A test is skipped aloud where its server is not installed.
 
-use std::{
-    fs,
-    os::unix::process::CommandExt,
-    path::PathBuf,
-    process::{Child, Command, Stdio},
+use std::process::{Child, Command, Stdio};
+
+use cluster_tests::{
+    eventually, free_address,
+    node::Node,
+    postgres::{PASSWORD, Postgres, find_program},
+    raw,
+    store::app,
 };
-
-use cluster_tests::{eventually, free_address, node::Node, raw, store::app};
-use rustix::process::{Pid, Signal, geteuid, kill_process};
-
-/// PostgreSQL refuses to run as root.
-const NOBODY: u32 = 65_534;
+use rustix::process::{Pid, Signal, kill_process};
 
 struct Server(Child);
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // The signal on which both servers end with their children at once.
         let _ = kill_process(Pid::from_child(&self.0), Signal::INT);
         let _ = self.0.wait();
     }
-}
-
-/// Looks in `PATH`, and where Debian keeps the programs of PostgreSQL.
-fn find_program(name: &str, package: &str) -> Option<PathBuf> {
-    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten().map(|version| version.path().join("bin"));
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = versions.chain(std::env::split_paths(&path)).map(|directory| directory.join(name)).find(|program| program.is_file());
-    if found.is_none() {
-        // Past the test harness, which hides the output of passing tests.
-        test_support::skip(format!("there is no {name}; on Debian: apt-get install {package}"));
-    }
-    found
 }
 
 /// Without a rule the guest is denied and the log has the line; with it, the database counts two visits.
@@ -57,24 +42,9 @@ fn port(address: &str) -> &str {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sqlx_reaches_postgresql() {
-    let Some(initdb) = find_program("initdb", "postgresql") else { return };
-    let directory = tempfile::tempdir().expect("a directory");
-    let command = |program: PathBuf| {
-        let mut command = Command::new(program);
-        if geteuid().is_root() {
-            std::os::unix::fs::chown(directory.path(), Some(NOBODY), Some(NOBODY)).expect("root may give a directory away");
-            command.uid(NOBODY).gid(NOBODY);
-        }
-        command.current_dir(directory.path()).args(["-D", "data"]).stdout(Stdio::null()).stderr(Stdio::null());
-        command
-    };
-    fs::write(directory.path().join("password"), "secret").expect("written");
-    let flags = ["--no-sync", "--username=postgres", "--auth=scram-sha-256", "--pwfile=password"];
-    assert!(command(initdb.clone()).args(flags).status().expect("initdb runs").success());
-    let address = free_address();
-    let mut postgres = command(initdb.with_file_name("postgres"));
-    let _server = Server(postgres.args(["-F", "-h", "127.0.0.1", "-p", port(&address), "-k", ""]).spawn().expect("postgres runs"));
-    check_visits("/postgres", "DATABASE_URL", &format!("postgres://postgres:secret@{address}/postgres"), &address).await;
+    let Some(postgres) = Postgres::start().await else { return };
+    let address = &postgres.address;
+    check_visits("/postgres", "DATABASE_URL", &format!("postgres://postgres:{PASSWORD}@{address}/postgres?sslmode=disable"), address).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,6 +8,8 @@ use cluster_tests::{
     cluster::Cluster,
     eventually, guest,
     node::Node,
+    on_both_backends,
+    postgres::Backend,
     raw::{self, Answer},
     store,
 };
@@ -15,11 +17,13 @@ use http::Request;
 use http_body_util::Full;
 use serde_json::{Value, json};
 
+on_both_backends!(repeated_and_late_reports_count_once);
+
 const HOST: &str = "drones.localhost";
 
-#[tokio::test(flavor = "multi_thread")]
-async fn repeated_and_late_reports_count_once() {
-    let node = start().await;
+async fn repeated_and_late_reports_count_once(backend: &mut Backend) {
+    let node = backend.node().await;
+    apply_in(&node, backend);
     // `notes` forwards to its link, so it publishes past the API's checks and without an idempotency key.
     node.apply(&store::app("notes", "links: {queue: {notes: {to: telemetry, topics: [positions, dead]}}}")).expect(0);
     let publish = async |body: String| {
@@ -185,6 +189,24 @@ fn apply(node: &Node) {
     // Panics with the command that builds the guests.
     guest("drones_web");
     node.shoal(&["apply", "-f", directory().join("app.yaml").to_str().expect("the path is text")]).expect(0);
+}
+
+/// The manifest of the sample, with one more line for its Store and its Queue if they are in a database.
+fn apply_in(node: &Node, backend: &Backend) {
+    let Some(postgres) = &backend.0 else { return apply(node) };
+    guest("drones_web");
+    let manifest = std::fs::read_to_string(directory().join("app.yaml")).expect("the manifest of the sample");
+    let manifest = manifest
+        .replace(" ../target/", &format!(" {}/../target/", directory().display()))
+        .replace(" ./", &format!(" {}/", directory().display()));
+    let line = postgres.provider();
+    node.apply(
+        &manifest.replace("\n  buckets:", &format!("\n  {line}\n  buckets:")).replace("\n  topics:", &format!("\n  {line}\n  topics:")),
+    )
+    .expect(0);
+    assert!(
+        ["store/fleet", "queue/telemetry"].iter().all(|object| node.shoal(&["describe", object]).expect(0).out.contains(&postgres.url()))
+    );
 }
 
 fn report(id: &str, seq: u64) -> Value {

@@ -23,6 +23,8 @@ mod moved_routes;
 mod observability;
 mod placement;
 mod policies;
+mod provider_model;
+mod providers;
 mod proxies;
 mod queues;
 mod release_commands;

@@ -4,19 +4,29 @@ use cluster_tests::{
     cluster::Cluster,
     eventually, guest,
     node::Node,
+    on_both_backends,
+    postgres::Backend,
     queue::{self, MESSAGES, QUEUE, orders, until_messages},
     raw,
-    store::STORE,
+    store::{STORE, until_metric},
 };
 use serde_json::{Value, json};
+
+on_both_backends!(
+    a_message_is_delivered_retried_and_dead_lettered,
+    lag_scales_a_consumer_from_zero_and_back,
+    messages_wait_for_a_consumer_and_are_deleted_only_on_request,
+    commands_say_beforehand_how_many_messages_they_delete_or_repeat,
+    a_message_keeps_its_identity_and_ends_in_a_ring
+);
 
 async fn until_logged(node: &Node, text: &str) {
     eventually(text, || async { node.shoal(&["logs", "orders"]).out.contains(text).then_some(()) }).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_message_is_delivered_retried_and_dead_lettered() {
+async fn a_message_is_delivered_retried_and_dead_lettered(backend: &mut Backend) {
     let cluster = Cluster::start(1, 1).await;
+    backend.serve(&cluster.nodes[0]);
     let [server, worker] = &cluster.nodes[..] else { panic!("two nodes") };
     let applied = server.apply(&orders("{replicas: 2}", "retries: 1")).expect(0);
     assert!(applied.err.contains("queue/shop created") && applied.err.contains("consume the topic shop/orders"), "{applied:?}");
@@ -56,8 +66,7 @@ async fn a_message_is_delivered_retried_and_dead_lettered() {
     assert!(why.contains("consumes shop/orders: lag 0, 1 delayed") && why.ends_with("shop/dead holds 2 messages\n"), "{why}");
     let mistyped = server.apply(&orders("{replicas: 2}", "").replace("from: shop", "from: shpo"));
     assert!(mistyped.code != 0 && mistyped.err.contains("did you mean `shop`? Otherwise add the document"), "{mistyped:?}");
-    let metrics = raw::get(&server.metrics, "localhost", "/metrics").await.expect("metrics").body;
-    assert!(metrics.contains("shoal_queue_messages{namespace=\"default\",queue=\"shop\",topic=\"dead\"} 2\n"), "{metrics}");
+    until_metric(server, "shoal_queue_messages{namespace=\"default\",queue=\"shop\",topic=\"dead\"} 2").await;
 
     let retried = server.shoal(&["queue", "retry", "shop/dead"]).expect(0);
     assert_eq!(retried.out, "shop/dead: 2 messages given back\n");
@@ -71,9 +80,8 @@ async fn a_message_is_delivered_retried_and_dead_lettered() {
     assert!(server.shoal(&["queue", "retry", "shop/orders", "5"]).expect(1).err.contains("only a dead letter"));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn lag_scales_a_consumer_from_zero_and_back() {
-    let node = Node::start().await;
+async fn lag_scales_a_consumer_from_zero_and_back(backend: &mut Backend) {
+    let node = backend.node().await;
     node.apply(&orders("{min: 0, max: 4, stabilize: {down: 1s}}", "maxInFlight: 2")).expect(0);
     let events = || node.shoal(&["get", "events"]).expect(0).out;
     eventually("an idle consumer", || async { events().contains("no requests for").then_some(()) }).await;
@@ -90,9 +98,8 @@ async fn lag_scales_a_consumer_from_zero_and_back() {
     eventually("an idle consumer again", || async { (events().matches("no requests for").count() > 1).then_some(()) }).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn messages_wait_for_a_consumer_and_are_deleted_only_on_request() {
-    let node = Node::start().await;
+async fn messages_wait_for_a_consumer_and_are_deleted_only_on_request(backend: &mut Backend) {
+    let node = backend.node().await;
     let app = orders("{replicas: 1}", "");
     assert!(node.apply(&app.replace(QUEUE, "")).expect(6).err.contains("kind: Queue"));
     node.apply(&QUEUE.replace("dead: {}", "dead: {maxBytes: 4Ki}, short: {retention: 100ms}")).expect(0);
@@ -138,9 +145,8 @@ async fn until_lags(node: &Node, expected: &[(&str, u64)]) -> Value {
     eventually("the lag of the consumers", || async { queue::topic(node, "orders").filter(|topic| topic["consumers"] == expected) }).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn commands_say_beforehand_how_many_messages_they_delete_or_repeat() {
-    let node = Node::start().await;
+async fn commands_say_beforehand_how_many_messages_they_delete_or_repeat(backend: &mut Backend) {
+    let node = backend.node().await;
     let run = |words: &[&str], manifest: &str| {
         let path = node.write("shop.yaml", manifest);
         node.shoal(&[words, &["-q", "-f", path.to_str().expect("a temporary path is text")]].concat()).err
@@ -179,9 +185,8 @@ async fn commands_say_beforehand_how_many_messages_they_delete_or_repeat() {
     assert_eq!(until_messages(&node, "orders", 0).await["totals"]["dropped"], 4);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_message_keeps_its_identity_and_ends_in_a_ring() {
-    let node = Node::start().await;
+async fn a_message_keeps_its_identity_and_ends_in_a_ring(backend: &mut Backend) {
+    let node = backend.node().await;
     let back = format!(
         "    back: {{source: {}, triggers: {{messages: {{from: shop, topic: dead, deadLetter: orders}}}}}}\n",
         guest("orders").display()

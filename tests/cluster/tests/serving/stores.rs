@@ -4,13 +4,21 @@ use cluster_tests::{
     cluster::Cluster,
     eventually,
     node::Node,
+    on_both_backends,
+    postgres::Backend,
     raw,
     store::{self, STORE, app, notes},
 };
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_write_through_one_node_is_read_and_watched_through_another() {
+on_both_backends!(
+    a_write_through_one_node_is_read_and_watched_through_another,
+    components_of_wasi_and_spin_share_a_bucket,
+    data_is_deleted_only_on_request
+);
+
+async fn a_write_through_one_node_is_read_and_watched_through_another(backend: &mut Backend) {
     let cluster = Cluster::start(1, 1).await;
+    backend.serve(&cluster.nodes[0]);
     let [server, worker] = &cluster.nodes[..] else { panic!("two nodes") };
     let applied = server.apply(&notes()).expect(0);
     assert!(applied.err.contains("store/data created") && applied.err.contains("write the bucket data/notes"), "{applied:?}");
@@ -44,8 +52,7 @@ async fn a_write_through_one_node_is_read_and_watched_through_another() {
     assert!(large.status == 413 && large.body.contains("at most 1048576 bytes"), "{large:?}");
     assert_eq!(call(worker, "PUT", "/large", &[], &"x".repeat(1 << 20)).await.status, 201);
     assert_eq!(call(server, "GET", "/large", &[], "").await.body.len(), 1 << 20);
-    let metrics = raw::get(&server.metrics, "localhost", "/metrics").await.expect("metrics").body;
-    assert!(metrics.contains("shoal_store_keys{namespace=\"default\",store=\"data\",bucket=\"notes\"} 2\n"), "{metrics}");
+    store::until_metric(server, "shoal_store_keys{namespace=\"default\",store=\"data\",bucket=\"notes\"} 2").await;
 
     server.apply(&notes().replace("access: write", "access: read")).expect(0);
     let denied = call(server, "DELETE", "/large", &[], "").await;
@@ -53,9 +60,8 @@ async fn a_write_through_one_node_is_read_and_watched_through_another() {
     assert!(server.apply(&notes()).expect(7).err.contains("E0211"));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn components_of_wasi_and_spin_share_a_bucket() {
-    let node = Node::start().await;
+async fn components_of_wasi_and_spin_share_a_bucket(backend: &mut Backend) {
+    let node = backend.node().await;
     let fields = "config: {greeting: hi}, links: {store: {default: {to: data, bucket: notes, access: write}}}";
     node.apply(&[STORE, &app("keyvalue", fields), &app("keyvalue-p3", fields)].join("---\n")).expect(0);
     let get = async |name: &str, path| raw::get(&node.http, &format!("{name}.localhost"), path).await.expect("an answer").body;
@@ -73,9 +79,8 @@ async fn components_of_wasi_and_spin_share_a_bucket() {
     assert!(unlinked.err.contains("E0204") && unlinked.err.contains("has no link to a bucket"), "{unlinked:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn data_is_deleted_only_on_request() {
-    let node = Node::start().await;
+async fn data_is_deleted_only_on_request(backend: &mut Backend) {
+    let node = backend.node().await;
     let refused = |output: cluster_tests::node::CommandOutput, code, text: &str| {
         let output = output.expect(code);
         assert!(output.err.contains(text), "{output:?}");
@@ -87,7 +92,13 @@ async fn data_is_deleted_only_on_request() {
     refused(node.shoal(&["store", "set", "data/small", "b", &"x".repeat(4_000)]), 1, "E0432");
     refused(node.shoal(&["store", "get", "data/small", "b"]), 6, "the key `b` does not exist");
     refused(node.shoal(&["store", "get", "data/other", "a"]), 6, "the bucket `data/other` does not exist");
-    refused(node.apply(&STORE.replace("name: data", "name: more").replace("{}", "{maxBytes: 1Gi}")), 1, "E0405");
+    let large = node.apply(&STORE.replace("name: data", "name: more").replace("{}", "{maxBytes: 1Gi}"));
+    // Only the memory of the servers is booked.
+    if backend.0.is_some() {
+        drop(large.expect(0))
+    } else {
+        refused(large, 1, "E0405")
+    }
     assert_eq!(node.shoal(&["store", "ls", "data/small", "-o", "name"]).expect(0).out, "a\n");
 
     refused(node.apply(STORE), 7, "shoal store rm data/small --all");

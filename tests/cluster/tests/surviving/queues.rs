@@ -1,4 +1,4 @@
-//! No accepted message is lost while leaders and machines are killed.
+//! No accepted message is lost while leaders, machines and databases are killed.
 
 use std::{
     collections::BTreeSet,
@@ -10,11 +10,14 @@ use std::{
 
 use cluster_tests::{
     cluster::Cluster,
-    eventually, node,
+    eventually, node, on_both_backends,
+    postgres::Backend,
     queue::{self, orders},
     store,
 };
 use tokio::task::JoinSet;
+
+on_both_backends!(every_accepted_message_is_handled_while_leaders_and_a_machine_are_killed);
 
 #[derive(Default)]
 struct Ledger {
@@ -35,9 +38,9 @@ async fn publish(ledger: Arc<Ledger>, address: String, client: usize) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn every_accepted_message_is_handled_while_leaders_and_a_machine_are_killed() {
+async fn every_accepted_message_is_handled_while_leaders_and_a_machine_are_killed(backend: &mut Backend) {
     let mut cluster = Cluster::with_fast_elections(3).await;
+    backend.serve(&cluster.nodes[0]);
     cluster.nodes[0].apply(&orders("{replicas: 3}", "retries: 20")).expect(0);
     let ledger = Arc::new(Ledger::default());
     let mut clients = JoinSet::new();
@@ -50,7 +53,9 @@ async fn every_accepted_message_is_handled_while_leaders_and_a_machine_are_kille
     };
     for _ in 0..3 {
         more_messages().await;
-        let leader = &cluster.nodes[store::until_voters(&cluster, 3).await];
+        backend.crash().await;
+        more_messages().await;
+        let leader = &cluster.nodes[store::until_leader(&cluster).await];
         node::kill(eventually("a control plane", || async { leader.child("control-plane") }).await);
     }
     cluster.until_all_answer().await;

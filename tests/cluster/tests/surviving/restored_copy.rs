@@ -10,6 +10,7 @@ use cluster_tests::{
     cluster::Cluster,
     eventually,
     node::{self, CommandOutput, Node},
+    postgres::{Backend, Postgres},
     queue::QUEUE,
     raw, store,
 };
@@ -87,6 +88,42 @@ async fn drill_reaches_neither_the_saved_cluster_nor_its_services() {
     let get = async || raw::get(&copy.http, "caller.localhost", &call).await.ok();
     eventually("a denied call", || async { get().await.filter(|answer| answer.body.contains("HttpRequestDenied")) }).await;
     assert!(copy.shoal(&["why", "caller"]).out.contains("restore drill"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_serves_one_cluster_and_never_a_drill() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let backend = Backend(Some(postgres));
+    let live = backend.node().await;
+    live.apply(&format!("{QUEUE}---\n{}", store::STORE)).expect(0);
+    let set = |node: &Node, value| node.shoal(&["store", "set", "data/notes", "a", value]);
+    let get = |node: &Node| node.shoal(&["store", "get", "data/notes", "a"]);
+    let publish = |node: &Node| node.shoal(&["queue", "publish", "shop/orders", "an order"]);
+    let refused = |node: &Node, text: &str| {
+        for output in [set(node, "refused"), get(node), publish(node), node.shoal(&["queue", "peek", "shop/orders"])] {
+            assert!(output.code != 0 && output.err.contains(text), "{output:?}");
+        }
+    };
+    set(&live, "saved").expect(0);
+    publish(&live).expect(0);
+    let [(drill, _), (copy, restored)] = [&["--drill"][..], &[]].map(|flags| copy_of(&live, flags));
+    assert!(restored.err.contains("with a provider (2) is not in the file") && restored.err.contains("shoal store adopt"), "{restored:?}");
+    set(&live, "after the snapshot").expect(0);
+
+    let drill = Node::start_in(drill, &["--name", "drill"]).await;
+    refused(&drill, "a restore drill does not reach the database");
+    assert!(drill.shoal(&["store", "adopt", "--yes"]).err.contains("E0441"));
+    drill.shoal(&["delete", "queue", "shop", "--with-data", "--yes"]).expect(0);
+
+    let copy = Node::start_in(copy, &["--name", "copy"]).await;
+    refused(&copy, "E0442");
+    assert!(copy.shoal(&["store", "ls"]).expect(0).out.contains("other owner"));
+    assert!(copy.shoal(&["store", "adopt"]).code != 0, "it asks first");
+    assert_eq!(get(&live).expect(0).out, "after the snapshot");
+    copy.shoal(&["store", "adopt", "--yes"]).expect(0);
+    refused(&live, "E0442");
+    assert_eq!(get(&copy).expect(0).out, "after the snapshot");
+    assert_eq!(publish(&copy).expect(0).out, "shop/orders: message 2 published\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,10 +14,14 @@ use cluster_tests::{
     disk::Disk,
     eventually,
     node::{self, CommandOutput, Node},
+    on_both_backends,
+    postgres::Backend,
     raw,
     store::{self, STORE},
 };
 use tokio::task::JoinSet;
+
+on_both_backends!(every_write_is_applied_once_while_leaders_are_killed);
 
 /// What the clients of a counter saw.
 #[derive(Default)]
@@ -61,9 +65,9 @@ fn offline(arguments: &[&str], data: &std::path::Path) -> CommandOutput {
     command.output().expect("shoal runs").into()
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn every_write_is_applied_once_while_leaders_are_killed() {
+async fn every_write_is_applied_once_while_leaders_are_killed(backend: &mut Backend) {
     let cluster = Cluster::with_fast_elections(3).await;
+    backend.serve(&cluster.nodes[0]);
     cluster.nodes[0].apply(&store::notes()).expect(0);
     let ledger = Arc::new(Ledger::default());
     let mut clients = JoinSet::new();
@@ -72,7 +76,8 @@ async fn every_write_is_applied_once_while_leaders_are_killed() {
     }
     let acknowledged = || ledger.sums.lock().unwrap().len() as u64;
     for _ in 0..5 {
-        let leader = &cluster.nodes[store::until_voters(&cluster, 3).await];
+        backend.crash().await;
+        let leader = &cluster.nodes[store::until_leader(&cluster).await];
         let process = eventually("a control plane", || async { leader.child("control-plane") }).await;
         node::kill(process);
         let goal = acknowledged() + 100;

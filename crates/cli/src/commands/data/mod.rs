@@ -4,4 +4,5 @@ pub(super) mod announce;
 pub mod queue;
 pub mod queue_objects;
 pub mod store;
+mod store_copy;
 pub mod store_objects;

@@ -6,6 +6,7 @@ use api::v1::QueueView;
 use model::{
     id::{ObjectId, Timestamp},
     manifest,
+    provider::Provider,
     queue::{Queue, QueueSpec, Topic},
 };
 use serde_json::{Value, json};
@@ -46,9 +47,13 @@ pub async fn find(name: &str, session: &Session) -> Result<QueueView, Failure> {
 fn object(queue: &QueueView) -> Value {
     let topics = queue.topics.iter().map(|topic| (topic.name.clone(), Topic { retention: topic.retention, max_bytes: topic.max_bytes }));
     let metadata = resources::metadata((&queue.namespace, &queue.name), &queue.about, queue.version);
-    let mut object = manifest::queue_to_value(&Queue { metadata, spec: QueueSpec { topics: topics.collect() } });
+    let provider = queue.provider.as_ref().map(|view| Provider { url: view.url.clone(), secret: view.secret.clone() });
+    let mut object = manifest::queue_to_value(&Queue { metadata, spec: QueueSpec { topics: topics.collect(), provider } });
     object["status"] =
         json!({"topics": queue.topics, "storage": queue.storage, "createdAt": queue.created_at, "changedAt": queue.changed_at});
+    if let Some(provider) = &queue.provider {
+        object["status"]["provider"] = json!(provider);
+    }
     object
 }
 
@@ -56,7 +61,7 @@ pub async fn describe(name: &str, session: &Session, now: Timestamp) -> Result<S
     let queue = find(name, session).await?;
     let mut text = resources::header(&queue.name, &queue.namespace);
     let _ = writeln!(text, "Created:     {} ({} ago)", queue.created_at, age(queue.created_at.0, now));
-    let _ = writeln!(text, "Copies:      {}", crate::output::stores::copies(queue.storage.as_ref()));
+    let _ = writeln!(text, "Copies:      {}", crate::output::stores::copies(queue.storage.as_ref(), queue.provider.as_ref()));
     let _ = write!(text, "\nTopics:\n{}", indented(&views::topics(&[queue], TableShape::plain(now)).render(None)));
     Ok(text)
 }

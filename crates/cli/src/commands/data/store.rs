@@ -1,4 +1,4 @@
-//! `shoal store`: lists buckets and keys, and reads, sets and deletes values.
+//! `shoal store`: lists buckets and keys, and reads, sets, deletes and copies values.
 
 use std::{
     fs::File,
@@ -12,7 +12,11 @@ use clap::{Args, Subcommand};
 use model::{data_parts::counted, store::BucketId};
 use storage::limits::VALUE_BYTES_MAX;
 
-use super::{announce, store_objects};
+use super::{
+    announce,
+    store_copy::{self, CopyArgs},
+    store_objects,
+};
 use crate::{
     commands::output_args::ListOutputArgs,
     failure::{Exit, Failure, Outcome, io_error_text},
@@ -42,7 +46,8 @@ Examples:
   shoal store set shop/carts user/7 '{\"items\": 2}' --ttl 1h
   shoal store set shop/images logo < logo.png
   shoal store get shop/carts user/7
-  shoal store rm shop/carts user/7";
+  shoal store rm shop/carts user/7
+  shoal store copy shop shop-db --follow           move to a store with a `provider`";
 
 #[derive(Debug, Subcommand)]
 enum StoreCommand {
@@ -69,6 +74,14 @@ enum StoreCommand {
         #[arg(long, conflicts_with = "keys")]
         all: bool,
         /// With --all: do not ask for confirmation; required without a terminal.
+        #[arg(short, long)]
+        yes: bool,
+    },
+    /// Copy all keys to another store or bucket, with the time that they have left.
+    Copy(CopyArgs),
+    /// After a restore: take over the stores and queues in databases from the cluster that was saved.
+    Adopt {
+        /// Do not ask for confirmation; required without a terminal.
         #[arg(short, long)]
         yes: bool,
     },
@@ -146,6 +159,14 @@ pub async fn run(args: StoreArgs, session: &Session) -> Outcome {
             )?;
             let keys = session.client().await?.clear_bucket(&bucket).await?;
             session.terminal.print(format!("{bucket}: {keys} {} deleted", if keys == 1 { "key" } else { "keys" }));
+            Ok(Exit::Done)
+        }
+        StoreCommand::Copy(args) => store_copy::run(args, session).await,
+        StoreCommand::Adopt { yes } => {
+            let question = "Take over all data in databases? The cluster that has it now can no longer read or write it.";
+            require_confirmation(&session.terminal, yes, "nothing is taken over", question)?;
+            let adopted = session.client().await?.adopt_providers().await?.adopted;
+            session.terminal.print(format!("buckets and topics taken over from another cluster: {adopted}"));
             Ok(Exit::Done)
         }
         StoreCommand::Rm { bucket, keys, .. } => delete_keys(&parse_bucket(&bucket, session)?, &keys, session).await,

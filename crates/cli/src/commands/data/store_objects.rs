@@ -6,6 +6,7 @@ use api::v1::StoreView;
 use model::{
     id::{ObjectId, Timestamp},
     manifest,
+    provider::Provider,
     store::{Bucket, Store, StoreSpec},
 };
 use serde_json::{Value, json};
@@ -46,9 +47,13 @@ pub async fn find(name: &str, session: &Session) -> Result<StoreView, Failure> {
 fn object(store: &StoreView) -> Value {
     let buckets = store.buckets.iter().map(|bucket| (bucket.name.clone(), Bucket { ttl: bucket.ttl, max_bytes: bucket.max_bytes }));
     let metadata = resources::metadata((&store.namespace, &store.name), &store.about, store.version);
-    let mut object = manifest::store_to_value(&Store { metadata, spec: StoreSpec { buckets: buckets.collect() } });
+    let provider = store.provider.as_ref().map(|view| Provider { url: view.url.clone(), secret: view.secret.clone() });
+    let mut object = manifest::store_to_value(&Store { metadata, spec: StoreSpec { buckets: buckets.collect(), provider } });
     object["status"] =
         json!({"buckets": store.buckets, "storage": store.storage, "createdAt": store.created_at, "changedAt": store.changed_at});
+    if let Some(provider) = &store.provider {
+        object["status"]["provider"] = json!(provider);
+    }
     object
 }
 
@@ -56,7 +61,7 @@ pub async fn describe(name: &str, session: &Session, now: Timestamp) -> Result<S
     let store = find(name, session).await?;
     let mut text = resources::header(&store.name, &store.namespace);
     let _ = writeln!(text, "Created:     {} ({} ago)", store.created_at, age(store.created_at.0, now));
-    let _ = writeln!(text, "Copies:      {}", views::copies(store.storage.as_ref()));
+    let _ = writeln!(text, "Copies:      {}", views::copies(store.storage.as_ref(), store.provider.as_ref()));
     let _ = write!(text, "\nBuckets:\n{}", indented(&views::buckets(&[store], TableShape::plain(now)).render(None)));
     Ok(text)
 }

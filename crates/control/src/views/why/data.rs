@@ -1,4 +1,4 @@
-//! `shoal why` for the Stores and Queues that an app uses: a missing majority, full buckets and topics, lag and failed messages.
+//! `shoal why` for the Stores and Queues that an app uses: a missing majority or database, full buckets and topics, lag and failed messages.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use model::{
     queue::{MessageTrigger, TopicId},
 };
 use state::State;
-use storage::Storage;
+use storage::{Contents, StoreError};
 
 use super::{WhySubject, step};
 use crate::views::{state_view::StateView, subscriptions::consumer_name};
@@ -40,12 +40,24 @@ impl UsedData {
         (!used.parts.is_empty()).then_some(used)
     }
 
+    /// The ids of the buckets and topics.
+    pub fn ids(&self, state: &State) -> Vec<u64> {
+        self.parts.iter().filter_map(|part| crate::admission::stores::id_of(part, state)).collect()
+    }
+
     /// Adds the steps to `answer`. `storage` is the current data, or why it cannot be read.
-    pub fn explain(&self, answer: &mut WhyAnswer, state: &State, storage: Result<&Storage, String>, now: Timestamp) {
+    pub fn explain(&self, answer: &mut WhyAnswer, state: &State, storage: Result<&dyn Contents, &StoreError>, now: Timestamp) {
         let steps: Vec<WhyStep> = match storage {
             Ok(storage) => {
                 let full = self.parts.iter().filter_map(|part| nearly_full(state, storage, part));
                 full.chain(self.triggers.iter().flat_map(|(id, trigger)| messages(state, storage, id, trigger, now))).collect()
+            }
+            Err(error @ (StoreError::Provider(_) | StoreError::NotOwner(_))) => {
+                vec![WhyStep {
+                    code: Some(error.code().into()),
+                    help: Some(error.help()),
+                    ..step("storage", WhyState::Blocks, error.to_string())
+                }]
             }
             Err(reason) => {
                 let found = step("storage", WhyState::Blocks, format!("its Stores and Queues do not answer: {reason}"));
@@ -61,7 +73,7 @@ impl UsedData {
     }
 }
 
-fn nearly_full(state: &State, storage: &Storage, part: &Part) -> Option<WhyStep> {
+fn nearly_full(state: &State, storage: &dyn Contents, part: &Part) -> Option<WhyStep> {
     let max_bytes = *crate::admission::stores::parts(part.kind, state, &part.object)?.get(&part.name)?;
     let percent = (100 * crate::admission::stores::usage(part, state, storage).1).checked_div(max_bytes.0)?;
     let text = format!("the {part} is {percent} % full: writes that do not fit get 507");
@@ -70,7 +82,7 @@ fn nearly_full(state: &State, storage: &Storage, part: &Part) -> Option<WhyStep>
 }
 
 /// The lag of the consumer `id`, and the messages that failed for good.
-fn messages(state: &State, storage: &Storage, id: &ComponentId, trigger: &MessageTrigger, now: Timestamp) -> Vec<WhyStep> {
+fn messages(state: &State, storage: &dyn Contents, id: &ComponentId, trigger: &MessageTrigger, now: Timestamp) -> Vec<WhyStep> {
     let namespace = &id.app.namespace;
     let stats_of = |topic| Some(storage.topic_stats(state.topic(&TopicId::new(namespace, &trigger.from, topic))?.id, now));
     let Some(stats) = stats_of(&trigger.topic) else { return Vec::new() };
@@ -100,6 +112,7 @@ fn counted(messages: u64) -> String {
 mod tests {
     use state::command::{Change, PutQueue, TopicLimits};
     use storage::{
+        Storage,
         command::{Batch, Command, Operation, Session},
         queue::NewMessage,
     };
@@ -123,7 +136,7 @@ mod tests {
             parts: used_parts(component, &id.queue.namespace).into_iter().map(|(part, _)| part).collect(),
             triggers: vec![(app.id().component(name.clone()), component.message_trigger().unwrap().clone())],
         };
-        let explain = |storage: Result<&Storage, String>| {
+        let explain = |storage: Result<&dyn Contents, &StoreError>| {
             let mut answer = WhyAnswer { subject: String::new(), works: true, verdict: "runs".to_owned(), steps: vec![], component: None };
             used.explain(&mut answer, &view.state, storage, Timestamp(0));
             (answer.works, answer.verdict, answer.steps.pop().unwrap().text)
@@ -141,7 +154,7 @@ mod tests {
         let full = "runs; the topic `shop/orders` is 95 % full: writes that do not fit get 507";
         assert_eq!(explain(Ok(&storage)), (true, full.to_owned(), lag(4)));
 
-        let silent = "its Stores and Queues do not answer: no leader";
-        assert_eq!(explain(Err("no leader".to_owned())), (false, format!("runs; {silent}"), silent.to_owned()));
+        let silent = "its Stores and Queues do not answer: the store is unavailable: no leader";
+        assert_eq!(explain(Err(&StoreError::Unavailable("no leader".to_owned()))), (false, format!("runs; {silent}"), silent.to_owned()));
     }
 }

@@ -3,6 +3,7 @@
 mod autoscale;
 mod cron;
 mod data;
+mod database;
 mod edge;
 mod job;
 mod load;
@@ -31,8 +32,6 @@ pub enum Play {
     /// Played in every rehearsal; the other scenes need it.
     Setup(Script),
     Script(Script),
-    /// Cannot be played for want of this capability.
-    Open(&'static str),
 }
 
 /// With this scene the week starts on the previous release. It comes early, so that the others test the current one.
@@ -41,6 +40,7 @@ pub const UPGRADE: &str = "upgrade";
 /// These need preparation before the machines start.
 pub const CERTIFICATES: &str = "certificates";
 pub const JOB: &str = "job";
+pub const POSTGRESQL: &str = "postgresql";
 pub const REGISTRY: &str = "registry";
 pub const WEBSOCKETS: &str = "websockets";
 
@@ -70,15 +70,11 @@ const SCENES: &[Scene] = &[
     script("node-autoscaling", "a sale needs two more machines, the first order fails, and both go when it is over", autoscale::play),
     script("lost-machine", "the leader of the Stores is lost with its disk, and replaced", machines::lose),
     script("restore", "a backup is restored beside the live cluster", restore::drill),
-    open("postgresql", "Stores and Queues in PostgreSQL"),
+    script(POSTGRESQL, "a second shop moves its orders into PostgreSQL, which then crashes", database::play),
 ];
 
 const fn script(name: &'static str, story: &'static str, script: Script) -> Scene {
     Scene { name, story, play: Play::Script(script) }
-}
-
-const fn open(name: &'static str, lack: &'static str) -> Scene {
-    Scene { name, story: "", play: Play::Open(lack) }
 }
 
 /// The setup and the scenes of `only`, or all.

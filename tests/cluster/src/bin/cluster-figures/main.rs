@@ -27,6 +27,8 @@ const USAGE: &str = "usage: cluster-figures WHAT COUNT
   store SECONDS       64 clients that write and read keys of a Store, beside etcd
   store-apply SECONDS `apply` while a Store gets 5,000 writes a second
   store-kill KILLS    the gap in writes to a Store when its leader is killed, beside etcd
+  store-postgres SECONDS
+                      64 clients that write and read keys of a Store in PostgreSQL, beside pgbench
   queue SECONDS       64 clients that publish messages, and a component that consumes them
   hollow NODES APPS INSTANCES [SCENARIO]...
                       a large cluster of nodes that run no guests. They join and deploy; the other scenarios are idle, apply, rollout,
@@ -58,6 +60,7 @@ async fn main() -> ExitCode {
         "begin" => begin::measure(count).await,
         "store" => store::throughput(Duration::from_secs(count.into())).await,
         "store-apply" => store::apply_beside_writes(Duration::from_secs(count.into())).await,
+        "store-postgres" => store::in_postgres(Duration::from_secs(count.into())).await,
         "queue" => queue::throughput(Duration::from_secs(count.into())).await,
         "store-kill" => store::killed_leaders(count).await,
         "hollow" if let Some(options) = hollow::Options::parse(&arguments[1..]) => hollow::measure(options).await,

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use cluster_tests::{
     cluster::Cluster,
     node,
+    postgres::{Postgres, SECRET},
     session::Session,
     store::{self, KEYS, STORE},
 };
@@ -131,6 +132,42 @@ pub async fn throughput(span: Duration) -> Table {
         how: format!(
             "three servers on one disk; {CLIENTS} clients with a connection each, spread over the servers, use {KEY_COUNT} keys of {VALUE_BYTES} bytes for {} s, \
              through the API and through gRPC; reads are linearizable; processor time is that of all three servers; only Shoal's servers use TLS between them",
+            span.as_secs()
+        ),
+        head: &["what", "calls/s", "p50 ms", "p99 ms", "CPU µs per call", "failed"],
+        rows,
+    }
+}
+
+/// The statements of one write: the lock of its bucket, the version, and the key. `UPSERT` alone has neither an order for watches nor a limit.
+const COUNT: &str = "UPDATE direct_parts SET revision = revision + 1, bytes = bytes + 1;";
+const UPSERT: &str = "INSERT INTO direct_entries VALUES (1, int8send(:key::bigint), :version, NULL, convert_to(repeat('x', 256), 'UTF8')) \
+    ON CONFLICT (space, key) DO UPDATE SET version = excluded.version, expires_at = excluded.expires_at, value = excluded.value;";
+
+pub async fn in_postgres(span: Duration) -> Table {
+    let mut postgres = Postgres::start().await.expect("PostgreSQL is installed");
+    postgres.crash();
+    postgres.is_durable = true;
+    postgres.run().await;
+    let cluster = Cluster::with_fast_elections(3).await;
+    cluster.nodes[0].add_to_stores_and_queues(postgres.provider());
+    cluster.nodes[0].apply(&format!("{SECRET}---\n{STORE}")).expect(0);
+    let processes: Vec<Pid> = cluster.nodes.iter().filter_map(|node| node.child("control-plane")).collect();
+    let mut rows = throughput_rows("Store in PostgreSQL", &cluster.apis(), shoal_client, &processes, span).await;
+    cluster.stop().await;
+    postgres.sql("CREATE TABLE direct_entries (LIKE shoal.entries INCLUDING ALL); CREATE TABLE direct_parts AS SELECT * FROM shoal.parts");
+    for (what, statements) in
+        [("the same statements, directly", format!("BEGIN;\n{COUNT}\n{UPSERT}\nCOMMIT;")), ("only the upsert, directly", UPSERT.to_owned())]
+    {
+        let script = format!("\\set key random(1, {KEY_COUNT})\n\\set version random(1, 1000000000)\n{statements}\n");
+        let rate = postgres.transactions_per_second(&script, CLIENTS, span.as_secs());
+        rows.push([what, &format!("{rate:.0}"), "", "", "", ""].map(str::to_owned).to_vec());
+    }
+    Table {
+        title: "A Store in PostgreSQL, beside statements sent directly",
+        how: format!(
+            "three servers and a database that flushes its log on one machine; {CLIENTS} clients use {KEY_COUNT} keys of {VALUE_BYTES} bytes for {} s, through \
+             the API or by pgbench with a transaction for each write; processor time is that of the three servers, without the database",
             span.as_secs()
         ),
         head: &["what", "calls/s", "p50 ms", "p99 ms", "CPU µs per call", "failed"],

@@ -1,0 +1,214 @@
+//! `shoal store copy`: lists the keys of buckets, sets them in others, and repeats their changes. Needs nothing but the API for keys, so it works between
+//! any two back ends.
+
+use std::{cell::Cell, collections::BTreeMap};
+
+use api::{
+    client::{Client, ClientError},
+    v1::{KeyQuery, KeyView, StoreView},
+};
+use clap::Args;
+use data_encoding::BASE64;
+use futures_util::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
+use model::{Code, data_parts::counted, id::ObjectId, quantity::Millis, store::BucketId};
+
+use super::store_objects;
+use crate::{
+    failure::{Exit, Failure, Outcome},
+    interrupt,
+    output::age,
+    session::Session,
+};
+
+/// Writes under way for one bucket.
+const WRITES_AT_ONCE: usize = 16;
+
+/// How long one request waits for changes, and so how long the end of `--follow` may take to begin.
+const FOLLOW_WAIT: &str = "1s";
+
+/// How often in a row a copy starts again because the source has forgotten changes.
+const RESTARTS_MAX: u32 = 5;
+
+#[derive(Debug, Args)]
+pub struct CopyArgs {
+    /// The store or the bucket to read.
+    #[arg(value_name = "OLD[/BUCKET]")]
+    from: String,
+    /// The store with buckets of the same names, or the bucket, to write.
+    #[arg(value_name = "NEW[/BUCKET]")]
+    to: String,
+    /// Go on copying changes. Ctrl-C copies the last ones, and ends.
+    #[arg(short, long)]
+    follow: bool,
+    /// First delete the keys that NEW has.
+    #[arg(long)]
+    replace: bool,
+}
+
+/// One bucket on its way into another.
+struct Transfer<'a> {
+    client: &'a Client,
+    session: &'a Session,
+    from: BucketId,
+    to: BucketId,
+    /// The revision of the source up to which the changes are copied.
+    since: u64,
+}
+
+pub async fn run(args: CopyArgs, session: &Session) -> Outcome {
+    let (client, terminal) = (session.client().await?, &session.terminal);
+    let mut transfers = Vec::new();
+    for (from, to) in pairs(&args, session).await? {
+        if !args.replace && !client.keys(&to, &KeyQuery { limit: Some(1), ..KeyQuery::default() }).await?.items.is_empty() {
+            return Err(Failure::new(
+                Exit::NotAllowed,
+                format!("{to} has keys, and nothing was copied"),
+                "to delete them first, add --replace",
+            ));
+        }
+        transfers.push(Transfer { client, session, from, to, since: 0 });
+    }
+    for transfer in &mut transfers {
+        if args.replace {
+            client.clear_bucket(&transfer.to).await?;
+        }
+        let keys = transfer.copy().await?;
+        terminal.print(format!("{}: {} copied to {}", transfer.from, counted(Some(keys), "key"), transfer.to));
+    }
+    if !args.follow {
+        return Ok(Exit::Done);
+    }
+    let (interrupted, is_ending) = (interrupt::requested(), Cell::new(false));
+    terminal.eprint(format!("following the changes: stop what writes to {}, then press Ctrl-C", args.from));
+    let interrupted_twice = async {
+        interrupted.await;
+        // A write that was dropped could arrive after a later one, so the transfers end by themselves.
+        is_ending.set(true);
+        interrupt::requested().await;
+    };
+    tokio::select! {
+        followed = try_join_all(transfers.iter_mut().map(|transfer| transfer.follow(&is_ending))) => drop(followed?),
+        () = interrupted_twice => return Err(Failure::new(Exit::Error, "interrupted before the last changes were copied", "copy again with --replace")),
+    }
+    terminal.print(format!("{} has all changes of {}", args.to, args.from));
+    terminal.hint(format!("next: change the links from {} to {}, and apply their apps", args.from, args.to));
+    Ok(Exit::Done)
+}
+
+/// Each bucket to read, with the one to write.
+async fn pairs(args: &CopyArgs, session: &Session) -> Result<Vec<(BucketId, BucketId)>, Failure> {
+    if args.from == args.to || args.from.contains('/') != args.to.contains('/') {
+        return Err(Failure::usage("a copy needs two stores, or two buckets", "write OLD NEW, or OLD/BUCKET NEW/BUCKET"));
+    }
+    if args.from.contains('/') {
+        let parse = |text| BucketId::parse(text, &session.namespace()).map_err(|error| Failure::usage(error.to_string(), ""));
+        return Ok(vec![(parse(&args.from)?, parse(&args.to)?)]);
+    }
+    let (from, to) = (store_objects::find(&args.from, session).await?, store_objects::find(&args.to, session).await?);
+    let id = |store: &StoreView| ObjectId { namespace: store.namespace.clone(), name: store.name.clone() };
+    let mut pairs = Vec::new();
+    for name in from.buckets.iter().map(|bucket| &bucket.name) {
+        if to.buckets.iter().all(|bucket| bucket.name != *name) {
+            let message = format!("the store `{}` has no bucket `{name}`, and nothing was copied", to.name);
+            return Err(Failure::new(Exit::NotFound, message, "add it to its manifest, or copy single buckets:   OLD/BUCKET NEW/BUCKET"));
+        }
+        pairs.push((BucketId { store: id(&from), bucket: name.clone() }, BucketId { store: id(&to), bucket: name.clone() }));
+    }
+    Ok(pairs)
+}
+
+impl Transfer<'_> {
+    /// Fills the empty target, and returns how many keys were listed.
+    async fn copy(&mut self) -> Result<u64, Failure> {
+        let mut restarts = 0;
+        loop {
+            match self.copy_keys().await {
+                Err(failure) if is_compacted(&failure) && restarts < RESTARTS_MAX => self.start_again().await?,
+                ended => return Ok(ended?),
+            }
+            restarts += 1;
+        }
+    }
+
+    /// Copies the changes after each page: the source remembers only so many deletions.
+    async fn copy_keys(&mut self) -> Result<u64, ClientError> {
+        let mut query = KeyQuery { values: Some(true), ..KeyQuery::default() };
+        let mut keys = 0;
+        loop {
+            let page = self.client.keys(&self.from, &query).await?;
+            if query.cursor.is_none() {
+                self.since = page.revision;
+            }
+            keys += page.items.len() as u64;
+            self.write(page.items).await?;
+            self.catch_up().await?;
+            self.session.terminal.live(&format!("{}: {keys} keys …", self.from));
+            query.cursor = page.cursor;
+            if query.cursor.is_none() {
+                return Ok(keys);
+            }
+        }
+    }
+
+    /// Returns when every change from before `is_ending` is copied.
+    async fn follow(&mut self, is_ending: &Cell<bool>) -> Result<(), Failure> {
+        loop {
+            let is_last = is_ending.get();
+            let copied = if is_last { self.catch_up().await } else { self.copy_changes(Some(FOLLOW_WAIT)).await };
+            match copied {
+                Err(failure) if is_compacted(&failure) => {
+                    self.start_again().await?;
+                    self.copy().await?;
+                }
+                copied => copied?,
+            }
+            if is_last {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn start_again(&self) -> Result<(), ClientError> {
+        self.session.terminal.eprint(format!("{} was emptied, or has forgotten deletions: its copy starts again", self.from));
+        self.client.clear_bucket(&self.to).await.map(drop)
+    }
+
+    /// Copies the changes from before this call.
+    async fn catch_up(&mut self) -> Result<(), ClientError> {
+        let goal = self.client.keys(&self.from, &KeyQuery { limit: Some(1), ..KeyQuery::default() }).await?.revision;
+        while self.since < goal {
+            self.copy_changes(None).await?;
+        }
+        Ok(())
+    }
+
+    async fn copy_changes(&mut self, wait: Option<&str>) -> Result<(), ClientError> {
+        let query = KeyQuery { values: Some(true), since: Some(self.since), wait: wait.map(str::to_owned), ..KeyQuery::default() };
+        let page = self.client.keys(&self.from, &query).await?;
+        self.write(page.items).await?;
+        self.since = page.revision;
+        Ok(())
+    }
+
+    async fn write(&self, items: Vec<KeyView>) -> Result<(), ClientError> {
+        // The last change of each key, so that their order does not matter.
+        let items: BTreeMap<String, KeyView> = items.into_iter().map(|item| (item.key.clone(), item)).collect();
+        stream::iter(items.into_values()).map(|item| self.write_one(item)).buffer_unordered(WRITES_AT_ONCE).try_collect().await
+    }
+
+    async fn write_one(&self, item: KeyView) -> Result<(), ClientError> {
+        let ttl = item.expires_at_ms.map(|at| Millis(at.saturating_sub(age::now().0)));
+        let value = item.value.map(String::into_bytes).or_else(|| BASE64.decode(item.value_base64?.as_bytes()).ok());
+        match value.filter(|_| ttl != Some(Millis(0))) {
+            Some(value) => self.client.set_key(&self.to, &item.key, value, ttl).await,
+            None => match self.client.delete_key(&self.to, &item.key).await {
+                Err(error) if error.code() == Code::E0402 => Ok(()),
+                ended => ended,
+            },
+        }
+    }
+}
+
+fn is_compacted(error: &ClientError) -> bool {
+    error.code() == Code::E0428
+}

@@ -1,0 +1,150 @@
+//! [`Database`]: the connections of one server to one database, and one call on one of them.
+
+use std::{sync::Arc, time::Duration};
+
+use storage::StoreError;
+use tokio::{
+    sync::{Semaphore, SemaphorePermit, watch},
+    task::AbortHandle,
+    time::{Instant, timeout_at},
+};
+use tokio_postgres::Row;
+
+use crate::{
+    connection::{Connection, Dialer, Settings, is_refusal, reason},
+    limits::CONNECTIONS_MAX,
+    monitor::{Monitor, Status, locked},
+    statement::{Statement, pipeline, script, sql},
+};
+
+/// While it is known to be away, calls fail at once.
+pub struct Database {
+    pub(crate) monitor: Arc<Monitor>,
+    permits: Semaphore,
+    task: AbortHandle,
+}
+
+/// A connection for one call. It is used again unless it is dropped in a transaction or after an error.
+pub(crate) struct Call<'a> {
+    pub(crate) database: &'a Database,
+    connection: Option<Connection>,
+    is_reusable: bool,
+    deadline: Instant,
+    _permit: SemaphorePermit<'a>,
+}
+
+/// The rows of statements, in their order.
+pub(crate) struct Results(std::vec::IntoIter<Vec<Row>>);
+
+impl Database {
+    /// Connects in the background, again and again until it is dropped.
+    pub fn open(settings: Settings) -> Self {
+        let monitor = Arc::new(Monitor::new(Dialer::new(settings)));
+        let task = tokio::spawn(monitor.clone().run()).abort_handle();
+        Self { monitor, permits: Semaphore::new(CONNECTIONS_MAX), task }
+    }
+
+    /// Changes when the bucket or topic `part` may have something new. May miss a change.
+    pub fn changes(&self, part: u64) -> watch::Receiver<()> {
+        self.monitor.changes(part)
+    }
+
+    pub(crate) fn cluster(&self) -> Vec<u8> {
+        self.monitor.dialer.settings.cluster.to_vec()
+    }
+
+    pub(crate) async fn call(&self, patience: Duration) -> Result<Call<'_>, StoreError> {
+        let deadline = Instant::now() + patience;
+        let acquire = async {
+            let mut status = self.monitor.status.subscribe();
+            let status = status.wait_for(|status| *status != Status::Connecting).await.map(|status| status.clone());
+            if let Ok(Status::Down(why)) = status {
+                return Err(self.failed(&why));
+            }
+            let permit = self.permits.acquire().await.expect("it is never closed");
+            let idle = std::iter::from_fn(|| locked(&self.monitor.idle).pop()).find(|connection| !connection.client.is_closed());
+            let connection = match idle {
+                Some(connection) => connection,
+                None => self.monitor.dialer.connect(None).await.map_err(|why| self.failed(&why))?,
+            };
+            Ok(Call { database: self, connection: Some(connection), is_reusable: true, deadline, _permit: permit })
+        };
+        timeout_at(deadline, acquire).await.unwrap_or_else(|_| Err(self.interrupted("no connection in time")))
+    }
+
+    pub(crate) fn failed(&self, why: &str) -> StoreError {
+        StoreError::Provider(format!("the database {} cannot be used: {why}", self.monitor.dialer.settings.url))
+    }
+
+    fn interrupted(&self, why: &str) -> StoreError {
+        StoreError::Unavailable(format!("the database {} does not answer: {why}", self.monitor.dialer.settings.url))
+    }
+}
+
+impl Drop for Database {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Call<'_> {
+    /// One round trip.
+    pub(crate) async fn run(&mut self, statements: Vec<Statement>) -> Result<Results, StoreError> {
+        let client = &self.connection.as_ref().expect("it is taken on drop").client;
+        let error = match timeout_at(self.deadline, pipeline(client, &statements)).await {
+            Ok(Ok(rows)) => return Ok(Results(rows.into_iter())),
+            Ok(Err(error)) if is_refusal(&error) => self.database.failed(&reason(&error)),
+            Ok(Err(error)) => self.database.interrupted(&reason(&error)),
+            Err(_) => self.database.interrupted("it takes too long"),
+        };
+        self.is_reusable = false;
+        Err(error)
+    }
+
+    pub(crate) async fn one(&mut self, statement: Statement) -> Result<Vec<Row>, StoreError> {
+        Ok(self.run(vec![statement]).await?.rows())
+    }
+
+    /// Runs `statements` on one snapshot.
+    pub(crate) async fn read(&mut self, statements: Vec<Statement>) -> Result<Results, StoreError> {
+        let begin = script("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL statement_timeout = '5s'");
+        let mut results = self.run([begin].into_iter().chain(statements).chain([script("COMMIT")]).collect()).await?;
+        results.rows();
+        Ok(results)
+    }
+
+    /// Begins a transaction with `statements`. The database ends it by itself if this server is cut off, or has given up: its locks stop all others.
+    pub(crate) async fn begin(&mut self, statements: Vec<Statement>) -> Result<Results, StoreError> {
+        self.is_reusable = false;
+        let left_ms = self.deadline.saturating_duration_since(Instant::now()).as_millis() + 1_000;
+        let limits = sql("SELECT set_config('statement_timeout', $1, true), set_config('idle_in_transaction_session_timeout', '5s', true)");
+        let head = [script("BEGIN ISOLATION LEVEL READ COMMITTED"), limits.with(left_ms.to_string())];
+        let mut results = self.run(head.into_iter().chain(statements).collect()).await?;
+        results.0.nth(1);
+        Ok(results)
+    }
+
+    /// Ends the transaction with `statements`.
+    pub(crate) async fn commit(&mut self, mut statements: Vec<Statement>) -> Result<(), StoreError> {
+        statements.push(script("COMMIT"));
+        match self.run(statements).await {
+            Ok(_) => self.is_reusable = true,
+            Err(StoreError::Unavailable(why)) => return Err(StoreError::InDoubt(why)),
+            Err(refused) => return Err(refused),
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Call<'_> {
+    fn drop(&mut self) {
+        locked(&self.database.monitor.idle).extend(self.connection.take().filter(|_| self.is_reusable));
+    }
+}
+
+impl Results {
+    /// Those of the next statement.
+    pub(crate) fn rows(&mut self) -> Vec<Row> {
+        self.0.next().expect("every statement has a result")
+    }
+}

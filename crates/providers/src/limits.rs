@@ -1,0 +1,45 @@
+//! Limits of the work on a database, each with its reason.
+
+use std::time::Duration;
+
+/// Connections of one server to one database, beside that of its monitor. Five servers stay well below the 100 that PostgreSQL allows by default.
+pub(crate) const CONNECTIONS_MAX: usize = 10;
+
+/// One call, with its wait for a connection: below the 2 s after which a worker repeats its batch.
+pub(crate) const CALL_MAX: Duration = Duration::from_millis(1_500);
+
+/// Further time for each mebibyte of a write, as a worker grants it.
+pub(crate) const TRANSIT_PER_MIB: Duration = Duration::from_secs(3);
+
+/// One step of the upkeep. A new consumer gets a row for each message of its topic.
+pub(crate) const UPKEEP_MAX: Duration = Duration::from_secs(600);
+
+/// From the lookup to the check of the tables.
+pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(5);
+
+/// Pause between two attempts to reach a database. Each refused login is a line in its log.
+pub(crate) const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
+
+/// How often the monitor asks an otherwise silent database.
+pub(crate) const PING_EVERY: Duration = Duration::from_millis(500);
+
+/// Silence after which a database counts as away. Until then its calls hold up those to other Stores.
+pub(crate) const PING_MAX: Duration = Duration::from_secs(2);
+
+/// Pause after the other servers were told of changes, in which further ones collect.
+pub(crate) const ANNOUNCE_PAUSE: Duration = Duration::from_millis(5);
+
+/// Notifications that wait for the monitor. Further ones are dropped: whoever waits also polls.
+pub(crate) const NOTIFICATIONS_MAX: usize = 256;
+
+/// How often a watch looks without a notification, which a pooler may not pass on.
+pub(crate) const WATCH_POLL_EVERY: Duration = Duration::from_millis(500);
+
+/// How long a deleted key is kept for watches, in microseconds: an hour.
+pub(crate) const TOMBSTONE_US: i64 = 3_600_000_000;
+
+/// How long the outcome of a batch is kept for its repetition, in minutes. A worker repeats for seconds, a client of the API for a minute.
+pub(crate) const SESSION_MINUTES: i64 = 60;
+
+/// Rows that one step of the upkeep removes: a few milliseconds, for which it may hold the lock of a bucket.
+pub(crate) const REMOVED_PER_STEP: i64 = 1_000;

@@ -1,0 +1,171 @@
+//! The connection that knows whether a database answers, creates its tables, and exchanges news of changes with the other servers.
+//!
+//! A write does not `NOTIFY` by itself: PostgreSQL commits such transactions one after the other, with one flush each.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    convert::Infallible,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use tokio::{
+    sync::{Notify, mpsc, watch},
+    time::{MissedTickBehavior, interval, sleep, timeout},
+};
+use tokio_postgres::{Client, Notification, Row};
+
+use crate::{
+    connection::{Connection, Dialer, reason},
+    limits::{ANNOUNCE_PAUSE, CONNECT_MAX, NOTIFICATIONS_MAX, PING_EVERY, PING_MAX, RECONNECT_PAUSE},
+    statement::{Statement, number, pipeline, script, sql},
+};
+
+/// The format of `schema.sql`.
+const FORMAT: u64 = 1;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Status {
+    Connecting,
+    Up,
+    Down(String),
+}
+
+pub(crate) struct Monitor {
+    pub(crate) dialer: Dialer,
+    pub(crate) status: watch::Sender<Status>,
+    /// The connections of calls that are not in use. They do not outlive that of the monitor.
+    pub(crate) idle: Mutex<Vec<Connection>>,
+    /// By bucket or topic.
+    waiters: Mutex<HashMap<u64, watch::Sender<()>>>,
+    unannounced: Mutex<BTreeSet<u64>>,
+    has_news: Notify,
+}
+
+pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Monitor {
+    pub(crate) fn new(dialer: Dialer) -> Self {
+        Self {
+            dialer,
+            status: watch::Sender::new(Status::Connecting),
+            idle: Mutex::default(),
+            waiters: Mutex::default(),
+            unannounced: Mutex::default(),
+            has_news: Notify::new(),
+        }
+    }
+
+    pub(crate) fn changes(&self, part: u64) -> watch::Receiver<()> {
+        locked(&self.waiters).entry(part).or_default().subscribe()
+    }
+
+    /// Wakes those who wait for `part`, here and at the other servers.
+    pub(crate) fn announce(&self, part: u64) {
+        self.wake(part);
+        locked(&self.unannounced).insert(part);
+        self.has_news.notify_one();
+    }
+
+    fn wake(&self, part: u64) {
+        if let Some(waiters) = locked(&self.waiters).get(&part) {
+            waiters.send_replace(());
+        }
+    }
+
+    pub(crate) async fn run(self: Arc<Self>) -> Infallible {
+        let database = &self.dialer.settings.url;
+        loop {
+            let (sender, notifications) = mpsc::channel(NOTIFICATIONS_MAX);
+            let opened = timeout(CONNECT_MAX, self.open(sender)).await.unwrap_or_else(|_| Err(format!("no answer in {CONNECT_MAX:?}")));
+            let next = match opened {
+                Ok((connection, process)) => {
+                    self.status.send_replace(Status::Up);
+                    tracing::info!(%database, "a database answers");
+                    self.serve(&connection.client, process, notifications).await
+                }
+                Err(error) => Status::Down(error),
+            };
+            locked(&self.idle).clear();
+            if self.status.send_replace(next.clone()) != next
+                && let Status::Down(error) = &next
+            {
+                tracing::warn!(%database, error, "a database cannot be used");
+            }
+            sleep(if next == Status::Connecting { ANNOUNCE_PAUSE } else { RECONNECT_PAUSE }).await;
+        }
+    }
+
+    /// Also returns the id of the process that serves the connection.
+    async fn open(&self, notifications: mpsc::Sender<Notification>) -> Result<(Connection, i32), String> {
+        let connection = self.dialer.connect(Some(notifications)).await?;
+        let client = &connection.client;
+        // Several servers may come at once. The number is "shoal" in ASCII.
+        let begin = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '5s'; \
+                     SELECT pg_advisory_xact_lock(495673368940)";
+        ask(client, script(begin)).await?;
+        let look = "SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = 'shoal') AS has_schema, \
+                    EXISTS (SELECT FROM pg_tables WHERE schemaname = 'shoal' AND tablename = 'format') AS has_tables, \
+                    pg_backend_pid() AS process";
+        let found = ask(client, sql(look)).await?.pop().ok_or("it is no PostgreSQL")?;
+        // `IF NOT EXISTS` would need the right to create one even if it exists.
+        if !found.get::<_, bool>("has_schema") {
+            ask(client, script("CREATE SCHEMA shoal")).await?;
+        }
+        if !found.get::<_, bool>("has_tables") {
+            ask(client, script(include_str!("schema.sql"))).await?;
+        }
+        ask(client, script("COMMIT")).await?;
+        check_format(client).await?;
+        // A pooler may refuse it; whoever waits also polls.
+        let _ = ask(client, script("LISTEN shoal")).await;
+        Ok((connection, found.get("process")))
+    }
+
+    /// Returns the status after the connection. One that was merely closed says nothing about the database yet.
+    async fn serve(&self, client: &Client, process: i32, mut notifications: mpsc::Receiver<Notification>) -> Status {
+        let mut pings = interval(PING_EVERY);
+        pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let answered = tokio::select! {
+                notification = notifications.recv() => {
+                    let Some(notification) = notification else { return Status::Connecting };
+                    if notification.process_id() != process {
+                        notification.payload().split(',').flat_map(str::parse::<u64>).for_each(|part| self.wake(part));
+                    }
+                    continue;
+                }
+                () = self.has_news.notified() => timeout(PING_MAX, self.tell_others(client)).await,
+                _ = pings.tick() => {
+                    locked(&self.waiters).retain(|_, waiters| !waiters.is_closed());
+                    timeout(PING_MAX, check_format(client)).await
+                }
+            };
+            match answered {
+                Ok(Ok(())) => {}
+                Ok(Err(_)) => return Status::Connecting,
+                Err(_) => return Status::Down(format!("no answer in {PING_MAX:?}")),
+            }
+        }
+    }
+
+    /// The ids of all parts of a cluster fit into one notification. One that is lost only delays a waiter until its next poll.
+    async fn tell_others(&self, client: &Client) -> Result<(), String> {
+        let parts: Vec<String> = std::mem::take(&mut *locked(&self.unannounced)).iter().map(u64::to_string).collect();
+        let _ = ask(client, sql("SELECT FROM pg_notify('shoal', $1)").with(parts.join(","))).await;
+        sleep(ANNOUNCE_PAUSE).await;
+        Ok(())
+    }
+}
+
+async fn check_format(client: &Client) -> Result<(), String> {
+    match ask(client, sql("SELECT version FROM shoal.format")).await?.first().map_or(0, |row| number(row, "version")) {
+        FORMAT => Ok(()),
+        other => Err(format!("its tables have format {other}, and this version of shoal reads format {FORMAT}")),
+    }
+}
+
+async fn ask(client: &Client, statement: Statement) -> Result<Vec<Row>, String> {
+    Ok(pipeline(client, &[statement]).await.map_err(|error| reason(&error))?.pop().unwrap_or_default())
+}

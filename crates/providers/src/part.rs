@@ -1,0 +1,173 @@
+//! The row that a bucket or a topic has in `shoal.parts`: its owner, its sums, and the lock of its data.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use storage::{
+    StoreError,
+    queue::{BulkCounters, TopicCounters},
+};
+use tokio_postgres::Row;
+
+use crate::{
+    database::{Call, Database},
+    limits::CALL_MAX,
+    statement::{Statement, number, signed, sql},
+};
+
+/// A bucket or a topic.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Part {
+    /// The cluster that declared it. Several may share a database.
+    pub origin: [u8; 16],
+    /// Its id there.
+    pub id: u64,
+    /// For messages, and for people who look into the tables.
+    pub name: String,
+}
+
+/// The space of the part in the parameters 1 and 2, as a subquery.
+macro_rules! space {
+    () => {
+        "(SELECT space FROM shoal.parts WHERE origin = $1 AND part = $2)"
+    };
+}
+pub(crate) use space;
+
+#[derive(Clone)]
+pub(crate) struct Head {
+    pub(crate) row: i64,
+    pub(crate) part: u64,
+    /// The space of its data when it was read.
+    first_space: i64,
+    generation: i64,
+    pub(crate) revision: u64,
+    pub(crate) compacted: u64,
+    pub(crate) items: u64,
+    pub(crate) bytes: u64,
+    /// None for a bucket, and for a topic that was never used.
+    pub(crate) topic: Option<TopicState>,
+}
+
+/// Stored as JSON: part of the format.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct TopicState {
+    pub(crate) last_id: u64,
+    pub(crate) retention_ms: Option<u64>,
+    pub(crate) max_bytes: u64,
+    /// The index of the control plane that the consumers are from.
+    pub(crate) configured_as_of: u64,
+    pub(crate) counters: TopicCounters,
+    pub(crate) bulk_counters: BulkCounters,
+    pub(crate) consumers: BTreeMap<String, Backlog>,
+}
+
+/// The rows of a consumer in `shoal.pending`, which are too many to count at each look.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct Backlog {
+    pub(crate) ready: u64,
+    /// Those with a time, whether it has come or not.
+    pub(crate) timed: u64,
+}
+
+impl Part {
+    /// `text` with this part as its parameters 1 and 2.
+    pub(crate) fn sql(&self, text: &'static str) -> Statement {
+        sql(text).with(self.origin.to_vec()).with(signed(self.id))
+    }
+
+    pub(crate) fn select(&self) -> Statement {
+        self.sql("SELECT * FROM shoal.parts WHERE origin = $1 AND part = $2")
+    }
+
+    pub(crate) fn foreign(&self) -> StoreError {
+        StoreError::NotOwner(format!("the data of the {} belongs to another cluster", self.name))
+    }
+}
+
+/// `text` with the origins and the ids of `parts` as its parameters 1 and 2.
+pub(crate) fn of_parts(text: &'static str, parts: &[&Part]) -> Statement {
+    sql(text).column(parts, |part| part.origin.to_vec()).column(parts, |part| signed(part.id))
+}
+
+/// Always in the same order, so that two transactions never wait for each other.
+pub(crate) fn lock(parts: &[&Part]) -> Statement {
+    of_parts("SELECT * FROM shoal.parts WHERE (origin, part) IN (SELECT * FROM unnest($1, $2)) ORDER BY id FOR UPDATE", parts)
+}
+
+impl Head {
+    pub(crate) fn space(&self) -> i64 {
+        (self.row << 32) + self.generation
+    }
+
+    /// Takes no time for the data, which the upkeep removes.
+    pub(crate) fn empty(&mut self) {
+        (self.generation, self.items, self.bytes) = (self.generation + 1, 0, 0);
+    }
+
+    pub(crate) fn store(&self, statements: &mut Vec<Statement>) {
+        if self.space() != self.first_space {
+            statements.push(sql("INSERT INTO shoal.garbage VALUES ($1)").with(self.first_space));
+        }
+        let text =
+            "UPDATE shoal.parts SET generation = $2, revision = $3, compacted = $4, items = $5, bytes = $6, topic = $7 WHERE id = $1";
+        let numbers = [self.revision, self.compacted, self.items, self.bytes].map(signed);
+        let update = numbers.into_iter().fold(sql(text).with(self.row).with(self.generation), Statement::with);
+        statements.push(update.with(self.topic.as_ref().map(|topic| serde_json::to_string(topic).expect("its keys are text"))));
+    }
+}
+
+impl Database {
+    pub(crate) fn owns(&self, row: &Row) -> bool {
+        row.get::<_, &[u8]>("owner") == self.monitor.dialer.settings.cluster
+    }
+
+    pub(crate) fn head(&self, row: &Row) -> Result<Head, StoreError> {
+        let topic = row.get::<_, Option<&str>>("topic").map(serde_json::from_str).transpose();
+        Ok(Head {
+            row: row.get("id"),
+            part: number(row, "part"),
+            first_space: row.get("space"),
+            generation: row.get("generation"),
+            revision: number(row, "revision"),
+            compacted: number(row, "compacted"),
+            items: number(row, "items"),
+            bytes: number(row, "bytes"),
+            topic: topic.map_err(|error| self.failed(&format!("a row of shoal.parts is damaged: {error}")))?,
+        })
+    }
+
+    /// The head of `part` in `rows`, unless it was never used.
+    pub(crate) fn own_head(&self, part: &Part, rows: &[Row]) -> Result<Option<Head>, StoreError> {
+        rows.first().map(|row| if self.owns(row) { self.head(row) } else { Err(part.foreign()) }).transpose()
+    }
+
+    /// Makes this cluster the owner of `parts`, and returns how many had another one. That one is refused from then on.
+    ///
+    /// # Errors
+    /// The database cannot be used.
+    pub async fn adopt(&self, parts: &[&Part]) -> Result<u64, StoreError> {
+        let mut call = self.call(CALL_MAX).await?;
+        let rows = call.begin(vec![lock(parts)]).await?.rows();
+        let (mut statements, mut adopted) = (Vec::new(), 0);
+        for row in rows.iter().filter(|row| !self.owns(row)) {
+            let mut head = self.head(row)?;
+            // The indexes of two clusters say nothing about each other.
+            head.topic.iter_mut().for_each(|topic| topic.configured_as_of = 0);
+            head.store(&mut statements);
+            statements.push(sql("UPDATE shoal.parts SET owner = $2 WHERE id = $1").with(head.row).with(self.cluster()));
+            adopted += 1;
+        }
+        call.commit(statements).await?;
+        Ok(adopted)
+    }
+}
+
+impl Call<'_> {
+    /// Gives `part` a row unless it has one. Outside of a transaction.
+    pub(crate) async fn create(&mut self, part: &Part) -> Result<(), StoreError> {
+        let text = "INSERT INTO shoal.parts (origin, part, owner, name) SELECT $1, $2, $3, $4 \
+                    WHERE NOT EXISTS (SELECT FROM shoal.parts WHERE origin = $1 AND part = $2) ON CONFLICT DO NOTHING";
+        self.one(part.sql(text).with(self.database.cluster()).with(part.name.clone())).await.map(drop)
+    }
+}

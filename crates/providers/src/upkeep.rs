@@ -1,0 +1,269 @@
+//! What is in a database, and the work that one server does for all: consumers, expiry, and deleted data.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::id::Timestamp;
+use storage::{
+    BucketUsage, PartSummary, StoreError, Summary,
+    command::{BucketSettings, TopicSettings, Write},
+    limits::PAGE_SCAN_MAX,
+    queue::{ConsumerStats, TopicStats},
+};
+use tokio_postgres::Row;
+
+use crate::{
+    bucket::Bucket,
+    database::{Call, Database},
+    limits::{CALL_MAX, REMOVED_PER_STEP, SESSION_MINUTES, TOMBSTONE_US, UPKEEP_MAX},
+    part::{self, Backlog, Head, Part},
+    statement::{Statement, key, number, optional_number, signed, sql},
+    topic::{Needs, Topic},
+};
+
+/// Buckets and topics at one moment. One that was never used is missing.
+#[derive(Default)]
+pub struct Survey {
+    pub summary: Summary,
+    /// Those that belong to another cluster, by id.
+    pub foreign: BTreeMap<u64, StoreError>,
+    /// The limits of each topic, and the index that they and its consumers are from.
+    configured: BTreeMap<u64, (TopicSettings, u64)>,
+}
+
+/// What there is to do.
+pub struct Chores {
+    /// All that this cluster owns, each with whether something in it has expired.
+    pub parts: Vec<(Part, bool)>,
+    /// Rows that belong to nothing any more.
+    pub has_garbage: bool,
+}
+
+const TIMED_DUE: &str = "SELECT p.part, c.name, (SELECT count(*) FROM (SELECT FROM shoal.pending \
+    WHERE space = p.space AND consumer = c.name AND due BETWEEN 1 AND shoal.now_ms() ORDER BY due LIMIT $3) due) AS count \
+    FROM shoal.parts p, json_each(p.topic::json -> 'consumers') AS c (name, backlog) \
+    WHERE (p.origin, p.part) IN (SELECT * FROM unnest($1, $2)) AND c.backlog ->> 'timed' <> '0'";
+
+const CHORES: &str = "SELECT origin, part, name, shoal.now_ms() AS now, \
+    (SELECT at FROM shoal.messages WHERE space = p.space ORDER BY id LIMIT 1) AS oldest, \
+    coalesce((SELECT min(expires_at) FROM shoal.entries WHERE space = p.space) <= shoal.now_ms() \
+    OR (SELECT min(version) FROM shoal.tombstones WHERE space = p.space) < shoal.now_us() - $2, false) AS has_expired, \
+    (topic::json ->> 'retention_ms') AS retention FROM shoal.parts p WHERE owner = $1";
+
+const HAS_GARBAGE: &str = "SELECT coalesce(EXISTS (SELECT FROM shoal.garbage) \
+    OR (SELECT min(until) FROM shoal.recent_keys) <= shoal.now_ms() \
+    OR (SELECT min(minute) FROM shoal.sessions) < shoal.now_ms() / 60000 - $1, false) AS found";
+
+/// Removes up to `$1` rows for which the condition holds. Waits for no other transaction.
+macro_rules! remove_some {
+    ($table:literal, $condition:literal) => {
+        concat!(
+            "DELETE FROM shoal.",
+            $table,
+            " WHERE ctid = ANY(ARRAY(SELECT ctid FROM shoal.",
+            $table,
+            " WHERE ",
+            $condition,
+            " LIMIT $1 FOR UPDATE SKIP LOCKED))"
+        )
+    };
+}
+
+impl Survey {
+    /// Whether [`Database::configure`] with these values would change something.
+    pub fn needs_configuration(&self, settings: TopicSettings, consumers: &BTreeSet<String>, as_of: u64) -> bool {
+        let differs = |(known, known_as_of): &(TopicSettings, u64)| {
+            let has_them = self.summary.0.get(&settings.id).is_some_and(|part| part.stats.consumers.keys().eq(consumers));
+            !(*known == settings && has_them) && as_of >= *known_as_of
+        };
+        !self.foreign.contains_key(&settings.id) && self.configured.get(&settings.id).is_none_or(differs)
+    }
+
+    fn add(&mut self, head: Head, timed_due: &[Row]) {
+        let mut part = PartSummary { usage: BucketUsage { keys: head.items, bytes: head.bytes }, ..PartSummary::default() };
+        if let Some(topic) = head.topic {
+            let stats = |(name, backlog): (String, Backlog)| {
+                let row = timed_due.iter().find(|row| number(row, "part") == head.part && row.get::<_, &str>("name") == name);
+                let due = row.map_or(0, |row| number(row, "count"));
+                (name, ConsumerStats { lag: backlog.ready + due, delayed: backlog.timed.saturating_sub(due) })
+            };
+            let consumers = topic.consumers.into_iter().map(stats).collect();
+            part.stats = TopicStats { messages: head.items, bytes: head.bytes, counters: topic.counters, consumers };
+            part.bulk_counters = topic.bulk_counters;
+            let settings = TopicSettings { id: head.part, retention_ms: topic.retention_ms, max_bytes: topic.max_bytes };
+            self.configured.insert(head.part, (settings, topic.configured_as_of));
+        }
+        self.summary.0.insert(head.part, part);
+    }
+}
+
+/// For all of these, see the [crate] for their errors.
+impl Database {
+    /// Takes time for each of `parts`, not for their data.
+    pub async fn survey(&self, parts: &[&Part]) -> Result<Survey, StoreError> {
+        let heads = part::of_parts("SELECT * FROM shoal.parts WHERE (origin, part) IN (SELECT * FROM unnest($1, $2))", parts);
+        let timed_due = part::of_parts(TIMED_DUE, parts).with(PAGE_SCAN_MAX as i64);
+        let mut results = self.call(CALL_MAX).await?.read(vec![heads, timed_due]).await?;
+        let (heads, timed_due) = (results.rows(), results.rows());
+        let mut survey = Survey::default();
+        for row in &heads {
+            if self.owns(row) {
+                survey.add(self.head(row)?, &timed_due);
+            } else {
+                survey.foreign.extend(parts.iter().find(|part| part.id == number(row, "part")).map(|part| (part.id, part.foreign())));
+            }
+        }
+        Ok(survey)
+    }
+
+    pub async fn chores(&self) -> Result<Chores, StoreError> {
+        let statements = vec![sql(CHORES).with(self.cluster()).with(TOMBSTONE_US), sql(HAS_GARBAGE).with(SESSION_MINUTES)];
+        let mut results = self.call(CALL_MAX).await?.read(statements).await?;
+        let part = |row: &Row| {
+            let retention_ms = row.get::<_, Option<&str>>("retention").and_then(|text| text.parse::<u64>().ok());
+            let ends_at = optional_number(row, "oldest").zip(retention_ms).map(|(at, retention_ms)| at.saturating_add(retention_ms));
+            let has_expired = row.get::<_, bool>("has_expired") || ends_at.is_some_and(|at| at <= number(row, "now"));
+            let origin = row.get::<_, &[u8]>("origin").try_into().ok()?;
+            Some((Part { origin, id: number(row, "part"), name: row.get("name") }, has_expired))
+        };
+        let parts = results.rows().iter().filter_map(part).collect();
+        Ok(Chores { parts, has_garbage: results.rows().first().is_some_and(|row| row.get("found")) })
+    }
+
+    /// Sets the limits and the consumers of a topic, unless it has those of a later state than `as_of`. A new consumer gets the messages that the topic
+    /// holds. Those of a removed one stay if it was the last.
+    pub async fn configure(
+        &self,
+        part: &Part,
+        settings: TopicSettings,
+        consumers: &BTreeSet<String>,
+        as_of: u64,
+    ) -> Result<(), StoreError> {
+        let mut call = self.call(UPKEEP_MAX).await?;
+        call.create(part).await?;
+        let Some(mut head) = call.lock_own(part).await? else { return Ok(()) };
+        let mut topic = head.topic.take().unwrap_or_default();
+        if as_of < topic.configured_as_of {
+            return call.commit(Vec::new()).await;
+        }
+        (topic.retention_ms, topic.max_bytes, topic.configured_as_of) = (settings.retention_ms, settings.max_bytes, as_of);
+        let had_consumers = !topic.consumers.is_empty();
+        for name in consumers {
+            if topic.consumers.contains_key(name) {
+                continue;
+            }
+            let text = "WITH added AS (INSERT INTO shoal.pending SELECT space, id, $2, due, 0 FROM shoal.messages WHERE space = $1 RETURNING due) \
+                        SELECT count(*) FROM added WHERE due > 0";
+            let timed = call.one(sql(text).with(head.space()).with(name.clone())).await?.first().map_or(0, |row| number(row, "count"));
+            topic.consumers.insert(name.clone(), Backlog { ready: head.items.saturating_sub(timed), timed });
+            topic.bulk_counters.replayed += if had_consumers { head.items } else { 0 };
+        }
+        let removed: Vec<(String, Backlog)> = topic.consumers.extract_if(.., |name, _| !consumers.contains(name)).collect();
+        if !removed.is_empty() {
+            let delete = sql("DELETE FROM shoal.pending WHERE space = $1 AND consumer = ANY($2)").with(head.space());
+            call.one(delete.column(&removed, |(name, _)| name.clone())).await?;
+        }
+        if !removed.is_empty() && !consumers.is_empty() {
+            topic.counters.dropped += removed.iter().map(|(_, backlog)| backlog.ready + backlog.timed).sum::<u64>();
+            let text = "WITH gone AS (DELETE FROM shoal.messages m WHERE space = $1 \
+                        AND NOT EXISTS (SELECT FROM shoal.pending p WHERE p.space = $1 AND p.id = m.id) RETURNING bytes) \
+                        SELECT count(*), sum(bytes)::bigint AS bytes FROM gone";
+            for gone in call.one(sql(text).with(head.space())).await? {
+                head.items = head.items.saturating_sub(number(&gone, "count"));
+                head.bytes = head.bytes.saturating_sub(number(&gone, "bytes"));
+            }
+        }
+        head.topic = Some(topic);
+        let mut statements = Vec::new();
+        head.store(&mut statements);
+        call.commit(statements).await?;
+        self.monitor.announce(part.id);
+        Ok(())
+    }
+
+    /// Removes some of the keys, tombstones or messages of `part` whose time is over.
+    pub async fn expire(&self, part: &Part) -> Result<(), StoreError> {
+        let mut call = self.call(CALL_MAX).await?;
+        let Some(head) = call.lock_own(part).await? else { return Ok(()) };
+        let statements =
+            if head.topic.is_some() { expire_messages(&mut call, part, head).await? } else { expire_keys(&mut call, head).await? };
+        call.commit(statements).await?;
+        self.monitor.announce(part.id);
+        Ok(())
+    }
+
+    /// Deletes a bucket or a topic, and returns how many messages it had.
+    pub async fn remove(&self, part: &Part) -> Result<u64, StoreError> {
+        let mut call = self.call(CALL_MAX).await?;
+        let Some(head) = call.lock_own(part).await? else { return Ok(0) };
+        let garbage = sql("INSERT INTO shoal.garbage VALUES ($1)").with(head.space());
+        call.commit(vec![garbage, sql("DELETE FROM shoal.parts WHERE id = $1").with(head.row)]).await?;
+        Ok(if head.topic.is_some() { head.items } else { 0 })
+    }
+
+    /// Removes some of the rows that belong to nothing any more.
+    pub async fn collect_garbage(&self) -> Result<(), StoreError> {
+        let of_spaces = [
+            remove_some!("entries", "space = (SELECT min(space) FROM shoal.garbage)"),
+            remove_some!("tombstones", "space = (SELECT min(space) FROM shoal.garbage)"),
+            remove_some!("messages", "space = (SELECT min(space) FROM shoal.garbage)"),
+            remove_some!("pending", "space = (SELECT min(space) FROM shoal.garbage)"),
+            remove_some!("recent_keys", "until <= shoal.now_ms()"),
+        ];
+        let mut statements: Vec<Statement> = of_spaces.into_iter().map(|text| sql(text).with(REMOVED_PER_STEP)).collect();
+        statements.push(sql(remove_some!("sessions", "minute < shoal.now_ms() / 60000 - $2")).with(REMOVED_PER_STEP).with(SESSION_MINUTES));
+        statements.push(sql("DELETE FROM shoal.garbage g WHERE space = (SELECT min(space) FROM shoal.garbage) \
+             AND (SELECT key FROM shoal.entries WHERE space = g.space ORDER BY key LIMIT 1) IS NULL \
+             AND (SELECT min(version) FROM shoal.tombstones WHERE space = g.space) IS NULL \
+             AND (SELECT min(id) FROM shoal.messages WHERE space = g.space) IS NULL \
+             AND (SELECT min(id) FROM shoal.pending WHERE space = g.space) IS NULL"));
+        self.call(UPKEEP_MAX).await?.run(statements).await.map(drop)
+    }
+}
+
+impl Call<'_> {
+    /// Begins a transaction with the lock of `part`. None if it has no row.
+    async fn lock_own(&mut self, part: &Part) -> Result<Option<Head>, StoreError> {
+        let rows = self.begin(vec![part::lock(&[part])]).await?.rows();
+        self.database.own_head(part, &rows)
+    }
+}
+
+async fn expire_keys(call: &mut Call<'_>, mut head: Head) -> Result<Vec<Statement>, StoreError> {
+    let expired = "SELECT key, version, expires_at, octet_length(value)::bigint AS size, NULL::bytea AS value FROM shoal.entries \
+                   WHERE space = $1 AND expires_at <= shoal.now_ms() ORDER BY expires_at LIMIT $2";
+    // A version is at least the time of its write.
+    let forget = "WITH gone AS (DELETE FROM shoal.tombstones WHERE space = $1 AND version = ANY(ARRAY(SELECT version FROM shoal.tombstones \
+                  WHERE space = $1 AND version < shoal.now_us() - $3 ORDER BY version LIMIT $2)) RETURNING version) \
+                  SELECT max(version) AS last, shoal.now_us() AS now FROM gone";
+    let step = |text| sql(text).with(head.space()).with(REMOVED_PER_STEP);
+    let mut results = call.run(vec![step(expired), step(forget).with(TOMBSTONE_US)]).await?;
+    let (expired, forgotten) = (results.rows(), results.rows());
+    let (last, now_us) = forgotten.first().map_or((0, 0), |row| (number(row, "last"), number(row, "now")));
+    head.compacted = head.compacted.max(last);
+    let mut statements = Vec::new();
+    head.store(&mut statements);
+    let settings = BucketSettings { id: head.part, ttl_ms: None, max_bytes: u64::MAX };
+    let mut bucket = Bucket::new(head, &expired, now_us);
+    let deletions: Vec<Write> = expired.iter().map(|row| Write::delete(key(row))).collect();
+    bucket.write(settings, &deletions).expect("a deletion without a condition is never refused");
+    bucket.store(&mut statements);
+    Ok(statements)
+}
+
+async fn expire_messages(call: &mut Call<'_>, part: &Part, head: Head) -> Result<Vec<Statement>, StoreError> {
+    let mut statements = Vec::new();
+    let Some(retention_ms) = head.topic.as_ref().and_then(|topic| topic.retention_ms) else { return Ok(statements) };
+    let text =
+        "SELECT id FROM (SELECT id, at FROM shoal.messages WHERE space = $1 ORDER BY id LIMIT $2) oldest WHERE at <= shoal.now_ms() - $3";
+    let rows = call.one(sql(text).with(head.space()).with(REMOVED_PER_STEP).with(signed(retention_ms))).await?;
+    let needs = Needs { ids: rows.iter().map(|row| row.get("id")).collect(), ..Needs::default() };
+    let mut reads = Vec::new();
+    needs.select(part, &mut reads);
+    let mut results = call.run(reads).await?;
+    let mut topic = Topic::new(call.database, head, &needs, &mut results)?;
+    rows.iter().for_each(|row| topic.remove(number(row, "id")));
+    topic.state().counters.expired += rows.len() as u64;
+    // Only new idempotency keys need the time.
+    topic.store(Timestamp::default(), &mut statements);
+    Ok(statements)
+}

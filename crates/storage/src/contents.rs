@@ -1,0 +1,68 @@
+//! How much buckets and topics hold, wherever their data is kept.
+
+use std::collections::BTreeMap;
+
+use model::id::Timestamp;
+
+use crate::{
+    bucket::BucketUsage,
+    machine::Storage,
+    queue::{BulkCounters, TopicStats},
+};
+
+/// By the id of a bucket or topic. One that is not known is empty.
+pub trait Contents {
+    fn usage(&self, bucket: u64) -> BucketUsage;
+
+    fn topic_stats(&self, topic: u64, now: Timestamp) -> TopicStats;
+
+    fn bulk_counters(&self, topic: u64) -> BulkCounters;
+}
+
+/// The numbers of some buckets and topics at one moment, by id.
+#[derive(Debug, Clone, Default)]
+pub struct Summary(pub BTreeMap<u64, PartSummary>);
+
+#[derive(Debug, Clone, Default)]
+pub struct PartSummary {
+    pub usage: BucketUsage,
+    pub stats: TopicStats,
+    pub bulk_counters: BulkCounters,
+}
+
+impl Summary {
+    /// Adds what `contents` know of the bucket or topic `id`.
+    pub fn add(&mut self, contents: &dyn Contents, id: u64, now: Timestamp) {
+        let part =
+            PartSummary { usage: contents.usage(id), stats: contents.topic_stats(id, now), bulk_counters: contents.bulk_counters(id) };
+        self.0.insert(id, part);
+    }
+}
+
+impl Contents for Summary {
+    fn usage(&self, bucket: u64) -> BucketUsage {
+        self.0.get(&bucket).map(|part| part.usage).unwrap_or_default()
+    }
+
+    fn topic_stats(&self, topic: u64, _: Timestamp) -> TopicStats {
+        self.0.get(&topic).map(|part| part.stats.clone()).unwrap_or_default()
+    }
+
+    fn bulk_counters(&self, topic: u64) -> BulkCounters {
+        self.0.get(&topic).map(|part| part.bulk_counters).unwrap_or_default()
+    }
+}
+
+impl Contents for Storage {
+    fn usage(&self, bucket: u64) -> BucketUsage {
+        Storage::usage(self, bucket)
+    }
+
+    fn topic_stats(&self, topic: u64, now: Timestamp) -> TopicStats {
+        Storage::topic_stats(self, topic, now)
+    }
+
+    fn bulk_counters(&self, topic: u64) -> BulkCounters {
+        Storage::bulk_counters(self, topic)
+    }
+}

@@ -1,0 +1,187 @@
+//! What only a Store or a Queue in PostgreSQL has: credentials, a database that is away, and the move of data. `stores` and `queues` have the rest.
+
+use std::{
+    io::{BufRead as _, BufReader},
+    process::Stdio,
+};
+
+use cluster_tests::{
+    eventually,
+    node::{CommandOutput, Node},
+    postgres::{Postgres, SECRET},
+    raw,
+    store::{self, STORE, app, until_metric},
+};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+
+/// The Store `name` with the bucket `notes`, and with the line `provider` unless that is empty.
+fn store_in(name: &str, provider: &str) -> String {
+    format!("apiVersion: shoal.dev/v1\nkind: Store\nmetadata: {{name: {name}}}\nspec:\n  {provider}\n  buckets: {{notes: {{}}}}\n")
+}
+
+#[track_caller]
+fn refused(output: CommandOutput, text: &str) {
+    assert!(output.code != 0 && output.err.contains(text), "{text}: {output:?}");
+}
+
+async fn until_described(node: &Node, text: &str) {
+    eventually(text, || async { node.shoal(&["describe", "store/data"]).out.contains(text).then_some(()) }).await;
+}
+
+async fn until_set(node: &Node, value: &str) {
+    eventually("a write", || async { (node.shoal(&["store", "set", "data/notes", "a", value]).code == 0).then_some(()) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_that_is_away_fails_only_its_own_calls_and_loses_nothing() {
+    let Some(mut postgres) = Postgres::start().await else { return };
+    let node = Node::start().await;
+    let link = |store: &str| app("notes", &format!("links: {{store: {{notes: {{to: {store}, bucket: notes, access: write}}}}}}"));
+    let other = link("own").replace("name: notes", "name: other").replace("notes.localhost", "other.localhost");
+    node.apply(&[SECRET, &store_in("data", &postgres.provider()), &store_in("own", ""), &link("data"), &other].join("---\n")).expect(0);
+    let add = async || store::request(&node.http, "POST", "/n?add=1", &[], "").await.expect("an answer");
+    let up = |value: u8| format!("shoal_provider_up{{namespace=\"default\",kind=\"Store\",name=\"data\"}} {value}");
+    node.shoal(&["store", "set", "own/notes", "a", "near"]).expect(0);
+
+    for (round, is_silent) in [(1, false), (2, true)] {
+        until_metric(&node, &up(1)).await;
+        until_set(&node, "far").await;
+        assert_eq!(add().await.body, round.to_string(), "the refused writes were not applied");
+        if is_silent {
+            postgres.signal_all(Signal::STOP)
+        } else {
+            postgres.crash()
+        }
+        until_described(&node, "E0441").await;
+        // Calls of one worker travel together.
+        let (far, near) = tokio::join!(add(), raw::get(&node.http, "other.localhost", "/a"));
+        assert!(far.status == 503 && far.body.contains("E0441") && far.body.contains(&postgres.address), "{far:?}");
+        assert_eq!(near.expect("an answer").body, "near");
+        node.shoal(&["store", "set", "own/notes", "b", "goes on"]).expect(0);
+        let listed = node.shoal(&["store", "ls"]).expect(0).out;
+        assert!(listed.contains("no database") && listed.contains("ready"), "{listed}");
+        assert!(node.shoal(&["why", "notes"]).out.contains("cannot be used"));
+        refused(node.apply(STORE), "E0441");
+        until_metric(&node, &up(0)).await;
+        if is_silent { postgres.signal_all(Signal::CONT) } else { postgres.run().await }
+    }
+    until_set(&node, "back").await;
+    assert_eq!(add().await.body, "3");
+
+    node.shoal(&["delete", "app", "notes", "--yes"]).expect(0);
+    node.shoal(&["delete", "store", "data", "--with-data", "--yes"]).expect(0);
+    let rows = "SELECT (SELECT count(*) FROM shoal.parts) + (SELECT count(*) FROM shoal.entries) + (SELECT count(*) FROM shoal.garbage) \
+                + (SELECT count(*) FROM pg_stat_activity WHERE application_name = 'shoal')";
+    eventually("the data and the connections to be gone", || async { (postgres.sql(rows) == "0").then_some(()) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn credentials_and_certificates_come_from_the_secret() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let node = Node::start().await;
+    let plain = store_in("data", &postgres.provider());
+    refused(node.apply(&plain), "the Secret `db`, which does not exist");
+    refused(node.apply(&format!("{}---\n{plain}", SECRET.replace("username", "user"))), "the key `username` of the Secret `db`");
+    refused(node.apply(&plain.replace("postgres://", "postgres://ann:word@")), "they belong into the Secret");
+    node.apply(&format!("{}---\n{plain}", SECRET.replace("password: secret", "password: wrong"))).expect(0);
+    until_described(&node, "password authentication failed").await;
+    node.apply(SECRET).expect(0);
+    until_set(&node, "plain").await;
+    refused(node.shoal(&["delete", "secret", "db", "--yes"]), "Store `");
+    refused(node.apply(&SECRET.replace("password", "word")), "the key `password`");
+
+    node.apply(&plain.replace("=disable", "=require")).expect(0);
+    until_set(&node, "encrypted").await;
+    let encrypted = "SELECT bool_and(ssl) FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE application_name = 'shoal'";
+    eventually("only encrypted connections", || async { (postgres.sql(encrypted) == "t").then_some(()) }).await;
+
+    let verified = plain.replace("?sslmode=disable", "");
+    node.apply(&verified).expect(0);
+    until_described(&node, "UnknownIssuer").await;
+    node.apply(&SECRET.replace("password: secret", &format!("password: secret, ca.crt: {}", json!(postgres.certificate)))).expect(0);
+    until_described(&node, "not valid for name").await;
+    let moved = node.apply(&verified.replace("127.0.0.1", "localhost")).expect(0);
+    assert!(moved.err.contains("E0433") && moved.err.contains("are not copied from 127.0.0.1"), "{moved:?}");
+    let get = || Some(node.shoal(&["store", "get", "data/notes", "a"])).filter(|got| got.code == 0);
+    assert_eq!(eventually("a read", || async { get() }).await.out, "encrypted");
+
+    postgres.sql("UPDATE shoal.format SET version = 2");
+    until_described(&node, "its tables have format 2").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_an_admin_changes_a_provider_and_no_change_leaves_data_behind() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let node = Node::start().await;
+    let provided = store_in("data", &postgres.provider());
+    let created = node.shoal(&["token", "create", "ci", "--role", "deployer", "-o", "json"]).expect(0);
+    let token: Value = serde_json::from_str(&created.out).expect("JSON");
+    let as_deployer = |manifest: &str| {
+        let mut command = node.command(&["apply", "-f"]);
+        command.arg(node.write("ci.yaml", manifest)).env("SHOAL_TOKEN", token["token"].as_str().expect("a token"));
+        CommandOutput::from(command.output().expect("shoal runs"))
+    };
+    as_deployer(&format!("{SECRET}---\n{STORE}")).expect(0);
+    refused(as_deployer(&provided), "needs the role admin to change a `provider`");
+    node.shoal(&["store", "set", "data/notes", "a", "near"]).expect(0);
+    refused(node.apply(&provided), "shoal store copy data NEW --follow");
+    node.shoal(&["store", "rm", "data/notes", "a"]).expect(0);
+    node.apply(&provided).expect(0);
+
+    as_deployer(&provided.replace("notes: {}", "notes: {maxBytes: 2Ti}")).expect(0);
+    refused(as_deployer(&provided.replace("/postgres?", "/other?")), "E0421");
+    node.apply(&store::notes().replace(STORE, &provided)).expect(0);
+    refused(node.apply(STORE), "still in use by component `notes/web`");
+    until_set(&node, "far").await;
+    refused(node.apply(STORE), "holds 1");
+    assert_eq!(postgres.sql("SELECT convert_from(value, 'UTF8') FROM shoal.entries"), "far");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_follows_the_changes_and_goes_both_ways() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let node = Node::start().await;
+    node.apply(&[SECRET, STORE, &store_in("far", &postgres.provider()), &store_in("back", "")].join("---\n")).expect(0);
+    let set = |arguments: &[&str]| drop(node.shoal(&[&["store", "set", "data/notes"], arguments].concat()).expect(0));
+    let keys = |store: &str| {
+        let listed = node.shoal(&["store", "ls", &format!("{store}/notes"), "--values", "-o", "json"]).expect(0).out;
+        let listed: Value = serde_json::from_str(&listed).expect("JSON");
+        let hours = |item: &Value| item["expiresAtMs"].as_u64().map(|_| "expires");
+        listed["items"]
+            .as_array()
+            .expect("keys")
+            .iter()
+            .map(|item| json!([item["key"], item["value"], item["valueBase64"], hours(item)]))
+            .collect::<Vec<_>>()
+    };
+    // More than one page, and no text.
+    std::fs::write(node.write("large", ""), vec![0xff; 700_000]).expect("it is written");
+    ["large/1", "large/2", "large/3"].iter().for_each(|key| set(&[key, "--from-file", "large"]));
+    set(&["session ü", "", "--ttl", "1h"]);
+    set(&["gone", "soon"]);
+
+    let mut copy = node
+        .command(&["store", "copy", "data", "far", "--follow"])
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("shoal runs");
+    let mut said = BufReader::new(copy.stderr.take().expect("it is piped")).lines().map_while(Result::ok);
+    assert!(said.any(|line| line.contains("following the changes")));
+    assert!(keys("far") == keys("data"));
+    set(&["new", "one"]);
+    eventually("a followed change", || async { (node.shoal(&["store", "get", "far/notes", "new"]).out == "one").then_some(()) }).await;
+    node.shoal(&["store", "rm", "data/notes", "gone"]).expect(0);
+    set(&["new", "last"]);
+    kill_process(Pid::from_child(&copy), Signal::INT).expect("it runs");
+    let copied = CommandOutput::from(copy.wait_with_output().expect("it ends")).expect(0);
+    assert_eq!(copied.out, "data/notes: 5 keys copied to far/notes\nfar has all changes of data\n");
+    assert!(keys("far") == keys("data"));
+
+    node.shoal(&["store", "set", "back/notes", "stray", "key"]).expect(0);
+    refused(node.shoal(&["store", "copy", "far", "back"]), "--replace");
+    refused(node.shoal(&["store", "copy", "far", "far", "--replace"]), "two stores");
+    node.shoal(&["store", "copy", "far/notes", "back/notes", "--replace"]).expect(0);
+    assert!(keys("back") == keys("data"));
+}
