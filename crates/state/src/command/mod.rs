@@ -38,7 +38,7 @@ pub use self::{
     plan::{NodeEvent, NodeEventKind, PlacementPhase, Plan, PlanStep, RecordEvents, UpdateStatus},
     release::{ComponentResult, FailedRequestV1, ReleaseResult, ReleaseStep, Stage, SteerAction, SteerRollout},
     state_hash::ReportStateHash,
-    stores::{BucketLimits, PutQueue, PutStore, StorageGroupStep, TopicLimits},
+    stores::{BucketLimits, ProviderV1, PutQueue, PutStore, StorageGroupStep, TopicLimits},
     tokens::{ApiRole, CreateApiToken, CreateJoinToken, RevokeApiToken, RevokeJoinToken},
     values::{DeleteNamespace, DeleteObject, NamespacePolicy, ObjectMetadata, PutConfig, PutLimits, PutNamespace, PutSecret, SecretKind},
 };
@@ -93,6 +93,9 @@ pub const LARGE_CLUSTER_SCHEMA: u32 = 14;
 
 /// The first schema with the phases of many workers in one entry.
 pub const GROUPED_STATUS_SCHEMA: u32 = 15;
+
+/// The first schema with Stores and Queues in PostgreSQL.
+pub const PROVIDER_SCHEMA: u32 = 15;
 
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -208,6 +211,10 @@ pub enum Change {
     StartRun(StartRun),
     /// Written from schema 14 on.
     CancelRun(CancelRun),
+    /// As `PutStore`, with the data in a database. Written from schema 15 on.
+    PutProvidedStore(PutStore, ProviderV1),
+    /// As `PutQueue`, with the messages in a database. Written from schema 15 on.
+    PutProvidedQueue(PutQueue, ProviderV1),
 }
 
 impl Change {
@@ -231,7 +238,9 @@ impl Change {
             | Self::PutLimits(_)
             | Self::PutCluster(_)
             | Self::PutStore(_)
-            | Self::PutQueue(_) => "put",
+            | Self::PutQueue(_)
+            | Self::PutProvidedStore(..)
+            | Self::PutProvidedQueue(..) => "put",
             Self::DeleteConfig(_) | Self::DeleteSecret(_) | Self::DeleteNamespace(_) | Self::DeleteStore(_) | Self::DeleteQueue(_) => {
                 "delete"
             }
@@ -276,8 +285,12 @@ impl Change {
             Self::RemoveNode(RemoveNode { node, .. }) | Self::SetAvailability(SetAvailability { node, .. }) => format!("node/{node}"),
             Self::PutConfig(PutConfig { id, .. }) | Self::DeleteConfig(DeleteObject { id, .. }) => format!("config/{id}"),
             Self::PutSecret(PutSecret { id, .. }) | Self::DeleteSecret(DeleteObject { id, .. }) => format!("secret/{id}"),
-            Self::PutStore(PutStore { id, .. }) | Self::DeleteStore(DeleteObject { id, .. }) => format!("store/{id}"),
-            Self::PutQueue(PutQueue { id, .. }) | Self::DeleteQueue(DeleteObject { id, .. }) => format!("queue/{id}"),
+            Self::PutStore(PutStore { id, .. })
+            | Self::PutProvidedStore(PutStore { id, .. }, _)
+            | Self::DeleteStore(DeleteObject { id, .. }) => format!("store/{id}"),
+            Self::PutQueue(PutQueue { id, .. })
+            | Self::PutProvidedQueue(PutQueue { id, .. }, _)
+            | Self::DeleteQueue(DeleteObject { id, .. }) => format!("queue/{id}"),
             Self::RecordIntent(RecordIntent { object, .. }) => object.clone(),
             Self::PutNamespace(PutNamespace { name, .. })
             | Self::PutLimits(PutLimits { put: PutNamespace { name, .. }, .. })
