@@ -249,6 +249,29 @@ fn completes_the_rollout_when_every_instance_is_ready() {
 }
 
 #[test]
+fn records_the_phases_of_several_nodes_in_one_entry() {
+    let mut cluster = Cluster::with_schema(SCHEMA);
+    cluster.join_workers(&["b"]);
+    let nodes: Vec<_> = cluster.state.nodes().map(|node| node.id).collect();
+    cluster.deploy(test_app("hello", 1, 1, &[])).expect("deploys");
+    let place = |ordinal: usize| PlanStep::Place {
+        instance: format!("hello/web.{ordinal}").parse().expect("an instance"),
+        revision: RevisionNumber(1),
+        node: nodes[ordinal - 1],
+    };
+    let serve = PlanStep::Serve { app: support::app("hello"), revision: RevisionNumber(1) };
+    assert_eq!(cluster.apply_steps(vec![serve, place(1), place(2)]), (3, 0));
+    let ready =
+        |node, placement| UpdateStatus { at: Timestamp(3), node, phases: vec![(model::id::PlacementId(placement), PlacementPhase::Ready)] };
+    let updates = vec![ready(nodes[0], 1), ready(nodes[0], 2), ready(nodes[1], 2)];
+    assert_eq!(cluster.apply(CommandV1::UpdateStatuses(updates)), Ok(Applied::StatusUpdated { changed: 2, stale: 1 }));
+    assert_eq!(cluster.app("hello").rollout, Rollout::Done);
+    crate::golden::check(CommandV1::UpdateStatuses(vec![ready(FOUNDER, 1)]), expect_test::expect![[r#"
+        0010010301010101                                                 ........
+    "#]]);
+}
+
+#[test]
 fn refuses_to_delete_a_protected_app() {
     let mut cluster = Cluster::new();
     let delete = || Change::DeleteApp(DeleteApp { app: support::app("hello") });
