@@ -144,7 +144,9 @@ impl Pair {
                 else {
                     continue;
                 };
-                if let Condition::Version(version @ 1..u64::MAX) = condition {
+                if let Condition::Version(version) = condition
+                    && ![0, u64::MAX].contains(version)
+                {
                     let asked = [(&self.parts[0], key.as_str())];
                     let entry = answer(|| self.database.get(&asked)).await.expect("an answer").remove(0);
                     *version = entry.expect("its own").expect("both have the key").version;
