@@ -266,9 +266,12 @@ fn records_the_phases_of_several_nodes_in_one_entry() {
     let updates = vec![ready(nodes[0], 1), ready(nodes[0], 2), ready(nodes[1], 2)];
     assert_eq!(cluster.apply(CommandV1::UpdateStatuses(updates)), Ok(Applied::StatusUpdated { changed: 2, stale: 1 }));
     assert_eq!(cluster.app("hello").rollout, Rollout::Done);
-    crate::golden::check(CommandV1::UpdateStatuses(vec![ready(FOUNDER, 1)]), expect_test::expect![[r#"
+    crate::golden::check(
+        CommandV1::UpdateStatuses(vec![ready(FOUNDER, 1)]),
+        expect_test::expect![[r#"
         0010010301010101                                                 ........
-    "#]]);
+    "#]],
+    );
 }
 
 #[test]
