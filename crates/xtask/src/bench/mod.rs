@@ -65,7 +65,7 @@ const USAGE: &str =
   machines   `shoal node autoscale` from 3 to --workers (40) machines and back, under rising and falling load; not part of `all`
   hollow     three servers, three workers and --nodes (5000) that run no guests, with --apps (10000) and --instances (150000); not part of
              `all`. They join and deploy; --only, which can be repeated, selects among idle, apply, rollout, commands, node, quarter and
-             leader. SHOAL_SCENARIO_SECONDS (180) limits each
+             leader. SHOAL_SCENARIO_SECONDS (600) limits each
   pull       50 MiB from a registry, beside skopeo (needs it and docker-registry); not part of `all`
   edge       files beside nginx, route policies, --sockets (10000) WebSockets and certificates, each beside its goal (needs wrk and
              openssl; nginx, pebble and curl for their parts); not part of `all`. --only, which can be repeated, selects among files,

@@ -43,7 +43,7 @@ const REAL_POOL: &str = "real";
 const LOAD_PAUSE: Duration = Duration::from_millis(180);
 
 /// The default limit of a scenario.
-const SCENARIO_SECONDS: u64 = 180;
+const SCENARIO_SECONDS: u64 = 600;
 
 /// How long tables may differ from new streams, because changes are under way.
 const COMPARE_MAX: Duration = Duration::from_secs(30);
