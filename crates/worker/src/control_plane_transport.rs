@@ -1,19 +1,17 @@
 //! Transport to a control plane: the Unix socket of this node's own one, or mutual TLS to one server of the cluster.
 //! `servers.rs` decides which one.
 
-use std::{fmt, io, path::PathBuf, sync::Arc};
+use std::{fmt, io, sync::Arc};
 
 use api::node::{PULL_PATH, WATCH_MESSAGES_PATH};
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
-use tokio::net::UnixStream;
-use tokio_util::task::AbortOnDropHandle;
 use transport::Channel;
 
 use crate::{
+    control_socket::ControlSocket,
     limits::CONTROL_WAIT_MAX,
     servers::{Connection, Servers},
 };
@@ -22,7 +20,7 @@ use crate::{
 #[derive(Debug, Clone)]
 pub enum ControlPlaneTransport {
     /// This node has a control plane.
-    Socket(PathBuf),
+    Socket(ControlSocket),
     /// The control plane is on other nodes.
     Servers(Arc<Servers>),
 }
@@ -31,30 +29,21 @@ pub enum ControlPlaneTransport {
 #[derive(Debug)]
 pub struct ControlPlaneResponse {
     pub response: Response<Incoming>,
-    /// The server that sent it; it keeps the connection open.
+    /// The server that sent it; it keeps the connection to another node open.
     pub server: ServerHandle,
 }
 
 /// The server and connection of a response.
 #[derive(Debug)]
 pub struct ServerHandle {
-    _driver: Option<AbortOnDropHandle<()>>,
     server: Option<(Arc<Servers>, Arc<Connection>)>,
 }
 
 impl ControlPlaneTransport {
     pub async fn send(&self, request: Request<Full<Bytes>>) -> io::Result<ControlPlaneResponse> {
         match self {
-            Self::Socket(path) => {
-                let stream = UnixStream::connect(path).await?;
-                let (mut sender, connection) =
-                    hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-                let driver = AbortOnDropHandle::new(tokio::spawn(async move {
-                    // The reader of the response gets the same error with more context.
-                    let _ = connection.await;
-                }));
-                let response = sender.send_request(request).await.map_err(io::Error::other)?;
-                Ok(ControlPlaneResponse { response, server: ServerHandle { _driver: Some(driver), server: None } })
+            Self::Socket(socket) => {
+                Ok(ControlPlaneResponse { response: socket.send(request).await?, server: ServerHandle { server: None } })
             }
             Self::Servers(servers) => {
                 let connection = servers.connection()?;
@@ -67,10 +56,7 @@ impl ControlPlaneTransport {
                 if answer.as_ref().map_or(true, |response| response.status().is_server_error()) {
                     servers.try_next_server(&connection);
                 }
-                Ok(ControlPlaneResponse {
-                    response: answer?,
-                    server: ServerHandle { _driver: None, server: Some((servers.clone(), connection)) },
-                })
+                Ok(ControlPlaneResponse { response: answer?, server: ServerHandle { server: Some((servers.clone(), connection)) } })
             }
         }
     }
@@ -110,7 +96,7 @@ impl ServerHandle {
 impl fmt::Display for ControlPlaneTransport {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Socket(path) => write!(out, "{}", path.display()),
+            Self::Socket(socket) => write!(out, "{}", socket.path().display()),
             Self::Servers(servers) => {
                 let all: Vec<String> = servers.listed().into_iter().map(|server| server.address).collect();
                 write!(out, "{}", all.join(", "))

@@ -18,6 +18,7 @@ mod component_metrics;
 mod consumer;
 mod control_plane;
 mod control_plane_transport;
+mod control_socket;
 mod cron_calls;
 mod directories;
 mod drains;

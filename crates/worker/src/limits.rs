@@ -365,3 +365,9 @@ pub const TASK_ROOM_PAUSE: Duration = Duration::from_millis(100);
 
 /// An order for a node full of instances, each of another run with the most arguments.
 pub const TASK_ORDER_BYTES_MAX: usize = 128 * 1024 * 1024;
+
+/// How long a connection to this node's control plane is reused after its last response: well before the control plane closes it.
+pub const CONTROL_SOCKET_IDLE_MAX: Duration = Duration::from_secs(4);
+
+/// Unused connections to this node's control plane: the lanes of Stores, heartbeats, reports and some pulls.
+pub const CONTROL_SOCKET_IDLE_CONNECTIONS_MAX: usize = 16;

@@ -13,6 +13,7 @@ use transport::{
 
 use crate::{
     control_plane_transport::ControlPlaneTransport,
+    control_socket::ControlSocket,
     directories::Directories,
     limits::CONTROL_WAIT_MAX,
     servers::{ServerFiles, Servers},
@@ -97,7 +98,7 @@ impl WorkerIdentity {
     /// The transport to the control plane: through `servers`, or to that of this node when there are none.
     pub fn control_plane_transport(&self, servers: &[String], directories: &Directories) -> ControlPlaneTransport {
         if servers.is_empty() {
-            return ControlPlaneTransport::Socket(directories.control_socket());
+            return ControlPlaneTransport::Socket(ControlSocket::new(directories.control_socket()));
         }
         let identity = directories.identity();
         let notes = ServerFiles { members: identity.join(MEMBERS_FILE), servers: identity.join(SERVERS_FILE) };

@@ -25,7 +25,9 @@ impl Node {
         identify(directory);
         let identity = crate::worker_identity::WorkerIdentity::read(&directories).unwrap();
         let control_of_worker = crate::control_plane::ControlPlaneClient::new(
-            crate::control_plane_transport::ControlPlaneTransport::Socket(directories.control_socket()),
+            crate::control_plane_transport::ControlPlaneTransport::Socket(crate::control_socket::ControlSocket::new(
+                directories.control_socket(),
+            )),
             identity,
             watch::channel(Endpoints::default()).1,
         );
