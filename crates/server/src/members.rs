@@ -72,15 +72,15 @@ impl MembershipController {
         let mut published = PublishedMembers::default();
         let mut refused = BTreeSet::new();
         loop {
-            let ended = tokio::select! {
+            let change = tokio::select! {
                 biased;
                 () = self.replica.stop.cancelled() => return,
-                changed = leadership.changed() => changed.is_err(),
-                changed = membership.changed() => changed.is_err(),
-                changed = applied.changed() => changed.is_err(),
-                _ = ticks.tick() => false,
+                changed = leadership.changed() => Some(changed),
+                changed = membership.changed() => Some(changed),
+                changed = applied.changed() => Some(changed),
+                _ = ticks.tick() => None,
             };
-            if ended {
+            if matches!(change, Some(Err(_))) {
                 return;
             }
             if self.leader_tenure.observe(&leadership.borrow(), Instant::now()) {
@@ -99,7 +99,9 @@ impl MembershipController {
                 }
             }
             // Groups entries, most of which do not concern nodes.
-            tokio::time::sleep(pause).await;
+            if change.is_some() {
+                tokio::time::sleep(pause).await;
+            }
         }
     }
 

@@ -223,13 +223,14 @@ impl<E: Engine> LoadReporter<E> {
             let pace = *pace.borrow();
             let report = LoadReport { node: self.node, sequence, components, releases: self.gateway.release_reports(), pressure, pace };
             reports.send_replace(serde_json::to_vec(&report).expect("a load report has string keys only").into());
-            // At full load queues form and empty all the time.
-            sleep(LOAD_INTERVAL_MIN).await;
+            let sampled_at = Instant::now();
             tokio::select! {
-                () = sleep(pace.heartbeat_every() - LOAD_INTERVAL_MIN) => {}
+                () = sleep(pace.heartbeat_every()) => continue,
                 Ok(()) = queues.changed() => {}
                 Ok(()) = releases.changed() => {}
             }
+            // At full load queues form and empty all the time.
+            sleep(LOAD_INTERVAL_MIN.saturating_sub(sampled_at.elapsed())).await;
         }
     }
 
