@@ -67,10 +67,8 @@ where
                 let call = self.inner.call(admit(routed, &permit, Duration::ZERO));
                 BalanceFuture::Local { call, permit: Some(permit), idle }
             }
-            permit => {
-                let inner = self.inner.clone();
-                BalanceFuture::Boxed { call: Box::pin(queue_or_forward(inner, routed, permit)) }
-            }
+            Some(permit) => BalanceFuture::Boxed { call: Box::pin(send_with_retries(self.inner.clone(), routed, permit)) },
+            None => BalanceFuture::Boxed { call: Box::pin(queue_and_send(self.inner.clone(), routed)) },
         }
     }
 }
@@ -82,17 +80,14 @@ fn admit(routed: RoutedRequest, permit: &Permit, waited: Duration) -> AdmittedRe
     AdmittedRequest { request, exchange, route, target, deadline, waited, may_return: false }
 }
 
-/// Queues the request if it has no permit yet, then sends it to the local instance or to another node.
-async fn queue_or_forward<S, B>(inner: S, mut routed: RoutedRequest, permit: Option<Permit>) -> Result<Response<GuestBody<B>>, Refusal>
+/// Queues the request, then sends it to the local instance or to another node.
+async fn queue_and_send<S, B>(inner: S, mut routed: RoutedRequest) -> Result<Response<GuestBody<B>>, Refusal>
 where
     S: Service<AdmittedRequest, Response = Response<B>, Error = Refusal> + Clone,
 {
-    let permit = match permit {
-        Some(permit) => permit,
-        None => wait_for_permit(&mut routed).await?,
-    };
+    let permit = wait_for_permit(&mut routed).await?;
     if !permit.endpoint().is_local() {
-        return send_with_retries(inner, routed, permit).await;
+        return Box::pin(send_with_retries(inner, routed, permit)).await;
     }
     let idle = routed.route.rule.idle_timeout;
     let waited = routed.waiting_since.elapsed();
@@ -160,7 +155,8 @@ where
             return Err(Refusal::Failed(error));
         }
         tracing::debug!(request.id = %routed.exchange.id, error = %error, "retrying the request");
-        permit = next_permit(&mut routed, &tried, error.kind).await?;
+        // Boxed, so that the future of a request that needs no retry is small.
+        permit = Box::pin(next_permit(&mut routed, &tried, error.kind)).await?;
         routed.backend.component.metrics.sent_again.fetch_add(1, Ordering::Relaxed);
     }
 }

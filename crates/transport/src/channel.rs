@@ -8,6 +8,7 @@ mod request_body;
 use std::{
     error::Error,
     fmt,
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -113,8 +114,8 @@ impl Channel {
     ///
     /// # Errors
     /// [`ChannelError::delivery`] reports whether the request may have been processed.
-    pub async fn request(&self, request: Request<Body>, within: Duration) -> Result<Response<Incoming>, ChannelError> {
-        self.request_with_cancel(request, within, std::future::pending(), Duration::ZERO).await
+    pub fn request(&self, request: Request<Body>, within: Duration) -> impl Future<Output = Result<Response<Incoming>, ChannelError>> {
+        self.send(Box::new(request), within, std::future::pending(), Duration::ZERO)
     }
 
     /// Like [`Self::request`], but stops when `canceled` completes: at once if the request is unsent, otherwise after
@@ -126,11 +127,21 @@ impl Channel {
         canceled: impl Future<Output = ()>,
         grace: Duration,
     ) -> Result<Response<Incoming>, ChannelError> {
+        self.send(Box::new(request), within, canceled, grace).await
+    }
+
+    /// The request is boxed because each `async fn` that it passes keeps room for it twice, and callers move these futures.
+    async fn send(
+        &self,
+        request: Box<Request<Body>>,
+        within: Duration,
+        canceled: impl Future<Output = ()>,
+        grace: Duration,
+    ) -> Result<Response<Incoming>, ChannelError> {
         let maybe_sent = AtomicBool::new(false);
         let sent = || if maybe_sent.load(Ordering::Relaxed) { Delivery::Unknown } else { Delivery::NotSent };
         let finished = {
-            let attempt = timeout(within, self.attempt(request, &maybe_sent));
-            tokio::pin!(attempt);
+            let mut attempt = pin!(timeout(within, self.attempt(request, &maybe_sent)));
             tokio::select! {
                 biased;
                 finished = &mut attempt => Some(finished),
@@ -147,13 +158,13 @@ impl Channel {
         }
     }
 
-    async fn attempt(&self, mut request: Request<Body>, maybe_sent: &AtomicBool) -> Result<Response<Incoming>, ChannelError> {
+    async fn attempt(&self, mut request: Box<Request<Body>>, maybe_sent: &AtomicBool) -> Result<Response<Incoming>, ChannelError> {
         self.address(&mut request);
         let mut is_first = true;
         loop {
             let mut connection = self.connection().await?;
             maybe_sent.store(true, Ordering::Relaxed);
-            let mut failed = match connection.try_send_request(request).await {
+            let mut failed = match connection.try_send_request(*request).await {
                 Ok(response) => return Ok(response),
                 Err(failed) => failed,
             };
@@ -162,7 +173,7 @@ impl Channel {
             let sent = if unsent.is_some() || was_unprocessed(failed.error()) { Delivery::NotSent } else { Delivery::Unknown };
             maybe_sent.store(sent == Delivery::Unknown, Ordering::Relaxed);
             match unsent {
-                Some(unsent) if is_first => request = unsent,
+                Some(unsent) if is_first => *request = unsent,
                 _ => return Err(ChannelError::Interrupted { to: self.0.to.clone(), source: failed.into_error(), sent }),
             }
             is_first = false;

@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, TryFutureExt as _};
 use gateway::{CallError, CallErrorKind, EndpointLocation, LocalRequest, Retry};
 use http::{HeaderMap, HeaderValue, Response};
 use http_body::{Body, Frame, SizeHint};
@@ -77,10 +77,10 @@ impl<E: Engine<Program: RequestHandler>> Service<LocalRequest> for InstanceServi
     fn call(&mut self, request: LocalRequest) -> Self::Future {
         match request.target.location {
             EndpointLocation::Local { ordinal } => self.call_here(request, ordinal),
-            EndpointLocation::Node(node) => {
-                let mesh_client = self.mesh_client.clone();
-                Box::pin(async move { Ok(mesh_client.call(node, request).await?.map(|inner| InstanceBody::Node { inner })) })
-            }
+            EndpointLocation::Node(node) => match self.mesh_client.call(node, request) {
+                Ok(call) => Box::pin(call.map_ok(|response| response.map(|inner| InstanceBody::Node { inner }))),
+                Err(error) => Box::pin(ready(Err(error))),
+            },
         }
     }
 }

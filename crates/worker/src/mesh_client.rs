@@ -94,13 +94,17 @@ impl MeshClient {
         mesh::error_from_response(response.status(), response.headers()).map_or(Ok(()), Err)
     }
 
-    /// Sends `request` to an instance on `node` and waits for the response head. Dropping the future or the response
-    /// body cancels the request there.
+    /// Takes a stream to `node`. The future sends `request` to an instance there and waits for the response head;
+    /// dropping it or the response body cancels the request. No `async fn`: that would store the request three times.
     ///
     /// # Errors
     /// The node is unreachable, refuses the request or breaks off; [`CallError::retry`] shows whether it may have read
     /// the request.
-    pub async fn call(&self, node: NodeId, request: LocalRequest) -> Result<Response<RemoteBody>, CallError> {
+    pub fn call(
+        &self,
+        node: NodeId,
+        request: LocalRequest,
+    ) -> Result<impl Future<Output = Result<Response<RemoteBody>, CallError>> + Send + use<>, CallError> {
         let call = mesh::call_header(&request);
         let LocalRequest { mut request, target, deadline, .. } = request;
         let Some(hop) = self.0.nodes.load().get(&node).cloned() else {
@@ -120,13 +124,14 @@ impl MeshClient {
             is_wanted = Some(sender);
             UploadBody { body, response, _stream: stream.clone() }.boxed_unsync()
         });
-        let left = deadline.saturating_duration_since(Instant::now());
-        let answered = stream.connection().request(request, left).await;
-        let response = answered.map_err(|error| call_error(&error))?;
-        if let Some(failure) = mesh::error_from_response(response.status(), response.headers()) {
-            return Err(failure);
-        }
-        Ok(response.map(|inner| RemoteBody { inner, _stream: stream, _is_wanted: is_wanted }))
+        Ok(async move {
+            let left = deadline.saturating_duration_since(Instant::now());
+            let response = stream.connection().request(request, left).await.map_err(|error| call_error(&error))?;
+            if let Some(failure) = mesh::error_from_response(response.status(), response.headers()) {
+                return Err(failure);
+            }
+            Ok(response.map(|inner| RemoteBody { inner, _stream: stream, _is_wanted: is_wanted }))
+        })
     }
 }
 
