@@ -4,10 +4,14 @@ use std::sync::Arc;
 
 use model::provider::SslMode;
 use rustls::{
-    ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
-    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    client::{
+        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        verify_server_cert_signed_by_trust_anchor, verify_server_name,
+    },
     crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature},
     pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject as _},
+    server::ParsedCertificate,
 };
 
 /// Trusts `authority` in PEM, or else the authorities of this machine. Blocks for some milliseconds.
@@ -17,36 +21,60 @@ pub(crate) fn config(mode: SslMode, authority: Option<&str>) -> Result<ClientCon
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().expect("ring supports them");
     let builder = match (mode, authority) {
         (SslMode::Disable | SslMode::Require, None) => {
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyCertificate(algorithms)))
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(Verifier { trusted: None, algorithms }))
         }
         (SslMode::Disable | SslMode::Require, Some(_)) => return Err("`ca.crt` of its Secret needs sslmode=verify-full".to_owned()),
         (SslMode::VerifyFull, None) => builder.with_root_certificates(outbound::root_certificates()),
         (SslMode::VerifyFull, Some(pem)) => {
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
-            if roots.is_empty() {
-                return Err("`ca.crt` of its Secret holds no certificate in PEM".to_owned());
-            }
-            builder.with_root_certificates(roots)
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(Verifier { trusted: Some(Trusted::parse(pem)?), algorithms }))
         }
     };
     Ok(builder.with_no_client_auth())
 }
 
-/// For `sslmode=require`, which encrypts and does not ask who answers.
 #[derive(Debug)]
-struct AnyCertificate(WebPkiSupportedAlgorithms);
+struct Verifier {
+    /// None for `sslmode=require`, which encrypts and does not ask who answers.
+    trusted: Option<Trusted>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
 
-impl ServerCertVerifier for AnyCertificate {
+/// The certificates of `ca.crt`.
+#[derive(Debug)]
+struct Trusted {
+    certificates: Vec<CertificateDer<'static>>,
+    roots: RootCertStore,
+}
+
+impl Trusted {
+    fn parse(pem: &str) -> Result<Self, String> {
+        let certificates: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect();
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(certificates.iter().cloned());
+        if roots.is_empty() {
+            return Err("`ca.crt` of its Secret holds no certificate in PEM".to_owned());
+        }
+        Ok(Self { certificates, roots })
+    }
+}
+
+impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
         _: &[u8],
-        _: UnixTime,
+        now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
+        let Some(trusted) = &self.trusted else { return Ok(ServerCertVerified::assertion()) };
+        let parsed = ParsedCertificate::try_from(certificate)?;
+        match verify_server_cert_signed_by_trust_anchor(&parsed, &trusted.roots, intermediates, now, self.algorithms.all) {
+            // `openssl req -x509` marks a self-signed certificate as an authority, which webpki refuses after it has checked the dates.
+            Err(Error::InvalidCertificate(CertificateError::Other(_))) if trusted.certificates.contains(certificate) => {}
+            verified => verified?,
+        }
+        verify_server_name(&parsed, name).map(|()| ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -55,7 +83,7 @@ impl ServerCertVerifier for AnyCertificate {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.0)
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -64,10 +92,41 @@ impl ServerCertVerifier for AnyCertificate {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.0)
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_schemes()
+        self.algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{BasicConstraints, Certificate, CertificateParams, IsCa, KeyPair, date_time_ymd};
+
+    use super::*;
+
+    fn self_signed_authority(last_year: i32) -> Certificate {
+        let mut params = CertificateParams::new(["db.example".to_owned()]).unwrap();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.not_after = date_time_ymd(last_year, 1, 1);
+        params.self_signed(&KeyPair::generate().unwrap()).unwrap()
+    }
+
+    #[test]
+    fn accepts_a_self_signed_authority_only_if_it_is_trusted_current_and_named() {
+        let [current, expired, other] = [3000, 2000, 3000].map(self_signed_authority);
+        let trusted = Trusted::parse(&(current.pem() + &expired.pem())).unwrap();
+        let verifier = Verifier { trusted: Some(trusted), algorithms: ring::default_provider().signature_verification_algorithms };
+        let cases = [
+            (&current, "db.example", true),
+            (&current, "other.example", false),
+            (&expired, "db.example", false),
+            (&other, "db.example", false),
+        ];
+        for (position, (certificate, name, is_accepted)) in cases.into_iter().enumerate() {
+            let verified = verifier.verify_server_cert(certificate.der(), &[], &name.try_into().unwrap(), &[], UnixTime::now());
+            assert_eq!(verified.is_ok(), is_accepted, "case {position}: {verified:?}");
+        }
     }
 }
