@@ -1,16 +1,17 @@
 //! `shoal store copy`: lists the keys of buckets, sets them in others, and repeats their changes. Needs nothing but the API for keys, so it works between
 //! any two back ends.
 
-use std::{cell::Cell, collections::BTreeMap};
+use std::{cell::Cell, collections::BTreeMap, time::Duration};
 
 use api::{
     client::{Client, ClientError},
-    v1::{KeyQuery, KeyView, StoreView},
+    v1::{KeyList, KeyQuery, KeyView, StoreView},
 };
 use clap::Args;
 use data_encoding::BASE64;
 use futures_util::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
 use model::{Code, data_parts::counted, id::ObjectId, quantity::Millis, store::BucketId};
+use tokio::time::{Instant, sleep};
 
 use super::store_objects;
 use crate::{
@@ -28,6 +29,11 @@ const FOLLOW_WAIT: &str = "1s";
 
 /// How often in a row a copy starts again because the source has forgotten changes.
 const RESTARTS_MAX: u32 = 5;
+
+/// How long a copy waits for a database that is away: longer than a restart or a failover.
+const OUTAGE_MAX: Duration = Duration::from_secs(60);
+
+const OUTAGE_RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Args)]
 pub struct CopyArgs {
@@ -68,30 +74,43 @@ pub async fn run(args: CopyArgs, session: &Session) -> Outcome {
         }
         transfers.push(Transfer { client, session, from, to, since: 0 });
     }
-    for transfer in &mut transfers {
-        if args.replace {
-            client.clear_bucket(&transfer.to).await?;
+    let (is_following, is_ending) = (Cell::new(false), Cell::new(false));
+    let first_signal = interrupt::requested();
+    let interrupted = async {
+        first_signal.await;
+        if is_following.get() {
+            // A write that was dropped could arrive after a later one, so the transfers end by themselves.
+            is_ending.set(true);
+            interrupt::requested().await;
         }
-        let keys = transfer.copy().await?;
-        terminal.print(format!("{}: {} copied to {}", transfer.from, counted(Some(keys), "key"), transfer.to));
-    }
-    if !args.follow {
-        return Ok(Exit::Done);
-    }
-    let (interrupted, is_ending) = (interrupt::requested(), Cell::new(false));
-    terminal.eprint(format!("following the changes: stop what writes to {}, then press Ctrl-C", args.from));
-    let interrupted_twice = async {
-        interrupted.await;
-        // A write that was dropped could arrive after a later one, so the transfers end by themselves.
-        is_ending.set(true);
-        interrupt::requested().await;
     };
-    tokio::select! {
-        followed = try_join_all(transfers.iter_mut().map(|transfer| transfer.follow(&is_ending))) => drop(followed?),
-        () = interrupted_twice => return Err(Failure::new(Exit::Error, "interrupted before the last changes were copied", "copy again with --replace")),
+    let copy = async {
+        for transfer in &mut transfers {
+            if args.replace {
+                client.clear_bucket(&transfer.to).await?;
+            }
+            let keys = transfer.copy().await?;
+            terminal.print(format!("{}: {} copied to {}", transfer.from, counted(Some(keys), "key"), transfer.to));
+        }
+        if args.follow {
+            is_following.set(true);
+            terminal.eprint(format!("following the changes: stop what writes to {}, then press Ctrl-C", args.from));
+            try_join_all(transfers.iter_mut().map(|transfer| transfer.follow(&is_ending))).await?;
+        }
+        Ok::<(), Failure>(())
+    };
+    let failure = tokio::select! {
+        copied = copy => copied.err(),
+        () = interrupted => Some(Failure::new(Exit::Error, "interrupted", "")),
+    };
+    if let Some(failure) = failure {
+        terminal.eprint(failure.render(terminal.err_color));
+        return Err(Failure::new(failure.exit, format!("the copy in {} is incomplete", args.to), "copy again with --replace"));
     }
-    terminal.print(format!("{} has all changes of {}", args.to, args.from));
-    terminal.hint(format!("next: change the links from {} to {}, and apply their apps", args.from, args.to));
+    if args.follow {
+        terminal.print(format!("{} has all changes of {}", args.to, args.from));
+        terminal.hint(format!("next: change the links from {} to {}, and apply their apps", args.from, args.to));
+    }
     Ok(Exit::Done)
 }
 
@@ -135,7 +154,7 @@ impl Transfer<'_> {
         let mut query = KeyQuery { values: Some(true), ..KeyQuery::default() };
         let mut keys = 0;
         loop {
-            let page = self.client.keys(&self.from, &query).await?;
+            let page = self.list(&query).await?;
             if query.cursor.is_none() {
                 self.since = page.revision;
             }
@@ -175,7 +194,7 @@ impl Transfer<'_> {
 
     /// Copies the changes from before this call.
     async fn catch_up(&mut self) -> Result<(), ClientError> {
-        let goal = self.client.keys(&self.from, &KeyQuery { limit: Some(1), ..KeyQuery::default() }).await?.revision;
+        let goal = self.list(&KeyQuery { limit: Some(1), ..KeyQuery::default() }).await?.revision;
         while self.since < goal {
             self.copy_changes(None).await?;
         }
@@ -184,16 +203,24 @@ impl Transfer<'_> {
 
     async fn copy_changes(&mut self, wait: Option<&str>) -> Result<(), ClientError> {
         let query = KeyQuery { values: Some(true), since: Some(self.since), wait: wait.map(str::to_owned), ..KeyQuery::default() };
-        let page = self.client.keys(&self.from, &query).await?;
+        let page = self.list(&query).await?;
         self.write(page.items).await?;
         self.since = page.revision;
         Ok(())
     }
 
+    async fn list(&self, query: &KeyQuery) -> Result<KeyList, ClientError> {
+        patiently(|| self.client.keys(&self.from, query)).await
+    }
+
     async fn write(&self, items: Vec<KeyView>) -> Result<(), ClientError> {
         // The last change of each key, so that their order does not matter.
         let items: BTreeMap<String, KeyView> = items.into_iter().map(|item| (item.key.clone(), item)).collect();
-        stream::iter(items.into_values()).map(|item| self.write_one(item)).buffer_unordered(WRITES_AT_ONCE).try_collect().await
+        stream::iter(items.into_values())
+            .map(async |item| patiently(|| self.write_one(item.clone())).await)
+            .buffer_unordered(WRITES_AT_ONCE)
+            .try_collect()
+            .await
     }
 
     async fn write_one(&self, item: KeyView) -> Result<(), ClientError> {
@@ -205,6 +232,19 @@ impl Transfer<'_> {
                 Err(error) if error.code() == Code::E0402 => Ok(()),
                 ended => ended,
             },
+        }
+    }
+}
+
+/// Repeats a read, or a write that sets what it set before, through an outage.
+async fn patiently<A, F: Future<Output = Result<A, ClientError>>>(attempt: impl Fn() -> F) -> Result<A, ClientError> {
+    let until = Instant::now() + OUTAGE_MAX;
+    loop {
+        match attempt().await {
+            Err(error) if (error.code() == Code::E0441 || error.code() == Code::E0431) && Instant::now() < until => {
+                sleep(OUTAGE_RETRY_PAUSE).await
+            }
+            ended => return ended,
         }
     }
 }
