@@ -225,6 +225,13 @@ impl<S: BackendService, P: HealthProber> Consumer<S, P> {
         // A message that is not settled is delivered again.
         match self.subscription.change(Change::Settle { id: delivery.id, settlement }).await {
             Ok(written) => line.into_iter().for_each(|text| self.log(text + delivery::ring_note(&written), request_id.clone())),
+            Err(StoreError::Provider(why)) if line.is_some() => {
+                self.log(
+                    format!("message {} of {}/{} failed, and comes again: {why}", delivery.id, self.trigger.from, self.trigger.topic),
+                    request_id,
+                );
+                sleep(PULL_WAIT).await;
+            }
             Err(_) => sleep(PULL_WAIT).await,
         }
         self.progress.send_modify(|progress| _ = progress.holding.remove(&delivery.id));

@@ -1,7 +1,7 @@
 //! Which bucket or topic a call reaches, and whether it may.
 
 use model::{
-    id::{Name, NodeId},
+    id::{ComponentId, Name, NodeId, RevisionNumber},
     quantity::Millis,
     queue::TopicId,
     store::{Access, BucketId},
@@ -143,6 +143,16 @@ pub fn resolve(
             Ok(Resource::Subscription { topic: settings(&trigger.topic)?.id, consumer: consumer_name(component), dead_letter })
         }
     }
+}
+
+/// The ids of the buckets and topics that `revision` of `component` links to.
+pub fn linked_parts(state: &State, parsed: ParseRevision<'_>, component: &ComponentId, revision: RevisionNumber) -> Vec<u64> {
+    let app = state.revision(&component.app, revision).and_then(parsed);
+    let Some(spec) = app.as_ref().and_then(|app| app.spec.components.get(&component.component)) else { return Vec::new() };
+    let namespace = &component.app.namespace;
+    let buckets = spec.links.store.values().filter_map(|link| Some(state.bucket(&link.bucket_in(namespace))?.id));
+    let topics = spec.links.queue.values().flat_map(|link| link.topics.iter().map(|topic| TopicId::new(namespace, &link.to, topic)));
+    buckets.chain(topics.filter_map(|topic| Some(state.topic(&topic)?.id))).collect()
 }
 
 /// # Errors

@@ -15,12 +15,14 @@ use storage::{
     ListQuery, Page, Storage, StoreError, StoreFuture,
     command::{Batch, Command, Operation, Outcomes, Session, Written},
     limits::{ANSWER_BYTES, MESSAGE_BYTES_MAX, WRITES_MAX},
-    wire::{self, Read, ReadAnswer, ReadBatch, ReadResult, Target, WriteAnswer, WriteBatch},
+    queue::Settlement,
+    wire::{self, Change, Read, ReadAnswer, ReadBatch, ReadResult, Target, WriteAnswer, WriteBatch},
 };
 use tokio::time::{Instant, timeout_at};
 use transport::Delivery;
 
 use super::{
+    databases::Surveyed,
     member::{StorageConsensus, StorageMember},
     provided::{Answers, ProvidedReads, SplitWrites, Transaction, is_transient},
 };
@@ -41,7 +43,8 @@ impl StoreService {
         let resources = self.resolve(caller, &batch.requests, Access::Write).await?;
         let mut operations = Vec::new();
         let mut results = Vec::new();
-        for ((position, resource), (_, change)) in (0..).zip(resources).zip(batch.requests) {
+        for ((position, resource), (target, change)) in (0..).zip(resources).zip(batch.requests) {
+            let resource = resource.and_then(|resource| self.check_last_attempt(&target, &change).map(|()| resource));
             results.push(Err(match resource.and_then(|resource| resource.operation(change)) {
                 Ok(operation) => {
                     operations.push((position, operation));
@@ -63,6 +66,19 @@ impl StoreService {
         self.metrics.store_writes.inc_by(results.iter().flatten().flatten().filter(of_key).count() as u64);
         self.metrics.store_writes_refused.inc_by(results.iter().filter(|result| result.is_err()).count() as u64);
         Ok(results)
+    }
+
+    /// Refuses to give up on a message while a database that its consumer links to is away. It is delivered again, as the same attempt.
+    fn check_last_attempt(&self, target: &Target, change: &Change) -> Result<(), StoreError> {
+        let (Target::Trigger { component, revision }, Change::Settle { settlement: Settlement::Fail { .. }, .. }) = (target, change) else {
+            return Ok(());
+        };
+        let state = &self.member.replica.consensus.state().0;
+        let is_away = |part| self.member.databases.surveyed(state, part, |surveyed| matches!(surveyed, Surveyed::Failed)) == Some(true);
+        if store_access::linked_parts(state, &|revision| self.member.apps.get(revision), component, *revision).into_iter().any(is_away) {
+            return Err(StoreError::Provider("a database that its consumer links to cannot be used".to_owned()));
+        }
+        Ok(())
     }
 
     /// Applies each operation in its back end, all at the same time.
