@@ -31,6 +31,8 @@ struct Locked {
     topics: Topics,
     /// The rows in `shoal.parts` of those that this cluster owns.
     rows: BTreeMap<u64, i64>,
+    /// Why each of the others is refused.
+    foreign: BTreeMap<u64, StoreError>,
     /// Those that have seen this batch or a later one, with its outcomes.
     seen: BTreeMap<u64, Outcomes>,
 }
@@ -63,7 +65,7 @@ impl Database {
         for (position, operation) in &batch.operations {
             let id = operation.part();
             let outcome = if !locked.rows.contains_key(&id) {
-                let error = parts.iter().find(|part| part.id == id).map_or(StoreError::Refused(Refusal::Deleted), |part| part.foreign());
+                let error = locked.foreign.get(&id).cloned().unwrap_or(StoreError::Refused(Refusal::Deleted));
                 answers.push((*position, Err(error)));
                 continue;
             } else if let Some(seen) = locked.seen.get(&id) {
@@ -143,7 +145,7 @@ impl Locked {
     ) -> Result<Self, StoreError> {
         let now_us = results.rows().first().map_or(0, |row| number(row, "now"));
         let topics = Topics { all: BTreeMap::new(), now: Timestamp(now_us / 1_000) };
-        let mut locked = Self { buckets: BTreeMap::new(), topics, rows: BTreeMap::new(), seen: BTreeMap::new() };
+        let mut locked = Self { buckets: BTreeMap::new(), topics, rows: BTreeMap::new(), foreign: BTreeMap::new(), seen: BTreeMap::new() };
         for row in results.rows() {
             // A client that has sent a later batch has given up on this one.
             let outcomes = if number(&row, "sequence") == session.sequence { wire::decode(row.get("outcomes")) } else { Ok(Vec::new()) };
@@ -153,6 +155,7 @@ impl Locked {
             let row = heads.iter().find(|row| number(row, "part") == part.id).expect("each part has a row");
             let (head, is_own) = (database.head(row)?, database.owns(row));
             locked.rows.extend(is_own.then_some((part.id, head.row)));
+            locked.foreign.extend((!is_own).then(|| (part.id, part.foreign(row))));
             match reading {
                 Reading::Keys(_) => locked.buckets.extend(is_own.then_some((part.id, Bucket::new(head, &results.rows(), now_us)))),
                 Reading::Messages(needs) => {

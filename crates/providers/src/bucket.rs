@@ -64,7 +64,13 @@ impl Bucket {
         part.sql(text).with(bytes(keys)).with(bytes(numbers))
     }
 
-    pub(crate) fn new(head: Head, rows: &[Row], now_us: u64) -> Self {
+    /// `head` was read under its lock.
+    pub(crate) fn new(mut head: Head, rows: &[Row], now_us: u64) -> Self {
+        // The database went back to a backup. Watches have seen changes that are gone, and must list again.
+        if head.revision < head.watermark {
+            head.revision = head.watermark.max(now_us) + 1;
+            head.compacted = head.revision;
+        }
         let slot = |row: &Row| Slot {
             version: number(row, "version"),
             expires_at: optional_number(row, "expires_at"),

@@ -17,7 +17,7 @@ use tokio_postgres::{
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use crate::tls;
+use crate::{tls, watermarks::Watermarks};
 
 /// How a cluster reaches a database. Has no `Debug`, because of the password.
 #[derive(Clone)]
@@ -29,6 +29,7 @@ pub struct Settings {
     pub authority: Option<String>,
     /// The id of the cluster that calls.
     pub cluster: [u8; 16],
+    pub watermarks: Watermarks,
 }
 
 pub(crate) struct Dialer {

@@ -15,6 +15,7 @@ use crate::{
     limits::CONNECTIONS_MAX,
     monitor::{Monitor, Status, locked},
     statement::{Statement, pipeline, script, sql},
+    watermarks::Watermarks,
 };
 
 /// While it is known to be away, calls fail at once.
@@ -51,6 +52,10 @@ impl Database {
 
     pub(crate) fn cluster(&self) -> Vec<u8> {
         self.monitor.dialer.settings.cluster.to_vec()
+    }
+
+    pub(crate) fn watermarks(&self) -> &Watermarks {
+        &self.monitor.dialer.settings.watermarks
     }
 
     pub(crate) async fn call(&self, patience: Duration) -> Result<Call<'_>, StoreError> {

@@ -17,10 +17,12 @@ mod statement;
 mod tls;
 mod topic;
 mod upkeep;
+mod watermarks;
 
 pub use crate::{
     connection::Settings,
     database::Database,
     part::Part,
     upkeep::{Chores, Survey},
+    watermarks::Watermarks,
 };

@@ -42,6 +42,8 @@ pub(crate) struct Head {
     first_space: i64,
     generation: i64,
     pub(crate) revision: u64,
+    /// Above `revision` under the lock only if the database went back in time.
+    pub(crate) watermark: u64,
     pub(crate) compacted: u64,
     pub(crate) items: u64,
     pub(crate) bytes: u64,
@@ -80,8 +82,11 @@ impl Part {
         self.sql("SELECT * FROM shoal.parts WHERE origin = $1 AND part = $2")
     }
 
-    pub(crate) fn foreign(&self) -> StoreError {
-        StoreError::NotOwner(format!("the data of the {} belongs to another cluster", self.name))
+    /// The error for its `row`, which this cluster does not own.
+    pub(crate) fn foreign(&self, row: &Row) -> StoreError {
+        let is_lost = row.get::<_, &[u8]>("owner").is_empty();
+        let fate = if is_lost { "has disappeared from its database" } else { "belongs to another cluster" };
+        StoreError::NotOwner(format!("the data of the {} {fate}", self.name))
     }
 }
 
@@ -130,6 +135,7 @@ impl Database {
             first_space: row.get("space"),
             generation: row.get("generation"),
             revision: number(row, "revision"),
+            watermark: if self.owns(row) { self.watermarks().raise(number(row, "part"), number(row, "revision")) } else { 0 },
             compacted: number(row, "compacted"),
             items: number(row, "items"),
             bytes: number(row, "bytes"),
@@ -139,7 +145,15 @@ impl Database {
 
     /// The head of `part` in `rows`, unless it was never used.
     pub(crate) fn own_head(&self, part: &Part, rows: &[Row]) -> Result<Option<Head>, StoreError> {
-        rows.first().map(|row| if self.owns(row) { self.head(row) } else { Err(part.foreign()) }).transpose()
+        rows.first().map(|row| if self.owns(row) { self.head(row) } else { Err(part.foreign(row)) }).transpose()
+    }
+
+    /// Gives `part` its row, so that a restored copy of this cluster cannot take it by writing first.
+    ///
+    /// # Errors
+    /// The database cannot be used.
+    pub async fn claim(&self, part: &Part) -> Result<(), StoreError> {
+        self.call(CALL_MAX).await?.create(part).await
     }
 
     /// Makes this cluster the owner of `parts`, and returns how many had another one. That one is refused from then on.
@@ -164,10 +178,16 @@ impl Database {
 }
 
 impl Call<'_> {
-    /// Gives `part` a row unless it has one. Outside of a transaction.
+    /// Gives `part` a row unless it has one. If it had one before, the new row has no owner: an empty bucket must not pass for the lost one.
+    /// Outside of a transaction.
     pub(crate) async fn create(&mut self, part: &Part) -> Result<(), StoreError> {
+        let is_lost = self.database.watermarks().has(part.id);
         let text = "INSERT INTO shoal.parts (origin, part, owner, name) SELECT $1, $2, $3, $4 \
-                    WHERE NOT EXISTS (SELECT FROM shoal.parts WHERE origin = $1 AND part = $2) ON CONFLICT DO NOTHING";
-        self.one(part.sql(text).with(self.database.cluster()).with(part.name.clone())).await.map(drop)
+                    WHERE NOT EXISTS (SELECT FROM shoal.parts WHERE origin = $1 AND part = $2) ON CONFLICT DO NOTHING RETURNING id";
+        let owner = if is_lost { Vec::new() } else { self.database.cluster() };
+        if !self.one(part.sql(text).with(owner).with(part.name.clone())).await?.is_empty() && is_lost {
+            tracing::error!(part = part.name, "data has disappeared from its database; restore it, or go on without: shoal store adopt");
+        }
+        Ok(())
     }
 }

@@ -81,7 +81,7 @@ impl Database {
         let rows = self.call(CALL_MAX).await?.one(select).await?;
         let entry = |(row, part): (&Row, &&Part)| {
             if row.get::<_, Option<&[u8]>>("owner").is_some() && !self.owns(row) {
-                return Some(Err(part.foreign()));
+                return Some(Err(part.foreign(row)));
             }
             let Some(version) = optional_number(row, "version") else { return Some(Ok(None)) };
             Some(Ok(Some(Entry { value: value(row)?, version, expires_at: optional_number(row, "expires_at").map(Timestamp) })))

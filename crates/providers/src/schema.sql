@@ -12,7 +12,7 @@ CREATE TABLE shoal.parts (
     -- The cluster that declared it, and its id there.
     origin bytea NOT NULL,
     part bigint NOT NULL,
-    -- The only cluster that may use it.
+    -- The only cluster that may use it. Empty if a server has found the row missing.
     owner bytea NOT NULL,
     -- For people.
     name text NOT NULL,

@@ -69,6 +69,11 @@ macro_rules! remove_some {
 }
 
 impl Survey {
+    /// Whether `part` has a row.
+    pub fn has(&self, part: &Part) -> bool {
+        self.summary.0.contains_key(&part.id) || self.foreign.contains_key(&part.id)
+    }
+
     /// Whether [`Database::configure`] with these values would change something.
     pub fn needs_configuration(&self, settings: TopicSettings, consumers: &BTreeSet<String>, as_of: u64) -> bool {
         let differs = |(known, known_as_of): &(TopicSettings, u64)| {
@@ -109,7 +114,7 @@ impl Database {
             if self.owns(row) {
                 survey.add(self.head(row)?, &timed_due);
             } else {
-                survey.foreign.extend(parts.iter().find(|part| part.id == number(row, "part")).map(|part| (part.id, part.foreign())));
+                survey.foreign.extend(parts.iter().find(|part| part.id == number(row, "part")).map(|part| (part.id, part.foreign(row))));
             }
         }
         Ok(survey)
@@ -197,6 +202,7 @@ impl Database {
         let Some(head) = call.lock_own(part).await? else { return Ok(0) };
         let garbage = sql("INSERT INTO shoal.garbage VALUES ($1)").with(head.space());
         call.commit(vec![garbage, sql("DELETE FROM shoal.parts WHERE id = $1").with(head.row)]).await?;
+        self.watermarks().forget(part.id);
         Ok(if head.topic.is_some() { head.items } else { 0 })
     }
 

@@ -61,7 +61,7 @@ pub fn keys(keys: &[KeyView], now: Timestamp) -> Table {
 
 pub(super) fn status(storage: Option<&StorageStatus>, provider: Option<&ProviderView>) -> String {
     let status = match provider.map(|provider| &provider.error) {
-        Some(Some(error)) if error.code == Code::E0442 => "other owner",
+        Some(Some(error)) if error.code == Code::E0442 => "not adopted",
         Some(Some(_)) => "no database",
         None if storage.is_none() => "no majority",
         Some(None) | None => "ready",

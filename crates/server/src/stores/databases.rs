@@ -11,7 +11,7 @@ use model::{
     id::{Index, ObjectId},
     provider::{AUTHORITY, DatabaseUrl, PASSWORD, USERNAME},
 };
-use providers::{Database, Part, Settings, Survey};
+use providers::{Database, Part, Settings, Survey, Watermarks};
 use state::{Provided, State};
 use storage::{StoreError, Summary};
 use tokio::time::{Instant, sleep};
@@ -21,6 +21,7 @@ use crate::limits::{DATABASE_SURVEY_PAUSE, READ_BARRIER_MAX};
 
 pub(crate) struct Databases {
     key: ClusterKey,
+    watermarks: Watermarks,
     open: Mutex<BTreeMap<Login, Arc<OpenDatabase>>>,
 }
 
@@ -60,7 +61,7 @@ pub(crate) fn parts_of(provided: &Provided<'_>) -> Vec<Part> {
 
 impl Databases {
     pub(crate) fn new(key: ClusterKey) -> Self {
-        Self { key, open: Mutex::default() }
+        Self { key, watermarks: Watermarks::default(), open: Mutex::default() }
     }
 
     /// None for a bucket or topic of the storage group.
@@ -99,7 +100,7 @@ impl Databases {
         };
         let (username, password) = (needed(USERNAME)?, needed(PASSWORD)?);
         let cluster = state.cluster().map(|cluster| cluster.id).unwrap_or_default();
-        Ok(Settings { url, username, password, authority: text(AUTHORITY), cluster })
+        Ok(Settings { url, username, password, authority: text(AUTHORITY), cluster, watermarks: self.watermarks.clone() })
     }
 
     /// Also those that no provider names any more.

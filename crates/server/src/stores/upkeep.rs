@@ -85,13 +85,19 @@ fn held_by(member: &StorageMember, login: &Login) -> (Vec<Part>, bool) {
     (own.iter().flat_map(parts_of).collect(), !others.is_empty())
 }
 
-/// Publishes what the database holds. Returns whether the leader has changed a topic since.
+/// Publishes what the database holds. Returns whether the leader has changed something since.
 async fn survey(member: &StorageMember, open: &OpenDatabase, parts: &[Part], leads: bool) -> Result<bool, StoreError> {
     let named: Vec<&Part> = parts.iter().collect();
     let survey = Arc::new(open.database.survey(&named).await);
     open.survey.store(Some(survey.clone()));
     match &*survey {
-        Ok(survey) if leads => configure_topics(member, open, parts, survey).await,
+        Ok(survey) if leads => {
+            let missing: Vec<&Part> = parts.iter().filter(|part| !survey.has(part)).collect();
+            for part in &missing {
+                open.database.claim(part).await?;
+            }
+            Ok(configure_topics(member, open, parts, survey).await? || !missing.is_empty())
+        }
         Ok(_) => Ok(false),
         Err(error) => Err(error.clone()),
     }

@@ -72,7 +72,14 @@ fn shown(page: &Page) -> Vec<String> {
 impl Pair {
     fn new(postgres: &Postgres) -> Self {
         let url = postgres.url().parse().expect("a URL");
-        let settings = Settings { url, username: "shoal".to_owned(), password: PASSWORD.to_owned(), authority: None, cluster: [1; 16] };
+        let settings = Settings {
+            url,
+            username: "shoal".to_owned(),
+            password: PASSWORD.to_owned(),
+            authority: None,
+            cluster: [1; 16],
+            watermarks: Default::default(),
+        };
         // The trail of a dead letter has the time in digits, which count against `maxBytes`.
         let now = Timestamp(SystemTime::now().duration_since(UNIX_EPOCH).expect("a later time").as_millis() as u64);
         let parts = [1, 2, 3].map(|id| Part { origin: [1; 16], id, name: format!("part {id}") });

@@ -9,7 +9,7 @@ use cluster_tests::{
     eventually,
     node::{CommandOutput, Node},
     postgres::{Postgres, SECRET},
-    raw,
+    queue, raw,
     store::{self, STORE, app, until_metric},
 };
 use rustix::process::{Pid, Signal, kill_process};
@@ -140,7 +140,7 @@ async fn only_an_admin_changes_a_provider_and_no_change_leaves_data_behind() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_follows_the_changes_and_goes_both_ways() {
-    let Some(postgres) = Postgres::start().await else { return };
+    let Some(mut postgres) = Postgres::start().await else { return };
     let node = Node::start().await;
     node.apply(&[SECRET, STORE, &store_in("far", &postgres.provider()), &store_in("back", "")].join("---\n")).expect(0);
     let set = |arguments: &[&str]| drop(node.shoal(&[&["store", "set", "data/notes"], arguments].concat()).expect(0));
@@ -170,7 +170,10 @@ async fn a_copy_follows_the_changes_and_goes_both_ways() {
     let mut said = BufReader::new(copy.stderr.take().expect("it is piped")).lines().map_while(Result::ok);
     assert!(said.any(|line| line.contains("following the changes")));
     assert!(keys("far") == keys("data"));
+    postgres.crash();
     set(&["new", "one"]);
+    eventually("the outage", || async { node.shoal(&["store", "ls"]).out.contains("no database").then_some(()) }).await;
+    postgres.run().await;
     eventually("a followed change", || async { (node.shoal(&["store", "get", "far/notes", "new"]).out == "one").then_some(()) }).await;
     node.shoal(&["store", "rm", "data/notes", "gone"]).expect(0);
     set(&["new", "last"]);
@@ -184,4 +187,52 @@ async fn a_copy_follows_the_changes_and_goes_both_ways() {
     refused(node.shoal(&["store", "copy", "far", "far", "--replace"]), "two stores");
     node.shoal(&["store", "copy", "far/notes", "back/notes", "--replace"]).expect(0);
     assert!(keys("back") == keys("data"));
+
+    node.apply(&store_in("small", "").replace("notes: {}", "notes: {maxBytes: 1Mi}")).expect(0);
+    let partial = node.shoal(&["store", "copy", "far", "small"]);
+    assert!(partial.err.contains("E0432"), "{partial:?}");
+    refused(partial, "the copy in small is incomplete");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_that_went_back_ends_watches_and_one_that_lost_a_bucket_is_refused() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let node = Node::start().await;
+    node.apply(&[SECRET, &store::notes().replace(STORE, &store_in("data", &postgres.provider()))].join("---\n")).expect(0);
+    let rows = || async {
+        (postgres.sql("SELECT to_regclass('shoal.parts') IS NOT NULL") == "t").then(|| postgres.sql("SELECT count(*) FROM shoal.parts"))
+    };
+    eventually("the row of a bucket that nobody has written to", || async { rows().await.filter(|count| count == "1") }).await;
+    until_set(&node, "saved").await;
+    let saved = postgres.sql("SELECT revision FROM shoal.parts");
+    node.shoal(&["store", "set", "data/notes", "b", "lost"]).expect(0);
+    let watch = async |since: &str| store::request(&node.http, "GET", &format!("/?since={since}"), &[], "").await.expect("an answer");
+    let seen = serde_json::from_str::<Value>(&watch(&saved).await.body).expect("JSON")["revision"].to_string();
+    postgres.sql(&format!("DELETE FROM shoal.entries WHERE key = 'b'; UPDATE shoal.parts SET revision = {saved}, items = 1"));
+    until_set(&node, "later").await;
+    assert_eq!(watch(&seen).await.status, 410);
+
+    postgres.sql("DROP SCHEMA shoal CASCADE");
+    until_described(&node, "has disappeared from its database").await;
+    refused(node.shoal(&["store", "get", "data/notes", "a"]), "E0442");
+    refused(node.shoal(&["store", "set", "data/notes", "a", "new"]), "shoal store adopt");
+    node.shoal(&["store", "adopt", "--yes"]).expect(0);
+    until_set(&node, "new").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_outlasts_the_outage_of_a_database_that_its_consumer_needs() {
+    let Some(mut postgres) = Postgres::start().await else { return };
+    let node = Node::start().await;
+    let orders = queue::orders("{replicas: 1}", "retries: 0").replace(STORE, &store_in("data", &postgres.provider()));
+    node.apply(&[SECRET, &orders].join("---\n")).expect(0);
+    until_set(&node, "far").await;
+    postgres.crash();
+    until_metric(&node, "shoal_provider_up{namespace=\"default\",kind=\"Store\",name=\"data\"} 0").await;
+    node.shoal(&["queue", "publish", "shop/orders", "once"]).expect(0);
+    let held = "message 1 of shop/orders failed, and comes again: a database";
+    eventually(held, || async { node.shoal(&["logs", "orders"]).out.contains(held).then_some(()) }).await;
+    postgres.run().await;
+    assert_eq!(queue::until_messages(&node, "orders", 0).await["totals"]["handled"], 1);
+    assert_eq!(node.shoal(&["store", "get", "data/notes", "once"]).expect(0).out, "1");
 }

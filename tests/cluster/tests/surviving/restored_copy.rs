@@ -117,7 +117,7 @@ async fn a_database_serves_one_cluster_and_never_a_drill() {
 
     let copy = Node::start_in(copy, &["--name", "copy"]).await;
     refused(&copy, "E0442");
-    assert!(copy.shoal(&["store", "ls"]).expect(0).out.contains("other owner"));
+    assert!(copy.shoal(&["store", "ls"]).expect(0).out.contains("not adopted"));
     assert!(copy.shoal(&["store", "adopt"]).code != 0, "it asks first");
     assert_eq!(get(&live).expect(0).out, "after the snapshot");
     copy.shoal(&["store", "adopt", "--yes"]).expect(0);

@@ -69,19 +69,19 @@ pub async fn look_up<T>(read: impl Future<Output = Result<Vec<T>, Failure>>, yes
 /// Those of reading the Queues and Stores.
 pub async fn of_deletion(apps: &[&AppId], queues: &[&ObjectId], stores: &[&ObjectId], session: &Session) -> Result<Vec<Problem>, Failure> {
     let mut warnings = Vec::new();
-    let mut deletes = |what: String, count, noun| {
+    let mut deletes = |what: String, count, noun, has_provider: bool| {
+        let help = if has_provider { "only a backup of the database holds them" } else { "only a snapshot brings them back" };
         let message = format!("deleting {what} deletes {}", counted(count, noun));
-        warnings.extend((count != Some(0)).then(|| Problem::new(Code::E0433, message).help("only a snapshot brings them back")));
+        warnings.extend((count != Some(0)).then(|| Problem::new(Code::E0433, message).help(help)));
     };
     let mut backlogs = Vec::new();
     let namespaces: BTreeSet<&Name> = apps.iter().map(|app| &app.namespace).chain(queues.iter().map(|id| &id.namespace)).collect();
     for namespace in namespaces {
         for queue in session.client().await?.queues(Some(namespace)).await?.items {
             if queues.iter().any(|id| id.namespace == queue.namespace && id.name == queue.name) {
-                queue
-                    .topics
-                    .iter()
-                    .for_each(|topic| deletes(format!("the topic `{}/{}`", queue.name, topic.name), topic.messages, "message"));
+                queue.topics.iter().for_each(|topic| {
+                    deletes(format!("the topic `{}/{}`", queue.name, topic.name), topic.messages, "message", queue.provider.is_some())
+                });
             } else {
                 backlogs.extend(dropped_backlogs(&queue, apps));
             }
@@ -90,7 +90,9 @@ pub async fn of_deletion(apps: &[&AppId], queues: &[&ObjectId], stores: &[&Objec
     for namespace in stores.iter().map(|id| &id.namespace).collect::<BTreeSet<_>>() {
         let listed = session.client().await?.stores(Some(namespace)).await?.items;
         for store in listed.iter().filter(|store| stores.iter().any(|id| id.namespace == store.namespace && id.name == store.name)) {
-            store.buckets.iter().for_each(|bucket| deletes(format!("the bucket `{}/{}`", store.name, bucket.name), bucket.keys, "key"));
+            store.buckets.iter().for_each(|bucket| {
+                deletes(format!("the bucket `{}/{}`", store.name, bucket.name), bucket.keys, "key", store.provider.is_some())
+            });
         }
     }
     backlogs.append(&mut warnings);

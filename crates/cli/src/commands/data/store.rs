@@ -163,10 +163,10 @@ pub async fn run(args: StoreArgs, session: &Session) -> Outcome {
         }
         StoreCommand::Copy(args) => store_copy::run(args, session).await,
         StoreCommand::Adopt { yes } => {
-            let question = "Take over all data in databases? The cluster that has it now can no longer read or write it.";
+            let question = "Take over all data in databases? Any other cluster that has it now can no longer read or write it.";
             require_confirmation(&session.terminal, yes, "nothing is taken over", question)?;
             let adopted = session.client().await?.adopt_providers().await?.adopted;
-            session.terminal.print(format!("buckets and topics taken over from another cluster: {adopted}"));
+            session.terminal.print(format!("buckets and topics taken over: {adopted}"));
             Ok(Exit::Done)
         }
         StoreCommand::Rm { bucket, keys, .. } => delete_keys(&parse_bucket(&bucket, session)?, &keys, session).await,
