@@ -3,6 +3,8 @@
 //! All counters start at `since`, when the counting process started. Clients compute rates from two readings. A
 //! different `since` means that the counters restarted at zero.
 
+use std::collections::BTreeMap;
+
 use model::id::{AppId, ComponentId, InstanceId, Name, RevisionNumber};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -79,6 +81,10 @@ pub struct TopView {
     /// Present if the figures are those of some nodes only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coverage: Option<Coverage>,
+    /// When each node was read, in a cluster that asks them some at a time. Rates of a node refer to its own times.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = BTreeMap<String, String>)]
+    pub read_at: BTreeMap<String, Time>,
 }
 
 /// The usage of a node.

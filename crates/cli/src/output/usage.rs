@@ -58,13 +58,18 @@ pub fn window(before: &TopView, now: &TopView) -> Duration {
     Duration::from_millis(now.at.0.millis_since(before.at.0))
 }
 
+/// The time between the readings of `node`: asking thousands of nodes takes seconds.
+fn window_of(node: &str, before: &TopView, now: &TopView) -> Duration {
+    let own = before.read_at.get(node).zip(now.read_at.get(node));
+    own.map_or_else(|| window(before, now), |(before, now)| Duration::from_millis(now.0.millis_since(before.0)))
+}
+
 /// Per component and node.
 pub fn components(before: &TopView, now: &TopView) -> Vec<WithRates<ComponentUsage, ComponentRates>> {
-    let window = window(before, now);
     let earlier: BTreeMap<_, _> = before.components.iter().map(|usage| ((&usage.component, &usage.node), usage)).collect();
     let rated = now.components.iter().map(|usage| {
         let same = earlier.get(&(&usage.component, &usage.node)).filter(|before| before.since == usage.since).copied();
-        WithRates { usage: usage.clone(), rates: component_rates(same, usage, window) }
+        WithRates { usage: usage.clone(), rates: component_rates(same, usage, window_of(&usage.node, before, now)) }
     });
     rated.collect()
 }
@@ -76,9 +81,16 @@ pub fn apps(before: &TopView, now: &TopView) -> Vec<WithRates<ComponentUsage, Co
     // Excludes workers that restarted or do not answer now from the previous reading as well.
     let earlier = sum_over_nodes(before.components.iter().filter(|usage| counting.contains(&key(usage))));
     let earlier: BTreeMap<_, _> = earlier.iter().map(|usage| (&usage.component, usage)).collect();
+    let mut of_nodes: BTreeMap<ComponentId, Vec<ComponentRates>> = BTreeMap::new();
+    components(before, now).into_iter().for_each(|one| of_nodes.entry(one.usage.component).or_default().push(one.rates));
     let rated = sum_over_nodes(&now.components).into_iter().map(|usage| {
-        let same = earlier.get(&usage.component).copied();
-        let rates = component_rates(same, &usage, window(before, now));
+        let sum = |rate: fn(&ComponentRates) -> f64| of_nodes[&usage.component].iter().map(rate).sum();
+        let rates = ComponentRates {
+            cpu_cores: sum(|rates| rates.cpu_cores),
+            requests_per_second: sum(|rates| rates.requests_per_second),
+            errors_per_second: sum(|rates| rates.errors_per_second),
+            ..component_rates(earlier.get(&usage.component).copied(), &usage, window(before, now))
+        };
         WithRates { usage, rates }
     });
     rated.collect()
@@ -123,8 +135,9 @@ fn component_rates(before: Option<&ComponentUsage>, now: &ComponentUsage, window
 }
 
 pub fn nodes(before: &TopView, now: &TopView) -> Vec<WithRates<NodeUsage, NodeRates>> {
-    let window = window(before, now);
+    let servers_window = window(before, now);
     let rated = now.nodes.iter().map(|usage| {
+        let window = window_of(&usage.node, before, now);
         let earlier = before.nodes.iter().find(|before| before.node == usage.node);
         let same = earlier.and_then(|before| before.serving).filter(|before| usage.serving.is_some_and(|now| now.since == before.since));
         let requests = usage.serving.map_or(0, |now| now.requests).saturating_sub(same.map_or(0, |before| before.requests));
@@ -134,7 +147,7 @@ pub fn nodes(before: &TopView, now: &TopView) -> Vec<WithRates<NodeUsage, NodeRa
             worker_cpu_cores: worker,
             control_plane_cpu_cores: usage
                 .control_plane
-                .map_or(0.0, |now| cpu_cores(earlier.and_then(|before| before.control_plane), now, window)),
+                .map_or(0.0, |now| cpu_cores(earlier.and_then(|before| before.control_plane), now, servers_window)),
             requests_per_second: per_second(requests, window),
         };
         WithRates { usage: usage.clone(), rates }
@@ -149,10 +162,10 @@ fn cpu_cores(before: Option<ProcessUsage>, now: ProcessUsage, window: Duration) 
 }
 
 pub fn instances(before: &TopView, now: &TopView) -> Vec<WithRates<InstanceUsage, InstanceRates>> {
-    let window = window(before, now);
     let key = |usage: &InstanceUsage| (usage.instance.clone(), usage.revision, usage.node.clone());
     let earlier: BTreeMap<_, _> = before.instances.iter().map(|usage| (key(usage), usage)).collect();
     let rated = now.instances.iter().map(|usage| {
+        let window = window_of(&usage.node, before, now);
         let same = earlier.get(&key(usage)).filter(|before| before.since == usage.since);
         let requests = usage.requests.saturating_sub(same.map_or(0, |before| before.requests));
         let rates = InstanceRates { window_seconds: window.as_secs_f64(), requests_per_second: per_second(requests, window) };
@@ -266,5 +279,18 @@ mod tests {
         check(&[bucket(1, 1), bucket(5, 1)], Some(1), Some(5));
         check(&[bucket(1, 95), bucket(5, 5)], Some(1), Some(1));
         check(&[bucket(1, 94), bucket(5, 6)], Some(1), Some(5));
+    }
+
+    #[test]
+    fn rates_of_a_large_cluster_refer_to_the_times_of_each_node() {
+        let time = |second: u32| format!("2026-01-01T00:00:{second:02}.000Z");
+        let reading = |[first, last]: [u32; 2]| -> TopView {
+            let usage = |node, second: u32| json!({"component": "hello/web", "node": node, "since": time(0), "requests": 10 * second});
+            let components = [usage("first", first), usage("last", last)];
+            let view = json!({"at": time(last), "components": components, "readAt": {"first": time(first), "last": time(last)}});
+            serde_json::from_value(view).expect("valid API JSON")
+        };
+        let rated = apps(&reading([1, 8]), &reading([9, 10]));
+        assert_eq!(rated.iter().map(|one| one.rates.requests_per_second).collect::<Vec<_>>(), [20.0]);
     }
 }

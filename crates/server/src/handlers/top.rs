@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use api::{
     mesh::{FIGURES_PATH, WorkerFigures},
-    v1::{Coverage, NodeUsage, ProcessUsage, TopKind, TopQuery, TopView, WorkerUsage},
+    v1::{NodeUsage, ProcessUsage, TopKind, TopQuery, TopView, WorkerUsage},
 };
 use axum::{Extension, extract::State, http::Method};
 use control::admission::{caller::Caller, principal};
@@ -43,11 +43,18 @@ pub(crate) async fn top(
     if let Some(app) = &parameters.app {
         principal::check_namespace(&caller.principal, &app.namespace)?;
     }
-    let mut view = TopView { at: clock::now().into(), nodes: Vec::new(), components: Vec::new(), instances: Vec::new(), coverage: None };
+    let mut view = TopView {
+        at: clock::now().into(),
+        nodes: Vec::new(),
+        components: Vec::new(),
+        instances: Vec::new(),
+        coverage: None,
+        read_at: BTreeMap::new(),
+    };
     match parameters.kind {
         // Another hop would loop.
         TopKind::Nodes if source == RequestSource::Server => view.nodes = local_usage(&context),
-        TopKind::Nodes => (view.nodes, view.coverage) = node_usages(&context, &caller, &select_workers(&context, &parameters)?).await,
+        TopKind::Nodes => add_nodes(&context, &caller, &select_workers(&context, &parameters)?, &mut view).await,
         TopKind::Apps => add_figures(&context, &parameters, "components=true", &mut view).await?,
         TopKind::Instances => add_figures(&context, &parameters, "instances=true", &mut view).await?,
     }
@@ -82,7 +89,7 @@ async fn query_worker(context: &ServerContext, worker: &WorkerNode, query: &str)
 async fn add_figures(context: &ServerContext, parameters: &TopQuery, what: &str, view: &mut TopView) -> Result<(), ApiError> {
     let (selected, query) = (select_workers(context, parameters)?, with_namespace(what, parameters));
     let answers = selected.ask(WORKER_ANSWER_MAX, |worker| query_worker(context, worker, &query)).await;
-    view.coverage = selected.coverage(answers.iter().map(|answer| matches!(answer, Some(Ok(_)))));
+    describe_answers(&selected, &answers, view);
     let (figures, mut errors): (Vec<_>, Vec<_>) = answers.into_iter().flatten().partition(Result::is_ok);
     if let (true, Some(Err(error))) = (figures.is_empty(), errors.pop()) {
         return Err(error);
@@ -95,6 +102,19 @@ async fn add_figures(context: &ServerContext, parameters: &TopQuery, what: &str,
         }
     }
     Ok(())
+}
+
+/// Notes which workers of a large cluster have answered, and when.
+fn describe_answers(selected: &SelectedWorkers, answers: &[Option<Result<WorkerFigures, ApiError>>], view: &mut TopView) {
+    view.coverage = selected.coverage(answers.iter().map(|answer| matches!(answer, Some(Ok(_)))));
+    if selected.is_large() {
+        let times = selected
+            .workers
+            .iter()
+            .zip(answers)
+            .filter_map(|(worker, answer)| Some((worker.name.clone(), answer.as_ref()?.as_ref().ok()?.at)));
+        view.read_at = times.collect();
+    }
 }
 
 /// The processes of one node, as far as they are known.
@@ -138,15 +158,15 @@ fn local_usage(context: &ServerContext) -> Vec<NodeUsage> {
     state_view.state.node(context.replica.node).map(|node| node_usage(&state_view, node, processes, None)).into_iter().collect()
 }
 
-/// The usage of all nodes. Nodes without an answer are included with the known values: users look when something is wrong.
-async fn node_usages(context: &ServerContext, caller: &Caller, selected: &SelectedWorkers) -> (Vec<NodeUsage>, Option<Coverage>) {
+/// Adds the usage of all nodes. Nodes without an answer are included with the known values: users look when something is wrong.
+async fn add_nodes(context: &ServerContext, caller: &Caller, selected: &SelectedWorkers, view: &mut TopView) {
     let state = context.state();
     let here = Processes::local(context);
     let serving = selected.ask(WORKER_ANSWER_MAX, |worker| query_worker(context, worker, ""));
     let others = state.servers().filter(|server| server.id != context.replica.node);
     let processes = join_all(others.map(|server| async { (server.id, Processes::fetch(context, caller, server).await) }));
     let (serving, processes) = join(serving, processes).await;
-    let coverage = selected.coverage(serving.iter().map(|answer| matches!(answer, Some(Ok(_)))));
+    describe_answers(selected, &serving, view);
     let mut serving: BTreeMap<_, _> =
         selected.workers.iter().zip(serving).map(|(worker, answer)| (worker.id, answer.and_then(Result::ok))).collect();
     let mut processes: BTreeMap<_, _> = processes.into_iter().collect();
@@ -159,7 +179,7 @@ async fn node_usages(context: &ServerContext, caller: &Caller, selected: &Select
         processes.worker = processes.worker.or_else(|| figures.as_ref()?.process);
         node_usage(&state_view, node, processes, figures.map(|figures| figures.worker))
     };
-    (state_view.state.nodes().map(usage_of).collect(), coverage)
+    view.nodes = state_view.state.nodes().map(usage_of).collect();
 }
 
 fn node_usage(state_view: &StateView, node: &NodeRecord, processes: Processes, serving: Option<WorkerUsage>) -> NodeUsage {
@@ -193,7 +213,9 @@ mod tests {
         context.peers.update_members(&context.state());
         let principal = Principal { name: "ann".into(), role: ApiRole::Viewer, namespace: None };
         let caller = Caller { principal, by_token: false, token: None, source_address: String::new(), idempotency_key: None };
-        let (all, _) = node_usages(&context, &caller, &SelectedWorkers::new(&context, &context.state(), Scope::All)).await;
+        let mut view: TopView = serde_json::from_str(r#"{"at": "2026-01-01T00:00:00.000Z"}"#).expect("an empty view");
+        add_nodes(&context, &caller, &SelectedWorkers::new(&context, &context.state(), Scope::All), &mut view).await;
+        let all = view.nodes;
         let known: Vec<_> = all.iter().map(|usage| (usage.node.as_str(), usage.control_plane.is_some())).collect();
         assert_eq!(known, [("one", true), ("two", false)]);
         let own = local_usage(&context);
