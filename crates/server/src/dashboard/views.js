@@ -21,7 +21,7 @@ function render() {
   $("apps-section").hidden = Boolean(selected);
   for (const name of ["nodes", "routes", "events", "logs"]) $(`${name}-section`).hidden = Boolean(state.absence);
   patch($("summary"), selected ? appSummaryView(app) : summaryView(all, jobs));
-  patch($("apps"), selected ? [] : rows(apps, appView, ...all.length ? ["No app matches."] : ["Deploy one with ", h("code", "", "shoal apply -f app.yaml")]));
+  patch($("apps"), selected ? [] : rows(apps, appView, ...all.length ? [state.hasMoreApps ? "Reading more apps…" : "No app matches."] : ["Deploy one with ", h("code", "", "shoal apply -f app.yaml")]));
   patch($("nodes"), rows(nodes, node => nodeView(node, byNode.get(node.name) ?? []), isLarge() ? "No node matches." : "No nodes."));
   patch($("routes"), rows(apps.flatMap(routesOf), routeView, "No routes."));
   patch($("events"), state.events.length ? state.events.map(eventView).reverse() : [h("li", "empty", "No events.")]);
@@ -57,7 +57,7 @@ function summaryView(apps, jobs) {
     h("ul", "figures",
       figure(number(apps.length), state.hasMoreApps ? "apps so far" : apps.length === 1 ? "app" : "apps"),
       readyFigure(apps.flatMap(app => app.components)),
-      figure(`${nodes.filter(node => node.state === "ready").length} of ${nodes.length}`, "nodes ready"),
+      figure(`${number(nodes.filter(node => node.state === "ready").length)} of ${number(nodes.length)}`, "nodes ready"),
       leaderFigure(),
       state.traffic?.coverage && figure(coverageText(state.traffic.coverage), "nodes asked for requests and errors")),
   ];
