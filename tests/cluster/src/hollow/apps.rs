@@ -87,7 +87,7 @@ pub async fn apply(server: &Node, apps: &[App], flags: &[&str]) -> Result<(), St
 ///
 /// # Errors
 /// The last lines of a command that failed.
-pub async fn run(server: &Node, arguments: &[&str]) -> Result<Output, String> {
+async fn run(server: &Node, arguments: &[&str]) -> Result<Output, String> {
     let output = tokio::process::Command::from(server.command(arguments)).kill_on_drop(true).output().await.expect("shoal runs");
     if output.status.success() {
         return Ok(output);

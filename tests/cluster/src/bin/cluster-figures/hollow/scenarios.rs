@@ -1,9 +1,10 @@
 //! The scenarios of a large cluster, each with its goal. One that does not end in time reports how far it got.
 
-use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{process::Stdio, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use cluster_tests::{
     hollow::apps::{self, App},
+    node::Node,
     raw, session,
 };
 use tokio::time::{sleep, timeout, timeout_at};
@@ -33,8 +34,11 @@ const NEEDLESS_PLACEMENTS_WAIT: Duration = Duration::from_secs(15);
 /// What the dashboard reads before it draws. The first is also `get apps` on a terminal; through a pipe, as here, that lists all.
 const FIRST_PAGES: [&str; 3] = ["/v1/apps?summary=true", "/v1/nodes", "/v1/traffic"];
 
-const COMMANDS: [&[&str]; 7] = [
+const COMMANDS: [&[&str]; 10] = [
     &["get", "apps"],
+    &["get", "apps", "-l", "team=none"],
+    &["get", "routes"],
+    &["get", "revisions"],
     &["get", "nodes"],
     &["get", "instances"],
     &["top", "nodes"],
@@ -227,12 +231,8 @@ impl Run {
         }
         for arguments in COMMANDS {
             let start = self.begin();
-            let result = match timeout(COMMAND_MAX, apps::run(&self.cluster.nodes[0], arguments)).await {
-                Ok(Ok(output)) => {
-                    let lines = |bytes: &[u8]| bytes.iter().filter(|byte| **byte == b'\n').count();
-                    let hint: String = String::from_utf8_lossy(&output.stderr).lines().take(1).flat_map(str::chars).take(80).collect();
-                    format!("{} lines; {}", lines(&output.stdout), hint.replace('|', "")).trim_end_matches("; ").to_owned()
-                }
+            let result = match timeout(COMMAND_MAX, run_on_terminal(&self.cluster.nodes[0], arguments)).await {
+                Ok(Ok(lines)) => format!("{lines} lines"),
                 Ok(Err(error)) => format!("MISSED: {error}"),
                 Err(_) => "MISSED: no end".to_owned(),
             };
@@ -273,4 +273,15 @@ impl Run {
         let result = format!("{placements} placements; {missing} instances not ready; {mismatches} wrong checksums at witnesses so far");
         self.row(&start, &format!("the same and {} s more", NEEDLESS_PLACEMENTS_WAIT.as_secs()), result, "no placement");
     }
+}
+
+/// Runs a command on a pseudo-terminal, where tables are as long as a person gets them. Returns the number of its lines.
+async fn run_on_terminal(server: &Node, arguments: &[&str]) -> Result<usize, String> {
+    let shoal = server.command(&[]);
+    let mut script = tokio::process::Command::new("script");
+    script.args(["-qec", &format!("stty cols 200 rows 50; exec \"$SHOAL\" {}", arguments.join(" ")), "/dev/null"]);
+    script.env("SHOAL", shoal.get_program()).envs(shoal.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    let output = script.stdin(Stdio::null()).kill_on_drop(true).output().await.map_err(|error| format!("cannot run `script`: {error}"))?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    if output.status.success() { Ok(text.lines().count()) } else { Err(text.lines().last().unwrap_or_default().replace('|', "")) }
 }
