@@ -16,9 +16,18 @@ const INSTANCES_PER_PAGE: usize = 10_000;
 const NODES_PER_PAGE: usize = 2_000;
 
 impl Client {
-    /// One page of [`Self::apps`], without the instances that are ready and serve the desired revision. An older server includes them.
-    pub async fn app_summaries(&self, namespace: Option<&Name>, after: Option<&AppId>) -> Result<List<AppView>, ClientError> {
-        match self.get(&query::append("/v1/apps?summary=true", &json!({"namespace": namespace, "after": after}))).await {
+    /// One page of [`Self::apps`], without the instances that are ready and serve the desired revision. An older server includes them, and
+    /// also the apps that `selector` does not choose.
+    pub async fn app_summaries(
+        &self,
+        namespace: Option<&Name>,
+        selector: Option<&str>,
+        after: Option<&AppId>,
+    ) -> Result<List<AppView>, ClientError> {
+        match self
+            .get(&query::append("/v1/apps?summary=true", &json!({"namespace": namespace, "selector": selector, "after": after})))
+            .await
+        {
             Err(error) if error.is_refused_query() => self.apps_after(namespace, after).await,
             answer => answer,
         }

@@ -53,14 +53,19 @@ pub struct GetArgs {
     #[arg(short = 'A', long)]
     all_namespaces: bool,
     /// Only objects with these labels, and parts of such apps: KEY=VALUE, KEY!=VALUE, KEY, !KEY.
-    #[arg(short = 'l', long, value_name = "LABELS")]
-    selector: Option<Selector>,
+    #[arg(short = 'l', long, value_name = "LABELS", value_parser = parse_selector)]
+    selector: Option<(String, Selector)>,
     /// wide, json, yaml, name or custom-columns=TITLE:.path,…
     #[arg(short, long, value_name = "FORM")]
     output: Option<Format>,
     /// Keep watching and print changes.
     #[arg(short, long)]
     watch: bool,
+}
+
+/// Keeps the text for the server.
+fn parse_selector(text: &str) -> Result<(String, Selector), String> {
+    Ok((text.to_owned(), text.parse()?))
 }
 
 impl GetArgs {
@@ -76,7 +81,8 @@ pub async fn run(args: GetArgs, session: &Session) -> Outcome {
     let more: Vec<String> = more.collect();
     let format = args.output.unwrap_or_default();
     let shape = TableShape { wide: format == Format::Wide, namespaces: args.all_namespaces, now: age::now() };
-    let mut query = ListQuery { kind, name: first, all_namespaces: args.all_namespaces, selector: args.selector, shape };
+    let (labels, selector) = args.selector.unzip();
+    let mut query = ListQuery { kind, name: first, all_namespaces: args.all_namespaces, selector, shape };
     let terminal = &session.terminal;
     // Opened before the list, so that no change is missed.
     let watch = match args.watch {
@@ -84,7 +90,7 @@ pub async fn run(args: GetArgs, session: &Session) -> Outcome {
         false => None,
     };
     let (mut seen, omission) = match format {
-        Format::Table | Format::Wide if !args.watch && query.name.is_none() => listing::table(&query, session).await?,
+        Format::Table | Format::Wide if !args.watch && query.name.is_none() => listing::table(&query, labels.as_deref(), session).await?,
         _ => (list_all(&query, &more, session).await?, None),
     };
     let text = if args.watch && format == Format::Json { seen.json_lines() } else { seen.text(&format, terminal.width) };

@@ -1,9 +1,12 @@
 //! Requests objects of one kind and formats them as a listing.
 
+use std::collections::BTreeMap;
+
 use api::{
     client::ClientError,
     v1::{AppView, EventQuery, EventView, RevisionView},
 };
+use futures_util::{StreamExt as _, stream};
 use model::id::{AppId, InstanceId, Name};
 use serde_json::{Value, json};
 
@@ -22,6 +25,14 @@ use crate::{
 
 /// Apps in a table on a terminal: they arrive within a second.
 const APP_ROWS_MAX: usize = 1_000;
+
+/// The same for revisions, which take a request for each app.
+const REVISION_APPS_MAX: usize = 200;
+
+const REVISION_READS_AT_ONCE: usize = 8;
+
+/// A longer table of nodes is not read row by row.
+const NODE_ROWS_WITHOUT_SUMMARY_MAX: usize = 200;
 
 /// Instances in a table: more take seconds to print, and nobody reads them.
 const INSTANCE_ROWS_MAX: usize = 20_000;
@@ -43,10 +54,17 @@ pub async fn list(query: &ListQuery, session: &Session) -> Result<Listing, Failu
         Kind::Namespace => resources::namespaces(query, session).await,
         Kind::Cluster => resources::cluster(query, session).await,
         Kind::Member => resources::members(query, session).await,
-        Kind::App => Ok(apps_listing(&apps(query, session).await?, query)),
         Kind::Job => Ok(tables::jobs(&apps(query, session).await?, query.name.is_some(), shape)),
+        Kind::Instance => instances_listing(apps(query, session).await?, query, session),
+        Kind::App | Kind::Component | Kind::Revision | Kind::Route => of_apps(apps(query, session).await?, query, session).await,
+    }
+}
+
+/// The listing of `apps`, or of their components, revisions or routes.
+async fn of_apps(mut apps: Vec<AppView>, query: &ListQuery, session: &Session) -> Result<Listing, Failure> {
+    let shape = query.shape;
+    match query.kind {
         Kind::Component => {
-            let mut apps = apps(query, session).await?;
             if let Some(component) = parse_target(query, session)?.component {
                 apps.iter_mut().for_each(|app| app.status.components.retain(|found| found.name == component));
                 require_found(apps.iter().any(|app| !app.status.components.is_empty()), query)?;
@@ -56,46 +74,93 @@ pub async fn list(query: &ListQuery, session: &Session) -> Result<Listing, Failu
                 parts.map(|(app, component)| (format!("component/{}/{}", app.name, component.name), with_app(&app, component))).unzip();
             Ok(Listing { table: views::components(&apps, shape), objects, names, single: is_part(query) })
         }
-        Kind::Instance => instances_listing(apps(query, session).await?, query, session),
         Kind::Revision => {
-            let revisions = revisions(query, session).await?;
+            let revisions = revisions(&apps, session).await?;
             let names = revisions.iter().map(|view| format!("revision/{}.{}", view.app.name, view.number)).collect();
             Ok(Listing { table: views::revisions(&revisions, None, shape), objects: values(&revisions), names, single: false })
         }
         Kind::Route => {
-            let apps = apps(query, session).await?;
             let routes = views::routes_of(&apps);
             let names = routes.iter().map(|view| format!("route/{}{}", view.route.host, view.route.path)).collect();
             Ok(Listing { table: views::routes(&routes, &apps, shape), objects: values(&routes), names, single: false })
         }
+        _ => Ok(apps_listing(&apps, query)),
     }
 }
 
-/// As [`list`] without a name, for a table: reads no more than it shows. Also returns a line about rows that were left out.
-pub async fn table(query: &ListQuery, session: &Session) -> Result<(Listing, Option<String>), Failure> {
+/// As [`list`] without a name, for a table: reads no more than it shows. `labels` is the text of the selector. Also returns a line about
+/// rows that were left out, or that sums up many.
+pub async fn table(query: &ListQuery, labels: Option<&str>, session: &Session) -> Result<(Listing, Option<String>), Failure> {
     let namespace = (!query.all_namespaces).then(|| session.namespace());
     match query.kind {
-        Kind::App => first_apps(query, namespace.as_ref(), session).await,
+        Kind::App | Kind::Component | Kind::Revision | Kind::Route => first_apps(query, (namespace.as_ref(), labels), session).await,
         Kind::Instance => first_instances(query, namespace.as_ref(), session).await,
+        Kind::Node => {
+            let listing = nodes(query, session).await?;
+            let summary = (listing.objects.len() > NODE_ROWS_WITHOUT_SUMMARY_MAX).then(|| node_summary(&listing.objects));
+            Ok((listing, summary))
+        }
         _ => Ok((list(query, session).await?, None)),
     }
 }
 
-/// All apps; on a terminal those up to the page with which they reach `APP_ROWS_MAX`.
-async fn first_apps(query: &ListQuery, namespace: Option<&Name>, session: &Session) -> Result<(Listing, Option<String>), Failure> {
+/// For all apps; on a terminal for the first ones.
+async fn first_apps(
+    query: &ListQuery,
+    (namespace, labels): (Option<&Name>, Option<&str>),
+    session: &Session,
+) -> Result<(Listing, Option<String>), Failure> {
     let client = session.client().await?;
-    let rows_max = if session.terminal.width.is_some() { APP_ROWS_MAX } else { usize::MAX };
+    let apps_max = match query.kind {
+        _ if session.terminal.width.is_none() => usize::MAX,
+        Kind::Revision => REVISION_APPS_MAX,
+        _ => APP_ROWS_MAX,
+    };
+    let is_selected = |app: &AppView| query.selects(&app.metadata.labels);
     let (mut apps, mut after) = (Vec::new(), None);
     loop {
-        let page = client.app_summaries(namespace, after.as_ref()).await?;
-        apps.extend(page.items.into_iter().filter(|app| query.selects(&app.metadata.labels)));
+        let page = client.app_summaries(namespace, labels, after.as_ref()).await?;
+        apps.extend(page.items.into_iter().filter(is_selected));
         after = page.next;
-        if after.is_none() || apps.len() >= rows_max {
-            let rest = "choose with -l or -n, or list all through a pipe: shoal get apps | less";
-            let omission = after.map(|last| format!("these are the first {} apps, up to {last}; {rest}", apps.len()));
-            return Ok((apps_listing(&apps, query), omission));
+        if after.is_none() || apps.len() >= apps_max {
+            break;
         }
     }
+    let is_partial = after.is_some() || apps.len() > apps_max;
+    apps.truncate(apps_max);
+    let omission = apps.last().filter(|_| is_partial).map(|last| {
+        let (kind, count) = (query.kind.singular(), apps.len());
+        let what = if query.kind == Kind::App { String::new() } else { format!("{kind}s of the ") };
+        format!(
+            "these are the {what}first {count} apps, up to {}; choose with -l or -n, or list all through a pipe: shoal get {kind}s | less",
+            last.id()
+        )
+    });
+    if query.kind == Kind::Revision && !is_partial {
+        apps.extend(jobs(namespace, session).await?.into_iter().filter(is_selected));
+    }
+    Ok((of_apps(apps, query, session).await?, omission))
+}
+
+async fn jobs(namespace: Option<&Name>, session: &Session) -> Result<Vec<AppView>, Failure> {
+    match session.client().await?.jobs(namespace).await {
+        Ok(jobs) => Ok(jobs.items),
+        // A server of an earlier release has neither Jobs nor their path.
+        Err(ClientError::Refused { .. }) => Ok(Vec::new()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// The number of `nodes` in each state, and of those that take no instances.
+fn node_summary(nodes: &[Value]) -> String {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for word in nodes.iter().flat_map(|node| [&node["state"], &node["availability"]]).filter_map(Value::as_str) {
+        let word = if word == "absent" { "without a worker" } else { word };
+        *counts.entry(word).or_default() += 1;
+    }
+    counts.remove("active");
+    let counts: Vec<String> = counts.iter().map(|(word, count)| format!("{count} {word}")).collect();
+    format!("{} nodes: {}", nodes.len(), counts.join(", "))
 }
 
 /// The instances of the first apps, up to the page with which they reach `INSTANCE_ROWS_MAX`.
@@ -115,12 +180,7 @@ async fn first_instances(query: &ListQuery, namespace: Option<&Name>, session: &
             return Ok((instances_listing(apps, query, session)?, Some(omission(shown, total, last))));
         }
     }
-    match client.jobs(namespace).await {
-        Ok(jobs) => apps.extend(jobs.items.into_iter().filter(is_selected)),
-        // A server of an earlier release has neither Jobs nor their path.
-        Err(ClientError::Refused { .. }) => {}
-        Err(error) => return Err(error.into()),
-    }
+    apps.extend(jobs(namespace, session).await?.into_iter().filter(is_selected));
     Ok((instances_listing(apps, query, session)?, None))
 }
 
@@ -166,10 +226,12 @@ async fn apps(query: &ListQuery, session: &Session) -> Result<Vec<AppView>, Fail
     Ok(apps)
 }
 
-async fn revisions(query: &ListQuery, session: &Session) -> Result<Vec<RevisionView>, Failure> {
+async fn revisions(apps: &[AppView], session: &Session) -> Result<Vec<RevisionView>, Failure> {
+    let client = session.client().await?;
+    let mut lists = stream::iter(apps).map(async |app| client.revisions(&app.id()).await).buffered(REVISION_READS_AT_ONCE);
     let mut all = Vec::new();
-    for app in apps(query, session).await? {
-        let mut revisions = session.client().await?.revisions(&app.id()).await?.items;
+    while let Some(list) = lists.next().await {
+        let mut revisions = list?.items;
         revisions.sort_by_key(|view| std::cmp::Reverse(view.number));
         all.extend(revisions);
     }
@@ -231,4 +293,16 @@ fn with_app<T: serde::Serialize>(app: &AppId, part: &T) -> Value {
         into.extend(fields);
     }
     object
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sums_up_nodes_by_state_and_availability() {
+        let nodes = [("ready", "active"), ("ready", "cordoned"), ("silent", "active"), ("absent", "active")];
+        let nodes = nodes.map(|(state, availability)| json!({"state": state, "availability": availability}));
+        assert_eq!(node_summary(&nodes), "4 nodes: 1 cordoned, 2 ready, 1 silent, 1 without a worker");
+    }
 }

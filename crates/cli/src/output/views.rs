@@ -1,5 +1,7 @@
 //! Tables of apps, components, instances, revisions, nodes, events and routes. Pure.
 
+use std::collections::BTreeMap;
+
 use std::sync::Arc;
 
 use api::{
@@ -296,9 +298,10 @@ pub fn routes_of(apps: &[AppView]) -> Vec<RouteView> {
 
 pub fn routes(routes: &[RouteView], apps: &[AppView], shape: TableShape) -> Table {
     let mut table = shape.table(&["host", "path", "methods", "component", "age"], &["url", "timeout"]);
+    let created_at: BTreeMap<_, _> = apps.iter().map(|app| (app.id(), app.status.created_at.0)).collect();
     for view in routes {
         let route = &view.route;
-        let created = apps.iter().find(|app| app.id() == view.app).map(|app| age(app.status.created_at.0, shape.now));
+        let created = created_at.get(&view.app).map(|at| age(*at, shape.now));
         let usual = [
             route.host.clone(),
             if route.exact { format!("={}", route.path) } else { route.path.clone() },

@@ -78,7 +78,8 @@ impl StateView {
         Some(AppView { api_version, kind, spec, scale, limits, status: self.status(record, &app, failing), metadata: app.metadata })
     }
 
-    fn parsed(&self, record: &AppRecord) -> Option<Arc<App>> {
+    /// The desired revision of `record`, if this version can read it.
+    pub fn parsed(&self, record: &AppRecord) -> Option<Arc<App>> {
         self.apps.get(self.state.revision(&record.id, record.wanted)?)
     }
 

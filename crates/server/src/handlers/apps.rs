@@ -15,7 +15,11 @@ use control::admission::{
     scaling,
 };
 use control::views::state_view::instances::summarize;
-use model::id::{AppId, Name, Timestamp};
+use model::{
+    Code,
+    id::{AppId, Name, Timestamp},
+    selector::Selector,
+};
 use serde::Deserialize;
 use state::{
     AppRecord, Applied,
@@ -56,6 +60,8 @@ pub(crate) struct Page {
     /// Leave out the instances that are ready and serve the desired revision; `status.omittedInstances` counts them.
     #[serde(default)]
     pub(crate) summary: bool,
+    /// Only apps with these labels, written as for `shoal get apps -l`.
+    pub(crate) selector: Option<String>,
 }
 
 /// The user of a change.
@@ -92,7 +98,11 @@ fn page_of(context: &ServerContext, caller: &Caller, page: Page, of_jobs: bool) 
     let mut last = None;
     let items_max = if page.summary { SUMMARIES_PER_PAGE_MAX } else { APPS_PER_PAGE_MAX };
     let view = state_view.app_viewer();
-    let within = |record: &&AppRecord| namespace.as_ref().is_none_or(|namespace| record.id.namespace == *namespace);
+    let selector = page.selector.map(|text| text.parse::<Selector>()).transpose().map_err(|why| ApiError::new(Code::E0408, why, ""))?;
+    let within = |record: &&AppRecord| {
+        namespace.as_ref().is_none_or(|namespace| record.id.namespace == *namespace)
+            && selector.as_ref().is_none_or(|selector| state_view.parsed(record).is_some_and(|app| selector.matches(&app.metadata.labels)))
+    };
     for record in state_view.state.apps_after(page.after).filter(within).filter(|record| state_view.state.is_job(record) == of_jobs) {
         if items.len() >= items_max || bytes >= PAGE_BYTES || instances >= PAGE_INSTANCES {
             next = last;

@@ -26,6 +26,11 @@ async fn deploys_an_app_and_serves_requests() {
     assert!(node.shoal(&["describe", "app", "hello"]).expect(0).out.contains("sha256:"));
     assert!(node.shoal(&["events"]).expect(0).out.contains("hello"));
     assert_eq!(node.shoal(&["get", "events", "-l", "team=none"]).expect(0).out, "");
+    for (selector, status, is_listed) in [("team%3Dnone", 200, false), ("!team", 200, true), ("a%20b", 400, false)] {
+        let listed = raw::get(&node.api, "localhost", &format!("/v1/apps?selector={selector}")).await.unwrap();
+        assert_eq!((listed.status, listed.body.contains("hello")), (status, is_listed), "{listed:?}");
+    }
+    assert!(node.shoal(&["get", "routes", "-l", "team notin (a, b)"]).expect(0).out.contains("hello.localhost"));
     assert!(node.shoal(&["why", "http://hello.localhost/"]).expect(0).out.contains("hello/web"));
     assert!(node.shoal(&["http", "hello/web", "GET", "/"]).expect(0).out.to_lowercase().contains("hello"));
     cluster_tests::eventually("the request in the access log", || {
