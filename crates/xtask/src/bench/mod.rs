@@ -55,7 +55,7 @@ const USAGE: &str =
   idle       what 1,000 deployed apps of different artifacts cost while nobody asks for them
   cluster    three servers: beginning, idle, writes, transfers, killed leaders (needs perf; 200 kills with --rounds 5); not part of `all`
   store      writes, reads and killed leaders of a Store, beside etcd (needs etcd), messages through a Queue, and a Store in PostgreSQL
-             beside pgbench (needs postgresql); not part of `all`
+             beside pgbench (needs postgresql and 7 GiB of disk); not part of `all`
   many       10,000 apps over 100 artifacts: deploy, list, route
   hop        what a node spends on a request that another one answers, beside nginx (needs wrk, nginx and openssl)
   endpoints  from the first answer of a new instance until all gateways use it

@@ -54,7 +54,7 @@ pub async fn idle(settle: Duration) -> Table {
 }
 
 /// Anonymous memory of the control plane.
-fn anonymous_mebibytes(node: &Node) -> f64 {
+pub fn anonymous_mebibytes(node: &Node) -> f64 {
     let pid = node.child("control-plane").expect("the control plane runs").as_raw_nonzero();
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("the control plane runs");
     let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).expect("the kernel reports RssAnon");

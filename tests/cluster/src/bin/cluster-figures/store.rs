@@ -1,6 +1,9 @@
 //! Stores beside etcd: throughput, the effect on the control plane, and the gap after a killed leader. Three servers each, one after the other.
 
-use std::time::{Duration, Instant};
+use std::{
+    ops::Range,
+    time::{Duration, Instant},
+};
 
 use cluster_tests::{
     cluster::Cluster,
@@ -16,6 +19,7 @@ use tokio::{task::JoinSet, time::timeout};
 
 use crate::{
     Table,
+    begin::anonymous_mebibytes,
     etcd::{Etcd, EtcdClient},
     millis, percentile,
     writes::cpu_micros,
@@ -144,6 +148,29 @@ const COUNT: &str = "UPDATE direct_parts SET revision = revision + 1, bytes = by
 const UPSERT: &str = "INSERT INTO direct_entries VALUES (1, int8send(:key::bigint), :version, NULL, convert_to(repeat('x', 256), 'UTF8')) \
     ON CONFLICT (space, key) DO UPDATE SET version = excluded.version, expires_at = excluded.expires_at, value = excluded.value;";
 
+/// What the bucket holds beside the keys that are measured: five times what the servers could.
+const FILL_BYTES: usize = 5 << 30;
+const FILL_VALUE_BYTES: usize = 256 << 10;
+const FILL_CLIENTS: usize = 8;
+
+/// Writes the values `numbers`, which PostgreSQL cannot compress. Returns the RssAnon of the largest server afterwards, in MiB.
+async fn fill(cluster: &Cluster, numbers: Range<usize>) -> f64 {
+    let random: Vec<u8> = std::iter::repeat_with(transport::random::<32>).flatten().take(FILL_VALUE_BYTES / 4 * 3).collect();
+    let value = Value::from(data_encoding::BASE64.encode(&random));
+    let mut writers = JoinSet::new();
+    for (first, address) in cluster.apis().iter().cycle().take(FILL_CLIENTS).enumerate() {
+        let (mut session, value, numbers) = (Session::new(address), value.clone(), numbers.clone());
+        writers.spawn(async move {
+            for number in numbers.skip(first).step_by(FILL_CLIENTS) {
+                let answer = session.call(Method::PUT, &format!("{KEYS}/fill-{number}"), Some(value.clone()), "", CALL_TIMEOUT).await;
+                assert!(answer.as_ref().is_ok_and(|(status, _)| status.is_success()), "{answer:?}");
+            }
+        });
+    }
+    writers.join_all().await;
+    cluster.nodes.iter().map(anonymous_mebibytes).fold(0.0, f64::max)
+}
+
 pub async fn in_postgres(span: Duration) -> Table {
     let mut postgres = Postgres::start().await.expect("PostgreSQL is installed");
     postgres.crash();
@@ -151,7 +178,10 @@ pub async fn in_postgres(span: Duration) -> Table {
     postgres.run().await;
     let cluster = Cluster::with_fast_elections(3).await;
     cluster.nodes[0].add_to_stores_and_queues(postgres.provider());
-    cluster.nodes[0].apply(&format!("{SECRET}---\n{STORE}")).expect(0);
+    cluster.nodes[0].apply(&format!("{SECRET}---\n{}", STORE.replace("notes: {}", "notes: {maxBytes: 8Gi}"))).expect(0);
+    let values = FILL_BYTES / FILL_VALUE_BYTES;
+    let (early_mib, full_mib) = (fill(&cluster, 0..values / 10).await, fill(&cluster, values / 10..values).await);
+    postgres.sql("CHECKPOINT");
     let processes: Vec<Pid> = cluster.nodes.iter().filter_map(|node| node.child("control-plane")).collect();
     let mut rows = throughput_rows("Store in PostgreSQL", &cluster.apis(), shoal_client, &processes, span).await;
     cluster.stop().await;
@@ -167,8 +197,10 @@ pub async fn in_postgres(span: Duration) -> Table {
         title: "A Store in PostgreSQL, beside statements sent directly",
         how: format!(
             "three servers and a database that flushes its log on one machine; {CLIENTS} clients use {KEY_COUNT} keys of {VALUE_BYTES} bytes for {} s, through \
-             the API or by pgbench with a transaction for each write; processor time is that of the three servers, without the database",
-            span.as_secs()
+             the API or by pgbench with a transaction for each write; processor time is that of the three servers, without the database. The bucket also \
+             holds {} GiB; the largest server had {early_mib:.0} MiB of RssAnon after a tenth of them, and {full_mib:.0} MiB after all",
+            span.as_secs(),
+            FILL_BYTES >> 30
         ),
         head: &["what", "calls/s", "p50 ms", "p99 ms", "CPU µs per call", "failed"],
         rows,
