@@ -28,10 +28,18 @@ struct Shared {
     failed: AtomicU64,
 }
 
+/// What every client sends.
+#[derive(Clone)]
+pub struct Request {
+    pub method: &'static str,
+    pub host: String,
+    pub path: String,
+    pub body: String,
+}
+
 /// Running clients. They stop when this is dropped.
 pub struct Clients {
-    url: String,
-    host: String,
+    request: Request,
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -39,15 +47,20 @@ pub struct Clients {
 impl Clients {
     /// Creates a pool without clients, for requests to `path` of `host`.
     pub fn new(host: &str, path: &str) -> Self {
-        Self { url: path.to_owned(), host: host.to_owned(), shared: Arc::default(), threads: Vec::new() }
+        Self::sending(Request { method: "GET", host: host.to_owned(), path: path.to_owned(), body: String::new() })
+    }
+
+    /// The same for any request.
+    pub fn sending(request: Request) -> Self {
+        Self { request, shared: Arc::default(), threads: Vec::new() }
     }
 
     /// Adds clients until there are `count`, over all `gateways` in turn.
     pub fn grow(&mut self, count: usize, gateways: &[&str]) {
         while self.threads.len() < count {
             let gateway = gateways[self.threads.len() % gateways.len()].to_owned();
-            let (url, host, shared) = (self.url.clone(), self.host.clone(), Arc::clone(&self.shared));
-            self.threads.push(std::thread::spawn(move || work(&gateway, &host, &url, &shared)));
+            let (request, shared) = (self.request.clone(), Arc::clone(&self.shared));
+            self.threads.push(std::thread::spawn(move || work(&gateway, &request, &shared)));
         }
     }
 
@@ -73,11 +86,11 @@ impl Drop for Clients {
     }
 }
 
-fn work(gateway: &str, host: &str, path: &str, shared: &Shared) {
+fn work(gateway: &str, Request { method, host, path, body }: &Request, shared: &Shared) {
     let mut connection = None;
     while !shared.is_stopping.load(Relaxed) {
         let answered = connection.take().map_or_else(|| Connection::open(gateway), Ok).and_then(|mut open| {
-            let answer = open.get(host, path)?;
+            let answer = if *method == "GET" { open.get(host, path) } else { open.request(method, host, path, &[], body) }?;
             connection = answer.keeps_open.then_some(open);
             Ok(answer.status == 200)
         });

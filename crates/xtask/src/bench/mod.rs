@@ -2,10 +2,11 @@
 //! must never tune the product for it: it starts the release binary as a user does.
 
 mod background_load;
-mod calls;
+pub mod calls;
 mod client;
 mod cluster;
 mod cold;
+pub mod drones;
 mod edge;
 mod endpoints;
 mod hollow;
@@ -33,14 +34,15 @@ mod wrk;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 
-use report::Section;
+use Measure::{Single, Whole};
+use report::{Dated, Section};
 use server::Bench;
 
 /// Usage of `bench`.
 const USAGE: &str =
-    "usage: cargo xtask bench [requests|rollout|releases|recovery|neighbors|jobs|cold|idle|many|hop|endpoints|step|lost|nodes|machines|hollow|pull|cluster|store|hostile|edge|calls|all] [--rounds N] [--seconds N]
+    "usage: cargo xtask bench [requests|rollout|releases|recovery|neighbors|jobs|cold|idle|many|hop|endpoints|step|lost|nodes|machines|hollow|pull|cluster|store|hostile|edge|calls|drones|all|page] [--rounds N] [--seconds N]
                          [--workers N] [--nodes N] [--apps N] [--instances N] [--only PART] [--sockets N]
                          [--binary BINARY] [--against BINARY] [--write]
   requests   CPU per request of `hello` against `wasmtime serve` 48, interleaved (needs wrk)
@@ -74,37 +76,78 @@ const USAGE: &str =
              wrk; npm, wasmtime, nginx and etcd for their rows); not part of `all`. --only, which can be repeated, selects rows: hello, hop,
              link-local, link-remote, read, read-keyvalue, write, write-keyvalue and message, each also with -js; hello-wasmtime,
              hello-js-wasmtime, link-remote-wasmtime, link-remote-js-wasmtime, hop-nginx, read-etcd, write-etcd and idle
+  drones     reports a second through the drone tracker on three nodes; not part of `all`
+  page       every benchmark, for docs/benchmarks.md (an hour and a half on two cores); one that fails does not end the run
   --binary   measure the program BINARY instead of building one, as SHOAL_BINARY does
   --against  measure the program BINARY in the same run, for example one of an older commit, and show the ratios
   --write    put the figures into docs/benchmarks.md";
 
-/// A benchmark of one program; returns a table.
-type Measure = fn(&Bench, &Options) -> Result<Section>;
+/// What a benchmark works with.
+struct Context<'a> {
+    root: &'a Path,
+    bench: &'a Bench,
+    old: Option<&'a Bench>,
+    options: &'a Options,
+}
 
-/// Benchmarks without a baseline program.
-const SINGLE: [(&str, Measure); 18] = [
-    ("rollout", |bench, options| rollout::measure(bench, options.rounds * 8)),
-    ("releases", |bench, _| releases::measure(bench)),
-    ("recovery", |bench, options| recovery::measure(bench, options.rounds * 2)),
-    ("neighbors", |bench, options| neighbors::measure(bench, options.rounds, options.seconds)),
-    ("neighbors", |bench, options| shares::measure(bench, options.rounds, options.seconds)),
-    ("jobs", |bench, options| jobs::measure(bench, options.rounds)),
-    ("cold", |bench, options| cold::measure(bench, options.rounds * 40)),
-    ("idle", |bench, _| idle::measure(bench, 1_000)),
-    ("many", |bench, _| many::measure(bench, 10_000, 100)),
-    ("hop", |bench, options| hop::measure(bench, options.rounds, options.seconds)),
-    ("endpoints", |bench, options| endpoints::measure(bench, options.rounds * 20)),
-    ("step", |bench, options| step::measure(bench, options.rounds, options.seconds)),
-    ("lost", |bench, options| lost::measure(bench, options.rounds * 2)),
-    ("nodes", |bench, options| nodes::measure(bench, options.workers, options.apps)),
-    ("machines", |bench, options| machines::measure(bench, options.workers)),
-    ("hollow", |bench, options| hollow::measure(bench, options.hollow, &options.only)),
-    ("pull", |bench, options| pull::measure(bench, options.rounds * 3)),
-    ("hostile", |bench, options| hostile::measure(bench, options.rounds)),
+/// How a benchmark is run.
+enum Measure {
+    /// For one program, and then for the older one.
+    Single(fn(&Bench, &Options) -> Result<Section>),
+    /// Once; it alternates with an older program by itself, or has other baselines.
+    Whole(fn(&Context<'_>) -> Result<Vec<Section>>),
+}
+
+/// The rounds of `hostile` in `page`, for each of `--rounds`.
+const HOSTILE_ROUNDS: usize = 40;
+
+const BENCHMARKS: [(&str, Measure); 24] = [
+    ("requests", Whole(|run| Ok(vec![requests::measure(run.bench, run.old, run.options.rounds, run.options.seconds)?]))),
+    (
+        "calls",
+        Whole(|&Context { root, bench, old, options }| {
+            let run = calls::Run { root, bench, old, rounds: options.rounds, seconds: options.seconds };
+            Ok(vec![calls::measure(&run, &options.only)?])
+        }),
+    ),
+    ("drones", Single(|bench, options| drones::measure(bench, options.rounds))),
+    ("rollout", Single(|bench, options| rollout::measure(bench, options.rounds * 8))),
+    ("releases", Single(|bench, _| releases::measure(bench))),
+    ("recovery", Single(|bench, options| recovery::measure(bench, options.rounds * 2))),
+    ("neighbors", Single(|bench, options| neighbors::measure(bench, options.rounds, options.seconds))),
+    ("neighbors", Single(|bench, options| shares::measure(bench, options.rounds, options.seconds))),
+    ("jobs", Single(|bench, options| jobs::measure(bench, options.rounds))),
+    ("cold", Single(|bench, options| cold::measure(bench, options.rounds * 40))),
+    ("idle", Single(|bench, _| idle::measure(bench, 1_000))),
+    ("many", Single(|bench, _| many::measure(bench, 10_000, 100))),
+    ("hop", Single(|bench, options| hop::measure(bench, options.rounds, options.seconds))),
+    ("endpoints", Single(|bench, options| endpoints::measure(bench, options.rounds * 20))),
+    ("step", Single(|bench, options| step::measure(bench, options.rounds, options.seconds))),
+    ("lost", Single(|bench, options| lost::measure(bench, options.rounds * 2))),
+    ("nodes", Single(|bench, options| nodes::measure(bench, options.workers, options.apps))),
+    ("machines", Single(|bench, options| machines::measure(bench, options.workers))),
+    (
+        "hollow",
+        Single(|bench, options| match options.is_page() {
+            true => hollow::measure_growth(bench, options.hollow),
+            false => hollow::measure(bench, options.hollow, &options.only),
+        }),
+    ),
+    ("pull", Single(|bench, options| pull::measure(bench, options.rounds * 3))),
+    ("hostile", Single(|bench, options| hostile::measure(bench, options.rounds * if options.is_page() { HOSTILE_ROUNDS } else { 1 }))),
+    ("cluster", Whole(|run| cluster::measure(run.bench, run.options.rounds))),
+    ("store", Whole(|run| cluster::measure_stores(run.bench, run.options.rounds))),
+    (
+        "edge",
+        Whole(|&Context { bench, old, options, .. }| {
+            let run = edge::Run { bench, old, rounds: options.rounds, seconds: options.edge_seconds, sockets: options.sockets };
+            Ok(vec![edge::measure(&run, &options.only)?])
+        }),
+    ),
 ];
 
 /// Benchmarks that `all` does not include, because they take long.
-const NAMED_ONLY: [&str; 9] = ["pull", "nodes", "machines", "hollow", "cluster", "store", "hostile", "edge", "calls"];
+const NAMED_ONLY: [&str; 10] = ["pull", "nodes", "machines", "hollow", "cluster", "store", "hostile", "edge", "calls", "drones"];
 
 /// Options of a run.
 #[derive(Default)]
@@ -112,6 +155,8 @@ struct Options {
     selection: String,
     rounds: usize,
     seconds: u64,
+    /// `edge` has many subjects, and short rounds keep those that it compares close in time.
+    edge_seconds: u64,
     workers: usize,
     apps: usize,
     hollow: hollow::Size,
@@ -133,43 +178,50 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let guests = root.join("sample-apps/target/wasm32-wasip2/release");
     let old = options.against.clone().map(|shoal| Bench { shoal, guests: guests.clone() });
     let bench = Bench { shoal, guests };
-    let mut sections = Vec::new();
-    if options.selects("requests") {
-        sections.push(requests::measure(&bench, old.as_ref(), options.rounds, options.seconds)?);
-    }
-    for (name, measure) in SINGLE {
-        if options.selects(name) {
-            let new = measure(&bench, &options)?;
-            sections.push(match &old {
-                Some(old) => new.compare_with(&measure(old, &options)?),
-                None => new,
-            });
+    let context = Context { root, bench: &bench, old: old.as_ref(), options: &options };
+    let mut failures = Vec::new();
+    for (name, measure) in BENCHMARKS.iter().filter(|(name, _)| options.selects(name)) {
+        eprintln!("bench: {name}");
+        match measure.run(&context) {
+            Ok(sections) => {
+                sections.iter().for_each(Section::print);
+                if options.write {
+                    report::write(
+                        &root.join("docs/benchmarks.md"),
+                        &sections,
+                        if options.is_page() { Dated::Page } else { Dated::Section },
+                    )?;
+                }
+            }
+            Err(error) => {
+                eprintln!("bench: {name} failed: {error:#}");
+                failures.push(*name);
+            }
         }
     }
-    if options.selects("cluster") {
-        sections.extend(cluster::measure(&bench, options.rounds)?);
-    }
-    if options.selects("store") {
-        sections.extend(cluster::measure_stores(&bench, options.rounds)?);
-    }
-    if options.selects("edge") {
-        let Options { rounds, seconds, sockets, .. } = options;
-        sections.push(edge::measure(&edge::Run { bench: &bench, old: old.as_ref(), rounds, seconds, sockets }, &options.only)?);
-    }
-    if options.selects("calls") {
-        let Options { rounds, seconds, .. } = options;
-        sections.push(calls::measure(&calls::Run { root, bench: &bench, old: old.as_ref(), rounds, seconds }, &options.only)?);
-    }
-    sections.iter().for_each(Section::print);
-    if options.write {
-        report::write(&root.join("docs/benchmarks.md"), &sections)?;
-    }
+    ensure!(failures.is_empty(), "these have no new figures: {}", failures.join(", "));
     Ok(())
 }
 
+impl Measure {
+    fn run(&self, context: &Context<'_>) -> Result<Vec<Section>> {
+        match (self, context.old) {
+            (Whole(measure), _) => measure(context),
+            (Single(measure), None) => Ok(vec![measure(context.bench, context.options)?]),
+            (Single(measure), Some(old)) => {
+                Ok(vec![measure(context.bench, context.options)?.compare_with(&measure(old, context.options)?)])
+            }
+        }
+    }
+}
+
 impl Options {
+    fn is_page(&self) -> bool {
+        self.selection == "page"
+    }
+
     fn selects(&self, name: &str) -> bool {
-        self.selection == name || (self.selection == "all" && !NAMED_ONLY.contains(&name))
+        self.is_page() || self.selection == name || (self.selection == "all" && !NAMED_ONLY.contains(&name))
     }
 }
 
@@ -180,8 +232,8 @@ fn parse(arguments: &[String]) -> Result<Options> {
     while let Some(argument) = rest.next() {
         let mut value = || rest.next().context(USAGE);
         match argument.as_str() {
-            "all" | "requests" => options.selection.clone_from(argument),
-            name if NAMED_ONLY.contains(&name) || SINGLE.iter().any(|(known, _)| *known == name) => options.selection.clone_from(argument),
+            "all" | "page" => options.selection.clone_from(argument),
+            name if BENCHMARKS.iter().any(|(known, _)| *known == name) => options.selection.clone_from(argument),
             "--rounds" => options.rounds = value()?.parse::<usize>().context(USAGE)?.clamp(1, 100_000),
             "--seconds" => seconds = Some(value()?.parse::<u64>().context(USAGE)?.clamp(1, 600)),
             "--workers" => options.workers = value()?.parse::<usize>().context(USAGE)?.clamp(4, 500),
@@ -204,8 +256,7 @@ fn parse(arguments: &[String]) -> Result<Options> {
     let is_scenario = |only: &str| options.selection == "hollow" && hollow::SCENARIOS.contains(&only);
     let is_row = |only: &str| options.selection == "calls" && calls::has_row(only);
     ensure!(options.only.iter().all(|only| is_part(only) || is_scenario(only) || is_row(only)), USAGE);
-    // It has many subjects, and short rounds keep those that it compares close in time.
-    options.seconds = seconds.unwrap_or(if is_edge { 2 } else { 5 });
+    (options.seconds, options.edge_seconds) = (seconds.unwrap_or(5), seconds.unwrap_or(2));
     Ok(options)
 }
 

@@ -40,11 +40,24 @@ impl Section {
         self
     }
 
+    /// Adds the column `head` with the ratios of `column` to that of `base`, for the rows that both have.
+    pub fn with_ratios(mut self, head: &str, column: &str, base: &Self) -> Self {
+        let at = self.head.iter().position(|name| name == column).expect("the table has the column");
+        self.head.push(head.to_owned());
+        for row in &mut self.rows {
+            let other = base.rows.iter().find(|other| other[0] == row[0]);
+            let cell = other.and_then(|other| Some(format!("{} {}", ratio(&row[at], &other[at])?, other[at])));
+            row.push(cell.unwrap_or_default());
+        }
+        self
+    }
+
     fn markdown(&self) -> String {
         let line = |cells: &[String]| format!("| {} |\n", cells.join(" | "));
         let rule = format!("|{}\n", "---|".repeat(self.head.len()));
         let rows: String = self.rows.iter().map(|row| line(row)).collect();
-        format!("## {}\n\n{}.\n\n{}{rule}{rows}", self.title, self.how, line(&self.head))
+        let (first, rest) = self.how.split_at_checked(1).unwrap_or(("", &self.how));
+        format!("## {}\n\n{}{rest}.\n\n{}{rule}{rows}", self.title, first.to_uppercase(), line(&self.head))
     }
 }
 
@@ -54,20 +67,43 @@ fn ratio(new: &str, old: &str) -> Option<String> {
     (new != old && old != 0.0).then(|| format!("{:.2} ×", new / old))
 }
 
-/// Replaces the sections with the same titles in `path`, and keeps the introduction and all other sections.
-pub fn write(path: &Path, sections: &[Section]) -> Result<()> {
-    let old = fs::read_to_string(path).unwrap_or_else(|_| "# Benchmarks\n\n".into());
-    let mut parts = old.split("\n## ");
-    let mut text = parts.next().unwrap_or_default().trim_end().to_owned() + "\n";
-    let title = |part: &str| part.lines().next().unwrap_or_default().to_owned();
-    let other_sections = parts.filter(|part| sections.iter().all(|section| section.title != title(part)));
-    for part in other_sections {
-        text += &format!("\n## {}\n", part.trim_end());
+/// The first word of the line that says when and where figures were measured.
+const MEASURED: &str = "Measured ";
+
+/// Where `write` says when and where figures were measured.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Dated {
+    /// Below each section that it writes.
+    Section,
+    /// Once, in the introduction.
+    Page,
+}
+
+/// Puts `sections` into the page `path`.
+pub fn write(path: &Path, sections: &[Section], dated: Dated) -> Result<()> {
+    let old = fs::read_to_string(path).unwrap_or_else(|_| "# Benchmarks\n".into());
+    let text = merge(&old, sections, dated, &format!("{MEASURED}{} on {}.", today()?, machine()));
+    fs::write(path, text).with_context(|| format!("writing {}", path.display()))
+}
+
+/// Replaces the method and the table of the sections with the same titles, and appends the others. What people wrote below a table stays.
+fn merge(page: &str, sections: &[Section], dated: Dated, stamp: &str) -> String {
+    let mut parts: Vec<String> = page.split("\n## ").map(|part| part.trim_end().to_owned()).collect();
+    let undated = |text: &str| text.split("\n\n").filter(|text| !text.starts_with(MEASURED)).map(str::to_owned).collect::<Vec<_>>();
+    if dated == Dated::Page {
+        parts[0] = format!("{}\n\n{stamp}", undated(&parts[0]).join("\n\n"));
     }
     for section in sections {
-        text += &format!("\n{}\n\nMeasured {} on {}.\n", section.markdown().trim_end(), today()?, machine());
+        let at = parts.iter().position(|part| part.lines().next() == Some(&section.title)).unwrap_or_else(|| {
+            parts.push(String::new());
+            parts.len() - 1
+        });
+        let mut paragraphs = vec![section.markdown().trim_start_matches("## ").trim_end().to_owned()];
+        paragraphs.extend(undated(&parts[at]).into_iter().skip_while(|paragraph| !paragraph.starts_with('|')).skip(1));
+        paragraphs.extend((dated == Dated::Section).then(|| stamp.to_owned()));
+        parts[at] = paragraphs.join("\n\n");
     }
-    fs::write(path, text).with_context(|| format!("writing {}", path.display()))
+    parts.join("\n\n## ") + "\n"
 }
 
 fn today() -> Result<String> {
@@ -114,5 +150,18 @@ mod tests {
         let rows = "| program | kills | what | p50 ms |\n|---|---|---|---|\n| new | 10 | worker | 12 |\n| old | 10 | worker | 16 |\n\
                     | ratio | 10 | worker | 0.75 × |\n";
         assert!(table.ends_with(rows), "{table}");
+    }
+
+    #[test]
+    fn a_new_table_keeps_its_place_and_its_notes() {
+        let page = "# Page\n\nMeasured first.\n\n## A\n\nOld.\n\n| a |\n|---|\n| 1 |\n\nMeasured then.\n\nA note.\n\n## B\n\nText.\n";
+        let sections = ["A", "C"].map(|title| Section::new(title, "new", &["n"]));
+        let table = "New.\n\n| n |\n|---|";
+        let each = format!(
+            "# Page\n\nMeasured first.\n\n## A\n\n{table}\n\nA note.\n\nMeasured now.\n\n## B\n\nText.\n\n## C\n\n{table}\n\nMeasured now.\n"
+        );
+        assert_eq!(merge(page, &sections, Dated::Section, "Measured now."), each);
+        let once = format!("# Page\n\nMeasured now.\n\n## A\n\n{table}\n\nA note.\n\n## B\n\nText.\n\n## C\n\n{table}\n");
+        assert_eq!(merge(&each, &sections, Dated::Page, "Measured now."), once);
     }
 }

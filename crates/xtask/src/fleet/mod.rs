@@ -106,7 +106,20 @@ impl Fleet {
     ///
     /// # Errors
     /// A drone has failed, or a report is lost or counted twice.
-    pub fn land(mut self) -> Result<()> {
+    pub fn land(self) -> Result<()> {
+        let Summary { accepted, lost, repeated, sending, storing, ages } = self.finish()?;
+        let rate =
+            |reports: u64, time: Duration| format!("{:.0} reports/s in {:.1} s", reports as f64 / time.as_secs_f64(), time.as_secs_f64());
+        println!("accepted    {accepted} ({}; {repeated} requests were repeated)", rate(accepted, sending));
+        println!("lost        {lost}");
+        println!("end to end  {}, until the store had the last one", rate(accepted - lost, storing));
+        println!("age         {ages}");
+        ensure!(lost == 0, "{lost} of {accepted} accepted reports are not in the store");
+        Ok(())
+    }
+
+    /// Stops the drones and waits until the store has every accepted report.
+    pub fn finish(mut self) -> Result<Summary> {
         self.control.is_stopping.store(true, Relaxed);
         let mut drones = Vec::new();
         for sender in std::mem::take(&mut self.senders) {
@@ -114,17 +127,22 @@ impl Fleet {
         }
         let sending = self.start.elapsed();
         let lost = ledger::settle(&mut self.target.gateways(0), &self.prefix, &drones)?;
-        let storing = self.start.elapsed();
-        let accepted = self.accepted();
-        let rate =
-            |reports: u64, time: Duration| format!("{:.0} reports/s in {:.1} s", reports as f64 / time.as_secs_f64(), time.as_secs_f64());
-        println!("accepted    {accepted} ({}; {} requests were repeated)", rate(accepted, sending), self.control.repeated.load(Relaxed));
-        println!("lost        {lost}");
-        println!("end to end  {}, until the store had the last one", rate(accepted - lost, storing));
-        println!("age         {}", self.viewer.describe_ages());
-        ensure!(lost == 0, "{lost} of {accepted} accepted reports are not in the store");
-        Ok(())
+        let (accepted, repeated) = (self.accepted(), self.control.repeated.load(Relaxed));
+        Ok(Summary { accepted, lost, repeated, sending, storing: self.start.elapsed(), ages: self.viewer.describe_ages() })
     }
+}
+
+/// What became of the reports of a fleet.
+pub struct Summary {
+    pub accepted: u64,
+    pub lost: u64,
+    pub repeated: u64,
+    /// From the launch until the last report was accepted.
+    pub sending: Duration,
+    /// From the launch until the store had the last one.
+    pub storing: Duration,
+    /// Of the positions on the page.
+    pub ages: String,
 }
 
 impl Drop for Fleet {

@@ -20,7 +20,7 @@ use crate::{
         server::{Bench, wait_for},
         wrk::Exchange,
     },
-    clients::Connection,
+    clients::{Connection, Request},
     cluster::{Cluster, Node},
 };
 
@@ -80,8 +80,13 @@ impl Deployment {
         Ok(deployment)
     }
 
-    pub fn stop(self) -> Result<()> {
-        self.cluster.stop()
+    /// Returns the directory of the nodes.
+    pub fn stop(self) -> Result<tempfile::TempDir> {
+        self.cluster.stop().map(|()| self.directory)
+    }
+
+    pub fn gateways(&self) -> Vec<&str> {
+        self.cluster.nodes.iter().map(|node| node.http.as_str()).collect()
     }
 
     pub fn measure(&self, row: Row, seconds: u64) -> Result<Sample> {
@@ -224,6 +229,20 @@ impl Deployment {
         ensure!(answer.status == 200, "{path} failed with {}: {}", answer.status, answer.body);
         serde_json::from_str(&answer.body).with_context(|| format!("reading {path}"))
     }
+}
+
+/// The request of a row in Rust that calls another component, a Store or a Queue.
+pub fn request(work: Work) -> Option<Request> {
+    let app = app(Language::Rust);
+    let (method, path, body) = match work {
+        Work::Hello | Work::Hop | Work::Idle => return None,
+        Work::LocalLink => ("GET", "/call/near.internal".to_owned(), String::new()),
+        Work::RemoteLink => ("GET", "/call/far.internal".to_owned(), String::new()),
+        Work::Read(interface) => ("GET", format!("/{}/read-0", segment(interface)), String::new()),
+        Work::Write(interface) => ("PUT", format!("/{}/written", segment(interface)), load::value()),
+        Work::Message => ("POST", format!("/publish/{app}"), load::value()),
+    };
+    Some(Request { method, host: format!("{app}.localhost"), path, body })
 }
 
 /// Also the name of its topic.

@@ -14,7 +14,7 @@ use std::{path::Path, time::Duration};
 use anyhow::{Context, Result, bail, ensure};
 
 use super::{background_load::BackgroundLoad, client, nginx, processes, report::Section, requests, server::Bench};
-use crate::guests;
+use crate::{clients::Request, guests};
 use deployment::Deployment;
 use load::Sample;
 use row::{Guests, Language, Program, Row, Work};
@@ -59,6 +59,16 @@ pub fn measure(run: &Run<'_>, only: &[String]) -> Result<Section> {
         bail!("{}", failures.join("\n"));
     }
     Ok(section)
+}
+
+/// Deploys the guests in Rust and hands `send` each kind of call, with the gateway beside the guests. Returns the directory of the stopped nodes.
+pub fn with_each_call(root: &Path, bench: &Bench, send: impl Fn(Request, &[&str]) -> Result<()>) -> Result<tempfile::TempDir> {
+    let rows: Vec<Row> = row::all().into_iter().filter(|row| row.language == Language::Rust && row.needs_cluster()).collect();
+    let deployment = Deployment::start(bench, &build_guests(root, &rows)?, &rows)?;
+    for request in rows.iter().filter_map(|row| deployment::request(row.work)) {
+        send(request, &deployment.gateways()[..1])?;
+    }
+    deployment.stop()
 }
 
 fn build_guests(root: &Path, rows: &[Row]) -> Result<Guests> {
@@ -110,7 +120,7 @@ fn measure_round(run: &Run<'_>, guests: &Guests, outcomes: &mut [Outcome], failu
             }
         }
     }
-    programs.into_iter().filter_map(|(_, deployment)| deployment).try_for_each(Deployment::stop)
+    programs.into_iter().filter_map(|(_, deployment)| deployment).try_for_each(|deployment| deployment.stop().map(drop))
 }
 
 /// One server with its worker and no app. Each second counts as a request.

@@ -1,0 +1,87 @@
+//! The drone tracker of `sample-apps` on three nodes, from a report to the Store. Must never count a report that is only accepted.
+
+use std::{path::Path, time::Duration};
+
+use anyhow::{Result, ensure};
+
+use super::{
+    background_load::BackgroundLoad,
+    processes,
+    report::{Section, median},
+    server::Bench,
+};
+use crate::{
+    cluster::Cluster,
+    fleet::{Fleet, Options, Summary},
+    guests, process,
+};
+
+const APP: &str = "drones";
+
+/// Of one round at full speed.
+const REPORTS: u64 = 20_000;
+
+/// So many that two reports of one drone are seldom processed at once.
+const DRONES: usize = 2_000;
+
+/// The steady load: this many drones report once a second, for this many seconds.
+const STEADY: (usize, u64) = (500, 20);
+
+const GOAL_PER_SECOND: f64 = 1_200.0;
+
+pub fn measure(bench: &Bench, rounds: usize) -> Result<Section> {
+    let root = process::root();
+    guests::build_named(&root, &[APP])?;
+    let background = BackgroundLoad::start()?;
+    let directory = tempfile::tempdir()?;
+    let cluster = deploy(&root, &bench.shoal, directory.path())?;
+    let clock = || cluster.nodes.iter().map(|node| processes::run_micros(node.server.id())).sum::<Result<f64>>();
+    let (drones, seconds) = STEADY;
+    let steady = fly(&root, &cluster, drones, 1.0, drones as u64 * seconds)?;
+    let mut samples = Vec::new();
+    for _ in 0..rounds {
+        let before = clock()?;
+        let summary = rush(&root, &cluster, REPORTS)?;
+        let reports = summary.accepted as f64;
+        samples.push((reports / summary.storing.as_secs_f64(), (clock()? - before) / reports));
+    }
+    cluster.stop()?;
+    let how = format!(
+        "[sample-apps/drones](../sample-apps/drones) on three nodes: a report passes a gateway, a guest, the Queue and another guest, which reads \
+         and writes the Store; medians of {rounds} rounds; {}",
+        background.finish()?
+    );
+    let mut section = Section::new("The drone tracker", &how, &["load", "result", "goal"]);
+    let (per_second, micros) = (median(samples.iter().map(|sample| sample.0)), median(samples.iter().map(|sample| sample.1)));
+    section.row(vec![
+        format!("{REPORTS} reports of {DRONES} drones, as fast as they are accepted"),
+        format!("{per_second:.0} a second into the Store, with {micros:.0} µs of processor time each"),
+        format!("≥ {GOAL_PER_SECOND} a second"),
+    ]);
+    section.row(vec![format!("{drones} drones, a report a second each, for {seconds} s"), format!("age {}", steady.ages), String::new()]);
+    Ok(section)
+}
+
+/// Starts three servers in `directory` with the app, whose guests are built.
+pub fn deploy(root: &Path, shoal: &Path, directory: &Path) -> Result<Cluster> {
+    let cluster = Cluster::start(shoal, directory, true)?;
+    cluster.apply(&root.join("sample-apps").join(APP).join("app.yaml"))?;
+    cluster.wait_for_storage_votes("fleet")?;
+    Ok(cluster)
+}
+
+/// Sends `reports` as fast as they are accepted.
+pub fn rush(root: &Path, cluster: &Cluster, reports: u64) -> Result<Summary> {
+    fly(root, cluster, DRONES, 1_000.0, reports)
+}
+
+fn fly(root: &Path, cluster: &Cluster, drones: usize, rate: f64, reports: u64) -> Result<Summary> {
+    let gateways: Vec<String> = cluster.nodes.iter().map(|node| node.http.clone()).collect();
+    let fleet = Fleet::launch(Options { drones, rate, reports: Some(reports), ..Options::new(root, &gateways)? })?;
+    while fleet.is_flying() {
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    let summary = fleet.finish()?;
+    ensure!(summary.lost == 0, "{} of {} accepted reports are not in the Store", summary.lost, summary.accepted);
+    Ok(summary)
+}
