@@ -15,6 +15,7 @@ pub mod load;
 pub mod object_views;
 mod release;
 pub mod reports;
+pub mod revisions;
 pub mod sent_assignment;
 pub mod state_view;
 pub mod subscriptions;

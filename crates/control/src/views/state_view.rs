@@ -7,8 +7,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use api::{
     node::{Phase, Wanted},
     v1::{
-        API_VERSION, AppStatus, AppView, CertificateView, Change, ComponentStatus, Condition, EventView, InstancePhase, InstanceView,
-        NodeAvailability, NodeState, NodeView, RevisionComponent, RevisionView, RolloutPhase, RolloutView, Unserved, WaitCause, Waiting,
+        API_VERSION, AppStatus, AppView, CertificateView, ComponentStatus, Condition, EventView, InstancePhase, InstanceView,
+        NodeAvailability, NodeState, NodeView, RolloutPhase, RolloutView, WaitCause, Waiting,
     },
 };
 use model::{
@@ -22,7 +22,7 @@ use scheduler::{
     ObservedState,
     pending::{PendingCause, PendingReason},
 };
-use state::{AppRecord, Event, EventKind, NodeRecord, Placement, Revision, Rollout, SecretRecord, State, command::Availability};
+use state::{AppRecord, Event, EventKind, NodeRecord, Placement, Rollout, SecretRecord, State, command::Availability};
 
 use crate::views::{app_cache::AppCache, deletion, jobs, release, reports::WorkerReports};
 
@@ -244,23 +244,6 @@ impl StateView {
             silent_together: self.observed.mass_silence && self.observed.silent.contains(&node.id),
         }
     }
-
-    /// Newest first.
-    pub fn revisions(&self, record: &AppRecord) -> Vec<RevisionView> {
-        let mut views = Vec::new();
-        let mut before: Option<Arc<App>> = None;
-        for revision in self.state.revisions(&record.id) {
-            let app = self.apps.get(revision);
-            // The oldest kept revision has no predecessor to compare with, unless it is the first one.
-            let comparable = before.is_some() || revision.number.0 == 1;
-            let changes = if comparable { changes(before.as_deref(), app.as_deref()) } else { Vec::new() };
-            let unserved = if revision.number == record.wanted { self.state.unserved_reason(record) } else { revision.unserved };
-            views.push(revision_view(record, revision, unserved, changes));
-            before = app;
-        }
-        views.reverse();
-        views
-    }
 }
 
 /// Zone and region are listed only if they are set.
@@ -269,29 +252,6 @@ fn labels(node: &NodeRecord) -> BTreeMap<String, String> {
     let mut labels: BTreeMap<_, _> = places.filter(|(_, value)| !value.is_empty()).collect();
     labels.extend(node.labels.clone());
     labels
-}
-
-fn revision_view(record: &AppRecord, revision: &Revision, unserved: Option<state::Unserved>, changes: Vec<Change>) -> RevisionView {
-    let components = revision.frozen.spec.components.iter();
-    RevisionView {
-        app: record.id.clone(),
-        number: revision.number,
-        at: revision.at.into(),
-        by: revision.by.clone(),
-        note: revision.note.clone(),
-        serving: record.serving == Some(revision.number),
-        wanted: record.wanted == revision.number,
-        unserved: unserved.map(|why| match why {
-            state::Unserved::Failed => Unserved::Failed,
-            state::Unserved::Unready => Unserved::Unready,
-        }),
-        components: components.map(|spec| RevisionComponent { name: spec.name.clone(), digest: spec.digest }).collect(),
-        changes,
-    }
-}
-
-fn changes(before: Option<&App>, after: Option<&App>) -> Vec<Change> {
-    model::difference::app_changes(before, after).into_iter().map(Change::from).collect()
 }
 
 /// Commands show the first route as the app's address: prefers the host or component with the app's name, and puts

@@ -144,7 +144,7 @@ fn view(state_view: &StateView, object: &ObjectKey) -> Option<Value> {
     match object {
         ObjectKey::App(app) => state_view.app(app).map(|view| json!(view)),
         ObjectKey::Revision(app, number) => {
-            let revisions = state_view.revisions(state.app(app)?);
+            let revisions = super::revisions::views(state, &state_view.apps, state.app(app)?);
             revisions.into_iter().find(|view| view.number == *number).map(|view| json!(view))
         }
         ObjectKey::Node(id, _) => state.node(*id).map(|node| json!(state_view.node(node))),

@@ -165,9 +165,9 @@ pub(crate) async fn revisions(
     State(context): State<Arc<ServerContext>>,
     AppPath(id): AppPath,
 ) -> Result<JsonResponse<List<RevisionView>>, ApiError> {
-    let state_view = context.state_view();
-    let record = state_view.state.app(&id).ok_or_else(|| unknown_app(&id))?;
-    Ok(JsonResponse(List { resource_version: state_view.state.index(), items: state_view.revisions(record), next: None }))
+    let state = context.state();
+    let items = control::views::revisions::views(&state, &context.apps, state.app(&id).ok_or_else(|| unknown_app(&id))?);
+    Ok(JsonResponse(List { resource_version: state.index(), items, next: None }))
 }
 
 pub(crate) async fn undo(
