@@ -179,19 +179,17 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let old = options.against.clone().map(|shoal| Bench { shoal, guests: guests.clone() });
     let bench = Bench { shoal, guests };
     let context = Context { root, bench: &bench, old: old.as_ref(), options: &options };
-    let mut failures = Vec::new();
+    let page = root.join("docs/benchmarks.md");
+    let (mut measured, mut failures) = (Vec::new(), Vec::new());
     for (name, measure) in BENCHMARKS.iter().filter(|(name, _)| options.selects(name)) {
         eprintln!("bench: {name}");
         match measure.run(&context) {
             Ok(sections) => {
                 sections.iter().for_each(Section::print);
                 if options.write {
-                    report::write(
-                        &root.join("docs/benchmarks.md"),
-                        &sections,
-                        if options.is_page() { Dated::Page } else { Dated::Section },
-                    )?;
+                    report::write(&page, &sections, Dated::Section)?;
                 }
+                measured.extend(sections);
             }
             Err(error) => {
                 eprintln!("bench: {name} failed: {error:#}");
@@ -200,6 +198,10 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
         }
     }
     ensure!(failures.is_empty(), "these have no new figures: {}", failures.join(", "));
+    // After a failure, one date for the page would also stand for old figures.
+    if options.write && options.is_page() {
+        report::write(&page, &measured, Dated::Page)?;
+    }
     Ok(())
 }
 
