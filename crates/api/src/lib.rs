@@ -5,6 +5,7 @@
 
 #![warn(missing_docs)]
 
+mod call_queue;
 pub mod client;
 pub mod endpoints;
 pub mod limits;

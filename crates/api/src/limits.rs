@@ -64,6 +64,9 @@ pub(crate) const STORE_RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Batches of writes in flight, and of reads. With two, one is flushed while the next travels; more make batches smaller and each write dearer.
 pub(crate) const STORE_LANES: usize = 2;
 
+/// How long a batch collects calls at most, on a node whose tasks keep making them. With 5 ms a write cost a tenth more; 20 ms saved nothing.
+pub(crate) const STORE_LINGER_MAX: Duration = Duration::from_millis(10);
+
 /// Calls that wait for a lane. Further callers wait in their own tasks.
 pub(crate) const STORE_QUEUE_MAX: usize = 1_024;
 

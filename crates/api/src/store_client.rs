@@ -1,6 +1,4 @@
 //! The client of Stores and Queues, for workers and for the API of a server. Joins the calls of many callers into batches, and sends a batch again until a leader has it.
-//!
-//! There are no timers: while the lanes are busy, calls collect in the queue.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,15 +7,15 @@ use model::id::{ComponentId, Name, RevisionNumber};
 use storage::{
     Entry, KeyValue, ListQuery, Page, StoreError, StoreFuture, check_key,
     command::{Session, Write, Written},
-    limits::{VALUE_BYTES_MAX, WRITES_MAX},
     queue::{NewMessage, TopicStats, Topics},
     wire::{Change, Read, ReadBatch, ReadResult, Target, WriteAnswer, WriteBatch},
 };
 use tokio::{
-    sync::{Mutex, Semaphore, mpsc, oneshot},
+    sync::{Semaphore, mpsc, oneshot},
     time::{Instant, sleep, timeout},
 };
 
+use crate::call_queue::{Call, CallQueue, Collected};
 use crate::limits::{
     STORE_ATTEMPT_MAX, STORE_CALL_MAX, STORE_LANES, STORE_POLL_EVERY, STORE_QUEUE_MAX, STORE_RETRY_PAUSE, STORE_TRANSIT_PER_MIB,
     STORE_WATCH_ATTEMPT_MAX, STORE_WATCHES_MAX,
@@ -60,17 +58,6 @@ pub struct QueueLinkClient {
     pub name: Name,
 }
 
-struct Call<Q, A> {
-    request: (Arc<Target>, Q),
-    deadline: Instant,
-    answer: Answer<A>,
-}
-
-type Answer<A> = oneshot::Sender<Result<A, StoreError>>;
-
-/// The calls that wait for a lane. Idle lanes take turns at the lock.
-type Queue<Q, A> = Mutex<mpsc::Receiver<Call<Q, A>>>;
-
 impl StoreClient {
     /// The client, and the task that sends its batches, which ends when the last clone of the client is dropped.
     pub fn new(transport: Arc<dyn StoreTransport>) -> (Self, impl Future<Output = ()> + Send + use<>) {
@@ -78,8 +65,8 @@ impl StoreClient {
         let (reads, read_queue) = mpsc::channel(STORE_QUEUE_MAX);
         let client = Self { transport: transport.clone(), writes, reads, watches: Arc::new(Semaphore::new(STORE_WATCHES_MAX)) };
         let lanes = async move {
-            let write_queue = Mutex::new(write_queue);
-            let read_queue = Mutex::new(read_queue);
+            let write_queue = CallQueue::new(write_queue, Change::size);
+            let read_queue = CallQueue::new(read_queue, |_| (1, 0));
             let writers = join_all((0..STORE_LANES).map(|_| write_lane(&*transport, &write_queue)));
             let readers = join_all((0..STORE_LANES).map(|_| read_lane(&*transport, &read_queue)));
             tokio::join!(writers, readers);
@@ -211,9 +198,9 @@ async fn write_batch(transport: &dyn StoreTransport, batch: &WriteBatch, deadlin
     Ok(results)
 }
 
-async fn write_lane(transport: &dyn StoreTransport, queue: &Queue<Change, Vec<Written>>) {
+async fn write_lane(transport: &dyn StoreTransport, queue: &CallQueue<Change, Vec<Written>>) {
     let mut session = Session { id: uuid::Uuid::now_v7().into_bytes(), sequence: 0 };
-    while let Some(Collected { requests, answers, deadline }) = collect(queue, Change::size).await {
+    while let Some(Collected { requests, answers, deadline }) = queue.collect().await {
         session.sequence += 1;
         let batch = WriteBatch { session, requests };
         match write_batch(transport, &batch, deadline).await {
@@ -223,8 +210,8 @@ async fn write_lane(transport: &dyn StoreTransport, queue: &Queue<Change, Vec<Wr
     }
 }
 
-async fn read_lane(transport: &dyn StoreTransport, queue: &Queue<Read, ReadResult>) {
-    while let Some(Collected { requests, mut answers, deadline }) = collect(queue, |_| (1, 0)).await {
+async fn read_lane(transport: &dyn StoreTransport, queue: &CallQueue<Read, ReadResult>) {
+    while let Some(Collected { requests, mut answers, deadline }) = queue.collect().await {
         let mut batch = ReadBatch { requests };
         while !answers.is_empty() {
             match retry(deadline, Duration::ZERO, || transport.read(&batch)).await {
@@ -239,39 +226,6 @@ async fn read_lane(transport: &dyn StoreTransport, queue: &Queue<Read, ReadResul
             }
         }
     }
-}
-
-struct Collected<Q, A> {
-    requests: Vec<(Arc<Target>, Q)>,
-    answers: Vec<Answer<A>>,
-    /// That of the oldest call.
-    deadline: Instant,
-}
-
-/// Waits for a call and takes those behind it, up to a full batch. `size` gives the operations and bytes of a request.
-async fn collect<Q, A>(queue: &Queue<Q, A>, size: impl Fn(&Q) -> (usize, usize)) -> Option<Collected<Q, A>> {
-    let mut queue = queue.lock().await;
-    // A caller that has left expects that nothing is written any more.
-    let first = loop {
-        let call = queue.recv().await?;
-        if !call.answer.is_closed() {
-            break call;
-        }
-    };
-    let mut collected = Collected { requests: Vec::new(), answers: Vec::new(), deadline: first.deadline };
-    let mut operations = 0;
-    let mut bytes = 0;
-    for call in std::iter::once(first).chain(std::iter::from_fn(|| queue.try_recv().ok()).filter(|call| !call.answer.is_closed())) {
-        let (more_operations, more_bytes) = size(&call.request.1);
-        operations += more_operations;
-        bytes += more_bytes;
-        collected.requests.push(call.request);
-        collected.answers.push(call.answer);
-        if operations >= WRITES_MAX || bytes >= VALUE_BYTES_MAX {
-            break;
-        }
-    }
-    Some(collected)
 }
 
 /// Repeats `attempt` until `deadline` while no leader answers. An attempt may take `wait` longer than usual. Once an attempt may have been applied, only
