@@ -15,7 +15,12 @@ use model::{
 };
 use tokio::time::Instant;
 
-use super::{data::announce, job, plan::PlanFile, steer};
+use super::{
+    data::{announce, provider_check},
+    job,
+    plan::PlanFile,
+    steer,
+};
 use crate::{
     failure::{Exit, Failure, Outcome},
     input::{desired_objects::DesiredObjects, manifests::ManifestArgs, sources},
@@ -133,6 +138,7 @@ async fn write_and_wait(args: &ApplyArgs, session: &Session) -> Result<(ApplyAns
         }
         return Ok((answer, Exits::new()));
     }
+    provider_check::warn_of_unusable(&mut answer.values, &desired.canonical, session).await;
     let exits = wait_and_hint(&answer, args.timeout, session).await?;
     Ok((answer, exits))
 }

@@ -84,8 +84,12 @@ async fn credentials_and_certificates_come_from_the_secret() {
     refused(node.apply(&plain), "the Secret `db`, which does not exist");
     refused(node.apply(&format!("{}---\n{plain}", SECRET.replace("username", "user"))), "the key `username` of the Secret `db`");
     refused(node.apply(&plain.replace("postgres://", "postgres://ann:word@")), "they belong into the Secret");
-    node.apply(&format!("{}---\n{plain}", SECRET.replace("password: secret", "password: wrong"))).expect(0);
+    let wrong = format!("{}---\n{plain}", SECRET.replace("password: secret", "password: wrong"));
+    node.apply(&wrong).expect(0);
     until_described(&node, "password authentication failed").await;
+    let warned = || Some(node.apply(&wrong).expect(0).err).filter(|err| err.contains("password authentication failed"));
+    let warning = eventually("a warning of `apply`", || async { warned() }).await;
+    assert!(warning.contains("warning[E0441]") && warning.contains("`shoal describe store data`"), "{warning}");
     node.apply(SECRET).expect(0);
     until_set(&node, "plain").await;
     refused(node.shoal(&["delete", "secret", "db", "--yes"]), "Store `");

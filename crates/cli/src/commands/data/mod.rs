@@ -1,6 +1,7 @@
 //! Commands about the data of Stores and Queues.
 
 pub(super) mod announce;
+pub(super) mod provider_check;
 pub mod queue;
 pub mod queue_objects;
 pub mod store;
