@@ -36,7 +36,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 
-use Measure::{Single, Whole};
+use Measure::{Several, Single, Whole};
 use report::{Dated, Section};
 use server::Bench;
 
@@ -94,6 +94,8 @@ struct Context<'a> {
 enum Measure {
     /// For one program, and then for the older one.
     Single(fn(&Bench, &Options) -> Result<Section>),
+    /// The same with several tables.
+    Several(fn(&Bench, &Options) -> Result<Vec<Section>>),
     /// Once; it alternates with an older program by itself, or has other baselines.
     Whole(fn(&Context<'_>) -> Result<Vec<Section>>),
 }
@@ -135,8 +137,8 @@ const BENCHMARKS: [(&str, Measure); 24] = [
     ),
     ("pull", Single(|bench, options| pull::measure(bench, options.rounds * 3))),
     ("hostile", Single(|bench, options| hostile::measure(bench, options.rounds * if options.is_page() { HOSTILE_ROUNDS } else { 1 }))),
-    ("cluster", Whole(|run| cluster::measure(run.bench, run.options.rounds))),
-    ("store", Whole(|run| cluster::measure_stores(run.bench, run.options.rounds))),
+    ("cluster", Several(|bench, options| cluster::measure(bench, options.rounds))),
+    ("store", Several(|bench, options| cluster::measure_stores(bench, options.rounds))),
     (
         "edge",
         Whole(|&Context { bench, old, options, .. }| {
@@ -207,12 +209,15 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
 
 impl Measure {
     fn run(&self, context: &Context<'_>) -> Result<Vec<Section>> {
-        match (self, context.old) {
-            (Whole(measure), _) => measure(context),
-            (Single(measure), None) => Ok(vec![measure(context.bench, context.options)?]),
-            (Single(measure), Some(old)) => {
-                Ok(vec![measure(context.bench, context.options)?.compare_with(&measure(old, context.options)?)])
-            }
+        let of = |bench| match self {
+            Single(measure) => Ok(vec![measure(bench, context.options)?]),
+            Several(measure) => measure(bench, context.options),
+            Whole(measure) => measure(context),
+        };
+        let new = of(context.bench)?;
+        match context.old.filter(|_| !matches!(self, Whole(_))) {
+            Some(old) => Ok(new.into_iter().zip(of(old)?).map(|(new, old)| new.compare_with(&old)).collect()),
+            None => Ok(new),
         }
     }
 }
