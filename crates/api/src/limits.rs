@@ -64,7 +64,7 @@ pub(crate) const STORE_RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Batches of writes in flight, and of reads. With two, one is flushed while the next travels; more make batches smaller and each write dearer.
 pub(crate) const STORE_LANES: usize = 2;
 
-/// How long a batch collects calls at most, on a node whose tasks keep making them. With 5 ms a write cost a tenth more; 20 ms saved nothing.
+/// After this long a batch stops yielding to tasks that keep making calls: about what a write takes on a busy node.
 pub(crate) const STORE_LINGER_MAX: Duration = Duration::from_millis(10);
 
 /// Calls that wait for a lane. Further callers wait in their own tasks.
