@@ -29,9 +29,9 @@ fn figure(bench: &Bench, name: &str, count: usize) -> Result<Section> {
     figure_with(bench, name, &[count.to_string()])
 }
 
-/// Runs `cluster-figures NAME ARGUMENTS`, which lies beside the measured program.
+/// Runs `cluster-figures NAME ARGUMENTS`.
 pub fn figure_with(bench: &Bench, name: &str, arguments: &[String]) -> Result<Section> {
-    let program = bench.shoal.with_file_name("cluster-figures");
+    let program = super::helper(bench, "cluster-figures")?;
     let background = BackgroundLoad::start()?;
     let output = Command::new(&program)
         .arg(name)

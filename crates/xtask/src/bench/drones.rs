@@ -13,7 +13,7 @@ use super::{
 use crate::{
     cluster::Cluster,
     fleet::{Fleet, Options, Summary},
-    guests, process,
+    guests,
 };
 
 const APP: &str = "drones";
@@ -29,37 +29,56 @@ const STEADY: (usize, u64) = (500, 20);
 
 const GOAL_PER_SECOND: f64 = 1_200.0;
 
-pub fn measure(bench: &Bench, rounds: usize) -> Result<Section> {
-    let root = process::root();
-    guests::build_named(&root, &[APP])?;
+/// What one program achieved.
+struct Figures {
+    per_second: f64,
+    /// Processor time of all nodes for each report.
+    micros: f64,
+    /// How old the positions were under the steady load.
+    ages: String,
+}
+
+/// Measures `bench`, and then `other` if it is given.
+pub fn measure(root: &Path, bench: &Bench, other: Option<&Bench>, rounds: usize) -> Result<Section> {
+    guests::build_named(root, &[APP])?;
     let background = BackgroundLoad::start()?;
-    let directory = tempfile::tempdir()?;
-    let cluster = deploy(&root, &bench.shoal, directory.path())?;
-    let clock = || cluster.nodes.iter().map(|node| processes::run_micros(node.server.id())).sum::<Result<f64>>();
-    let (drones, seconds) = STEADY;
-    let steady = fly(&root, &cluster, drones, 1.0, drones as u64 * seconds)?;
-    let mut samples = Vec::new();
-    for _ in 0..rounds {
-        let before = clock()?;
-        let summary = rush(&root, &cluster, REPORTS)?;
-        let reports = summary.accepted as f64;
-        samples.push((reports / summary.storing.as_secs_f64(), (clock()? - before) / reports));
-    }
-    cluster.stop()?;
+    let own = figures(root, bench, rounds)?;
+    let other = other.map(|other| figures(root, other, rounds)).transpose()?;
     let how = format!(
         "[sample-apps/drones](../sample-apps/drones) on three nodes: a report passes a gateway, a guest, the Queue and another guest, which reads \
          and writes the Store; medians of {rounds} rounds; {}",
         background.finish()?
     );
     let mut section = Section::new("The drone tracker", &how, &["load", "result", "goal"]);
-    let (per_second, micros) = (median(samples.iter().map(|sample| sample.0)), median(samples.iter().map(|sample| sample.1)));
-    section.row(vec![
-        format!("{REPORTS} reports of {DRONES} drones, as fast as they are accepted"),
-        format!("{per_second:.0} a second into the Store, with {micros:.0} µs of processor time each"),
-        format!("≥ {GOAL_PER_SECOND} a second"),
-    ]);
-    section.row(vec![format!("{drones} drones, a report a second each, for {seconds} s"), format!("age {}", steady.ages), String::new()]);
+    let rate = |figures: &Figures| {
+        format!("{:.0} a second into the Store, with {:.0} µs of processor time each", figures.per_second, figures.micros)
+    };
+    let load = format!("{REPORTS} reports of {DRONES} drones, as fast as they are accepted");
+    section.row(vec![load, rate(&own), format!("≥ {GOAL_PER_SECOND} a second")]);
+    if let Some(other) = other {
+        section.row(vec!["the same, other program".to_owned(), rate(&other), String::new()]);
+    }
+    let (drones, seconds) = STEADY;
+    section.row(vec![format!("{drones} drones, a report a second each, for {seconds} s"), format!("age {}", own.ages), String::new()]);
     Ok(section)
+}
+
+fn figures(root: &Path, bench: &Bench, rounds: usize) -> Result<Figures> {
+    let directory = tempfile::tempdir()?;
+    let cluster = deploy(root, &bench.shoal, directory.path())?;
+    let clock = || cluster.nodes.iter().map(|node| processes::run_micros(node.server.id())).sum::<Result<f64>>();
+    let (drones, seconds) = STEADY;
+    let steady = fly(root, &cluster, drones, 1.0, drones as u64 * seconds)?;
+    let (mut rates, mut micros) = (Vec::new(), Vec::new());
+    for _ in 0..rounds {
+        let before = clock()?;
+        let summary = rush(root, &cluster, REPORTS)?;
+        let reports = summary.accepted as f64;
+        rates.push(reports / summary.storing.as_secs_f64());
+        micros.push((clock()? - before) / reports);
+    }
+    cluster.stop()?;
+    Ok(Figures { per_second: median(rates.into_iter()), micros: median(micros.into_iter()), ages: steady.ages })
 }
 
 /// Starts three servers in `directory` with the app, whose guests are built.

@@ -49,7 +49,7 @@ pub fn measure(bench: &Bench, rounds: usize) -> Result<Section> {
     let mut section = Section::new(
         "From the first answer of an instance to answers through all gateways",
         &format!(
-            "three nodes, one instance of `lean` that is stopped and started again, each gateway asked all the time; {}",
+            "three nodes and one instance of `lean`, which is stopped and started again while each gateway gets continuous requests; {}",
             background.finish()?
         ),
         &["rounds", "p50 ms", "p99 ms", "max ms"],

@@ -77,10 +77,10 @@ fn section(subjects: &[Subject; 3], others: &str) -> Section {
     let mut section = Section::new(
         "A request that another node answers",
         &format!(
-            "processor time of the node or proxy that the client asks, not of what answers behind it; both speak TLS with certificates on both sides to what is \
-             behind; `lean`, keep-alive, {CONNECTIONS} connections, wrk with one thread on the same machine; medians of interleaved rounds; {others}"
+            "processor time of the node or proxy that gets the request, without that of the upstream. Both use mutual TLS to the upstream. \
+             `lean`, {CONNECTIONS} keep-alive connections, wrk with one thread on the same machine; medians of alternating rounds; {others}"
         ),
-        &["who is asked", "CPU µs per request", "× nginx", "requests/s", "p99 ms", "p50 ms on one connection"],
+        &["request goes to", "CPU µs per request", "× nginx", "requests/s", "p99 ms", "p50 ms on one connection"],
     );
     let cpu = |subject: &Subject| median(subject.runs.iter().map(|run| run.cpu_micros));
     for subject in subjects {

@@ -127,8 +127,8 @@ pub fn measure(bench: &Bench, rounds: usize) -> Result<Section> {
     let mut section = Section::new(
         "Hostile guests",
         &format!(
-            "rounds of {} attacks at once: {} on sandboxes of their own, {} on shared ones, {STARTS} on programs of which every fourth never ends its start; what \
-             the worker holds once no sandbox lives",
+            "rounds of {} simultaneous attacks: {} on sandboxes of their own, {} on shared ones, {STARTS} on components of which every fourth \
+             never completes its start. Measured is what the worker holds when no sandbox is left",
             FRESH.len() + SHARED.len() + STARTS,
             FRESH.len(),
             SHARED.len()

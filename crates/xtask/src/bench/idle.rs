@@ -26,7 +26,7 @@ pub fn measure(bench: &Bench, apps: usize) -> Result<Section> {
     let each = (full as f64 - empty as f64) / 1024.0 / apps as f64;
     let mut section = Section::new(
         &format!("{apps} idle apps of different artifacts"),
-        &format!("RssAnon of all processes after everything was unloaded, less that of a server without apps; {}", background.finish()?),
+        &format!("RssAnon of all processes after all code was unloaded, minus that of a server without apps; {}", background.finish()?),
         &["apps", "empty MiB", "empty % of a core", "full MiB", "KiB each", "deploy s"],
     );
     let mebibytes = |bytes: u64| format!("{:.1}", bytes as f64 / 1_048_576.0);

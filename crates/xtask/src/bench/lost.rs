@@ -50,8 +50,8 @@ pub fn measure(bench: &Bench, rounds: usize) -> Result<Section> {
     let mut section = Section::new(
         "From a lost machine to all its instances elsewhere",
         &format!(
-            "three nodes with one instance of `lean` each, of which one stops without closing a connection; meanwhile requests to another gateway, each on a new \
-             connection; {}",
+            "three nodes with one instance of `lean` each. One node stops without closing its connections. Meanwhile requests go to another \
+             gateway, each on a new connection; {}",
             background.finish()?
         ),
         &["lost", "times", "instances back p50 ms", "max ms", "slowest request p50 ms", "max ms", "failed"],

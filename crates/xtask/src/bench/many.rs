@@ -45,7 +45,7 @@ pub fn measure(bench: &Bench, apps: usize, artifacts: usize) -> Result<Section> 
     let mut section = Section::new(
         &format!("{apps} apps over {artifacts} artifacts on one node"),
         &format!(
-            "`apply -f` of a directory until every instance is ready, compiling included; `get apps`; {REQUESTS} requests to apps all over; {}",
+            "`apply -f` of a directory until every instance is ready, including compilation; `get apps`; {REQUESTS} requests to different apps; {}",
             background.finish()?
         ),
         &["apps", "deploy s", "list s", "request p50 ms", "request p99 ms"],

@@ -36,6 +36,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 
+use crate::process;
 use Measure::{Several, Single, Whole};
 use report::{Dated, Section};
 use server::Bench;
@@ -77,9 +78,10 @@ const USAGE: &str =
              link-local, link-remote, read, read-keyvalue, write, write-keyvalue and message, each also with -js; hello-wasmtime,
              hello-js-wasmtime, link-remote-wasmtime, link-remote-js-wasmtime, hop-nginx, read-etcd, write-etcd and idle
   drones     reports a second through the drone tracker on three nodes; not part of `all`
-  page       every benchmark, for docs/benchmarks.md (an hour and a half on two cores); one that fails does not end the run
+  page       every benchmark, for docs/benchmarks.md (an hour and a half on two cores); one that fails does not end the run. --against
+             applies to requests, calls, drones and edge only
   --binary   measure the program BINARY instead of building one, as SHOAL_BINARY does
-  --against  measure the program BINARY in the same run, for example one of an older commit, and show the ratios
+  --against  measure the program BINARY in the same run, such as an older one or one without a profile, and show the ratios
   --write    put the figures into docs/benchmarks.md";
 
 /// What a benchmark works with.
@@ -112,7 +114,7 @@ const BENCHMARKS: [(&str, Measure); 24] = [
             Ok(vec![calls::measure(&run, &options.only)?])
         }),
     ),
-    ("drones", Single(|bench, options| drones::measure(bench, options.rounds))),
+    ("drones", Whole(|run| Ok(vec![drones::measure(run.root, run.bench, run.old, run.options.rounds)?]))),
     ("rollout", Single(|bench, options| rollout::measure(bench, options.rounds * 8))),
     ("releases", Single(|bench, _| releases::measure(bench))),
     ("recovery", Single(|bench, options| recovery::measure(bench, options.rounds * 2))),
@@ -176,7 +178,9 @@ struct Options {
 /// A tool is missing, a build fails, a server does not start, or a request fails.
 pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let options = parse(arguments)?;
-    let shoal = options.binary.clone().map_or_else(|| build(root), Ok)?;
+    crate::guests::run(root)?;
+    let given = options.binary.clone().or_else(|| std::env::var_os("SHOAL_BINARY").map(PathBuf::from));
+    let shoal = given.map_or_else(|| build(root, &["shoal", "cluster-tests"], "shoal"), Ok)?;
     let guests = root.join("sample-apps/target/wasm32-wasip2/release");
     let old = options.against.clone().map(|shoal| Bench { shoal, guests: guests.clone() });
     let bench = Bench { shoal, guests };
@@ -215,7 +219,7 @@ impl Measure {
             Whole(measure) => measure(context),
         };
         let new = of(context.bench)?;
-        match context.old.filter(|_| !matches!(self, Whole(_))) {
+        match context.old.filter(|_| !matches!(self, Whole(_)) && !context.options.is_page()) {
             Some(old) => Ok(new.into_iter().zip(of(old)?).map(|(new, old)| new.compare_with(&old)).collect()),
             None => Ok(new),
         }
@@ -267,19 +271,18 @@ fn parse(arguments: &[String]) -> Result<Options> {
     Ok(options)
 }
 
-/// Builds the release binary and the guests; returns the path of the binary. `SHOAL_BINARY` replaces the build.
-fn build(root: &Path) -> Result<PathBuf> {
-    if let Some(binary) = std::env::var_os("SHOAL_BINARY") {
-        return Ok(binary.into());
-    }
-    crate::guests::run(root)?;
-    let built = crate::process::cargo()
-        .args(["build", "--release", "--package", "shoal", "--package", "cluster-tests", "--bins"])
-        .current_dir(root)
-        .status()?;
-    ensure!(built.success(), "building the release binary failed");
-    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
-    Ok(root.join(target).join("release/shoal"))
+/// Builds the programs of `packages` for release, and returns the path of `program`.
+fn build(root: &Path, packages: &[&str], program: &str) -> Result<PathBuf> {
+    let mut cargo = process::cargo();
+    cargo.args(["build", "--release", "--bins"]).args(packages.iter().flat_map(|package| ["--package", package]));
+    process::run(cargo.current_dir(root))?;
+    Ok(process::target_directory(root).join("release").join(program))
+}
+
+/// A program of `tests/cluster`: the one beside the measured program, or else a new build, since a package has none.
+fn helper(bench: &Bench, name: &str) -> Result<PathBuf> {
+    let beside = bench.shoal.with_file_name(name);
+    if beside.is_file() { Ok(beside) } else { build(&process::root(), &["cluster-tests"], name) }
 }
 
 #[cfg(test)]

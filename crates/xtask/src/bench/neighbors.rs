@@ -83,7 +83,7 @@ impl Measured {
             &format!(
                 "`hello` on {CONNECTIONS} connections, alone and beside {NOISY_CONNECTIONS} connections to `spin`, which burns processor time and got \
                  {spin:.2} cores, and {NOISY_CONNECTIONS} to `hog`, which takes memory and got {hog:.2} cores; wrk with one thread each on the same machine; \
-                 medians of rounds in turn; {others}"
+                 medians of alternating rounds; {others}"
             ),
             &["", "requests/s", "p50 ms", "p99 ms"],
         );

@@ -34,7 +34,7 @@ pub fn measure(bench: &Bench, rounds: usize) -> Result<Section> {
     }
     let mut section = Section::new(
         "Worker killed with -9 to the next 200",
-        &format!("one app; a new connection opened after the kill, which waits in the accept queue; {}", background.finish()?),
+        &format!("one app. A new connection is opened after the kill and waits in the accept queue; {}", background.finish()?),
         &["kills", "p50 ms", "max ms"],
     );
     section.row(vec![rounds.to_string(), format!("{:.0}", percentile(&mut millis, 50)), format!("{:.0}", percentile(&mut millis, 100))]);

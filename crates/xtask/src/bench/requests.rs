@@ -49,8 +49,8 @@ const ANSWERS: [(&str, &str); 3] = [
 /// Title of the subject that all others are compared to.
 const WASMTIME_TITLE: &str = "`hello` on `wasmtime serve`, its defaults";
 
-/// Title suffix for apps on the older program.
-const OLD: &str = ", older program";
+/// Title suffix for apps on the other program.
+const OLD: &str = ", other program";
 
 /// A guest on one of the servers, with its measurements.
 struct Subject {
@@ -65,11 +65,11 @@ struct Subject {
 /// Measures `bench`, and `old` in the same rounds if it is given. Each round starts all servers anew: the same program can be half as fast after a
 /// restart.
 pub fn measure(bench: &Bench, old: Option<&Bench>, rounds: usize, seconds: u64) -> Result<Section> {
-    let wasmtime_binary = find_wasmtime()?;
+    let (wasmtime_binary, hyper_binary) = (find_wasmtime()?, super::helper(bench, "plain-hyper")?);
     let background = BackgroundLoad::start()?;
-    let mut subjects = measure_round(bench, old, &wasmtime_binary, seconds)?;
+    let mut subjects = measure_round(bench, old, &wasmtime_binary, &hyper_binary, seconds)?;
     for _ in 1..rounds {
-        for (subject, again) in subjects.iter_mut().zip(measure_round(bench, old, &wasmtime_binary, seconds)?) {
+        for (subject, again) in subjects.iter_mut().zip(measure_round(bench, old, &wasmtime_binary, &hyper_binary, seconds)?) {
             subject.runs.extend(again.runs);
         }
     }
@@ -81,7 +81,7 @@ pub fn measure(bench: &Bench, old: Option<&Bench>, rounds: usize, seconds: u64) 
              alternating starts; {}",
             background.finish()?
         ),
-        &["what", "CPU µs per request", "× `wasmtime serve` 48.0.2", "× plain hyper", "× older program", "requests/s", "p99 ms"],
+        &["what", "CPU µs per request", "× `wasmtime serve` 48.0.2", "× plain hyper", "× other program", "requests/s", "p99 ms"],
     );
     let cpu_of = |title: &str| subjects.iter().find(|subject| subject.title == title).map(Subject::cpu_micros);
     for subject in &subjects {
@@ -95,7 +95,7 @@ fn plain_title(guest: &str) -> String {
 }
 
 /// Starts all servers, and measures each subject once after a warm-up.
-fn measure_round(bench: &Bench, old: Option<&Bench>, wasmtime_binary: &Path, seconds: u64) -> Result<Vec<Subject>> {
+fn measure_round(bench: &Bench, old: Option<&Bench>, wasmtime_binary: &Path, hyper_binary: &Path, seconds: u64) -> Result<Vec<Subject>> {
     let server = bench.start()?;
     let mut apps = deploy(bench, &server, "")?;
     let old = old.map(|old| Ok::<_, anyhow::Error>((old, old.start()?))).transpose()?;
@@ -109,8 +109,7 @@ fn measure_round(bench: &Bench, old: Option<&Bench>, wasmtime_binary: &Path, sec
         wasmtime_servers[1].subject("hello", "`hello` on `wasmtime serve`, each sandbox for 1,000 requests"),
         wasmtime_servers[2].subject("lean", "`lean` on `wasmtime serve`, each sandbox for 1,000 requests"),
     ];
-    let binary = bench.shoal.with_file_name("plain-hyper");
-    let plain_servers = ANSWERS.map(|(guest, body)| Ok::<_, anyhow::Error>((guest, Baseline::plain(&binary, body)?)));
+    let plain_servers = ANSWERS.map(|(guest, body)| Ok::<_, anyhow::Error>((guest, Baseline::plain(hyper_binary, body)?)));
     let plain_servers = plain_servers.into_iter().collect::<Result<Vec<_>>>()?;
     let plain_subject = |(guest, baseline): &(&'static str, Baseline)| baseline.subject(guest, &plain_title(guest));
     let on_plain: Vec<Subject> = plain_servers.iter().map(plain_subject).collect();

@@ -36,7 +36,8 @@ pub fn measure(bench: &Bench, rounds: usize) -> Result<Section> {
     let mut section = Section::new(
         "From `shoal apply` of compiled code to its first 200",
         &format!(
-            "another app each time; starting the command line, the fsynced log entry, the assignment, the probe sandbox and the request are all inside; {}",
+            "a different app each time. The time includes the start of the command, the flushed log entry, the assignment, the probe sandbox \
+             and the request; {}",
             background.finish()?
         ),
         &["what", "rounds", "p50 ms", "p99 ms"],

@@ -45,8 +45,8 @@ pub fn measure(bench: &Bench, rounds: usize, seconds: u64) -> Result<Section> {
     let mut section = Section::new(
         "From no load to 3,000 requests a second",
         &format!(
-            "three nodes, `slow` with one instance that may become twenty, each request waits 100 ms; {CONNECTIONS} connections of wrk to one gateway, all at once; \
-             medians of {rounds} steps, the longest time in brackets; {}",
+            "three nodes; `slow` with one instance and at most twenty, where each request waits 100 ms. {CONNECTIONS} connections of wrk to one \
+             gateway, all at once. Medians of {rounds} rounds, the longest time in brackets; {}",
             background.finish()?
         ),
         &["second instance ms", "last instance ms", "instances", "requests/s", "p50 ms", "p99 ms", "failed"],

@@ -9,7 +9,7 @@ use crate::bench::{
     requests::CONNECTIONS,
 };
 
-const HEAD: [&str; 9] = ["row", "what", "CPU µs per request", "× `hello`", "× baseline", "× older program", "requests/s", "goal", "met"];
+const HEAD: [&str; 9] = ["row", "what", "CPU µs per request", "× `hello`", "× baseline", "× other program", "requests/s", "goal", "met"];
 
 /// A row with its samples.
 pub struct Outcome {

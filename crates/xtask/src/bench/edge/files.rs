@@ -67,7 +67,7 @@ pub fn measure(run: &Run<'_>) -> Result<Vec<Figure>> {
         let what = format!("a file of {}, CPU time × nginx", file.title);
         let measured = |own: f64| format!("{:.2} × ({own:.1} µs, nginx {:.1} µs)", own / micros[0], micros[0]);
         figures.push(Figure::new(&what, measured(micros[1]), file.goal, micros[1] / micros[0] <= file.ratio_max));
-        figures.extend(micros.get(2).map(|old| Figure::without_goal(format!("{what}, older program"), measured(*old))));
+        figures.extend(micros.get(2).map(|old| Figure::without_goal(format!("{what}, other program"), measured(*old))));
     }
     Ok(figures)
 }

@@ -25,7 +25,9 @@ pub async fn measure(rounds: u32) -> Table {
     }
     Table {
         title: "Three empty directories to a quorum that answers",
-        how: "one server founds the cluster, two join it at once with its token; until all three vote, and each answers a current read and a write".to_owned(),
+        how: "one server founds the cluster, two join it at once with its token. Measured until all three vote and each answers a current read \
+              and a write"
+            .to_owned(),
         head: &["rounds", "p50 s", "max s"],
         rows: vec![vec![
             rounds.to_string(),
@@ -47,7 +49,7 @@ pub async fn idle(settle: Duration) -> Table {
     cluster.stop().await;
     Table {
         title: "Idle control planes",
-        how: format!("three servers without apps that nobody has asked for {} s; RssAnon of each control plane", settle.as_secs()),
+        how: format!("three servers without apps and without requests for {} s; RssAnon of each control plane", settle.as_secs()),
         head: &["control plane", "RssAnon MiB"],
         rows,
     }

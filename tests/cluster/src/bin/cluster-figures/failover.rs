@@ -73,8 +73,8 @@ pub async fn measure(killed: Target, kills: u32) -> Table {
     Table {
         title,
         how: format!(
-            "three servers; a write begun after the kill through each of the other two, sent again until one is acknowledged; meanwhile requests to {gateways}, \
-             each on a new connection"
+            "three servers. After the kill a write is sent through each of the other two and repeated until one is acknowledged. Meanwhile \
+             requests go to {gateways}, each on a new connection"
         ),
         head: &["kills", "p50 ms", "p99 ms", "max ms", "requests", "failed"],
         rows: vec![vec![

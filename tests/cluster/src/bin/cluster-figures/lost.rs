@@ -88,9 +88,9 @@ pub async fn measure(kills: u32) -> Table {
     Table {
         title: "Acknowledged writes while the leader is killed",
         how: format!(
-            "three servers, the leader's control plane killed with -9 again and again; {CLIENTS} clients, each of which writes a Config of its own on top of the \
-             version that was acknowledged last, over all three servers; at the end everything is read from every server. A write in doubt is one that broke off \
-             and was asked for again under its key"
+            "three servers; the leader's control plane is killed repeatedly with -9. {CLIENTS} clients write over all three servers, each its \
+             own Config on top of the last acknowledged version. At the end everything is read from every server. A write in doubt is one \
+             whose connection broke and that was repeated with its idempotency key"
         ),
         head: &["kills", "acknowledged", "in doubt meanwhile", "lost"],
         rows: vec![[&[kills.to_string()][..], &counts].concat()],

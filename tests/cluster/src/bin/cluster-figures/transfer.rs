@@ -41,8 +41,8 @@ pub async fn measure(count: u32) -> Table {
     Table {
         title: "Planned transfer of leadership",
         how: format!(
-            "three servers; one client per server writes without a rest; the longest time between two acknowledged writes of whichever client, from the \
-             request until each has written again; {refused} transfers were refused and are not counted"
+            "three servers; one client per server writes continuously. Measured is the longest time between two acknowledged writes of any \
+             client, from the request for the transfer until each client has written again. {refused} transfers were refused and are not counted"
         ),
         head: &["transfers", "p50 ms", "p99 ms", "max ms"],
         rows: vec![vec![

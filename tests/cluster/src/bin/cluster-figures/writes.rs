@@ -73,11 +73,12 @@ pub async fn measure(span: Duration) -> Table {
     Table {
         title: "Small writes to a cluster",
         how: format!(
-            "three servers on one disk, {CLIENTS} keep-alive clients that write Configs of {VALUE_BYTES} bytes for {} s; the flushes of the file system alone are \
-             appends of {VALUE_BYTES} bytes with fdatasync just before; flushes and processor time are those of the leader's control plane",
+            "three servers on one disk; {CLIENTS} keep-alive clients write Configs of {VALUE_BYTES} bytes for {} s. `fsync/s alone` is the rate of \
+             the file system, measured just before with appends of {VALUE_BYTES} bytes and fdatasync. Flushes and processor time are those of \
+             the leader's control plane",
             span.as_secs()
         ),
-        head: &["clients ask", "commands/s", "p50 ms", "p99 ms", "fsync/s alone", "commands per fsync", "CPU µs per command", "failed"],
+        head: &["requests go to", "commands/s", "p50 ms", "p99 ms", "fsync/s alone", "commands per fsync", "CPU µs per command", "failed"],
         rows,
     }
 }
