@@ -15,7 +15,7 @@ use anyhow::{Context, Result, bail};
 use crate::process;
 
 const USAGE: &str = "usage: cargo xtask package [--binary FILE]
-  builds the program (an hour and a half on two cores) and packs it with its service, completions, manual and an installer
+  builds the program (40 to 90 minutes on two cores) and packs it with its service, completions, manual and an installer
   --binary   pack this program instead of building one";
 
 /// Files of the archive besides the program and its completions, as paths in the repository.

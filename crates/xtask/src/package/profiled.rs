@@ -29,7 +29,7 @@ pub fn build(root: &Path) -> Result<PathBuf> {
         );
         return compile(root, &[]);
     };
-    eprintln!("package: building twice, with a run under load between: an hour and a half on two cores");
+    eprintln!("package: building twice, with a run under load between: 40 to 90 minutes on two cores");
     // The processes of a node start in its data directory, where a worker may write only to `worker/`.
     let trained = compile(root, &["-Cprofile-generate=worker"])?;
     let profile = trained.with_file_name("shoal.profdata");
