@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::{background_load::BackgroundLoad, report::Section, server::Bench};
+use super::{background_load::BackgroundLoad, programs, report::Section, server::Bench};
 
 /// Every figure with its amount per round: kills, transfers, seconds.
 const FIGURES: [(&str, usize); 7] =
@@ -31,7 +31,7 @@ fn figure(bench: &Bench, name: &str, count: usize) -> Result<Section> {
 
 /// Runs `cluster-figures NAME ARGUMENTS`.
 pub fn figure_with(bench: &Bench, name: &str, arguments: &[String]) -> Result<Section> {
-    let program = super::helper(bench, "cluster-figures")?;
+    let program = programs::helper(bench, "cluster-figures")?;
     let background = BackgroundLoad::start()?;
     let output = Command::new(&program)
         .arg(name)

@@ -21,6 +21,7 @@ mod neighbors;
 mod nginx;
 mod nodes;
 mod processes;
+mod programs;
 mod pull;
 mod recovery;
 mod releases;
@@ -36,7 +37,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 
-use crate::process;
 use Measure::{Several, Single, Whole};
 use report::{Dated, Section};
 use server::Bench;
@@ -180,7 +180,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let options = parse(arguments)?;
     crate::guests::run(root)?;
     let given = options.binary.clone().or_else(|| std::env::var_os("SHOAL_BINARY").map(PathBuf::from));
-    let shoal = given.map_or_else(|| build(root, &["shoal", "cluster-tests"], "shoal"), Ok)?;
+    let shoal = given.map_or_else(|| programs::build(root, &["shoal", "cluster-tests"], "shoal"), Ok)?;
     let guests = root.join("sample-apps/target/wasm32-wasip2/release");
     let old = options.against.clone().map(|shoal| Bench { shoal, guests: guests.clone() });
     let bench = Bench { shoal, guests };
@@ -269,20 +269,6 @@ fn parse(arguments: &[String]) -> Result<Options> {
     ensure!(options.only.iter().all(|only| is_part(only) || is_scenario(only) || is_row(only)), USAGE);
     (options.seconds, options.edge_seconds) = (seconds.unwrap_or(5), seconds.unwrap_or(2));
     Ok(options)
-}
-
-/// Builds the programs of `packages` for release, and returns the path of `program`.
-fn build(root: &Path, packages: &[&str], program: &str) -> Result<PathBuf> {
-    let mut cargo = process::cargo();
-    cargo.args(["build", "--release", "--bins"]).args(packages.iter().flat_map(|package| ["--package", package]));
-    process::run(cargo.current_dir(root))?;
-    Ok(process::target_directory(root).join("release").join(program))
-}
-
-/// A program of `tests/cluster`: the one beside the measured program, or else a new build, since a package has none.
-fn helper(bench: &Bench, name: &str) -> Result<PathBuf> {
-    let beside = bench.shoal.with_file_name(name);
-    if beside.is_file() { Ok(beside) } else { build(&process::root(), &["cluster-tests"], name) }
 }
 
 #[cfg(test)]

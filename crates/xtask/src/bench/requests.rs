@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::{
     background_load::BackgroundLoad,
-    client, processes,
+    client, processes, programs,
     report::Section,
     report::median,
     server::{Bench, Server, wait_for},
@@ -65,7 +65,7 @@ struct Subject {
 /// Measures `bench`, and `old` in the same rounds if it is given. Each round starts all servers anew: the same program can be half as fast after a
 /// restart.
 pub fn measure(bench: &Bench, old: Option<&Bench>, rounds: usize, seconds: u64) -> Result<Section> {
-    let (wasmtime_binary, hyper_binary) = (find_wasmtime()?, super::helper(bench, "plain-hyper")?);
+    let (wasmtime_binary, hyper_binary) = (find_wasmtime()?, programs::helper(bench, "plain-hyper")?);
     let background = BackgroundLoad::start()?;
     let mut subjects = measure_round(bench, old, &wasmtime_binary, &hyper_binary, seconds)?;
     for _ in 1..rounds {
