@@ -13,7 +13,6 @@ use super::{
 use crate::{
     cluster::Cluster,
     fleet::{Fleet, Options, Summary},
-    guests,
 };
 
 const APP: &str = "drones";
@@ -40,7 +39,6 @@ struct Figures {
 
 /// Measures `bench`, and then `other` if it is given.
 pub fn measure(root: &Path, bench: &Bench, other: Option<&Bench>, rounds: usize) -> Result<Section> {
-    guests::build_named(root, &[APP])?;
     let background = BackgroundLoad::start()?;
     let own = figures(root, bench, rounds)?;
     let other = other.map(|other| figures(root, other, rounds)).transpose()?;
