@@ -177,15 +177,14 @@ impl Resources {
     fn measure_idle(server: &Server, worker: u32) -> Result<Self> {
         let metric = |name| client::metric(&server.metrics, name);
         wait_for("the end of every sandbox", || metric("shoal_worker_sandboxes").ok().filter(|live| *live == 0.0))?;
-        let tasks = metric("shoal_worker_tasks")?;
-        let count = |what: &str| fs::read_dir(format!("/proc/{worker}/{what}")).map(Iterator::count);
-        let (files, threads) = (count("fd")?, count("task")?);
         let (start, mut mebibytes) = (Instant::now(), f64::INFINITY);
         while start.elapsed() < TRIM_MAX {
             mebibytes = mebibytes.min(anonymous_mebibytes(worker)?);
             thread::sleep(Duration::from_millis(500));
         }
-        Ok(Self { files, threads, tasks, mebibytes })
+        // Counted last: tasks and connections end a moment after their sandbox.
+        let count = |what: &str| fs::read_dir(format!("/proc/{worker}/{what}")).map(Iterator::count);
+        Ok(Self { files: count("fd")?, threads: count("task")?, tasks: metric("shoal_worker_tasks")?, mebibytes })
     }
 
     /// Fails if `after` is more than these resources and the tolerances.
