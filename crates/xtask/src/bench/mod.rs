@@ -78,8 +78,8 @@ const USAGE: &str =
              link-local, link-remote, read, read-keyvalue, write, write-keyvalue and message, each also with -js; hello-wasmtime,
              hello-js-wasmtime, link-remote-wasmtime, link-remote-js-wasmtime, hop-nginx, read-etcd, write-etcd and idle
   drones     reports a second through the drone tracker on three nodes; not part of `all`
-  page       every benchmark, for docs/benchmarks.md (an hour and a half on two cores); one that fails does not end the run. --against
-             applies to requests, calls, drones and edge only
+  page       every benchmark, for docs/benchmarks.md (80 minutes on two cores with --rounds 3 --seconds 3); one that fails does not
+             end the run. --against applies to requests, calls, drones and edge only
   --binary   measure the program BINARY instead of building one, as SHOAL_BINARY does
   --against  measure the program BINARY in the same run, such as an older one or one without a profile, and show the ratios
   --write    put the figures into docs/benchmarks.md";
