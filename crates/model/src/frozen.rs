@@ -46,8 +46,23 @@ struct Derived {
     acme_hosts: BTreeSet<String>,
     api_keys: BTreeSet<Name>,
     placements: BTreeMap<Name, Constraints>,
+    /// The Store of each link that may write, by component and link.
+    written_stores: BTreeMap<(Name, Name), Name>,
     /// None for the usual one.
     rollout: Option<RolloutSpec>,
+}
+
+/// A link that may write, and that leads to another Store than before.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MovedLink<'a> {
+    /// The component that has it.
+    pub component: &'a Name,
+    /// Its name.
+    pub link: &'a Name,
+    /// The earlier Store.
+    pub from: &'a Name,
+    /// The later Store.
+    pub to: &'a Name,
 }
 
 impl Frozen {
@@ -120,6 +135,14 @@ impl Frozen {
         self.derived().has_auth && app(self).zip(app(other)).is_none_or(|(own, other)| other.routes_opened_since(&own).next().is_some())
     }
 
+    /// The links that write to another Store than in `earlier`.
+    pub fn links_moved_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = MovedLink<'a>> {
+        self.derived().written_stores.iter().filter_map(|(key, to)| {
+            let from = earlier.derived().written_stores.get(key).filter(|from| *from != to)?;
+            Some(MovedLink { component: &key.0, link: &key.1, from, to })
+        })
+    }
+
     /// The cron triggers, each with its component.
     pub fn cron(&self) -> &[(Name, CronTrigger)] {
         &self.derived().cron
@@ -137,6 +160,11 @@ impl Frozen {
             // From the outline, which also reads an app of a newer release.
             let mut outline = serde_json::from_str::<Outline>(&self.canonical).ok();
             let rollout = outline.as_mut().and_then(|outline| outline.spec.rollout.take());
+            let outlined = outline.iter().flat_map(|outline| &outline.spec.components);
+            let links = outlined.flat_map(|(name, one)| one.links.store.iter().map(move |link| (name, link)));
+            let written_stores = (links.filter(|(_, (_, link))| link.access == "write"))
+                .map(|(component, (name, link))| ((component.clone(), name.clone()), link.to.clone()))
+                .collect();
             let placements = outline.into_iter().flat_map(|outline| outline.spec.components).map(|(name, one)| (name, one.placement));
             let routes = || components().flat_map(|component| &component.routes);
             Derived {
@@ -150,6 +178,7 @@ impl Frozen {
                     .flat_map(|(name, component)| component.cron_triggers().iter().map(|trigger| (name.clone(), trigger.clone())))
                     .collect(),
                 placements: placements.filter(|(_, placement)| !placement.is_empty()).collect(),
+                written_stores,
                 rollout,
             }
         })
@@ -190,6 +219,21 @@ struct OutlineComponent {
     files: Vec<OutlineFile>,
     #[serde(default)]
     placement: Constraints,
+    #[serde(default)]
+    links: OutlineLinks,
+}
+
+#[derive(Debug, Default, Deserialize)]
+struct OutlineLinks {
+    #[serde(default)]
+    store: BTreeMap<Name, OutlineStoreLink>,
+}
+
+#[derive(Debug, Deserialize)]
+struct OutlineStoreLink {
+    to: Name,
+    #[serde(default)]
+    access: String,
 }
 
 #[derive(Debug, Deserialize)]

@@ -2,12 +2,13 @@
 //!
 //! Never reads a clock, does I/O or changes anything: [`state::State::apply`] applies a plan and checks every step
 //! again. Start with [`plan`]; a [`Planner`] makes the same plans and reads only what has changed.
-//! [`rollout`] plans one app, [`release`] has its stages, [`rules`] exclude nodes, [`placement`] selects one,
+//! [`rollout`] plans one app, [`release`] has its stages, [`cutover`] a change of its Store, [`rules`] exclude nodes, [`placement`] selects one,
 //! [`capacity`] tracks free room, [`preemption`] makes some, [`autoscaler`] computes sizes, [`rebalance`] finds moves, [`spares`] says where code is precompiled, and
 //! [`pending`] has the reasons why an instance is pending. [`node_demand`] says how many nodes are missing or spare.
 
 pub mod autoscaler;
 pub mod capacity;
+pub mod cutover;
 pub mod limits;
 pub mod moves;
 pub mod node_demand;

@@ -17,6 +17,7 @@ use state::{
 };
 
 use crate::{
+    cutover,
     limits::{SUSPICION_MILLIS, TRIAL_MILLIS, UNANSWERED_MILLIS_MAX, UNREADY_MILLIS},
     observed_state::{ObservedState, is_failed},
 };
@@ -56,7 +57,7 @@ pub(crate) fn is_ungated(state: &State, app: &AppRecord) -> bool {
     match app.release.as_deref() {
         Some(release) if release.is_paused || release.is_gated() => false,
         Some(Release { stage: Stage::Ungated, .. }) => true,
-        _ => app.serving.is_none() || !is_supported(state),
+        _ => app.serving.is_none() || !is_supported(state) || cutover::stopped_writers(state, app).next().is_some(),
     }
 }
 
@@ -202,8 +203,9 @@ impl<'a> ReleasePlanner<'a> {
             Some(_) => previews,
             None => 0,
         };
-        // A revision without a ready instance is nothing to fall back to.
-        let can_fall_back = self.app.serving.is_some_and(|serving| self.placements(serving).any(|placement| self.is_ready(placement)));
+        // A revision without a ready instance is nothing to fall back to, nor is one that writes to another Store.
+        let can_fall_back = self.app.serving.is_some_and(|serving| self.placements(serving).any(|placement| self.is_ready(placement)))
+            && cutover::moved_links(self.state, self.app).next().is_none();
         let is_tried = self.spec.auto_rollback && can_fall_back && self.busy_components().next().is_some();
         let wanted = self.app.wanted;
         let (stage, preview, message) = match steps.get(next) {

@@ -36,6 +36,7 @@ use state::{
 use self::handover::Handover;
 use crate::{
     capacity::{CapacityError, FreeCapacity},
+    cutover,
     limits::{RETRY_MILLIS, STEPS_PER_PLAN_MAX},
     observed_state::{ObservedState, is_failed},
     pending::{Exclusion, PendingReason, PriorityWait},
@@ -311,7 +312,9 @@ impl<'a> AppPlanner<'a> {
             let is_picky = |one: &DesiredInstance<'a>| {
                 !one.workload.rules().anti_affinity.is_empty() || self.state.revisions_avoiding(&one.instance.component).next().is_some()
             };
-            let (last, first): (Vec<_>, Vec<_>) = self.desired_per_node(*revision).into_iter().partition(is_picky);
+            let mut desired = self.desired_per_node(*revision);
+            desired.retain(|one| !cutover::stays_stopped(self.state, self.app, *revision, &one.workload.spec.name));
+            let (last, first): (Vec<_>, Vec<_>) = desired.into_iter().partition(is_picky);
             pending.extend(self.place_per_node(first, capacity));
             pending.extend(self.place_scaled(*revision, capacity));
             pending.extend(self.place_per_node(last, capacity));

@@ -7,12 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{
     Code,
     data_parts::{DataKind, counted, dropped_backlog},
+    frozen::MovedLink,
     id::{AppId, ObjectId, RevisionNumber, Timestamp},
     problem::Problem,
     quantity::Millis,
     queue::TopicId,
     store::BucketId,
 };
+use scheduler::cutover;
 use state::State;
 use storage::{Contents, Storage};
 
@@ -86,6 +88,23 @@ fn consumer_changes(before: &State, after: &State, parsed: ParseRevision<'_>, ap
         }
     }
     changes
+}
+
+/// E0433 for each link that `after` moves to another Store while its component runs.
+pub fn moved_link_warnings(after: &State, id: &AppId) -> Vec<(Cause, Problem)> {
+    let Some((app, serving)) = after.app(id).and_then(|app| Some((app, app.serving?))) else { return Vec::new() };
+    let warning = |MovedLink { component, link, from, to }: MovedLink<'_>| {
+        let (writer, within) = (format!("{}/{component}", id.name), id.namespace.within());
+        let message = format!(
+            "the Store `{to}` misses what {serving} of `{writer}` writes to `{from}` until the switch, and the release has no trial and no watch"
+        );
+        let help = format!(
+            "to lose no write, stop it and copy the keys first:   shoal scale {writer}=0{within}; shoal store copy {from} {to}{within}"
+        );
+        let problem = Problem::new(Code::E0433, message).at(format!("spec.components.{component}.links.store.{link}.to")).help(help);
+        (Cause::App(id.clone()), problem)
+    };
+    cutover::moved_links(after, app).filter(|link| cutover::is_running(after, app, link.component)).map(warning).collect()
 }
 
 /// The topics that `revisions` of `app` consume, each with its consumer.

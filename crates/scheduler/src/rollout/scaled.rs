@@ -20,6 +20,7 @@ use state::{
 use super::{AppPlanner, Pending};
 use crate::{
     capacity::FreeCapacity,
+    cutover,
     limits::STEPS_PER_PLAN_MAX,
     pending::PendingReason,
     placement::{Candidates, Request},
@@ -120,6 +121,7 @@ impl<'a> AppPlanner<'a> {
         let mut pending = Pending::new();
         let Some(record) = self.state.revision(&self.app.id, revision) else { return pending };
         let mut components: Vec<_> = self.scaled_components(revision).map(|(spec, size)| (Workload::new(record, spec), size)).collect();
+        components.retain(|(workload, _)| !cutover::stays_stopped(self.state, self.app, revision, &workload.spec.name));
         // A component can only follow one that has its nodes.
         components.sort_by_key(|(workload, _)| (!workload.rules().affinity.is_empty(), Reverse(workload.rules().priority)));
         for (workload, size) in components {

@@ -11,6 +11,7 @@
 //!                                         `pinned` sets `rebalance: false`
 //!                                         web.cpu=500 web.priority=9 web.spread=zone,node web.affinity=db
 //!                                         web.antiAffinity=shop/db web.tolerations=team=db,batch set rules of `web`
+//!                                         web.store=shop gives `web` a link that writes to that Store
 //! node a memory=1GiB taint:team=db        a node with a taint; every node has 1000m
 //! admits a hello/web [shop/db …]          whether a node with these instances would take one more
 //! scale hello web=3 | web=1..6 | web=every-node

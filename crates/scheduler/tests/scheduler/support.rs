@@ -43,8 +43,10 @@ fn canonical(version: u8, components: &[TestComponent], rollout: &RolloutSpec, r
             component.label.iter().filter_map(|label| label.split_once('=')).map(|(key, value)| (key.to_owned(), value.into())).collect();
         let mut placement = rules.get(&component.name).cloned().unwrap_or_default();
         placement.remove("cpu");
+        let store = placement.remove("store").map(|to| ("data".to_owned(), serde_json::json!({"to": to[0], "access": "write"})));
+        let links = serde_json::json!({"store": serde_json::Map::from_iter(store)});
         placement.extend([("nodeSelector".to_owned(), labels.into()), ("rebalance".to_owned(), component.rebalance.into())]);
-        (component.name.clone(), serde_json::json!({"source": {"file": ""}, "placement": placement}))
+        (component.name.clone(), serde_json::json!({"source": {"file": ""}, "placement": placement, "links": links}))
     };
     let components: serde_json::Map<_, _> = components.iter().map(component).collect();
     serde_json::json!({"version": version, "spec": {"components": components, "rollout": rollout}}).to_string()

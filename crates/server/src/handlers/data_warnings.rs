@@ -22,7 +22,7 @@ impl DataWarnings {
         let member = &context.stores.member;
         let changes = data_changes::between(before, after, &|revision| context.apps.get(revision), apps);
         let (provided, embedded): (Vec<_>, Vec<_>) = changes.into_iter().partition(|change| before.provider_of(change.id).is_some());
-        let mut warnings = Vec::new();
+        let mut warnings: Vec<_> = apps.iter().flat_map(|app| data_changes::moved_link_warnings(after, app)).collect();
         if !embedded.is_empty() && member.is_established() {
             let stored = member.current_within(STORAGE_BARRIER_MAX).await.ok().map(|consensus| consensus.state());
             let now = clock::now();

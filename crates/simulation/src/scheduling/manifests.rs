@@ -1,4 +1,4 @@
-//! Random manifests: every combination of `scale`, `placement`, `resources`, `reuse`, `health`, triggers and `rollout`.
+//! Random manifests: every combination of `scale`, `placement`, `resources`, `reuse`, `health`, triggers, links and `rollout`.
 
 use control::admission::scaling::scale_on_apply;
 use model::{
@@ -144,7 +144,10 @@ impl Manifest {
             affinity = "";
         }
         let placement = format!("placement: {{{}}}", join(&[selector, spread, affinity, avoided, tolerations, priority]));
-        join(&[scale, &placement, &format!("resources: {{{}}}", join(&[resources, cpu])), reuse, health, triggers])
+        // Every second revision of this app writes to another Store.
+        let link = format!("links: {{store: {{data: {{to: s{}, bucket: b, access: write}}}}}}", self.version / 2);
+        let links = if self.name == "app2" { link.as_str() } else { "" };
+        join(&[links, scale, &placement, &format!("resources: {{{}}}", join(&[resources, cpu])), reuse, health, triggers])
     }
 }
 

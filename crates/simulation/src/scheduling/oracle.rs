@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::{node::Phase, v1::WhyState};
-use model::id::{ComponentId, InstanceId, NodeId, PlacementId, RevisionNumber, Timestamp};
+use model::id::{AppId, ComponentId, InstanceId, NodeId, PlacementId, RevisionNumber, Timestamp};
 use scheduler::preemption::is_preemption;
 use state::{
     Applied, NodeRecord, Placement, Refused, State,
-    command::{Availability, PlacementPhase, Plan, PlanStep, ReleaseStep},
+    command::{Availability, PlacementPhase, Plan, PlanStep, ReleaseStep, Stage},
 };
 
 use crate::scheduling::{cluster::Cluster, manifests::failing_artifact, rules};
@@ -91,6 +91,9 @@ impl Oracle {
                     self.rollbacks += 1;
                     let mut components = state.revision(app, *revision).into_iter().flat_map(|revision| &revision.frozen.spec.components);
                     (!components.any(|one| one.digest == failing_artifact())).then_some("a good release fails its gate")
+                }
+                PlanStep::Release { app, step: ReleaseStep::Watch | ReleaseStep::Enter { stage: Stage::Trial, .. }, .. } => {
+                    changes_its_store(state, app).then_some("requests may return to another Store")
                 }
                 PlanStep::Resize { component, instances, .. } => {
                     let shrinks = size(state, component) > Some(*instances) && !rules::is_job(state, component);
@@ -209,6 +212,12 @@ impl Oracle {
             self.violations.push(text);
         }
     }
+}
+
+fn changes_its_store(state: &State, id: &AppId) -> bool {
+    let Some(app) = state.app(id) else { return false };
+    let [serving, wanted] = [app.serving, Some(app.wanted)].map(|number| state.revision(id, number?));
+    serving.zip(wanted).is_some_and(|(serving, wanted)| wanted.frozen.links_moved_since(&serving.frozen).next().is_some())
 }
 
 fn size(state: &State, id: &ComponentId) -> Option<u32> {

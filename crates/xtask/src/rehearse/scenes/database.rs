@@ -38,6 +38,7 @@ pub fn play(stage: &mut Stage) -> Result<()> {
     order(stage, "before", &mut acknowledged)?;
     until_shipped(stage, "depot", &acknowledged)?;
 
+    stage.laptop.run("scale depot/api=0 depot/shipper=0")?;
     stage.laptop.run("store copy depot depot-db")?;
     deploy(stage, "depot-db")?;
     order(stage, "moved", &mut acknowledged)?;
