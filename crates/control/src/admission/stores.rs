@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use model::{
     Code,
+    app::App,
     data_parts::{DataKind, Part, declared, used_parts},
     id::{AppId, ComponentId, Name, ObjectId},
     manifest::near,
@@ -121,6 +122,15 @@ pub fn unresolved_links(state: &State, request: &ValidatedRequest) -> Vec<(usize
         }
     }
     problems
+}
+
+/// E0402 if a bucket or topic of `earlier`, a revision that is to return, has been deleted since.
+pub fn deleted_part_problem(state: &State, earlier: &App) -> Option<Problem> {
+    earlier.spec.components.iter().find_map(|(name, component)| {
+        let (part, _) = used_parts(component, &earlier.metadata.namespace).into_iter().find(|(part, _)| id_of(part, state).is_none())?;
+        let message = format!("in that revision component `{name}` uses the {part}, which no longer exists");
+        Some(Problem::new(Code::E0402, message).help("declare it again, or apply the earlier code with the current links"))
+    })
 }
 
 /// The names of the objects of the kind and the namespace of `part`, stored or in `request`.

@@ -12,7 +12,7 @@ use control::admission::{
     compatibility, links, plan_preview, principal,
     proposal::{self, ChangeRequest},
     route_certificates::CertificateChecker,
-    scaling,
+    scaling, stores,
 };
 use control::views::state_view::instances::summarize;
 use model::{
@@ -180,16 +180,20 @@ pub(crate) async fn undo(
     let now = clock::now();
     let undo = scaling::undo(&context.state(), &|revision| context.apps.get(revision), Undo { app: app.clone(), to: request.to });
     let change_request = ChangeRequest::change(&caller, &request.by, now, undo);
-    check_secrets_for_undo(&context, &app, &change_request, now)?;
+    check_references_for_undo(&context, &app, &change_request, now)?;
     let data = DataWarnings::of_request(&context, &change_request, std::slice::from_ref(&app)).await;
     data.refuse_if(check, None)?;
+    let before = context.state();
     let written = context.write_queue.write(change_request).await?;
     let state_view = context.state_view();
-    plan_preview::object_answers(&written.applied, &state_view.state, |app| state_view.urls_of(app))
-        .into_iter()
-        .next()
-        .map(|answer| JsonResponse(ObjectAnswer { warnings: data.of_app(&app), ..answer }))
-        .ok_or_else(|| unknown_app(&app))
+    let mut answer = plan_preview::object_answers(&written.applied, &state_view.state, |app| state_view.urls_of(app))
+        .pop()
+        .ok_or_else(|| unknown_app(&app))?;
+    answer.warnings = data.of_app(&app);
+    if let Some(restored) = state_view.state.revision(&app, answer.revision).and_then(|revision| context.apps.get(revision)) {
+        answer.warnings.extend(crate::warnings::lost_auth(&context.apps, &before, &restored));
+    }
+    Ok(JsonResponse(answer))
 }
 
 pub(crate) async fn steer(
@@ -225,27 +229,22 @@ pub(crate) async fn scale(
     let wanted = state.revision(&app, record.wanted).and_then(|revision| context.apps.get(revision)).ok_or_else(|| unknown_app(&app))?;
     let scale = scaling::requested_scale(&state, &wanted, &request.components)?;
     let change_request = ChangeRequest::change(&caller, &request.by, clock::now(), Change::SetScale(SetScale { app: app.clone(), scale }));
-    let before = context.state();
     let written = context.write_queue.write(change_request).await?;
     let state_view = context.state_view();
-    let mut answer = plan_preview::object_answers(&written.applied, &state_view.state, |app| state_view.urls_of(app))
-        .pop()
-        .ok_or_else(|| unknown_app(&app))?;
-    if let Some(restored) = state_view.state.revision(&app, answer.revision).and_then(|revision| context.apps.get(revision)) {
-        answer.warnings.extend(crate::warnings::lost_auth(&context.apps, &before, &restored));
-    }
-    Ok(JsonResponse(answer))
+    let answer = plan_preview::object_answers(&written.applied, &state_view.state, |app| state_view.urls_of(app)).pop();
+    answer.map(JsonResponse).ok_or_else(|| unknown_app(&app))
 }
 
-/// The certificates and API keys of the earlier revision may have changed since.
-fn check_secrets_for_undo(context: &ServerContext, app: &AppId, change_request: &ChangeRequest, now: Timestamp) -> Result<(), ApiError> {
+/// The Stores, Queues, certificates and API keys of the earlier revision may have changed since.
+fn check_references_for_undo(context: &ServerContext, app: &AppId, change_request: &ChangeRequest, now: Timestamp) -> Result<(), ApiError> {
     let state = context.state();
     // The write reports this refusal.
     let Ok(decided) = proposal::prepare(&state, change_request) else { return Ok(()) };
     let Some(Applied::Undone { restored, .. }) = decided.applied.first() else { return Ok(()) };
     let parsed = |revision: &_| context.apps.get(revision);
     let Some(earlier) = state.revision(app, *restored).and_then(parsed) else { return Ok(()) };
-    let problems = control::admission::route_policies::app_problems(&state, &Default::default(), &earlier);
+    let mut problems = control::admission::route_policies::app_problems(&state, &Default::default(), &earlier);
+    problems.extend(stores::deleted_part_problem(&state, &earlier));
     if !problems.is_empty() {
         return Err(ApiError::problems(problems.into_iter().map(|problem| (0, problem)).collect()));
     }

@@ -297,4 +297,8 @@ async fn auth_holds_while_either_revision_of_a_release_has_it() {
     assert!(run(&node, "events").expect(0).out.contains("the rollback waits for"));
     run(&node, "rollout abort app/api").expect(0);
     assert_eq!(until_answered(&node, &[], 200).await.body, "reopened");
+
+    run(&node, "rollout undo app/api --to 2").expect(0);
+    let undone = run(&node, "rollout undo app/api --to 1").expect(0);
+    assert!(undone.err.contains("E0438"), "{undone:?}");
 }

@@ -50,7 +50,11 @@ impl UsedData {
         let steps: Vec<WhyStep> = match storage {
             Ok(storage) => {
                 let full = self.parts.iter().filter_map(|part| nearly_full(state, storage, part));
-                full.chain(self.triggers.iter().flat_map(|(id, trigger)| messages(state, storage, id, trigger, now))).collect()
+                let missing = self.parts.iter().filter_map(|part| deleted(state, part));
+                missing
+                    .chain(full)
+                    .chain(self.triggers.iter().flat_map(|(id, trigger)| messages(state, storage, id, trigger, now)))
+                    .collect()
             }
             Err(error @ (StoreError::Provider(_) | StoreError::NotOwner(_))) => {
                 vec![WhyStep {
@@ -71,6 +75,15 @@ impl UsedData {
         }
         answer.steps.extend(steps);
     }
+}
+
+/// A rollback may return to a revision whose bucket or topic was deleted during the watch.
+fn deleted(state: &State, part: &Part) -> Option<WhyStep> {
+    crate::admission::stores::id_of(part, state).is_none().then(|| WhyStep {
+        code: Some(Code::E0402.into()),
+        help: Some("declare it again, or apply the app with another link".to_owned()),
+        ..step("storage", WhyState::Blocks, format!("it uses the {part}, which does not exist"))
+    })
 }
 
 fn nearly_full(state: &State, storage: &dyn Contents, part: &Part) -> Option<WhyStep> {
@@ -153,6 +166,10 @@ mod tests {
         storage.apply(&Command::Batch { at: Timestamp(0), batch: Batch { session: Session { id: [1; 16], sequence: 1 }, operations } });
         let full = "runs; the topic `shop/orders` is 95 % full: writes that do not fit get 507";
         assert_eq!(explain(Ok(&storage)), (true, full.to_owned(), lag(4)));
+
+        let mut answer = WhyAnswer { subject: String::new(), works: true, verdict: "runs".to_owned(), steps: vec![], component: None };
+        used.explain(&mut answer, &state_view(&[]).state, Ok(&storage), Timestamp(0));
+        assert_eq!((answer.works, &*answer.verdict), (false, "runs; it uses the topic `shop/orders`, which does not exist"));
 
         let silent = "its Stores and Queues do not answer: the store is unavailable: no leader";
         assert_eq!(explain(Err(&StoreError::Unavailable("no leader".to_owned()))), (false, format!("runs; {silent}"), silent.to_owned()));
