@@ -26,6 +26,9 @@ pub(crate) const PING_EVERY: Duration = Duration::from_millis(500);
 /// Silence after which a database counts as away. Until then its calls hold up those to other Stores.
 pub(crate) const PING_MAX: Duration = Duration::from_secs(2);
 
+/// How long a table may be locked before its database counts as away. Below [`PING_MAX`], so that the reason is known.
+pub(crate) const LOCKED_MAX: Duration = Duration::from_millis(1_500);
+
 /// Pause after the other servers were told of changes, in which further ones collect.
 pub(crate) const ANNOUNCE_PAUSE: Duration = Duration::from_millis(5);
 

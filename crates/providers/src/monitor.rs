@@ -1,4 +1,4 @@
-//! The connection that knows whether a database answers, creates its tables, and exchanges news of changes with the other servers.
+//! The connection that knows whether a database takes writes, creates its tables, and exchanges news of changes with the other servers.
 //!
 //! A write does not `NOTIFY` by itself: PostgreSQL commits such transactions one after the other, with one flush each.
 
@@ -12,16 +12,23 @@ use tokio::{
     sync::{Notify, mpsc, watch},
     time::{MissedTickBehavior, interval, sleep, timeout},
 };
-use tokio_postgres::{Client, Notification, Row};
+use tokio_postgres::{Client, Notification, Row, error::SqlState};
 
 use crate::{
     connection::{Connection, Dialer, reason},
-    limits::{ANNOUNCE_PAUSE, CONNECT_MAX, NOTIFICATIONS_MAX, PING_EVERY, PING_MAX, RECONNECT_PAUSE},
+    limits::{ANNOUNCE_PAUSE, CONNECT_MAX, LOCKED_MAX, NOTIFICATIONS_MAX, PING_EVERY, PING_MAX, RECONNECT_PAUSE},
     statement::{Statement, number, pipeline, script, sql},
 };
 
 /// The format of `schema.sql`.
 const FORMAT: u64 = 1;
+
+/// Takes the lock of a write on each table. One at a time, so that it is never part of a deadlock.
+const LOCK_PROBE: &str = "SAVEPOINT probe; \
+    LOCK shoal.parts IN ROW EXCLUSIVE MODE; ROLLBACK TO probe; LOCK shoal.sessions IN ROW EXCLUSIVE MODE; ROLLBACK TO probe; \
+    LOCK shoal.entries IN ROW EXCLUSIVE MODE; ROLLBACK TO probe; LOCK shoal.tombstones IN ROW EXCLUSIVE MODE; ROLLBACK TO probe; \
+    LOCK shoal.messages IN ROW EXCLUSIVE MODE; ROLLBACK TO probe; LOCK shoal.pending IN ROW EXCLUSIVE MODE; ROLLBACK TO probe; \
+    LOCK shoal.recent_keys IN ROW EXCLUSIVE MODE; ROLLBACK TO probe; LOCK shoal.garbage IN ROW EXCLUSIVE MODE; ROLLBACK TO probe";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Status {
@@ -117,7 +124,9 @@ impl Monitor {
             ask(client, script(include_str!("schema.sql"))).await?;
         }
         ask(client, script("COMMIT")).await?;
-        check_format(client).await?;
+        if let Some(obstacle) = obstacle(client).await? {
+            return Err(obstacle);
+        }
         // A pooler may refuse it; whoever waits also polls.
         let _ = ask(client, script("LISTEN shoal")).await;
         Ok((connection, found.get("process")))
@@ -136,14 +145,15 @@ impl Monitor {
                     }
                     continue;
                 }
-                () = self.has_news.notified() => timeout(PING_MAX, self.tell_others(client)).await,
+                () = self.has_news.notified() => timeout(PING_MAX, self.tell_others(client)).await.map(|()| Ok(None)),
                 _ = pings.tick() => {
                     locked(&self.waiters).retain(|_, waiters| !waiters.is_closed());
-                    timeout(PING_MAX, check_format(client)).await
+                    timeout(PING_MAX, obstacle(client)).await
                 }
             };
             match answered {
-                Ok(Ok(())) => {}
+                Ok(Ok(None)) => {}
+                Ok(Ok(Some(obstacle))) => return Status::Down(obstacle),
                 Ok(Err(_)) => return Status::Connecting,
                 Err(_) => return Status::Down(format!("no answer in {PING_MAX:?}")),
             }
@@ -151,18 +161,26 @@ impl Monitor {
     }
 
     /// The ids of all parts of a cluster fit into one notification. One that is lost only delays a waiter until its next poll.
-    async fn tell_others(&self, client: &Client) -> Result<(), String> {
+    async fn tell_others(&self, client: &Client) {
         let parts: Vec<String> = std::mem::take(&mut *locked(&self.unannounced)).iter().map(u64::to_string).collect();
         let _ = ask(client, sql("SELECT FROM pg_notify('shoal', $1)").with(parts.join(","))).await;
         sleep(ANNOUNCE_PAUSE).await;
-        Ok(())
     }
 }
 
-async fn check_format(client: &Client) -> Result<(), String> {
-    match ask(client, sql("SELECT version FROM shoal.format")).await?.first().map_or(0, |row| number(row, "version")) {
-        FORMAT => Ok(()),
-        other => Err(format!("its tables have format {other}, and this version of shoal reads format {FORMAT}")),
+/// Why a database that answers would take no write.
+async fn obstacle(client: &Client) -> Result<Option<String>, String> {
+    let look = sql("SELECT version, current_setting('transaction_read_only')::boolean AS is_read_only FROM shoal.format");
+    match ask(client, look).await?.first().map_or((0, false), |row| (number(row, "version"), row.get("is_read_only"))) {
+        (FORMAT, false) => {}
+        (FORMAT, true) => return Ok(Some("it does not allow writes".to_owned())),
+        (other, _) => return Ok(Some(format!("its tables have format {other}, and this version of shoal reads format {FORMAT}"))),
+    }
+    let patience = sql("SELECT set_config('lock_timeout', $1, true)").with(LOCKED_MAX.as_millis().to_string());
+    match pipeline(client, &[script("BEGIN"), patience, script(LOCK_PROBE), script("COMMIT")]).await {
+        Ok(_) => Ok(None),
+        Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => Ok(Some("another session has locked its tables".to_owned())),
+        Err(error) => Err(reason(&error)),
     }
 }
 

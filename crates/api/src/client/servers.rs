@@ -217,9 +217,12 @@ fn retry_delay(method: &Method, answer: &Answer) -> Option<Duration> {
     if answer.status != StatusCode::SERVICE_UNAVAILABLE {
         return None;
     }
-    answer
-        .retry_after
-        .filter(|_| method.is_safe() || matches!(error_code(answer).as_deref().and_then(Code::parse), Some(NO_LEADER | IN_DOUBT)))
+    answer.retry_after.filter(|_| match error_code(answer).as_deref().and_then(Code::parse) {
+        Some(NO_LEADER | IN_DOUBT) => true,
+        // The database of a provider needs an operator.
+        Some(Code::E0441 | Code::E0442) => false,
+        _ => method.is_safe(),
+    })
 }
 
 fn error_code(answer: &Answer) -> Option<String> {
@@ -333,6 +336,7 @@ mod tests {
         };
         check(Method::GET, 503, "E0407", Some(1), Some(1));
         check(Method::GET, 503, "E0422", Some(2), Some(2));
+        check(Method::GET, 503, "E0441", Some(1), None);
         check(Method::POST, 503, "E0422", Some(1), Some(1));
         check(Method::DELETE, 503, "E0407", Some(1), None);
         check(Method::DELETE, 503, "E0431", Some(1), Some(1));
