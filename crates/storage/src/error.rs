@@ -104,7 +104,9 @@ impl StoreError {
             Self::Unavailable(_) => "try again in a moment; stores and queues need a majority of the servers: `shoal member list`",
             Self::InDoubt(_) => "read the key to see whether it was; publish a message again with the same Idempotency-Key",
             Self::Provider(_) => "check the database, and the URL and the Secret in `provider`; nothing was changed",
-            Self::NotOwner(_) => "to use the database as it is now, and lock any other cluster out of it:   shoal store adopt",
+            Self::NotOwner(_) => {
+                "check `provider.url`; to use that database as it is now, and lock any other cluster out of it:   shoal store adopt"
+            }
         };
         help.to_owned()
     }

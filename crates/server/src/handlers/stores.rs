@@ -107,7 +107,7 @@ pub(super) async fn views_of<V>(
     summaries.iter().enumerate().map(one).collect()
 }
 
-/// Takes over the data of all Stores and Queues with a provider. Can be repeated after a failure.
+/// Takes over the data of all Stores and Queues with a provider. One that fails does not hold up the others, and it can be repeated.
 pub(crate) async fn adopt(
     State(context): State<Arc<ServerContext>>,
     Extension(caller): Extension<Caller>,
@@ -116,16 +116,29 @@ pub(crate) async fn adopt(
         return Err(principal::cluster_scope_denied(&caller.principal, "a database", "use a token that is not bound to a namespace").into());
     }
     let state = context.state();
-    let all = state.provided().map(|provided| context.stores.member.databases.locate(&state, &provided)).collect::<Result<Vec<_>, _>>()?;
+    let all: Vec<_> = state.provided().collect();
     if !all.is_empty() {
         audit::record_intent(&context.write_queue, &caller, ExternalAction::Adopt, "cluster/providers".to_owned()).await?;
     }
-    let mut adopted = 0;
-    for located in &all {
-        let parts: Vec<_> = located.parts.iter().collect();
-        adopted += patiently(|| located.open.database.adopt(&parts)).await?;
+    let (mut adopted, mut failed, mut first_error) = (0, Vec::new(), None);
+    for provided in &all {
+        let adopt = async {
+            let located = context.stores.member.databases.locate(&state, provided)?;
+            let parts: Vec<_> = located.parts.iter().collect();
+            patiently(|| located.open.database.adopt(&parts)).await
+        };
+        match adopt.await {
+            Ok(count) => adopted += count,
+            Err(error) => {
+                failed.push(format!("the {} `{}`", provided.kind.words()[0], provided.id));
+                first_error.get_or_insert(error);
+            }
+        }
     }
-    Ok(JsonResponse(AdoptAnswer { adopted }))
+    let Some(error) = first_error else { return Ok(JsonResponse(AdoptAnswer { adopted })) };
+    let message = format!("buckets and topics taken over: {adopted}; not those of {}: {error}", failed.join(", "));
+    Err(ApiError::new(error.code(), message, "check the database, and the URL and the Secret in `provider`; then run it again")
+        .status(error.status()))
 }
 
 pub(crate) async fn delete(
