@@ -1,8 +1,9 @@
 //! What only a Store or a Queue in PostgreSQL has: credentials, a database that is away, and the move of data. `stores` and `queues` have the rest.
 
 use std::{
+    collections::BTreeSet,
     io::{BufRead as _, BufReader},
-    process::Stdio,
+    process::{Child, Stdio},
 };
 
 use cluster_tests::{
@@ -14,6 +15,7 @@ use cluster_tests::{
 };
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
+use tokio::sync::watch;
 
 /// The Store `name` with the bucket `notes`, and with the line `provider` unless that is empty.
 fn store_in(name: &str, provider: &str) -> String {
@@ -74,6 +76,29 @@ async fn a_database_that_is_away_fails_only_its_own_calls_and_loses_nothing() {
     let rows = "SELECT (SELECT count(*) FROM shoal.parts) + (SELECT count(*) FROM shoal.entries) + (SELECT count(*) FROM shoal.garbage) \
                 + (SELECT count(*) FROM pg_stat_activity WHERE application_name = 'shoal')";
     eventually("the data and the connections to be gone", || async { (postgres.sql(rows) == "0").then_some(()) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_that_answers_and_takes_no_writes_counts_as_away() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let node = Node::start().await;
+    node.apply(&[SECRET, &store_in("data", &postgres.provider())].join("---\n")).expect(0);
+    until_set(&node, "first").await;
+    let session = "FROM pg_stat_activity WHERE application_name = 'psql' AND wait_event = 'PgSleep'";
+    std::thread::scope(|scope| {
+        let lock = "DO $$ BEGIN LOCK shoal.entries IN SHARE MODE; PERFORM pg_sleep(300); EXCEPTION WHEN query_canceled THEN END $$";
+        scope.spawn(|| postgres.sql(lock));
+        tokio::task::block_in_place(|| {
+            tokio::runtime::Handle::current().block_on(until_described(&node, "another session has locked its tables"))
+        });
+        refused(node.shoal(&["store", "set", "data/notes", "a", "blocked"]), "E0441");
+        postgres.sql(&format!("SELECT pg_cancel_backend(pid) {session}"));
+    });
+    until_set(&node, "second").await;
+
+    postgres.sql("ALTER SYSTEM SET default_transaction_read_only = on");
+    postgres.sql("SELECT pg_reload_conf()");
+    until_described(&node, "does not allow writes").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -165,14 +190,7 @@ async fn a_copy_follows_the_changes_and_goes_both_ways() {
     set(&["session ü", "", "--ttl", "1h"]);
     set(&["gone", "soon"]);
 
-    let mut copy = node
-        .command(&["store", "copy", "data", "far", "--follow"])
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("shoal runs");
-    let mut said = BufReader::new(copy.stderr.take().expect("it is piped")).lines().map_while(Result::ok);
-    assert!(said.any(|line| line.contains("following the changes")));
+    let (copy, _said) = follow(&node, "data", "far");
     assert!(keys("far") == keys("data"));
     postgres.crash();
     set(&["new", "one"]);
@@ -189,13 +207,78 @@ async fn a_copy_follows_the_changes_and_goes_both_ways() {
     node.shoal(&["store", "set", "back/notes", "stray", "key"]).expect(0);
     refused(node.shoal(&["store", "copy", "far", "back"]), "--replace");
     refused(node.shoal(&["store", "copy", "far", "far", "--replace"]), "two stores");
-    node.shoal(&["store", "copy", "far/notes", "back/notes", "--replace"]).expect(0);
+    refused(node.shoal(&["store", "copy", "far", "back", "--replace"]), "--replace deletes 1 key of back/notes; far/notes holds 5 keys");
+    node.shoal(&["store", "get", "back/notes", "stray"]).expect(0);
+    node.shoal(&["store", "copy", "far/notes", "back/notes", "--replace", "--yes"]).expect(0);
     assert!(keys("back") == keys("data"));
+}
 
-    node.apply(&store_in("small", "").replace("notes: {}", "notes: {maxBytes: 1Mi}")).expect(0);
-    let partial = node.shoal(&["store", "copy", "far", "small"]);
-    assert!(partial.err.contains("E0432"), "{partial:?}");
-    refused(partial, "the copy in small is incomplete");
+/// Starts `shoal store copy FROM TO --follow`, and returns when it follows, with the rest of its standard error.
+fn follow(node: &Node, from: &str, to: &str) -> (Child, impl Iterator<Item = String> + use<>) {
+    let mut command = node.command(&["store", "copy", from, to, "--follow"]);
+    let mut copy = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("shoal runs");
+    let mut said = BufReader::new(copy.stderr.take().expect("it is piped")).lines().map_while(Result::ok);
+    assert!(said.any(|line| line.contains("following the changes")));
+    (copy, said)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_says_what_its_target_cannot_keep() {
+    let node = Node::start().await;
+    let limited = |name: &str, limit: &str| store_in(name, "").replace("notes: {}", &format!("notes: {{{limit}}}"));
+    node.apply(&[STORE, &limited("small", "maxBytes: 1Mi"), &limited("brief", "ttl: 1h")].join("---\n")).expect(0);
+    let (copy, said) = follow(&node, "data", "small");
+    std::fs::write(node.write("large", ""), vec![0xff; 700_000]).expect("it is written");
+    ["1", "2"].iter().for_each(|key| drop(node.shoal(&["store", "set", "data/notes", key, "--from-file", "large"]).expect(0)));
+    let err = said.collect::<Vec<_>>().join("\n");
+    assert!(err.contains("E0432") && err.contains("the copy in small is incomplete"), "{err}");
+    assert!(!copy.wait_with_output().expect("it ends").status.success());
+
+    refused(node.shoal(&["store", "copy", "data", "small", "--replace", "--yes"]), "more than the `maxBytes` of small/notes");
+    refused(node.shoal(&["store", "copy", "data", "brief"]), "brief/notes has `ttl: 1h`");
+    node.shoal(&["store", "copy", "data", "brief", "--yes"]).expect(0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_under_traffic_loses_no_write() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let node = Node::start().await;
+    let linked = |store: &str| app("notes", &format!("links: {{store: {{notes: {{to: {store}, bucket: notes, access: write}}}}}}"));
+    node.apply(&[SECRET, STORE, &store_in("far", &postgres.provider()), &linked("data")].join("---\n")).expect(0);
+    node.write("next.yaml", &linked("far"));
+    let plan = || node.shoal(&["plan", "-f", "next.yaml"]).expect(2);
+    let running = plan();
+    assert!((running.out + &running.err).contains("the Store `far` misses what r1 of `notes/web` writes to `data`"));
+
+    let (address, (count, mut counted)) = (node.http.clone(), watch::channel(0));
+    let writer = tokio::spawn(async move {
+        let mut acknowledged = Vec::new();
+        for key in (0..).map(|number| format!("k{number}")).take_while(|_| !count.is_closed()) {
+            if store::request(&address, "PUT", &format!("/{key}"), &[], "x").await.is_ok_and(|answer| answer.status == 201) {
+                acknowledged.push(key);
+                count.send_replace(acknowledged.len());
+            }
+        }
+        acknowledged
+    });
+    counted.wait_for(|count| *count > 0).await.expect("it writes");
+    let (copy, _said) = follow(&node, "data", "far");
+    node.shoal(&["scale", "notes/web=0"]).expect(0);
+    kill_process(Pid::from_child(&copy), Signal::INT).expect("it runs");
+    CommandOutput::from(copy.wait_with_output().expect("it ends")).expect(0);
+    let stopped = plan();
+    assert!(!(stopped.out + &stopped.err).contains("E0433"));
+    let before = *counted.borrow();
+    node.shoal(&["apply", "-f", "next.yaml", "--accept-permissions"]).expect(0);
+    counted.wait_for(|count| *count > before + 20).await.expect("it writes");
+    drop(counted);
+    let acknowledged = writer.await.expect("it ends");
+    let listed = node.shoal(&["store", "ls", "far/notes", "-o", "name"]).expect(0).out;
+    let stored: BTreeSet<&str> = listed.lines().collect();
+    assert_eq!(acknowledged.iter().find(|key| !stored.contains(key.as_str())), None);
+
+    node.shoal(&["delete", "store", "data", "--with-data", "--yes"]).expect(0);
+    refused(node.shoal(&["rollout", "undo", "notes", "--yes"]), "the bucket `data/notes`, which no longer exists");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -220,7 +303,8 @@ async fn a_database_that_went_back_ends_watches_and_one_that_lost_a_bucket_is_re
     until_described(&node, "has disappeared from its database").await;
     refused(node.shoal(&["store", "get", "data/notes", "a"]), "E0442");
     refused(node.shoal(&["store", "set", "data/notes", "a", "new"]), "shoal store adopt");
-    node.shoal(&["store", "adopt", "--yes"]).expect(0);
+    node.apply(&store_in("away", &postgres.provider().replace("/postgres?", "/none?"))).expect(0);
+    refused(node.shoal(&["store", "adopt", "--yes"]), "taken over: 1; not those of the Store `away`");
     until_set(&node, "new").await;
 }
 

@@ -5,7 +5,7 @@ use std::{cell::Cell, collections::BTreeMap, time::Duration};
 
 use api::{
     client::{Client, ClientError},
-    v1::{KeyList, KeyQuery, KeyView, StoreView},
+    v1::{BucketView, KeyList, KeyQuery, KeyView, StoreView},
 };
 use clap::Args;
 use data_encoding::BASE64;
@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::store_objects;
 use crate::{
     failure::{Exit, Failure, Outcome},
+    input::confirm::require_confirmation,
     interrupt,
     output::age,
     session::Session,
@@ -49,6 +50,9 @@ pub struct CopyArgs {
     /// First delete the keys that NEW has.
     #[arg(long)]
     replace: bool,
+    /// Do not ask before keys are deleted or get a shorter `ttl`; required for that without a terminal.
+    #[arg(short, long)]
+    yes: bool,
 }
 
 /// One bucket on its way into another.
@@ -63,17 +67,16 @@ struct Transfer<'a> {
 
 pub async fn run(args: CopyArgs, session: &Session) -> Outcome {
     let (client, terminal) = (session.client().await?, &session.terminal);
-    let mut transfers = Vec::new();
-    for (from, to) in pairs(&args, session).await? {
-        if !args.replace && !client.keys(&to, &KeyQuery { limit: Some(1), ..KeyQuery::default() }).await?.items.is_empty() {
-            return Err(Failure::new(
-                Exit::NotAllowed,
-                format!("{to} has keys, and nothing was copied"),
-                "to delete them first, add --replace",
-            ));
-        }
-        transfers.push(Transfer { client, session, from, to, since: 0 });
+    let pairs = pairs(&args, session).await?;
+    let mut losses = Vec::new();
+    for (from, to) in &pairs {
+        losses.extend(losses_of(from, to, args.replace, client).await?);
     }
+    if !losses.is_empty() {
+        losses.iter().for_each(|loss| terminal.eprint(loss));
+        require_confirmation(terminal, args.yes, "nothing was copied", "Continue?")?;
+    }
+    let mut transfers: Vec<_> = pairs.into_iter().map(|(from, to)| Transfer { client, session, from, to, since: 0 }).collect();
     let (is_following, is_ending) = (Cell::new(false), Cell::new(false));
     let first_signal = interrupt::requested();
     let interrupted = async {
@@ -112,6 +115,33 @@ pub async fn run(args: CopyArgs, session: &Session) -> Outcome {
         terminal.hint(format!("next: change the links from {} to {}, and apply their apps", args.from, args.to));
     }
     Ok(Exit::Done)
+}
+
+/// What a copy deletes or shortens. Refuses one that would have to stop halfway.
+async fn losses_of(from: &BucketId, to: &BucketId, replace: bool, client: &Client) -> Result<Vec<String>, Failure> {
+    let has_keys = !client.keys(to, &KeyQuery { limit: Some(1), ..KeyQuery::default() }).await?.items.is_empty();
+    if has_keys && !replace {
+        return Err(Failure::new(
+            Exit::NotAllowed,
+            format!("{to} has keys, and nothing was copied"),
+            "to delete them first, add --replace",
+        ));
+    }
+    let (source, target) = (bucket(from, client).await?, bucket(to, client).await?);
+    if let Some(bytes) = source.bytes.filter(|bytes| *bytes > target.max_bytes.0) {
+        let message = format!("{from} holds {bytes} bytes, more than the `maxBytes` of {to}, and nothing was copied");
+        return Err(Failure::new(Exit::NotAllowed, message, format!("raise it from {}", target.max_bytes)));
+    }
+    let deleted = has_keys
+        .then(|| format!("--replace deletes {} of {to}; {from} holds {}", counted(target.keys, "key"), counted(source.keys, "key")));
+    let shorter = target.ttl.filter(|ttl| source.ttl.is_none_or(|own| own.0 > ttl.0));
+    let expiring = shorter.map(|ttl| format!("{to} has `ttl: {ttl}`, so the keys expire there sooner than in {from}"));
+    Ok(deleted.into_iter().chain(expiring).collect())
+}
+
+async fn bucket(id: &BucketId, client: &Client) -> Result<BucketView, Failure> {
+    let found = client.store(&id.store).await?.buckets.into_iter().find(|bucket| bucket.name == id.bucket);
+    found.ok_or_else(|| Failure::new(Exit::NotFound, format!("the bucket `{id}` does not exist"), "`shoal store ls` lists the buckets"))
 }
 
 /// Each bucket to read, with the one to write.
