@@ -33,6 +33,8 @@ pub struct Machine {
     service: String,
     /// The `SSL_CERT_FILE` of the service.
     pub authorities: Option<PathBuf>,
+    /// The `SHOAL_LOG` of the next start only.
+    pub log_filter: Option<String>,
     supervisor: Option<Child>,
 }
 
@@ -41,7 +43,7 @@ impl Machine {
         let link = network.connect(name, address)?;
         let shell = Shell { program: program.to_owned(), directory: parent.join(name), namespace: Some(link.namespace.clone()) };
         fs::create_dir_all(&shell.directory).with_context(|| format!("making {}", shell.directory.display()))?;
-        Ok(Self { name, address, link, shell, service: String::new(), authorities: None, supervisor: None })
+        Ok(Self { name, address, link, shell, service: String::new(), authorities: None, log_filter: None, supervisor: None })
     }
 
     pub fn gateway(&self) -> String {
@@ -91,10 +93,15 @@ impl Machine {
         Ok(())
     }
 
-    /// The machine and its disk are gone. The cable goes first, so that no peer learns of it from a closed connection.
-    pub fn destroy(&mut self) -> Result<()> {
+    /// The cable goes first, so that no peer learns of it from a closed connection.
+    pub fn crash(&mut self) -> Result<()> {
         self.link.set_plugged(false)?;
-        self.kill()?;
+        self.kill()
+    }
+
+    /// The machine and its disk are gone.
+    pub fn destroy(&mut self) -> Result<()> {
+        self.crash()?;
         let data = self.shell.directory.join(DATA_DIRECTORY);
         if data.exists() {
             fs::remove_dir_all(&data).with_context(|| format!("removing {}", data.display()))?;
@@ -114,13 +121,19 @@ impl Machine {
         let log = fs::File::options().create(true).append(true).open(self.shell.directory.join(LOG_FILE))?;
         let mut command = self.shell.command(&self.service);
         command.envs(self.authorities.iter().map(|file| ("SSL_CERT_FILE", file)));
+        command.envs(self.log_filter.take().map(|filter| ("SHOAL_LOG", filter)));
         command.stdout(log.try_clone()?).stderr(log).process_group(0);
         self.supervisor = Some(command.spawn().with_context(|| format!("starting {}", self.shell.program.display()))?);
         Ok(())
     }
 
+    /// What the service has logged, over all its starts.
+    pub fn log(&self) -> Result<String> {
+        fs::read_to_string(self.shell.directory.join(LOG_FILE)).with_context(|| format!("reading the log of {}", self.name))
+    }
+
     fn last_log_line(&self) -> String {
-        let log = fs::read_to_string(self.shell.directory.join(LOG_FILE)).unwrap_or_default();
+        let log = self.log().unwrap_or_default();
         log.lines().rfind(|line| !line.is_empty() && !line.starts_with(' ')).unwrap_or("its log is empty").to_owned()
     }
 }

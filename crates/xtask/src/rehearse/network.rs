@@ -86,6 +86,7 @@ fn kill_all(namespaces: &Mutex<Vec<Arc<Namespace>>>) {
 }
 
 /// The cable between a machine and the switch.
+#[derive(Clone)]
 pub struct Link {
     port: String,
     pub namespace: Arc<Namespace>,
@@ -101,6 +102,12 @@ impl Link {
     /// Packets to a machine that is not plugged in vanish without an answer.
     pub fn set_plugged(&self, is_plugged: bool) -> Result<()> {
         self.at_switch(&format!("ip link set {} {}", self.port, if is_plugged { "up" } else { "down" }))
+    }
+
+    /// Runs `action` while this machine can send nothing to `address`.
+    pub fn without_route_to(&self, address: &str, action: impl FnOnce() -> Result<()>) -> Result<()> {
+        self.at_machine(&format!("ip route add blackhole {address}"))?;
+        action().and(self.at_machine(&format!("ip route delete blackhole {address}")))
     }
 
     fn at_switch(&self, line: &str) -> Result<()> {

@@ -11,8 +11,8 @@ use anyhow::{Context, Result};
 
 use crate::process;
 
-/// Release 0.1.0.
-pub const COMMIT: &str = "e4553e82810091e88f888c670a0d2a2953111d87";
+/// Release 0.2.0.
+pub const COMMIT: &str = "cac12f50501cf6fd824f2a35c780ecc336051a35";
 
 /// The release build of `commit` of the clone at `root`.
 ///

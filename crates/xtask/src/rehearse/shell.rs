@@ -29,14 +29,15 @@ pub struct Shell {
 }
 
 impl Shell {
-    /// `shoal LINE`; no word of `line` has a space.
+    /// `shoal LINE`; no word of `line` has a space. Words like `NAME=VALUE` at its start are environment variables.
     pub fn command(&self, line: &str) -> Command {
         let mut command = Command::new(&self.program);
-        command.args(line.split_whitespace()).current_dir(&self.directory).stdin(Stdio::null());
+        let variables: Vec<_> = line.split_whitespace().map_while(|word| word.split_once('=')).collect();
+        command.args(line.split_whitespace().skip(variables.len())).current_dir(&self.directory).stdin(Stdio::null());
         for (name, _) in std::env::vars_os().filter(|(name, _)| name != "SHOAL_LOG" && name.to_string_lossy().starts_with("SHOAL_")) {
             command.env_remove(name);
         }
-        command.env("XDG_CONFIG_HOME", self.directory.join("config"));
+        command.envs(variables).env("XDG_CONFIG_HOME", self.directory.join("config"));
         if let Some(namespace) = &self.namespace {
             command.env("SHOAL_DATA_DIR", self.directory.join(DATA_DIRECTORY));
             namespace.run_inside(&mut command);

@@ -95,7 +95,7 @@ pub fn slow_link(stage: &mut Stage) -> Result<()> {
 }
 
 /// 1 MiB of text that hardly compresses.
-fn large_value(version: usize) -> String {
+pub fn large_value(version: usize) -> String {
     let mut state = version as u64;
     let mut next = || {
         // Knuth's linear congruential generator of MMIX.

@@ -8,6 +8,7 @@ mod edge;
 mod job;
 mod load;
 mod machines;
+mod mixed_versions;
 mod placement;
 mod registry;
 mod releases;
@@ -37,6 +38,9 @@ pub enum Play {
 /// With this scene the week starts on the previous release. It comes early, so that the others test the current one.
 pub const UPGRADE: &str = "upgrade";
 
+/// It begins and ends on the previous release, so [`UPGRADE`] always follows.
+const MIXED_VERSIONS: &str = "mixed-versions";
+
 /// These need preparation before the machines start.
 pub const CERTIFICATES: &str = "certificates";
 pub const JOB: &str = "job";
@@ -47,6 +51,7 @@ pub const WEBSOCKETS: &str = "websockets";
 const SCENES: &[Scene] = &[
     Scene { name: "install", story: "three machines form a cluster, and a laptop logs in", play: Play::Setup(setup::install) },
     Scene { name: "deploy", story: "the shop and the small apps go live", play: Play::Setup(setup::deploy) },
+    script(MIXED_VERSIONS, "old and new servers send each other snapshots, and elect each other", mixed_versions::play),
     script(UPGRADE, "one machine after the other gets the new program", upgrade::play),
     script("release", "a new revision of the API and the site", releases::good),
     script("bad-release", "a revision that starts and fails every request", releases::bad),
@@ -82,8 +87,8 @@ pub fn select(only: &[String]) -> Result<Vec<&'static Scene>> {
     if let Some(unknown) = only.iter().find(|name| SCENES.iter().all(|scene| scene.name != *name)) {
         bail!("there is no scene `{unknown}`; there are {}", SCENES.iter().map(|scene| scene.name).collect::<Vec<_>>().join(", "));
     }
-    let is_selected =
-        |scene: &&Scene| only.is_empty() || matches!(scene.play, Play::Setup(_)) || only.iter().any(|name| name == scene.name);
+    let is_named = |scene: &str| only.iter().any(|name| name == scene || (name == MIXED_VERSIONS && scene == UPGRADE));
+    let is_selected = |scene: &&Scene| only.is_empty() || matches!(scene.play, Play::Setup(_)) || is_named(scene.name);
     Ok(SCENES.iter().filter(is_selected).collect())
 }
 
@@ -96,7 +101,8 @@ mod tests {
         let selected = select(&["restore".to_owned(), "peak".to_owned()]).unwrap();
         assert_eq!(selected.iter().map(|scene| scene.name).collect::<Vec<_>>(), ["install", "deploy", "peak", "restore"]);
         assert_eq!(select(&[]).unwrap().len(), SCENES.len());
+        assert_eq!(select(&[MIXED_VERSIONS.to_owned()]).unwrap().last().unwrap().name, UPGRADE);
         let error = select(&["paek".to_owned()]).err().unwrap().to_string();
-        assert!(error.starts_with("there is no scene `paek`; there are install, deploy, upgrade"), "{error}");
+        assert!(error.starts_with("there is no scene `paek`; there are install, deploy, mixed-versions"), "{error}");
     }
 }

@@ -1,5 +1,4 @@
-//! From empty machines to a shop with users, by docs/operate/install.md. The settings of its `shoal.env` are given as flags, which the previous
-//! release has too.
+//! From empty machines to a shop with users, by docs/operate/install.md.
 
 use anyhow::{Context, Result};
 
@@ -15,7 +14,8 @@ pub fn install(stage: &mut Stage) -> Result<()> {
     let peers = stage.servers.iter().map(|server| server.address).collect::<Vec<_>>().join(",");
     for server in &mut stage.servers {
         stage.laptop.copy_to("formation.token", &server.shell)?;
-        server.enable(&format!("server --expect 3 --peers {peers} --token-file formation.token --api 0.0.0.0:7070"))?;
+        server
+            .enable(&format!("SHOAL_EXPECT=3 SHOAL_PEERS={peers} SHOAL_JOIN_TOKEN_FILE=formation.token SHOAL_API=0.0.0.0:7070 server"))?;
     }
     for server in &mut stage.servers {
         server.start()?;

@@ -1,5 +1,7 @@
 //! The upgrade from the previous release under traffic, by docs/operate/upgrading.md.
 
+use std::path::Path;
+
 use anyhow::{Result, ensure};
 
 use crate::rehearse::{
@@ -9,23 +11,14 @@ use crate::rehearse::{
 };
 
 pub fn play(stage: &mut Stage) -> Result<()> {
-    stage.traffic.seen().may_interrupt = true;
     stage.servers[0].shell.run("snapshot save before.backup --with-artifacts --with-keys")?;
-    let before = stage.laptop.json("version")?["server"]["version"].take();
+    let before = stage.laptop.json("version")?["client"]["version"].take();
     let last_event = stage.laptop.list("events")?.iter().filter_map(|event| event["sequence"].as_u64()).max();
     stage.laptop.program.clone_from(&stage.programs.current);
 
     let leader = stage.leader()?;
     for position in (0..stage.servers.len()).filter(|position| *position != leader).chain([leader]) {
-        stage.traffic.balancer.set(position, Service::Restarting);
-        let server = &mut stage.servers[position];
-        server.shell.program.clone_from(&stage.programs.current);
-        server.stop()?;
-        server.start()?;
-        let versions = server.shell.json("version")?;
-        ensure!(versions["server"]["version"] == versions["client"]["version"], "`shoal version` on {} shows {versions}", server.name);
-        stage.traffic.balancer.set(position, Service::In);
-        stage.wait_until_healthy()?;
+        install(stage, position, &stage.programs.current.clone())?;
     }
 
     let after = stage.laptop.json("version")?["client"]["version"].take();
@@ -39,4 +32,17 @@ pub fn play(stage: &mut Stage) -> Result<()> {
         ensure!(is_upgraded || before == after, "there is no event ClusterUpgraded");
         Ok(())
     })
+}
+
+/// Restarts the server at `position` with `program`, and waits until the next one may go.
+pub fn install(stage: &mut Stage, position: usize, program: &Path) -> Result<()> {
+    stage.traffic.balancer.set(position, Service::Restarting);
+    let server = &mut stage.servers[position];
+    program.clone_into(&mut server.shell.program);
+    server.stop()?;
+    server.start()?;
+    let versions = server.shell.json("version")?;
+    ensure!(versions["server"]["version"] == versions["client"]["version"], "`shoal version` on {} shows {versions}", server.name);
+    stage.traffic.balancer.set(position, Service::In);
+    stage.wait_until_healthy()
 }

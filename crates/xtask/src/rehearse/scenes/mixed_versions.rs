@@ -1,0 +1,250 @@
+//! Servers of the previous and the current release in one cluster. Must use only what the previous release offers, and never have all servers on the
+//! current one: that would raise the schema.
+//!
+//! In each round one server, the *minority*, has another version than the other two. So whoever sends it a snapshot, votes for it or follows it has
+//! the other version.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    path::Path,
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+};
+
+use anyhow::{Context, Result, bail, ensure};
+
+use super::{data, machines, upgrade};
+use crate::rehearse::{
+    balancer::Service,
+    ledger::{self, Finding},
+    machine::Machine,
+    request::Request,
+    shell::{DATA_DIRECTORY, Shell},
+    stage::{self, Stage},
+    wait::{self, PATIENCE},
+};
+
+/// The scene writes 512 MiB.
+const FAST_MBIT: u32 = 1_000;
+
+/// Of about 1 MiB each. A server writes a snapshot every 64 MiB, and purges its log up to the one before.
+const LARGE_WRITES_MAX: usize = 200;
+
+/// Entries of the control plane between two comparisons of the state hashes.
+const CHECKPOINT_ENTRIES: u64 = 1_000;
+
+/// Configs of a manifest that only advances the log.
+const SMALL_CONFIGS: usize = 100;
+
+/// On a busy machine leadership may move by itself, before or after the staged election.
+const ELECTION_ATTEMPTS: usize = 3;
+
+/// Only openraft logs that it has installed a snapshot.
+const INSTALLED_FILTER: &str = "openraft::core::sm::worker=info";
+const INSTALLED_LINE: &str = "Done install complete snapshot";
+
+const GROUPS: [Group; 2] = [Group::Control, Group::Storage];
+
+#[derive(Debug, Clone, Copy)]
+enum Group {
+    Control,
+    Storage,
+}
+
+pub fn play(stage: &mut Stage) -> Result<()> {
+    stage.traffic.seen().may_interrupt = true;
+    stage.servers.iter().try_for_each(|server| server.link.set_rate(FAST_MBIT))?;
+    let played = both_rounds(stage);
+    // Also after an error, which a halted server would explain.
+    for server in &stage.servers {
+        if let Some(line) = server.log()?.lines().find(|line| line.contains("E0618")) {
+            stage.check(false, format!("{} logged: {line}", server.name));
+        }
+    }
+    played
+}
+
+fn both_rounds(stage: &mut Stage) -> Result<()> {
+    let (old, new) = (stage.programs.first.clone(), stage.programs.current.clone());
+    round(stage, 0, &new).context("with one new server")?;
+    upgrade::install(stage, 1, &new)?;
+    round(stage, 2, &old).context("with one old server")?;
+    (0..2).try_for_each(|position| upgrade::install(stage, position, &old)).context("downgrading")?;
+    stage.laptop.write("filler.yaml", configs(SMALL_CONFIGS, 0))?;
+    stage.laptop.run("delete -f filler.yaml --yes")?;
+    stage.laptop.run("store rm shop/files filler").map(drop)
+}
+
+fn round(stage: &mut Stage, minority: usize, program: &Path) -> Result<()> {
+    catch_up_by_snapshots(stage, minority, program)?;
+    elect(stage, minority)?;
+
+    let release = format!("led-by-{}", stage.servers[minority].name);
+    transfer(stage, minority)?;
+    stage.laptop.run(&format!("apply -f shop/app.yaml --var release={release}"))?;
+    stage.ask_all_gateways(&Request::api("/api/release", &release))?;
+    transfer(stage, minority)?;
+    machines::drain(stage)?;
+    compare_states(stage)
+}
+
+/// Stops `minority` until the others have purged what it lacks from both logs, and starts it with `program`.
+fn catch_up_by_snapshots(stage: &mut Stage, minority: usize, program: &Path) -> Result<()> {
+    stage.traffic.balancer.set(minority, Service::Restarting);
+    stage.servers[minority].stop()?;
+    GROUPS.into_iter().try_for_each(|group| fill_log(stage, group, minority))?;
+
+    let server = &mut stage.servers[minority];
+    let filter = std::env::var("SHOAL_LOG").unwrap_or_else(|_| "info,openraft=error,raft_log=warn,chunked_wal=error".to_owned());
+    server.log_filter = Some(format!("{filter},{INSTALLED_FILTER}"));
+    program.clone_into(&mut server.shell.program);
+    // Reads of a Store fail through a server that lags.
+    stage.traffic.balancer.set(minority, Service::Out);
+    server.start()?;
+
+    let server = &stage.servers[minority];
+    for group in GROUPS {
+        // The line does not name its group; the directory of the file does.
+        let index = wait::until(PATIENCE, || {
+            let files = group.snapshots(server)?;
+            let installed = server.log()?.lines().filter_map(installed_index).find(|index| files.contains(index));
+            installed.with_context(|| format!("{} has installed no snapshot of {}", server.name, group.name()))
+        })?;
+        let (follower, leader) = (describe(server)?, describe(&stage.servers[group.leader(stage)?])?);
+        stage.note(format!("{follower} installed the snapshot of {} at entry {index}; {leader} leads", group.name()));
+    }
+    stage.traffic.balancer.set(minority, Service::In);
+    stage.wait_until_healthy()
+}
+
+/// Writes until every server but `absent` has two new snapshots.
+fn fill_log(stage: &Stage, group: Group, absent: usize) -> Result<()> {
+    let others = [1, 2].map(|offset| &stage.servers[(absent + offset) % stage.servers.len()]);
+    let before = [group.snapshots(others[0])?, group.snapshots(others[1])?];
+    let shell = &stage.servers[group.leader(stage)?].shell;
+    let value = data::large_value(absent);
+    for _ in 0..LARGE_WRITES_MAX {
+        wait::until(PATIENCE, || match group {
+            Group::Control => shell.apply(&configs(4, 60_000)),
+            Group::Storage => shell.pipe(&value, "store set shop/files filler").map(drop),
+        })?;
+        let now = [group.snapshots(others[0])?, group.snapshots(others[1])?];
+        if now.iter().zip(&before).all(|(now, before)| now.difference(before).count() >= 2) {
+            return Ok(());
+        }
+    }
+    bail!("{LARGE_WRITES_MAX} large writes did not cause two snapshots of {}", group.name())
+}
+
+/// Crashes the leader of both groups. The third server has missed its last entries, so only `minority` can win, and only with that server's vote.
+fn elect(stage: &mut Stage, minority: usize) -> Result<()> {
+    for _ in 0..ELECTION_ATTEMPTS {
+        // No command moves the leader of the Stores, but a restart does.
+        let lost = Group::Storage.leader(stage)?;
+        if lost == minority {
+            upgrade::install(stage, minority, &stage.servers[minority].shell.program.clone())?;
+            continue;
+        }
+        transfer(stage, lost)?;
+        let voter = (0..stage.servers.len()).find(|position| ![lost, minority].contains(position)).context("there is no third server")?;
+        stage.traffic.balancer.set(lost, Service::Out);
+        stage.servers[lost].link.clone().without_route_to(stage.servers[voter].address, || {
+            write_to_both_groups(&stage.servers[lost].shell)?;
+            stage.servers[lost].crash()
+        })?;
+        wait::until(PATIENCE, || write_to_both_groups(&stage.servers[voter].shell)).context("writing without the lost leader")?;
+        let winners = [Group::Control.leader(stage)?, Group::Storage.leader(stage)?];
+
+        stage.servers[lost].start()?;
+        stage.traffic.balancer.set(lost, Service::In);
+        stage.wait_until_healthy()?;
+        if winners == [minority; 2] {
+            let (winner, voter) = (describe(&stage.servers[minority])?, describe(&stage.servers[voter])?);
+            stage.note(format!("{winner} won both groups with the vote of {voter}, after {} crashed", stage.servers[lost].name));
+            return Ok(());
+        }
+    }
+    bail!("{} did not win both groups in {ELECTION_ATTEMPTS} attempts", stage.servers[minority].name)
+}
+
+/// Advances the control plane past a checkpoint, where a diverged server logs E0618. Stores have no such comparison, so each copy is read.
+fn compare_states(stage: &Stage) -> Result<()> {
+    let advance = || {
+        stage.laptop.apply(&configs(SMALL_CONFIGS, 0))?;
+        stage.laptop.json("get config filler-0")?["metadata"]["resourceVersion"].as_u64().context("a Config has no log index")
+    };
+    let checkpoint = advance()?.next_multiple_of(CHECKPOINT_ENTRIES);
+    wait::until(PATIENCE, || {
+        ensure!(advance()? > checkpoint, "the log has not passed entry {checkpoint}");
+        Ok(())
+    })?;
+    let acknowledged = stage.traffic.acknowledged();
+    for server in &stage.servers {
+        let findings = ledger::audit(&acknowledged, &stage::books(&server.shell, "shop")?);
+        let wrong = findings.iter().filter(|(finding, _)| matches!(finding, Finding::LostWrite | Finding::DoubledWrite)).count();
+        stage.check(wrong == 0, format!("{wrong} orders are missing or doubled on {}", server.name));
+    }
+    stage.wait_until_healthy()
+}
+
+/// Makes the server at `position` lead the control plane.
+fn transfer(stage: &Stage, position: usize) -> Result<()> {
+    let server = &stage.servers[position];
+    if Group::Control.leader(stage)? != position {
+        server.shell.run(&format!("member transfer {}", server.name))?;
+    }
+    Ok(())
+}
+
+fn write_to_both_groups(shell: &Shell) -> Result<()> {
+    shell.apply(&configs(1, 0))?;
+    shell.pipe("small", "store set shop/files filler").map(drop)
+}
+
+/// A manifest of `count` Configs with four values each. It differs at each call, because an unchanged Config is not written.
+fn configs(count: usize, value_bytes: usize) -> String {
+    static VERSION: AtomicUsize = AtomicUsize::new(0);
+    let value = format!("v{}{}", VERSION.fetch_add(1, Relaxed), "x".repeat(value_bytes));
+    let spec = format!("{{data: {{a: &value {value}, b: *value, c: *value, d: *value}}}}");
+    let config = |number| format!("apiVersion: shoal.dev/v1\nkind: Config\nmetadata: {{name: filler-{number}}}\nspec: {spec}\n");
+    (0..count).map(config).collect::<Vec<_>>().join("---\n")
+}
+
+/// The name and the running version: `a (0.2.0)`.
+fn describe(server: &Machine) -> Result<String> {
+    let versions = server.shell.json("version")?;
+    Ok(format!("{} ({})", server.name, versions["server"]["version"].as_str().context("`shoal version` shows no server")?))
+}
+
+/// The last entry of the snapshot in a line like `… meta: {last_log:2.640, …`.
+fn installed_index(line: &str) -> Option<u64> {
+    let (_, rest) = line.split_once(INSTALLED_LINE)?.1.split_once("last_log")?;
+    rest.split(',').next()?.rsplit('.').next()?.parse().ok()
+}
+
+impl Group {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Control => "the control plane",
+            Self::Storage => "the Stores and Queues",
+        }
+    }
+
+    fn leader(self, stage: &Stage) -> Result<usize> {
+        wait::until(PATIENCE, || match self {
+            Self::Control => stage.leader(),
+            Self::Storage => stage.storage_leader(),
+        })
+    }
+
+    /// The last entry of each snapshot on the disk of `server`.
+    fn snapshots(self, server: &Machine) -> Result<BTreeSet<u64>> {
+        let control = server.shell.directory.join(DATA_DIRECTORY).join("control");
+        let log = match self {
+            Self::Control => control.join("log"),
+            Self::Storage => fs::read_dir(control.join("storage"))?.next().context("the Stores have no log")??.path(),
+        };
+        let files = fs::read_dir(log.join("snapshots")).with_context(|| format!("listing the snapshots in {}", log.display()))?;
+        Ok(files.flatten().filter_map(|file| file.file_name().to_str()?.split_once('-')?.0.parse().ok()).collect())
+    }
+}
