@@ -10,6 +10,7 @@ mod follow;
 mod forwarding;
 mod queues;
 mod recovery;
+mod released_data;
 mod restored_copy;
 mod stores;
 mod watch;

@@ -1,0 +1,222 @@
+//! Today's program on the data directories, backups and databases that releases wrote. tests/formats/README.md says what is in them.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    time::UNIX_EPOCH,
+};
+
+use cluster_tests::{
+    binary, eventually, guest,
+    node::{CommandOutput, Node},
+    postgres::{Postgres, SECRET},
+    raw::{self, Answer},
+};
+use http::Request;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+/// When the recorded keys with a ttl have expired. The clock of a machine may be behind that of the recording.
+const EXPIRED_AT_SECONDS: u64 = 1_798_525_440;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_data_directory_of_0_2_goes_on_where_it_stopped() {
+    let node = Node::start_in(unpack("cac12f50/data.tar.gz", "data"), &["--name", "node-a"]).await;
+    until_printed(&node, "job logs migrate --run 2", "migrated").await;
+    check_cluster(&node).await;
+
+    // Both logs now have entries of two releases.
+    let node = Node::start_in(node.cut_power(), &["--name", "node-a"]).await;
+    until_served(&node, "settings", &[], "EDITION=second").await;
+    assert_eq!(shoal(&node, "store get embedded/notes changed").await, "today");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_0_2_is_restored() {
+    check_cluster(&Node::start_in(restore("cac12f50/all.backup.gz"), &[]).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_of_0_2_still_belongs_to_its_cluster() {
+    let Some(postgres) = Postgres::start().await else { return };
+    postgres.sql(&fs::read_to_string(fixture("cac12f50/postgres.sql")).expect("a dump"));
+    let node = Node::start_in(unpack("cac12f50/data.tar.gz", "data"), &["--name", "node-a"]).await;
+    let manifest = fs::read_to_string(fixture("cac12f50/recording/data.yaml")).expect("a manifest");
+    let moved = manifest.replace("$name", "external").replace("$provider", &postgres.provider());
+    node.write("moved.yaml", &format!("{SECRET}---\n{moved}"));
+    shoal(&node, "apply -f moved.yaml --yes").await;
+
+    check_store(&node, "external").await;
+    check_queue(&node, "external").await;
+    let cleared = "SELECT count(*) FROM shoal.entries WHERE key = 'cleared'";
+    eventually("the rows of an emptied bucket to be removed", || async { (postgres.sql(cleared) == "0").then_some(()) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_data_directory_of_eef0521_has_its_apps_and_values() {
+    let node = Node::start_in(unpack("eef0521/data.tar.gz", "d"), &["--name", "vm"]).await;
+    let hello = view(&node, "get app hello").await;
+    assert_eq!(hello["metadata"]["labels"], json!({"team": "a"}));
+    assert_eq!(hello["spec"]["components"]["web"]["env"], json!({"A": "2"}));
+    for (app, revisions) in [("hello", json!([2, 1])), ("settings", json!([1]))] {
+        assert_eq!(column(&view(&node, &format!("rollout history app/{app}")).await["items"], "number"), revisions);
+    }
+
+    // The directory has no artifacts, and only a guest can show the value of a Secret.
+    let mut spec = view(&node, "get app settings").await["spec"].take();
+    spec["components"]["web"]["source"] = json!(guest("settings"));
+    node.write(
+        "app.yaml",
+        &json!({"apiVersion": "shoal.dev/v1", "kind": "App", "metadata": {"name": "settings"}, "spec": spec}).to_string(),
+    );
+    shoal(&node, "apply -f app.yaml --no-gate").await;
+    let values = until_served(&node, "settings", &[], "TOKEN").await.body;
+    assert!(values.starts_with("config TOKEN=abc123\nconfig greeting=Grüße\nconfig mode=on\n"), "{values}");
+}
+
+async fn check_cluster(node: &Node) {
+    check_site_and_api_keys(node).await;
+    check_store(node, "embedded").await;
+    check_queue(node, "embedded").await;
+    check_release(node).await;
+    check_timer(node).await;
+    check_job(node).await;
+}
+
+async fn check_site_and_api_keys(node: &Node) {
+    const PAGE: &str = "<h1>A site of release 0.2</h1>";
+    let key = |owner: &str| format!("{owner}-0123456789abcdef0123456789abcdef");
+    assert_eq!(until_served(node, "site", &[], PAGE).await.header("content-type"), "text/html; charset=utf-8");
+    assert_eq!(raw::get(&node.http, "site.localhost", "/style.css").await.expect("an answer").body, "h1 { color: teal }\n");
+    until_served(node, "partners", &[("x-api-key", &key("acme"))], PAGE).await;
+    assert_eq!(get(node, "partners", &[]).await.status, 401);
+    for owner in ["former", "unknown"] {
+        assert_eq!(get(node, "partners", &[("x-api-key", &key(owner))]).await.status, 401, "{owner}");
+    }
+}
+
+async fn check_store(node: &Node, store: &str) {
+    assert_eq!(keys(node, &format!("{store}/notes")).await, json!(["changed", "größe"]));
+    assert_eq!(shoal(node, &format!("store get {store}/notes größe")).await, "early");
+    assert_eq!(shoal(node, &format!("store get {store}/notes changed")).await, "late");
+    if UNIX_EPOCH.elapsed().is_ok_and(|now| now.as_secs() > EXPIRED_AT_SECONDS) {
+        let is_empty = async || keys(node, &format!("{store}/scratch")).await == json!([]);
+        eventually("the key with a ttl to expire", || async { is_empty().await.then_some(()) }).await;
+    }
+    shoal(node, &format!("store set {store}/notes changed today")).await;
+    assert_eq!(shoal(node, &format!("store get {store}/notes changed")).await, "today");
+}
+
+/// The Queue, its consumer and the Store in which that counts messages have the same name.
+async fn check_queue(node: &Node, name: &str) {
+    let messages = async |topic: &str| view(node, &format!("queue peek {name}/{topic}")).await["items"].take();
+    let waiting = messages("orders").await;
+    assert_eq!(column(&waiting, "body"), json!(["early", "late"]));
+    assert_eq!(waiting[1]["headers"]["content-type"], "text/x-order");
+    let dead = messages("dead").await;
+    assert_eq!(column(&dead, "body"), json!(["bad 0 400"]));
+    assert_eq!(dead[0]["deadLetter"]["reason"], "status 400: cannot handle bad");
+
+    shoal(node, &format!("queue retry {name}/dead")).await;
+    assert_eq!(column(&messages("orders").await, "body"), json!(["early", "late", "bad 0 400"]));
+    shoal(node, &format!("scale {name}/consumer=1")).await;
+    eventually("the messages to be delivered", || async { (messages("orders").await == json!([])).then_some(()) }).await;
+    assert_eq!(keys(node, &format!("{name}/done")).await, json!(["early", "handled", "late"]));
+    assert_eq!(shoal(node, &format!("store get {name}/done handled")).await, "1", "a handled message does not come again");
+    assert_eq!(column(&messages("dead").await, "body"), json!(["bad 0 400"]));
+}
+
+async fn check_release(node: &Node) {
+    let values = until_served(node, "settings", &[], "EDITION").await.body;
+    for line in ["env EDITION=first\n", "config color=grün\n", "env PASSWORD=hunter2\n"] {
+        assert!(values.contains(line), "{line}: {values}");
+    }
+    let release = view(node, "get app settings").await["status"]["release"].take();
+    assert!(release["revision"] == 2 && release["stage"] == "step" && release["weight"] == 0 && release["paused"] == true, "{release}");
+    until_served(node, "settings", &[("shoal-preview", release["previewToken"].as_str().expect("a token"))], "EDITION=second").await;
+    shoal(node, "rollout promote app/settings --full").await;
+    until_served(node, "settings", &[], "EDITION=second").await;
+}
+
+async fn check_timer(node: &Node) {
+    let timer = eventually("the timers", || async {
+        let answer = raw::get(&node.api, &node.api, "/v1/namespaces/default/apps/settings/triggers").await.ok()?;
+        serde_json::from_str::<Value>(&answer.body).ok()?.pointer("/items/0").cloned()
+    })
+    .await;
+    assert!(timer["next"].as_str().is_some_and(|next| next.contains("-01-01T")), "{timer}");
+    // On New Year's Day there may be a scheduled run too.
+    let by_hand = timer["runs"].as_array().expect("runs").iter().filter(|run| run["by"].is_string());
+    assert_eq!(by_hand.map(|run| &run["state"]).collect::<Vec<_>>(), ["succeeded"; 2]);
+    until_printed(node, "trigger settings", "POST /cleanup").await;
+}
+
+async fn check_job(node: &Node) {
+    let runs = async || view(node, "get job migrate").await["status"]["job"]["runs"].take();
+    assert_eq!(column(&runs().await, "state"), json!(["succeeded", "succeeded"]));
+    node.shoal(&["job", "run", "migrate"]).expect(0);
+    assert_eq!(column(&runs().await, "number"), json!([3, 2, 1]), "no run has started by itself");
+    assert_eq!(keys(node, "embedded/runs").await, json!(["1/0", "2/0", "3/0"]));
+}
+
+fn fixture(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../formats").join(path)
+}
+
+/// A directory for a node, with `top` of the archive as its data.
+fn unpack(archive: &str, top: &str) -> TempDir {
+    let directory = tempfile::tempdir().expect("a directory");
+    let output = Command::new("tar").args(["--no-same-owner", "-xzpf"]).arg(fixture(archive)).current_dir(&directory).output();
+    CommandOutput::from(output.expect("tar runs")).expect(0);
+    fs::rename(directory.path().join(top), directory.path().join("data")).expect("the archive has this directory");
+    directory
+}
+
+fn restore(backup: &str) -> TempDir {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut packed = flate2::read::GzDecoder::new(fs::File::open(fixture(backup)).expect("a backup"));
+    std::io::copy(&mut packed, &mut fs::File::create(directory.path().join("backup")).expect("a file")).expect("it is unpacked");
+    let arguments = ["snapshot", "restore", "backup", "--data-dir", "data", "--with-artifacts"];
+    let output = Command::new(binary()).args(arguments).env("XDG_CONFIG_HOME", directory.path()).current_dir(&directory).output();
+    CommandOutput::from(output.expect("shoal runs")).expect(0);
+    directory
+}
+
+/// The output of a command. It is repeated while there is no leader (E0422, E0431) or the database counts as away (E0441), as after a stall.
+async fn shoal(node: &Node, line: &str) -> String {
+    eventually(line, || async {
+        let output = node.shoal(&line.split(' ').collect::<Vec<_>>());
+        let is_unavailable = output.code != 0 && ["E0422", "E0431", "E0441"].iter().any(|code| output.err.contains(code));
+        (!is_unavailable).then(|| output.expect(0).out)
+    })
+    .await
+}
+
+async fn until_printed(node: &Node, line: &str, text: &str) {
+    eventually(text, || async { shoal(node, line).await.contains(text).then_some(()) }).await;
+}
+
+async fn view(node: &Node, line: &str) -> Value {
+    serde_json::from_str(&shoal(node, &format!("{line} -o json")).await).expect("JSON")
+}
+
+async fn keys(node: &Node, bucket: &str) -> Value {
+    column(&view(node, &format!("store ls {bucket}")).await["items"], "key")
+}
+
+#[track_caller]
+fn column(rows: &Value, field: &str) -> Value {
+    rows.as_array().expect("a list").iter().map(|row| row[field].clone()).collect()
+}
+
+async fn get(node: &Node, host: &str, headers: &[(&str, &str)]) -> Answer {
+    let request = Request::get("/").header("host", format!("{host}.localhost"));
+    let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+    raw::send(&node.http, request.body(Default::default()).expect("a request")).await.expect("an answer")
+}
+
+async fn until_served(node: &Node, host: &str, headers: &[(&str, &str)], text: &str) -> Answer {
+    eventually(text, || async { Some(get(node, host, headers).await).filter(|answer| answer.status == 200 && answer.body.contains(text)) })
+        .await
+}

@@ -1,0 +1,201 @@
+"""Records what a release stores and sends: record.py SHOAL GUESTS OUT. See tests/formats/README.md."""
+
+import contextlib, glob, http.client, json, os, shutil, signal, socket, string, subprocess, sys, time
+from pathlib import Path
+
+SHOAL, GUESTS, OUT = (Path(argument).resolve() for argument in sys.argv[1:])
+POSTGRES = Path(glob.glob("/usr/lib/postgresql/*/bin")[0])
+NAMES = ["embedded", "external"]
+DEFAULT = "/v1/namespaces/default"
+ready = {}
+
+
+def main():
+    shutil.copytree(Path(__file__).parent, OUT)
+    os.chdir(OUT)
+    for guest in ["settings", "orders", "task", "notes"]:
+        shutil.copy(GUESTS / f"{guest}.wasm", ".")
+    os.mkdir("trace")
+    with database():
+        with server("first"):
+            before_the_snapshots()
+            shoal("snapshot save first.backup --with-artifacts --with-keys")
+        # Both logs of a restored cluster begin with a snapshot. Otherwise that takes 20,000 and 100,000 entries.
+        run(SHOAL, "snapshot", "restore", "first.backup", "--data-dir", "data")
+        with server("data"):
+            after_the_snapshots()
+            read_views()
+            dump()
+            # With a password that is no text, no server that opens these files connects to the recorded port.
+            Path("no-text").write_bytes(b"\xff")
+            shoal("secret set db --from-file password=no-text")
+            until(lambda: "has no text" in shoal("describe store external"))
+            shoal("snapshot save all.backup --with-artifacts --with-keys")
+        run("gzip", "-9n", "all.backup")
+        run(*"tar -czf data.tar.gz --sort=name --owner=0 --group=0 --exclude=data/code --exclude=*.sock data".split())
+        with server("data"):
+            further_messages()
+
+
+def before_the_snapshots():
+    shoal("secret set login password", "replaced")
+    shoal("secret set partners --type apiKeys acme", "acme-0123456789abcdef0123456789abcdef")
+    shoal("secret set partners former", "former-0123456789abcdef0123456789abcdef")
+    shoal("secret set db username", "shoal")
+    shoal("secret set db password", "secret")
+    url = f"postgres://127.0.0.1:{os.environ['PGPORT']}/postgres?sslmode=disable"
+    for name, provider in zip(NAMES, ["", f'provider: {{url: "{url}", secret: db}}']):
+        apply("data.yaml", name=name, provider=provider)
+        apply("consumer.yaml", name=name)
+        shoal(f"store set {name}/notes größe early")
+        shoal(f"store set {name}/notes changed early")
+        shoal(f"store set {name}/notes removed early")
+        shoal(f"queue publish {name}/orders handled")
+        shoal(f"queue publish {name}/orders", "bad 0 400")
+        until(lambda: not shoal(f"queue peek {name}/orders -o name"))
+        shoal(f"scale {name}/consumer=0")
+        until(lambda: name not in shoal("get instances -o name"))
+        shoal(f"queue publish {name}/orders early")
+    apply("cluster.yaml")
+    apply("settings.yaml", edition="first")
+    shoal("trigger settings")
+
+
+def after_the_snapshots():
+    shoal("store adopt --yes")
+    shoal("secret set login password", "hunter2")
+    shoal("secret unset partners former")
+    shoal("job run migrate")
+    shoal("trigger settings")
+    apply("settings.yaml", edition="second")
+    shoal("rollout pause app/settings")
+    for name in NAMES:
+        shoal(f"store set {name}/notes changed late")
+        shoal(f"store rm {name}/notes removed")
+        shoal(f"store set {name}/scratch expiring soon --ttl 1m")
+        shoal(f"queue publish {name}/orders late --key once --content-type text/x-order")
+    for host in ["site", "settings", "partners"]:
+        request("http", "GET", "/", host)
+
+
+def read_views():
+    lists = "apps jobs instances nodes events?app=settings stores queues configs secrets cluster version capacity traffic"
+    for path in lists.split():
+        request("api", "GET", f"/v1/{path}")
+    for path in ["apps/settings/revisions", "stores/embedded/buckets/notes/keys?values=true", "queues/embedded/topics/dead/messages"]:
+        request("api", "GET", f"{DEFAULT}/{path}")
+    shoal("why site")
+    shoal("top nodes")
+    shoal("top apps")
+
+
+def dump():
+    """The row in `garbage` lasts only a moment, so the server is suspended right after a bucket was emptied."""
+    for _ in range(20):
+        shoal("store set external/runs cleared gone")
+        request("api", "DELETE", f"{DEFAULT}/stores/external/buckets/runs/keys?all=true")
+        processes = children(ready["supervisor"])
+        for process in processes:
+            os.kill(process, signal.SIGSTOP)
+        try:
+            text = run("pg_dump", "--schema=shoal", "--column-inserts")
+        finally:
+            for process in processes:
+                os.kill(process, signal.SIGCONT)
+        if "INSERT INTO shoal.garbage" in text:
+            # Without the `\restrict` lines of psql it is plain SQL.
+            Path("postgres.sql").write_text("".join(line for line in text.splitlines(True) if not line.startswith("\\")))
+            return
+    sys.exit("no dump has a row in shoal.garbage")
+
+
+def further_messages():
+    apply("clients.yaml")
+    for call in ["PUT /a?ttl=60s", "GET /a", "GET /none", "POST /n?add=-2", "POST /changed?add=1", "DELETE /a", "GET /?values=true"]:
+        request("http", *call.split(), "notes")
+    request("http", "POST", "/orders", "orders", "again 0 503 1")
+    request("http", "GET", "/orders", "orders")
+    shoal("scale embedded/consumer=1")
+    shoal("queue retry embedded/dead")
+    shoal("rollout promote app/settings")
+    for _ in range(30):
+        request("http", "GET", "/", "settings")
+        request("http", "GET", "/", "partners")
+    shoal("job run migrate -- exit 1", code=8)
+    shoal("job run migrate --detach -- sleep 60000")
+    shoal("job cancel migrate")
+    shoal("rollout promote app/settings")
+    read_views()
+
+
+@contextlib.contextmanager
+def server(directory):
+    file = OUT / "ready.json"
+    file.unlink(missing_ok=True)
+    calls = "trace=read,write,writev,recvfrom,sendto,sendmsg"
+    command = ["strace", "-ff", "--seccomp-bpf", "-ttt", "-y", "-xx", "-s", "100000", "-e", calls, "-o", "trace/thread"]
+    command += [SHOAL, "server", "--data-dir", directory, "--name", "node-a", "--ready-file", file]
+    command += [f"--{port}=127.0.0.1:0" for port in ["api", "peer", "mesh", "http"]]
+    tracer = subprocess.Popen(command, stderr=open("server.log", "a"))
+    try:
+        until(file.exists)
+        ready.update(json.loads(file.read_text()), supervisor=children(tracer.pid)[0], directory=directory)
+        yield
+    finally:
+        for process in children(tracer.pid):
+            os.kill(process, signal.SIGTERM)
+        tracer.wait()
+
+
+@contextlib.contextmanager
+def database():
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        os.environ.update(PGHOST="127.0.0.1", PGPORT=str(free.getsockname()[1]), PGUSER="postgres")
+    os.mkdir("postgres")
+    shutil.chown("postgres", "nobody")
+    run(POSTGRES / "initdb", "-D", "postgres", "--no-sync", "--username=postgres", "--auth=trust", "--encoding=UTF8", user="nobody")
+    run(POSTGRES / "pg_ctl", "start", "-D", "postgres", "-l", "postgres/log", "-o", "-h 127.0.0.1 -k ''", user="nobody")
+    try:
+        run("psql", "-c", "CREATE USER shoal; GRANT CREATE ON DATABASE postgres TO shoal")
+        yield
+    finally:
+        run(POSTGRES / "pg_ctl", "stop", "-D", "postgres", user="nobody")
+
+
+def apply(file, **values):
+    Path("applied.yaml").write_text(string.Template(Path(file).read_text()).substitute(values))
+    shoal("plan -f applied.yaml", code=2)
+    shoal("apply -f applied.yaml")
+
+
+def shoal(line, text="", code=0):
+    print("shoal", line, flush=True)
+    return run(SHOAL, "--data-dir", ready["directory"], *line.split(), input=text, code=code)
+
+
+def run(*command, code=0, **options):
+    done = subprocess.run(command, stdout=subprocess.PIPE, text=True, timeout=600, **options)
+    assert done.returncode == code, done
+    return done.stdout
+
+
+def request(port, method, path, host=None, body=None):
+    with contextlib.closing(http.client.HTTPConnection(ready[port].removeprefix("http://"), timeout=60)) as connection:
+        connection.request(method, path, body, {"host": f"{host}.localhost"} if host else {})
+        response = connection.getresponse()
+        answer = response.read()
+        assert host or response.status < 300, (path, answer)
+
+
+def children(process):
+    return [int(child) for child in subprocess.run(["pgrep", "-P", str(process)], stdout=subprocess.PIPE).stdout.split()]
+
+
+def until(condition):
+    deadline = time.monotonic() + 180
+    while not condition():
+        assert time.monotonic() < deadline, "timed out"
+        time.sleep(0.5)
+
+
+main()
