@@ -3,3 +3,4 @@
 mod client;
 mod released;
 mod secret_redaction;
+mod store_wire;

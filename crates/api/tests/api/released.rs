@@ -3,32 +3,57 @@
 use std::{fs, path::Path};
 
 use api::{
+    endpoints::EndpointUpdate,
+    load::LoadReport,
+    mesh::{CronProgress, WorkerFigures},
     node::{AssignmentPart, Report, ReportAnswer},
+    tasks::{TaskOrder, TaskReport},
     v1::{
-        AppView, ApplyAnswer, ApplyRequest, EventView, InstanceView, List, NodeView, PlanAnswer, PlanRequest, RevisionView, VersionView,
-        WatchEvent,
+        self, AppView, ApplyAnswer, ApplyRequest, EventView, InstanceView, List, NodeView, PlanAnswer, PlanRequest, RevisionView,
+        VersionView, WatchEvent,
     },
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
+use storage::wire;
 
 /// Reads each released message with the current types and serializes it again. All its fields must be unchanged. New
 /// fields are allowed, because readers ignore unknown ones.
 #[track_caller]
-fn check<T: Serialize + DeserializeOwned>(file: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/wire/eef0521").join(file);
-    let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("reading {}: {error}", path.display()));
-    let mut count = 0;
-    for line in text.lines() {
-        let old: Value = serde_json::from_str(line).unwrap_or_else(|error| panic!("{file} has a line that is no JSON: {error}"));
+fn check<T: Serialize + DeserializeOwned>(name: &str) {
+    for (file, line) in samples(name) {
+        let old: Value = serde_json::from_str(&line).unwrap_or_else(|error| panic!("{file} has a line that is no JSON: {error}"));
         let read: T = serde_json::from_value(old.clone()).unwrap_or_else(|error| panic!("{file} is not read any more: {error}\n{line}"));
         let new = serde_json::to_value(&read).expect("it has string keys");
         if let Some(place) = difference(&old, &new) {
             panic!("{file}: `{place}` is missing or another one:\n{line}\n{new}");
         }
-        count += 1;
     }
-    assert!(count > 0, "{file} is empty");
+}
+
+/// The same for binary messages, which must keep every byte.
+#[track_caller]
+fn check_bytes<T: Serialize + DeserializeOwned>(name: &str) {
+    for (file, line) in samples(name) {
+        let old: Vec<u8> = (0..line.len()).step_by(2).map(|at| u8::from_str_radix(&line[at..at + 2], 16).expect("hex")).collect();
+        let read: T = wire::decode(&old).unwrap_or_else(|error| panic!("{file} is not read any more: {error}\n{line}"));
+        assert_eq!(format!("{:x}", wire::encode(&read)), line, "{file}");
+    }
+}
+
+/// The lines of the file `name` of every release that has one, each with its path.
+#[track_caller]
+fn samples(name: &str) -> Vec<(String, String)> {
+    let releases = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/wire")).expect("the samples");
+    let mut samples = Vec::new();
+    for path in releases.map(|release| release.expect("an entry").path().join(name)).filter(|path| path.is_file()) {
+        let file = path.display().to_string();
+        let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("reading {file}: {error}"));
+        assert!(!text.is_empty(), "{file} is empty");
+        samples.extend(text.lines().map(|line| (file.clone(), line.to_owned())));
+    }
+    assert!(!samples.is_empty(), "no release has {name}");
+    samples
 }
 
 /// The path of the first difference, if `new` lacks something of `old`.
@@ -52,6 +77,12 @@ fn reads_released_node_messages() {
     check::<Report>("reports.ndjson");
     check::<ReportAnswer>("report-answers.ndjson");
     check::<AssignmentPart>("assignments.ndjson");
+    check::<EndpointUpdate>("endpoints.ndjson");
+    check::<LoadReport>("load-reports.ndjson");
+    check::<TaskOrder>("task-orders.ndjson");
+    check::<TaskReport>("task-reports.ndjson");
+    check::<CronProgress>("cron-progress.ndjson");
+    check::<WorkerFigures>("worker-figures.ndjson");
 }
 
 #[test]
@@ -67,6 +98,47 @@ fn reads_released_api_messages() {
     check::<List<EventView>>("events.ndjson");
     check::<WatchEvent>("watch-events.ndjson");
     check::<VersionView>("version.ndjson");
+    check::<v1::ScaleRequest>("scale-requests.ndjson");
+    check::<List<v1::ConfigView>>("configs.ndjson");
+    check::<List<v1::SecretView>>("secrets.ndjson");
+    check::<v1::SecretPatch>("secret-patches.ndjson");
+    check::<v1::ClusterView>("cluster.ndjson");
+    check::<v1::CapacityView>("capacity.ndjson");
+    check::<v1::TopView>("top.ndjson");
+    check::<v1::TrafficView>("traffic.ndjson");
+    check::<v1::WhyAnswer>("why.ndjson");
+    check::<v1::LogEntry>("logs.ndjson");
+}
+
+#[test]
+fn reads_released_messages_of_jobs_timers_and_releases() {
+    check::<List<AppView>>("jobs.ndjson");
+    check::<v1::RunRequest>("run-requests.ndjson");
+    check::<v1::CancelRequest>("cancel-requests.ndjson");
+    check::<v1::RunView>("runs.ndjson");
+    check::<List<v1::TriggerView>>("triggers.ndjson");
+    check::<v1::TriggerRequest>("trigger-requests.ndjson");
+    check::<v1::Triggered>("trigger-answers.ndjson");
+    check::<v1::SteerRequest>("steer-requests.ndjson");
+    check::<v1::Steered>("steer-answers.ndjson");
+}
+
+#[test]
+fn reads_released_messages_of_stores_and_queues() {
+    check::<List<v1::StoreView>>("stores.ndjson");
+    check::<v1::KeyList>("keys.ndjson");
+    check::<List<v1::QueueView>>("queues.ndjson");
+    check::<v1::MessageList>("messages.ndjson");
+    check::<v1::PublishRequest>("publish-requests.ndjson");
+    check::<v1::PublishAnswer>("publish-answers.ndjson");
+    check_bytes::<wire::WriteBatch>("writes.hex");
+    check_bytes::<wire::WriteAnswer>("write-answers.hex");
+    check_bytes::<wire::ReadBatch>("reads.hex");
+    check_bytes::<wire::ReadAnswer>("read-answers.hex");
+    check_bytes::<wire::PullRequest>("pulls.hex");
+    check_bytes::<wire::PullAnswer>("pull-answers.hex");
+    check_bytes::<Vec<wire::Watched>>("watches.hex");
+    check_bytes::<wire::WatchAnswer>("watch-answers.hex");
 }
 
 #[test]
