@@ -1,5 +1,7 @@
 //! What the tests of all crates share. Must never depend on another crate.
 
+pub mod recorded_log;
+
 use std::{
     fmt::Display,
     io::{self, Write as _},

@@ -11,6 +11,7 @@ mod jobs;
 mod log_replay;
 mod nodes;
 mod objects;
+mod plausible_commands;
 mod providers;
 mod random_commands;
 mod recovery;

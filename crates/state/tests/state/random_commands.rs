@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use model::id::{Index, InstanceId, NodeId, PlacementId, RevisionNumber, Timestamp};
-use proptest::{prelude::*, strategy::ValueTree, test_runner::TestRunner};
+use proptest::prelude::*;
 use state::{
     Applied, Command, Compacted, ObjectKey, Op, Refused, State,
     command::{
         ApiRole, Change, CommandV1, ConfirmAuthority, CreateApiToken, CreateJoinToken, DeleteApp, DeleteNamespace, DeleteObject, Join,
         NamespacePolicy, NodeEvent, NodeEventKind, NodeFacts, NodeKeys, NodeRole, ObjectMetadata, PlacementPhase, Plan, PlanStep,
         PutConfig, PutLimits, PutNamespace, PutSecret, RecordEvents, ReleaseResult, ReleaseStep, RemoveNode, ReportStateHash,
-        RevokeApiToken, RevokeJoinToken, RotateAuthority, RotationPhase, SCHEMA, SealedBytes, SecretKind, Stage, SteerRollout, Undo,
-        UpdateNode, UpdateStatus, UserCommand,
+        RevokeApiToken, RevokeJoinToken, RotateAuthority, RotationPhase, SCHEMA, SealedBytes, SecretKind, Stage, SteerAction, SteerRollout,
+        Undo, UpdateNode, UpdateStatus, UserCommand,
     },
     limits,
 };
@@ -42,7 +42,7 @@ fn node() -> impl Strategy<Value = NodeId> {
     (0..9u64).prop_map(NodeId)
 }
 
-fn phase() -> impl Strategy<Value = PlacementPhase> {
+pub fn phase() -> impl Strategy<Value = PlacementPhase> {
     prop_oneof![
         1 => Just(PlacementPhase::Preparing),
         3 => Just(PlacementPhase::Ready),
@@ -73,7 +73,7 @@ fn step() -> impl Strategy<Value = PlanStep> {
     ]
 }
 
-fn release_step() -> impl Strategy<Value = ReleaseStep> {
+pub fn release_step() -> impl Strategy<Value = ReleaseStep> {
     let result = ReleaseResult { previous: RevisionNumber(1), components: Vec::new(), failure: None };
     let enter = |stage| ReleaseStep::Enter { stage, preview: "p".into(), message: "m".into() };
     prop::sample::select(vec![
@@ -173,8 +173,12 @@ fn join() -> impl Strategy<Value = Join> {
     })
 }
 
-fn change() -> impl Strategy<Value = Change> {
-    use state::command::SteerAction::{Abort, Pause, Promote, PromoteFully, Resume};
+pub fn steer_action() -> impl Strategy<Value = SteerAction> {
+    use SteerAction::{Abort, Pause, Promote, PromoteFully, Resume};
+    prop::sample::select(vec![Promote, PromoteFully, Pause, Resume, Abort])
+}
+
+pub fn change() -> impl Strategy<Value = Change> {
     let app = || app().prop_map(|id| support::app(&id));
     let role = || prop_oneof![Just(NodeRole::Server), Just(NodeRole::Worker)];
     let end = || (0..40u64).prop_map(Timestamp);
@@ -196,7 +200,7 @@ fn change() -> impl Strategy<Value = Change> {
     prop_oneof![
         6 => test_app().prop_map(|app| app.deploy_change()),
         2 => (app(), prop::option::of(revision())).prop_map(|(app, to)| Change::Undo(Undo { app, to })),
-        3 => (app(), prop::sample::select(vec![Promote, PromoteFully, Pause, Resume, Abort]))
+        3 => (app(), steer_action())
             .prop_map(|(app, action)| Change::SteerRollout(SteerRollout { app, revision: None, action })),
         2 => app().prop_map(|app| Change::DeleteApp(DeleteApp { app })),
         6 => values(),
@@ -213,7 +217,7 @@ fn change() -> impl Strategy<Value = Change> {
     ]
 }
 
-fn command() -> impl Strategy<Value = CommandV1> {
+pub fn command() -> impl Strategy<Value = CommandV1> {
     let at = Timestamp(5);
     let key = prop::option::weighted(0.5, prop_oneof![4 => "[kl]", 1 => Just(String::new()), 1 => Just("k".repeat(129))]);
     let time = prop_oneof![8 => 0..30u64, 1 => Just(limits::IDEMPOTENCY_TTL_MILLIS + 20)];
@@ -282,25 +286,6 @@ proptest! {
         }
         check_snapshot_round_trip(&leader)?;
     }
-}
-
-/// Commands in the recorded log of `log_replay.rs`.
-const LOG_COMMANDS: usize = 300;
-
-/// Writes the log for `log_replay.rs` if `WRITE_PAST` is set. Only for a schema that was never released.
-#[test]
-fn writes_the_recorded_log_on_request() {
-    if std::env::var_os("WRITE_PAST").is_none() {
-        return;
-    }
-    let mut runner = TestRunner::deterministic();
-    let commands = prop::collection::vec(command(), 4 * LOG_COMMANDS).new_tree(&mut runner).expect("generates commands").current();
-    let short = |bytes: &Vec<u8>| bytes.len() < 1_000;
-    let encode = |command| bincode::serde::encode_to_vec(Command::V1(command), bincode::config::standard()).expect("encodes");
-    let founding = std::iter::once(support::founding(support::facts("a")));
-    let line = |bytes: Vec<u8>| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + "\n";
-    let lines: String = founding.chain(commands).map(encode).filter(short).take(LOG_COMMANDS).map(line).collect();
-    std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/state/past/log.hex"), lines).expect("written");
 }
 
 /// All objects with their `Debug` text, as a listing would return them.

@@ -4,6 +4,7 @@ mod dead_letters;
 mod format;
 mod http_form;
 mod leases;
+mod log_replay;
 mod machine;
 mod queue;
 mod support;
