@@ -68,7 +68,7 @@ pub(crate) fn membership_of(stored: &RaftStoredMembership) -> Membership {
     Membership {
         index: stored.log_id().as_ref().map(|id| id.index),
         voters: peers(&mut membership.voter_ids()),
-        learners: peers(&mut membership.learner_ids()),
+        learners: peers(&mut membership.non_write_voter_ids()),
         state: if membership.get_joint_config().len() > 1 { MembershipState::Joint } else { MembershipState::Uniform },
     }
 }

@@ -43,7 +43,8 @@ mod thread;
 mod ticks;
 mod transfer;
 
-pub use openraft::{AsyncRuntime, Instant, TokioRuntime};
+pub use openraft::{AsyncRuntime, Instant};
+pub use openraft_rt_tokio::TokioRuntime;
 
 pub use crate::{
     errors::{InitializeError, MembershipError, OpenError, ProposeError, ReadError, TransferError},

@@ -129,8 +129,7 @@ impl<R: AsyncRuntime> Member<R> {
     }
 
     /// Transfers leadership before this member loses its own vote. A leader that is removed during a joint change
-    /// leaves it unfinished, and openraft 0.10.0-alpha.37 asserts that the member which finishes a change leads. No
-    /// transfer for a change that would be rejected.
+    /// leaves it unfinished. No transfer for a change that would be rejected.
     async fn transfer_before_removal(&self, id: u64) -> Result<(), MembershipError> {
         let view = self.leader_view()?;
         if id != view.own || !view.membership.is_voter(id) {

@@ -6,7 +6,7 @@ use futures_util::StreamExt;
 use openraft::{
     AsyncRuntime,
     errors::{ClientWriteError, Fatal},
-    raft::WriteResponse,
+    raft::{WriteOption, WriteResponse},
 };
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -44,7 +44,7 @@ impl<R: AsyncRuntime> Member<R> {
         let _flight = self.proposals.track().ok_or_else(|| self.closed_error())?;
         self.check(bytes)?;
         let count = commands.len();
-        let outcomes = self.raft.client_write_many(commands).await.map_err(|_| self.closed_error())?;
+        let outcomes = self.raft.client_write_many(commands, WriteOption::default()).await.map_err(|_| self.closed_error())?;
         let all = async move { R::timeout(Duration::from_millis(PROPOSE_MS_MAX), outcomes.collect::<Vec<_>>()).await.ok() };
         let outcomes = match turn {
             None => all.await,

@@ -65,11 +65,11 @@ impl Tuning {
             // A leader without a majority pauses its heartbeats, so that the members which still receive them can elect
             // another one.
             quorum_loss_probe_interval: Some(2 * election_max_ms),
-            // A restarted leader needs an election: it may have lost unflushed entries.
+            // A restarted leader waits and asks like any member. Its campaign would depose the leader that replaced it.
             enable_leader_restore: Some(false),
             // A member that lost acknowledged entries must not be treated as a new one.
             allow_log_reversion: None,
-            backoff: "20ms 40ms 80ms 160ms 320ms ..500ms".to_owned(),
+            backoff: Some("20ms 40ms 80ms 160ms 320ms ..500ms".to_owned()),
             install_snapshot_timeout: SNAPSHOT_SEND_MS_MAX,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_entries),
             // `compaction` alone purges the log, by bytes too. openraft's own policy would retract a purge that waits

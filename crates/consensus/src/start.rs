@@ -8,7 +8,8 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use openraft::{AsyncRuntime, Raft, TokioRuntime};
+use openraft::{AsyncRuntime, Raft};
+use openraft_rt_tokio::TokioRuntime;
 use tokio::sync::{Semaphore, watch};
 
 use crate::{

@@ -1,4 +1,4 @@
-//! Pauses openraft's timer while it has nothing to do. It fires fifty times a second, half of the processor time of an idle node.
+//! Pauses the heartbeat timer of a leader without other members, which would wake an idle node for nothing.
 
 use openraft::{AsyncRuntime, ServerState, async_runtime::watch::WatchReceiver};
 
@@ -19,7 +19,7 @@ pub(crate) async fn pause_ticks_while_alone<R: AsyncRuntime>(raft: RaftOf<R>) {
     }
 }
 
-/// Ticks start elections and heartbeats. Learners need heartbeats too.
+/// Ticks start heartbeats. Learners need them too.
 fn needs_ticks(state: ServerState, has_other_members: bool) -> bool {
     state != ServerState::Leader || has_other_members
 }

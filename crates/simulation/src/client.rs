@@ -8,14 +8,14 @@ use std::{
     time::Duration,
 };
 
-use consensus::{AsyncRuntime, ProposeError};
-use openraft_rt_sim::SimRuntime;
+use consensus::ProposeError;
 
 use crate::{
     Random, Subject,
     network::{Member, SimulatedNetwork},
     oracle::Oracle,
     scenario::ReadMode,
+    virtual_time::SimRuntime,
 };
 
 /// Timeout of a request.

@@ -12,7 +12,6 @@ use model::{
     frozen::{AppSpecV1, ComponentSpecV1, Frozen, RouteKeyV1},
     id::{Digest, Index, InstanceId, NodeId, ObjectId, Timestamp},
 };
-use openraft_rt_sim::SimInstant;
 use scheduler::ObservedState;
 use state::{
     State,
@@ -24,7 +23,7 @@ use state::{
     },
 };
 
-use crate::Random;
+use crate::{Random, virtual_time::SimInstant};
 
 /// Few names, so that clients conflict.
 const OBJECTS: [&str; 6] = ["alpha", "beta", "gamma", "team/alpha", "team/beta", "ops/gamma"];
@@ -45,7 +44,7 @@ fn one(random: &mut Random, list: &[&'static str]) -> &'static str {
 }
 
 fn now() -> Timestamp {
-    Timestamp(SimInstant::try_now().map_or(0, |now| now.elapsed_since_start().as_millis() as u64))
+    Timestamp(SimInstant::now().elapsed_since_start().as_millis() as u64)
 }
 
 fn secret_hash(token: &str) -> [u8; 32] {

@@ -2,12 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use consensus::{AsyncRuntime, Leadership, MembershipError, ProposeError, ReadError, TransferError};
-use openraft_rt_sim::SimRuntime;
+use consensus::{Leadership, MembershipError, ProposeError, ReadError, TransferError};
 
 use crate::{
     Ledger, NoBugs, Scenario, Subject, Write,
     network::Member,
+    virtual_time::SimRuntime,
     world::{World, peer},
 };
 

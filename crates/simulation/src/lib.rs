@@ -16,6 +16,7 @@ mod membership_repair;
 mod nemesis;
 mod network;
 mod oracle;
+mod ordered_watch;
 mod process;
 mod random;
 mod replica;
@@ -23,6 +24,7 @@ mod scenario;
 pub mod scheduling;
 #[cfg(test)]
 mod slow_link_tests;
+mod virtual_time;
 mod watch_history;
 mod watcher;
 mod world;
@@ -34,5 +36,6 @@ pub use crate::{
     random::Random,
     replica::{Numbered, Replica},
     scenario::{BugInjection, ChangeKind, Fault, Listing, NoBugs, ObjectVersion, ReadMode, Replacement, Scenario, Subject, WatchedChange},
+    virtual_time::SimRuntime,
     world::run,
 };

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use consensus::{AsyncRuntime, Checkpoint, Health, Leadership, memory_log::FLUSH_FAILED};
-use openraft_rt_sim::SimRuntime;
+use consensus::{Checkpoint, Health, Leadership, memory_log::FLUSH_FAILED};
 
 use crate::{
     Subject,
     network::{Member, SimulatedNetwork},
     oracle::Oracle,
+    virtual_time::SimRuntime,
 };
 
 /// The failure message of a member after a simulated power cut.

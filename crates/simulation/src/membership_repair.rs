@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use consensus::{AsyncRuntime, Instant};
-use openraft_rt_sim::{SimInstant, SimRuntime};
-
 use crate::{
     Subject,
+    virtual_time::{SimInstant, SimRuntime},
     world::{MEMBERSHIP_CHANGE_MAX, World},
 };
 

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use consensus::{AsyncRuntime, Instant, MembershipError, MembershipState};
-use openraft_rt_sim::{SimInstant, SimRuntime};
+use consensus::{MembershipError, MembershipState};
 
 use crate::{
     Fault, Replacement, Subject,
     network::{LinkQuality, Member},
+    virtual_time::{SimInstant, SimRuntime},
     world::{LOG_ENTRIES_KEPT, MEMBERSHIP_CHANGE_MAX, SNAPSHOT_ENTRIES, World, peer},
 };
 

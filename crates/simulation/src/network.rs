@@ -10,17 +10,17 @@ use std::{
 
 use bytes::Bytes;
 use consensus::{
-    AsyncRuntime, Consensus, InitializeError, Instant, MemberIdentity, MembershipError, Network, OpenError, Peer, ProposeError, ReadError,
-    Storage, TrafficClass, TransferError, Tuning,
+    Consensus, InitializeError, MemberIdentity, MembershipError, Network, OpenError, Peer, ProposeError, ReadError, Storage, TrafficClass,
+    TransferError, Tuning,
 };
 use futures_util::future::BoxFuture;
-use openraft_rt_sim::{SimInstant, SimRuntime};
 use tokio::sync::oneshot;
 
 use crate::{
     Random, Subject,
     oracle::Oracle,
     process::{self, Process},
+    virtual_time::{SimInstant, SimRuntime},
 };
 
 /// A member and its process. Derefs to [`Consensus`] for calls that do not wait.

@@ -12,8 +12,12 @@ use std::{
     time::Duration,
 };
 
-use consensus::{AsyncRuntime, Instant, Runtime};
-use openraft_rt_sim::{SimInstant, SimRuntime};
+use consensus::{AsyncRuntime, Instant, Runtime, TokioRuntime};
+
+use crate::{
+    ordered_watch::OrderedWatch,
+    virtual_time::{SimInstant, SimRuntime},
+};
 
 /// The minimum of every clock, so that durations can be subtracted.
 const EPOCH: Duration = Duration::from_secs(86_400);
@@ -156,8 +160,16 @@ impl Sub for ProcessInstant {
 
 impl Instant for ProcessInstant {
     fn now() -> Self {
-        let passed = <SimInstant as Instant>::now().elapsed_since_start();
+        let passed = SimInstant::now().elapsed_since_start();
         Self(EPOCH + passed * Process::current_speed() / TRUE_PERMILLE)
+    }
+
+    fn checked_add(&self, later: Duration) -> Option<Self> {
+        self.0.checked_add(later).map(Self)
+    }
+
+    fn checked_sub(&self, earlier: Duration) -> Option<Self> {
+        self.0.checked_sub(earlier).map(Self)
     }
 }
 
@@ -177,17 +189,17 @@ fn simulated_duration(own: Duration) -> Duration {
 }
 
 impl AsyncRuntime for ProcessRuntime {
-    type JoinError = <SimRuntime as AsyncRuntime>::JoinError;
-    type JoinHandle<T: Send + 'static> = <SimRuntime as AsyncRuntime>::JoinHandle<T>;
-    type Sleep = <SimRuntime as AsyncRuntime>::Sleep;
+    type JoinError = <TokioRuntime as AsyncRuntime>::JoinError;
+    type JoinHandle<T: Send + 'static> = <TokioRuntime as AsyncRuntime>::JoinHandle<T>;
+    type Sleep = <TokioRuntime as AsyncRuntime>::Sleep;
     type Instant = ProcessInstant;
-    type TimeoutError = <SimRuntime as AsyncRuntime>::TimeoutError;
-    type Timeout<R, T: Future<Output = R> + Send> = <SimRuntime as AsyncRuntime>::Timeout<R, T>;
-    type ThreadLocalRng = <SimRuntime as AsyncRuntime>::ThreadLocalRng;
-    type Mpsc = <SimRuntime as AsyncRuntime>::Mpsc;
-    type Watch = <SimRuntime as AsyncRuntime>::Watch;
-    type Oneshot = <SimRuntime as AsyncRuntime>::Oneshot;
-    type Mutex<T: Send + 'static> = <SimRuntime as AsyncRuntime>::Mutex<T>;
+    type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
+    type Timeout<R, T: Future<Output = R> + Send> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
+    type ThreadLocalRng = rand::rngs::SmallRng;
+    type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
+    type Watch = OrderedWatch;
+    type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
+    type Mutex<T: Send + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
 
     fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
     where
@@ -217,27 +229,27 @@ impl AsyncRuntime for ProcessRuntime {
     }
 
     fn is_panic(error: &Self::JoinError) -> bool {
-        SimRuntime::is_panic(error)
+        error.is_panic()
     }
 
     fn thread_rng() -> Self::ThreadLocalRng {
         SimRuntime::thread_rng()
     }
 
-    fn new(threads: usize) -> Self {
-        Self(SimRuntime::new(threads))
+    fn new(_threads: usize) -> Self {
+        Self(SimRuntime::with_seed(0))
     }
 
     fn block_on<F: Future<Output = T>, T>(&mut self, future: F) -> T {
         self.0.block_on(future)
     }
 
-    fn spawn_blocking<F, T>(work: F) -> impl Future<Output = Result<T, io::Error>> + Send
+    fn spawn_blocking<F, T>(_work: F) -> impl Future<Output = Result<T, io::Error>> + Send
     where
         F: FnOnce() -> T + Send + 'static,
         T: Send + 'static,
     {
-        SimRuntime::spawn_blocking(work)
+        std::future::ready(Err(io::Error::new(io::ErrorKind::Unsupported, "a simulation has one thread")))
     }
 }
 
@@ -267,7 +279,7 @@ mod tests {
     fn timers_follow_clock_drift() {
         SimRuntime::with_seed(1).block_on(async {
             for (drift, truly_ms) in [(0, 1_000), (50, 952), (-50, 1_052)] {
-                let began = <SimInstant as Instant>::now();
+                let began = SimInstant::now();
                 Process::new(drift)
                     .run(async {
                         let before = ProcessInstant::now();
@@ -275,7 +287,7 @@ mod tests {
                         assert!(ProcessInstant::now() - before >= Duration::from_millis(999), "a timer fired before its time");
                     })
                     .await;
-                assert_eq!((<SimInstant as Instant>::now() - began).as_millis(), truly_ms);
+                assert_eq!((SimInstant::now() - began).as_millis(), truly_ms);
             }
         });
     }

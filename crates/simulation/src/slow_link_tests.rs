@@ -3,13 +3,13 @@
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use consensus::{AsyncRuntime, RestoreError, StateMachine};
+use consensus::{RestoreError, StateMachine};
 use futures_util::future::{join, join_all};
-use openraft_rt_sim::SimRuntime;
 
 use crate::{
     NoBugs, Random, Scenario, Subject,
     network::Member,
+    virtual_time::SimRuntime,
     world::{LOG_ENTRIES_KEPT, SNAPSHOT_ENTRIES, World},
 };
 

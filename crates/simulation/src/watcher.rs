@@ -11,14 +11,13 @@ use std::{
 };
 
 use api::v1::Position;
-use consensus::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 
 use crate::{
     Random, Subject,
     network::SimulatedNetwork,
     oracle::Oracle,
     scenario::{ChangeKind, WatchedChange},
+    virtual_time::SimRuntime,
     watch_history::WatchReport,
 };
 

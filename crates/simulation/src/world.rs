@@ -10,11 +10,10 @@ use std::{
 };
 
 use consensus::{
-    AsyncRuntime, GroupId, Instant, MemberIdentity, MembershipState, Peer, Profile, Storage, Tuning,
+    GroupId, MemberIdentity, MembershipState, Peer, Profile, Storage, Tuning,
     memory_log::{MemoryDisk, PendingFlush},
     snapshot::MemorySnapshotStore,
 };
-use openraft_rt_sim::{SimInstant, SimRuntime};
 
 use crate::{
     BugInjection, Outcome, Random, Scenario, Subject,
@@ -23,6 +22,7 @@ use crate::{
     network::{Member, SimulatedNetwork},
     oracle::Oracle,
     process::Process,
+    virtual_time::{SimInstant, SimRuntime},
     watcher::Watcher,
 };
 
@@ -74,7 +74,7 @@ impl MemberStorage {
 
 /// Runs `scenario`. The result depends only on the arguments.
 pub fn run<S: Subject>(seed: u64, scenario: &Scenario, bugs: Arc<dyn BugInjection>) -> Outcome {
-    let mut runtime = SimRuntime::with_seed(seed);
+    let runtime = SimRuntime::with_seed(seed);
     let world = World::<S>::new(seed, scenario.clone(), bugs);
     runtime.block_on(world.simulate())
 }

@@ -33,7 +33,8 @@ where
 
 #[cfg(test)]
 mod tests {
-    use openraft::{EntryPayload, TokioRuntime};
+    use openraft::EntryPayload;
+    use openraft_rt_tokio::TokioRuntime;
 
     use super::*;
     use crate::{

@@ -11,13 +11,13 @@ use openraft::{
     AsyncRuntime, Instant, ReadPolicy,
     alias::SnapshotOf,
     errors::{LinearizableReadError, RaftError},
-    raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse},
+    raft::{AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse},
 };
 
 use super::{
     applier::{RaftOf, SnapshotContent, to_raft_snapshot_meta},
     log_store::LogStore,
-    types::{RaftVote, Types, forwarded_leader, from_raft_log_id, from_raft_vote, invalid, to_raft_entry, to_raft_log_id, to_raft_vote},
+    types::{Types, forwarded_leader, from_raft_log_id, from_raft_vote, invalid, to_raft_entry, to_raft_log_id, to_raft_vote},
 };
 use crate::{
     any_machine::Restore,
@@ -88,11 +88,14 @@ impl<R: AsyncRuntime> MessageHandler<R> {
                 self.append(vote, previous, entries, committed).await.map(MessageReply::AppendV1)
             }
             Message::VoteV1 { vote, last, transfer } => {
-                let request = self.vote_request(authenticated(vote)?, last, transfer);
+                let mut request = VoteRequest::new(authenticated(vote)?, last.map(to_raft_log_id));
+                if transfer {
+                    request.leadership_transfer_from = self.leader_before(vote.term).await?.map(to_raft_vote);
+                }
                 self.raft.vote(request).await.map(vote_reply::<R>).map_err(|error| raft_error(&error))
             }
-            Message::PreVoteV1 { vote, last, transfer } => {
-                let request = self.vote_request(authenticated(vote)?, last, transfer);
+            Message::PreVoteV1 { vote, last, transfer: _ } => {
+                let request = VoteRequest::new(authenticated(vote)?, last.map(to_raft_log_id));
                 self.raft.pre_vote(request).await.map(vote_reply::<R>).map_err(|error| raft_error(&error))
             }
             Message::TransferV1 { vote, to, last } => {
@@ -109,10 +112,12 @@ impl<R: AsyncRuntime> MessageHandler<R> {
         }
     }
 
-    fn vote_request(&self, vote: RaftVote, last: Option<LogId>, transfer: bool) -> VoteRequest<Types<R>> {
-        let mut request = VoteRequest::new(vote, last.map(to_raft_log_id));
-        request.leadership_transfer = transfer;
-        request
+    /// The leader that handed over to the candidate of `term`, if this member follows it. The message need not name it: it
+    /// led the term before, and a term has one leader.
+    async fn leader_before(&self, term: u64) -> io::Result<Option<Vote>> {
+        let own = self.raft.with_raft_state(|state| from_raft_vote(state.vote_ref())).await;
+        let own = own.map_err(|error| io::Error::other(error.to_string()))?;
+        Ok((own.committed && own.term + 1 == term).then_some(own))
     }
 
     async fn append(&self, vote: Vote, previous: Option<LogId>, entries: Vec<Entry>, committed: Option<LogId>) -> io::Result<AppendReply> {
@@ -129,11 +134,12 @@ impl<R: AsyncRuntime> MessageHandler<R> {
             entries: entries.into_iter().map(to_raft_entry::<R>).collect::<io::Result<_>>()?,
             leader_commit: id(committed),
         };
+        let last = request.last_log_id();
         let appended = match self.raft.append_entries(request).await.map_err(|error| raft_error(&error))? {
-            AppendEntriesResponse::Success => AppendReply::Whole,
-            AppendEntriesResponse::PartialSuccess(last) => AppendReply::Upto(last.as_ref().map(from_raft_log_id)),
-            AppendEntriesResponse::Conflict => AppendReply::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => return Ok(AppendReply::Higher(from_raft_vote(&vote))),
+            Ok(matched) if matched == last => AppendReply::Whole,
+            Ok(matched) => AppendReply::Upto(matched.as_ref().map(from_raft_log_id)),
+            Err(AppendError::Conflict { log_id: _, hint: _ }) => AppendReply::Conflict,
+            Err(AppendError::HigherVote(vote)) => return Ok(AppendReply::Higher(from_raft_vote(&vote))),
         };
         *self.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner) = Some(R::Instant::now());
         Ok(appended)

@@ -23,7 +23,7 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::{RPCOption, stream_append_sequential},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderError, TransferLeaderRequest,
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
@@ -276,7 +276,7 @@ impl<R: AsyncRuntime> PeerClient<R> {
     }
 }
 
-type AppendReplyStream<'s, R> = BoxStream<'s, Result<StreamAppendResult<Types<R>>, RPCError<Types<R>>>>;
+type AppendReplyStream<'s, R> = BoxStream<'s, Result<AppendResult<Types<R>>, RPCError<Types<R>>>>;
 
 impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for PeerClient<R> {
     type SnapshotData = SnapshotContent;
@@ -285,12 +285,18 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for PeerClient<R> {
         &mut self,
         request: AppendEntriesRequest<Types<R>>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types<R>>, RPCError<Types<R>>> {
+    ) -> Result<AppendResult<Types<R>>, RPCError<Types<R>>> {
+        let previous = request.prev_log_id;
+        let last = request.last_log_id();
         Ok(match self.append(request, &option).await.map_err(|error| rpc_error(&error))? {
-            AppendReply::Whole => AppendEntriesResponse::Success,
-            AppendReply::Upto(last) => AppendEntriesResponse::PartialSuccess(last.map(to_raft_log_id)),
-            AppendReply::Conflict => AppendEntriesResponse::Conflict,
-            AppendReply::Higher(vote) => AppendEntriesResponse::HigherVote(to_raft_vote(vote)),
+            AppendReply::Whole => Ok(last),
+            AppendReply::Upto(matched) => Ok(matched.map(to_raft_log_id)),
+            AppendReply::Conflict => {
+                // Every log matches the empty one.
+                let log_id = previous.ok_or_else(|| unexpected_reply(&MessageReply::AppendV1(AppendReply::Conflict)))?;
+                Err(AppendError::Conflict { log_id, hint: None })
+            }
+            AppendReply::Higher(vote) => Err(AppendError::HigherVote(to_raft_vote(vote))),
         })
     }
 
@@ -355,7 +361,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for PeerClient<R> {
 
 fn vote_parts<R: AsyncRuntime>(request: &VoteRequest<Types<R>>) -> (Vote, Option<LogId>, bool) {
     let last = request.last_log_id.as_ref().map(from_raft_log_id);
-    (from_raft_vote(&request.vote), last, request.leadership_transfer)
+    (from_raft_vote(&request.vote), last, request.leadership_transfer_from.is_some())
 }
 
 /// openraft resends at once after a network error, and backs off from an unreachable member.

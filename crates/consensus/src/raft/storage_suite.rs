@@ -3,9 +3,10 @@
 use std::{io, sync::Arc};
 
 use openraft::{
-    StorageError, TokioRuntime,
+    StorageError,
     testing::log::{StoreBuilder, Suite},
 };
+use openraft_rt_tokio::TokioRuntime;
 use tempfile::TempDir;
 
 use super::{applier::Applier, log_store::LogStore, types::Types};

@@ -26,9 +26,10 @@ type LeaderId = leader_id_std::LeaderId<u64, u64>;
 type Committed = <LeaderId as openraft::vote::RaftLeaderId>::Committed;
 pub(crate) type RaftLogId = openraft::LogId<Committed>;
 pub(crate) type RaftVote = openraft::Vote<LeaderId>;
-pub(crate) type RaftStoredMembership = openraft::StoredMembership<Committed, u64, Address>;
-pub(crate) type RaftSnapshotMeta = openraft::SnapshotMeta<Committed, u64, Address>;
-type Payload = EntryPayload<EncodedCommand, u64, Address>;
+pub(crate) type RaftStoredMembership = openraft::StoredMembership<Committed, Membership>;
+pub(crate) type RaftSnapshotMeta = openraft::SnapshotMeta<Committed, Membership>;
+type Membership = openraft::Membership<u64, Address>;
+type Payload = EntryPayload<EncodedCommand, Membership>;
 
 impl<R: AsyncRuntime> RaftTypeConfig for Types<R> {
     type D = EncodedCommand;
@@ -38,6 +39,8 @@ impl<R: AsyncRuntime> RaftTypeConfig for Types<R> {
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = openraft::Vote<LeaderId>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<u64, Address>;
     type Payload = Payload;
     type Entry = openraft::Entry<Committed, Payload>;
     type AsyncRuntime = R;

@@ -8,15 +8,15 @@ use std::{
 };
 
 use consensus::{
-    AsyncRuntime, Checkpoint, Entry, LogBackend, LogId, RestoreError, StateMachine, Vote,
+    Checkpoint, Entry, LogBackend, LogId, RestoreError, StateMachine, Vote,
     log::{FlushCallback, LogState},
     memory_log::{MemoryDisk, MemoryLog},
     snapshot::MemorySnapshotStore,
 };
 use model::id::Timestamp;
-use openraft_rt_sim::SimRuntime;
 use simulation::{
-    BugInjection, Fault, NoBugs, Numbered, ObjectVersion, Outcome, Random, ReadMode, Replacement, Replica, Scenario, Subject, run,
+    BugInjection, Fault, NoBugs, Numbered, ObjectVersion, Outcome, Random, ReadMode, Replacement, Replica, Scenario, SimRuntime, Subject,
+    run,
 };
 use state::{
     Command,

@@ -25,7 +25,7 @@ const TOOL: &str = "xtask";
 const OWNERS: [(&str, &[&str]); 18] = [
     ("wasmtime*", &["runtime"]),
     ("openraft", &["consensus"]),
-    ("openraft-rt-sim", &["simulation"]),
+    ("openraft-rt*", &["consensus", "simulation"]),
     ("raft-log", &["consensus"]),
     ("codeq", &["consensus"]),
     ("bincode", &["consensus", "state", "storage"]),
