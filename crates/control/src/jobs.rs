@@ -12,10 +12,9 @@ use model::{
     job::{JobSpec, Overlap, SlotTasks, TASK_COMPONENT},
     limits::REPLICAS_MAX,
 };
-use scheduler::preemption::is_preemption;
 use state::{
     AppRecord, Placement, Rollout, State,
-    command::{JOB_SCHEMA, JobStep, PlacementPhase, RunOutcome, RunShape},
+    command::{JOB_SCHEMA, JobStep, PlacementPhase, RunOutcome, RunShape, StopCause},
     limits::OPEN_RUNS_MAX,
     record::{Binding, JobRecord, Run, RunCause, Slot},
 };
@@ -251,8 +250,10 @@ impl RunPlanner<'_> {
         let patience = if self.workers.mass_silence { MASS_SILENCE_MILLIS } else { SILENCE_MILLIS };
         let lost = match (own, self.state.node(binding.node)) {
             (Some(SlotReport { has_ended: true, was_cut, .. }), _) => was_cut.then(|| {
-                let why = self.state.placement(binding.placement).and_then(|placement| placement.stopping.as_deref());
-                why.filter(|why| is_preemption(why)).map_or_else(|| "its instance had to stop".to_owned(), |why| format!("it was {why}"))
+                let preempted =
+                    self.state.placement(binding.placement).filter(|placement| placement.stop_cause() == Some(StopCause::Preempted));
+                let why = preempted.and_then(|placement| placement.stopping.as_deref());
+                why.map_or_else(|| "its instance had to stop".to_owned(), |why| format!("it was {why}"))
             }),
             (_, None) => Some("its node was removed".to_owned()),
             (_, Some(node)) if report.is_some_and(|report| report.process != binding.process) => {
@@ -338,6 +339,6 @@ fn mode(state: &State, run: &Run, binding: &Binding, now: Timestamp) -> SlotMode
 
 /// Whether another instance has waited long enough for the room of this one.
 fn is_overdue(placement: &Placement, now: Timestamp) -> bool {
-    let is_preempted = placement.phase == PlacementPhase::Draining && placement.stopping.as_deref().is_some_and(is_preemption);
+    let is_preempted = placement.phase == PlacementPhase::Draining && placement.stop_cause() == Some(StopCause::Preempted);
     is_preempted && now.millis_since(placement.since) >= PREEMPTION_GRACE_MILLIS
 }

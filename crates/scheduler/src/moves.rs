@@ -3,9 +3,6 @@
 use model::id::{Index, NodeId, PlacementId, Timestamp};
 use state::Placement;
 
-/// Begins the reason for stopping an instance that has moved.
-pub(crate) const MOVED: &str = "moved to ";
-
 /// One instance on its way to another node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Move {
@@ -25,11 +22,6 @@ impl Move {
         let is_same = new.instance.component == old.instance.component && new.revision == old.revision;
         is_same && new.should_run() && new.node == self.to && new.decided_at_index > self.based_on
     }
-}
-
-/// Whether `why`, the reason for stopping an instance, is a move.
-pub fn is_move(why: &str) -> bool {
-    why.starts_with(MOVED)
 }
 
 /// The difference in instances between two nodes that is left as it is, for nodes with `counts`: an eighth of the mean,

@@ -15,22 +15,18 @@ use model::{
 };
 use state::{
     AppRecord, NodeRecord, Placement, State,
-    command::{Availability, PlacementPhase, PlanStep},
+    command::{Availability, PlacementPhase, PlanStep, StopCause},
     limits::PLACEMENTS_PER_NODE_MAX,
 };
 
 use crate::{
     capacity::{FreeCapacity, Shortage, booked, offered},
     limits::{CLAIMS_PER_PLAN_MAX, PREEMPT_AFTER_MILLIS, STEPS_PER_PLAN_MAX},
-    moves::is_move,
     observed_state::ObservedState,
     rules::NodeFilter,
     spread::{Crowding, Spread},
     workload::{Amount, Workload},
 };
-
-/// Begins the reason for stopping a victim.
-const PREEMPTED: &str = "preempted ";
 
 /// What decides whom a pending instance may stop.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,11 +75,6 @@ impl Standing {
             namespace: workload.revision.app.namespace.clone(),
         }
     }
-}
-
-/// Whether `why`, the reason for stopping an instance, is a preemption.
-pub fn is_preemption(why: &str) -> bool {
-    why.starts_with(PREEMPTED)
 }
 
 /// Since when components have pending instances, in the memory of the leader.
@@ -193,7 +184,7 @@ impl<'a> Claims<'a> {
         let room = |node: &'a NodeRecord| {
             let has_stopping = state.placement_count(node.id) > state.running_count(node.id);
             // An instance that has moved may keep its streams for ever.
-            let ends = |placement: &&Placement| placement.stopping.as_deref().is_some_and(|why| !is_move(why));
+            let ends = |placement: &&Placement| placement.stop_cause().is_some_and(|cause| cause != StopCause::Moved);
             let stopping = state.placements_on(node.id).take_while(|_| has_stopping).filter(ends);
             let leaving = stopping.map(|placement| Amount::booked_by(state, placement)).sum();
             (node.id, Room { node, total: offered(state, node), used: booked(state, node.id), leaving })
@@ -246,7 +237,7 @@ impl<'a> Claims<'a> {
         let is_outranked = Workload::of(self.state, victim).is_some_and(|own| own.rules().priority < priority);
         let right = if is_outranked { format!("has priority {priority}") } else { "is a service".to_owned() };
         self.capacity.planned.stopped.insert(victim.id);
-        self.steps.push(PlanStep::Stop { placement: victim.id, why: format!("{PREEMPTED}by {who}, which {right}") });
+        self.steps.push(self.state.stop_step(victim.id, StopCause::Preempted, format!("preempted by {who}, which {right}")));
     }
 }
 

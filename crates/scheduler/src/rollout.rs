@@ -30,7 +30,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::id::{InstanceId, Name, NodeId, PlacementId, RevisionNumber, Timestamp};
 use state::{
     AppRecord, NodeRecord, Placement, Rollout, State,
-    command::{PlacementPhase, PlanStep, ReleaseStep, SCALE_SCHEMA},
+    command::{PlacementPhase, PlanStep, ReleaseStep, SCALE_SCHEMA, StopCause},
 };
 
 use self::handover::Handover;
@@ -45,9 +45,6 @@ use crate::{
 };
 
 type Pending = BTreeMap<InstanceId, PendingReason>;
-
-/// Ends the reason for stopping an instance that others have replaced.
-pub const REPLACED: &str = ", and other instances replaced it";
 
 /// Returns the steps for `app` in the order to apply them. Any prefix is a valid plan.
 pub fn plan_app(state: &State, observed: &ObservedState, now: Timestamp, app: &AppRecord, capacity: &mut FreeCapacity) -> Vec<PlanStep> {
@@ -139,8 +136,7 @@ impl<'a> AppPlanner<'a> {
 
     /// Lets the rules see which instances this plan has stopped.
     fn note_stops(&self, capacity: &mut FreeCapacity) {
-        let stopped = |step: &PlanStep| if let PlanStep::Stop { placement, .. } = step { Some(*placement) } else { None };
-        capacity.planned.stopped.extend(self.steps.iter().filter_map(stopped));
+        capacity.planned.stopped.extend(self.steps.iter().filter_map(PlanStep::stopped).map(|(placement, _)| placement));
     }
 
     fn forget_stopped(&mut self, capacity: &mut FreeCapacity) {
@@ -377,7 +373,7 @@ impl<'a> AppPlanner<'a> {
         let stopped: Vec<_> = self.running.iter().filter(|(_, placement)| which(placement)).map(|(key, _)| key.clone()).collect();
         for key in stopped {
             if let Some(placement) = self.running.remove(&key) {
-                self.steps.push(PlanStep::Stop { placement: placement.id, why: why(placement) });
+                self.steps.push(self.state.stop_step(placement.id, StopCause::Unwanted, why(placement)));
             }
         }
     }

@@ -6,10 +6,9 @@ use prometheus_client::{
     metrics::{counter::Counter, family::Family, gauge::Gauge},
     registry::Registry,
 };
-use scheduler::moves;
 use state::{
     State,
-    command::{Plan, PlanStep, ReleaseStep, RunOutcome, TimerStep},
+    command::{Plan, PlanStep, ReleaseStep, RunOutcome, StopCause, TimerStep},
 };
 
 /// Clones share the counters.
@@ -84,7 +83,7 @@ impl Metrics {
 
     /// Counts the steps of a plan that was written.
     pub(crate) fn count_plan(&self, plan: &Plan) {
-        let is_move = |step: &&PlanStep| matches!(step, PlanStep::Stop { why, .. } if moves::is_move(why));
+        let is_move = |step: &&PlanStep| matches!(step.stopped(), Some((_, StopCause::Moved)));
         self.placements.inc_by(plan.steps.iter().filter_map(PlanStep::placed).count() as u64);
         self.moves.inc_by(plan.steps.iter().filter(is_move).count() as u64);
         let is_rollback = |step: &&PlanStep| matches!(step, PlanStep::Release { step: ReleaseStep::RollBack { .. }, .. });

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::{
-    command::{AcmeAccount, Availability},
+    command::{AcmeAccount, Availability, StopCause},
     event::Event,
     limits::{AUDIT_MAX, EVENTS_MAX},
     record::{
@@ -116,6 +116,7 @@ enum RecordV1<'a> {
     Job(AppId, Cow<'a, JobRecord>),
     StoreProvider(ObjectId, ProviderRecord),
     QueueProvider(ObjectId, ProviderRecord),
+    StopCause(PlacementId, StopCause),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -202,6 +203,7 @@ impl State {
             .chain(self.jobs.iter().map(|(id, job)| RecordV1::Job(id.clone(), Cow::Borrowed(job))))
             .chain(self.stores.values().filter_map(|row| Some(RecordV1::StoreProvider(row.id.clone(), row.provider.clone()?))))
             .chain(self.queues.values().filter_map(|row| Some(RecordV1::QueueProvider(row.id.clone(), row.provider.clone()?))))
+            .chain(self.placements.values().filter_map(|row| Some(RecordV1::StopCause(row.id, row.recorded_cause?))))
     }
 
     fn rotated_authorities(&self) -> impl Iterator<Item = &Authorities> {
@@ -363,6 +365,7 @@ impl SnapshotRestore {
             | RecordV1::Release(..)
             | RecordV1::Timer(..)
             | RecordV1::Job(..)
+            | RecordV1::StopCause(..)
             | RecordV1::AcmeFailure(..) => self.merge_supplement(record)?,
             RecordV1::StoreProvider(..) | RecordV1::QueueProvider(..) => self.merge_provider(record)?,
             RecordV1::End(count) => {
@@ -426,6 +429,14 @@ impl SnapshotRestore {
             RecordV1::Job(id, job) => {
                 let twice = state.jobs.contains_key(&id);
                 state.jobs.insert_mut(id, job.into_owned());
+                Ok(twice)
+            }
+            RecordV1::StopCause(id, cause) => {
+                let Some(row) = state.placements.get(&id).filter(|row| !row.should_run()).cloned() else {
+                    return Err(self.misplaced("belongs to no instance that stops"));
+                };
+                let twice = row.recorded_cause.is_some();
+                state.placements.load(Placement { recorded_cause: Some(cause), ..row });
                 Ok(twice)
             }
             _ => Ok(false),
@@ -517,6 +528,7 @@ fn rank(record: &RecordV1<'_>) -> u8 {
         RecordV1::Job(..) => 29,
         RecordV1::StoreProvider(..) => 30,
         RecordV1::QueueProvider(..) => 31,
+        RecordV1::StopCause(..) => 32,
         RecordV1::End(_) => u8::MAX,
     }
 }

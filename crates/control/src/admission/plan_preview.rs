@@ -142,7 +142,7 @@ fn placements(state: &State, app: &AppId, plan: &Plan) -> Vec<PlannedPlacement> 
 
 fn stopped_placements(plan: &Plan) -> BTreeSet<PlacementId> {
     let stopped = plan.steps.iter().filter_map(|step| match step {
-        PlanStep::Stop { placement, .. } => Some(*placement),
+        PlanStep::Stop { placement, .. } | PlanStep::StopFor { placement, .. } => Some(*placement),
         _ => None,
     });
     stopped.collect()

@@ -16,10 +16,10 @@ use model::{
     release::ReleaseRule,
     rollout::Split,
 };
-use scheduler::{moves, spares::Spares};
+use scheduler::spares::Spares;
 use state::{
     AppRecord, Placement, Revision, Rollout, SecretRecord, State,
-    command::{Availability, SCALE_SCHEMA, SecretKind, Stage},
+    command::{Availability, SCALE_SCHEMA, SecretKind, Stage, StopCause},
 };
 
 use crate::{acme, views::limits::EARLIER_SITES_MAX};
@@ -137,7 +137,7 @@ pub fn is_precompiled(state: &State, node: NodeId, digest: &Digest) -> bool {
 /// Whether `placement` stops only because it has moved, so that nothing waits for its end.
 fn may_finish_streams(state: &State, record: &AppRecord, placement: &Placement) -> bool {
     let component = &placement.instance.component.component;
-    placement.stopping.as_deref().is_some_and(moves::is_move)
+    placement.stop_cause() == Some(StopCause::Moved)
         && record.routed_revision() == Some(placement.revision)
         && (record.scaled_replicas(component.as_str()) != Some(0) || record.is_idle(component))
         && state.node(placement.node).is_some_and(|node| node.availability != Availability::Drained)

@@ -12,13 +12,13 @@ use api::node::{AssignedApp, AssignedCluster};
 use model::id::{AppId, Digest, Index, NodeId, PlacementId};
 use scheduler::{
     limits::PRECOMPILE_EVERYWHERE_MAX,
-    moves::is_move,
     spares::{Cutoff, Spares},
 };
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 use state::{
     AppRecord, Placement, State,
+    command::StopCause,
     limits::RECOVERY_STEP,
     watch_cache::{ObjectKey, Op},
 };
@@ -94,8 +94,7 @@ struct NodeBits([u64; 4]);
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Placed {
     id: PlacementId,
-    /// If it stops, whether it has moved.
-    stops: Option<bool>,
+    stops: Option<StopCause>,
     is_parked: bool,
 }
 
@@ -325,8 +324,7 @@ impl Listed {
 
 impl AppEntry {
     fn of(state: &State, record: &AppRecord, workers: &[NodeId], sources: &impl AssignmentSources) -> Self {
-        let placed =
-            |one: &Placement| (one.node, Placed { id: one.id, stops: one.stopping.as_deref().map(is_move), is_parked: one.is_parked() });
+        let placed = |one: &Placement| (one.node, Placed { id: one.id, stops: one.stop_cause(), is_parked: one.is_parked() });
         let mut placements: Vec<_> = state.placements_of(&record.id).map(placed).collect();
         placements.sort_unstable();
         Self {

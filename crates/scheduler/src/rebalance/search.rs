@@ -24,7 +24,7 @@ use crate::{
     capacity::FreeCapacity,
     convergence::{desired_instances, is_settled},
     limits::{MOVES_MAX, MOVES_PER_NODE_MAX},
-    moves::{MOVED, Move, tolerance},
+    moves::{Move, tolerance},
     observed_state::ObservedState,
     rules::NodeFilter,
     spread::{Difference, Neighbors, Spread},
@@ -256,7 +256,7 @@ impl<'a> Search<'a> {
         }
         self.capacity.book(to.id, &component.workload, component.workload.need);
         *self.incoming.entry(to.id).or_default() += 1;
-        let reason = format!("{MOVED}{}: {why}", to.name);
+        let reason = format!("moved to {}: {why}", to.name);
         let one = Move { placement: placement.id, to: to.id, reason, based_on: self.state.index(), at: self.now };
         self.found.push((component.id.app.clone(), one));
     }

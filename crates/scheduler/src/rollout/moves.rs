@@ -1,7 +1,7 @@
 //! Carries out the moves that `rebalance` has chosen: the new instance starts first, and the old one stops when the new
 //! one is ready.
 
-use state::command::PlacementPhase;
+use state::command::{PlacementPhase, StopCause};
 
 use super::AppPlanner;
 use crate::{capacity::FreeCapacity, rules::NodeFilter, workload::Workload};
@@ -15,7 +15,7 @@ impl AppPlanner<'_> {
             let Some(workload) = Workload::named(state, &old.instance.component, old.revision) else { continue };
             let new = self.placements_with_arriving(old.revision, name).find(|placement| next.has_placed(old, placement));
             match new {
-                Some(new) if *observed.phase(new) == PlacementPhase::Ready => self.stop(old, next.reason.clone()),
+                Some(new) if *observed.phase(new) == PlacementPhase::Ready => self.stop(old, StopCause::Moved, next.reason.clone()),
                 Some(new) => drop(self.arriving.insert(new.id)),
                 None if !state.node(next.to).is_some_and(|to| NodeFilter::new(state, &workload, &capacity.planned).allows(to)) => {}
                 None => {

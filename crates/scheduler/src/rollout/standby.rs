@@ -1,7 +1,7 @@
 //! The standby of a release: the old instances stay ready without booked memory, and are not replaced.
 
 use model::id::RevisionNumber;
-use state::command::PlanStep;
+use state::command::{PlanStep, StopCause};
 
 use super::AppPlanner;
 use crate::{capacity::FreeCapacity, convergence::reason_to_stop_standby, workload::Amount};
@@ -12,7 +12,7 @@ impl AppPlanner<'_> {
         let placements: Vec<_> = self.running.extract_if(.., |(revision, _), _| *revision == standby).map(|(_, one)| one).collect();
         for placement in placements {
             if let Some(why) = reason_to_stop_standby(self.observed, self.app, placement) {
-                self.steps.push(PlanStep::Stop { placement: placement.id, why: why.to_owned() });
+                self.steps.push(self.state.stop_step(placement.id, StopCause::Unwanted, why.to_owned()));
             } else if !placement.is_parked() {
                 capacity.unbook(placement.node, Amount::booked_by(self.state, placement));
                 self.steps.push(PlanStep::ParkStandby { placement: placement.id });

@@ -9,10 +9,10 @@ use std::{cmp::Reverse, collections::BTreeSet};
 use model::id::{PlacementId, RevisionNumber};
 use state::{
     Placement,
-    command::{PlacementPhase, PlanStep},
+    command::{PlacementPhase, StopCause},
 };
 
-use super::{AppPlanner, REPLACED};
+use super::AppPlanner;
 use crate::{
     spread::{Crowding, Neighbors, Spread},
     workload::{Planned, Workload},
@@ -48,11 +48,11 @@ impl<'a> AppPlanner<'a> {
             let (staying, outgoing): (Vec<_>, Vec<_>) = running.into_iter().partition(|placement| self.stays(placement));
             for placement in outgoing {
                 if let Some(why) = self.reason_to_stop(placement, is_replaced) {
-                    self.stop(placement, why);
+                    self.stop(placement, if is_replaced { StopCause::Replaced } else { StopCause::Unwanted }, why);
                 }
             }
             for placement in self.surplus(staying, size) {
-                self.stop(placement, format!("`{}` is scaled to {size}", component.name));
+                self.stop(placement, StopCause::Unwanted, format!("`{}` is scaled to {size}", component.name));
             }
         }
     }
@@ -74,7 +74,7 @@ impl<'a> AppPlanner<'a> {
             () if self.is_unready_on_drained_node(placement) => "is drained, and it is not ready",
             () => return None,
         };
-        Some(format!("its node {why}{}", if is_replaced { REPLACED } else { "" }))
+        Some(format!("its node {why}{}", if is_replaced { ", and other instances replaced it" } else { "" }))
     }
 
     /// The instances of `staying` beyond `size`.
@@ -133,7 +133,7 @@ impl<'a> AppPlanner<'a> {
                 others.drain(..others.len() - usize::from(blocks_all));
             }
             for placement in others {
-                self.stop(placement, format!("`{}` runs once on every node", component.name));
+                self.stop(placement, StopCause::Unwanted, format!("`{}` runs once on every node", component.name));
             }
         }
     }
@@ -159,19 +159,19 @@ impl<'a> AppPlanner<'a> {
             for placement in running {
                 if !self.observed.drained.contains(&placement.node) {
                     if let Some(rule) = self.displaced.get(&placement.id).filter(|_| may_stop) {
-                        self.stop(placement, format!("its node is ruled out: {rule}"));
+                        self.stop(placement, StopCause::Unwanted, format!("its node is ruled out: {rule}"));
                     }
                 } else if may_stop {
-                    self.stop(placement, "its node is drained".to_owned());
+                    self.stop(placement, StopCause::Unwanted, "its node is drained".to_owned());
                 } else if self.is_unready_on_drained_node(placement) {
-                    self.stop(placement, "its node is drained, and it is not ready".to_owned());
+                    self.stop(placement, StopCause::Unwanted, "its node is drained, and it is not ready".to_owned());
                 }
             }
         }
     }
 
-    pub(super) fn stop(&mut self, placement: &Placement, why: String) {
+    pub(super) fn stop(&mut self, placement: &Placement, cause: StopCause, why: String) {
         self.running.remove(&(placement.revision, placement.instance.clone()));
-        self.steps.push(PlanStep::Stop { placement: placement.id, why });
+        self.steps.push(self.state.stop_step(placement.id, cause, why));
     }
 }

@@ -261,7 +261,9 @@ impl TestCluster {
         };
         match step {
             PlanStep::Place { instance, revision, node } => format!("place   {instance} {revision} on {}", self.node_name(*node)),
-            PlanStep::Stop { placement, why } => format!("stop    {}: {why}", placed(*placement)),
+            PlanStep::Stop { placement, why } | PlanStep::StopFor { placement, why, .. } => {
+                format!("stop    {}: {why}", placed(*placement))
+            }
             PlanStep::Serve { app, revision } => format!("serve   {app} {revision}"),
             PlanStep::FailRollout { app, revision, code, message } => format!("fail    {app} {revision}: {code} {message}"),
             PlanStep::Forget { placement } => format!("forget  {}", placed(*placement)),

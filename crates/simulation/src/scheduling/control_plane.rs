@@ -15,10 +15,10 @@ use control::{
     },
 };
 use model::id::{AppId, ComponentId, Index, NodeId, Timestamp};
-use scheduler::{ObservedState, moves::Move, preemption::is_preemption};
+use scheduler::{ObservedState, moves::Move};
 use state::{
     FOUNDER, State,
-    command::{Plan, PlanStep},
+    command::{Plan, PlanStep, StopCause},
 };
 
 use crate::scheduling::{bug::SchedulingBug, traffic::Traffic};
@@ -175,13 +175,16 @@ impl ControlPlane {
     fn plant_bug(&self, state: &State, decision: &mut Decision, cause: Cause, now: Timestamp) {
         match (self.bug, &mut decision.plan) {
             (Some(bug @ (SchedulingBug::Restless | SchedulingBug::Preempts)), None) if cause == Cause::Tick => {
-                let why = if bug == SchedulingBug::Preempts { "preempted by a bug" } else { "a bug" };
-                let stop =
-                    state.placements().filter(|one| one.should_run()).map(|one| PlanStep::Stop { placement: one.id, why: why.to_owned() });
+                let cause = if bug == SchedulingBug::Preempts { StopCause::Preempted } else { StopCause::Unwanted };
+                let stop = state.placements().filter(|one| one.should_run()).map(|one| PlanStep::StopFor {
+                    placement: one.id,
+                    cause,
+                    why: "a bug".to_owned(),
+                });
                 decision.plan = Some(Plan { at: now, based_on: state.index(), steps: stop.take(1).collect() });
             }
             (Some(SchedulingBug::NoPreemption), Some(plan))
-                if plan.steps.iter().any(|step| matches!(step, PlanStep::Stop { why, .. } if is_preemption(why))) =>
+                if plan.steps.iter().any(|step| matches!(step.stopped(), Some((_, StopCause::Preempted)))) =>
             {
                 decision.plan = None;
             }

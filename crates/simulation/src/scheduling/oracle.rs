@@ -4,10 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::{node::Phase, v1::WhyState};
 use model::id::{AppId, ComponentId, InstanceId, NodeId, PlacementId, RevisionNumber, Timestamp};
-use scheduler::preemption::is_preemption;
 use state::{
     Applied, NodeRecord, Placement, Refused, State,
-    command::{Availability, PlacementPhase, Plan, PlanStep, ReleaseStep, Stage},
+    command::{Availability, PlacementPhase, Plan, PlanStep, ReleaseStep, Stage, StopCause},
 };
 
 use crate::scheduling::{cluster::Cluster, manifests::failing_artifact, rules};
@@ -80,11 +79,11 @@ impl Oracle {
                     let is_dead = outage_ms(cluster, *node) > KNOWN_DEAD_MS;
                     is_dead.then_some("placed on a dead node").or((!suits).then_some("placed against a selector or a taint"))
                 }
-                PlanStep::Stop { placement, why } if is_preemption(why) => {
+                _ if let Some((placement, StopCause::Preempted)) = &step.stopped() => {
                     state.placement(*placement).and_then(|one| self.check_victim(cluster, plan, one))
                 }
-                PlanStep::Stop { placement, why } => {
-                    self.moves += u64::from(scheduler::moves::is_move(why));
+                _ if let Some((placement, cause)) = &step.stopped() => {
+                    self.moves += u64::from(*cause == StopCause::Moved);
                     state.placement(*placement).is_some_and(|one| is_needed(cluster, plan, one)).then_some("the last ready instance stops")
                 }
                 PlanStep::Release { app, revision, step: ReleaseStep::RollBack { .. } | ReleaseStep::Alarm { .. }, .. } => {
@@ -114,7 +113,7 @@ impl Oracle {
         let count = self.victims.entry(id.clone()).or_default();
         *count += 1;
         let is_other_victim = |one: &Placement| {
-            let stops = |step: &PlanStep| matches!(step, PlanStep::Stop { placement, why } if *placement == one.id && is_preemption(why));
+            let stops = |step: &PlanStep| step.stopped() == Some((one.id, StopCause::Preempted));
             one.id != victim.id && plan.steps.iter().any(stops)
         };
         let outranks = |pending: &ComponentId, revision| rules::rank(state, pending, revision) > rules::rank(state, id, victim.revision);
@@ -246,7 +245,7 @@ fn is_needed(cluster: &Cluster, plan: &Plan, placement: &Placement) -> bool {
     };
     let switches = plan.steps.iter().any(|step| matches!(step, PlanStep::Serve { app: id, .. } if *id == app.id));
     let is_stopped = app.scaled_replicas(component.component.as_str()) == Some(0) && !app.is_idle(&component.component);
-    let stops = |one: &Placement| plan.steps.iter().any(|step| matches!(step, PlanStep::Stop { placement, .. } if *placement == one.id));
+    let stops = |one: &Placement| plan.steps.iter().filter_map(PlanStep::stopped).any(|(placement, _)| placement == one.id);
     // The leader may know from a report what the log does not have yet.
     let is_ready = |one: &Placement| {
         let instance = cluster.workers.get(&one.node).and_then(|worker| worker.instances.get(&one.id));
@@ -291,7 +290,7 @@ fn describe(cluster: &Cluster, step: &PlanStep) -> String {
         PlanStep::Place { instance, revision, node } => format!("place {instance} {revision} on {}", cluster.name(*node)),
         PlanStep::PlaceParked { instance, revision, node } => format!("place {instance} {revision} parked on {}", cluster.name(*node)),
         PlanStep::Unbook { placement } => format!("unbook {}", placed(placement)),
-        PlanStep::Stop { placement, why } => format!("stop {}: {why}", placed(placement)),
+        PlanStep::Stop { placement, why } | PlanStep::StopFor { placement, why, .. } => format!("stop {}: {why}", placed(placement)),
         PlanStep::Forget { placement } => format!("forget {}", placed(placement)),
         PlanStep::Park { placement } => format!("park {}", placed(placement)),
         PlanStep::ParkStandby { placement } => format!("park standby {}", placed(placement)),

@@ -8,7 +8,7 @@ use model::{
 
 use crate::{
     applied::Applied,
-    command::{PlacementPhase, Plan, PlanStep},
+    command::{PlacementPhase, Plan, PlanStep, STOP_CAUSE_SCHEMA, StopCause},
     event::EventKind,
     limits::{PLACEMENTS_PER_NODE_MAX, truncated},
     record::{Placement, Rollout},
@@ -24,6 +24,16 @@ enum Booking {
 }
 
 impl State {
+    /// The step that stops `placement`, in the form that every server reads.
+    pub fn stop_step(&self, placement: PlacementId, cause: StopCause, why: String) -> PlanStep {
+        debug_assert_eq!(StopCause::from_sentence(&why), cause, "a server of 0.2 would misread `{why}`");
+        if self.cluster().is_some_and(|cluster| cluster.schema >= STOP_CAUSE_SCHEMA) {
+            PlanStep::StopFor { placement, cause, why }
+        } else {
+            PlanStep::Stop { placement, why }
+        }
+    }
+
     pub(super) fn apply_plan(&mut self, plan: &Plan) -> Applied {
         let mut done = 0;
         let mut stale = 0;
@@ -38,7 +48,8 @@ impl State {
         match step {
             PlanStep::Place { instance, revision, node } => self.place_instance(at, instance, *revision, *node, Booking::Booked),
             PlanStep::PlaceParked { instance, revision, node } => self.place_instance(at, instance, *revision, *node, Booking::Parked),
-            PlanStep::Stop { placement, why } => self.stop_placement(at, *placement, why),
+            PlanStep::Stop { placement, why } => self.stop_placement(at, *placement, None, why),
+            PlanStep::StopFor { placement, cause, why } => self.stop_placement(at, *placement, Some(*cause), why),
             PlanStep::Serve { app, revision } => self.serve_revisions(at, &[(app.clone(), *revision)]),
             PlanStep::FailRollout { app, revision, code, message } => self.fail_rollout(at, app, *revision, code, message),
             PlanStep::Forget { placement } => self.forget_placement(at, *placement),
@@ -69,6 +80,7 @@ impl State {
             memory_bytes,
             at,
             stopping: None,
+            recorded_cause: None,
             phase: PlacementPhase::Preparing,
             since: at,
         };
@@ -144,12 +156,13 @@ impl State {
         true
     }
 
-    fn stop_placement(&mut self, at: Timestamp, id: PlacementId, why: &str) -> bool {
+    fn stop_placement(&mut self, at: Timestamp, id: PlacementId, cause: Option<StopCause>, why: &str) -> bool {
         if !self.placements.get(&id).is_some_and(Placement::should_run) {
             return false;
         }
         let Some(placement) = self.placements.get_mut(&id) else { return false };
         placement.stopping = Some(truncated(why));
+        placement.recorded_cause = cause;
         let instance = placement.instance.clone();
         self.indexes.stop_placement(placement);
         let app = &instance.component.app;

@@ -14,6 +14,7 @@ mod nodes;
 mod plan;
 mod release;
 mod state_hash;
+mod stop_cause;
 mod stores;
 mod tokens;
 mod values;
@@ -38,6 +39,7 @@ pub use self::{
     plan::{NodeEvent, NodeEventKind, PlacementPhase, Plan, PlanStep, RecordEvents, UpdateStatus},
     release::{ComponentResult, FailedRequestV1, ReleaseResult, ReleaseStep, Stage, SteerAction, SteerRollout},
     state_hash::ReportStateHash,
+    stop_cause::StopCause,
     stores::{BucketLimits, ProviderV1, PutQueue, PutStore, StorageGroupStep, TopicLimits},
     tokens::{ApiRole, CreateApiToken, CreateJoinToken, RevokeApiToken, RevokeJoinToken},
     values::{DeleteNamespace, DeleteObject, NamespacePolicy, ObjectMetadata, PutConfig, PutLimits, PutNamespace, PutSecret, SecretKind},
@@ -96,6 +98,9 @@ pub const GROUPED_STATUS_SCHEMA: u32 = 15;
 
 /// The first schema with Stores and Queues in PostgreSQL.
 pub const PROVIDER_SCHEMA: u32 = 15;
+
+/// The first schema in which the stop of an instance has a cause.
+pub const STOP_CAUSE_SCHEMA: u32 = 16;
 
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use model::id::{AppId, ComponentId, Index, InstanceId, NodeId, PlacementId, RevisionNumber, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::release::ReleaseStep;
+use super::{release::ReleaseStep, stop_cause::StopCause};
 
 /// The decisions of the scheduler. `apply` checks every step, because a plan may be stale.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -18,7 +18,7 @@ pub struct Plan {
 pub enum PlanStep {
     /// Runs `instance` of `revision` on `node`.
     Place { instance: InstanceId, revision: RevisionNumber, node: NodeId },
-    /// Drains and stops a placement.
+    /// Drains and stops a placement. Written below schema 16.
     Stop {
         placement: PlacementId,
         /// The reason for users.
@@ -76,6 +76,8 @@ pub enum PlanStep {
     },
     /// Releases the memory of an instance of the standby. Written from schema 12 on.
     ParkStandby { placement: PlacementId },
+    /// As `Stop`, with its cause. Written from schema 16 on.
+    StopFor { placement: PlacementId, cause: StopCause, why: String },
 }
 
 /// Phases that a worker reported.
@@ -119,6 +121,15 @@ pub enum NodeEventKind {
 }
 
 impl PlanStep {
+    /// What the step stops, and why.
+    pub fn stopped(&self) -> Option<(PlacementId, StopCause)> {
+        match self {
+            Self::Stop { placement, why } => Some((*placement, StopCause::from_sentence(why))),
+            Self::StopFor { placement, cause, .. } => Some((*placement, *cause)),
+            _ => None,
+        }
+    }
+
     /// What the step places, and where.
     pub fn placed(&self) -> Option<(&InstanceId, RevisionNumber, NodeId)> {
         match self {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::release::Release;
 use crate::{
-    command::{PlacementPhase, Stage},
+    command::{PlacementPhase, Stage, StopCause},
     table::Row,
     watch_cache::ObjectKey,
 };
@@ -178,8 +178,11 @@ pub struct Placement {
     /// Booked until the placement is removed.
     pub memory_bytes: u64,
     pub at: Timestamp,
-    /// Why the instance drains and stops.
+    /// Why the instance drains and stops, for people. Decisions read [`Self::stop_cause`].
     pub stopping: Option<String>,
+    /// Only of stops from schema 16 on. A separate record in snapshots.
+    #[serde(skip)]
+    pub recorded_cause: Option<StopCause>,
     /// The last recorded phase.
     pub phase: PlacementPhase,
     /// The time of the last phase change.
@@ -189,6 +192,11 @@ pub struct Placement {
 impl Placement {
     pub fn should_run(&self) -> bool {
         self.stopping.is_none()
+    }
+
+    /// `None` while it should run.
+    pub fn stop_cause(&self) -> Option<StopCause> {
+        self.recorded_cause.or_else(|| self.stopping.as_deref().map(StopCause::from_sentence))
     }
 
     /// Whether no memory is booked: the component is idle, or the memory belongs to an instance of another revision.

@@ -15,7 +15,7 @@ use test_support::{
 use crate::{plausible_commands::Generator, support};
 
 /// Variants that no release has written yet, in alphabetical order.
-const UNRELEASED: &[&str] = &[];
+const UNRELEASED: &[&str] = &["PlanStep::StopFor"];
 
 /// Commands between two restarts from a snapshot.
 const SNAPSHOT_INTERVAL: usize = 30;
@@ -82,7 +82,7 @@ fn count(coverage: &mut Coverage, command: &CommandV1) {
         CommandV1::ApplyPlan(plan) => {
             for step in &plan.steps {
                 cover!(coverage, step, PlanStep: Place Stop Serve FailRollout Forget MarkPending ClearPending CompleteRollout Resize
-                    ServeTogether Park Book PlaceParked Unbook Release ParkStandby);
+                    ServeTogether Park Book PlaceParked Unbook Release ParkStandby StopFor);
                 if let PlanStep::Release { step, .. } = step {
                     cover!(coverage, step, ReleaseStep: Enter Watch Alarm End RollBack);
                 }

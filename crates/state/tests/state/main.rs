@@ -19,6 +19,7 @@ mod revision_identity;
 mod route_moves;
 mod scaling;
 mod snapshots;
+mod stop_causes;
 mod support;
 mod timers;
 mod watch_cache;

@@ -95,10 +95,12 @@ impl Generator<'_> {
     fn placement_step(&mut self, app: &AppRecord) -> Option<PlanStep> {
         let placement = self.pick(self.state.placements_of(&app.id))?.id;
         let standby = self.state.placements().find(|one| self.state.is_standby(one) && !one.is_parked());
+        let cause = self.pick([StopCause::Unwanted, StopCause::Replaced, StopCause::Moved, StopCause::Preempted])?;
         let why = self.pick(["it is surplus", "moved to b: a had 2", "preempted by drones/web"])?.to_owned();
         Some(match self.sample(0..12) {
-            0..2 => PlanStep::Stop { placement, why },
-            7.. if app.is_deleting => PlanStep::Stop { placement, why },
+            0 => PlanStep::Stop { placement, why },
+            1 => PlanStep::StopFor { placement, cause, why },
+            6.. if app.is_deleting => PlanStep::Stop { placement, why },
             2..6 => PlanStep::Forget { placement },
             6..8 => PlanStep::Park { placement },
             8 => PlanStep::Book { placement },

@@ -8,7 +8,10 @@ use api::{
 };
 use model::id::{ComponentId, NodeId, RevisionNumber};
 use scheduler::placement;
-use state::{Placement, command::PlacementPhase};
+use state::{
+    Placement,
+    command::{PlacementPhase, StopCause},
+};
 
 use super::StateView;
 
@@ -100,9 +103,7 @@ fn phase(placement: &Placement, live: Option<&Phase>, node: NodeState) -> (Insta
     let plain = |phase| (phase, None, String::new());
     let unknown = |why: &str| (InstancePhase::Unknown, None, why.to_owned());
     match (live, &placement.phase) {
-        _ if node == NodeState::Silent && placement.stopping.as_ref().is_some_and(|why| why.ends_with(scheduler::rollout::REPLACED)) => {
-            unknown(REPLACED_MESSAGE)
-        }
+        _ if node == NodeState::Silent && placement.stop_cause() == Some(StopCause::Replaced) => unknown(REPLACED_MESSAGE),
         _ if node == NodeState::Silent => unknown(SILENT_NODE_MESSAGE),
         (None, PlacementPhase::Preparing | PlacementPhase::Ready | PlacementPhase::Draining) if node == NodeState::Unknown => {
             unknown(NO_REPORT_MESSAGE)
@@ -139,6 +140,7 @@ mod tests {
             memory_bytes: 0,
             at: Timestamp(1),
             stopping: None,
+            recorded_cause: None,
             phase: recorded,
             since: Timestamp(1),
         }
