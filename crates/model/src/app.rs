@@ -11,6 +11,7 @@ use crate::{
     health::Health,
     id::{AppId, Digest, Name},
     job::JobSpec,
+    kinds::Kind,
     limits::TIMEOUT_DEFAULT,
     links::Links,
     placement::Constraints,
@@ -64,8 +65,8 @@ impl App {
     }
 
     /// `App` or `Job`.
-    pub fn kind(&self) -> &'static str {
-        if self.spec.job.is_some() { "Job" } else { "App" }
+    pub fn kind(&self) -> Kind {
+        if self.spec.job.is_some() { Kind::Job } else { Kind::App }
     }
 
     /// The app's id.

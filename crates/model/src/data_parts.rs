@@ -9,6 +9,7 @@ use crate::{
     Code,
     app::{App, Component},
     id::{Name, ObjectId},
+    kinds::Kind,
     manifest::{Document, near},
     problem::Problem,
     quantity::Bytes,
@@ -39,8 +40,8 @@ impl DataKind {
     /// The kind, what it consists of, and what that holds.
     pub fn words(self) -> [&'static str; 3] {
         match self {
-            Self::Store => ["Store", "bucket", "keys"],
-            Self::Queue => ["Queue", "topic", "messages"],
+            Self::Store => [Kind::Store.name(), "bucket", "keys"],
+            Self::Queue => [Kind::Queue.name(), "topic", "messages"],
         }
     }
 }

@@ -5,7 +5,10 @@
 
 use std::fmt;
 
-use model::id::{AppId, Index, InstanceId, Name, NodeId, ObjectId, PlacementId, RevisionNumber, TokenId};
+use model::{
+    id::{AppId, Index, InstanceId, Name, NodeId, ObjectId, PlacementId, RevisionNumber, TokenId},
+    kinds::Kind,
+};
 
 use crate::{limits::CHANGES_MAX, paged_map::PagedMap};
 
@@ -28,25 +31,37 @@ pub enum ObjectKey {
 }
 
 /// All object kinds, as manifests and listings name them.
-pub const OBJECT_KINDS: [&str; 12] =
-    ["Cluster", "Node", "JoinToken", "ApiToken", "App", "Revision", "Instance", "Config", "Secret", "Namespace", "Store", "Queue"];
+pub const OBJECT_KINDS: [&str; 12] = [
+    Kind::Cluster.name(),
+    Kind::Node.name(),
+    "JoinToken",
+    "ApiToken",
+    Kind::App.name(),
+    Kind::Revision.name(),
+    Kind::Instance.name(),
+    Kind::Config.name(),
+    Kind::Secret.name(),
+    Kind::Namespace.name(),
+    Kind::Store.name(),
+    Kind::Queue.name(),
+];
 
 impl ObjectKey {
     /// The kind, as manifests and listings name it.
     pub fn kind(&self) -> &'static str {
         match self {
-            Self::Cluster => "Cluster",
-            Self::Node(..) => "Node",
+            Self::Cluster => Kind::Cluster.name(),
+            Self::Node(..) => Kind::Node.name(),
             Self::JoinToken(_) => "JoinToken",
             Self::ApiToken(_) => "ApiToken",
-            Self::App(_) => "App",
-            Self::Revision(..) => "Revision",
-            Self::Placement(..) => "Instance",
-            Self::Config(_) => "Config",
-            Self::Secret(_) => "Secret",
-            Self::Namespace(_) => "Namespace",
-            Self::Store(_) => "Store",
-            Self::Queue(_) => "Queue",
+            Self::App(_) => Kind::App.name(),
+            Self::Revision(..) => Kind::Revision.name(),
+            Self::Placement(..) => Kind::Instance.name(),
+            Self::Config(_) => Kind::Config.name(),
+            Self::Secret(_) => Kind::Secret.name(),
+            Self::Namespace(_) => Kind::Namespace.name(),
+            Self::Store(_) => Kind::Store.name(),
+            Self::Queue(_) => Kind::Queue.name(),
         }
     }
 }

@@ -74,5 +74,3 @@ pub const STALE_HEADER: &str = "shoal-stale";
 pub const SILENCE_HEADER: &str = "shoal-silence";
 /// The name of a caller on the server's machine, as in `root@laptop`. A caller with a token has the name of the token.
 pub const NAME_HEADER: &str = "shoal-name";
-/// The `kind` of apps.
-pub const KIND_APP: &str = "App";

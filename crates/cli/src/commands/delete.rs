@@ -8,6 +8,7 @@ use clap::Args;
 use model::{
     app::{App, Metadata},
     id::{AppId, ComponentId, ObjectId},
+    kinds::Kind,
     manifest::Document,
 };
 use tokio::time::Instant;
@@ -19,7 +20,7 @@ use crate::{
         confirm::require_confirmation,
         documents::{Documents, FileArgs},
         manifests::shell_quoted,
-        target::{self, Kind, Target},
+        target::{self, Target},
     },
     output::{
         age::{self, parse_span},
@@ -121,8 +122,10 @@ pub async fn run(args: DeleteArgs, session: &Session) -> Outcome {
 /// # Errors
 /// An App that is named as a Job.
 async fn announce_open_runs(targets: &[DeleteTarget], args: &DeleteArgs, session: &Session) -> Result<Vec<AppId>, Failure> {
-    let names_jobs =
-        args.kind.as_deref().is_some_and(|kind| Kind::parse(kind.split('/').next().unwrap_or(kind)).is_ok_and(|kind| kind == Kind::Job));
+    let names_jobs = args
+        .kind
+        .as_deref()
+        .is_some_and(|kind| target::parse_kind(kind.split('/').next().unwrap_or(kind)).is_ok_and(|kind| kind == Kind::Job));
     let mut jobs = Vec::new();
     for one in targets {
         let DeleteTarget::App(app) = one else { continue };
@@ -327,7 +330,7 @@ fn delete_targets(args: &DeleteArgs, session: &Session) -> Result<Vec<DeleteTarg
     if !args.files.files.is_empty() {
         return Err(Failure::usage("both -f and a name were given", "give one of them"));
     }
-    if args.names.is_empty() && Kind::parse(kind).is_err() && Path::new(kind).is_file() {
+    if args.names.is_empty() && target::parse_kind(kind).is_err() && Path::new(kind).is_file() {
         return Err(Failure::usage(format!("`{kind}` is a file"), format!("shoal delete -f {}", shell_quoted(Path::new(kind)))));
     }
     let (kind, names) = target::kind_and_names(kind, &args.names)?;

@@ -7,6 +7,7 @@ use clap::Args;
 use model::{
     Code,
     app::{AppSpec, Component},
+    kinds::Kind,
     quantity::Millis,
 };
 
@@ -17,7 +18,7 @@ use super::{
 };
 use crate::{
     failure::{Exit, Failure, Outcome},
-    input::target::{self, Kind, Target},
+    input::target::{self, Target},
     output::{
         age,
         format::Format,

@@ -11,6 +11,7 @@ use api::{
 use clap::Args;
 use model::{
     id::{AppId, ComponentId, Name},
+    kinds::Kind,
     selector::Selector,
 };
 use serde_json::Value;
@@ -19,7 +20,7 @@ use tokio::time::timeout;
 use super::{list_query::ListQuery, listing, top_views};
 use crate::{
     failure::{Exit, Failure, Outcome},
-    input::target::{self, Kind},
+    input::target,
     output::{
         age,
         format::{Format, Listing},
@@ -38,13 +39,8 @@ const MEMBERS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const USAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Kinds: apps, jobs, components, instances, revisions, nodes, events, routes, configs, secrets, namespaces, members."
-)]
 pub struct GetArgs {
-    /// apps, jobs, components, instances, revisions, nodes, events, routes, configs, secrets, namespaces, members; KIND/NAME
-    /// works too.
-    #[arg(value_name = "KIND")]
+    #[arg(value_name = "KIND", help = format!("{}; KIND/NAME works too", target::list_plurals()))]
     kind: String,
     /// One object or several: an app, APP/COMPONENT, APP/COMPONENT.N, a node.
     #[arg(value_name = "NAME")]
@@ -214,7 +210,7 @@ fn silent_together(listing: &Listing) -> Option<String> {
 
 /// Starts a watch of the objects that lists of `kind` depend on.
 async fn start_watch(kind: Kind, session: &Session) -> Result<Watch, Failure> {
-    let question = ObjectQuery { kind: watched_kinds(kind).map(str::to_owned), ..ObjectQuery::default() };
+    let question = ObjectQuery { kind: watched_kinds(kind), ..ObjectQuery::default() };
     let mut watch = session.client().await?.watch(question);
     // The first message is the start position.
     watch.next().await?;
@@ -222,14 +218,13 @@ async fn start_watch(kind: Kind, session: &Session) -> Result<Watch, Failure> {
 }
 
 /// None watches all kinds.
-fn watched_kinds(kind: Kind) -> Option<&'static str> {
+fn watched_kinds(kind: Kind) -> Option<String> {
     match kind {
-        Kind::App | Kind::Job | Kind::Component | Kind::Instance | Kind::Revision | Kind::Route => Some("App,Revision,Instance,Node"),
-        Kind::Node | Kind::Member => Some("Node"),
-        Kind::Config => Some("Config"),
-        Kind::Secret => Some("Secret"),
-        Kind::Store => Some("Store"),
-        Kind::Queue => Some("Queue"),
+        Kind::App | Kind::Job | Kind::Component | Kind::Instance | Kind::Revision | Kind::Route => {
+            Some([Kind::App, Kind::Revision, Kind::Instance, Kind::Node].map(Kind::name).join(","))
+        }
+        Kind::Node | Kind::Member => Some(Kind::Node.to_string()),
+        Kind::Config | Kind::Secret | Kind::Store | Kind::Queue => Some(kind.to_string()),
         Kind::Namespace | Kind::Event | Kind::Cluster => None,
     }
 }

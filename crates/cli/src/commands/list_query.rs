@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use model::selector::Selector;
+use model::{kinds::Kind, selector::Selector};
 
-use crate::{input::target::Kind, output::views::TableShape};
+use crate::output::views::TableShape;
 
 #[derive(Debug, Clone)]
 pub struct ListQuery {

@@ -7,13 +7,16 @@ use api::{
     v1::{AppView, EventQuery, EventView, RevisionView},
 };
 use futures_util::{StreamExt as _, stream};
-use model::id::{AppId, InstanceId, Name};
+use model::{
+    id::{AppId, InstanceId, Name},
+    kinds::Kind,
+};
 use serde_json::{Value, json};
 
 use super::{cluster::resources, job::tables, list_query::ListQuery};
 use crate::{
     failure::Failure,
-    input::target::{Kind, Target},
+    input::target::Target,
     output::{
         format::{Listing, values},
         objects::app_object,

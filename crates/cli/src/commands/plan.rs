@@ -11,6 +11,7 @@ use clap::Args;
 use model::{
     Code,
     id::{AppId, Digest, Index},
+    kinds::Kind,
     manifest::Document,
     problem::Problem,
     rollout::RolloutSpec,
@@ -204,9 +205,9 @@ fn version_of(document: &serde_json::Value, answer: &PlanAnswer) -> Option<Index
     let namespace = text(&document["metadata"]["namespace"]);
     let name = text(&document["metadata"]["name"]);
     let id: AppId = format!("{namespace}/{name}").parse().ok()?;
-    match document["kind"].as_str() {
-        None | Some("App" | "Job") => answer.objects.iter().find(|object| object.app == id).map(|object| object.version),
-        Some(kind) => answer.values.iter().find(|value| value.kind == kind && value.name == id.to_string()).map(|value| value.version),
+    match document["kind"].as_str().map_or(Some(Kind::App), Kind::named)? {
+        Kind::App | Kind::Job => answer.objects.iter().find(|object| object.app == id).map(|object| object.version),
+        kind => answer.values.iter().find(|value| value.kind == kind.name() && value.name == id.to_string()).map(|value| value.version),
     }
 }
 

@@ -4,12 +4,12 @@ use std::{collections::BTreeSet, time::Duration};
 
 use api::v1::{NodeState, NodeUsage, TopKind, TopQuery, TopView};
 use clap::Args;
-use model::{id::AppId, selector::Selector};
+use model::{id::AppId, kinds::Kind, selector::Selector};
 
 use super::top_views::{self, SortBy};
 use crate::{
     failure::{Exit, Failure, Outcome},
-    input::target::{self, Kind, Target},
+    input::target::{self, Target},
     output::{
         age,
         format::{Format, Listing, values},
@@ -125,7 +125,7 @@ fn comparable(before: &TopView, now: &TopView, format: &Format) -> TopView {
 }
 
 fn kind_of(text: &str) -> Result<TopKind, Failure> {
-    match target::Kind::parse(text)? {
+    match target::parse_kind(text)? {
         Kind::Node => Ok(TopKind::Nodes),
         Kind::App | Kind::Component => Ok(TopKind::Apps),
         Kind::Instance => Ok(TopKind::Instances),

@@ -3,13 +3,16 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use model::id::{AppId, Index};
+use model::{
+    id::{AppId, Index},
+    kinds::Kind,
+};
 use tokio::time::Instant;
 
 use super::steer;
 use crate::{
     failure::{Exit, Outcome},
-    input::target::{Kind, Target},
+    input::target::{self, Target},
     output::age::parse_span,
     rollout_watch::{self, Deadline, ExpectedRollout, Goal},
     session::Session,
@@ -54,7 +57,7 @@ pub async fn run(args: WaitArgs, session: &Session) -> Outcome {
 /// Accepts `app a b`, as other commands do, and `a app/b`.
 fn names(words: &[String]) -> &[String] {
     match words {
-        [kind, names @ ..] if !names.is_empty() && Kind::parse(kind).is_ok_and(|kind| kind == Kind::App) => names,
+        [kind, names @ ..] if !names.is_empty() && target::parse_kind(kind).is_ok_and(|kind| kind == Kind::App) => names,
         names => names,
     }
 }

@@ -3,6 +3,7 @@
 
 use model::{
     Code,
+    kinds::Kind,
     limits::{CONFIG_VALUE_BYTES_MAX, SECRET_BYTES_MAX},
     manifest::Document,
     object::{SecretType, ValueSource},
@@ -23,8 +24,8 @@ pub fn read(documents: &mut Documents) -> Result<(), Failure> {
         let LoadedObject { document, directory, .. } = object;
         let drops_line_end = matches!(document, Document::Secret(secret) if secret.spec.kind != SecretType::Tls);
         let (kind, name, bytes_max) = match document {
-            Document::Config(config) => ("Config", config.metadata.name.clone(), CONFIG_VALUE_BYTES_MAX),
-            Document::Secret(secret) => ("Secret", secret.metadata.name.clone(), SECRET_BYTES_MAX),
+            Document::Config(config) => (Kind::Config, config.metadata.name.clone(), CONFIG_VALUE_BYTES_MAX),
+            Document::Secret(secret) => (Kind::Secret, secret.metadata.name.clone(), SECRET_BYTES_MAX),
             Document::App(_) | Document::Store(_) | Document::Queue(_) | Document::Namespace(_) | Document::Cluster(_) => continue,
         };
         let data = match document {

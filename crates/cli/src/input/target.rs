@@ -3,121 +3,96 @@
 use model::{
     Code,
     id::{AppId, Name},
+    kinds::Kind,
     problem::Problem,
 };
 
 use crate::failure::Failure;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    App,
-    Job,
-    Component,
-    Instance,
-    Revision,
-    Node,
-    Event,
-    Route,
-    Config,
-    Secret,
-    Store,
-    Queue,
-    Namespace,
-    Member,
-    Cluster,
+/// The plural, then further names beside the singular.
+fn names(kind: Kind) -> &'static [&'static str] {
+    match kind {
+        Kind::App => &["apps"],
+        Kind::Job => &["jobs"],
+        Kind::Component => &["components", "comp"],
+        Kind::Instance => &["instances", "inst"],
+        Kind::Revision => &["revisions", "rev"],
+        Kind::Node => &["nodes", "no"],
+        Kind::Event => &["events", "ev"],
+        Kind::Route => &["routes"],
+        Kind::Config => &["configs", "cfg"],
+        Kind::Secret => &["secrets", "sec"],
+        Kind::Store => &["stores", "buckets", "bucket"],
+        Kind::Queue => &["queues", "topics", "topic"],
+        Kind::Namespace => &["namespaces", "ns"],
+        Kind::Member => &["members"],
+        Kind::Cluster => &["cluster"],
+    }
 }
 
-impl Kind {
-    const NAMES: [(Self, &'static [&'static str]); 15] = [
-        (Self::App, &["apps", "app"]),
-        (Self::Job, &["jobs", "job"]),
-        (Self::Component, &["components", "component", "comp"]),
-        (Self::Instance, &["instances", "instance", "inst"]),
-        (Self::Revision, &["revisions", "revision", "rev"]),
-        (Self::Node, &["nodes", "node", "no"]),
-        (Self::Event, &["events", "event", "ev"]),
-        (Self::Route, &["routes", "route"]),
-        (Self::Config, &["configs", "config", "cfg"]),
-        (Self::Secret, &["secrets", "secret", "sec"]),
-        (Self::Store, &["stores", "store", "buckets", "bucket"]),
-        (Self::Queue, &["queues", "queue", "topics", "topic"]),
-        (Self::Namespace, &["namespaces", "namespace", "ns"]),
-        (Self::Member, &["members", "member"]),
-        (Self::Cluster, &["cluster", "cluster"]),
-    ];
+/// The names in other orchestrators.
+const FOREIGN_NAMES: [(Kind, &[&str]); 7] = [
+    (Kind::Job, &["cronjobs", "cronjob", "cj"]),
+    (Kind::App, &["deployments", "deployment", "deploy", "statefulsets", "statefulset", "sts", "daemonsets", "daemonset", "ds"]),
+    (Kind::Instance, &["pods", "pod", "po", "containers", "container", "allocations", "allocs", "tasks", "machines"]),
+    (Kind::Revision, &["replicasets", "replicaset", "rs", "releases"]),
+    (Kind::Route, &["services", "service", "svc", "ingresses", "ingress", "ing"]),
+    (Kind::Config, &["configmaps", "configmap", "cm"]),
+    (Kind::Member, &["servers", "managers"]),
+];
 
-    /// The names in other orchestrators.
-    const FOREIGN_NAMES: [(Self, &'static [&'static str]); 7] = [
-        (Self::Job, &["cronjobs", "cronjob", "cj"]),
-        (Self::App, &["deployments", "deployment", "deploy", "statefulsets", "statefulset", "sts", "daemonsets", "daemonset", "ds"]),
-        (Self::Instance, &["pods", "pod", "po", "containers", "container", "allocations", "allocs", "tasks", "machines"]),
-        (Self::Revision, &["replicasets", "replicaset", "rs", "releases"]),
-        (Self::Route, &["services", "service", "svc", "ingresses", "ingress", "ing"]),
-        (Self::Config, &["configmaps", "configmap", "cm"]),
-        (Self::Member, &["servers", "managers"]),
-    ];
-
-    /// Parses a kind in singular, plural or short form.
-    ///
-    /// # Errors
-    /// A usage failure with the known kinds, or with the name here of a kind in another orchestrator.
-    pub fn parse(text: &str) -> Result<Self, Failure> {
-        let word = text.to_lowercase();
-        let find = |names: &[(Self, &[&str])]| names.iter().find(|(_, names)| names.contains(&word.as_str())).map(|(kind, _)| *kind);
-        if let Some(kind) = find(&Self::NAMES) {
-            return Ok(kind);
+/// Parses a kind in singular, plural or short form.
+///
+/// # Errors
+/// A usage failure with the known kinds, or with the name here of a kind in another orchestrator.
+pub fn parse_kind(text: &str) -> Result<Kind, Failure> {
+    let word = text.to_lowercase();
+    if let Some(&kind) = Kind::ALL.iter().find(|kind| kind.singular() == word || names(**kind).contains(&word.as_str())) {
+        return Ok(kind);
+    }
+    Err(match FOREIGN_NAMES.iter().find(|(_, names)| names.contains(&word.as_str())) {
+        Some((kind, _)) => {
+            let plural = names(*kind)[0];
+            Failure::usage(format!("`{text}` is not a kind: they are called {plural} here"), format!("write {plural}"))
         }
-        Err(match find(&Self::FOREIGN_NAMES) {
-            Some(kind) => {
-                let plural = kind.plural();
-                Failure::usage(format!("`{text}` is not a kind: they are called {plural} here"), format!("write {plural}"))
-            }
-            None if word == "all" => {
-                let help = "`shoal get apps` lists what runs, `shoal describe app/NAME` shows everything about one app";
-                Failure::usage("`all` is not a kind", help)
-            }
-            None => Failure::usage(format!("`{text}` is not a kind"), format!("one of {}", Self::list_plurals())),
-        })
-    }
+        None if word == "all" => {
+            let help = "`shoal get apps` lists what runs, `shoal describe app/NAME` shows everything about one app";
+            Failure::usage("`all` is not a kind", help)
+        }
+        None => Failure::usage(format!("`{text}` is not a kind"), format!("one of {}", list_plurals())),
+    })
+}
 
-    /// As [`Kind::parse`]; for a name without a kind the error suggests `KIND/NAME`.
-    fn parse_before_name(text: &str) -> Result<Self, Failure> {
-        Self::parse(text).map_err(|failure| {
-            let is_foreign = Self::FOREIGN_NAMES.iter().any(|(_, names)| names.contains(&text.to_lowercase().as_str()));
-            if is_foreign || text == "all" || text.parse::<Name>().is_err() {
-                return failure;
-            }
-            Failure::usage(format!("`{text}` is not a kind"), format!("did you mean `app/{text}`? The kinds are {}", Self::list_plurals()))
-        })
-    }
+/// As [`parse_kind`]; for a name without a kind the error suggests `KIND/NAME`.
+fn parse_before_name(text: &str) -> Result<Kind, Failure> {
+    parse_kind(text).map_err(|failure| {
+        let is_foreign = FOREIGN_NAMES.iter().any(|(_, names)| names.contains(&text.to_lowercase().as_str()));
+        if is_foreign || text == "all" || text.parse::<Name>().is_err() {
+            return failure;
+        }
+        Failure::usage(format!("`{text}` is not a kind"), format!("did you mean `app/{text}`? The kinds are {}", list_plurals()))
+    })
+}
 
-    fn list_plurals() -> String {
-        Self::NAMES.iter().map(|(_, names)| names[0]).collect::<Vec<_>>().join(", ")
-    }
-
-    fn plural(self) -> &'static str {
-        Self::NAMES.iter().find(|(kind, _)| *kind == self).map(|(_, names)| names[0]).expect("every kind has names")
-    }
-
-    pub fn singular(self) -> &'static str {
-        Self::NAMES.iter().find(|(kind, _)| *kind == self).map(|(_, names)| names[1]).expect("every kind has names")
-    }
+/// All kinds, for a message.
+pub fn list_plurals() -> String {
+    Kind::ALL.iter().map(|kind| names(*kind)[0]).collect::<Vec<_>>().join(", ")
 }
 
 /// Splits `KIND NAME`, `KIND/NAME` and `KIND` as kubectl does.
 pub fn kind_and_name(kind: &str, name: Option<&str>) -> Result<(Kind, Option<String>), Failure> {
     match (kind.split_once('/'), name) {
-        (Some((kind, name)), None) => Ok((Kind::parse(kind)?, Some(name.to_owned()))),
-        _ => Ok((Kind::parse_before_name(kind)?, name.map(str::to_owned))),
+        (Some((kind, name)), None) => Ok((parse_kind(kind)?, Some(name.to_owned()))),
+        _ => Ok((parse_before_name(kind)?, name.map(str::to_owned))),
     }
 }
 
 /// As [`kind_and_name`] with several names. After `KIND/NAME` all names need the same kind.
 pub fn kind_and_names(kind: &str, names: &[String]) -> Result<(Kind, Vec<String>), Failure> {
-    let Some((word, first)) = kind.split_once('/') else { return Ok((Kind::parse_before_name(kind)?, names.to_vec())) };
-    let kind = Kind::parse(word)?;
+    let Some((word, first)) = kind.split_once('/') else { return Ok((parse_before_name(kind)?, names.to_vec())) };
+    let kind = parse_kind(word)?;
     let same = |name: &String| match name.split_once('/') {
-        Some((word, name)) if Kind::parse(word).is_ok_and(|other| other == kind) => Ok(name.to_owned()),
+        Some((word, name)) if parse_kind(word).is_ok_and(|other| other == kind) => Ok(name.to_owned()),
         _ => Err(Failure::usage(format!("`{name}` is not written as {}/NAME", kind.singular()), "name one kind at a time")),
     };
     let more: Vec<String> = names.iter().map(same).collect::<Result<_, _>>()?;
@@ -161,7 +136,7 @@ impl Target {
         let Some(component) = component else { return Ok(app) };
         // `deployment/hello` of another orchestrator is the app `hello`.
         let is_kind = |(kind, names): &(Kind, &[&str])| *kind == Kind::App && names.contains(&app.name.as_str());
-        let name = if Kind::FOREIGN_NAMES.iter().any(is_kind) { &component } else { &app.name };
+        let name = if FOREIGN_NAMES.iter().any(is_kind) { &component } else { &app.name };
         Err(Failure::usage(format!("`{text}` is not an app"), format!("write it as app/{name}")))
     }
 
@@ -215,7 +190,7 @@ mod tests {
     #[test]
     fn kinds_have_plurals_and_short_names() {
         for (text, kind) in [("apps", Kind::App), ("inst", Kind::Instance), ("Nodes", Kind::Node), ("ev", Kind::Event)] {
-            assert_eq!(Kind::parse(text).ok(), Some(kind));
+            assert_eq!(parse_kind(text).ok(), Some(kind));
         }
         let (kind, name) = kind_and_name("app/hello", None).expect("a kind and a name");
         assert_eq!((kind, name.as_deref()), (Kind::App, Some("hello")));
@@ -254,10 +229,10 @@ mod tests {
             ("cm", "they are called configs here"),
             ("all", "`shoal get apps` lists what runs"),
             ("thief", "did you mean `app/thief`?"),
-            ("No_Name", "one of apps, jobs, components"),
+            ("No_Name", "one of apps, jobs, stores"),
         ] {
             assert!(message(text).contains(expected), "{}", message(text));
         }
-        assert!(Kind::parse("hello").is_err_and(|failure| !failure.render(false).contains("app/hello")), "not every command takes a name");
+        assert!(parse_kind("hello").is_err_and(|failure| !failure.render(false).contains("app/hello")), "not every command takes a name");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use model::{Code, id::Name, problem::Problem};
+use model::{Code, id::Name, kinds::Kind, problem::Problem};
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -95,8 +95,7 @@ fn read_triggers(app: &mut App<'_>, given: &Value, specs: &mut Map<String, Value
 }
 
 fn documents(app: &App<'_>, components: &Map<String, Value>) -> Vec<Value> {
-    let document =
-        |kind: &str, name: &str, spec: Value| json!({"apiVersion": "shoal.dev/v1", "kind": kind, "metadata": {"name": name}, "spec": spec});
+    let document = |kind: Kind, name: &str, spec: Value| json!({"apiVersion": "shoal.dev/v1", "kind": kind.name(), "metadata": {"name": name}, "spec": spec});
     let buckets: Map<_, _> = app.buckets.iter().map(|bucket| (bucket.clone(), json!({}))).collect();
     let secrets: Map<_, _> = app.secrets.keys().map(|key| (key.clone(), json!({"fromEnv": environment_name(key)}))).collect();
     let mut vars = json!({app.host: {"default": format!("{}.localhost", app.name)}});
@@ -107,7 +106,11 @@ fn documents(app: &App<'_>, components: &Map<String, Value>) -> Vec<Value> {
     {
         vars[name] = without_empty(json!({"default": variable.default}));
     }
-    let store = (!buckets.is_empty()).then(|| document("Store", &app.name, json!({"buckets": buckets})));
-    let secret = (!secrets.is_empty()).then(|| document("Secret", &format!("{}-variables", app.name), json!({"data": secrets})));
-    store.into_iter().chain(secret).chain([document("App", &literal(&app.name), json!({"vars": vars, "components": components}))]).collect()
+    let store = (!buckets.is_empty()).then(|| document(Kind::Store, &app.name, json!({"buckets": buckets})));
+    let secret = (!secrets.is_empty()).then(|| document(Kind::Secret, &format!("{}-variables", app.name), json!({"data": secrets})));
+    store
+        .into_iter()
+        .chain(secret)
+        .chain([document(Kind::App, &literal(&app.name), json!({"vars": vars, "components": components}))])
+        .collect()
 }

@@ -9,6 +9,7 @@ use model::{
     cluster::{CLUSTER_NAME, Cluster},
     difference, frozen,
     id::{Index, Name, ObjectId},
+    kinds::Kind,
     manifest::{self, Document},
     object::{Config, ConfigSpec, Namespace, Secret, ValueSource},
     problem::Problem,
@@ -46,7 +47,7 @@ pub struct ChangeSet {
 /// A Config, Secret or Namespace.
 #[derive(Debug, Clone)]
 struct ObjectDifference {
-    kind: &'static str,
+    kind: Kind,
     name: String,
     /// The version before; 0 for a new object.
     version: Index,
@@ -150,9 +151,17 @@ pub fn deploy_changes(state: &State, request: &ValidatedRequest) -> Vec<(usize, 
     request.apps.iter().map(|one| (one.document, change(one))).collect()
 }
 
-/// Namespaces set limits for the other objects, so they come first.
-fn apply_order(document: &Document) -> usize {
-    ["Cluster", "Namespace", "Config", "Secret", "Store", "Queue"].iter().position(|kind| *kind == document.kind()).unwrap_or(usize::MAX)
+/// An object comes after those that limit it, and after those that it may refer to.
+fn apply_order(document: &Document) -> u8 {
+    match document {
+        Document::Cluster(_) => 0,
+        Document::Namespace(_) => 1,
+        Document::Config(_) => 2,
+        Document::Secret(_) => 3,
+        Document::Store(_) => 4,
+        Document::Queue(_) => 5,
+        Document::App(_) => 6,
+    }
 }
 
 fn deploy(checked: &ValidatedApp) -> Deploy {
@@ -169,7 +178,7 @@ fn put_config(state: &State, config: &Config) -> (ObjectDifference, Option<Chang
     let before = known.map_or(Value::Null, |known| manifest::config_to_value(&config_of(known)));
     let changes = differences(before, manifest::config_to_value(config));
     let named = ObjectDifference {
-        kind: "Config",
+        kind: Kind::Config,
         name: config.id().to_string(),
         version: known.map(|known| known.version).unwrap_or_default(),
         changes,
@@ -186,7 +195,7 @@ fn put_store(state: &State, store: &Store) -> (ObjectDifference, Option<Change>)
         Some(provider) => Change::PutProvidedStore(stores::put_store(store), providers::command(provider)),
         None => Change::PutStore(stores::put_store(store)),
     };
-    (ObjectDifference { kind: "Store", name: store.id().to_string(), version, changes }, Some(change))
+    (ObjectDifference { kind: Kind::Store, name: store.id().to_string(), version, changes }, Some(change))
 }
 
 fn put_queue(state: &State, queue: &Queue) -> (ObjectDifference, Option<Change>) {
@@ -198,7 +207,7 @@ fn put_queue(state: &State, queue: &Queue) -> (ObjectDifference, Option<Change>)
         Some(provider) => Change::PutProvidedQueue(stores::put_queue(queue), providers::command(provider)),
         None => Change::PutQueue(stores::put_queue(queue)),
     };
-    (ObjectDifference { kind: "Queue", name: queue.id().to_string(), version, changes }, Some(change))
+    (ObjectDifference { kind: Kind::Queue, name: queue.id().to_string(), version, changes }, Some(change))
 }
 
 fn put_cluster(state: &State, cluster: &Cluster) -> (ObjectDifference, Option<Change>) {
@@ -208,7 +217,7 @@ fn put_cluster(state: &State, cluster: &Cluster) -> (ObjectDifference, Option<Ch
     let version = known.map(|known| known.version).unwrap_or_default();
     let Cluster { metadata, spec } = cluster;
     let put = PutCluster { metadata: objects::described(metadata), spec: spec.to_text(), expected_version: metadata.resource_version };
-    (ObjectDifference { kind: "Cluster", name: CLUSTER_NAME.to_owned(), version, changes }, Some(Change::PutCluster(put)))
+    (ObjectDifference { kind: Kind::Cluster, name: CLUSTER_NAME.to_owned(), version, changes }, Some(Change::PutCluster(put)))
 }
 
 /// The Cluster object; the default with version 0 until one is applied.
@@ -235,7 +244,7 @@ fn put_namespace(state: &State, namespace: &Namespace) -> (ObjectDifference, Opt
     let before = known.map_or(Value::Null, |known| manifest::namespace_to_value(&namespace_of(known)));
     let changes = differences(before, manifest::namespace_to_value(namespace));
     let version = known.map(|known| known.version).unwrap_or_default();
-    (ObjectDifference { kind: "Namespace", name: name.to_string(), version, changes }, Some(objects::put_namespace(namespace)))
+    (ObjectDifference { kind: Kind::Namespace, name: name.to_string(), version, changes }, Some(objects::put_namespace(namespace)))
 }
 
 fn put_secret(key: &ClusterKey, state: &State, secret: &Secret) -> Result<(ObjectDifference, Option<Change>), Box<Problem>> {
@@ -251,7 +260,7 @@ fn put_secret(key: &ClusterKey, state: &State, secret: &Secret) -> Result<(Objec
     let version = known.map(|known| known.version).unwrap_or_default();
     let changes =
         differences(known.map_or(Value::Null, stored_secret_document), requested_secret_document(secret, newest.as_deref(), &data));
-    let named = ObjectDifference { kind: "Secret", name: id.to_string(), version, changes };
+    let named = ObjectDifference { kind: Kind::Secret, name: id.to_string(), version, changes };
     let expected = secret.metadata.resource_version;
     let is_so = known.is_some_and(|known| (known.kind, &known.metadata) == (kind, &described)) && newest.as_deref() == Some(&*data);
     if is_so && expected.is_none_or(|expected| expected == version) {
@@ -333,7 +342,7 @@ impl ChangeSet {
     /// The results for Configs, Secrets and Namespaces.
     pub fn value_answers(&self, applied: &[Applied]) -> Vec<ValueAnswer> {
         let done = self.outcomes(applied).map(|(named, outcome, version)| ValueAnswer {
-            kind: named.kind.to_owned(),
+            kind: named.kind.to_string(),
             name: named.name.clone(),
             outcome,
             version,
@@ -345,7 +354,7 @@ impl ChangeSet {
     /// The same for a plan.
     pub fn planned_values(&self, applied: &[Applied]) -> Vec<PlannedValue> {
         let planned = self.outcomes(applied).map(|(named, outcome, _)| PlannedValue {
-            kind: named.kind.to_owned(),
+            kind: named.kind.to_string(),
             name: named.name.clone(),
             outcome,
             version: named.version,

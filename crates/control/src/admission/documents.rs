@@ -3,12 +3,13 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use api::v1::{API_VERSION, ArtifactFacts, ErrorDetail, KIND_APP, put_scale};
+use api::v1::{API_VERSION, ArtifactFacts, ErrorDetail, put_scale};
 use inspect::{InspectError, Inspection, host_interfaces};
 use model::{
     Code,
     app::App,
     id::{Digest, Index, Name},
+    kinds::{self, Kind},
     limits::{FILE_BYTES_MAX, FILES_BYTES_MAX},
     manifest::{self, Document},
     problem::Problem,
@@ -124,7 +125,7 @@ impl ParsedRequest {
             let kind = document.kind();
             let metadata = document.metadata();
             if names.insert((document.name_scope(), metadata.namespace.clone(), metadata.name.clone()), number).is_some() {
-                let message = format!("the {} `{}` stands here twice", kind.to_lowercase(), metadata.name);
+                let message = format!("the {} `{}` stands here twice", kind.singular(), metadata.name);
                 problems.push((number, Problem::new(Code::E0104, message).at("metadata.name")));
             }
             match document {
@@ -156,24 +157,21 @@ fn parse_document(mut document: Value) -> Result<Document, Vec<Problem>> {
         let problem = Problem::new(Code::E0110, format!("unsupported apiVersion {found}: this server supports `{API_VERSION}`"));
         return Err(vec![problem.at("apiVersion")]);
     }
-    let kind = fields.remove("kind").unwrap_or_else(|| KIND_APP.into());
-    let read = match kind.as_str() {
-        Some(KIND_APP) => manifest::from_canonical(document).map(Document::App),
-        Some("Job") if document["spec"].get("job").is_some() => manifest::from_canonical(document).map(Document::App),
-        Some("Job") => {
+    let kind = fields.remove("kind").unwrap_or_else(|| Kind::App.name().into());
+    let read = match kind.as_str().and_then(Kind::named) {
+        Some(Kind::App) => manifest::from_canonical(document).map(Document::App),
+        Some(Kind::Job) if document["spec"].get("job").is_some() => manifest::from_canonical(document).map(Document::App),
+        Some(Kind::Job) => {
             return Err(vec![Problem::new(Code::E0105, "the Job has no `spec.job`").at("spec").help("send what `shoal apply` sends")]);
         }
-        Some("Config") => manifest::config_from_canonical(document).map(Document::Config),
-        Some("Secret") => manifest::secret_from_canonical(document).map(Document::Secret),
-        Some("Store") => manifest::store_from_canonical(document).map(Document::Store),
-        Some("Queue") => manifest::queue_from_canonical(document).map(Document::Queue),
-        Some("Namespace") => manifest::namespace_from_canonical(document).map(Document::Namespace),
-        Some("Cluster") => manifest::cluster_from_canonical(document).map(Document::Cluster),
-        _ => {
-            let problem = Problem::new(
-                Code::E0110,
-                format!("unknown kind {kind}: this server supports App, Job, Config, Secret, Store, Queue, Namespace and Cluster"),
-            );
+        Some(Kind::Config) => manifest::config_from_canonical(document).map(Document::Config),
+        Some(Kind::Secret) => manifest::secret_from_canonical(document).map(Document::Secret),
+        Some(Kind::Store) => manifest::store_from_canonical(document).map(Document::Store),
+        Some(Kind::Queue) => manifest::queue_from_canonical(document).map(Document::Queue),
+        Some(Kind::Namespace) => manifest::namespace_from_canonical(document).map(Document::Namespace),
+        Some(Kind::Cluster) => manifest::cluster_from_canonical(document).map(Document::Cluster),
+        None | Some(Kind::Node | Kind::Member | Kind::Instance | Kind::Revision | Kind::Event | Kind::Component | Kind::Route) => {
+            let problem = Problem::new(Code::E0110, format!("unknown kind {kind}: this server supports {}", kinds::writable_names()));
             return Err(vec![problem.at("kind")]);
         }
     };

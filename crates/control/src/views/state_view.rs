@@ -73,7 +73,7 @@ impl StateView {
         app.metadata.resource_version = Some(record.version);
         let spec = serde_json::to_value(&app.spec).expect("a spec has string keys only");
         let api_version = API_VERSION.to_owned();
-        let kind = app.kind().to_owned();
+        let kind = app.kind().to_string();
         let limits = self.state.namespace(&record.id.namespace).map(|namespace| Limits::of_text(&namespace.limits)).unwrap_or_default();
         Some(AppView { api_version, kind, spec, scale, limits, status: self.status(record, &app, failing), metadata: app.metadata })
     }

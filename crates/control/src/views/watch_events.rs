@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::v1::{ApiRole, ObjectChange, ObjectEvent, Position, Principal};
-use model::id::{AppId, Index, InstanceId, Name, PlacementId};
+use model::{
+    id::{AppId, Index, InstanceId, Name, PlacementId},
+    kinds::Kind,
+};
 use serde_json::{Value, json};
 use state::{ObjectKey, Op, Placement, State};
 
@@ -100,7 +103,8 @@ fn event(state_view: &StateView, placed: &PlacementsByInstance<'_>, change: &sta
     };
     let shown_change = ObjectChange {
         at: Position { index: *index, within: Some(*number) },
-        kind: if shown.as_ref().is_some_and(|shown| shown["kind"] == "Job") { "Job" } else { object.kind() }.to_owned(),
+        kind: if shown.as_ref().is_some_and(|shown| shown["kind"] == Kind::Job.name()) { Kind::Job.name() } else { object.kind() }
+            .to_owned(),
         namespace: namespace(object).cloned(),
         name: name(object),
         object: shown,

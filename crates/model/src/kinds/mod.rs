@@ -6,6 +6,7 @@ pub(crate) mod app;
 pub(crate) mod common;
 mod data;
 pub(crate) mod grants;
+mod kind;
 mod namespace;
 pub(crate) mod shape;
 
@@ -13,85 +14,48 @@ pub use app::{APP_SPEC, Build, COMPONENT, QUEUE, RESOURCES};
 pub use common::{METADATA, Metadata};
 pub use data::SECRET;
 pub use grants::SecretReference;
+pub use kind::Kind;
 pub use namespace::QUOTA;
 pub use shape::{Field, Record, RetiredWord, Shape};
-
-use shape::record;
 
 /// The `apiVersion` of every document.
 pub const API_VERSION: &str = "shoal.dev/v1";
 
-/// A kind a document may have.
-pub struct Kind {
-    /// `App`.
-    pub name: &'static str,
-    /// One sentence.
-    pub doc: &'static str,
-    /// Its `spec`.
-    pub spec: &'static Record,
-    /// How far it is.
-    pub support: Support,
+impl Kind {
+    /// The fields of its `spec`. `None` if only the cluster writes it.
+    pub fn spec(self) -> Option<&'static Record> {
+        match self {
+            Self::App => Some(&APP_SPEC),
+            Self::Job => Some(&crate::job::JOB),
+            Self::Store => Some(&crate::store::STORE),
+            Self::Queue => Some(&crate::queue::QUEUE_SPEC),
+            Self::Secret => Some(&data::SECRET),
+            Self::Config => Some(&data::CONFIG),
+            Self::Namespace => Some(&namespace::NAMESPACE),
+            Self::Cluster => Some(&crate::cluster::CLUSTER),
+            Self::Node | Self::Member | Self::Instance | Self::Revision | Self::Event | Self::Component | Self::Route => None,
+        }
+    }
 }
 
-/// What may be done with a kind.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Support {
-    /// In effect.
-    Supported,
-    /// Written by the cluster only.
-    ReadOnly,
+/// The kinds that a manifest may hold, each with its `spec`.
+pub fn writable() -> impl Iterator<Item = (Kind, &'static Record)> {
+    Kind::ALL.iter().filter_map(|kind| Some((*kind, kind.spec()?)))
 }
 
-/// All kinds.
-pub static KINDS: &[Kind] = &[
-    Kind {
-        name: "App",
-        doc: "Components, routes, links, config and rollout: the unit of plan, rollout and rollback.",
-        spec: &APP_SPEC,
-        support: Support::Supported,
-    },
-    Kind {
-        name: "Job",
-        doc: "Runs a component to its end, in parallel, with retries; with `schedule.cron` again and again.",
-        spec: &crate::job::JOB,
-        support: Support::Supported,
-    },
-    Kind {
-        name: "Store",
-        doc: "Key-value buckets that outlive the apps using them.",
-        spec: &crate::store::STORE,
-        support: Support::Supported,
-    },
-    Kind { name: "Queue", doc: "Topics that outlive the apps using them.", spec: &crate::queue::QUEUE_SPEC, support: Support::Supported },
-    Kind { name: "Secret", doc: "Values that are sealed at rest and never shown again.", spec: &data::SECRET, support: Support::Supported },
-    Kind { name: "Config", doc: "Values several apps share.", spec: &data::CONFIG, support: Support::Supported },
-    Kind {
-        name: "Namespace",
-        doc: "Quota, default limits and allowlists of what is deployed into it.",
-        spec: &namespace::NAMESPACE,
-        support: Support::Supported,
-    },
-    Kind {
-        name: "Cluster",
-        doc: "What holds for the whole cluster. There is one.",
-        spec: &crate::cluster::CLUSTER,
-        support: Support::Supported,
-    },
-    Kind { name: "Node", doc: "A machine running shoal.", spec: &EMPTY, support: Support::ReadOnly },
-    Kind { name: "Member", doc: "A node that votes in the Raft group.", spec: &EMPTY, support: Support::ReadOnly },
-    Kind { name: "Instance", doc: "One replica of a component, placed on a node.", spec: &EMPTY, support: Support::ReadOnly },
-    Kind { name: "Revision", doc: "An immutable version of an app.", spec: &EMPTY, support: Support::ReadOnly },
-    Kind { name: "Event", doc: "Something that happened.", spec: &EMPTY, support: Support::ReadOnly },
-];
-
-/// The kind called `name`, in any case.
-pub fn find(name: &str) -> Option<&'static Kind> {
-    KINDS.iter().find(|kind| kind.name.eq_ignore_ascii_case(name))
+/// Their names, for a message.
+pub fn writable_names() -> String {
+    writable().map(|(kind, _)| kind.name()).collect::<Vec<_>>().join(", ")
 }
 
-record! {
-    /// What the cluster writes; not for manifests.
-    pub EMPTY "Empty" {}
+/// The kinds that are documents of their own, and not parts of an app.
+pub(crate) fn documents() -> impl Iterator<Item = Kind> {
+    Kind::ALL.iter().copied().filter(|kind| !matches!(kind, Kind::Component | Kind::Route))
+}
+
+/// The kind of document called `name`, in any case.
+pub(crate) fn find(name: &str) -> Option<Kind> {
+    documents().find(|kind| kind.name().eq_ignore_ascii_case(name))
 }
 
 const STORE: &str = "a Store, with `links.store` in the component; or a database that `egress` lets the component reach";

@@ -9,6 +9,7 @@ use crate::{
     Code,
     app::Component,
     id::Name,
+    kinds::Kind,
     limits::{BUCKET_BYTES_MIN, BUCKETS_MAX, MESSAGE_RETRIES_MAX, MESSAGES_IN_FLIGHT_MAX, PROVIDED_BYTES_MAX, STORAGE_BYTES_MAX},
     links::Links,
     problem::Problem,
@@ -20,7 +21,7 @@ use crate::{
 
 /// The words in which Stores and Queues differ.
 struct Words {
-    kind: &'static str,
+    kind: Kind,
     part: &'static str,
     lifetime: &'static str,
     without_lifetime: &'static str,
@@ -28,7 +29,7 @@ struct Words {
 
 /// What is wrong with `store`.
 pub(super) fn store(store: &Store) -> Vec<Finding> {
-    let words = Words { kind: "Store", part: "bucket", lifetime: "ttl", without_lifetime: "keys until they are deleted" };
+    let words = Words { kind: Kind::Store, part: "bucket", lifetime: "ttl", without_lifetime: "keys until they are deleted" };
     let mut check = Check::default();
     check.metadata(&store.metadata);
     check.parts(
@@ -41,7 +42,7 @@ pub(super) fn store(store: &Store) -> Vec<Finding> {
 
 /// What is wrong with `queue`.
 pub(super) fn queue(queue: &Queue) -> Vec<Finding> {
-    let words = Words { kind: "Queue", part: "topic", lifetime: "retention", without_lifetime: "messages until they are handled" };
+    let words = Words { kind: Kind::Queue, part: "topic", lifetime: "retention", without_lifetime: "messages until they are handled" };
     let mut check = Check::default();
     check.metadata(&queue.metadata);
     check.parts(

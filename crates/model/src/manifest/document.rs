@@ -19,7 +19,7 @@ use crate::{
     app::App,
     cluster::Cluster,
     id::AppId,
-    kinds::{KINDS, KUBERNETES, Kind, Metadata, Support, shape::Shape},
+    kinds::{self, KUBERNETES, Kind, Metadata, Record, shape::Shape},
     limits,
     object::{Config, Namespace, Secret},
     problem::{Problem, Span},
@@ -50,15 +50,15 @@ pub enum Document {
 
 impl Document {
     /// Its kind.
-    pub fn kind(&self) -> &'static str {
+    pub fn kind(&self) -> Kind {
         match self {
             Self::App(app) => app.kind(),
-            Self::Config(_) => "Config",
-            Self::Secret(_) => "Secret",
-            Self::Namespace(_) => "Namespace",
-            Self::Store(_) => "Store",
-            Self::Queue(_) => "Queue",
-            Self::Cluster(_) => "Cluster",
+            Self::Config(_) => Kind::Config,
+            Self::Secret(_) => Kind::Secret,
+            Self::Namespace(_) => Kind::Namespace,
+            Self::Store(_) => Kind::Store,
+            Self::Queue(_) => Kind::Queue,
+            Self::Cluster(_) => Kind::Cluster,
         }
     }
 
@@ -100,15 +100,15 @@ impl Document {
             Self::Cluster(cluster) => serde_json::to_value(cluster),
         };
         let mut value = form.expect("a canonical form has string keys only");
-        if self.kind() != "App" {
-            value["kind"] = self.kind().into();
+        if self.kind() != Kind::App {
+            value["kind"] = self.kind().name().into();
         }
         value
     }
 
     /// The kinds with which it shares names.
-    pub fn name_scope(&self) -> &'static str {
-        if matches!(self, Self::App(_)) { "App" } else { self.kind() }
+    pub fn name_scope(&self) -> Kind {
+        if matches!(self, Self::App(_)) { Kind::App } else { self.kind() }
     }
 
     /// Unique within [`Self::name_scope`].
@@ -136,17 +136,17 @@ pub(super) fn read(document: &mut Node, given: &BTreeMap<String, String>, proble
             return Outcome::default();
         }
     };
-    if kind.support == Support::ReadOnly {
+    let Some(spec) = kind.spec() else {
         problems.push(refuse_kind(kind, document));
         return Outcome::default();
-    }
+    };
     let mut found = Vec::new();
     let substituted = vars::substitute(document, given, &mut found);
     let about_vars = found.len();
-    if kind.name == "App" {
+    if kind == Kind::App {
         merge_defaults(document, &mut found);
     }
-    let values = walk(document, kind, &mut found);
+    let values = walk(document, kind, spec, &mut found);
     let asked = Some(build_object(kind, document, &values, &mut found));
     tidy(&mut found, about_vars, &substituted.failed);
     let asked = asked.filter(|_| found.is_empty());
@@ -154,7 +154,7 @@ pub(super) fn read(document: &mut Node, given: &BTreeMap<String, String>, proble
     Outcome { asked, vars: substituted.declared }
 }
 
-fn kind(document: &Node) -> Result<&'static Kind, Box<Problem>> {
+fn kind(document: &Node) -> Result<Kind, Box<Problem>> {
     let words = document.entries().iter().map(|entry| (entry.key.as_str(), &entry.key_place));
     let mut words = words.chain(document.text().map(|text| (text, &document.place)));
     if let Some((name, place)) = words.find_map(|(word, place)| Some((false_space(word)?.1, place))) {
@@ -178,16 +178,15 @@ fn kind(document: &Node) -> Result<&'static Kind, Box<Problem>> {
             return Err(problem.at(field).help(format!("add   {line}")).span(at(field)).into());
         }
     }
-    if version != crate::kinds::API_VERSION {
+    if version != kinds::API_VERSION {
         let problem = Problem::new(Code::E0110, format!("`{version}` is not an apiVersion of shoal")).label("unknown");
         return Err(problem.at("apiVersion").help(format!("write {example}")).span(at("apiVersion")).into());
     }
-    crate::kinds::find(name).filter(|kind| kind.name == name).ok_or_else(|| {
-        let meant = crate::kinds::find(name).or_else(|| near(name, KINDS.iter().map(|kind| kind.name)).and_then(crate::kinds::find));
-        let built = || KINDS.iter().filter(|kind| kind.support == Support::Supported).map(|kind| kind.name);
+    kinds::find(name).filter(|kind| kind.name() == name).ok_or_else(|| {
+        let meant = kinds::find(name).or_else(|| near(name, kinds::documents().map(Kind::name)).and_then(kinds::find));
         let help = match meant {
-            Some(Kind { name, .. }) => format!("did you mean `{name}`?"),
-            None => format!("the kinds are {}", built().collect::<Vec<_>>().join(", ")),
+            Some(meant) => format!("did you mean `{meant}`?"),
+            None => format!("the kinds are {}", kinds::writable_names()),
         };
         Problem::new(Code::E0110, format!("`{name}` is not a kind of shoal")).at("kind").label("unknown").help(help).span(at("kind")).into()
     })
@@ -199,24 +198,24 @@ fn kubernetes(version: &str, kind: &str) -> Option<Problem> {
     let group = version.split('/').next().unwrap_or_default();
     let theirs = matches!(group, "v1" | "apps" | "batch" | "autoscaling" | "policy" | "extensions") || group.ends_with(".k8s.io");
     // Kubernetes has these kinds too. An App of `v1` has only a wrong apiVersion.
-    let is_shared = |kind: &Kind| matches!(kind.name, "Job" | "Secret" | "Namespace" | "Node" | "Event");
-    if crate::kinds::find(kind).is_some_and(|kind| !is_shared(kind)) || !theirs && foreign.is_none() {
+    let is_shared = |kind: Kind| matches!(kind, Kind::Job | Kind::Secret | Kind::Namespace | Kind::Node | Kind::Event);
+    if kinds::find(kind).is_some_and(|kind| !is_shared(kind)) || !theirs && foreign.is_none() {
         return None;
     }
     let named = if version.is_empty() || !theirs { format!("`{kind}`") } else { format!("`{kind}` of `{version}`") };
-    let help = match (foreign, crate::kinds::find(kind)) {
-        (Some((_, ours)), _) => format!("here it is {ours}; documents start with   apiVersion: {}", crate::kinds::API_VERSION),
-        (None, Some(kind)) => format!("shoal has its own {}: apiVersion: {}", kind.name, crate::kinds::API_VERSION),
-        (None, None) => format!("shoal runs WebAssembly components, declared as   kind: App, apiVersion: {}", crate::kinds::API_VERSION),
+    let help = match (foreign, kinds::find(kind)) {
+        (Some((_, ours)), _) => format!("here it is {ours}; documents start with   apiVersion: {}", kinds::API_VERSION),
+        (None, Some(kind)) => format!("shoal has its own {}: apiVersion: {}", kind.name(), kinds::API_VERSION),
+        (None, None) => format!("shoal runs WebAssembly components, declared as   kind: App, apiVersion: {}", kinds::API_VERSION),
     };
     Some(Problem::new(Code::E0109, format!("{named} is a Kubernetes kind, and shoal has its own")).help(help))
 }
 
-fn refuse_kind(kind: &Kind, document: &Node) -> Problem {
+fn refuse_kind(kind: Kind, document: &Node) -> Problem {
     let span = document.entry("kind").map(|entry| entry.node.place.span());
-    let problem = Problem::new(Code::E0106, format!("a {} is written by the cluster only", kind.name))
+    let problem = Problem::new(Code::E0106, format!("a {} is written by the cluster only", kind.name()))
         .label("read-only")
-        .help(format!("remove the document; `shoal get {}s` shows them", kind.name.to_lowercase()));
+        .help(format!("remove the document; `shoal get {}s` shows them", kind.singular()));
     problem.at("kind").span(span)
 }
 
@@ -244,14 +243,14 @@ fn merge_defaults(document: &mut Node, problems: &mut Vec<Problem>) {
 }
 
 /// Validates every field against the tables. `status` was written by the cluster and is ignored.
-fn walk(document: &Node, kind: &Kind, problems: &mut Vec<Problem>) -> Json {
+fn walk(document: &Node, kind: Kind, spec: &'static Record, problems: &mut Vec<Problem>) -> Json {
     let mut walk = Walk::default();
     let mut values = serde_json::Map::new();
     for entry in document.entries() {
         let shape = match entry.key.as_str() {
             "apiVersion" | "kind" | "status" => continue,
-            "metadata" => Shape::Record(&crate::kinds::METADATA),
-            "spec" => Shape::Record(kind.spec),
+            "metadata" => Shape::Record(&kinds::METADATA),
+            "spec" => Shape::Record(spec),
             "<<" => {
                 let problem = Problem::new(Code::E0102, "unknown field `<<` in the document");
                 walk.report(merge_key(problem, ""), &entry.key, &entry.key_place);
@@ -260,7 +259,7 @@ fn walk(document: &Node, kind: &Kind, problems: &mut Vec<Problem>) -> Json {
             key => {
                 let help = match near(key, ["apiVersion", "kind", "metadata", "spec"].into_iter()) {
                     Some(near) => format!("did you mean `{near}`?"),
-                    None if kind.spec.field(key).is_some() => format!("write spec: {{{key}: …}}"),
+                    None if spec.field(key).is_some() => format!("write spec: {{{key}: …}}"),
                     None => "a document has apiVersion, kind, metadata and spec".to_owned(),
                 };
                 walk.report(Problem::new(Code::E0102, format!("unknown field `{key}` in the document")).help(help), key, &entry.key_place);
@@ -271,9 +270,10 @@ fn walk(document: &Node, kind: &Kind, problems: &mut Vec<Problem>) -> Json {
             values.insert(entry.key.clone(), value);
         }
     }
-    let is_needed = |field: &str| field == "metadata" || kind.spec.fields.iter().any(|field| field.required);
+    let is_needed = |field: &str| field == "metadata" || spec.fields.iter().any(|field| field.required);
     for field in ["metadata", "spec"].into_iter().filter(|field| document.get(field).is_none() && is_needed(field)) {
-        let problem = Problem::new(Code::E0105, format!("the {} has no `{field}`", kind.name)).label(format!("`{field}` is missing here"));
+        let problem =
+            Problem::new(Code::E0105, format!("the {} has no `{field}`", kind.name())).label(format!("`{field}` is missing here"));
         walk.report(problem.help(format!("add   {field}: {{…}}")), field, &document.place);
     }
     problems.append(&mut walk.problems);
@@ -281,45 +281,48 @@ fn walk(document: &Node, kind: &Kind, problems: &mut Vec<Problem>) -> Json {
 }
 
 /// Builds the object from what is right, and checks it. Findings at, below or above a field that has a problem already are dropped.
-fn build_object(kind: &Kind, document: &Node, values: &Json, problems: &mut Vec<Problem>) -> Document {
+fn build_object(kind: Kind, document: &Node, values: &Json, problems: &mut Vec<Problem>) -> Document {
     let places = Places::of(document);
-    let (asked, findings) = match kind.name {
-        "Config" => {
+    let (asked, findings) = match kind {
+        Kind::Config => {
             let config = build::config(values);
             let findings = objects::config(&config);
             (Document::Config(config), findings)
         }
-        "Secret" => {
+        Kind::Secret => {
             let secret = build::secret(values);
             let findings = objects::secret(&secret);
             (Document::Secret(secret), findings)
         }
-        "Namespace" => {
+        Kind::Namespace => {
             let namespace = build::namespace(values);
             let findings = objects::namespace(&namespace);
             (Document::Namespace(namespace), findings)
         }
-        "Cluster" => {
+        Kind::Cluster => {
             let cluster = build::cluster(values);
             let findings = objects::cluster(&cluster);
             (Document::Cluster(cluster), findings)
         }
-        "Store" => {
+        Kind::Store => {
             let store = build::store(values);
             let findings = super::data::store(&store);
             (Document::Store(store), findings)
         }
-        "Queue" => {
+        Kind::Queue => {
             let queue = build::queue(values);
             let findings = super::data::queue(&queue);
             (Document::Queue(queue), findings)
         }
-        "Job" => {
+        Kind::Job => {
             let app = build::job(values);
             let findings = check::app(&app).into_iter().map(|finding| Finding { problem: for_job(finding.problem), ..finding }).collect();
             (Document::App(app), findings)
         }
-        _ => {
+        Kind::Node | Kind::Member | Kind::Instance | Kind::Revision | Kind::Event | Kind::Component | Kind::Route => {
+            unreachable!("a {kind} has no `spec`, and was refused")
+        }
+        Kind::App => {
             let app = build::app(values);
             let findings = check::app(&app)
                 .into_iter()

@@ -11,6 +11,7 @@ use crate::{
     Code,
     cluster::{self, CLUSTER_NAME, Cluster},
     id::DEFAULT_NAMESPACE,
+    kinds::Kind,
     limits,
     object::{Config, Namespace, Secret, SecretType, TLS_CERTIFICATE, TLS_KEY, ValueSource},
     policy::Url,
@@ -139,7 +140,7 @@ pub(super) fn cluster(cluster: &Cluster) -> Vec<Finding> {
 /// # Errors
 /// Everything that is wrong with it.
 pub fn cluster_from_canonical(value: serde_json::Value) -> Result<Cluster, Problems> {
-    let read: Cluster = canonical("Cluster", value)?;
+    let read: Cluster = canonical(Kind::Cluster, value)?;
     Problems(cluster(&read).into_iter().map(|finding| finding.problem).collect()).into_result(read)
 }
 
@@ -148,8 +149,8 @@ pub fn cluster_from_canonical(value: serde_json::Value) -> Result<Cluster, Probl
 /// # Errors
 /// Everything that is wrong with it.
 pub fn config_from_canonical(value: serde_json::Value) -> Result<Config, Problems> {
-    let read: Config = canonical("Config", value)?;
-    let problems = config(&read).into_iter().map(|finding| finding.problem).chain(unread("Config", &read.spec.data));
+    let read: Config = canonical(Kind::Config, value)?;
+    let problems = config(&read).into_iter().map(|finding| finding.problem).chain(unread(Kind::Config, &read.spec.data));
     Problems(problems.collect()).into_result(read)
 }
 
@@ -158,8 +159,8 @@ pub fn config_from_canonical(value: serde_json::Value) -> Result<Config, Problem
 /// # Errors
 /// Everything that is wrong with it; none of it quotes a value.
 pub fn secret_from_canonical(value: serde_json::Value) -> Result<Secret, Problems> {
-    let read: Secret = canonical("Secret", value)?;
-    let problems = secret(&read).into_iter().map(|finding| finding.problem).chain(unread("Secret", &read.spec.data));
+    let read: Secret = canonical(Kind::Secret, value)?;
+    let problems = secret(&read).into_iter().map(|finding| finding.problem).chain(unread(Kind::Secret, &read.spec.data));
     Problems(problems.collect()).into_result(read)
 }
 
@@ -168,7 +169,7 @@ pub fn secret_from_canonical(value: serde_json::Value) -> Result<Secret, Problem
 /// # Errors
 /// Everything that is wrong with it.
 pub fn store_from_canonical(value: serde_json::Value) -> Result<Store, Problems> {
-    let read: Store = canonical("Store", value)?;
+    let read: Store = canonical(Kind::Store, value)?;
     Problems(super::data::store(&read).into_iter().map(|finding| finding.problem).collect()).into_result(read)
 }
 
@@ -177,7 +178,7 @@ pub fn store_from_canonical(value: serde_json::Value) -> Result<Store, Problems>
 /// # Errors
 /// Everything that is wrong with it.
 pub fn queue_from_canonical(value: serde_json::Value) -> Result<Queue, Problems> {
-    let read: Queue = canonical("Queue", value)?;
+    let read: Queue = canonical(Kind::Queue, value)?;
     Problems(super::data::queue(&read).into_iter().map(|finding| finding.problem).collect()).into_result(read)
 }
 
@@ -186,7 +187,7 @@ pub fn queue_from_canonical(value: serde_json::Value) -> Result<Queue, Problems>
 /// # Errors
 /// Everything that is wrong with it.
 pub fn namespace_from_canonical(value: serde_json::Value) -> Result<Namespace, Problems> {
-    let read: Namespace = canonical("Namespace", value)?;
+    let read: Namespace = canonical(Kind::Namespace, value)?;
     let mut problems: Vec<Problem> = namespace(&read).into_iter().map(|finding| finding.problem).collect();
     if read.spec.egress.as_ref().is_some_and(|rules| !rules.is_sorted_by(|one, other| one < other)) {
         let problem = Problem::new(Code::E0106, format!("`egress` of the Namespace `{}` is not in canonical form", read.metadata.name));
@@ -195,11 +196,11 @@ pub fn namespace_from_canonical(value: serde_json::Value) -> Result<Namespace, P
     Problems(problems).into_result(read)
 }
 
-fn canonical<T: DeserializeOwned>(kind: &str, value: serde_json::Value) -> Result<T, Problems> {
+fn canonical<T: DeserializeOwned>(kind: Kind, value: serde_json::Value) -> Result<T, Problems> {
     // Errors of serde may quote the value, and it may be a secret: only the place is reported.
     serde_json::from_value(value).map_err(|error| {
         let message = match kind {
-            "Secret" => format!("the body is not a {kind} in canonical form"),
+            Kind::Secret => format!("the body is not a {kind} in canonical form"),
             _ => format!("the body is not a {kind} in canonical form: {error}"),
         };
         Problems::from(Problem::new(Code::E0103, message).help("send what `shoal apply` sends"))
@@ -207,7 +208,7 @@ fn canonical<T: DeserializeOwned>(kind: &str, value: serde_json::Value) -> Resul
 }
 
 /// Values a server cannot read.
-fn unread<'a>(kind: &'a str, data: &'a std::collections::BTreeMap<String, ValueSource>) -> impl Iterator<Item = Problem> + 'a {
+fn unread(kind: Kind, data: &std::collections::BTreeMap<String, ValueSource>) -> impl Iterator<Item = Problem> {
     data.iter().filter(|(_, value)| value.text().is_none()).map(move |(key, _)| {
         let problem =
             Problem::new(Code::E0106, format!("`{}` of the {kind} stands in a file or a variable, and a server reads none", clip(key)));

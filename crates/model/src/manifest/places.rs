@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::field_path::join;
 use crate::{
+    kinds::Kind,
     problem::{Problem, Span},
     tree::{Node, Place, Value},
 };
@@ -22,7 +23,7 @@ impl Places {
         let mut places = Self { places: BTreeMap::new(), keys: BTreeMap::new(), root: Some(tree.place.clone()) };
         places.walk(tree, "");
         // Checks and servers know a Job as an app.
-        if let (Some("Job"), Some(spec)) = (tree.get("kind").and_then(Node::text), tree.get("spec")) {
+        if let (Some(Kind::Job), Some(spec)) = (tree.get("kind").and_then(Node::text).and_then(Kind::named), tree.get("spec")) {
             places.walk(spec, &join("spec.components", crate::job::TASK_COMPONENT));
         }
         places

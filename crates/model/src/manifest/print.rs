@@ -15,7 +15,7 @@ use crate::{
     id::Name,
     job::{JOB, TASK_COMPONENT},
     kinds::{
-        API_VERSION, COMPONENT, METADATA, Metadata, QUEUE, QUOTA, RESOURCES,
+        API_VERSION, COMPONENT, Kind, METADATA, Metadata, QUEUE, QUOTA, RESOURCES,
         shape::{Field, Record, Shape},
     },
     object::{Config, Limits, Namespace, NamespaceSpec},
@@ -37,13 +37,13 @@ pub fn to_value(app: &App, limits: &Limits) -> Json {
     let component = |(name, component): (&Name, &Component)| (name.to_string(), self::component(component, limits));
     let components: Map<String, Json> = app.spec.components.iter().map(component).collect();
     if let (Some(job), Some(Json::Object(task))) = (&app.spec.job, components.get(TASK_COMPONENT)) {
-        return document("Job", &app.metadata, printed_spec(task.clone(), printed(&JOB, &json!(job)), job));
+        return document(Kind::Job, &app.metadata, printed_spec(task.clone(), printed(&JOB, &json!(job)), job));
     }
     let mut spec = json!({"components": components});
     if !app.spec.rollout.is_usual() {
         spec["rollout"] = Json::Object(printed(&ROLLOUT, &json!(app.spec.rollout)));
     }
-    document("App", &app.metadata, spec)
+    document(Kind::App, &app.metadata, spec)
 }
 
 /// `scale` as a manifest has it; nothing where the manifest does not say.
@@ -76,22 +76,22 @@ pub fn config_to_yaml(config: &Config) -> String {
 
 /// The same as [`config_to_yaml`], as JSON in the shape of a manifest.
 pub fn config_to_value(config: &Config) -> Json {
-    document("Config", &config.metadata, json!({"data": config.spec.data}))
+    document(Kind::Config, &config.metadata, json!({"data": config.spec.data}))
 }
 
 /// `store` as JSON in the shape of a manifest.
 pub fn store_to_value(store: &Store) -> Json {
-    document("Store", &store.metadata, Json::Object(printed(&STORE, &json!(store.spec))))
+    document(Kind::Store, &store.metadata, Json::Object(printed(&STORE, &json!(store.spec))))
 }
 
 /// `queue` as JSON in the shape of a manifest.
 pub fn queue_to_value(queue: &Queue) -> Json {
-    document("Queue", &queue.metadata, Json::Object(printed(&QUEUE_SPEC, &json!(queue.spec))))
+    document(Kind::Queue, &queue.metadata, Json::Object(printed(&QUEUE_SPEC, &json!(queue.spec))))
 }
 
 /// `cluster` as JSON in the shape of a manifest.
 pub fn cluster_to_value(cluster: &Cluster) -> Json {
-    document("Cluster", &cluster.metadata, Json::Object(printed(&CLUSTER, &json!(cluster.spec))))
+    document(Kind::Cluster, &cluster.metadata, Json::Object(printed(&CLUSTER, &json!(cluster.spec))))
 }
 
 /// `namespace` as YAML that can be applied again.
@@ -111,11 +111,11 @@ pub fn namespace_to_value(namespace: &Namespace) -> Json {
     spec.extend(hosts.as_ref().map(|hosts| ("hosts".to_owned(), json!(hosts))));
     spec.extend(egress.as_ref().map(|rules| ("egress".to_owned(), json!({"allowed": rules}))));
     spec.extend(interfaces.as_ref().map(|names| ("interfaces".to_owned(), json!({"allowed": names}))));
-    document("Namespace", &namespace.metadata, Json::Object(spec))
+    document(Kind::Namespace, &namespace.metadata, Json::Object(spec))
 }
 
-fn document(kind: &str, metadata: &Metadata, spec: Json) -> Json {
-    let mut document = json!({"apiVersion": API_VERSION, "kind": kind, "metadata": self::metadata(metadata), "spec": spec});
+fn document(kind: Kind, metadata: &Metadata, spec: Json) -> Json {
+    let mut document = json!({"apiVersion": API_VERSION, "kind": kind.name(), "metadata": self::metadata(metadata), "spec": spec});
     escape(&mut document);
     document
 }

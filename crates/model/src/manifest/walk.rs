@@ -15,7 +15,7 @@ use crate::{
     egress::EgressRule,
     id::{Digest, InvalidId, Name},
     kinds::{
-        KINDS, METADATA,
+        self, METADATA,
         shape::{Field, Record, RetiredWord, Shape},
     },
     links::LinkTarget,
@@ -460,8 +460,8 @@ static DEFAULTS: LazyLock<HashMap<usize, Json>> = LazyLock::new(|| {
     let mut defaults = HashMap::new();
     let mut seen = Vec::new();
     gather(&METADATA, &mut defaults, &mut seen);
-    for kind in KINDS {
-        gather(kind.spec, &mut defaults, &mut seen);
+    for (_, spec) in kinds::writable() {
+        gather(spec, &mut defaults, &mut seen);
     }
     defaults
 });

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use crate::kinds::{
-    API_VERSION, Kind, METADATA, Support,
+    API_VERSION, Kind, METADATA,
     shape::{Field, Record},
 };
 
@@ -14,12 +14,13 @@ use super::type_name::type_of;
 pub fn explain(path: &str) -> Option<String> {
     let mut segments = path.split('.').filter(|segment| !segment.is_empty());
     let kind = crate::kinds::find(segments.next()?.trim_end_matches('s'))?;
-    let mut at = Place { path: kind.name.to_lowercase(), record: None, field: None, name_may_follow: false };
+    let mut at = Place { path: kind.singular().to_owned(), record: None, field: None, name_may_follow: false };
     let mut rest: Vec<&str> = segments.map(|segment| segment.split('[').next().unwrap_or(segment)).collect();
     rest.reverse();
     match rest.pop() {
         None => return Some(explain_kind(kind)),
-        Some("spec") => at.record = Some(kind.spec),
+        Some("spec") if kind.spec().is_none() && rest.is_empty() => return Some(explain_kind(kind)),
+        Some("spec") => at.record = Some(kind.spec()?),
         Some("metadata") => at.record = Some(&METADATA),
         Some(_) => return None,
     }
@@ -78,13 +79,13 @@ impl Place {
     }
 }
 
-fn explain_kind(kind: &Kind) -> String {
-    let mut out = format!("{} ({API_VERSION})\n\n  {}\n", kind.name, kind.doc);
-    if kind.support == Support::ReadOnly {
+fn explain_kind(kind: Kind) -> String {
+    let mut out = format!("{} ({API_VERSION})\n\n  {}\n", kind.name(), kind.doc());
+    if kind.spec().is_none() {
         out.push_str("\n  read-only: the cluster writes it\n");
     }
-    for (name, record) in [("metadata", &METADATA), ("spec", kind.spec)] {
-        if !record.fields.is_empty() {
+    for (name, record) in [("metadata", Some(&METADATA)), ("spec", kind.spec())] {
+        if let Some(record) = record {
             let _ = writeln!(out, "\n{name}: {}", record.text());
             fields(&mut out, record);
         }

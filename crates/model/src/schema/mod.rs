@@ -14,7 +14,7 @@ pub use reference::reference_page;
 
 use crate::{
     kinds::{
-        API_VERSION, KINDS, Kind, METADATA, Support,
+        self, API_VERSION, METADATA,
         shape::{Field, Record, Shape},
     },
     limits::PATH_BYTES_MAX,
@@ -24,19 +24,17 @@ use crate::{
 pub fn json_schema() -> Value {
     let mut definitions = BTreeMap::new();
     define(&METADATA, &mut definitions);
-    let written: Vec<&Kind> = KINDS.iter().filter(|kind| kind.support != Support::ReadOnly).collect();
-    let branches: Vec<Value> = written
-        .iter()
-        .map(|kind| {
-            define(kind.spec, &mut definitions);
-            let mut then = json!({"properties": {"spec": reference(kind.spec)}});
-            if kind.spec.fields.iter().any(|field| field.required) {
+    let branches: Vec<Value> = kinds::writable()
+        .map(|(kind, spec)| {
+            define(spec, &mut definitions);
+            let mut then = json!({"properties": {"spec": reference(spec)}});
+            if spec.fields.iter().any(|field| field.required) {
                 then["required"] = json!(["spec"]);
             }
-            json!({"if": {"properties": {"kind": {"const": kind.name}}, "required": ["kind"]}, "then": then})
+            json!({"if": {"properties": {"kind": {"const": kind.name()}}, "required": ["kind"]}, "then": then})
         })
         .collect();
-    let names: Vec<&str> = written.iter().map(|kind| kind.name).collect();
+    let names: Vec<&str> = kinds::writable().map(|(kind, _)| kind.name()).collect();
     json!({
         "$schema": "https://json-schema.org/draft/2020-12/schema",
         "title": "Shoal manifest",
@@ -198,7 +196,7 @@ mod tests {
             }
         }
         let mut seen = Vec::new();
-        KINDS.iter().for_each(|kind| visit(kind.spec, &mut seen));
+        kinds::writable().for_each(|(_, spec)| visit(spec, &mut seen));
         assert!(seen.len() > 30, "the walk reached {seen:?}");
     }
 }

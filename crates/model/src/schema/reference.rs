@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use crate::kinds::{
-    KINDS, Kind, METADATA, Support,
+    self, Kind, METADATA,
     shape::{Record, Shape},
 };
 
@@ -13,10 +13,10 @@ use super::type_name::type_of;
 pub fn reference_page() -> String {
     let mut out = String::from(REFERENCE_HEAD);
     let mut written = Vec::new();
-    for kind in KINDS {
-        let _ = writeln!(out, "\n## {}\n\n{}{}", kind.name, kind.doc, standing(kind));
-        if !kind.spec.fields.is_empty() {
-            section(&mut out, "spec", kind.spec, &mut written);
+    for kind in kinds::documents() {
+        let _ = writeln!(out, "\n## {}\n\n{}{}", kind.name(), kind.doc(), standing(kind));
+        if let Some(spec) = kind.spec() {
+            section(&mut out, "spec", spec, &mut written);
         }
     }
     out.push_str("\n## metadata\n\nThe same for every kind.\n");
@@ -31,10 +31,10 @@ const REFERENCE_HEAD: &str = "# Manifest reference\n\n\
     several documents between `---` lines. `${var.NAME}` stands for a variable of `spec.vars`, and `$${var.` for the text `${var.`. Durations are written\n\
     `500ms`, `30s`, `5m`, `2h`, `7d`; sizes `16Ki`, `64Mi`, `1Gi`, `10M` or bytes; processors `250m` or `1`.\n";
 
-fn standing(kind: &Kind) -> &'static str {
-    match kind.support {
-        Support::Supported => "",
-        Support::ReadOnly => " Read-only: the cluster writes it.",
+fn standing(kind: Kind) -> &'static str {
+    match kind.spec() {
+        Some(_) => "",
+        None => " Read-only: the cluster writes it.",
     }
 }
 

@@ -31,6 +31,7 @@ use control::views::state_view;
 use model::{
     Code,
     id::{AppId, Digest, RevisionNumber},
+    kinds::Kind,
     problem::chain,
 };
 use tokio::{runtime::Handle, sync::Semaphore, task::spawn_blocking};
@@ -106,7 +107,7 @@ async fn write_documents(
     let state_view = context.state_view();
     let mut values = change_set.value_answers(&written.applied);
     values.iter_mut().for_each(|value| value.warnings = data.of_object(&value.kind, &value.name));
-    for cluster in values.iter_mut().filter(|value| value.kind == "Cluster") {
+    for cluster in values.iter_mut().filter(|value| value.kind == Kind::Cluster.name()) {
         cluster.warnings.extend(signatures::unused_namespaces(&context.state()));
     }
     let mut objects = plan_preview::object_answers(&written.applied, &state_view.state, |app| state_view.urls_of(app));
@@ -177,7 +178,7 @@ async fn compute_plan(context: Arc<ServerContext>, caller: Caller, text: Bytes) 
     answer.objects.iter_mut().for_each(|object| object.warnings = warnings.remove(&object.app).unwrap_or_default());
     answer.objects.iter_mut().for_each(|object| object.warnings.extend(data.of_app(&object.app)));
     answer.values.iter_mut().for_each(|value| value.warnings = data.of_object(&value.kind, &value.name));
-    for cluster in answer.values.iter_mut().filter(|value| value.kind == "Cluster") {
+    for cluster in answer.values.iter_mut().filter(|value| value.kind == Kind::Cluster.name()) {
         cluster.warnings.extend(signatures::unused_namespaces(&decision.state));
     }
     Ok(JsonResponse(answer).into_response())

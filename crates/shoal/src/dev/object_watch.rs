@@ -6,10 +6,10 @@ use api::{
     client::{Client, Watch, WatchOutput},
     v1::{ObjectEvent, ObjectQuery, Position},
 };
-use model::id::Index;
+use model::{id::Index, kinds::Kind};
 
 /// Kinds that an app may need from other manifests.
-const KINDS: &str = "Config,Secret,Namespace";
+const KINDS: [Kind; 3] = [Kind::Config, Kind::Secret, Kind::Namespace];
 
 /// Several objects of one request are one change.
 const DEBOUNCE: Duration = Duration::from_millis(80);
@@ -22,7 +22,8 @@ pub struct ObjectWatch {
 impl ObjectWatch {
     /// Watches for changes after `since`; without it, never reports one.
     pub fn start_after(since: Option<Index>, client: &Client) -> Self {
-        let question = |since| ObjectQuery { after: Some(Position::after(since)), kind: Some(KINDS.to_owned()), namespace: None };
+        let question =
+            |since| ObjectQuery { after: Some(Position::after(since)), kind: Some(KINDS.map(Kind::name).join(",")), namespace: None };
         Self { watch: since.map(|since| client.watch(question(since))), changed: BTreeSet::new() }
     }
 

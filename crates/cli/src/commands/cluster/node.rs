@@ -2,6 +2,7 @@
 
 use api::v1::NodeAvailability;
 use clap::{Args, Subcommand};
+use model::kinds::Kind;
 
 use super::{
     autoscale::{self, AutoscaleArgs},
@@ -10,7 +11,7 @@ use super::{
 use crate::{
     commands::{list_query::ListQuery, listing, output_args::ListOutputArgs},
     failure::{Exit, Outcome},
-    input::{confirm::require_confirmation, target::Kind},
+    input::confirm::require_confirmation,
     session::Session,
 };
 

@@ -3,12 +3,11 @@
 use std::fmt::Write as _;
 
 use api::v1::{EventQuery, EventView, InstanceView, MemberView, NodeState, NodeView};
-use model::{id::Timestamp, placement::Taint};
+use model::{id::Timestamp, kinds::Kind, placement::Taint};
 
 use super::resources::not_found;
 use crate::{
     failure::Failure,
-    input::target::Kind,
     output::{
         age::age,
         cluster as member_views,

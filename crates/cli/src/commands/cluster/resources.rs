@@ -11,6 +11,7 @@ use model::{
     app::Metadata,
     cluster::CLUSTER_NAME,
     id::{Index, Name, ObjectId, Timestamp},
+    kinds::Kind,
     manifest,
     object::{Config, ConfigSpec, Namespace, NamespaceSpec, ValueSource},
     problem::Problem,
@@ -21,7 +22,6 @@ use super::member;
 use crate::{
     commands::list_query::ListQuery,
     failure::Failure,
-    input::target::Kind,
     output::{
         age::age,
         cluster::{self as views, NamespaceContents},
@@ -139,7 +139,7 @@ fn config_object(config: &ConfigView) -> Value {
 fn secret_object(secret: &SecretView) -> Value {
     let metadata = metadata((&secret.namespace, &secret.name), &secret.about, secret.version);
     let mut object = manifest::config_to_value(&Config { metadata, spec: ConfigSpec { data: BTreeMap::new() } });
-    object["kind"] = json!("Secret");
+    object["kind"] = json!(Kind::Secret.name());
     object["spec"] = json!({"type": secret.kind});
     object["status"] = json!({"keys": secret.keys, "versions": secret.versions});
     if let Some(certificate) = &secret.certificate {

@@ -12,6 +12,7 @@ use http::StatusCode;
 use model::{
     Code,
     id::{Index, Name, ObjectId},
+    kinds::Kind,
     problem::Problem,
 };
 
@@ -22,7 +23,7 @@ use super::{
 use crate::{
     commands::output_args::ListOutputArgs,
     failure::{Exit, Failure, Outcome},
-    input::{confirm::require_confirmation, target::Kind},
+    input::confirm::require_confirmation,
     output::{
         cluster as views,
         format::{Listing, values},

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use api::v1::{ApiRole, ApiTokenRequest};
 use clap::{Args, Subcommand, ValueEnum};
-use model::{id::Name, manifest::near};
+use model::{id::Name, kinds::Kind, manifest::near};
 
 use crate::{
     commands::{
@@ -13,7 +13,6 @@ use crate::{
         output_args::{ListOutputArgs, ObjectOutputArgs},
     },
     failure::{Exit, Failure, Outcome},
-    input::target::Kind,
     output::{
         age::{self, parse_span},
         cluster as views,

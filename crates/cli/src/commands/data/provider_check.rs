@@ -2,7 +2,7 @@
 
 use api::v1::{ProviderView, ValueAnswer};
 use futures_util::future::join_all;
-use model::{Code, id::ObjectId, problem::Problem};
+use model::{Code, id::ObjectId, kinds::Kind, problem::Problem};
 use serde_json::Value;
 
 use super::announce;
@@ -14,8 +14,9 @@ pub async fn warn_of_unusable(written: &mut [ValueAnswer], documents: &[Value], 
     let check = async |value: &mut ValueAnswer| {
         let id: ObjectId = value.name.parse().ok()?;
         provided.iter().find(|document| document["kind"] == value.kind && document["metadata"]["name"] == id.name.as_str())?;
-        let kind = value.kind.to_lowercase();
-        let error = provider(&kind, &id, session).await?.error?;
+        let kind = Kind::named(&value.kind)?;
+        let error = provider(kind, &id, session).await?.error?;
+        let kind = kind.singular();
         let describe = format!("shoal describe {kind} {}{}", id.name, session::within(&id.namespace, &session.default_namespace()));
         let warning = Problem::new(Code::parse(&error.code).unwrap_or(Code::E0441), error.message)
             .help(format!("calls to the {kind} `{id}` fail until this is fixed; `{describe}` shows the current reason"));
@@ -26,7 +27,7 @@ pub async fn warn_of_unusable(written: &mut [ValueAnswer], documents: &[Value], 
     join_all(written.iter_mut().map(&check)).await;
 }
 
-async fn provider(kind: &str, id: &ObjectId, session: &Session) -> Option<ProviderView> {
+async fn provider(kind: Kind, id: &ObjectId, session: &Session) -> Option<ProviderView> {
     let client = session.client().await.ok()?;
-    if kind == "queue" { client.queue(id).await.ok()?.provider } else { client.store(id).await.ok()?.provider }
+    if kind == Kind::Queue { client.queue(id).await.ok()?.provider } else { client.store(id).await.ok()?.provider }
 }

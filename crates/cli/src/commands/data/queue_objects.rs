@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use api::v1::QueueView;
 use model::{
     id::{ObjectId, Timestamp},
+    kinds::Kind,
     manifest,
     provider::Provider,
     queue::{Queue, QueueSpec, Topic},
@@ -17,7 +18,6 @@ use crate::{
         list_query::ListQuery,
     },
     failure::Failure,
-    input::target::Kind,
     output::{age::age, format::Listing, queues as views, table::indented, views::TableShape},
     session::Session,
 };

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use api::v1::StoreView;
 use model::{
     id::{ObjectId, Timestamp},
+    kinds::Kind,
     manifest,
     provider::Provider,
     store::{Bucket, Store, StoreSpec},
@@ -17,7 +18,6 @@ use crate::{
         list_query::ListQuery,
     },
     failure::Failure,
-    input::target::Kind,
     output::{age::age, format::Listing, stores as views, table::indented, views::TableShape},
     session::Session,
 };

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::kinds::{Field, KINDS, Record};
+use crate::kinds::{self, Field, Record};
 
 /// Each retired field as `Record.field`, with values that are accepted and one that is refused.
 const RETIRED: &[(&str, &[&str], &str)] = &[
@@ -62,7 +62,7 @@ fn manifest(record: &str, fields: &str) -> String {
 /// Every field of the format by `Record.field`.
 fn all_fields() -> BTreeMap<String, &'static Field> {
     let mut fields = BTreeMap::new();
-    let mut records: Vec<&Record> = KINDS.iter().map(|kind| kind.spec).collect();
+    let mut records: Vec<&Record> = kinds::writable().map(|(_, spec)| spec).collect();
     while let Some(record) = records.pop() {
         for field in record.fields {
             fields.insert(format!("{}.{}", record.name, field.name), field);
