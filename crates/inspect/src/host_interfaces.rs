@@ -356,3 +356,25 @@ fn site_problem(component: &Component, name: &Name) -> Option<Problem> {
     let problem = Problem::new(Code::E0213, format!("component `{name}` is a site, which has no use for `{field}`"));
     Some(problem.at(format!("spec.components.{name}.{field}")).help("remove it"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_page_of_the_error_lists_every_package() {
+        let mut versions = std::collections::BTreeMap::<&str, Vec<&str>>::new();
+        let wasi_02 = WASI_02_INTERFACES.iter().map(|(package, _)| (*package, "0.2"));
+        let wasi_03 = WASI_03_INTERFACES.iter().map(|(package, _)| (*package, "0.3"));
+        for (package, version) in wasi_02.chain(wasi_03).chain(OTHER_INTERFACES.map(|(package, _, version)| (package, version))) {
+            versions.entry(package).or_default().push(version);
+        }
+        let mut list = String::new();
+        for (package, versions) in versions {
+            let other = OTHER_INTERFACES.iter().find(|(name, ..)| *name == package);
+            let interfaces = other.map(|(_, interfaces, _)| format!(" ({})", interfaces.join(", "))).unwrap_or_default();
+            list += &format!("- `{package}`{interfaces}: {}\n", versions.join(", "));
+        }
+        test_support::check_section("reference/errors/E0204.md", "What the host provides", &list);
+    }
+}

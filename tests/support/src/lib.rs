@@ -3,8 +3,11 @@
 pub mod recorded_log;
 
 use std::{
+    env,
     fmt::Display,
+    fs,
     io::{self, Write as _},
+    path::Path,
     thread,
 };
 
@@ -13,4 +16,18 @@ pub fn skip(reason: impl Display) {
     let line = format!("SKIPPED {}: {reason}\n", thread::current().name().unwrap_or("test"));
     // Not `eprintln!`: the test harness hides what a passing test prints with it.
     let _ = io::stderr().write_all(line.as_bytes());
+}
+
+/// Compares the section `heading` of `page`, a path below docs/, with the text that was generated for it. `UPDATE_EXPECT=1` rewrites it.
+pub fn check_section(page: &str, heading: &str, generated: &str) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(page);
+    let text = fs::read_to_string(&path).expect("the page exists");
+    let heading = format!("\n## {heading}\n\n");
+    let (before, rest) = text.split_once(&heading).expect("the page has the heading");
+    let (section, after) = rest.split_at(rest.find("\n## ").unwrap_or(rest.len()));
+    if env::var_os("UPDATE_EXPECT").is_some() {
+        fs::write(&path, [before, &heading, generated, after].concat()).expect("the page can be written");
+    } else {
+        assert_eq!(section, generated, "docs/{page} is outdated; UPDATE_EXPECT=1 rewrites it");
+    }
 }

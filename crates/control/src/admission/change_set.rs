@@ -26,12 +26,11 @@ use transport::ClusterKey;
 use crate::admission::{
     compatibility,
     documents::{ValidatedApp, ValidatedRequest},
-    jobs, links,
-    objects::{self, LIMITS_SCHEMA},
+    jobs, links, objects,
     principal::{self, RequiredAccess},
     providers, route_policies, scaling,
     secret_values::{self, SecretValues},
-    stores,
+    stores, version_gates,
 };
 
 #[derive(Debug)]
@@ -229,8 +228,7 @@ pub fn cluster_of(state: &State) -> Cluster {
 
 /// E0414 while a server cannot read `limits`.
 fn unsupported_limits(state: &State, namespace: &Namespace) -> Option<Problem> {
-    let reads = state.cluster().map_or(0, |cluster| cluster.schema);
-    if namespace.spec.limits.is_empty() || reads >= LIMITS_SCHEMA {
+    if namespace.spec.limits.is_empty() || version_gates::NAMESPACE_LIMITS.older_node(state).is_none() {
         return compatibility::unsupported_cpu_limit(state, namespace);
     }
     let message = format!("not every server can read `limits` of the Namespace `{}` yet", namespace.metadata.name);

@@ -10,59 +10,39 @@ use model::{
     object::Namespace,
     problem::Problem,
 };
-use state::{
-    State,
-    command::{
-        CRON_SCHEMA, EDGE_SCHEMA, JOB_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, PROVIDER_SCHEMA, REBALANCE_SCHEMA, RELEASE_SCHEMA,
-        SCHEDULING_SCHEMA, SOURCES_SCHEMA, STORE_SCHEMA,
-    },
-};
+use state::State;
 
-use crate::admission::documents::{ArtifactInspection, ValidatedApp};
+use crate::admission::{
+    documents::{ArtifactInspection, ValidatedApp},
+    version_gates::{self, VersionGate},
+};
 
 /// The first field of `app` that a node of an older version cannot read.
 pub fn unsupported_field(state: &State, app: &App) -> Option<Problem> {
-    if let Some(problem) = app.spec.job.as_ref().and_then(|_| older_node(state, "a Job", JOB_SCHEMA)) {
+    if let Some(problem) = app.spec.job.as_ref().and_then(|_| older_node(state, "a Job", version_gates::JOB)) {
         return Some(problem.at("kind"));
     }
     if !app.spec.rollout.is_usual()
-        && let Some(problem) = older_node(state, "`rollout`", RELEASE_SCHEMA)
+        && let Some(problem) = older_node(state, "`rollout`", version_gates::ROLLOUT)
     {
         return Some(problem.at("spec.rollout"));
     }
     for (name, index, route) in app.routes() {
         let field = route.policy().fields().chain((route.tls == Some(RouteTls::Auto)).then_some("tls")).next();
-        if let Some(problem) = field.and_then(|field| schema_problem(state, name, &format!("routes[{index}].{field}"), EDGE_SCHEMA)) {
+        if let Some(problem) =
+            field.and_then(|field| schema_problem(state, name, &format!("routes[{index}].{field}"), version_gates::ROUTE_POLICY))
+        {
             return Some(problem);
         }
     }
     app.spec.components.iter().find_map(|(name, component)| {
-        let fields = [
-            ("links", LINKS_SCHEMA, !component.links.is_empty()),
-            ("health", PLACEMENT_SCHEMA, component.health.is_some()),
-            ("placement", PLACEMENT_SCHEMA, !component.placement.node_selector.is_empty()),
-            ("placement.rebalance", REBALANCE_SCHEMA, component.placement.rebalance.is_some()),
-            ("placement.spread", SCHEDULING_SCHEMA, component.placement.spread.is_some()),
-            ("placement.affinity", SCHEDULING_SCHEMA, !component.placement.affinity.is_empty()),
-            ("placement.antiAffinity", SCHEDULING_SCHEMA, !component.placement.anti_affinity.is_empty()),
-            ("placement.tolerations", SCHEDULING_SCHEMA, !component.placement.tolerations.is_empty()),
-            ("placement.priority", SCHEDULING_SCHEMA, component.placement.priority > 0),
-            ("resources.cpu", SCHEDULING_SCHEMA, component.resources.cpu != CPU_UNBOOKED_MAX),
-            ("spin", SOURCES_SCHEMA, component.spin.is_some()),
-            ("links.store", STORE_SCHEMA, !component.links.store.is_empty()),
-            ("links.queue", STORE_SCHEMA, !component.links.queue.is_empty()),
-            ("triggers.cron", CRON_SCHEMA, !component.cron_triggers().is_empty()),
-            ("triggers", STORE_SCHEMA, component.triggers.is_some()),
-            ("egress.allow", STORE_SCHEMA, component.egress.allows_tcp()),
-        ];
-        let mut set = fields.into_iter().filter(|(_, _, is_set)| *is_set);
-        set.find_map(|(field, schema, _)| schema_problem(state, name, field, schema))
+        version_gates::of_component(component).find_map(|(field, gate)| schema_problem(state, name, field, gate))
     })
 }
 
 /// E0414 while a server cannot read Stores and Queues.
 pub fn unsupported_kind(state: &State, document: &Document) -> Option<Problem> {
-    let server = state.servers().find(|server| server.schema < STORE_SCHEMA)?;
+    let server = version_gates::DATA.older_node(state)?;
     let message = format!(
         "the {} `{}` needs every server to be new enough, and {} runs shoal {}",
         document.kind(),
@@ -76,41 +56,43 @@ pub fn unsupported_kind(state: &State, document: &Document) -> Option<Problem> {
 
 /// E0414 while a server cannot read a provider, or a worker its errors.
 pub fn unsupported_provider(state: &State) -> Option<Problem> {
-    Some(older_node(state, "`provider`", PROVIDER_SCHEMA)?.at("spec.provider"))
+    Some(older_node(state, "`provider`", version_gates::PROVIDER)?.at("spec.provider"))
 }
 
 /// E0414 for a site in `checked` while a node would try to compile it.
 pub fn unsupported_site(state: &State, checked: &ValidatedApp) -> Option<Problem> {
     let is_site = |facts: &Option<ArtifactInspection>| facts.as_deref().is_some_and(|facts| facts.as_ref().is_ok_and(Inspection::is_site));
     let (name, _) = checked.inspections.iter().find(|(_, facts)| is_site(facts))?;
-    schema_problem(state, name, "source", EDGE_SCHEMA)
+    schema_problem(state, name, "source", version_gates::SITE)
 }
 
 /// Whether every node can serve a site by itself.
 pub fn serves_sites(state: &State) -> bool {
-    state.node_below(EDGE_SCHEMA).is_none()
+    version_gates::SITE.older_node(state).is_none()
 }
 
 /// E0414 while a node would ignore the Cluster.
 pub fn unsupported_cluster(state: &State, spec: &model::cluster::ClusterSpec) -> Option<Problem> {
-    let signatures = || older_node(state, "`signatures`", SOURCES_SCHEMA).filter(|_| !spec.signatures.is_empty());
-    older_node(state, "the Cluster", EDGE_SCHEMA).map(|problem| problem.at("kind")).or_else(|| Some(signatures()?.at("spec.signatures")))
+    let signatures = || older_node(state, "`signatures`", version_gates::SIGNATURES).filter(|_| !spec.signatures.is_empty());
+    older_node(state, "the Cluster", version_gates::CLUSTER)
+        .map(|problem| problem.at("kind"))
+        .or_else(|| Some(signatures()?.at("spec.signatures")))
 }
 
 /// E0414 for `limits.cpu` of a Namespace while its apps would be refused for it.
 pub fn unsupported_cpu_limit(state: &State, namespace: &Namespace) -> Option<Problem> {
     namespace.spec.limits.cpu.filter(|cpu| *cpu != CPU_UNBOOKED_MAX)?;
-    Some(older_node(state, "`limits.cpu`", SCHEDULING_SCHEMA)?.at("spec.limits.cpu"))
+    Some(older_node(state, "`limits.cpu`", version_gates::NAMESPACE_CPU)?.at("spec.limits.cpu"))
 }
 
-/// E0414 for `field` of `component` while a node reads less than `schema`.
-pub(crate) fn schema_problem(state: &State, component: &Name, field: &str, schema: u32) -> Option<Problem> {
-    let problem = older_node(state, &format!("`{field}` of component `{component}`"), schema)?;
+/// E0414 for `field` of `component` while a node is too old for `gate`.
+pub(crate) fn schema_problem(state: &State, component: &Name, field: &str, gate: VersionGate) -> Option<Problem> {
+    let problem = older_node(state, &format!("`{field}` of component `{component}`"), gate)?;
     Some(problem.at(format!("spec.components.{component}.{field}")))
 }
 
-fn older_node(state: &State, what: &str, schema: u32) -> Option<Problem> {
-    let node = state.node_below(schema)?;
+fn older_node(state: &State, what: &str, gate: VersionGate) -> Option<Problem> {
+    let node = gate.older_node(state)?;
     let message = format!("{what} needs every node to be new enough, and {} runs shoal {}", node.name, node.release);
     let help = concat!("upgrade every node to shoal ", env!("CARGO_PKG_VERSION"), ", one after the other, then apply it again");
     Some(Problem::new(Code::E0414, message).label("newer than a node").help(help))
@@ -118,7 +100,7 @@ fn older_node(state: &State, what: &str, schema: u32) -> Option<Problem> {
 
 /// E0414 while a server cannot read the commands that steer a release.
 pub fn unsupported_steering(state: &State) -> Option<Problem> {
-    let server = state.servers().find(|server| server.schema < RELEASE_SCHEMA)?;
+    let server = version_gates::STEERING.older_node(state)?;
     let message = format!("steering a release needs every server to be new enough, and {} runs shoal {}", server.name, server.release);
     Some(
         Problem::new(Code::E0414, message)
@@ -128,6 +110,10 @@ pub fn unsupported_steering(state: &State) -> Option<Problem> {
 
 #[cfg(test)]
 mod tests {
+    use state::command::{
+        CRON_SCHEMA, EDGE_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, PROVIDER_SCHEMA, REBALANCE_SCHEMA, SCHEDULING_SCHEMA, STORE_SCHEMA,
+    };
+
     use super::*;
     use crate::admission::links::tests::{app, cluster};
 

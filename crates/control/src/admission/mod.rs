@@ -30,4 +30,5 @@ pub mod signatures;
 mod storage_memory;
 pub mod store_access;
 pub mod stores;
+pub mod version_gates;
 pub mod warnings;

@@ -14,10 +14,10 @@ use model::{
 };
 use state::{
     State,
-    command::{Change, LINKS_SCHEMA, RELEASE_SCHEMA, SCALE_SCHEMA, Undo, UndoScaled},
+    command::{Change, LINKS_SCHEMA, RELEASE_SCHEMA, Undo, UndoScaled},
 };
 
-use crate::admission::{compatibility::schema_problem, parse_revision::ParseRevision};
+use crate::admission::{compatibility::schema_problem, parse_revision::ParseRevision, version_gates};
 
 /// The requested scale of `components`.
 ///
@@ -75,5 +75,5 @@ pub fn undo(state: &State, parsed: ParseRevision<'_>, undo: Undo) -> Change {
 
 /// E0414 while a node of an older version cannot forward requests.
 pub fn unsupported_scale(state: &State, scale: &BTreeMap<Name, ScaleV1>) -> Option<Problem> {
-    schema_problem(state, scale.keys().next()?, "scale", SCALE_SCHEMA)
+    schema_problem(state, scale.keys().next()?, "scale", version_gates::SCALE)
 }

@@ -79,3 +79,16 @@ pub static KUBERNETES: &[(&str, &str)] = &[
     ("NetworkPolicy", "`egress` of a component; everything else is denied"),
     ("ServiceAccount", "nothing: a component holds what its `egress` and `secrets` grant"),
 ];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pages_of_the_errors_list_every_kind() {
+        let ours: String = writable().map(|(kind, _)| format!("- `{kind}`: {}\n", kind.doc())).collect();
+        test_support::check_section("reference/errors/E0110.md", "Kinds", &ours);
+        let theirs: String = KUBERNETES.iter().map(|(kind, ours)| format!("- {kind} becomes {ours}.\n")).collect();
+        test_support::check_section("reference/errors/E0109.md", "What takes their place", &theirs);
+    }
+}

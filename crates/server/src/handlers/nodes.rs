@@ -7,9 +7,12 @@ use axum::{
     Extension,
     extract::{Path, State},
 };
-use control::admission::{caller::Caller, proposal::ChangeRequest};
+use control::{
+    admission::version_gates,
+    admission::{caller::Caller, proposal::ChangeRequest},
+};
 use model::Code;
-use state::command::{Availability, Change, LINKS_SCHEMA, SetAvailability};
+use state::command::{Availability, Change, SetAvailability};
 
 use crate::{
     api_error::ApiError,
@@ -30,7 +33,7 @@ pub(crate) async fn set_availability(
         let message = format!("{name} runs no instances: it has no worker");
         return Err(ApiError::new(Code::E0408, message, "`shoal get nodes` shows which nodes do"));
     }
-    if state.cluster().map_or(0, |cluster| cluster.schema) < LINKS_SCHEMA {
+    if version_gates::AVAILABILITY.older_node(&state).is_some() {
         let message = "not every server supports cordoned and drained nodes yet".to_owned();
         return Err(ApiError::new(Code::E0414, message, "upgrade all servers to the version of this one, one after the other"));
     }
