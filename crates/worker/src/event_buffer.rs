@@ -14,7 +14,7 @@ use api::{
 use model::id::{ComponentId, Digest};
 use tokio::sync::watch;
 
-use crate::{assignment_state::AssignmentState, clock::now, limits::EVENTS_KEPT_MAX};
+use crate::{assignment::state::AssignmentState, clock::now, limits::EVENTS_KEPT_MAX};
 
 /// Running compilations and recent events.
 #[derive(Debug)]
@@ -149,8 +149,8 @@ mod tests {
 
     use super::*;
     use crate::{
+        assignment::next_step::PlacementState,
         fixtures::{assignment, place},
-        next_step::PlacementState,
     };
 
     fn report(events: &EventBuffer, state: &AssignmentState) -> Report {

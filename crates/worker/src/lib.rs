@@ -2,89 +2,37 @@
 //! logs.
 //!
 //! Connects gateway and runtime in one process, and nodes with each other. The control plane decides where something
-//! runs; the worker serves without one. Start with [`run`], then `agent.rs` (the main loop), `next_step.rs` (the pure
-//! decision) and `instance_service.rs` (a request reaches its instance). `endpoints.rs` has the instances of other
-//! nodes, `mesh_client.rs` sends requests to them, and `mesh_server.rs` receives theirs.
+//! runs; the worker serves without one. Start with [`run`], then `agent/mod.rs` (the main loop), `assignment/next_step.rs` (the pure
+//! decision) and `requests/instance_service.rs` (a request reaches its instance). `assignment/endpoints.rs` has the instances of other
+//! nodes, `mesh/client.rs` sends requests to them, and `mesh/server.rs` receives theirs.
 
-mod access_log;
 mod agent;
-mod assignment_state;
+mod assignment;
 mod backoff;
-mod broadcasts;
-mod busy_instances;
-mod certificate_renewal;
 mod clock;
-mod component_metrics;
-mod consumer;
 mod control_plane;
-mod control_plane_transport;
-mod control_socket;
-mod cron_calls;
 mod directories;
-mod drains;
-mod endpoint_watcher;
-mod endpoints;
-mod engine;
 mod event_buffer;
-mod failing_components;
 #[cfg(test)]
 mod fixtures;
-mod guest_files;
-mod health;
-mod heartbeat;
-mod housekeeping;
-mod idle;
-mod instance_service;
-mod issuers;
-mod jobs;
-mod json_lines;
 mod limits;
-mod links;
-pub mod listener_gate;
-mod load;
-mod mesh_api;
-mod mesh_client;
-mod mesh_pool;
-mod mesh_server;
-mod metrics;
-mod needed_code;
-mod next_step;
-mod persistence;
-mod precompile;
-mod program_kind;
+mod mesh;
 mod programs;
-mod rate_sharing;
-mod readiness;
-mod recent_counts;
-mod routing_table;
+mod requests;
 mod run_error;
-mod sandbox_engine;
-mod sandbox_load;
-pub mod secret_handoff;
-mod secrets;
-mod server_move;
-mod servers;
 mod settings;
-mod singleflight;
-mod site_files;
-mod spans;
-mod store_transport;
 pub mod supervisor_link;
-mod tasks;
+mod telemetry;
 #[cfg(test)]
 mod tests;
-mod tls;
-mod traffic_history;
 mod triggers;
-mod usage;
 mod worker_identity;
 mod worker_metrics;
 
 use std::{io, net::TcpListener, sync::Arc, time::Instant};
 
 use api::store_client::StoreClient;
-use consumer::ConsumerContext;
-use control_plane_transport::ControlPlaneTransport;
+use control_plane::{ControlPlaneClient, connection::ControlPlaneTransport};
 use futures_util::future::LocalBoxFuture;
 use model::id::Generation;
 use prometheus_client::registry::Registry;
@@ -95,48 +43,52 @@ use tokio::{
     time::timeout,
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use triggers::{consumer::ConsumerContext, tasks::Tasks};
 
+pub use agent::listener_gate;
+pub use assignment::secret_handoff;
 pub use directories::Directories;
 pub use logs::LogRate;
 pub use run_error::RunError;
 pub use settings::{Config, Settings};
-pub use spans::{Collector, InvalidCollector, Ratio, TraceSettings};
+pub use telemetry::spans::{Collector, InvalidCollector, Ratio, TraceSettings};
 
-use agent::Agent;
-use assignment_state::AgentStatus;
-use broadcasts::Broadcaster;
-use busy_instances::BusyInstances;
-use component_metrics::ComponentMetrics;
-use control_plane::ControlPlaneClient;
-use endpoint_watcher::EndpointWatcher;
-use endpoints::Endpoints;
-use engine::Engine;
+use agent::{
+    Agent,
+    listener_gate::ListenerGate,
+    readiness::{FirstStart, GatewayOpening, StartCondition},
+};
+use assignment::{
+    busy_instances::BusyInstances,
+    endpoints::Endpoints,
+    secret_handoff::SecretHandoff,
+    secrets::{RouteCertificates, SecretStore},
+    state::AgentStatus,
+};
 use event_buffer::EventBuffer;
-use housekeeping::Housekeeping;
-use instance_service::{InstanceService, RequestHandler};
-use issuers::Issuers;
-use jobs::Jobs;
 use limits::{FINISH_WAIT_MAX, HOP_CONNECT_MAX, LAST_SPANS_MAX, WORKER_DRAIN_MAX};
 pub use limits::{INSTANCE_DRAIN_MAX, UNLOAD_AFTER};
-use links::GatewayLinks;
-use listener_gate::ListenerGate;
-use load::LoadReporter;
 use logs::{LogConfig, LogStore};
-use mesh_api::MeshApi;
-use mesh_client::MeshClient;
-use mesh_server::MeshServer;
-use metrics::{ProcessMetrics, ProgramMetrics, SandboxMetrics, SpanMetrics};
-use programs::Programs;
-use readiness::{FirstStart, GatewayOpening, StartCondition};
-use routing_table::GatewayFeed;
-use sandbox_engine::SandboxEngine;
-use secret_handoff::SecretHandoff;
-use secrets::{RouteCertificates, SecretStore};
-use spans::Spans;
+use mesh::{client::MeshClient, endpoint_watcher::EndpointWatcher, handlers::MeshApi, server::MeshServer};
+use programs::{Programs, engine::Engine, prepare::Jobs};
+use requests::{
+    broadcasts::Broadcaster,
+    instance_service::{InstanceService, RequestHandler},
+    issuers::Issuers,
+    links::GatewayLinks,
+    routing_table::GatewayFeed,
+    sandbox_engine::SandboxEngine,
+};
 use supervisor_link::SupervisorLink;
-use tasks::Tasks;
-use traffic_history::TrafficHistory;
-use usage::{UsageReader, UsageSources};
+use telemetry::{
+    component_metrics::ComponentMetrics,
+    housekeeping::Housekeeping,
+    load::LoadReporter,
+    metrics::{ProcessMetrics, ProgramMetrics, SandboxMetrics, SpanMetrics},
+    spans::Spans,
+    traffic_history::TrafficHistory,
+    usage::{UsageReader, UsageSources},
+};
 use worker_identity::WorkerIdentity;
 use worker_metrics::WorkerMetrics;
 
@@ -202,7 +154,7 @@ where
     let programs = Arc::new(Programs::new(jobs.clone()));
     registry.register_collector(Box::new(ProgramMetrics { programs: programs.clone() }));
     let certificates = watch::Sender::new(Arc::default());
-    let tls = tls::config(https, settings.advertise_https, (&supervisor, certificates.subscribe()), &mut tasks).await?;
+    let tls = requests::tls::config(https, settings.advertise_https, (&supervisor, certificates.subscribe()), &mut tasks).await?;
     let traffic = gateway::Metrics::register(&mut registry);
     let tracing = settings.traces.as_ref().map(|traces| Tracing::start(traces, &settings.node, &mut registry));
     let spans = tracing.as_ref().map(|tracing| tracing.spans.clone());
@@ -222,14 +174,14 @@ where
     let consumers_ended = triggers::spawn(agent.status.clone(), consumers, (worker.supervisor.clone(), stop.clone()), &mut tasks);
     let opened = watch::Sender::new(false);
     let api = worker.mesh_api(&agent, registry, usage.start(agent.status.clone(), &mut tasks), opened.subscribe(), started_at);
-    let (cron, job_tasks) = (cron_calls::CronCalls::new(server.links()), worker.start_job_tasks(&agent, &mut tasks));
+    let (cron, job_tasks) = (triggers::cron_calls::CronCalls::new(server.links()), worker.start_job_tasks(&agent, &mut tasks));
     let router = api.clone().router().merge(cron.router()).merge(job_tasks.router());
-    tasks.spawn(mesh_server::serve_socket(mesh_socket, router.clone()));
+    tasks.spawn(mesh::server::serve_socket(mesh_socket, router.clone()));
     let port = MeshServer::new(&worker.identity, router, server.mesh(), stop.clone());
     let gateway_connections = port.gateway_connections();
     listen_for_nodes(&mut tasks, (mesh, port), (metrics, api)).map_err(io("listen for other machines"))?;
 
-    tasks.spawn(readiness::report_when_ready(worker.supervisor.clone(), agent.status.clone(), opened.subscribe(), started_at));
+    tasks.spawn(agent::readiness::report_when_ready(worker.supervisor.clone(), agent.status.clone(), opened.subscribe(), started_at));
     let before = worker.start_condition(&agent, endpoints);
     tasks.spawn(drain_on_stop(worker.control_plane.clone(), worker.supervisor.clone()));
     let opening = GatewayOpening { status: agent.status, gate, opened, events: worker.events.clone(), started_at };
@@ -281,12 +233,12 @@ impl<E: Engine> Worker<E> {
         let path = self.directories.endpoints();
         reader.load(&path);
         let endpoints = reader.endpoints.subscribe();
-        tasks.spawn(endpoint_watcher::persist(path, endpoints.clone(), self.identity.clone()));
+        tasks.spawn(mesh::endpoint_watcher::persist(path, endpoints.clone(), self.identity.clone()));
         tasks.spawn(reader.follow(self.control_plane.clone()));
         let loads = LoadReporter { node: self.identity.identity().node, gateway: self.gateway.clone(), engine: self.engine.clone() };
         tasks.spawn(loads.run(self.control_plane.clone()));
         self.gateway.set_node(self.identity.identity().node);
-        tasks.spawn(rate_sharing::run(self.gateway.clone(), self.control_plane.clone(), endpoints.clone()));
+        tasks.spawn(requests::rate_sharing::run(self.gateway.clone(), self.control_plane.clone(), endpoints.clone()));
         endpoints
     }
 
@@ -351,14 +303,14 @@ impl<E: Engine> Worker<E> {
         let saved_generation = watch::Sender::new(Generation::default());
         let saved_secrets = watch::Sender::new(Arc::default());
         let reported = saved_generation.subscribe();
-        tasks.spawn(persistence::persist(
+        tasks.spawn(assignment::persistence::persist(
             self.directories.assignment(),
             saved_assignment.subscribe(),
             saved_generation,
             self.control_plane.pace(),
         ));
         let previous_secrets = start_secret_handoff(handoff, saved_secrets.subscribe(), tasks);
-        let saved = persistence::load_or_log(&self.directories.assignment());
+        let saved = assignment::persistence::load_or_log(&self.directories.assignment());
         let is_resuming = saved.is_some();
 
         let busy = BusyInstances::default();
@@ -388,8 +340,8 @@ impl<E: Engine> Worker<E> {
         let introduction = self.settings.introduction.clone();
         tasks.spawn(async move { control_plane.send_reports(reports, reported, &events, introduction).await });
 
-        tasks.spawn(needed_code::report_changes(status.clone(), self.supervisor.clone(), self.jobs.sites.clone()));
-        tasks.spawn(idle::unload(self.programs.clone(), self.settings.unload_after));
+        tasks.spawn(programs::needed_code::report_changes(status.clone(), self.supervisor.clone(), self.jobs.sites.clone()));
+        tasks.spawn(programs::idle::unload(self.programs.clone(), self.settings.unload_after));
         tasks.spawn(self.identity.clone().renew_periodically(self.control_plane.clone()));
         let (samples, history) = watch::channel(TrafficHistory::default());
         let housekeeping = Housekeeping {
@@ -432,8 +384,8 @@ fn start_secret_handoff(
     tasks: &mut JoinSet<()>,
 ) -> SecretStore {
     let Some(SecretHandoff { previous, supervisor }) = handoff else { return SecretStore::default() };
-    tasks.spawn(secret_handoff::send_updates(supervisor, updates));
-    secret_handoff::read(previous)
+    tasks.spawn(assignment::secret_handoff::send_updates(supervisor, updates));
+    assignment::secret_handoff::read(previous)
 }
 
 /// Serves other nodes and Prometheus, where the worker has a listener for them.
@@ -446,7 +398,7 @@ fn listen_for_nodes<S: gateway::BackendService>(
         tasks.spawn(port.serve(tokio::net::TcpListener::from_std(mesh)?));
     }
     if let Some(metrics) = metrics {
-        tasks.spawn(mesh_server::serve_metrics(tokio::net::TcpListener::from_std(metrics)?, api));
+        tasks.spawn(mesh::server::serve_metrics(tokio::net::TcpListener::from_std(metrics)?, api));
     }
     Ok(())
 }
@@ -507,7 +459,7 @@ fn bind_gateway<S: gateway::BackendService>(
         trusted_proxies: parse_networks(&settings.trusted_proxies)?,
         limits: gateway::Limits { drain_max: WORKER_DRAIN_MAX, ..gateway::Limits::standard() },
         own_spans: settings.traces.as_ref().map(|traces| gateway::Sampling::millionths(traces.ratio.0)),
-        access_log: Arc::new(access_log::AccessLogWriter { logs, spans }),
+        access_log: Arc::new(telemetry::access_log::AccessLogWriter { logs, spans }),
         metrics,
     };
     Ok(config.bind()?)

@@ -11,7 +11,7 @@ use api::peer::Introduction;
 use logs::LogRate;
 use serde::{Deserialize, Serialize};
 
-use crate::{secret_handoff::SecretHandoff, spans::TraceSettings};
+use crate::{assignment::secret_handoff::SecretHandoff, telemetry::spans::TraceSettings};
 
 /// Settings of a worker as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

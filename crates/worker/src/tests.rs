@@ -47,9 +47,9 @@ use transport::{Authority, Clock, ClusterId, Credentials, IssueParams, KeyPair, 
 
 use super::*;
 use crate::{
-    engine::{CheckOutcome, JobError, RetryPolicy},
+    assignment::secrets::SecretValues,
     fixtures::{assignment, place, route},
-    secrets::SecretValues,
+    programs::engine::{CheckOutcome, JobError, RetryPolicy},
     supervisor_link::{ToSupervisor, ToWorker},
 };
 

@@ -12,11 +12,13 @@ use transport::{
 };
 
 use crate::{
-    control_plane_transport::ControlPlaneTransport,
-    control_socket::ControlSocket,
+    control_plane::{
+        connection::ControlPlaneTransport,
+        servers::{ServerFiles, Servers},
+        socket::ControlSocket,
+    },
     directories::Directories,
     limits::CONTROL_WAIT_MAX,
-    servers::{ServerFiles, Servers},
 };
 
 /// The file with the known nodes.

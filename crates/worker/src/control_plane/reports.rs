@@ -13,7 +13,11 @@ use tokio::{
 
 use super::{ControlPlaneClient, ControlPlaneError, DrainState};
 use crate::{
-    assignment_state::AgentStatus, backoff::Backoff, clock::now, endpoints::Endpoints, event_buffer::EventBuffer, servers::other_servers,
+    assignment::{endpoints::Endpoints, state::AgentStatus},
+    backoff::Backoff,
+    clock::now,
+    control_plane::servers::other_servers,
+    event_buffer::EventBuffer,
 };
 
 /// Whether `report` can wait for the next regular one. A route of any app is a new generation on all nodes, and thousands of them must
@@ -134,7 +138,7 @@ impl ControlPlaneClient {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{assignment_state::AssignmentState, fixtures::assignment};
+    use crate::{assignment::state::AssignmentState, fixtures::assignment};
 
     #[test]
     fn slow_worker_reports_only_what_concerns_it() {

@@ -1,7 +1,10 @@
 //! Idle programs: when their code is unloaded, how it is opened again, and what is evicted when too much is open.
 
 use super::*;
-use crate::{assignment_state::ProgramKey, engine::Engine as _, programs::ProgramLookup};
+use crate::{
+    assignment::state::ProgramKey,
+    programs::{ProgramLookup, engine::Engine as _},
+};
 
 /// Programs of a stub engine, with stubs of the control plane and of the supervisor.
 struct Node {
@@ -25,7 +28,7 @@ impl Node {
         identify(directory);
         let identity = crate::worker_identity::WorkerIdentity::read(&directories).unwrap();
         let control_of_worker = crate::control_plane::ControlPlaneClient::new(
-            crate::control_plane_transport::ControlPlaneTransport::Socket(crate::control_socket::ControlSocket::new(
+            crate::control_plane::connection::ControlPlaneTransport::Socket(crate::control_plane::socket::ControlSocket::new(
                 directories.control_socket(),
             )),
             identity,

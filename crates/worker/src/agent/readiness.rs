@@ -1,0 +1,193 @@
+//! When a worker opens its gateway, and when it reports itself ready. `listener_gate.rs` keeps clients away until then.
+//! A worker with an assignment on disk does not wait for a control plane.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use api::node::ReportedEventKind;
+use tokio::{sync::watch, time::timeout};
+
+use crate::{
+    agent::listener_gate::ListenerGate,
+    assignment::{endpoints::Endpoints, next_step::PlacementState, state::AgentStatus},
+    event_buffer::EventBuffer,
+    limits::{FIRST_WAIT_MAX, RESUME_WAIT_MAX, SETTLE_WAIT_MAX},
+    supervisor_link::SupervisorLink,
+};
+
+/// What must be ready before the gateway opens.
+pub enum StartCondition {
+    /// The last assignment, for a limited time.
+    Resumed,
+    /// The apps of the cluster: this worker is new.
+    FirstStart(FirstStart),
+}
+
+/// Shows whether a new worker can answer requests.
+pub struct FirstStart {
+    /// The instances on other nodes.
+    pub endpoints: watch::Receiver<Endpoints>,
+    /// How many components every worker runs, from a control plane without an endpoint table.
+    pub component_count: watch::Receiver<Option<u64>>,
+}
+
+/// Opens the gateway of a starting worker.
+pub struct GatewayOpening {
+    pub status: watch::Receiver<AgentStatus>,
+    /// Keeps clients away until it is opened.
+    pub gate: ListenerGate,
+    /// Set when the gateway is open.
+    pub opened: watch::Sender<bool>,
+    /// Records the start.
+    pub events: Arc<EventBuffer>,
+    pub started_at: Instant,
+}
+
+impl GatewayOpening {
+    /// Opens the gateway once the worker has something to serve.
+    pub async fn open_when_ready(self, before: StartCondition) {
+        let resuming = matches!(before, StartCondition::Resumed);
+        wait_until_ready(&self.status, before, self.started_at).await;
+        self.gate.open();
+        self.opened.send_replace(true);
+        record_start(&self.events, &self.status, resuming);
+    }
+}
+
+/// Waits until the gateway may open. A restarted worker opens soon, if possible with its last assignment ready. A new
+/// one stays closed while it would answer every host with an error, so that load balancers do not find it.
+async fn wait_until_ready(status: &watch::Receiver<AgentStatus>, before: StartCondition, started_at: Instant) {
+    let resuming = matches!(before, StartCondition::Resumed);
+    match before {
+        StartCondition::Resumed if !settles_within(status.clone(), RESUME_WAIT_MAX).await => {
+            tracing::warn!(waited.ms = RESUME_WAIT_MAX.as_millis(), "not all assigned instances are ready again; serving the others");
+        }
+        StartCondition::FirstStart(first) if !first.can_answer(status.clone(), FIRST_WAIT_MAX).await => {
+            // The assignment may have arrived and still be compiling.
+            settles_within(status.clone(), time_left(SETTLE_WAIT_MAX, started_at)).await;
+            tracing::warn!(
+                waited.ms = started_at.elapsed().as_millis(),
+                components.wished = *first.component_count.borrow(),
+                placements.assigned = status.borrow().assignment.placements().size(),
+                "the assignment or the code of this node is incomplete after the timeout; serving the ready instances"
+            );
+        }
+        StartCondition::Resumed | StartCondition::FirstStart(_) => {}
+    }
+    tracing::info!(resuming, took.ms = started_at.elapsed().as_millis(), "the worker serves");
+}
+
+/// Reports to the supervisor that the worker serves, once its gateway is open and the whole last assignment is ready:
+/// after an upgrade all code may have to be compiled again. Never returns, because the worker treats the end of a task
+/// as a failure.
+pub async fn report_when_ready(
+    supervisor: SupervisorLink,
+    status: watch::Receiver<AgentStatus>,
+    mut is_open: watch::Receiver<bool>,
+    started_at: Instant,
+) {
+    // The channel closes when the worker stops first.
+    if is_open.wait_for(|is_open| *is_open).await.is_ok() {
+        if !settles_within(status, time_left(SETTLE_WAIT_MAX, started_at)).await {
+            tracing::warn!(
+                waited.ms = started_at.elapsed().as_millis(),
+                "not all assigned instances are ready; the node is reported as ready"
+            );
+        }
+        supervisor.report_listening().await;
+    }
+    std::future::pending().await
+}
+
+/// The rest of `most` since the worker started.
+fn time_left(most: Duration, started_at: Instant) -> Duration {
+    most.saturating_sub(started_at.elapsed())
+}
+
+fn record_start(events: &EventBuffer, status: &watch::Receiver<AgentStatus>, resuming: bool) {
+    let ready = status.borrow().assignment.placements().values().filter(|local| local.state == PlacementState::Ready).count();
+    let instances = match (ready, resuming) {
+        (0, _) => String::new(),
+        (_, true) => format!(", {ready} instances resumed"),
+        (_, false) => format!(" with {ready} instances"),
+    };
+    let message = format!("the worker serves as process {}{instances}", std::process::id());
+    events.record(ReportedEventKind::WorkerStarted, None, message);
+}
+
+impl FirstStart {
+    /// Whether requests can be answered `within` that time: by other nodes once the endpoint table is here, otherwise
+    /// by this node, which then needs all components.
+    async fn can_answer(&self, mut status: watch::Receiver<AgentStatus>, within: Duration) -> bool {
+        let mut endpoints = self.endpoints.clone();
+        let mut component_count = self.component_count.clone();
+        let served = async {
+            let known = endpoints.wait_for(|endpoints| !matches!(endpoints, Endpoints::Pending)).await;
+            let is_known = known.is_ok_and(|endpoints| matches!(*endpoints, Endpoints::Known(_)));
+            if is_known {
+                return status.wait_for(|status| status.assignment.is_assigned()).await.is_ok();
+            }
+            let component_count =
+                component_count.wait_for(Option::is_some).await.map_or(0, |component_count| component_count.unwrap_or_default());
+            let is_whole = |status: &AgentStatus| {
+                status.settled && status.assignment.is_assigned() && status.assignment.placements().size() as u64 >= component_count
+            };
+            status.wait_for(is_whole).await.is_ok()
+        };
+        timeout(within, served).await.unwrap_or(false)
+    }
+}
+
+/// Whether the whole last assignment is ready `within` that time.
+async fn settles_within(mut status: watch::Receiver<AgentStatus>, within: Duration) -> bool {
+    timeout(within, status.wait_for(|status| status.settled && status.assignment.is_assigned())).await.is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use api::node::Wanted;
+
+    use super::*;
+    use crate::{
+        assignment::{endpoints::EndpointTable, state::AssignmentState},
+        fixtures::{assignment, place},
+    };
+
+    /// Goal: a new node opens as soon as it or other nodes can answer, and not before.
+    #[tokio::test]
+    async fn new_node_opens_when_endpoints_or_instances_are_known() {
+        let mut assigned = AssignmentState::default();
+        assigned.accept(assignment(1, vec![place("hello/web", 1, 1, Wanted::Run)]).into()).unwrap();
+        let mut empty = AssignmentState::default();
+        empty.accept(assignment(1, Vec::new()).into()).unwrap();
+        let unassigned = AssignmentState::default();
+        let known = Endpoints::Known(EndpointTable::default());
+        for (assignment, endpoints, component_count, expected) in [
+            (&assigned, &known, None, true),
+            (&empty, &known, Some(1), true),
+            (&unassigned, &known, Some(0), false),
+            (&empty, &Endpoints::Pending, Some(0), false),
+            (&empty, &Endpoints::Unsupported, Some(0), true),
+            (&empty, &Endpoints::Unsupported, Some(1), false),
+            (&empty, &Endpoints::Unsupported, None, false),
+            (&unassigned, &Endpoints::Unsupported, Some(0), false),
+        ] {
+            let settled = assignment.is_settled();
+            let (_sender, status) = watch::channel(AgentStatus { assignment: assignment.clone(), settled, precompiling: false });
+            let (_endpoints, endpoints) = watch::channel(endpoints.clone());
+            let (_count, component_count) = watch::channel(component_count);
+            let first = FirstStart { endpoints, component_count };
+            let served = first.can_answer(status, Duration::ZERO).await;
+            assert_eq!(
+                served,
+                expected,
+                "{:?} {:?} {:?}",
+                assignment.generation(),
+                first.endpoints.borrow(),
+                first.component_count.borrow()
+            );
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! Which nodes have ready instances of which component: the table of the control plane. Does no I/O.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use api::{
+    endpoints::{ComponentEndpoints, EndpointUpdate, MeshNode, TableChecksum},
+    pace::{broadcast_pause_max, broadcast_window},
+};
+use gateway::{RemoteEndpoints, RemoteNode};
+use model::id::{AppId, Index, Name, NodeId, RevisionNumber};
+use rpds::RedBlackTreeMapSync;
+use transport::{ClusterId, KeyDigest, MemberList, NodeIdentity, Role};
+
+use crate::assignment::state::ProgramKey;
+
+/// What is known of the instances on other nodes.
+#[derive(Debug, Clone, Default)]
+pub enum Endpoints {
+    /// No answer of the control plane yet.
+    #[default]
+    Pending,
+    /// The control plane is of a release without this table: only instances of this node are served.
+    Unsupported,
+    /// The newest table.
+    Known(EndpointTable),
+}
+
+impl Endpoints {
+    /// Whether gateways of other nodes call instances of this one, and the other way round.
+    pub fn has_other_nodes(&self) -> bool {
+        matches!(self, Self::Known(table) if table.nodes.size() > 1)
+    }
+
+    /// See [`EndpointTable::propagation_delay`].
+    pub fn propagation_delay(&self) -> Duration {
+        if let Self::Known(table) = self { table.propagation_delay() } else { Duration::ZERO }
+    }
+}
+
+/// Nodes and the endpoints of components. Clones share their data.
+#[derive(Debug, Clone, Default)]
+pub struct EndpointTable {
+    index: Index,
+    nodes: RedBlackTreeMapSync<NodeId, MeshNode>,
+    components: RedBlackTreeMapSync<ProgramKey, Arc<ComponentEndpoints>>,
+}
+
+/// The result of an update.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct EndpointChanges {
+    /// Nodes were added or removed, or have another address or state.
+    pub nodes: bool,
+    /// Components whose endpoints have changed.
+    pub components: BTreeSet<ProgramKey>,
+}
+
+/// The table is of an older state than the one in use.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the endpoint table {offered} is older than {current}")]
+pub struct StaleTable {
+    offered: Index,
+    current: Index,
+}
+
+impl EndpointTable {
+    /// Applies `update` and returns what has changed.
+    ///
+    /// # Errors
+    /// It is of an older state. The table is unchanged.
+    pub fn update(&mut self, update: EndpointUpdate) -> Result<EndpointChanges, StaleTable> {
+        if update.index < self.index {
+            return Err(StaleTable { offered: update.index, current: self.index });
+        }
+        let before = self.clone();
+        self.index = update.index;
+        if update.whole {
+            (self.nodes, self.components) = Default::default();
+        }
+        let mut named_nodes: BTreeSet<NodeId> = update.removed_nodes.iter().copied().collect();
+        for node in &update.removed_nodes {
+            self.nodes.remove_mut(node);
+        }
+        for node in update.nodes {
+            named_nodes.insert(node.node);
+            self.nodes.insert_mut(node.node, node);
+        }
+        let mut named = BTreeSet::new();
+        for (component, revision) in update.removed_components {
+            let key = ProgramKey { component, revision };
+            self.components.remove_mut(&key);
+            named.insert(key);
+        }
+        for endpoints in update.components {
+            let key = ProgramKey { component: endpoints.component.clone(), revision: endpoints.revision };
+            named.insert(key.clone());
+            self.components.insert_mut(key, Arc::new(endpoints));
+        }
+        if update.whole {
+            named_nodes.extend(before.nodes.keys());
+            named.extend(before.components.keys().cloned());
+        }
+        named_nodes.retain(|node| before.nodes.get(node) != self.nodes.get(node));
+        named.retain(|key| before.components.get(key) != self.components.get(key));
+        let is_there =
+            |(_, endpoints): &(&ProgramKey, &Arc<ComponentEndpoints>)| endpoints.ready.iter().any(|(node, _)| named_nodes.contains(node));
+        if !named_nodes.is_empty() {
+            named.extend(self.components.iter().filter(is_there).map(|(key, _)| key.clone()));
+        }
+        Ok(EndpointChanges { nodes: !named_nodes.is_empty(), components: named })
+    }
+
+    pub fn index(&self) -> Index {
+        self.index
+    }
+
+    pub fn checksum(&self) -> TableChecksum {
+        let mut checksum = TableChecksum::default();
+        self.nodes.values().for_each(|node| checksum.add(node));
+        self.components.values().for_each(|endpoints| checksum.add(&**endpoints));
+        checksum
+    }
+
+    /// How long a change may wait for the other nodes: a server collects changes, and then writes them to one node after the other.
+    pub fn propagation_delay(&self) -> Duration {
+        broadcast_pause_max(self.nodes.size()) + broadcast_window(self.nodes.size())
+    }
+
+    /// The ready instances of each component of `app`, without those on silent nodes.
+    pub fn instances_of(&self, app: &AppId) -> BTreeMap<Name, u32> {
+        // The first name in order.
+        let first = ProgramKey { component: app.component("0".parse().expect("a digit is a name")), revision: RevisionNumber(0) };
+        let mut instances = BTreeMap::new();
+        for (key, endpoints) in self.components.range(first..).take_while(|(key, _)| key.component.app == *app) {
+            let heard = endpoints.ready.iter().filter(|(node, _)| self.nodes.get(node).is_some_and(|node| !node.silent));
+            // The revisions of a release do the same work.
+            let known: &mut u32 = instances.entry(key.component.component.clone()).or_default();
+            *known = heard.map(|(_, count)| count).sum::<u32>().max(*known);
+        }
+        instances
+    }
+
+    /// The endpoints of a component on nodes other than `own`. A component that is not in the table has no queue
+    /// either.
+    pub fn remote(&self, key: &ProgramKey, own: NodeId) -> RemoteEndpoints {
+        let component = key.component.clone();
+        let revision = key.revision;
+        let Some(endpoints) = self.components.get(key) else {
+            return RemoteEndpoints {
+                component,
+                revision,
+                max_in_flight: 0,
+                queue_length: 0,
+                queue_wait: Duration::ZERO,
+                nodes: Vec::new(),
+            };
+        };
+        let node = |(id, instances): &(NodeId, u32)| {
+            let node = self.nodes.get(id).filter(|node| *id != own && !node.mesh.is_empty())?;
+            Some(RemoteNode { node: *id, instances: *instances, silent: node.silent })
+        };
+        RemoteEndpoints {
+            component,
+            revision,
+            max_in_flight: endpoints.max_in_flight,
+            queue_length: endpoints.queue_length,
+            queue_wait: endpoints.queue_wait.duration(),
+            nodes: endpoints.ready.iter().filter_map(node).collect(),
+        }
+    }
+
+    /// The mesh addresses of all nodes.
+    pub fn addresses(&self) -> impl Iterator<Item = (NodeId, &str)> {
+        self.nodes.values().filter(|node| !node.mesh.is_empty()).map(|node| (node.node, node.mesh.as_str()))
+    }
+
+    /// The public keys of all nodes.
+    pub fn members(&self, cluster: ClusterId) -> MemberList {
+        let mut members = MemberList { complete_to: NodeId(self.index.0), ..MemberList::default() };
+        for node in self.nodes.values() {
+            for (key, role) in [(node.worker_key, Role::Worker), (node.server_key, Role::Server)] {
+                members.keys.extend(key.map(|key| (KeyDigest::from_bytes(key.0), NodeIdentity { cluster, node: node.node, role })));
+            }
+        }
+        members
+    }
+
+    /// The whole table, as an update.
+    pub fn snapshot(&self) -> EndpointUpdate {
+        EndpointUpdate {
+            index: self.index,
+            whole: true,
+            nodes: self.nodes.values().cloned().collect(),
+            components: self.components.values().map(|endpoints| (**endpoints).clone()).collect(),
+            ..EndpointUpdate::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,9 @@
+//! What this node is told to run and where other nodes run theirs, in memory and on disk.
+
+pub(crate) mod busy_instances;
+pub(crate) mod endpoints;
+pub(crate) mod next_step;
+pub(crate) mod persistence;
+pub mod secret_handoff;
+pub(crate) mod secrets;
+pub(crate) mod state;

@@ -1,0 +1,108 @@
+//! Transport to a control plane: the Unix socket of this node's own one, or mutual TLS to one server of the cluster.
+//! `servers.rs` decides which one.
+
+use std::{fmt, io, sync::Arc};
+
+use api::node::{PULL_PATH, WATCH_MESSAGES_PATH};
+use bytes::Bytes;
+use http::{Request, Response};
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use transport::Channel;
+
+use crate::{
+    control_plane::{
+        servers::{Connection, Servers},
+        socket::ControlSocket,
+    },
+    limits::CONTROL_WAIT_MAX,
+};
+
+/// The transport to a control plane. Cheap to clone.
+#[derive(Debug, Clone)]
+pub enum ControlPlaneTransport {
+    /// This node has a control plane.
+    Socket(ControlSocket),
+    /// The control plane is on other nodes.
+    Servers(Arc<Servers>),
+}
+
+/// A response whose body has not been read.
+#[derive(Debug)]
+pub struct ControlPlaneResponse {
+    pub response: Response<Incoming>,
+    /// The server that sent it; it keeps the connection to another node open.
+    pub server: ServerHandle,
+}
+
+/// The server and connection of a response.
+#[derive(Debug)]
+pub struct ServerHandle {
+    server: Option<(Arc<Servers>, Arc<Connection>)>,
+}
+
+impl ControlPlaneTransport {
+    pub async fn send(&self, request: Request<Full<Bytes>>) -> io::Result<ControlPlaneResponse> {
+        match self {
+            Self::Socket(socket) => {
+                Ok(ControlPlaneResponse { response: socket.send(request).await?, server: ServerHandle { server: None } })
+            }
+            Self::Servers(servers) => {
+                let connection = servers.connection()?;
+                // Pulls wait at the server, and must not take the streams of reports and Store calls.
+                let is_pull = [PULL_PATH, WATCH_MESSAGES_PATH].contains(&request.uri().path());
+                let channel = if is_pull { &connection.pull_channel } else { &connection.channel };
+                let answer = connection.lost.run_until_cancelled(send_over(channel, request)).await;
+                let answer = answer.unwrap_or_else(|| Err(io::Error::new(io::ErrorKind::TimedOut, "the server answers no heartbeat")));
+                // A server may be reachable but unable to answer; another one may be able.
+                if answer.as_ref().map_or(true, |response| response.status().is_server_error()) {
+                    servers.try_next_server(&connection);
+                }
+                Ok(ControlPlaneResponse { response: answer?, server: ServerHandle { server: Some((servers.clone(), connection)) } })
+            }
+        }
+    }
+
+    /// None on a node with a control plane.
+    pub fn servers(&self) -> Option<&Servers> {
+        match self {
+            Self::Socket(_) => None,
+            Self::Servers(servers) => Some(servers),
+        }
+    }
+}
+
+/// Sends `request` to the server of `channel`. Its failure changes no choice of a server.
+pub async fn send_over(channel: &Channel, request: Request<Full<Bytes>>) -> io::Result<Response<Incoming>> {
+    let request = request.map(|body| body.map_err(|never| match never {}).boxed_unsync());
+    channel.request(request, CONTROL_WAIT_MAX / 2).await.map_err(io::Error::other)
+}
+
+impl ServerHandle {
+    /// The response is of no use: the next request uses the next server, if there are several.
+    pub fn try_next_server(&self) {
+        if let Some((servers, connection)) = &self.server {
+            servers.try_next_server(connection);
+        }
+    }
+
+    /// Runs `read` as long as the worker follows this server; none if it has moved on.
+    pub async fn while_followed<T>(&self, read: impl Future<Output = T>) -> Option<T> {
+        match &self.server {
+            Some((_, connection)) => connection.replaced.run_until_cancelled(read).await,
+            None => Some(read.await),
+        }
+    }
+}
+
+impl fmt::Display for ControlPlaneTransport {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Socket(socket) => write!(out, "{}", socket.path().display()),
+            Self::Servers(servers) => {
+                let all: Vec<String> = servers.listed().into_iter().map(|server| server.address).collect();
+                write!(out, "{}", all.join(", "))
+            }
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! Requests to instances on other nodes: HTTP/2 over mutual TLS, on a pool of connections per node. Reports
+//! whether a failed request may be retried; the gateway chooses the node and retries.
+
+use std::{
+    collections::HashMap,
+    convert::Infallible,
+    fmt,
+    pin::Pin,
+    sync::{Arc, OnceLock},
+    task::{Context, Poll},
+};
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use gateway::{CallError, CallErrorKind, LocalRequest, RequestBody, Retry, mesh};
+use http::{HeaderMap, Request, Response};
+use http_body::{Body, Frame, SizeHint};
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use model::{Code, id::NodeId, problem::chain};
+use tokio::{sync::oneshot, time::Instant};
+use transport::{Channel, ChannelConfig, ChannelError, Delivery, Dialer, ExpectedPeer, FlowControl, NodeIdentity, Role, empty_body};
+
+use crate::{
+    limits::{BROADCAST_SENT_MAX, HOP_FRAME_BYTES, HOP_IDLE_MAX, HOP_PING_EVERY, HOP_PING_MAX},
+    mesh::pool::{NodePool, Stream, WindowBudget},
+};
+
+/// The connections to all other nodes. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct MeshClient(Arc<ConnectionPool>);
+
+#[derive(Debug)]
+struct ConnectionPool {
+    dialer: Dialer,
+    nodes: ArcSwap<HashMap<NodeId, Arc<Node>>>,
+    windows: Arc<WindowBudget>,
+}
+
+/// Another node.
+#[derive(Debug)]
+struct Node {
+    address: String,
+    pool: NodePool<Channel>,
+    /// Apart from requests, which could take all streams.
+    broadcasts: OnceLock<Channel>,
+}
+
+impl MeshClient {
+    /// Connects with `dialer`. No node is known yet.
+    pub fn new(dialer: Dialer) -> Self {
+        Self(Arc::new(ConnectionPool { dialer, nodes: ArcSwap::default(), windows: Arc::default() }))
+    }
+
+    /// Replaces the set of known nodes. Requests in flight finish; connections to a removed node close after their
+    /// last request.
+    pub fn set_addresses<'a>(&self, addresses: impl Iterator<Item = (NodeId, &'a str)>) {
+        let known = self.0.nodes.load();
+        let hop = |(node, address): (NodeId, &str)| {
+            let same = known.get(&node).filter(|hop| hop.address == address).cloned();
+            (
+                node,
+                same.unwrap_or_else(|| {
+                    Arc::new(Node { address: address.to_owned(), pool: NodePool::default(), broadcasts: OnceLock::new() })
+                }),
+            )
+        };
+        self.0.nodes.store(Arc::new(addresses.map(hop).collect()));
+    }
+
+    /// The other nodes.
+    pub fn nodes(&self) -> Vec<NodeId> {
+        self.0.nodes.load().keys().copied().collect()
+    }
+
+    /// Hands encoded broadcasts to the gateway of `node`.
+    ///
+    /// # Errors
+    /// It is unreachable, or of a release without WebSockets.
+    pub async fn broadcast(&self, node: NodeId, body: Bytes) -> Result<(), CallError> {
+        let Some(hop) = self.0.nodes.load().get(&node).cloned() else { return Ok(()) };
+        let channel = hop.broadcasts.get_or_init(|| hop.channel(node, &self.0.dialer, mesh::STREAM_WINDOW_BYTES));
+        let send = || {
+            let body = Full::new(body.clone()).map_err(|never| match never {}).boxed_unsync();
+            let request = Request::post("/").header(mesh::BROADCAST_HEADER, "1").body(body).expect("its parts are constants");
+            channel.request(request, BROADCAST_SENT_MAX)
+        };
+        let response = match send().await {
+            // The connection may have just ended.
+            Err(error) if error.delivery() == Delivery::NotSent => send().await,
+            sent => sent,
+        };
+        let response = response.map_err(|error| call_error(&error))?;
+        mesh::error_from_response(response.status(), response.headers()).map_or(Ok(()), Err)
+    }
+
+    /// Takes a stream to `node`. The future sends `request` to an instance there and waits for the response head;
+    /// dropping it or the response body cancels the request. No `async fn`: that would store the request three times.
+    ///
+    /// # Errors
+    /// The node is unreachable, refuses the request or breaks off; [`CallError::retry`] shows whether it may have read
+    /// the request.
+    pub fn call(
+        &self,
+        node: NodeId,
+        request: LocalRequest,
+    ) -> Result<impl Future<Output = Result<Response<RemoteBody>, CallError>> + Send + use<>, CallError> {
+        let call = mesh::call_header(&request);
+        let LocalRequest { mut request, target, deadline, .. } = request;
+        let Some(hop) = self.0.nodes.load().get(&node).cloned() else {
+            return Err(unreachable(format!("{node} left the cluster"), Retry::Unread));
+        };
+        let window = self.0.windows.take(&target, request.headers());
+        let stream = hop.pool.stream(window, |window_bytes| hop.channel(node, &self.0.dialer, window_bytes));
+        let stream = Arc::new(stream.ok_or_else(|| all_connections_full(node))?);
+        request.headers_mut().insert(mesh::CALL_HEADER, call);
+        exclude_from_hpack(request.headers_mut());
+        let mut is_wanted = None;
+        let request = request.map(|body| {
+            if body.is_end_stream() {
+                return empty_body();
+            }
+            let (sender, response) = oneshot::channel();
+            is_wanted = Some(sender);
+            UploadBody { body, response, _stream: stream.clone() }.boxed_unsync()
+        });
+        Ok(async move {
+            let left = deadline.saturating_duration_since(Instant::now());
+            let response = stream.connection().request(request, left).await.map_err(|error| call_error(&error))?;
+            if let Some(failure) = mesh::error_from_response(response.status(), response.headers()) {
+                return Err(failure);
+            }
+            Ok(response.map(|inner| RemoteBody { inner, _stream: stream, _is_wanted: is_wanted }))
+        })
+    }
+}
+
+/// Marks headers that differ in each request as sensitive: HPACK would store their values in place of reusable ones.
+fn exclude_from_hpack(headers: &mut HeaderMap) {
+    for name in [mesh::CALL_HEADER.as_str(), "x-request-id", "traceparent"] {
+        if let Some(value) = headers.get_mut(name) {
+            value.set_sensitive(true);
+        }
+    }
+}
+
+impl Node {
+    fn channel(&self, node: NodeId, dialer: &Dialer, stream_window: u32) -> Channel {
+        let cluster = dialer.credentials.current().identity().cluster;
+        let expected = ExpectedPeer::Node(NodeIdentity { cluster, node, role: Role::Worker });
+        // Enough for all streams: with less, a few unread responses would block the others.
+        let connection_window = mesh::STREAMS_MAX * stream_window;
+        Channel::new(ChannelConfig {
+            ping_every: HOP_PING_EVERY,
+            ping_max: HOP_PING_MAX,
+            ping_while_idle: false,
+            idle_max: Some(HOP_IDLE_MAX),
+            flow_control: Some(FlowControl { stream_window, connection_window, frame_max: HOP_FRAME_BYTES }),
+            ..ChannelConfig::new(dialer.clone(), self.address.as_str(), expected)
+        })
+    }
+}
+
+fn all_connections_full(node: NodeId) -> CallError {
+    let message = format!("all connections to {node} have the maximum of open requests");
+    CallError { kind: CallErrorKind::Overloaded, code: Code::E0504, message, retry: Retry::Unread }
+}
+
+fn call_error(error: &ChannelError) -> CallError {
+    unreachable(chain(error), if error.delivery() == Delivery::NotSent { Retry::Unread } else { Retry::Broken })
+}
+
+fn unreachable(message: String, retry: Retry) -> CallError {
+    CallError { kind: CallErrorKind::Unreachable, code: Code::E0515, message, retry }
+}
+
+/// An upload to another node. Fails when the caller drops the request, which cancels it there.
+struct UploadBody {
+    body: RequestBody,
+    response: oneshot::Receiver<Infallible>,
+    /// A stream is open until both its bodies have ended.
+    _stream: Arc<Stream<Channel>>,
+}
+
+/// The caller dropped the response of an upload.
+#[derive(Debug, thiserror::Error)]
+#[error("the request was canceled")]
+struct Canceled;
+
+impl Body for UploadBody {
+    type Data = Bytes;
+    type Error = Box<dyn std::error::Error + Send + Sync>;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        if Pin::new(&mut self.response).poll(cx).is_ready() {
+            return Poll::Ready(Some(Err(Canceled.into())));
+        }
+        Pin::new(&mut self.body).poll_frame(cx).map_err(Into::into)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+/// The body of a response from another node.
+pub struct RemoteBody {
+    inner: Incoming,
+    _stream: Arc<Stream<Channel>>,
+    /// Dropping it cancels the upload, if there is one.
+    _is_wanted: Option<oneshot::Sender<Infallible>>,
+}
+
+impl Body for RemoteBody {
+    type Data = Bytes;
+    type Error = CallError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, CallError>>> {
+        Pin::new(&mut self.inner).poll_frame(cx).map_err(|error| unreachable(chain(&error), Retry::No))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.inner.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.inner.size_hint()
+    }
+}
+
+impl fmt::Debug for RemoteBody {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("HopBody").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,164 @@
+//! Follows the endpoint table of the control plane. Owns its copy on disk, and passes changes to the gateway and the
+//! mesh client. Without a control plane the last table stays in use.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use api::endpoints::{ENDPOINTS_PATH, EndpointUpdate, resume_path};
+use model::problem::chain;
+use tokio::{sync::watch, time::sleep};
+
+use crate::{
+    assignment::{
+        endpoints::{EndpointTable, Endpoints, StaleTable},
+        persistence,
+    },
+    backoff::Backoff,
+    control_plane::{ControlPlaneClient, ControlPlaneError},
+    limits::{ENDPOINTS_SAVE_EVERY, UNKNOWN_PATH_RETRY},
+    mesh::client::MeshClient,
+    worker_identity::WorkerIdentity,
+};
+
+/// The name of the stream in errors.
+const STREAM: &str = "the endpoint stream";
+
+/// Applies the endpoint stream to the gateway, the mesh client and the list of nodes.
+pub struct EndpointWatcher {
+    /// This worker, and the nodes that it accepts.
+    pub identity: WorkerIdentity,
+    pub gateway: gateway::Handle,
+    pub mesh_client: MeshClient,
+    /// The table in use, for other tasks.
+    pub endpoints: watch::Sender<Endpoints>,
+}
+
+impl EndpointWatcher {
+    /// Loads the table that an earlier worker saved in `path`.
+    pub fn load(&self, path: &Path) {
+        match persistence::read_json::<EndpointUpdate>(path) {
+            Ok(Some(saved)) => {
+                // No table is in use yet, so this one cannot be stale.
+                let _ = self.apply(saved);
+            }
+            Ok(None) => {}
+            Err(error) => tracing::error!(error = %chain(&error), "the last endpoint table cannot be used; waiting for the control plane"),
+        }
+    }
+
+    /// Follows the endpoint stream until the worker ends.
+    pub async fn follow(self, control: ControlPlaneClient) {
+        let mut backoff = Backoff::default();
+        let mut resumes = true;
+        loop {
+            let ended = self.follow_once(&control, resumes, &mut backoff).await;
+            resumes = !matches!(ended, Err(StreamError::Differs));
+            let wait = match ended {
+                Err(StreamError::Differs) => {
+                    tracing::debug!("this server has heard other reports than the last one; asking for the whole endpoint table");
+                    continue;
+                }
+                Ok(()) => backoff.next_delay(),
+                Err(StreamError::Control(error)) if error.is_unknown_path() => {
+                    self.endpoints.send_if_modified(|endpoints| {
+                        let is_news = matches!(endpoints, Endpoints::Pending);
+                        if is_news {
+                            *endpoints = Endpoints::Unsupported;
+                        }
+                        is_news
+                    });
+                    UNKNOWN_PATH_RETRY
+                }
+                Err(StreamError::Control(error)) => {
+                    tracing::debug!(error = %chain(&error), "the endpoint stream ended; using the last table");
+                    backoff.next_delay()
+                }
+                Err(StreamError::Stale(error)) => {
+                    tracing::info!(reason = %error, "the server is behind; keeping the current endpoint table");
+                    backoff.next_delay()
+                }
+            };
+            sleep(wait).await;
+        }
+    }
+
+    /// Reads one stream, and switches to another server when it broke or is stale.
+    async fn follow_once(&self, control: &ControlPlaneClient, resumes: bool, backoff: &mut Backoff) -> Result<(), StreamError> {
+        let path = match &*self.endpoints.borrow() {
+            Endpoints::Known(table) if resumes => resume_path(table.index()),
+            _ => ENDPOINTS_PATH.to_owned(),
+        };
+        let (mut lines, server) = control.open_stream(STREAM, &path).await?;
+        let mut take = async || {
+            while let Some(update) = lines.next().await.map_err(|source| ControlPlaneError::Interrupted { what: STREAM.into(), source })? {
+                self.apply(update)?;
+                *backoff = Backoff::default();
+            }
+            Ok(())
+        };
+        let ended = server.while_followed(take()).await.unwrap_or(Ok(()));
+        if !matches!(ended, Ok(()) | Err(StreamError::Differs)) {
+            server.try_next_server();
+        }
+        ended
+    }
+
+    fn apply(&self, update: EndpointUpdate) -> Result<(), StreamError> {
+        let mut table = match &*self.endpoints.borrow() {
+            Endpoints::Known(table) => table.clone(),
+            Endpoints::Pending | Endpoints::Unsupported => EndpointTable::default(),
+        };
+        let checksum = update.checksum;
+        let changes = table.update(update)?;
+        if checksum.is_some_and(|checksum| checksum != table.checksum()) {
+            return Err(StreamError::Differs);
+        }
+        let own = self.identity.identity();
+        if changes.nodes {
+            self.gateway.set_propagation_delay(table.propagation_delay());
+            self.identity.set_members(table.members(own.cluster));
+            self.mesh_client.set_addresses(table.addresses().filter(|(node, _)| *node != own.node));
+        }
+        if !changes.components.is_empty() {
+            self.gateway.set_remote_endpoints(changes.components.iter().map(|key| table.remote(key, own.node)).collect());
+        }
+        self.endpoints.send_replace(Endpoints::Known(table));
+        Ok(())
+    }
+}
+
+/// Why a stream ended.
+#[derive(Debug, thiserror::Error)]
+enum StreamError {
+    #[error(transparent)]
+    Control(#[from] ControlPlaneError),
+    #[error(transparent)]
+    Stale(#[from] StaleTable),
+    #[error("the changes do not fit the table")]
+    Differs,
+}
+
+/// Writes the newest table to `path`, and the known nodes to their file, once per [`ENDPOINTS_SAVE_EVERY`] at most;
+/// ends with the sender.
+pub async fn persist(path: PathBuf, mut endpoints: watch::Receiver<Endpoints>, identity: WorkerIdentity) {
+    let mut written = identity.known().current();
+    while endpoints.changed().await.is_ok() {
+        let Endpoints::Known(table) = endpoints.borrow_and_update().clone() else { continue };
+        let path = path.clone();
+        let known = identity.known().current();
+        let changed = (!Arc::ptr_eq(&known, &written)).then(|| identity.clone());
+        written = known;
+        let saved = tokio::task::spawn_blocking(move || {
+            changed.inspect(WorkerIdentity::save_members);
+            persistence::write_json(&path, &table.snapshot())
+        });
+        match saved.await.map_err(|error| error.to_string()).and_then(|saved| saved.map_err(|error| chain(&error))) {
+            Ok(()) => {}
+            // The next change retries.
+            Err(error) => tracing::warn!(error, "cannot save the endpoint table"),
+        }
+        sleep(ENDPOINTS_SAVE_EVERY).await;
+    }
+}

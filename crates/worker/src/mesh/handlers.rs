@@ -1,0 +1,148 @@
+//! HTTP handlers for control planes: logs, metrics, traffic, why, status. All of them are read-only.
+
+use std::{convert::Infallible, process, sync::Arc, time::Instant};
+
+use api::{
+    mesh::{
+        FIGURES_PATH, FiguresQuery, InstanceLoad, LOGS_PATH, METRICS_PATH, STATUS_PATH, TRAFFIC_PATH, WHY_PATH, WorkerFigures, WorkerStatus,
+    },
+    v1::{ComponentTraffic, Details, ErrorBody, ErrorDetail, LogQuery, TrafficQuery, WhyAnswer, WhyQuery, WhyState, WhyStep},
+};
+use axum::{
+    Json, Router,
+    body::{Body, Bytes},
+    extract::{Query, State},
+    http::{Method, StatusCode, header::CONTENT_TYPE},
+    response::{IntoResponse, Response},
+    routing::get,
+};
+use futures_util::{StreamExt, stream};
+use logs::{LogFilter, LogStore};
+use model::{Code, quantity::Millis};
+use prometheus_client::registry::Registry;
+use tokio::sync::watch;
+
+use crate::{
+    assignment::state::AgentStatus,
+    clock,
+    telemetry::{traffic_history::TrafficHistory, usage::UsageReader},
+};
+
+/// What the handlers read.
+#[derive(Clone)]
+pub struct MeshApi {
+    pub logs: Arc<LogStore>,
+    pub registry: Arc<Registry>,
+    pub status: watch::Receiver<AgentStatus>,
+    /// Whether the assignment stream is open.
+    pub connected: watch::Receiver<bool>,
+    /// Whether the gateway accepts connections.
+    pub is_open: watch::Receiver<bool>,
+    pub gateway: gateway::Handle,
+    pub usage: UsageReader,
+    pub history: watch::Receiver<TrafficHistory>,
+    pub started_at: Instant,
+}
+
+impl MeshApi {
+    /// The routes for control planes.
+    pub fn router(self) -> Router {
+        Router::new()
+            .route(LOGS_PATH, get(logs))
+            .route(METRICS_PATH, get(metrics))
+            .route(WHY_PATH, get(why))
+            .route(STATUS_PATH, get(status))
+            .route(FIGURES_PATH, get(figures))
+            .route(TRAFFIC_PATH, get(traffic))
+            .with_state(self)
+    }
+
+    /// The routes for Prometheus.
+    pub fn metrics_router(self) -> Router {
+        Router::new().route("/metrics", get(metrics)).with_state(self)
+    }
+}
+
+async fn logs(State(mesh): State<MeshApi>, Query(query): Query<LogQuery>) -> Response {
+    let filter = match LogFilter::try_from(query) {
+        Ok(filter) => filter,
+        Err(error) => return refusal(StatusCode::BAD_REQUEST, Code::E0408, error.to_string()),
+    };
+    let Some(chunks) = mesh.logs.query(filter).await else {
+        return refusal(StatusCode::SERVICE_UNAVAILABLE, Code::E0405, "too many log queries wait on this node".into());
+    };
+    let chunks = stream::unfold(chunks, |mut chunks| async move { Some((chunks.recv().await?, chunks)) });
+    let body = Body::from_stream(chunks.map(Ok::<Bytes, Infallible>));
+    ([(CONTENT_TYPE, "application/x-ndjson")], body).into_response()
+}
+
+async fn metrics(State(mesh): State<MeshApi>) -> Response {
+    let mut text = String::new();
+    match prometheus_client::encoding::text::encode(&mut text, &mesh.registry) {
+        Ok(()) => ([(CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], text).into_response(),
+        Err(error) => refusal(StatusCode::INTERNAL_SERVER_ERROR, Code::E0407, error.to_string()),
+    }
+}
+
+async fn why(State(mesh): State<MeshApi>, Query(query): Query<WhyQuery>) -> Response {
+    let Some(url) = query.url else {
+        return refusal(StatusCode::BAD_REQUEST, Code::E0408, "a worker explains URLs only: set `url`".into());
+    };
+    let method = query.method.as_deref().map_or(Ok(Method::GET), |method| Method::from_bytes(method.as_bytes()));
+    let Ok(method) = method else {
+        return refusal(StatusCode::BAD_REQUEST, Code::E0408, "`method` is not a method".into());
+    };
+    Json(explain(url.clone(), mesh.gateway.why(&method, &url))).into_response()
+}
+
+async fn figures(State(mesh): State<MeshApi>, Query(query): Query<FiguresQuery>) -> Json<WorkerFigures> {
+    Json((mesh.usage)(&query, &mesh.status.borrow().assignment))
+}
+
+async fn traffic(State(mesh): State<MeshApi>, Query(query): Query<TrafficQuery>) -> Json<Vec<ComponentTraffic>> {
+    Json(mesh.history.borrow().read(&query, clock::now()))
+}
+
+async fn status(State(mesh): State<MeshApi>) -> Json<WorkerStatus> {
+    let assignment = mesh.status.borrow().assignment.clone();
+    let instances = assignment.placements().iter().map(|(placement, local)| InstanceLoad {
+        placement: *placement,
+        component: local.key.component.clone(),
+        revision: local.key.revision,
+        ordinal: local.ordinal,
+        phase: local.state.phase(),
+        in_flight: mesh.gateway.in_flight(&local.target()),
+    });
+    Json(WorkerStatus {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        pid: process::id(),
+        uptime: Millis(u64::try_from(mesh.started_at.elapsed().as_millis()).unwrap_or(u64::MAX)),
+        generation: assignment.node().map(|_| assignment.generation()),
+        connected: *mesh.connected.borrow(),
+        open: *mesh.is_open.borrow(),
+        instances: instances.collect(),
+    })
+}
+
+/// Converts the gateway's explanation to the API type.
+fn explain(subject: String, walk: gateway::WhyAnswer) -> WhyAnswer {
+    let gateway::WhyAnswer { steps, ok: works, mut code, component, revision } = walk;
+    let verdict = match (works, &component, revision, steps.last()) {
+        (true, Some(component), Some(revision), _) => format!("{component} answers it, {revision}"),
+        (_, _, _, Some(last)) => last.message.clone(),
+        _ => "the gateway has no information about it".to_owned(),
+    };
+    let steps = steps.into_iter().map(|step| WhyStep {
+        name: step.step,
+        state: if step.ok { WhyState::Passes } else { WhyState::Blocks },
+        text: step.message,
+        code: if step.ok { None } else { code.take() },
+        help: None,
+    });
+    WhyAnswer { subject, verdict, works, steps: steps.collect(), component }
+}
+
+fn refusal(status: StatusCode, code: Code, message: String) -> Response {
+    let error = ErrorDetail { code: code.into(), message, help: String::new(), details: Details::default() };
+    (status, Json(ErrorBody { error })).into_response()
+}

@@ -1,0 +1,95 @@
+//! The two kinds of programs behind the instance service: a guest in sandboxes, and a site, which needs none.
+
+use std::{
+    future::ready,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use bytes::Bytes;
+use futures_util::{FutureExt as _, future::Either};
+use gateway::{CallError, DIRECTORY_HEADER, LocalRequest};
+use http::Response;
+use http_body::{Body, Frame, SizeHint};
+use http_body_util::Full;
+use pin_project_lite::pin_project;
+use runtime::{Program, RequestUsage};
+use site::{Server, Site, SiteRequest};
+
+use crate::requests::instance_service::RequestHandler;
+
+/// An opened artifact.
+pub enum AnyCode {
+    Guest(runtime::Code),
+    Site(Site),
+}
+
+pub enum AnyProgram {
+    Guest(Arc<Program>),
+    Site(Server),
+}
+
+pin_project! {
+    #[project = AnyBodyProjection]
+    pub enum AnyBody {
+        Guest { #[pin] inner: <Program as RequestHandler>::Body },
+        Site { #[pin] inner: Full<Bytes> },
+    }
+}
+
+impl AnyProgram {
+    pub fn guest(&self) -> Option<&Arc<Program>> {
+        if let Self::Guest(program) = self { Some(program) } else { None }
+    }
+}
+
+impl RequestHandler for AnyProgram {
+    type Body = AnyBody;
+
+    fn handle_request(
+        self: Arc<Self>,
+        request: LocalRequest,
+        ordinal: u32,
+        usage: Option<Arc<RequestUsage>>,
+    ) -> impl Future<Output = Result<Response<AnyBody>, CallError>> + Send {
+        match &*self {
+            Self::Guest(program) => {
+                let answered = program.clone().handle_request(request, ordinal, usage);
+                Either::Left(answered.map(|answered| answered.map(|response| response.map(|inner| AnyBody::Guest { inner }))))
+            }
+            Self::Site(server) => {
+                let (method, uri, headers) = (request.request.method(), request.request.uri(), request.request.headers());
+                let unslashed = headers.get(DIRECTORY_HEADER).and_then(|name| name.to_str().ok());
+                let response = server.answer(SiteRequest { method, uri, headers, unslashed });
+                Either::Right(ready(Ok(response.map(|body| AnyBody::Site { inner: Full::new(body) }))))
+            }
+        }
+    }
+}
+
+impl Body for AnyBody {
+    type Data = Bytes;
+    type Error = CallError;
+
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, CallError>>> {
+        match self.project() {
+            AnyBodyProjection::Guest { inner } => inner.poll_frame(cx),
+            AnyBodyProjection::Site { inner } => inner.poll_frame(cx).map_err(|never| match never {}),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Self::Guest { inner } => inner.is_end_stream(),
+            Self::Site { inner } => inner.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Self::Guest { inner } => inner.size_hint(),
+            Self::Site { inner } => inner.size_hint(),
+        }
+    }
+}

@@ -1,0 +1,368 @@
+//! Connects the worker with the sandbox runtime: opens code files and sites, creates programs and forwards log lines of guests.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    task::Waker,
+};
+
+use api::{
+    node::AssignedProgram,
+    store_client::{QueueLinkClient, StoreClient},
+    time::Time,
+    v1::{LogLine, LogStream},
+};
+use bytes::Bytes;
+use http::{
+    Request,
+    header::{HOST, USER_AGENT},
+};
+use http_body_util::{BodyExt, Empty};
+use logs::LogStore;
+use model::{
+    Code,
+    health::HttpCheck,
+    id::{ComponentId, Digest, Name, RevisionNumber},
+    problem::chain,
+};
+use runtime::{
+    ComponentMetrics, ComponentMetricsSnapshot, InstanceMemories, InstanceRoom, LogRecord, LogSink, LogSource, OpenError, ProgramConfig,
+    RequestContext, Runtime, SandboxError, SandboxUsage, Scheme, Settings, StartError, code_store::CodeStore,
+};
+use storage::{KeyValue, queue::Topics, wire::Target};
+
+use crate::{
+    assignment::secrets::SecretValues,
+    clock::now,
+    directories::Directories,
+    programs::{
+        engine::{CheckOutcome, Engine, JobError, RetryPolicy, TaskOutcome},
+        guest_files::GuestFiles,
+        site_files::SiteFiles,
+    },
+    requests::program_kind::{AnyCode, AnyProgram},
+};
+
+pub struct SandboxEngine {
+    runtime: Arc<Runtime>,
+    code: CodeStore,
+    components: Mutex<BTreeMap<ComponentId, ComponentShared>>,
+    codes_max: usize,
+    files: GuestFiles,
+    sites: SiteFiles,
+    stores: OnceLock<StoreClient>,
+}
+
+/// What the programs of a component share.
+#[derive(Default)]
+struct ComponentShared {
+    figures: Arc<ComponentMetrics>,
+    /// The memory of the instances of each revision, also while its program is unloaded.
+    instances: BTreeMap<RevisionNumber, Arc<InstanceMemories>>,
+}
+
+/// The room of an instance, for the gateway.
+#[derive(Debug)]
+struct SandboxRoom {
+    room: InstanceRoom,
+    /// Marks the revision as in use while its program is unloaded.
+    _revision: Arc<InstanceMemories>,
+}
+
+impl gateway::Room for SandboxRoom {
+    fn requests_max(&self) -> u32 {
+        self.room.requests_max()
+    }
+
+    fn wake_on_growth(&self, waker: &Waker) {
+        self.room.wake_on_growth(waker);
+    }
+}
+
+impl SandboxEngine {
+    /// Starts the runtime. Guests log to `logs`.
+    pub fn start(settings: &Settings, directories: &Directories, logs: Arc<LogStore>) -> Result<Self, StartError> {
+        let runtime = Arc::new(Runtime::start(settings, Arc::new(GuestLogSink { logs }))?);
+        let codes_max = usize::try_from(settings.codes).unwrap_or(usize::MAX);
+        let code = CodeStore::new(directories.code());
+        let files = GuestFiles::new(directories.files());
+        Ok(Self {
+            runtime,
+            code,
+            files,
+            sites: SiteFiles::new(directories.sites()),
+            codes_max,
+            components: Mutex::default(),
+            stores: OnceLock::new(),
+        })
+    }
+
+    /// The runtime, for its metrics and its shutdown.
+    pub fn runtime(&self) -> &Arc<Runtime> {
+        &self.runtime
+    }
+
+    /// The counters of a component. They live as long as it has a program on this node, loaded or not.
+    pub fn figures(&self, component: &ComponentId) -> Arc<ComponentMetrics> {
+        self.components().entry(component.clone()).or_default().figures.clone()
+    }
+
+    /// The memory of the instances of a revision. A reloaded program shares the limit with the one that it replaces.
+    fn instances(&self, component: &ComponentId, revision: RevisionNumber) -> Arc<InstanceMemories> {
+        let mut common = self.components();
+        let instances = &mut common.entry(component.clone()).or_default().instances;
+        instances.retain(|other, memories| *other == revision || Arc::strong_count(memories) > 1);
+        instances.entry(revision).or_default().clone()
+    }
+
+    /// The buckets of a program by the names of their links.
+    fn buckets(&self, assigned: &AssignedProgram) -> BTreeMap<Name, Arc<dyn KeyValue>> {
+        let bucket = |name: &Name| {
+            let target = Target::Link { component: assigned.component.clone(), revision: assigned.revision, name: name.clone() };
+            Some((name.clone(), Arc::new(self.stores.get()?.target(target)) as Arc<dyn KeyValue>))
+        };
+        assigned.stores.iter().filter_map(bucket).collect()
+    }
+
+    /// The Queues of a program by the names of their links.
+    fn queues(&self, assigned: &AssignedProgram) -> BTreeMap<Name, Arc<dyn Topics>> {
+        let queue = |name: &Name| {
+            let client = self.stores.get()?.clone();
+            let link = QueueLinkClient { client, component: assigned.component.clone(), revision: assigned.revision, name: name.clone() };
+            Some((name.clone(), Arc::new(link) as Arc<dyn Topics>))
+        };
+        assigned.queues.iter().filter_map(queue).collect()
+    }
+
+    fn components(&self) -> MutexGuard<'_, BTreeMap<ComponentId, ComponentShared>> {
+        // Every change of the map is a single call, so a panic leaves it valid.
+        self.components.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Engine for SandboxEngine {
+    type Code = AnyCode;
+    type Program = AnyProgram;
+
+    fn codes_max(&self) -> usize {
+        self.codes_max
+    }
+
+    fn has_code(&self, digest: Digest) -> bool {
+        self.code.path(&digest).is_some() || self.sites.has(digest)
+    }
+
+    async fn open(&self, digest: Digest, again: bool) -> Result<AnyCode, JobError> {
+        let (runtime, sites, path) = (self.runtime.clone(), self.sites.clone(), self.code.path(&digest));
+        let open = move || match path {
+            Some(path) => {
+                if again { runtime.open_cached(&path) } else { runtime.open(&path) }.map(AnyCode::Guest).map_err(|error| open_error(&error))
+            }
+            None if sites.has(digest) => sites.open(digest, again).map(AnyCode::Site),
+            None => Err(JobError::new(RetryPolicy::Recompile, Code::E0302, format!("the code of artifact {digest} is gone"))),
+        };
+        match tokio::task::spawn_blocking(open).await {
+            Ok(opened) => opened,
+            Err(error) => Err(JobError::new(RetryPolicy::Limited, Code::E0302, error)),
+        }
+    }
+
+    fn set_egress_deny_list(&self, places: &[String]) {
+        self.runtime.set_blocked_sockets(places);
+    }
+
+    fn is_blocked(&self, socket: std::net::SocketAddr) -> bool {
+        self.runtime.is_blocked(socket)
+    }
+
+    fn set_links(&self, links: Arc<dyn runtime::LinkClient>) {
+        self.runtime.set_links(links);
+    }
+
+    fn set_stores(&self, stores: StoreClient) {
+        let _ = self.stores.set(stores);
+    }
+
+    fn counters(&self) -> Vec<(ComponentId, ComponentMetricsSnapshot)> {
+        self.components().iter().map(|(component, common)| (component.clone(), common.figures.read())).collect()
+    }
+
+    fn sandboxes(&self) -> (u32, u32) {
+        let figures = self.runtime.metrics();
+        (figures.sandboxes_live, figures.slots)
+    }
+
+    fn program(&self, code: &AnyCode, assigned: &AssignedProgram, secrets: &SecretValues) -> Result<Arc<AnyProgram>, JobError> {
+        let code = match code {
+            AnyCode::Guest(code) => code,
+            AnyCode::Site(site) => {
+                // They were checked when they arrived.
+                let earlier = assigned.earlier.iter().filter_map(|digest| self.sites.open(*digest, true).ok()).collect();
+                let fallback = assigned.env.get("FALLBACK").map(String::as_str);
+                return Ok(Arc::new(AnyProgram::Site(site::Server::new(site.clone(), earlier, fallback))));
+            }
+        };
+        let with = |own: &BTreeMap<String, String>| {
+            let secrets = secrets.iter().map(|(name, value)| (name.clone(), value.reveal().to_owned()));
+            own.iter().map(|(name, value)| (name.clone(), value.clone())).chain(secrets).collect()
+        };
+        let config = ProgramConfig {
+            component: assigned.component.clone(),
+            revision: assigned.revision,
+            is_task: assigned.is_task,
+            env: with(&assigned.env),
+            args: assigned.args.clone(),
+            config: with(&assigned.config),
+            memory_bytes: assigned.resources.memory.0,
+            instance_memory_bytes: assigned.resources.instance_memory.0,
+            cpu: assigned.resources.cpu,
+            cpu_time: assigned.resources.cpu_time.duration(),
+            queue_wait: assigned.resources.queue_wait.duration(),
+            max_in_flight: assigned.resources.max_in_flight,
+            timeout: assigned.resources.timeout.duration(),
+            reuse: assigned.reuse.clone(),
+            egress: assigned.egress.clone(),
+            links: assigned.links.clone(),
+            spin: assigned.spin.clone(),
+            buckets: self.buckets(assigned),
+            queues: self.queues(assigned),
+            files: self.files.directory(&assigned.files),
+            metrics: self.figures(&assigned.component),
+            instances: self.instances(&assigned.component, assigned.revision),
+        };
+        self.runtime.program(code, config).map(|program| Arc::new(AnyProgram::Guest(program))).map_err(|error| open_error(&error))
+    }
+
+    fn held_bytes(&self, program: &AnyProgram, ordinal: u32) -> u64 {
+        program.guest().map_or(0, |program| program.held_bytes(ordinal))
+    }
+
+    fn room(&self, target: &gateway::Target) -> Option<Box<dyn gateway::Room>> {
+        let components = self.components();
+        let shared = components.get(&target.component)?;
+        let revision = shared.instances.get(&target.revision)?.clone();
+        Some(Box::new(SandboxRoom { room: revision.room(target.ordinal()?, shared.figures.clone())?, _revision: revision }))
+    }
+
+    fn sandbox_usage(&self, component: &ComponentId) -> Option<SandboxUsage> {
+        let components = self.components();
+        let shared = components.get(component)?;
+        let in_use = shared.instances.values().filter(|memories| Arc::strong_count(memories) > 1);
+        InstanceMemories::usage(in_use.map(Arc::as_ref), &shared.figures)
+    }
+
+    fn retire(program: &AnyProgram) {
+        program.guest().inspect(|program| program.retire());
+    }
+
+    fn is_busy(&self, program: &Arc<AnyProgram>) -> bool {
+        Arc::strong_count(program) > 1 || program.guest().is_some_and(|program| Arc::strong_count(program) > 1)
+    }
+
+    fn forget_component(&self, component: &ComponentId) {
+        self.components().remove(component);
+    }
+
+    async fn probe(&self, program: &Arc<AnyProgram>) -> Result<(), JobError> {
+        let Some(program) = program.guest() else { return Ok(()) };
+        program.probe().await.map_err(|error| {
+            let again = if matches!(error, SandboxError::SlotsExhausted { .. }) { RetryPolicy::Limited } else { RetryPolicy::Never };
+            JobError::new(again, error.code(), chain(&error))
+        })
+    }
+
+    async fn run_task(program: &Arc<AnyProgram>, task: runtime::Task) -> TaskOutcome {
+        let Some(program) = program.guest() else { return TaskOutcome::Failed { how: "is a site".to_owned() } };
+        match program.run_task(task).await {
+            Ok(code) => TaskOutcome::Exited(code),
+            Err(SandboxError::SlotsExhausted { .. } | SandboxError::Busy { .. }) => TaskOutcome::NoRoom,
+            Err(error) => TaskOutcome::Failed {
+                how: format!("was ended ({} {})", error.code(), error.task_message().lines().next().unwrap_or_default()),
+            },
+        }
+    }
+
+    async fn check(&self, program: &Arc<AnyProgram>, ordinal: u32, check: &HttpCheck) -> CheckOutcome {
+        let timeout = check.timeout.duration();
+        let request = Request::get(&check.path).header(HOST, "localhost").header(USER_AGENT, "shoal-health-check");
+        let Ok(request) = request.body(Empty::<Bytes>::new()) else {
+            return CheckOutcome::Failed { how: "which is not a path".to_owned() };
+        };
+        let program = match &**program {
+            AnyProgram::Guest(program) => program,
+            AnyProgram::Site(server) => {
+                let request =
+                    site::SiteRequest { method: request.method(), uri: request.uri(), headers: request.headers(), unslashed: None };
+                let status = server.answer(request).status();
+                return if status.is_success() {
+                    CheckOutcome::Passed
+                } else {
+                    CheckOutcome::Failed { how: format!("which answered {}", status.as_u16()) }
+                };
+            }
+        };
+        let request_id = api::v1::HEALTH_CHECK_REQUEST_ID.into();
+        let call = RequestContext {
+            request_id,
+            scheme: Scheme::Http,
+            timeout: Some(timeout),
+            waited: std::time::Duration::ZERO,
+            ordinal,
+            trace: None,
+            usage: None,
+            is_check: true,
+        };
+        let how = match program.handle(request, call).await {
+            Ok(response) if response.status().is_success() => {
+                let mut body = response.into_body();
+                // A sandbox is reused only when its response was read to the end.
+                let read = async { while let Some(Ok(_)) = body.frame().await {} };
+                let _ = tokio::time::timeout(timeout, read).await;
+                return CheckOutcome::Passed;
+            }
+            Ok(response) => format!("which answered {}", response.status().as_u16()),
+            Err(error) if error.is_transient() => return CheckOutcome::Skipped,
+            Err(error) => format!("which failed: {error} ({})", error.code()),
+        };
+        program.health_check_failed();
+        CheckOutcome::Failed { how }
+    }
+}
+
+/// Maps `error` to a retry policy.
+fn open_error(error: &OpenError) -> JobError {
+    let again = match error {
+        // A new code file repairs these.
+        OpenError::Read { .. } | OpenError::Unprotected { .. } | OpenError::Damaged { .. } | OpenError::Incompatible { .. } => {
+            RetryPolicy::Recompile
+        }
+        OpenError::Engine { .. } | OpenError::Files { .. } => RetryPolicy::Limited,
+        OpenError::Import { .. } | OpenError::Handler { .. } | OpenError::NotCommand { .. } | OpenError::TooLarge { .. } => {
+            RetryPolicy::Never
+        }
+    };
+    JobError::new(again, error.code(), chain(error))
+}
+
+/// Forwards log lines of guests to the log store.
+struct GuestLogSink {
+    logs: Arc<LogStore>,
+}
+
+impl LogSink for GuestLogSink {
+    fn write(&self, line: LogRecord) {
+        self.logs.push_line(LogLine {
+            at: Time(now()),
+            component: line.component,
+            revision: line.revision,
+            node: String::new(),
+            stream: match line.stream {
+                LogSource::Stdout => LogStream::Stdout,
+                LogSource::Stderr => LogStream::Stderr,
+                LogSource::Host => LogStream::Host,
+            },
+            request_id: line.request_id.map(|id| id.as_ref().to_owned()),
+            text: line.text,
+        });
+    }
+}

@@ -1,0 +1,13 @@
+//! What the worker measures and reports: metrics, logs of requests, spans, usage and load.
+
+pub(crate) mod access_log;
+pub(crate) mod component_metrics;
+pub(crate) mod failing_components;
+pub(crate) mod housekeeping;
+pub(crate) mod load;
+pub(crate) mod metrics;
+pub(crate) mod recent_counts;
+pub(crate) mod sandbox_load;
+pub(crate) mod spans;
+pub(crate) mod traffic_history;
+pub(crate) mod usage;

@@ -1,0 +1,101 @@
+//! Runs a consumer for each component with `triggers.messages` that has ready instances on this node.
+
+pub(crate) mod consumer;
+pub(crate) mod cron_calls;
+pub(crate) mod tasks;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use api::node::AssignedProgram;
+use gateway::BackendService;
+use tokio::{sync::watch, task::JoinSet, time::sleep};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    assignment::{
+        next_step::PlacementState,
+        state::{AgentStatus, AssignmentState, ProgramKey},
+    },
+    limits::{GIVE_BACK_MAX, TRIGGERS_PAUSE, WORKER_DRAIN_MAX},
+    programs::health::HealthProber,
+    supervisor_link::SupervisorLink,
+    triggers::consumer::{Capacity, ConsumerContext, IdleCheck},
+};
+
+/// Consumes until the node is about to stop or the worker drains, and then finishes the running messages within the drain timeout. The returned token
+/// is cancelled after that.
+pub fn spawn<S: BackendService, P: HealthProber>(
+    status: watch::Receiver<AgentStatus>,
+    context: Arc<ConsumerContext<S, P>>,
+    (supervisor, stop): (SupervisorLink, CancellationToken),
+    tasks: &mut JoinSet<()>,
+) -> CancellationToken {
+    let ended = CancellationToken::new();
+    let running = ended.clone().drop_guard();
+    tasks.spawn(async move {
+        let mut consumers = JoinSet::new();
+        tokio::select! {
+            () = follow(status, &context, &mut consumers) => {}
+            () = context.pulls.watch() => {}
+            () = supervisor.wait_for_stop() => {}
+            () = stop.cancelled() => {}
+        }
+        let drain_timeout = async {
+            stop.cancelled().await;
+            sleep(WORKER_DRAIN_MAX).await;
+            context.abort.cancel();
+            sleep(GIVE_BACK_MAX).await;
+        };
+        tokio::select! {
+            () = async { while consumers.join_next().await.is_some() {} } => {}
+            () = drain_timeout => tracing::warn!(consumers = consumers.len(), "messages are not settled, and will be delivered again"),
+        }
+        drop((consumers, running));
+        // The worker treats an earlier end of a task as a failure.
+        stop.cancelled().await;
+    });
+    ended
+}
+
+/// Ends with the agent. When it ends or is dropped, the consumers take no more messages.
+async fn follow<S: BackendService, P: HealthProber>(
+    mut status: watch::Receiver<AgentStatus>,
+    context: &Arc<ConsumerContext<S, P>>,
+    consumers: &mut JoinSet<()>,
+) {
+    // A consumer finishes its messages and ends when its sender is dropped.
+    let mut capacities: BTreeMap<ProgramKey, watch::Sender<Capacity>> = BTreeMap::new();
+    while status.changed().await.is_ok() {
+        let assignment = status.borrow_and_update().assignment.clone();
+        let wanted = consuming_programs(&assignment);
+        capacities.retain(|key, _| wanted.contains_key(key));
+        for (key, (program, mut capacity)) in wanted {
+            let sender = capacities.entry(key).or_insert_with(|| {
+                let (sender, receiver) = watch::channel(capacity.clone());
+                consumers.spawn(consumer::run(context.clone(), program.clone(), receiver));
+                sender
+            });
+            sender.send_if_modified(|known| {
+                capacity.idle_check = capacity.idle_check.take().or_else(|| known.idle_check.clone().map(IdleCheck::woken));
+                std::mem::replace(known, capacity) != *known
+            });
+        }
+        while consumers.try_join_next().is_some() {}
+        sleep(TRIGGERS_PAUSE).await;
+    }
+}
+
+/// The programs of serving revisions that take messages here.
+fn consuming_programs(state: &AssignmentState) -> BTreeMap<ProgramKey, (&Arc<AssignedProgram>, Capacity)> {
+    let serving = state.apps().values().flat_map(|app| app.programs.iter().filter(|program| app.serving == Some(program.revision)));
+    let with_capacity = serving.filter_map(|program| {
+        let slots = program.trigger.as_ref()?.max_in_flight.min(program.resources.max_in_flight) as usize;
+        let key = ProgramKey::of(program);
+        let placements = state.placements_of_program(&key).into_iter().filter_map(|id| state.placements().get(&id));
+        let mut ready = placements.filter(|local| local.state == PlacementState::Ready);
+        let ordinal = ready.next()?.ordinal;
+        let idle_check = program.idle_health.as_ref().map(|health| IdleCheck::new(health.http.clone(), ordinal));
+        Some((key, (program, Capacity { slots: (1 + ready.count()) * slots, idle_check })))
+    });
+    with_capacity.collect()
+}

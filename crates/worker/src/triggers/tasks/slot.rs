@@ -1,0 +1,132 @@
+//! Runs the tasks of one slot in order, with their retries. Owns when no further attempt may start.
+
+use std::{sync::Arc, time::Duration};
+
+use api::{
+    node::Wanted,
+    tasks::{SlotMode, SlotOrder, SlotReport},
+};
+use model::{
+    id::PlacementId,
+    job::{TaskFailure, attempt_id},
+};
+use runtime::Task;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    assignment::{
+        next_step::PlacementState,
+        state::{AgentStatus, ProgramKey},
+    },
+    limits::{TASK_LEASE, TASK_RETRY_PAUSES, TASK_ROOM_PAUSE},
+    programs::{
+        ProgramLookup, Programs,
+        engine::{Engine, RetryPolicy, TaskOutcome},
+    },
+};
+
+/// Runs one attempt. The implementation is [`Programs`]; tests use a stub.
+pub trait TaskRunner: Send + Sync + 'static {
+    fn run_task(self: &Arc<Self>, key: &ProgramKey, task: Task) -> impl Future<Output = TaskOutcome> + Send;
+}
+
+impl<E: Engine> TaskRunner for Programs<E> {
+    async fn run_task(self: &Arc<Self>, key: &ProgramKey, task: Task) -> TaskOutcome {
+        let program = match self.find(key) {
+            Some(ProgramLookup::Loaded(program)) => Ok(program),
+            Some(ProgramLookup::Unloaded(slot)) => self.open(key.clone(), slot).await,
+            None => return TaskOutcome::NoRoom,
+        };
+        match program {
+            Ok(program) => E::run_task(&program, task).await,
+            Err(failure) if failure.retry == RetryPolicy::Never => TaskOutcome::Failed { how: format!("cannot start: {failure}") },
+            Err(_) => TaskOutcome::NoRoom,
+        }
+    }
+}
+
+/// What the slots of a worker share.
+pub(super) struct SlotContext<R> {
+    pub runner: Arc<R>,
+    pub status: watch::Receiver<AgentStatus>,
+    /// The last order. Without one the slots may have gone to other nodes.
+    pub ordered_at: watch::Sender<Instant>,
+    pub stopping: CancellationToken,
+}
+
+impl<R: TaskRunner> SlotContext<R> {
+    /// The program and the ordinal of an instance that may start a task.
+    pub fn instance(&self, placement: PlacementId) -> Option<(ProgramKey, u32)> {
+        let status = self.status.borrow();
+        let local = status.assignment.placements().get(&placement).filter(|_| !self.stopping.is_cancelled())?;
+        (local.state == PlacementState::Ready && local.wanted == Wanted::Run).then(|| (local.key.clone(), local.ordinal))
+    }
+
+    /// Runs until the slot is done, has failed or must end. Returns whether an attempt was cut.
+    pub async fn run(&self, order: &SlotOrder, mut mode: watch::Receiver<SlotMode>, report: &watch::Sender<SlotReport>) -> bool {
+        let (mut progress, mut pause) = (order.progress, Duration::ZERO);
+        while let Some(index) = order.tasks.after(progress.done).filter(|_| progress.failures <= order.retries) {
+            let Some((key, ordinal)) = self.turn(order.key.placement, pause, &mut mode).await else { break };
+            let attempt = progress.failures + 1;
+            let outcome = tokio::select! {
+                biased;
+                outcome = self.runner.run_task(&key, task(order, ordinal, index, attempt)) => outcome,
+                _ = mode.wait_for(|mode| *mode == SlotMode::Cut) => return true,
+            };
+            let failure = |exit_code, message| Some(TaskFailure { index, attempt, exit_code, message });
+            let failure = match outcome {
+                TaskOutcome::NoRoom => {
+                    pause = TASK_ROOM_PAUSE;
+                    continue;
+                }
+                TaskOutcome::Exited(0) => None,
+                TaskOutcome::Exited(code) => failure(Some(code), format!("exited with {code}")),
+                TaskOutcome::Failed { how } => failure(None, how),
+            };
+            (progress.done, progress.failures) = if failure.is_none() { (progress.done + 1, 0) } else { (progress.done, attempt) };
+            pause = retry_pause(progress.failures);
+            report.send_modify(|report| (report.progress, report.failure) = (progress, failure.or(report.failure.take())));
+        }
+        false
+    }
+
+    /// Waits for `pause` and for a recent order. `None` if no further attempt may start.
+    async fn turn(&self, placement: PlacementId, pause: Duration, mode: &mut watch::Receiver<SlotMode>) -> Option<(ProgramKey, u32)> {
+        let mut orders = self.ordered_at.subscribe();
+        let waited = async {
+            if !pause.is_zero() {
+                sleep(pause).await;
+            }
+            let _ = orders.wait_for(|at| at.elapsed() < TASK_LEASE).await;
+        };
+        tokio::select! {
+            biased;
+            () = waited => {}
+            _ = mode.wait_for(|mode| *mode != SlotMode::Run) => return None,
+            () = self.stopping.cancelled() => return None,
+        }
+        // An order that names the slot no more has dropped the sender.
+        self.instance(placement).filter(|_| *mode.borrow() == SlotMode::Run && mode.has_changed().is_ok())
+    }
+}
+
+fn task(order: &SlotOrder, ordinal: u32, index: u32, attempt: u32) -> Task {
+    let env = [
+        ("SHOAL_JOB_RUN", order.run.to_string()),
+        ("SHOAL_JOB_INDEX", index.to_string()),
+        ("SHOAL_JOB_COMPLETIONS", order.tasks.end.to_string()),
+        ("SHOAL_JOB_ATTEMPT", attempt.to_string()),
+        ("SHOAL_JOB_SCHEDULED_AT", order.scheduled_at.to_string()),
+    ];
+    let env = env.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+    Task { ordinal, id: attempt_id(order.run, index, attempt), env, args: order.args.clone() }
+}
+
+fn retry_pause(failures: u32) -> Duration {
+    let (first, longest) = TASK_RETRY_PAUSES;
+    failures.checked_sub(1).map_or(Duration::ZERO, |doublings| (first * (1 << doublings.min(20))).min(longest))
+}
