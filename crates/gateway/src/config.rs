@@ -17,24 +17,21 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    access::AccessLog,
     backend::BackendService,
+    balance::{endpoint::EndpointStats, remote::RemoteEndpoints, room::Room},
     clock,
-    component_metrics::LoadStats,
-    connection_slots::ConnectionSlots,
-    endpoint::EndpointStats,
+    connection::{
+        server::{Gateway, Listener},
+        slots::ConnectionSlots,
+        tls::{TlsAcceptor, TlsConfig},
+    },
     https_redirect::Ports,
     limits::{ENCODERS_MAX, Limits},
     live_table::Publisher,
-    metrics::Metrics,
-    remote::RemoteEndpoints,
-    room::Room,
-    server::{Gateway, Listener},
     state::GatewayState,
     table::RoutingTable,
     target::Target,
-    tls::{TlsAcceptor, TlsConfig},
-    trace::Sampling,
+    telemetry::{access::AccessLog, component_metrics::LoadStats, metrics::Metrics, trace::Sampling},
     websocket::channels::Broadcast,
     why::{self, WhyAnswer},
 };

@@ -17,13 +17,14 @@ use http::{HeaderValue, Method, Uri, Version};
 use tokio::time::Instant;
 
 use crate::{
+    balance::{endpoint::EndpointState, queue::ComponentState},
     connection::Connection,
-    endpoint::EndpointState,
     policy::ResponsePolicy,
-    queue::ComponentState,
     refusal::{BadRequest, Refusal},
-    request_id::RequestId,
-    trace::{self, RequestTrace},
+    telemetry::{
+        request_id::RequestId,
+        trace::{self, RequestTrace},
+    },
 };
 
 /// The state that layers and bodies of one request share.

@@ -18,7 +18,7 @@ use crate::{
     refusal::Refusal,
     request::{AdmittedRequest, Link, LocalRequest},
     table::Route,
-    trace,
+    telemetry::trace,
 };
 
 /// Headers that [`prepare`] adds: `x-forwarded-for`, `x-forwarded-proto`, `x-request-id` and `traceparent`; `te` only

@@ -3,7 +3,7 @@
 
 use http::request::Parts;
 
-use crate::head_scan::{HeadFacts, ScanStep, Scanner};
+use crate::connection::head_scan::{HeadFacts, ScanStep, Scanner};
 
 /// What the scanner recognized in a range of bytes. Adjacent bytes of one body are one piece.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

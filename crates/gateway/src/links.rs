@@ -16,15 +16,14 @@ use tower::ServiceExt as _;
 use crate::{
     backend::BackendService,
     body::RequestBody,
-    connection::Connection,
+    connection::{Connection, head_scan::HeadFacts},
     error::BoxError,
     exchange::Exchange,
-    head_scan::HeadFacts,
     headers::X_REQUEST_ID,
     request::{Link, ReceivedRequest},
-    request_id::RequestId,
     stack::stack,
     state::GatewayState,
+    telemetry::request_id::RequestId,
 };
 
 /// Serves requests of components. Cheap to clone.

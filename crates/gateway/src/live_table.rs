@@ -15,18 +15,22 @@ use model::{
 use tokio::sync::watch;
 
 use crate::{
+    balance::{
+        endpoint::{EndpointSet, EndpointState, EndpointStats, QueueLimits, RemoteNodes, RemoteSet},
+        health::NodeHealth,
+        queue::{ComponentState, Permit, QueueTicket},
+        remote::RemoteEndpoints,
+        room::Room,
+    },
     clock,
-    component_metrics::{LoadStats, OpenRequests},
-    endpoint::{EndpointSet, EndpointState, EndpointStats, QueueLimits, RemoteNodes, RemoteSet},
-    health::NodeHealth,
     limits::{LOCAL_FIRST_PER_PROCESSOR, WITHDRAWN_GRACE},
-    metrics::Metrics,
-    queue::{ComponentState, Permit, QueueTicket},
-    release_counts::{Counter, ReleaseCounts},
-    remote::RemoteEndpoints,
-    room::Room,
+    release::counts::{Counter, ReleaseCounts},
     table::{Instances, Route, RoutingTable},
     target::{EndpointLocation, Target},
+    telemetry::{
+        component_metrics::{LoadStats, OpenRequests},
+        metrics::Metrics,
+    },
 };
 
 /// A component at one revision.
@@ -335,7 +339,7 @@ impl Registry {
         let RemoteEndpoints { component, revision, max_in_flight, queue_length, queue_wait, nodes } = remote;
         let set = self.remotes.entry((component.clone(), revision)).or_default();
         let before = set.load();
-        let endpoint = |node: crate::remote::RemoteNode| {
+        let endpoint = |node: crate::balance::remote::RemoteNode| {
             let health = self.nodes.entry(node.node).or_default();
             health.set_silent(node.silent);
             let location = EndpointLocation::Node(node.node);

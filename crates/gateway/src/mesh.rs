@@ -33,24 +33,26 @@ use tower::ServiceExt as _;
 
 use crate::{
     backend::BackendService,
+    balance::{
+        endpoint::EndpointState,
+        queue::{Admission, EndpointScope, Permit, QueueTicket},
+    },
     body::RequestBody,
     clock,
     connection::Connection,
-    endpoint::EndpointState,
     error::{BoxError, CallError, CallErrorKind, Retry},
     exchange::Exchange,
     forwarded_headers,
     headers::{X_REQUEST_ID, is_internal_header, remove_headers, strip_hop_by_hop},
     limits::{self, RETURN_AFTER_MAX, RETURN_AFTER_MIN},
-    queue::{Admission, EndpointScope, Permit, QueueTicket},
     refusal::Refusal,
     request::LocalRequest,
-    request_id::RequestId,
     response::{reject_informational, strip_forbidden_body},
     response_body::{ClientResponse, GuestBody, ResponseBody},
     state::GatewayState,
     target::Target,
-    trace, trailers_only,
+    telemetry::{request_id::RequestId, trace},
+    trailers_only,
     websocket::channels::decode_broadcasts,
 };
 

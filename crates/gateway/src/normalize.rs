@@ -1,5 +1,5 @@
 //! Request normalization. Owns which requests are refused as ambiguous, and the normal form of the others; a pure
-//! function with its layer. Must never know a route. `head_scan.rs` detects what hyper parses more leniently, and
+//! function with its layer. Must never know a route. `connection/head_scan.rs` detects what hyper parses more leniently, and
 //! passes it as head facts.
 
 use std::task::{Context, Poll};
@@ -14,7 +14,7 @@ use model::path;
 use tower::Service;
 
 use crate::{
-    head_scan::HeadFacts,
+    connection::head_scan::HeadFacts,
     headers::{is_internal_header, remove_headers},
     host,
     https_redirect::{HTTP_PORT, HTTPS_PORT},

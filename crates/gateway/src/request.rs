@@ -9,14 +9,13 @@ use tokio::time::Instant;
 
 use crate::{
     body::RequestBody,
+    connection::head_scan::HeadFacts,
     exchange::Exchange,
-    head_scan::HeadFacts,
     live_table::Backend,
-    release_counts::{Counter, Outstanding},
-    request_id::RequestId,
+    release::counts::{Counter, Outstanding},
     table::{Route, RouteQuery},
     target::Target,
-    trace::RequestTrace,
+    telemetry::{request_id::RequestId, trace::RequestTrace},
 };
 
 /// A request as hyper parsed it.

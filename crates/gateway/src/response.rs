@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use tower::Service;
 
 use crate::{
-    access::AccessRecord,
+    connection::write_timeout,
     error::{BoxError, CallError, CallErrorKind, Retry},
     error_response,
     exchange::Exchange,
@@ -34,7 +34,8 @@ use crate::{
     refusal::Refusal,
     request::ReceivedRequest,
     response_body::{ClientResponse, GuestBody, GuestBodyError, ResponseBody},
-    trailers_only, write_timeout,
+    telemetry::access::AccessRecord,
+    trailers_only,
 };
 
 #[derive(Debug, Clone)]

@@ -15,12 +15,11 @@ use model::Code;
 use pin_project_lite::pin_project;
 
 use crate::{
-    endpoint::EndpointState,
+    balance::{endpoint::EndpointState, queue::Permit},
     error::{BoxError, CallError},
     headers::strip_response_trailers,
     idle_timeout::IdleTimeout,
     policy::compress::GzipBody,
-    queue::Permit,
 };
 
 /// A response to the client, before it is recorded.

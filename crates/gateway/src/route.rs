@@ -22,7 +22,7 @@ use crate::{
     normalize,
     policy::cors,
     refusal::{BadRequest, Refusal},
-    release_choice,
+    release::choice,
     request::{Destination, HostAndPath, Link, NormalizedRequest, RoutedRequest},
     table::{Route, RouteMatch, RouteQuery, RoutingTable},
 };
@@ -53,7 +53,7 @@ where
         let found = match find_preflight(&live, &address, &request) {
             Some(found) => Ok((found, None)),
             None if live.table.releases.is_empty() => find_route(&live, &address, &request).map(|serving| (serving, None)),
-            None => release_choice::choose(&live, &address, &request, find_route(&live, &address, &request)),
+            None => choice::choose(&live, &address, &request, find_route(&live, &address, &request)),
         };
         drop(live);
         let (Destination { route, backend }, choice) = match found {
@@ -101,7 +101,7 @@ fn find_preflight<B>(live: &LiveTable, address: &HostAndPath, request: &Request<
 
 /// The route that an open socket of `app` has now, in either revision of a release.
 pub(crate) fn find_for_socket<B>(live: &LiveTable, app: &AppId, address: &HostAndPath, head: &Request<B>) -> Option<Arc<Route>> {
-    let second = live.table.releases.get(app).and_then(|release| release_choice::find_in(live, release, address, head));
+    let second = live.table.releases.get(app).and_then(|release| choice::find_in(live, release, address, head));
     let mut routes = find_route(live, address, head).ok().into_iter().chain(second).map(|found| found.route);
     routes.find(|route| route.takes_sockets() && route.rule.component.app == *app)
 }
@@ -111,7 +111,7 @@ pub(crate) fn find_again(live: &LiveTable, routed: &RoutedRequest) -> Result<Des
     let release = routed
         .pinned
         .and_then(|pinned| live.table.releases.get(&routed.route.rule.component.app).filter(|one| one.second_revision() == pinned));
-    let pinned = release.and_then(|release| release_choice::find_in(live, release, &routed.address, &routed.request));
+    let pinned = release.and_then(|release| choice::find_in(live, release, &routed.address, &routed.request));
     pinned.map_or_else(|| find_route(live, &routed.address, &routed.request), Ok)
 }
 

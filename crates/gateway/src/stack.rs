@@ -9,9 +9,9 @@ use tower::{Service, ServiceBuilder};
 use crate::{
     backend::BackendService,
     balance::Balance,
-    enforce::Enforce,
     forward::Forward,
     normalize::Normalize,
+    policy::enforce::Enforce,
     release::Release,
     request::ReceivedRequest,
     response::{HandleErrors, RecordAccess, RecordedBody},

@@ -16,8 +16,12 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    access::AccessLog, https_redirect::Ports, limits::Limits, live_table::Publisher, metrics::Metrics, policy::rate_limit::RateLimiter,
-    trace::Sampling, websocket::channels::Sockets,
+    https_redirect::Ports,
+    limits::Limits,
+    live_table::Publisher,
+    policy::rate_limit::RateLimiter,
+    telemetry::{access::AccessLog, metrics::Metrics, trace::Sampling},
+    websocket::channels::Sockets,
 };
 
 /// The state that all connections share.

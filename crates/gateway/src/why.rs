@@ -17,9 +17,8 @@ use model::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    clock,
-    endpoint::EndpointState,
-    host,
+    balance::endpoint::EndpointState,
+    clock, host,
     https_redirect::Ports,
     limits::KNOWN_ROUTES_LISTED_MAX,
     live_table::{Backend, LiveTable},

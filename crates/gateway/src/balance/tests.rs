@@ -14,13 +14,12 @@ use tokio::{
 
 use super::*;
 use crate::{
-    access::NoAccessLog,
+    balance::remote::RemoteEndpoints,
     config::{Config, Handle},
     limits::Limits,
-    metrics::Metrics,
-    remote::RemoteEndpoints,
     request::LocalRequest,
     table::{Endpoint, Instances, RouteRule, RoutingTable, TableBuilder},
+    telemetry::{access::NoAccessLog, metrics::Metrics},
 };
 
 /// Timeout of every event that a test waits for.

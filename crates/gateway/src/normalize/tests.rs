@@ -150,7 +150,7 @@ fn removes_header_names_with_underscores() {
 
 #[test]
 fn refuses_heads_with_a_scanner_fault() {
-    use crate::head_scan::HeadFault;
+    use crate::connection::head_scan::HeadFault;
     let check = |fault: HeadFault, status: u16| {
         let facts = HeadFacts { fault: Some(fault) };
         let refusal = normalize(&mut parts("GET / 1.1\r\nhost: a"), facts).expect_err("a fault is refused");

@@ -7,7 +7,7 @@ use model::policy::RequestValue;
 use ring::digest::{Context, SHA256};
 
 use super::auth::CALLER;
-use crate::release_cookies::{cookie, value_of};
+use crate::release::cookies::{cookie, value_of};
 
 /// `None` if `request` lacks the value. Nobody can choose a value that has the hash of another client.
 pub(crate) fn hash<B>(seed: &[u8], of: &RequestValue, request: &Request<B>, client: IpAddr) -> Option<u64> {

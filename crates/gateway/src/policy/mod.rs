@@ -6,6 +6,7 @@ pub(crate) mod client_value;
 pub(crate) mod compress;
 pub(crate) mod cors;
 pub(crate) mod decoded_path;
+pub(crate) mod enforce;
 pub(crate) mod jwt;
 pub(crate) mod rate_limit;
 

@@ -30,7 +30,7 @@ use crate::{
     policy::auth::{BEARER_PROTOCOL, offered_protocols},
     refusal::{Refusal, SocketRefusal},
     request::{HostAndPath, RoutedRequest, SocketDraw},
-    request_id::RequestId,
+    telemetry::request_id::RequestId,
 };
 
 const EVENT: HeaderName = HeaderName::from_static("x-shoal-event");

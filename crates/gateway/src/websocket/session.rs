@@ -30,19 +30,18 @@ use super::{
 };
 use crate::{
     body::RequestBody,
-    connection::Connection,
-    enforce,
+    connection::{Connection, head_scan::HeadFacts},
     error::BoxError,
     error_response::ErrorCode,
     exchange::Exchange,
-    head_scan::HeadFacts,
     limits::{SOCKET_CLOSE_WAIT, SOCKET_DRAIN_SPREAD, SOCKET_MESSAGE_BYTES_MAX, SOCKET_PING_EVERY, SOCKET_RECHECK_AFTER},
+    policy::enforce,
     random,
     refusal::Refusal,
     request::{ReceivedRequest, SocketDraw, SocketPhase},
-    request_id::RequestId,
     route,
     state::GatewayState,
+    telemetry::request_id::RequestId,
 };
 
 /// The connection ended without a close frame (RFC 6455, section 7.4.1).

@@ -12,7 +12,13 @@ use proptest::prelude::*;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::*;
-use crate::{access::NoAccessLog, config::Config, error::CallError, limits::Limits, metrics::Metrics, request::LocalRequest};
+use crate::{
+    config::Config,
+    error::CallError,
+    limits::Limits,
+    request::LocalRequest,
+    telemetry::{access::NoAccessLog, metrics::Metrics},
+};
 
 /// An HTTP/1.0 request, whose response closes the connection.
 const LAST: &str = "GET /last HTTP/1.0\r\n\r\n";

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Scans `stream`, `piece` bytes at a time, as `guarded_io.rs` does.
+/// Scans `stream`, `piece` bytes at a time, as `connection/guarded_io.rs` does.
 fn steps(stream: &[u8], piece: usize) -> Vec<ScanStep> {
     let mut scanner = Scanner::default();
     let mut kept = Vec::new();

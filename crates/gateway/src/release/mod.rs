@@ -1,5 +1,9 @@
 //! The layer for requests of an app with a release: counts each answer, and sends a safe request to the other revision
-//! when the first fails it or is late. `release_choice.rs` has picked the revision.
+//! when the first fails it or is late. `choice.rs` has picked the revision.
+
+pub(crate) mod choice;
+pub(crate) mod cookies;
+pub(crate) mod counts;
 
 use std::{
     future::Future,
@@ -25,7 +29,7 @@ use crate::{
     exchange::Exchange,
     limits::{ABANDONED_AFTER, FAILED_PATH_BYTES_MAX, HEDGE_SILENT_AFTER, HEDGE_TRIAL_AFTER},
     refusal::Refusal,
-    release_counts::{Counter, Outstanding},
+    release::counts::{Counter, Outstanding},
     request::{Choice, Destination, MessageBody, RoutedRequest},
     response_body::GuestBody,
 };

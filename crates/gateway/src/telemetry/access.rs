@@ -8,7 +8,7 @@ use model::{
     id::{ComponentId, RevisionNumber},
 };
 
-use crate::trace::RequestTrace;
+use crate::telemetry::trace::RequestTrace;
 
 /// Receives access records. Called once per request at the end of the response body, on the thread of the request: it
 /// must not block.

@@ -1,5 +1,5 @@
 //! Which revision gets a request while its app has a release. Owns the trial, the weights, previews and links; must
-//! never send anything: `release.rs` does.
+//! never send anything: `mod.rs` does.
 
 use http::{HeaderValue, Method, Request};
 use http_body::Body as _;
@@ -11,8 +11,8 @@ use crate::{
     live_table::LiveTable,
     random,
     refusal::Refusal,
-    release_cookies as cookies,
-    release_counts::Outstanding,
+    release::cookies,
+    release::counts::Outstanding,
     request::{Choice, DeliveryAttempt, Destination, HostAndPath, Link, LocalOnly, MessageBody, SocketDraw},
     table::{RouteMatch, TableRelease},
 };

@@ -4,7 +4,7 @@ use futures_util::FutureExt as _;
 
 use super::*;
 use crate::{
-    endpoint::{RemoteNodes, RemoteSet},
+    balance::endpoint::{RemoteNodes, RemoteSet},
     target::{EndpointLocation, Target},
 };
 

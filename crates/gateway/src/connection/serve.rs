@@ -27,22 +27,24 @@ use tower::{ServiceExt as _, util::Oneshot};
 use crate::{
     backend::BackendService,
     body::RequestBody,
-    connection::Connection,
-    connection_slots::ConnectionSlots,
+    connection::{
+        Connection,
+        guarded_io::GuardedIo,
+        head_scan::{HeadFacts, HeadFault},
+        slots::ConnectionSlots,
+        tls::{TlsAcceptor, TlsConnection},
+        write_timeout,
+    },
     error::BoxError,
     exchange::Exchange,
-    guarded_io::GuardedIo,
-    head_scan::{HeadFacts, HeadFault},
     headers::X_REQUEST_ID,
     limits,
     refusal::BadRequest,
     request::ReceivedRequest,
-    request_id::RequestId,
     stack::stack,
     state::GatewayState,
-    tls::{TlsAcceptor, TlsConnection},
+    telemetry::request_id::RequestId,
     websocket::session::{self, Stack},
-    write_timeout,
 };
 
 /// The first bytes of an HTTP/2 connection (RFC 9113, section 3.4).

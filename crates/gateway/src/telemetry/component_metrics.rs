@@ -10,7 +10,7 @@ use http::StatusCode;
 use model::id::{ComponentId, RevisionNumber};
 
 use crate::{
-    endpoint::{EndpointState, LoadDelta},
+    balance::endpoint::{EndpointState, LoadDelta},
     refusal::RefusalReason,
 };
 

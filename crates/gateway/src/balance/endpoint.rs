@@ -19,12 +19,15 @@ use model::id::NodeId;
 use tokio::sync::Notify;
 
 use crate::{
-    affinity, clock,
-    health::{self, NodeHealth},
-    in_flight::{self, InFlight},
+    balance::{
+        affinity,
+        health::{self, NodeHealth},
+        in_flight::{self, InFlight},
+        room::Room,
+    },
+    clock,
     limits::REFUSED_BACKOFF,
     random,
-    room::Room,
     target::{EndpointLocation, Target},
 };
 

@@ -15,10 +15,10 @@ use model::id::{ComponentId, RevisionNumber};
 use tokio::sync::oneshot;
 
 use crate::{
+    balance::endpoint::{EndpointSet, EndpointState},
     clock,
-    component_metrics::ComponentMetrics,
-    endpoint::{EndpointSet, EndpointState},
-    release_counts::Baseline,
+    release::counts::Baseline,
+    telemetry::component_metrics::ComponentMetrics,
 };
 
 /// Which endpoints may serve a request.

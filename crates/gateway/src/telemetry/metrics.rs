@@ -21,11 +21,11 @@ use prometheus_client::{
 use tokio::sync::watch;
 
 use crate::{
-    component_metrics::{BUCKETS_S, ComponentStats},
+    balance::queue::ComponentState,
+    connection::tls::{HandshakeFault, TlsConnection},
     policy::rate_limit::RateLimiter,
-    queue::ComponentState,
     refusal::RefusalReason,
-    tls::{HandshakeFault, TlsConnection},
+    telemetry::component_metrics::{BUCKETS_S, ComponentStats},
     websocket::channels::Sockets,
 };
 

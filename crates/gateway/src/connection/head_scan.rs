@@ -5,7 +5,7 @@
 use memchr::memchr;
 
 use crate::{
-    chunk_scan::{ChunkScan, ChunkStep, is_control},
+    connection::chunk_scan::{ChunkScan, ChunkStep, is_control},
     limits::{HEAD_BYTES_MAX, HEADERS_MAX, URI_BYTES_MAX},
     refusal::{BadRequest, Refusal},
 };

@@ -18,8 +18,10 @@ use tokio::{
 use tokio_util::io::poll_read_buf;
 
 use crate::{
-    connection::Connection,
-    head_scan::{HeadFacts, HeadFault, PLACEHOLDER_HEAD, ScanStep, Scanner},
+    connection::{
+        Connection,
+        head_scan::{HeadFacts, HeadFault, PLACEHOLDER_HEAD, ScanStep, Scanner},
+    },
     limits::{LINGER, LINGER_BYTES_MAX},
 };
 

@@ -6,17 +6,19 @@ use std::{convert::Infallible, future::Future, sync::Arc, time::Duration};
 use tokio::{net::TcpListener, sync::OwnedSemaphorePermit, time::Instant};
 
 use crate::{
-    accept::Accept,
     backend::BackendService,
-    connection::Connection,
-    connection_slots::ConnectionSlots,
+    connection::{
+        Connection,
+        accept::Accept,
+        serve::{serve_plain, serve_tls},
+        slots::ConnectionSlots,
+        tls::TlsAcceptor,
+    },
     limits::ACCEPT_PAUSE,
     links::LinkService,
     mesh::MeshService,
-    metrics::ListenerKind,
-    serve_connection::{serve_plain, serve_tls},
     state::GatewayState,
-    tls::TlsAcceptor,
+    telemetry::metrics::ListenerKind,
 };
 
 /// A listening socket, with TLS or without.

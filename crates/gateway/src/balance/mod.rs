@@ -1,6 +1,15 @@
 //! Load balancing: gives each request a permit at an endpoint. Owns queueing until an endpoint has room or a new table
 //! changes the route, and retries on other nodes; must never know what an endpoint does with a request.
 
+pub(crate) mod affinity;
+pub(crate) mod endpoint;
+pub(crate) mod health;
+pub(crate) mod in_flight;
+pub(crate) mod queue;
+pub(crate) mod remote;
+pub(crate) mod retry;
+pub(crate) mod room;
+
 use std::{
     future::Future,
     pin::Pin,
@@ -17,19 +26,21 @@ use tokio::time::Instant;
 use tower::{Service, ServiceExt as _};
 
 use crate::{
+    balance::{
+        endpoint::EndpointState,
+        queue::{Admission, EndpointScope, Permit, QueueTicket},
+        retry::{Attempts, FailedRequest, is_idempotent},
+    },
     body::{ReplayBody, RequestBody},
     clock,
-    endpoint::EndpointState,
-    enforce,
     error::{BoxError, CallError, CallErrorKind, Retry},
     limits::{REFUSED_BACKOFF, REPLAY_BYTES_MAX},
     live_table::{Backend, LiveTable},
     mesh::NO_WAIT_HEADER,
-    queue::{Admission, EndpointScope, Permit, QueueTicket},
+    policy::enforce,
     refusal::Refusal,
     request::{AdmittedRequest, Destination, RoutedRequest},
     response_body::GuestBody,
-    retry::{Attempts, FailedRequest, is_idempotent},
     route,
 };
 

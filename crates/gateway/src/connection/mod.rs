@@ -1,6 +1,16 @@
 //! The state of one client connection, shared by its requests. Owns whether it is idle and whether its peer is trusted;
 //! must never read or write a byte.
 
+pub(crate) mod accept;
+pub(crate) mod chunk_scan;
+pub(crate) mod guarded_io;
+pub(crate) mod head_scan;
+pub(crate) mod serve;
+pub(crate) mod server;
+pub(crate) mod slots;
+pub mod tls;
+pub(crate) mod write_timeout;
+
 use std::{
     net::{IpAddr, SocketAddr},
     sync::{
@@ -14,7 +24,7 @@ use std::{
 use http::{HeaderMap, HeaderValue};
 use tokio::{sync::Notify, time::Instant};
 
-use crate::{forwarded_headers, head_scan::HeadFacts, state::GatewayState};
+use crate::{connection::head_scan::HeadFacts, forwarded_headers, state::GatewayState};
 
 /// The shared state of one connection.
 #[derive(Debug)]
