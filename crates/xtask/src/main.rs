@@ -33,7 +33,7 @@ const HELP: &str = "usage: cargo xtask COMMAND
 
   demo [--once]    build, start three nodes, deploy the drone tracker and fly drones; runs until Ctrl-C
   fleet --url URL  fly drones against the tracker and check that no report is lost; `fleet --help` says more
-  test [ARGS]      check the toolchain, build guests and binary, run every test; ARGS go to cargo test
+  test [ARGS]      check the toolchain, build guests and binary, run every test; ARGS go to cargo-nextest, or to cargo test without it
                    `test --test PROGRAM [FILTER]` builds and runs one test program, `test --lib CRATE [FILTER]` the unit tests of one crate
   guests [NAME…]   build sample-apps/ for wasm32-wasip2, also where rustup cannot install the target
   package          build an archive that runs a node on a machine without Rust; `package --help` says more

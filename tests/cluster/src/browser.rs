@@ -176,7 +176,6 @@ fn find_program(name: &str, package: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path).map(|directory| directory.join(name)).find(|program| program.is_file());
     if found.is_none() {
-        // Past the test harness, which hides the output of passing tests.
         test_support::skip(format!("there is no {name}; on Debian: apt-get install {package}"));
     }
     found

@@ -13,9 +13,14 @@ use std::{
 
 /// Reports that the running test cannot check its subject on this machine. `cargo xtask test` counts it as skipped, not as passed.
 pub fn skip(reason: impl Display) {
-    let line = format!("SKIPPED {}: {reason}\n", thread::current().name().unwrap_or("test"));
-    // Not `eprintln!`: the test harness hides what a passing test prints with it.
-    let _ = io::stderr().write_all(line.as_bytes());
+    let test = env::var("NEXTEST_TEST_NAME").unwrap_or_else(|_| thread::current().name().unwrap_or("test").to_owned());
+    let line = format!("{test}: {}\n", reason.to_string().replace('\n', " "));
+    let written = match env::var_os("SHOAL_SKIP_LOG") {
+        Some(path) => fs::File::options().append(true).open(path).and_then(|mut log| log.write_all(line.as_bytes())),
+        // Not `eprint!`: the test harness hides what a passing test prints with it.
+        None => write!(io::stderr(), "SKIPPED {line}"),
+    };
+    written.expect("a skip must not pass for a success");
 }
 
 /// Compares the section `heading` of `page`, a path below docs/, with the text that was generated for it. `UPDATE_EXPECT=1` rewrites it.

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     fs,
     path::PathBuf,
-    sync::{Arc, Mutex, OnceLock},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -184,12 +184,19 @@ pub fn sample(name: &str) -> Vec<u8> {
     fs::read(path).unwrap_or_else(|error| panic!("reading the guest {}: {error}; run `cargo xtask guests` first", path.display()))
 }
 
-/// The code file of a component. Each is compiled once per process.
+/// The code file of a component. Each is compiled once per build of these tests, however many processes run them.
 pub fn compiled(wasm: &[u8]) -> PathBuf {
-    static DIRECTORY: OnceLock<tempfile::TempDir> = OnceLock::new();
-    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-    let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-    let store = CodeStore::new(DIRECTORY.get_or_init(|| tempfile::tempdir().unwrap()).path());
+    let all_builds = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("runtime-code");
+    fs::create_dir_all(&all_builds).unwrap();
+    let turn = fs::File::create(all_builds.with_extension("lock")).unwrap();
+    turn.lock().unwrap();
+    let built = fs::metadata("/proc/self/exe").unwrap().modified().unwrap();
+    let directory = all_builds.join(built.duration_since(std::time::UNIX_EPOCH).unwrap().as_nanos().to_string());
+    if !directory.exists() {
+        fs::remove_dir_all(&all_builds).unwrap();
+        fs::create_dir_all(&directory).unwrap();
+    }
+    let store = CodeStore::new(directory);
     let digest = Digest::of(wasm);
     if let Some(path) = store.path(&digest) {
         return path;

@@ -1,19 +1,25 @@
 //! `cargo xtask test`: checks tools, builds guests and binaries, and runs all tests or one test program. Must never hide a line of cargo's report.
 
+mod report;
+
 use std::{
-    collections::BTreeMap,
+    env, fs,
     io::{self, BufRead, BufReader},
     path::Path,
-    process::Command,
+    process::{Command, ExitStatus},
     time::Instant,
 };
 
 use anyhow::{Context, Result, bail, ensure};
 
+use self::report::Report;
 use crate::{guests, process};
 
 /// Minimum version of the compiler, as `rust-version` in Cargo.toml.
 const RUST_MIN: (u32, u32) = (1, 95);
+
+/// As `nextest-version` in .config/nextest.toml.
+const NEXTEST_MIN: [u32; 3] = [0, 9, 116];
 
 /// Checks the tools, builds guests and binaries, and runs the tests that `arguments` select.
 ///
@@ -28,10 +34,16 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
         process::run(process::cargo().arg("build").args(build).current_dir(root))?;
     }
     let start = Instant::now();
-    let total = run_tests(root, &selection.test)?;
-    total.skipped.values().for_each(|line| println!("{line}"));
-    println!("\nran {} test programs in {:.0} s\n{}", total.programs, start.elapsed().as_secs_f64(), total.summary());
-    ensure!(total.passed > 0 || arguments.contains(&"--no-run") || arguments.contains(&"--list"), "no test has this name");
+    let mut command = runner(&arguments);
+    command.args(&selection.test).current_dir(root);
+    let (status, report) = run_tests(command)?;
+    println!("\nthe tests took {:.0} s\n{}", start.elapsed().as_secs_f64(), report.summary());
+    ensure!(status.success(), "the tests ended with {status}");
+    ensure!(report.passed > 0 || arguments.contains(&"--no-run") || arguments.contains(&"--list"), "no test has this name");
+    if let Ok(list) = env::var("SHOAL_ALLOWED_SKIPS") {
+        let unlisted = report.unlisted_skips(&fs::read_to_string(root.join(&list)).with_context(|| format!("reading {list}"))?);
+        ensure!(unlisted.is_empty(), "{list} does not allow these skips; install what they need:\n  {}", unlisted.join("\n  "));
+    }
     Ok(())
 }
 
@@ -90,84 +102,50 @@ fn parse_version(text: &str) -> Option<(u32, u32)> {
     Some((numbers.next()??, numbers.next()??))
 }
 
-/// Sums of cargo's result lines.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Total {
-    programs: u32,
-    passed: u32,
-    failed: u32,
-    /// The notices of tests that cargo counts as passed, one per test, by the number of the program and the name.
-    skipped: BTreeMap<(u32, String), String>,
-}
-
-impl Total {
-    /// Adds `line` if it is a result line or the notice of a skipped test.
-    fn add(&mut self, line: &str) {
-        if let Some((_, notice)) = line.split_once("SKIPPED ")
-            && let Some((test, _)) = notice.split_once(": ")
-        {
-            self.skipped.insert((self.programs, test.to_owned()), format!("skipped {notice}"));
-        }
-        let Some(rest) = line.strip_prefix("test result: ") else { return };
-        self.programs += 1;
-        let counts = rest.split(['.', ';']).filter_map(|part| part.trim().split_once(' '));
-        for (number, what) in counts.filter_map(|(number, what)| Some((number.parse::<u32>().ok()?, what))) {
-            match what {
-                "passed" => self.passed += number,
-                "failed" => self.failed += number,
-                _ => {}
-            }
-        }
-    }
-
-    fn summary(&self) -> String {
-        let skipped = self.skipped.len();
-        format!("{} passed, {} failed, {skipped} skipped", (self.passed as usize).saturating_sub(skipped), self.failed)
-    }
-}
-
-fn run_tests(root: &Path, arguments: &[&str]) -> Result<Total> {
-    // One pipe keeps the notices on standard error in order with the results.
-    let (output, writer) = io::pipe()?;
+/// cargo-nextest where it is installed, else `cargo test`.
+fn runner(arguments: &[&str]) -> Command {
     let mut command = process::cargo();
-    command.args(["test", "--no-fail-fast"]).args(arguments).current_dir(root).stdout(writer.try_clone()?).stderr(writer);
-    let mut child = command.spawn().context("starting cargo test")?;
+    // Flags after `--` are those of the standard harness. Expected texts in one file must be rewritten by one process.
+    if arguments.contains(&"--") || env::var_os("UPDATE_EXPECT").is_some() || !has_nextest() {
+        command.args(["test", "--no-fail-fast"]);
+        return command;
+    }
+    command.args(["nextest", "run", "--color", "never"]);
+    if env::var_os("NEXTEST_TEST_THREADS").is_none() {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        command.env("NEXTEST_TEST_THREADS", (2 * cores).to_string());
+    }
+    command
+}
+
+fn has_nextest() -> bool {
+    let output = process::output(process::cargo().args(["nextest", "--version"])).unwrap_or_default();
+    let version = output.split_whitespace().nth(1).unwrap_or_default();
+    version.split('.').map_while(|number| number.parse::<u32>().ok()).ge(NEXTEST_MIN)
+}
+
+fn run_tests(mut command: Command) -> Result<(ExitStatus, Report)> {
+    let skips = tempfile::NamedTempFile::new()?;
+    // One pipe keeps standard output and standard error in order.
+    let (output, writer) = io::pipe()?;
+    command.env("SHOAL_SKIP_LOG", skips.path()).stdout(writer.try_clone()?).stderr(writer);
+    let mut child = command.spawn().context("starting the tests")?;
     drop(command);
-    let mut total = Total::default();
+    let mut report = Report::default();
     for line in BufReader::new(output).split(b'\n') {
-        let line = line.context("reading what cargo test prints")?;
+        let line = line.context("reading what the tests print")?;
         let line = String::from_utf8_lossy(&line);
         println!("{line}");
-        total.add(&line);
+        report.add_output(&line);
     }
     let status = child.wait()?;
-    if !status.success() {
-        bail!("{}; cargo test ended with {status}", total.summary());
-    }
-    Ok(total)
+    report.add_skips(&fs::read_to_string(skips.path())?);
+    Ok((status, report))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn sums_up_result_lines() {
-        let mut total = Total::default();
-        total.add("running 3 tests");
-        total.add("test result: ok. 31 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.02s");
-        total.add("test result: FAILED. 2 passed; 3 failed; 0 ignored; 0 measured; 5 filtered out; finished in 1.10s");
-        assert_eq!((total.programs, total.summary().as_str()), (2, "33 passed, 3 failed, 0 skipped"));
-    }
-
-    #[test]
-    fn counts_a_skipped_test_once_and_not_as_passed() {
-        let mut total = Total::default();
-        total.add("SKIPPED languages::all: go is not built");
-        total.add("test other ... SKIPPED languages::all: python is not built");
-        total.add("test result: ok. 3 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; finished in 0.02s");
-        assert_eq!(total.summary(), "2 passed, 0 failed, 1 skipped");
-    }
 
     #[test]
     fn builds_only_what_the_selection_needs() {

@@ -1,0 +1,93 @@
+//! What a run of the tests comes to: the counts of either runner, flaky tests, and skipped ones.
+
+use std::collections::BTreeSet;
+
+#[derive(Debug, Default)]
+pub struct Report {
+    /// With the skipped ones, which a runner takes for passed.
+    pub passed: u32,
+    failed: u32,
+    flaky: BTreeSet<String>,
+    /// Test and reason.
+    skips: BTreeSet<(String, String)>,
+}
+
+impl Report {
+    /// Reads a line of `cargo test` or of nextest.
+    pub fn add_output(&mut self, line: &str) {
+        // nextest indents its status words to one column, and the output of a test to another.
+        if line.trim_start().starts_with("FLAKY ") {
+            let words: Vec<&str> = line.split_whitespace().collect();
+            self.flaky.insert(words[words.len().saturating_sub(2)..].join(" "));
+        }
+        let Some(rest) = line.strip_prefix("test result: ").or_else(|| line.strip_prefix("     Summary [")) else { return };
+        let counts = rest.split(['.', ';', ',', ':', '(']).filter_map(|part| part.trim().split_once(' '));
+        for (number, what) in counts.filter_map(|(number, what)| Some((number.parse::<u32>().ok()?, what))) {
+            match what {
+                "passed" => self.passed += number,
+                "failed" | "exec failed" | "timed out" => self.failed += number,
+                _ => {}
+            }
+        }
+    }
+
+    /// Reads the lines that `test_support::skip` wrote.
+    pub fn add_skips(&mut self, lines: &str) {
+        self.skips.extend(lines.lines().filter_map(|line| line.split_once(": ")).map(|(test, why)| (test.to_owned(), why.to_owned())));
+    }
+
+    /// The skips whose reason contains no line of `allowed`.
+    pub fn unlisted_skips(&self, allowed: &str) -> Vec<String> {
+        let listed = || allowed.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+        self.skips.iter().filter(|(_, why)| !listed().any(|part| why.contains(part))).map(|(test, why)| format!("{test}: {why}")).collect()
+    }
+
+    pub fn summary(&self) -> String {
+        let mut lines: Vec<String> = self.skips.iter().map(|(test, why)| format!("skipped {test}: {why}")).collect();
+        lines.extend(self.flaky.iter().map(|test| format!("flaky {test}: it passed only when it was repeated")));
+        let skipped = self.skips.iter().map(|(test, _)| test).collect::<BTreeSet<_>>().len();
+        let passed = (self.passed as usize).saturating_sub(skipped);
+        lines.push(format!("{passed} passed, {} failed, {skipped} skipped, {} flaky", self.failed, self.flaky.len()));
+        lines.join("\n")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(output: &[&str], skips: &str) -> Report {
+        let mut report = Report::default();
+        output.iter().for_each(|line| report.add_output(line));
+        report.add_skips(skips);
+        report
+    }
+
+    #[test]
+    fn sums_up_the_programs_of_cargo() {
+        let output = [
+            "running 3 tests",
+            "test result: ok. 31 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.02s",
+            "test result: FAILED. 2 passed; 3 failed; 0 ignored; 0 measured; 5 filtered out; finished in 1.10s",
+        ];
+        assert_eq!(report(&output, "").summary(), "33 passed, 3 failed, 0 skipped, 0 flaky");
+    }
+
+    #[test]
+    fn tells_flaky_from_broken() {
+        let output = [
+            "    test result: FAILED. 0 passed; 1 failed; 0 ignored; 0 measured; 5 filtered out; finished in 1.10s",
+            "     Summary [  61.204s] 9 tests run: 6 passed (1 slow, 1 flaky), 2 failed, 1 timed out, 40 skipped",
+            "   FLAKY 2/2 [   0.304s] (4/9) gateway table::finds",
+        ];
+        let expected = "flaky gateway table::finds: it passed only when it was repeated\n6 passed, 3 failed, 0 skipped, 1 flaky";
+        assert_eq!(report(&output, "").summary(), expected);
+    }
+
+    #[test]
+    fn counts_a_skipped_test_once_and_allows_only_listed_reasons() {
+        let report = report(&["test result: ok. 3 passed; 0 failed"], "all: go is not built\nall: there is no postgres\n");
+        assert!(report.summary().ends_with("\n2 passed, 0 failed, 1 skipped, 0 flaky"));
+        assert_eq!(report.unlisted_skips("# there is no\n\nis not built\n"), ["all: there is no postgres"]);
+    }
+}
