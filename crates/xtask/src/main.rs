@@ -31,7 +31,7 @@ use anyhow::{Result, bail};
 /// The output of `--help`.
 const HELP: &str = "usage: cargo xtask COMMAND
 
-  demo [--once]    build, start three nodes, deploy the drone tracker and fly drones; runs until Ctrl-C
+  demo             build, start three nodes, deploy the drone tracker and fly drones until Ctrl-C; `demo --help` says more
   fleet --url URL  fly drones against the tracker and check that no report is lost; `fleet --help` says more
   test [ARGS]      check the toolchain, build guests and binary, run every test; ARGS go to cargo-nextest, or to cargo test without it
                    `test --test PROGRAM [FILTER]` builds and runs one test program, `test --lib CRATE [FILTER]` the unit tests of one crate

@@ -27,7 +27,7 @@ pub fn cargo() -> Command {
     command
 }
 
-/// Builds the program `name` without optimizations, from what the tests have compiled, and returns its path.
+/// Builds the program `name` with the profile and the features of the tests, and returns its path.
 pub fn build_debug(root: &Path, name: &str) -> Result<PathBuf> {
     // There are no examples. The flag turns on the features of development dependencies, which the tests have.
     run(cargo().args(["build", "--workspace", "--examples", "--bin", name]).current_dir(root))?;

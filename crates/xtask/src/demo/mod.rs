@@ -6,12 +6,13 @@ mod tour;
 
 use std::{fs, path::Path, time::Instant};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, ensure};
 
 use crate::{cluster::Cluster, fleet::Options, guests, process};
 
-const USAGE: &str = "usage: cargo xtask demo [--once]
-  --once   play a rush hour, a broken release and the loss of a machine in the terminal, check the result, and stop
+const USAGE: &str = "usage: cargo xtask demo [--once] [--release]
+  --release   build with all optimizations, which takes much longer, and fly the full fleet
+  --once      play a rush hour, a broken release and the loss of a machine in the terminal, check the result, and stop
 SHOAL_BINARY names a program that is built already";
 
 /// The directory of the app in `sample-apps`; building the other guests would take minutes.
@@ -22,20 +23,18 @@ const APP: &str = "drones";
 /// # Errors
 /// A build fails, the cluster does not start or exits, a report is lost, a broken release stays, or the number of instances does not follow the load.
 pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
-    let once = match arguments {
-        [] => false,
-        [flag] if flag == "--once" => true,
-        _ => bail!(USAGE),
-    };
+    ensure!(arguments.iter().all(|flag| flag == "--once" || flag == "--release"), USAGE);
+    let once = arguments.iter().any(|flag| flag == "--once");
+    let release = arguments.iter().any(|flag| flag == "--release");
     guests::build_named(root, &[APP])?;
     let target = process::target_directory(root);
     let shoal = match std::env::var_os("SHOAL_BINARY") {
         Some(built) => built.into(),
-        None => {
-            // Without optimizations two cores manage a hundred reports a second, and the map stands still.
+        None if release => {
             process::run(process::cargo().args(["build", "--release", "--package", "shoal"]).current_dir(root))?;
             target.join("release/shoal")
         }
+        None => process::build_debug(root, "shoal")?,
     };
     let directory = target.join("demo");
     let _ = fs::remove_dir_all(&directory);
@@ -52,7 +51,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     if once {
         scenes::play(&mut cluster, options, &broken_release)?;
     } else {
-        tour::run(&mut cluster, options, &broken_release)?;
+        tour::run(&mut cluster, options, if release { tour::FULL_FLEET } else { tour::SMALL_FLEET }, &broken_release)?;
     }
     cluster.stop()?;
     println!("stopped");

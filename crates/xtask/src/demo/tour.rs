@@ -14,22 +14,31 @@ use crate::{
     signals::{Waiter, Wake},
 };
 
-/// Number of drones, and reports a second of each.
-const CALM: (usize, f64) = (120, 1.0);
-const RUSH: (usize, f64) = (400, 5.0);
+/// How many drones fly.
+pub struct FleetSize {
+    calm: usize,
+    rush: usize,
+    /// Above this lag the drones report less often, so that the map stays current on a slow machine.
+    lag_max: u64,
+}
+
+/// For the build of the tests.
+pub const SMALL_FLEET: FleetSize = FleetSize { calm: 40, rush: 100, lag_max: 50 };
+pub const FULL_FLEET: FleetSize = FleetSize { calm: 120, rush: 400, lag_max: 300 };
+
+/// Reports a second of each drone.
+const CALM_RATE: f64 = 1.0;
+const RUSH_RATE_MAX: f64 = 5.0;
 
 /// The seconds of each minute that are rush hour.
 const RUSH_SECONDS: std::ops::Range<u64> = 15..30;
-
-/// Above this lag the drones report less often, so that the map stays current on a slow machine.
-const LAG_MAX: u64 = 300;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Flies until Ctrl-C, then prints the ledger. The user may kill nodes; the exit of the last one is an error.
 /// `broken_release` has the arguments of `shoal` that release a broken `api`.
-pub fn run(cluster: &mut Cluster, options: Options, broken_release: &[&str]) -> Result<()> {
-    let help = help(cluster, &broken_release.join(" "))?;
+pub fn run(cluster: &mut Cluster, options: Options, size: FleetSize, broken_release: &[&str]) -> Result<()> {
+    let help = help(cluster, &size, &broken_release.join(" "))?;
     // After the last child process and before the first thread: both inherit the blocked signals.
     let signals = Waiter::new();
     let (interrupt, interrupted) = mpsc::channel();
@@ -37,18 +46,18 @@ pub fn run(cluster: &mut Cluster, options: Options, broken_release: &[&str]) -> 
         while signals.wait() != Wake::Stop {}
         interrupt.send(())
     });
-    let fleet = Fleet::launch(Options { drones: RUSH.0, rate: CALM.1, ..options })?;
-    fleet.set_load(CALM.0, CALM.1);
+    let fleet = Fleet::launch(Options { drones: size.rush, rate: CALM_RATE, ..options })?;
+    fleet.set_load(size.calm, CALM_RATE);
     println!("{help}");
     let start = Instant::now();
-    let mut rush_rate = CALM.1;
+    let mut rush_rate = CALM_RATE;
     while fleet.is_flying() && interrupted.recv_timeout(POLL_INTERVAL).is_err() {
         if RUSH_SECONDS.contains(&(start.elapsed().as_secs() % 60)) {
-            rush_rate = (rush_rate * if fleet.view().lag < LAG_MAX { 1.05 } else { 0.8 }).clamp(CALM.1 / 2.0, RUSH.1);
-            fleet.set_load(RUSH.0, rush_rate);
+            rush_rate = (rush_rate * if fleet.view().lag < size.lag_max { 1.05 } else { 0.8 }).clamp(CALM_RATE / 2.0, RUSH_RATE_MAX);
+            fleet.set_load(size.rush, rush_rate);
         } else {
-            rush_rate = CALM.1;
-            fleet.set_load(CALM.0, CALM.1);
+            rush_rate = CALM_RATE;
+            fleet.set_load(size.calm, CALM_RATE);
         }
         remove_ended_nodes(cluster)?;
     }
@@ -61,7 +70,7 @@ pub fn run(cluster: &mut Cluster, options: Options, broken_release: &[&str]) -> 
 }
 
 /// The commands kill by process id, so that other processes of this machine are safe. The URL is of a node that they leave alone.
-fn help(cluster: &Cluster, broken_release: &str) -> Result<String> {
+fn help(cluster: &Cluster, size: &FleetSize, broken_release: &str) -> Result<String> {
     let shoal = cluster.nodes[0].shoal.display();
     let nodes: String = cluster
         .nodes
@@ -85,8 +94,8 @@ fn help(cluster: &Cluster, broken_release: &str) -> Result<String> {
         control = process::child(leader.server.id(), "control-plane")?,
         whole = leader.processes()?.map(|id| id.to_string()).join(" "),
         leader = leader.name,
-        calm = CALM.0,
-        rush = RUSH.0,
+        calm = size.calm,
+        rush = size.rush,
     ))
 }
 
