@@ -1,6 +1,11 @@
 """Writes the bodies of the HTTP/1 messages in the output of strace as samples: extract.py TRACE OUT. See README.md."""
 
-import collections, io, json, re, sys
+import collections
+import io
+import json
+import re
+import sys
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 # The start of a request without its query, the file of its body, and the file of its answer.
@@ -34,7 +39,7 @@ CALLS += [(f"GET /v1/(.*/)?{name}", None, name) for name in f"{VIEWS} cluster ca
 VARIANTS = {"kind", "type", "phase", "state", "stage", "action", "wanted", "mode", "outcome"}
 
 
-def main(trace, out):
+def main(trace: Path, out: Path) -> None:
     bodies = collections.defaultdict(list)
     for received, sent in connections(trace):
         requests, answers = io.BytesIO(received), io.BytesIO(sent)
@@ -48,9 +53,10 @@ def main(trace, out):
                 if re.fullmatch(pattern, call) and status.startswith(b"HTTP/1.1 2"):
                     bodies[request_file].append(request)
                     bodies[answer_file].append(answer)
-    del bodies[None]
     out.mkdir(exist_ok=True)
     for name, found in bodies.items():
+        if name is None:
+            continue
         if name.endswith(".hex"):
             (out / name).write_text("".join({len(one): one.hex() + "\n" for one in found}.values()))
         else:
@@ -58,10 +64,13 @@ def main(trace, out):
             (out / f"{name}.ndjson").write_text("".join(line + "\n" for line in covering(lines)))
 
 
-def connections(trace):
+def unescape(text: str) -> bytes:
+    return bytes.fromhex(text.replace("\\x", ""))
+
+
+def connections(trace: Path) -> Iterable[tuple[bytearray, bytearray]]:
     """What each socket received and sent."""
-    unescape = lambda text: bytes.fromhex(text.replace("\\x", ""))
-    sockets = collections.defaultdict(lambda: (bytearray(), bytearray()))
+    sockets: dict[str, tuple[bytearray, bytearray]] = collections.defaultdict(lambda: (bytearray(), bytearray()))
     for line in sorted(line for file in trace.iterdir() for line in file.open()):
         call = re.match(r"\S+ (\w+)\(\d+<([\\x0-9a-f]+)>(.*) = (\d+)$", line)
         if call and unescape(call[2]).startswith(b"socket:") and "MSG_PEEK" not in line:
@@ -71,7 +80,7 @@ def connections(trace):
     return sockets.values()
 
 
-def body(stream, is_head=False):
+def body(stream: io.BytesIO, is_head: bool = False) -> bytes:
     head = b"".join(iter(lambda: stream.readline().strip().lower() + b"\n", b"\n"))
     if is_head:
         return b""
@@ -85,7 +94,7 @@ def body(stream, is_head=False):
     return whole
 
 
-def covering(lines):
+def covering(lines: list[str]) -> Iterator[str]:
     """Few lines that have every field and variant of all of them."""
     shapes = {line: set(shape(json.loads(line), ("",))) for line in lines}
     missing = set().union(*shapes.values())
@@ -95,7 +104,7 @@ def covering(lines):
         yield best
 
 
-def shape(value, path):
+def shape(value: object, path: tuple[str, ...]) -> Iterator[object]:
     yield path, value if isinstance(value, str) and (path[-1] in VARIANTS or len(path) == 1) else type(value)
     if isinstance(value, dict):
         for key, inner in value.items():

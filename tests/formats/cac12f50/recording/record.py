@@ -1,16 +1,29 @@
 """Records what a release stores and sends: record.py SHOAL GUESTS OUT. See tests/formats/README.md."""
 
-import contextlib, glob, http.client, json, os, shutil, signal, socket, string, subprocess, sys, time
+import contextlib
+import glob
+import http.client
+import json
+import os
+import shutil
+import signal
+import socket
+import string
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 SHOAL, GUESTS, OUT = (Path(argument).resolve() for argument in sys.argv[1:])
 POSTGRES = Path(glob.glob("/usr/lib/postgresql/*/bin")[0])
 NAMES = ["embedded", "external"]
 DEFAULT = "/v1/namespaces/default"
-ready = {}
+ready: dict[str, Any] = {}
 
 
-def main():
+def main() -> None:
     shutil.copytree(Path(__file__).parent, OUT)
     os.chdir(OUT)
     for guest in ["settings", "orders", "task", "notes"]:
@@ -32,12 +45,12 @@ def main():
             until(lambda: "has no text" in shoal("describe store external"))
             shoal("snapshot save all.backup --with-artifacts --with-keys")
         run("gzip", "-9n", "all.backup")
-        run(*"tar -czf data.tar.gz --sort=name --owner=0 --group=0 --exclude=data/code --exclude=*.sock data".split())
+        run("tar", "-czf", "data.tar.gz", "--sort=name", "--owner=0", "--group=0", "--exclude=data/code", "--exclude=*.sock", "data")
         with server("data"):
             further_messages()
 
 
-def before_the_snapshots():
+def before_the_snapshots() -> None:
     shoal("secret set login password", "replaced")
     shoal("secret set partners --type apiKeys acme", "acme-0123456789abcdef0123456789abcdef")
     shoal("secret set partners former", "former-0123456789abcdef0123456789abcdef")
@@ -52,16 +65,20 @@ def before_the_snapshots():
         shoal(f"store set {name}/notes removed early")
         shoal(f"queue publish {name}/orders handled")
         shoal(f"queue publish {name}/orders", "bad 0 400")
-        until(lambda: not shoal(f"queue peek {name}/orders -o name"))
-        shoal(f"scale {name}/consumer=0")
-        until(lambda: name not in shoal("get instances -o name"))
+        stop_consumer(name)
         shoal(f"queue publish {name}/orders early")
     apply("cluster.yaml")
     apply("settings.yaml", edition="first")
     shoal("trigger settings")
 
 
-def after_the_snapshots():
+def stop_consumer(name: str) -> None:
+    until(lambda: not shoal(f"queue peek {name}/orders -o name"))
+    shoal(f"scale {name}/consumer=0")
+    until(lambda: name not in shoal("get instances -o name"))
+
+
+def after_the_snapshots() -> None:
     shoal("store adopt --yes")
     shoal("secret set login password", "hunter2")
     shoal("secret unset partners former")
@@ -78,7 +95,7 @@ def after_the_snapshots():
         request("http", "GET", "/", host)
 
 
-def read_views():
+def read_views() -> None:
     lists = "apps jobs instances nodes events?app=settings stores queues configs secrets cluster version capacity traffic"
     for path in lists.split():
         request("api", "GET", f"/v1/{path}")
@@ -89,7 +106,7 @@ def read_views():
     shoal("top apps")
 
 
-def dump():
+def dump() -> None:
     """The row in `garbage` lasts only a moment, so the server is suspended right after a bucket was emptied."""
     for _ in range(20):
         shoal("store set external/runs cleared gone")
@@ -109,10 +126,11 @@ def dump():
     sys.exit("no dump has a row in shoal.garbage")
 
 
-def further_messages():
+def further_messages() -> None:
     apply("clients.yaml")
     for call in ["PUT /a?ttl=60s", "GET /a", "GET /none", "POST /n?add=-2", "POST /changed?add=1", "DELETE /a", "GET /?values=true"]:
-        request("http", *call.split(), "notes")
+        method, path = call.split()
+        request("http", method, path, "notes")
     request("http", "POST", "/orders", "orders", "again 0 503 1")
     request("http", "GET", "/orders", "orders")
     shoal("scale embedded/consumer=1")
@@ -129,14 +147,15 @@ def further_messages():
 
 
 @contextlib.contextmanager
-def server(directory):
+def server(directory: str) -> Iterator[None]:
     file = OUT / "ready.json"
     file.unlink(missing_ok=True)
     calls = "trace=read,write,writev,recvfrom,sendto,sendmsg"
     command = ["strace", "-ff", "--seccomp-bpf", "-ttt", "-y", "-xx", "-s", "100000", "-e", calls, "-o", "trace/thread"]
-    command += [SHOAL, "server", "--data-dir", directory, "--name", "node-a", "--ready-file", file]
+    command += [str(SHOAL), "server", "--data-dir", directory, "--name", "node-a", "--ready-file", str(file)]
     command += [f"--{port}=127.0.0.1:0" for port in ["api", "peer", "mesh", "http"]]
-    tracer = subprocess.Popen(command, stderr=open("server.log", "a"))
+    with open("server.log", "a") as log:
+        tracer = subprocess.Popen(command, stderr=log)
     try:
         until(file.exists)
         ready.update(json.loads(file.read_text()), supervisor=children(tracer.pid)[0], directory=directory)
@@ -148,7 +167,7 @@ def server(directory):
 
 
 @contextlib.contextmanager
-def database():
+def database() -> Iterator[None]:
     with socket.create_server(("127.0.0.1", 0)) as free:
         os.environ.update(PGHOST="127.0.0.1", PGPORT=str(free.getsockname()[1]), PGUSER="postgres")
     os.mkdir("postgres")
@@ -162,24 +181,24 @@ def database():
         run(POSTGRES / "pg_ctl", "stop", "-D", "postgres", user="nobody")
 
 
-def apply(file, **values):
+def apply(file: str, **values: str) -> None:
     Path("applied.yaml").write_text(string.Template(Path(file).read_text()).substitute(values))
     shoal("plan -f applied.yaml", code=2)
     shoal("apply -f applied.yaml")
 
 
-def shoal(line, text="", code=0):
+def shoal(line: str, text: str = "", code: int = 0) -> str:
     print("shoal", line, flush=True)
-    return run(SHOAL, "--data-dir", ready["directory"], *line.split(), input=text, code=code)
+    return run(SHOAL, "--data-dir", ready["directory"], *line.split(), text=text, code=code)
 
 
-def run(*command, code=0, **options):
-    done = subprocess.run(command, stdout=subprocess.PIPE, text=True, timeout=600, **options)
+def run(*command: str | Path, code: int = 0, text: str | None = None, user: str | None = None) -> str:
+    done = subprocess.run(command, stdout=subprocess.PIPE, text=True, timeout=600, input=text, user=user, check=False)
     assert done.returncode == code, done
     return done.stdout
 
 
-def request(port, method, path, host=None, body=None):
+def request(port: str, method: str, path: str, host: str | None = None, body: str | None = None) -> None:
     with contextlib.closing(http.client.HTTPConnection(ready[port].removeprefix("http://"), timeout=60)) as connection:
         connection.request(method, path, body, {"host": f"{host}.localhost"} if host else {})
         response = connection.getresponse()
@@ -187,11 +206,11 @@ def request(port, method, path, host=None, body=None):
         assert host or response.status < 300, (path, answer)
 
 
-def children(process):
-    return [int(child) for child in subprocess.run(["pgrep", "-P", str(process)], stdout=subprocess.PIPE).stdout.split()]
+def children(process: int) -> list[int]:
+    return [int(child) for child in subprocess.run(["pgrep", "-P", str(process)], stdout=subprocess.PIPE, check=False).stdout.split()]
 
 
-def until(condition):
+def until(condition: Callable[[], bool]) -> None:
     deadline = time.monotonic() + 180
     while not condition():
         assert time.monotonic() < deadline, "timed out"
