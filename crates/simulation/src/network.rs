@@ -285,8 +285,14 @@ struct MemberNetwork<S: Subject> {
 }
 
 impl<S: Subject> Network for MemberNetwork<S> {
-    fn call(&self, to: &Peer, _: TrafficClass, message: Bytes, within: Duration) -> BoxFuture<'_, io::Result<Bytes>> {
+    fn call(&self, to: &Peer, class: TrafficClass, message: Bytes, within: Duration) -> BoxFuture<'_, io::Result<Bytes>> {
         let to = to.id;
-        Box::pin(async move { self.network.deliver_with_reply(self.own, to, message, within).await })
+        Box::pin(async move {
+            let reply = self.network.deliver_with_reply(self.own, to, message, within).await?;
+            if class == TrafficClass::Snapshots {
+                self.network.state().oracle.snapshot_message();
+            }
+            Ok(reply)
+        })
     }
 }

@@ -37,6 +37,8 @@ pub struct Outcome {
     pub matching_changes: usize,
     /// Lists that a watcher had to read again, because the changes were no longer available.
     pub listed_again: usize,
+    /// Snapshots, or parts of them, that a member has accepted.
+    pub snapshot_messages: usize,
     /// Members added after the first ones.
     pub newcomers: usize,
     /// In virtual time.
@@ -170,6 +172,10 @@ impl Oracle {
 
     pub(crate) fn listed_again(&self) {
         self.facts().outcome.listed_again += 1;
+    }
+
+    pub(crate) fn snapshot_message(&self) {
+        self.facts().outcome.snapshot_messages += 1;
     }
 
     pub(crate) fn newcomer(&self) {

@@ -33,15 +33,20 @@ fn invariants_hold_for_600_rounds() {
         threads.into_iter().for_each(|thread| thread.join().expect("no world violates an invariant"));
     });
     let all = all.into_inner().expect("not poisoned");
-    let sum = |count: fn(&Outcome) -> usize| all.iter().map(count).sum::<usize>();
-    assert!(sum(|outcome| outcome.acknowledged) > 12_000, "hardly anything was acknowledged");
-    assert!(sum(|outcome| outcome.reads) > 3_000, "hardly anything was read");
-    assert!(sum(|outcome| outcome.compared) > 1_200, "hardly any states were compared");
-    assert!(sum(|outcome| outcome.compared_through_log) > 600, "hardly any states were compared by the members");
-    assert!(sum(|outcome| outcome.watched) > 600, "hardly anything was watched");
-    assert!(sum(|outcome| outcome.matching_changes) > 3_000, "hardly any change reached two watchers");
-    assert!(sum(|outcome| outcome.listed_again) > 30, "hardly any member was sent a snapshot or started from one");
-    assert!(sum(|outcome| outcome.newcomers) > 30, "hardly any member joined");
+    let check = |what: &str, least: usize, count: fn(&Outcome) -> usize| {
+        let sum: usize = all.iter().map(count).sum();
+        println!("{sum} {what}");
+        assert!(sum > least, "only {sum} {what}");
+    };
+    check("writes were acknowledged", 12_000, |outcome| outcome.acknowledged);
+    check("reads were answered", 3_000, |outcome| outcome.reads);
+    check("states were compared", 1_200, |outcome| outcome.compared);
+    check("states were compared by the members", 600, |outcome| outcome.compared_through_log);
+    check("lists were watched", 600, |outcome| outcome.watched);
+    check("changes reached two watchers", 3_000, |outcome| outcome.matching_changes);
+    check("messages with a snapshot were accepted", 30, |outcome| outcome.snapshot_messages);
+    check("watchers had to list again", 10, |outcome| outcome.listed_again);
+    check("members joined", 30, |outcome| outcome.newcomers);
 }
 
 #[test]
