@@ -1,4 +1,6 @@
-//! Runs a consumer for each component with `triggers.messages` that has ready instances on this node.
+//! Work that no request starts: messages of Queues, cron calls, and tasks of Jobs.
+//!
+//! This file runs a consumer for each component with `triggers.messages` that has ready instances on this node.
 
 pub(crate) mod consumer;
 pub(crate) mod cron_calls;
