@@ -5,6 +5,7 @@
 pub mod acme;
 pub mod admission;
 pub mod cron;
+pub mod data;
 pub mod jobs;
 pub mod membership;
 pub mod rate_ledger;

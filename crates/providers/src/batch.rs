@@ -2,7 +2,7 @@
 //!
 //! The outcomes are stored with each bucket or topic, so a batch that is sent again is applied once, however it is split among connections.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::id::Timestamp;
 use storage::{
@@ -11,12 +11,13 @@ use storage::{
     queue::Settlement,
     wire,
 };
+use tokio::time::{Instant, timeout_at};
 use tokio_postgres::Row;
 
 use crate::{
     bucket::Bucket,
     database::{Call, Database, Results},
-    limits::{CALL_MAX, TRANSIT_PER_MIB},
+    limits::{CALL_MAX, LOCK_WAITED_MAX, TRANSIT_PER_MIB},
     part::{self, Part},
     statement::{Statement, number, signed, sql},
     topic::{Needs, Topic, Topics},
@@ -49,8 +50,27 @@ impl Database {
     /// # Errors
     /// See the [crate].
     pub async fn write(&self, parts: &[&Part], batch: &Batch) -> Result<Answers, StoreError> {
+        if let Some(error) = parts.iter().find_map(|part| self.long_lock(part, LOCK_WAITED_MAX)) {
+            return Err(error);
+        }
+        self.until_connected(Instant::now() + CALL_MAX).await?;
+        let answers = self.write_in_turn(parts, batch).await;
+        let failure = answers.as_ref().err().map(|error| match error {
+            StoreError::Unavailable(why) | StoreError::InDoubt(why) => StoreError::Provider(why.clone()),
+            error => error.clone(),
+        });
+        parts.iter().for_each(|part| self.stalls.observe_write(part.id, failure.clone()));
+        answers
+    }
+
+    async fn write_in_turn(&self, parts: &[&Part], batch: &Batch) -> Result<Answers, StoreError> {
         let bytes: usize = batch.operations.iter().map(|(_, operation)| size(operation)).sum();
-        let mut call = self.call(CALL_MAX + TRANSIT_PER_MIB.mul_f64(bytes as f64 / f64::from(1 << 20))).await?;
+        let deadline = Instant::now() + CALL_MAX + TRANSIT_PER_MIB.mul_f64(bytes as f64 / f64::from(1 << 20));
+        let mut turns = Vec::new();
+        for id in parts.iter().map(|part| part.id).collect::<BTreeSet<_>>() {
+            turns.push(timeout_at(deadline, self.stalls.turn(id)).await.map_err(|_| self.interrupted("earlier writes take too long"))?);
+        }
+        let mut call = self.call(deadline.saturating_duration_since(Instant::now())).await?;
         let mut locked = loop {
             if let Some(locked) = lock(&mut call, parts, batch).await? {
                 break locked;

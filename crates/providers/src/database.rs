@@ -13,7 +13,9 @@ use tokio_postgres::Row;
 use crate::{
     connection::{Connection, Dialer, Settings, is_refusal, reason},
     limits::CONNECTIONS_MAX,
-    monitor::{Monitor, Status, locked},
+    lock::locked,
+    monitor::{Monitor, Status},
+    stalls::Stalls,
     statement::{Statement, pipeline, script, sql},
     watermarks::Watermarks,
 };
@@ -21,6 +23,7 @@ use crate::{
 /// While it is known to be away, calls fail at once.
 pub struct Database {
     pub(crate) monitor: Arc<Monitor>,
+    pub(crate) stalls: Stalls,
     permits: Semaphore,
     task: AbortHandle,
 }
@@ -42,7 +45,7 @@ impl Database {
     pub fn open(settings: Settings) -> Self {
         let monitor = Arc::new(Monitor::new(Dialer::new(settings)));
         let task = tokio::spawn(monitor.clone().run()).abort_handle();
-        Self { monitor, permits: Semaphore::new(CONNECTIONS_MAX), task }
+        Self { monitor, stalls: Stalls::default(), permits: Semaphore::new(CONNECTIONS_MAX), task }
     }
 
     /// Changes when the bucket or topic `part` may have something new. May miss a change.
@@ -58,14 +61,20 @@ impl Database {
         &self.monitor.dialer.settings.watermarks
     }
 
+    /// Fails at once while it is known to be away.
+    pub(crate) async fn until_connected(&self, deadline: Instant) -> Result<(), StoreError> {
+        let mut status = self.monitor.status.subscribe();
+        let known = timeout_at(deadline, status.wait_for(|status| *status != Status::Connecting)).await;
+        match known.map_err(|_| self.interrupted("no connection in time"))?.as_deref() {
+            Ok(Status::Down(why)) => Err(self.failed(why)),
+            _ => Ok(()),
+        }
+    }
+
     pub(crate) async fn call(&self, patience: Duration) -> Result<Call<'_>, StoreError> {
         let deadline = Instant::now() + patience;
         let acquire = async {
-            let mut status = self.monitor.status.subscribe();
-            let status = status.wait_for(|status| *status != Status::Connecting).await.map(|status| status.clone());
-            if let Ok(Status::Down(why)) = status {
-                return Err(self.failed(&why));
-            }
+            self.until_connected(deadline).await?;
             let permit = self.permits.acquire().await.expect("it is never closed");
             let idle = std::iter::from_fn(|| locked(&self.monitor.idle).pop()).find(|connection| !connection.client.is_closed());
             let connection = match idle {
@@ -81,7 +90,7 @@ impl Database {
         StoreError::Provider(format!("the database {} cannot be used: {why}", self.monitor.dialer.settings.url))
     }
 
-    fn interrupted(&self, why: &str) -> StoreError {
+    pub(crate) fn interrupted(&self, why: &str) -> StoreError {
         StoreError::Unavailable(format!("the database {} does not answer: {why}", self.monitor.dialer.settings.url))
     }
 }

@@ -23,11 +23,23 @@ pub(crate) const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 /// How often the monitor asks an otherwise silent database.
 pub(crate) const PING_EVERY: Duration = Duration::from_millis(500);
 
-/// Silence after which a database counts as away. Until then its calls hold up those to other Stores.
+/// Silence after which a database counts as away.
 pub(crate) const PING_MAX: Duration = Duration::from_secs(2);
 
 /// How long a table may be locked before its database counts as away. Below [`PING_MAX`], so that the reason is known.
 pub(crate) const LOCKED_MAX: Duration = Duration::from_millis(1_500);
+
+/// How long a bucket or topic may be locked before its writes fail at once: as long as a client repeats one.
+pub(crate) const LOCK_WAITED_MAX: Duration = Duration::from_secs(5);
+
+/// For how long a survey vouches for a lock: several of their intervals.
+pub(crate) const LOCK_SEEN_FOR: Duration = Duration::from_secs(2);
+
+/// For how long a failed write marks its bucket or topic, unless another succeeds.
+pub(crate) const FAILURE_SHOWN_FOR: Duration = Duration::from_secs(5);
+
+/// Transactions of one server on one bucket or topic: one has the lock, and the next waits for it.
+pub(crate) const WRITERS_PER_PART_MAX: usize = 2;
 
 /// Pause after the other servers were told of changes, in which further ones collect.
 pub(crate) const ANNOUNCE_PAUSE: Duration = Duration::from_millis(5);

@@ -5,7 +5,7 @@
 use std::{
     collections::{BTreeSet, HashMap},
     convert::Infallible,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
 };
 
 use tokio::{
@@ -17,6 +17,7 @@ use tokio_postgres::{Client, Notification, Row, error::SqlState};
 use crate::{
     connection::{Connection, Dialer, reason},
     limits::{ANNOUNCE_PAUSE, CONNECT_MAX, LOCKED_MAX, NOTIFICATIONS_MAX, PING_EVERY, PING_MAX, RECONNECT_PAUSE},
+    lock::locked,
     statement::{Statement, number, pipeline, script, sql},
 };
 
@@ -46,10 +47,6 @@ pub(crate) struct Monitor {
     waiters: Mutex<HashMap<u64, watch::Sender<()>>>,
     unannounced: Mutex<BTreeSet<u64>>,
     has_news: Notify,
-}
-
-pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Monitor {

@@ -1,6 +1,6 @@
 //! The row that a bucket or a topic has in `shoal.parts`: its owner, its sums, and the lock of its data.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use serde::{Deserialize, Serialize};
 use storage::{
@@ -22,7 +22,7 @@ pub struct Part {
     pub origin: [u8; 16],
     /// Its id there.
     pub id: u64,
-    /// For messages, and for people who look into the tables.
+    /// See [`Part::named`].
     pub name: String,
 }
 
@@ -73,6 +73,11 @@ pub(crate) struct Backlog {
 }
 
 impl Part {
+    /// `name` is `[NAMESPACE/]OBJECT/PART`. Its form in the tables is part of the format: data is adopted by it.
+    pub fn named(origin: [u8; 16], id: u64, is_topic: bool, name: &str) -> Self {
+        Self { origin, id, name: format!("{} `{name}`", if is_topic { "topic" } else { "bucket" }) }
+    }
+
     /// `text` with this part as its parameters 1 and 2.
     pub(crate) fn sql(&self, text: &'static str) -> Statement {
         sql(text).with(self.origin.to_vec()).with(signed(self.id))
@@ -110,6 +115,12 @@ impl Head {
         (self.generation, self.items, self.bytes) = (self.generation + 1, 0, 0);
     }
 
+    /// Deletes the row, and leaves the data to the upkeep.
+    pub(crate) fn remove(&self, statements: &mut Vec<Statement>) {
+        statements.push(sql("INSERT INTO shoal.garbage VALUES ($1)").with(self.space()));
+        statements.push(sql("DELETE FROM shoal.parts WHERE id = $1").with(self.row));
+    }
+
     pub(crate) fn store(&self, statements: &mut Vec<Statement>) {
         if self.space() != self.first_space {
             statements.push(sql("INSERT INTO shoal.garbage VALUES ($1)").with(self.first_space));
@@ -123,19 +134,26 @@ impl Head {
 }
 
 impl Database {
+    /// An error if one transaction has held the lock of `part` for `time`.
+    pub(crate) fn long_lock(&self, part: &Part, time: Duration) -> Option<StoreError> {
+        let transaction = self.stalls.locked_for(part.id, time)?;
+        Some(self.failed(&format!("transaction {transaction} keeps the {} locked, or its commit waits for a standby", part.name)))
+    }
+
     pub(crate) fn owns(&self, row: &Row) -> bool {
         row.get::<_, &[u8]>("owner") == self.monitor.dialer.settings.cluster
     }
 
     pub(crate) fn head(&self, row: &Row) -> Result<Head, StoreError> {
         let topic = row.get::<_, Option<&str>>("topic").map(serde_json::from_str).transpose();
+        let key = (row.get::<_, &[u8]>("origin").try_into().unwrap_or_default(), number(row, "part"));
         Ok(Head {
             row: row.get("id"),
             part: number(row, "part"),
             first_space: row.get("space"),
             generation: row.get("generation"),
             revision: number(row, "revision"),
-            watermark: if self.owns(row) { self.watermarks().raise(number(row, "part"), number(row, "revision")) } else { 0 },
+            watermark: if self.owns(row) { self.watermarks().raise(key, number(row, "revision")) } else { 0 },
             compacted: number(row, "compacted"),
             items: number(row, "items"),
             bytes: number(row, "bytes"),
@@ -155,37 +173,20 @@ impl Database {
     pub async fn claim(&self, part: &Part) -> Result<(), StoreError> {
         self.call(CALL_MAX).await?.create(part).await
     }
-
-    /// Makes this cluster the owner of `parts`, and returns how many had another one. That one is refused from then on.
-    ///
-    /// # Errors
-    /// The database cannot be used.
-    pub async fn adopt(&self, parts: &[&Part]) -> Result<u64, StoreError> {
-        let mut call = self.call(CALL_MAX).await?;
-        let rows = call.begin(vec![lock(parts)]).await?.rows();
-        let (mut statements, mut adopted) = (Vec::new(), 0);
-        for row in rows.iter().filter(|row| !self.owns(row)) {
-            let mut head = self.head(row)?;
-            // The indexes of two clusters say nothing about each other.
-            head.topic.iter_mut().for_each(|topic| topic.configured_as_of = 0);
-            head.store(&mut statements);
-            statements.push(sql("UPDATE shoal.parts SET owner = $2 WHERE id = $1").with(head.row).with(self.cluster()));
-            adopted += 1;
-        }
-        call.commit(statements).await?;
-        Ok(adopted)
-    }
 }
 
 impl Call<'_> {
     /// Gives `part` a row unless it has one. If it had one before, the new row has no owner: an empty bucket must not pass for the lost one.
     /// Outside of a transaction.
     pub(crate) async fn create(&mut self, part: &Part) -> Result<(), StoreError> {
-        let is_lost = self.database.watermarks().has(part.id);
+        let is_lost = self.database.watermarks().has((part.origin, part.id));
         let text = "INSERT INTO shoal.parts (origin, part, owner, name) SELECT $1, $2, $3, $4 \
                     WHERE NOT EXISTS (SELECT FROM shoal.parts WHERE origin = $1 AND part = $2) ON CONFLICT DO NOTHING RETURNING id";
         let owner = if is_lost { Vec::new() } else { self.database.cluster() };
-        if !self.one(part.sql(text).with(owner).with(part.name.clone())).await?.is_empty() && is_lost {
+        // In a transaction for its time limits: the row may be that of a commit that hangs.
+        let is_new = !self.begin(vec![part.sql(text).with(owner).with(part.name.clone())]).await?.rows().is_empty();
+        self.commit(Vec::new()).await?;
+        if is_new && is_lost {
             tracing::error!(part = part.name, "data has disappeared from its database; restore it, or go on without: shoal store adopt");
         }
         Ok(())

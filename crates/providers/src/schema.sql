@@ -19,7 +19,7 @@ CREATE TABLE shoal.parts (
     -- Its rows in the other tables have this space. Emptying it begins the next generation.
     generation bigint NOT NULL DEFAULT 0,
     space bigint GENERATED ALWAYS AS ((id << 32) + generation) STORED,
-    -- The last version of a key, and the one up to which deletions are forgotten.
+    -- The last version of a key or id of a message, and the one up to which deletions are forgotten.
     revision bigint NOT NULL DEFAULT shoal.now_us(),
     compacted bigint NOT NULL DEFAULT shoal.now_us(),
     items bigint NOT NULL DEFAULT 0,

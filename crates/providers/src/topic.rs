@@ -116,7 +116,9 @@ impl Topic {
         if needed_bytes > max_bytes {
             return Err(Refusal::TopicFull { needed_bytes, max_bytes });
         }
-        state.last_id += 1;
+        // Never below the time: a database that lost its last commits must not give out an id that a handler still holds.
+        state.last_id = (state.last_id.max(self.head.watermark) + 1).max(message.at.0.saturating_mul(1_000));
+        self.head.revision = state.last_id;
         state.counters.published += 1;
         let id = state.last_id;
         let consumers = state.consumers.keys().filter(|name| only.is_none_or(|only| only == *name));

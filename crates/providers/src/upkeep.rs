@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::id::Timestamp;
 use storage::{
-    BucketUsage, PartSummary, StoreError, Summary,
+    BucketUsage, Holding, PartSummary, StoreError, Summary,
     command::{BucketSettings, TopicSettings, Write},
     limits::PAGE_SCAN_MAX,
     queue::{ConsumerStats, TopicStats},
@@ -14,7 +14,8 @@ use tokio_postgres::Row;
 use crate::{
     bucket::Bucket,
     database::{Call, Database},
-    limits::{CALL_MAX, REMOVED_PER_STEP, SESSION_MINUTES, TOMBSTONE_US, UPKEEP_MAX},
+    inventory::holding,
+    limits::{CALL_MAX, LOCKED_MAX, REMOVED_PER_STEP, SESSION_MINUTES, TOMBSTONE_US, UPKEEP_MAX},
     part::{self, Backlog, Head, Part},
     statement::{Statement, key, number, optional_number, signed, sql},
     topic::{Needs, Topic},
@@ -26,6 +27,10 @@ pub struct Survey {
     pub summary: Summary,
     /// Those that belong to another cluster, by id.
     pub foreign: BTreeMap<u64, StoreError>,
+    /// The others, by id.
+    pub holdings: BTreeMap<u64, Holding>,
+    /// Those of them that take no writes.
+    pub stalled: BTreeMap<u64, StoreError>,
     /// The limits of each topic, and the index that they and its consumers are from.
     configured: BTreeMap<u64, (TopicSettings, u64)>,
 }
@@ -37,6 +42,10 @@ pub struct Chores {
     /// Rows that belong to nothing any more.
     pub has_garbage: bool,
 }
+
+/// `xmax` of a row is the last transaction that has locked it. Reading it writes nothing, unlike an attempt to take the lock.
+const HEADS: &str = "SELECT *, CASE WHEN xmax = ANY(ARRAY(SELECT transactionid FROM pg_locks WHERE granted)) THEN xmax::text END AS holder \
+    FROM shoal.parts WHERE (origin, part) IN (SELECT * FROM unnest($1, $2))";
 
 const TIMED_DUE: &str = "SELECT p.part, c.name, (SELECT count(*) FROM (SELECT FROM shoal.pending \
     WHERE space = p.space AND consumer = c.name AND due BETWEEN 1 AND shoal.now_ms() ORDER BY due LIMIT $3) due) AS count \
@@ -74,13 +83,16 @@ impl Survey {
         self.summary.0.contains_key(&part.id) || self.foreign.contains_key(&part.id)
     }
 
-    /// Whether [`Database::configure`] with these values would change something.
-    pub fn needs_configuration(&self, settings: TopicSettings, consumers: &BTreeSet<String>, as_of: u64) -> bool {
-        let differs = |(known, known_as_of): &(TopicSettings, u64)| {
-            let has_them = self.summary.0.get(&settings.id).is_some_and(|part| part.stats.consumers.keys().eq(consumers));
-            !(*known == settings && has_them) && as_of >= *known_as_of
-        };
-        !self.foreign.contains_key(&settings.id) && self.configured.get(&settings.id).is_none_or(differs)
+    /// Whether a topic of this cluster has other limits or consumers than these.
+    pub fn needs_configuration(&self, settings: TopicSettings, consumers: &BTreeSet<String>) -> bool {
+        let has_them = self.holdings.get(&settings.id).is_some_and(|topic| topic.backlogs.keys().eq(consumers));
+        !self.foreign.contains_key(&settings.id)
+            && self.configured.get(&settings.id).is_none_or(|(known, _)| *known != settings || !has_them)
+    }
+
+    /// The `as_of` of the last [`Database::configure`] of `topic`.
+    pub fn configured_as_of(&self, topic: u64) -> u64 {
+        self.configured.get(&topic).map_or(0, |(_, as_of)| *as_of)
     }
 
     fn add(&mut self, head: Head, timed_due: &[Row]) {
@@ -105,17 +117,23 @@ impl Survey {
 impl Database {
     /// Takes time for each of `parts`, not for their data.
     pub async fn survey(&self, parts: &[&Part]) -> Result<Survey, StoreError> {
-        let heads = part::of_parts("SELECT * FROM shoal.parts WHERE (origin, part) IN (SELECT * FROM unnest($1, $2))", parts);
+        let heads = part::of_parts(HEADS, parts);
         let timed_due = part::of_parts(TIMED_DUE, parts).with(PAGE_SCAN_MAX as i64);
         let mut results = self.call(CALL_MAX).await?.read(vec![heads, timed_due]).await?;
         let (heads, timed_due) = (results.rows(), results.rows());
         let mut survey = Survey::default();
         for row in &heads {
-            if self.owns(row) {
-                survey.add(self.head(row)?, &timed_due);
-            } else {
-                survey.foreign.extend(parts.iter().find(|part| part.id == number(row, "part")).map(|part| (part.id, part.foreign(row))));
+            let Some(part) = parts.iter().find(|part| part.id == number(row, "part")) else { continue };
+            if !self.owns(row) {
+                survey.foreign.insert(part.id, part.foreign(row));
+                continue;
             }
+            self.stalls.observe_lock(part.id, row.get("holder"));
+            let stall = self.long_lock(part, LOCKED_MAX).or_else(|| self.stalls.last_failure(part.id));
+            survey.stalled.extend(stall.map(|error| (part.id, error)));
+            let head = self.head(row)?;
+            survey.holdings.insert(part.id, holding(row, &head));
+            survey.add(head, &timed_due);
         }
         Ok(survey)
     }
@@ -200,9 +218,10 @@ impl Database {
     pub async fn remove(&self, part: &Part) -> Result<u64, StoreError> {
         let mut call = self.call(CALL_MAX).await?;
         let Some(head) = call.lock_own(part).await? else { return Ok(0) };
-        let garbage = sql("INSERT INTO shoal.garbage VALUES ($1)").with(head.space());
-        call.commit(vec![garbage, sql("DELETE FROM shoal.parts WHERE id = $1").with(head.row)]).await?;
-        self.watermarks().forget(part.id);
+        let mut statements = Vec::new();
+        head.remove(&mut statements);
+        call.commit(statements).await?;
+        self.watermarks().forget((part.origin, part.id));
         Ok(if head.topic.is_some() { head.items } else { 0 })
     }
 

@@ -2,28 +2,29 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
 };
+
+use crate::lock::locked;
+
+/// The origin and the id.
+type PartKey = ([u8; 16], u64);
 
 /// Shared by all databases of a server: a part keeps its watermark when its URL or its Secret changes.
 #[derive(Clone, Default)]
-pub struct Watermarks(Arc<Mutex<HashMap<u64, u64>>>);
+pub struct Watermarks(Arc<Mutex<HashMap<PartKey, u64>>>);
 
 impl Watermarks {
     /// Records a committed `revision` of `part`, and returns the highest.
-    pub(crate) fn raise(&self, part: u64, revision: u64) -> u64 {
-        *self.lock().entry(part).and_modify(|highest| *highest = revision.max(*highest)).or_insert(revision)
+    pub(crate) fn raise(&self, part: PartKey, revision: u64) -> u64 {
+        *locked(&self.0).entry(part).and_modify(|highest| *highest = revision.max(*highest)).or_insert(revision)
     }
 
-    pub(crate) fn has(&self, part: u64) -> bool {
-        self.lock().contains_key(&part)
+    pub(crate) fn has(&self, part: PartKey) -> bool {
+        locked(&self.0).contains_key(&part)
     }
 
-    pub(crate) fn forget(&self, part: u64) {
-        self.lock().remove(&part);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<u64, u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn forget(&self, part: PartKey) {
+        locked(&self.0).remove(&part);
     }
 }

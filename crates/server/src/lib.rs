@@ -242,6 +242,8 @@ async fn run_tasks(context: &Arc<ServerContext>, writes: mpsc::Receiver<batch::Q
     tasks.spawn(log_watermark::run(replica.clone(), data.clone()));
     let storage = StorageSettings { data: data.clone(), control_group: context.settings.group, profile: context.settings.profile.into() };
     tasks.spawn(stores::lifecycle::run(context.stores.member.clone(), storage));
+    tasks.spawn(stores::ledger::run(context.stores.member.clone()));
+    tasks.spawn(stores::events::run(context.stores.member.clone()));
     tasks.spawn(stores::upkeep::run(context.stores.member.clone()));
     let probe = startup_probe::run(replica.clone(), data.clone(), context.settings.profile);
     tasks.spawn(async move {

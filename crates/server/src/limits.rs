@@ -360,6 +360,12 @@ pub const DATABASE_SURVEY_EVERY: Duration = Duration::from_millis(500);
 /// The shortest pause between two surveys, while the control plane changes or work is left.
 pub const DATABASE_SURVEY_PAUSE: Duration = Duration::from_millis(20);
 
+/// How often the leader looks for unknown data, to write an event.
+pub const UNKNOWN_DATA_EVERY: Duration = Duration::from_secs(5);
+
+/// For how long a database must fail, or work again, before an event says so.
+pub const DATABASE_EVENT_AFTER: Duration = Duration::from_secs(2);
+
 /// How long the leader tries to remove the data of the last Store or Queue of a database that does not answer.
 pub const DATABASE_CLEANUP_MAX: Duration = Duration::from_secs(600);
 

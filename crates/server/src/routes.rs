@@ -31,7 +31,7 @@ use crate::{
     forward,
     handlers::{
         apply, apps, artifacts, authority, capacity, cluster, events, health, jobs, join, logs, members, metrics, node, nodes, peer,
-        queues, rate, snapshot, storage_protocol, stores, tokens, top, traffic, triggers, values, watch, why,
+        queues, rate, snapshot, storage_protocol, stores, tokens, top, traffic, triggers, unknown_data, values, watch, why,
     },
     listener::limits::ANONYMOUS_BODY_BYTES_MAX,
 };
@@ -76,6 +76,7 @@ pub(crate) fn public_endpoints() -> Vec<Endpoint> {
     endpoints.extend(member_endpoints());
     endpoints.extend(value_endpoints());
     endpoints.extend(store_endpoints());
+    endpoints.extend(unknown_data_endpoints());
     endpoints.extend(queue_endpoints());
     endpoints
 }
@@ -307,13 +308,24 @@ fn store_endpoints() -> Vec<Endpoint> {
         Endpoint::new(Method::PUT, KEY, "Set a key to the body; takes `ttl`, If-Match and If-None-Match", put(stores::keys))
             .request(Content::Value),
         Endpoint::new(Method::DELETE, KEY, "Delete a key; takes If-Match", delete(stores::keys)),
-        Endpoint::new(
-            Method::POST,
-            "/v1/cluster/adopt",
-            "Take over the data in the databases of providers, after a restore",
-            post(stores::adopt),
-        )
-        .response(Content::Json(shape::<v1::AdoptAnswer>())),
+    ]
+}
+
+fn unknown_data_endpoints() -> Vec<Endpoint> {
+    const UNKNOWN: &str = "/v1/cluster/unknown-data";
+    const ADOPT: &str = "/v1/cluster/adopt";
+    vec![
+        Endpoint::new(Method::GET, UNKNOWN, "List stored data that nothing declares", get(unknown_data::list))
+            .response(Content::Json(shape::<v1::UnknownData>())),
+        Endpoint::new(Method::DELETE, UNKNOWN, "Delete unknown data", delete(unknown_data::discard))
+            .query(shape::<v1::DiscardQuery>())
+            .response(Content::Json(shape::<v1::StoredData>())),
+        Endpoint::new(Method::GET, ADOPT, "Show what would be taken over", get(unknown_data::plan_adoption))
+            .query(shape::<v1::AdoptQuery>())
+            .response(Content::Json(shape::<v1::AdoptAnswer>())),
+        Endpoint::new(Method::POST, ADOPT, "Take over stored data, after a restore or a rebuild", post(unknown_data::adopt))
+            .query(shape::<v1::AdoptQuery>())
+            .response(Content::Json(shape::<v1::AdoptAnswer>())),
     ]
 }
 

@@ -143,6 +143,9 @@ pub enum Applied {
     RunChanged {
         run: u64,
     },
+    LedgerUpdated {
+        changed: bool,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

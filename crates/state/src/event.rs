@@ -100,6 +100,11 @@ pub enum EventKind {
     RunCancelled,
     /// A task was lost with its instance, and runs again.
     TaskInterrupted,
+    /// The database of a Store or a Queue cannot be used.
+    DatabaseDown,
+    DatabaseUp,
+    /// Stored data was found that the state does not know. It is kept.
+    UnknownData,
 }
 
 impl EventKind {
@@ -158,6 +163,9 @@ impl EventKind {
             Self::RunFailed => "RunFailed",
             Self::RunCancelled => "RunCancelled",
             Self::TaskInterrupted => "TaskInterrupted",
+            Self::DatabaseDown => "DatabaseDown",
+            Self::DatabaseUp => "DatabaseUp",
+            Self::UnknownData => "UnknownData",
         }
     }
 }

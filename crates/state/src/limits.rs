@@ -126,6 +126,9 @@ pub fn truncated(text: &str) -> String {
     format!("{}…", &text[..end])
 }
 
+/// Clusters that a restored one remembers as its own past. The data of an earlier one is adopted by naming it.
+pub const PREDECESSORS_MAX: usize = 16;
+
 /// A recovered group continues at the next multiple of this index, so that lost indexes, node ids and placement ids are
 /// never reused. A cluster with 5,000 entries a second needs two days for as many.
 pub const RECOVERY_STEP: u64 = 1_000_000_000;

@@ -101,6 +101,7 @@ impl State {
             .chain(self.stores.values().filter_map(|row| Some(RecordV1::StoreProvider(row.id.clone(), row.provider.clone()?))))
             .chain(self.queues.values().filter_map(|row| Some(RecordV1::QueueProvider(row.id.clone(), row.provider.clone()?))))
             .chain(self.placements.values().filter_map(|row| Some(RecordV1::StopCause(row.id, row.recorded_cause?))))
+            .chain((self.ledger != Default::default()).then(|| RecordV1::Ledger(Cow::Borrowed(&self.ledger))))
     }
 
     fn rotated_authorities(&self) -> impl Iterator<Item = &Authorities> {

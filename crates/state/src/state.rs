@@ -16,7 +16,8 @@ use crate::{
     limits::{AUDIT_MAX, EVENTS_MAX},
     record::{
         AcmeFailure, ApiTokenRecord, AppRecord, AuditEntry, Authorities, ClusterRecord, ClusterSettings, ConfigRecord, JobRecord,
-        JoinTokenRecord, NamespaceRecord, NodeRecord, Placement, QueueRecord, Revision, SecretRecord, StorageGroup, StoreRecord, Timer,
+        JoinTokenRecord, Ledger, NamespaceRecord, NodeRecord, Placement, QueueRecord, Revision, SecretRecord, StorageGroup, StoreRecord,
+        Timer,
     },
     reported_hashes::ReportedHashes,
     ring_buffer::RingBuffer,
@@ -43,6 +44,7 @@ pub struct State {
     pub(crate) stores: Table<StoreRecord>,
     pub(crate) queues: Table<QueueRecord>,
     pub(crate) storage_group: Option<StorageGroup>,
+    pub(crate) ledger: Arc<Ledger>,
     pub(crate) events: RingBuffer<Event>,
     pub(crate) audit: RingBuffer<AuditEntry>,
     pub(crate) idempotency: IdempotencyCache,
@@ -86,6 +88,7 @@ impl State {
             stores: Table::empty(),
             queues: Table::empty(),
             storage_group: None,
+            ledger: Arc::default(),
             events: RingBuffer::empty(EVENTS_MAX, 0),
             audit: RingBuffer::empty(AUDIT_MAX, 0),
             idempotency: IdempotencyCache::empty(),
@@ -118,6 +121,11 @@ impl State {
     /// messages, so they get no egress.
     pub fn is_drill(&self) -> bool {
         self.is_drill
+    }
+
+    /// Whether every server reads `schema`.
+    pub fn has_schema(&self, schema: u32) -> bool {
+        self.cluster.get(&()).is_some_and(|cluster| cluster.schema >= schema)
     }
 
     /// All apps, those being deleted included, ordered by id.

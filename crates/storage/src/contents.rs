@@ -30,6 +30,49 @@ pub struct PartSummary {
     pub bulk_counters: BulkCounters,
 }
 
+/// A bucket or a topic as it is stored, whether or not a cluster declares it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Holding {
+    /// With `id` it names the data in a database. Zero on the servers.
+    pub origin: [u8; 16],
+    pub id: u64,
+    /// The cluster that may use it. None on the servers, and for data that has disappeared from its database.
+    pub owner: Option<[u8; 16]>,
+    /// `[NAMESPACE/]OBJECT/PART`. The servers keep none.
+    pub name: Option<String>,
+    pub is_topic: bool,
+    /// Keys or messages.
+    pub items: u64,
+    pub bytes: u64,
+    pub last_write: Option<Timestamp>,
+    pub retention_ms: Option<u64>,
+    /// The messages that each consumer has not handled.
+    pub backlogs: BTreeMap<String, u64>,
+}
+
+impl Storage {
+    /// Takes time for each bucket and topic, not for their data.
+    pub fn holdings(&self) -> Vec<Holding> {
+        let buckets = self.buckets.iter().map(|(id, bucket)| Holding {
+            id: *id,
+            items: bucket.usage().keys,
+            bytes: bucket.usage().bytes,
+            ..Holding::default()
+        });
+        let topics = self.topics.iter().map(|(id, topic)| Holding {
+            id: *id,
+            is_topic: true,
+            items: topic.messages.size() as u64,
+            bytes: topic.bytes(),
+            last_write: topic.messages.last().map(|(_, message)| message.at),
+            retention_ms: topic.head.retention_ms,
+            backlogs: topic.consumers.iter().map(|(name, pending)| (name.clone(), pending.count())).collect(),
+            ..Holding::default()
+        });
+        buckets.chain(topics).collect()
+    }
+}
+
 impl Summary {
     /// Adds what `contents` know of the bucket or topic `id`.
     pub fn add(&mut self, contents: &dyn Contents, id: u64, now: Timestamp) {

@@ -15,7 +15,9 @@ use super::{
 };
 use crate::{
     limits::JSON_BYTES_MAX,
-    v1::{AdoptAnswer, DeleteStoreQuery, KeyList, KeyQuery, List, StoreView, WriteAnswer},
+    v1::{
+        AdoptAnswer, AdoptQuery, DeleteStoreQuery, DiscardQuery, KeyList, KeyQuery, List, StoreView, StoredData, UnknownData, WriteAnswer,
+    },
 };
 
 impl Client {
@@ -34,9 +36,24 @@ impl Client {
         self.call(Method::DELETE, &query::append(&store_path(id), how), None).await
     }
 
-    /// Makes the cluster the owner of the data of its Stores and Queues in databases.
-    pub async fn adopt_providers(&self) -> Result<AdoptAnswer, ClientError> {
-        self.call(Method::POST, "/v1/cluster/adopt", None).await
+    /// The stored data that nothing declares.
+    pub async fn unknown_data(&self) -> Result<UnknownData, ClientError> {
+        self.get("/v1/cluster/unknown-data").await
+    }
+
+    /// Deletes some of that.
+    pub async fn discard_data(&self, which: &DiscardQuery) -> Result<StoredData, ClientError> {
+        self.call(Method::DELETE, &query::append("/v1/cluster/unknown-data", which), None).await
+    }
+
+    /// What [`Self::adopt`] would take.
+    pub async fn plan_adoption(&self, which: &AdoptQuery) -> Result<AdoptAnswer, ClientError> {
+        self.get(&query::append("/v1/cluster/adopt", which)).await
+    }
+
+    /// Takes over stored data.
+    pub async fn adopt(&self, which: &AdoptQuery) -> Result<AdoptAnswer, ClientError> {
+        self.call(Method::POST, &query::append("/v1/cluster/adopt", which), None).await
     }
 
     /// A page of the keys of a bucket, or of its changes.

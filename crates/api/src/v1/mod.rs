@@ -17,6 +17,7 @@ mod plan;
 mod queue;
 mod release;
 mod store;
+mod stored_data;
 mod top;
 mod traffic;
 mod trigger;
@@ -52,9 +53,8 @@ pub use queue::{
     RetryRequest, TopicView,
 };
 pub use release::{FailedRequestView, ReleaseCounts, ReleaseStage, ReleaseView, RolloutAction, SteerRequest, Steered};
-pub use store::{
-    AdoptAnswer, BucketView, DeleteStoreQuery, KeyList, KeyQuery, KeyView, ProviderError, ProviderView, StorageStatus, StoreView,
-};
+pub use store::{BucketView, DeleteStoreQuery, KeyList, KeyQuery, KeyView, ProviderError, ProviderView, StorageStatus, StoreView};
+pub use stored_data::{AdoptAnswer, AdoptQuery, DataOwner, DiscardQuery, StoredData, StoredKind, UnknownData};
 pub use top::{
     ComponentCounts, ComponentUsage, InstanceUsage, LatencyBucket, NodeUsage, ProcessUsage, RecentCounts, TopKind, TopQuery, TopView,
     WorkerUsage,

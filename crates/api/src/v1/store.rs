@@ -98,13 +98,6 @@ pub struct ProviderError {
     pub message: String,
 }
 
-/// What a cluster has taken over in its databases.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct AdoptAnswer {
-    /// The buckets and topics that had another owner.
-    pub adopted: u64,
-}
-
 /// How a Store or a Queue is deleted.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

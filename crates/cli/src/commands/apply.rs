@@ -138,7 +138,7 @@ async fn write_and_wait(args: &ApplyArgs, session: &Session) -> Result<(ApplyAns
         }
         return Ok((answer, Exits::new()));
     }
-    provider_check::warn_of_unusable(&mut answer.values, &desired.canonical, session).await;
+    provider_check::warn_after_apply(&mut answer.values, &desired.canonical, session).await;
     let exits = wait_and_hint(&answer, args.timeout, session).await?;
     Ok((answer, exits))
 }

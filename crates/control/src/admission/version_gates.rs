@@ -5,8 +5,8 @@ use model::{app::Component, limits::CPU_UNBOOKED_MAX};
 use state::{
     NodeRecord, State,
     command::{
-        CRON_SCHEMA, EDGE_SCHEMA, JOB_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, PROVIDER_SCHEMA, REBALANCE_SCHEMA, RELEASE_SCHEMA,
-        SCALE_SCHEMA, SCHEDULING_SCHEMA, SOURCES_SCHEMA, STORE_SCHEMA,
+        CRON_SCHEMA, EDGE_SCHEMA, JOB_SCHEMA, LEDGER_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, PROVIDER_SCHEMA, REBALANCE_SCHEMA,
+        RELEASE_SCHEMA, SCALE_SCHEMA, SCHEDULING_SCHEMA, SOURCES_SCHEMA, STORE_SCHEMA,
     },
 };
 
@@ -47,6 +47,7 @@ gates! {
     NAMESPACE_CPU: Nodes, SCHEDULING_SCHEMA, "`limits.cpu` of a Namespace";
     JOB: Nodes, JOB_SCHEMA, "Jobs";
     PROVIDER: Nodes, PROVIDER_SCHEMA, "`provider` of a Store or a Queue";
+    UNKNOWN_DATA: Servers, LEDGER_SCHEMA, "`shoal store discard`, and `adopt` of unknown data";
 }
 
 type IsSet = fn(&Component) -> bool;

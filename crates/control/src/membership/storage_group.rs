@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use model::id::NodeId;
-use state::{BucketRecord, State, StorageGroup, command::StorageGroupStep};
+use state::{StorageGroup, command::StorageGroupStep};
 
 use crate::membership::{
     limits::{LEARNER_LAG_MAX, STORAGE_FOUNDING_MAX, STORAGE_VOTERS_WAIT},
@@ -54,13 +54,6 @@ pub fn next_founding_step(group: Option<StorageGroup>, progress: &FoundingProgre
     }
 }
 
-/// Whether the bucket or topic `id` was deleted. A state from before its creation does not know it either.
-pub fn is_deleted(state: &State, id: u64) -> bool {
-    let buckets = state.stores().flat_map(|store| store.buckets.values()).map(|bucket| bucket.id);
-    let topics = state.queues().flat_map(|queue| queue.topics.values()).map(|topic| topic.id);
-    BucketRecord::created_by(id) <= state.index() && !buckets.chain(topics).any(|known| known == id)
-}
-
 #[cfg(test)]
 mod tests {
     use model::id::Index;
@@ -102,12 +95,5 @@ mod tests {
         assert_eq!(check(Some(group), &[2], 3), None);
         assert_eq!(check(Some(group), &[], 10), Some(StorageGroupStep::Found { founder: NodeId(1), replaces: Some(Index(7)) }));
         assert_eq!(check(Some(StorageGroup { is_established: true, ..group }), &[], 10), None);
-    }
-
-    #[test]
-    fn a_lagging_state_deletes_no_bucket() {
-        let state = crate::admission::links::tests::cluster(state::command::SCHEMA);
-        assert!(is_deleted(&state, state.index().0 << 8));
-        assert!(!is_deleted(&state, (state.index().0 + 1) << 8));
     }
 }

@@ -172,7 +172,8 @@ fn provider_gauges(context: &ServerContext, state: &state::State, page: &mut Str
                 }
             });
         }
-        let is_up = provided.parts.iter().all(|(_, id)| stored.0.contains_key(id));
+        let is_up =
+            provided.parts.iter().all(|(_, id)| stored.0.contains_key(id) && context.stores.member.databases.failure(state, *id).is_none());
         let labels = format!("namespace=\"{}\",kind=\"{}\",name=\"{}\"", provided.id.namespace, provided.kind.words()[0], provided.id.name);
         let _ = writeln!(page, "shoal_provider_up{{{labels}}} {}", u8::from(is_up));
     }

@@ -26,6 +26,7 @@ pub(crate) mod tokens;
 pub(crate) mod top;
 pub(crate) mod traffic;
 pub(crate) mod triggers;
+pub(crate) mod unknown_data;
 pub(crate) mod values;
 pub(crate) mod watch;
 pub(crate) mod why;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::v1::{AdoptAnswer, DeleteStoreQuery, List, StoreView, WriteAnswer};
+use api::v1::{DeleteStoreQuery, List, StoreView, WriteAnswer};
 use axum::{
     Extension,
     body::Body,
@@ -24,7 +24,7 @@ use model::{
 use serde::Deserialize;
 use state::{
     Provided, StoreRecord,
-    command::{Change, DeleteObject, ExternalAction},
+    command::{Change, DeleteObject},
 };
 use storage::{
     StoreError, Summary,
@@ -36,11 +36,10 @@ use storage::{
 use super::{apps::Selection, values::object_id};
 use crate::{
     api_error::ApiError,
-    audit, clock,
+    clock,
     context::ServerContext,
     extract::{JsonResponse, Query},
     limits::{READ_BARRIER_MAX, STORAGE_BARRIER_MAX},
-    stores::databases::patiently,
 };
 
 /// Segments of the path before the key.
@@ -105,40 +104,6 @@ pub(super) async fn views_of<V>(
         (None, None) => view(position, unknown),
     };
     summaries.iter().enumerate().map(one).collect()
-}
-
-/// Takes over the data of all Stores and Queues with a provider. One that fails does not hold up the others, and it can be repeated.
-pub(crate) async fn adopt(
-    State(context): State<Arc<ServerContext>>,
-    Extension(caller): Extension<Caller>,
-) -> Result<JsonResponse<AdoptAnswer>, ApiError> {
-    if caller.principal.namespace.is_some() {
-        return Err(principal::cluster_scope_denied(&caller.principal, "a database", "use a token that is not bound to a namespace").into());
-    }
-    let state = context.state();
-    let all: Vec<_> = state.provided().collect();
-    if !all.is_empty() {
-        audit::record_intent(&context.write_queue, &caller, ExternalAction::Adopt, "cluster/providers".to_owned()).await?;
-    }
-    let (mut adopted, mut failed, mut first_error) = (0, Vec::new(), None);
-    for provided in &all {
-        let adopt = async {
-            let located = context.stores.member.databases.locate(&state, provided)?;
-            let parts: Vec<_> = located.parts.iter().collect();
-            patiently(|| located.open.database.adopt(&parts)).await
-        };
-        match adopt.await {
-            Ok(count) => adopted += count,
-            Err(error) => {
-                failed.push(format!("the {} `{}`", provided.kind.words()[0], provided.id));
-                first_error.get_or_insert(error);
-            }
-        }
-    }
-    let Some(error) = first_error else { return Ok(JsonResponse(AdoptAnswer { adopted })) };
-    let message = format!("buckets and topics taken over: {adopted}; not those of {}: {error}", failed.join(", "));
-    Err(ApiError::new(error.code(), message, "check the database, and the URL and the Secret in `provider`; then run it again")
-        .status(error.status()))
 }
 
 pub(crate) async fn delete(

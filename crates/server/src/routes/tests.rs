@@ -18,7 +18,7 @@ enum AuditTrail {
 }
 
 /// Every endpoint that is not a plain read.
-const AUDITED: [(&str, &str, AuditTrail); 37] = [
+const AUDITED: [(&str, &str, AuditTrail); 38] = [
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/runs", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/cancel", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/apps/{app}/triggers", AuditTrail::Change),
@@ -35,6 +35,7 @@ const AUDITED: [(&str, &str, AuditTrail); 37] = [
     ("PUT", "/v1/nodes/{name}/availability", AuditTrail::Change),
     ("POST", "/v1/leader", AuditTrail::Intent),
     ("POST", "/v1/cluster/adopt", AuditTrail::Intent),
+    ("DELETE", "/v1/cluster/unknown-data", AuditTrail::Change),
     ("POST", "/v1/authority/rotate", AuditTrail::Change),
     ("POST", "/v1/join-tokens", AuditTrail::Change),
     ("DELETE", "/v1/join-tokens/{id}", AuditTrail::Change),

@@ -8,6 +8,7 @@ use std::{
 use arc_swap::ArcSwapOption;
 use control::admission::secret_values;
 use model::{
+    data_parts::DataKind,
     id::{Index, ObjectId},
     provider::{AUTHORITY, DatabaseUrl, PASSWORD, USERNAME},
 };
@@ -55,8 +56,8 @@ impl Login {
 }
 
 pub(crate) fn parts_of(provided: &Provided<'_>) -> Vec<Part> {
-    let (origin, noun) = (provided.provider.origin, provided.kind.words()[1]);
-    provided.parts.iter().map(|(name, id)| Part { origin, id: *id, name: format!("{noun} `{}/{name}`", provided.id) }).collect()
+    let (origin, is_topic) = (provided.provider.origin, provided.kind == DataKind::Queue);
+    provided.parts.iter().map(|(name, id)| Part::named(origin, *id, is_topic, &format!("{}/{name}", provided.id))).collect()
 }
 
 impl Databases {
@@ -103,6 +104,15 @@ impl Databases {
         Ok(Settings { url, username, password, authority: text(AUTHORITY), cluster, watermarks: self.watermarks.clone() })
     }
 
+    /// The database with this URL: by a provider, or else one that is still open.
+    pub(crate) fn at(&self, state: &State, url: &str) -> Result<Arc<OpenDatabase>, StoreError> {
+        if let Some(provided) = state.provided().filter(|provided| provided.provider.url == url).last() {
+            return Ok(self.locate(state, &provided)?.open);
+        }
+        let open = self.all().into_iter().rfind(|open| open.login.url == url);
+        open.ok_or_else(|| StoreError::Provider(format!("no Store and no Queue names the database {url}")))
+    }
+
     /// Also those that no provider names any more.
     pub(super) fn all(&self) -> Vec<Arc<OpenDatabase>> {
         self.lock().values().cloned().collect()
@@ -118,7 +128,20 @@ impl Databases {
         let located = self.locate(state, provided)?;
         let parts: Vec<&Part> = located.parts.iter().collect();
         let survey = patiently(|| located.open.database.survey(&parts)).await?;
-        survey.foreign.into_values().next().map_or(Ok(survey.summary), Err)
+        survey.foreign.into_values().chain(survey.stalled.into_values()).next().map_or(Ok(survey.summary), Err)
+    }
+
+    /// Why calls to `part` fail, by the last survey of its database.
+    pub(crate) fn failure(&self, state: &State, part: u64) -> Option<StoreError> {
+        let survey = match self.of_part(state, part)? {
+            Ok(located) => located.open.survey.load_full()?,
+            Err(error) => return Some(error),
+        };
+        match &*survey {
+            Ok(survey) => survey.foreign.get(&part).or(survey.stalled.get(&part)).cloned(),
+            Err(StoreError::Unavailable(why)) => Some(StoreError::Provider(why.clone())),
+            Err(error) => Some(error.clone()),
+        }
     }
 
     /// Reads the last survey that has `part`, without asking its database. None for a part of the storage group.

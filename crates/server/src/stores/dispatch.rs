@@ -1,6 +1,7 @@
 //! Answers the pulls and watches of workers. The leader of the storage group decides which worker gets which message.
 
 use std::{
+    collections::BTreeSet,
     sync::{MutexGuard, PoisonError},
     time::Duration,
 };
@@ -172,7 +173,8 @@ impl StoreService {
             let mut due: Vec<Watched> = has_free.map(|(watched, _)| watched.clone()).collect();
             // Their pulls look the topic up again. Only with an answer that is due anyway: a topic may not have its consumers yet.
             if is_last || !due.is_empty() {
-                let unknown = named().filter(|((topic, _), name)| !stored.has_consumer(*topic, name));
+                let declared: BTreeSet<u64> = self.member.replica.consensus.state().0.part_ids().collect();
+                let unknown = named().filter(|((topic, _), name)| !stored.has_consumer(*topic, name) || !declared.contains(topic));
                 due.extend(unknown.map(|(watched, _)| watched.clone()));
             }
             (!due.is_empty() || is_last).then_some(due)

@@ -9,7 +9,7 @@ use model::{
     id::{Index, NodeId},
     problem::chain,
 };
-use state::{Command, State, StorageGroup, command::CommandV1};
+use state::{Command, StorageGroup, command::CommandV1};
 use tokio::time::{Instant, sleep};
 use transport::ClusterId;
 
@@ -32,7 +32,7 @@ pub(crate) struct StorageSettings {
 
 /// Runs until the process stops.
 pub(crate) async fn run(member: Arc<StorageMember>, settings: StorageSettings) {
-    wait_until(&member, |state| state.storage_group().is_some() || state.has_stores_or_queues()).await;
+    member.wait_until(|state| state.storage_group().is_some() || state.has_stores_or_queues()).await;
     tokio::join!(create_group(&member), keep_open(&member, &settings));
 }
 
@@ -76,13 +76,13 @@ async fn confirmed_voters(member: &StorageMember, group: Option<StorageGroup>) -
 
 async fn keep_open(member: &StorageMember, settings: &StorageSettings) {
     loop {
-        wait_until(member, |state| state.storage_group().is_some()).await;
+        member.wait_until(|state| state.storage_group().is_some()).await;
         let group = member.replica.state().storage_group().expect("a group is never removed");
         let failure = match open(member, settings, group).await {
             Ok(consensus) => {
                 member.set_open(group.generation, consensus.clone());
                 tokio::select! {
-                    () = wait_until(member, |state| state.storage_group().is_some_and(|now| now.generation != group.generation)) => None,
+                    () = member.wait_until(|state| state.storage_group().is_some_and(|now| now.generation != group.generation)) => None,
                     message = consensus.wait_failed() => Some(message),
                     () = maintenance::run(member, &consensus) => None,
                     () = disk_full::run(consensus.clone()) => None,
@@ -129,12 +129,4 @@ fn open_log(settings: &StorageSettings, generation: Index, node: NodeId, network
     let tuning =
         Tuning { snapshot_entries: STORAGE_SNAPSHOT_ENTRIES, log_entries_kept: 2 * STORAGE_SNAPSHOT_ENTRIES, ..settings.profile.into() };
     Consensus::open_with(identity, tuning, storage, ReplicatedStorage::default(), network).map_err(|error| chain(&error))
-}
-
-/// Waits for a state of the control plane.
-async fn wait_until(member: &StorageMember, condition: impl Fn(&State) -> bool) {
-    let control = &member.replica.consensus;
-    if control.applied_index().wait_for(|_| condition(&control.state().0)).await.is_err() {
-        std::future::pending::<()>().await;
-    }
 }

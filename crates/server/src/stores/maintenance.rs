@@ -8,8 +8,9 @@ use std::{
 
 use api::peer::STORAGE_REMOVE_PATH;
 use consensus::{MembershipError, Peer};
+use control::data::claims::part_claim;
 use control::membership::{
-    storage_group::{is_deleted, next_step},
+    storage_group::next_step,
     voters::{MemberGroup, MembershipStep, ReplicationStatus},
 };
 use model::{Code, id::NodeId, problem::chain};
@@ -85,15 +86,16 @@ async fn reconcile_members(member: &StorageMember, consensus: &StorageConsensus)
 /// Gives the topics the limits and consumers that the control plane has for them.
 async fn configure_topics(member: &StorageMember, consensus: &StorageConsensus) -> Duration {
     member.leases.lock().unwrap_or_else(PoisonError::into_inner).remove_expired(clock::now());
-    let (index, topics) = member.subscriptions();
-    for topic in topics.iter().filter(|_| member.is_established()) {
-        let consumers = topic.names();
-        let needs_it = consensus.state().0.needs_configuration(topic.settings, &consumers, index.0);
-        if !needs_it || member.replica.consensus.state().0.provider_of(topic.settings.id).is_some() {
+    let (declared, holdings) = (member.declared(), consensus.state().0.holdings());
+    let index = declared.state.index();
+    for topic in declared.topics.iter().filter(|_| member.is_established()) {
+        let (settings, consumers) = declared.claims.configuration(topic, holdings.iter().find(|stored| stored.id == topic.settings.id));
+        let needs_it = consensus.state().0.needs_configuration(settings, &consumers, index.0);
+        if !needs_it || declared.state.provider_of(topic.settings.id).is_some() {
             continue;
         }
         let before = consensus.state().0.topic_stats(topic.settings.id, clock::now()).consumers;
-        let command = Command::ConfigureTopic { topic: topic.settings, consumers: consumers.clone(), as_of: index.0 };
+        let command = Command::ConfigureTopic { topic: settings, consumers: consumers.clone(), as_of: index.0 };
         if let Err(error) = consensus.propose(command.for_schema(member.schema())).await {
             tracing::debug!(error = %chain(&error), "cannot change the consumers of a topic yet");
             return STORAGE_REOPEN_PAUSE;
@@ -112,9 +114,10 @@ async fn remove_data(member: &StorageMember, consensus: &StorageConsensus) -> Du
     let now = clock::now();
     let command = {
         let stored = consensus.state();
-        let state = member.replica.state();
-        let deleted = stored.0.bucket_ids().find(|id| is_deleted(&state, *id)).map(|bucket| Command::DropBucket { bucket });
-        let deleted = deleted.or_else(|| stored.0.topic_ids().find(|id| is_deleted(&state, *id)).map(|topic| Command::DropTopic { topic }));
+        let declared = member.declared();
+        let deleted = stored.0.holdings().into_iter().find(|holding| declared.claims.is_deleted(&part_claim(holding)));
+        let deleted =
+            deleted.map(|part| if part.is_topic { Command::DropTopic { topic: part.id } } else { Command::DropBucket { bucket: part.id } });
         deleted.or_else(|| stored.0.next_expiry().filter(|at| *at <= now).map(|_| Command::Expire { at: now }))
     };
     let Some(command) = command else { return STORAGE_MAINTENANCE_EVERY };

@@ -10,20 +10,25 @@ use api::v1::StorageStatus;
 use arc_swap::ArcSwapOption;
 use bootstrap::founding::storage_group::ReplicatedStorage;
 use consensus::{Consensus, Leadership, Peer};
+use control::data::claims::{Claims, Inventory};
 use control::views::{
     app_cache::AppCache,
     subscriptions::{self, Subscriptions},
 };
+use futures_util::future::join_all;
 use model::{
     id::{ComponentId, Index, NodeId, Timestamp},
     problem::chain,
 };
 use scheduler::autoscaler::LoadTotals;
-use state::State;
+use state::{
+    State,
+    command::{LEDGER_SCHEMA, Place},
+};
 use storage::{Contents as _, StoreError, Summary, queue::Leases};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::databases::{Databases, Surveyed};
+use super::databases::{Databases, Surveyed, patiently};
 use crate::{
     clock,
     limits::{STORAGE_BARRIER_MAX, STORAGE_FOUNDING_CHECK_EVERY, STORAGE_REMOVAL_HOLD},
@@ -43,12 +48,27 @@ pub(crate) struct StorageMember {
     pub(super) leases: Mutex<Leases>,
     /// Messages that were deleted with their topic while this server led.
     pub(crate) deleted_messages: AtomicU64,
-    /// With the index of the state that they are from.
-    subscriptions: Mutex<(Index, Arc<[Subscriptions]>)>,
+    declared: Mutex<Arc<Declared>>,
     /// The open log with its generation.
     open: ArcSwapOption<(Index, StorageConsensus)>,
     /// Servers that left this group ahead of their removal from the control plane, and when.
     leaving: Mutex<BTreeMap<NodeId, Instant>>,
+}
+
+/// What one state of the control plane says about stored data.
+#[derive(Default)]
+pub(crate) struct Declared {
+    pub(crate) state: State,
+    /// All topics with their consumers.
+    pub(crate) topics: Vec<Subscriptions>,
+    pub(crate) claims: Claims,
+}
+
+/// What some places hold, and why others do not tell.
+#[derive(Default)]
+pub(crate) struct Inventories {
+    pub(crate) found: Vec<Inventory>,
+    pub(crate) failed: Vec<(Place, StoreError)>,
 }
 
 impl StorageMember {
@@ -60,26 +80,58 @@ impl StorageMember {
             databases,
             leases: Mutex::default(),
             deleted_messages: AtomicU64::default(),
-            subscriptions: Mutex::default(),
+            declared: Mutex::default(),
             open: ArcSwapOption::empty(),
             leaving: Mutex::default(),
         }
     }
 
-    /// All topics with their consumers, and the index of the state that they are from.
-    pub(crate) fn subscriptions(&self) -> (Index, Arc<[Subscriptions]>) {
-        let mut cached = self.subscriptions.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn declared(&self) -> Arc<Declared> {
+        let mut cached = self.declared.lock().unwrap_or_else(PoisonError::into_inner);
         let state = &self.replica.consensus.state().0;
-        if cached.0 != state.index() {
-            *cached = (state.index(), subscriptions::of_all_topics(state, &|revision| self.apps.get(revision)).into());
+        if cached.state.index() != state.index() {
+            let topics = subscriptions::of_all_topics(state, &|revision| self.apps.get(revision));
+            let witnessed = (!state.has_schema(LEDGER_SCHEMA)).then(|| cached.claims.witnessed());
+            let claims = Claims::new(state, &topics, witnessed.as_ref().unwrap_or(&state.ledger().claims));
+            *cached = Arc::new(Declared { state: state.clone(), topics, claims });
         }
         cached.clone()
+    }
+
+    /// Asks the servers and each open database, as far as `is_wanted`.
+    pub(crate) async fn inventories(&self, state: &State, is_wanted: impl Fn(&Place) -> bool) -> Inventories {
+        let mut all = Inventories::default();
+        // The current login of a URL replaces an earlier one.
+        let mut databases: BTreeMap<Place, _> =
+            self.databases.all().into_iter().map(|open| (Some(open.login.url.clone()), Ok(open))).collect();
+        for provided in state.provided() {
+            databases.insert(Some(provided.provider.url.clone()), self.databases.locate(state, &provided).map(|located| located.open));
+        }
+        databases.retain(|place, _| is_wanted(place));
+        let mut asked = Vec::new();
+        for (place, open) in databases {
+            match open {
+                Ok(open) => asked.push(async move { (place, patiently(|| open.database.inventory()).await) }),
+                Err(error) => all.failed.push((place, error)),
+            }
+        }
+        let mut answers = join_all(asked).await;
+        if self.is_established() && is_wanted(&None) {
+            answers.push((None, self.current_within(STORAGE_BARRIER_MAX).await.map(|log| log.state().0.holdings())));
+        }
+        for (place, answer) in answers {
+            match answer {
+                Ok(holdings) => all.found.push(Inventory { place, holdings }),
+                Err(error) => all.failed.push((place, error)),
+            }
+        }
+        all
     }
 
     /// Adds the lag of consumers to their `loads`.
     pub(crate) fn add_lag(&self, loads: &mut BTreeMap<ComponentId, LoadTotals>, now: Timestamp) {
         let Some(stored) = self.open_log().map(|log| log.state()) else { return };
-        for topic in self.subscriptions().1.iter().filter(|topic| !topic.consumers.is_empty()) {
+        for topic in self.declared().topics.iter().filter(|topic| !topic.consumers.is_empty()) {
             let id = topic.settings.id;
             let surveyed = self.databases.surveyed(&self.replica.consensus.state().0, id, |surveyed| match surveyed {
                 Surveyed::Found(summary) => summary.topic_stats(id, now),
@@ -93,6 +145,14 @@ impl StorageMember {
                     load.message_slots = *slots;
                 }
             }
+        }
+    }
+
+    /// Waits for a state of the control plane.
+    pub(super) async fn wait_until(&self, condition: impl Fn(&State) -> bool) {
+        let control = &self.replica.consensus;
+        if control.applied_index().wait_for(|_| condition(&control.state().0)).await.is_err() {
+            std::future::pending::<()>().await;
         }
     }
 

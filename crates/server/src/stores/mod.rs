@@ -4,9 +4,13 @@
 //! reads and writes, `subscribing` tells when a topic has a new consumer, and `dispatch` hands messages to workers.
 //!
 //! A Store or a Queue with a provider has its data in one of the `databases`. `provided` passes calls on to them, and `upkeep` has the duties of the leader.
+//!
+//! For both, the leader of the control plane keeps the `ledger` by which data is deleted, and writes `events`.
 
 pub(crate) mod databases;
 pub(crate) mod dispatch;
+pub(crate) mod events;
+pub(crate) mod ledger;
 pub(crate) mod lifecycle;
 pub(crate) mod maintenance;
 pub(crate) mod member;

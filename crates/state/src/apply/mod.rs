@@ -5,6 +5,7 @@ mod authority;
 mod cluster;
 mod cron;
 mod jobs;
+mod ledger;
 mod node_removal;
 mod nodes;
 mod objects;
@@ -72,6 +73,8 @@ impl State {
             CommandV1::ConfirmAuthority(confirm) => Ok(self.confirm_authority(confirm)),
             CommandV1::AdvanceTimer(advance) => Ok(self.advance_timer(advance)),
             CommandV1::AdvanceJobs(advance) => Ok(self.advance_jobs(advance)),
+            CommandV1::UpdateLedger(update) => Ok(self.update_ledger(update)),
+            CommandV1::DataEvent(event) => Ok(self.record_data_event(event)),
             CommandV1::Acme(step) => Ok(self.record_acme(step)),
             CommandV1::StorageGroup(step) => Ok(self.advance_storage_group(*step)),
         };

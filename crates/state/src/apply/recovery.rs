@@ -81,6 +81,7 @@ impl State {
         }
         let tokens: Vec<_> = self.join_tokens.values().map(|token| token.id.clone()).collect();
         tokens.iter().for_each(|token| self.join_tokens.remove(token));
+        self.record_predecessor();
         let index = self.index;
         if let Some(cluster) = self.cluster.get_mut(&()) {
             cluster.id = *id;

@@ -32,9 +32,10 @@ impl State {
             put.buckets.values().map(|bucket| if provider.is_some() { 0 } else { bucket.max_bytes }),
             others.chain(self.queues.values().flat_map(QueueRecord::booked)),
         )?;
+        let serial = self.next_part_serial(user.at);
         let kept = known.filter(|known| known.provider.is_some() == provider.is_some());
         let buckets = put.buckets.iter().enumerate().map(|(position, (name, limits))| {
-            let id = kept.and_then(|known| known.buckets.get(name)).map_or(BucketRecord::new_id(self.index, position), |known| known.id);
+            let id = kept.and_then(|known| known.buckets.get(name)).map_or(BucketRecord::new_id(serial, position), |known| known.id);
             (name.clone(), BucketRecord { id, limits: *limits })
         });
         let record = StoreRecord {
@@ -54,6 +55,7 @@ impl State {
             None => PutOutcome::Created,
         };
         self.stores.insert(record);
+        self.use_part_serial(serial);
         self.record_event(user.at, EventKind::StoreChanged, None, put.id.to_string(), format!("by {}", truncated(&user.by)));
         Ok(Applied::Put { version: self.index, number: None, outcome })
     }
@@ -82,9 +84,10 @@ impl State {
             put.topics.values().map(|topic| if provider.is_some() { 0 } else { topic.max_bytes }),
             others.chain(self.stores.values().flat_map(StoreRecord::booked)),
         )?;
+        let serial = self.next_part_serial(user.at);
         let kept = known.filter(|known| known.provider.is_some() == provider.is_some());
         let topics = put.topics.iter().enumerate().map(|(position, (name, limits))| {
-            let id = kept.and_then(|known| known.topics.get(name)).map_or(BucketRecord::new_id(self.index, position), |known| known.id);
+            let id = kept.and_then(|known| known.topics.get(name)).map_or(BucketRecord::new_id(serial, position), |known| known.id);
             (name.clone(), TopicRecord { id, limits: *limits })
         });
         let record = QueueRecord {
@@ -104,6 +107,7 @@ impl State {
             None => PutOutcome::Created,
         };
         self.queues.insert(record);
+        self.use_part_serial(serial);
         self.record_event(user.at, EventKind::QueueChanged, None, put.id.to_string(), format!("by {}", truncated(&user.by)));
         Ok(Applied::Put { version: self.index, number: None, outcome })
     }

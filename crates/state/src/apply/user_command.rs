@@ -141,6 +141,8 @@ impl State {
             Change::DeleteStore(delete) => self.delete_store(user, delete),
             Change::PutQueue(put) => self.put_queue(user, put, None),
             Change::PutProvidedQueue(put, provider) => self.put_queue(user, put, Some(provider)),
+            Change::DiscardData(discard) => Ok(self.discard_data(discard)),
+            Change::AdoptPart(adopt) => self.adopt_part(user, adopt),
             Change::DeleteQueue(delete) => self.delete_queue(user, delete),
         }
     }

@@ -10,6 +10,7 @@ mod cluster;
 mod cron;
 mod intent;
 mod jobs;
+mod ledger;
 mod nodes;
 mod plan;
 mod release;
@@ -32,6 +33,7 @@ pub use self::{
     cron::{AdvanceTimer, TimerStep},
     intent::{ExternalAction, RecordIntent},
     jobs::{AdvanceJobs, CancelRun, JobStep, RunOutcome, RunShape, StartRun},
+    ledger::{AdoptPart, Claim, DataEvent, DataEventKind, DiscardData, Place, UpdateLedger},
     nodes::{
         Availability, FoundCluster, Join, JoinTokenProof, Locality, NodeAddresses, NodeFacts, NodeKeys, NodeRole, Recover, RemoveNode,
         Restore, SealedBytes, SetAvailability, UpdateNode,
@@ -102,6 +104,9 @@ pub const PROVIDER_SCHEMA: u32 = 15;
 /// The first schema in which the stop of an instance has a cause.
 pub const STOP_CAUSE_SCHEMA: u32 = 16;
 
+/// The first schema with the ledger of stored data, with ids of buckets and topics from the clock, and with the longer URLs of databases.
+pub const LEDGER_SCHEMA: u32 = 16;
+
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
@@ -148,6 +153,10 @@ pub enum CommandV1 {
     AdvanceJobs(AdvanceJobs),
     /// As one `UpdateStatus` after the other. Written by the leader from schema 15 on.
     UpdateStatuses(Vec<UpdateStatus>),
+    /// Written by the leader from schema 16 on.
+    UpdateLedger(UpdateLedger),
+    /// Written by the leader from schema 16 on.
+    DataEvent(DataEvent),
 }
 
 /// A request of a user.
@@ -220,6 +229,10 @@ pub enum Change {
     PutProvidedStore(PutStore, ProviderV1),
     /// As `PutQueue`, with the messages in a database. Written from schema 15 on.
     PutProvidedQueue(PutQueue, ProviderV1),
+    /// Written from schema 16 on.
+    DiscardData(DiscardData),
+    /// Written from schema 16 on.
+    AdoptPart(AdoptPart),
 }
 
 impl Change {
@@ -228,6 +241,8 @@ impl Change {
         match self {
             Self::Deploy(_) | Self::DeployScaled(_) => "deploy",
             Self::SetScale(_) => "scale",
+            Self::DiscardData(_) => "discard",
+            Self::AdoptPart(_) => "adopt",
             Self::Trigger(_) => "trigger",
             Self::StartRun(_) => "run",
             Self::CancelRun(_) => "cancel",
@@ -302,6 +317,8 @@ impl Change {
             | Self::DeleteNamespace(DeleteNamespace { name, .. }) => format!("namespace/{name}"),
             Self::Trigger(timer) => format!("component/{}", timer.component),
             Self::StartRun(StartRun { job, .. }) | Self::CancelRun(CancelRun { job, .. }) => format!("job/{job}"),
+            Self::DiscardData(DiscardData { name, .. }) => format!("data/{name}"),
+            Self::AdoptPart(AdoptPart { object, name, .. }) => format!("data/{object}/{name}"),
             Self::PutCluster(_) => "cluster".to_owned(),
             Self::RotateAuthority(_) => "authority".to_owned(),
         }

@@ -22,7 +22,7 @@ pub use self::{
     jobs::{Binding, JobRecord, Run, RunCause, Slot},
     nodes::{ClusterRecord, FOUNDER, NodeRecord},
     release::Release,
-    stores::{BucketRecord, Provided, ProviderRecord, QueueRecord, StorageGroup, StoreRecord, TopicRecord},
+    stores::{BucketRecord, Ledger, Provided, ProviderRecord, QueueRecord, StorageGroup, StoreRecord, TopicRecord},
     tokens::{ApiTokenRecord, JoinTokenRecord},
     values::{ConfigRecord, NamespaceRecord, SecretRecord, SecretVersion},
 };

@@ -13,7 +13,7 @@ use model::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    command::{BucketLimits, ObjectMetadata, TopicLimits},
+    command::{BucketLimits, Claim, ObjectMetadata, Place, TopicLimits},
     table::Row,
     watch_cache::ObjectKey,
 };
@@ -94,6 +94,19 @@ pub struct StorageGroup {
     pub is_established: bool,
 }
 
+/// What this cluster knows of stored data. A state that went back in time lacks the later entries, so it cannot delete their data.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ledger {
+    /// The last change of `claims`.
+    pub version: Index,
+    /// All that has been declared, until its data is gone.
+    pub claims: BTreeMap<Claim, Place>,
+    /// The clusters that this one was restored from, the oldest first.
+    pub predecessors: Vec<[u8; 16]>,
+    /// What the newest ids of buckets and topics were made from.
+    pub(crate) last_serial: u64,
+}
+
 impl ProviderRecord {
     /// As a manifest contains it.
     pub fn spec(&self) -> Provider {
@@ -108,13 +121,12 @@ impl Provided<'_> {
 }
 
 impl BucketRecord {
-    pub(crate) fn new_id(created: Index, position: usize) -> u64 {
-        created.0 << POSITION_BITS | position as u64
+    pub(crate) fn new_id(serial: u64, position: usize) -> u64 {
+        serial << POSITION_BITS | position as u64
     }
 
-    /// The entry that created the bucket `id`.
-    pub fn created_by(id: u64) -> Index {
-        Index(id >> POSITION_BITS)
+    pub(crate) fn serial_of(id: u64) -> u64 {
+        id >> POSITION_BITS
     }
 }
 

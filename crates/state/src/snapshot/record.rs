@@ -14,8 +14,8 @@ use crate::{
     event::Event,
     record::{
         AcmeFailure, ApiTokenRecord, AppRecord, AuditEntry, Authorities, ClusterRecord, ClusterSettings, ConfigRecord, IdempotencyRecord,
-        JobRecord, JoinTokenRecord, NamespaceRecord, NodeRecord, Placement, ProviderRecord, QueueRecord, Release, Revision, SecretRecord,
-        StorageGroup, StoreRecord, Timer, Unserved,
+        JobRecord, JoinTokenRecord, Ledger, NamespaceRecord, NodeRecord, Placement, ProviderRecord, QueueRecord, Release, Revision,
+        SecretRecord, StorageGroup, StoreRecord, Timer, Unserved,
     },
 };
 
@@ -72,6 +72,8 @@ pub(super) enum RecordV1<'a> {
     StoreProvider(ObjectId, ProviderRecord),
     QueueProvider(ObjectId, ProviderRecord),
     StopCause(PlacementId, StopCause),
+    /// Only once it has been written.
+    Ledger(Cow<'a, Ledger>),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -117,6 +119,7 @@ pub(super) fn rank(record: &RecordV1<'_>) -> u8 {
         RecordV1::StoreProvider(..) => 30,
         RecordV1::QueueProvider(..) => 31,
         RecordV1::StopCause(..) => 32,
+        RecordV1::Ledger(_) => 33,
         RecordV1::End(_) => u8::MAX,
     }
 }

@@ -105,6 +105,7 @@ impl SnapshotRestore {
             RecordV1::Drill => std::mem::replace(&mut state.is_drill, true),
             RecordV1::Settings(settings) => state.settings.replace(Arc::new(settings.into_owned())).is_some(),
             RecordV1::AcmeAccount(account) => state.acme_account.replace(Arc::new(account.into_owned())).is_some(),
+            RecordV1::Ledger(ledger) => std::mem::replace(&mut state.ledger, Arc::new(ledger.into_owned())) != Arc::default(),
             RecordV1::Event(event) => {
                 state.events.load(event.sequence, event.into_owned());
                 false

@@ -15,7 +15,8 @@ use test_support::{
 use crate::{plausible_commands::Generator, support};
 
 /// Variants that no release has written yet, in alphabetical order.
-const UNRELEASED: &[&str] = &["PlanStep::StopFor"];
+const UNRELEASED: &[&str] =
+    &["Change::AdoptPart", "Change::DiscardData", "CommandV1::DataEvent", "CommandV1::UpdateLedger", "PlanStep::StopFor"];
 
 /// Commands between two restarts from a snapshot.
 const SNAPSHOT_INTERVAL: usize = 30;
@@ -60,6 +61,7 @@ fn had_effect(applied: &Applied) -> bool {
             | Applied::StateHashReported { kept: false }
             | Applied::AuthorityConfirmed { advanced: false, .. }
             | Applied::StorageGroupAdvanced { changed: false }
+            | Applied::LedgerUpdated { changed: false }
             | Applied::Steered { changed: false, .. }
             | Applied::TimerAdvanced { is_done: false }
             | Applied::JobsAdvanced { done: 0 }
@@ -68,13 +70,13 @@ fn had_effect(applied: &Applied) -> bool {
 
 fn count(coverage: &mut Coverage, command: &CommandV1) {
     cover!(coverage, command, CommandV1: FoundCluster Join Replace UpdateNode User ApplyPlan UpdateStatus RecordEvents ReportStateHash
-        Recover ConfirmAuthority StorageGroup Restore Acme AdvanceTimer AdvanceJobs UpdateStatuses);
+        Recover ConfirmAuthority StorageGroup Restore Acme AdvanceTimer AdvanceJobs UpdateStatuses UpdateLedger DataEvent);
     match command {
         CommandV1::User(user) => {
             cover!(coverage, user.change, Change: Deploy Undo DeleteApp CreateJoinToken RevokeJoinToken CreateApiToken RevokeApiToken
                 RemoveNode PutConfig DeleteConfig PutSecret DeleteSecret PutNamespace DeleteNamespace RecordIntent RotateAuthority
                 PutLimits DeployScaled SetScale SetAvailability PutStore DeleteStore PutQueue DeleteQueue SteerRollout UndoScaled
-                PutCluster Trigger StartRun CancelRun PutProvidedStore PutProvidedQueue);
+                PutCluster Trigger StartRun CancelRun PutProvidedStore PutProvidedQueue DiscardData AdoptPart);
             if let Change::SteerRollout(steer) = &user.change {
                 cover!(coverage, steer.action, SteerAction: Promote PromoteFully Pause Resume Abort);
             }

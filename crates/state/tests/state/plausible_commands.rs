@@ -37,6 +37,7 @@ impl Generator<'_> {
             69..83 => self.app_change()?,
             83..88 => self.data_change()?,
             88..93 => self.cluster_change()?,
+            93..95 => return self.ledger_command(),
             _ => self.sample(random_commands::change()),
         };
         Some(self.request(change))
@@ -178,6 +179,26 @@ impl Generator<'_> {
             Change::DeleteStore(DeleteObject { id: id.clone(), expected_version: None }),
             Change::DeleteQueue(DeleteObject { id, expected_version: None }),
         ])
+    }
+
+    fn ledger_command(&mut self) -> Option<CommandV1> {
+        let store = self.pick(self.state.stores())?;
+        let (name, bucket) = self.pick(&store.buckets)?;
+        let id = bucket.id;
+        let claim = self.pick([
+            Claim::Part { origin: [0; 16], id },
+            Claim::Backlog { topic: id, consumer: "a/b".to_owned() },
+            Claim::Retention { topic: id, ms: None },
+        ])?;
+        let ledger = self.state.ledger();
+        let dropped = self.pick(ledger.claims.keys().cloned()).into_iter().collect();
+        let kind = self.pick([DataEventKind::DatabaseDown, DataEventKind::DatabaseUp, DataEventKind::UnknownData])?;
+        Some(match self.sample(0..4) {
+            0 => CommandV1::UpdateLedger(UpdateLedger { version: ledger.version, entered: vec![(claim, None)], dropped }),
+            1 => CommandV1::DataEvent(DataEvent { at: self.now(), kind, object: store.id.to_string(), message: String::new() }),
+            2 => self.request(Change::DiscardData(DiscardData { claim, place: None, name: name.to_string() })),
+            _ => self.request(Change::AdoptPart(AdoptPart { object: store.id.clone(), name: name.clone(), replaced: id, id: id + 1 })),
+        })
     }
 
     fn cluster_change(&mut self) -> Option<Change> {

@@ -139,7 +139,7 @@ impl Pending {
         self.ready.contains(&id) || self.delayed.contains_key(&id)
     }
 
-    fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         (self.ready.size() + self.delayed.size()) as u64
     }
 

@@ -175,6 +175,17 @@ impl Pair {
         }));
     }
 
+    /// The ids in a database are at least the time. From a later time on, both count alike.
+    async fn align_ids(&mut self, postgres: &Postgres) {
+        let (later, consumers) = (Timestamp(self.now.0 + DAY_MS), BTreeSet::new());
+        for (part, topic) in self.parts[1..].iter().zip(TOPICS) {
+            answer(|| self.database.configure(part, topic, &consumers, 0)).await.expect("an answer");
+            self.storage.apply(&Command::ConfigureTopicV2 { topic, consumers: consumers.clone(), as_of: 0 });
+        }
+        self.storage.mark_recovered(later);
+        postgres.sql(&format!("UPDATE shoal.parts SET topic = jsonb_set(topic::jsonb, '{{last_id}}', '{}')", later.0 * 1_000));
+    }
+
     async fn configure(&mut self, as_of: u64) {
         let position = self.below(2) as usize;
         let consumers: BTreeSet<String> = CONSUMERS.into_iter().filter(|_| self.below(3) > 0).map(str::to_owned).collect();
@@ -236,6 +247,7 @@ impl Pair {
 async fn random_operations_end_alike() {
     let Some(postgres) = Postgres::start().await else { return };
     let mut pair = Pair::new(&postgres);
+    pair.align_ids(&postgres).await;
     let mut since = pair.compare_lists(None).await;
     for step in 1..=STEPS {
         if step % 15 == 2 {

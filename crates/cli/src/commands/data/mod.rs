@@ -7,3 +7,4 @@ pub mod queue_objects;
 pub mod store;
 mod store_copy;
 pub mod store_objects;
+mod unknown_data;

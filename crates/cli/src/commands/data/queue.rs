@@ -8,7 +8,7 @@ use data_encoding::BASE64;
 use model::{data_parts::counted, queue::TopicId};
 use storage::limits::{BODY_BYTES_MAX, WRITES_MAX};
 
-use super::{announce, queue_objects, store::read_input};
+use super::{announce, provider_check, queue_objects, store::read_input};
 use crate::{
     commands::output_args::ListOutputArgs,
     failure::{Exit, Failure, Outcome},
@@ -143,6 +143,7 @@ async fn list(queue: Option<&str>, all_namespaces: bool, output: &ListOutputArgs
             (format!("{}/{}", queue.name, topic.name), object)
         })
         .unzip();
+    provider_check::note_trouble(queues.iter().filter_map(|queue| queue.provider.as_ref()).collect(), session).await;
     let table = views::topics(&queues, TableShape { namespaces: all_namespaces, ..output.shape() });
     output.print(&Listing { table, objects, names, single: false }, "no queues; `shoal explain queue` shows how to declare one", session)
 }

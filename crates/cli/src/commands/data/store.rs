@@ -13,9 +13,10 @@ use model::{data_parts::counted, store::BucketId};
 use storage::limits::VALUE_BYTES_MAX;
 
 use super::{
-    announce,
+    announce, provider_check,
     store_copy::{self, CopyArgs},
     store_objects,
+    unknown_data::{self, AdoptArgs, DiscardArgs},
 };
 use crate::{
     commands::output_args::ListOutputArgs,
@@ -79,12 +80,15 @@ enum StoreCommand {
     },
     /// Copy all keys to another store or bucket, with the time that they have left.
     Copy(CopyArgs),
-    /// After a restore: take over the stores and queues in databases from the cluster that was saved.
-    Adopt {
-        /// Do not ask for confirmation; required without a terminal.
-        #[arg(short, long)]
-        yes: bool,
+    /// List data of stores and queues that is kept although nothing declares it.
+    Unknown {
+        #[command(flatten)]
+        output: ListOutputArgs,
     },
+    /// After a restore or a rebuild: take over stored data of stores and queues. Deletes nothing.
+    Adopt(AdoptArgs),
+    /// Delete unknown data.
+    Discard(DiscardArgs),
 }
 
 #[derive(Debug, Args)]
@@ -162,13 +166,9 @@ pub async fn run(args: StoreArgs, session: &Session) -> Outcome {
             Ok(Exit::Done)
         }
         StoreCommand::Copy(args) => store_copy::run(args, session).await,
-        StoreCommand::Adopt { yes } => {
-            let question = "Take over all data in databases? Any other cluster that has it now can no longer read or write it.";
-            require_confirmation(&session.terminal, yes, "nothing is taken over", question)?;
-            let adopted = session.client().await?.adopt_providers().await?.adopted;
-            session.terminal.print(format!("buckets and topics taken over: {adopted}"));
-            Ok(Exit::Done)
-        }
+        StoreCommand::Unknown { output } => unknown_data::list(&output, session).await,
+        StoreCommand::Adopt(args) => unknown_data::adopt(args, session).await,
+        StoreCommand::Discard(args) => unknown_data::discard(args, session).await,
         StoreCommand::Rm { bucket, keys, .. } => delete_keys(&parse_bucket(&bucket, session)?, &keys, session).await,
     }
 }
@@ -190,6 +190,7 @@ async fn list_buckets(args: &ListArgs, session: &Session) -> Outcome {
             (format!("{}/{}", store.name, bucket.name), object)
         })
         .unzip();
+    provider_check::note_trouble(stores.iter().filter_map(|store| store.provider.as_ref()).collect(), session).await;
     let table = views::buckets(&stores, TableShape { namespaces: args.all_namespaces, ..args.output.shape() });
     args.output.print(
         &Listing { table, objects, names, single: false },

@@ -1,0 +1,95 @@
+//! Writes events about databases that fail and about unknown data, on the leader of the control plane.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use api::v1::DataOwner;
+use control::data::unknown;
+use state::{
+    Command, EventKind, State,
+    command::{CommandV1, DataEvent, DataEventKind, LEDGER_SCHEMA},
+};
+use tokio::time::{Instant, sleep};
+
+use super::member::StorageMember;
+use crate::{
+    clock,
+    leading::while_leading,
+    limits::{DATABASE_EVENT_AFTER, DATABASE_SURVEY_EVERY, UNKNOWN_DATA_EVERY},
+};
+
+/// Runs until the process stops.
+pub(crate) async fn run(member: Arc<StorageMember>) {
+    let lead = || async {
+        tokio::join!(report_outages(&member), report_unknown_data(&member));
+    };
+    while_leading(&member.replica, lead).await;
+}
+
+async fn report_outages(member: &StorageMember) {
+    // By Store or Queue: whether it was reported as down, and when that was last true.
+    let mut reported: BTreeMap<String, (bool, Instant)> = BTreeMap::new();
+    loop {
+        sleep(DATABASE_SURVEY_EVERY).await;
+        let state = until(member, |state| state.provided().next().is_some() && !state.is_drill()).await;
+        let mut earlier = std::mem::take(&mut reported);
+        for provided in state.provided().collect::<Vec<_>>() {
+            let object = format!("{}/{}", provided.kind.words()[0].to_lowercase(), provided.id);
+            let (mut is_down, mut agreed_at) = earlier.remove(&object).unwrap_or_else(|| (was_down(&state, &object), Instant::now()));
+            let failure = provided.parts.iter().find_map(|(_, part)| member.databases.failure(&state, *part));
+            if failure.is_some() == is_down {
+                agreed_at = Instant::now();
+            } else if agreed_at.elapsed() >= DATABASE_EVENT_AFTER {
+                (is_down, agreed_at) = (!is_down, Instant::now());
+                match failure {
+                    Some(error) => write(member, DataEventKind::DatabaseDown, object.clone(), error.to_string()).await,
+                    None => write(member, DataEventKind::DatabaseUp, object.clone(), "its database can be used again".to_owned()).await,
+                }
+            }
+            reported.insert(object, (is_down, agreed_at));
+        }
+    }
+}
+
+/// What an earlier leader has said.
+fn was_down(state: &State, object: &str) -> bool {
+    let kinds = state.events_after(0).filter(|event| event.object == object).map(|event| event.kind);
+    kinds.filter(|kind| matches!(kind, EventKind::DatabaseDown | EventKind::DatabaseUp)).last() == Some(EventKind::DatabaseDown)
+}
+
+async fn report_unknown_data(member: &StorageMember) {
+    let (mut seen, mut reported) = (BTreeSet::new(), BTreeSet::new());
+    loop {
+        let state = until(member, |state| state.storage_group().is_some()).await;
+        let inventories = member.inventories(&state, |_| true).await;
+        let declared = member.declared();
+        let mut all = unknown::list(&declared.state, &declared.claims, &inventories.found);
+        all.retain(|found| found.view.owner != DataOwner::Other);
+        // One look may fall between the inventory and a deletion.
+        let before = std::mem::replace(&mut seen, all.iter().map(|found| found.claim.clone()).collect());
+        reported.retain(|claim| seen.contains(claim) || !inventories.failed.is_empty());
+        all.retain(|found| before.contains(&found.claim) && reported.insert(found.claim.clone()));
+        if let Some((first, others)) = all.split_first() {
+            let more = if others.is_empty() { String::new() } else { format!(", and {} more", others.len()) };
+            let message = format!("kept, although nothing declares it: {}{more}; see `shoal store unknown`", first.view);
+            write(member, DataEventKind::UnknownData, "cluster".to_owned(), message).await;
+        }
+        drop((state, declared));
+        sleep(UNKNOWN_DATA_EVERY).await;
+    }
+}
+
+/// The first state that takes these events, and for which `condition` holds.
+async fn until(member: &StorageMember, condition: impl Fn(&State) -> bool) -> State {
+    member.wait_until(|state| state.has_schema(LEDGER_SCHEMA) && condition(state)).await;
+    member.replica.consensus.state().0.clone()
+}
+
+async fn write(member: &StorageMember, kind: DataEventKind, object: String, message: String) {
+    let event = DataEvent { at: clock::now(), kind, object, message };
+    if let Err(error) = member.replica.consensus.propose(Command::V1(CommandV1::DataEvent(event))).await {
+        tracing::debug!(%error, "cannot write an event about stored data");
+    }
+}
