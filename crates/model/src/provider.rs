@@ -1,6 +1,8 @@
 //! The database that holds a Store or a Queue in place of the servers, and its URL.
 
-use std::{fmt, net::Ipv6Addr, str::FromStr};
+use std::{fmt, net::Ipv6Addr, str::FromStr, time::Duration};
+
+use percent_encoding::percent_decode_str;
 
 use crate::{
     id::Name,
@@ -22,10 +24,25 @@ const DEFAULT_PORT: u16 = 5432;
 /// PostgreSQL cuts a longer name.
 const DATABASE_BYTES_MAX: usize = 63;
 
+/// Each may take the whole `connect_timeout`.
+const HOSTS_MAX: usize = 8;
+
+const CONNECT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
+
+/// Also for `connect_timeout=0`, which libpq takes as no limit.
+const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(600);
+
+/// Five servers stay well below the 100 connections that PostgreSQL allows by default.
+const CONNECTIONS_DEFAULT: usize = 11;
+
+const FORM: &str = "write postgres://HOST:PORT/DATABASE";
+
+const NO_CREDENTIALS: &str = "remove user and password from it: they belong into the Secret, as `username` and `password`";
+
 record! {
     /// A PostgreSQL database, which every server must reach. Only an admin sets it.
     pub PROVIDER "Provider" as Provider {
-        /// `postgres://HOST[:PORT]/DATABASE`. The certificate is verified unless `?sslmode=require` or `?sslmode=disable` follows.
+        /// `postgres://HOST[:PORT][,HOST[:PORT]]/DATABASE[?PARAMETERS]`. Certificate and host are verified unless `sslmode` says otherwise.
         "url": Shape::Text; required() => url: String,
         /// The Secret with `username` and `password`, and with `ca.crt` for a private authority.
         "secret": Shape::Name; required() => secret: Name,
@@ -35,14 +52,31 @@ record! {
 /// Where a database is. Holds no credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct DatabaseUrl {
-    /// A name or an address, without brackets.
-    pub host: String,
-    /// The TCP port.
-    pub port: u16,
+    /// Names or addresses without brackets, each with its port. The first that takes writes is used.
+    pub hosts: Vec<(String, u16)>,
     /// The name of the database.
     pub database: String,
     /// How the connection is protected.
     pub ssl_mode: SslMode,
+    /// Whether the login is tied to the certificate.
+    pub channel_binding: ChannelBinding,
+    /// For each host.
+    pub connect_timeout: Duration,
+    /// What `pg_stat_activity` shows.
+    pub application_name: String,
+    /// Of each server.
+    pub connections_max: usize,
+}
+
+/// As in libpq.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum ChannelBinding {
+    /// Never.
+    Disable,
+    /// Where the database offers it.
+    Prefer,
+    /// Or no login.
+    Require,
 }
 
 /// The modes of libpq that never fall back to less.
@@ -52,6 +86,8 @@ pub enum SslMode {
     Disable,
     /// TLS with any certificate.
     Require,
+    /// TLS with a certificate from the authority in the Secret, for any host.
+    VerifyCa,
     /// TLS with a trusted certificate for the host.
     VerifyFull,
 }
@@ -61,43 +97,109 @@ impl FromStr for DatabaseUrl {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, &'static str> {
-        const FORM: &str = "write postgres://HOST:PORT/DATABASE";
         let rest = text.strip_prefix("postgres://").or_else(|| text.strip_prefix("postgresql://"));
         let rest = rest.ok_or(
             "write postgres://HOST:PORT/DATABASE; a component reaches other databases with   egress: {allow: [\"tcp://HOST:PORT\"]}",
         )?;
         if rest.contains('@') {
-            return Err("remove user and password from it: they belong into the Secret, as `username` and `password`");
+            return Err(NO_CREDENTIALS);
         }
-        let (rest, ssl_mode) = match rest.split_once('?') {
-            None => (rest, SslMode::VerifyFull),
-            Some((rest, "sslmode=verify-full")) => (rest, SslMode::VerifyFull),
-            Some((rest, "sslmode=require")) => (rest, SslMode::Require),
-            Some((rest, "sslmode=disable")) => (rest, SslMode::Disable),
-            Some(_) => return Err("the only parameter is `sslmode`: verify-full, require or disable"),
+        let (rest, parameters) = rest.split_once('?').unwrap_or((rest, ""));
+        let (hosts, database) = rest.split_once('/').ok_or(FORM)?;
+        let mut url = Self {
+            hosts: hosts.split(',').map(host_and_port).collect::<Result<_, _>>()?,
+            database: database.to_owned(),
+            ssl_mode: SslMode::VerifyFull,
+            channel_binding: ChannelBinding::Prefer,
+            connect_timeout: CONNECT_TIMEOUT_DEFAULT,
+            application_name: "shoal".to_owned(),
+            connections_max: CONNECTIONS_DEFAULT,
         };
-        let (authority, database) = rest.split_once('/').ok_or(FORM)?;
-        let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
-            Some((host, port)) => (host, port.parse().ok().filter(|port| *port > 0).ok_or("a port is 1 to 65535")?),
-            None => (authority, DEFAULT_PORT),
-        };
-        let is_word = |word: &str, most: usize| {
-            (1..=most).contains(&word.len()) && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
-        };
-        let address = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).filter(|host| host.parse::<Ipv6Addr>().is_ok());
-        let host = address.or(is_word(host, HOST_BYTES_MAX).then_some(host)).ok_or(FORM)?;
-        if !is_word(database, DATABASE_BYTES_MAX) {
-            return Err("end it with the name of the database: 1 to 63 letters, digits, `-`, `_` and `.`");
+        for parameter in parameters.split_terminator('&') {
+            let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
+            url.set(name, &percent_decode_str(value).decode_utf8_lossy())?;
         }
-        Ok(Self { host: host.to_ascii_lowercase(), port, database: database.to_owned(), ssl_mode })
+        match () {
+            () if url.hosts.len() > HOSTS_MAX => Err("name at most 8 hosts"),
+            () if !is_word(database, DATABASE_BYTES_MAX) => {
+                Err("end it with the name of the database: 1 to 63 letters, digits, `-`, `_` and `.`")
+            }
+            () if (url.ssl_mode, url.channel_binding) == (SslMode::Disable, ChannelBinding::Require) => {
+                Err("`channel_binding=require` needs TLS")
+            }
+            () => Ok(url),
+        }
     }
 }
 
-/// `HOST:PORT/DATABASE`
+impl DatabaseUrl {
+    /// Whether servers of release 0.2 read the valid URL `text`.
+    pub fn is_basic(text: &str) -> bool {
+        let known = ["sslmode=verify-full", "sslmode=require", "sslmode=disable"];
+        !text.contains(',') && text.split_once('?').is_none_or(|(_, parameters)| known.contains(&parameters))
+    }
+
+    /// Whether both name one database on a common host.
+    pub fn overlaps(&self, other: &Self) -> bool {
+        self.database == other.database && self.hosts.iter().any(|host| other.hosts.contains(host))
+    }
+
+    fn set(&mut self, name: &str, value: &str) -> Result<(), &'static str> {
+        match (name, value) {
+            ("sslmode", "verify-full") => self.ssl_mode = SslMode::VerifyFull,
+            ("sslmode", "verify-ca") => self.ssl_mode = SslMode::VerifyCa,
+            ("sslmode", "require") => self.ssl_mode = SslMode::Require,
+            ("sslmode", "disable") => self.ssl_mode = SslMode::Disable,
+            ("sslmode", _) => return Err("`sslmode` is verify-full, verify-ca, require or disable; no mode falls back to plain text"),
+            ("channel_binding", "require") => self.channel_binding = ChannelBinding::Require,
+            ("channel_binding", "prefer") => self.channel_binding = ChannelBinding::Prefer,
+            ("channel_binding", "disable") => self.channel_binding = ChannelBinding::Disable,
+            ("channel_binding", _) => return Err("`channel_binding` is require, prefer or disable"),
+            ("connect_timeout", _) => {
+                let time = value.parse().ok().map(Duration::from_secs).filter(|time| *time <= CONNECT_TIMEOUT_MAX);
+                let time = time.ok_or("`connect_timeout` is up to 600 seconds, without a unit")?;
+                self.connect_timeout = if time.is_zero() { CONNECT_TIMEOUT_MAX } else { time };
+            }
+            ("application_name", _) if value.len() <= DATABASE_BYTES_MAX && !value.contains(char::is_control) => {
+                value.clone_into(&mut self.application_name)
+            }
+            ("application_name", _) => return Err("`application_name` is one line of up to 63 bytes"),
+            ("connection_limit", _) => {
+                self.connections_max =
+                    value.parse().ok().filter(|limit| (2..=100).contains(limit)).ok_or("`connection_limit` is 2 to 100")?;
+            }
+            ("target_session_attrs", "read-write" | "primary") => {}
+            ("target_session_attrs", _) => return Err("`target_session_attrs` is read-write: a standby would answer with old data"),
+            ("user" | "password" | "passfile", _) => return Err(NO_CREDENTIALS),
+            ("sslrootcert", _) => return Err("it names no file: put the certificate of the authority into the Secret, as `ca.crt`"),
+            _ => {
+                return Err(
+                    "its parameters are sslmode, channel_binding, connect_timeout, application_name, connection_limit and target_session_attrs",
+                );
+            }
+        }
+        Ok(())
+    }
+}
+
+fn host_and_port(text: &str) -> Result<(String, u16), &'static str> {
+    let (host, port) = match text.rsplit_once(':').filter(|_| !text.ends_with(']')) {
+        Some((host, port)) => (host, port.parse().ok().filter(|port| *port > 0).ok_or("a port is 1 to 65535")?),
+        None => (text, DEFAULT_PORT),
+    };
+    let address = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).filter(|host| host.parse::<Ipv6Addr>().is_ok());
+    Ok((address.or(is_word(host, HOST_BYTES_MAX).then_some(host)).ok_or(FORM)?.to_ascii_lowercase(), port))
+}
+
+fn is_word(word: &str, bytes_max: usize) -> bool {
+    (1..=bytes_max).contains(&word.len()) && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+}
+
+/// `HOST:PORT,HOST:PORT/DATABASE`
 impl fmt::Display for DatabaseUrl {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { host, port, database, .. } = self;
-        if host.contains(':') { write!(out, "[{host}]:{port}/{database}") } else { write!(out, "{host}:{port}/{database}") }
+        let address = |(host, port): &(String, u16)| if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+        write!(out, "{}/{}", self.hosts.iter().map(address).collect::<Vec<_>>().join(","), self.database)
     }
 }
 
@@ -106,20 +208,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_host_port_database_and_mode_and_nothing_else() {
+    fn reads_hosts_and_parameters_and_refuses_credentials_and_paths() {
         let read = |text: &str| text.parse::<DatabaseUrl>().map(|url| format!("{url} {:?}", url.ssl_mode));
         assert_eq!(read("postgres://DB.example/shop").as_deref(), Ok("db.example:5432/shop VerifyFull"));
         assert_eq!(read("postgresql://[::1]/a_b?sslmode=disable").as_deref(), Ok("[::1]:5432/a_b Disable"));
         assert_eq!(read("postgres://[::1]:6432/a?sslmode=require").as_deref(), Ok("[::1]:6432/a Require"));
+        assert_eq!(read("postgres://a,b:7/c?connect_timeout=3&sslmode=verify-ca").as_deref(), Ok("a:5432,b:7/c VerifyCa"));
         for (text, remedy) in [
             ("redis://db:6379", "tcp://"),
             ("postgres://ann:se/cret@db/shop", "into the Secret"),
-            ("postgres://db/shop?sslmode=prefer", "only parameter"),
-            ("postgres://db/shop?sslmode=disable&password=x", "only parameter"),
+            ("postgres://db/shop?sslmode=prefer", "plain text"),
+            ("postgres://db/shop?sslmode=disable&password=x", "into the Secret"),
+            ("postgres://db/shop?sslrootcert=/etc/ca.crt", "no file"),
+            ("postgres://db/shop?host=/run/postgresql", "its parameters"),
+            ("postgres://db/shop?sslmode=disable&channel_binding=require", "needs TLS"),
+            ("postgres://db/shop?application_name=a%00b", "one line"),
+            ("postgres://db/shop?connection_limit=1", "2 to 100"),
             ("postgres://db:0/shop", "port"),
             ("postgres://db", "DATABASE"),
             ("postgres:///shop", "HOST"),
-            ("postgres://a,b/shop", "HOST"),
+            ("postgres://a,/shop", "HOST"),
             ("postgres://db/", "name of the database"),
         ] {
             assert!(read(text).is_err_and(|error| error.contains(remedy)), "{text}: {:?}", read(text));

@@ -4,17 +4,16 @@ use std::{sync::Arc, time::Duration};
 
 use storage::StoreError;
 use tokio::{
-    sync::{Semaphore, SemaphorePermit, watch},
+    sync::watch,
     task::AbortHandle,
     time::{Instant, timeout_at},
 };
 use tokio_postgres::Row;
 
 use crate::{
-    connection::{Connection, Dialer, Settings, is_refusal, reason},
-    limits::CONNECTIONS_MAX,
-    lock::locked,
+    connection::{Dialer, Settings, is_refusal, reason},
     monitor::{Monitor, Status},
+    pool::Pooled,
     stalls::Stalls,
     statement::{Statement, pipeline, script, sql},
     watermarks::Watermarks,
@@ -24,17 +23,15 @@ use crate::{
 pub struct Database {
     pub(crate) monitor: Arc<Monitor>,
     pub(crate) stalls: Stalls,
-    permits: Semaphore,
     task: AbortHandle,
 }
 
 /// A connection for one call. It is used again unless it is dropped in a transaction or after an error.
 pub(crate) struct Call<'a> {
     pub(crate) database: &'a Database,
-    connection: Option<Connection>,
+    connection: Option<Pooled>,
     is_reusable: bool,
     deadline: Instant,
-    _permit: SemaphorePermit<'a>,
 }
 
 /// The rows of statements, in their order.
@@ -45,7 +42,7 @@ impl Database {
     pub fn open(settings: Settings) -> Self {
         let monitor = Arc::new(Monitor::new(Dialer::new(settings)));
         let task = tokio::spawn(monitor.clone().run()).abort_handle();
-        Self { monitor, stalls: Stalls::default(), permits: Semaphore::new(CONNECTIONS_MAX), task }
+        Self { monitor, stalls: Stalls::default(), task }
     }
 
     /// Changes when the bucket or topic `part` may have something new. May miss a change.
@@ -73,17 +70,11 @@ impl Database {
 
     pub(crate) async fn call(&self, patience: Duration) -> Result<Call<'_>, StoreError> {
         let deadline = Instant::now() + patience;
-        let acquire = async {
-            self.until_connected(deadline).await?;
-            let permit = self.permits.acquire().await.expect("it is never closed");
-            let idle = std::iter::from_fn(|| locked(&self.monitor.idle).pop()).find(|connection| !connection.client.is_closed());
-            let connection = match idle {
-                Some(connection) => connection,
-                None => self.monitor.dialer.connect(None).await.map_err(|why| self.failed(&why))?,
-            };
-            Ok(Call { database: self, connection: Some(connection), is_reusable: true, deadline, _permit: permit })
-        };
-        timeout_at(deadline, acquire).await.unwrap_or_else(|_| Err(self.interrupted("no connection in time")))
+        self.until_connected(deadline).await?;
+        let pool = &self.monitor.pool;
+        let late = |_| self.interrupted(&pool.refusal().unwrap_or_else(|| "no connection in time".to_owned()));
+        let connection = timeout_at(deadline, pool.take()).await.map_err(late)?;
+        Ok(Call { database: self, connection: Some(connection), is_reusable: true, deadline })
     }
 
     pub(crate) fn failed(&self, why: &str) -> StoreError {
@@ -104,7 +95,7 @@ impl Drop for Database {
 impl Call<'_> {
     /// One round trip.
     pub(crate) async fn run(&mut self, statements: Vec<Statement>) -> Result<Results, StoreError> {
-        let client = &self.connection.as_ref().expect("it is taken on drop").client;
+        let client = &self.connection.as_ref().expect("it is taken on drop").connection.client;
         let error = match timeout_at(self.deadline, pipeline(client, &statements)).await {
             Ok(Ok(rows)) => return Ok(Results(rows.into_iter())),
             Ok(Err(error)) if is_refusal(&error) => self.database.failed(&reason(&error)),
@@ -152,7 +143,7 @@ impl Call<'_> {
 
 impl Drop for Call<'_> {
     fn drop(&mut self) {
-        locked(&self.database.monitor.idle).extend(self.connection.take().filter(|_| self.is_reusable));
+        self.database.monitor.pool.put_back(self.connection.take().filter(|_| self.is_reusable));
     }
 }
 

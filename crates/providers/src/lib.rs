@@ -14,6 +14,7 @@ mod limits;
 mod lock;
 mod monitor;
 mod part;
+mod pool;
 mod reads;
 mod stalls;
 mod statement;

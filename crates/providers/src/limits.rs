@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// Connections of one server to one database, beside that of its monitor. Five servers stay well below the 100 that PostgreSQL allows by default.
-pub(crate) const CONNECTIONS_MAX: usize = 10;
+/// How long a connection stays open without a call.
+pub(crate) const IDLE_MAX: Duration = Duration::from_secs(10);
 
 /// One call, with its wait for a connection: below the 2 s after which a worker repeats its batch.
 pub(crate) const CALL_MAX: Duration = Duration::from_millis(1_500);
@@ -14,8 +14,11 @@ pub(crate) const TRANSIT_PER_MIB: Duration = Duration::from_secs(3);
 /// One step of the upkeep. A new consumer gets a row for each message of its topic.
 pub(crate) const UPKEEP_MAX: Duration = Duration::from_secs(600);
 
-/// From the lookup to the check of the tables.
-pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(5);
+/// The check of the tables on a new connection, or their creation.
+pub(crate) const SETUP_MAX: Duration = Duration::from_secs(5);
+
+/// Notifications that are sent, a [`PING_MAX`] apart, to find out whether any arrives.
+pub(crate) const NOTIFICATION_TESTS: u32 = 3;
 
 /// Pause between two attempts to reach a database. Each refused login is a line in its log.
 pub(crate) const RECONNECT_PAUSE: Duration = Duration::from_millis(500);

@@ -16,8 +16,9 @@ use tokio_postgres::{Client, Notification, Row, error::SqlState};
 
 use crate::{
     connection::{Connection, Dialer, reason},
-    limits::{ANNOUNCE_PAUSE, CONNECT_MAX, LOCKED_MAX, NOTIFICATIONS_MAX, PING_EVERY, PING_MAX, RECONNECT_PAUSE},
+    limits::{ANNOUNCE_PAUSE, LOCKED_MAX, NOTIFICATION_TESTS, NOTIFICATIONS_MAX, PING_EVERY, PING_MAX, RECONNECT_PAUSE, SETUP_MAX},
     lock::locked,
+    pool::Pool,
     statement::{Statement, number, pipeline, script, sql},
 };
 
@@ -39,10 +40,10 @@ pub(crate) enum Status {
 }
 
 pub(crate) struct Monitor {
-    pub(crate) dialer: Dialer,
+    pub(crate) dialer: Arc<Dialer>,
     pub(crate) status: watch::Sender<Status>,
-    /// The connections of calls that are not in use. They do not outlive that of the monitor.
-    pub(crate) idle: Mutex<Vec<Connection>>,
+    /// The connections of calls. They do not outlive that of the monitor.
+    pub(crate) pool: Arc<Pool>,
     /// By bucket or topic.
     waiters: Mutex<HashMap<u64, watch::Sender<()>>>,
     unannounced: Mutex<BTreeSet<u64>>,
@@ -51,10 +52,11 @@ pub(crate) struct Monitor {
 
 impl Monitor {
     pub(crate) fn new(dialer: Dialer) -> Self {
+        let dialer = Arc::new(dialer);
         Self {
+            pool: Pool::new(dialer.clone()),
             dialer,
             status: watch::Sender::new(Status::Connecting),
-            idle: Mutex::default(),
             waiters: Mutex::default(),
             unannounced: Mutex::default(),
             has_news: Notify::new(),
@@ -82,16 +84,18 @@ impl Monitor {
         let database = &self.dialer.settings.url;
         loop {
             let (sender, notifications) = mpsc::channel(NOTIFICATIONS_MAX);
-            let opened = timeout(CONNECT_MAX, self.open(sender)).await.unwrap_or_else(|_| Err(format!("no answer in {CONNECT_MAX:?}")));
-            let next = match opened {
+            let next = match self.open(sender).await {
                 Ok((connection, process)) => {
                     self.status.send_replace(Status::Up);
                     tracing::info!(%database, "a database answers");
-                    self.serve(&connection.client, process, notifications).await
+                    tokio::select! {
+                        next = self.serve(&connection.client, process, notifications) => next,
+                        never = self.send_tests(process) => match never {},
+                    }
                 }
                 Err(error) => Status::Down(error),
             };
-            locked(&self.idle).clear();
+            self.pool.clear();
             if self.status.send_replace(next.clone()) != next
                 && let Status::Down(error) = &next
             {
@@ -103,10 +107,27 @@ impl Monitor {
 
     /// Also returns the id of the process that serves the connection.
     async fn open(&self, notifications: mpsc::Sender<Notification>) -> Result<(Connection, i32), String> {
-        let connection = self.dialer.connect(Some(notifications)).await?;
-        let client = &connection.client;
+        let connection = self.dialer.find_primary(notifications).await?;
+        let process = timeout(SETUP_MAX, Self::set_up(&connection.client)).await.map_err(|_| format!("no answer in {SETUP_MAX:?}"))??;
+        Ok((connection, process))
+    }
+
+    /// From another connection. Behind a pooler in transaction mode none arrives, and each would be a warning in its log.
+    async fn send_tests(&self, process: i32) -> Infallible {
+        for _ in 0..NOTIFICATION_TESTS {
+            let pooled = self.pool.take().await;
+            let test = sql("SELECT FROM pg_notify('shoal', $1)").with(test_payload(process));
+            let is_sent = matches!(timeout(PING_MAX, ask(&pooled.connection.client, test)).await, Ok(Ok(_)));
+            self.pool.put_back(is_sent.then_some(pooled));
+            sleep(PING_MAX).await;
+        }
+        std::future::pending().await
+    }
+
+    async fn set_up(client: &Client) -> Result<i32, String> {
         // Several servers may come at once. The number is "shoal" in ASCII.
         let begin = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '5s'; \
+                     SET LOCAL lock_timeout = '5s'; \
                      SELECT pg_advisory_xact_lock(495673368940)";
         ask(client, script(begin)).await?;
         let look = "SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = 'shoal') AS has_schema, \
@@ -126,25 +147,28 @@ impl Monitor {
         }
         // A pooler may refuse it; whoever waits also polls.
         let _ = ask(client, script("LISTEN shoal")).await;
-        Ok((connection, found.get("process")))
+        Ok(found.get("process"))
     }
 
     /// Returns the status after the connection. One that was merely closed says nothing about the database yet.
     async fn serve(&self, client: &Client, process: i32, mut notifications: mpsc::Receiver<Notification>) -> Status {
         let mut pings = interval(PING_EVERY);
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut notifications_arrive = false;
         loop {
             let answered = tokio::select! {
                 notification = notifications.recv() => {
                     let Some(notification) = notification else { return Status::Connecting };
                     if notification.process_id() != process {
+                        notifications_arrive |= notification.payload() == test_payload(process);
                         notification.payload().split(',').flat_map(str::parse::<u64>).for_each(|part| self.wake(part));
                     }
                     continue;
                 }
-                () = self.has_news.notified() => timeout(PING_MAX, self.tell_others(client)).await.map(|()| Ok(None)),
+                () = self.has_news.notified(), if notifications_arrive => timeout(PING_MAX, self.tell_others(client)).await.map(|()| Ok(None)),
                 _ = pings.tick() => {
                     locked(&self.waiters).retain(|_, waiters| !waiters.is_closed());
+                    self.pool.close_idle();
                     timeout(PING_MAX, obstacle(client)).await
                 }
             };
@@ -163,6 +187,11 @@ impl Monitor {
         let _ = ask(client, sql("SELECT FROM pg_notify('shoal', $1)").with(parts.join(","))).await;
         sleep(ANNOUNCE_PAUSE).await;
     }
+}
+
+/// No id of a part, so that it wakes nobody.
+fn test_payload(process: i32) -> String {
+    format!("test {process}")
 }
 
 /// Why a database that answers would take no write.

@@ -9,6 +9,7 @@ use model::{
     manifest::Document,
     object::Namespace,
     problem::Problem,
+    provider::DatabaseUrl,
 };
 use state::State;
 
@@ -57,6 +58,12 @@ pub fn unsupported_kind(state: &State, document: &Document) -> Option<Problem> {
 /// E0414 while a server cannot read a provider, or a worker its errors.
 pub fn unsupported_provider(state: &State) -> Option<Problem> {
     Some(older_node(state, "`provider`", version_gates::PROVIDER)?.at("spec.provider"))
+}
+
+/// E0414 while a server cannot read the `url` of a provider.
+pub fn unsupported_url(state: &State, url: &str) -> Option<Problem> {
+    let problem = older_node(state, "this form of `provider.url`", version_gates::DATABASE_URL)?;
+    (!DatabaseUrl::is_basic(url)).then(|| problem.at("spec.provider.url"))
 }
 
 /// E0414 for a site in `checked` while a node would try to compile it.

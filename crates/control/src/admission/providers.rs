@@ -70,6 +70,7 @@ pub fn problems(state: &State, request: &ValidatedRequest) -> Vec<(usize, Proble
     let problem = |one: Requested<'_>| {
         let provider = one.provider?;
         let unsupported = compatibility::unsupported_provider(state).filter(|_| one.before.is_none());
+        let unsupported = unsupported.or_else(|| compatibility::unsupported_url(state, &provider.url));
         Some((one.document, unsupported.or_else(|| missing_credentials(state, request, &one, provider))?))
     };
     requested(state, request).into_iter().filter_map(problem).collect()
@@ -120,13 +121,12 @@ pub fn move_problem(part: &Part, obstacle: &str) -> Problem {
 /// E0433 for each Store or Queue to which `request` gives another database, whose tables may not have its data.
 pub fn warnings(state: &State, request: &ValidatedRequest) -> Vec<(Cause, Problem)> {
     let warning = |one: Requested<'_>| {
-        let [after, before] =
-            [one.provider?, one.before.as_ref()?].map(|provider| provider.url.parse::<DatabaseUrl>().map(|url| url.to_string()));
+        let [after, before] = [one.provider?, one.before.as_ref()?].map(|provider| provider.url.parse::<DatabaseUrl>());
         let (after, before, [kind, _, content]) = (after.ok()?, before.ok()?, one.kind.words());
         let message = format!("the {content} of the {kind} `{}` are not copied from {before} to {after}", one.id.name);
         let help = "that database must have the schema `shoal` of the former one; otherwise the data is out of reach until the URL is changed back";
         let problem = Problem::new(Code::E0433, message).at("spec.provider.url").help(help);
-        (after != before).then_some((Cause::Object(one.kind, one.id), problem))
+        (!after.overlaps(&before)).then_some((Cause::Object(one.kind, one.id), problem))
     };
     requested(state, request).into_iter().filter_map(warning).collect()
 }

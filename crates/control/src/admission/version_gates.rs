@@ -47,6 +47,7 @@ gates! {
     NAMESPACE_CPU: Nodes, SCHEDULING_SCHEMA, "`limits.cpu` of a Namespace";
     JOB: Nodes, JOB_SCHEMA, "Jobs";
     PROVIDER: Nodes, PROVIDER_SCHEMA, "`provider` of a Store or a Queue";
+    DATABASE_URL: Servers, LEDGER_SCHEMA, "several hosts, `verify-ca` and parameters beside `sslmode` in `provider.url`";
     UNKNOWN_DATA: Servers, LEDGER_SCHEMA, "`shoal store discard`, and `adopt` of unknown data";
 }
 
