@@ -107,7 +107,8 @@ impl Database {
 /// Begins the transaction. None if a part has no row yet.
 async fn lock(call: &mut Call<'_>, parts: &[&Part], batch: &Batch) -> Result<Option<Locked>, StoreError> {
     let database = call.database;
-    let sessions = "SELECT p.part, s.sequence, s.outcomes FROM shoal.parts p JOIN shoal.sessions s ON s.part = p.id AND s.session = $3 \
+    let sessions = "SELECT p.part, s.sequence, s.outcomes FROM shoal.parts p \
+                    CROSS JOIN LATERAL (SELECT * FROM shoal.sessions WHERE part = p.id AND session = $3 LIMIT 1) s \
                     WHERE (p.origin, p.part) IN (SELECT * FROM unnest($1, $2)) AND s.sequence >= $4";
     let sessions = part::of_parts(sessions, parts).with(batch.session.id.to_vec()).with(signed(batch.session.sequence));
     // Each statement sees what was committed before it began, so these see all that the last holder of the locks wrote.

@@ -11,7 +11,7 @@ use tokio_postgres::Row;
 
 use crate::{
     part::{Head, Part, space},
-    statement::{Statement, key, number, optional_number, signed, sql},
+    statement::{Statement, delete_found, key, look_up, number, optional_number, signed, sql},
 };
 
 pub(crate) struct Bucket {
@@ -56,9 +56,8 @@ impl Bucket {
             numbers.extend(write.key().filter(|_| matches!(write, Write::Add { .. })));
         }
         let text = concat!(
-            "SELECT key, version, expires_at, octet_length(value)::bigint AS size, CASE WHEN key = ANY($4) THEN value END AS value \
-             FROM shoal.entries WHERE key = ANY($3) AND space = ",
-            space!()
+            "SELECT key, version, expires_at, octet_length(value)::bigint AS size, CASE WHEN key = ANY($4) THEN value END AS value FROM ",
+            look_up!("entries", "key", "$3", "space = ", space!())
         );
         let bytes = |keys: BTreeSet<&str>| keys.into_iter().map(|key| key.as_bytes().to_vec()).collect::<Vec<_>>();
         part.sql(text).with(bytes(keys)).with(bytes(numbers))
@@ -113,7 +112,7 @@ impl Bucket {
         }
         if !tombstones.is_empty() {
             let deleted: Vec<Vec<u8>> = entries.iter().filter(|(_, slot)| slot.is_none()).map(|(key, _)| key.as_bytes().to_vec()).collect();
-            statements.push(sql("DELETE FROM shoal.entries WHERE space = $1 AND key = ANY($2)").with(space).with(deleted));
+            statements.push(sql(delete_found!("entries", "key", "$2", "space = $1")).with(space).with(deleted));
             let insert = sql("INSERT INTO shoal.tombstones SELECT $1, * FROM unnest($2, $3)").with(space);
             let insert = insert.column(&tombstones, |(version, _)| signed(*version));
             statements.push(insert.column(&tombstones, |(_, key)| key.as_bytes().to_vec()));

@@ -19,6 +19,14 @@ use crate::{
     watermarks::Watermarks,
 };
 
+/// Statistics know nothing of a young bucket beside large ones, and the planner then reads all of it for one key. So each statement asks for the
+/// order of the one index that fits, and this leaves no other way to get that order. `jit` would take the penalties for real costs.
+macro_rules! only_indexes {
+    () => {
+        "SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL enable_sort = off; SET LOCAL jit = off"
+    };
+}
+
 /// While it is known to be away, calls fail at once.
 pub struct Database {
     pub(crate) monitor: Arc<Monitor>,
@@ -112,7 +120,8 @@ impl Call<'_> {
 
     /// Runs `statements` on one snapshot.
     pub(crate) async fn read(&mut self, statements: Vec<Statement>) -> Result<Results, StoreError> {
-        let begin = script("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL statement_timeout = '5s'");
+        let begin =
+            script(concat!("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL statement_timeout = '5s'; ", only_indexes!()));
         let mut results = self.run([begin].into_iter().chain(statements).chain([script("COMMIT")]).collect()).await?;
         results.rows();
         Ok(results)
@@ -123,7 +132,10 @@ impl Call<'_> {
         self.is_reusable = false;
         let left_ms = self.deadline.saturating_duration_since(Instant::now()).as_millis() + 1_000;
         let limits = sql("SELECT set_config('statement_timeout', $1, true), set_config('idle_in_transaction_session_timeout', '5s', true)");
-        let head = [script("BEGIN ISOLATION LEVEL READ COMMITTED"), limits.with(left_ms.to_string())];
+        let head = [
+            script(concat!("BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '5s'; ", only_indexes!())),
+            limits.with(left_ms.to_string()),
+        ];
         let mut results = self.run(head.into_iter().chain(statements).collect()).await?;
         results.0.nth(1);
         Ok(results)

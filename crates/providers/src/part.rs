@@ -102,7 +102,9 @@ pub(crate) fn of_parts(text: &'static str, parts: &[&Part]) -> Statement {
 
 /// Always in the same order, so that two transactions never wait for each other.
 pub(crate) fn lock(parts: &[&Part]) -> Statement {
-    of_parts("SELECT * FROM shoal.parts WHERE (origin, part) IN (SELECT * FROM unnest($1, $2)) ORDER BY id FOR UPDATE", parts)
+    let text = "SELECT * FROM shoal.parts WHERE id = ANY(ARRAY(\
+                SELECT id FROM shoal.parts WHERE (origin, part) IN (SELECT * FROM unnest($1, $2)))) ORDER BY id FOR UPDATE";
+    of_parts(text, parts)
 }
 
 impl Head {

@@ -16,7 +16,7 @@ use crate::{
     database::Database,
     limits::{CALL_MAX, WATCH_POLL_EVERY},
     part::{Part, of_parts, space},
-    statement::{Statement, key, number, optional_number, signed},
+    statement::{Statement, key, look_up, number, optional_number, signed},
 };
 
 /// The version up to which one page examines the changes after `$3`; `$4` is [`PAGE_SCAN_MAX`].
@@ -37,7 +37,7 @@ const GET: &str = "SELECT p.owner, e.version, e.expires_at, \
     CASE WHEN sum(octet_length(e.value)) OVER (ORDER BY asked.position) - octet_length(e.value) < $4 THEN e.value END AS value \
     FROM unnest($1, $2, $3) WITH ORDINALITY AS asked (origin, part, key, position) \
     LEFT JOIN shoal.parts p ON p.origin = asked.origin AND p.part = asked.part \
-    LEFT JOIN LATERAL (SELECT * FROM shoal.entries WHERE space = p.space AND key = asked.key LIMIT 1) e \
+    LEFT JOIN LATERAL (SELECT * FROM shoal.entries WHERE space = p.space AND key BETWEEN asked.key AND asked.key ORDER BY key LIMIT 1) e \
     ON e.expires_at IS NULL OR e.expires_at > shoal.now_ms() ORDER BY asked.position";
 
 const KEYS: &str = concat!(
@@ -67,7 +67,7 @@ const DUE: &str = concat!(
     "SELECT id, (SELECT bytes FROM shoal.messages m WHERE m.space = found.space AND m.id = found.id) AS bytes FROM (\
      (SELECT * FROM shoal.pending WHERE consumer = $3 AND due BETWEEN 1 AND shoal.now_ms() AND id <> ALL($4) AND space = ",
     space!(),
-    " ORDER BY due, id LIMIT $5) UNION ALL (SELECT * FROM shoal.pending WHERE consumer = $3 AND due = 0 AND id <> ALL($4) AND space = ",
+    " ORDER BY due, id LIMIT $5) UNION ALL (SELECT * FROM shoal.pending WHERE consumer = $3 AND due <= 0 AND id <> ALL($4) AND space = ",
     space!(),
     " ORDER BY due, id LIMIT $5)) found ORDER BY due = 0, due, id LIMIT $5"
 );
@@ -78,7 +78,7 @@ impl Database {
     pub async fn get(&self, keys: &[(&Part, &str)]) -> Result<Vec<Result<Option<Entry>, StoreError>>, StoreError> {
         let parts: Vec<&Part> = keys.iter().map(|(part, _)| *part).collect();
         let select = of_parts(GET, &parts).column(keys, |(_, key)| key.as_bytes().to_vec()).with(ANSWER_BYTES as i64);
-        let rows = self.call(CALL_MAX).await?.one(select).await?;
+        let rows = self.call(CALL_MAX).await?.read(vec![select]).await?.rows();
         let entry = |(row, part): (&Row, &&Part)| {
             if row.get::<_, Option<&[u8]>>("owner").is_some() && !self.owns(row) {
                 return Some(Err(part.foreign(row)));
@@ -149,10 +149,9 @@ impl Database {
     /// Those of the messages `ids` that are still due for `consumer`.
     pub async fn deliveries(&self, part: &Part, consumer: &str, ids: &[u64]) -> Result<Vec<Delivery>, StoreError> {
         let text = concat!(
-            "SELECT id, attempts, (SELECT content FROM shoal.messages m WHERE m.space = p.space AND m.id = p.id) AS content \
-             FROM shoal.pending p WHERE id = ANY($4) AND consumer = $3 AND due <= shoal.now_ms() AND space = ",
-            space!(),
-            " ORDER BY due = 0, due, id"
+            "SELECT id, attempts, (SELECT content FROM shoal.messages m WHERE m.space = found.space AND m.id = found.id) AS content FROM ",
+            look_up!("pending", "id", "$4", "consumer = $3 AND space = ", space!()),
+            " WHERE due <= shoal.now_ms() ORDER BY due = 0, due, id"
         );
         let rows = self.read_own(part, part.sql(text).with(consumer.to_owned()).column(ids, |id| signed(*id))).await?;
         let delivery = |row: &Row| {

@@ -37,6 +37,26 @@ parameters! {
     Vec<Vec<u8>> => BYTEA_ARRAY,
 }
 
+/// For `FROM`: as `found`, the rows of a table that meet a condition and have one of the values of an array in a column, each with its `place`. A range,
+/// because with `=` every index would give the order.
+macro_rules! look_up {
+    ($table:literal, $column:literal, $array:expr, $($condition:expr),+) => {
+        concat!(
+            "unnest(", $array, ") WITH ORDINALITY AS wanted (one, position), LATERAL (SELECT ctid AS place, * FROM shoal.", $table,
+            " WHERE ", $($condition,)+ " AND ", $column, " BETWEEN wanted.one AND wanted.one ORDER BY ", $column, " OFFSET 0) found"
+        )
+    };
+}
+
+/// Deletes the rows that [`look_up`] finds.
+macro_rules! delete_found {
+    ($table:literal, $($rest:tt)+) => {
+        concat!("DELETE FROM shoal.", $table, " WHERE ctid = ANY(ARRAY(SELECT place FROM ", $crate::statement::look_up!($table, $($rest)+), "))")
+    };
+}
+
+pub(crate) use {delete_found, look_up};
+
 pub(crate) fn sql(text: &'static str) -> Statement {
     Statement { text, parameters: Vec::new(), is_script: false }
 }

@@ -14,7 +14,7 @@ use storage::{
 use crate::{
     database::{Database, Results},
     part::{Backlog, Head, Part, TopicState, space},
-    statement::{Statement, number, signed, sql},
+    statement::{Statement, delete_found, look_up, number, signed, sql},
 };
 
 /// What a transaction must read of one topic.
@@ -61,16 +61,19 @@ impl Needs {
     pub(crate) fn select(&self, part: &Part, statements: &mut Vec<Statement>) {
         if !self.ids.is_empty() {
             let text = concat!(
-                "SELECT id, bytes, CASE WHEN id = ANY($4) THEN content END AS content FROM shoal.messages WHERE id = ANY($3) AND space = ",
-                space!()
+                "SELECT id, bytes, CASE WHEN id = ANY($4) THEN content END AS content FROM ",
+                look_up!("messages", "id", "$3", "space = ", space!())
             );
             statements.push(part.sql(text).with(self.ids.clone()).with(self.contents.clone()));
-            let text = concat!("SELECT id, consumer, due, attempts FROM shoal.pending WHERE id = ANY($3) AND space = ", space!());
+            let text = concat!("SELECT id, consumer, due, attempts FROM ", look_up!("pending", "id", "$3", "space = ", space!()));
             statements.push(part.sql(text).with(self.ids.clone()));
         }
         if !self.keys.is_empty() {
-            let text = "SELECT key, id FROM shoal.recent_keys WHERE key = ANY($3) AND until > shoal.now_ms() \
-                        AND part = (SELECT id FROM shoal.parts WHERE origin = $1 AND part = $2)";
+            let text = concat!(
+                "SELECT key, id FROM ",
+                look_up!("recent_keys", "key", "$3", "part = (SELECT id FROM shoal.parts WHERE origin = $1 AND part = $2)"),
+                " WHERE until > shoal.now_ms()"
+            );
             statements.push(part.sql(text).with(self.keys.clone()));
         }
     }
@@ -156,7 +159,7 @@ impl Topic {
         }
         if !self.removed.is_empty() {
             let removed = std::mem::take(&mut self.removed);
-            statements.push(sql("DELETE FROM shoal.messages WHERE space = $1 AND id = ANY($2)").with(space).with(removed));
+            statements.push(sql(delete_found!("messages", "id", "$2", "space = $1")).with(space).with(removed));
         }
         let keys: Vec<_> = self.keys.iter().filter(|(_, (_, is_new))| *is_new).collect();
         if !keys.is_empty() {
@@ -185,7 +188,7 @@ impl Topic {
             sql(text).with(space).column(rows, |(id, ..)| signed(*id)).column(rows, |(_, consumer, _)| (*consumer).clone())
         };
         if !gone.is_empty() {
-            let text = "DELETE FROM shoal.pending WHERE space = $1 AND id = ANY($2) AND (id, consumer) IN (SELECT * FROM unnest($2, $3))";
+            let text = delete_found!("pending", "id", "$2", "space = $1 AND consumer = ($3)[wanted.position]");
             statements.push(rows(text, &gone));
         }
         if !added.is_empty() {

@@ -17,7 +17,7 @@ use crate::{
     inventory::holding,
     limits::{CALL_MAX, LOCKED_MAX, REMOVED_PER_STEP, SESSION_MINUTES, TOMBSTONE_US, UPKEEP_MAX},
     part::{self, Backlog, Head, Part},
-    statement::{Statement, key, number, optional_number, signed, sql},
+    statement::{Statement, delete_found, key, number, optional_number, signed, sql},
     topic::{Needs, Topic},
 };
 
@@ -54,13 +54,29 @@ const TIMED_DUE: &str = "SELECT p.part, c.name, (SELECT count(*) FROM (SELECT FR
 
 const CHORES: &str = "SELECT origin, part, name, shoal.now_ms() AS now, \
     (SELECT at FROM shoal.messages WHERE space = p.space ORDER BY id LIMIT 1) AS oldest, \
-    coalesce((SELECT min(expires_at) FROM shoal.entries WHERE space = p.space) <= shoal.now_ms() \
-    OR (SELECT min(version) FROM shoal.tombstones WHERE space = p.space) < shoal.now_us() - $2, false) AS has_expired, \
+    coalesce((SELECT expires_at FROM shoal.entries WHERE space = p.space AND expires_at IS NOT NULL ORDER BY expires_at LIMIT 1) \
+    <= shoal.now_ms() \
+    OR (SELECT version FROM shoal.tombstones WHERE space = p.space ORDER BY version LIMIT 1) \
+    < shoal.now_us() - $2, false) AS has_expired, \
     (topic::json ->> 'retention_ms') AS retention FROM shoal.parts p WHERE owner = $1";
 
 const HAS_GARBAGE: &str = "SELECT coalesce(EXISTS (SELECT FROM shoal.garbage) \
-    OR (SELECT min(until) FROM shoal.recent_keys) <= shoal.now_ms() \
-    OR (SELECT min(minute) FROM shoal.sessions) < shoal.now_ms() / 60000 - $1, false) AS found";
+    OR (SELECT until FROM shoal.recent_keys ORDER BY until LIMIT 1) <= shoal.now_ms() \
+    OR (SELECT minute FROM shoal.sessions ORDER BY minute LIMIT 1) < shoal.now_ms() / 60000 - $1, false) AS found";
+
+/// Deletes the backlog of the consumer `$2`, and with `$3` the messages that no other waits for.
+const REMOVE_CONSUMER: &str = concat!(
+    "WITH freed AS (DELETE FROM shoal.pending WHERE ctid = ANY(ARRAY(\
+     SELECT ctid FROM shoal.pending WHERE space = $1 AND consumer = $2 ORDER BY due)) RETURNING id), gone AS (",
+    delete_found!(
+        "messages",
+        "id",
+        "ARRAY(SELECT id FROM freed WHERE $3 AND (SELECT id FROM shoal.pending \
+         WHERE space = $1 AND id BETWEEN freed.id AND freed.id AND consumer <> $2 ORDER BY id LIMIT 1) IS NULL)",
+        "space = $1"
+    ),
+    " RETURNING bytes) SELECT count(*), sum(bytes)::bigint AS bytes FROM gone"
+);
 
 /// Removes up to `$1` rows for which the condition holds. Waits for no other transaction.
 macro_rules! remove_some {
@@ -181,16 +197,9 @@ impl Database {
             topic.bulk_counters.replayed += if had_consumers { head.items } else { 0 };
         }
         let removed: Vec<(String, Backlog)> = topic.consumers.extract_if(.., |name, _| !consumers.contains(name)).collect();
-        if !removed.is_empty() {
-            let delete = sql("DELETE FROM shoal.pending WHERE space = $1 AND consumer = ANY($2)").with(head.space());
-            call.one(delete.column(&removed, |(name, _)| name.clone())).await?;
-        }
-        if !removed.is_empty() && !consumers.is_empty() {
-            topic.counters.dropped += removed.iter().map(|(_, backlog)| backlog.ready + backlog.timed).sum::<u64>();
-            let text = "WITH gone AS (DELETE FROM shoal.messages m WHERE space = $1 \
-                        AND NOT EXISTS (SELECT FROM shoal.pending p WHERE p.space = $1 AND p.id = m.id) RETURNING bytes) \
-                        SELECT count(*), sum(bytes)::bigint AS bytes FROM gone";
-            for gone in call.one(sql(text).with(head.space())).await? {
+        for (name, backlog) in removed {
+            topic.counters.dropped += if consumers.is_empty() { 0 } else { backlog.ready + backlog.timed };
+            for gone in call.one(sql(REMOVE_CONSUMER).with(head.space()).with(name).with(!consumers.is_empty())).await? {
                 head.items = head.items.saturating_sub(number(&gone, "count"));
                 head.bytes = head.bytes.saturating_sub(number(&gone, "bytes"));
             }
@@ -228,20 +237,26 @@ impl Database {
     /// Removes some of the rows that belong to nothing any more.
     pub async fn collect_garbage(&self) -> Result<(), StoreError> {
         let of_spaces = [
-            remove_some!("entries", "space = (SELECT min(space) FROM shoal.garbage)"),
-            remove_some!("tombstones", "space = (SELECT min(space) FROM shoal.garbage)"),
-            remove_some!("messages", "space = (SELECT min(space) FROM shoal.garbage)"),
-            remove_some!("pending", "space = (SELECT min(space) FROM shoal.garbage)"),
-            remove_some!("recent_keys", "until <= shoal.now_ms()"),
+            remove_some!("entries", "space = (SELECT min(space) FROM shoal.garbage) ORDER BY key"),
+            remove_some!("tombstones", "space = (SELECT min(space) FROM shoal.garbage) ORDER BY version"),
+            remove_some!("messages", "space = (SELECT min(space) FROM shoal.garbage) ORDER BY id"),
+            remove_some!("pending", "space = (SELECT min(space) FROM shoal.garbage) ORDER BY id"),
+            remove_some!("recent_keys", "until <= shoal.now_ms() ORDER BY until"),
         ];
         let mut statements: Vec<Statement> = of_spaces.into_iter().map(|text| sql(text).with(REMOVED_PER_STEP)).collect();
-        statements.push(sql(remove_some!("sessions", "minute < shoal.now_ms() / 60000 - $2")).with(REMOVED_PER_STEP).with(SESSION_MINUTES));
+        statements.push(
+            sql(remove_some!("sessions", "minute < shoal.now_ms() / 60000 - $2 ORDER BY minute"))
+                .with(REMOVED_PER_STEP)
+                .with(SESSION_MINUTES),
+        );
         statements.push(sql("DELETE FROM shoal.garbage g WHERE space = (SELECT min(space) FROM shoal.garbage) \
              AND (SELECT key FROM shoal.entries WHERE space = g.space ORDER BY key LIMIT 1) IS NULL \
-             AND (SELECT min(version) FROM shoal.tombstones WHERE space = g.space) IS NULL \
-             AND (SELECT min(id) FROM shoal.messages WHERE space = g.space) IS NULL \
-             AND (SELECT min(id) FROM shoal.pending WHERE space = g.space) IS NULL"));
-        self.call(UPKEEP_MAX).await?.run(statements).await.map(drop)
+             AND (SELECT version FROM shoal.tombstones WHERE space = g.space ORDER BY version LIMIT 1) IS NULL \
+             AND (SELECT id FROM shoal.messages WHERE space = g.space ORDER BY id LIMIT 1) IS NULL \
+             AND (SELECT id FROM shoal.pending WHERE space = g.space ORDER BY id LIMIT 1) IS NULL"));
+        let mut call = self.call(UPKEEP_MAX).await?;
+        call.begin(statements).await?;
+        call.commit(Vec::new()).await
     }
 }
 
@@ -257,7 +272,7 @@ async fn expire_keys(call: &mut Call<'_>, mut head: Head) -> Result<Vec<Statemen
     let expired = "SELECT key, version, expires_at, octet_length(value)::bigint AS size, NULL::bytea AS value FROM shoal.entries \
                    WHERE space = $1 AND expires_at <= shoal.now_ms() ORDER BY expires_at LIMIT $2";
     // A version is at least the time of its write.
-    let forget = "WITH gone AS (DELETE FROM shoal.tombstones WHERE space = $1 AND version = ANY(ARRAY(SELECT version FROM shoal.tombstones \
+    let forget = "WITH gone AS (DELETE FROM shoal.tombstones WHERE ctid = ANY(ARRAY(SELECT ctid FROM shoal.tombstones \
                   WHERE space = $1 AND version < shoal.now_us() - $3 ORDER BY version LIMIT $2)) RETURNING version) \
                   SELECT max(version) AS last, shoal.now_us() AS now FROM gone";
     let step = |text| sql(text).with(head.space()).with(REMOVED_PER_STEP);
