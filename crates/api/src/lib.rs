@@ -19,6 +19,7 @@ pub mod peer_credentials;
 pub mod rate;
 mod schema;
 pub mod store_client;
+mod store_outages;
 pub mod tasks;
 pub mod time;
 pub mod v1;

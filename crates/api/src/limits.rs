@@ -58,6 +58,12 @@ pub(crate) const STORE_ATTEMPT_MAX: Duration = Duration::from_secs(2);
 /// followers.
 pub(crate) const STORE_TRANSIT_PER_MIB: Duration = Duration::from_secs(3);
 
+/// A call that takes this long shows a sick Store: a healthy one answers in milliseconds.
+pub(crate) const STORE_CALL_SLOW: Duration = Duration::from_secs(1);
+
+/// For how long a failed call explains the failure of its guest.
+pub(crate) const STORE_OUTAGE_KEPT: Duration = Duration::from_secs(30);
+
 /// Pause between two attempts. It adds to the gap after the loss of a leader.
 pub(crate) const STORE_RETRY_PAUSE: Duration = Duration::from_millis(20);
 

@@ -316,6 +316,9 @@ pub struct AssignedProgram {
     /// The names of its links to Queues.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub queues: Vec<Name>,
+    /// Which of its Stores and Queues are in a database.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provided: Option<ProvidedData>,
     /// The messages that it consumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trigger: Option<model::queue::MessageTrigger>,
@@ -345,6 +348,17 @@ pub struct AssignedProgram {
     pub earlier: Vec<Digest>,
     /// Its instances on this node.
     pub placements: Vec<AssignedPlacement>,
+}
+
+/// The Stores and Queues with a provider that a program uses.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProvidedData {
+    /// By the name of the link.
+    pub stores: BTreeMap<Name, Name>,
+    /// By the name of the link.
+    pub queues: BTreeMap<Name, Name>,
+    /// The one that it consumes.
+    pub trigger: Option<Name>,
 }
 
 /// A reference to a secret value.

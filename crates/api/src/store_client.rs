@@ -1,9 +1,19 @@
 //! The client of Stores and Queues, for workers and for the API of a server. Joins the calls of many callers into batches, and sends a batch again until a leader has it.
+//!
+//! Each Store or Queue in a database has batches of its own, so that no other call waits for that database.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, OnceLock, PoisonError},
+    time::Duration,
+};
 
 use futures_util::future::join_all;
-use model::id::{ComponentId, Name, RevisionNumber};
+use model::{
+    data_parts::DataKind,
+    id::{ComponentId, Name, ObjectId, RevisionNumber},
+    limits::BUCKETS_MAX,
+};
 use storage::{
     Entry, KeyValue, ListQuery, Page, StoreError, StoreFuture, check_key,
     command::{Session, Write, Written},
@@ -11,6 +21,7 @@ use storage::{
     wire::{Change, Read, ReadBatch, ReadResult, Target, WriteAnswer, WriteBatch},
 };
 use tokio::{
+    runtime::Handle,
     sync::{Semaphore, mpsc, oneshot},
     time::{Instant, sleep, timeout},
 };
@@ -20,6 +31,7 @@ use crate::limits::{
     STORE_ATTEMPT_MAX, STORE_CALL_MAX, STORE_LANES, STORE_POLL_EVERY, STORE_QUEUE_MAX, STORE_RETRY_PAUSE, STORE_TRANSIT_PER_MIB,
     STORE_WATCH_ATTEMPT_MAX, STORE_WATCHES_MAX,
 };
+use crate::store_outages::Outages;
 
 /// Makes one attempt at a server. Dropping the future must be safe.
 pub trait StoreTransport: Send + Sync + 'static {
@@ -30,13 +42,28 @@ pub trait StoreTransport: Send + Sync + 'static {
     fn read<'a>(&'a self, batch: &'a ReadBatch) -> StoreFuture<'a, Vec<Result<ReadResult, StoreError>>>;
 }
 
+/// A Store or a Queue in a database, or none for all that the servers hold.
+pub type Backend = Option<(DataKind, ObjectId)>;
+
+type Locate = Box<dyn Fn(&Target) -> Backend + Send + Sync>;
+
 /// Cheap to clone.
 #[derive(Clone)]
-pub struct StoreClient {
+pub struct StoreClient(Arc<Shared>);
+
+struct Shared {
     transport: Arc<dyn StoreTransport>,
+    runtime: Handle,
+    locate: OnceLock<Locate>,
+    queues: Mutex<BTreeMap<Backend, Arc<Queues>>>,
+    watches: Semaphore,
+    outages: Outages,
+}
+
+/// The calls to one back end. Its lanes end when this is dropped and all are answered.
+struct Queues {
     writes: mpsc::Sender<Call<Change, Vec<Written>>>,
     reads: mpsc::Sender<Call<Read, ReadResult>>,
-    watches: Arc<Semaphore>,
 }
 
 /// One bucket or topic behind a [`StoreClient`].
@@ -59,19 +86,52 @@ pub struct QueueLinkClient {
 }
 
 impl StoreClient {
-    /// The client, and the task that sends its batches, which ends when the last clone of the client is dropped.
-    pub fn new(transport: Arc<dyn StoreTransport>) -> (Self, impl Future<Output = ()> + Send + use<>) {
+    /// Its batches are sent by tasks of the current runtime.
+    pub fn new(transport: Arc<dyn StoreTransport>) -> Self {
+        let (runtime, watches) = (Handle::current(), Semaphore::new(STORE_WATCHES_MAX));
+        Self(Arc::new(Shared {
+            transport,
+            runtime,
+            locate: OnceLock::new(),
+            queues: Mutex::default(),
+            watches,
+            outages: Outages::default(),
+        }))
+    }
+
+    /// Tells it, once, where each target is. Until then all calls travel together.
+    pub fn locate_with(&self, locate: impl Fn(&Target) -> Backend + Send + Sync + 'static) {
+        self.0.locate.get_or_init(|| Box::new(locate));
+    }
+
+    /// Why a link of `component` has lately failed or hung, after `since` and through no fault of the component.
+    pub fn outage_since(&self, component: &ComponentId, since: Instant) -> Option<String> {
+        self.0.outages.since(component, since)
+    }
+
+    fn queues(&self, target: &Target) -> Arc<Queues> {
+        let backend = self.0.locate.get().and_then(|locate| locate(target));
+        let mut all = self.0.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        // Most are of deleted Stores then.
+        if all.len() > 2 * BUCKETS_MAX {
+            all.clear();
+        }
+        all.entry(backend).or_insert_with(|| Arc::new(self.start_lanes())).clone()
+    }
+
+    fn start_lanes(&self) -> Queues {
         let (writes, write_queue) = mpsc::channel(STORE_QUEUE_MAX);
         let (reads, read_queue) = mpsc::channel(STORE_QUEUE_MAX);
-        let client = Self { transport: transport.clone(), writes, reads, watches: Arc::new(Semaphore::new(STORE_WATCHES_MAX)) };
-        let lanes = async move {
+        let transport = self.0.transport.clone();
+        // If it fails, calls fail with it.
+        self.0.runtime.spawn(async move {
             let write_queue = CallQueue::new(write_queue, Change::size);
             let read_queue = CallQueue::new(read_queue, |_| (1, 0));
             let writers = join_all((0..STORE_LANES).map(|_| write_lane(&*transport, &write_queue)));
             let readers = join_all((0..STORE_LANES).map(|_| read_lane(&*transport, &read_queue)));
             tokio::join!(writers, readers);
-        };
-        (client, lanes)
+        });
+        Queues { writes, reads }
     }
 
     /// The bucket or topic that `target` names.
@@ -92,9 +152,9 @@ impl TargetClient {
     /// It was refused, or no leader answered in time.
     pub async fn change(&self, change: Change) -> Result<Vec<Written>, StoreError> {
         change.check()?;
-        let Some(session) = self.session else { return self.call(&self.client.writes, change).await };
+        let Some(session) = self.session else { return self.call(|queues| &queues.writes, change).await };
         let batch = WriteBatch { session, requests: vec![(self.target.clone(), change)] };
-        let results = write_batch(&*self.client.transport, &batch, Instant::now() + STORE_CALL_MAX).await?;
+        let results = write_batch(&*self.client.0.transport, &batch, Instant::now() + STORE_CALL_MAX).await?;
         results.into_iter().next().unwrap_or_else(|| Err(mismatch()))
     }
 
@@ -109,22 +169,26 @@ impl TargetClient {
         }
     }
 
-    async fn call<Q, A>(&self, queue: &mpsc::Sender<Call<Q, A>>, request: Q) -> Result<A, StoreError> {
+    async fn call<Q, A>(&self, queue: fn(&Queues) -> &mpsc::Sender<Call<Q, A>>, request: Q) -> Result<A, StoreError> {
         let (answer, answered) = oneshot::channel();
         let call = Call { request: (self.target.clone(), request), deadline: Instant::now() + STORE_CALL_MAX, answer };
-        queue.send(call).await.map_err(|_| StoreError::Unavailable("this node stops".to_owned()))?;
-        answered.await.map_err(|_| StoreError::InDoubt("this node stops".to_owned()))?
+        let queues = self.client.queues(&self.target);
+        let exchange = async {
+            queue(&queues).send(call).await.map_err(|_| StoreError::Unavailable("this node stops".to_owned()))?;
+            answered.await.map_err(|_| StoreError::InDoubt("this node stops".to_owned()))?
+        };
+        self.client.0.outages.observe(&self.target, exchange).await
     }
 
     /// One attempt of a list that may wait.
     async fn list_within(&self, query: ListQuery, wait: Duration) -> Result<ReadResult, StoreError> {
-        let Some(_permit) = self.client.watches.try_acquire().ok().filter(|_| !wait.is_zero()) else {
+        let Some(_permit) = self.client.0.watches.try_acquire().ok().filter(|_| !wait.is_zero()) else {
             sleep(wait.min(STORE_POLL_EVERY)).await;
-            return self.call(&self.client.reads, Read::List { query, wait_ms: 0 }).await;
+            return self.call(|queues| &queues.reads, Read::List { query, wait_ms: 0 }).await;
         };
         let wait = wait.min(STORE_WATCH_ATTEMPT_MAX);
         let batch = ReadBatch { requests: vec![(self.target.clone(), Read::List { query, wait_ms: wait.as_millis() as u64 })] };
-        let (results, _) = retry(Instant::now() + STORE_CALL_MAX, wait, || self.client.transport.read(&batch)).await.map_err(of_read)?;
+        let (results, _) = retry(Instant::now() + STORE_CALL_MAX, wait, || self.client.0.transport.read(&batch)).await.map_err(of_read)?;
         results.into_iter().next().unwrap_or_else(|| Err(mismatch()))
     }
 }
@@ -133,7 +197,7 @@ impl KeyValue for TargetClient {
     fn get(&self, key: String) -> StoreFuture<'_, Option<Entry>> {
         Box::pin(async move {
             check_key(&key)?;
-            match self.call(&self.client.reads, Read::Get { key }).await.map_err(of_read)? {
+            match self.call(|queues| &queues.reads, Read::Get { key }).await.map_err(of_read)? {
                 ReadResult::Entry(entry) => Ok(entry),
                 _ => Err(mismatch()),
             }
@@ -172,7 +236,7 @@ impl Topics for QueueLinkClient {
 
     fn stats(&self, topic: Name) -> StoreFuture<'_, TopicStats> {
         Box::pin(async move {
-            match self.topic(topic).call(&self.client.reads, Read::Stats).await.map_err(of_read)? {
+            match self.topic(topic).call(|queues| &queues.reads, Read::Stats).await.map_err(of_read)? {
                 ReadResult::Stats(stats) => Ok(stats),
                 _ => Err(mismatch()),
             }
@@ -268,7 +332,7 @@ mod tests {
 
     use super::*;
 
-    /// Fails with the given errors first, and records the session and the size of every attempt.
+    /// Fails with the given errors first, and records the session and the size of every attempt. Never answers a batch with a link.
     #[derive(Default)]
     struct Flaky {
         errors: std::sync::Mutex<Vec<StoreError>>,
@@ -279,6 +343,9 @@ mod tests {
 
     impl StoreTransport for Flaky {
         fn write<'a>(&'a self, batch: &'a WriteBatch) -> StoreFuture<'a, Vec<Result<Vec<Written>, StoreError>>> {
+            if batch.requests.iter().any(|(target, _)| matches!(**target, Target::Link { .. })) {
+                return Box::pin(std::future::pending());
+            }
             self.attempts.lock().unwrap().push((batch.session, batch.requests.len()));
             let error = self.errors.lock().unwrap().pop();
             let result = self.refusal.lock().unwrap().clone().map_or(Ok(Vec::new()), Err);
@@ -296,8 +363,7 @@ mod tests {
     fn bucket(mut errors: Vec<StoreError>) -> (TargetClient, Arc<Flaky>) {
         errors.reverse();
         let transport = Arc::new(Flaky { errors: errors.into(), ..Flaky::default() });
-        let (client, lanes) = StoreClient::new(transport.clone());
-        tokio::spawn(lanes);
+        let client = StoreClient::new(transport.clone());
         (client.target(Target::Bucket(BucketId::parse("a/b", &Name::default_namespace()).unwrap())), transport)
     }
 
@@ -325,6 +391,26 @@ mod tests {
         *transport.refusal.lock().unwrap() = Some(away.clone());
         assert_eq!(bucket.write(vec![Write::set("a", "1")]).await, Err(doubt));
         assert_eq!(bucket.write(vec![Write::set("a", "1")]).await, Err(away));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_frozen_database_delays_no_other_store_and_is_known_to_its_user() {
+        let ((near, _), begin, component) = (bucket(Vec::new()), Instant::now(), "shop/web".parse::<ComponentId>().unwrap());
+        near.client.locate_with(|target| matches!(target, Target::Link { .. }).then(|| (DataKind::Store, "far".parse().unwrap())));
+        let far =
+            near.client.target(Target::Link { component: component.clone(), revision: RevisionNumber(1), name: "far".parse().unwrap() });
+        for _ in 0..=STORE_LANES {
+            let write = || vec![Write::set("a", "1")];
+            let (far, near) = tokio::join!(
+                timeout(Duration::from_millis(1_100), far.write(write())),
+                timeout(Duration::from_millis(1), near.write(write()))
+            );
+            assert!(far.is_err() && near == Ok(Ok(Vec::new())), "{far:?} {near:?}");
+        }
+        assert!(near.client.outage_since(&component, begin).is_some());
+        assert_eq!(near.client.outage_since(&"other/web".parse().unwrap(), begin), None);
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(near.client.outage_since(&component, Instant::now()), None);
     }
 
     #[tokio::test]

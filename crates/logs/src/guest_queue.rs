@@ -14,7 +14,9 @@ use api::v1::{LogLine, LogStream};
 use model::id::ComponentId;
 use serde::{Deserialize, Serialize};
 
-use crate::limits::{BURST_SECONDS, BYTES_PER_SECOND, LINES_PER_SECOND, LINES_WAITING_MAX, WAITING_BYTES_MAX};
+use crate::limits::{
+    BURST_SECONDS, BYTES_PER_SECOND, LINES_PER_SECOND, LINES_WAITING_MAX, TASK_LINES_WAITING, TASK_LINES_WAITING_MAX, WAITING_BYTES_MAX,
+};
 
 /// The rate limit of one component, averaged over [`BURST_SECONDS`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,8 +87,19 @@ impl GuestQueues {
 
     /// Queues `line`, or counts it as dropped; returns whether it was queued.
     pub(super) fn push(&self, line: LogLine) -> bool {
+        self.push_within(line, Some(self.rate))
+    }
+
+    /// Whether a task of `component` may write on.
+    pub(super) fn has_room(&self, component: &ComponentId) -> bool {
+        let is_short = |queue: &Arc<GuestQueue>| queue.lock().queue.len() < TASK_LINES_WAITING;
+        self.waiting_bytes.load(Relaxed) < WAITING_BYTES_MAX / 4 && self.read().get(component).is_none_or(is_short)
+    }
+
+    /// As [`Self::push`]. A task has no `rate`.
+    pub(super) fn push_within(&self, line: LogLine, rate: Option<LogRate>) -> bool {
         let queue = self.get_or_create(&line.component);
-        let (kept, was_ready) = queue.push(line, self.rate, &self.waiting_bytes);
+        let (kept, was_ready) = queue.push(line, rate, &self.waiting_bytes);
         if !was_ready {
             self.ready.lock().unwrap_or_else(PoisonError::into_inner).push(queue);
         }
@@ -166,13 +179,14 @@ impl GuestQueue {
     }
 
     /// Returns whether `line` was queued, and whether the queue was in `ready` before.
-    fn push(&self, line: LogLine, rate: LogRate, waiting_bytes: &AtomicUsize) -> (bool, bool) {
+    fn push(&self, line: LogLine, rate: Option<LogRate>, waiting_bytes: &AtomicUsize) -> (bool, bool) {
         let bytes = line.text.len();
         let mut inner = self.lock();
         let inner = &mut *inner;
         let limiter = if line.stream == LogStream::Host { &mut inner.host } else { &mut inner.guest };
-        let has_room = inner.queue.len() < LINES_WAITING_MAX && waiting_bytes.load(Relaxed) + bytes <= WAITING_BYTES_MAX;
-        let kept = has_room && limiter.take(bytes, rate, Instant::now());
+        let lines_max = if rate.is_some() { LINES_WAITING_MAX } else { TASK_LINES_WAITING_MAX };
+        let has_room = inner.queue.len() < lines_max && waiting_bytes.load(Relaxed) + bytes <= WAITING_BYTES_MAX;
+        let kept = has_room && rate.is_none_or(|rate| limiter.take(bytes, rate, Instant::now()));
         if kept {
             waiting_bytes.fetch_add(bytes, Relaxed);
             inner.queue.push_back(line);

@@ -12,6 +12,12 @@ pub const FILES_OPEN_MAX: usize = 256;
 /// Queued guest lines of one component: the burst of the default rate, which the writer handles in 8 ms at 2 µs a line.
 pub const LINES_WAITING_MAX: usize = 4_096;
 
+/// Queued lines from which the tasks of a Job wait: 100,000 a second, and half of what a follower may lag behind.
+pub const TASK_LINES_WAITING: usize = 2_048;
+
+/// The most, for tasks that do not wait or that all write at once.
+pub const TASK_LINES_WAITING_MAX: usize = 128 * 1_024;
+
 /// Bytes of queued guest lines of all components, so that a stalled disk does not exhaust the memory of the node.
 pub const WAITING_BYTES_MAX: usize = 64 << 20;
 

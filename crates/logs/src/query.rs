@@ -97,6 +97,10 @@ async fn follow(mut follower: Follower, filter: &LogFilter, chunks: mpsc::Sender
         };
         let mut line = match next {
             Err(_) => Vec::new(),
+            // Encoding the flood of another component would make this follower miss its own lines.
+            Ok(Some(FollowEvent::Entry(entry))) if matches!(&*entry, LogEntry::Line(line) if !filter.selects_component(Some(&line.component))) => {
+                continue;
+            }
             Ok(Some(FollowEvent::Entry(entry))) => {
                 let text = serde_json::to_string(&*entry).ok()?;
                 if !filter.selects(&entry, &text) {

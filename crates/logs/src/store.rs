@@ -56,6 +56,20 @@ impl LogStore {
         self.wake();
     }
 
+    /// Queues a line of a task, without the rate limit: a task waits for [`Self::has_room`].
+    pub fn push_task_line(&self, mut line: LogLine) {
+        truncate(&mut line.text);
+        if !self.shared.guest_queues.push_within(line, None) {
+            self.shared.lines_dropped.fetch_add(1, Ordering::Relaxed);
+        }
+        self.wake();
+    }
+
+    /// Whether the writer keeps up with the tasks of `component`.
+    pub fn has_room(&self, component: &ComponentId) -> bool {
+        self.shared.guest_queues.has_room(component)
+    }
+
     /// Queues an access line of `component`, which `write` appends as JSON; `write` receives the name of the node.
     /// Waits only for the lock of the queue.
     pub fn push_access(&self, component: Option<&ComponentId>, write: impl FnOnce(&str, &mut Vec<u8>)) {

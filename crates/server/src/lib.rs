@@ -66,7 +66,6 @@ mod tests;
 use std::sync::Arc;
 
 use ::state::command::NodeKeys;
-use api::store_client::StoreClient;
 use bootstrap::founding::{
     cluster::FoundingAuthority,
     first_entry::{self, FirstServer},
@@ -284,9 +283,7 @@ async fn start(
     let (writes, waiting) = mpsc::channel(WRITES_WAITING_MAX);
     let member = Arc::new(StorageMember::new(replica.clone(), peers.clone(), apps.clone(), Databases::new(cluster_key.clone())));
     let stores = Arc::new(StoreService { member, metrics: metrics.clone() });
-    let (store_client, lanes) = StoreClient::new(stores.clone());
-    // Ends with the last client. If it fails, calls fail with it.
-    tokio::spawn(lanes);
+    let store_client = stores.client();
     let assignments = Arc::new(AssignmentStreams::new(replica.clone(), Sources { apps: apps.clone(), cluster_key: cluster_key.clone() }));
     let context = Arc::new(ServerContext {
         started,

@@ -43,7 +43,10 @@ use tokio::{
     time::timeout,
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
-use triggers::{consumer::ConsumerContext, tasks::Tasks};
+use triggers::{
+    consumer::ConsumerContext,
+    tasks::{ProgramRunner, Tasks},
+};
 
 pub use agent::listener_gate;
 pub use assignment::secret_handoff;
@@ -163,7 +166,7 @@ where
     let (server, gateway) = bind_gateway(Listeners { http, tls }, &settings, service, logs.clone(), (traffic.clone(), spans))?;
     let broadcaster = Broadcaster::new(gateway.clone(), mesh_client.clone(), &mut registry);
     engine.set_links(Arc::new(GatewayLinks { gateway: server.links(), endpoints: endpoints.subscribe(), broadcaster }));
-    let consumers = ConsumerContext::new((transport, stores), server.links(), programs.clone(), logs.clone(), &mut registry);
+    let consumers = ConsumerContext::new((transport, stores.clone()), server.links(), programs.clone(), logs.clone(), &mut registry);
     let usage = UsageSources::new(&settings.node, (traffic.clone(), gateway.clone()), engine.clone(), programs.clone(), logs.clone());
 
     let worker =
@@ -171,10 +174,11 @@ where
     let reader = EndpointWatcher { identity: worker.identity.clone(), gateway: worker.gateway.clone(), mesh_client, endpoints };
     let endpoints = worker.follow_endpoints(reader, &mut tasks);
     let agent = worker.start_agent(certificates, endpoints.clone(), secret_handoff, &mut tasks);
+    assignment::backends::follow(&stores, agent.status.clone());
     let consumers_ended = triggers::spawn(agent.status.clone(), consumers, (worker.supervisor.clone(), stop.clone()), &mut tasks);
     let opened = watch::Sender::new(false);
     let api = worker.mesh_api(&agent, registry, usage.start(agent.status.clone(), &mut tasks), opened.subscribe(), started_at);
-    let (cron, job_tasks) = (triggers::cron_calls::CronCalls::new(server.links()), worker.start_job_tasks(&agent, &mut tasks));
+    let (cron, job_tasks) = (triggers::cron_calls::CronCalls::new(server.links()), worker.start_job_tasks(&agent, stores, &mut tasks));
     let router = api.clone().router().merge(cron.router()).merge(job_tasks.router());
     tasks.spawn(mesh::server::serve_socket(mesh_socket, router.clone()));
     let port = MeshServer::new(&worker.identity, router, server.mesh(), stop.clone());
@@ -193,10 +197,8 @@ where
 }
 
 fn start_store_client(transport: &ControlPlaneTransport, engine: &impl Engine) -> StoreClient {
-    let (stores, lanes) = StoreClient::new(Arc::new(transport.clone()));
+    let stores = StoreClient::new(Arc::new(transport.clone()));
     engine.set_stores(stores.clone());
-    // Not among the tasks of the worker: guests that finish after their responses still need it. It ends with the engine.
-    tokio::spawn(lanes);
     stores
 }
 
@@ -264,9 +266,10 @@ impl<E: Engine> Worker<E> {
     }
 
     /// Runs the tasks of Jobs. A node that is about to stop starts no further one.
-    fn start_job_tasks(&self, agent: &AgentHandle, tasks: &mut JoinSet<()>) -> Arc<Tasks<Programs<E>>> {
+    fn start_job_tasks(&self, agent: &AgentHandle, stores: StoreClient, tasks: &mut JoinSet<()>) -> Arc<Tasks<ProgramRunner<E>>> {
         let (stopping, supervisor) = (CancellationToken::new(), self.supervisor.clone());
-        let job_tasks = Tasks::new(self.programs.clone(), agent.status.clone(), agent.busy.clone(), stopping.clone());
+        let runner = Arc::new(ProgramRunner { programs: self.programs.clone(), stores, logs: self.logs.clone() });
+        let job_tasks = Tasks::new(runner, agent.status.clone(), agent.busy.clone(), stopping.clone());
         tasks.spawn(async move {
             supervisor.wait_for_stop().await;
             stopping.cancel();

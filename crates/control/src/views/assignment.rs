@@ -7,7 +7,7 @@ use std::{
 
 use api::node::{
     API_KEY_PREFIX, AssignedApp, AssignedFile, AssignedPlacement, AssignedProgram, AssignedRelease, AssignedRoute, AssignedSecret,
-    SecretText, SecretUse, SecretVersionUse, Wanted,
+    ProvidedData, SecretText, SecretUse, SecretVersionUse, Wanted,
 };
 use model::{
     app::{App, Component, Https, Resources, Route, RouteTls},
@@ -232,6 +232,7 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         links: spec.links.http.iter().map(|(name, link)| (name.clone(), link.to.of(&component.app))).collect(),
         stores: spec.links.store.keys().cloned().collect(),
         queues: spec.links.queue.keys().cloned().collect(),
+        provided: provided_data(state, &component.app.namespace, spec),
         trigger: spec.message_trigger().cloned(),
         has_cron: !spec.cron_triggers().is_empty(),
         is_task: app.spec.job.is_some(),
@@ -243,6 +244,18 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         earlier: earlier_artifacts(state, revision, &component.component),
         placements: Vec::new(),
     })
+}
+
+fn provided_data(state: &State, namespace: &Name, spec: &Component) -> Option<ProvidedData> {
+    let id = |name: &Name| ObjectId { namespace: namespace.clone(), name: name.clone() };
+    let store = |name: &Name| state.store(&id(name))?.provider.as_ref().map(|_| name.clone());
+    let queue = |name: &Name| state.queue(&id(name))?.provider.as_ref().map(|_| name.clone());
+    let provided = ProvidedData {
+        stores: spec.links.store.iter().filter_map(|(name, link)| Some((name.clone(), store(&link.to)?))).collect(),
+        queues: spec.links.queue.iter().filter_map(|(name, link)| Some((name.clone(), queue(&link.to)?))).collect(),
+        trigger: spec.message_trigger().and_then(|trigger| queue(&trigger.from)),
+    };
+    (provided != ProvidedData::default()).then_some(provided)
 }
 
 /// The other artifacts that `component` had in the last revisions that served before `revision`, newest first. What needed

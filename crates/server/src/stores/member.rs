@@ -10,6 +10,7 @@ use api::v1::StorageStatus;
 use arc_swap::ArcSwapOption;
 use bootstrap::founding::storage_group::ReplicatedStorage;
 use consensus::{Consensus, Leadership, Peer};
+use control::admission::store_access::linked_parts;
 use control::data::claims::{Claims, Inventory};
 use control::views::{
     app_cache::AppCache,
@@ -17,7 +18,7 @@ use control::views::{
 };
 use futures_util::future::join_all;
 use model::{
-    id::{ComponentId, Index, NodeId, Timestamp},
+    id::{ComponentId, Index, NodeId, RevisionNumber, Timestamp},
     problem::chain,
 };
 use scheduler::autoscaler::LoadTotals;
@@ -126,6 +127,13 @@ impl StorageMember {
             }
         }
         all
+    }
+
+    /// Why a database that `revision` of `component` links to cannot be used.
+    pub(crate) fn linked_failure(&self, component: &ComponentId, revision: RevisionNumber) -> Option<StoreError> {
+        let state = &self.replica.consensus.state().0;
+        let parts = linked_parts(state, &|revision| self.apps.get(revision), component, revision);
+        parts.into_iter().find_map(|part| self.databases.failure(state, part))
     }
 
     /// Adds the lag of consumers to their `loads`.

@@ -2,14 +2,18 @@
 
 use std::{sync::Arc, time::Duration};
 
-use api::{limits::STORE_WATCH_ATTEMPT_MAX, peer::STORAGE_PROPOSE_PATH, store_client::StoreTransport};
+use api::{
+    limits::STORE_WATCH_ATTEMPT_MAX,
+    peer::STORAGE_PROPOSE_PATH,
+    store_client::{StoreClient, StoreTransport},
+};
 use axum::body::Body;
 use consensus::{Leadership, ProposeError};
 use control::admission::store_access::{self, Resource, StoreCaller};
 use futures_util::future::join_all;
 use http_body_util::{BodyExt, Limited};
 use hyper::Request;
-use model::{id::Timestamp, problem::chain, store::Access};
+use model::{data_parts::DataKind, id::Timestamp, problem::chain, store::Access};
 use serde::{Serialize, de::DeserializeOwned};
 use storage::{
     ListQuery, Page, Storage, StoreError, StoreFuture,
@@ -22,7 +26,6 @@ use tokio::time::{Instant, timeout_at};
 use transport::Delivery;
 
 use super::{
-    databases::Surveyed,
     member::{StorageConsensus, StorageMember},
     provided::{Answers, ProvidedReads, SplitWrites, Transaction, is_transient},
 };
@@ -39,12 +42,23 @@ pub(crate) struct StoreService {
 }
 
 impl StoreService {
+    /// For the API of this server.
+    pub(crate) fn client(self: &Arc<Self>) -> StoreClient {
+        let (client, control) = (StoreClient::new(self.clone()), self.member.replica.consensus.clone());
+        client.locate_with(move |target| match target {
+            Target::Bucket(id) => control.state().0.store(&id.store)?.provider.as_ref().map(|_| (DataKind::Store, id.store.clone())),
+            Target::Topic(id) => control.state().0.queue(&id.queue)?.provider.as_ref().map(|_| (DataKind::Queue, id.queue.clone())),
+            _ => None,
+        });
+        client
+    }
+
     pub(crate) async fn write(&self, caller: StoreCaller, batch: WriteBatch) -> WriteAnswer {
         let resources = self.resolve(caller, &batch.requests, Access::Write).await?;
         let mut operations = Vec::new();
         let mut results = Vec::new();
         for ((position, resource), (target, change)) in (0..).zip(resources).zip(batch.requests) {
-            let resource = resource.and_then(|resource| self.check_last_attempt(&target, &change).map(|()| resource));
+            let resource = resource.and_then(|resource| self.check_failed_attempt(&target, &change).map(|()| resource));
             results.push(Err(match resource.and_then(|resource| resource.operation(change)) {
                 Ok(operation) => {
                     operations.push((position, operation));
@@ -68,17 +82,15 @@ impl StoreService {
         Ok(results)
     }
 
-    /// Refuses to give up on a message while a database that its consumer links to is away. It is delivered again, as the same attempt.
-    fn check_last_attempt(&self, target: &Target, change: &Change) -> Result<(), StoreError> {
-        let (Target::Trigger { component, revision }, Change::Settle { settlement: Settlement::Fail { .. }, .. }) = (target, change) else {
-            return Ok(());
-        };
-        let state = &self.member.replica.consensus.state().0;
-        let is_away = |part| self.member.databases.surveyed(state, part, |surveyed| matches!(surveyed, Surveyed::Failed)) == Some(true);
-        if store_access::linked_parts(state, &|revision| self.member.apps.get(revision), component, *revision).into_iter().any(is_away) {
-            return Err(StoreError::Provider("a database that its consumer links to cannot be used".to_owned()));
+    /// Refuses to count an attempt while a database that the consumer links to is away, and so the message comes again. Its worker may not know:
+    /// the instance that failed can be on another node.
+    fn check_failed_attempt(&self, target: &Target, change: &Change) -> Result<(), StoreError> {
+        let (Target::Trigger { component, revision }, Change::Settle { settlement, .. }) = (target, change) else { return Ok(()) };
+        let counts = matches!(settlement, Settlement::Fail { .. } | Settlement::Retry { attempt: 1.., .. });
+        match counts.then(|| self.member.linked_failure(component, *revision)).flatten() {
+            Some(error) => Err(StoreError::Provider(error.to_string())),
+            None => Ok(()),
         }
-        Ok(())
     }
 
     /// Applies each operation in its back end, all at the same time.

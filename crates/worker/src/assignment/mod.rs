@@ -1,5 +1,6 @@
 //! What this node is told to run and where other nodes run theirs, in memory and on disk.
 
+pub(crate) mod backends;
 pub(crate) mod busy_instances;
 pub(crate) mod endpoints;
 pub(crate) mod next_step;

@@ -362,7 +362,7 @@ fn placements_of(part: &AppAssignment) -> impl Iterator<Item = (&Arc<AssignedPro
     part.programs.iter().flat_map(|program| program.placements.iter().map(move |placement| (program, placement)))
 }
 
-/// Whether two programs differ only in their placements, health checks and earlier artifacts.
+/// Whether two programs differ only in their placements, health checks, earlier artifacts and the places of their data.
 pub fn is_same_program(one: &AssignedProgram, other: &AssignedProgram) -> bool {
     // Placements change without a new program, and the clone is small.
     let own = |program: &AssignedProgram| AssignedProgram {
@@ -370,6 +370,7 @@ pub fn is_same_program(one: &AssignedProgram, other: &AssignedProgram) -> bool {
         health: None,
         idle_health: None,
         earlier: Vec::new(),
+        provided: None,
         ..program.clone()
     };
     own(one) == own(other)

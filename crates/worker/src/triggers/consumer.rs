@@ -43,7 +43,7 @@ use storage::{
 use tokio::{
     sync::{RwLock, watch},
     task::JoinSet,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -209,11 +209,15 @@ impl<S: BackendService, P: HealthProber> Consumer<S, P> {
             let reason = format!("its worker crashed {crashes} times");
             (Settlement::Fail { attempt: delivery.attempt, reason: reason.clone() }, Some(reason), None)
         } else {
-            let (answer, request_id) = self.attempt(&delivery, crashes).await;
+            let begin = Instant::now();
+            let (mut answer, request_id) = self.attempt(&delivery, crashes).await;
             // Room that no instance has must not be filled again at once.
             if answer == Answer::NotDelivered {
                 self.context.count(Cause::NoInstance, 1);
                 sleep(PULL_RETRY_PAUSE).await;
+            } else if let Some(why) = answer.failure().and_then(|_| self.context.stores.outage_since(&self.program.component, begin)) {
+                self.note_outage(delivery.id, &why, request_id.clone());
+                answer = Answer::NotDelivered;
             }
             (delivery::settlement(&self.trigger, &delivery, &answer), answer.failure(), request_id)
         };
@@ -226,15 +230,17 @@ impl<S: BackendService, P: HealthProber> Consumer<S, P> {
         match self.subscription.change(Change::Settle { id: delivery.id, settlement }).await {
             Ok(written) => line.into_iter().for_each(|text| self.log(text + delivery::ring_note(&written), request_id.clone())),
             Err(StoreError::Provider(why)) if line.is_some() => {
-                self.log(
-                    format!("message {} of {}/{} failed, and comes again: {why}", delivery.id, self.trigger.from, self.trigger.topic),
-                    request_id,
-                );
+                self.note_outage(delivery.id, &why, request_id);
                 sleep(PULL_WAIT).await;
             }
             Err(_) => sleep(PULL_WAIT).await,
         }
         self.progress.send_modify(|progress| _ = progress.holding.remove(&delivery.id));
+    }
+
+    fn note_outage(&self, id: u64, why: &str, request_id: Option<String>) {
+        self.context.count(Cause::Outage, 1);
+        self.log(format!("message {id} of {}/{} failed, and comes again: {why}", self.trigger.from, self.trigger.topic), request_id);
     }
 
     /// Runs the message until it has an answer that is its own, each time more isolated. Also returns the id of the last request.

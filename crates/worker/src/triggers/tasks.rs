@@ -1,6 +1,7 @@
 //! The slots of Jobs that the leader has given to this node: takes its orders, and reports. Each binding runs once and its result is
 //! kept, whichever leader asks and how often.
 
+mod runner;
 mod slot;
 #[cfg(test)]
 mod tests;
@@ -24,8 +25,8 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
+pub use self::runner::{ProgramRunner, TaskRunner};
 use self::slot::SlotContext;
-pub use self::slot::TaskRunner;
 use crate::{
     assignment::{busy_instances::BusyInstances, state::AgentStatus},
     limits::{CRON_LINGER, TASK_ANSWER_WAIT, TASK_ORDER_BYTES_MAX, WORKER_DRAIN_MAX},

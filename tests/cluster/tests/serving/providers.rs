@@ -318,7 +318,7 @@ async fn a_message_outlasts_the_outage_of_a_database_that_its_consumer_needs() {
     postgres.crash();
     until_metric(&node, "shoal_provider_up{namespace=\"default\",kind=\"Store\",name=\"data\"} 0").await;
     node.shoal(&["queue", "publish", "shop/orders", "once"]).expect(0);
-    let held = "message 1 of shop/orders failed, and comes again: a database";
+    let held = "message 1 of shop/orders failed, and comes again: the database";
     eventually(held, || async { node.shoal(&["logs", "orders"]).out.contains(held).then_some(()) }).await;
     postgres.run().await;
     assert_eq!(queue::until_messages(&node, "orders", 0).await["totals"]["handled"], 1);

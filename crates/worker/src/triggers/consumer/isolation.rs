@@ -45,6 +45,8 @@ pub enum Cause {
     Connection,
     Crash,
     NoInstance,
+    /// A Store or a Queue that it links to was away.
+    Outage,
 }
 
 pub fn judge(Failure { code, is_unavailable, may_have_run }: Failure, isolation: Isolation) -> Verdict {
@@ -68,7 +70,7 @@ pub fn judge(Failure { code, is_unavailable, may_have_run }: Failure, isolation:
 }
 
 impl Cause {
-    pub const ALL: [Self; 5] = [Self::Sandbox, Self::Memory, Self::Connection, Self::Crash, Self::NoInstance];
+    pub const ALL: [Self; 6] = [Self::Sandbox, Self::Memory, Self::Connection, Self::Crash, Self::NoInstance, Self::Outage];
 
     pub fn label(self) -> &'static str {
         match self {
@@ -77,6 +79,7 @@ impl Cause {
             Self::Connection => "connection",
             Self::Crash => "worker-crash",
             Self::NoInstance => "no-instance",
+            Self::Outage => "store-outage",
         }
     }
 }

@@ -17,37 +17,15 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
+use super::runner::TaskRunner;
 use crate::{
     assignment::{
         next_step::PlacementState,
         state::{AgentStatus, ProgramKey},
     },
     limits::{TASK_LEASE, TASK_RETRY_PAUSES, TASK_ROOM_PAUSE},
-    programs::{
-        ProgramLookup, Programs,
-        engine::{Engine, RetryPolicy, TaskOutcome},
-    },
+    programs::engine::TaskOutcome,
 };
-
-/// Runs one attempt. The implementation is [`Programs`]; tests use a stub.
-pub trait TaskRunner: Send + Sync + 'static {
-    fn run_task(self: &Arc<Self>, key: &ProgramKey, task: Task) -> impl Future<Output = TaskOutcome> + Send;
-}
-
-impl<E: Engine> TaskRunner for Programs<E> {
-    async fn run_task(self: &Arc<Self>, key: &ProgramKey, task: Task) -> TaskOutcome {
-        let program = match self.find(key) {
-            Some(ProgramLookup::Loaded(program)) => Ok(program),
-            Some(ProgramLookup::Unloaded(slot)) => self.open(key.clone(), slot).await,
-            None => return TaskOutcome::NoRoom,
-        };
-        match program {
-            Ok(program) => E::run_task(&program, task).await,
-            Err(failure) if failure.retry == RetryPolicy::Never => TaskOutcome::Failed { how: format!("cannot start: {failure}") },
-            Err(_) => TaskOutcome::NoRoom,
-        }
-    }
-}
 
 /// What the slots of a worker share.
 pub(super) struct SlotContext<R> {

@@ -1,0 +1,30 @@
+//! Tells the store client which links lead to a database.
+
+use api::store_client::{Backend, StoreClient};
+use model::{data_parts::DataKind, id::ObjectId};
+use storage::wire::Target;
+use tokio::sync::watch;
+
+use super::state::{AgentStatus, AssignmentState};
+
+/// By the current assignment, since a program may have been loaded from that of an older server.
+pub fn follow(stores: &StoreClient, status: watch::Receiver<AgentStatus>) {
+    stores.locate_with(move |target| locate(&status.borrow().assignment, target));
+}
+
+fn locate(assignment: &AssignmentState, target: &Target) -> Backend {
+    let (Target::Link { component, revision, .. }
+    | Target::QueueLink { component, revision, .. }
+    | Target::Trigger { component, revision }) = target
+    else {
+        return None;
+    };
+    let mut programs = assignment.apps().get(&component.app)?.programs.iter();
+    let provided = programs.find(|program| program.revision == *revision && program.component == *component)?.provided.as_ref()?;
+    let (kind, name) = match target {
+        Target::Link { name, .. } => (DataKind::Store, provided.stores.get(name)?),
+        Target::QueueLink { name, .. } => (DataKind::Queue, provided.queues.get(name)?),
+        _ => (DataKind::Queue, provided.trigger.as_ref()?),
+    };
+    Some((kind, ObjectId { namespace: component.app.namespace.clone(), name: name.clone() }))
+}
