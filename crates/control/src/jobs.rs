@@ -89,10 +89,13 @@ pub fn wanted_size(state: &State, app: &AppRecord) -> u32 {
     u32::try_from(slots).unwrap_or(u32::MAX).min(REPLICAS_MAX)
 }
 
-/// As many of them as quotas allow. It is one if they allow none, so that the scheduler names the quota.
+/// As many of them as quotas allow. From none it asks for one, so that the scheduler names the quota.
 pub fn size(state: &State, app: &AppRecord) -> u32 {
     let (wanted, now) = (wanted_size(state, app), app.scaled_replicas(TASK_COMPONENT).unwrap_or_default());
     let component = app.id.component(model::job::task_component());
+    if let Some(left) = state.quota_left_for(app).and_then(|left| u32::try_from(left).ok()).filter(|left| *left < now) {
+        return wanted.min(left);
+    }
     if wanted <= now || state.may_resize(&component, wanted) {
         return wanted;
     }
@@ -176,7 +179,10 @@ fn free_instances<'a>(state: &'a State, app: &AppRecord, job: &JobRecord, worker
         report.ready.contains(&placement.id).then_some((placement, report.process))
     };
     let usable = |placement: &&Placement| placement.should_run() && !placement.is_parked() && app.serving == Some(placement.revision);
-    state.placements_of(&app.id).filter(usable).filter(|placement| !bound.contains(&placement.id)).filter_map(ready).collect()
+    let (taken, free): (Vec<_>, Vec<_>) = state.placements_of(&app.id).filter(usable).partition(|placement| bound.contains(&placement.id));
+    // Instances beyond the size are outside of the quota, and about to stop.
+    let room = (app.scaled_replicas(TASK_COMPONENT).unwrap_or_default() as usize).saturating_sub(taken.len());
+    free.into_iter().filter_map(ready).take(room).collect()
 }
 
 struct RunPlanner<'a> {

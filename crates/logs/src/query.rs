@@ -98,7 +98,8 @@ async fn follow(mut follower: Follower, filter: &LogFilter, chunks: mpsc::Sender
         let mut line = match next {
             Err(_) => Vec::new(),
             // Encoding the flood of another component would make this follower miss its own lines.
-            Ok(Some(FollowEvent::Entry(entry))) if matches!(&*entry, LogEntry::Line(line) if !filter.selects_component(Some(&line.component))) => {
+            Ok(Some(FollowEvent::Entry(entry))) if matches!(&*entry, LogEntry::Line(line) if !filter.selects_component(Some(&line.component))) =>
+            {
                 continue;
             }
             Ok(Some(FollowEvent::Entry(entry))) => {

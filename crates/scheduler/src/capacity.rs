@@ -183,6 +183,7 @@ impl FreeCapacity {
     pub(crate) fn hold(&mut self, node: NodeId, workload: &Workload<'_>, is_free: bool) {
         let hold = Hold { component: workload.id(), priority: workload.rules().priority, amount: workload.need };
         self.nodes.entry(node).and_modify(|node| node.holds.push(hold));
+        self.planned.held.entry(workload.id()).or_default().push((workload.revision.number, node));
         self.awaiting.extend((!is_free).then(|| workload.id()));
     }
 

@@ -58,13 +58,13 @@ pub(crate) fn is_settled(observed: &ObservedState, app: &AppRecord) -> bool {
     !app.is_deleting && app.rollout == Rollout::Done && app.serving == Some(app.wanted) && !observed.sizes.contains_key(&app.id)
 }
 
-/// The instances that `component` should have. An idle one has one. Without a scale it has one on every node that its
+/// The instances that `component` should have. An idle service has one. Without a scale it has one on every node that its
 /// rules allow and that is not drained, and one that is pending if there is no such node.
 pub fn desired_instances(state: &State, observed: &ObservedState, app: &AppRecord, revision: &Revision, component: &Name) -> usize {
     if let Some(size) = app.scaled_replicas(component.as_str()) {
-        return (size as usize).max(usize::from(app.is_idle(component)));
+        return (size as usize).max(usize::from(state.keeps_idle_instance(app, component)));
     }
     let Some(spec) = revision.component(component.as_str()) else { return 0 };
-    let filter = NodeFilter::new(state, &Workload::new(revision, spec), &Planned::default());
+    let filter = NodeFilter::new(state, &Workload::new(revision, spec), &Planned::default()).without_runs();
     state.nodes().filter(|node| node.is_worker() && !observed.drained.contains(&node.id) && filter.allows_one(node)).count().max(1)
 }

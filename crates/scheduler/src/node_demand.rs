@@ -46,6 +46,8 @@ pub enum Needed {
     Shortage,
     /// An instance on it has `rebalance: false`.
     Pinned(ComponentId),
+    /// Tasks of a Job run on it.
+    Tasks(ComponentId),
     /// No other node could take an instance on it.
     NoRoom(ComponentId),
     /// The other nodes would have too little left for growth.
@@ -62,6 +64,7 @@ impl fmt::Display for Needed {
             Self::Cordoned => write!(out, "it is cordoned"),
             Self::Shortage => write!(out, "instances wait for room"),
             Self::Pinned(component) => write!(out, "{component} has `rebalance: false`"),
+            Self::Tasks(component) => write!(out, "it runs tasks of job {}", component.app),
             Self::NoRoom(component) => write!(out, "no other node has room for {component}"),
             Self::Reserve { resource } => {
                 write!(out, "more than {BOOKED_AFTER_REMOVAL_PERCENT_MAX} % of the {resource} of the other nodes would be booked")
@@ -118,7 +121,8 @@ impl<'a> Cluster<'a> {
 
     fn why_instances_stay(&self, node: &NodeRecord, mut needs: Vec<Need<'a>>) -> Option<Needed> {
         if let Some(pinned) = needs.iter().find(|need| need.is_pinned()) {
-            return Some(Needed::Pinned(pinned.id.clone()));
+            let needed = if self.state.job(&pinned.id.app).is_some() { Needed::Tasks } else { Needed::Pinned };
+            return Some(needed(pinned.id.clone()));
         }
         let mut others: Vec<Room<'_>> = self.rooms.iter().filter(|room| room.node.id != node.id).cloned().collect();
         needs.sort_by_key(|need| std::cmp::Reverse(need.size));

@@ -293,7 +293,8 @@ impl<'a> Candidates<'a> {
         (missing, booked): (u32, u32),
         size: u32,
     ) -> PendingReason {
-        let preempts = cause.is_lack_of_room() && capacity.note_shortage(&self.workload, missing + booked, None);
+        let may_preempt = cause.is_lack_of_room() || matches!(cause, PendingCause::Rule(_)) && self.filter.runs().next().is_some();
+        let preempts = may_preempt && capacity.note_shortage(&self.workload, missing + booked, None);
         let cause = if preempts { PendingCause::Priority(PriorityWait::Preempts) } else { cause };
         let excluded = self.excluded.filter(|_| matches!(cause, PendingCause::Memory { .. } | PendingCause::Cpu { .. }));
         PendingReason::Instances { missing, size, cause, excluded }

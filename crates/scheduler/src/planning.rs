@@ -31,7 +31,7 @@ pub(crate) fn plan_and_find_idle<'a>(
     idle.retain(|app| may_sleep(state, observed, app));
     let mut steps = Vec::new();
     if !apps.is_empty() {
-        apps.sort_by_cached_key(|app| Reverse(highest_priority(state, app)));
+        apps.sort_by_cached_key(|app| (Reverse(highest_priority(state, app)), state.job(&app.id).is_some()));
         let mut capacity = FreeCapacity::of(state, observed);
         let mut asleep = add_steps(state, observed, now, &apps, &mut capacity, &mut steps);
         asleep.retain(|app| may_sleep(state, observed, app));

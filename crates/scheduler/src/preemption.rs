@@ -23,7 +23,7 @@ use crate::{
     capacity::{FreeCapacity, Shortage, booked, offered},
     limits::{CLAIMS_PER_PLAN_MAX, PREEMPT_AFTER_MILLIS, STEPS_PER_PLAN_MAX},
     observed_state::ObservedState,
-    rules::NodeFilter,
+    rules::{NodeFilter, opponent},
     spread::{Crowding, Spread},
     workload::{Amount, Workload},
 };
@@ -159,6 +159,7 @@ struct Victims<'a> {
 
 struct Victim<'a> {
     placement: &'a Placement,
+    workload: Workload<'a>,
     amount: Amount,
     order: StopOrder,
     is_ready: bool,
@@ -199,7 +200,7 @@ impl<'a> Claims<'a> {
 
     fn claim(&mut self, shortage: &Shortage, workload: &Workload<'a>, victims: &mut Victims<'a>) {
         let state = self.state;
-        let mut filter = NodeFilter::new(state, workload, &self.capacity.planned);
+        let mut filter = NodeFilter::new(state, workload, &self.capacity.planned).without_runs();
         let own = self.capacity.planned.instances(state, &shortage.component).filter(|(revision, _)| *revision == shortage.revision);
         let mut spread = Spread::new(workload, own.filter_map(|(_, node)| state.node(node)));
         for _ in 0..shortage.instances {
@@ -255,7 +256,8 @@ impl<'a> Victims<'a> {
             for placement in state.placements_of(&other.revision.app).filter(is_of_it).filter(stays).filter(is_settled) {
                 let is_ready = *observed.phase(placement) == PlacementPhase::Ready;
                 (all, ready) = (all + 1, ready + usize::from(is_ready));
-                let victim = Victim { placement, amount: Amount::booked_by(state, placement), order: *order, is_ready, group };
+                let victim =
+                    Victim { placement, workload: *other, amount: Amount::booked_by(state, placement), order: *order, is_ready, group };
                 victims.on_node.entry(placement.node).or_default().push(victim);
             }
             victims.spare.push(Spare { all: all.saturating_sub(*keep as usize), ready: ready.saturating_sub(*keep as usize) });
@@ -272,9 +274,13 @@ impl<'a> Victims<'a> {
         let lack = |freed: Amount| workload.need - (room.total - (room.used - freed));
         let victims = self.on_node.get(&room.node.id).map_or(&[][..], Vec::as_slice);
         let (mut freed, mut chosen, mut spare) = (room.leaving, Vec::new(), BTreeMap::new());
+        // `antiAffinity` keeps it off the node until these have left, whatever room there is.
+        let must_leave = |victim: &Victim<'_>| victim.workload.gives_way_to(workload) && opponent(workload, &[victim.workload]).is_some();
         for (index, victim) in victims.iter().enumerate() {
             let helps = lack(freed).at_most(victim.amount) != Amount::ZERO && !workload.is(&victim.placement.instance.component);
-            if let Some(rest) = spare.get(&victim.group).unwrap_or(&self.spare[victim.group]).without(victim).filter(|_| helps) {
+            if let Some(rest) =
+                spare.get(&victim.group).unwrap_or(&self.spare[victim.group]).without(victim).filter(|_| helps || must_leave(victim))
+            {
                 spare.insert(victim.group, rest);
                 freed += victim.amount;
                 chosen.push(index);
@@ -285,14 +291,14 @@ impl<'a> Victims<'a> {
         }
         // A large victim may have made earlier ones needless.
         for at in (0..chosen.len()).rev() {
-            if lack(freed - victims[chosen[at]].amount) == Amount::ZERO {
+            if lack(freed - victims[chosen[at]].amount) == Amount::ZERO && !must_leave(&victims[chosen[at]]) {
                 freed -= victims[chosen.remove(at)].amount;
             }
         }
         let highest_order = chosen.last().map_or_else(StopOrder::default, |index| victims[*index].order);
         Some(Offer {
             victims: chosen.len(),
-            must_wait: lack(Amount::ZERO) != Amount::ZERO,
+            must_wait: lack(Amount::ZERO) != Amount::ZERO || !chosen.is_empty(),
             highest_order,
             crowding,
             node: room.node.id,

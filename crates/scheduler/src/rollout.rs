@@ -339,6 +339,11 @@ impl<'a> AppPlanner<'a> {
                     Some(capacity.check(node.id, &workload, workload.need).err().unwrap_or(CapacityError::Memory { free }))
                 }
                 Some(_) => None,
+                None if let Some((_, run)) = filter.runs().find(|(taken, _)| **taken == node.id) => {
+                    capacity.note_shortage(&workload, 1, Some(node.id));
+                    pending.insert(instance, PendingReason::Rule(Exclusion::AntiAffinity(run.clone())));
+                    continue;
+                }
                 // This plan has given the node to a component that it must not meet.
                 None if !filter.allows_one(node) => None,
                 None if self.observed.may_be_lost(self.state, node.id) => Some(CapacityError::NotReporting),
@@ -423,7 +428,7 @@ impl<'a> AppPlanner<'a> {
         let first = self.state.nodes().filter(|node| node.is_worker()).map(|node| node.ordinal).min().unwrap_or(1);
         let of = |workload: Workload<'a>| {
             let id = workload.id();
-            let filter = NodeFilter::new(self.state, &workload, &Planned::default());
+            let filter = NodeFilter::new(self.state, &workload, &Planned::default()).without_runs();
             let fitting = workers.iter().filter(|node| filter.allows_one(node));
             let desired = |ordinal: u32, node: Option<&'a NodeRecord>| DesiredInstance {
                 workload,

@@ -77,28 +77,46 @@ pub(crate) struct NodeFilter<'a> {
     rules: &'a Constraints,
     /// Nodes with an instance of another component that it must not meet.
     conflicts: BTreeMap<NodeId, ComponentId>,
+    /// The same for instances of Jobs that give way to it.
+    runs: BTreeMap<NodeId, ComponentId>,
     /// Nodes with its own instances, if it avoids itself.
     occupied: Option<BTreeSet<NodeId>>,
 }
 
 impl<'a> NodeFilter<'a> {
     pub(crate) fn new(state: &'a State, workload: &Workload<'a>, planned: &Planned) -> Self {
-        let mut filter = Self { state, rules: workload.rules(), conflicts: BTreeMap::new(), occupied: None };
+        let mut filter = Self { state, rules: workload.rules(), conflicts: BTreeMap::new(), runs: BTreeMap::new(), occupied: None };
         if !state.has_anti_affinity() {
             return filter;
         }
         let id = workload.id();
-        let nodes = |other: &ComponentId, only: Option<RevisionNumber>| -> Vec<NodeId> {
+        let nodes = |other: &ComponentId, only: Option<RevisionNumber>| -> Vec<(RevisionNumber, NodeId)> {
             let counts = |revision| only.is_none_or(|only| only == revision) && meets(workload, &other.app, revision);
-            planned.instances(state, other).filter(|(revision, _)| counts(*revision)).map(|(_, node)| node).collect()
+            // A run must not return to the node that it has left for a service.
+            let held = planned.held.get(other).filter(|_| workload.is_task() && *other != id).into_iter().flatten().copied();
+            planned.instances(state, other).chain(held).filter(|(revision, _)| counts(*revision)).collect()
         };
         let named = filter.rules.anti_affinity.iter().map(|target| (target.of(&id.app), None));
         let naming = state.revisions_avoiding(&id).flat_map(Workload::all).filter(|other| other.avoids(&id));
         for (other, only) in named.chain(naming.map(|other| (other.id(), Some(other.revision.number)))).filter(|(other, _)| *other != id) {
-            filter.conflicts.extend(nodes(&other, only).into_iter().map(|node| (node, other.clone())));
+            for (revision, node) in nodes(&other, only) {
+                let gives_way = Workload::named(state, &other, revision).is_some_and(|other| other.gives_way_to(workload));
+                let found = if gives_way { &mut filter.runs } else { &mut filter.conflicts };
+                found.insert(node, other.clone());
+            }
         }
-        filter.occupied = workload.avoids(&id).then(|| nodes(&id, None).into_iter().collect());
+        filter.occupied = workload.avoids(&id).then(|| nodes(&id, None).into_iter().map(|(_, node)| node).collect());
         filter
+    }
+
+    /// As it is once the runs have given way.
+    pub(crate) fn without_runs(self) -> Self {
+        Self { runs: BTreeMap::new(), ..self }
+    }
+
+    /// The nodes that only runs keep it from, each with one of them.
+    pub(crate) fn runs(&self) -> impl Iterator<Item = (&NodeId, &ComponentId)> {
+        self.runs.iter().filter(|(node, _)| !self.conflicts.contains_key(node))
     }
 
     /// Whether `node` may get one more instance.
@@ -108,7 +126,7 @@ impl<'a> NodeFilter<'a> {
 
     /// Whether `node` may have an instance, apart from those of the component itself.
     pub(crate) fn allows_one(&self, node: &NodeRecord) -> bool {
-        is_eligible(self.state, node, self.rules) && !self.conflicts.contains_key(&node.id)
+        is_eligible(self.state, node, self.rules) && !self.conflicts.contains_key(&node.id) && !self.runs.contains_key(&node.id)
     }
 
     /// The rule beside `nodeSelector` that keeps a further instance off `node`.
@@ -119,7 +137,7 @@ impl<'a> NodeFilter<'a> {
     /// The rule that an instance on `node` breaks.
     fn objection(&self, node: &NodeRecord) -> Option<Exclusion> {
         let taint = untolerated_taint(self.state, node, self.rules).map(|taint| Exclusion::Taint(taint.to_string()));
-        taint.or_else(|| self.conflicts.get(&node.id).cloned().map(Exclusion::AntiAffinity))
+        taint.or_else(|| self.conflicts.get(&node.id).or(self.runs.get(&node.id)).cloned().map(Exclusion::AntiAffinity))
     }
 
     fn is_occupied(&self, node: NodeId) -> bool {
@@ -144,9 +162,9 @@ pub(crate) fn can_displace(state: &State) -> bool {
 pub(crate) fn displaced(state: &State, app: &AppId) -> BTreeMap<PlacementId, Exclusion> {
     let mut filters = BTreeMap::new();
     let objection = |placement: &Placement| {
-        let filter = filters
-            .entry((placement.revision, placement.instance.component.component.clone()))
-            .or_insert_with(|| Workload::of(state, placement).map(|workload| NodeFilter::new(state, &workload, &Planned::default())));
+        let filter = filters.entry((placement.revision, placement.instance.component.component.clone())).or_insert_with(|| {
+            Workload::of(state, placement).map(|workload| NodeFilter::new(state, &workload, &Planned::default()).without_runs())
+        });
         Some((placement.id, filter.as_ref()?.objection(state.node(placement.node)?)?))
     };
     state.placements_of(app).filter(|placement| placement.should_run()).filter_map(objection).collect()

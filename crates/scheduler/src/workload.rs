@@ -33,6 +33,8 @@ pub struct Amount {
 #[derive(Debug, Default)]
 pub(crate) struct Planned {
     pub(crate) placed: BTreeMap<ComponentId, Vec<(RevisionNumber, NodeId)>>,
+    /// Nodes whose room is held for a component.
+    pub(crate) held: BTreeMap<ComponentId, Vec<(RevisionNumber, NodeId)>>,
     pub(crate) stopped: BTreeSet<PlacementId>,
 }
 
@@ -65,6 +67,15 @@ impl<'a> Workload<'a> {
 
     pub fn rules(&self) -> &'a Constraints {
         self.revision.frozen.placement(&self.spec.name)
+    }
+
+    pub(crate) fn is_task(&self) -> bool {
+        self.revision.frozen.job().is_some()
+    }
+
+    /// A run gives way to a service of at least its priority.
+    pub(crate) fn gives_way_to(&self, other: &Workload<'_>) -> bool {
+        self.is_task() && !other.is_task() && self.rules().priority <= other.rules().priority
     }
 
     /// Whether it is an instance of `component`, of any revision.

@@ -1,15 +1,18 @@
 //! Checks an app against the policy of its namespace, with the quota for all apps of the namespace.
 
+use std::cmp::Reverse;
+
 use model::{
     frozen::AppSpecV1,
-    id::{AppId, Name},
+    id::{AppId, ComponentId, Name},
     quantity::{Bytes, CpuMillis},
 };
 
 use crate::{
     app_scale::AppScale,
-    command::NamespacePolicy,
+    command::{NamespacePolicy, RUN_NOTES_SCHEMA},
     namespace_policy::{PolicyViolation, find_violation},
+    record::{AppRecord, Revision},
     refused::Refused,
     state::State,
 };
@@ -47,12 +50,65 @@ impl State {
         if let Some((component, violation)) = find_violation(&namespace.policy, spec) {
             return Err(refused(Some(component), violation));
         }
-        self.over_quota(&namespace.policy, app, (spec, scale)).map_or(Ok(()), |violation| Err(refused(None, violation)))
+        // Priorities are in the manifests, which `apply` does not read; see [`Self::quota_violation`].
+        let outranks_runs = self.has_schema(RUN_NOTES_SCHEMA) && self.job(app).is_none();
+        let counts = |other: &AppRecord| !outranks_runs || self.job(&other.id).is_none();
+        self.over_quota(&namespace.policy, app, (spec, scale), &counts).map_or(Ok(()), |violation| Err(refused(None, violation)))
+    }
+
+    /// How the quota would be exceeded if an app became `after`, with the revision `wanted`. Runs that give way to it do not count. Reads manifests, so
+    /// `apply` must not call it.
+    pub fn quota_violation(&self, after: &AppRecord, wanted: &Revision) -> Option<PolicyViolation> {
+        let policy = &self.namespace(&after.id.namespace)?.policy;
+        let counts = |other: &AppRecord| {
+            self.job(&other.id).is_none() || self.revision(&other.id, other.wanted).is_some_and(|job| priority(job) > priority(wanted))
+        };
+        self.over_quota(policy, &after.id, (&wanted.frozen.spec, &AppScale::of(Some(after))), &counts)
+    }
+
+    /// As [`Self::may_resize`], with the priorities of runs.
+    pub fn may_grow(&self, component: &ComponentId, instances: u32) -> bool {
+        let Some(mut after) = self.app(&component.app).cloned() else { return false };
+        after.replicas.insert(component.component.clone(), instances);
+        self.may_resize(component, instances)
+            && self.revision(&after.id, after.wanted).is_none_or(|wanted| self.quota_violation(&after, wanted).is_none())
+    }
+
+    /// How many instances the quota leaves to `job`, after the services and the runs before its own: those of a higher priority, then older ones.
+    pub fn quota_left_for(&self, job: &AppRecord) -> Option<u64> {
+        let policy = &self.namespace(&job.id.namespace)?.policy;
+        let task = self.revision(&job.id, job.wanted)?.frozen.spec.components.first()?;
+        let order = |app: &AppRecord| {
+            let since = self.job(&app.id)?.open_runs().next()?.index;
+            Some((Reverse(priority(self.revision(&app.id, app.wanted)?)), since, app.id.clone()))
+        };
+        let (own, mut used) = (order(job)?, Usage::default());
+        for other in self.apps().filter(|other| other.id.namespace == job.id.namespace) {
+            if !self.is_job(other) || order(other).is_some_and(|other| other < own) {
+                used.add(
+                    &self.revision(&other.id, other.wanted)?.frozen.spec,
+                    &AppScale::of(Some(other)),
+                    self.worker_count().max(1) as u64,
+                );
+            }
+        }
+        let limits = [
+            (policy.instances, used.instances, 1),
+            (policy.memory_bytes, used.memory_bytes, task.instance_memory_bytes),
+            (policy.cpu_millis, used.cpu_millis, task.cpu_millis.into()),
+        ];
+        limits.into_iter().filter_map(|(limit, used, each)| limit?.saturating_sub(used).checked_div(each)).min()
     }
 
     /// The quota applies only to an app that asks for more than it has. Otherwise a joining node or a lowered quota
-    /// would block changes and undos.
-    fn over_quota(&self, policy: &NamespacePolicy, app: &AppId, (spec, scale): (&AppSpecV1, &AppScale)) -> Option<PolicyViolation> {
+    /// would block changes and undos. The instances of another app count if `counts` says so.
+    fn over_quota(
+        &self,
+        policy: &NamespacePolicy,
+        app: &AppId,
+        (spec, scale): (&AppSpecV1, &AppScale),
+        counts: &dyn Fn(&AppRecord) -> bool,
+    ) -> Option<PolicyViolation> {
         let workers = self.worker_count().max(1) as u64;
         let mut before = Usage::default();
         let mut own = Usage::default();
@@ -62,7 +118,9 @@ impl State {
         for other in self.apps().filter(|other| other.id.namespace == app.namespace) {
             let Some(wanted) = self.revision(&other.id, other.wanted).map(|revision| &revision.frozen.spec) else { continue };
             let is_same = other.id == *app;
-            if !is_same {
+            if !is_same && !counts(other) {
+                usage.apps += 1;
+            } else if !is_same {
                 usage.add(wanted, &AppScale::of(Some(other)), workers);
             } else if !other.is_deleting {
                 before.add(wanted, &AppScale::of(Some(other)), workers);
@@ -82,4 +140,9 @@ impl State {
             Some(PolicyViolation::Quota { unit, found: written(found), limit: written(limit) })
         })
     }
+}
+
+/// The highest of its components.
+fn priority(revision: &Revision) -> u32 {
+    revision.frozen.spec.components.iter().map(|component| revision.frozen.placement(&component.name).priority).max().unwrap_or_default()
 }

@@ -218,6 +218,7 @@ impl DryRun {
         let command = Command::V1(CommandV1::User(user.clone()));
         let mut after = self.state.clone();
         let applied = after.apply(after.index().next(), &command)?;
+        refuse_quota_of_runs(&self.state, &after, user)?;
         // With an idempotency key, an unchanged object is written too. A retry then gets the recorded result and does
         // not overwrite later changes.
         if is_unchanged(&applied) && user.key.is_none() {
@@ -227,6 +228,17 @@ impl DryRun {
         self.commands.push(command);
         Ok((applied, Some(self.commands.len() - 1)))
     }
+}
+
+/// `apply` lets a service have the quota of all runs. Those of a higher priority keep theirs.
+fn refuse_quota_of_runs(before: &State, after: &State, user: &UserCommand) -> Result<(), Refused> {
+    let app = user
+        .change
+        .app()
+        .and_then(|app| after.app(app))
+        .filter(|app| !app.is_deleting && !after.is_job(app) && before.jobs().next().is_some());
+    let found = app.and_then(|app| Some((app, before.quota_violation(app, after.revision(&app.id, app.wanted)?)?)));
+    found.map_or(Ok(()), |(app, violation)| Err(Refused::PolicyViolated { app: app.id.clone(), component: None, violation }))
 }
 
 /// A command that is not applied yet and changes the app that holds the route in `refused`.

@@ -87,6 +87,13 @@ fn size(state_view: &StateView, app: &AppId, component: &ComponentStatus) -> Opt
     let scale = state_view.state.app(app)?.scale.get(&component.name)?;
     let id = app.component(component.name.clone());
     let last = state_view.last_resize(&id).map(|event| format!("; {} at {}", event.message, event.at)).unwrap_or_default();
+    if !state_view.state.may_grow(&id, if component.idle { 1 } else { component.wanted + 1 })
+        && matches!(scale, ScaleV1::Auto { max, .. } if component.idle || component.wanted < *max)
+    {
+        let help = format!("raise its `quota`, or make room:   shoal describe namespace {}", app.namespace);
+        let text = format!("{id} cannot grow: the quota of namespace `{}` is used up{last}", app.namespace);
+        return Some(WhyStep { help: Some(help), ..step("scale", WhyState::Warns, text) });
+    }
     if component.idle {
         let text = format!("{id} is idle: without requests it books no memory, and answers the next one{last}");
         return Some(step("scale", WhyState::Passes, text));

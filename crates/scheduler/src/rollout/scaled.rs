@@ -41,7 +41,7 @@ impl<'a> AppPlanner<'a> {
                 continue;
             }
             let component = app.id.component(name.clone());
-            if wanted > size && !self.state.may_resize(&component, wanted) {
+            if wanted > size && !self.state.may_grow(&component, wanted) {
                 pending.insert(InstanceId { component, ordinal: size + 1 }, PendingReason::Quota { size, wanted });
                 continue;
             }
@@ -51,15 +51,20 @@ impl<'a> AppPlanner<'a> {
         pending
     }
 
-    /// Components of `revision` with a scale, and their instances. An idle component keeps one.
+    /// Components of `revision` with a scale, and their instances. An idle service keeps one.
     pub(super) fn scaled_components(&self, revision: RevisionNumber) -> impl Iterator<Item = (&'a ComponentSpecV1, u32)> + use<'a> {
         let components = self.state.revision(&self.app.id, revision).into_iter().flat_map(|revision| &revision.frozen.spec.components);
         let size = |component: &ComponentSpecV1| {
             let size = *self.sizes.get(&component.name)?;
-            Some(size.max(u32::from(self.is_idle(&component.name))))
+            Some(size.max(u32::from(self.keeps_idle_instance(revision, &component.name))))
         };
         let sized: Vec<_> = components.filter_map(|component| Some((component, size(component)?))).collect();
         sized.into_iter()
+    }
+
+    /// The earlier revision of a Job has nothing to show.
+    fn keeps_idle_instance(&self, revision: RevisionNumber, component: &Name) -> bool {
+        self.state.keeps_idle_instance(self.app, component) && (revision == self.app.wanted || self.state.job(&self.app.id).is_none())
     }
 
     /// Whether `component` has no load, after the steps so far.

@@ -7,8 +7,8 @@ use api::{
     tasks::{SlotKey, SlotMode, SlotProgress, SlotReport, TaskOrder, TaskReport},
 };
 use control::jobs::{self, Planner, WorkerTasks, Workers};
-use model::id::{AppId, NodeId, Timestamp};
-use state::command::{AdvanceJobs, CancelRun, Change, CommandV1, RunOutcome};
+use model::id::{AppId, Name, NodeId, Timestamp};
+use state::command::{AdvanceJobs, CancelRun, Change, CommandV1, DeleteApp, NamespacePolicy, PutNamespace, RunOutcome};
 
 use crate::{
     random::Random,
@@ -67,13 +67,19 @@ pub fn run_with_jobs(seed: u64) -> JobsOutcome {
     let mut random = Random::new(seed);
     let mut world = World::new(random.fork(), None);
     let mut events = Events::new(random.fork(), &mut world);
-    let (planner, leader, heard, slots, started, finished, outcome) = Default::default();
-    let mut batch = Batch { planner, leader, heard, slots, started, finished, random: random.fork(), outcome };
-    deploy(&mut world, FILLER, "completions: 30, parallelism: 30, resources: {memory: 256Mi}");
+    let mut batch = Batch::new(random.fork());
+    let avoided = random.pick(&["", "app0/web", "app0/web, app1/web"]).unwrap_or_default();
+    deploy(
+        &mut world,
+        FILLER,
+        &format!("completions: 30, parallelism: 30, resources: {{memory: 256Mi}}, placement: {{antiAffinity: [{avoided}]}}"),
+    );
     for number in 0..EVENTS {
         if random.chance(400) {
             let (parallelism, retries) = (random.between(1, 12), random.pick(&[0, 3, 3]).unwrap_or_default());
-            let rules = random.pick(&["", "priority: 10", "spread: []", "tolerations: [{key: team}]"]).unwrap_or_default();
+            let rules = random
+                .pick(&["", "priority: 10", "spread: []", "antiAffinity: [app0/web]", "tolerations: [{key: team}]"])
+                .unwrap_or_default();
             let fields = format!("completions: 60, parallelism: {parallelism}, retries: {retries}, placement: {{{rules}}}");
             deploy(&mut world, &format!("batch{number}"), &fields);
         }
@@ -88,6 +94,39 @@ pub fn run_with_jobs(seed: u64) -> JobsOutcome {
     JobsOutcome { trace: world.oracle.trace, preemptions: world.oracle.preemptions, ..batch.outcome }
 }
 
+/// A service takes random sizes in a quota that a run would fill alone. It must get each, and the run the rest.
+pub fn run_with_quota(seed: u64) -> JobsOutcome {
+    let mut random = Random::new(seed);
+    let mut world = World::new(random.fork(), None);
+    let mut events = Events::new(random.fork(), &mut world);
+    let mut batch = Batch::new(random.fork());
+    for app in world.cluster.state.apps().map(|app| app.id.clone()).collect::<Vec<_>>() {
+        world.request(format!("delete {app}"), Change::DeleteApp(DeleteApp { app }));
+    }
+    batch.settle(&mut world, &mut events);
+    let quota = random.between(2, 6);
+    let policy = NamespacePolicy { instances: Some(quota), ..NamespacePolicy::default() };
+    let namespace = PutNamespace { name: Name::default_namespace(), metadata: Default::default(), policy, expected_version: None };
+    world.request(format!("allow {quota} instances"), Change::PutNamespace(namespace));
+    deploy(&mut world, FILLER, "completions: 30, parallelism: 30, resources: {memory: 16Mi}");
+    for size in [0, random.between(1, quota), quota, random.between(0, quota)] {
+        let source = model::id::Digest::of(b"shop");
+        let web = format!("{{source: \"{source}\", scale: {{replicas: {size}}}, resources: {{memory: 16Mi, instanceMemory: 16Mi}}}}");
+        let text = format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: shop}}, spec: {{components: {{web: {web}}}}}}}");
+        world.request(format!("apply {text}"), manifests::change(&text, &world.cluster.state));
+        batch.settle(&mut world, &mut events);
+        let running =
+            |app: &str| world.cluster.state.placements_of(&app.parse().expect("a name")).filter(|one| one.should_run()).count() as u64;
+        let found = [running("shop"), running(FILLER)];
+        batch
+            .outcome
+            .violations
+            .extend((found != [size, quota - size]).then(|| format!("service and run share {quota} as {found:?}, for {size}")));
+    }
+    batch.outcome.violations.append(&mut world.oracle.violations);
+    JobsOutcome { trace: world.oracle.trace, preemptions: world.oracle.preemptions, ..batch.outcome }
+}
+
 fn deploy(world: &mut World, name: &str, fields: &str) {
     let source = model::id::Digest::of(b"task");
     let text = format!("{{apiVersion: shoal.dev/v1, kind: Job, metadata: {{name: {name}}}, spec: {{source: \"{source}\", {fields}}}}}");
@@ -95,6 +134,11 @@ fn deploy(world: &mut World, name: &str, fields: &str) {
 }
 
 impl Batch {
+    fn new(random: Random) -> Self {
+        let (planner, leader, heard, slots, started, finished, outcome) = Default::default();
+        Self { planner, leader, heard, slots, started, finished, random, outcome }
+    }
+
     fn settle(&mut self, world: &mut World, events: &mut Events) {
         let until = world.cluster.now.0 + SETTLE_MAX_MS;
         while !world.is_calm(CALM_MS) && world.cluster.now.0 < until {

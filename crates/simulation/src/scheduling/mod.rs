@@ -22,7 +22,7 @@ mod world;
 
 pub use self::{
     bug::SchedulingBug,
-    jobs::{JobsOutcome, run_with_jobs},
+    jobs::{JobsOutcome, run_with_jobs, run_with_quota},
     machines::{MachinesOutcome, run_with_machines},
 };
 use crate::{

@@ -121,7 +121,7 @@ impl Oracle {
             state.apps().any(|app| app.pending.keys().any(|one| app.active_revisions().any(|revision| outranks(&one.component, revision))));
         match () {
             () if *count > VICTIMS_MAX => Some("preemption goes in a circle"),
-            () if !has_claimant => Some("preempted while no higher priority waits"),
+            () if !has_claimant && !rules::is_over_quota(state) => Some("preempted while no higher priority waits"),
             () if rules::spare_instances(state, victim, |one| !is_other_victim(one)) == 0 => Some("preempted below the minimum"),
             () => is_needed(cluster, plan, victim).then_some("the last ready instance stops"),
         }
@@ -259,7 +259,10 @@ fn is_needed(cluster: &Cluster, plan: &Plan, placement: &Placement) -> bool {
 
 /// The nodes that should run a component that runs on every node.
 pub(super) fn matching_nodes<'a>(state: &'a State, id: &ComponentId, revision: RevisionNumber) -> Vec<&'a NodeRecord> {
-    let is_free = |node: &NodeRecord| rules::opponents(state, node.id, id, revision).all(|other| other.instance.component == *id);
+    let is_free = |node: &NodeRecord| {
+        rules::opponents(state, node.id, id, revision)
+            .all(|other| other.instance.component == *id || rules::gives_way(state, other, id, revision))
+    };
     let active = state.nodes().filter(|node| node.availability == Availability::Active);
     active.filter(|node| rules::suits(node, rules::of(state, id, revision)) && is_free(node)).collect()
 }
@@ -271,7 +274,9 @@ fn desired_instances(state: &State) -> BTreeMap<(ComponentId, RevisionNumber, bo
     {
         for component in &revision.frozen.spec.components {
             let id = app.id.component(component.name.clone());
-            let size = app.scaled_replicas(component.name.as_str()).map(|size| size.max(u32::from(app.is_idle(&component.name))));
+            let size = app
+                .scaled_replicas(component.name.as_str())
+                .map(|size| size.max(u32::from(rules::has_idle_instance(state, app, &component.name))));
             let count = size.map_or_else(|| matching_nodes(state, &id, revision.number).len() as u64, u64::from);
             desired.insert((id, revision.number, size.is_none()), count);
         }

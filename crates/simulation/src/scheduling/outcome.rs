@@ -29,6 +29,10 @@ pub(super) fn check(cluster: &Cluster) -> Vec<String> {
         let mut running = cluster.state.placements_of(&app.id).filter(|one| one.should_run());
         let left = running.find(|one| app.active_revisions().all(|revision| revision != one.revision));
         violations.extend(left.map(|one| format!("an old revision still runs: {} {}", one.instance, one.revision)));
+        let has_no_run =
+            cluster.state.job(&app.id).is_some_and(|job| job.open_runs().next().is_none()) && app.rollout != Rollout::Progressing;
+        let holds = cluster.state.placements_of(&app.id).any(Placement::should_run) || app.desired_scaled() > 0 || !app.pending.is_empty();
+        violations.extend((has_no_run && holds).then(|| format!("a Job without a run holds something: {}", app.id)));
         let has_failed = matches!(app.rollout, Rollout::Failed { .. });
         let Some(revision) = (if has_failed { app.serving } else { Some(app.wanted) }) else { continue };
         let specs = cluster.state.revision(&app.id, revision).into_iter().flat_map(|revision| &revision.frozen.spec.components);
@@ -87,7 +91,9 @@ impl<'a> Deployed<'a> {
 
     fn size(&self) -> usize {
         let size = self.app.scaled_replicas(self.spec.name.as_str());
-        size.map_or(self.nodes.len(), |size| (size as usize).max(usize::from(self.app.is_idle(&self.spec.name))))
+        size.map_or(self.nodes.len(), |size| {
+            (size as usize).max(usize::from(rules::has_idle_instance(&self.cluster.state, self.app, &self.spec.name)))
+        })
     }
 
     fn count_on(&self, node: &NodeRecord) -> usize {
@@ -122,6 +128,13 @@ impl<'a> Deployed<'a> {
             && rules::opponents(&self.cluster.state, node.id, &self.id, self.revision).next().is_none()
     }
 
+    /// Whether runs alone keep it off `node`.
+    fn is_kept_off_by_runs(&self, node: &NodeRecord) -> bool {
+        let state = &self.cluster.state;
+        let mut opponents = rules::opponents(state, node.id, &self.id, self.revision).peekable();
+        opponents.peek().is_some() && opponents.all(|other| rules::gives_way(state, other, &self.id, self.revision)) && self.has_room(node)
+    }
+
     /// Whether one instance of a lower priority could make room on `node`. Rollouts hold room that no placement shows.
     fn could_preempt(&self, node: &NodeRecord) -> bool {
         let state = &self.cluster.state;
@@ -147,6 +160,9 @@ impl<'a> Deployed<'a> {
             _ if running < size && self.nodes.iter().any(takes_one) => Some(format!("instances are missing: {id} has {running} of {size}")),
             _ if running < size && self.nodes.iter().any(|node| self.is_open(node) && self.could_preempt(node)) => {
                 Some(format!("a lower priority keeps the room: {id} has {running} of {size}"))
+            }
+            _ if running < size && self.nodes.iter().any(|node| self.is_kept_off_by_runs(node)) => {
+                Some(format!("a run keeps a service off its node: {id} has {running} of {size}"))
             }
             _ if running > size => Some(format!("surplus instances: {id} has {running} of {size}")),
             Some(ScaleV1::Auto { min, .. }) if is_unused && is_heard && size > (*min).max(1) as usize => {

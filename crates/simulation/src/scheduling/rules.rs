@@ -2,10 +2,10 @@
 
 use model::{
     frozen::ScaleV1,
-    id::{ComponentId, NodeId, RevisionNumber},
+    id::{ComponentId, Name, NodeId, RevisionNumber},
     placement::{Constraints, TAINT_PREFIX},
 };
-use state::{NodeRecord, Placement, State};
+use state::{AppRecord, NodeRecord, Placement, Rollout, State};
 
 pub(super) fn of<'a>(state: &'a State, id: &ComponentId, revision: RevisionNumber) -> &'a Constraints {
     state.revision(&id.app, revision).map_or(Constraints::none(), |revision| revision.frozen.placement(&id.component))
@@ -63,4 +63,22 @@ pub(super) fn is_job(state: &State, id: &ComponentId) -> bool {
 /// The higher may take the room of the lower.
 pub(super) fn rank(state: &State, id: &ComponentId, revision: RevisionNumber) -> (u32, bool) {
     (of(state, id, revision).priority, !is_job(state, id))
+}
+
+/// Whether `placement` is of a run that must leave for the service `id`.
+pub(super) fn gives_way(state: &State, placement: &Placement, id: &ComponentId, revision: RevisionNumber) -> bool {
+    let run = &placement.instance.component;
+    is_job(state, run) && !is_job(state, id) && rank(state, run, placement.revision) < rank(state, id, revision)
+}
+
+pub(super) fn has_idle_instance(state: &State, app: &AppRecord, component: &Name) -> bool {
+    app.is_idle(component) && (!state.is_job(app) || app.rollout == Rollout::Progressing)
+}
+
+/// Worlds with a quota have one namespace, and no component on every node.
+pub(super) fn is_over_quota(state: &State) -> bool {
+    state
+        .namespace(&Name::default_namespace())
+        .and_then(|namespace| namespace.policy.instances)
+        .is_some_and(|quota| state.desired_instances() > quota)
 }

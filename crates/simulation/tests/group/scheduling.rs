@@ -1,6 +1,6 @@
 //! Placement, scaling and failover keep their guarantees in random clusters, and each guarantee notices a planted bug.
 
-use simulation::scheduling::{SchedulingBug, run, run_with_jobs, run_with_machines};
+use simulation::scheduling::{SchedulingBug, run, run_with_jobs, run_with_machines, run_with_quota};
 
 /// Worlds from seed 0 on. `cargo xtask simulate scheduling` runs more.
 const WORLDS: u64 = 60;
@@ -42,6 +42,19 @@ fn jobs_lose_no_task_and_starve_no_service() {
             (succeeded + outcome.succeeded_runs, repeated + outcome.repeated, preemptions + outcome.preemptions);
     }
     assert!(succeeded >= 15 && repeated >= 5 && preemptions >= 5, "{succeeded} runs, {repeated} repeated tasks, {preemptions} preemptions");
+}
+
+#[test]
+fn a_run_leaves_the_quota_to_a_service() {
+    for seed in 0..3 {
+        let outcome = run_with_quota(seed);
+        assert!(
+            outcome.violations.is_empty() && outcome.preemptions > 0,
+            "{}\nseed {seed}: {:#?}",
+            outcome.trace.join("\n"),
+            outcome.violations
+        );
+    }
 }
 
 #[test]

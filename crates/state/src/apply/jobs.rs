@@ -2,7 +2,8 @@
 //! progress only grows.
 
 use model::{
-    id::{AppId, Index, Timestamp},
+    frozen::ScaleV1,
+    id::{AppId, Index, Name, Timestamp},
     job::TaskFailure,
 };
 
@@ -11,7 +12,7 @@ use crate::{
     command::{AdvanceJobs, CancelRun, JobStep, RunOutcome, RunShape, StartRun, UserCommand},
     event::EventKind,
     limits::{FAILED_RUNS_KEPT, OPEN_RUNS_MAX, RECENT_RUN_MILLIS, RECENT_RUNS_KEPT, SUCCEEDED_RUNS_KEPT, truncated},
-    record::{AppRecord, Binding, JobRecord, Run, RunCause, Slot},
+    record::{AppRecord, Binding, JobRecord, Rollout, Run, RunCause, Slot},
     refused::Refused,
     state::State,
 };
@@ -25,6 +26,13 @@ impl State {
     /// Reads the manifest, so `apply` must not call it.
     pub fn is_job(&self, app: &AppRecord) -> bool {
         self.revision(&app.id, app.wanted).is_some_and(|revision| revision.frozen.job().is_some())
+    }
+
+    /// Whether `component` has one instance although its size is 0. An idle service keeps one for the next request. A Job has one only to show that
+    /// a new revision starts: without a run it holds nothing.
+    pub fn keeps_idle_instance(&self, app: &AppRecord, component: &Name) -> bool {
+        matches!(app.scale.get(component), Some(ScaleV1::Auto { min: 0, .. }))
+            && (app.rollout == Rollout::Progressing || self.job(&app.id).is_none())
     }
 
     pub fn jobs(&self) -> impl Iterator<Item = (&AppId, &JobRecord)> {

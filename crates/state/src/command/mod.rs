@@ -107,6 +107,9 @@ pub const STOP_CAUSE_SCHEMA: u32 = 16;
 /// The first schema with the ledger of stored data, with ids of buckets and topics from the clock, and with the longer URLs of databases.
 pub const LEDGER_SCHEMA: u32 = 16;
 
+/// The first schema in which runs give way in a quota, and in which a Job records its finished work and what became of its output.
+pub const RUN_NOTES_SCHEMA: u32 = 16;
+
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
