@@ -14,15 +14,17 @@ use model::{
 };
 use state::{
     AppRecord, Placement, Rollout, State,
-    command::{JOB_SCHEMA, JobStep, PlacementPhase, RunOutcome, RunShape, StopCause},
+    command::{JOB_SCHEMA, JobStep, PlacementPhase, RUN_NOTES_SCHEMA, RunOutcome, RunShape, StopCause},
     limits::OPEN_RUNS_MAX,
     record::{Binding, JobRecord, Run, RunCause, Slot},
 };
 
+use self::work::Work;
 use crate::cron::{Due, NextTimes};
 
 #[cfg(test)]
 mod tests;
+pub mod work;
 
 /// Until the slots of a worker that does not answer go elsewhere. Twice as long as it starts tasks without an order.
 const SILENCE_MILLIS: u64 = 10_000;
@@ -140,8 +142,9 @@ impl Planner {
         steps: &mut Vec<JobStep>,
     ) -> Option<Timestamp> {
         let is_full = job.open_runs().count() >= OPEN_RUNS_MAX;
-        let new = spec(state, &app.id, app.wanted).filter(|new| new.runs_on_apply() && app.wanted > job.passed_revision && !is_full);
-        steps.extend(new.map(|new| JobStep::RunRevision { shape: shape(app.wanted, new) }));
+        if !is_full {
+            start_or_pass_revision(state, app, job, steps);
+        }
         let (shape, spec) = current(state, app)?;
         let schedule = spec.schedule.as_ref().filter(|_| !spec.suspend);
         let text = schedule.map(|schedule| schedule.trigger().to_string()).unwrap_or_default();
@@ -164,6 +167,28 @@ impl Planner {
             (Due::Now(time), _) => steps.push(JobStep::Fire { time, shape }),
         }
         None
+    }
+}
+
+/// Starts the run of a new revision, unless its work is done or under way.
+fn start_or_pass_revision(state: &State, app: &AppRecord, job: &JobRecord, steps: &mut Vec<JobStep>) {
+    let revision = app.wanted;
+    let Some(spec) = spec(state, &app.id, revision).filter(|_| job.done_revision != Some(revision)) else { return };
+    let (is_due, has_notes) = (spec.runs_on_apply() && work::is_undecided(state, app), state.has_schema(RUN_NOTES_SCHEMA));
+    let cancel = |run, why: String| JobStep::Stop { run, outcome: RunOutcome::Cancelled(why), failure: None };
+    match Work::of(state, app) {
+        Work::Done(_) if has_notes => steps.push(JobStep::PassRevision { revision, is_done: true }),
+        _ if !is_due => {}
+        Work::Open(earlier) => {
+            if let Some(number) = earlier.filter(|run| run.outcome.is_none()).map(|run| run.number) {
+                steps.retain(|step| !matches!(step, JobStep::Bind { run, .. } if *run == number));
+                steps.push(cancel(number, format!("because {revision} does its work")));
+            }
+            steps.push(JobStep::RunRevision { shape: shape(revision, spec) });
+        }
+        _ if has_notes => steps.push(JobStep::PassRevision { revision, is_done: false }),
+        // A leader of 0.2 would run every revision that has had no run.
+        _ => steps.push(JobStep::RunRevision { shape: RunShape { revision, completions: 0, parallelism: 0 } }),
     }
 }
 
@@ -221,6 +246,7 @@ impl RunPlanner<'_> {
         match &app.rollout {
             _ if app.is_deleting && !is_cancelled(self.run) => Some(RunOutcome::Cancelled("because the Job is deleted".to_owned())),
             _ if self.run.outcome.is_some() => None,
+            _ if self.run.completions == 0 => Some(RunOutcome::Cancelled(format!("because {revision} has no new work"))),
             Rollout::Failed { code, message } if app.wanted == revision => {
                 Some(RunOutcome::Failed(format!("{revision} cannot run: {code} {message}")))
             }
@@ -237,8 +263,10 @@ impl RunPlanner<'_> {
     fn has_never_had_room(&self) -> bool {
         let (app, run) = (self.app, self.run);
         let is_its_own = |placement: &Placement| placement.revision == run.revision && !placement.is_parked();
-        let has_begun = run.succeeded > 0 || run.failure.is_some() || run.bindings().next().is_some();
-        app.serving == Some(run.revision) && !has_begun && !app.pending.is_empty() && !self.state.placements_of(&app.id).any(is_its_own)
+        app.serving == Some(run.revision)
+            && !run.has_begun()
+            && !app.pending.is_empty()
+            && !self.state.placements_of(&app.id).any(is_its_own)
     }
 
     /// Records what the instance of a slot has done, and frees the slot when it has ended or is lost.

@@ -43,6 +43,7 @@ struct Derived {
     cron: Vec<(Name, CronTrigger)>,
     has_auth: bool,
     job: Option<JobSpec>,
+    work: Option<Digest>,
     acme_hosts: BTreeSet<String>,
     api_keys: BTreeSet<Name>,
     placements: BTreeMap<Name, Constraints>,
@@ -109,6 +110,11 @@ impl Frozen {
         self.derived().rollout.as_ref().unwrap_or_else(|| RolloutSpec::usual())
     }
 
+    /// Whether both are Jobs whose runs do the same.
+    pub fn has_work_of(&self, other: &Self) -> bool {
+        self.derived().work.is_some() && self.derived().work == other.derived().work
+    }
+
     /// Whether a component has a link.
     pub fn has_links(&self) -> bool {
         self.derived().has_links
@@ -172,6 +178,7 @@ impl Frozen {
                 acme_hosts: routes().filter(|route| route.orders_certificate()).map(|route| route.host.clone()).collect(),
                 api_keys: routes().filter_map(|route| route.api_keys().cloned()).collect(),
                 job: app.as_ref().and_then(|app| app.spec.job.clone()),
+                work: app.as_ref().and_then(work_of),
                 has_links: components().any(|component| !component.links.is_empty()),
                 has_triggers: components().any(|component| component.message_trigger().is_some()),
                 cron: (app.iter().flat_map(|app| &app.spec.components))
@@ -183,6 +190,15 @@ impl Frozen {
             }
         })
     }
+}
+
+/// The program of a Job and its inputs: not when, where and within which limits it runs, nor what it is called. Never stored, so that a release
+/// with more defaults sees no change.
+fn work_of(app: &App) -> Option<Digest> {
+    let (job, task) = (app.spec.job.as_ref()?, app.spec.components.values().next()?);
+    let files: BTreeMap<_, _> = task.files.iter().map(|file| (&file.to, file.source.digest())).collect();
+    let work = (task.source.digest(), &task.args, &task.env, &task.config, &task.secrets, files, &task.links, job.completions);
+    serde_json::to_vec(&work).ok().map(|bytes| Digest::of(&bytes))
 }
 
 impl PartialEq for Frozen {

@@ -7,7 +7,7 @@
 mod record;
 mod restore;
 
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::BTreeMap};
 
 use sha2::{Digest as _, Sha256};
 
@@ -102,6 +102,15 @@ impl State {
             .chain(self.queues.values().filter_map(|row| Some(RecordV1::QueueProvider(row.id.clone(), row.provider.clone()?))))
             .chain(self.placements.values().filter_map(|row| Some(RecordV1::StopCause(row.id, row.recorded_cause?))))
             .chain((self.ledger != Default::default()).then(|| RecordV1::Ledger(Cow::Borrowed(&self.ledger))))
+            .chain(self.job_notes())
+    }
+
+    fn job_notes(&self) -> impl Iterator<Item = RecordV1<'_>> + Send {
+        self.jobs.iter().filter_map(|(id, job)| {
+            let outputs: BTreeMap<_, _> =
+                job.runs.iter().filter(|run| run.output != Default::default()).map(|run| (run.number, run.output.clone())).collect();
+            (job.done_revision.is_some() || !outputs.is_empty()).then(|| RecordV1::JobNotes(id.clone(), job.done_revision, outputs))
+        })
     }
 
     fn rotated_authorities(&self) -> impl Iterator<Item = &Authorities> {

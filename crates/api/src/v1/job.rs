@@ -20,6 +20,12 @@ pub struct JobStatus {
     pub next: Option<Time>,
     /// No run starts by itself: it has `suspend`, or the cluster is a restore drill.
     pub suspended: bool,
+    /// Whether the work of the newest revision needs no run any more.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_done: bool,
+    /// The run whose result counts for the newest revision. It may be of an earlier one with the same work.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deciding_run: Option<u64>,
     /// Those that are kept, the newest first.
     pub runs: Vec<RunView>,
 }

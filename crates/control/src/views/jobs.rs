@@ -14,7 +14,13 @@ use state::{
     record::{JobRecord, Run, RunCause},
 };
 
-use crate::{cron, jobs};
+use crate::{
+    cron,
+    jobs::{
+        self,
+        work::{Work, is_undecided},
+    },
+};
 
 /// `None` for an App. `waits` are those of its instances.
 pub fn status(state: &State, app: &AppRecord, waits: &[Waiting], now: Timestamp) -> Option<JobStatus> {
@@ -22,7 +28,15 @@ pub fn status(state: &State, app: &AppRecord, waits: &[Waiting], now: Timestamp)
     let (job, trigger) = (state.job(&app.id), spec.schedule.as_ref().map(|schedule| schedule.trigger()));
     let suspended = spec.suspend || state.is_drill();
     let after = job.map_or(now, |job| job.passed.max(now));
+    let work = Work::of(state, app);
+    let deciding = match work {
+        Work::Done(run) => run,
+        Work::UnderWay(run) => Some(run),
+        Work::Open(run) => run.filter(|_| !is_undecided(state, app)),
+    };
     Some(JobStatus {
+        is_done: matches!(work, Work::Done(_)),
+        deciding_run: deciding.map(|run| run.number),
         schedule: trigger.as_ref().map(ToString::to_string),
         next: trigger.filter(|_| !suspended).and_then(|trigger| cron::next_time(&[&trigger], after)).map(Time::from),
         suspended,
@@ -99,7 +113,7 @@ pub fn explain(subject: &str, app: &AppView) -> Option<WhyAnswer> {
     let text = match (&job.schedule, job.next) {
         (Some(schedule), Some(next)) => format!("it runs at {schedule}; next at {next}"),
         _ if job.suspended => "it is suspended: only `shoal job run` starts a run".to_owned(),
-        _ => "each new revision runs once, and `shoal job run` starts another run".to_owned(),
+        _ => "it runs once when its program or its inputs change, and `shoal job run` starts another run".to_owned(),
     };
     steps.push(step("schedule", WhyState::Passes, text));
     let blocking = steps.iter().find(|step| step.state == WhyState::Blocks);

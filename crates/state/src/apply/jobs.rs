@@ -39,13 +39,19 @@ impl State {
         self.jobs.iter()
     }
 
-    pub(super) fn start_run(&mut self, user: &UserCommand, StartRun { job: id, shape, args }: &StartRun) -> Result<Applied, Refused> {
+    pub(super) fn start_run(
+        &mut self,
+        user: &UserCommand,
+        StartRun { job: id, shape, args }: &StartRun,
+        is_attached: bool,
+    ) -> Result<Applied, Refused> {
         self.app(id).ok_or_else(|| Refused::UnknownApp { app: id.clone() })?;
         self.refuse_deleting(id)?;
         let mut job = self.job(id).cloned().unwrap_or_default();
         let run = open_run(&mut job, *shape, RunCause::User(truncated(&user.by)), user.at, self.index);
         let run = run.ok_or_else(|| Refused::TooManyRuns { job: id.clone(), open: OPEN_RUNS_MAX })?;
         run.args.clone_from(args);
+        run.output.is_attached = is_attached;
         let run = run.number;
         self.jobs.insert_mut(id.clone(), job);
         Ok(Applied::RunChanged { run })
@@ -56,6 +62,12 @@ impl State {
         self.job(job).and_then(|record| record.run(*run)).ok_or_else(|| Refused::UnknownRun { job: job.clone(), run: *run })?;
         let outcome = RunOutcome::Cancelled(format!("by {}", user.by));
         self.advance_job(user.at, job, &JobStep::Stop { run: *run, outcome, failure: None });
+        Ok(Applied::RunChanged { run: *run })
+    }
+
+    pub(super) fn detach_run(&mut self, CancelRun { job, run }: &CancelRun) -> Result<Applied, Refused> {
+        let record = self.jobs.get_mut(job).and_then(|record| record.runs.iter_mut().find(|known| known.number == *run));
+        record.ok_or_else(|| Refused::UnknownRun { job: job.clone(), run: *run })?.output.is_attached = false;
         Ok(Applied::RunChanged { run: *run })
     }
 
@@ -142,6 +154,16 @@ fn advance(job: &mut JobRecord, step: &JobStep, at: Timestamp, index: Index) -> 
             });
             run.failure = failure.as_ref().map(shortened).or(run.failure.take());
         }
+        &JobStep::PassRevision { revision, is_done } => {
+            job.passed_revision = job.passed_revision.max(revision);
+            job.done_revision = job.done_revision.max(is_done.then_some(revision));
+        }
+        JobStep::KeepLines { run, lines } => find_open(job, *run).filter(|run| run.outcome.is_none())?.output.last_lines = truncated(lines),
+        JobStep::LoseOutput { run, what, detaches } => {
+            let output = &mut find_open(job, *run)?.output;
+            output.is_attached &= !detaches;
+            output.missing = Some(truncated(&output.missing.iter().chain([what]).cloned().collect::<Vec<_>>().join("; ")));
+        }
         JobStep::Fire { .. } | JobStep::Skip { .. } | JobStep::RunRevision { .. } | JobStep::Bind { .. } => return None,
     }
     Some(())
@@ -167,6 +189,7 @@ fn open_run(job: &mut JobRecord, shape: RunShape, cause: RunCause, at: Timestamp
         failure: None,
         outcome: None,
         ended_at: None,
+        output: Default::default(),
     });
     job.runs.last_mut()
 }

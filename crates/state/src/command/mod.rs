@@ -236,6 +236,10 @@ pub enum Change {
     DiscardData(DiscardData),
     /// Written from schema 16 on.
     AdoptPart(AdoptPart),
+    /// As `StartRun`, for a reader of its output. Written from schema 16 on.
+    StartAttachedRun(StartRun),
+    /// That reader has left. Written from schema 16 on.
+    DetachRun(CancelRun),
 }
 
 impl Change {
@@ -247,7 +251,8 @@ impl Change {
             Self::DiscardData(_) => "discard",
             Self::AdoptPart(_) => "adopt",
             Self::Trigger(_) => "trigger",
-            Self::StartRun(_) => "run",
+            Self::StartRun(_) | Self::StartAttachedRun(_) => "run",
+            Self::DetachRun(_) => "detach",
             Self::CancelRun(_) => "cancel",
             Self::Undo(_) | Self::UndoScaled(_) => "undo",
             Self::SteerRollout(steer) => steer.action.verb(),
@@ -287,7 +292,10 @@ impl Change {
             | Self::UndoScaled(UndoScaled { undo: Undo { app, .. }, .. })
             | Self::SteerRollout(SteerRollout { app, .. })
             | Self::DeleteApp(DeleteApp { app }) => Some(app),
-            Self::StartRun(StartRun { job, .. }) | Self::CancelRun(CancelRun { job, .. }) => Some(job),
+            Self::StartRun(StartRun { job, .. })
+            | Self::StartAttachedRun(StartRun { job, .. })
+            | Self::DetachRun(CancelRun { job, .. })
+            | Self::CancelRun(CancelRun { job, .. }) => Some(job),
             Self::Trigger(timer) => Some(&timer.component.app),
             _ => None,
         }
@@ -319,7 +327,10 @@ impl Change {
             | Self::PutLimits(PutLimits { put: PutNamespace { name, .. }, .. })
             | Self::DeleteNamespace(DeleteNamespace { name, .. }) => format!("namespace/{name}"),
             Self::Trigger(timer) => format!("component/{}", timer.component),
-            Self::StartRun(StartRun { job, .. }) | Self::CancelRun(CancelRun { job, .. }) => format!("job/{job}"),
+            Self::StartRun(StartRun { job, .. })
+            | Self::StartAttachedRun(StartRun { job, .. })
+            | Self::DetachRun(CancelRun { job, .. })
+            | Self::CancelRun(CancelRun { job, .. }) => format!("job/{job}"),
             Self::DiscardData(DiscardData { name, .. }) => format!("data/{name}"),
             Self::AdoptPart(AdoptPart { object, name, .. }) => format!("data/{object}/{name}"),
             Self::PutCluster(_) => "cluster".to_owned(),

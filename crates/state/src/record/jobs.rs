@@ -21,6 +21,9 @@ pub struct JobRecord {
     pub newest: u64,
     /// Those that are kept, the oldest first.
     pub runs: Vec<Run>,
+    /// The newest revision whose work needs no run any more. A separate record in snapshots.
+    #[serde(skip)]
+    pub done_revision: Option<RevisionNumber>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +46,20 @@ pub struct Run {
     /// Decided before the end, while tasks may still run.
     pub outcome: Option<RunOutcome>,
     pub ended_at: Option<Timestamp>,
+    /// A separate record in snapshots.
+    #[serde(skip)]
+    pub output: OutputRecord,
+}
+
+/// What became of the output of a run.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct OutputRecord {
+    /// Its tasks wait for a reader.
+    pub is_attached: bool,
+    /// What that reader has not got.
+    pub missing: Option<String>,
+    /// Of the task that has failed the run.
+    pub last_lines: String,
 }
 
 /// Variants are only appended.
@@ -95,6 +112,11 @@ impl Run {
     pub fn slots(&self) -> impl Iterator<Item = (SlotTasks, &Slot)> {
         let step = u32::try_from(self.slots.len()).unwrap_or(u32::MAX);
         (0..).zip(&self.slots).map(move |(first, slot)| (SlotTasks { first, step, end: self.completions }, slot))
+    }
+
+    /// Whether a task has run or runs.
+    pub fn has_begun(&self) -> bool {
+        self.succeeded > 0 || self.failure.is_some() || self.bindings().next().is_some()
     }
 
     /// The slots that need an instance and have none.

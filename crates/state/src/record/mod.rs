@@ -19,7 +19,7 @@ pub use self::{
     authority::{Authorities, AuthorityRotation, RetiredAuthority},
     cluster::{AcmeFailure, ClusterSettings},
     cron::{CronRun, RunPhase, Timer},
-    jobs::{Binding, JobRecord, Run, RunCause, Slot},
+    jobs::{Binding, JobRecord, OutputRecord, Run, RunCause, Slot},
     nodes::{ClusterRecord, FOUNDER, NodeRecord},
     release::Release,
     stores::{BucketRecord, Ledger, Provided, ProviderRecord, QueueRecord, StorageGroup, StoreRecord, TopicRecord},

@@ -14,8 +14,8 @@ use crate::{
     event::Event,
     record::{
         AcmeFailure, ApiTokenRecord, AppRecord, AuditEntry, Authorities, ClusterRecord, ClusterSettings, ConfigRecord, IdempotencyRecord,
-        JobRecord, JoinTokenRecord, Ledger, NamespaceRecord, NodeRecord, Placement, ProviderRecord, QueueRecord, Release, Revision,
-        SecretRecord, StorageGroup, StoreRecord, Timer, Unserved,
+        JobRecord, JoinTokenRecord, Ledger, NamespaceRecord, NodeRecord, OutputRecord, Placement, ProviderRecord, QueueRecord, Release,
+        Revision, SecretRecord, StorageGroup, StoreRecord, Timer, Unserved,
     },
 };
 
@@ -74,6 +74,8 @@ pub(super) enum RecordV1<'a> {
     StopCause(PlacementId, StopCause),
     /// Only once it has been written.
     Ledger(Cow<'a, Ledger>),
+    /// Only of Jobs that have one: the revision whose work is done, and the output by run.
+    JobNotes(AppId, Option<RevisionNumber>, BTreeMap<u64, OutputRecord>),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -120,6 +122,7 @@ pub(super) fn rank(record: &RecordV1<'_>) -> u8 {
         RecordV1::QueueProvider(..) => 31,
         RecordV1::StopCause(..) => 32,
         RecordV1::Ledger(_) => 33,
+        RecordV1::JobNotes(..) => 34,
         RecordV1::End(_) => u8::MAX,
     }
 }

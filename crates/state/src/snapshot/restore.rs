@@ -1,14 +1,14 @@
 //! Builds a state from the records of a snapshot, and refuses records that make none.
 
-use std::{borrow::Cow, io, sync::Arc};
+use std::{borrow::Cow, collections::BTreeMap, io, sync::Arc};
 
-use model::id::Index;
+use model::id::{AppId, Index, RevisionNumber};
 
 use super::record::{Record, RecordV1, rank};
 use crate::{
     command::Availability,
     limits::{AUDIT_MAX, EVENTS_MAX},
-    record::{AppRecord, Authorities, NamespaceRecord, NodeRecord, Placement, QueueRecord, Revision, StoreRecord},
+    record::{AppRecord, Authorities, NamespaceRecord, NodeRecord, OutputRecord, Placement, QueueRecord, Revision, StoreRecord},
     ring_buffer::RingBuffer,
     state::State,
     table::{Row, Table},
@@ -137,6 +137,7 @@ impl SnapshotRestore {
             | RecordV1::StopCause(..)
             | RecordV1::AcmeFailure(..) => self.merge_supplement(record)?,
             RecordV1::StoreProvider(..) | RecordV1::QueueProvider(..) => self.merge_provider(record)?,
+            RecordV1::JobNotes(id, done, outputs) => self.merge_job_notes(&id, done, outputs)?,
             RecordV1::End(count) => {
                 self.ended = true;
                 count != self.records - 1
@@ -210,6 +211,18 @@ impl SnapshotRestore {
             }
             _ => Ok(false),
         }
+    }
+
+    /// Returns whether they do not fit the runs of their Job, or it had some already.
+    fn merge_job_notes(
+        &mut self,
+        id: &AppId,
+        done: Option<RevisionNumber>,
+        mut outputs: BTreeMap<u64, OutputRecord>,
+    ) -> Result<bool, RestoreError> {
+        let Some(job) = self.state.jobs.get_mut(id) else { return Err(self.misplaced("belongs to a Job that does not exist")) };
+        job.runs.iter_mut().for_each(|run| run.output = outputs.remove(&run.number).unwrap_or_default());
+        Ok(std::mem::replace(&mut job.done_revision, done).is_some() || !outputs.is_empty())
     }
 
     /// Returns whether its Store or Queue had one already.

@@ -15,8 +15,18 @@ use test_support::{
 use crate::{plausible_commands::Generator, support};
 
 /// Variants that no release has written yet, in alphabetical order.
-const UNRELEASED: &[&str] =
-    &["Change::AdoptPart", "Change::DiscardData", "CommandV1::DataEvent", "CommandV1::UpdateLedger", "PlanStep::StopFor"];
+const UNRELEASED: &[&str] = &[
+    "Change::AdoptPart",
+    "Change::DetachRun",
+    "Change::DiscardData",
+    "Change::StartAttachedRun",
+    "CommandV1::DataEvent",
+    "CommandV1::UpdateLedger",
+    "JobStep::KeepLines",
+    "JobStep::LoseOutput",
+    "JobStep::PassRevision",
+    "PlanStep::StopFor",
+];
 
 /// Commands between two restarts from a snapshot.
 const SNAPSHOT_INTERVAL: usize = 30;
@@ -76,7 +86,7 @@ fn count(coverage: &mut Coverage, command: &CommandV1) {
             cover!(coverage, user.change, Change: Deploy Undo DeleteApp CreateJoinToken RevokeJoinToken CreateApiToken RevokeApiToken
                 RemoveNode PutConfig DeleteConfig PutSecret DeleteSecret PutNamespace DeleteNamespace RecordIntent RotateAuthority
                 PutLimits DeployScaled SetScale SetAvailability PutStore DeleteStore PutQueue DeleteQueue SteerRollout UndoScaled
-                PutCluster Trigger StartRun CancelRun PutProvidedStore PutProvidedQueue DiscardData AdoptPart);
+                PutCluster Trigger StartRun CancelRun PutProvidedStore PutProvidedQueue DiscardData AdoptPart StartAttachedRun DetachRun);
             if let Change::SteerRollout(steer) = &user.change {
                 cover!(coverage, steer.action, SteerAction: Promote PromoteFully Pause Resume Abort);
             }
@@ -92,7 +102,7 @@ fn count(coverage: &mut Coverage, command: &CommandV1) {
         }
         CommandV1::AdvanceJobs(advance) => {
             for (_, step) in &advance.steps {
-                cover!(coverage, step, JobStep: Arm Fire Skip RunRevision Bind Progress Release Stop);
+                cover!(coverage, step, JobStep: Arm Fire Skip RunRevision Bind Progress Release Stop PassRevision KeepLines LoseOutput);
             }
         }
         CommandV1::AdvanceTimer(advance) => cover!(coverage, advance.step, TimerStep: Arm Fire Skip Begin End Forget),

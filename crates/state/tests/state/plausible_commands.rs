@@ -142,7 +142,7 @@ impl Generator<'_> {
         let run = run.map(|run| run.number);
         let failure = self.maybe(TaskFailure { index: 0, attempt: 1, exit_code: Some(3), message: "m".into() });
         let args = self.maybe(vec!["x".into()]);
-        let step = match self.sample(0..22) {
+        let step = match self.sample(0..27) {
             0 => return Some(self.request(Change::StartRun(StartRun { job, shape, args }))),
             1 => return Some(self.request(Change::CancelRun(CancelRun { job, run: run? }))),
             2 => JobStep::Arm { schedule: self.pick(["", "@daily UTC"])?.to_owned() },
@@ -155,6 +155,11 @@ impl Generator<'_> {
                 JobStep::Bind { run: run?, slot, node: placement.node, placement: placement.id, process: 6 }
             }
             12..18 => JobStep::Progress { run: run?, slot, binding: binding?, done: self.sample(0..3u32), failures: 1, failure },
+            18 => return Some(self.request(Change::StartAttachedRun(StartRun { job, shape, args }))),
+            19 => return Some(self.request(Change::DetachRun(CancelRun { job, run: run? }))),
+            20 => JobStep::PassRevision { revision: shape.revision, is_done: self.sample(any::<bool>()) },
+            21 => JobStep::KeepLines { run: run?, lines: "a\nb".into() },
+            22 => JobStep::LoseOutput { run: run?, what: "w".into(), detaches: self.sample(any::<bool>()) },
             _ => JobStep::Release { run: run?, slot, binding: binding?, lost: self.maybe("lost".into()) },
         };
         Some(CommandV1::AdvanceJobs(AdvanceJobs { at, steps: vec![(job, step)] }))

@@ -50,16 +50,20 @@ fn runs_on_apply(app: &AppView) -> bool {
 pub(crate) async fn wait(object: &ObjectAnswer, answer: &ApplyAnswer, timeout: Option<Duration>, session: &Session) -> Outcome {
     let (job, revision, terminal) = (&object.app, object.revision, &session.terminal);
     let app = session.client().await?.job(job).await?;
-    if runs_on_apply(&app) {
-        let end = run_watch::until_ended(job, RunChoice::OfRevision(revision), timeout, session).await?;
+    let Some(status) = &app.status.job else { return Ok(Exit::Done) };
+    let deciding = status.deciding_run.filter(|_| app.status.wanted == revision);
+    if runs_on_apply(&app) && (deciding.is_some() || !status.is_done) {
+        let end =
+            run_watch::until_ended(job, deciding.map_or(RunChoice::OfRevision(revision), RunChoice::Number), timeout, session).await?;
         end.print_failed_task(job, session).await;
-        let is_earlier = end.exit == Exit::Done && object.outcome == Written::Unchanged;
+        let is_old = object.outcome == Written::Unchanged || end.run.as_ref().is_some_and(|run| run.revision != revision);
+        let is_earlier = end.exit == Exit::Done && is_old;
         terminal.print(end.line(job, terminal.out_color) + if is_earlier { "; `shoal job run` starts another" } else { "" });
         end.next_command(job, session).iter().for_each(|command| terminal.hint(format!("next: {command}")));
         return Ok(end.exit);
     }
-    let Some(status) = &app.status.job else { return Ok(Exit::Done) };
-    let next = status.next.map_or_else(|| "suspended: only `shoal job run` starts a run".to_owned(), |next| format!("next run at {next}"));
+    let resting = if status.suspended { "suspended" } else { "nothing to do" };
+    let next = status.next.map_or_else(|| format!("{resting}: only `shoal job run` starts a run"), |next| format!("next run at {next}"));
     if let Some(open) = status.runs.iter().find(|run| !run.has_ended() && app.status.serving == Some(run.revision)) {
         let turn = if open.revision == revision { String::new() } else { format!("; it takes over when run {} has ended", open.number) };
         terminal.print(format!("{job} {revision}: {next}{turn}"));
