@@ -6,10 +6,24 @@ use model::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::time::Time;
+use crate::{time::Time, v1::OutputRequest};
 
 /// `POST`, JSON of [`TaskOrder`]; answers a [`TaskReport`] when that has news, or after half a second.
 pub const TASKS_PATH: &str = "/mesh/v1/tasks";
+
+/// `POST`, JSON of [`OutputOrder`]; answers at once with the [`RunOutput`](crate::v1::RunOutput) of the node.
+pub const OUTPUT_PATH: &str = "/mesh/v1/tasks/output";
+
+/// What the reader of a run has asked a server for.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct OutputOrder {
+    /// The Job.
+    pub job: AppId,
+    /// The run, and what is acknowledged.
+    pub request: OutputRequest,
+    /// No further chunk is added to an answer of this size.
+    pub bytes: usize,
+}
 
 /// All slots of a worker. It cuts the tasks of others, and starts no task when orders stay away.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -49,6 +63,12 @@ pub struct SlotOrder {
     pub retries: u32,
     /// How long it goes on.
     pub mode: SlotMode,
+    /// Its tasks wait for a reader of their output.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_attached: bool,
+    /// No attempt starts for this reason: a database that it links to is away.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_for: Option<String>,
 }
 
 /// An instance has one slot at a time, so this is unique.
@@ -109,4 +129,17 @@ pub struct SlotReport {
     pub has_ended: bool,
     /// It has ended during an attempt.
     pub was_cut: bool,
+    /// Of the attempt that has used up its retries.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub last_lines: String,
+    /// What the reader of its run lacks, since it was dropped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_output: Option<String>,
+}
+
+impl SlotReport {
+    /// Of a slot that begins at `progress`.
+    pub fn new(key: SlotKey, progress: SlotProgress) -> Self {
+        Self { key, progress, failure: None, has_ended: false, was_cut: false, last_lines: String::new(), lost_output: None }
+    }
 }

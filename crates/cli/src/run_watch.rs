@@ -8,7 +8,11 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{
     failure::{Exit, Failure},
-    output::{age, sanitize::sanitize_line, style::Style},
+    output::{
+        age,
+        sanitize::{sanitize_colors, sanitize_line},
+        style::Style,
+    },
     reconnect::Reconnect,
     rollout_report,
     session::Session,
@@ -17,7 +21,7 @@ use crate::{
 /// Without `--timeout`, until a run without room for any task is given up. Other runs and new machines can make room.
 const NO_ROOM_PATIENCE: Duration = Duration::from_secs(300);
 
-/// The same when no node meets its rules, which only a node that joins or returns can change.
+/// The same when no node meets its rules, and no autoscaler could bring one.
 const NO_NODE_PATIENCE: Duration = Duration::from_secs(3);
 
 /// Between two lines of progress where they cannot replace each other.
@@ -45,7 +49,8 @@ pub struct RunEnd {
 /// # Errors
 /// The Job does not exist, or no server answers for long.
 pub async fn until_ended(job: &AppId, choice: RunChoice, timeout: Option<Duration>, session: &Session) -> Result<RunEnd, Failure> {
-    let mut watch = RunWatch { job, choice, session, run: None, stuck_since: None, said: (String::new(), Instant::now()) };
+    let mut watch =
+        RunWatch { job, choice, session, run: None, stuck_since: None, expects_machine: false, said: (String::new(), Instant::now()) };
     let (deadline, mut reconnect) = (timeout.map(|timeout| Instant::now() + timeout), Reconnect::new(session));
     loop {
         let broke = match session.client().await?.watch_app(job).await {
@@ -55,6 +60,7 @@ pub async fn until_ended(job: &AppId, choice: RunChoice, timeout: Option<Duratio
                     None => Ok(events.next().await),
                 };
                 let end = match event {
+                    Err(_) if deadline.is_none() && watch.learns_of_autoscaler().await => None,
                     Err(_) => Some(watch.given_up()),
                     Ok(Ok(Some(WatchEvent::Status { app, .. }))) => watch.observe(&app),
                     Ok(Ok(Some(WatchEvent::Deleted { .. }))) => Some(without_run(Exit::Failed, "was deleted".to_owned())),
@@ -79,6 +85,7 @@ struct RunWatch<'a> {
     run: Option<RunView>,
     /// Since when no task runs for lack of room or of a node.
     stuck_since: Option<Instant>,
+    expects_machine: bool,
     /// What the last lasting line said beside numbers, and when.
     said: (String, Instant),
 }
@@ -131,8 +138,18 @@ impl RunWatch<'_> {
     }
 
     fn patience(&self) -> Option<Instant> {
-        let lacks_node = self.run.as_ref()?.waits_for == Some(WaitCause::Node);
+        let lacks_node = self.run.as_ref()?.waits_for == Some(WaitCause::Node) && !self.expects_machine;
         Some(self.stuck_since? + if lacks_node { NO_NODE_PATIENCE } else { NO_ROOM_PATIENCE })
+    }
+
+    /// True at most once.
+    async fn learns_of_autoscaler(&mut self) -> bool {
+        let Some(client) = self.session.client().await.ok().filter(|_| !self.expects_machine) else { return false };
+        self.expects_machine = client.cluster().await.is_ok_and(|cluster| cluster.has_node_autoscaler);
+        if self.expects_machine {
+            self.session.terminal.hint(format!("{} waits for a machine from `shoal node autoscale`", self.job));
+        }
+        self.expects_machine
     }
 
     fn given_up(&mut self) -> RunEnd {
@@ -163,6 +180,9 @@ impl RunEnd {
     /// Prints the last lines of the task that has failed the run.
     pub async fn print_failed_task(&self, job: &AppId, session: &Session) {
         let Some(run @ RunView { state: RunState::Failed, failure: Some(failure), .. }) = &self.run else { return };
+        if !run.last_lines.is_empty() {
+            return run.last_lines.iter().for_each(|line| session.terminal.eprint(sanitize_colors(line, session.terminal.err_color)));
+        }
         sleep(rollout_report::LOG_DELAY).await;
         rollout_report::print_last_lines(log_query(job, run, Some(failure.task)), session).await;
     }

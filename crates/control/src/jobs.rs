@@ -281,6 +281,9 @@ impl RunPlanner<'_> {
             let SlotProgress { done, failures } = progress;
             self.steps.push(JobStep::Progress { run, slot: number, binding: binding.id, done, failures, failure: failure.clone() });
         }
+        let dropped = own.and_then(|own| own.lost_output.clone()).filter(|_| self.run.output.is_attached);
+        let dropped = dropped.map(|what| JobStep::LoseOutput { run, what, detaches: true }).filter(|step| !self.steps.contains(step));
+        self.steps.extend(dropped);
         let patience = if self.workers.mass_silence { MASS_SILENCE_MILLIS } else { SILENCE_MILLIS };
         let lost = match (own, self.state.node(binding.node)) {
             (Some(SlotReport { has_ended: true, was_cut, .. }), _) => was_cut.then(|| {
@@ -298,6 +301,10 @@ impl RunPlanner<'_> {
             }
             _ => return,
         };
+        if let Some(why) = lost.as_ref().filter(|_| self.run.output.is_attached && !own.is_some_and(|own| own.has_ended)) {
+            let what = format!("the last lines of the tasks up to {}: {why}", tasks.after(progress.done).unwrap_or(tasks.end - 1));
+            self.steps.push(JobStep::LoseOutput { run, what, detaches: false });
+        }
         let retries = spec(self.state, &self.app.id, self.run.revision).map_or(0, |job| job.retries);
         let mut lost = lost.zip(tasks.after(progress.done)).filter(|_| self.run.outcome.is_none());
         let failed = match (&lost, &failure) {
@@ -312,6 +319,8 @@ impl RunPlanner<'_> {
         };
         if let Some(why) = failed.filter(|_| self.run.outcome.is_none()) {
             lost = None;
+            let lines = own.map(|own| own.last_lines.clone()).filter(|lines| !lines.is_empty() && self.state.has_schema(RUN_NOTES_SCHEMA));
+            self.steps.extend(lines.map(|lines| JobStep::KeepLines { run, lines }));
             self.steps.push(JobStep::Stop { run, outcome: RunOutcome::Failed(why), failure });
         }
         let lost = lost.map(|(why, task)| format!("task {task} starts again: {why}"));
@@ -352,6 +361,8 @@ pub fn orders(state: &State, now: Timestamp) -> BTreeMap<NodeId, TaskOrder> {
                     progress: SlotProgress { done: slot.done, failures: slot.failures },
                     retries: spec(state, id, run.revision).map_or(0, |job| job.retries),
                     mode: mode(state, run, &binding, now),
+                    is_attached: run.output.is_attached,
+                    held_for: None,
                 });
             }
         }

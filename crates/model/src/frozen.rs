@@ -197,7 +197,8 @@ impl Frozen {
 fn work_of(app: &App) -> Option<Digest> {
     let (job, task) = (app.spec.job.as_ref()?, app.spec.components.values().next()?);
     let files: BTreeMap<_, _> = task.files.iter().map(|file| (&file.to, file.source.digest())).collect();
-    let work = (task.source.digest(), &task.args, &task.env, &task.config, &task.secrets, files, &task.links, job.completions);
+    let work =
+        (task.source.digest(), &task.args, &task.env, &task.config, &task.config_from, &task.secrets, files, &task.links, job.completions);
     serde_json::to_vec(&work).ok().map(|bytes| Digest::of(&bytes))
 }
 

@@ -47,7 +47,7 @@ pub use component_metrics::{ComponentMetrics, ComponentMetricsSnapshot, RequestU
 pub use engine::EngineKind;
 pub use error::{OpenError, SandboxError, StartError};
 pub use links::{BoxError, BroadcastError, LinkCall, LinkClient, ResponseFuture};
-pub use logs::{LogRecord, LogSink, LogSource};
+pub use logs::{LogRecord, LogSink, LogSource, TaskOutput};
 pub use memory_budget::InstanceMemories;
 pub use metrics::{Histogram, PoolMetrics, RuntimeMetrics};
 pub use program::Program;

@@ -196,6 +196,12 @@ pub(crate) const HOST_LINE_BYTES_MAX: usize = 16 << 10;
 /// Bytes of guest output per call.
 pub(crate) const OUTPUT_CHUNK_BYTES_MAX: usize = 64 << 10;
 
+/// The same for a task, whose lines are all kept: each byte may be one.
+pub(crate) const TASK_OUTPUT_CHUNK_BYTES_MAX: usize = 4 << 10;
+
+/// How often a task looks whether the disk or its reader has caught up: half a turn of the log writer.
+pub(crate) const TASK_OUTPUT_PAUSE: Duration = Duration::from_millis(10);
+
 pub(crate) const BACKTRACE_FRAMES_MAX: usize = 20;
 
 /// Log lines about denied host calls per sandbox and window, so that a retry loop does not flood the log.

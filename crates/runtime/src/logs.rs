@@ -26,6 +26,16 @@ pub trait LogSink: Send + Sync {
     fn write(&self, line: LogRecord);
 }
 
+/// Receives the lines of one attempt of a task, in place of the [`LogSink`]. Must not block.
+pub trait TaskOutput: Send + Sync {
+    /// `written` is the line as the guest wrote it, with its line end. A very long one comes in parts, all but the last with `continues`.
+    /// It is empty for a line of the host.
+    fn write(&self, line: LogRecord, written: &[u8], continues: bool);
+
+    /// The guest waits while this is false.
+    fn has_room(&self) -> bool;
+}
+
 /// A line of a component's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogRecord {
@@ -71,11 +81,16 @@ struct LogContext {
     /// Changes when the sandbox is reused.
     request_id: Mutex<Option<Arc<str>>>,
     usage: OnceLock<Arc<RequestUsage>>,
+    task_output: Option<Arc<dyn TaskOutput>>,
 }
 
 impl SandboxLog {
     pub(crate) fn new(source: &Arc<ProgramLog>, request_id: Option<Arc<str>>) -> Self {
-        Self(Arc::new(LogContext { source: Arc::clone(source), request_id: Mutex::new(request_id), usage: OnceLock::new() }))
+        Self::with_output(source, request_id, None)
+    }
+
+    pub(crate) fn with_output(source: &Arc<ProgramLog>, request_id: Option<Arc<str>>, task_output: Option<Arc<dyn TaskOutput>>) -> Self {
+        Self(Arc::new(LogContext { task_output, source: Arc::clone(source), request_id: Mutex::new(request_id), usage: OnceLock::new() }))
     }
 
     /// Sets where resource usage is recorded.
@@ -95,7 +110,7 @@ impl SandboxLog {
             text.truncate(text.floor_char_boundary(limits::HOST_LINE_BYTES_MAX));
             text.push_str(" … (cut)");
         }
-        self.line(LogSource::Host, text);
+        self.line(LogSource::Host, text, &[], false);
     }
 
     /// Logs a guest failure, subject to the rate limit.
@@ -103,7 +118,7 @@ impl SandboxLog {
         match self.0.source.failures.record(Instant::now()) {
             FailureDetail::Full if backtrace.is_empty() => self.write_host_line(text.to_owned()),
             FailureDetail::Full => self.write_host_line(format!("{text}\n{backtrace}")),
-            // The log of each task is read alone, and the sink limits the rate.
+            // The log of each task is read alone.
             FailureDetail::Summary { .. } | FailureDetail::Suppressed if self.is_task() => self.write_host_line(text.to_owned()),
             FailureDetail::Summary { times } => {
                 self.write_host_line(format!("{text} ({times} failures within a minute; most lines and all backtraces are omitted)"));
@@ -130,10 +145,14 @@ impl SandboxLog {
         &self.0.source.component
     }
 
-    fn line(&self, stream: LogSource, text: String) {
+    fn line(&self, stream: LogSource, text: String, written: &[u8], continues: bool) {
         let ProgramLog { component, revision, sink, .. } = &*self.0.source;
         let request_id = self.0.request_id.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        sink.write(LogRecord { component: component.clone(), revision: *revision, stream, request_id, text });
+        let line = LogRecord { component: component.clone(), revision: *revision, stream, request_id, text };
+        match &self.0.task_output {
+            Some(output) => output.write(line, written, continues),
+            None => sink.write(line),
+        }
     }
 }
 
@@ -144,12 +163,21 @@ pub(crate) struct GuestOutput(Arc<Mutex<LineBuffer>>);
 
 impl GuestOutput {
     pub(crate) fn new(log: SandboxLog, stream: LogSource) -> Self {
-        Self(Arc::new(Mutex::new(LineBuffer { log, stream, line: Vec::new() })))
+        Self(Arc::new(Mutex::new(LineBuffer { log, stream, line: Vec::new(), prefix_bytes: 0 })))
     }
 
     pub(crate) fn write_bytes(&self, bytes: &[u8]) {
         // The buffer contains whole writes after a panic.
         self.0.lock().unwrap_or_else(PoisonError::into_inner).write(bytes);
+    }
+
+    /// How many bytes the guest may write now.
+    pub(crate) fn room(&self) -> usize {
+        match &self.0.lock().unwrap_or_else(PoisonError::into_inner).log.0.task_output {
+            None => limits::OUTPUT_CHUNK_BYTES_MAX,
+            Some(output) if output.has_room() => limits::TASK_OUTPUT_CHUNK_BYTES_MAX,
+            Some(_) => 0,
+        }
     }
 
     /// Logs an unfinished line.
@@ -160,7 +188,11 @@ impl GuestOutput {
 
 #[async_trait]
 impl Pollable for GuestOutput {
-    async fn ready(&mut self) {}
+    async fn ready(&mut self) {
+        while self.room() == 0 {
+            tokio::time::sleep(limits::TASK_OUTPUT_PAUSE).await;
+        }
+    }
 }
 
 impl OutputStream for GuestOutput {
@@ -174,7 +206,7 @@ impl OutputStream for GuestOutput {
     }
 
     fn check_write(&mut self) -> StreamResult<usize> {
-        Ok(limits::OUTPUT_CHUNK_BYTES_MAX)
+        Ok(self.room())
     }
 }
 
@@ -186,6 +218,8 @@ struct LineBuffer {
     log: SandboxLog,
     stream: LogSource,
     line: Vec<u8>,
+    /// How much of `line` is not from the guest.
+    prefix_bytes: usize,
 }
 
 impl LineBuffer {
@@ -203,7 +237,8 @@ impl LineBuffer {
             }
             self.line.extend_from_slice(text);
             if ended {
-                self.emit();
+                self.line.push(b'\n');
+                self.emit(false);
             }
         }
     }
@@ -216,22 +251,23 @@ impl LineBuffer {
             _ => self.line.len(),
         };
         let rest = self.line.split_off(end);
-        self.emit();
+        self.emit(true);
+        self.prefix_bytes = CONTINUATION_PREFIX.len();
         self.line.extend_from_slice(CONTINUATION_PREFIX);
         self.line.extend_from_slice(&rest);
     }
 
     fn end_line(&mut self) {
         if !self.line.is_empty() {
-            self.emit();
+            self.emit(false);
         }
     }
 
-    fn emit(&mut self) {
-        let line = self.line.strip_suffix(b"\r").unwrap_or(&self.line);
-        let text = String::from_utf8_lossy(line).into_owned();
+    fn emit(&mut self, continues: bool) {
+        let line = self.line.strip_suffix(b"\n").unwrap_or(&self.line);
+        let text = String::from_utf8_lossy(line.strip_suffix(b"\r").unwrap_or(line)).into_owned();
+        self.log.line(self.stream, text, &self.line[std::mem::take(&mut self.prefix_bytes)..], continues);
         self.line.clear();
-        self.log.line(self.stream, text);
     }
 }
 

@@ -11,13 +11,13 @@ use crate::{
     guest_task::{GuestExit, GuestTask},
     handler::Handler,
     limits,
-    logs::SandboxLog,
+    logs::{SandboxLog, TaskOutput},
     program::Program,
     sandbox::Sandbox,
 };
 
 /// One attempt of a task.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Task {
     /// The instance whose memory the sandbox uses.
     pub ordinal: u32,
@@ -27,6 +27,8 @@ pub struct Task {
     pub env: Vec<(String, String)>,
     /// Replace the program's arguments after the first.
     pub args: Option<Vec<String>>,
+    /// Without one its lines go to the log of the runtime.
+    pub output: Option<Arc<dyn TaskOutput>>,
 }
 
 impl Program {
@@ -43,7 +45,7 @@ impl Program {
         // A short task ends in its first turn, so a loop of them would keep the thread from requests and timers.
         tokio::task::yield_now().await;
         self.metrics.count(&self.metrics.requests);
-        let log = SandboxLog::new(self.log(), Some(task.id.into()));
+        let log = SandboxLog::with_output(self.log(), Some(task.id.into()), task.output);
         let reservation = self.reserve_memory(task.ordinal, self.timeout, std::time::Duration::ZERO, &log);
         let (reservation, left) = self.metrics.count_wait(reservation).await?;
         let mut sandbox = self.create_sandbox(Some(reservation), log.clone())?;

@@ -56,6 +56,8 @@ pub(crate) struct ServerContext {
     pub(crate) stores: Arc<StoreService>,
     /// For the keys in the API.
     pub(crate) store_client: StoreClient,
+    /// The last request of `shoal node autoscale`.
+    pub(crate) node_autoscaler_seen: arc_swap::ArcSwapOption<std::time::Instant>,
 
     pub(crate) peers: Arc<Peers>,
     pub(crate) worker_client: WorkerClient,

@@ -7,7 +7,7 @@ use api::pace::Pace;
 use api::tasks::{TaskOrder, TaskReport};
 use control::jobs::{self, Decision, Planner, WorkerTasks, Workers};
 use control::views::liveness::pace_of;
-use model::id::NodeId;
+use model::{id::NodeId, job::task_component};
 use state::{
     Applied, Command, State,
     command::{AdvanceJobs, CommandV1},
@@ -80,7 +80,8 @@ async fn lead(context: &Arc<ServerContext>) {
 }
 
 fn give_orders(context: &Arc<ServerContext>, state: &State, conversations: &mut BTreeMap<NodeId, Conversation>, answered: &Arc<Notify>) {
-    let orders = jobs::orders(state, clock::now());
+    let mut orders = jobs::orders(state, clock::now());
+    hold_for_databases(context, state, &mut orders);
     conversations.retain(|node, _| orders.contains_key(node));
     for (node, order) in orders {
         let conversation = conversations.entry(node).or_insert_with(|| {
@@ -92,6 +93,18 @@ fn give_orders(context: &Arc<ServerContext>, state: &State, conversations: &mut 
             known.index = order.index;
             std::mem::replace(known, order) != *known
         });
+    }
+}
+
+/// An attempt that starts while its database is away would fail, and may be the only one. A drill never gets its databases.
+fn hold_for_databases(context: &ServerContext, state: &State, orders: &mut BTreeMap<NodeId, TaskOrder>) {
+    let mut known = BTreeMap::new();
+    for slot in orders.values_mut().flat_map(|order| &mut order.slots).filter(|_| !state.is_drill()) {
+        let failure = || {
+            let revision = state.job(&slot.job)?.run(slot.run)?.revision;
+            context.stores.member.linked_failure(&slot.job.component(task_component()), revision).map(|error| error.to_string())
+        };
+        slot.held_for = known.entry((slot.job.clone(), slot.run)).or_insert_with(failure).clone();
     }
 }
 

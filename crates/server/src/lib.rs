@@ -306,6 +306,7 @@ async fn start(
         rejected_writes: RateLimitedCounter::default(),
         stores,
         store_client,
+        node_autoscaler_seen: Default::default(),
         settings,
         metrics,
         replica,

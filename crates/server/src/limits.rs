@@ -422,3 +422,15 @@ pub const JOB_PAUSE: Duration = Duration::from_millis(200);
 
 /// Steps of runs in one entry: those of the widest run, at about 60 bytes each.
 pub const JOB_STEPS_MAX: usize = 3_000;
+
+/// Output of a run in one answer, from all its nodes together.
+pub const RUN_OUTPUT_BYTES: usize = 512 * 1024;
+
+/// How long a request waits for output of a run.
+pub const RUN_OUTPUT_WAIT: Duration = Duration::from_secs(1);
+
+/// The first pause between two rounds of asking its nodes; it grows while they have none.
+pub const RUN_OUTPUT_PAUSE: Duration = Duration::from_millis(10);
+
+/// For how long after its last request `shoal node autoscale` counts as running.
+pub const NODE_AUTOSCALER_SEEN_FOR: Duration = Duration::from_secs(120);

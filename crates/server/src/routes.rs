@@ -121,6 +121,7 @@ fn app_endpoints() -> Vec<Endpoint> {
 fn job_endpoints() -> Vec<Endpoint> {
     const JOB: &str = "/v1/namespaces/{namespace}/jobs/{job}";
     const RUNS: &str = "/v1/namespaces/{namespace}/jobs/{job}/runs";
+    const DETACH: &str = "/v1/namespaces/{namespace}/jobs/{job}/detach";
     const CANCEL: &str = "/v1/namespaces/{namespace}/jobs/{job}/cancel";
     vec![
         Endpoint::new(Method::GET, "/v1/jobs", "List Jobs in pages: pass `next` as `after` for the next one", get(apps::list_jobs))
@@ -129,7 +130,19 @@ fn job_endpoints() -> Vec<Endpoint> {
         Endpoint::new(Method::GET, JOB, "Read a Job with its runs; the paths of an app watch and delete it", get(jobs::read))
             .response(Content::Json(shape::<v1::AppView>())),
         Endpoint::new(Method::POST, RUNS, "Start a run of a Job", post(jobs::run))
+            .query(shape::<v1::RunQuery>())
             .request(Content::Json(shape::<v1::RunRequest>()))
+            .response(Content::Json(shape::<v1::RunView>())),
+        Endpoint::new(
+            Method::POST,
+            control::admission::request_target::RUN_OUTPUT_PATH,
+            "Acknowledge and read output of an attached run",
+            post(jobs::output),
+        )
+        .request(Content::Json(shape::<v1::OutputRequest>()))
+        .response(Content::Json(shape::<v1::RunOutput>())),
+        Endpoint::new(Method::POST, DETACH, "Let an attached run go on without its reader", post(jobs::detach))
+            .request(Content::Json(shape::<v1::CancelRequest>()))
             .response(Content::Json(shape::<v1::RunView>())),
         Endpoint::new(Method::POST, CANCEL, "Cancel a run of a Job", post(jobs::cancel))
             .request(Content::Json(shape::<v1::CancelRequest>()))
@@ -161,6 +174,7 @@ fn cluster_endpoints() -> Vec<Endpoint> {
             .query(shape::<v1::NodeQuery>())
             .response(Content::List(shape::<v1::NodeView>())),
         Endpoint::new(Method::GET, "/v1/capacity", "How many nodes are missing, and which ones are not needed", get(capacity::read))
+            .query(shape::<capacity::Reader>())
             .response(Content::Json(shape::<v1::CapacityView>())),
         Endpoint::new(Method::GET, "/v1/events", "List events; with `watch` a stream of lines, one EventView each", get(events::events))
             .query(shape::<v1::EventQuery>())

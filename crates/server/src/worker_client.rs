@@ -12,8 +12,8 @@ use std::{
 use api::{
     client::{ClientError, Server, full},
     mesh::{CronCall, CronProgress, STATUS_PATH, WorkerStatus},
-    tasks::{TASKS_PATH, TaskOrder, TaskReport},
-    v1::{ErrorBody, NodeState},
+    tasks::{OUTPUT_PATH, OutputOrder, TASKS_PATH, TaskOrder, TaskReport},
+    v1::{ErrorBody, NodeState, RunOutput},
 };
 use axum::{
     body::Body,
@@ -124,6 +124,13 @@ impl WorkerClient {
     pub(crate) async fn order_tasks(&self, worker: &WorkerNode, order: &TaskOrder) -> Result<TaskReport, ApiError> {
         let json = serde_json::to_vec(order).expect("wire types have string keys only");
         let answer = whole(worker, self.send(worker, Method::POST, TASKS_PATH.to_owned(), json.into()).await?).await?;
+        serde_json::from_slice(&answer).map_err(|error| unavailable(worker, &error.to_string()))
+    }
+
+    /// Passes on what the reader of a run has acknowledged, and returns what follows.
+    pub(crate) async fn read_output(&self, worker: &WorkerNode, order: &OutputOrder) -> Result<RunOutput, ApiError> {
+        let json = serde_json::to_vec(order).expect("wire types have string keys only");
+        let answer = whole(worker, self.send(worker, Method::POST, OUTPUT_PATH.to_owned(), json.into()).await?).await?;
         serde_json::from_slice(&answer).map_err(|error| unavailable(worker, &error.to_string()))
     }
 

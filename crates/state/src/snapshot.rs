@@ -189,7 +189,7 @@ impl RecordV1<'_> {
 
 #[cfg(test)]
 mod tests {
-    use model::id::Timestamp;
+    use model::id::{Index, Timestamp};
 
     use super::*;
     use crate::event::EventKind;

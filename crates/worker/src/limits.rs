@@ -371,3 +371,21 @@ pub const CONTROL_SOCKET_IDLE_MAX: Duration = Duration::from_secs(4);
 
 /// Unused connections to this node's control plane: the lanes of Stores, heartbeats, reports and some pulls.
 pub const CONTROL_SOCKET_IDLE_CONNECTIONS_MAX: usize = 16;
+
+/// Attempts of one task that an outage of a Store excuses. The leader holds tasks back during a long one, so this only ends a loop.
+pub const TASK_EXCUSES_MAX: u32 = 10;
+
+/// Output of a run on one node from which its tasks wait for their reader.
+pub const RUN_OUTPUT_BYTES: usize = 1024 * 1024;
+
+/// From which that reader is dropped: some guest does not wait.
+pub const RUN_OUTPUT_BYTES_MAX: usize = 32 * RUN_OUTPUT_BYTES;
+
+/// Lines are joined into chunks of about this size, which a slow reader acknowledges one by one.
+pub const RUN_OUTPUT_CHUNK_BYTES: usize = 16 * 1024;
+
+/// For how long output waits for a reader that does not ask.
+pub const RUN_READER_STALL_MAX: Duration = Duration::from_secs(60);
+
+/// The last lines of a failed task, and their bytes: what the state keeps of a text.
+pub const TASK_LAST_LINES: (usize, usize) = (20, 2_000);

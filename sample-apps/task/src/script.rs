@@ -15,6 +15,12 @@ pub async fn run(arguments: Vec<String>) -> Result<(), String> {
                 print(format!("{} run={run} index={index} attempt={attempt} scheduled_at={at}\n", word()?)).await;
             }
             "write" => print(word()?.to_owned()).await,
+            "count" => {
+                let end: u64 = number(word()?)?;
+                for first in (0..end).step_by(1_000) {
+                    print((first..end.min(first + 1_000)).map(|line| line.to_string() + "\n").collect()).await;
+                }
+            }
             "exit" => exit(number(word()?)?),
             "fail-until" => {
                 if number::<u64>(&variable("ATTEMPT"))? < number(word()?)? {

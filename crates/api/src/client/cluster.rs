@@ -24,8 +24,9 @@ impl Client {
     }
 
     /// How many nodes are missing, and which ones are not needed.
+    /// For the node autoscaler: commands then wait for its machines.
     pub async fn capacity(&self) -> Result<CapacityView, ClientError> {
-        self.get("/v1/capacity").await
+        self.get("/v1/capacity?autoscaler=true").await
     }
 
     /// Promotes the learner `node` to a voter.

@@ -70,6 +70,15 @@ pub struct RunView {
     /// The newest failed attempt; of a failed run, the one that failed it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<TaskFailureView>,
+    /// The last lines of the task that has failed it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub last_lines: Vec<String>,
+    /// Whether its tasks wait for the reader that has started it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_attached: bool,
+    /// What that reader has not got.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_output: Option<String>,
 }
 
 /// How far a run is.

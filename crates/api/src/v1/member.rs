@@ -29,6 +29,9 @@ pub struct ClusterView {
     pub members: Vec<MemberView>,
     /// The number of members that may fail before the group loses its quorum.
     pub tolerates: usize,
+    /// Whether `shoal node autoscale` runs, so that missing machines may come.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_node_autoscaler: bool,
 }
 
 /// A member of the group.

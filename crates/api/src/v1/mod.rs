@@ -16,6 +16,7 @@ mod page;
 mod plan;
 mod queue;
 mod release;
+mod run_output;
 mod store;
 mod stored_data;
 mod top;
@@ -53,6 +54,7 @@ pub use queue::{
     RetryRequest, TopicView,
 };
 pub use release::{FailedRequestView, ReleaseCounts, ReleaseStage, ReleaseView, RolloutAction, SteerRequest, Steered};
+pub use run_output::{OutputChunk, OutputPosition, OutputRequest, RunOutput, RunQuery};
 pub use store::{BucketView, DeleteStoreQuery, KeyList, KeyQuery, KeyView, ProviderError, ProviderView, StorageStatus, StoreView};
 pub use stored_data::{AdoptAnswer, AdoptQuery, DataOwner, DiscardQuery, StoredData, StoredKind, UnknownData};
 pub use top::{

@@ -35,20 +35,26 @@ impl Consistency {
     }
 }
 
+/// Any server asks the workers, also without a leader.
+pub const RUN_OUTPUT_PATH: &str = "/v1/namespaces/{namespace}/jobs/{job}/output";
+
 pub fn is_write(method: &Method, path: &str) -> bool {
-    !method.is_safe() && path != "/v1/plan"
+    !method.is_safe() && path != "/v1/plan" && path != RUN_OUTPUT_PATH
 }
 
 pub fn request_target(method: &Method, path: &str, query: &str) -> RequestTarget {
     // Uploads are stored on the server that receives them. Public endpoints describe the server itself. Keys and messages
     // are in the storage group, which has a leader of its own.
     let own = path.starts_with("/v1/artifacts/")
+        || path == RUN_OUTPUT_PATH
         || principal::is_data_path(path)
         || principal::required_access(method, path) == RequiredAccess::Public;
     let stale = Consistency::from_query(query) == Consistency::Stale;
     match () {
         () if own => RequestTarget::Local,
         () if path == "/v1/cluster" && !stale => RequestTarget::Leader,
+        // The leader remembers that an autoscaler runs.
+        () if path == "/v1/capacity" && query.contains("autoscaler=true") => RequestTarget::Leader,
         () if is_write(method, path) => RequestTarget::Leader,
         () if stale => RequestTarget::Local,
         () => RequestTarget::LocalLinearizable,

@@ -115,7 +115,7 @@ impl World {
             }
             worker.slots.retain(|key, _| order.slots.iter().any(|slot| slot.key == *key));
             for slot in order.slots.iter().filter(|slot| slot.process == worker.process) {
-                let fresh = SlotReport { key: slot.key, progress: slot.progress, failure: None, has_ended: false, was_cut: false };
+                let fresh = SlotReport::new(slot.key, slot.progress);
                 let report = worker.slots.entry(slot.key).or_insert(fresh);
                 if let Some(index) = slot.tasks.after(report.progress.done).filter(|_| works && !report.has_ended) {
                     self.attempts.push((slot.run, index));

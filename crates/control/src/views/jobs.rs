@@ -80,6 +80,9 @@ fn run_view(state: &State, app: &AppRecord, job: &JobRecord, run: &Run, waits: &
         message,
         waits_for,
         failure,
+        last_lines: run.output.last_lines.lines().map(str::to_owned).collect(),
+        is_attached: run.output.is_attached,
+        missing_output: run.output.missing.clone(),
     }
 }
 

@@ -31,7 +31,13 @@ pub fn task_config() -> ProgramConfig {
 
 pub fn task(script: &str) -> Task {
     let env = [("RUN", "12"), ("INDEX", "7"), ("ATTEMPT", "2")].map(|(name, value)| (format!("SHOAL_JOB_{name}"), value.to_owned()));
-    Task { ordinal: 0, id: "12.7.2".to_owned(), env: env.into(), args: Some(script.split_whitespace().map(str::to_owned).collect()) }
+    Task {
+        output: None,
+        ordinal: 0,
+        id: "12.7.2".to_owned(),
+        env: env.into(),
+        args: Some(script.split_whitespace().map(str::to_owned).collect()),
+    }
 }
 
 async fn wait_for_line(bench: &TestRuntime, start: &str) {

@@ -1,21 +1,28 @@
-//! Jobs: read one, start a run, cancel one. They are listed, watched and deleted as apps are.
+//! Jobs: read one, start a run, read its output, cancel it. They are listed, watched and deleted as apps are.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
-use api::v1::{AppView, CancelRequest, RunRequest, RunView};
+use api::{
+    tasks::OutputOrder,
+    v1::{AppView, CancelRequest, OutputRequest, RunOutput, RunQuery, RunRequest, RunView},
+};
 use axum::{Extension, extract::State};
 use control::admission::{caller::Caller, jobs, proposal::ChangeRequest};
-use model::id::AppId;
+use futures_util::future::join_all;
+use model::id::{AppId, NodeId};
 use state::{
     Applied,
-    command::{CancelRun, Change},
+    command::{CancelRun, Change, RUN_NOTES_SCHEMA},
 };
+use tokio::time::{Instant, sleep};
 
 use crate::{
     api_error::ApiError,
     clock,
     context::ServerContext,
-    extract::{AppPath, Json, JsonResponse},
+    extract::{AppPath, Json, JsonResponse, Query},
+    limits::{RUN_OUTPUT_BYTES, RUN_OUTPUT_PAUSE, RUN_OUTPUT_WAIT},
+    worker_client::WorkerNode,
 };
 
 pub(crate) async fn read(State(context): State<Arc<ServerContext>>, AppPath(job): AppPath) -> Result<JsonResponse<AppView>, ApiError> {
@@ -26,10 +33,14 @@ pub(crate) async fn run(
     State(context): State<Arc<ServerContext>>,
     Extension(caller): Extension<Caller>,
     AppPath(job): AppPath,
+    Query(RunQuery { attach }): Query<RunQuery>,
     Json(request): Json<RunRequest>,
 ) -> Result<JsonResponse<RunView>, ApiError> {
     let by = request.by.clone();
-    let change = Change::StartRun(jobs::start_run(&context.state(), &job, request)?);
+    let state = context.state();
+    let start = jobs::start_run(&state, &job, request)?;
+    let change =
+        if attach && state.node_below(RUN_NOTES_SCHEMA).is_none() { Change::StartAttachedRun(start) } else { Change::StartRun(start) };
     write(&context, &job, ChangeRequest::change(&caller, &by, clock::now(), change)).await
 }
 
@@ -43,6 +54,50 @@ pub(crate) async fn cancel(
     view(&context, &job)?;
     let change = Change::CancelRun(CancelRun { job: job.clone(), run });
     write(&context, &job, ChangeRequest::change(&caller, &by, clock::now(), change)).await
+}
+
+pub(crate) async fn detach(
+    State(context): State<Arc<ServerContext>>,
+    Extension(caller): Extension<Caller>,
+    AppPath(job): AppPath,
+    Json(CancelRequest { run, by }): Json<CancelRequest>,
+) -> Result<JsonResponse<RunView>, ApiError> {
+    let known = view(&context, &job)?.status.job.into_iter().flat_map(|status| status.runs).find(|known| known.number == run);
+    let known = known.ok_or_else(|| ApiError::not_found(&format!("run {run} of job `{job}`")))?;
+    if !known.is_attached || known.has_ended() {
+        return Ok(JsonResponse(known));
+    }
+    write(&context, &job, ChangeRequest::change(&caller, &by, clock::now(), Change::DetachRun(CancelRun { job: job.clone(), run }))).await
+}
+
+/// Asks the nodes that have slots of the run. A slot ends only when its output is acknowledged, so none is missed; the leader records a lost one.
+pub(crate) async fn output(
+    State(context): State<Arc<ServerContext>>,
+    AppPath(job): AppPath,
+    Json(request): Json<OutputRequest>,
+) -> Result<JsonResponse<RunOutput>, ApiError> {
+    let (begin, mut order) = (Instant::now(), OutputOrder { job, request, bytes: 0 });
+    loop {
+        let state = context.state();
+        let run = state.job(&order.job).and_then(|job| job.run(order.request.run));
+        let nodes: BTreeSet<NodeId> = run.into_iter().flat_map(|run| run.bindings()).map(|binding| binding.node).collect();
+        let workers: Vec<_> = nodes.into_iter().map(|id| WorkerNode { id, name: context.peers.name(id.0) }).collect();
+        order.bytes = RUN_OUTPUT_BYTES / workers.len().max(1);
+        let answers = join_all(workers.iter().map(|worker| context.worker_client.read_output(worker, &order))).await;
+        let mut chunks: Vec<_> = answers.into_iter().flatten().flat_map(|answer| answer.chunks).collect();
+        // Each node sends at least one chunk. What does not fit comes again.
+        let mut bytes = 0;
+        chunks.retain(|chunk| {
+            bytes += chunk.data_base64.len();
+            bytes <= 2 * RUN_OUTPUT_BYTES
+        });
+        if !chunks.is_empty() || begin.elapsed() >= RUN_OUTPUT_WAIT {
+            // Only now: this server may not have had the run yet.
+            run.ok_or_else(|| ApiError::not_found(&format!("run {} of job `{}`", order.request.run, order.job)))?;
+            return Ok(JsonResponse(RunOutput { chunks }));
+        }
+        sleep(RUN_OUTPUT_PAUSE.max(begin.elapsed() / 4)).await;
+    }
 }
 
 async fn write(context: &ServerContext, job: &AppId, request: ChangeRequest) -> Result<JsonResponse<RunView>, ApiError> {

@@ -54,6 +54,11 @@ pub(crate) async fn cluster(State(context): State<Arc<ServerContext>>) -> Result
         index: state.index(),
         members: group.members,
         tolerates: group.tolerates,
+        has_node_autoscaler: context
+            .node_autoscaler_seen
+            .load()
+            .as_ref()
+            .is_some_and(|at| at.elapsed() < crate::limits::NODE_AUTOSCALER_SEEN_FOR),
     }))
 }
 

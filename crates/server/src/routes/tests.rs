@@ -18,7 +18,9 @@ enum AuditTrail {
 }
 
 /// Every endpoint that is not a plain read.
-const AUDITED: [(&str, &str, AuditTrail); 38] = [
+const AUDITED: [(&str, &str, AuditTrail); 40] = [
+    ("POST", "/v1/namespaces/{namespace}/jobs/{job}/output", AuditTrail::Nothing("it is a read with a body")),
+    ("POST", "/v1/namespaces/{namespace}/jobs/{job}/detach", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/runs", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/cancel", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/apps/{app}/triggers", AuditTrail::Change),

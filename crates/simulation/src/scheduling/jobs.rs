@@ -206,11 +206,9 @@ impl Batch {
             }
         }
         let report = |(key, slot): (&SlotKey, &Slot)| SlotReport {
-            key: *key,
-            progress: slot.progress,
-            failure: None,
             has_ended: slot.has_ended,
             was_cut: slot.was_cut,
+            ..SlotReport::new(*key, slot.progress)
         };
         let ready = order.instances.iter().filter(|placement| phase(placement) == Some(&Phase::Ready)).copied().collect();
         TaskReport { process, tag: 0, ready, slots: slots.iter().map(report).collect() }

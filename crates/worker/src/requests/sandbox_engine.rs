@@ -351,18 +351,22 @@ struct GuestLogSink {
 
 impl LogSink for GuestLogSink {
     fn write(&self, line: LogRecord) {
-        self.logs.push_line(LogLine {
-            at: Time(now()),
-            component: line.component,
-            revision: line.revision,
-            node: String::new(),
-            stream: match line.stream {
-                LogSource::Stdout => LogStream::Stdout,
-                LogSource::Stderr => LogStream::Stderr,
-                LogSource::Host => LogStream::Host,
-            },
-            request_id: line.request_id.map(|id| id.as_ref().to_owned()),
-            text: line.text,
-        });
+        self.logs.push_line(log_line(line));
+    }
+}
+
+pub(crate) fn log_line(line: LogRecord) -> LogLine {
+    LogLine {
+        at: Time(now()),
+        component: line.component,
+        revision: line.revision,
+        node: String::new(),
+        stream: match line.stream {
+            LogSource::Stdout => LogStream::Stdout,
+            LogSource::Stderr => LogStream::Stderr,
+            LogSource::Host => LogStream::Host,
+        },
+        request_id: line.request_id.map(|id| id.as_ref().to_owned()),
+        text: line.text,
     }
 }

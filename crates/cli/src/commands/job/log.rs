@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, time::Duration};
 
-use api::v1::{LogEntry, LogLine, LogQuery, LogStream, RunView};
+use api::v1::{LogEntry, LogQuery, LogStream, RunView};
 use clap::Args;
 use model::id::AppId;
 use tokio::time::sleep;
@@ -20,6 +20,7 @@ use crate::{
     reconnect,
     run_watch::{self, RunChoice},
     session::Session,
+    terminal::Terminal,
 };
 
 /// Of a run that has ended, lines are awaited until none has come for this long. A worker stores them every 20 ms.
@@ -56,34 +57,48 @@ pub(super) async fn run(args: LogsArgs, session: &Session) -> Outcome {
     }
     if args.follow && !run.has_ended() {
         let ended = run_watch::until_ended(&job, RunChoice::Number(run.number), None, session);
-        let end = show_while(&job, &run, args.task, ended, session).await?;
+        let end = show_while(&job, &run, args.task, ended, session).await.0?;
         session.terminal.hint(end.line(&job, session.terminal.err_color));
         return Ok(Exit::Done);
     }
     let query = LogQuery { tail: args.tail, ..run_watch::log_query(&job, &run, args.task) };
     let (mut entries, mut is_empty) = (reconnect::open_stream(session, async |client| client.logs(&query).await).await?, true);
     while let Some(entry) = entries.next().await? {
-        is_empty = false;
+        is_empty &= !matches!(entry, LogEntry::Line(_));
         match args.output {
             Some(_) => session.terminal.print(serde_json::to_string(&entry).expect("an entry has string keys only")),
             None => show(&entry, run.completions > 1 && args.task.is_none(), session),
         }
     }
-    if is_empty {
+    let failed = run.failure.as_ref().map(|failure| failure.task).filter(|failed| args.task.is_none_or(|task| task == *failed));
+    if let Some(task) = failed.filter(|_| is_empty && !run.last_lines.is_empty()) {
+        session.terminal.hint(format!("no node has its log; the last lines of task {task} were:"));
+        session.terminal.eprint(sanitize_colors(&run.last_lines.join("\n"), session.terminal.err_color));
+    } else if is_empty {
         session.terminal.hint("no lines");
     }
     Ok(Exit::Done)
 }
 
-/// Shows the log of `run` until `ended` has its result and the last lines have come. A log that cannot be read does not change the result.
-pub(super) async fn show_while<T>(job: &AppId, run: &RunView, task: Option<u32>, ended: impl Future<Output = T>, session: &Session) -> T {
-    let shown = Cell::new(0_u64);
+/// Shows the log of `run` until `ended` has its result and the last lines have come. Also returns whether lines are known to be missing.
+pub(super) async fn show_while<T>(
+    job: &AppId,
+    run: &RunView,
+    task: Option<u32>,
+    ended: impl Future<Output = T>,
+    session: &Session,
+) -> (T, bool) {
+    let (shown, has_begun, has_gaps) = (Cell::new(0_u64), Cell::new(false), Cell::new(false));
     let show = |entry: &LogEntry| {
         shown.set(shown.get() + 1);
+        // The reports of earlier runs come before the first line.
+        has_gaps.set(has_gaps.get() || has_begun.get() && matches!(entry, LogEntry::Dropped { .. }));
+        has_begun.set(has_begun.get() || matches!(entry, LogEntry::Line(_)));
         show(entry, run.completions > 1 && task.is_none(), session);
     };
     let follow = async {
         if let Err(failure) = logs::follow(LogQuery { follow: true, ..run_watch::log_query(job, run, task) }, session, show).await {
+            has_gaps.set(true);
             session.terminal.eprint(format!("the log cannot be followed:\n{}", failure.render(session.terminal.err_color)));
         }
         std::future::pending().await
@@ -104,6 +119,14 @@ pub(super) async fn show_while<T>(job: &AppId, run: &RunView, task: Option<u32>,
         end = finish => end,
         never = follow => never,
     };
+    // A node reports dropped lines a second late, or when it is asked.
+    if has_begun.get()
+        && let Ok(client) = session.client().await
+        && let Ok(mut entries) = client.logs(&LogQuery { tail: Some(1), ..run_watch::log_query(job, run, task) }).await
+        && let Ok(Some(LogEntry::Dropped { .. })) = entries.next().await
+    {
+        has_gaps.set(true);
+    }
     // A followed log begins late while a node does not answer.
     if shown.get() == 0
         && let Ok(client) = session.client().await
@@ -113,7 +136,7 @@ pub(super) async fn show_while<T>(job: &AppId, run: &RunView, task: Option<u32>,
             show(&entry);
         }
     }
-    end
+    (end, has_gaps.get())
 }
 
 /// Bounds the wait for the last lines to half a minute.
@@ -124,16 +147,19 @@ fn show(entry: &LogEntry, names_task: bool, session: &Session) {
     let LogEntry::Line(line) = entry else {
         return terminal.eprint(log_lines::text(entry, LogLineFormat { color: terminal.err_color, ..LogLineFormat::default() }));
     };
-    match line.stream {
-        LogStream::Stdout => terminal.print(text(line, names_task, terminal.out_color)),
-        LogStream::Stderr => terminal.eprint(text(line, names_task, terminal.err_color)),
-        LogStream::Host => terminal.eprint(terminal.err(Style::Warning, &text(line, names_task, false))),
+    if let Err(exit) = print(&line.text, line.stream, line.request_id.as_deref().filter(|_| names_task), terminal) {
+        std::process::exit(exit as i32);
     }
 }
 
-/// `[7] text` for the task with the index 7.
-fn text(line: &LogLine, names_task: bool, has_color: bool) -> String {
-    let task = line.request_id.as_deref().and_then(|id| id.split('.').nth(1)).filter(|_| names_task);
-    let head = task.map(|task| format!("[{task}] ")).unwrap_or_default();
-    format!("{head}{}", sanitize_colors(&line.text, has_color).replace('\n', &format!("\n{head}")))
+/// With an `attempt` of the task 7, each line begins with `[7] `.
+pub(super) fn print(lines: &str, stream: LogStream, attempt: Option<&str>, terminal: &Terminal) -> Result<(), Exit> {
+    let head = attempt.and_then(|id| id.split('.').nth(1)).map(|task| format!("[{task}] ")).unwrap_or_default();
+    let text = |has_color| format!("{head}{}", sanitize_colors(lines, has_color).replace('\n', &format!("\n{head}")));
+    match stream {
+        LogStream::Stdout => terminal.try_print(text(terminal.out_color))?,
+        LogStream::Stderr => terminal.eprint(text(terminal.err_color)),
+        LogStream::Host => terminal.eprint(terminal.err(Style::Warning, &text(false))),
+    }
+    Ok(())
 }

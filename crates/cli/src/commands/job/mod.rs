@@ -2,11 +2,12 @@
 
 pub(crate) mod applied;
 mod log;
+mod output;
 pub(crate) mod tables;
 
 use std::time::Duration;
 
-use api::v1::{CancelRequest, RunRequest, RunView};
+use api::v1::{AppView, CancelRequest, RunRequest, RunView};
 use clap::{Args, Subcommand};
 use model::id::AppId;
 
@@ -118,17 +119,36 @@ pub async fn run(command: JobCommand, session: &Session) -> Outcome {
 async fn start(RunArgs { job, detach, wait, args }: RunArgs, session: &Session) -> Outcome {
     let job = Target::job(&job, &session.namespace())?;
     let request = RunRequest { args: Some(args).filter(|args| !args.is_empty()), by: session.by() };
-    let run = session.client().await?.start_run(&job, &request).await?;
+    let client = session.client().await?;
+    warn_of_overlap(&client.job(&job).await?, session);
+    let reads = !detach && wait.output.is_plain();
+    let run = if reads { client.start_attached_run(&job, &request).await? } else { client.start_run(&job, &request).await? };
     if detach {
         session.terminal.print(wait.output.text(&run, &run.number.to_string(), run.number.to_string()));
         return Ok(Exit::Done);
     }
-    tokio::select! {
+    let exit = tokio::select! {
+        exit = output::show(&job, &run, session), if run.is_attached => exit,
         exit = follow(&job, &run, &wait, wait.output.is_plain(), session) => exit,
         () = interrupt::requested() => {
             let (number, within) = (run.number, session.namespace_flag(&job.namespace));
             Err(Failure::new(Exit::TimedOut, format!("run {number} of {job} goes on"), format!("shoal job cancel {} --run {number}{within}", job.name)))
         }
+    };
+    // Otherwise its tasks would wait a minute.
+    if run.is_attached {
+        let _ = tokio::time::timeout(DETACH_WAIT_MAX, client.detach_run(&job, &CancelRequest { run: run.number, by: session.by() })).await;
+    }
+    exit
+}
+
+/// `overlap` is about scheduled times only.
+fn warn_of_overlap(job: &AppView, session: &Session) {
+    if let Some(open) = job.status.job.iter().flat_map(|status| &status.runs).find(|run| !run.has_ended()) {
+        let id = job.id();
+        session
+            .terminal
+            .eprint(format!("warning: run {} of {id} has not ended; `shoal job run` starts another whatever `overlap` says", open.number));
     }
 }
 
@@ -136,7 +156,9 @@ async fn start(RunArgs { job, detach, wait, args }: RunArgs, session: &Session) 
 async fn follow(job: &AppId, run: &RunView, wait: &WaitOptions, shows_log: bool, session: &Session) -> Outcome {
     let terminal = &session.terminal;
     let ended = run_watch::until_ended(job, RunChoice::Number(run.number), wait.timeout, session);
-    let end = if shows_log { log::show_while(job, run, None, ended, session).await? } else { ended.await? };
+    let (end, has_gaps) =
+        if shows_log && !run.is_attached { log::show_while(job, run, None, ended, session).await } else { (ended.await, false) };
+    let end = end?;
     if !shows_log {
         end.print_failed_task(job, session).await;
     }
@@ -146,7 +168,22 @@ async fn follow(job: &AppId, run: &RunView, wait: &WaitOptions, shows_log: bool,
         _ => terminal.eprint(end.line(job, terminal.err_color)),
     }
     end.next_command(job, session).iter().for_each(|command| terminal.hint(format!("next: {command}")));
-    Ok(end.exit)
+    let missing = match &end.run {
+        _ if has_gaps => Some("the lines that the log has dropped: tasks wait for their reader once every node has release 0.3"),
+        Some(last) if shows_log && run.is_attached => {
+            last.missing_output.as_deref().or((!last.is_attached).then_some("all after it was detached"))
+        }
+        _ => None,
+    };
+    let Some(missing) = missing else { return Ok(end.exit) };
+    let exit = if end.exit == Exit::Done { Exit::Error } else { end.exit };
+    let help = format!(
+        "the nodes may have its newest lines:   shoal job logs {} --run {}{}",
+        job.name,
+        run.number,
+        session.namespace_flag(&job.namespace)
+    );
+    Err(Failure::new(exit, format!("the output of run {} of {job} is incomplete; it may lack {missing}", run.number), help))
 }
 
 async fn list(ListArgs { job, all_namespaces, output }: ListArgs, session: &Session) -> Outcome {
@@ -187,3 +224,6 @@ async fn cancel(CancelArgs { job, run, all }: CancelArgs, session: &Session) -> 
 
 /// Longer than the leader waits for a node that does not answer.
 const CANCEL_WAIT_MAX: Duration = Duration::from_secs(90);
+
+/// A command that was interrupted must end soon.
+const DETACH_WAIT_MAX: Duration = Duration::from_secs(3);

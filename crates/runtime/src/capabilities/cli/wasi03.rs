@@ -84,7 +84,7 @@ impl<T> stderr::HostWithStore<T> for Cli {
 
 fn write<T>(mut store: Access<'_, T, Cli>, data: StreamReader<u8>, output: GuestOutput) -> wasmtime::Result<WriteResult> {
     let (written, ended) = oneshot::channel::<()>();
-    data.pipe(&mut store, OutputConsumer { output, _written: written })?;
+    data.pipe(&mut store, OutputConsumer { output, pause: None, _written: written })?;
     FutureReader::new(&mut store, async move {
         // Resolves when the stream ends and drops the sender.
         let _ = ended.await;
@@ -95,6 +95,8 @@ fn write<T>(mut store: Access<'_, T, Cli>, data: StreamReader<u8>, output: Guest
 /// Consumes the output of a guest.
 struct OutputConsumer {
     output: GuestOutput,
+    /// While the output has no room.
+    pause: Option<Pin<Box<tokio::time::Sleep>>>,
     _written: oneshot::Sender<()>,
 }
 
@@ -102,15 +104,25 @@ impl<D> StreamConsumer<D> for OutputConsumer {
     type Item = u8;
 
     fn poll_consume(
-        self: Pin<&mut Self>,
-        _: &mut Context<'_>,
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
         store: StoreContextMut<'_, D>,
         source: Source<'_, u8>,
-        _: bool,
+        is_cancelled: bool,
     ) -> Poll<wasmtime::Result<StreamResult>> {
+        let room = loop {
+            match self.output.room() {
+                0 if is_cancelled => return Poll::Ready(Ok(StreamResult::Cancelled)),
+                0 => std::task::ready!(
+                    self.pause.get_or_insert_with(|| Box::pin(tokio::time::sleep(limits::TASK_OUTPUT_PAUSE))).as_mut().poll(context)
+                ),
+                room => break room,
+            }
+            self.pause = None;
+        };
         let mut source = source.as_direct(store);
         let bytes = source.remaining();
-        let taken = bytes.len().min(limits::OUTPUT_CHUNK_BYTES_MAX);
+        let taken = bytes.len().min(room);
         self.output.write_bytes(&bytes[..taken]);
         source.mark_read(taken);
         Poll::Ready(Ok(StreamResult::Completed))

@@ -56,6 +56,7 @@ impl logging::Host for View<'_> {
         };
         let colon = if context.is_empty() { "" } else { ": " };
         // A separate stream, so that the line does not continue an unfinished line of the guest.
-        GuestOutput::new(self.0.clone(), stream).write_bytes(format!("{word} {context}{colon}{message}").as_bytes());
+        GuestOutput::new(self.0.clone(), stream)
+            .write_bytes(format!("{word} {context}{colon}{}\n", message.strip_suffix('\n').unwrap_or(&message)).as_bytes());
     }
 }

@@ -17,13 +17,13 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::runner::TaskRunner;
+use super::{output::AttemptOutput, pipe::Pipe, runner::TaskRunner};
 use crate::{
     assignment::{
         next_step::PlacementState,
         state::{AgentStatus, ProgramKey},
     },
-    limits::{TASK_LEASE, TASK_RETRY_PAUSES, TASK_ROOM_PAUSE},
+    limits::{TASK_EXCUSES_MAX, TASK_LEASE, TASK_RETRY_PAUSES, TASK_ROOM_PAUSE},
     programs::engine::TaskOutcome,
 };
 
@@ -36,6 +36,19 @@ pub(super) struct SlotContext<R> {
     pub stopping: CancellationToken,
 }
 
+/// What the leader may change while a slot runs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Steering {
+    pub mode: SlotMode,
+    pub held_for: Option<String>,
+}
+
+impl Steering {
+    pub fn of(order: &SlotOrder) -> Self {
+        Self { mode: order.mode, held_for: order.held_for.clone() }
+    }
+}
+
 impl<R: TaskRunner> SlotContext<R> {
     /// The program and the ordinal of an instance that may start a task.
     pub fn instance(&self, placement: PlacementId) -> Option<(ProgramKey, u32)> {
@@ -45,15 +58,30 @@ impl<R: TaskRunner> SlotContext<R> {
     }
 
     /// Runs until the slot is done, has failed or must end. Returns whether an attempt was cut.
-    pub async fn run(&self, order: &SlotOrder, mut mode: watch::Receiver<SlotMode>, report: &watch::Sender<SlotReport>) -> bool {
-        let (mut progress, mut pause) = (order.progress, Duration::ZERO);
+    pub async fn run(
+        &self,
+        order: &SlotOrder,
+        mut steering: watch::Receiver<Steering>,
+        pipe: Option<Arc<Pipe>>,
+        report: &watch::Sender<SlotReport>,
+    ) -> bool {
+        let (mut progress, mut pause, mut excuses) = (order.progress, Duration::ZERO, 0);
         while let Some(index) = order.tasks.after(progress.done).filter(|_| progress.failures <= order.retries) {
-            let Some((key, ordinal)) = self.turn(order.key.placement, pause, &mut mode).await else { break };
-            let attempt = progress.failures + 1;
+            let Some((key, ordinal)) = self.turn(order.key.placement, std::mem::take(&mut pause), &mut steering).await else { break };
+            let (attempt, begin) = (progress.failures + 1, Instant::now());
+            let mut task = task(order, ordinal, index, attempt);
+            let output = AttemptOutput::new(&self.runner, pipe.clone(), key.clone(), &task.id);
+            task.output = Some(output.clone());
+            let held_for = steering.borrow().held_for.clone();
+            if let Some(why) = held_for {
+                output.note(format!("the task waits: {why}"));
+                self.stopping.run_until_cancelled(steering.wait_for(|now| now.held_for.is_none() || now.mode != SlotMode::Run)).await;
+                continue;
+            }
             let outcome = tokio::select! {
                 biased;
-                outcome = self.runner.run_task(&key, task(order, ordinal, index, attempt)) => outcome,
-                _ = mode.wait_for(|mode| *mode == SlotMode::Cut) => return true,
+                outcome = self.runner.run_task(&key, task) => outcome,
+                _ = steering.wait_for(|now| now.mode == SlotMode::Cut) => return true,
             };
             let failure = |exit_code, message| Some(TaskFailure { index, attempt, exit_code, message });
             let failure = match outcome {
@@ -65,15 +93,28 @@ impl<R: TaskRunner> SlotContext<R> {
                 TaskOutcome::Exited(code) => failure(Some(code), format!("exited with {code}")),
                 TaskOutcome::Failed { how } => failure(None, how),
             };
+            let may_excuse = failure.is_some() && order.retries > 0 && excuses < TASK_EXCUSES_MAX;
+            if let Some(why) = may_excuse.then(|| self.runner.outage_since(&key.component, begin)).flatten() {
+                output.note(format!("the task starts again without using a retry: {why}"));
+                excuses += 1;
+                pause = retry_pause(excuses);
+                continue;
+            }
+            excuses = if failure.is_none() { 0 } else { excuses };
             (progress.done, progress.failures) = if failure.is_none() { (progress.done + 1, 0) } else { (progress.done, attempt) };
             pause = retry_pause(progress.failures);
-            report.send_modify(|report| (report.progress, report.failure) = (progress, failure.or(report.failure.take())));
+            report.send_modify(|report| {
+                (report.progress, report.failure) = (progress, failure.or(report.failure.take()));
+                if progress.failures > order.retries {
+                    report.last_lines = output.last_lines();
+                }
+            });
         }
         false
     }
 
     /// Waits for `pause` and for a recent order. `None` if no further attempt may start.
-    async fn turn(&self, placement: PlacementId, pause: Duration, mode: &mut watch::Receiver<SlotMode>) -> Option<(ProgramKey, u32)> {
+    async fn turn(&self, placement: PlacementId, pause: Duration, steering: &mut watch::Receiver<Steering>) -> Option<(ProgramKey, u32)> {
         let mut orders = self.ordered_at.subscribe();
         let waited = async {
             if !pause.is_zero() {
@@ -84,11 +125,11 @@ impl<R: TaskRunner> SlotContext<R> {
         tokio::select! {
             biased;
             () = waited => {}
-            _ = mode.wait_for(|mode| *mode != SlotMode::Run) => return None,
+            _ = steering.wait_for(|now| now.mode != SlotMode::Run) => return None,
             () = self.stopping.cancelled() => return None,
         }
         // An order that names the slot no more has dropped the sender.
-        self.instance(placement).filter(|_| *mode.borrow() == SlotMode::Run && mode.has_changed().is_ok())
+        self.instance(placement).filter(|_| steering.borrow().mode == SlotMode::Run && steering.has_changed().is_ok())
     }
 }
 
@@ -101,7 +142,7 @@ fn task(order: &SlotOrder, ordinal: u32, index: u32, attempt: u32) -> Task {
         ("SHOAL_JOB_SCHEDULED_AT", order.scheduled_at.to_string()),
     ];
     let env = env.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
-    Task { ordinal, id: attempt_id(order.run, index, attempt), env, args: order.args.clone() }
+    Task { ordinal, id: attempt_id(order.run, index, attempt), env, args: order.args.clone(), output: None }
 }
 
 fn retry_pause(failures: u32) -> Duration {

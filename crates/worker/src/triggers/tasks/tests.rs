@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use api::{node::Wanted, tasks::SlotProgress};
+use api::{
+    node::Wanted,
+    tasks::{SlotMode, SlotProgress},
+};
 use model::{id::Timestamp, job::SlotTasks};
 use runtime::Task;
 
@@ -26,6 +29,17 @@ impl TaskRunner for Stub {
         self.1.lock().expect("not poisoned").push(format!("{} at {}", task.id, self.0.elapsed().as_secs()));
         sleep(Duration::from_secs(1)).await;
         TaskOutcome::Exited(if task.id.starts_with("7.2.") { 3 } else { 0 })
+    }
+
+    /// A database is away in the second minute.
+    fn outage_since(&self, _: &model::id::ComponentId, since: Instant) -> Option<String> {
+        ((since - self.0).as_secs() / 60 == 1).then(|| "away".to_owned())
+    }
+
+    fn log(&self, _: api::v1::LogLine) {}
+
+    fn has_log_room(&self, _: &model::id::ComponentId) -> bool {
+        true
     }
 }
 
@@ -57,6 +71,8 @@ impl Node {
             progress: SlotProgress::default(),
             retries: 2,
             mode,
+            is_attached: false,
+            held_for: None,
         };
         TaskOrder { index: Index(index), seen: None, slots: vec![slot], instances: vec![PLACEMENT] }
     }
@@ -116,5 +132,19 @@ async fn a_drain_waits_for_the_attempt_and_an_order_cuts_it() {
         node.tasks.busy.until_idle(PLACEMENT).await;
         let slot = node.tasks.report(&[]).slots.remove(0);
         assert_eq!(((slot.progress.done, slot.was_cut), slot.has_ended), (expected, true), "{mode:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_costs_no_retry_and_starts_no_task_twice_that_has_none() {
+    for (retries, first_attempts) in [(0, 1), (1, 7)] {
+        let node = Node::new();
+        let mut order = node.order(1, 2, SlotMode::Run);
+        (order.slots[0].retries, order.slots[0].held_for) = (retries, Some("away".to_owned()));
+        assert!(timeout(Duration::from_secs(60), node.until_ended(order.clone())).await.is_err());
+        order.slots[0].held_for = None;
+        assert_eq!(node.until_ended(order).await.progress.failures, retries + 1);
+        let started = node.tasks.context.runner.1.lock().expect("not poisoned");
+        assert_eq!((started[0].as_str(), started.iter().filter(|id| id.starts_with("7.2.1")).count()), ("7.2.1 at 60", first_attempts));
     }
 }

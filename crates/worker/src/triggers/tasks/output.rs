@@ -1,0 +1,62 @@
+//! Where the lines of one attempt go: to the log, to the reader of its run, and the last ones to its result.
+
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use api::v1::LogStream;
+use runtime::{LogRecord, LogSource, TaskOutput};
+
+use super::{pipe::Pipe, runner::TaskRunner};
+use crate::{assignment::state::ProgramKey, limits::TASK_LAST_LINES, requests::sandbox_engine::log_line};
+
+pub(super) struct AttemptOutput<R> {
+    runner: Arc<R>,
+    pipe: Option<Arc<Pipe>>,
+    program: ProgramKey,
+    id: Arc<str>,
+    last_lines: Mutex<VecDeque<String>>,
+}
+
+impl<R: TaskRunner> AttemptOutput<R> {
+    pub(super) fn new(runner: &Arc<R>, pipe: Option<Arc<Pipe>>, program: ProgramKey, id: &str) -> Arc<Self> {
+        Arc::new(Self { runner: runner.clone(), pipe, program, id: id.into(), last_lines: Mutex::default() })
+    }
+
+    /// A line of the host.
+    pub(super) fn note(&self, text: String) {
+        let ProgramKey { component, revision } = self.program.clone();
+        self.write(LogRecord { component, revision, stream: LogSource::Host, request_id: Some(self.id.clone()), text }, &[], false);
+    }
+
+    pub(super) fn last_lines(&self) -> String {
+        let mut lines = self.last_lines.lock().unwrap_or_else(PoisonError::into_inner);
+        while lines.iter().map(|line| line.len() + 1).sum::<usize>() > TASK_LAST_LINES.1 {
+            lines.pop_front();
+        }
+        lines.make_contiguous().join("\n")
+    }
+}
+
+impl<R: TaskRunner> TaskOutput for AttemptOutput<R> {
+    fn write(&self, line: LogRecord, written: &[u8], continues: bool) {
+        let line = log_line(line);
+        match &self.pipe {
+            Some(pipe) if line.stream == LogStream::Host => pipe.write(&self.id, line.stream, format!("{}\n", line.text).as_bytes(), false),
+            Some(pipe) => pipe.write(&self.id, line.stream, written, continues),
+            None => {}
+        }
+        let mut last = self.last_lines.lock().unwrap_or_else(PoisonError::into_inner);
+        // A backtrace must leave room for the message before it.
+        last.push_back(line.text[..line.text.floor_char_boundary(TASK_LAST_LINES.1 / 4)].to_owned());
+        if last.len() > TASK_LAST_LINES.0 {
+            last.pop_front();
+        }
+        self.runner.log(line);
+    }
+
+    fn has_room(&self) -> bool {
+        self.pipe.as_ref().is_none_or(|pipe| pipe.has_room()) && self.runner.has_log_room(&self.program.component)
+    }
+}
