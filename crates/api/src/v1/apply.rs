@@ -12,6 +12,7 @@ use utoipa::ToSchema;
 
 use super::{
     change::{Outcome, PermissionChange},
+    effect::{Effect, SecretKey},
     objects::ValueAnswer,
 };
 
@@ -38,6 +39,9 @@ pub struct ApplyRequest {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<Object>)]
     pub signatures: Vec<model::signature::Signature>,
+    /// Values of Secrets that count only where none is stored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub defaults: Vec<SecretKey>,
 }
 
 /// Documents can contain secret values, so only their number is shown.
@@ -54,6 +58,9 @@ pub struct DataCheck {
     /// Reject the change with E0433 if it deletes or repeats messages, or if a new `ttl` misses keys. Otherwise these are warnings.
     #[serde(default)]
     pub refuse_data_changes: bool,
+    /// The same if a host or a value of a Secret would go, or an undo would run a Job; `details.effects` lists them.
+    #[serde(default)]
+    pub refuse_effects: bool,
 }
 
 /// The result of an apply.
@@ -72,6 +79,9 @@ pub struct ApplyAnswer {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, Vec<PermissionChange>>)]
     pub permissions: BTreeMap<AppId, Vec<PermissionChange>>,
+    /// What it does beyond these changes. Servers of 0.2 do not tell.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub effects: Option<Vec<Effect>>,
 }
 
 /// The result for one object.

@@ -4,6 +4,8 @@ use model::{Code, problem::Problem};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::effect::Effect;
+
 /// The body of every error response.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
@@ -50,7 +52,7 @@ impl ErrorDetail {
         };
         let (code, help) = (first.code.clone(), first.help.clone());
         let problems = problems.into_iter().map(|(document, problem)| DocumentProblem { document, problem }).collect();
-        Self { code, message, help, details: Details { problems } }
+        Self { code, message, help, details: Details { problems, effects: Box::default() } }
     }
 }
 
@@ -61,6 +63,10 @@ pub struct Details {
     /// The problems of all documents, in request order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<DocumentProblem>,
+    /// With `refuseEffects`: what the change would take away.
+    #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
+    #[schema(value_type = Vec<Effect>)]
+    pub effects: Box<[Effect]>,
 }
 
 /// A problem in a document.

@@ -12,6 +12,7 @@ use utoipa::ToSchema;
 use super::{
     app::Waiting,
     change::{Change, Outcome, PermissionChange},
+    effect::{Effect, SecretKey},
     objects::PlannedValue,
 };
 
@@ -33,6 +34,9 @@ pub struct PlanRequest {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<Object>)]
     pub signatures: Vec<model::signature::Signature>,
+    /// Values of Secrets that count only where none is stored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub defaults: Vec<SecretKey>,
 }
 
 /// Documents can contain secret values, so only their number is shown.
@@ -74,9 +78,17 @@ pub struct PlanAnswer {
     pub values: Vec<PlannedValue>,
     /// Instances that would stay pending.
     pub waits: Vec<Waiting>,
+    /// What the apply would do beyond these changes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub effects: Vec<Effect>,
 }
 
 impl PlanAnswer {
+    /// Whether an apply would change an object or start a run.
+    pub fn does_something(&self) -> bool {
+        self.has_changes() || self.effects.iter().any(|effect| effect.run_of().is_some())
+    }
+
     /// Whether an apply would change anything.
     pub fn has_changes(&self) -> bool {
         let apps = self.objects.iter().map(|object| object.outcome);

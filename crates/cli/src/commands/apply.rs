@@ -57,7 +57,7 @@ pub struct ApplyArgs {
     /// Accept permissions that the apps gain; `plan` lists them. On a terminal the command asks instead.
     #[arg(long)]
     accept_permissions: bool,
-    /// Do not ask before a change that deletes or repeats messages; it is still reported.
+    /// Do not ask before a change that deletes or repeats messages, removes a host, replaces a secret or prunes; it is still reported.
     #[arg(short, long)]
     yes: bool,
     /// Apply exactly what `plan --out` wrote, and only if nothing changed since.
@@ -126,7 +126,7 @@ async fn write_and_wait(args: &ApplyArgs, session: &Session) -> Result<(ApplyAns
         terminal.hint(format!("{} {} ({})", object.app, outcome_word(object.outcome), object.revision));
     }
     steer::hint_ended_watches(&answer.objects, session).await;
-    job::applied::repeat_failed_runs(&answer, session).await?;
+    job::applied::start_runs(&answer, session).await?;
     if args.detach {
         for object in &answer.objects {
             let kind = if object.is_job { "job" } else { "app" };
@@ -149,7 +149,8 @@ async fn write_and_wait(args: &ApplyArgs, session: &Session) -> Result<(ApplyAns
 /// The problems that the server reports, located in the user's files. Nothing of the rejected request was written.
 pub async fn write(desired: &DesiredObjects, session: &Session) -> Result<ApplyAnswer, Failure> {
     sources::upload(&desired.artifacts, session).await?;
-    let mut answer = ApplyAnswer { index: Index(0), objects: Vec::new(), values: Vec::new(), permissions: BTreeMap::new() };
+    let mut answer = ApplyAnswer { index: Index(0), objects: Vec::new(), values: Vec::new(), permissions: BTreeMap::new(), effects: None };
+    let defaults = desired.defaults(session).await?;
     for (first, batch) in batches(&desired.canonical) {
         let mut request = ApplyRequest {
             documents: batch.to_vec(),
@@ -157,11 +158,20 @@ pub async fn write(desired: &DesiredObjects, session: &Session) -> Result<ApplyA
             by: session.by(),
             accept_permissions: desired.accept_permissions,
             signatures: desired.signatures.found.clone(),
+            defaults: defaults.clone(),
         };
         let client = session.client().await?;
         let send = async |accepted: bool| {
             request.accept_permissions = accepted;
-            let apply = async |check| client.apply_with(&request, check).await;
+            let apply = async |check| {
+                let mut answer = client.apply_with(&request, check).await;
+                match &mut answer {
+                    Ok(answer) => answer.effects.iter_mut().for_each(|effects| desired.add_origins(effects)),
+                    Err(ClientError::Refused { error, .. }) => desired.add_origins(&mut error.details.effects),
+                    Err(_) => {}
+                }
+                answer
+            };
             announce::send_announced(apply, desired.confirm_data_changes, &session.terminal).await
         };
         let written =
@@ -174,6 +184,7 @@ pub async fn write(desired: &DesiredObjects, session: &Session) -> Result<ApplyA
                     desired.failure_from(error, first)
                 })?;
         answer.index = written.index;
+        answer.effects = written.effects.map(|effects| [answer.effects.take().unwrap_or_default(), effects].concat());
         answer.objects.extend(written.objects);
         answer.values.extend(written.values);
         answer.permissions.extend(written.permissions);
@@ -185,8 +196,16 @@ pub async fn write(desired: &DesiredObjects, session: &Session) -> Result<ApplyA
             ));
         }
     }
+    report(&answer, session);
+    Ok(answer)
+}
+
+/// Says what was not announced before the write.
+fn report(answer: &ApplyAnswer, session: &Session) {
+    for effect in answer.effects.iter().flatten().filter(|effect| !effect.is_loss() && effect.run_of().is_none()) {
+        session.terminal.eprint(plan_text::effect(effect, session.terminal.err_color));
+    }
     for (object, warning) in answer.objects.iter().flat_map(|object| object.warnings.iter().map(move |warning| (object, warning))) {
-        // The others were announced before the write.
         if warning.code != Code::E0433 {
             announce::warn_about_app(&object.app, warning, &session.terminal);
         }
@@ -198,7 +217,6 @@ pub async fn write(desired: &DesiredObjects, session: &Session) -> Result<ApplyA
     for (app, change) in answer.permissions.iter().flat_map(|(app, changes)| changes.iter().map(move |change| (app, change))) {
         session.terminal.hint(format!("{app}: {}", sanitize_line(&plan_text::permission(change, false))));
     }
-    Ok(answer)
 }
 
 /// Splits the documents into requests, each with the number of its first document.

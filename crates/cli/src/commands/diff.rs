@@ -19,6 +19,7 @@ pub struct DiffArgs {
 pub async fn run(args: DiffArgs, session: &Session) -> Outcome {
     let desired = DesiredObjects::load(&args.manifests.files()?, session).await?;
     let answer = plan::request_plan(&desired, session).await?;
+    answer.effects.iter().for_each(|effect| session.terminal.eprint(plan_text::effect(effect, session.terminal.err_color)));
     if !answer.has_changes() {
         return Ok(Exit::Done);
     }

@@ -88,7 +88,7 @@ pub async fn run(args: PlanArgs, session: &Session) -> Outcome {
         }
         PlanFile::new(&desired, &answer).write(path)?;
         terminal.hint(format!("next: shoal apply --plan {}{}", shell_quoted(path), accept_flag(&answer)));
-    } else if let (Some(typed), true) = (manifests::command_arguments(&files), answer.has_changes()) {
+    } else if let (Some(typed), true) = (manifests::command_arguments(&files), answer.does_something()) {
         let expect = match answer.objects.as_slice() {
             [object] if wide => format!(" --check-index {}", object.version),
             _ => String::new(),
@@ -96,7 +96,7 @@ pub async fn run(args: PlanArgs, session: &Session) -> Outcome {
         let within = session.namespace_flag(&session.namespace());
         terminal.hint(format!("next: shoal apply{typed}{expect}{}{within}", accept_flag(&answer)));
     }
-    Ok(if answer.has_changes() { Exit::Changes } else { Exit::Done })
+    Ok(if answer.does_something() { Exit::Changes } else { Exit::Done })
 }
 
 fn rollouts(desired: &DesiredObjects) -> BTreeMap<AppId, RolloutSpec> {
@@ -129,8 +129,11 @@ pub async fn request_plan(desired: &DesiredObjects, session: &Session) -> Result
         expect: desired.expected_version,
         artifacts: sources::facts(&desired.artifacts),
         signatures: desired.signatures.found.clone(),
+        defaults: desired.defaults(session).await?,
     };
-    session.client().await?.plan(&request).await.map_err(|error| desired.failure(error))
+    let mut answer = session.client().await?.plan(&request).await.map_err(|error| desired.failure(error))?;
+    desired.add_origins(&mut answer.effects);
+    Ok(answer)
 }
 
 impl PlanFile {

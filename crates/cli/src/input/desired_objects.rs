@@ -5,7 +5,10 @@ use std::{
     fmt,
 };
 
-use api::client::ClientError;
+use api::{
+    client::ClientError,
+    v1::{Effect, SecretKey},
+};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use model::{
     app::Source,
@@ -50,7 +53,7 @@ pub struct DesiredObjects {
     pub expected_version: Option<Index>,
     /// Accepts permissions that the apps gain.
     pub accept_permissions: bool,
-    /// On a terminal, asks before a change that affects stored messages or keys.
+    /// On a terminal, asks before a change that affects stored messages or keys, a host or a stored secret.
     pub confirm_data_changes: bool,
 }
 
@@ -131,6 +134,26 @@ impl DesiredObjects {
             accept_permissions: false,
             confirm_data_changes: false,
         })
+    }
+
+    /// The values that must replace no stored one. A server of 0.2 refuses a request with any, so they are named only for Secrets that exist.
+    pub async fn defaults(&self, session: &Session) -> Result<Vec<SecretKey>, Failure> {
+        let mut defaults: Vec<SecretKey> = self.documents.secret_keys.iter().filter(|key| key.from.is_none()).cloned().collect();
+        for namespace in defaults.iter().map(|key| key.secret.namespace.clone()).collect::<BTreeSet<_>>() {
+            let stored = session.client().await?.secrets(Some(&namespace)).await?.items;
+            defaults.retain(|key| key.secret.namespace != namespace || stored.iter().any(|secret| secret.name == key.secret.name));
+        }
+        Ok(defaults)
+    }
+
+    /// Tells the effects on Secrets where their new values are from.
+    pub fn add_origins(&self, effects: &mut [Effect]) {
+        for effect in effects {
+            if let Effect::SecretReplaced(replaced) = effect {
+                let own = self.documents.secret_keys.iter().find(|own| (&own.secret, &own.key) == (&replaced.secret, &replaced.key));
+                replaced.from = own.and_then(|own| own.from.clone());
+            }
+        }
     }
 
     /// The warnings about `app` that the server cannot know, for JSON output.

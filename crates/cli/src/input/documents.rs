@@ -98,6 +98,8 @@ pub struct Documents {
     pub texts: BTreeMap<String, String>,
     /// Where a Spin app behaves otherwise than in Spin.
     pub notes: Vec<String>,
+    /// The keys of all Secrets. One without an origin has a default.
+    pub secret_keys: Vec<api::v1::SecretKey>,
 }
 
 /// A Config, a Secret or a Namespace and its source.
@@ -110,6 +112,27 @@ pub struct LoadedObject {
 }
 
 impl LoadedObject {
+    /// Gives the Secret of a Spin app its values. Returns where each value of a Secret is from.
+    fn fill_secret(&mut self, spin: &SpinApps) -> Vec<api::v1::SecretKey> {
+        let Document::Secret(secret) = &mut self.document else { return Vec::new() };
+        let (id, mut keys) = (secret.id(), Vec::new());
+        for (key, given) in &mut secret.spec.data {
+            let file =
+                self.places.span(&format!("spec.data.{key}")).map_or_else(|| self.places.file().to_owned(), |span| span.file.to_string());
+            let from = match (spin.secret_value(self.places.file(), key, given), &*given) {
+                (Some((value, origin)), _) => {
+                    *given = ValueSource::Text(value.clone());
+                    origin.clone()
+                }
+                (None, ValueSource::File { from_file }) => Some(display_path(&self.directory.join(from_file))),
+                (None, ValueSource::Env { from_env }) => Some(format!("the environment variable {from_env}")),
+                (None, _) => Some(if file == "-" { "standard input".to_owned() } else { file }),
+            };
+            keys.push(api::v1::SecretKey { secret: id.clone(), key: key.clone(), from });
+        }
+        keys
+    }
+
     /// The files of its values, as the manifest names them.
     fn files(&self) -> impl Iterator<Item = &str> {
         let data = match &self.document {
@@ -142,7 +165,8 @@ impl Documents {
         if args.files.is_empty() {
             return Err(Failure::usage("no manifest was named", "give a file, a directory or - with -f"));
         }
-        let mut vars = variables(args)?;
+        let mut origins = BTreeMap::new();
+        let mut vars = variables(args, &mut origins)?;
         let mut unread = Vec::new();
         let mut read_all = |paths: &[PathBuf]| -> Vec<(String, String)> {
             let text = |path: &PathBuf| match args.text(path) {
@@ -160,7 +184,7 @@ impl Documents {
             let names: Vec<String> = args.files.iter().map(|path| display_path(path)).collect();
             return Err(Failure::new(Exit::Error, format!("no manifest in {}", names.join(", ")), "manifests end in .yaml, .yml or .json"));
         }
-        let spin = SpinApps::convert(&mut bases, &mut vars)?;
+        let spin = SpinApps::convert(&mut bases, &mut vars, &origins)?;
         let parsed = match unread.is_empty() {
             true => {
                 manifest::merge_overlays(&files(&bases), &files(&overlays), &vars).and_then(|parsed| check_declared(args, parsed, &spin))
@@ -172,7 +196,7 @@ impl Documents {
             }
         };
         let mut documents = Self::from_parsed(parsed, bases.into_iter().chain(overlays).collect(), namespace)?;
-        documents.objects.iter_mut().for_each(|object| spin.fill_secret(object.places.file(), &mut object.document));
+        documents.secret_keys = documents.objects.iter_mut().flat_map(|object| object.fill_secret(&spin)).collect();
         Ok(Self { notes: spin.notes, ..documents })
     }
 
@@ -206,7 +230,7 @@ impl Documents {
                 document => objects.push(LoadedObject { document, directory, places }),
             }
         }
-        Ok(Self { objects, apps: loaded, texts, notes: Vec::new() })
+        Ok(Self { objects, apps: loaded, texts, ..Self::default() })
     }
 
     /// The files and directories that values and mounts come from: the name in the manifest, and the path.
@@ -312,16 +336,22 @@ fn check_declared(args: &FileArgs, parsed: Parsed, spin: &SpinApps) -> Result<Pa
     undeclared.collect::<Problems>().into_result(parsed)
 }
 
-fn variables(args: &FileArgs) -> Result<BTreeMap<String, String>, Failure> {
+/// Notes in `origins` where each is from.
+fn variables(args: &FileArgs, origins: &mut BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Failure> {
     let mut vars = BTreeMap::new();
     for path in &args.var_files {
         let text = args.text(path).map_err(|problem| Failure::from_problem(*problem))?;
         let wrong = |fault: var_file::EnvFileError| {
             Failure::new(Exit::Error, format!("{}:{}: {}", display_path(path), fault.line, fault.message), fault.help)
         };
+        let before = vars.clone();
         var_file::parse(&text, &mut vars, &|name| std::env::var(name).ok()).map_err(wrong)?;
+        origins.extend(vars.keys().filter(|name| before.get(*name) != vars.get(*name)).map(|name| (name.clone(), display_path(path))));
     }
-    vars.extend(parse_vars(&args.vars)?);
+    for (name, value) in parse_vars(&args.vars)? {
+        origins.insert(name.clone(), format!("--var {name}"));
+        vars.insert(name, value);
+    }
     Ok(vars)
 }
 

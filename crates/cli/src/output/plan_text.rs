@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use api::v1::{
-    Change, CompileNeed, Direction, Outcome, PermissionChange, PlanAnswer, PlannedFile, PlannedObject, PlannedPlacement, PlannedValue,
+    Change, CompileNeed, Direction, Effect, Outcome, PermissionChange, PlanAnswer, PlannedFile, PlannedObject, PlannedPlacement,
+    PlannedValue,
 };
 use inspect::estimate;
 use model::{id::AppId, problem::Problem, rollout::RolloutSpec};
@@ -48,6 +49,7 @@ pub fn plan(answer: &PlanAnswer, rollouts: &BTreeMap<AppId, RolloutSpec>, shape:
         let wait = if wait.missing.is_some() { wait.sentence() } else { format!("{} would wait: {}", wait.instance, wait.reason) };
         lines.push(format!("{} {}", paint(color, Style::Error, "!"), sanitize(&wait)));
     }
+    lines.extend(answer.effects.iter().map(|one| effect(one, color)));
     lines.push(summary(answer, shape.wide));
     lines.join("\n")
 }
@@ -62,6 +64,10 @@ pub fn diff(answer: &PlanAnswer, color: bool) -> String {
     let lines =
         changed.flat_map(|(head, changes)| std::iter::once(head).chain(changes.iter().flat_map(|one| change(one, color)).map(indent)));
     lines.collect::<Vec<_>>().join("\n")
+}
+
+pub fn effect(effect: &Effect, color: bool) -> String {
+    format!("{} {}", paint(color, Style::Warning, "!"), sanitize_line(&effect.to_string()))
 }
 
 pub fn warning(app: &AppId, warning: &Problem, color: bool) -> String {
@@ -153,6 +159,10 @@ fn files(object: &PlannedObject) -> Vec<String> {
 }
 
 fn placements(object: &PlannedObject, rollout: Option<&RolloutSpec>) -> Vec<String> {
+    // Its instances only show that it can start; a run is an effect.
+    if object.is_job {
+        return Vec::new();
+    }
     let start = |place: &PlannedPlacement| {
         let reason = if place.reason.is_empty() { String::new() } else { format!(" ({})", place.reason) };
         format!("start {} on {}{reason}", place.instance, place.node)
@@ -161,7 +171,7 @@ fn placements(object: &PlannedObject, rollout: Option<&RolloutSpec>) -> Vec<Stri
     if object.placements.len() > PLACEMENTS_SHOWN_MAX {
         lines.push(format!("start {} more", object.placements.len() - PLACEMENTS_SHOWN_MAX));
     }
-    lines.extend(rollout.filter(|_| object.outcome == Outcome::Changed && !object.is_job).map(release::planned_stages));
+    lines.extend(rollout.filter(|_| object.outcome == Outcome::Changed).map(release::planned_stages));
     if !object.stops.is_empty() {
         lines.push(format!("then stop {}", object.stops.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")));
     }
@@ -171,7 +181,7 @@ fn placements(object: &PlannedObject, rollout: Option<&RolloutSpec>) -> Vec<Stri
 fn summary(answer: &PlanAnswer, wide: bool) -> String {
     let outcomes = || answer.objects.iter().map(|object| object.outcome).chain(answer.values.iter().map(|value| value.outcome));
     let count = |outcome: Outcome| outcomes().filter(|found| *found == outcome).count();
-    if !answer.has_changes() {
+    if !answer.does_something() {
         return "No changes.".to_owned();
     }
     let version = if wide { format!(" (planned on version {})", answer.index) } else { String::new() };

@@ -24,6 +24,16 @@ pub struct Converted {
 }
 
 impl Converted {
+    /// Where the value of `key` of its Secret comes from, by the `origins` of the given variables. None if it has the default of a secret one.
+    pub fn origin_of(&self, key: &str, origins: &BTreeMap<String, String>) -> Option<String> {
+        let origin = |name: &str| match origins.get(name) {
+            None if self.variables.get(name).is_some_and(|variable| variable.is_secret) => None,
+            origin => Some(origin.map(|origin| format!("{origin} and ")).unwrap_or_default()),
+        };
+        let all = variables::render(self.secrets.get(key)?, |_| String::new(), origin).ok()?;
+        all.strip_suffix(" and ").map(str::to_owned)
+    }
+
     /// The values of its Secret, from `given` variables and the defaults.
     ///
     /// # Errors

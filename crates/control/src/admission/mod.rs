@@ -11,6 +11,7 @@ pub mod conflict_retry;
 pub mod data_changes;
 pub mod dead_letter_rings;
 pub mod documents;
+pub mod effects;
 pub mod jobs;
 pub mod limits;
 pub mod links;

@@ -102,7 +102,7 @@ pub fn plan_answer(context: PlanContext<'_>, checked: &[ValidatedApp], applied: 
     });
     let waits = waits.collect::<BTreeSet<_>>().into_iter().flat_map(|app| scheduler::unplaced_instances(after, observed, app));
     let waits = waits.map(|(instance, reason)| waiting(instance, &reason)).collect();
-    PlanAnswer { index: before.index(), objects, values: Vec::new(), waits }
+    PlanAnswer { index: before.index(), objects, values: Vec::new(), waits, effects: Vec::new() }
 }
 
 fn set_scale(app: &mut App, record: Option<&AppRecord>) {

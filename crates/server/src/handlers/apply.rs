@@ -7,7 +7,7 @@ use std::{
 
 use api::{
     limits::JSON_BYTES_MAX,
-    v1::{ApplyAnswer, ApplyRequest, DataCheck, ObjectAnswer, Outcome, PermissionChange, PlanRequest},
+    v1::{ApplyAnswer, ApplyRequest, DataCheck, ObjectAnswer, Outcome, PermissionChange, PlanRequest, SecretKey},
 };
 use axum::{
     Extension,
@@ -20,7 +20,7 @@ use control::admission::{
     change_set,
     conflict_retry::ConflictRetry,
     documents::{self, ArtifactSources, StoredArtifacts, ValidatedApp, ValidatedRequest},
-    permissions,
+    effects, permissions,
     plan_preview::{self, PlanContext},
     proposal::{self, ChangeRequest},
     providers,
@@ -55,11 +55,11 @@ pub(crate) async fn apply(
     Query(check): Query<DataCheck>,
     Json(request): Json<ApplyRequest>,
 ) -> Result<JsonResponse<ApplyAnswer>, ApiError> {
-    let ApplyRequest { documents, expect, by, accept_permissions, signatures } = request;
+    let ApplyRequest { documents, expect, by, accept_permissions, signatures, defaults } = request;
     let documents = documents::parse_documents(documents)?;
     context.artifacts.fetch_missing(&caller.principal, &documents).await;
     let mut stored = load_artifacts(&context, &documents).await?;
-    let validated = documents.validate(expect, ArtifactSources { stored: &stored, declared: None })?;
+    let mut validated = documents.validate(expect, ArtifactSources { stored: &stored, declared: None })?;
     change_set::authorize(&caller.principal, &validated)?;
     signatures::check(&context.state(), &validated, &signatures)?;
     let key = caller.idempotency_key.as_ref().map(|key| change_set::idempotency_key(&context.cluster_key, key, &validated));
@@ -68,7 +68,7 @@ pub(crate) async fn apply(
     loop {
         let revisions =
             if accept_permissions { None } else { Some(check_permissions(&context, &caller, &by, &validated, &mut stored).await?) };
-        match write_documents(&context, &caller, &by, &validated, revisions, check).await {
+        match write_documents(&context, &caller, &by, &mut validated, &defaults, revisions, check).await {
             // The retry checks everything again, including permissions: another write may have changed what is gained.
             Err(refused) if retry.should_retry(refused.detail()) => retry.count_retry(),
             ended => return ended.map(JsonResponse),
@@ -82,7 +82,8 @@ async fn write_documents(
     context: &Arc<ServerContext>,
     caller: &Caller,
     by: &str,
-    validated: &ValidatedRequest,
+    validated: &mut ValidatedRequest,
+    defaults: &[SecretKey],
     revisions: Option<Vec<Option<RevisionNumber>>>,
     check: DataCheck,
 ) -> Result<ApplyAnswer, ApiError> {
@@ -93,6 +94,8 @@ async fn write_documents(
     }
     let state = context.state();
     let now = clock::now();
+    let mut effects = effects::keep_stored(&context.cluster_key, &state, validated, defaults);
+    let validated = &*validated;
     providers::authorize(&caller.principal, &state, validated)?;
     let change_set = change_set::build(&context.cluster_key, &state, validated)?;
     super::stores::check_reduced_parts(context, &state, validated).await?;
@@ -100,8 +103,13 @@ async fn write_documents(
     let parsed = |revision: &_| context.apps.get(revision);
     CertificateChecker { state: &state, parsed: &parsed, key: &context.cluster_key, now }
         .check(validated, &change_request.applied_documents(&state))?;
-    let data = DataWarnings::of_request(context, &change_request, &app_ids(validated)).await.with_providers(&state, validated);
-    data.refuse_if(check, Some(validated))?;
+    let mut data = DataWarnings::default();
+    // The write reports why a request is refused.
+    if let Ok(after) = proposal::prepare(&state, &change_request) {
+        effects.extend(effects::of_request(&context.cluster_key, &state, &after.state, validated));
+        data = DataWarnings::between(context, &state, &after.state, &app_ids(validated)).await.with_providers(&state, validated);
+    }
+    data.refuse_if(check, Some(validated), effects.iter().filter(|effect| effect.is_loss()).cloned().collect())?;
     let written = context.write_queue.write(change_request).await?;
     let mut warnings = warnings::warnings_by_app(&context.worker_client, &context.apps, &validated.apps, &state, &context.state()).await;
     let state_view = context.state_view();
@@ -114,7 +122,7 @@ async fn write_documents(
     objects.iter_mut().for_each(|object| object.warnings = warnings.remove(&object.app).unwrap_or_default());
     objects.iter_mut().for_each(|object| object.warnings.extend(data.of_app(&object.app)));
     let permissions = initial_permissions(&validated.apps, &objects);
-    Ok(ApplyAnswer { index: written.index, objects, values, permissions })
+    Ok(ApplyAnswer { index: written.index, objects, values, permissions, effects: Some(effects) })
 }
 
 fn app_ids(validated: &ValidatedRequest) -> Vec<AppId> {
@@ -148,13 +156,14 @@ async fn compute_plan(context: Arc<ServerContext>, caller: Caller, text: Bytes) 
     let request: PlanRequest = extract::parse_json(&text)?;
     let documents = documents::parse_documents(request.documents)?;
     let mut stored = load_artifacts(&context, &documents).await?;
-    let validated = documents.validate(request.expect, ArtifactSources { stored: &stored, declared: Some(&request.artifacts) })?;
+    let mut validated = documents.validate(request.expect, ArtifactSources { stored: &stored, declared: Some(&request.artifacts) })?;
     change_set::authorize(&caller.principal, &validated)?;
     let now = clock::now();
     let before = context.state();
     signatures::check(&before, &validated, &request.signatures)?;
     providers::authorize(&caller.principal, &before, &validated)?;
     let observed = context.observed();
+    let kept = effects::keep_stored(&context.cluster_key, &before, &mut validated, &request.defaults);
     let change_set = change_set::build(&context.cluster_key, &before, &validated)?;
     super::stores::check_reduced_parts(&context, &before, &validated).await?;
     let parsed = |revision: &_| context.apps.get(revision);
@@ -174,6 +183,7 @@ async fn compute_plan(context: Arc<ServerContext>, caller: Caller, text: Bytes) 
         parsed: &parsed,
     };
     let mut answer = plan_preview::plan_answer(plan_context, &validated.apps, &decision.applied, &plan);
+    answer.effects = [kept, effects::of_request(&context.cluster_key, &before, &decision.state, &validated)].concat();
     answer.values = change_set.planned_values(&decision.applied);
     answer.objects.iter_mut().for_each(|object| object.warnings = warnings.remove(&object.app).unwrap_or_default());
     answer.objects.iter_mut().for_each(|object| object.warnings.extend(data.of_app(&object.app)));

@@ -1,13 +1,13 @@
 //! Counts the messages and keys that a change affects, before it is written.
 
-use api::v1::DataCheck;
+use api::v1::{DataCheck, Effect, ErrorDetail};
 use control::admission::{
     data_changes::{self, Cause},
     documents::ValidatedRequest,
     proposal::{self, ChangeRequest},
     providers, stores,
 };
-use model::{id::AppId, problem::Problem};
+use model::{Code, id::AppId, problem::Problem};
 use state::State;
 use storage::Contents;
 
@@ -56,16 +56,21 @@ impl DataWarnings {
         }
     }
 
-    /// E0433 with all warnings, if the caller wants to see them first. `request` has the documents of an apply.
-    pub(super) fn refuse_if(&self, check: DataCheck, request: Option<&ValidatedRequest>) -> Result<(), ApiError> {
-        if !check.refuse_data_changes || self.0.is_empty() {
-            return Ok(());
-        }
+    /// E0433 with all warnings and `losses`, if the caller wants to see them first. `request` has the documents of an apply.
+    pub(super) fn refuse_if(&self, check: DataCheck, request: Option<&ValidatedRequest>, losses: Vec<Effect>) -> Result<(), ApiError> {
         let document = |cause: &Cause| match cause {
             Cause::App(id) => request?.apps.iter().find(|one| one.app.id() == *id).map(|one| one.document),
             Cause::Object(kind, id) => stores::document_of(request?, *kind, id),
         };
-        Err(ApiError::problems(self.0.iter().map(|(cause, problem)| (document(cause).unwrap_or(0), problem.clone())).collect()))
+        let mut refusal = match losses.first().filter(|_| check.refuse_effects) {
+            _ if check.refuse_data_changes && !self.0.is_empty() => {
+                ErrorDetail::problems(self.0.iter().map(|(cause, problem)| (document(cause).unwrap_or(0), problem.clone())).collect())
+            }
+            Some(first) => ErrorDetail::new(Code::E0433, format!("nothing was changed; with the change, {first}"), ""),
+            None => return Ok(()),
+        };
+        refusal.details.effects = losses.into();
+        Err(refusal.into())
     }
 
     pub(super) fn of_app(&self, app: &AppId) -> Vec<Problem> {

@@ -52,6 +52,7 @@ async fn invalid_documents_reject_the_whole_apply() {
     }
 
     let stale = ApplyRequest {
+        defaults: Vec::new(),
         signatures: Vec::new(),
         documents: vec![document("owner", &digest, "new.localhost", 1)],
         expect: Some(Index(1)),
@@ -98,7 +99,7 @@ async fn rejected_write_is_counted_once() {
     let stale = ConfigRequest { data: Default::default(), expect: Some(Index(1)) };
     assert_eq!(refusal(plane.client.put_config(&home, &name, &stale).await.expect_err("it is not there")).code, "E0403");
     // Reads are not counted.
-    let plan = PlanRequest { signatures: Vec::new(), documents: Vec::new(), expect: None, artifacts: Vec::new() };
+    let plan = PlanRequest { defaults: Vec::new(), signatures: Vec::new(), documents: Vec::new(), expect: None, artifacts: Vec::new() };
     assert_eq!(refusal(plane.client.plan(&plan).await.expect_err("nothing")).code, "E0408");
     assert_eq!(refusal(plane.client.app(&id("none")).await.expect_err("nothing there")).code, "E0402");
     let page = plane.raw(plane.metrics, b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").await;
@@ -160,7 +161,7 @@ async fn large_plans_are_queued_and_small_ones_are_not() {
     let configs = |bytes: usize| {
         let data = serde_json::json!({"a": "x".repeat(bytes)});
         let config = serde_json::json!({"apiVersion": "shoal.dev/v1", "kind": "Config", "metadata": {"namespace": "default", "name": "a"}, "spec": {"data": data}});
-        PlanRequest { signatures: Vec::new(), documents: vec![config], expect: None, artifacts: Vec::new() }
+        PlanRequest { defaults: Vec::new(), signatures: Vec::new(), documents: vec![config], expect: None, artifacts: Vec::new() }
     };
     let large = configs(PLAN_BYTES_SMALL);
     let small = configs(1);

@@ -137,7 +137,14 @@ impl ControlPlane {
     }
 
     pub(super) async fn apply(&self, documents: Vec<Value>) -> Result<ApplyAnswer, ErrorDetail> {
-        let request = ApplyRequest { signatures: Vec::new(), documents, expect: None, by: "ana@laptop".into(), accept_permissions: false };
+        let request = ApplyRequest {
+            defaults: Vec::new(),
+            signatures: Vec::new(),
+            documents,
+            expect: None,
+            by: "ana@laptop".into(),
+            accept_permissions: false,
+        };
         self.client.apply(&request).await.map_err(refusal)
     }
 

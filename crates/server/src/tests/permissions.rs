@@ -12,7 +12,13 @@ fn with(mut document: Value, field: &str, value: Value) -> Value {
 }
 
 async fn planned_permissions(plane: &ControlPlane, document: &Value) -> Vec<(Direction, String)> {
-    let request = PlanRequest { signatures: Vec::new(), documents: vec![document.clone()], expect: None, artifacts: Vec::new() };
+    let request = PlanRequest {
+        defaults: Vec::new(),
+        signatures: Vec::new(),
+        documents: vec![document.clone()],
+        expect: None,
+        artifacts: Vec::new(),
+    };
     let plan = plane.client.plan(&request).await.expect("a plan");
     plan.objects[0].permissions.iter().map(|change| (change.direction, change.what.clone())).collect()
 }
@@ -42,8 +48,14 @@ async fn new_permissions_must_be_accepted() {
     assert!(problem.message.contains("reach http://10.0.0.0/8:80") && problem.help.contains("--accept-permissions"), "{problem:?}");
     assert_eq!(planned_permissions(&plane, &more).await.len(), 1, "nothing was written");
 
-    let accepted =
-        ApplyRequest { signatures: Vec::new(), documents: vec![more.clone()], expect: None, by: String::new(), accept_permissions: true };
+    let accepted = ApplyRequest {
+        defaults: Vec::new(),
+        signatures: Vec::new(),
+        documents: vec![more.clone()],
+        expect: None,
+        by: String::new(),
+        accept_permissions: true,
+    };
     plane.client.apply(&accepted).await.map_err(refusal).expect("the permission is accepted");
     plane.apply(vec![more.clone()]).await.expect("existing permissions need no acceptance");
     plane.apply(vec![plain.clone()]).await.expect("removed permissions need no acceptance");
@@ -89,7 +101,13 @@ async fn files_must_be_uploaded_and_within_limits() {
     let large = plane.upload(&vec![0; 16 * 1024 * 1024 + 1]).await;
     assert_eq!(refused(files(&[("/a", &large)])).await, at("E0212", "files[0]"));
     let facts = ArtifactFacts { digest: missing, size: u64::MAX / 2, language: None, imports: Vec::new(), exports: Vec::new() };
-    let plan = |artifacts| PlanRequest { signatures: Vec::new(), documents: vec![files(&[("/a", &missing)])], expect: None, artifacts };
+    let plan = |artifacts| PlanRequest {
+        defaults: Vec::new(),
+        signatures: Vec::new(),
+        documents: vec![files(&[("/a", &missing)])],
+        expect: None,
+        artifacts,
+    };
     assert!(plane.client.plan(&plan(vec![facts])).await.is_err(), "the plan uses the size in the request");
     assert!(plane.client.plan(&plan(Vec::new())).await.is_ok(), "the artifact may be uploaded later");
     plane.stop().await;
@@ -140,7 +158,13 @@ async fn apply_warns_of_ineffective_egress_rules() {
     let mut document = with(document("hello", &digest, "hello.localhost", 1), "egress", json!({"allow": ["http://localhost:9000"]}));
     // No gateway can check the certificate; that causes no warning.
     document["spec"]["components"]["web"]["routes"][0]["https"] = json!("redirect");
-    let request = PlanRequest { signatures: Vec::new(), documents: vec![document.clone()], expect: None, artifacts: Vec::new() };
+    let request = PlanRequest {
+        defaults: Vec::new(),
+        signatures: Vec::new(),
+        documents: vec![document.clone()],
+        expect: None,
+        artifacts: Vec::new(),
+    };
     let plan = plane.client.plan(&request).await.expect("a plan");
     let applied = plane.apply(vec![document]).await.expect("it is allowed");
     for warnings in [&plan.objects[0].warnings, &applied.objects[0].warnings] {

@@ -144,6 +144,7 @@ async fn plan_lists_changes_without_writing() {
     let plane = ControlPlane::start(directory.path()).await;
     let digest = plane.upload(&component("one")).await;
     let request = PlanRequest {
+        defaults: Vec::new(),
         signatures: Vec::new(),
         documents: vec![document("hello", &digest, "hello.localhost", 1)],
         expect: None,
@@ -174,8 +175,14 @@ async fn app_list_is_paginated() {
     let names: Vec<_> = (0..crate::limits::APPS_PER_PAGE_MAX + 7).map(|number| format!("app-{number:04}")).collect();
     for batch in names.chunks(control::admission::limits::DOCUMENTS_MAX) {
         let documents = batch.iter().map(|name| document(name, &digest, &format!("{name}.test"), 1)).collect();
-        let request =
-            api::v1::ApplyRequest { signatures: Vec::new(), documents, expect: None, by: String::new(), accept_permissions: false };
+        let request = api::v1::ApplyRequest {
+            defaults: Vec::new(),
+            signatures: Vec::new(),
+            documents,
+            expect: None,
+            by: String::new(),
+            accept_permissions: false,
+        };
         plane.client.apply(&request).await.expect("they are new");
     }
     let all = plane.client.apps(None).await.expect("a list");

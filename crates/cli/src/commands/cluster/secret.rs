@@ -21,6 +21,7 @@ use super::{
     secret_values::{SecretData, SecretSources, parse_key_and_file},
 };
 use crate::{
+    commands::data::provider_check,
     commands::output_args::ListOutputArgs,
     failure::{Exit, Failure, Outcome},
     input::confirm::require_confirmation,
@@ -196,6 +197,9 @@ async fn set(args: SetArgs, session: &Session) -> Outcome {
         session.client().await?.put_secret(&session.namespace(), &name, &request).await?;
     }
     session.terminal.print(format!("secret/{name} {}", if before.is_none() { "created" } else { "changed" }));
+    if before.is_some() {
+        provider_check::warn_after_secret(&ObjectId { namespace: session.namespace(), name: name.clone() }, session).await;
+    }
     match (others.is_empty(), args.yes) {
         (true, _) => {}
         (false, true) => session.terminal.eprint(format!("removed: {others}")),

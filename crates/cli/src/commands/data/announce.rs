@@ -21,7 +21,7 @@ use crate::{
     terminal::Terminal,
 };
 
-/// Sends a change so that the server refuses it if it affects stored data. Then shows how, and sends it again; with `ask`, on a terminal, only after a
+/// Sends a change so that the server refuses it if it affects stored data, or takes something away. Then shows how, and sends it again; with `ask`, on a terminal, only after a
 /// yes.
 ///
 /// # Errors
@@ -31,11 +31,12 @@ pub async fn send_announced<A>(
     ask: bool,
     terminal: &Terminal,
 ) -> Result<A, ClientError> {
-    let (status, error) = match send(DataCheck { refuse_data_changes: true }).await {
+    let (status, error) = match send(DataCheck { refuse_data_changes: true, refuse_effects: true }).await {
         Err(ClientError::Refused { status, error }) if error.code == Code::E0433 => (status, error),
         ended => return ended,
     };
     error.details.problems.iter().for_each(|found| warn(&found.problem, terminal));
+    error.details.effects.iter().for_each(|effect| terminal.eprint(plan_text::effect(effect, terminal.err_color)));
     if ask && terminal.interactive && !terminal.confirm("Continue?") {
         return Err(ClientError::Refused { status, error });
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::v1::{AppView, ApplyAnswer, ObjectAnswer, Outcome as Written, RunRequest, RunState};
+use api::v1::{AppView, ApplyAnswer, Effect, ObjectAnswer, Outcome as Written, RunRequest, RunState};
 use model::job::JobSpec;
 use tokio::time::Instant;
 
@@ -28,8 +28,20 @@ pub(crate) fn warn_of_order(documents: &Documents, terminal: &Terminal) {
     }
 }
 
-/// Starts another run of each Job whose one run had failed before this apply, as an apply retries a failed rollout.
-pub(crate) async fn repeat_failed_runs(answer: &ApplyAnswer, session: &Session) -> Result<(), Failure> {
+/// Names the runs of an apply, and starts those that repeat a failed one, as an apply retries a failed rollout.
+pub(crate) async fn start_runs(answer: &ApplyAnswer, session: &Session) -> Result<(), Failure> {
+    let Some(effects) = &answer.effects else { return repeat_failed_runs(answer, session).await };
+    for effect in effects.iter().filter(|effect| effect.run_of().is_some()) {
+        session.terminal.hint(effect);
+        if let Effect::RunRepeats { job } = effect {
+            session.client().await?.start_run(job, &RunRequest { args: None, by: session.by() }).await?;
+        }
+    }
+    Ok(())
+}
+
+/// For a server of 0.2, which names no effects.
+async fn repeat_failed_runs(answer: &ApplyAnswer, session: &Session) -> Result<(), Failure> {
     for object in answer.objects.iter().filter(|object| object.is_job && object.outcome != Written::Created) {
         let app = session.client().await?.job(&object.app).await?;
         let last = app.status.job.iter().flat_map(|job| &job.runs).find(|run| run.revision == object.revision && run.args.is_none());

@@ -5,7 +5,7 @@ use std::{
     path::Path,
 };
 
-use model::{manifest::Document, object::ValueSource};
+use model::object::ValueSource;
 
 use super::var_file;
 use crate::{
@@ -20,13 +20,20 @@ pub(super) const CONVERTED: &str = " (converted)";
 pub(super) struct SpinApps {
     pub(super) variables: BTreeSet<String>,
     pub(super) notes: Vec<String>,
-    /// By file, the values of its Secret.
-    secrets: BTreeMap<String, BTreeMap<String, String>>,
+    /// By file, the values of its Secret, each with its origin.
+    secrets: BTreeMap<String, BTreeMap<String, (String, Option<String>)>>,
 }
 
 impl SpinApps {
-    /// Replaces name and text of each Spin app in `files`. Adds to `vars` what the environment or the app's `.env` has.
-    pub(super) fn convert(files: &mut [(String, String)], vars: &mut BTreeMap<String, String>) -> Result<Self, Failure> {
+    /// Replaces name and text of each Spin app in `files`. Adds to `vars` what the environment or the app's `.env` has. `origins` says
+    /// where each of `vars` is from.
+    pub(super) fn convert(
+        files: &mut [(String, String)],
+        vars: &mut BTreeMap<String, String>,
+        origins: &BTreeMap<String, String>,
+    ) -> Result<Self, Failure> {
+        // The `.env` of one app is not for the secrets of the next.
+        let given = vars.clone();
         let mut apps = Self::default();
         for (name, text) in files.iter_mut().filter(|(name, _)| spin::is_manifest(Path::new(name))) {
             let converted = spin::convert(Path::new(name), text)?;
@@ -38,14 +45,21 @@ impl SpinApps {
                     Failure::new(Exit::Error, format!("{}:{}: {}", path.display(), fault.line, fault.message), fault.help)
                 })?;
             }
+            let (mut own, mut own_origins) = (BTreeMap::new(), BTreeMap::new());
             for variable in converted.variables.keys() {
                 let key = spin::environment_name(variable);
-                let given = vars.get(variable).or_else(|| vars.get(&key)).cloned();
-                let value = given.or_else(|| std::env::var(&key).ok()).or_else(|| dotenv.remove(&key));
-                vars.extend(value.map(|value| (variable.clone(), value)));
+                let found = [variable, &key].into_iter().find_map(|name| given.get(name).cloned().zip(origins.get(name).cloned()));
+                let found = found.or_else(|| Some((std::env::var(&key).ok()?, format!("the environment variable {key}"))));
+                if let Some((value, origin)) = found.or_else(|| Some((dotenv.remove(&key)?, path.display().to_string()))) {
+                    vars.entry(variable.clone()).or_insert_with(|| value.clone());
+                    own.insert(variable.clone(), value);
+                    own_origins.insert(variable.clone(), origin);
+                }
             }
             name.push_str(CONVERTED);
-            apps.secrets.insert(name.clone(), converted.secret_values(vars).map_err(|problem| Failure::from_problem(*problem))?);
+            let values = converted.secret_values(&own).map_err(|problem| Failure::from_problem(*problem))?;
+            let values = values.into_iter().map(|(key, value)| (key.clone(), (value, converted.origin_of(&key, &own_origins))));
+            apps.secrets.insert(name.clone(), values.collect());
             apps.variables.extend(converted.variables.into_keys());
             apps.notes.extend(converted.notes);
             *text = converted.manifest;
@@ -53,18 +67,8 @@ impl SpinApps {
         Ok(apps)
     }
 
-    /// Gives the Secret of a Spin app its values, but for those that an overlay has replaced.
-    pub(super) fn fill_secret(&self, file: &str, document: &mut Document) {
-        let (Some(values), Document::Secret(secret)) = (self.secrets.get(file), document) else { return };
-        for (key, value) in values {
-            let generated = ValueSource::Env { from_env: spin::environment_name(key) };
-            secret
-                .spec
-                .data
-                .get_mut(key)
-                .filter(|given| **given == generated)
-                .into_iter()
-                .for_each(|given| *given = ValueSource::Text(value.clone()));
-        }
+    /// The value for `key` of the Secret in `file` with its origin, unless an overlay has replaced what was generated for it.
+    pub(super) fn secret_value(&self, file: &str, key: &str, given: &ValueSource) -> Option<&(String, Option<String>)> {
+        self.secrets.get(file)?.get(key).filter(|_| *given == ValueSource::Env { from_env: spin::environment_name(key) })
     }
 }

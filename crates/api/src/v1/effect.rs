@@ -1,0 +1,95 @@
+//! What an apply does beyond changing fields. A plan and the apply after it have the same list.
+
+use std::fmt;
+
+use model::id::{AppId, ComponentId, ObjectId};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// One consequence of a change.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(tag = "kind", rename_all = "camelCase")]
+pub enum Effect {
+    /// The cluster starts a run.
+    RunStarts {
+        /// Its Job.
+        #[schema(value_type = String)]
+        job: AppId,
+    },
+    /// The Job is as before, and no run has done its work. `shoal apply` starts one; other clients decide for themselves.
+    RunRepeats {
+        /// The Job.
+        #[schema(value_type = String)]
+        job: AppId,
+    },
+    /// No app has a route for the host once the rollout has ended.
+    HostGoes {
+        /// The app that has it now.
+        #[schema(value_type = String)]
+        app: AppId,
+        /// The host.
+        host: String,
+    },
+    /// A stored value of a Secret gives way to another.
+    SecretReplaced(SecretKey),
+    /// The new version of a Secret lacks a key.
+    SecretRemoved(SecretKey),
+    /// A stored value stays, because the request has only a default for it.
+    SecretKept(SecretKey),
+    /// A component was scaled to 0, and its manifest has no `scale`.
+    StaysStopped {
+        /// The component.
+        #[schema(value_type = String)]
+        component: ComponentId,
+    },
+    /// Of a later release.
+    #[serde(other)]
+    Unknown,
+}
+
+/// A key of a Secret.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+pub struct SecretKey {
+    /// The Secret.
+    #[schema(value_type = String)]
+    pub secret: ObjectId,
+    /// The key.
+    pub key: String,
+    /// Where the command line has the new value from; servers do not know.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+}
+
+impl Effect {
+    /// Whether something that works now is taken away, which is said before it happens.
+    pub fn is_loss(&self) -> bool {
+        matches!(self, Self::HostGoes { .. } | Self::SecretReplaced(_) | Self::SecretRemoved(_))
+    }
+
+    /// The Job that gets a run.
+    pub fn run_of(&self) -> Option<&AppId> {
+        if let Self::RunStarts { job } | Self::RunRepeats { job } = self { Some(job) } else { None }
+    }
+}
+
+impl fmt::Display for Effect {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::RunStarts { job } => write!(out, "job {job} starts a run"),
+            Self::RunRepeats { job } => write!(out, "job {job} runs again from its first task: no run has succeeded"),
+            Self::HostGoes { app, host } => write!(out, "the host {host} goes away: app {app} has no route for it any more"),
+            Self::SecretReplaced(SecretKey { secret, key, from }) => {
+                write!(out, "`{key}` of secret {secret} is replaced")?;
+                from.iter().try_for_each(|from| write!(out, " by the value from {from}"))
+            }
+            Self::SecretRemoved(SecretKey { secret, key, .. }) => write!(out, "`{key}` of secret {secret} is removed"),
+            Self::SecretKept(SecretKey { secret, key, .. }) => {
+                write!(out, "`{key}` of secret {secret} keeps its stored value: a default replaces none")
+            }
+            Self::StaysStopped { component } => {
+                write!(out, "{component} stays scaled to 0 and answers nothing: its manifest has no `scale`; `shoal scale` starts it")
+            }
+            Self::Unknown => out.write_str("a further effect, which a newer `shoal` can show"),
+        }
+    }
+}
