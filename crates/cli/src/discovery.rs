@@ -42,14 +42,19 @@ pub fn candidate_servers(server: Option<&str>, data_directory: Option<&Path>) ->
         (Some(server), _) => Ok(vec![parse_server(server)?]),
         (None, Some(directory)) => Ok(vec![socket(directory)]),
         (None, None) => {
-            let above = std::env::current_dir().ok().and_then(|directory| find_parent_project(&directory, std::env::home_dir().as_deref()));
-            let here = above.unwrap_or_else(|| Path::new(".").join(DEV_DATA_DIRECTORY)).join(API_SOCKET);
+            let here = project_directory().join(API_SOCKET);
             // Another user may own the working directory or the port. Only root can write to the system data directory.
             let here = Server::Local(LocalServer::Socket(here));
             let port = Server::Local(LocalServer::Http(DEFAULT_API.to_owned()));
             Ok(vec![here, socket(Path::new(SYSTEM_DATA_DIRECTORY)), port])
         }
     }
+}
+
+/// Where `shoal dev` has or would have its data, seen from the working directory.
+pub fn project_directory() -> PathBuf {
+    let above = std::env::current_dir().ok().and_then(|directory| find_parent_project(&directory, std::env::home_dir().as_deref()));
+    above.unwrap_or_else(|| Path::new(".").join(DEV_DATA_DIRECTORY))
 }
 
 /// The data directory of the project around `directory`, found as git finds a repository. Excludes the home directory,

@@ -58,6 +58,8 @@ pub struct Session {
     stale: Option<Arc<AtomicBool>>,
     /// The command changes nothing, so it may ask the node of another project and prints a warning.
     is_non_mutating: bool,
+    /// The command changes the cluster, and says which.
+    is_writing: bool,
 }
 
 impl Session {
@@ -79,6 +81,7 @@ impl Session {
             connection: OnceCell::new(),
             stale: None,
             is_non_mutating: false,
+            is_writing: false,
         })
     }
 
@@ -92,6 +95,7 @@ impl Session {
             connection,
             stale: None,
             is_non_mutating: false,
+            is_writing: false,
         }
     }
 
@@ -106,6 +110,7 @@ impl Session {
             connection: self.connection.clone(),
             stale: self.stale.clone(),
             is_non_mutating: self.is_non_mutating,
+            is_writing: self.is_writing,
         }
     }
 
@@ -113,6 +118,11 @@ impl Session {
     #[must_use]
     pub fn non_mutating(self) -> Self {
         Self { is_non_mutating: true, ..self }
+    }
+
+    #[must_use]
+    pub(crate) fn writing(self) -> Self {
+        Self { is_writing: true, ..self }
     }
 
     /// For a read-only command: without a leader it accepts stale answers and prints a warning.
@@ -180,6 +190,11 @@ impl Session {
                 }
                 Some(here) => return Err(discovery::other_project_failure(here, &first)),
                 None => {}
+            }
+            if self.is_writing {
+                self.terminal.eprint(
+                    resolved.context.as_ref().map_or_else(|| format!("cluster: {first}"), |name| format!("cluster: {name} ({first})")),
+                );
             }
             let terminal = self.terminal.clone();
             let client = client(resolved, first).on_wait(move |words| terminal.hint(format!("no answer yet: {words}")));

@@ -188,13 +188,29 @@ impl Command {
         }
     }
 
+    /// Whether it changes the cluster that the options, the context or the directory name. A new command does, unless it is listed.
+    fn writes(&self) -> bool {
+        match self {
+            #[cfg(feature = "node")]
+            Self::Dev(_) | Self::Recover(_) => false,
+            Self::New(_) | Self::Build(_) | Self::Push(_) | Self::Convert(_) | Self::Lint(_) | Self::Inspect(_) => false,
+            Self::Login(_) | Self::Context(_) | Self::FormationToken(_) | Self::Explain(_) | Self::Schema(_) | Self::Completions(_) => {
+                false
+            }
+            Self::Http(args) => args.writes(),
+            _ => !self.is_non_mutating(),
+        }
+    }
+
     /// Whether it changes nothing, even if it keeps watching.
     fn is_non_mutating(&self) -> bool {
         match self {
             Self::Plan(_) | Self::Diff(_) | Self::Get(_) | Self::Top(_) | Self::Events(_) | Self::Wait(_) | Self::Logs(_) => true,
             #[cfg(feature = "node")]
             Self::Snapshot(_) | Self::Doctor(_) => true,
-            Self::Version(_) => true,
+            Self::Version(_) | Self::Job(job::JobCommand::Logs(_) | job::JobCommand::Wait(_)) => true,
+            Self::Store(args) => args.is_non_mutating(),
+            Self::Queue(args) => args.is_non_mutating(),
             Self::Rollout(args) => args.is_non_mutating(),
             _ => self.is_read_only(),
         }
@@ -254,8 +270,12 @@ pub fn run() -> ExitCode {
 
 fn run_async(command: Command, mut session: Session) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    let terminal = session.terminal.clone();
     let ended = match runtime {
         Ok(runtime) => runtime.block_on(async {
+            if command.writes() {
+                session = context::write_target::choose(session).await?;
+            }
             if command.is_namespaced() {
                 session.adopt_token_namespace().await;
             }
@@ -265,7 +285,7 @@ fn run_async(command: Command, mut session: Session) -> ExitCode {
         }),
         Err(error) => Err(anyhow::Error::new(error).context("starting the threads of the command").into()),
     };
-    report_end(&session.terminal, ended)
+    report_end(&terminal, ended)
 }
 
 async fn dispatch(command: Command, session: &Session) -> Outcome {

@@ -50,6 +50,12 @@ pub struct HttpArgs {
 }
 
 /// Exit code 0 below status 400, otherwise 1.
+impl HttpArgs {
+    pub fn writes(&self) -> bool {
+        method_and_path(&self.request).is_ok_and(|(method, _)| !method.is_safe())
+    }
+}
+
 pub async fn run(args: HttpArgs, session: &Session) -> Outcome {
     let (app, component) = Target::component(&args.target, &session.namespace())?;
     let (method, path) = method_and_path(&args.request)?;

@@ -4,6 +4,7 @@ pub mod authority_pin;
 pub mod config_file;
 pub mod login;
 pub mod resolve;
+pub mod write_target;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};

@@ -7,8 +7,8 @@ use api::v1::{Effect, SecretKey};
 use model::{
     frozen::{self, ScaleV1},
     id::{AppId, ObjectId, RevisionNumber},
-    kinds::ValueSource,
     manifest::Document,
+    object::ValueSource,
 };
 use state::State;
 use transport::ClusterKey;

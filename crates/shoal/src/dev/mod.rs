@@ -126,7 +126,7 @@ pub async fn run(args: DevArgs, session: &Session) -> Outcome {
     }
     let mut running = started?;
     save_ports(ports, &args, &running.ready, &data, terminal);
-    print_addresses(&running.ready, &data, start.elapsed(), terminal);
+    print_addresses(&running.ready, &data, start.elapsed(), session);
     let globals = session.globals.clone();
     let local = Session::with_server(globals, terminal.clone(), Server::Socket(data.join(API_SOCKET)));
     let ended = tokio::select! {
@@ -263,7 +263,8 @@ fn server_options(args: &DevArgs, data_directory: PathBuf, ports: &mut Ports, te
     }
 }
 
-fn print_addresses(ready: &ReadyInfo, data: &Path, took: Duration, terminal: &Terminal) {
+fn print_addresses(ready: &ReadyInfo, data: &Path, took: Duration, session: &Session) {
+    let terminal = &session.terminal;
     terminal.hint(terminal.err(Style::Success, &format!("ready in {:.2}s", took.as_secs_f64())));
     ready.api.iter().for_each(|api| terminal.hint(format!("  API        {api}")));
     ready.api.iter().for_each(|api| terminal.hint(format!("  dashboard  {api}/")));
@@ -271,12 +272,14 @@ fn print_addresses(ready: &ReadyInfo, data: &Path, took: Duration, terminal: &Te
     ready.https.iter().for_each(|https| terminal.hint(format!("             {https}")));
     ready.metrics.iter().for_each(|metrics| terminal.hint(format!("  metrics    {metrics}")));
     terminal.hint(format!("  data       {}", data.display()));
-    terminal.hint(format!("Ctrl-C stops it; {}", usage_hint(data)));
+    terminal.hint(format!("Ctrl-C stops it; {}", usage_hint(data, session.context_name())));
 }
 
 /// How other commands find the node.
-fn usage_hint(data: &Path) -> String {
-    if data == Path::new(DEV_DATA_DIRECTORY) {
+fn usage_hint(data: &Path, context: Option<&str>) -> String {
+    if let Some(context) = context {
+        format!("the current context is {context}: `shoal` commands use this node only with --data-dir {}", shell_quoted(data))
+    } else if data == Path::new(DEV_DATA_DIRECTORY) {
         "`shoal` commands in this directory use this node".to_owned()
     } else {
         format!("`shoal` commands use this node with --data-dir {}", shell_quoted(data))
@@ -300,7 +303,7 @@ mod tests {
 
     #[test]
     fn usage_hint_names_another_data_directory() {
-        assert_eq!(usage_hint(Path::new(".shoal")), "`shoal` commands in this directory use this node");
-        assert_eq!(usage_hint(Path::new("/tmp/a b")), "`shoal` commands use this node with --data-dir '/tmp/a b'");
+        assert_eq!(usage_hint(Path::new(".shoal"), None), "`shoal` commands in this directory use this node");
+        assert_eq!(usage_hint(Path::new("/tmp/a b"), None), "`shoal` commands use this node with --data-dir '/tmp/a b'");
     }
 }

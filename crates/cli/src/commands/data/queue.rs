@@ -107,6 +107,12 @@ struct PublishArgs {
     key: Option<String>,
 }
 
+impl QueueArgs {
+    pub fn is_non_mutating(&self) -> bool {
+        matches!(self.what, QueueCommand::Ls { .. } | QueueCommand::Peek { .. })
+    }
+}
+
 pub async fn run(args: QueueArgs, session: &Session) -> Outcome {
     match args.what {
         QueueCommand::Ls { queue, all_namespaces, output } => list(queue.as_deref(), all_namespaces, &output, session).await,

@@ -125,6 +125,12 @@ struct SetArgs {
     ttl: Option<Duration>,
 }
 
+impl StoreArgs {
+    pub fn is_non_mutating(&self) -> bool {
+        matches!(self.what, StoreCommand::Ls(_) | StoreCommand::Get { .. } | StoreCommand::Unknown { .. })
+    }
+}
+
 pub async fn run(args: StoreArgs, session: &Session) -> Outcome {
     match args.what {
         StoreCommand::Ls(args) => match args.target.as_deref().filter(|target| target.contains('/')) {
