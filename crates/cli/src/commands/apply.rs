@@ -19,6 +19,7 @@ use super::{
     data::{announce, provider_check},
     job,
     plan::PlanFile,
+    prune::{self, PruneArgs},
     steer,
 };
 use crate::{
@@ -42,6 +43,8 @@ const CONCURRENT_WATCHES_MAX: usize = 16;
 pub struct ApplyArgs {
     #[command(flatten)]
     manifests: ManifestArgs,
+    #[command(flatten)]
+    prune: PruneArgs,
     /// Write and return, without waiting for the rollout.
     #[arg(long)]
     detach: bool,
@@ -61,7 +64,7 @@ pub struct ApplyArgs {
     #[arg(short, long)]
     yes: bool,
     /// Apply exactly what `plan --out` wrote, and only if nothing changed since.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["files", "named", "check_index"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["files", "named", "check_index", "prune", "recursive"])]
     plan: Option<PathBuf>,
     /// Run `build` of the components first.
     #[arg(long, conflicts_with = "plan")]
@@ -83,13 +86,19 @@ type Exits = BTreeMap<AppId, Exit>;
 
 pub async fn run(args: ApplyArgs, session: &Session) -> Outcome {
     session.terminal.divert(args.output.is_some());
-    let (answer, exits) = write_and_wait(&args, session).await?;
+    let desired = load(&args, session).await?;
+    let mut leftovers = args.prune.find(&desired.documents, session).await?;
+    prune::confirm(&leftovers, args.yes, session)?;
+    let (answer, exits) = write_and_wait(&args, &desired, session).await?;
+    let exit = prune::carry_out(&mut leftovers, worst(&exits), !args.detach, session).await?;
     session.terminal.divert(false);
-    let exit = worst(&exits);
     if args.output.is_some() {
         let mut printed = serde_json::json!(answer);
         for (index, object) in answer.objects.iter().enumerate() {
             printed["objects"][index]["exitCode"] = exits.get(&object.app).map(|exit| *exit as u8).into();
+        }
+        if !leftovers.is_empty() {
+            printed["pruned"] = serde_json::json!(leftovers);
         }
         printed["exitCode"] = (exit as u8).into();
         session.terminal.print(format!("{printed:#}"));
@@ -101,7 +110,7 @@ fn worst(exits: &Exits) -> Exit {
     exits.values().copied().fold(Exit::Done, Exit::worse)
 }
 
-async fn write_and_wait(args: &ApplyArgs, session: &Session) -> Result<(ApplyAnswer, Exits), Failure> {
+async fn load(args: &ApplyArgs, session: &Session) -> Result<DesiredObjects, Failure> {
     let mut desired = match &args.plan {
         Some(path) => PlanFile::read(path)?.desired_objects(session).await?,
         None => DesiredObjects {
@@ -112,7 +121,11 @@ async fn write_and_wait(args: &ApplyArgs, session: &Session) -> Result<(ApplyAns
     job::applied::warn_of_order(&desired.documents, &session.terminal);
     desired.accept_permissions = args.accept_permissions;
     desired.confirm_data_changes = !args.yes;
-    let mut answer = write(&desired, session).await?;
+    Ok(desired)
+}
+
+async fn write_and_wait(args: &ApplyArgs, desired: &DesiredObjects, session: &Session) -> Result<(ApplyAnswer, Exits), Failure> {
+    let mut answer = write(desired, session).await?;
     answer.objects.iter_mut().for_each(|object| object.warnings.extend(desired.local_warnings(&object.app)));
     if args.no_gate {
         steer::skip_gates(&mut answer, session).await?;

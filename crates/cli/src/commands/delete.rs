@@ -55,10 +55,13 @@ pub struct DeleteArgs {
     timeout: Duration,
 }
 
+pub async fn run(args: DeleteArgs, session: &Session) -> Outcome {
+    delete(delete_targets(&args, session)?, args, session).await
+}
+
 /// Deletes apps first, because the other objects may be in use by them. A missing object does not keep the others from
 /// being deleted.
-pub async fn run(args: DeleteArgs, session: &Session) -> Outcome {
-    let targets = delete_targets(&args, session)?;
+async fn delete(targets: Vec<DeleteTarget>, args: DeleteArgs, session: &Session) -> Outcome {
     let terminal = &session.terminal;
     let list = targets.iter().map(DeleteTarget::display_name).collect::<Vec<_>>().join(", ");
     let everything = if targets.iter().all(|one| matches!(one, DeleteTarget::App(_))) {
@@ -317,9 +320,17 @@ impl DeleteTarget {
     }
 }
 
+/// Deletes Apps and Jobs whose deletion was confirmed, and waits up to `timeout` until they are gone.
+pub(super) async fn delete_apps(apps: &[AppId], timeout: Option<Duration>, session: &Session) -> Outcome {
+    let (detach, timeout) = (timeout.is_none(), timeout.unwrap_or_default());
+    let args = DeleteArgs { kind: None, names: Vec::new(), files: FileArgs::default(), yes: true, detach, with_data: false, timeout };
+    delete(apps.iter().cloned().map(DeleteTarget::App).collect(), args, session).await
+}
+
 fn delete_targets(args: &DeleteArgs, session: &Session) -> Result<Vec<DeleteTarget>, Failure> {
     let Some(kind) = &args.kind else {
         let documents = Documents::load(&args.files, session.globals.namespace.as_ref())?;
+        documents.warn_of_skipped(&session.terminal);
         if documents.objects.iter().any(|object| matches!(object.document, Document::Cluster(_))) {
             session.terminal.hint("the Cluster stays; to reset it, apply one with an empty `spec`");
         }

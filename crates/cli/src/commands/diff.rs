@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::plan;
+use super::{plan, prune::PruneArgs};
 use crate::{
     failure::{Exit, Outcome},
     input::{desired_objects::DesiredObjects, manifests::ManifestArgs},
@@ -14,15 +14,18 @@ use crate::{
 pub struct DiffArgs {
     #[command(flatten)]
     manifests: ManifestArgs,
+    #[command(flatten)]
+    prune: PruneArgs,
 }
 
 pub async fn run(args: DiffArgs, session: &Session) -> Outcome {
     let desired = DesiredObjects::load(&args.manifests.files()?, session).await?;
     let answer = plan::request_plan(&desired, session).await?;
     answer.effects.iter().for_each(|effect| session.terminal.eprint(plan_text::effect(effect, session.terminal.err_color)));
-    if !answer.has_changes() {
-        return Ok(Exit::Done);
+    let leftovers = args.prune.find(&desired.documents, session).await?;
+    if answer.has_changes() {
+        session.terminal.print(plan_text::diff(&answer, session.terminal.out_color));
     }
-    session.terminal.print(plan_text::diff(&answer, session.terminal.out_color));
-    Ok(Exit::Changes)
+    leftovers.iter().for_each(|leftover| session.terminal.print(leftover.line(session.terminal.out_color)));
+    Ok(if answer.has_changes() || !leftovers.is_empty() { Exit::Changes } else { Exit::Done })
 }

@@ -26,6 +26,7 @@ pub struct LintArgs {
 pub fn run(args: &LintArgs, session: &Session) -> Outcome {
     let files = args.manifests.files()?;
     let mut documents = Documents::load(&files, session.globals.namespace.as_ref())?;
+    documents.warn_of_skipped(&session.terminal);
     documents.apply_limits(BTreeMap::new())?;
     let artifacts = sources::resolve(&mut documents, SiteForm::Packed, &BTreeMap::new())?;
     let sources = documents.apps.iter().flat_map(|loaded| loaded.app.spec.components.values());

@@ -22,6 +22,7 @@ pub mod logs;
 pub mod new;
 mod output_args;
 pub mod plan;
+mod prune;
 pub mod push;
 pub mod rollout;
 pub mod run;

@@ -18,7 +18,7 @@ use model::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::data::announce;
+use super::{data::announce, prune::PruneArgs};
 use crate::{
     failure::{Exit, Failure, Outcome},
     input::{
@@ -41,8 +41,10 @@ const RELEASES_CHECKED_MAX: usize = 16;
 pub struct PlanArgs {
     #[command(flatten)]
     manifests: ManifestArgs,
+    #[command(flatten)]
+    prune: PruneArgs,
     /// Write the plan to a file, for `apply --plan`.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", conflicts_with = "prune")]
     out: Option<PathBuf>,
     /// json for programs, wide to include versions.
     #[arg(short, long, value_name = "FORMAT", value_parser = ["json", "wide"])]
@@ -68,13 +70,24 @@ pub async fn run(args: PlanArgs, session: &Session) -> Outcome {
     let desired = DesiredObjects::load(&files, session).await?;
     let answer = request_plan(&desired, session).await?;
     let terminal = &session.terminal;
+    let leftovers = args.prune.find(&desired.documents, session).await?;
+    let does_something = answer.does_something() || !leftovers.is_empty();
     let wide = args.output.as_deref() == Some("wide");
     if args.output.as_deref() == Some("json") {
         let mut answer = answer.clone();
         answer.objects.iter_mut().for_each(|object| object.warnings.extend(desired.local_warnings(&object.app)));
-        terminal.print(serde_json::to_string_pretty(&answer).expect("an answer has string keys only"));
+        let mut printed = serde_json::json!(answer);
+        if !leftovers.is_empty() {
+            printed["pruned"] = serde_json::json!(leftovers);
+        }
+        terminal.print(format!("{printed:#}"));
     } else {
-        terminal.print(plan_text::plan(&answer, &rollouts(&desired), plan_text::PlanFormat { color: terminal.out_color, wide }));
+        leftovers.iter().for_each(|leftover| terminal.print(leftover.line(terminal.out_color)));
+        terminal.print(plan_text::plan(
+            &answer,
+            &rollouts(&desired),
+            plan_text::PlanFormat { color: terminal.out_color, wide, pruned: leftovers.len() },
+        ));
     }
     for (object, warning) in answer.objects.iter().flat_map(|object| object.warnings.iter().map(move |warning| (object, warning))) {
         announce::warn_about_app(&object.app, warning, terminal);
@@ -88,15 +101,15 @@ pub async fn run(args: PlanArgs, session: &Session) -> Outcome {
         }
         PlanFile::new(&desired, &answer).write(path)?;
         terminal.hint(format!("next: shoal apply --plan {}{}", shell_quoted(path), accept_flag(&answer)));
-    } else if let (Some(typed), true) = (manifests::command_arguments(&files), answer.does_something()) {
+    } else if let (Some(typed), true) = (manifests::command_arguments(&files), does_something) {
         let expect = match answer.objects.as_slice() {
             [object] if wide => format!(" --check-index {}", object.version),
             _ => String::new(),
         };
         let within = session.namespace_flag(&session.namespace());
-        terminal.hint(format!("next: shoal apply{typed}{expect}{}{within}", accept_flag(&answer)));
+        terminal.hint(format!("next: shoal apply{typed}{expect}{}{}{within}", args.prune.flags(), accept_flag(&answer)));
     }
-    Ok(if answer.does_something() { Exit::Changes } else { Exit::Done })
+    Ok(if does_something { Exit::Changes } else { Exit::Done })
 }
 
 fn rollouts(desired: &DesiredObjects) -> BTreeMap<AppId, RolloutSpec> {

@@ -101,6 +101,7 @@ impl DesiredObjects {
     /// # Errors
     /// The problems of all components together.
     pub async fn resolve(mut documents: Documents, session: &Session) -> Result<Self, Failure> {
+        documents.warn_of_skipped(&session.terminal);
         read_values::read(&mut documents)?;
         let limits = namespace_limits(documents.namespaces_without_limits(), session).await?;
         documents.apply_limits(limits)?;

@@ -58,7 +58,14 @@ pub fn command_arguments(args: &FileArgs) -> Option<String> {
     let files = args.files.iter().map(option("-f"));
     let vars = args.vars.iter().map(|pair| format!(" --var {}", shell_quoted(Path::new(pair))));
     let overlays = args.overlays.iter().map(option("--overlay"));
-    Some(files.chain(args.var_files.iter().map(option("--var-file"))).chain(vars).chain(overlays).collect())
+    Some(
+        files
+            .chain(args.var_files.iter().map(option("--var-file")))
+            .chain(vars)
+            .chain(overlays)
+            .chain(args.recursive.then(|| " -R".to_owned()))
+            .collect(),
+    )
 }
 
 pub fn shell_quoted(path: &Path) -> String {

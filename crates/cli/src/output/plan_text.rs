@@ -27,6 +27,8 @@ pub struct PlanFormat {
     pub color: bool,
     /// Adds the versions that `apply --check-index` takes.
     pub wide: bool,
+    /// How many Apps and Jobs `--prune` deletes.
+    pub pruned: usize,
 }
 
 /// `rollouts` has the apps whose manifest sets `rollout`.
@@ -50,13 +52,13 @@ pub fn plan(answer: &PlanAnswer, rollouts: &BTreeMap<AppId, RolloutSpec>, shape:
         lines.push(format!("{} {}", paint(color, Style::Error, "!"), sanitize(&wait)));
     }
     lines.extend(answer.effects.iter().map(|one| effect(one, color)));
-    lines.push(summary(answer, shape.wide));
+    lines.push(summary(answer, shape));
     lines.join("\n")
 }
 
 /// Only the changed fields; empty when nothing would change.
 pub fn diff(answer: &PlanAnswer, color: bool) -> String {
-    let shape = PlanFormat { color, wide: false };
+    let shape = PlanFormat { color, wide: false, pruned: 0 };
     let values = answer.values.iter().filter(|value| value.outcome != Outcome::Unchanged);
     let values = values.map(|value| (value_head(value, shape), &value.changes));
     let apps = answer.objects.iter().filter(|object| object.outcome != Outcome::Unchanged);
@@ -103,13 +105,13 @@ fn outcome_words(outcome: Outcome) -> (Style, &'static str, &'static str) {
     }
 }
 
-fn value_head(value: &PlannedValue, PlanFormat { color, wide }: PlanFormat) -> String {
+fn value_head(value: &PlannedValue, PlanFormat { color, wide, .. }: PlanFormat) -> String {
     let (style, sign, what) = outcome_words(value.outcome);
     let version = if value.version.0 == 0 || !wide { String::new() } else { format!(" (version {})", value.version) };
     paint(color, style, &format!("{sign} {} {} {what}{version}", value.kind.to_lowercase(), value.name))
 }
 
-fn app_head(object: &PlannedObject, PlanFormat { color, wide }: PlanFormat) -> String {
+fn app_head(object: &PlannedObject, PlanFormat { color, wide, .. }: PlanFormat) -> String {
     let (style, sign, what) = outcome_words(object.outcome);
     let version = if object.version.0 == 0 || !wide { String::new() } else { format!(", version {}", object.version) };
     paint(
@@ -178,15 +180,16 @@ fn placements(object: &PlannedObject, rollout: Option<&RolloutSpec>) -> Vec<Stri
     lines
 }
 
-fn summary(answer: &PlanAnswer, wide: bool) -> String {
+fn summary(answer: &PlanAnswer, PlanFormat { wide, pruned, .. }: PlanFormat) -> String {
     let outcomes = || answer.objects.iter().map(|object| object.outcome).chain(answer.values.iter().map(|value| value.outcome));
     let count = |outcome: Outcome| outcomes().filter(|found| *found == outcome).count();
-    if !answer.does_something() {
+    if !answer.does_something() && pruned == 0 {
         return "No changes.".to_owned();
     }
     let version = if wide { format!(" (planned on version {})", answer.index) } else { String::new() };
+    let deleted = if pruned == 0 { String::new() } else { format!("{pruned} to delete, ") };
     format!(
-        "{} to create, {} to change, {} to scale, {} unchanged{version}.",
+        "{} to create, {} to change, {} to scale, {deleted}{} unchanged{version}.",
         count(Outcome::Created),
         count(Outcome::Changed),
         count(Outcome::Scaled),

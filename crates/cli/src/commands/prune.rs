@@ -1,0 +1,138 @@
+//! `--prune`: the Apps and Jobs that have left the manifests. Never deletes another kind, and no message.
+
+use std::{collections::BTreeSet, path::Path, time::Duration};
+
+use clap::Args;
+use model::{
+    id::{AppId, Name},
+    manifest::Document,
+    selector::Selector,
+};
+use serde::Serialize;
+
+use super::delete;
+use crate::{
+    failure::{Exit, Failure, Outcome},
+    input::{confirm::require_confirmation, documents::Documents, manifests::shell_quoted},
+    output::{
+        sanitize::sanitize_line,
+        style::{Style, paint},
+        views,
+    },
+    session::Session,
+};
+
+/// As for `shoal delete`: requests may take five minutes.
+const GONE_WAIT_MAX: Duration = Duration::from_secs(360);
+
+#[derive(Debug, Args)]
+pub(super) struct PruneArgs {
+    /// Also delete the Apps and Jobs with the labels of -l that the manifests lack, in the namespaces of the manifests.
+    #[arg(long, requires = "selector")]
+    prune: bool,
+    /// The labels of what these manifests manage, like repo=shop.
+    #[arg(short = 'l', long, value_name = "LABELS", requires = "prune")]
+    selector: Option<String>,
+}
+
+/// An App or a Job that no manifest has.
+#[derive(Debug, Serialize)]
+pub(super) struct Leftover {
+    kind: String,
+    app: AppId,
+    hosts: BTreeSet<String>,
+}
+
+impl PruneArgs {
+    /// For the next command.
+    pub(super) fn flags(&self) -> String {
+        self.selector.iter().map(|text| format!(" --prune -l {}", shell_quoted(Path::new(text)))).collect()
+    }
+
+    /// Nothing without `--prune`. Says which ones stay.
+    pub(super) async fn find(&self, documents: &Documents, session: &Session) -> Result<Vec<Leftover>, Failure> {
+        let Some(text) = &self.selector else { return Ok(Vec::new()) };
+        let selector = if text.trim().is_empty() { Err("it names no label".to_owned()) } else { text.parse::<Selector>() };
+        let selector = selector.map_err(|why| Failure::usage(format!("-l cannot be used: {why}"), "write it like repo=shop"))?;
+        if let Some(why) = documents.skipped.first() {
+            return Err(Failure::usage("nothing was changed: --prune would delete the apps of manifests that were not read", why));
+        }
+        let declared: BTreeSet<AppId> = documents.apps.iter().map(|loaded| loaded.app.id()).collect();
+        let mut leftovers = Vec::new();
+        for namespace in namespaces(documents) {
+            let mut all = session.client().await?.workloads(Some(namespace)).await?;
+            all.retain(|app| selector.matches(&app.metadata.labels) && !declared.contains(&app.id()));
+            for app in all {
+                let hosts = views::routes_of(std::slice::from_ref(&app)).into_iter().map(|view| view.route.host).collect();
+                let leftover = Leftover { kind: app.kind.to_lowercase(), app: app.id(), hosts };
+                if app.metadata.protected {
+                    leftover.stays("it is protected", session);
+                } else if leftover.drops_nothing(session).await? {
+                    leftovers.push(leftover);
+                }
+            }
+        }
+        Ok(leftovers)
+    }
+}
+
+impl Leftover {
+    pub(super) fn line(&self, color: bool) -> String {
+        let hosts = self.hosts.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+        let routes = if hosts.is_empty() { hosts } else { format!(", with its routes on {hosts}") };
+        paint(color, Style::Error, &sanitize_line(&format!("- {} {} would be deleted{routes}", self.kind, self.app)))
+    }
+
+    async fn drops_nothing(&self, session: &Session) -> Result<bool, Failure> {
+        let (mut unhandled, prefix) = (Some(0), format!("{}/", self.app.name));
+        for queue in session.client().await?.queues(Some(&self.app.namespace)).await?.items {
+            let own = queue.topics.iter().flat_map(|topic| &topic.consumers).filter(|consumer| consumer.component.starts_with(&prefix));
+            let is_known = queue.topics.iter().all(|topic| topic.messages.is_some());
+            unhandled = unhandled.filter(|_| is_known).map(|sum| sum + own.map(|consumer| consumer.lag + consumer.delayed).sum::<u64>());
+        }
+        match unhandled {
+            Some(0) => return Ok(true),
+            Some(_) => self.stays(&format!("it has not handled {}", model::data_parts::counted(unhandled, "message")), session),
+            None => self.stays("a Queue does not tell whether it has messages for it", session),
+        }
+        Ok(false)
+    }
+
+    fn stays(&self, why: &str, session: &Session) {
+        session.terminal.eprint(format!("warning: {} {} is not pruned: {why}", self.kind, self.app));
+    }
+}
+
+/// Lists them and asks, before anything is written.
+pub(super) fn confirm(leftovers: &[Leftover], yes: bool, session: &Session) -> Result<(), Failure> {
+    let terminal = &session.terminal;
+    leftovers.iter().for_each(|leftover| terminal.eprint(leftover.line(terminal.err_color)));
+    require_confirmation(
+        terminal,
+        yes || leftovers.is_empty(),
+        "nothing was changed",
+        "Apply the manifests, and delete these with all revisions?",
+    )
+}
+
+/// Deletes them after an apply that has ended with `applied`, and leaves in `leftovers` those that it has asked to go.
+pub(super) async fn carry_out(leftovers: &mut Vec<Leftover>, applied: Exit, waits: bool, session: &Session) -> Outcome {
+    for leftover in std::mem::take(leftovers) {
+        if applied != Exit::Done {
+            leftover.stays("the apply has not succeeded", session);
+        } else if leftover.drops_nothing(session).await? {
+            leftovers.push(leftover);
+        }
+    }
+    let apps: Vec<AppId> = leftovers.iter().map(|leftover| leftover.app.clone()).collect();
+    if apps.is_empty() { Ok(applied) } else { delete::delete_apps(&apps, waits.then_some(GONE_WAIT_MAX), session).await }
+}
+
+fn namespaces(documents: &Documents) -> BTreeSet<&Name> {
+    let of_objects = documents.objects.iter().filter_map(|object| match &object.document {
+        Document::Cluster(_) => None,
+        Document::Namespace(namespace) => Some(&namespace.metadata.name),
+        other => Some(&other.metadata().namespace),
+    });
+    of_objects.chain(documents.apps.iter().map(|loaded| &loaded.app.metadata.namespace)).collect()
+}
