@@ -58,6 +58,9 @@ pub enum ScheduleError {
     Zone(Option<String>),
 }
 
+/// 2030 in seconds: a zone that changes its clocks after that has summer time.
+const CLOCK_CHANGES_AFTER: i64 = 1_893_456_000;
+
 impl CronTrigger {
     /// Its times. The zones are those in the program, so they do not depend on the machine.
     ///
@@ -75,6 +78,28 @@ impl CronTrigger {
         let zone = zones.get(&self.time_zone).ok().filter(|zone| !zone.is_unknown());
         let schedule = Schedule { cron, zone: zone.ok_or_else(|| ScheduleError::Zone(similar_zone(&zones, &self.time_zone)))? };
         schedule.next_after(Timestamp(0)).map(|_| schedule).ok_or(ScheduleError::Never)
+    }
+
+    /// Where a step gives other times than a reader, or crontab, would expect; with the remedy.
+    pub fn surprise(&self) -> Option<(String, &'static str)> {
+        let fields: [&str; 5] = self.schedule.split_whitespace().collect::<Vec<_>>().try_into().ok()?;
+        let [minute, hour, day, _, weekday] = fields;
+        let periods = [(60, "hour"), (24, "day"), (31, "month"), (12, "year"), (7, "week")];
+        for (field, (values, period)) in fields.into_iter().zip(periods) {
+            if field.split(',').filter_map(|part| part.split_once('/')?.1.parse::<u32>().ok()).any(|step| step > values) {
+                return Some((format!("`{field}` begins anew each {period}, and so runs once in each"), "list the times instead"));
+            }
+        }
+        if [day, weekday].iter().all(|field| !["*", "?"].contains(field)) && [day, weekday].iter().any(|field| field.starts_with("*/")) {
+            let what = format!("it runs on the days `{day}` and also on the weekdays `{weekday}`; in crontab both would have to hold");
+            return Some((what, "leave one of the two at `*`, and let the program check the other"));
+        }
+        let is_fixed_in_crontab =
+            [minute, hour].iter().all(|field| !field.starts_with('*')) && [minute, hour].iter().any(|field| field.contains('/'));
+        let changes = || Some(self.parse().ok()?.zone.following(jiff::Timestamp::from_second(CLOCK_CHANGES_AFTER).ok()?).next().is_some());
+        (is_fixed_in_crontab && changes() == Some(true)).then(|| {
+            ("with a step, a time is skipped or repeated when clocks change".to_owned(), "list the times, like 2,6,10: each then runs once")
+        })
     }
 }
 
@@ -117,6 +142,22 @@ mod tests {
 
     fn parse(schedule: &str, zone: &str) -> Result<Schedule, ScheduleError> {
         CronTrigger { schedule: schedule.into(), time_zone: zone.into(), path: "/".into(), retries: 0 }.parse()
+    }
+
+    #[test]
+    fn only_misleading_steps_are_a_surprise() {
+        for (schedule, zone, is_surprise) in [
+            ("*/90 * * * *", "UTC", true),
+            ("*/60 */2 * * *", "Europe/Berlin", false),
+            ("0 0 */2 * MON", "UTC", true),
+            ("0 0 1 * MON", "UTC", false),
+            ("0 0 */2 * *", "UTC", false),
+            ("0 2-22/4 * * *", "Europe/Berlin", true),
+            ("0 2-22/4 * * *", "Asia/Tokyo", false),
+        ] {
+            let trigger = CronTrigger { schedule: schedule.into(), time_zone: zone.into(), path: "/".into(), retries: 0 };
+            assert_eq!(trigger.surprise().is_some(), is_surprise, "{trigger}");
+        }
     }
 
     #[test]

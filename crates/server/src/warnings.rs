@@ -45,7 +45,7 @@ pub(crate) async fn warnings_by_app(
         let rings = model::dead_letter_rings::warnings(&one.app, consuming.iter().map(AsRef::as_ref));
         let warnings = warnings::of(&one.app, &known).into_iter().chain(warnings::of_artifacts(one)).chain(broken).chain(rings);
         let orders = route_policies::order_warnings(after, &one.app, without_https.as_deref());
-        (id, warnings.chain(orders).chain(lost_auth(cache, before, &one.app)).collect())
+        (id, warnings.chain(orders).chain(warnings::of_placement(after, &one.app)).chain(lost_auth(cache, before, &one.app)).collect())
     };
     apps.iter().map(about).collect()
 }

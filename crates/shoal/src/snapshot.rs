@@ -118,7 +118,7 @@ fn restore(file: &Path, terms: &RestoreOptions<'_>, session: &Session) -> Outcom
     };
     session.terminal.live("restoring …");
     let restored = tokio::task::block_in_place(|| supervisor::restore(file, &data, terms))?;
-    let Restored { info: about, state_hash, artifacts, missing, nodes, messages, provided, authority, .. } = restored;
+    let Restored { info: about, state_hash, artifacts, missing, nodes, messages, provided, autoscaled, authority, .. } = restored;
     session.terminal.print(format!("{} restored: entry {}, state {state_hash}, {artifacts} artifacts", data.display(), about.index));
     if !missing.is_empty() {
         let count = missing.len();
@@ -127,6 +127,12 @@ fn restore(file: &Path, terms: &RestoreOptions<'_>, session: &Session) -> Outcom
     session.terminal.eprint(format!(
         "it is a new cluster with the authority {authority}: the nodes ({nodes}) and join tokens of the saved one are not in it"
     ));
+    if !autoscaled.is_empty() && !terms.is_drill {
+        session.terminal.eprint(format!(
+            "warning: `shoal node autoscale` will not remove these machines, so delete them yourself: {}",
+            autoscaled.join(", ")
+        ));
+    }
     if let Some(notice) = first_start_notice(messages, terms.is_drill) {
         session.terminal.eprint(notice);
     }

@@ -76,6 +76,8 @@ pub struct Restored {
     pub messages: u64,
     /// Stores and Queues whose data is in a database, and not in the file.
     pub provided: usize,
+    /// The machines that `shoal node autoscale` had added.
+    pub autoscaled: Vec<String>,
     /// The new authority, which clients pin.
     pub authority: AuthorityDigest,
 }
@@ -132,6 +134,13 @@ pub fn restore(from: impl Read, data: &Path, options: &RestoreOptions<'_>) -> Re
         missing: recovered.machine().0.artifacts().into_iter().filter(|digest| !artifacts.contains(digest)).collect(),
         nodes: recovered.machine().0.nodes().count(),
         messages: stored.as_ref().map_or(0, |stored| stored.machine().message_count()),
+        autoscaled: recovered
+            .machine()
+            .0
+            .nodes()
+            .map(|node| node.name.clone())
+            .filter(|name| model::machine_name::is_autoscaled(name))
+            .collect(),
         provided: recovered.machine().0.provided().count(),
         authority: authority.digest(),
         info: about,

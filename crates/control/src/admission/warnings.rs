@@ -56,6 +56,23 @@ fn needs_gateway_certificate(route: &Route) -> bool {
     route.tls.is_none() && route.https() == Https::Redirect
 }
 
+/// The rules of `app` that name no component of `state`. They are kept, since it may come later.
+pub fn of_placement(state: &state::State, app: &App) -> Vec<Problem> {
+    let mut warnings = Vec::new();
+    for (name, component) in &app.spec.components {
+        for (field, targets) in [("affinity", &component.placement.affinity), ("antiAffinity", &component.placement.anti_affinity)] {
+            let named = targets.iter().map(|target| target.of(&app.id()));
+            for other in named.filter(|other| state.app(&other.app).is_none_or(|record| !record.replicas.contains_key(&other.component))) {
+                let problem =
+                    Problem::new(Code::E0402, format!("`{field}` of component `{name}` has no effect yet: `{other}` does not exist"));
+                warnings
+                    .push(problem.at(format!("spec.components.{name}.placement.{field}")).help("correct the name, or apply that app too"));
+            }
+        }
+    }
+    warnings
+}
+
 #[cfg(test)]
 mod tests {
     use model::{

@@ -42,7 +42,20 @@ pub fn warnings(app: &App, closed: &[String]) -> Vec<Problem> {
         }
     }
     warnings.extend(plain_routes_of_secured_hosts(app));
+    warnings.extend(surprising_schedules(app));
     warnings
+}
+
+fn surprising_schedules(app: &App) -> Vec<Problem> {
+    let of_job = app.spec.job.iter().filter_map(|job| Some((job.schedule.as_ref()?.trigger(), "spec.schedule.cron".to_owned())));
+    let of_components = app.spec.components.iter().flat_map(|(name, component)| {
+        component.cron_triggers().iter().map(|trigger| (trigger.clone(), component_path(name.as_str(), "triggers.cron")))
+    });
+    let warnings = of_job.chain(of_components).filter_map(|(trigger, path)| {
+        let (what, help) = trigger.surprise()?;
+        Some(Problem::new(Code::E0114, format!("the schedule `{}`: {what}", trigger.schedule)).at(path).help(help))
+    });
+    warnings.collect()
 }
 
 /// `tls` is set per route, so the other routes of its host still answer plain HTTP.
