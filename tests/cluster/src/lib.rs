@@ -19,6 +19,7 @@ pub mod queue;
 pub mod queued_requests;
 pub mod raw;
 pub mod registry;
+pub mod seeded;
 pub mod session;
 pub mod store;
 pub mod tls;

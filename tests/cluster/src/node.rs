@@ -147,6 +147,7 @@ impl Node {
         for (field, parts) in self.data_field.get().into_iter().flat_map(|field| [(field, "buckets"), (field, "topics")]) {
             text = text.replace(&format!("spec: {{{parts}:"), &format!("spec: {{{field}, {parts}:"));
         }
+        fs::create_dir_all(path.parent().expect("a directory")).expect("a directory is made");
         fs::write(&path, text).expect("a manifest is written");
         path
     }
@@ -166,6 +167,22 @@ impl Node {
     pub fn apply_with_permissions(&self, manifest: &str) -> CommandOutput {
         let path = self.write("app.yaml", manifest);
         self.shoal(&["apply", "-f", path.to_str().expect("a temporary path is text"), "--accept-permissions"])
+    }
+
+    /// As [`Self::shoal`], for arguments without spaces.
+    pub fn run(&self, words: &str) -> CommandOutput {
+        self.shoal(&words.split_whitespace().collect::<Vec<_>>())
+    }
+
+    /// What such a command prints with `-o json`; null if it prints none.
+    pub fn json(&self, words: &str) -> Value {
+        serde_json::from_str(&self.run(&format!("{words} -o json")).out).unwrap_or_default()
+    }
+
+    /// Repeats such a command until it says `text` on either stream.
+    pub async fn until_says(&self, words: &str, text: &str) -> CommandOutput {
+        let says = |output: &CommandOutput| output.out.contains(text) || output.err.contains(text);
+        eventually(&format!("`{text}` from `{words}`"), || std::future::ready(Some(self.run(words)).filter(says))).await
     }
 
     /// The data directory.

@@ -140,6 +140,32 @@ impl Postgres {
         }
     }
 
+    /// Makes a standby, which gets nothing that is written from now on.
+    pub fn make_lagging_standby(&self) {
+        let flags = ["-D", "standby", "--write-recovery-conf", "--checkpoint=fast", "--no-sync"];
+        CommandOutput::from(self.command("pg_basebackup").args(flags).output().expect("pg_basebackup runs")).expect(0);
+    }
+
+    /// Crashes the server, and promotes that standby on its address.
+    pub async fn fail_over(&mut self) {
+        self.crash();
+        let [data, standby] = ["data", "standby"].map(|name| self.directory.path().join(name));
+        fs::remove_dir_all(&data).and_then(|()| fs::rename(standby, data)).expect("the standby takes its place");
+        self.run().await;
+        assert_eq!(self.sql("SELECT pg_promote()"), "t");
+    }
+
+    /// Changes a setting of the running server.
+    pub fn set(&self, setting: &str) {
+        self.sql(&format!("ALTER SYSTEM SET {setting}"));
+        self.sql("SELECT pg_reload_conf()");
+    }
+
+    /// Where `server.crt` and `server.key` are.
+    pub fn directory(&self) -> &std::path::Path {
+        self.directory.path()
+    }
+
     /// With `STOP` its connections stay open and silent, as behind a broken network.
     pub fn signal_all(&self, signal: Signal) {
         let Some(server) = self.server.as_ref().map(Pid::from_child) else { return };

@@ -47,7 +47,11 @@ fn id() -> AppId {
 
 impl World {
     fn new(fields: &str) -> Self {
-        let mut state = founded_with(SCHEMA);
+        Self::with_schema(SCHEMA, fields)
+    }
+
+    fn with_schema(schema: u32, fields: &str) -> Self {
+        let mut state = founded_with(schema);
         join(&mut state, worker("two", 3, SCHEMA));
         let mut facts = state.node(state::FOUNDER).expect("the founder").facts();
         facts.addresses.mesh = "one:7072".to_owned();
@@ -60,12 +64,16 @@ impl World {
     }
 
     fn deploy(&mut self, fields: &str) {
+        self.request(Self::change(fields));
+    }
+
+    fn change(fields: &str) -> Change {
         let text =
             format!("apiVersion: shoal.dev/v1\nkind: Job\nmetadata: {{name: report}}\nspec: {{source: \"{}\", {fields}}}", Digest::of(b""));
         let Some(Document::App(app)) = model::manifest::parse(&text, "", &BTreeMap::new()).expect("a manifest").pop() else {
             panic!("a Job")
         };
-        self.request(Change::DeployScaled(DeployScaled { deploy: Deploy::of(&app).expect("a digest"), scale: frozen::scales(&app) }));
+        Change::DeployScaled(DeployScaled { deploy: Deploy::of(&app).expect("a digest"), scale: frozen::scales(&app) })
     }
 
     fn request(&mut self, change: Change) {
@@ -307,6 +315,54 @@ proptest! {
         prop_assert!(run.ended_at.is_some() && (retries > 0 || distinct == world.attempts.len()), "{run:?} {:?}", world.attempts);
         if retries > 0 || run.outcome == Some(RunOutcome::Succeeded) {
             prop_assert_eq!((&run.outcome, run.succeeded, distinct), (&Some(RunOutcome::Succeeded), 9, 9));
+        }
+    }
+}
+
+#[test]
+fn only_new_work_starts_a_run() {
+    const MONTHLY: &str = "schedule: {cron: '0 0 1 * *'}";
+    let timeouts: Vec<String> = (2..30).map(|hours| format!("timeout: {hours}h")).collect();
+    let beyond_the_history: Vec<&str> = timeouts.iter().map(String::as_str).collect();
+    for (schema, revisions, tasks) in [
+        (SCHEMA, &["", "suspend: true", "", "retries: 0, resources: {memory: 32Mi}"][..], 1),
+        (SCHEMA, &beyond_the_history, 1),
+        (SCHEMA, &[MONTHLY, "args: [new]", "args: [new], timeout: 2h"], 0),
+        (SCHEMA, &[MONTHLY, "suspend: true", ""], 0),
+        (SCHEMA, &[MONTHLY, "", "args: [new]"], 1),
+        (SCHEMA, &["", "suspend: true, args: [new]", ""], 1),
+        (SCHEMA, &["", "suspend: true, args: [new]", "args: [new]"], 2),
+        (SCHEMA, &["", "env: {A: b}", ""], 3),
+        (15, &["", "timeout: 2h", MONTHLY, ""], 1),
+    ] {
+        let mut world = World::with_schema(schema, revisions[0]);
+        for fields in revisions {
+            world.deploy(fields);
+            world.work(3);
+        }
+        assert_eq!(world.attempts.len(), tasks, "{revisions:?}: {:?}", world.runs());
+        assert!(!work::is_undecided(&world.state, world.state.app(&id()).expect("deployed")), "a leader of 0.2 would run {revisions:?}");
+        assert_eq!(world.state.placements_of(&id()).count(), 0);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(40))]
+
+    /// Also while runs are under way, or have failed.
+    #[test]
+    fn a_change_starts_the_run_that_its_effects_name(edits in prop::collection::vec((0..5_usize, 1..3_u8, 0..4_usize, any::<bool>()), 1..12)) {
+        let mut world = World::new("suspend: true");
+        for (kind, hours, rounds, fails) in edits {
+            let fields = ["", "", "args: [b]", "suspend: true", "schedule: {cron: '@yearly'}"][kind];
+            let before = world.state.clone();
+            apply(&mut world.state, user_command(World::change(&format!("completions: 2, retries: 0, timeout: {hours}h, {fields}"))));
+            let starts = admission::effects::of_app(&before, &world.state, &id()).contains(&api::v1::Effect::RunStarts { job: id() });
+            world.failing = fails.then_some(1);
+            world.settle();
+            world.work(rounds);
+            let newest = |state: &State| state.job(&id()).map_or(0, |job| job.newest);
+            prop_assert_eq!(newest(&world.state) - newest(&before), u64::from(starts), "{:?}", world.runs());
         }
     }
 }

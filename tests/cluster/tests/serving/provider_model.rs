@@ -8,6 +8,7 @@ use std::{
 use cluster_tests::{
     eventually,
     postgres::{PASSWORD, Postgres},
+    seeded::Seeded,
 };
 use model::id::Timestamp;
 use providers::{Database, Part, Settings};
@@ -33,13 +34,13 @@ struct Pair {
     database: Database,
     parts: [Part; 3],
     now: Timestamp,
-    random: u64,
+    random: Seeded,
     /// The kinds of outcomes so far.
     seen: BTreeSet<String>,
 }
 
 /// Repeats a call, as the client of a worker does, if the machine has stalled.
-async fn answer<A, F: Future<Output = Result<A, StoreError>>>(call: impl Fn() -> F) -> Result<A, StoreError> {
+pub async fn answer<A, F: Future<Output = Result<A, StoreError>>>(call: impl Fn() -> F) -> Result<A, StoreError> {
     let is_final = |ended: &Result<A, StoreError>| match ended {
         Err(StoreError::Provider(why)) => !why.contains("no answer in"),
         Err(StoreError::Unavailable(_) | StoreError::InDoubt(_)) => false,
@@ -49,6 +50,19 @@ async fn answer<A, F: Future<Output = Result<A, StoreError>>>(call: impl Fn() ->
         ended if is_final(&ended) => ended,
         _ => eventually("an answer of the database", || async { Some(call().await).filter(is_final) }).await,
     }
+}
+
+pub fn open(postgres: &Postgres) -> Database {
+    let url = postgres.url().parse().expect("a URL");
+    let settings = Settings {
+        url,
+        username: "shoal".to_owned(),
+        password: PASSWORD.to_owned(),
+        authority: None,
+        cluster: [1; 16],
+        watermarks: Default::default(),
+    };
+    Database::open(settings)
 }
 
 fn without_versions(result: Result<Vec<Written>, StoreError>) -> Result<Vec<Written>, StoreError> {
@@ -71,25 +85,14 @@ fn shown(page: &Page) -> Vec<String> {
 
 impl Pair {
     fn new(postgres: &Postgres) -> Self {
-        let url = postgres.url().parse().expect("a URL");
-        let settings = Settings {
-            url,
-            username: "shoal".to_owned(),
-            password: PASSWORD.to_owned(),
-            authority: None,
-            cluster: [1; 16],
-            watermarks: Default::default(),
-        };
         // The trail of a dead letter has the time in digits, which count against `maxBytes`.
         let now = Timestamp(SystemTime::now().duration_since(UNIX_EPOCH).expect("a later time").as_millis() as u64);
         let parts = [1, 2, 3].map(|id| Part { origin: [1; 16], id, name: format!("part {id}") });
-        Self { storage: Storage::default(), database: Database::open(settings), parts, now, random: 1, seen: BTreeSet::new() }
+        Self { storage: Storage::default(), database: open(postgres), parts, now, random: Seeded(1), seen: BTreeSet::new() }
     }
 
     fn below(&mut self, end: u64) -> u64 {
-        // Knuth's linear congruential generator of MMIX.
-        self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.random >> 33) % end
+        self.random.below(end as usize) as u64
     }
 
     fn pick<T: Copy>(&mut self, items: &[T]) -> T {
@@ -123,7 +126,7 @@ impl Pair {
                 let key = (self.below(3) == 0).then(|| [self.below(30) as u8; 16]);
                 Operation::Publish {
                     topic,
-                    message: NewMessage { body: self.random.to_string().into(), delay_ms, key, headers: Vec::new() },
+                    message: NewMessage { body: self.random.0.to_string().into(), delay_ms, key, headers: Vec::new() },
                 }
             }
             53 => Operation::Purge { topic: topic.id },

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 /// The Store `name` with the bucket `notes`, and with the line `provider` unless that is empty.
-fn store_in(name: &str, provider: &str) -> String {
+pub fn store_in(name: &str, provider: &str) -> String {
     format!("apiVersion: shoal.dev/v1\nkind: Store\nmetadata: {{name: {name}}}\nspec:\n  {provider}\n  buckets: {{notes: {{}}}}\n")
 }
 
@@ -31,7 +31,7 @@ async fn until_described(node: &Node, text: &str) {
     eventually(text, || async { node.shoal(&["describe", "store/data"]).out.contains(text).then_some(()) }).await;
 }
 
-async fn until_set(node: &Node, value: &str) {
+pub async fn until_set(node: &Node, value: &str) {
     eventually("a write", || async { (node.shoal(&["store", "set", "data/notes", "a", value]).code == 0).then_some(()) }).await;
 }
 

@@ -35,12 +35,15 @@ async fn a_message_is_delivered_retried_and_dead_lettered(backend: &mut Backend)
         (answer.status, serde_json::from_str::<Value>(&answer.body).unwrap_or_else(|_| panic!("{answer:?}")))
     };
     let headers = [("idempotency-key", "one"), ("content-type", "text/plain"), ("ce-type", "order.placed"), ("x-shoal-attempt", "9")];
-    assert_eq!(post("/orders", &headers, "once").await, (202, json!({"id": 1, "duplicate": false})));
-    assert_eq!(post("/orders", &headers, "once").await, (202, json!({"id": 1, "duplicate": true})));
-    for body in ["flaky 0 503 1", "broken 0 500", "poison 0 400"] {
-        assert_eq!(post("/orders", &[], body).await.0, 202);
+    let (status, first) = post("/orders", &headers, "once").await;
+    assert_eq!((status, &first["duplicate"]), (202, &json!(false)));
+    assert_eq!(post("/orders", &headers, "once").await, (202, json!({"id": first["id"], "duplicate": true})));
+    let mut ids = vec![first["id"].as_u64().expect("an id")];
+    for (query, body) in [("", "flaky 0 503 1"), ("", "broken 0 500"), ("", "poison 0 400"), ("?delay=1h", "later")] {
+        ids.extend(post(&format!("/orders{query}"), &[], body).await.1["id"].as_u64());
     }
-    assert_eq!(post("/orders?delay=1h", &[], "later").await.0, 202);
+    let [once, _, broken, poison, later] = ids[..] else { panic!("{ids:?}") };
+    assert!(ids.is_sorted_by(|one, next| one < next), "{ids:?}");
     assert_eq!(post("/dead", &[], "unlinked").await.0, 403);
     assert_eq!(post("/orders", &[], &"x".repeat((256 << 10) + 1)).await.0, 413);
 
@@ -50,14 +53,23 @@ async fn a_message_is_delivered_retried_and_dead_lettered(backend: &mut Backend)
     for name in ["once", "flaky"] {
         assert_eq!(server.shoal(&["store", "get", "data/notes", name]).expect(0).out, "1");
     }
-    until_logged(server, "once: attempt 1 of /queues/shop/orders 1-").await;
+    until_logged(server, &format!("once: attempt 1 of /queues/shop/orders {once}-")).await;
     until_logged(server, " order.placed text/plain").await;
-    until_logged(server, "message 3 of shop/orders failed at attempt 1 (status 500: cannot handle broken) and comes again in ").await;
-    until_logged(server, "message 3 of shop/orders failed at attempt 2 (status 500: cannot handle broken) and goes to shop/dead").await;
+    until_logged(
+        server,
+        &format!("message {broken} of shop/orders failed at attempt 1 (status 500: cannot handle broken) and comes again in "),
+    )
+    .await;
+    until_logged(
+        server,
+        &format!("message {broken} of shop/orders failed at attempt 2 (status 500: cannot handle broken) and goes to shop/dead"),
+    )
+    .await;
     let lines = server.shoal(&["logs", "orders", "-o", "json"]).expect(0).out;
-    let failure: Value =
-        serde_json::from_str(lines.lines().find(|line| line.contains("message 3 of shop/orders failed at attempt 2")).expect("a line"))
-            .expect("JSON");
+    let failure: Value = serde_json::from_str(
+        lines.lines().find(|line| line.contains(&format!("message {broken} of shop/orders failed at attempt 2"))).expect("a line"),
+    )
+    .expect("JSON");
     let of_request = server.shoal(&["logs", "orders", "--request", failure["requestId"].as_str().expect("an id")]).expect(0).out;
     assert!(of_request.contains("broken: attempt 2") && of_request.contains("goes to shop/dead"), "{of_request}");
     let peeked = server.shoal(&["queue", "peek", "shop/dead"]).expect(0).out;
@@ -73,11 +85,12 @@ async fn a_message_is_delivered_retried_and_dead_lettered(backend: &mut Backend)
     assert!(retried.err.contains("2 messages to be delivered again"), "{retried:?}");
     eventually("the dead letter under its first id", || async {
         let logs = server.shoal(&["logs", "orders"]).out;
-        let events: Vec<&str> = logs.lines().filter_map(|line| line.split("poison: attempt 1 of /queues/shop/orders 4-").nth(1)).collect();
+        let events: Vec<&str> =
+            logs.lines().filter_map(|line| line.split(&format!("poison: attempt 1 of /queues/shop/orders {poison}-")).nth(1)).collect();
         matches!(events[..], [first, again] if first == again).then_some(())
     })
     .await;
-    assert!(server.shoal(&["queue", "retry", "shop/orders", "5"]).expect(1).err.contains("only a dead letter"));
+    assert!(server.shoal(&["queue", "retry", "shop/orders", &later.to_string()]).expect(1).err.contains("only a dead letter"));
 }
 
 async fn lag_scales_a_consumer_from_zero_and_back(backend: &mut Backend) {
@@ -104,7 +117,7 @@ async fn messages_wait_for_a_consumer_and_are_deleted_only_on_request(backend: &
     assert!(node.apply(&app.replace(QUEUE, "")).expect(6).err.contains("kind: Queue"));
     node.apply(&QUEUE.replace("dead: {}", "dead: {maxBytes: 4Ki}, short: {retention: 100ms}")).expect(0);
     for topic in ["shop/orders", "shop/dead", "shop/short"] {
-        assert_eq!(node.shoal(&["queue", "publish", topic, "early"]).expect(0).out, format!("{topic}: message 1 published\n"));
+        assert!(node.shoal(&["queue", "publish", topic, "early"]).expect(0).out.starts_with(&format!("{topic}: message ")));
     }
     assert!(node.shoal(&["queue", "publish", "shop/dead", &"x".repeat(4_000)]).expect(1).err.contains("E0432"));
     assert_eq!(until_messages(&node, "short", 0).await["totals"]["expired"], 1);

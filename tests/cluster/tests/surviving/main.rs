@@ -8,6 +8,7 @@ mod expired_certificates;
 mod faults;
 mod follow;
 mod forwarding;
+mod older_state;
 mod queues;
 mod recovery;
 mod released_data;

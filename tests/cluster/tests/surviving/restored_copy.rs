@@ -32,7 +32,7 @@ fn names(node: &Node, kind: &str) -> Vec<String> {
 }
 
 /// Saves the cluster of `node` with its key, and restores it into a new directory.
-fn copy_of(node: &Node, flags: &[&str]) -> (TempDir, CommandOutput) {
+pub fn copy_of(node: &Node, flags: &[&str]) -> (TempDir, CommandOutput) {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("all.backup");
     node.shoal(&["snapshot", "save", text(&file), "--with-artifacts", "--with-keys", "--data-dir", text(&node.data())]).expect(0);
@@ -123,7 +123,9 @@ async fn a_database_serves_one_cluster_and_never_a_drill() {
     copy.shoal(&["store", "adopt", "--yes"]).expect(0);
     refused(&live, "E0442");
     assert_eq!(get(&copy).expect(0).out, "after the snapshot");
-    assert_eq!(publish(&copy).expect(0).out, "shop/orders: message 2 published\n");
+    publish(&copy).expect(0);
+    cluster_tests::queue::until_messages(&copy, "orders", 2).await;
+    assert!(live.shoal(&["store", "adopt", "--yes"]).expect(1).err.contains("--from"), "the saved cluster does not take it back unasked");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,0 +1,83 @@
+//! `plan` names the runs, the lost hosts and the replaced secrets of an apply, and exactly those happen.
+
+use std::collections::BTreeSet;
+
+use cluster_tests::{guest, node::Node, seeded::Seeded};
+use serde_json::{Value, json};
+
+use crate::jobs::job;
+
+/// What an edit chooses from: four fields and a label of the Job, the hosts of two apps, and a password.
+const CHOICES: [&[&str]; 8] = [
+    &["[print, a]", "[print, b]", "[exit, 1]"],
+    &["false", "false", "true"],
+    &["1h", "2h"],
+    &["", "", ", schedule: {cron: '0 0 29 2 *'}"],
+    &["a", "b"],
+    &["a.test", "b.test", "c.test"],
+    &["a.test", "b.test", "c.test"],
+    &["one", "two"],
+];
+
+fn manifest([args, suspend, timeout, schedule, label, left, right, password]: [&str; 8]) -> String {
+    let job = job("report", "task", &format!("retries: 0, args: {args}, suspend: {suspend}, timeout: {timeout}{schedule}"));
+    let app = |name: &str, host: &str| {
+        let web = format!("{{source: {}, scale: {{replicas: 0}}, routes: [{{host: {host}, path: /{name}}}]}}", guest("lean").display());
+        format!("apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: {name}}}\nspec: {{components: {{web: {web}}}}}\n")
+    };
+    let secret = format!("apiVersion: shoal.dev/v1\nkind: Secret\nmetadata: {{name: db}}\nspec: {{data: {{password: {password}}}}}\n");
+    [job.replace("name: report", &format!("name: report, labels: {{team: {label}}}")), app("left", left), app("right", right), secret]
+        .join("---\n")
+}
+
+/// The newest run, the hosts with a route, and the Secret with its version.
+fn observe(node: &Node) -> (u64, BTreeSet<String>, Value) {
+    let routes = node.run("get routes").out;
+    let hosts = CHOICES[5].iter().filter(|host| routes.contains(**host)).map(|host| (*host).to_owned()).collect();
+    (node.json("get job report")["status"]["job"]["runs"][0]["number"].as_u64().unwrap_or(0), hosts, node.json("get secret db"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn random_edits_do_what_their_plan_says() {
+    let (node, mut random, mut fields) = (Node::start().await, Seeded::from_env(), CHOICES.map(|choices| choices[0]));
+    node.apply(&manifest(fields)).expect(0);
+    let (mut before, mut kinds) = (observe(&node), BTreeSet::new());
+    for _ in 0..25 {
+        for _ in 0..random.below(6) {
+            let field = random.below(CHOICES.len());
+            fields[field] = CHOICES[field][random.below(CHOICES[field].len())];
+        }
+        node.write("app.yaml", &manifest(fields));
+        let planned = node.json("plan")["effects"].as_array().cloned().unwrap_or_default();
+        assert_eq!(node.json("apply --accept-permissions --no-gate")["effects"], json!(planned), "{fields:?}");
+        let after = observe(&node);
+        let named = |field: &str| planned.iter().filter_map(|effect| effect[field].as_str().map(str::to_owned)).collect::<BTreeSet<_>>();
+        assert_eq!(after.0 - before.0, named("job").len() as u64, "{fields:?} {planned:?}");
+        assert_eq!(&before.1 - &after.1, named("host"), "{fields:?} {planned:?}");
+        assert_eq!(before.2 != after.2, named("from").contains("app.yaml"), "{fields:?} {planned:?}");
+        kinds.extend(named("kind"));
+        before = after;
+    }
+    assert!(kinds.len() >= 3, "{kinds:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_undo_says_first_that_it_runs_and_a_default_replaces_no_secret() {
+    let node = Node::start().await;
+    for args in ["args: [print, a]", "args: [print, b]"] {
+        node.apply(&job("report", "task", args)).expect(0);
+    }
+    let said = node.run("rollout undo report").expect(0).err;
+    assert!(said.split("rolled back").next().is_some_and(|first| first.contains("job report starts a run")), "{said}");
+
+    let head = "spin_manifest_version = 2\n[application]\nname = 'shop'\n[variables]\npassword = { default = 'changeme', secret = true }";
+    let component = format!("[component.web]\nsource = '{}'\nvariables = {{ password = '{{{{ password }}}}' }}", guest("lean").display());
+    node.write("spin.toml", &format!("{head}\n[[trigger.http]]\nroute = '/...'\ncomponent = 'web'\n{component}"));
+    node.run("apply spin.toml --detach --var password=production").expect(0);
+    let kept = node.run("apply spin.toml --detach").expect(0);
+    assert!(kept.err.contains("keeps its stored value") && kept.out.contains("shop-variables unchanged"), "{kept:?}");
+    node.write(".env", "SPIN_VARIABLE_PASSWORD=laptop");
+    for said in [node.run("plan spin.toml").expect(2).out, node.run("apply spin.toml --detach").expect(0).err] {
+        assert!(said.contains("is replaced by the value from .env") && !said.contains("laptop"), "{said}");
+    }
+}
