@@ -49,12 +49,15 @@ pub fn play(stage: &mut Stage) -> Result<()> {
     wait::until(PATIENCE, || {
         let said = String::from_utf8_lossy(&stage.laptop.command("why depot").output()?.stdout).into_owned();
         ensure!(said.contains("cannot be used"), "`shoal why` does not name the database: {said}");
+        ensure!(stage.servers[0].shell.run("events")?.contains("DatabaseDown"), "no event names the database");
         Ok(())
     })?;
     stage.ask_all_gateways(&Request::page())?;
     postgres.start()?;
     order(stage, "after", &mut acknowledged)?;
     until_shipped(stage, "depot-db", &acknowledged)?;
+    let unknown = stage.servers[0].shell.run("store unknown")?;
+    stage.check(!unknown.contains("depot"), format!("declared data counts as unknown after the crash: {unknown}"));
 
     stage.laptop.run("delete app depot --yes")?;
     for object in ["queue depot --with-data", "store depot --with-data", "store depot-db --with-data", "secret db"] {

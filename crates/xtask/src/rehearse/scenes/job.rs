@@ -11,6 +11,9 @@ use crate::rehearse::{
 
 const TASKS: usize = 600;
 
+/// Far above the rate limit of the logs of services.
+const LINES: usize = 100_000;
+
 const STORE: &str = "apiVersion: shoal.dev/v1\nkind: Store\nmetadata: {name: thumbnails}\nspec: {buckets: {done: {}}}\n---\n";
 
 pub fn play(stage: &mut Stage) -> Result<()> {
@@ -31,7 +34,13 @@ fn migrate(stage: &Stage) -> Result<()> {
         ensure!(logs.contains("locked"), "`job logs` lacks the line of the failed migration: {logs}");
         Ok(())
     })?;
-    stage.laptop.apply(&job("migrate", "args: [print, migrated], retries: 0"))
+    stage.laptop.apply(&job("migrate", "args: [print, migrated], retries: 0"))?;
+    stage.laptop.apply(&job("migrate", "args: [print, migrated], retries: 0, timeout: 2h"))?;
+    let runs = stage.laptop.json("get job migrate")?["status"]["job"]["runs"].take();
+    stage.check(runs.as_array().map(Vec::len) == Some(2), format!("a new timeout has repeated the migration: {runs}"));
+    let lines = stage.laptop.run(&format!("job run migrate -- count {LINES}"))?.lines().count();
+    stage.check(lines == LINES, format!("`job run` has delivered {lines} of {LINES} lines"));
+    Ok(())
 }
 
 fn work_through_drain(stage: &Stage) -> Result<()> {
