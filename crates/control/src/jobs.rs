@@ -204,10 +204,10 @@ fn free_instances<'a>(state: &'a State, app: &AppRecord, job: &JobRecord, worker
         report.ready.contains(&placement.id).then_some((placement, report.process))
     };
     let usable = |placement: &&Placement| placement.should_run() && !placement.is_parked() && app.serving == Some(placement.revision);
-    let (taken, free): (Vec<_>, Vec<_>) = state.placements_of(&app.id).filter(usable).partition(|placement| bound.contains(&placement.id));
-    // Instances beyond the size are outside of the quota, and about to stop.
-    let room = (app.scaled_replicas(TASK_COMPONENT).unwrap_or_default() as usize).saturating_sub(taken.len());
-    free.into_iter().filter_map(ready).take(room).collect()
+    let free = state.placements_of(&app.id).filter(usable).filter(|placement| !bound.contains(&placement.id));
+    // Instances beyond the size are outside of the quota, and about to stop. A task that finishes on a stopped one still counts.
+    let room = (app.scaled_replicas(TASK_COMPONENT).unwrap_or_default() as usize).saturating_sub(bound.len());
+    free.filter_map(ready).take(room).collect()
 }
 
 struct RunPlanner<'a> {

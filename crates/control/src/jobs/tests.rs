@@ -177,13 +177,13 @@ impl World {
 }
 
 #[test]
-fn a_revision_runs_once_on_all_nodes_and_leaves_one_parked_instance() {
+fn a_revision_runs_once_on_all_nodes_and_leaves_no_instance() {
     let mut world = World::new("completions: 10, parallelism: 4");
     assert_eq!((world.runs(), orders(&world.state, Timestamp(0)).len()), (vec!["r1 run 1: 0 of 10 tasks done, 4 running".to_owned()], 2));
     world.work(3);
     world.deploy("completions: 10, parallelism: 4");
     assert_eq!((world.runs(), world.attempts.len()), (vec!["r1 run 1 succeeded: 10 of 10 tasks".to_owned()], 10));
-    assert_eq!(world.state.placements_of(&id()).map(Placement::is_parked).collect::<Vec<_>>(), [true]);
+    assert_eq!(world.state.placements_of(&id()).count(), 0);
     assert!(orders(&world.state, Timestamp(0)).is_empty() && world.count(EventKind::InstanceStopped) == 0);
 }
 

@@ -95,7 +95,7 @@ fn wait(state: &State, app: &AppRecord, job: &JobRecord, run: &Run, waits: &[Wai
         _ if run.waiting_slots().next().is_none() => (String::new(), None),
         (Some(earlier), _) => (format!("{} takes over when run {} of {} has ended", run.revision, earlier.number, earlier.revision), None),
         (_, Some(wait)) => (wait.sentence(), wait.cause),
-        _ if size < jobs::wanted_size(state, app) && size == jobs::size(state, app) => {
+        _ if size < jobs::wanted_size(state, app) && !state.may_resize(&app.id.component(model::job::task_component()), size + 1) => {
             (format!("the quota of namespace `{}` lets {size} run at once", app.id.namespace), Some(WaitCause::Quota))
         }
         _ => ("tasks start when the leader has reached the worker of an instance".to_owned(), Some(WaitCause::Preparation)),

@@ -54,7 +54,7 @@ impl<'a> AppPlanner<'a> {
             for placement in self.surplus(staying, size) {
                 // Only the quota makes a Job smaller than its tasks under way.
                 if self.state.job(&self.app.id).is_some_and(|job| job.bindings().any(|binding| binding.placement == placement.id)) {
-                    self.stop(placement, StopCause::Preempted, "preempted, because services need the quota of its namespace".to_owned());
+                    self.stop(placement, StopCause::Preempted, "preempted because services need the quota of its namespace".to_owned());
                 } else {
                     self.stop(placement, StopCause::Unwanted, format!("`{}` is scaled to {size}", component.name));
                 }
