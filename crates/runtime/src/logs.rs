@@ -2,7 +2,7 @@
 
 use std::{
     sync::{Arc, Mutex, OnceLock, PoisonError},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -34,6 +34,9 @@ pub trait TaskOutput: Send + Sync {
 
     /// The guest waits while this is false.
     fn has_room(&self) -> bool;
+
+    /// How long the guest has waited for a reader. That time does not count toward its timeout.
+    fn waited(&self) -> Duration;
 }
 
 /// A line of a component's log.

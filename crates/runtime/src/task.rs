@@ -1,8 +1,13 @@
 //! Runs the tasks of a Job: each is one call of `wasi:cli/run` in a fresh sandbox.
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    pin::pin,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use rustix::time::ClockId;
+use tokio::time::{Instant, timeout_at};
 use wasmtime_wasi::I32Exit;
 
 use crate::{
@@ -45,8 +50,8 @@ impl Program {
         // A short task ends in its first turn, so a loop of them would keep the thread from requests and timers.
         tokio::task::yield_now().await;
         self.metrics.count(&self.metrics.requests);
-        let log = SandboxLog::with_output(self.log(), Some(task.id.into()), task.output);
-        let reservation = self.reserve_memory(task.ordinal, self.timeout, std::time::Duration::ZERO, &log);
+        let log = SandboxLog::with_output(self.log(), Some(task.id.into()), task.output.clone());
+        let reservation = self.reserve_memory(task.ordinal, self.timeout, Duration::ZERO, &log);
         let (reservation, left) = self.metrics.count_wait(reservation).await?;
         let mut sandbox = self.create_sandbox(Some(reservation), log.clone())?;
         let outputs = sandbox.store.data_mut().begin_task(task.env, task.args);
@@ -58,10 +63,10 @@ impl Program {
             drop(sandbox);
             GuestExit::from(ended.map(|code| _ = exited.set(code)))
         };
-        let ended = tokio::time::timeout(left, self.drive(work, &log, task.ordinal)).await;
+        let ended = within(left, task.output.as_deref(), self.drive(work, &log, task.ordinal)).await;
         // The background pool drops an interrupted guest later.
         outputs.iter().for_each(|output| output.end_line());
-        ended.unwrap_or_else(|_| Err(self.timeout_error(self.timeout, false, &log)))?;
+        ended.unwrap_or_else(|| Err(self.timeout_error(self.timeout, false, &log)))?;
         Ok(*exit_code.get().expect("a guest that did not fail has set it"))
     }
 
@@ -86,6 +91,18 @@ impl Program {
     }
 }
 
+/// `None` if `work` takes longer than `limit`, apart from its waits for the reader of `output`.
+async fn within<T>(limit: Duration, output: Option<&dyn TaskOutput>, work: impl Future<Output = T>) -> Option<T> {
+    let (mut work, begin) = (pin!(work), Instant::now());
+    let deadline = || begin + limit + output.map_or(Duration::ZERO, TaskOutput::waited);
+    loop {
+        let ended = timeout_at(deadline(), &mut work).await.ok();
+        if ended.is_some() || deadline() <= Instant::now() {
+            return ended;
+        }
+    }
+}
+
 /// `end_lines` puts the guest's last words before the host's line about its failure.
 async fn run(sandbox: &mut Sandbox, handler: &Handler, end_lines: impl FnOnce()) -> Result<u8, SandboxError> {
     let instance = sandbox.instantiate(handler).await?;
@@ -97,5 +114,34 @@ async fn run(sandbox: &mut Sandbox, handler: &Handler, end_lines: impl FnOnce())
             Some(I32Exit(code)) => Ok(u8::try_from(*code).unwrap_or(u8::MAX)),
             None => Err(sandbox.failure(&error)),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::LogRecord;
+
+    /// Its reader takes nothing for the first minute.
+    struct Stalled(Instant);
+
+    impl TaskOutput for Stalled {
+        fn write(&self, _: LogRecord, _: &[u8], _: bool) {}
+
+        fn has_room(&self) -> bool {
+            self.0.elapsed() > self.waited()
+        }
+
+        fn waited(&self) -> Duration {
+            self.0.elapsed().min(Duration::from_secs(60))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn waiting_for_a_reader_does_not_count_toward_the_timeout() {
+        for (seconds, expected) in [(69, Some(())), (71, None)] {
+            let work = tokio::time::sleep(Duration::from_secs(seconds));
+            assert_eq!(within(Duration::from_secs(10), Some(&Stalled(Instant::now())), work).await, expected);
+        }
     }
 }

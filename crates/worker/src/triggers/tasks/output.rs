@@ -3,6 +3,7 @@
 use std::{
     collections::VecDeque,
     sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
 };
 
 use api::v1::LogStream;
@@ -17,11 +18,19 @@ pub(super) struct AttemptOutput<R> {
     program: ProgramKey,
     id: Arc<str>,
     last_lines: Mutex<VecDeque<String>>,
+    wait: Mutex<ReaderWait>,
+}
+
+#[derive(Default)]
+struct ReaderWait {
+    total: Duration,
+    /// When the guest last asked for room, if there was none. It asks again and again while it waits.
+    refused_at: Option<Instant>,
 }
 
 impl<R: TaskRunner> AttemptOutput<R> {
     pub(super) fn new(runner: &Arc<R>, pipe: Option<Arc<Pipe>>, program: ProgramKey, id: &str) -> Arc<Self> {
-        Arc::new(Self { runner: runner.clone(), pipe, program, id: id.into(), last_lines: Mutex::default() })
+        Arc::new(Self { runner: runner.clone(), pipe, program, id: id.into(), last_lines: Mutex::default(), wait: Mutex::default() })
     }
 
     /// A line of the host.
@@ -57,6 +66,15 @@ impl<R: TaskRunner> TaskOutput for AttemptOutput<R> {
     }
 
     fn has_room(&self) -> bool {
-        self.pipe.as_ref().is_none_or(|pipe| pipe.has_room()) && self.runner.has_log_room(&self.program.component)
+        let is_full = self.pipe.as_ref().is_some_and(|pipe| !pipe.has_room());
+        let mut wait = self.wait.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(earlier) = std::mem::replace(&mut wait.refused_at, is_full.then(Instant::now)) {
+            wait.total += earlier.elapsed();
+        }
+        !is_full && self.runner.has_log_room(&self.program.component)
+    }
+
+    fn waited(&self) -> Duration {
+        self.wait.lock().unwrap_or_else(PoisonError::into_inner).total
     }
 }

@@ -81,7 +81,7 @@ impl<R: TaskRunner> SlotContext<R> {
             let outcome = tokio::select! {
                 biased;
                 outcome = self.runner.run_task(&key, task) => outcome,
-                _ = steering.wait_for(|now| now.mode == SlotMode::Cut) => return true,
+                () = until_cut(&mut steering, order.retries) => return true,
             };
             let failure = |exit_code, message| Some(TaskFailure { index, attempt, exit_code, message });
             let failure = match outcome {
@@ -130,6 +130,14 @@ impl<R: TaskRunner> SlotContext<R> {
         }
         // An order that names the slot no more has dropped the sender.
         self.instance(placement).filter(|_| steering.borrow().mode == SlotMode::Run && steering.has_changed().is_ok())
+    }
+}
+
+/// A slot that was taken from this node starts again elsewhere. Without retries it does not, so its attempt finishes here.
+async fn until_cut(steering: &mut watch::Receiver<Steering>, retries: u32) {
+    let is_taken = steering.wait_for(|now| now.mode == SlotMode::Cut).await.is_err();
+    if is_taken && retries == 0 {
+        std::future::pending::<()>().await;
     }
 }
 

@@ -148,3 +148,17 @@ async fn an_outage_costs_no_retry_and_starts_no_task_twice_that_has_none() {
         assert_eq!((started[0].as_str(), started.iter().filter(|id| id.starts_with("7.2.1")).count()), ("7.2.1 at 60", first_attempts));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_slot_that_is_taken_away_finishes_only_an_attempt_without_retries() {
+    for (retries, finishes) in [(0, true), (1, false)] {
+        let (node, begin) = (Node::new(), Instant::now());
+        let mut order = node.order(5, 1, SlotMode::Run);
+        order.slots[0].retries = retries;
+        node.tasks.answer(order).await;
+        sleep(Duration::from_millis(500)).await;
+        node.tasks.answer(TaskOrder { index: Index(6), ..TaskOrder::default() }).await;
+        node.tasks.busy.until_idle(PLACEMENT).await;
+        assert_eq!((begin.elapsed() >= Duration::from_secs(1), node.attempts().len()), (finishes, 1));
+    }
+}
