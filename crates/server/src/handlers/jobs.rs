@@ -84,7 +84,10 @@ pub(crate) async fn output(
         let workers: Vec<_> = nodes.into_iter().map(|id| WorkerNode { id, name: context.peers.name(id.0) }).collect();
         order.bytes = RUN_OUTPUT_BYTES / workers.len().max(1);
         let answers = join_all(workers.iter().map(|worker| context.worker_client.read_output(worker, &order))).await;
-        let mut chunks: Vec<_> = answers.into_iter().flatten().flat_map(|answer| answer.chunks).collect();
+        // The nodes take turns: a slow reader takes only the first chunks.
+        let mut turns: Vec<_> = answers.into_iter().flatten().flat_map(|answer| answer.chunks.into_iter().enumerate()).collect();
+        turns.sort_by_key(|(turn, _)| *turn);
+        let mut chunks: Vec<_> = turns.into_iter().map(|(_, chunk)| chunk).collect();
         // Each node sends at least one chunk. What does not fit comes again.
         let mut bytes = 0;
         chunks.retain(|chunk| {

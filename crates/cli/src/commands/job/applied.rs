@@ -32,7 +32,7 @@ pub(crate) fn warn_of_order(documents: &Documents, terminal: &Terminal) {
 pub(crate) async fn start_runs(answer: &ApplyAnswer, session: &Session) -> Result<(), Failure> {
     let Some(effects) = &answer.effects else { return repeat_failed_runs(answer, session).await };
     for effect in effects.iter().filter(|effect| effect.run_of().is_some()) {
-        session.terminal.hint(effect);
+        session.terminal.eprint(effect);
         if let Effect::RunRepeats { job } = effect {
             session.client().await?.start_run(job, &RunRequest { args: None, by: session.by() }).await?;
         }
@@ -72,7 +72,10 @@ pub(crate) async fn wait(object: &ObjectAnswer, answer: &ApplyAnswer, timeout: O
         let is_earlier = end.exit == Exit::Done && is_old;
         terminal.print(end.line(job, terminal.out_color) + if is_earlier { "; `shoal job run` starts another" } else { "" });
         end.next_command(job, session).iter().for_each(|command| terminal.hint(format!("next: {command}")));
-        return Ok(end.exit);
+        // The run of an earlier revision does not show that this one starts.
+        if end.exit != Exit::Done || app.status.serving == Some(revision) || end.run.is_none_or(|run| run.revision == revision) {
+            return Ok(end.exit);
+        }
     }
     let resting = if status.suspended { "suspended" } else { "nothing to do" };
     let next = status.next.map_or_else(|| format!("{resting}: only `shoal job run` starts a run"), |next| format!("next run at {next}"));
