@@ -120,6 +120,7 @@ impl Server {
         };
         let host = HeaderValue::from_str(host).map_err(|_| ClientError::Address { text: host.to_owned() })?;
         request.headers_mut().insert(header::HOST, host);
+        request.headers_mut().entry(header::USER_AGENT).or_insert(HeaderValue::from_static(concat!("shoal/", env!("CARGO_PKG_VERSION"))));
         let broken = |source: hyper::Error| ClientError::Broken { server: self.clone(), source: Box::new(source) };
         let (mut sender, driver, followed) = self.dial().await?;
         let mut answer = sender.send_request(request).await.map_err(broken)?;

@@ -6,7 +6,11 @@ use api::{
     tasks::OutputOrder,
     v1::{AppView, CancelRequest, OutputRequest, RunOutput, RunQuery, RunRequest, RunView},
 };
-use axum::{Extension, extract::State};
+use axum::{
+    Extension,
+    extract::State,
+    http::{HeaderMap, header},
+};
 use control::admission::{caller::Caller, jobs, proposal::ChangeRequest};
 use futures_util::future::join_all;
 use model::id::{AppId, NodeId};
@@ -25,8 +29,18 @@ use crate::{
     worker_client::WorkerNode,
 };
 
-pub(crate) async fn read(State(context): State<Arc<ServerContext>>, AppPath(job): AppPath) -> Result<JsonResponse<AppView>, ApiError> {
-    view(&context, &job).map(JsonResponse)
+pub(crate) async fn read(
+    State(context): State<Arc<ServerContext>>,
+    AppPath(job): AppPath,
+    headers: HeaderMap,
+) -> Result<JsonResponse<AppView>, ApiError> {
+    let mut app = view(&context, &job)?;
+    // The command line of 0.2 sends neither header. Its `apply` waits without end for a run of the revision, unless it reads that none starts.
+    let is_older = !headers.contains_key(header::USER_AGENT) && !headers.contains_key(header::ACCEPT);
+    if let Some(status) = app.status.job.as_mut().filter(|status| is_older && status.is_done) {
+        status.suspended |= !status.runs.iter().any(|run| Some(run.number) == status.deciding_run && run.revision == app.status.wanted);
+    }
+    Ok(JsonResponse(app))
 }
 
 pub(crate) async fn run(
