@@ -100,13 +100,13 @@ pub async fn run(args: PlanArgs, session: &Session) -> Outcome {
             return Err(Failure::new(Exit::Error, message, "apply the Secrets by themselves first, and plan the rest"));
         }
         PlanFile::new(&desired, &answer).write(path)?;
-        terminal.hint(format!("next: shoal apply --plan {}{}", shell_quoted(path), accept_flag(&answer)));
+        terminal.hint(format!("next: shoal apply --plan {}{}{}", shell_quoted(path), accept_flag(&answer), context_flag(session)));
     } else if let (Some(typed), true) = (manifests::command_arguments(&files), does_something) {
         let expect = match answer.objects.as_slice() {
             [object] if wide => format!(" --check-index {}", object.version),
             _ => String::new(),
         };
-        let within = session.namespace_flag(&session.namespace());
+        let within = session.namespace_flag(&session.namespace()) + &context_flag(session);
         terminal.hint(format!("next: shoal apply{typed}{expect}{}{}{within}", args.prune.flags(), accept_flag(&answer)));
     }
     Ok(if does_something { Exit::Changes } else { Exit::Done })
@@ -125,6 +125,11 @@ async fn hint_interrupted_releases(answer: &PlanAnswer, session: &Session) -> Re
         }
     }
     Ok(())
+}
+
+/// Without it the next command would write to the current context.
+fn context_flag(session: &Session) -> String {
+    session.globals.context.iter().map(|name| format!(" --context {}", shell_quoted(Path::new(name)))).collect()
 }
 
 /// The flag for an apply in which an existing app gains permissions. The first apply of an app needs none.

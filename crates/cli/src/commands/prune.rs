@@ -1,14 +1,20 @@
 //! `--prune`: the Apps and Jobs that have left the manifests. Never deletes another kind, and no message.
 
-use std::{collections::BTreeSet, path::Path, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    time::Duration,
+};
 
+use api::v1::AppView;
 use clap::Args;
 use model::{
     id::{AppId, Name},
+    links::Links,
     manifest::Document,
     selector::Selector,
 };
-use serde::Serialize;
+use serde::{Deserialize as _, Serialize};
 
 use super::delete;
 use crate::{
@@ -61,12 +67,18 @@ impl PruneArgs {
         let mut leftovers = Vec::new();
         for namespace in namespaces(documents) {
             let mut all = session.client().await?.workloads(Some(namespace)).await?;
-            all.retain(|app| selector.matches(&app.metadata.labels) && !declared.contains(&app.id()));
-            for app in all {
+            all.retain(|app| !declared.contains(&app.id()));
+            let (selected, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|app| selector.matches(&app.metadata.labels));
+            let callers = callers(documents, &others);
+            for app in selected {
                 let hosts = views::routes_of(std::slice::from_ref(&app)).into_iter().map(|view| view.route.host).collect();
                 let leftover = Leftover { kind: app.kind.to_lowercase(), app: app.id(), hosts };
                 if app.metadata.protected {
                     leftover.stays("it is protected", session);
+                } else if let Some(caller) = callers.get(&leftover.app) {
+                    leftover.stays(&format!("{caller} links to it"), session);
+                } else if let Some(run) = app.status.job.iter().flat_map(|job| &job.runs).find(|run| !run.has_ended()) {
+                    leftover.stays(&format!("its run {} has not ended", run.number), session);
                 } else if leftover.drops_nothing(session).await? {
                     leftovers.push(leftover);
                 }
@@ -126,6 +138,20 @@ pub(super) async fn carry_out(leftovers: &mut Vec<Leftover>, applied: Exit, wait
     }
     let apps: Vec<AppId> = leftovers.iter().map(|leftover| leftover.app.clone()).collect();
     if apps.is_empty() { Ok(applied) } else { delete::delete_apps(&apps, waits.then_some(GONE_WAIT_MAX), session).await }
+}
+
+/// For each app that the manifests or `others` link to, one that does.
+fn callers(documents: &Documents, others: &[AppView]) -> BTreeMap<AppId, AppId> {
+    let mut callers = BTreeMap::new();
+    let mut add = |caller: AppId, links: &Links| callers.extend(links.http.values().map(|link| (link.to.of(&caller).app, caller.clone())));
+    for loaded in &documents.apps {
+        loaded.app.spec.components.values().for_each(|component| add(loaded.app.id(), &component.links));
+    }
+    for other in others {
+        let components = other.spec["components"].as_object().into_iter().flat_map(|components| components.values());
+        components.filter_map(|component| Links::deserialize(&component["links"]).ok()).for_each(|links| add(other.id(), &links));
+    }
+    callers
 }
 
 fn namespaces(documents: &Documents) -> BTreeSet<&Name> {

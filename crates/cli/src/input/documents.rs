@@ -189,7 +189,7 @@ impl Documents {
             };
             paths.iter().filter_map(text).collect()
         };
-        let ManifestFiles { paths, skipped } = ManifestFiles::find(&args.files, &args.overlays, args.recursive)?;
+        let ManifestFiles { paths, skipped, .. } = ManifestFiles::find(&args.files, &args.overlays, args.recursive)?;
         let mut bases = read_all(&paths);
         let overlays = read_all(&args.overlays);
         if bases.is_empty() && unread.is_empty() {

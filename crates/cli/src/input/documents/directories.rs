@@ -16,20 +16,21 @@ use crate::{
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 
 /// Of build tools. They have thousands of JSON files.
-const GENERATED: [&str; 3] = ["node_modules", "target", "__pycache__"];
+const GENERATED: [&str; 2] = ["node_modules", "__pycache__"];
 
 #[derive(Default)]
 pub(super) struct ManifestFiles {
     /// Those of a directory by name, and before those of its subdirectories.
     pub(super) paths: Vec<PathBuf>,
     pub(super) skipped: Vec<String>,
+    named: BTreeSet<PathBuf>,
 }
 
 impl ManifestFiles {
     pub(super) fn find(named: &[PathBuf], overlays: &[PathBuf], is_recursive: bool) -> Result<Self, Failure> {
-        let mut found = Self::default();
         // What the command names is not found a second time, and links lead in no circle.
         let mut seen: BTreeSet<PathBuf> = named.iter().chain(overlays).filter_map(|path| path.canonicalize().ok()).collect();
+        let mut found = Self { named: seen.clone(), ..Self::default() };
         for path in named {
             if !path.is_dir() {
                 found.paths.push(path.clone());
@@ -41,7 +42,7 @@ impl ManifestFiles {
                     continue;
                 }
                 let mut below = Self::default();
-                if below.add_tree(&directory, &mut seen).is_err() || !below.paths.is_empty() {
+                if below.add_tree(&directory, &mut seen).is_err() || !below.paths.is_empty() || !below.skipped.is_empty() {
                     found.skipped.push(format!("{} is skipped; -R reads subdirectories", directory.display()));
                 }
             }
@@ -66,27 +67,68 @@ impl ManifestFiles {
         for path in visible.map(|entry| entry.path()).collect::<BTreeSet<_>>() {
             let has_extension = path.extension().is_some_and(|ending| EXTENSIONS.iter().any(|known| ending.eq_ignore_ascii_case(known)));
             if path.is_dir() {
-                directories.extend(Some(path).filter(|path| !GENERATED.iter().any(|name| path.ends_with(name))));
+                directories.extend(Some(path).filter(|path| !is_generated(path)));
             } else if !path.exists() && (has_extension || path.extension().is_none()) {
                 self.skipped.push(format!("{} is skipped: it is a link to nothing", path.display()));
             } else if has_extension && path.is_file() && is_wanted(&path) {
                 self.paths.push(path);
+            } else if has_extension && path.is_file() && text_of(&path).is_some_and(|text| text.trim().is_empty()) {
+                self.skipped.push(format!("{} is skipped: it is empty", path.display()));
             }
         }
-        let has_none = self.paths.len() == before;
-        self.paths.extend(Some(directory.join(spin::MANIFEST)).filter(|spin| has_none && spin.is_file() && is_wanted(spin)));
+        let (spin, own) = (directory.join(spin::MANIFEST), &self.paths[before..]);
+        // Beside an App it is what `shoal convert` has read.
+        if spin.is_file() && !own.iter().any(|path| text_of(path).is_some_and(|text| text.contains("components"))) && is_wanted(&spin) {
+            if own.is_empty() {
+                self.paths.push(spin);
+            } else if !spin.canonicalize().is_ok_and(|spin| self.named.contains(&spin)) {
+                self.skipped.push(format!("{} is skipped beside manifests; name it with -f", spin.display()));
+            }
+        }
         Ok(directories)
     }
 }
 
 /// Subdirectories also hold package.json and the data of sites. What cannot be read counts, so that it is reported.
 fn may_be_manifest(path: &Path) -> bool {
-    let text = std::fs::read(path).ok().and_then(|bytes| model::text::decode(bytes).ok());
     let has_marks =
         |text: String| text.contains("apiVersion") || text.contains("shoal.dev/v") || text.lines().any(|line| line.starts_with("kind:"));
-    spin::is_manifest(path) || text.is_none_or(has_marks)
+    spin::is_manifest(path) || text_of(path).is_none_or(has_marks)
+}
+
+fn text_of(path: &Path) -> Option<String> {
+    model::text::decode(std::fs::read(path).ok()?).ok()
+}
+
+fn is_generated(directory: &Path) -> bool {
+    let is_of_cargo = directory.ends_with("target") && directory.with_file_name("Cargo.toml").exists();
+    is_of_cargo || directory.join("CACHEDIR.TAG").exists() || GENERATED.iter().any(|name| directory.ends_with(name))
 }
 
 pub(super) fn unreadable(path: &Path, error: &io::Error) -> Problem {
     Problem::new(Code::E0207, format!("cannot read {}: {}", path.display(), io_error_text(error)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_may_hold_an_app_is_read_or_named_as_skipped() {
+        let cases: [(&[(&str, &str)], _); 5] = [
+            (&[("app.yaml", "\n")], (0, 1)),
+            (&[("app.yaml", "kind: App")], (1, 0)),
+            (&[("app.yaml", "kind: App"), ("CACHEDIR.TAG", "")], (0, 0)),
+            (&[("config.yaml", "kind: Config"), ("spin.toml", "")], (1, 1)),
+            (&[("app.yaml", "kind: App\nspec: {components: {}}"), ("spin.toml", "")], (1, 0)),
+        ];
+        for (files, expected) in cases {
+            let root = tempfile::tempdir().expect("a directory");
+            let below = root.path().join("target");
+            std::fs::create_dir(&below).expect("a directory");
+            files.iter().for_each(|(name, text)| std::fs::write(below.join(name), text).expect("a file"));
+            let found = ManifestFiles::find(&[root.path().to_owned()], &[], true).expect("a listing");
+            assert_eq!((found.paths.len(), found.skipped.len()), expected, "{files:?}");
+        }
+    }
 }
