@@ -164,6 +164,10 @@ pub async fn write(desired: &DesiredObjects, session: &Session) -> Result<ApplyA
     sources::upload(&desired.artifacts, session).await?;
     let mut answer = ApplyAnswer { index: Index(0), objects: Vec::new(), values: Vec::new(), permissions: BTreeMap::new(), effects: None };
     let defaults = desired.defaults(session).await?;
+    if !defaults.is_empty() {
+        // Only a plan tells whether a default would become part of a value.
+        super::plan::request_plan(desired, session).await?;
+    }
     for (first, batch) in batches(&desired.canonical) {
         let mut request = ApplyRequest {
             documents: batch.to_vec(),

@@ -150,6 +150,7 @@ pub async fn request_plan(desired: &DesiredObjects, session: &Session) -> Result
         defaults: desired.defaults(session).await?,
     };
     let mut answer = session.client().await?.plan(&request).await.map_err(|error| desired.failure(error))?;
+    desired.refuse_partial_defaults(&answer.effects)?;
     desired.add_origins(&mut answer.effects);
     Ok(answer)
 }

@@ -25,7 +25,7 @@ use super::{
     static_site::{self, SiteForm},
 };
 use crate::{
-    failure::Failure,
+    failure::{Exit, Failure},
     output::plan_text,
     session::{self, Session},
     spin,
@@ -139,12 +139,26 @@ impl DesiredObjects {
 
     /// The values that must replace no stored one. A server of 0.2 refuses a request with any, so they are named only for Secrets that exist.
     pub async fn defaults(&self, session: &Session) -> Result<Vec<SecretKey>, Failure> {
-        let mut defaults: Vec<SecretKey> = self.documents.secret_keys.iter().filter(|key| key.from.is_none()).cloned().collect();
+        let mut defaults: Vec<SecretKey> = self.documents.defaulted.iter().map(|(key, _)| key.clone()).collect();
         for namespace in defaults.iter().map(|key| key.secret.namespace.clone()).collect::<BTreeSet<_>>() {
             let stored = session.client().await?.secrets(Some(&namespace)).await?.items;
             defaults.retain(|key| key.secret.namespace != namespace || stored.iter().any(|secret| secret.name == key.secret.name));
         }
         Ok(defaults)
+    }
+
+    /// A stored value is kept as a whole, so it can neither take a given part nor become part of another value.
+    pub fn refuse_partial_defaults(&self, effects: &[Effect]) -> Result<(), Failure> {
+        let (kept, written): (Vec<_>, Vec<_>) =
+            self.documents.defaulted.iter().partition(|(key, _)| effects.contains(&Effect::SecretKept(key.clone())));
+        let ignores_given = kept.iter().find(|(_, origin)| !origin.given.is_empty());
+        let ignores_stored = written.iter().find(|(key, origin)| {
+            kept.iter().any(|(other, stored)| other.secret == key.secret && stored.secret_defaults.is_subset(&origin.secret_defaults))
+        });
+        let Some((SecretKey { secret, key, .. }, origin)) = ignores_given.or(ignores_stored) else { return Ok(()) };
+        let flags: String = origin.secret_defaults.iter().map(|name| format!(" --var {name}=VALUE")).collect();
+        let message = format!("`{key}` of secret {secret} is built from variables, and would get a default in place of a stored value");
+        Err(Failure::new(Exit::Error, message, format!("give all of its secret variables:  {flags}")))
     }
 
     /// Tells the effects on Secrets where their new values are from.

@@ -30,6 +30,7 @@ use self::{
 use crate::{
     failure::{Exit, Failure},
     output::sanitize::sanitize_line,
+    spin::Origin,
     terminal::Terminal,
 };
 
@@ -111,6 +112,8 @@ pub struct Documents {
     pub skipped: Vec<String>,
     /// The keys of all Secrets. One without an origin has a default.
     pub secret_keys: Vec<api::v1::SecretKey>,
+    /// Those with the default of a secret Spin variable.
+    pub defaulted: Vec<(api::v1::SecretKey, Origin)>,
 }
 
 /// A Config, a Secret or a Namespace and its source.
@@ -124,7 +127,7 @@ pub struct LoadedObject {
 
 impl LoadedObject {
     /// Gives the Secret of a Spin app its values. Returns where each value of a Secret is from.
-    fn fill_secret(&mut self, spin: &SpinApps) -> Vec<api::v1::SecretKey> {
+    fn fill_secret(&mut self, spin: &SpinApps, defaulted: &mut Vec<(api::v1::SecretKey, Origin)>) -> Vec<api::v1::SecretKey> {
         let Document::Secret(secret) = &mut self.document else { return Vec::new() };
         let (id, mut keys) = (secret.id(), Vec::new());
         for (key, given) in &mut secret.spec.data {
@@ -133,7 +136,10 @@ impl LoadedObject {
             let from = match (spin.secret_value(self.places.file(), key, given), &*given) {
                 (Some((value, origin)), _) => {
                     *given = ValueSource::Text(value.clone());
-                    origin.clone()
+                    if !origin.secret_defaults.is_empty() {
+                        defaulted.push((api::v1::SecretKey { secret: id.clone(), key: key.clone(), from: None }, origin.clone()));
+                    }
+                    origin.text()
                 }
                 (None, ValueSource::File { from_file }) => Some(display_path(&self.directory.join(from_file))),
                 (None, ValueSource::Env { from_env }) => Some(format!("the environment variable {from_env}")),
@@ -177,7 +183,7 @@ impl Documents {
             return Err(Failure::usage("no manifest was named", "give a file, a directory or - with -f"));
         }
         let mut origins = BTreeMap::new();
-        let mut vars = variables(args, &mut origins)?;
+        let vars = variables(args, &mut origins)?;
         let mut unread = Vec::new();
         let mut read_all = |paths: &[PathBuf]| -> Vec<(String, String)> {
             let text = |path: &PathBuf| match args.text(path) {
@@ -200,19 +206,20 @@ impl Documents {
                 skipped.first().map_or("manifests end in .yaml, .yml or .json", String::as_str),
             ));
         }
-        let spin = SpinApps::convert(&mut bases, &mut vars, &origins)?;
+        let spin = SpinApps::convert(&mut bases, &vars, &origins)?;
         let parsed = match unread.is_empty() {
-            true => {
-                manifest::merge_overlays(&files(&bases), &files(&overlays), &vars).and_then(|parsed| check_declared(args, parsed, &spin))
-            }
+            true => manifest::merge_with_file_vars(&files(&bases), &files(&overlays), &vars, &spin.vars)
+                .and_then(|parsed| check_declared(args, parsed, &spin)),
             // An overlay may belong to the unreadable file, and a variable may be declared there, so the other files
             // are checked without them.
-            false => {
-                Err(unread.into_iter().chain(manifest::merge_overlays(&files(&bases), &[], &vars).err().into_iter().flatten()).collect())
-            }
+            false => Err(unread
+                .into_iter()
+                .chain(manifest::merge_with_file_vars(&files(&bases), &[], &vars, &spin.vars).err().into_iter().flatten())
+                .collect()),
         };
         let mut documents = Self::from_parsed(parsed, bases.into_iter().chain(overlays).collect(), namespace)?;
-        documents.secret_keys = documents.objects.iter_mut().flat_map(|object| object.fill_secret(&spin)).collect();
+        documents.secret_keys =
+            documents.objects.iter_mut().flat_map(|object| object.fill_secret(&spin, &mut documents.defaulted)).collect();
         Ok(Self { notes: spin.notes, skipped, ..documents })
     }
 

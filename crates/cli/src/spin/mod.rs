@@ -17,7 +17,10 @@ use model::{
     problem::{Problem, Problems},
 };
 
-pub use self::{translation::Converted, variables::environment_name};
+pub use self::{
+    translation::{Converted, Origin},
+    variables::environment_name,
+};
 use crate::failure::Failure;
 
 /// The manifest that is used when none is named and there is no `app.yaml`.

@@ -1,6 +1,9 @@
 //! A Spin app as a whole: its triggers, its variables, and the documents that it becomes.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use model::{Code, id::Name, kinds::Kind, problem::Problem};
 use serde_json::{Map, Value, json};
@@ -23,15 +26,37 @@ pub struct Converted {
     pub secrets: BTreeMap<String, String>,
 }
 
+/// What a value of a Secret is made of.
+#[derive(Debug, Clone, Default)]
+pub struct Origin {
+    /// Where its given parts come from.
+    pub given: Vec<String>,
+    /// Its variables that have their default.
+    pub plain_defaults: BTreeSet<String>,
+    pub secret_defaults: BTreeSet<String>,
+}
+
+impl Origin {
+    /// None for a value that must replace no stored one.
+    pub fn text(&self) -> Option<String> {
+        let parts = self.given.iter().cloned().chain(self.plain_defaults.iter().map(|name| format!("the default of {name}")));
+        self.secret_defaults.is_empty().then(|| parts.collect::<Vec<_>>().join(" and "))
+    }
+}
+
 impl Converted {
-    /// Where the value of `key` of its Secret comes from, by the `origins` of the given variables. None if it has the default of a secret one.
-    pub fn origin_of(&self, key: &str, origins: &BTreeMap<String, String>) -> Option<String> {
-        let origin = |name: &str| match origins.get(name) {
-            None if self.variables.get(name).is_some_and(|variable| variable.is_secret) => None,
-            origin => Some(origin.map(|origin| format!("{origin} and ")).unwrap_or_default()),
-        };
-        let all = variables::render(self.secrets.get(key)?, |_| String::new(), origin).ok()?;
-        all.strip_suffix(" and ").map(str::to_owned)
+    /// Where the value of `key` of its Secret comes from, by the `origins` of the given variables.
+    pub fn origin_of(&self, key: &str, origins: &BTreeMap<String, String>) -> Origin {
+        let mut origin = Origin::default();
+        let is_used = |name: &str| variables::render(&self.secrets[key], literal, |used| (used != name).then(String::new)).is_err();
+        for (name, variable) in self.variables.iter().filter(|(name, _)| is_used(name)) {
+            match origins.get(name) {
+                Some(given) => origin.given.push(given.clone()),
+                None if variable.is_secret => _ = origin.secret_defaults.insert(name.clone()),
+                None => _ = origin.plain_defaults.insert(name.clone()),
+            }
+        }
+        origin
     }
 
     /// The values of its Secret, from `given` variables and the defaults.

@@ -104,6 +104,22 @@ pub fn merge_overlay(base: File<'_>, overlays: &[File<'_>], vars: &BTreeMap<Stri
 /// # Errors
 /// Everything that is wrong with the texts, in their order, and an overlay's document that fits none or several.
 pub fn merge_overlays(bases: &[File<'_>], overlays: &[File<'_>], vars: &BTreeMap<String, String>) -> Result<Parsed, Problems> {
+    merge_with_file_vars(bases, overlays, vars, &BTreeMap::new())
+}
+
+/// The variables of single files, by the name of the file.
+pub type FileVars = BTreeMap<String, BTreeMap<String, String>>;
+
+/// As [`merge_overlays`]. A document that begins in a file of `own` gets the variables of that file in place of `vars`.
+///
+/// # Errors
+/// Those of [`merge_overlays`].
+pub fn merge_with_file_vars(
+    bases: &[File<'_>],
+    overlays: &[File<'_>],
+    vars: &BTreeMap<String, String>,
+    own: &FileVars,
+) -> Result<Parsed, Problems> {
     let (mut trees, mut problems) = (Vec::new(), Vec::new());
     for file in bases {
         let read = yaml::read(file.text, file.name);
@@ -124,7 +140,7 @@ pub fn merge_overlays(bases: &[File<'_>], overlays: &[File<'_>], vars: &BTreeMap
         problems.extend(homeless.into_iter().filter(|_| whole));
     }
     let files: Vec<&str> = bases.iter().chain(overlays).map(|file| file.name).collect();
-    finish(trees, &files, vars, problems)
+    finish(trees, &files, vars, own, problems)
 }
 
 /// Whether the table's default of `field` is a value of its shape.
@@ -133,10 +149,17 @@ pub(crate) fn has_default(field: &'static crate::kinds::shape::Field) -> bool {
     walk::default_of(field).is_some()
 }
 
-fn finish(trees: Vec<Node>, files: &[&str], vars: &BTreeMap<String, String>, mut problems: Vec<Problem>) -> Result<Parsed, Problems> {
+fn finish(
+    trees: Vec<Node>,
+    files: &[&str],
+    vars: &BTreeMap<String, String>,
+    own: &FileVars,
+    mut problems: Vec<Problem>,
+) -> Result<Parsed, Problems> {
     let mut parsed = Parsed { documents: Vec::new(), places: Vec::new(), vars: BTreeSet::new() };
     let mut names = BTreeMap::new();
     for mut tree in trees {
+        let vars = if own.is_empty() { vars } else { own.get(Places::of(&tree).file()).unwrap_or(vars) };
         let outcome = document::read(&mut tree, vars, &mut problems);
         parsed.vars.extend(outcome.vars);
         if let Some(document) = outcome.asked {

@@ -42,7 +42,11 @@ async fn random_edits_do_what_their_plan_says() {
     let (node, mut random, mut fields) = (Node::start().await, Seeded::from_env(), CHOICES.map(|choices| choices[0]));
     node.apply(&manifest(fields)).expect(0);
     let (mut before, mut kinds) = (observe(&node), BTreeSet::new());
-    for _ in 0..25 {
+    for edit in 0..25 {
+        // Otherwise the Job could be suspended or scheduled all the time.
+        if edit % 3 == 0 {
+            (fields[0], fields[1], fields[3]) = (CHOICES[0][random.below(3)], "false", "");
+        }
         for _ in 0..random.below(6) {
             let field = random.below(CHOICES.len());
             fields[field] = CHOICES[field][random.below(CHOICES[field].len())];
@@ -70,9 +74,7 @@ async fn an_undo_says_first_that_it_runs_and_a_default_replaces_no_secret() {
     let said = node.run("rollout undo report").expect(0).err;
     assert!(said.split("rolled back").next().is_some_and(|first| first.contains("job report starts a run")), "{said}");
 
-    let head = "spin_manifest_version = 2\n[application]\nname = 'shop'\n[variables]\npassword = { default = 'changeme', secret = true }";
-    let component = format!("[component.web]\nsource = '{}'\nvariables = {{ password = '{{{{ password }}}}' }}", guest("lean").display());
-    node.write("spin.toml", &format!("{head}\n[[trigger.http]]\nroute = '/...'\ncomponent = 'web'\n{component}"));
+    node.write("spin.toml", &spin_app("shop", "password = { default = 'changeme', secret = true }", "password = '{{ password }}'"));
     node.run("apply spin.toml --detach --var password=production").expect(0);
     let kept = node.run("apply spin.toml --detach").expect(0);
     assert!(kept.err.contains("keeps its stored value") && kept.out.contains("shop-variables unchanged"), "{kept:?}");
@@ -80,4 +82,28 @@ async fn an_undo_says_first_that_it_runs_and_a_default_replaces_no_secret() {
     for said in [node.run("plan spin.toml").expect(2).out, node.run("apply spin.toml --detach").expect(0).err] {
         assert!(said.contains("is replaced by the value from .env") && !said.contains("laptop"), "{said}");
     }
+}
+
+fn spin_app(name: &str, variables: &str, settings: &str) -> String {
+    let head = format!("spin_manifest_version = 2\n[application]\nname = '{name}'\n[variables]\n{variables}");
+    let component = format!("[component.web]\nsource = '{}'\nvariables = {{ {settings} }}", guest("lean").display());
+    format!("{head}\n[[trigger.http]]\nroute = '/...'\ncomponent = 'web'\n{component}")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_default_enters_a_built_secret_and_no_value_another_app() {
+    let node = Node::start().await;
+    let variables = "password = { default = 'changeme', secret = true }\ntoken = { default = 'none', secret = true }";
+    node.write("spin.toml", &spin_app("shop", variables, "password = '{{ password }}'"));
+    node.run("apply spin.toml --detach --var password=production").expect(0);
+    node.write("spin.toml", &spin_app("shop", variables, "password = '{{ password }}', url = '{{ password }}/{{ token }}'"));
+    assert!(node.run("apply spin.toml --detach").expect(1).err.contains("--var password=VALUE"));
+    node.run("apply spin.toml --detach --accept-permissions --var password=production --var token=real").expect(0);
+    node.run("apply spin.toml --detach").expect(0);
+    assert!(node.run("apply spin.toml --detach --var password=rotated").expect(1).err.contains("--var token=VALUE"));
+
+    node.write(".env", "SPIN_VARIABLE_PASSWORD=production\nSPIN_VARIABLE_TOKEN=real");
+    node.write("blog/spin.toml", &spin_app("blog", "password = { default = 'public' }", "password = '{{ password }}'"));
+    node.run("apply -f spin.toml -f blog --detach").expect(0);
+    assert_eq!(node.json("get app blog")["spec"]["components"]["web"]["config"]["password"], "public");
 }

@@ -5,7 +5,7 @@ use std::{
     path::Path,
 };
 
-use model::object::ValueSource;
+use model::{manifest::FileVars, object::ValueSource};
 
 use super::var_file;
 use crate::{
@@ -20,20 +20,19 @@ pub(super) const CONVERTED: &str = " (converted)";
 pub(super) struct SpinApps {
     pub(super) variables: BTreeSet<String>,
     pub(super) notes: Vec<String>,
-    /// By file, the values of its Secret, each with its origin.
-    secrets: BTreeMap<String, BTreeMap<String, (String, Option<String>)>>,
+    /// The `.env` of an app is for that app alone.
+    pub(super) vars: FileVars,
+    /// By file, the values of its Secret.
+    secrets: BTreeMap<String, BTreeMap<String, (String, spin::Origin)>>,
 }
 
 impl SpinApps {
-    /// Replaces name and text of each Spin app in `files`. Adds to `vars` what the environment or the app's `.env` has. `origins` says
-    /// where each of `vars` is from.
+    /// Replaces name and text of each Spin app in `files`. `origins` says where each `given` variable is from.
     pub(super) fn convert(
         files: &mut [(String, String)],
-        vars: &mut BTreeMap<String, String>,
+        given: &BTreeMap<String, String>,
         origins: &BTreeMap<String, String>,
     ) -> Result<Self, Failure> {
-        // The `.env` of one app is not for the secrets of the next.
-        let given = vars.clone();
         let mut apps = Self::default();
         for (name, text) in files.iter_mut().filter(|(name, _)| spin::is_manifest(Path::new(name))) {
             let converted = spin::convert(Path::new(name), text)?;
@@ -51,7 +50,6 @@ impl SpinApps {
                 let found = [variable, &key].into_iter().find_map(|name| given.get(name).cloned().zip(origins.get(name).cloned()));
                 let found = found.or_else(|| Some((std::env::var(&key).ok()?, format!("the environment variable {key}"))));
                 if let Some((value, origin)) = found.or_else(|| Some((dotenv.remove(&key)?, path.display().to_string()))) {
-                    vars.entry(variable.clone()).or_insert_with(|| value.clone());
                     own.insert(variable.clone(), value);
                     own_origins.insert(variable.clone(), origin);
                 }
@@ -60,6 +58,7 @@ impl SpinApps {
             let values = converted.secret_values(&own).map_err(|problem| Failure::from_problem(*problem))?;
             let values = values.into_iter().map(|(key, value)| (key.clone(), (value, converted.origin_of(&key, &own_origins))));
             apps.secrets.insert(name.clone(), values.collect());
+            apps.vars.insert(name.clone(), own.into_iter().chain(given.clone()).collect());
             apps.variables.extend(converted.variables.into_keys());
             apps.notes.extend(converted.notes);
             *text = converted.manifest;
@@ -68,7 +67,7 @@ impl SpinApps {
     }
 
     /// The value for `key` of the Secret in `file` with its origin, unless an overlay has replaced what was generated for it.
-    pub(super) fn secret_value(&self, file: &str, key: &str, given: &ValueSource) -> Option<&(String, Option<String>)> {
+    pub(super) fn secret_value(&self, file: &str, key: &str, given: &ValueSource) -> Option<&(String, spin::Origin)> {
         self.secrets.get(file)?.get(key).filter(|_| *given == ValueSource::Env { from_env: spin::environment_name(key) })
     }
 }
