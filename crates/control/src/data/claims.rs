@@ -58,8 +58,9 @@ impl Claims {
         Self { declared, deleted }
     }
 
-    pub fn is_deleted(&self, claim: &Claim) -> bool {
-        self.deleted.contains_key(claim)
+    /// A bucket or a topic is deleted only where it was last declared. Another database has a copy, such as a restored backup.
+    pub fn is_deleted(&self, stored: &Claim, place: &Place) -> bool {
+        self.deleted.get(stored).is_some_and(|own| own == place || !matches!(stored, Claim::Part { .. }))
     }
 
     pub fn is_declared(&self, claim: &Claim) -> bool {
@@ -80,7 +81,8 @@ impl Claims {
     /// The limits and the consumers that `topic` should have, where it is stored as `stored`.
     pub fn configuration(&self, topic: &Subscriptions, stored: Option<&Holding>) -> (TopicSettings, BTreeSet<String>) {
         let (mut settings, mut consumers) = (topic.settings, topic.names());
-        for claim in stored.into_iter().flat_map(|stored| self.unknown_in(stored)) {
+        let placed = stored.and_then(|stored| Some((stored, self.declared.get(&part_claim(stored))?)));
+        for claim in placed.into_iter().flat_map(|(stored, place)| self.unknown_in(stored, place)) {
             match claim {
                 Claim::Backlog { consumer, .. } => drop(consumers.insert(consumer)),
                 Claim::Retention { ms, .. } => settings.retention_ms = ms,
@@ -91,7 +93,7 @@ impl Claims {
     }
 
     /// The claims that keep data of `stored`, and that are neither declared nor deleted.
-    pub fn unknown_in(&self, stored: &Holding) -> Vec<Claim> {
+    pub fn unknown_in(&self, stored: &Holding, place: &Place) -> Vec<Claim> {
         let part = part_claim(stored);
         let keeps_data = |claim: &Claim| match *claim {
             Claim::Part { .. } => stored.items > 0,
@@ -99,7 +101,7 @@ impl Claims {
             Claim::Backlog { .. } => true,
             Claim::Retention { topic, ms } => stored.items > 0 && self.retention_of(topic).is_some_and(|own| ms.is_none_or(|ms| ms > own)),
         };
-        claims_of(stored).filter(|claim| !self.is_declared(claim) && !self.is_deleted(claim)).filter(keeps_data).collect()
+        claims_of(stored).filter(|claim| !self.is_declared(claim) && !self.is_deleted(claim, place)).filter(keeps_data).collect()
     }
 
     fn retention_of(&self, topic: u64) -> Option<u64> {
@@ -109,13 +111,18 @@ impl Claims {
         }
     }
 
+    /// The deleted claims whose data `inventories` still have.
+    pub(super) fn awaiting_deletion(&self, state: &State, inventories: &[Inventory]) -> BTreeSet<Claim> {
+        inventories.iter().flat_map(|one| one.owned(state).flat_map(claims_of).filter(|claim| self.is_deleted(claim, &one.place))).collect()
+    }
+
     /// What the ledger of `state` lacks, and the deletions that `inventories` show as done. A deletion counts once: data that comes back with a
     /// backup of its database is unknown.
     pub fn update(&self, state: &State, inventories: &[Inventory]) -> Option<UpdateLedger> {
         let ledger = state.ledger();
         let entered = self.declared.iter().filter(|(claim, place)| ledger.claims.get(claim) != Some(place));
         let entered: Vec<_> = entered.take(UPDATED_MAX).map(|(claim, place)| (claim.clone(), place.clone())).collect();
-        let held: BTreeSet<Claim> = inventories.iter().flat_map(|inventory| inventory.owned(state)).flat_map(claims_of).collect();
+        let held = self.awaiting_deletion(state, inventories);
         let (done, waiting): (Vec<_>, Vec<_>) =
             self.deleted.iter().partition(|(claim, place)| !held.contains(claim) && inventories.iter().any(|one| one.place == **place));
         let dropped = done.into_iter().chain(waiting.into_iter().skip(WAITING_DELETIONS_MAX));

@@ -76,7 +76,7 @@ fn a_state_that_went_back_keeps_and_shows_what_it_does_not_know() {
     assert_eq!([&empty, &early, &late].map(|state| shown(state, &stored).len()), [1, 2, 0]);
     write(&mut empty, 3_000, queue(60));
     assert_ne!(topics(&empty)[0].settings.id, stored.id, "the same index gives another id");
-    assert!(!claims(&empty).is_deleted(&part_claim(&stored)));
+    assert!(!claims(&empty).is_deleted(&part_claim(&stored), &None));
 
     assert_eq!(configured(&early, &stored), (Some(600), 1));
     for found in shown(&early, &stored) {
@@ -93,7 +93,10 @@ fn a_recorded_deletion_is_carried_out_once() {
     assert_eq!(configured(&state, &stored), (Some(60), 0));
     write(&mut state, 4_000, Change::DeleteQueue(DeleteObject { id: "shop".parse().unwrap(), expected_version: None }));
     update_ledger(&mut state, &on_servers(&[&stored]));
-    assert!(claims(&state).is_deleted(&part_claim(&stored)) && shown(&state, &stored).is_empty());
+    assert!(claims(&state).is_deleted(&part_claim(&stored), &None) && shown(&state, &stored).is_empty());
+    let copy = [Inventory { place: Some("postgres://backup/shoal".to_owned()), holdings: vec![stored.clone()] }];
+    assert!(!claims(&state).is_deleted(&part_claim(&stored), &copy[0].place));
+    assert_eq!(unknown::list(&state, &claims(&state), &copy).len(), 1, "a copy in another database stays");
 
     update_ledger(&mut state, &on_servers(&[]));
     assert!(state.ledger().claims.is_empty());

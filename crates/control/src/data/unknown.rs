@@ -1,7 +1,5 @@
 //! Stored data that the cluster does not know, as users see and name it.
 
-use std::collections::BTreeSet;
-
 use api::v1::{DataOwner, ErrorDetail, StoredData, StoredKind};
 use model::{Code, id::Digest, provider::DatabaseUrl, quantity::Millis};
 use state::{
@@ -28,11 +26,11 @@ pub struct Found {
 /// All unknown data, also that of other clusters in the same databases.
 pub fn list(state: &State, claims: &Claims, inventories: &[Inventory]) -> Vec<Found> {
     let declared = declared_parts(state);
-    let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
+    let (mut found, mut seen) = (Vec::new(), claims.awaiting_deletion(state, inventories));
     for inventory in inventories {
         for holding in &inventory.holdings {
             // Two URLs may lead to one database.
-            for claim in claims.unknown_in(holding).into_iter().filter(|claim| seen.insert(claim.clone())) {
+            for claim in claims.unknown_in(holding, &inventory.place).into_iter().filter(|claim| seen.insert(claim.clone())) {
                 let name = declared.iter().find(|part| part.is(holding)).map(|part| part.name()).or(holding.name.clone());
                 found.push(Found::new(state, inventory, &Holding { name, ..holding.clone() }, claim));
             }
@@ -49,11 +47,16 @@ pub fn named<'a>(all: &'a [Found], id: &str, from: Option<&str>) -> Result<&'a F
     let missing =
         || ErrorDetail::new(Code::E0402, format!("no unknown data has the id `{}`", id.escape_debug()), "`shoal store unknown` lists it");
     let found = all.iter().find(|found| found.view.id.eq_ignore_ascii_case(id)).ok_or_else(missing)?;
-    if found.is_permitted(from) {
-        return Ok(found);
-    }
-    let help = format!("if that cluster needs it no more, name it:   --from {}", found.view.cluster.as_deref().unwrap_or_default());
-    Err(ErrorDetail::new(Code::E0442, format!("the {} belongs to another cluster", found.view), help))
+    if found.is_permitted(from) { Ok(found) } else { Err(found.needs_cluster()) }
+}
+
+/// As [`named`]. The cluster that this one was restored from must be named too, since it may still run.
+///
+/// # Errors
+/// Those of [`named`].
+pub fn named_for_deletion<'a>(all: &'a [Found], id: &str, from: Option<&str>) -> Result<&'a Found, ErrorDetail> {
+    let found = named(all, id, from)?;
+    if found.view.owner != DataOwner::Predecessor || found.belongs_to(from) { Ok(found) } else { Err(found.needs_cluster()) }
 }
 
 impl Found {
@@ -88,8 +91,16 @@ impl Found {
 
     /// Whether a command that names the cluster `from` may touch it.
     pub(super) fn is_permitted(&self, from: Option<&str>) -> bool {
-        self.view.owner != DataOwner::Other
-            || self.view.cluster.as_deref().zip(from).is_some_and(|(own, from)| own.eq_ignore_ascii_case(from))
+        self.view.owner != DataOwner::Other || self.belongs_to(from)
+    }
+
+    fn belongs_to(&self, cluster: Option<&str>) -> bool {
+        self.view.cluster.as_deref().zip(cluster).is_some_and(|(own, cluster)| own.eq_ignore_ascii_case(cluster))
+    }
+
+    fn needs_cluster(&self) -> ErrorDetail {
+        let help = format!("if that cluster needs it no more, name it:   --from {}", self.view.cluster.as_deref().unwrap_or_default());
+        ErrorDetail::new(Code::E0442, format!("the {} belongs to another cluster", self.view), help)
     }
 }
 

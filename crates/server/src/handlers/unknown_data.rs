@@ -46,7 +46,7 @@ pub(crate) async fn discard(
     let (declared, inventories) = look(&context).await;
     refuse_older_server(&declared.state)?;
     let all = unknown::list(&declared.state, &declared.claims, &inventories.found);
-    let found = unknown::named(&all, &query.id, query.from.as_deref())?;
+    let found = unknown::named_for_deletion(&all, &query.id, query.from.as_deref())?;
     if found.view.owner != DataOwner::This {
         if !matches!(found.claim, Claim::Part { .. }) {
             return Err(ApiError::new(

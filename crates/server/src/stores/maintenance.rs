@@ -115,7 +115,7 @@ async fn remove_data(member: &StorageMember, consensus: &StorageConsensus) -> Du
     let command = {
         let stored = consensus.state();
         let declared = member.declared();
-        let deleted = stored.0.holdings().into_iter().find(|holding| declared.claims.is_deleted(&part_claim(holding)));
+        let deleted = stored.0.holdings().into_iter().find(|holding| declared.claims.is_deleted(&part_claim(holding), &None));
         let deleted =
             deleted.map(|part| if part.is_topic { Command::DropTopic { topic: part.id } } else { Command::DropBucket { bucket: part.id } });
         deleted.or_else(|| stored.0.next_expiry().filter(|at| *at <= now).map(|_| Command::Expire { at: now }))

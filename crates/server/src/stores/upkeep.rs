@@ -159,7 +159,7 @@ async fn remove_data(member: &StorageMember, open: &OpenDatabase, survey: &Surve
     let chores = open.database.chores().await?;
     let mut has_more = chores.has_garbage;
     for (part, has_expired) in &chores.parts {
-        if member.declared().claims.is_deleted(&Claim::Part { origin: part.origin, id: part.id }) {
+        if member.declared().claims.is_deleted(&Claim::Part { origin: part.origin, id: part.id }, &Some(open.login.url.clone())) {
             if let messages @ 1.. = open.database.remove(part).await? {
                 member.deleted_messages.fetch_add(messages, Ordering::Relaxed);
                 tracing::warn!(messages, "a topic was deleted with its messages");

@@ -73,7 +73,10 @@ impl State {
         AdoptPart { object, name, replaced, id }: &AdoptPart,
     ) -> Result<Applied, Refused> {
         let invalid = |rule| Refused::Invalid { what: format!("adopting data for `{object}/{name}`"), rule };
-        if self.part_ids().any(|known| known == *id) || self.ledger.claims.keys().any(|claim| claim.part() == *id) {
+        let provided = self.provided().find(|provided| provided.parts.iter().any(|(_, part)| part == replaced));
+        let own = provided.map(|provided| provided.provider.url.clone());
+        if self.part_ids().any(|known| known == *id) || self.ledger.claims.iter().any(|(claim, place)| claim.part() == *id && *place == own)
+        {
             return Err(invalid("the data is neither in use nor being deleted"));
         }
         let store = self.stores.get(object).filter(|store| store.buckets.get(name).is_some_and(|bucket| bucket.id == *replaced)).cloned();
@@ -92,7 +95,7 @@ impl State {
             return Err(invalid("the bucket or topic has not changed meanwhile"));
         };
         self.use_part_serial(BucketRecord::serial_of(*id));
-        self.next_ledger().claims.retain(|claim, _| claim.part() != *replaced);
+        self.next_ledger().claims.retain(|claim, _| ![*replaced, *id].contains(&claim.part()));
         self.record_event(user.at, kind, None, object.to_string(), format!("`{name}` adopted stored data, by {}", truncated(&user.by)));
         Ok(Applied::LedgerUpdated { changed: true })
     }
