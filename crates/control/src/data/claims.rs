@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::data_parts::{DataKind, Part};
 use state::{
-    ProviderRecord, State,
+    AppRecord, ProviderRecord, State,
     command::{Claim, Place, UpdateLedger},
 };
 use storage::{Holding, command::TopicSettings};
 
-use crate::views::subscriptions::Subscriptions;
+use crate::views::subscriptions::{Subscriptions, consumer_name};
 
 /// Deletions that wait for a database. Further ones are forgotten, and their data is kept as unknown.
 const WAITING_DELETIONS_MAX: usize = 4_096;
@@ -24,6 +24,8 @@ const UPDATED_MAX: usize = 256;
 pub struct Claims {
     declared: BTreeMap<Claim, Place>,
     deleted: BTreeMap<Claim, Place>,
+    /// The backlogs of apps whose release may still be rolled back.
+    on_trial: BTreeSet<Claim>,
 }
 
 /// All that one place holds.
@@ -55,7 +57,7 @@ impl Claims {
         }
         let mut deleted = ledger.clone();
         deleted.retain(|claim, _| !declared.contains_key(claim));
-        Self { declared, deleted }
+        Self { declared, deleted, on_trial: topics.iter().flat_map(|topic| backlogs_on_trial(state, topic)).collect() }
     }
 
     /// A bucket or a topic is deleted only where it was last declared. Another database has a copy, such as a restored backup.
@@ -117,10 +119,11 @@ impl Claims {
     }
 
     /// What the ledger of `state` lacks, and the deletions that `inventories` show as done. A deletion counts once: data that comes back with a
-    /// backup of its database is unknown.
-    pub fn update(&self, state: &State, inventories: &[Inventory]) -> Option<UpdateLedger> {
+    /// backup of its database is unknown. A backlog that was `kept` as unknown is entered only after its release, so that no rollback deletes it.
+    pub fn update(&self, state: &State, inventories: &[Inventory], kept: &BTreeSet<Claim>) -> Option<UpdateLedger> {
         let ledger = state.ledger();
         let entered = self.declared.iter().filter(|(claim, place)| ledger.claims.get(claim) != Some(place));
+        let entered = entered.filter(|(claim, _)| !(kept.contains(claim) && self.on_trial.contains(claim)));
         let entered: Vec<_> = entered.take(UPDATED_MAX).map(|(claim, place)| (claim.clone(), place.clone())).collect();
         let held = self.awaiting_deletion(state, inventories);
         let (done, waiting): (Vec<_>, Vec<_>) =
@@ -155,6 +158,12 @@ impl DeclaredPart {
 
 pub fn part_claim(stored: &Holding) -> Claim {
     Claim::Part { origin: stored.origin, id: stored.id }
+}
+
+fn backlogs_on_trial(state: &State, topic: &Subscriptions) -> Vec<Claim> {
+    let may_roll_back = |app: &AppRecord| app.serving.is_some_and(|serving| serving != app.wanted) || app.standby().is_some();
+    let consumers = topic.consumers.keys().filter(|component| state.app(&component.app).is_some_and(may_roll_back));
+    consumers.map(|component| Claim::Backlog { topic: topic.settings.id, consumer: consumer_name(component) }).collect()
 }
 
 fn claims_of(stored: &Holding) -> impl Iterator<Item = Claim> {

@@ -33,7 +33,7 @@ fn on_servers(holdings: &[&Holding]) -> [Inventory; 1] {
 }
 
 fn update_ledger(state: &mut State, inventories: &[Inventory]) {
-    if let Some(update) = claims(state).update(state, inventories) {
+    if let Some(update) = claims(state).update(state, inventories, &Default::default()) {
         state.apply(state.index().next(), &Command::V1(CommandV1::UpdateLedger(update))).unwrap();
     }
 }

@@ -204,6 +204,13 @@ async fn unknown_data_is_reported_and_goes_by_a_command() {
     let node = start(past).await;
     node.until_says("get events", "UnknownData").await;
     node.until_says("store ls", "nothing declares the bucket `shop/b0` (3 keys").await;
+    // A release that takes the backlog up and is aborted gives it back.
+    let held = ledger.manifest(true, "spare").replace("replicas: 0}", "replicas: 1}, placement: {nodeSelector: {zone: none}}");
+    node.write("held.yaml", held.rsplit("---\n").next().expect("the App"));
+    node.run("apply held.yaml --accept-permissions --detach").expect(0);
+    assert!(!succeed(&node, "store unknown").await.out.contains("backlog"));
+    node.run("rollout abort shop").expect(0);
+    node.until_says("store unknown", "backlog of `shop/second0").await;
     let ids = succeed(&node, "store unknown -o name").await.out;
     assert_ne!(node.run(&format!("store discard {ids}")).code, 0, "it asks first");
     let rows = "SELECT (SELECT count(*) FROM shoal.entries) + (SELECT count(*) FROM shoal.pending)";
