@@ -12,6 +12,7 @@ use tokio_postgres::Row;
 
 use crate::{
     connection::{Dialer, Settings, is_refusal, reason},
+    limits::UPKEEP_MAX,
     monitor::{Monitor, Status},
     pool::Pooled,
     stalls::Stalls,
@@ -39,6 +40,8 @@ pub(crate) struct Call<'a> {
     pub(crate) database: &'a Database,
     connection: Option<Pooled>,
     is_reusable: bool,
+    /// It may take minutes.
+    is_patient: bool,
     deadline: Instant,
 }
 
@@ -82,7 +85,7 @@ impl Database {
         let pool = &self.monitor.pool;
         let late = |_| self.interrupted(&pool.refusal().unwrap_or_else(|| "no connection in time".to_owned()));
         let connection = timeout_at(deadline, pool.take()).await.map_err(late)?;
-        Ok(Call { database: self, connection: Some(connection), is_reusable: true, deadline })
+        Ok(Call { database: self, connection: Some(connection), is_reusable: true, is_patient: patience >= UPKEEP_MAX, deadline })
     }
 
     pub(crate) fn failed(&self, why: &str) -> StoreError {
@@ -104,7 +107,16 @@ impl Call<'_> {
     /// One round trip.
     pub(crate) async fn run(&mut self, statements: Vec<Statement>) -> Result<Results, StoreError> {
         let client = &self.connection.as_ref().expect("it is taken on drop").connection.client;
-        let error = match timeout_at(self.deadline, pipeline(client, &statements)).await {
+        let mut status = self.database.monitor.status.subscribe();
+        let answer = tokio::select! {
+            answer = timeout_at(self.deadline, pipeline(client, &statements)) => answer,
+            // After a failover the former primary may never answer.
+            _ = status.wait_for(|status| *status != Status::Up), if self.is_patient => {
+                self.is_reusable = false;
+                return Err(self.database.interrupted("the connection was lost"));
+            }
+        };
+        let error = match answer {
             Ok(Ok(rows)) => return Ok(Results(rows.into_iter())),
             Ok(Err(error)) if is_refusal(&error) => self.database.failed(&reason(&error)),
             Ok(Err(error)) => self.database.interrupted(&reason(&error)),

@@ -106,8 +106,13 @@ impl Databases {
 
     /// The database with this URL: by a provider, or else one that is still open.
     pub(crate) fn at(&self, state: &State, url: &str) -> Result<Arc<OpenDatabase>, StoreError> {
-        if let Some(provided) = state.provided().filter(|provided| provided.provider.url == url).last() {
-            return Ok(self.locate(state, &provided)?.open);
+        let logins = state.provided().filter(|provided| provided.provider.url == url);
+        let opened = logins.map(|provided| self.locate(state, &provided).map(|located| located.open));
+        // One wrong Secret must not hide the database.
+        if let Some(best) =
+            opened.max_by_key(|open| open.as_ref().ok().map(|open| open.survey.load().as_deref().is_some_and(Result::is_ok)))
+        {
+            return best;
         }
         let open = self.all().into_iter().rfind(|open| open.login.url == url);
         open.ok_or_else(|| StoreError::Provider(format!("no Store and no Queue names the database {url}")))

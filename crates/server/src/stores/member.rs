@@ -113,7 +113,7 @@ impl StorageMember {
         let mut databases: BTreeMap<Place, _> =
             self.databases.all().into_iter().map(|open| (Some(open.login.url.clone()), Ok(open))).collect();
         for provided in state.provided() {
-            databases.insert(Some(provided.provider.url.clone()), self.databases.locate(state, &provided).map(|located| located.open));
+            databases.insert(Some(provided.provider.url.clone()), self.databases.at(state, &provided.provider.url));
         }
         databases.retain(|place, _| is_wanted(place));
         let mut asked = Vec::new();
