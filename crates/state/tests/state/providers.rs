@@ -73,7 +73,7 @@ fn a_provider_keeps_its_secret_and_is_in_snapshots() {
     expect![[r#"
         001f0173046865726502646207070707070707070707070707070707
         0020017105746865726502646207070707070707070707070707070707"#]]
-    .assert_eq(&records[records.len() - 3..][..2].iter().map(hex).collect::<Vec<_>>().join("\n"));
+    .assert_eq(&records[records.len() - 4..][..2].iter().map(hex).collect::<Vec<_>>().join("\n"));
 }
 
 #[test]
