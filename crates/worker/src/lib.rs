@@ -154,8 +154,7 @@ where
     let counts = register_metrics(&mut registry, &engine, &logs, &identity);
     let events = counts.events.clone();
     let jobs = Arc::new(Jobs::new(engine.clone(), control_plane.clone(), supervisor.clone(), directories.clone(), counts));
-    let programs = Arc::new(Programs::new(jobs.clone()));
-    registry.register_collector(Box::new(ProgramMetrics { programs: programs.clone() }));
+    let programs = register_programs(&mut registry, Programs::new(jobs.clone()));
     let certificates = watch::Sender::new(Arc::default());
     let tls = requests::tls::config(https, settings.advertise_https, (&supervisor, certificates.subscribe()), &mut tasks).await?;
     let traffic = gateway::Metrics::register(&mut registry);
@@ -194,6 +193,12 @@ where
     tasks.shutdown().await;
     Tracing::end(tracing).await;
     result
+}
+
+fn register_programs<E: Engine<Program: RequestHandler>>(registry: &mut Registry, programs: Programs<E>) -> Arc<Programs<E>> {
+    let programs = Arc::new(programs);
+    registry.register_collector(Box::new(ProgramMetrics { programs: programs.clone() }));
+    programs
 }
 
 fn start_store_client(transport: &ControlPlaneTransport, engine: &impl Engine) -> StoreClient {
