@@ -8,7 +8,10 @@ use std::{
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use model::problem::chain;
 use providers::{Part, Survey};
-use state::command::Claim;
+use state::{
+    Command,
+    command::{Claim, CommandV1, UpdateLedger},
+};
 use storage::StoreError;
 use tokio::{
     sync::Notify,
@@ -74,14 +77,15 @@ async fn tend(member: &StorageMember, open: Arc<OpenDatabase>) -> Login {
         }
     };
     let keep_working = async {
-        let mut needed_at = Instant::now();
+        let (mut needed_at, mut is_first) = (Instant::now(), true);
         loop {
             surveyed.notified().await;
             let begin = Instant::now();
             let (parts, has_successor) = held_by(member, &open.login);
             let has_deletions = member.declared().claims.places_with_deletions().contains(&Some(open.login.url.clone()));
-            let has_more =
-                do_chores(member, &open, &parts).await.inspect_err(|error| tracing::debug!(%error, "cannot look after a database yet"));
+            let has_more = do_chores(member, &open, &parts, &mut is_first)
+                .await
+                .inspect_err(|error| tracing::debug!(%error, "cannot look after a database yet"));
             if !parts.is_empty() || has_more == Ok(true) {
                 needed_at = Instant::now();
             } else if has_successor || !has_deletions || needed_at.elapsed() >= DATABASE_CLEANUP_MAX {
@@ -110,16 +114,42 @@ fn held_by(member: &StorageMember, login: &Login) -> (Vec<Part>, bool) {
 }
 
 /// The work of the leader after a survey. Returns whether it has changed something.
-async fn do_chores(member: &StorageMember, open: &OpenDatabase, parts: &[Part]) -> Result<bool, StoreError> {
+async fn do_chores(member: &StorageMember, open: &OpenDatabase, parts: &[Part], is_first: &mut bool) -> Result<bool, StoreError> {
     let leads = member.consensus().is_ok_and(|log| log.leadership().borrow().is_leading());
     let Some(survey) = open.survey.load_full().filter(|_| leads) else { return Ok(false) };
     let survey = (*survey).as_ref().map_err(StoreError::clone)?;
+    if *is_first {
+        forget_overtaken_deletions(member, open, survey).await?;
+        *is_first = false;
+    }
     let missing: Vec<&Part> = parts.iter().filter(|part| !survey.has(part)).collect();
     for part in &missing {
         open.database.claim(part).await?;
     }
     let has_configured = configure_topics(member, open, parts, survey).await?;
     Ok(remove_data(member, open, survey).await? || has_configured || !missing.is_empty())
+}
+
+/// An older data directory may bring back a deletion that was carried out long ago. If a later state has configured the topic, a backlog of that
+/// name is a new one, and is kept as unknown.
+async fn forget_overtaken_deletions(member: &StorageMember, open: &OpenDatabase, survey: &Survey) -> Result<(), StoreError> {
+    let (control, place) = (&member.replica.consensus, Some(open.login.url.clone()));
+    control.read_barrier(STORAGE_BARRIER_MAX).await.map_err(|error| StoreError::Unavailable(chain(&error)))?;
+    loop {
+        let declared = member.declared();
+        let ledger = declared.state.ledger();
+        let deleted = ledger.claims.keys().filter(|claim| declared.claims.is_deleted(claim, &place));
+        let dropped: Vec<Claim> =
+            deleted.filter(|claim| survey.configured_as_of(claim.part()) > declared.state.index().0).cloned().collect();
+        // Only the leader of the control plane can write it, which a single server is.
+        if dropped.is_empty() || !control.leadership().borrow().is_leading() {
+            return Ok(());
+        }
+        let update = UpdateLedger { version: ledger.version, entered: Vec::new(), dropped };
+        let (_, applied) =
+            control.propose(Command::V1(CommandV1::UpdateLedger(update))).await.map_err(|error| StoreError::Unavailable(chain(&error)))?;
+        applied.map_err(|refused| StoreError::Unavailable(refused.to_string()))?;
+    }
 }
 
 async fn configure_topics(member: &StorageMember, open: &OpenDatabase, parts: &[Part], survey: &Survey) -> Result<bool, StoreError> {

@@ -218,3 +218,26 @@ async fn unknown_data_is_reported_and_goes_by_a_command() {
     node.run(&format!("store discard --yes {ids}")).expect(0);
     eventually("the rows to be gone", || async { (ledger.postgres.sql(rows) == "0").then_some(()) }).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_older_directory_does_not_repeat_a_deletion_on_a_newer_backlog() {
+    let Some((mut ledger, node)) = ledger().await else { return };
+    ledger.apply(&node, true, "spare").await;
+    ledger.postgres.crash();
+    succeed(&node, "delete app shop --yes").await;
+    let (node, past) = save(node, Setback::OlderDirectory).await;
+    ledger.postgres.run().await;
+    // The lost history is longer than what a start writes.
+    for entry in 0..20 {
+        node.apply(&format!("apiVersion: shoal.dev/v1\nkind: Config\nmetadata: {{name: filler}}\nspec: {{data: {{entry: e{entry}}}}}\n"))
+            .expect(0);
+    }
+    let is_deleted = || queue::topic(&node, "t0").filter(|topic| topic["messages"] == 0 && topic["consumers"][0].is_null());
+    eventually("the deletion", || async { is_deleted() }).await;
+    ledger.apply(&node, true, "spare").await;
+    ledger.write(&node, true).await;
+    drop(node);
+    let node = start(past).await;
+    node.until_says("store unknown", "backlog of `shop/second0").await;
+    assert_eq!(ledger.postgres.sql("SELECT count(*) FROM shoal.pending"), "6");
+}
