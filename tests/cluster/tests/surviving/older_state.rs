@@ -13,6 +13,7 @@ use cluster_tests::{
     postgres::{Postgres, SECRET},
     queue,
     seeded::Seeded,
+    store,
 };
 use tempfile::TempDir;
 
@@ -165,6 +166,10 @@ async fn leave_behind(node: Node) -> (Node, TempDir, Option<Node>) {
         cluster.join_server(name).await;
     }
     cluster.until_members(3, 3).await;
+    // The votes of the storage group follow later. A Store on the servers shows them.
+    cluster.nodes[0].apply("apiVersion: shoal.dev/v1\nkind: Store\nmetadata: {name: data}\nspec: {buckets: {votes: {}}}\n").expect(0);
+    store::until_voters(&cluster, 3).await;
+    succeed(&cluster.nodes[0], "store set data/votes given 3").await;
     let past = cluster.nodes.remove(0).cut_power();
     (cluster.nodes.remove(0), past, cluster.nodes.pop())
 }
