@@ -239,6 +239,9 @@ fn outage_ms(cluster: &Cluster, node: NodeId) -> u64 {
 
 /// Whether `plan` leaves a component that has traffic and nodes without a ready instance, by stopping `placement`.
 fn is_needed(cluster: &Cluster, plan: &Plan, placement: &Placement) -> bool {
+    if cluster.state.app(&placement.instance.component.app).is_some_and(|app| app.is_deleting) {
+        return false;
+    }
     let (state, component) = (&cluster.state, &placement.instance.component);
     let Some(app) = state.app(&component.app).filter(|app| app.serving == Some(placement.revision) && !state.is_job(app)) else {
         return false;
