@@ -130,10 +130,23 @@ fn fill_log(stage: &Stage, group: Group, absent: usize) -> Result<()> {
         })?;
         let now = [group.snapshots(others[0])?, group.snapshots(others[1])?];
         if now.iter().zip(&before).all(|(now, before)| now.difference(before).count() >= 2) {
-            return Ok(());
+            return until_purged(others, group, stage.servers[absent].name);
         }
     }
     bail!("{LARGE_WRITES_MAX} large writes did not cause two snapshots of {}", group.name())
+}
+
+/// A leader keeps the entries that it is sending until that attempt has failed. It has purged them when it tries a snapshot.
+fn until_purged(servers: [&Machine; 2], group: Group, absent: &str) -> Result<()> {
+    let lane = match group {
+        Group::Control => "Snapshots",
+        Group::Storage => "Storage(Snapshots)",
+    };
+    let line = format!("server=\"{absent}\" lane={lane}");
+    wait::until(PATIENCE, || {
+        ensure!(servers[0].log()?.contains(&line) || servers[1].log()?.contains(&line), "no server has purged the log of {}", group.name());
+        Ok(())
+    })
 }
 
 /// Crashes the leader of both groups. The third server has missed its last entries, so only `minority` can win, and only with that server's vote.
