@@ -75,6 +75,7 @@ pub(crate) fn holding(row: &Row, head: &Head) -> Holding {
         items: head.items,
         bytes: head.bytes,
         last_write: None,
+        declared_at: head.topic.as_ref().map(|topic| topic.declared_at.clone()).unwrap_or_default(),
         retention_ms: head.topic.as_ref().and_then(|topic| topic.retention_ms),
         backlogs: backlogs.map(|(consumer, backlog)| (consumer.clone(), backlog.ready + backlog.timed)).collect(),
     }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use serde::{Deserialize, Serialize};
 use storage::{
-    StoreError,
+    DeclaredAt, StoreError,
     queue::{BulkCounters, TopicCounters},
 };
 use tokio_postgres::Row;
@@ -62,6 +62,9 @@ pub(crate) struct TopicState {
     pub(crate) counters: TopicCounters,
     pub(crate) bulk_counters: BulkCounters,
     pub(crate) consumers: BTreeMap<String, Backlog>,
+    /// Release 0.2 neither writes nor keeps it.
+    #[serde(default)]
+    pub(crate) declared_at: DeclaredAt,
 }
 
 /// The rows of a consumer in `shoal.pending`, which are too many to count at each look.

@@ -1,10 +1,10 @@
 //! What is in a database, and the work that one server does for all: consumers, expiry, and deleted data.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use model::id::Timestamp;
 use storage::{
-    BucketUsage, Holding, PartSummary, StoreError, Summary,
+    BucketUsage, Holding, PartSummary, StoreError, Summary, TopicConfiguration,
     command::{BucketSettings, TopicSettings, Write},
     limits::PAGE_SCAN_MAX,
     queue::{ConsumerStats, TopicStats},
@@ -100,10 +100,11 @@ impl Survey {
     }
 
     /// Whether a topic of this cluster has other limits or consumers than these.
-    pub fn needs_configuration(&self, settings: TopicSettings, consumers: &BTreeSet<String>) -> bool {
-        let has_them = self.holdings.get(&settings.id).is_some_and(|topic| topic.backlogs.keys().eq(consumers));
+    pub fn needs_configuration(&self, TopicConfiguration { settings, consumers, declared_at }: &TopicConfiguration) -> bool {
+        let has_them =
+            self.holdings.get(&settings.id).is_some_and(|topic| topic.backlogs.keys().eq(consumers) && topic.declared_at == *declared_at);
         !self.foreign.contains_key(&settings.id)
-            && self.configured.get(&settings.id).is_none_or(|(known, _)| *known != settings || !has_them)
+            && self.configured.get(&settings.id).is_none_or(|(known, _)| known != settings || !has_them)
     }
 
     /// The `as_of` of the last [`Database::configure`] of `topic`.
@@ -173,8 +174,7 @@ impl Database {
     pub async fn configure(
         &self,
         part: &Part,
-        settings: TopicSettings,
-        consumers: &BTreeSet<String>,
+        TopicConfiguration { settings, consumers, declared_at }: &TopicConfiguration,
         as_of: u64,
     ) -> Result<(), StoreError> {
         let mut call = self.call(UPKEEP_MAX).await?;
@@ -185,6 +185,7 @@ impl Database {
             return call.commit(Vec::new()).await;
         }
         (topic.retention_ms, topic.max_bytes, topic.configured_as_of) = (settings.retention_ms, settings.max_bytes, as_of);
+        topic.declared_at = declared_at.clone();
         let had_consumers = !topic.consumers.is_empty();
         for name in consumers {
             if topic.consumers.contains_key(name) {

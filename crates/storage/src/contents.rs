@@ -1,11 +1,13 @@
 //! How much buckets and topics hold, wherever their data is kept.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::id::Timestamp;
+use serde::{Deserialize, Serialize};
 
 use crate::{
     bucket::BucketUsage,
+    command::TopicSettings,
     machine::Storage,
     queue::{BulkCounters, TopicStats},
 };
@@ -48,6 +50,36 @@ pub struct Holding {
     pub retention_ms: Option<u64>,
     /// The messages that each consumer has not handled.
     pub backlogs: BTreeMap<String, u64>,
+    pub declared_at: DeclaredAt,
+}
+
+/// When the retention and the consumers of a topic in a database were declared. Stored as JSON: part of the format.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeclaredAt {
+    pub retention: Timestamp,
+    pub consumers: BTreeMap<String, Timestamp>,
+}
+
+impl DeclaredAt {
+    /// Zero where no time is stored.
+    pub fn of(&self, consumer: &str) -> Timestamp {
+        self.consumers.get(consumer).copied().unwrap_or_default()
+    }
+}
+
+/// The limits and the consumers that a topic should have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TopicConfiguration {
+    pub settings: TopicSettings,
+    pub consumers: BTreeSet<String>,
+    pub declared_at: DeclaredAt,
+}
+
+impl TopicConfiguration {
+    /// Without times.
+    pub fn new(settings: TopicSettings, consumers: BTreeSet<String>) -> Self {
+        Self { settings, consumers, declared_at: DeclaredAt::default() }
+    }
 }
 
 impl Storage {

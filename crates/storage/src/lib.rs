@@ -20,7 +20,7 @@ mod snapshot;
 
 pub use crate::{
     bucket::BucketUsage,
-    contents::{Contents, Holding, PartSummary, Summary},
+    contents::{Contents, DeclaredAt, Holding, PartSummary, Summary, TopicConfiguration},
     error::StoreError,
     garbage::Garbage,
     keyvalue::{Entry, Item, KeyValue, ListQuery, Page, StoreFuture, check_key, check_writes},

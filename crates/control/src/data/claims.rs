@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::data_parts::{DataKind, Part};
 use state::{
     AppRecord, ProviderRecord, State,
-    command::{Claim, Place, UpdateLedger},
+    command::{Claim, LEDGER_SCHEMA, Place, UpdateLedger},
 };
-use storage::{Holding, command::TopicSettings};
+use storage::{DeclaredAt, Holding, TopicConfiguration};
 
 use crate::views::subscriptions::{Subscriptions, consumer_name};
 
@@ -24,8 +24,14 @@ const UPDATED_MAX: usize = 256;
 pub struct Claims {
     declared: BTreeMap<Claim, Place>,
     deleted: BTreeMap<Claim, Place>,
-    /// The backlogs of apps whose release may still be rolled back.
-    on_trial: BTreeSet<Claim>,
+    topics: BTreeMap<u64, DeclaredTopic>,
+}
+
+#[derive(Debug)]
+struct DeclaredTopic {
+    configuration: TopicConfiguration,
+    /// The consumers whose release may still be rolled back.
+    on_trial: BTreeSet<String>,
 }
 
 /// All that one place holds.
@@ -46,27 +52,28 @@ pub struct DeclaredPart {
 
 impl Claims {
     /// `ledger` is that of `state`.
-    pub fn new(state: &State, topics: &[Subscriptions], ledger: &BTreeMap<Claim, Place>) -> Self {
-        let mut declared = BTreeMap::new();
+    pub fn new(state: &State, subscriptions: &[Subscriptions], ledger: &BTreeMap<Claim, Place>) -> Self {
+        let (mut declared, mut topics) = (BTreeMap::new(), BTreeMap::new());
         for DeclaredPart { origin, id, place, .. } in declared_parts(state) {
-            if let Some(topic) = topics.iter().find(|topic| topic.settings.id == id) {
-                declared.extend(topic.names().into_iter().map(|consumer| (Claim::Backlog { topic: id, consumer }, place.clone())));
-                declared.insert(Claim::Retention { topic: id, ms: topic.settings.retention_ms }, place.clone());
+            if let Some(topic) = subscriptions.iter().find(|topic| topic.settings.id == id) {
+                let mut configuration = TopicConfiguration::new(topic.settings, topic.names());
+                if place.is_some() && state.has_schema(LEDGER_SCHEMA) {
+                    configuration.declared_at = topic.declared_at.clone();
+                }
+                let claims = topic_claims(id, topic.settings.retention_ms, configuration.consumers.iter(), &configuration.declared_at);
+                declared.extend(claims.map(|claim| (claim, place.clone())));
+                topics.insert(id, DeclaredTopic { configuration, on_trial: consumers_on_trial(state, topic) });
             }
             declared.insert(Claim::Part { origin, id }, place);
         }
         let mut deleted = ledger.clone();
         deleted.retain(|claim, _| !declared.contains_key(claim));
-        Self { declared, deleted, on_trial: topics.iter().flat_map(|topic| backlogs_on_trial(state, topic)).collect() }
+        Self { declared, deleted, topics }
     }
 
     /// A bucket or a topic is deleted only where it was last declared. Another database has a copy, such as a restored backup.
     pub fn is_deleted(&self, stored: &Claim, place: &Place) -> bool {
         self.deleted.get(stored).is_some_and(|own| own == place || !matches!(stored, Claim::Part { .. }))
-    }
-
-    pub fn is_declared(&self, claim: &Claim) -> bool {
-        self.declared.contains_key(claim)
     }
 
     /// The places in which something is to be deleted.
@@ -80,37 +87,45 @@ impl Claims {
         all.map(|(claim, place)| (claim.clone(), place.clone())).collect()
     }
 
-    /// The limits and the consumers that `topic` should have, where it is stored as `stored`.
-    pub fn configuration(&self, topic: &Subscriptions, stored: Option<&Holding>) -> (TopicSettings, BTreeSet<String>) {
-        let (mut settings, mut consumers) = (topic.settings, topic.names());
-        let placed = stored.and_then(|stored| Some((stored, self.declared.get(&part_claim(stored))?)));
-        for claim in placed.into_iter().flat_map(|(stored, place)| self.unknown_in(stored, place)) {
+    /// What the topic `id` should have, where it is stored as `stored`. None unless it is declared.
+    pub fn configuration(&self, id: u64, stored: Option<&Holding>) -> Option<TopicConfiguration> {
+        let topic = self.topics.get(&id)?;
+        let mut wanted = topic.configuration.clone();
+        let Some((stored, place)) = stored.and_then(|stored| Some((stored, self.declared.get(&part_claim(stored))?))) else {
+            return Some(wanted);
+        };
+        // A release makes a backlog its own only when it has passed, so a rollback deletes none that was there before.
+        let borrowed =
+            claims_of(stored).filter(|claim| matches!(claim, Claim::Backlog { consumer, .. } if topic.on_trial.contains(consumer)));
+        let borrowed = borrowed.filter(|claim| !self.is_deleted(claim, place) && !self.declared.contains_key(claim));
+        for claim in self.unknown_in(stored, place).into_iter().chain(borrowed) {
             match claim {
-                Claim::Backlog { consumer, .. } => drop(consumers.insert(consumer)),
-                Claim::Retention { ms, .. } => settings.retention_ms = ms,
+                Claim::Backlog { consumer, declared_at, .. } => {
+                    wanted.declared_at.consumers.insert(consumer.clone(), declared_at);
+                    wanted.consumers.insert(consumer);
+                }
+                Claim::Retention { ms, declared_at, .. } => {
+                    (wanted.settings.retention_ms, wanted.declared_at.retention) = (ms, declared_at)
+                }
                 Claim::Part { .. } => {}
             }
         }
-        (settings, consumers)
+        Some(wanted)
     }
 
     /// The claims that keep data of `stored`, and that are neither declared nor deleted.
     pub fn unknown_in(&self, stored: &Holding, place: &Place) -> Vec<Claim> {
-        let part = part_claim(stored);
-        let keeps_data = |claim: &Claim| match *claim {
-            Claim::Part { .. } => stored.items > 0,
-            _ if !self.is_declared(&part) => false,
-            Claim::Backlog { .. } => true,
-            Claim::Retention { topic, ms } => stored.items > 0 && self.retention_of(topic).is_some_and(|own| ms.is_none_or(|ms| ms > own)),
+        let is_declared = self.declared.contains_key(&part_claim(stored));
+        let topic = self.topics.get(&stored.id).filter(|_| is_declared).map(|topic| &topic.configuration);
+        let keeps_data = |claim: &Claim| match (claim, topic) {
+            (Claim::Part { .. }, _) => !is_declared && stored.items > 0,
+            (_, None) => false,
+            (Claim::Backlog { consumer, .. }, Some(topic)) => !topic.consumers.contains(consumer),
+            (Claim::Retention { ms, .. }, Some(topic)) => {
+                stored.items > 0 && topic.settings.retention_ms.is_some_and(|own| ms.is_none_or(|ms| ms > own))
+            }
         };
-        claims_of(stored).filter(|claim| !self.is_declared(claim) && !self.is_deleted(claim, place)).filter(keeps_data).collect()
-    }
-
-    fn retention_of(&self, topic: u64) -> Option<u64> {
-        match self.declared.range(Claim::Retention { topic, ms: None }..).next()? {
-            (Claim::Retention { topic: found, ms }, _) if *found == topic => *ms,
-            _ => None,
-        }
+        claims_of(stored).filter(|claim| !self.is_deleted(claim, place)).filter(keeps_data).collect()
     }
 
     /// The deleted claims whose data `inventories` still have.
@@ -119,11 +134,10 @@ impl Claims {
     }
 
     /// What the ledger of `state` lacks, and the deletions that `inventories` show as done. A deletion counts once: data that comes back with a
-    /// backup of its database is unknown. A backlog that was `kept` as unknown is entered only after its release, so that no rollback deletes it.
-    pub fn update(&self, state: &State, inventories: &[Inventory], kept: &BTreeSet<Claim>) -> Option<UpdateLedger> {
+    /// backup of its database is unknown.
+    pub fn update(&self, state: &State, inventories: &[Inventory]) -> Option<UpdateLedger> {
         let ledger = state.ledger();
         let entered = self.declared.iter().filter(|(claim, place)| ledger.claims.get(claim) != Some(place));
-        let entered = entered.filter(|(claim, _)| !(kept.contains(claim) && self.on_trial.contains(claim)));
         let entered: Vec<_> = entered.take(UPDATED_MAX).map(|(claim, place)| (claim.clone(), place.clone())).collect();
         let held = self.awaiting_deletion(state, inventories);
         let (done, waiting): (Vec<_>, Vec<_>) =
@@ -160,16 +174,25 @@ pub fn part_claim(stored: &Holding) -> Claim {
     Claim::Part { origin: stored.origin, id: stored.id }
 }
 
-fn backlogs_on_trial(state: &State, topic: &Subscriptions) -> Vec<Claim> {
+fn consumers_on_trial(state: &State, topic: &Subscriptions) -> BTreeSet<String> {
     let may_roll_back = |app: &AppRecord| app.serving.is_some_and(|serving| serving != app.wanted) || app.standby().is_some();
     let consumers = topic.consumers.keys().filter(|component| state.app(&component.app).is_some_and(may_roll_back));
-    consumers.map(|component| Claim::Backlog { topic: topic.settings.id, consumer: consumer_name(component) }).collect()
+    consumers.map(consumer_name).collect()
 }
 
 fn claims_of(stored: &Holding) -> impl Iterator<Item = Claim> {
-    let backlogs = stored.backlogs.keys().map(|consumer| Claim::Backlog { topic: stored.id, consumer: consumer.clone() });
-    let retention = stored.is_topic.then_some(Claim::Retention { topic: stored.id, ms: stored.retention_ms });
-    [part_claim(stored)].into_iter().chain(backlogs).chain(retention)
+    let of_topic = topic_claims(stored.id, stored.retention_ms, stored.backlogs.keys(), &stored.declared_at);
+    [part_claim(stored)].into_iter().chain(of_topic.filter(|_| stored.is_topic))
+}
+
+fn topic_claims<'a>(
+    topic: u64,
+    ms: Option<u64>,
+    consumers: impl Iterator<Item = &'a String>,
+    times: &DeclaredAt,
+) -> impl Iterator<Item = Claim> {
+    let backlogs = consumers.map(move |consumer| Claim::Backlog { topic, consumer: consumer.clone(), declared_at: times.of(consumer) });
+    backlogs.chain([Claim::Retention { topic, ms, declared_at: times.retention }])
 }
 
 pub(super) fn declared_parts(state: &State) -> Vec<DeclaredPart> {

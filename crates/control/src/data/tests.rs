@@ -33,7 +33,7 @@ fn on_servers(holdings: &[&Holding]) -> [Inventory; 1] {
 }
 
 fn update_ledger(state: &mut State, inventories: &[Inventory]) {
-    if let Some(update) = claims(state).update(state, inventories, &Default::default()) {
+    if let Some(update) = claims(state).update(state, inventories) {
         state.apply(state.index().next(), &Command::V1(CommandV1::UpdateLedger(update))).unwrap();
     }
 }
@@ -62,8 +62,8 @@ fn history() -> ([State; 3], Holding) {
 
 /// The retention, and how many consumers.
 fn configured(state: &State, stored: &Holding) -> (Option<u64>, usize) {
-    let (settings, consumers) = claims(state).configuration(&topics(state)[0], Some(stored));
-    (settings.retention_ms, consumers.len())
+    let wanted = claims(state).configuration(topics(state)[0].settings.id, Some(stored)).unwrap();
+    (wanted.settings.retention_ms, wanted.consumers.len())
 }
 
 fn shown(state: &State, stored: &Holding) -> Vec<unknown::Found> {

@@ -7,7 +7,7 @@ use model::{
     queue::TopicId,
 };
 use state::{AppRecord, Rollout, State, TopicRecord};
-use storage::command::TopicSettings;
+use storage::{DeclaredAt, command::TopicSettings};
 
 use crate::admission::parse_revision::ParseRevision;
 
@@ -17,6 +17,8 @@ pub struct Subscriptions {
     pub settings: TopicSettings,
     /// Each with the messages that one of its instances handles at once.
     pub consumers: BTreeMap<ComponentId, u32>,
+    /// For a consumer, the time of its oldest revision that consumes.
+    pub declared_at: DeclaredAt,
 }
 
 impl Subscriptions {
@@ -41,18 +43,26 @@ pub fn of_all_topics(state: &State, parsed: ParseRevision<'_>) -> Vec<Subscripti
     if namespaces.is_empty() {
         return Vec::new();
     }
-    let all = state.queues().flat_map(|queue| queue.topics.values());
-    let mut topics: BTreeMap<u64, Subscriptions> =
-        all.map(|topic| (topic.id, Subscriptions { settings: settings_of(topic), consumers: BTreeMap::new() })).collect();
+    let mut topics = BTreeMap::new();
+    for queue in state.queues() {
+        for topic in queue.topics.values() {
+            let declared_at = DeclaredAt { retention: queue.changed_at, ..DeclaredAt::default() };
+            topics.insert(topic.id, Subscriptions { settings: settings_of(topic), consumers: BTreeMap::new(), declared_at });
+        }
+    }
     let apps = state.apps().filter(|app| !app.is_deleting && namespaces.contains(&app.id.namespace));
     let revisions = apps.flat_map(|app| consuming_revisions(app).into_iter().filter_map(|number| state.revision(&app.id, number?)));
     // Most apps have no triggers. Skips parsing them.
-    for app in revisions.filter(|revision| revision.frozen.has_triggers()).filter_map(parsed) {
+    for revision in revisions.filter(|revision| revision.frozen.has_triggers()) {
+        let Some(app) = parsed(revision) else { continue };
         for (name, component) in &app.spec.components {
             let Some(trigger) = component.message_trigger() else { continue };
             let topic = state.topic(&TopicId::new(&app.metadata.namespace, &trigger.from, &trigger.topic));
             if let Some(topic) = topic.and_then(|topic| topics.get_mut(&topic.id)) {
-                topic.consumers.insert(app.id().component(name.clone()), trigger.max_in_flight.min(component.resources.max_in_flight));
+                let id = app.id().component(name.clone());
+                let oldest = topic.declared_at.consumers.entry(consumer_name(&id)).or_insert(revision.at);
+                *oldest = revision.at.min(*oldest);
+                topic.consumers.insert(id, trigger.max_in_flight.min(component.resources.max_in_flight));
             }
         }
     }

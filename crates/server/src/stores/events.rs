@@ -67,7 +67,6 @@ async fn report_unknown_data(member: &StorageMember) {
         let declared = member.declared();
         let mut all = unknown::list(&declared.state, &declared.claims, &inventories.found);
         all.retain(|found| found.view.owner != DataOwner::Other);
-        member.kept().extend(all.iter().map(|found| found.claim.clone()));
         // One look may fall between the inventory and a deletion.
         let before = std::mem::replace(&mut seen, all.iter().map(|found| found.claim.clone()).collect());
         reported.retain(|claim| seen.contains(claim) || !inventories.failed.is_empty());

@@ -61,8 +61,7 @@ async fn update(
     Declared { state, claims, .. }: &Declared,
     inventories: &[control::data::claims::Inventory],
 ) -> bool {
-    member.kept().retain(|claim| !state.ledger().claims.contains_key(claim));
-    let update = claims.update(state, inventories, &member.kept());
+    let update = claims.update(state, inventories);
     let Some(update) = update.filter(|_| state.has_schema(LEDGER_SCHEMA)) else { return true };
     member.replica.consensus.propose(Command::V1(CommandV1::UpdateLedger(update))).await.is_ok()
 }

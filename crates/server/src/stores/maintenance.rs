@@ -14,7 +14,7 @@ use control::membership::{
     voters::{MemberGroup, MembershipStep, ReplicationStatus},
 };
 use model::{Code, id::NodeId, problem::chain};
-use storage::command::Command;
+use storage::{TopicConfiguration, command::Command};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -89,7 +89,10 @@ async fn configure_topics(member: &StorageMember, consensus: &StorageConsensus) 
     let (declared, holdings) = (member.declared(), consensus.state().0.holdings());
     let index = declared.state.index();
     for topic in declared.topics.iter().filter(|_| member.is_established()) {
-        let (settings, consumers) = declared.claims.configuration(topic, holdings.iter().find(|stored| stored.id == topic.settings.id));
+        let stored = holdings.iter().find(|stored| stored.id == topic.settings.id);
+        let Some(TopicConfiguration { settings, consumers, .. }) = declared.claims.configuration(topic.settings.id, stored) else {
+            continue;
+        };
         let needs_it = consensus.state().0.needs_configuration(settings, &consumers, index.0);
         if !needs_it || declared.state.provider_of(topic.settings.id).is_some() {
             continue;

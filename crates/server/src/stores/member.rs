@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicU64},
+    sync::{Arc, Mutex, PoisonError, atomic::AtomicU64},
     time::Duration,
 };
 
@@ -24,7 +24,7 @@ use model::{
 use scheduler::autoscaler::LoadTotals;
 use state::{
     State,
-    command::{Claim, LEDGER_SCHEMA, Place},
+    command::{LEDGER_SCHEMA, Place},
 };
 use storage::{Contents as _, StoreError, Summary, queue::Leases};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -49,8 +49,6 @@ pub(crate) struct StorageMember {
     pub(super) leases: Mutex<Leases>,
     /// Messages that were deleted with their topic while this server led.
     pub(crate) deleted_messages: AtomicU64,
-    /// What this server has seen as unknown, until the ledger has it.
-    kept: Mutex<BTreeSet<Claim>>,
     declared: Mutex<Arc<Declared>>,
     /// The open log with its generation.
     open: ArcSwapOption<(Index, StorageConsensus)>,
@@ -83,7 +81,6 @@ impl StorageMember {
             databases,
             leases: Mutex::default(),
             deleted_messages: AtomicU64::default(),
-            kept: Mutex::default(),
             declared: Mutex::default(),
             open: ArcSwapOption::empty(),
             leaving: Mutex::default(),
@@ -100,10 +97,6 @@ impl StorageMember {
             *cached = Arc::new(Declared { state: state.clone(), topics, claims });
         }
         cached.clone()
-    }
-
-    pub(crate) fn kept(&self) -> MutexGuard<'_, BTreeSet<Claim>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Asks the servers and each open database, as far as `is_wanted`.

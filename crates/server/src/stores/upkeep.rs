@@ -8,10 +8,7 @@ use std::{
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use model::problem::chain;
 use providers::{Part, Survey};
-use state::{
-    Command,
-    command::{Claim, CommandV1, UpdateLedger},
-};
+use state::command::Claim;
 use storage::StoreError;
 use tokio::{
     sync::Notify,
@@ -77,15 +74,14 @@ async fn tend(member: &StorageMember, open: Arc<OpenDatabase>) -> Login {
         }
     };
     let keep_working = async {
-        let (mut needed_at, mut is_first) = (Instant::now(), true);
+        let mut needed_at = Instant::now();
         loop {
             surveyed.notified().await;
             let begin = Instant::now();
             let (parts, has_successor) = held_by(member, &open.login);
             let has_deletions = member.declared().claims.places_with_deletions().contains(&Some(open.login.url.clone()));
-            let has_more = do_chores(member, &open, &parts, &mut is_first)
-                .await
-                .inspect_err(|error| tracing::debug!(%error, "cannot look after a database yet"));
+            let has_more =
+                do_chores(member, &open, &parts).await.inspect_err(|error| tracing::debug!(%error, "cannot look after a database yet"));
             if !parts.is_empty() || has_more == Ok(true) {
                 needed_at = Instant::now();
             } else if has_successor || !has_deletions || needed_at.elapsed() >= DATABASE_CLEANUP_MAX {
@@ -114,14 +110,10 @@ fn held_by(member: &StorageMember, login: &Login) -> (Vec<Part>, bool) {
 }
 
 /// The work of the leader after a survey. Returns whether it has changed something.
-async fn do_chores(member: &StorageMember, open: &OpenDatabase, parts: &[Part], is_first: &mut bool) -> Result<bool, StoreError> {
+async fn do_chores(member: &StorageMember, open: &OpenDatabase, parts: &[Part]) -> Result<bool, StoreError> {
     let leads = member.consensus().is_ok_and(|log| log.leadership().borrow().is_leading());
     let Some(survey) = open.survey.load_full().filter(|_| leads) else { return Ok(false) };
     let survey = (*survey).as_ref().map_err(StoreError::clone)?;
-    if *is_first {
-        forget_overtaken_deletions(member, open, survey).await?;
-        *is_first = false;
-    }
     let missing: Vec<&Part> = parts.iter().filter(|part| !survey.has(part)).collect();
     for part in &missing {
         open.database.claim(part).await?;
@@ -130,35 +122,12 @@ async fn do_chores(member: &StorageMember, open: &OpenDatabase, parts: &[Part], 
     Ok(remove_data(member, open, survey).await? || has_configured || !missing.is_empty())
 }
 
-/// An older data directory may bring back a deletion that was carried out long ago. If a later state has configured the topic, a backlog of that
-/// name is a new one, and is kept as unknown.
-async fn forget_overtaken_deletions(member: &StorageMember, open: &OpenDatabase, survey: &Survey) -> Result<(), StoreError> {
-    let (control, place) = (&member.replica.consensus, Some(open.login.url.clone()));
-    control.read_barrier(STORAGE_BARRIER_MAX).await.map_err(|error| StoreError::Unavailable(chain(&error)))?;
-    loop {
-        let declared = member.declared();
-        let ledger = declared.state.ledger();
-        let deleted = ledger.claims.keys().filter(|claim| declared.claims.is_deleted(claim, &place));
-        let dropped: Vec<Claim> =
-            deleted.filter(|claim| survey.configured_as_of(claim.part()) > declared.state.index().0).cloned().collect();
-        // Only the leader of the control plane can write it, which a single server is.
-        if dropped.is_empty() || !control.leadership().borrow().is_leading() {
-            return Ok(());
-        }
-        let update = UpdateLedger { version: ledger.version, entered: Vec::new(), dropped };
-        let (_, applied) =
-            control.propose(Command::V1(CommandV1::UpdateLedger(update))).await.map_err(|error| StoreError::Unavailable(chain(&error)))?;
-        applied.map_err(|refused| StoreError::Unavailable(refused.to_string()))?;
-    }
-}
-
 async fn configure_topics(member: &StorageMember, open: &OpenDatabase, parts: &[Part], survey: &Survey) -> Result<bool, StoreError> {
     let change = |part: &Part, survey: &Survey| {
         let declared = member.declared();
-        let topic = declared.topics.iter().find(|topic| topic.settings.id == part.id)?;
         // A topic that the survey lacks may have unknown consumers.
-        let (settings, consumers) = declared.claims.configuration(topic, Some(survey.holdings.get(&part.id)?));
-        survey.needs_configuration(settings, &consumers).then_some((settings, consumers, declared.state.index()))
+        let wanted = declared.claims.configuration(part.id, Some(survey.holdings.get(&part.id)?))?;
+        survey.needs_configuration(&wanted).then_some((wanted, declared.state.index()))
     };
     let mut has_changed = false;
     for part in parts {
@@ -171,11 +140,11 @@ async fn configure_topics(member: &StorageMember, open: &OpenDatabase, parts: &[
             // Either this server lags, or the whole cluster went back to an older state.
             member.replica.consensus.read_barrier(STORAGE_BARRIER_MAX).await.map_err(|error| StoreError::Unavailable(chain(&error)))?;
         }
-        let Some((settings, consumers, index)) = change(part, &survey) else { continue };
-        open.database.configure(part, settings, &consumers, index.0.max(stored_as_of)).await?;
+        let Some((wanted, index)) = change(part, &survey) else { continue };
+        open.database.configure(part, &wanted, index.0.max(stored_as_of)).await?;
         has_changed = true;
         let before = survey.summary.0.get(&part.id).into_iter().flat_map(|known| &known.stats.consumers);
-        for (consumer, stats) in before.filter(|(name, _)| !consumers.is_empty() && !consumers.contains(*name)) {
+        for (consumer, stats) in before.filter(|(name, _)| !wanted.consumers.is_empty() && !wanted.consumers.contains(*name)) {
             if let messages @ 1.. = stats.lag + stats.delayed {
                 tracing::warn!(consumer, messages, "a consumer was removed from a topic before it had handled its messages");
             }

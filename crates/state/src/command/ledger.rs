@@ -4,14 +4,16 @@ use model::id::{Index, Name, ObjectId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// Something that keeps stored data alive. Variants are only appended.
+///
+/// Names and limits repeat, so `declared_at` tells which declaration is meant. It is zero on the servers, whose data goes back in time with the state.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Claim {
     /// A bucket or a topic. `origin` is that of its provider, and zero on the servers.
     Part { origin: [u8; 16], id: u64 },
     /// The messages that a consumer has not handled.
-    Backlog { topic: u64, consumer: String },
+    Backlog { topic: u64, consumer: String, declared_at: Timestamp },
     /// How long a topic keeps messages; none is for ever.
-    Retention { topic: u64, ms: Option<u64> },
+    Retention { topic: u64, ms: Option<u64>, declared_at: Timestamp },
 }
 
 /// Where data is: the URL of its database, or none for the servers.

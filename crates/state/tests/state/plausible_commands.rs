@@ -192,8 +192,8 @@ impl Generator<'_> {
         let id = bucket.id;
         let claim = self.pick([
             Claim::Part { origin: [0; 16], id },
-            Claim::Backlog { topic: id, consumer: "a/b".to_owned() },
-            Claim::Retention { topic: id, ms: None },
+            Claim::Backlog { topic: id, consumer: "a/b".to_owned(), declared_at: Timestamp(id) },
+            Claim::Retention { topic: id, ms: None, declared_at: Timestamp(0) },
         ])?;
         let ledger = self.state.ledger();
         let dropped = self.pick(ledger.claims.keys().cloned()).into_iter().collect();

@@ -13,7 +13,7 @@ use cluster_tests::{
 use model::id::Timestamp;
 use providers::{Database, Part, Settings};
 use storage::{
-    Contents as _, ListQuery, Page, Storage, StoreError,
+    Contents as _, ListQuery, Page, Storage, StoreError, TopicConfiguration,
     command::{Batch, BucketSettings, Command, Condition, Operation, Refusal, Session, TopicSettings, Write, Written},
     queue::{Leases, NewMessage, Pull, Settlement},
 };
@@ -182,7 +182,8 @@ impl Pair {
     async fn align_ids(&mut self, postgres: &Postgres) {
         let (later, consumers) = (Timestamp(self.now.0 + DAY_MS), BTreeSet::new());
         for (part, topic) in self.parts[1..].iter().zip(TOPICS) {
-            answer(|| self.database.configure(part, topic, &consumers, 0)).await.expect("an answer");
+            let configuration = TopicConfiguration::new(topic, consumers.clone());
+            answer(|| self.database.configure(part, &configuration, 0)).await.expect("an answer");
             self.storage.apply(&Command::ConfigureTopicV2 { topic, consumers: consumers.clone(), as_of: 0 });
         }
         self.storage.mark_recovered(later);
@@ -192,7 +193,8 @@ impl Pair {
     async fn configure(&mut self, as_of: u64) {
         let position = self.below(2) as usize;
         let consumers: BTreeSet<String> = CONSUMERS.into_iter().filter(|_| self.below(3) > 0).map(str::to_owned).collect();
-        answer(|| self.database.configure(&self.parts[1 + position], TOPICS[position], &consumers, as_of)).await.expect("an answer");
+        let configuration = TopicConfiguration::new(TOPICS[position], consumers.clone());
+        answer(|| self.database.configure(&self.parts[1 + position], &configuration, as_of)).await.expect("an answer");
         self.storage.apply(&Command::ConfigureTopicV2 { topic: TOPICS[position], consumers, as_of });
     }
 

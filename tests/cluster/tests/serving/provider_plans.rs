@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster_tests::{eventually, postgres::Postgres};
 use providers::{Database, Part};
 use storage::{
-    ListQuery,
+    ListQuery, TopicConfiguration,
     command::{Batch, BucketSettings, Operation, Session, TopicSettings, Write},
     queue::{NewMessage, Settlement},
 };
@@ -26,7 +26,8 @@ fn settings(topic: &Part) -> TopicSettings {
 async fn fill(postgres: &Postgres, [bucket, topic]: &[Part; 2], keys: u64) {
     let (database, consumers) = (open(postgres), ["quick".to_owned(), "slow".to_owned()].into());
     answer(|| database.claim(bucket)).await.expect("a row");
-    answer(|| database.configure(topic, settings(topic), &consumers, 1)).await.expect("a row");
+    let configuration = TopicConfiguration::new(settings(topic), consumers);
+    answer(|| database.configure(topic, &configuration, 1)).await.expect("a row");
     let series = |part: &Part, rows: u64| format!("FROM shoal.parts p, generate_series(1, {rows}) n WHERE p.part = {}", part.id);
     let (entries, deleted, messages) = (series(bucket, keys), series(bucket, 20_000), series(topic, 20_000));
     postgres.sql(&format!(
@@ -60,7 +61,8 @@ async fn call_everything(database: Database, [bucket, topic]: &[Part; 2]) {
     assert_eq!(answer(|| database.deliveries(topic, "quick", &ids)).await.expect("messages").len(), 1);
     answer(|| database.messages(topic, 20_000, 10)).await.expect("messages");
     let slow = ["slow".to_owned()].into();
-    answer(|| database.configure(topic, settings(topic), &slow, 2)).await.expect("a removed consumer");
+    let configuration = TopicConfiguration::new(settings(topic), slow);
+    answer(|| database.configure(topic, &configuration, 2)).await.expect("a removed consumer");
     answer(|| database.survey(&parts)).await.expect("a survey");
     answer(|| database.inventory()).await.expect("an inventory");
     answer(|| database.chores()).await.expect("chores");

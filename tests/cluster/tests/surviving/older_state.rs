@@ -209,12 +209,13 @@ async fn unknown_data_is_reported_and_goes_by_a_command() {
     let node = start(past).await;
     node.until_says("get events", "UnknownData").await;
     node.until_says("store ls", "nothing declares the bucket `shop/b0` (3 keys").await;
-    // A release that takes the backlog up and is aborted gives it back.
+    // A release that takes the backlog up and is aborted gives it back, also under another leader.
     let held = ledger.manifest(true, "spare").replace("replicas: 0}", "replicas: 1}, placement: {nodeSelector: {zone: none}}");
     node.write("held.yaml", held.rsplit("---\n").next().expect("the App"));
     node.run("apply held.yaml --accept-permissions --detach").expect(0);
     assert!(!succeed(&node, "store unknown").await.out.contains("backlog"));
-    node.run("rollout abort shop").expect(0);
+    let node = start(node.cut_power()).await;
+    succeed(&node, "rollout abort shop").await;
     node.until_says("store unknown", "backlog of `shop/second0").await;
     let ids = succeed(&node, "store unknown -o name").await.out;
     assert_ne!(node.run(&format!("store discard {ids}")).code, 0, "it asks first");
@@ -226,19 +227,24 @@ async fn unknown_data_is_reported_and_goes_by_a_command() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_older_directory_does_not_repeat_a_deletion_on_a_newer_backlog() {
+    tokio::join!(go_back_to_a_waiting_deletion(true), go_back_to_a_waiting_deletion(false));
+}
+
+/// Unless it `was_carried_out`, the app returned before the database did.
+async fn go_back_to_a_waiting_deletion(was_carried_out: bool) {
     let Some((mut ledger, node)) = ledger().await else { return };
     ledger.apply(&node, true, "spare").await;
+    let configured = "SELECT topic::json -> 'declared_at' ->> 'consumers' FROM shoal.parts WHERE topic IS NOT NULL";
+    let before = ledger.postgres.sql(configured);
     ledger.postgres.crash();
     succeed(&node, "delete app shop --yes").await;
     let (node, past) = save(node, Setback::OlderDirectory).await;
-    ledger.postgres.run().await;
-    // The lost history is longer than what a start writes.
-    for entry in 0..20 {
-        node.apply(&format!("apiVersion: shoal.dev/v1\nkind: Config\nmetadata: {{name: filler}}\nspec: {{data: {{entry: e{entry}}}}}\n"))
-            .expect(0);
+    if !was_carried_out {
+        node.write("app.yaml", ledger.manifest(true, "spare").rsplit("---\n").next().expect("the App"));
+        succeed(&node, "apply app.yaml --accept-permissions --detach").await;
     }
-    let is_deleted = || queue::topic(&node, "t0").filter(|topic| topic["messages"] == 0 && topic["consumers"][0].is_null());
-    eventually("the deletion", || async { is_deleted() }).await;
+    ledger.postgres.run().await;
+    eventually("the upkeep", || async { (ledger.postgres.sql(configured) != before).then_some(()) }).await;
     ledger.apply(&node, true, "spare").await;
     ledger.write(&node, true).await;
     drop(node);
