@@ -39,7 +39,11 @@ pub fn plan(state: &State, claims: &Claims, inventories: &[Inventory], query: &A
         let Some(inventory) = inventories.iter().find(|inventory| inventory.place == target.place) else { continue };
         let present = present(inventories, &target).map(|holding| Found::new(state, inventory, holding, part_claim(holding)));
         let namesakes = unknown.iter().filter(|found| found.holding.name == Some(target.name()) && fits(inventories, &target, found));
-        adoptions.choose(target.clone(), present, namesakes.collect(), from);
+        let mut namesakes: Vec<Found> = namesakes.cloned().collect();
+        if present.as_ref().is_none_or(|present| present.holding.items == 0) && !namesakes.iter().any(|found| found.is_permitted(from)) {
+            namesakes.extend(empty_namesake(state, inventory, &target, from));
+        }
+        adoptions.choose(target, present, namesakes.iter().collect(), from);
     }
     let has_data = |from: &&str| {
         let owners = inventories.iter().flat_map(|inventory| &inventory.holdings).filter_map(|holding| holding.owner);
@@ -50,6 +54,14 @@ pub fn plan(state: &State, claims: &Claims, inventories: &[Inventory], query: &A
         return Err(ErrorDetail::new(Code::E0402, message, "`shoal store unknown` lists the clusters"));
     }
     Ok(adoptions)
+}
+
+/// What the cluster `from` would go on writing to, unseen by this one. Its newest, since a failover or an adoption may have left others.
+fn empty_namesake(state: &State, inventory: &Inventory, target: &DeclaredPart, from: Option<&str>) -> Option<Found> {
+    let namesakes = inventory.holdings.iter().filter(|holding| holding.items == 0 && holding.name == Some(target.name()));
+    let found = namesakes.filter(|holding| !target.is(holding)).map(|holding| Found::new(state, inventory, holding, part_claim(holding)));
+    let usable = found.filter(|found| found.view.owner == DataOwner::Other && found.is_permitted(from));
+    usable.filter(|found| fits(std::slice::from_ref(inventory), target, found)).max_by_key(|found| found.holding.id)
 }
 
 impl Adoptions {

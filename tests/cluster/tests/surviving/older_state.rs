@@ -128,6 +128,7 @@ impl Ledger {
             let cluster = refused.split("--from ").nth(1).and_then(|rest| rest.lines().next()).expect("it names the cluster");
             assert!(succeed(&node, &format!("store adopt --yes --from {cluster}")).await.err.contains("LAST WRITE"));
             former.until_says("store set shop/b0 late value", "E0442").await;
+            former.until_says("store set shop/spare late value", "E0442").await;
             return node;
         }
         succeed(&node, "store adopt --yes").await;
