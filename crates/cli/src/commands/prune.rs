@@ -1,10 +1,6 @@
 //! `--prune`: the Apps and Jobs that have left the manifests. Never deletes another kind, and no message.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::Path,
-    time::Duration,
-};
+use std::{collections::BTreeSet, path::Path, time::Duration};
 
 use api::v1::AppView;
 use clap::Args;
@@ -47,6 +43,9 @@ pub(super) struct Leftover {
     kind: String,
     app: AppId,
     hosts: BTreeSet<String>,
+    /// The apps that it links to.
+    #[serde(skip)]
+    callees: BTreeSet<AppId>,
 }
 
 impl PruneArgs {
@@ -64,26 +63,31 @@ impl PruneArgs {
             return Err(Failure::usage("nothing was changed: --prune would delete the apps of manifests that were not read", why));
         }
         let declared: BTreeSet<AppId> = documents.apps.iter().map(|loaded| loaded.app.id()).collect();
-        let mut leftovers = Vec::new();
+        let (mut leftovers, mut callers) = (Vec::new(), Vec::new());
+        for loaded in &documents.apps {
+            let links = loaded.app.spec.components.values().map(|component| component.links.clone());
+            callers.push((loaded.app.id(), callees(&loaded.app.id(), links)));
+        }
         for namespace in namespaces(documents) {
             let mut all = session.client().await?.workloads(Some(namespace)).await?;
             all.retain(|app| !declared.contains(&app.id()));
             let (selected, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|app| selector.matches(&app.metadata.labels));
-            let callers = callers(documents, &others);
+            callers.extend(others.iter().map(|app| (app.id(), deployed_callees(app))));
             for app in selected {
                 let hosts = views::routes_of(std::slice::from_ref(&app)).into_iter().map(|view| view.route.host).collect();
-                let leftover = Leftover { kind: app.kind.to_lowercase(), app: app.id(), hosts };
+                let leftover = Leftover { kind: app.kind.to_lowercase(), app: app.id(), hosts, callees: deployed_callees(&app) };
                 if app.metadata.protected {
                     leftover.stays("it is protected", session);
-                } else if let Some(caller) = callers.get(&leftover.app) {
-                    leftover.stays(&format!("{caller} links to it"), session);
                 } else if let Some(run) = app.status.job.iter().flat_map(|job| &job.runs).find(|run| !run.has_ended()) {
                     leftover.stays(&format!("its run {} has not ended", run.number), session);
                 } else if leftover.drops_nothing(session).await? {
                     leftovers.push(leftover);
+                    continue;
                 }
+                callers.push((leftover.app, leftover.callees));
             }
         }
+        spare_callees(&mut leftovers, callers, session);
         Ok(leftovers)
     }
 }
@@ -129,29 +133,39 @@ pub(super) fn confirm(leftovers: &[Leftover], yes: bool, session: &Session) -> R
 
 /// Deletes them after an apply that has ended with `applied`, and leaves in `leftovers` those that it has asked to go.
 pub(super) async fn carry_out(leftovers: &mut Vec<Leftover>, applied: Exit, waits: bool, session: &Session) -> Outcome {
+    let mut callers = Vec::new();
     for leftover in std::mem::take(leftovers) {
         if applied != Exit::Done {
             leftover.stays("the apply has not succeeded", session);
         } else if leftover.drops_nothing(session).await? {
             leftovers.push(leftover);
+        } else {
+            callers.push((leftover.app, leftover.callees));
         }
     }
+    spare_callees(leftovers, callers, session);
     let apps: Vec<AppId> = leftovers.iter().map(|leftover| leftover.app.clone()).collect();
     if apps.is_empty() { Ok(applied) } else { delete::delete_apps(&apps, waits.then_some(GONE_WAIT_MAX), session).await }
 }
 
-/// For each app that the manifests or `others` link to, one that does.
-fn callers(documents: &Documents, others: &[AppView]) -> BTreeMap<AppId, AppId> {
-    let mut callers = BTreeMap::new();
-    let mut add = |caller: AppId, links: &Links| callers.extend(links.http.values().map(|link| (link.to.of(&caller).app, caller.clone())));
-    for loaded in &documents.apps {
-        loaded.app.spec.components.values().for_each(|component| add(loaded.app.id(), &component.links));
+/// An app stays while one that stays links to it. `callers` stay, and each has the apps that it links to.
+fn spare_callees(leftovers: &mut Vec<Leftover>, mut callers: Vec<(AppId, BTreeSet<AppId>)>, session: &Session) {
+    while let Some((caller, callees)) = callers.pop() {
+        for spared in leftovers.extract_if(.., |leftover| callees.contains(&leftover.app)) {
+            spared.stays(&format!("{caller} links to it"), session);
+            callers.push((spared.app, spared.callees));
+        }
     }
-    for other in others {
-        let components = other.spec["components"].as_object().into_iter().flat_map(|components| components.values());
-        components.filter_map(|component| Links::deserialize(&component["links"]).ok()).for_each(|links| add(other.id(), &links));
-    }
-    callers
+}
+
+fn deployed_callees(app: &AppView) -> BTreeSet<AppId> {
+    let components = app.spec["components"].as_object().into_iter().flat_map(|components| components.values());
+    // A Job has its links at the top.
+    callees(&app.id(), components.chain([&app.spec]).filter_map(|component| Links::deserialize(&component["links"]).ok()))
+}
+
+fn callees(caller: &AppId, links: impl Iterator<Item = Links>) -> BTreeSet<AppId> {
+    links.flat_map(|links| links.http.into_values()).map(|link| link.to.of(caller).app).collect()
 }
 
 fn namespaces(documents: &Documents) -> BTreeSet<&Name> {

@@ -38,6 +38,11 @@ async fn prune_deletes_only_listed_apps_of_a_whole_input() {
     node.run("apply -R repo --prune -l repo=shop --yes").expect(1);
     assert_eq!(apps(), 6);
     fs::remove_file(broken).expect("it is removed");
+    fs::create_dir(node.data().with_file_name("repo").join(".deploy")).expect("a directory");
+    let hidden = node.write("repo/.deploy/gone.yaml", &own("gone", ""));
+    assert!(node.run("apply -R repo --prune -l repo=shop --yes").err.contains("it is hidden"));
+    node.run("diff -R -f repo -f repo/.deploy --prune -l repo=shop").expect(0);
+    fs::remove_file(hidden).expect("it is removed");
     let pruned = node.run("apply -R repo --prune -l repo=shop --yes").expect(0);
     assert!(pruned.out.contains("app/gone deleted") && pruned.err.contains("app mail is not pruned"), "{pruned:?}");
     assert_eq!(apps(), 5);
@@ -67,4 +72,20 @@ async fn a_write_beside_a_dev_node_names_its_cluster_or_is_refused() {
     assert!(run(&format!("{set} --context prod -q")).expect(0).err.starts_with("cluster: prod ("));
     login(&dev, "same");
     assert!(run(set).expect(0).err.starts_with("cluster: same ("));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn prune_keeps_all_that_an_open_run_may_call() {
+    let node = Node::start().await;
+    let link = |to: &str| format!("links: {{http: {{next: {{to: {to}/web}}}}}}");
+    let own = |name: &str, fields: &str| app(&format!("labels: {{repo: shop}}, name: {name}"), fields);
+    let job = crate::jobs::job("import, labels: {repo: shop}", "task", &format!("suspend: true, {}", link("api")));
+    node.apply(&[own("deep", ""), own("api", &link("deep")), own("gone", &link("deep")), job].join("---\n")).expect(0);
+    node.run("job run import --detach -- sleep 600000").expect(0);
+    node.write("top.yaml", &own("top", ""));
+    let pruned = node.run("apply top.yaml --prune -l repo=shop --yes").expect(0);
+    for reason in ["import is not pruned: its run 1", "api is not pruned: import links", "deep is not pruned: api links"] {
+        assert!(pruned.err.contains(reason), "{pruned:?}");
+    }
+    assert_eq!(pruned.out.lines().filter(|line| line.contains("deleted")).collect::<Vec<_>>(), ["app/gone deleted"]);
 }

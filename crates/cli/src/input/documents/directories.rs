@@ -16,7 +16,7 @@ use crate::{
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 
 /// Of build tools. They have thousands of JSON files.
-const GENERATED: [&str; 2] = ["node_modules", "__pycache__"];
+const GENERATED: [&str; 5] = ["node_modules", "__pycache__", ".git", ".venv", ".shoal"];
 
 #[derive(Default)]
 pub(super) struct ManifestFiles {
@@ -58,14 +58,16 @@ impl ManifestFiles {
         self.add_directory(directory, |path| may_be_manifest(path) && is_new(path))?.iter().try_for_each(|below| self.add_tree(below, seen))
     }
 
-    /// Returns its subdirectories. Hidden entries belong to other tools.
+    /// Returns its subdirectories. Hidden entries belong to other tools, and are not read.
     fn add_directory(&mut self, directory: &Path, mut is_wanted: impl FnMut(&Path) -> bool) -> Result<Vec<PathBuf>, Failure> {
         let entries = std::fs::read_dir(directory).and_then(Iterator::collect::<io::Result<Vec<_>>>);
         let entries = entries.map_err(|error| Failure::from_problem(unreadable(directory, &error)))?;
-        let visible = entries.iter().filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
+        let (hidden, visible): (Vec<_>, Vec<_>) = entries.iter().partition(|entry| entry.file_name().as_encoded_bytes().starts_with(b"."));
+        let unread: BTreeSet<PathBuf> = hidden.iter().filter_map(|entry| self.unread_manifest(&entry.path())).collect();
+        self.skipped.extend(unread.iter().map(|path| format!("{} is skipped: it is hidden; name it with -f", path.display())));
         let (before, mut directories) = (self.paths.len(), Vec::new());
-        for path in visible.map(|entry| entry.path()).collect::<BTreeSet<_>>() {
-            let has_extension = path.extension().is_some_and(|ending| EXTENSIONS.iter().any(|known| ending.eq_ignore_ascii_case(known)));
+        for path in visible.iter().map(|entry| entry.path()).collect::<BTreeSet<_>>() {
+            let has_extension = has_extension(&path);
             if path.is_dir() {
                 directories.extend(Some(path).filter(|path| !is_generated(path)));
             } else if !path.exists() && (has_extension || path.extension().is_none()) {
@@ -87,6 +89,23 @@ impl ManifestFiles {
         }
         Ok(directories)
     }
+
+    /// A manifest at or below `path` that the command does not name.
+    fn unread_manifest(&self, path: &Path) -> Option<PathBuf> {
+        if self.named.contains(&path.canonicalize().ok()?) {
+            return None;
+        }
+        if path.symlink_metadata().ok()?.is_dir() {
+            // Kubernetes mounts files as links into a directory that begins with two dots.
+            let is_copy = path.file_name()?.as_encoded_bytes().starts_with(b"..") || path.join("children.lock").exists();
+            let entries = std::fs::read_dir(path).ok().filter(|_| !is_copy && !is_generated(path))?;
+            return entries.flatten().find_map(|entry| self.unread_manifest(&entry.path()));
+        }
+        // A workflow may quote a manifest, but not at the start of a line.
+        let is_head = |line: &str| line.contains("shoal.dev/v") && (line.starts_with(['a', '{']) || line.contains("\"apiVersion\""));
+        let is_own = has_extension(path) && path.is_file() && text_of(path)?.lines().any(is_head);
+        (is_own || path.ends_with(spin::MANIFEST)).then(|| path.to_owned())
+    }
 }
 
 /// Subdirectories also hold package.json and the data of sites. What cannot be read counts, so that it is reported.
@@ -94,6 +113,10 @@ fn may_be_manifest(path: &Path) -> bool {
     let has_marks =
         |text: String| text.contains("apiVersion") || text.contains("shoal.dev/v") || text.lines().any(|line| line.starts_with("kind:"));
     spin::is_manifest(path) || text_of(path).is_none_or(has_marks)
+}
+
+fn has_extension(path: &Path) -> bool {
+    path.extension().is_some_and(|ending| EXTENSIONS.iter().any(|known| ending.eq_ignore_ascii_case(known)))
 }
 
 fn text_of(path: &Path) -> Option<String> {
@@ -115,7 +138,9 @@ mod tests {
 
     #[test]
     fn what_may_hold_an_app_is_read_or_named_as_skipped() {
-        let cases: [(&[(&str, &str)], _); 5] = [
+        let cases: [(&[(&str, &str)], _); 7] = [
+            (&[(".app.yaml", "apiVersion: shoal.dev/v1")], (0, 1)),
+            (&[(".ci.yml", "run: |\n  apiVersion: shoal.dev/v1")], (0, 0)),
             (&[("app.yaml", "\n")], (0, 1)),
             (&[("app.yaml", "kind: App")], (1, 0)),
             (&[("app.yaml", "kind: App"), ("CACHEDIR.TAG", "")], (0, 0)),
