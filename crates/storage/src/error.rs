@@ -88,7 +88,7 @@ impl StoreError {
         let help = match self {
             Self::NotFound(_) | Self::Refused(Refusal::Deleted) => "`shoal store ls` lists the buckets, `shoal queue ls` the topics",
             Self::Refused(Refusal::TopicFull { .. }) => {
-                "wait for its consumers, or raise `maxBytes` of the topic; `shoal queue ls` shows their lag"
+                "wait for its consumers, or raise `maxBytes` of the topic; `shoal queue ls` shows their lag, also that of a consumer that nothing declares"
             }
             Self::Denied(_) | Self::Invalid(_) => "",
             Self::TooLarge(_) => "split the data into several parts",

@@ -1,6 +1,6 @@
 //! `shoal why` for the Stores and Queues that an app uses: a missing majority or database, full buckets and topics, lag and failed messages.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::v1::{WhyAnswer, WhyState, WhyStep};
 use model::{
@@ -13,7 +13,10 @@ use state::State;
 use storage::{Contents, StoreError};
 
 use super::{WhySubject, step};
-use crate::views::{state_view::StateView, subscriptions::consumer_name};
+use crate::views::{
+    state_view::StateView,
+    subscriptions::{self, consumer_name},
+};
 
 /// A bucket or topic is reported from this share of its `maxBytes`.
 const FULL_PERCENT_MIN: u64 = 90;
@@ -23,6 +26,8 @@ const FULL_PERCENT_MIN: u64 = 90;
 pub struct UsedData {
     parts: BTreeSet<Part>,
     triggers: Vec<(ComponentId, MessageTrigger)>,
+    /// The declared consumers of all topics, by id.
+    consumers: BTreeMap<u64, BTreeSet<String>>,
 }
 
 impl UsedData {
@@ -37,6 +42,8 @@ impl UsedData {
                 used.triggers.extend(component.message_trigger().map(|trigger| (subject.app.component(name.clone()), trigger.clone())));
             }
         }
+        let topics = subscriptions::of_all_topics(state, &|revision| state_view.apps.get(revision));
+        used.consumers = topics.iter().map(|topic| (topic.settings.id, topic.names())).collect();
         (!used.parts.is_empty()).then_some(used)
     }
 
@@ -53,6 +60,7 @@ impl UsedData {
                 let missing = self.parts.iter().filter_map(|part| deleted(state, part));
                 missing
                     .chain(full)
+                    .chain(self.parts.iter().filter_map(|part| self.unknown_backlog(state, storage, part, now)))
                     .chain(self.triggers.iter().flat_map(|(id, trigger)| messages(state, storage, id, trigger, now)))
                     .collect()
             }
@@ -74,6 +82,16 @@ impl UsedData {
             answer.verdict = format!("{}; {}", answer.verdict, problem.text);
         }
         answer.steps.extend(steps);
+    }
+
+    /// It keeps every new message too, so that its consumer misses none when it returns.
+    fn unknown_backlog(&self, state: &State, storage: &dyn Contents, part: &Part, now: Timestamp) -> Option<WhyStep> {
+        let (id, declared) = self.consumers.get_key_value(&crate::admission::stores::id_of(part, state)?)?;
+        let (name, own) =
+            storage.topic_stats(*id, now).consumers.into_iter().find(|(name, own)| own.lag > 0 && !declared.contains(name))?;
+        let text = format!("the {part} fills up: it keeps {} for `{name}`, which nothing declares", counted(own.lag));
+        let help = "apply that consumer again, or discard its backlog:   shoal store unknown".to_owned();
+        Some(WhyStep { help: Some(help), ..step("storage", WhyState::Warns, text) })
     }
 }
 
@@ -148,6 +166,7 @@ mod tests {
         let used = UsedData {
             parts: used_parts(component, &id.queue.namespace).into_iter().map(|(part, _)| part).collect(),
             triggers: vec![(app.id().component(name.clone()), component.message_trigger().unwrap().clone())],
+            consumers: [(view.state.topic(&id).unwrap().id, ["mail/web".to_owned()].into())].into(),
         };
         let explain = |storage: Result<&dyn Contents, &StoreError>| {
             let mut answer = WhyAnswer { subject: String::new(), works: true, verdict: "runs".to_owned(), steps: vec![], component: None };
@@ -166,6 +185,10 @@ mod tests {
         storage.apply(&Command::Batch { at: Timestamp(0), batch: Batch { session: Session { id: [1; 16], sequence: 1 }, operations } });
         let full = "runs; the topic `shop/orders` is 95 % full: writes that do not fit get 507";
         assert_eq!(explain(Ok(&storage)), (true, full.to_owned(), lag(4)));
+        let unknown = |storage: &Storage| used.unknown_backlog(&view.state, storage, used.parts.first().unwrap(), Timestamp(0));
+        assert!(unknown(&storage).is_none());
+        storage.apply(&Command::ConfigureTopic { topic, consumers: ["mail/web".to_owned(), "lost/web".to_owned()].into(), as_of: 2 });
+        assert!(unknown(&storage).unwrap().text.contains("keeps 4 messages for `lost/web`"));
 
         let mut answer = WhyAnswer { subject: String::new(), works: true, verdict: "runs".to_owned(), steps: vec![], component: None };
         used.explain(&mut answer, &state_view(&[]).state, Ok(&storage), Timestamp(0));
