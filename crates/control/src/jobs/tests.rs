@@ -6,7 +6,10 @@ use proptest::prelude::*;
 use scheduler::ObservedState;
 use state::{
     Command, EventKind,
-    command::{AdvanceJobs, CancelRun, Change, CommandV1, DeleteApp, Deploy, DeployScaled, PlacementPhase, SCHEMA, UpdateStatus},
+    command::{
+        AdvanceJobs, CancelRun, Change, CommandV1, DeleteApp, Deploy, DeployScaled, NamespacePolicy, PlacementPhase, PutNamespace, SCHEMA,
+        UpdateStatus,
+    },
 };
 
 use super::*;
@@ -174,6 +177,23 @@ impl World {
     fn count(&self, kind: EventKind) -> usize {
         self.state.events_after(0).filter(|event| event.kind == kind).count()
     }
+}
+
+#[test]
+fn tasks_that_finish_after_giving_way_still_count_against_the_quota() {
+    let mut world = World::new("completions: 40, parallelism: 4");
+    let limit = |instances| {
+        let policy = NamespacePolicy { instances: Some(instances), ..NamespacePolicy::default() };
+        Change::PutNamespace(PutNamespace { name: id().namespace, metadata: Default::default(), policy, expected_version: None })
+    };
+    world.request(limit(4));
+    apply(&mut world.state, views::fixture::deploy("shop", "scale: {replicas: 2}"));
+    world.settle();
+    let running = |world: &World| world.state.job(&id()).expect("a Job").bindings().count();
+    assert_eq!(running(&world), 4, "no task is cut");
+    world.work(2);
+    assert_eq!(running(&world), 2);
+    assert!(world.runs()[0].contains("the quota of namespace `default` lets 2 run at once"), "{:?}", world.runs());
 }
 
 #[test]
