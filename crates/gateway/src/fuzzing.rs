@@ -65,7 +65,7 @@ pub fn read_untrusted(bytes: &[u8]) {
     use crate::policy::{
         auth::{Auth, Credentials},
         compress,
-        jwt::IssuerKeys,
+        issuer_keys::IssuerKeys,
     };
     let _ = crate::websocket::channels::decode_broadcasts(bytes);
     let _ = IssuerKeys::default().set(bytes);
@@ -73,11 +73,16 @@ pub fn read_untrusted(bytes: &[u8]) {
     let keys = std::sync::Arc::<IssuerKeys>::default();
     keys.set(br#"{"keys":[{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#)
         .expect("the key of RFC 8037");
-    let jwt = Some(model::policy::Jwt { issuer: "https://id.example".to_owned(), audience: "shop".to_owned() });
+    let jwt = Some(model::policy::Jwt {
+        issuer: "https://id.example".to_owned(),
+        audience: "shop".to_owned(),
+        cookie: Some("a".to_owned()),
+        ..Default::default()
+    });
     let auth = Auth::new(&model::policy::Auth { api_keys: None, jwt }, Credentials::Issuer(keys));
-    for name in ["authorization", "sec-websocket-protocol", "accept-encoding", "content-type"] {
+    for name in ["authorization", "cookie", "sec-websocket-protocol", "accept-encoding", "content-type"] {
         let headers = http::HeaderMap::from_iter([(http::HeaderName::from_static(name), value.clone())]);
-        assert!(auth.check(&headers).is_err());
+        assert!(auth.check(&http::Request::get("/").header(name, &value).body(()).expect("a request"), None).is_err());
         let _ = (compress::accepts_gzip(&headers), compress::is_compressible(http::StatusCode::OK, &headers, None));
     }
 }

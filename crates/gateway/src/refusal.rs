@@ -77,7 +77,7 @@ pub(crate) enum Unauthorized {
     NoToken,
     #[error("the token is not a signed JSON Web Token")]
     Malformed,
-    #[error("the token is not signed with RS256, ES256 or EdDSA")]
+    #[error("the token is not signed with RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 or EdDSA")]
     Algorithm,
     #[error("the token is not signed with a key of the issuer")]
     Signature,
@@ -91,6 +91,8 @@ pub(crate) enum Unauthorized {
     Audience,
     #[error("the token lacks one of iss, aud and exp")]
     Claims,
+    #[error("the token is in a cookie, and the page is of an origin that `cors` of this route does not allow with `credentials`")]
+    Origin,
 }
 
 /// Why a WebSocket is not opened.
@@ -257,6 +259,7 @@ impl Refusal {
             // Keeps method and body, which 301 does not.
             Self::HttpsOnly { .. } => StatusCode::PERMANENT_REDIRECT,
             Self::Upgrade => StatusCode::NOT_IMPLEMENTED,
+            Self::Unauthorized(Unauthorized::Origin) => StatusCode::FORBIDDEN,
             Self::Unauthorized(_) => StatusCode::UNAUTHORIZED,
             Self::RateLimited { .. } => StatusCode::TOO_MANY_REQUESTS,
             Self::NoKeys | Self::Socket(SocketRefusal::Full) => StatusCode::SERVICE_UNAVAILABLE,

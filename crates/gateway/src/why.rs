@@ -155,7 +155,8 @@ fn describe_auth(auth: &Auth, policy: &Policy) -> Result<String, String> {
     let spec = policy.spec.auth.clone().unwrap_or_default();
     let secret = spec.api_keys.map(|keys| keys.secret.to_string()).unwrap_or_default();
     match (auth, spec.jwt) {
-        (Auth::Jwt(auth), Some(Jwt { issuer, audience })) => match auth.keys.status() {
+        (Auth::Jwt(auth), Some(Jwt { issuer, audience, .. })) => match auth.keys.status() {
+            (0, Some(error)) if auth.keys.current().is_some() => Err(format!("every token of {issuer} gets 401: {error}")),
             (0, error) => Err(format!(
                 "the keys of {issuer} are not here, so requests get 503: {}",
                 error.as_deref().unwrap_or("they are being fetched")

@@ -1,6 +1,8 @@
 //! What a gateway does for a route before and after its component: authentication, rate limit, CORS, headers, redirect, compression, affinity and
 //! WebSockets. Owns their fields; must never see a request.
 
+mod sent_auth;
+
 use std::{collections::BTreeMap, str::FromStr};
 
 use serde::{Deserialize, Serialize};
@@ -17,7 +19,7 @@ use crate::{
 #[serde(rename_all = "camelCase", default)]
 pub struct RoutePolicy {
     /// Who may call it.
-    #[serde(skip_serializing_if = "is_empty")]
+    #[serde(flatten, with = "sent_auth")]
     pub auth: Option<Auth>,
     /// How many requests a client may make.
     #[serde(skip_serializing_if = "is_empty")]
@@ -62,12 +64,19 @@ record! {
 }
 
 record! {
-    /// An issuer of JSON Web Tokens, which publishes its keys by OpenID Connect discovery.
+    /// An issuer of JSON Web Tokens.
+    #[derive(Default)]
     pub JWT "Jwt" as Jwt {
         /// Its URL, exactly as tokens have it in `iss`.
         "issuer": Shape::Text; required() => issuer: String,
-        /// What tokens must have in `aud`.
+        /// What tokens must have in `aud`, or without that in `client_id`.
         "audience": Shape::Raw; required() => audience: String,
+        /// What they may have there instead.
+        "otherAudiences": Shape::List(&Shape::Raw) => optional other_audiences: Vec<String>,
+        /// The URL of its key set; left out, OpenID Connect discovery below `issuer` finds it.
+        "jwksUri": Shape::Text => optional jwks_uri: Option<String>,
+        /// A cookie that may have the token. Pages of other origins cannot write with it, unless `cors` names them with `credentials`.
+        "cookie": Shape::Text => optional cookie: Option<String>,
     }
 }
 
@@ -97,6 +106,15 @@ record! {
         /// How long a browser keeps the answer to a preflight.
         "maxAge": Shape::Duration; default("10m") => max_age: Millis,
     }
+}
+
+/// Where the keys of an issuer come from.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct KeySource {
+    /// Its URL.
+    pub issuer: String,
+    /// The URL of its key set, if that is not discovered.
+    pub jwks_uri: Option<String>,
 }
 
 /// What of a request identifies its client.
@@ -153,9 +171,21 @@ impl RoutePolicy {
 }
 
 impl Jwt {
+    /// Routes with the same one share their keys.
+    pub fn key_source(&self) -> KeySource {
+        KeySource { issuer: self.issuer.clone(), jwks_uri: self.jwks_uri.clone() }
+    }
+
+    /// The first field that release 0.2 does not know.
+    pub fn newer_field(&self) -> Option<&'static str> {
+        let fields =
+            [("otherAudiences", !self.other_audiences.is_empty()), ("jwksUri", self.jwks_uri.is_some()), ("cookie", self.cookie.is_some())];
+        fields.into_iter().find_map(|(name, is_set)| is_set.then_some(name))
+    }
+
     /// The rule that a component would need to reach the issuer.
     pub fn egress(&self) -> Option<EgressRule> {
-        let url = Url::parse(&self.issuer)?;
+        let url = Url::before_query(self.jwks_uri.as_ref().unwrap_or(&self.issuer))?;
         EgressRule::allowing(url.scheme, url.host, url.port)
     }
 }
@@ -194,6 +224,12 @@ impl<'a> Url<'a> {
         let is_name = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
         let is_path = path.bytes().all(|byte| byte.is_ascii_graphic() && !b"?#<>`\"\\".contains(&byte));
         ((is_address || is_name) && is_path).then_some(Self { scheme, authority, host, port, path })
+    }
+
+    /// As [`Self::parse`], for a URL that may have a query.
+    pub fn before_query(text: &'a str) -> Option<Self> {
+        let is_plain = text.len() <= crate::limits::PATH_BYTES_MAX && text.bytes().all(|byte| byte.is_ascii_graphic());
+        text.split('?').next().filter(|_| is_plain).and_then(Self::parse)
     }
 
     /// Whether the host is an address of this machine, which needs no TLS.

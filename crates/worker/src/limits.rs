@@ -316,10 +316,16 @@ pub const ISOLATED_MAX: usize = 1_024;
 pub const GIVE_BACK_MAX: Duration = Duration::from_secs(1);
 
 /// Time between two fetches of an issuer's keys, which is how long a withdrawn key is still accepted.
-pub const ISSUER_FETCH_EVERY: Duration = Duration::from_secs(3_600);
+pub const ISSUER_FETCH_EVERY: Duration = Duration::from_secs(300);
 
-/// Least time between two fetches for tokens with unknown keys, and the longest after a failure.
-pub const ISSUER_FETCH_PAUSE: Duration = Duration::from_secs(60);
+/// Least time between two fetches for tokens with unknown keys. Such tokens wait for the fetch.
+pub const ISSUER_FETCH_PAUSE: Duration = Duration::from_secs(3);
+
+/// Redirects of one request to an issuer: enough for a last slash and a new version.
+pub const ISSUER_REDIRECTS_MAX: usize = 3;
+
+/// Longest time after a failed fetch.
+pub const ISSUER_RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// Time after the first failed fetch. It doubles.
 pub const ISSUER_RETRY_MIN: Duration = Duration::from_millis(500);

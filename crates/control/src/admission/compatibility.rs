@@ -30,9 +30,9 @@ pub fn unsupported_field(state: &State, app: &App) -> Option<Problem> {
     }
     for (name, index, route) in app.routes() {
         let field = route.policy().fields().chain((route.tls == Some(RouteTls::Auto)).then_some("tls")).next();
-        if let Some(problem) =
-            field.and_then(|field| schema_problem(state, name, &format!("routes[{index}].{field}"), version_gates::ROUTE_POLICY))
-        {
+        let unknown = |field: &str, gate| schema_problem(state, name, &format!("routes[{index}].{field}"), gate);
+        let of_policy = field.and_then(|field| unknown(field, version_gates::ROUTE_POLICY));
+        if let Some(problem) = of_policy.or_else(|| unknown(&route.newer_field()?, version_gates::ROUTE_OPTIONS)) {
             return Some(problem);
         }
     }

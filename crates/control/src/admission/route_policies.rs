@@ -58,7 +58,8 @@ fn issuer_above_ceiling(state: &State, request: &ValidatedRequest, app: &App, ro
     if rule.as_ref().is_some_and(|rule| ceiling.iter().any(|wider| rule.is_covered_by(wider))) {
         return None;
     }
-    let message = format!("the issuer `{}` is not in `egress.allowed` of the Namespace `{namespace}`", jwt.issuer);
+    let message =
+        format!("the issuer `{}` is not in `egress.allowed` of the Namespace `{namespace}`", jwt.jwks_uri.as_ref().unwrap_or(&jwt.issuer));
     Some(
         Problem::new(Code::E0418, message)
             .help(format!("let an admin add {}", rule.map_or_else(|| "it".to_owned(), |rule| rule.to_string()))),

@@ -6,7 +6,7 @@ use state::{
     NodeRecord, State,
     command::{
         CRON_SCHEMA, EDGE_SCHEMA, JOB_SCHEMA, LEDGER_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, PROVIDER_SCHEMA, REBALANCE_SCHEMA,
-        RELEASE_SCHEMA, SCALE_SCHEMA, SCHEDULING_SCHEMA, SOURCES_SCHEMA, STORE_SCHEMA,
+        RELEASE_SCHEMA, ROUTE_OPTIONS_SCHEMA, SCALE_SCHEMA, SCHEDULING_SCHEMA, SOURCES_SCHEMA, STORE_SCHEMA,
     },
 };
 
@@ -48,6 +48,7 @@ gates! {
     JOB: Nodes, JOB_SCHEMA, "Jobs";
     PROVIDER: Nodes, PROVIDER_SCHEMA, "`provider` of a Store or a Queue";
     DATABASE_URL: Servers, LEDGER_SCHEMA, "several hosts, `verify-ca` and parameters beside `sslmode` in `provider.url`";
+    ROUTE_OPTIONS: Nodes, ROUTE_OPTIONS_SCHEMA, "`parameters` of a route, and `cookie`, `jwksUri` and `otherAudiences` of `auth.jwt`";
     UNKNOWN_DATA: Servers, LEDGER_SCHEMA, "`shoal store discard`, and `adopt` of unknown data";
 }
 

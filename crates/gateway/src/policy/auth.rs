@@ -1,13 +1,21 @@
 //! `auth`: finds the credentials of a request and names its caller. Owns API keys; `jwt.rs` verifies tokens. Must never wait.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{borrow::Cow, collections::HashMap, sync::Arc};
 
 use data_encoding::BASE64URL_NOPAD;
-use http::{HeaderMap, HeaderName, HeaderValue, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, header};
 use ring::digest::{SHA256, digest};
 
-use super::jwt::{IssuerKeys, JwtAuth};
-use crate::refusal::{Refusal, Unauthorized};
+use super::{
+    cors::{self, Cors},
+    issuer_keys::IssuerKeys,
+    jwt::{self, JwtAuth},
+    token::Unverified,
+};
+use crate::{
+    refusal::{Refusal, Unauthorized},
+    release::cookies::cookie,
+};
 
 /// The name of the API key, or `sub` of the token.
 pub(crate) const CALLER: HeaderName = HeaderName::from_static("x-shoal-caller");
@@ -55,34 +63,40 @@ impl Auth {
             (None, Credentials::ApiKeys(keys)) => {
                 Self::ApiKeys(keys.into_iter().filter_map(|(digest, name)| Some((digest, name.parse().ok()?))).collect())
             }
-            (Some(jwt), Credentials::Issuer(keys)) => Self::Jwt(Box::new(JwtAuth::new(jwt, keys))),
+            (Some(jwt), Credentials::Issuer(keys)) => Self::Jwt(Box::new(JwtAuth { spec: jwt.clone(), keys })),
             _ => Self::Unavailable,
         }
     }
 
-    /// The caller of a request with `headers`.
-    pub(crate) fn check(&self, headers: &HeaderMap) -> Result<Caller, Refusal> {
-        let offered = bearer_of_protocols(headers);
-        let bearer = bearer(headers).or(offered.as_deref());
+    /// The caller of `request`. `cors` is that of its route.
+    pub(crate) fn check<B>(&self, request: &Request<B>, cors: Option<&Cors>) -> Result<Caller, Refusal> {
+        let headers = request.headers();
         match self {
             Self::Unavailable => Err(Refusal::NoKeys),
-            Self::ApiKeys(keys) => {
-                let mut given = headers.get(API_KEY).map(HeaderValue::as_bytes).into_iter().chain(bearer).peekable();
-                given.peek().ok_or(Unauthorized::NoKey)?;
-                let name = given.find_map(|key| keys.get(digest(&SHA256, key).as_ref())).ok_or(Unauthorized::UnknownKey)?;
-                Ok(Caller { name: Some(name.clone()), ..Caller::default() })
-            }
+            Self::ApiKeys(keys) => Ok(Caller { name: Some(key_name(keys, headers)?), ..Caller::default() }),
             Self::Jwt(jwt) => {
-                let token = jwt.verify(bearer.ok_or(Unauthorized::NoToken)?)?;
-                let name = token.subject.map(|subject| HeaderValue::from_str(&subject).map_err(|_| Unauthorized::Malformed)).transpose()?;
-                Ok(Caller { name, claims: HeaderValue::from_bytes(token.claims).ok(), expires: Some(token.expires) })
+                let claims = match (bearer(headers), token_of_cookie(jwt, headers)) {
+                    (Some(token), _) => jwt.verify(&token)?,
+                    (None, Some(token)) if cors::may_use_cookies(request, cors) => jwt.verify(token)?,
+                    (None, Some(_)) => return Err(Unauthorized::Origin.into()),
+                    (None, None) => return Err(Unauthorized::NoToken.into()),
+                };
+                Ok(Caller { name: claims.subject.clone(), claims: Some(claims.encoded.clone()), expires: Some(jwt::refused_from(&claims)) })
             }
         }
     }
 
-    /// The keys of its issuer, while nobody has tried to fetch them.
-    pub(crate) fn unfetched_keys(&self) -> Option<&Arc<IssuerKeys>> {
-        if let Self::Jwt(jwt) = self { Some(&jwt.keys).filter(|keys| keys.is_unfetched()) } else { None }
+    /// The name that [`Self::check`] gives if it passes. It checks no signature.
+    pub(crate) fn claimed_name(&self, headers: &HeaderMap) -> Option<HeaderValue> {
+        match self {
+            Self::Unavailable => None,
+            Self::ApiKeys(keys) => key_name(keys, headers).ok(),
+            Self::Jwt(jwt) => Unverified::parse(bearer(headers).as_deref().or(token_of_cookie(jwt, headers))?).ok()?.claims.subject,
+        }
+    }
+
+    pub(crate) fn jwt(&self) -> Option<&JwtAuth> {
+        if let Self::Jwt(jwt) = self { Some(jwt) } else { None }
     }
 }
 
@@ -98,7 +112,22 @@ impl Caller {
     }
 }
 
-fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
+fn key_name(keys: &HashMap<[u8; 32], HeaderValue>, headers: &HeaderMap) -> Result<HeaderValue, Unauthorized> {
+    let bearer = bearer(headers);
+    let mut given = headers.get(API_KEY).map(HeaderValue::as_bytes).into_iter().chain(bearer.as_deref()).peekable();
+    given.peek().ok_or(Unauthorized::NoKey)?;
+    given.find_map(|key| keys.get(digest(&SHA256, key).as_ref())).cloned().ok_or(Unauthorized::UnknownKey)
+}
+
+fn token_of_cookie<'a>(jwt: &JwtAuth, headers: &'a HeaderMap) -> Option<&'a [u8]> {
+    Some(cookie(headers, jwt.spec.cookie.as_ref()?)?.trim_matches('"').as_bytes())
+}
+
+fn bearer(headers: &HeaderMap) -> Option<Cow<'_, [u8]>> {
+    bearer_of_authorization(headers).map(Cow::from).or_else(|| bearer_of_protocols(headers).map(Cow::from))
+}
+
+pub(crate) fn bearer_of_authorization(headers: &HeaderMap) -> Option<&[u8]> {
     let (scheme, token) = headers.get(header::AUTHORIZATION)?.as_bytes().split_at_checked("bearer ".len())?;
     scheme.eq_ignore_ascii_case(b"bearer ").then(|| token.trim_ascii())
 }

@@ -1,8 +1,8 @@
 //! `cors`: which origins may read a route's responses, and the answer to a preflight. Pure.
 
-use http::{HeaderMap, HeaderValue, Method, Request, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, header};
 
-use crate::headers::remove_headers;
+use crate::headers::{elements, remove_headers};
 
 #[derive(Debug)]
 pub(crate) struct Cors {
@@ -21,6 +21,27 @@ pub(crate) fn preflight_method<B>(request: &Request<B>) -> Option<Method> {
     Method::from_bytes(request.headers().get(header::ACCESS_CONTROL_REQUEST_METHOD)?.as_bytes()).ok()
 }
 
+/// Whether the request that `preflight` announces may have the header `name`. Browsers do not announce the safelisted ones.
+pub(crate) fn may_send(preflight: &HeaderMap, name: &HeaderName) -> bool {
+    matches!(name.as_str(), "accept" | "accept-language" | "content-language" | "content-type")
+        || elements(preflight, header::ACCESS_CONTROL_REQUEST_HEADERS).any(|announced| announced.eq_ignore_ascii_case(name.as_str()))
+}
+
+/// Whether `request` may act with a cookie, which a browser adds for any page (cross-site request forgery). Other clients name no origin.
+pub(crate) fn may_use_cookies<B>(request: &Request<B>, cors: Option<&Cors>) -> bool {
+    let headers = request.headers();
+    let is_own = |origin: &HeaderValue| {
+        let authority = origin.to_str().ok().and_then(|origin| Some(origin.split_once("://")?.1));
+        authority.zip(headers.get(header::HOST)).is_some_and(|(authority, host)| host.as_bytes().eq_ignore_ascii_case(authority.as_bytes()))
+    };
+    match (headers.get("sec-fetch-site"), headers.get(header::ORIGIN)) {
+        _ if request.method().is_safe() && !headers.contains_key(header::SEC_WEBSOCKET_VERSION) => true,
+        (_, Some(origin)) if cors.is_some_and(|cors| cors.credentials && cors.names(origin)) => true,
+        (Some(site), _) => site == "same-origin" || site == "none",
+        (None, origin) => origin.is_none_or(is_own),
+    }
+}
+
 impl Cors {
     pub(crate) fn new(spec: &model::policy::Cors) -> Self {
         // Scripts need the first to obey a rate limit, and the second to report a failure.
@@ -35,13 +56,18 @@ impl Cors {
     }
 
     pub(crate) fn allows(&self, origin: &HeaderValue) -> bool {
+        self.is_public || self.names(origin)
+    }
+
+    /// Whether it allows `origin` by another entry than `*`.
+    pub(crate) fn names(&self, origin: &HeaderValue) -> bool {
         let Ok(origin) = origin.to_str() else { return false };
         let is_name = |name: &str| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
         let matches = |allowed: &String| match allowed.split_once('*') {
             Some((scheme, suffix)) => origin.strip_prefix(scheme).and_then(|rest| rest.strip_suffix(suffix)).is_some_and(is_name),
             None => allowed == origin,
         };
-        self.is_public || self.origins.iter().any(matches)
+        self.origins.iter().filter(|allowed| *allowed != "*").any(matches)
     }
 
     /// What the answer to a preflight has beside the headers of every response. The route has matched its method.

@@ -1,10 +1,10 @@
 //! The layer that applies the policies of a route. Owns their order: redirect, preflight, limit by address or header, `auth`, limit by
-//! caller. A route without policies passes without an allocation, and links have none. It waits only for the first fetch of an issuer's keys.
+//! caller. A route without policies passes without an allocation, and links have none. It waits only for a token whose key is not known yet.
 
 use std::{
     future::Future,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     task::{Context, Poll},
 };
 
@@ -15,15 +15,11 @@ use tower::{Service, ServiceExt as _};
 
 use crate::{
     clock,
-    limits::FIRST_KEYS_WAIT,
+    limits::KEYS_WAIT,
     live_table::LiveTable,
     mesh::AFFINITY_HEADER,
-    policy::{
-        Policy, ResponsePolicy,
-        auth::{Auth, Caller},
-        client_value, compress, cors, decoded_path,
-    },
-    refusal::{BadRequest, Refusal},
+    policy::{Policy, ResponsePolicy, auth::Caller, client_value, compress, cors, decoded_path},
+    refusal::{BadRequest, Refusal, Unauthorized},
     request::{HostAndPath, Link, RoutedRequest},
     table::{Route, RouteMatch, RouteQuery, RoutingTable},
 };
@@ -54,37 +50,60 @@ where
         if is_plain && !decoded_path::is_ambiguous(routed.address.path(routed.request.uri())) {
             return Either::Left(self.inner.call(routed));
         }
-        let guard = match unambiguous_guard(&routed.exchange.connection.gateway.publisher.live(), &routed) {
+        let refuse = |refusal| Either::Right(Either::Left(ready(Err(refusal))));
+        let guard = match before_auth(&mut routed) {
             Ok(guard) => guard,
-            Err(refusal) => return Either::Right(Either::Left(ready(Err(refusal)))),
+            Err(refusal) => return refuse(refusal),
         };
-        if let Some(keys) = guard.as_deref().and_then(auth_of).and_then(Auth::unfetched_keys).cloned() {
-            let inner = self.inner.clone();
-            return Either::Right(Either::Right(Box::pin(async move {
-                let _ = tokio::time::timeout(FIRST_KEYS_WAIT, keys.fetched()).await;
-                enforce(&mut routed, guard)?;
-                inner.oneshot(routed).await
-            })));
-        }
-        match enforce(&mut routed, guard) {
-            Ok(()) => Either::Left(self.inner.call(routed)),
-            Err(refusal) => Either::Right(Either::Left(ready(Err(refusal)))),
-        }
+        let refusal = match from_auth_on(&mut routed, guard.as_deref()) {
+            Ok(()) => return Either::Left(self.inner.call(routed)),
+            Err(refusal) => refusal,
+        };
+        let may_be_new_key =
+            matches!(refusal, Refusal::NoKeys | Refusal::Unauthorized(Unauthorized::Signature)) && !routed.address.is_socket;
+        let jwt = guard.as_ref().filter(|_| may_be_new_key).and_then(|guard| guard.auth.as_ref()?.jwt());
+        let Some(keys) = jwt.map(|jwt| jwt.keys.clone()) else { return refuse(refusal) };
+        // The wait says nothing about a revision.
+        routed.choice.iter_mut().for_each(|choice| (choice.outstanding, choice.drawn) = (None, None));
+        let inner = self.inner.clone();
+        Either::Right(Either::Right(Box::pin(async move {
+            let _ = tokio::time::timeout(KEYS_WAIT, keys.refreshed()).await;
+            let waited = routed.waiting_since.elapsed();
+            (routed.deadline, routed.waiting_since) = (routed.deadline + waited, routed.waiting_since + waited);
+            from_auth_on(&mut routed, guard.as_deref())?;
+            inner.oneshot(routed).await
+        })))
     }
 }
 
-fn enforce(routed: &mut RoutedRequest, guard: Option<Arc<Policy>>) -> Result<(), Refusal> {
+/// Returns the policy whose `auth` the request must pass.
+fn before_auth(routed: &mut RoutedRequest) -> Result<Option<Arc<Policy>>, Refusal> {
+    let guard = unambiguous_guard(&routed.exchange.connection.gateway.publisher.live(), routed)?;
     let policy = routed.route.rule.policy.clone();
+    // The other revision of a release may have compressed what the client has.
+    let may_be_marked = routed.choice.is_some() || policy.as_ref().is_some_and(|policy| policy.spec.compress);
+    let has_gzip_tag = may_be_marked && compress::unmark_tags(routed.request.headers_mut());
     if let Some(policy) = &policy {
-        answer_without_component(routed, policy)?;
+        answer_without_component(routed, policy, has_gzip_tag)?;
         limit_rate(routed, policy, false)?;
     }
-    if let Some(auth) = guard.as_deref().and_then(auth_of) {
-        auth.check(routed.request.headers())?.set_headers(routed.request.headers_mut());
+    Ok(guard)
+}
+
+fn authenticate(routed: &mut RoutedRequest, guard: &Policy) -> Result<(), Refusal> {
+    routed.exchange.is_guarded.store(true, Ordering::Relaxed);
+    guard.caller(&routed.request)?.set_headers(routed.request.headers_mut());
+    Ok(())
+}
+
+fn from_auth_on(routed: &mut RoutedRequest, guard: Option<&Policy>) -> Result<(), Refusal> {
+    let policy = routed.route.rule.policy.clone();
+    if let Some(guard) = guard {
+        authenticate(routed, guard)?;
     }
     if let Some(choice) = &mut routed.choice {
         // The other revision gets the request only if it needs no other check, and would serve it at all.
-        let checked = guard.as_ref().and_then(|guard| guard.spec.auth.as_ref());
+        let checked = guard.and_then(|guard| guard.spec.auth.as_ref());
         let is_alike = |other: &Policy| other.spec.auth.as_ref().is_none_or(|auth| Some(auth) == checked) && other.spec.redirect.is_none();
         choice.other.take_if(|other| !other.route.rule.policy.as_deref().is_none_or(is_alike));
     }
@@ -98,11 +117,12 @@ fn enforce(routed: &mut RoutedRequest, guard: Option<Arc<Policy>>) -> Result<(),
 }
 
 /// Answers preflights and redirects, and prepares the headers of every response.
-fn answer_without_component(routed: &RoutedRequest, policy: &Arc<Policy>) -> Result<(), Refusal> {
+fn answer_without_component(routed: &RoutedRequest, policy: &Arc<Policy>, has_gzip_tag: bool) -> Result<(), Refusal> {
     let headers = routed.request.headers();
     if policy.changes_responses() {
         let (origin, accepts_gzip) = (headers.get(header::ORIGIN).cloned(), policy.spec.compress && compress::accepts_gzip(headers));
-        let _ = routed.exchange.response_policy.set(Box::new(ResponsePolicy { policy: policy.clone(), origin, accepts_gzip }));
+        let _ =
+            routed.exchange.response_policy.set(Box::new(ResponsePolicy { policy: policy.clone(), origin, accepts_gzip, has_gzip_tag }));
     }
     // Browsers follow no redirect of a preflight.
     if let Some(cors) = policy.cors.as_ref().filter(|_| cors::preflight_method(&routed.request).is_some()) {
@@ -122,10 +142,6 @@ fn limit_rate(routed: &RoutedRequest, policy: &Policy, knows_caller: bool) -> Re
     let (exchange, key) = (&routed.exchange, limit.key(&routed.request, routed.exchange.client));
     let admitted = exchange.connection.gateway.rates.admit(limit, key, clock::micros(exchange.started) * 1_000);
     admitted.map_err(|wait| Refusal::RateLimited { wait })
-}
-
-fn auth_of(policy: &Policy) -> Option<&Auth> {
-    policy.auth.as_ref()
 }
 
 /// The policy whose `auth` a request for `route` must pass: that of the route, or during a release that of the other revision.
@@ -171,12 +187,8 @@ pub(crate) fn recheck(live: &LiveTable, routed: &mut RoutedRequest, before: &Rou
         return Err(Refusal::NoRoute);
     }
     if let Some(policy) = &rule.policy {
-        answer_without_component(routed, policy)?;
+        answer_without_component(routed, policy, false)?;
     }
-    match unambiguous_guard(live, routed)?.as_deref().and_then(auth_of) {
-        Some(auth) => auth.check(routed.request.headers())?,
-        None => Caller::default(),
-    }
-    .set_headers(routed.request.headers_mut());
-    Ok(())
+    Caller::default().set_headers(routed.request.headers_mut());
+    unambiguous_guard(live, routed)?.map_or(Ok(()), |guard| authenticate(routed, &guard))
 }

@@ -3,7 +3,7 @@
 use super::finding::{Check, clip};
 use crate::{
     Code, limits,
-    policy::{Auth, Cors, RateLimit, RequestValue, Url, is_token},
+    policy::{Auth, Cors, Jwt, RateLimit, RequestValue, Url, is_token},
     problem::Problem,
     quantity::Millis,
     route::{Route, RouteTls},
@@ -27,7 +27,8 @@ impl Check {
             .chain(headers)
             .chain(route.redirect.as_ref().and_then(|target| redirect(route, target)))
             .chain(route.hash_by.as_ref().and_then(|text| request_value(route, "hashBy", text)))
-            .chain(websocket(route));
+            .chain(websocket(route))
+            .chain(parameters(route));
         for (field, message, help) in faults {
             let problem = Problem::new(Code::E0106, format!("{message} in a route of component `{component}`"));
             self.add(problem.label("invalid").help(help), format!("{path}.{field}"));
@@ -55,8 +56,15 @@ fn auth(auth: &Auth) -> Option<Fault> {
             let help = "write the `iss` of its tokens, such as https://id.example; http:// is for 127.0.0.1 only";
             Some(fault("auth.jwt.issuer", format!("`{}` is not the URL of an issuer", clip(&jwt.issuer)), help))
         }
-        (None, Some(jwt)) if jwt.audience.is_empty() => {
+        (None, Some(jwt)) if jwt.audience.is_empty() || jwt.other_audiences.iter().any(String::is_empty) => {
             Some(fault("auth.jwt.audience", "`audience` is empty".to_owned(), "write the `aud` that tokens for this app have"))
+        }
+        (None, Some(Jwt { jwks_uri: Some(uri), .. })) if !Url::before_query(uri).is_some_and(|url| url.is_secure()) => {
+            let help = "write the `jwks_uri` of the issuer's metadata; http:// is for 127.0.0.1 only";
+            Some(fault("auth.jwt.jwksUri", format!("`{}` is not the URL of a key set", clip(uri)), help))
+        }
+        (None, Some(Jwt { cookie: Some(name), .. })) if !is_token(name) => {
+            Some(fault("auth.jwt.cookie", format!("`{}` is not the name of a cookie", clip(name)), "write a name like session"))
         }
         (None, Some(_)) => None,
         _ => {
@@ -181,6 +189,11 @@ fn redirect(route: &Route, target: &str) -> Option<Fault> {
         .chain(route.rewrite.as_ref().map(|_| "rewrite"))
         .find(|field| !["redirect", "responseHeaders", "cors"].contains(field))?;
     Some(fault(unused, format!("`{unused}` has no effect beside `redirect`"), "move it to the route that answers"))
+}
+
+fn parameters(route: &Route) -> Option<Fault> {
+    (route.parameters && !route.path.contains("/:"))
+        .then(|| fault("parameters", "`parameters` has no effect".to_owned(), "write one into the path, like /users/:id"))
 }
 
 fn websocket(route: &Route) -> Option<Fault> {

@@ -110,6 +110,9 @@ pub const LEDGER_SCHEMA: u32 = 16;
 /// The first schema in which runs give way in a quota, and in which a Job records its finished work and what became of its output.
 pub const RUN_NOTES_SCHEMA: u32 = 16;
 
+/// The first schema whose nodes read `parameters` of a route, and `cookie`, `jwksUri` and `otherAudiences` of `auth.jwt`.
+pub const ROUTE_OPTIONS_SCHEMA: u32 = 16;
+
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {

@@ -5,7 +5,7 @@ use api::{
     v1::{WhyAnswer, WhyState, WhyStep},
 };
 use model::{Code, id::AppId};
-use state::{State, command::EDGE_SCHEMA};
+use state::command::{EDGE_SCHEMA, ROUTE_OPTIONS_SCHEMA};
 
 use crate::{
     acme::{self, Validity},
@@ -62,25 +62,25 @@ fn is_about_host(message: &str) -> bool {
 
 /// Adds the step `nodes` if `app` has policies that a node does not know: it was downgraded, or joined later.
 pub fn add_older_nodes(answer: &mut WhyAnswer, view: &StateView, app: &AppId) {
-    let Some(node) = older_worker(&view.state) else { return };
+    let workers = view.state.nodes().filter(|node| node.is_worker() && node.schema < ROUTE_OPTIONS_SCHEMA);
+    let Some(node) = workers.min_by_key(|node| node.schema) else { return };
     let revision = view.state.app(app).and_then(|record| view.state.revision(app, record.routed_revision()?));
     let Some(spec) = revision.and_then(|revision| view.apps.get(revision)) else { return };
     let effect = match spec.routes().map(|(.., route)| route) {
+        routes if node.schema >= EDGE_SCHEMA => match routes.clone().find_map(|route| route.newer_field()) {
+            Some(_) => "does not know `parameters` or the options of `auth.jwt` in this app's routes",
+            None => return,
+        },
         routes if routes.clone().any(|route| route.auth.is_some()) => "answers 404 for this app, because it cannot check `auth`",
         routes if routes.clone().any(|route| !route.policy().is_empty()) || routes.clone().any(|route| route.orders_certificate()) => {
             "ignores the policies of this app's routes and the challenges of its issuer"
         }
         _ => return,
     };
-    let text = format!("{node} {effect}");
+    let text = format!("{} runs shoal {} and {effect}", node.name, node.release);
     if answer.works {
         (answer.works, answer.verdict) = (false, text.clone());
     }
     let help = Some("upgrade it, or send it no requests".to_owned());
     answer.steps.push(WhyStep { name: "nodes".to_owned(), state: WhyState::Blocks, text, code: Some(Code::E0414.into()), help });
-}
-
-fn older_worker(state: &State) -> Option<String> {
-    let node = state.nodes().find(|node| node.is_worker() && node.schema < EDGE_SCHEMA)?;
-    Some(format!("{} runs shoal {} and", node.name, node.release))
 }
