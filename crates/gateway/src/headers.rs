@@ -131,5 +131,10 @@ fn forwarded_for(headers: &HeaderMap, peer: IpAddr, peer_text: &HeaderValue) -> 
     HeaderValue::from_str(&elements[kept..].join(", ")).unwrap_or_else(|_| peer_text.clone())
 }
 
+/// The elements of the comma-separated lists in all headers `name`.
+pub(crate) fn elements(headers: &HeaderMap, name: header::HeaderName) -> impl Iterator<Item = &str> {
+    headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok()).flat_map(|value| value.split(',')).map(str::trim)
+}
+
 #[cfg(test)]
 mod tests;

@@ -8,7 +8,6 @@ use std::{
     pin::Pin,
     sync::{Arc, atomic::Ordering},
     task::{Context, Poll, ready},
-    time::Duration,
 };
 
 use bytes::Bytes;
@@ -25,10 +24,11 @@ use crate::{
     error::{BoxError, CallError, CallErrorKind, Retry},
     error_response,
     exchange::Exchange,
+    grpc,
     headers::{X_REQUEST_ID, strip_forged_proxy_status, strip_hop_by_hop},
-    limits::{ABANDONED_AFTER, ACCESS_PATH_BYTES_MAX},
+    limits::ACCESS_PATH_BYTES_MAX,
     policy::{
-        ResponsePolicy,
+        ResponsePolicy, caching,
         compress::{self, GzipBody},
     },
     refusal::Refusal,
@@ -168,6 +168,7 @@ where
         }
         let mut recorder = this.recorder.take().expect(ONCE);
         recorder.status = response.status();
+        recorder.read_grpc_status(response.headers());
         Poll::Ready(Ok(response.map(|body| RecordedBody { body, recorder })))
     }
 }
@@ -180,8 +181,17 @@ where
 {
     let is_own = matches!(response.body(), ResponseBody::Own { .. });
     finalize_headers(response.headers_mut(), is_own, exchange);
-    if let Some(policy) = exchange.response_policy.get() {
+    let (status, policy) = (response.status(), exchange.response_policy.get());
+    let has_general_rule = policy.is_some_and(|policy| policy.has_caching_rule());
+    let mut audience = caching::audience(status, response.headers(), exchange.is_guarded.load(Ordering::Relaxed), has_general_rule);
+    if let Some(policy) = policy {
         response = apply_policy(response, policy, exchange);
+    }
+    if let Some(release) = exchange.release.get() {
+        audience = audience.min(release.apply(status, response.headers_mut()));
+    }
+    if !exchange.connection.is_from_component {
+        caching::restrict(response.headers_mut(), audience);
     }
     response = strip_forbidden_body(response, &exchange.method);
     if !exchange.connection.is_h1() {
@@ -200,7 +210,13 @@ where
     B::Error: Into<BoxError>,
 {
     let (mut head, body) = response.into_parts();
-    policy.set_headers(&mut head.headers);
+    policy.set_headers(head.status, &mut head.headers);
+    if head.status == StatusCode::NOT_MODIFIED && policy.policy.spec.compress {
+        compress::add_vary(&mut head.headers);
+        if policy.has_gzip_tag {
+            compress::mark_tag(&mut head.headers);
+        }
+    }
     let body = match body {
         ResponseBody::Guest { inner }
             if policy.policy.spec.compress && compress::is_compressible(head.status, &head.headers, inner.size_hint().exact()) =>
@@ -299,7 +315,10 @@ where
         write_timeout::record_poll(&polled);
         let frame = ready!(polled);
         match &frame {
-            Some(Ok(frame)) => this.recorder.bytes_out += frame.data_ref().map_or(0, |data| data.len() as u64),
+            Some(Ok(frame)) => {
+                this.recorder.bytes_out += frame.data_ref().map_or(0, |data| data.len() as u64);
+                frame.trailers_ref().into_iter().for_each(|trailers| this.recorder.read_grpc_status(trailers));
+            }
             Some(Err(error)) => this.recorder.error = Some(error.code()),
             None => {}
         }
@@ -336,10 +355,17 @@ impl Recorder {
         Self { exchange, status: client_closed_request(), bytes_out: 0, error: None }
     }
 
+    fn read_grpc_status(&mut self, fields: &HeaderMap) {
+        if self.exchange.is_grpc && grpc::server_error(fields).is_some() {
+            self.error.get_or_insert(Code::E0510);
+        }
+    }
+
     /// Whether the component failed, as a release counts it. `None` for overload, lost nodes and faults of the client.
-    fn has_failed(&self, elapsed: Duration) -> Option<bool> {
+    fn has_failed(&self) -> Option<bool> {
         match (self.status.as_u16(), self.error) {
-            (499, _) => (elapsed >= ABANDONED_AFTER).then_some(true),
+            (499, _) => None,
+            (200, Some(Code::E0510)) if self.exchange.is_grpc => Some(true),
             (status, None) => Some(status >= 500),
             (500 | 504, Some(_)) => Some(true),
             (400.., Some(_)) => None,
@@ -360,7 +386,7 @@ impl Drop for Recorder {
         }
         let endpoint = exchange.endpoint();
         let target = endpoint.as_ref().map(|endpoint| &endpoint.target);
-        if let (Some(component), Some(target), Some(failed)) = (component, target, self.has_failed(elapsed)) {
+        if let (Some(component), Some(target), Some(failed)) = (component, target, self.has_failed()) {
             component.baseline.record(target.revision, failed);
         }
         let path = exchange.uri.path();

@@ -15,7 +15,13 @@ use http::{HeaderMap, HeaderValue, StatusCode, header};
 use http_body::{Body, Frame};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::limits::{COMPRESS_BYTES_MIN, COMPRESS_LEVEL, COMPRESS_STEP_BYTES};
+use crate::{
+    headers::elements,
+    limits::{COMPRESS_BYTES_MIN, COMPRESS_LEVEL, COMPRESS_STEP_BYTES},
+};
+
+/// The end of the `ETag` of a compressed response.
+const TAG_END: &str = "+gzip\"";
 
 /// Whether `Accept-Encoding` allows gzip (RFC 9110, section 12.5.3).
 pub(crate) fn accepts_gzip(request: &HeaderMap) -> bool {
@@ -57,14 +63,26 @@ pub(crate) fn set_encoded(headers: &mut HeaderMap) {
     for name in ["content-length", "accept-ranges", "content-digest"] {
         headers.remove(name);
     }
-    let strong = headers.get(header::ETAG).filter(|tag| !tag.as_bytes().starts_with(b"W/"));
-    if let Some(Ok(weak)) = strong.map(|tag| HeaderValue::from_bytes(&[b"W/", tag.as_bytes()].concat())) {
-        headers.insert(header::ETAG, weak);
+    mark_tag(headers);
+}
+
+/// Gives the compressed form a strong tag of its own. A weak one would fail every `If-Match`.
+pub(crate) fn mark_tag(headers: &mut HeaderMap) {
+    let strong = headers.get(header::ETAG).and_then(|tag| tag.to_str().ok()?.strip_suffix('"')).filter(|tag| tag.starts_with('"'));
+    if let Some(Ok(marked)) = strong.map(|tag| HeaderValue::try_from([tag, TAG_END].concat())) {
+        headers.insert(header::ETAG, marked);
     }
 }
 
-fn elements(headers: &HeaderMap, name: header::HeaderName) -> impl Iterator<Item = &str> {
-    headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok()).flat_map(|value| value.split(',')).map(str::trim)
+/// Gives the conditions of a request the tags of the component back. Returns whether one was marked.
+pub(crate) fn unmark_tags(request: &mut HeaderMap) -> bool {
+    let mut was_marked = false;
+    for (_, value) in request.iter_mut().filter(|(name, _)| [header::IF_MATCH, header::IF_NONE_MATCH].contains(name)) {
+        if let Some(Ok(own)) = value.to_str().ok().filter(|tags| tags.contains(TAG_END)).map(|tags| tags.replace(TAG_END, "\"").parse()) {
+            (*value, was_marked) = (own, true);
+        }
+    }
+    was_marked
 }
 
 /// `inner` in gzip.

@@ -2,24 +2,28 @@
 //! `enforce.rs` is the layer that applies them. Must never know a table or an instance.
 
 pub(crate) mod auth;
+pub(crate) mod caching;
 pub(crate) mod client_value;
 pub(crate) mod compress;
 pub(crate) mod cors;
 pub(crate) mod decoded_path;
 pub(crate) mod enforce;
+pub(crate) mod issuer_keys;
 pub(crate) mod jwt;
 pub(crate) mod rate_limit;
+mod token;
 
-use std::sync::Arc;
+use std::{net::IpAddr, sync::Arc};
 
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode};
 use model::policy::{RequestValue, RoutePolicy};
 
 use self::{
-    auth::{Auth, Credentials},
+    auth::{Auth, Caller, Credentials},
     cors::Cors,
     rate_limit::RateLimit,
 };
+use crate::refusal::Refusal;
 
 /// What the gateway does for one route beside routing.
 #[derive(Debug)]
@@ -40,6 +44,8 @@ pub(crate) struct ResponsePolicy {
     /// Of the request.
     pub(crate) origin: Option<HeaderValue>,
     pub(crate) accepts_gzip: bool,
+    /// Its conditions have named the compressed form.
+    pub(crate) has_gzip_tag: bool,
 }
 
 impl Policy {
@@ -58,6 +64,20 @@ impl Policy {
         (!spec.is_empty()).then(|| Arc::new(policy()))
     }
 
+    /// The caller of `request`; nobody in particular without `auth`.
+    pub(crate) fn caller<B>(&self, request: &Request<B>) -> Result<Caller, Refusal> {
+        self.auth.as_ref().map_or_else(|| Ok(Caller::default()), |auth| auth.check(request, self.cors.as_ref()))
+    }
+
+    /// The hash of the value of `hashBy`, before `auth` has checked the caller.
+    pub(crate) fn user_hash<B>(&self, request: &Request<B>, client: IpAddr) -> Option<u64> {
+        const SEED: &[u8] = b"revision";
+        match self.hash_by.as_ref()? {
+            RequestValue::Caller => Some(client_value::digest(SEED, b'v', self.auth.as_ref()?.claimed_name(request.headers())?.as_bytes())),
+            value => client_value::hash(SEED, value, request, client),
+        }
+    }
+
     /// Whether responses need a [`ResponsePolicy`].
     pub(crate) fn changes_responses(&self) -> bool {
         self.cors.is_some() || self.spec.compress || !self.response_headers.is_empty()
@@ -73,11 +93,15 @@ impl PartialEq for Policy {
 impl Eq for Policy {}
 
 impl ResponsePolicy {
-    pub(crate) fn set_headers(&self, headers: &mut HeaderMap) {
+    pub(crate) fn has_caching_rule(&self) -> bool {
+        self.policy.response_headers.iter().any(|(name, _)| caching::is_about_caching(name))
+    }
+
+    pub(crate) fn set_headers(&self, status: StatusCode, headers: &mut HeaderMap) {
         if let Some(cors) = &self.policy.cors {
             cors.set_headers(self.origin.as_ref(), headers);
         }
-        for (name, value) in &self.policy.response_headers {
+        for (name, value) in self.policy.response_headers.iter().filter(|(name, value)| caching::takes_general(status, name, value)) {
             if value.is_empty() {
                 headers.remove(name);
             } else if name == http::header::VARY || name == http::header::SET_COOKIE {
