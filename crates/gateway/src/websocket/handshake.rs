@@ -27,7 +27,7 @@ use crate::{
     error::BoxError,
     headers::{remove_headers, strip_hop_by_hop},
     host, normalize,
-    policy::auth::{BEARER_PROTOCOL, offered_protocols},
+    policy::auth::{BEARER_PROTOCOL, bearer_of_authorization, offered_protocols},
     refusal::{Refusal, SocketRefusal},
     request::{HostAndPath, RoutedRequest, SocketDraw},
     telemetry::request_id::RequestId,
@@ -145,6 +145,10 @@ impl Pending {
         if let Some(choice) = &mut routed.choice {
             (choice.other, choice.is_safe) = (None, false);
         }
+        let is_trusted = |origin| is_same_host(origin, &routed.address.host) || routed.route.cors().is_some_and(|cors| cors.names(origin));
+        if !routed.request.headers().get(header::ORIGIN).is_none_or(is_trusted) {
+            remove_ambient_credentials(routed.request.headers_mut());
+        }
         let request = &mut routed.request;
         *request.method_mut() = Method::POST;
         *request.body_mut() = RequestBody::empty(exchange.clone());
@@ -196,7 +200,7 @@ fn check(routed: &RoutedRequest) -> Result<Option<HeaderValue>, SocketRefusal> {
         return Err(SocketRefusal::Version);
     }
     // Browsers send the cookies of this host with the socket of any page, and apply no CORS to it.
-    let cors = routed.route.rule.policy.as_ref().and_then(|policy| policy.cors.as_ref());
+    let cors = routed.route.cors();
     let is_allowed = |origin: &HeaderValue| is_same_host(origin, &routed.address.host) || cors.is_some_and(|cors| cors.allows(origin));
     if !headers.get(header::ORIGIN).is_none_or(is_allowed) {
         return Err(SocketRefusal::Origin);
@@ -208,6 +212,14 @@ fn check(routed: &RoutedRequest) -> Result<Option<HeaderValue>, SocketRefusal> {
     let key = headers.get(header::SEC_WEBSOCKET_KEY).filter(is_key);
     let key = key.filter(|_| request.method() == Method::GET && request.body().is_end_stream()).ok_or(SocketRefusal::Handshake)?;
     Ok(BASE64.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, &[key.as_bytes(), KEY_SUFFIX].concat()).as_ref()).parse().ok())
+}
+
+/// `*` in `cors` admits any page, and never as its visitor. A browser adds no bearer token by itself.
+fn remove_ambient_credentials(headers: &mut HeaderMap) {
+    headers.remove(header::COOKIE);
+    if bearer_of_authorization(headers).is_none() {
+        headers.remove(header::AUTHORIZATION);
+    }
 }
 
 /// Without the port, which a proxy may change and which cookies ignore.

@@ -8,3 +8,4 @@ mod intake;
 pub(crate) mod outbox;
 mod reply;
 pub(crate) mod session;
+mod wire;

@@ -30,6 +30,11 @@ pub(crate) struct Reply {
 }
 
 impl Close {
+    /// Whether the client has lost its permission.
+    pub(crate) fn is_refusal(&self) -> bool {
+        self.code == u16::from(CloseCode::POLICY_VIOLATION)
+    }
+
     pub(crate) fn new(code: CloseCode, reason: impl Into<String>) -> Self {
         Self { code: code.into(), reason: reason.into() }
     }
