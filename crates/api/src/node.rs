@@ -434,6 +434,9 @@ pub struct AssignedRoute {
     pub path: String,
     /// Match the complete path only.
     pub exact: bool,
+    /// An element `:NAME` of the path matches any one element.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub parameters: bool,
     /// Sorted, upper case. Empty: every method.
     pub methods: Vec<String>,
     /// Required header values, by lower-case name.
@@ -474,6 +477,7 @@ impl AssignedRoute {
             host: route.host.clone(),
             path: route.path.clone(),
             exact: route.exact,
+            parameters: route.parameters,
             methods: route.methods.clone(),
             headers: route.headers.clone(),
             rewrite: route.rewrite.clone(),

@@ -1,9 +1,11 @@
 //! The routing table: which component serves which request. Owns matching and its precedence; pure. Must never know
 //! requests in flight or how a request is forwarded.
 //!
-//! Precedence: exact host, longest wildcard, `*`; then exact path, longest path prefix by whole elements; then a route
-//! with methods over one without; then most headers. A path without a route for the headers is skipped; a path whose
+//! Precedence: exact host, longest wildcard, `*`; then exact path, longest path prefix by whole elements, where from the left a word
+//! goes before a parameter; then a route with methods over one without; then most headers. A path without a route for the headers is skipped; a path whose
 //! routes match the headers but not the method ends the search with 405.
+
+mod builder;
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -11,19 +13,24 @@ use std::{
     time::Duration,
 };
 
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, uri::PathAndQuery};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use model::{
     app::Https,
     id::{AppId, ComponentId, RevisionNumber},
-    path,
+    path_pattern as pattern,
     release::ReleaseRule,
     rollout::Split,
 };
 
+pub use self::builder::TableBuilder;
 use crate::{
     host,
-    limits::{LINK_TIMEOUT, UNLISTED_QUEUE_LENGTH, UNLISTED_QUEUE_WAIT},
-    policy::Policy,
+    policy::{
+        Policy,
+        cors::{self, Cors},
+        issuer_keys::IssuerKeys,
+        jwt::JwtAuth,
+    },
 };
 
 /// One route of a component. Host in lower case, path starting with `/`, as the model produces them.
@@ -39,6 +46,8 @@ pub struct RouteRule {
     pub path: String,
     /// Match the whole path only.
     pub exact: bool,
+    /// An element `:NAME` of the path matches any one element.
+    pub parameters: bool,
     /// Accepted methods; `GET` includes `HEAD`, and an empty list means all.
     pub methods: Vec<String>,
     /// Required header names and values.
@@ -144,12 +153,26 @@ pub(crate) struct TableRelease {
     pub(crate) rule: ReleaseRule,
     /// The routes and links of the revision that does not serve. Their instances are in the outer table.
     pub(crate) second: RoutingTable,
+    /// The routes of both revisions that take tokens.
+    with_tokens: Vec<RouteRule>,
 }
 
 impl TableRelease {
+    /// The outage of an issuer that the old revision has too is no fault of the release.
+    pub(crate) fn new_issuers(&self, component: &ComponentId) -> Vec<(String, Arc<IssuerKeys>)> {
+        let of = |revision| self.with_tokens.iter().filter(move |rule| rule.revision == revision);
+        let is_old = |keys| of(self.rule.old).filter_map(issuer_of).any(|old| Arc::ptr_eq(&old.keys, keys));
+        let own = of(self.rule.new).filter(|rule| rule.component == *component).filter_map(issuer_of);
+        own.filter(|jwt| !is_old(&jwt.keys)).map(|jwt| (jwt.spec.issuer.clone(), jwt.keys.clone())).collect()
+    }
+
     pub(crate) fn second_revision(&self) -> RevisionNumber {
         if self.rule.split == Split::Watch { self.rule.old } else { self.rule.new }
     }
+}
+
+fn issuer_of(rule: &RouteRule) -> Option<&JwtAuth> {
+    rule.policy.as_ref()?.auth.as_ref()?.jwt()
 }
 
 /// A rule in the form that requests are matched against.
@@ -168,6 +191,8 @@ struct HostRoutes {
     exact: HashMap<Box<str>, Vec<Arc<Route>>>,
     /// By prefix without a final `/`, so the root is the empty string.
     prefix: HashMap<Box<str>, Vec<Arc<Route>>>,
+    /// The routes with `parameters` by their path, the most specific first.
+    patterns: Vec<Vec<Arc<Route>>>,
     /// Path elements of the longest prefix: no lookup goes deeper.
     depth_max: usize,
 }
@@ -199,8 +224,18 @@ pub enum RouteMatch<'t> {
 impl RoutingTable {
     /// Finds the route for `query`.
     pub fn find(&self, query: RouteQuery<'_>) -> RouteMatch<'_> {
+        self.find_by(query, |route| route.matches_headers(query.headers))
+    }
+
+    /// Finds the route of the request that the preflight `query` announces, which has the names of its headers and no values.
+    pub(crate) fn find_announced(&self, query: RouteQuery<'_>) -> RouteMatch<'_> {
+        let is_announced = |route: &Route| route.headers.iter().all(|(name, _)| cors::may_send(query.headers, name));
+        self.find_by(query, |route| route.matches_headers(query.headers) || route.allows_origin(query.headers) && is_announced(route))
+    }
+
+    fn find_by(&self, query: RouteQuery<'_>, has_headers: impl Fn(&Route) -> bool + Copy) -> RouteMatch<'_> {
         for routes in self.hosts(query.host) {
-            match routes.find(query) {
+            match routes.find(query, has_headers) {
                 RouteMatch::NotFound => {}
                 found => return found,
             }
@@ -210,7 +245,11 @@ impl RoutingTable {
 
     /// Whether any route has `host`, exactly or by a wildcard.
     pub fn has_host(&self, host: &str) -> bool {
-        self.hosts(host).any(|routes| !routes.exact.is_empty() || !routes.prefix.is_empty())
+        self.hosts(host).any(|routes| routes.routes().next().is_some())
+    }
+
+    pub(crate) fn has_several_hosts(&self) -> bool {
+        self.exact.len() > 1 || !self.wildcard.is_empty()
     }
 
     /// The hosts of all routes, as written in them.
@@ -244,12 +283,24 @@ impl RoutingTable {
 
 impl HostRoutes {
     fn routes(&self) -> impl Iterator<Item = &Arc<Route>> {
-        self.exact.values().chain(self.prefix.values()).flatten()
+        self.exact.values().chain(self.prefix.values()).chain(&self.patterns).flatten()
     }
 
-    fn find(&self, query: RouteQuery<'_>) -> RouteMatch<'_> {
+    fn find(&self, query: RouteQuery<'_>, has_headers: impl Fn(&Route) -> bool + Copy) -> RouteMatch<'_> {
+        let plain = self.find_plain(query, has_headers);
+        for routes in self.patterns.iter().filter(|routes| pattern::matches(&routes[0].rule.path, routes[0].rule.exact, query.path)) {
+            match (best_route(routes, query, has_headers), &plain) {
+                (RouteMatch::NotFound, _) => {}
+                (_, RouteMatch::Route(plain)) if plain.path_rank() >= routes[0].path_rank() => break,
+                (found, _) => return found,
+            }
+        }
+        plain
+    }
+
+    fn find_plain(&self, query: RouteQuery<'_>, has_headers: impl Fn(&Route) -> bool + Copy) -> RouteMatch<'_> {
         if let Some(routes) = self.exact.get(query.path) {
-            match best_route(routes, query) {
+            match best_route(routes, query, has_headers) {
                 RouteMatch::NotFound => {}
                 found => return found,
             }
@@ -258,7 +309,7 @@ impl HostRoutes {
             return RouteMatch::NotFound;
         }
         for prefix in prefixes(query.path, self.depth_max) {
-            match self.prefix.get(prefix).map(|routes| best_route(routes, query)) {
+            match self.prefix.get(prefix).map(|routes| best_route(routes, query, has_headers)) {
                 None | Some(RouteMatch::NotFound) => {}
                 Some(found) => return found,
             }
@@ -272,7 +323,19 @@ impl HostRoutes {
 
     fn add(&mut self, route: Route) {
         let path = route.rule.path.clone();
-        if route.rule.exact {
+        if route.rule.parameters {
+            match self
+                .patterns
+                .iter_mut()
+                .find(|known| pattern::shape(&known[0].rule.path) == pattern::shape(&path) && known[0].rule.exact == route.rule.exact)
+            {
+                Some(known) => known.push(Arc::new(route)),
+                None => {
+                    let place = self.patterns.partition_point(|known| known[0].path_rank() >= route.path_rank());
+                    self.patterns.insert(place, vec![Arc::new(route)]);
+                }
+            }
+        } else if route.rule.exact {
             self.exact.entry(path.into()).or_default().push(Arc::new(route));
         } else {
             let prefix = path.trim_end_matches('/');
@@ -283,10 +346,10 @@ impl HostRoutes {
 }
 
 /// The route with the highest precedence among those of one path.
-fn best_route<'t>(routes: &'t [Arc<Route>], query: RouteQuery<'_>) -> RouteMatch<'t> {
+fn best_route<'t>(routes: &'t [Arc<Route>], query: RouteQuery<'_>, has_headers: impl Fn(&Route) -> bool) -> RouteMatch<'t> {
     let mut best: Option<&Arc<Route>> = None;
     let mut allowed = Vec::new();
-    for route in routes.iter().filter(|route| route.matches_headers(query.headers)) {
+    for route in routes.iter().filter(|route| has_headers(route)) {
         if !route.matches_method(query.method) {
             allowed.extend(route.methods.iter().cloned());
         } else if best.is_none_or(|best| route.rank(query.method) > best.rank(query.method)) {
@@ -317,6 +380,16 @@ impl Route {
     /// the first route wins. One route may have `GET` and another `HEAD`.
     fn rank(&self, method: &Method) -> (bool, usize, bool) {
         (!self.methods.is_empty(), self.headers.len(), self.rule.methods.iter().any(|name| name == method.as_str()))
+    }
+
+    fn path_rank(&self) -> pattern::Rank {
+        pattern::rank(&self.rule.path, self.rule.exact)
+    }
+
+    /// Whether `other`, of another revision, is for the same requests.
+    pub(crate) fn is_same_as(&self, other: &Self) -> bool {
+        let (own, rule) = (&self.rule, &other.rule);
+        own.host == rule.host && own.path == rule.path && own.exact == rule.exact && own.headers == rule.headers
     }
 
     /// Orders routes of different tables that match one request, by host and path.
@@ -350,6 +423,14 @@ impl Route {
         if base.is_empty() && rest.is_empty() { "/".to_owned() } else { format!("{base}{rest}") }
     }
 
+    pub(crate) fn cors(&self) -> Option<&Cors> {
+        self.rule.policy.as_ref()?.cors.as_ref()
+    }
+
+    pub(crate) fn allows_origin(&self, request: &HeaderMap) -> bool {
+        self.cors().zip(request.get(http::header::ORIGIN)).is_some_and(|(cors, origin)| cors.allows(origin))
+    }
+
     /// Whether it has `websocket`.
     pub(crate) fn takes_sockets(&self) -> bool {
         self.rule.policy.as_ref().is_some_and(|policy| policy.spec.websocket)
@@ -375,127 +456,6 @@ fn prefixes(path: &str, depth_max: usize) -> impl Iterator<Item = &str> {
         next = prefix.rfind('/').map(|at| &prefix[..at]);
         Some(prefix)
     })
-}
-
-/// Builds a [`RoutingTable`].
-#[derive(Debug, Default)]
-pub struct TableBuilder {
-    table: RoutingTable,
-    targets: HashMap<(ComponentId, RevisionNumber), usize>,
-}
-
-impl TableBuilder {
-    /// An empty table.
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    /// Adds or replaces the instances of a component at a revision.
-    pub fn instances(&mut self, instances: Instances) {
-        let target = self.target(&instances.component, instances.revision);
-        self.table.instances[target] = instances;
-    }
-
-    /// Adds a route. A component without [`Instances`] is served by other nodes, with the queue settings of
-    /// [`crate::RemoteEndpoints`]; until those arrive its requests wait in a queue of the default size.
-    ///
-    /// Fails when host, path, method or header cannot occur in a request; the table then stays unchanged.
-    pub fn route(&mut self, mut rule: RouteRule) -> Result<(), TableError> {
-        let component = || rule.component.clone();
-        let is_uri = |path: &str| PathAndQuery::try_from(path).is_ok_and(|parsed| parsed.as_str() == path && parsed.query().is_none());
-        let is_path = |path: &str| path::is_normal(path) && is_uri(path);
-        for path in std::iter::once(&rule.path).chain(&rule.rewrite) {
-            if !is_path(path) {
-                return Err(TableError::Path { component: component(), path: path.clone() });
-            }
-        }
-        let method = |text: &String| {
-            Method::from_bytes(text.as_bytes()).map_err(|_| TableError::Method { component: component(), method: text.clone() })
-        };
-        let mut methods = rule.methods.iter().map(method).collect::<Result<Vec<_>, _>>()?;
-        // RFC 9110, section 9.3.2.
-        if methods.contains(&Method::GET) && !methods.contains(&Method::HEAD) {
-            methods.push(Method::HEAD);
-        }
-        let header = |(name, value): &(String, String)| {
-            let wrong = || TableError::Header { component: component(), header: name.clone() };
-            Ok((HeaderName::from_bytes(name.as_bytes()).map_err(|_| wrong())?, HeaderValue::from_str(value).map_err(|_| wrong())?))
-        };
-        let headers = rule.headers.iter().map(header).collect::<Result<Vec<_>, _>>()?;
-        rule.host.make_ascii_lowercase();
-        if !host::is_pattern(&rule.host) {
-            return Err(TableError::Host { component: rule.component, host: rule.host });
-        }
-        let target = self.target(&rule.component, rule.revision);
-        self.table.requires_tls |= rule.https == Https::Redirect;
-        let table = self.table_of(&rule.component, rule.revision);
-        let routes = match rule.host.as_str() {
-            "*" => &mut table.any,
-            host => match host.strip_prefix("*.") {
-                Some(suffix) => HostRoutes::of(&mut table.wildcard, suffix),
-                None => HostRoutes::of(&mut table.exact, host),
-            },
-        };
-        routes.add(Route { rule, target, methods, headers });
-        Ok(())
-    }
-
-    /// Allows other components of this node to call `component` at `revision`.
-    pub fn link(&mut self, component: &ComponentId, revision: RevisionNumber) {
-        let rule = RouteRule {
-            component: component.clone(),
-            revision,
-            host: String::new(),
-            path: "/".to_owned(),
-            exact: false,
-            methods: Vec::new(),
-            headers: Vec::new(),
-            rewrite: None,
-            // The limits of the two components apply instead.
-            timeout: LINK_TIMEOUT,
-            idle_timeout: Duration::MAX,
-            max_body_bytes: u64::MAX,
-            https: Https::Both,
-            policy: None,
-        };
-        let target = self.target(component, revision);
-        let route = Route { rule, target, methods: Vec::new(), headers: Vec::new() };
-        self.table_of(component, revision).links.insert(component.clone(), Arc::new(route));
-    }
-
-    /// Answers the challenges of an issuer for `hosts`, as the account with `thumbprint`.
-    pub fn acme(&mut self, thumbprint: &str, hosts: impl Iterator<Item = String>) {
-        self.table.acme_hosts.extend(hosts);
-        self.table.acme_thumbprint = (!self.table.acme_hosts.is_empty()).then(|| thumbprint.to_owned());
-    }
-
-    /// Adds the release of `app`. Routes and links of both its revisions must follow.
-    pub fn release(&mut self, app: &AppId, rule: ReleaseRule) {
-        self.table.previews.extend(rule.preview.clone().map(|token| (token, app.clone())));
-        self.table.releases.insert(app.clone(), TableRelease { rule, second: RoutingTable::default() });
-    }
-
-    fn table_of(&mut self, component: &ComponentId, revision: RevisionNumber) -> &mut RoutingTable {
-        if self.table.releases.get(&component.app).is_none_or(|release| release.second_revision() != revision) {
-            return &mut self.table;
-        }
-        &mut self.table.releases.get_mut(&component.app).expect("it was just found").second
-    }
-
-    /// The table.
-    pub fn build(self) -> Arc<RoutingTable> {
-        Arc::new(self.table)
-    }
-
-    fn target(&mut self, component: &ComponentId, revision: RevisionNumber) -> usize {
-        let instances = &mut self.table.instances;
-        *self.targets.entry((component.clone(), revision)).or_insert_with(|| {
-            let component = component.clone();
-            let (queue_length, queue_wait) = (UNLISTED_QUEUE_LENGTH, UNLISTED_QUEUE_WAIT);
-            instances.push(Instances { component, revision, queue_length, queue_wait, endpoints: Vec::new() });
-            instances.len() - 1
-        })
-    }
 }
 
 #[cfg(test)]

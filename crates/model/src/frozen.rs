@@ -471,7 +471,7 @@ impl RouteKeyV1 {
     pub fn of(route: &crate::route::Route) -> Self {
         Self {
             host: route.host.clone(),
-            path: route.path.clone(),
+            path: if route.parameters { crate::path_pattern::shape(&route.path) } else { route.path.clone() },
             exact: route.exact,
             methods: route.methods.clone(),
             headers: route.headers.iter().map(|(name, value)| (name.clone(), value.clone())).collect(),

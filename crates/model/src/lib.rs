@@ -25,6 +25,7 @@ pub mod machine_name;
 pub mod manifest;
 pub mod object;
 pub mod path;
+pub mod path_pattern;
 pub mod placement;
 pub mod policy;
 pub mod problem;

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     id::Name,
     kinds::shape::{Shape, record, record_of},
+    path_pattern,
     policy::{AUTH, Auth, CORS, Cors, RATE_LIMIT, RateLimit, RoutePolicy},
     quantity::{Bytes, Millis},
 };
@@ -20,6 +21,8 @@ record! {
         "path": Shape::Text; default("/") printed() => path: String,
         /// Match the whole path only.
         "exact": Shape::Boolean; default("false") => #[serde(default)] exact: bool,
+        /// An element `:NAME` of `path` matches any one element. From the left, a word goes before a parameter.
+        "parameters": Shape::Boolean; default("false") => optional parameters: bool,
         /// Methods it takes, `HEAD` wherever `GET`; left out, every method.
         "methods": Shape::List(&Shape::Method) => #[serde(default)] methods: Vec<String>,
         /// Headers a request must have, with their values.
@@ -41,7 +44,7 @@ record! {
         "rateLimit": record_of!(RATE_LIMIT) => optional rate_limit: Option<RateLimit>,
         /// Which other sites may call it from a browser. The gateway answers preflights.
         "cors": record_of!(CORS) => optional cors: Option<Cors>,
-        /// Set on every response, in place of those of the component. An empty value removes the header.
+        /// Set on every response, in place of those of the component; those about caching not on errors. An empty value removes the header.
         "responseHeaders": Shape::Map(&Shape::Raw) => optional response_headers: BTreeMap<String, String>,
         /// Answer 308 with this URL or path, followed by the rest of the request's path and its query.
         "redirect": Shape::Text => optional redirect: Option<String>,
@@ -110,7 +113,9 @@ impl Route {
     pub fn covers(&self, other: &Self) -> bool {
         let host = self.host == other.host || self.host.strip_prefix('*').is_some_and(|suffix| other.host.ends_with(suffix));
         let rest = other.path.strip_prefix(self.path.trim_end_matches('/'));
-        let path = if self.exact {
+        let path = if self.parameters {
+            (other.exact || !self.exact) && path_pattern::matches(&self.path, self.exact, &other.path)
+        } else if self.exact {
             other.exact && self.path == other.path
         } else {
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -136,6 +141,12 @@ impl Route {
     /// Whether the cluster orders a certificate for its host. No issuer can reach `localhost`.
     pub fn orders_certificate(&self) -> bool {
         self.tls == Some(RouteTls::Auto) && self.host.rsplit('.').next() != Some("localhost")
+    }
+
+    /// The first field that release 0.2 does not know.
+    pub fn newer_field(&self) -> Option<String> {
+        let of_jwt = || Some(format!("auth.jwt.{}", self.auth.as_ref()?.jwt.as_ref()?.newer_field()?));
+        self.parameters.then(|| "parameters".to_owned()).or_else(of_jwt)
     }
 
     /// The Secret with its API keys.

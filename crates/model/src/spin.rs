@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::{
     id::Name,
     kinds::shape::{Shape, record},
+    path_pattern,
 };
 
 record! {
@@ -37,18 +38,14 @@ pub fn without_wildcard(route: &str) -> (&str, bool) {
 pub fn best_match<'a>(routes: impl Iterator<Item = &'a String>, path: &'a str) -> Option<RouteMatch<'a>> {
     let rank = |found: &RouteMatch<'_>| {
         let (prefix, has_wildcard) = without_wildcard(found.route);
-        (segments(prefix).map(|segment| !segment.starts_with(':')).collect::<Vec<_>>(), !has_wildcard)
+        path_pattern::rank(prefix, !has_wildcard)
     };
     routes.filter_map(|route| matched(route, path)).max_by_key(rank)
 }
 
-fn segments(route: &str) -> impl Iterator<Item = &str> {
-    route.split('/').filter(|segment| !segment.is_empty())
-}
-
 fn matched<'a>(route: &'a str, path: &'a str) -> Option<RouteMatch<'a>> {
     let ((prefix, has_wildcard), mut rest, mut parameters) = (without_wildcard(route), path, Vec::new());
-    for segment in segments(prefix) {
+    for segment in path_pattern::elements(prefix) {
         let after = rest.strip_prefix('/')?;
         let (given, next) = after.split_at(after.find('/').unwrap_or(after.len()));
         match segment.strip_prefix(':') {

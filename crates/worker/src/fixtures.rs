@@ -58,6 +58,7 @@ pub fn route(host: &str, component: &str, revision: u64) -> AssignedRoute {
         host: host.to_owned(),
         path: "/".to_owned(),
         exact: false,
+        parameters: false,
         methods: Vec::new(),
         headers: Default::default(),
         rewrite: None,

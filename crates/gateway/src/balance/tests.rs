@@ -67,6 +67,7 @@ fn table(revision: u64, ready: Option<u32>) -> Arc<RoutingTable> {
         host: "*".to_owned(),
         path: "/".to_owned(),
         exact: false,
+        parameters: false,
         methods: Vec::new(),
         headers: Vec::new(),
         rewrite: None,

@@ -17,6 +17,7 @@ fn rule(component: &str, route: &str) -> RouteRule {
         host: host.to_owned(),
         path: format!("/{path}"),
         exact: false,
+        parameters: false,
         methods: Vec::new(),
         headers: Vec::new(),
         rewrite: None,

@@ -340,6 +340,7 @@ pub fn rule(component: &str, revision: u64) -> RouteRule {
         host: "hello.localhost".to_owned(),
         path: "/".to_owned(),
         exact: false,
+        parameters: false,
         methods: Vec::new(),
         headers: Vec::new(),
         rewrite: None,

@@ -17,6 +17,7 @@ fn component(routed: bool) -> Component {
         host: "hello.localhost".into(),
         path: "/".into(),
         exact: false,
+        parameters: false,
         methods: Vec::new(),
         headers: BTreeMap::new(),
         rewrite: None,

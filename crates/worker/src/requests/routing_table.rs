@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use api::node::{AssignedProgram, AssignedRoute};
 use gateway::{Credentials, Endpoint, Instances, Policy, RouteRule, RoutingTable, TableBuilder, TableError};
-use model::id::ComponentId;
+use model::{id::ComponentId, policy::KeySource};
 
 use crate::{
     assignment::{
@@ -31,7 +31,7 @@ impl GatewayFeed {
         }
         self.issuers.set(&state.apps().values().flat_map(|part| part.all_routes()).filter_map(issuer).collect());
         let credentials = |route: &AssignedRoute| match (issuer(route), &route.api_keys) {
-            (Some(issuer), _) => self.issuers.keys(issuer).map(Credentials::Issuer),
+            (Some(issuer), _) => self.issuers.keys(&issuer).map(Credentials::Issuer),
             (None, keys) => secrets.api_keys(&route.component.app, keys.as_ref()?).map(Credentials::ApiKeys),
         };
         let (table, rejected) = build_table(state, |route| credentials(route).unwrap_or_default());
@@ -42,8 +42,8 @@ impl GatewayFeed {
     }
 }
 
-fn issuer(route: &AssignedRoute) -> Option<&str> {
-    Some(&route.policy.auth.as_ref()?.jwt.as_ref()?.issuer)
+fn issuer(route: &AssignedRoute) -> Option<KeySource> {
+    Some(route.policy.auth.as_ref()?.jwt.as_ref()?.key_source())
 }
 
 /// The table for `state`, and the invalid routes. Routes without a ready instance here stay in it: their requests go to
@@ -100,6 +100,7 @@ fn rule(route: &AssignedRoute, credentials: impl Fn(&AssignedRoute) -> Credentia
         host: route.host.clone(),
         path: route.path.clone(),
         exact: route.exact,
+        parameters: route.parameters,
         methods: route.methods.clone(),
         headers: route.headers.iter().map(|(name, value)| (name.clone(), value.clone())).collect(),
         rewrite: route.rewrite.clone(),

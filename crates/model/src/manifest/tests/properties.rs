@@ -70,6 +70,7 @@ fn route(index: usize) -> impl Strategy<Value = Route> {
             host: format!("{}h{index}.example", if wild { "*." } else { "" }),
             path: "/v1".to_owned(),
             exact,
+            parameters: false,
             methods,
             headers,
             rewrite,
