@@ -177,6 +177,10 @@ impl RolloutWatcher<'_> {
             terminal.hint(terminal.err(line.style, &line.text));
         }
         self.follow_stage(&app);
+        if let Some(warning) = release::new_warning(self.last_view.as_ref(), &app) {
+            let abort = format!("shoal rollout abort app/{}{}", app.metadata.name, self.session.namespace_flag(&app.metadata.namespace));
+            terminal.eprint(format!("warning: {}: {warning}; if that is not its purpose:   {abort}", self.expected.app));
+        }
         let verdict = release_verdict::evaluate(&app, self.expected.revision, self.expected.goal);
         let settling = verdict.as_ref().and_then(|verdict| release_verdict::settling_time(verdict, &app, index));
         self.last_view = Some(app);

@@ -153,6 +153,7 @@ impl Body for RequestBody {
             BodySource::Component(body) => Pin::new(body).poll_frame(cx).map_err(BodyError::Component),
             BodySource::Replay(attempt) => return attempt.poll_frame(cx),
         };
+        self.exchange.awaits_body.store(polled.is_pending(), Ordering::Relaxed);
         match polled {
             Poll::Ready(None) => {
                 self.inner = BodySource::Client(None);
@@ -168,9 +169,8 @@ impl Body for RequestBody {
                 Poll::Ready(Some(self.accept_frame(frame)))
             }
             Poll::Ready(Some(Err(error))) => {
-                if matches!(&error, BodyError::Read(cause) if is_malformed(cause)) {
-                    self.exchange.fail_body(BodyFault::Malformed);
-                }
+                let is_malformed = matches!(&error, BodyError::Read(cause) if is_malformed(cause));
+                self.exchange.fail_body(if is_malformed { BodyFault::Malformed } else { BodyFault::Broken });
                 Poll::Ready(Some(Err(error)))
             }
             Poll::Pending => {

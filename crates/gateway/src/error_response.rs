@@ -5,12 +5,16 @@ use bytes::Bytes;
 use http::{HeaderValue, Response, header};
 use http_body_util::Full;
 use model::Code;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use crate::{
     exchange::Exchange,
+    grpc,
     headers::PROXY_STATUS,
     refusal::{Refusal, SocketRefusal, Unauthorized},
 };
+
+const GRPC_ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
 /// Marks a response as the gateway's own, with the code that the access log has. An extension of the response, which no guest can set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,6 +50,14 @@ pub(crate) fn build(refusal: &Refusal, exchange: &Exchange) -> Response<Full<Byt
     }
     if let Some(methods) = allowed(refusal) {
         headers.insert(header::ALLOW, methods);
+    }
+    if exchange.is_grpc {
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+        headers.insert(grpc::STATUS, grpc::status_for(refusal.status()).into());
+        let message = utf8_percent_encode(text(refusal, exchange).trim_end(), GRPC_ESCAPED).to_string();
+        headers.insert(grpc::MESSAGE, HeaderValue::try_from(message).expect("it is escaped"));
+        // Clients read the status from the head only if that ends the stream.
+        *response.body_mut() = Full::default();
     }
     if refusal.closes_connection() && exchange.connection.is_h1() {
         close_connection(&mut response, exchange);

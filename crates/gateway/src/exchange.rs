@@ -19,8 +19,10 @@ use tokio::time::Instant;
 use crate::{
     balance::{endpoint::EndpointState, queue::ComponentState},
     connection::Connection,
+    grpc,
     policy::ResponsePolicy,
     refusal::{BadRequest, Refusal},
+    release::mark::ReleaseMark,
     telemetry::{
         request_id::RequestId,
         trace::{self, RequestTrace},
@@ -51,10 +53,17 @@ pub(crate) struct Exchange {
     pub(crate) bytes_in: AtomicU64,
     /// The client waits for `100 Continue`, which was not sent yet.
     pub(crate) awaits_continue: AtomicBool,
+    /// The last read of the request body has found no data.
+    pub(crate) awaits_body: AtomicBool,
+    pub(crate) is_grpc: bool,
     /// The component it was routed to.
     pub(crate) component: OnceLock<Arc<ComponentState>>,
     /// Set where its route has policies for the response.
     pub(crate) response_policy: OnceLock<Box<ResponsePolicy>>,
+    /// Set where its app has a release.
+    pub(crate) release: OnceLock<Box<ReleaseMark>>,
+    /// It had to pass `auth`.
+    pub(crate) is_guarded: AtomicBool,
     /// The endpoint of the first attempt, which is read without a lock.
     first_endpoint: OnceLock<Arc<EndpointState>>,
     /// The endpoint of the last retry.
@@ -73,6 +82,8 @@ pub(crate) enum BodyFault {
     Idle = 2,
     /// Malformed framing.
     Malformed = 3,
+    /// The client has left, or reset its stream.
+    Broken = 4,
 }
 
 impl Exchange {
@@ -93,8 +104,12 @@ impl Exchange {
             host: request.headers.get(http::header::HOST).cloned(),
             bytes_in: AtomicU64::new(0),
             awaits_continue: AtomicBool::new(false),
+            awaits_body: AtomicBool::new(false),
+            is_grpc: grpc::is_call(request),
             component: OnceLock::new(),
             response_policy: OnceLock::new(),
+            release: OnceLock::new(),
+            is_guarded: AtomicBool::new(false),
             first_endpoint: OnceLock::new(),
             retry_endpoint: OnceLock::new(),
             body_fault: AtomicU8::new(0),
@@ -141,6 +156,11 @@ impl Exchange {
         if self.body_fault.compare_exchange(0, fault as u8, Ordering::AcqRel, Ordering::Acquire).is_ok() {
             self.body_fault_waker.wake();
         }
+    }
+
+    /// Whether a failure may be that of a client whose body is slow, broken or too large.
+    pub(crate) fn is_client_at_fault(&self) -> bool {
+        self.has_body_fault() || self.awaits_body.load(Ordering::Relaxed)
     }
 
     pub(crate) fn has_body_fault(&self) -> bool {

@@ -84,8 +84,14 @@ pub const TOKEN_KEYS_TRIED_MAX: usize = 4;
 /// Keys of one issuer. Issuers publish a few, and more only while they rotate.
 pub const ISSUER_KEYS_MAX: usize = 100;
 
-/// How long a request waits for the first fetch of an issuer's keys, which begins when its route arrives.
-pub const FIRST_KEYS_WAIT: Duration = Duration::from_secs(3);
+/// How long a request waits for the keys of its issuer: the pause between two fetches, and as long for the fetch.
+pub const KEYS_WAIT: Duration = Duration::from_secs(6);
+
+/// Failed fetches after which a new issuer fails its release. They take at least 3.5 s.
+pub const ISSUER_FAILURES_OF_A_RELEASE: u32 = 4;
+
+/// Bytes of the tokens of one issuer whose signatures are not checked again: those of some thousand users. Their claims take as much.
+pub const VERIFIED_TOKEN_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Smallest response that is compressed: a shorter one fits into one packet anyway.
 pub const COMPRESS_BYTES_MIN: u64 = 1024;
@@ -128,6 +134,9 @@ pub const CHANNEL_NAME_BYTES_MAX: usize = 128;
 
 /// Interval of pings, and their timeout. Proxies and NAT close a connection that is silent for a minute.
 pub const SOCKET_PING_EVERY: Duration = Duration::from_secs(30);
+
+/// Time of an event after which pings are answered beside it. A quicker one is answered before a close frame behind it is seen.
+pub const SOCKET_READ_AHEAD_AFTER: Duration = Duration::from_millis(250);
 
 /// Time from a new table until sockets check their route and authorization.
 pub const SOCKET_RECHECK_AFTER: Duration = Duration::from_secs(1);
@@ -172,13 +181,19 @@ pub const TRIAL_SAFE_ONLY: Duration = Duration::from_millis(500);
 /// Successes after which that part ends early.
 pub const TRIAL_SAFE_ANSWERS: u32 = 3;
 
-/// Time without an answer after which a request of the trial also goes to the old revision.
-pub const HEDGE_TRIAL_AFTER: Duration = Duration::from_secs(1);
+/// Time without any answer after which a new revision may hang. Longer than a cold start on a busy node.
+pub const STALL_AFTER: Duration = Duration::from_secs(3);
 
-/// The same in later stages, if the new revision has answered nothing else meanwhile. Longer than a cold start on a busy node.
-pub const HEDGE_SILENT_AFTER: Duration = Duration::from_secs(3);
+/// Requests that must have waited so long. One or two are the long polls of a quiet app.
+pub const STALL_REQUESTS: usize = 3;
 
-/// A client that leaves after this time has waited in vain, which counts as a failure: clients give up before the route does.
+/// With this many paths unanswered, all paths count as hanging.
+pub const STALL_PATHS_MAX: usize = 8;
+
+/// Requests that have timed out, and that the old revision of one component gets at once to show whether it does better.
+pub const TIMEOUT_CONTROLS_MAX: usize = 3;
+
+/// A client that leaves before this time says nothing about a revision.
 pub const ABANDONED_AFTER: Duration = Duration::from_secs(1);
 
 /// Method and path of a failed request in load reports and in the state.

@@ -216,6 +216,9 @@ impl Publisher {
             let mut backend = registry.backend(instances, room_of);
             let release = table.releases.get(&instances.component.app).filter(|release| release.rule.new == instances.revision);
             backend.counter = release.map(|release| registry.counter(&backend.component, &release.rule, &self.release_news));
+            if let Some((counter, release)) = backend.counter.as_ref().zip(release) {
+                counter.set_issuers(release.new_issuers(&instances.component));
+            }
             Arc::new(backend)
         };
         let backends: Vec<_> = table.instances.iter().map(backend).collect();

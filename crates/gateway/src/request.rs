@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use http::{HeaderValue, Method, Request, Uri, uri::Scheme};
+use http::{Method, Request, Uri, uri::Scheme};
 use model::id::{AppId, ComponentId, RevisionNumber};
 use tokio::time::Instant;
 
@@ -13,6 +13,8 @@ use crate::{
     exchange::Exchange,
     live_table::Backend,
     release::counts::{Counter, Outstanding},
+    release::mark::ReleaseMark,
+    release::stall::Drawn,
     table::{Route, RouteQuery},
     target::Target,
     telemetry::{request_id::RequestId, trace::RequestTrace},
@@ -114,8 +116,8 @@ pub(crate) struct Choice {
     pub(crate) is_new: bool,
     /// It may be sent twice.
     pub(crate) is_safe: bool,
-    pub(crate) is_trial: bool,
-    pub(crate) is_preview: bool,
+    /// Chance has chosen its revision during a stall.
+    pub(crate) drawn: Option<Drawn>,
     /// The old revision has a route or a trigger for it.
     pub(crate) has_counterpart: bool,
     /// The other revision, if it may get the request too.
@@ -127,8 +129,8 @@ pub(crate) struct Choice {
     /// `None` if the answer is not counted.
     pub(crate) counter: Option<Arc<Counter>>,
     pub(crate) outstanding: Option<Outstanding>,
-    /// For the response.
-    pub(crate) cookie: Option<HeaderValue>,
+    /// Until the exchange takes it.
+    pub(crate) mark: ReleaseMark,
 }
 
 /// A request with a permit at an endpoint.

@@ -17,6 +17,7 @@ use pin_project_lite::pin_project;
 use crate::{
     balance::{endpoint::EndpointState, queue::Permit},
     error::{BoxError, CallError},
+    grpc,
     headers::strip_response_trailers,
     idle_timeout::IdleTimeout,
     policy::compress::GzipBody,
@@ -84,22 +85,29 @@ pin_project! {
         idle: IdleTimeout,
         // Reported one poll later, so that the connection can first send what came before it.
         failed: Option<GuestBodyError>,
-        on_trap: Option<OnTrap>,
+        on_failure: Option<OnFailure>,
     }
 }
 
-/// Gets the code of the error with which a guest breaks off its body.
-pub(crate) struct OnTrap(Box<dyn FnOnce(Code) + Send + Sync>);
+/// How a guest fails after its response head.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum BodyFailure {
+    Trap(Code),
+    /// See [`grpc::server_error`].
+    Trailer(&'static str),
+}
 
-impl std::fmt::Debug for OnTrap {
+pub(crate) struct OnFailure(Box<dyn FnOnce(BodyFailure) + Send + Sync>);
+
+impl std::fmt::Debug for OnFailure {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        out.write_str("OnTrap")
+        out.write_str("OnFailure")
     }
 }
 
 impl<B> GuestBody<B> {
     pub(crate) fn new(inner: B, permit: Permit, idle: Duration) -> Self {
-        Self { inner, permit: Some(permit), idle: IdleTimeout::new(idle), failed: None, on_trap: None }
+        Self { inner, permit: Some(permit), idle: IdleTimeout::new(idle), failed: None, on_failure: None }
     }
 
     /// The instance or node that sends it, until its end.
@@ -107,9 +115,9 @@ impl<B> GuestBody<B> {
         self.permit.as_ref().map(Permit::endpoint)
     }
 
-    /// Calls `report` if the guest breaks off the body; not if its node is lost or stops it.
-    pub(crate) fn on_trap(&mut self, report: impl FnOnce(Code) + Send + Sync + 'static) {
-        self.on_trap = Some(OnTrap(Box::new(report)));
+    /// Calls `report` if the guest breaks off the body or ends it with an error; not if its node is lost or stops it.
+    pub(crate) fn on_failure(&mut self, report: impl FnOnce(BodyFailure) + Send + Sync + 'static) {
+        self.on_failure = Some(OnFailure(Box::new(report)));
     }
 }
 
@@ -155,6 +163,11 @@ where
         match polled {
             Poll::Ready(Some(Ok(frame))) => {
                 this.idle.reset();
+                if let Some(status) = frame.trailers_ref().and_then(grpc::server_error)
+                    && let Some(OnFailure(report)) = this.on_failure.take()
+                {
+                    report(BodyFailure::Trailer(status));
+                }
                 Poll::Ready(Some(Ok(sanitize_frame(frame))))
             }
             Poll::Ready(None) => {
@@ -163,8 +176,8 @@ where
             }
             Poll::Ready(Some(Err(error))) => {
                 *this.permit = None;
-                if let Some(OnTrap(report)) = this.on_trap.take().filter(|_| error.code().is_of_guest()) {
-                    report(error.code());
+                if let Some(OnFailure(report)) = this.on_failure.take().filter(|_| error.code().is_of_guest()) {
+                    report(BodyFailure::Trap(error.code()));
                 }
                 *this.failed = Some(error);
                 // hyper drops all unsent data when a body fails, the response head included. It flushes when the body

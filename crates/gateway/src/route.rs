@@ -19,12 +19,11 @@ use crate::{
     forwarded_headers,
     limits::LOCAL_HOSTS_NAMED_MAX,
     live_table::LiveTable,
-    normalize,
-    policy::cors,
+    normalize, preflight,
     refusal::{BadRequest, Refusal},
     release::choice,
     request::{Destination, HostAndPath, Link, NormalizedRequest, RoutedRequest},
-    table::{Route, RouteMatch, RouteQuery, RoutingTable},
+    table::{Route, RouteMatch, RoutingTable},
 };
 
 #[derive(Debug, Clone)]
@@ -50,18 +49,21 @@ where
         if let Some(answer) = answer_challenge(&live.table, &address, &request) {
             return Either::Left(ready(Err(answer)));
         }
-        let found = match find_preflight(&live, &address, &request) {
-            Some(found) => Ok((found, None)),
+        let found = match preflight::find(&live, &address, &request) {
+            Some(found) => Ok(found),
             None if live.table.releases.is_empty() => find_route(&live, &address, &request).map(|serving| (serving, None)),
-            None => choice::choose(&live, &address, &request, find_route(&live, &address, &request)),
+            None => choice::choose(&live, &address, &request, exchange.client, find_route(&live, &address, &request)),
         };
         drop(live);
-        let (Destination { route, backend }, choice) = match found {
+        let (Destination { route, backend }, mut choice) = match found {
             Ok(found) => found,
             Err(Refusal::NoRoute) => return Either::Left(ready(Err(no_route(&address, &exchange)))),
             Err(refusal) => return Either::Left(ready(Err(refusal))),
         };
         let _ = exchange.component.set(backend.component.clone());
+        if let Some(choice) = &mut choice {
+            let _ = exchange.release.set(Box::new(std::mem::take(&mut choice.mark)));
+        }
         // The redirect comes first: a WebSocket is redirected, and refused over TLS.
         let upgrade =
             || if route.takes_sockets() && normalize::is_websocket(&request) { Ok(()) } else { normalize::check_upgrade(&request) };
@@ -90,13 +92,6 @@ fn answer_challenge<B>(table: &RoutingTable, address: &HostAndPath, request: &Re
     let thumbprint = table.acme_thumbprint.as_ref()?;
     let token = acme_challenge::token(request.uri().path()).filter(|_| table.acme_hosts.contains(&address.host))?;
     Some(acme_challenge::answer(token, thumbprint))
-}
-
-/// The route of the request that a preflight announces, if the gateway answers for it.
-fn find_preflight<B>(live: &LiveTable, address: &HostAndPath, request: &Request<B>) -> Option<Destination> {
-    let method = cors::preflight_method(request).filter(|_| request.extensions().get::<Link>().is_none())?;
-    let RouteMatch::Route(route) = live.table.find(RouteQuery { method: &method, ..address.query(request) }) else { return None };
-    route.rule.policy.as_ref()?.cors.as_ref().map(|_| Destination { route: route.clone(), backend: live.backend(route).clone() })
 }
 
 /// The route that an open socket of `app` has now, in either revision of a release.

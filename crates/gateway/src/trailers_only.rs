@@ -5,15 +5,13 @@
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use http::HeaderName;
 use http_body::Body;
 
 use crate::{
     error::BoxError,
+    grpc,
     response_body::{ClientResponse, PeekedBody, ResponseBody},
 };
-
-const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
 /// Prepares a response for [`poll_first_frame`] if its head has to wait.
 pub(crate) fn prepare<B>(response: ClientResponse<B>) -> ClientResponse<B>
@@ -21,7 +19,7 @@ where
     B: Body<Data = Bytes>,
     B::Error: Into<BoxError>,
 {
-    let waits = response.headers().contains_key(GRPC_STATUS) && !response.body().is_end_stream();
+    let waits = response.headers().contains_key(grpc::STATUS) && !response.body().is_end_stream();
     response.map(|body| match body {
         ResponseBody::Guest { inner } if waits => ResponseBody::First { inner: PeekedBody { body: Box::pin(inner), first: None } },
         other => other,

@@ -19,6 +19,7 @@ use crate::{
     limits::CPU_UNBOOKED_MAX,
     links::LinkTarget,
     placement::Constraints,
+    policy::KeySource,
     quantity::Millis,
     rollout::RolloutSpec,
     scale::{AutoScale, Concurrency, Scale},
@@ -42,6 +43,7 @@ struct Derived {
     has_triggers: bool,
     cron: Vec<(Name, CronTrigger)>,
     has_auth: bool,
+    issuers: BTreeSet<KeySource>,
     job: Option<JobSpec>,
     work: Option<Digest>,
     acme_hosts: BTreeSet<String>,
@@ -141,6 +143,11 @@ impl Frozen {
         self.derived().has_auth && app(self).zip(app(other)).is_none_or(|(own, other)| other.routes_opened_since(&own).next().is_some())
     }
 
+    /// Whether it needs the keys of an issuer that `earlier` does not.
+    pub fn has_new_issuer_since(&self, earlier: &Self) -> bool {
+        !self.derived().issuers.is_subset(&earlier.derived().issuers)
+    }
+
     /// The links that write to another Store than in `earlier`.
     pub fn links_moved_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = MovedLink<'a>> {
         self.derived().written_stores.iter().filter_map(|(key, to)| {
@@ -175,6 +182,7 @@ impl Frozen {
             let routes = || components().flat_map(|component| &component.routes);
             Derived {
                 has_auth: routes().any(|route| route.auth.is_some()),
+                issuers: routes().filter_map(|route| Some(route.auth.as_ref()?.jwt.as_ref()?.key_source())).collect(),
                 acme_hosts: routes().filter(|route| route.orders_certificate()).map(|route| route.host.clone()).collect(),
                 api_keys: routes().filter_map(|route| route.api_keys().cloned()).collect(),
                 job: app.as_ref().and_then(|app| app.spec.job.clone()),

@@ -41,7 +41,7 @@ pub struct Evidence {
     pub confirmed: u32,
     /// Confirmed timeouts since the last success.
     pub hung: u32,
-    /// The new revision has stopped answering. Until its requests end, the gateway uses the old one.
+    /// The new revision has stopped answering. No stage ends until that is decided.
     pub is_stalled: bool,
     /// Recent answers of the old revision, also from before the release.
     pub old: Tally,
@@ -58,6 +58,13 @@ pub struct Evidence {
     /// The last counted failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<FailedRequest>,
+    /// What condemns the new revision without any request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fault: Option<String>,
+    /// Recent responses of the new revision and its policies, with the refusals as `failed`. They decide nothing.
+    pub refused: Tally,
+    /// The same of the old revision.
+    pub old_refused: Tally,
     /// The part of `new` that cannot be sent twice. Many reads must not hide that every write fails.
     #[serde(skip)]
     writes: Tally,
@@ -129,7 +136,17 @@ pub enum Answer {
     },
 }
 
+/// Whether `status` turns a client away. That may be the purpose of a release, so it is no failure.
+pub fn is_refusal(status: u16) -> bool {
+    matches!(status, 401 | 403 | 404 | 429)
+}
+
 impl Tally {
+    /// Whether nine in ten have failed, of more than a few.
+    pub fn is_nearly_all(self) -> bool {
+        self.failed >= FAILURES_IN_A_ROW && u64::from(self.failed) * 10 >= u64::from(self.answered) * 9
+    }
+
     /// With one more answer; halved at [`TALLY_MAX`].
     #[must_use]
     pub fn with(self, failed: bool) -> Self {
@@ -188,6 +205,11 @@ impl Evidence {
         self.advance_verdict(gate);
     }
 
+    /// Whether the new revision refuses nearly everybody, and the old one is not known to refuse most.
+    pub fn refuses_everybody(&self) -> bool {
+        self.refused.is_nearly_all() && self.old_refused.failed <= self.old_refused.answered / 2
+    }
+
     fn count_new(&mut self, more: Tally) {
         self.new_total = self.new_total.plus(more);
         self.new = self.new.plus(more);
@@ -234,7 +256,8 @@ impl Evidence {
     /// Timeouts take long, so a short row of them is enough, and one without any success.
     fn is_confirmed_bad(&self, gate: &Gate) -> bool {
         let hung_max = if self.new.has_no_success() { 1 } else { FAILURES_IN_A_ROW };
-        Tally { failed: self.confirmed, ..self.new }.exceeds(gate, self.old) || self.hung >= hung_max && gate.errors.0 < 100
+        Tally { failed: self.confirmed, ..self.new }.exceeds(gate, self.old)
+            || (self.hung >= hung_max || self.fault.is_some()) && gate.errors.0 < 100
     }
 
     fn add(&mut self, other: &Self) {
@@ -247,6 +270,9 @@ impl Evidence {
         self.shared = self.shared.saturating_add(other.shared);
         self.outstanding = self.outstanding.saturating_add(other.outstanding);
         self.hung = self.hung.saturating_add(other.hung);
+        self.refused = self.refused.plus(other.refused);
+        self.old_refused = self.old_refused.plus(other.old_refused);
+        self.fault = self.fault.take().or_else(|| other.fault.clone());
         self.is_stalled |= other.is_stalled;
         self.failure = self.failure.take().or_else(|| other.failure.clone());
     }

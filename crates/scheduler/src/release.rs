@@ -168,7 +168,7 @@ impl<'a> ReleasePlanner<'a> {
             () if release.is_paused || !self.observed.releases.is_complete => false,
             () if release.is_promoted || elapsed >= millis.saturating_add(UNANSWERED_MILLIS_MAX) => true,
             () if self.awaits_success() && !release.has_failed_gate => false,
-            () => elapsed >= millis || release.stage == Stage::Trial && self.is_flawless(),
+            () => elapsed >= millis || release.stage == Stage::Trial && self.is_flawless() && !self.has_new_issuer(),
         }
     }
 
@@ -184,6 +184,12 @@ impl<'a> ReleasePlanner<'a> {
     fn is_flawless(&self) -> bool {
         let is_enough = |one: &Evidence| one.new_total.answered >= self.spec.gate.requests && one.new_total.failed == 0;
         self.busy_components().all(|name| self.evidence.get(name).is_some_and(is_enough))
+    }
+
+    /// Such a release has its whole trial also without requests: gateways fetch the keys in it.
+    fn has_new_issuer(&self) -> bool {
+        let frozen = |number| self.state.revision(&self.app.id, number).map(|revision| &revision.frozen);
+        frozen(self.app.wanted).zip(self.app.serving.and_then(frozen)).is_some_and(|(wanted, serving)| wanted.has_new_issuer_since(serving))
     }
 
     /// The components of the wanted revision that had requests lately.
@@ -206,7 +212,7 @@ impl<'a> ReleasePlanner<'a> {
         // A revision without a ready instance is nothing to fall back to, nor is one that writes to another Store.
         let can_fall_back = self.app.serving.is_some_and(|serving| self.placements(serving).any(|placement| self.is_ready(placement)))
             && cutover::moved_links(self.state, self.app).next().is_none();
-        let is_tried = self.spec.auto_rollback && can_fall_back && self.busy_components().next().is_some();
+        let is_tried = self.spec.auto_rollback && can_fall_back && (self.busy_components().next().is_some() || self.has_new_issuer());
         let wanted = self.app.wanted;
         let (stage, preview, message) = match steps.get(next) {
             _ if next == previews && stage != Some(&Stage::Trial) && is_tried => {
@@ -280,6 +286,9 @@ impl<'a> ReleasePlanner<'a> {
 
 /// Also names the other components that fail: the fault of a caller is often that of its callee.
 fn describe_failures(component: &Name, evidence: &Evidence, all: &BTreeMap<Name, Evidence>) -> String {
+    if let Some(fault) = &evidence.fault {
+        return format!("{component} {fault}");
+    }
     let example = evidence.failure.as_ref().map(|failure| format!(", such as {} ({})", failure.request, failure.result));
     let Tally { failed, answered } = evidence.new_total;
     let others = all.iter().filter(|(name, one)| *name != component && one.new_total.failed > 0);

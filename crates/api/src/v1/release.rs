@@ -54,6 +54,9 @@ pub struct ReleaseView {
     /// A request that the new revision failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<FailedRequestView>,
+    /// What looks wrong and causes no rollback: the new revision refuses nearly everybody.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
     /// One sentence.
     pub message: String,
 }

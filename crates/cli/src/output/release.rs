@@ -84,6 +84,12 @@ pub fn position(release: &ReleaseView) -> String {
     release.preview_url.as_ref().map_or_else(|| state.clone(), |url| format!("{state}: {url}"))
 }
 
+/// The warning of the release, unless `before` had one.
+pub fn new_warning(before: Option<&AppView>, now: &AppView) -> Option<String> {
+    let warning = |app: &AppView| app.status.release.as_ref()?.warning.clone();
+    warning(now).filter(|_| before.and_then(warning).is_none())
+}
+
 /// The release, if it entered a stage with requests since `before`, or was paused or resumed in one.
 pub fn new_stage<'a>(before: Option<&AppView>, now: &'a AppView) -> Option<&'a ReleaseView> {
     let key = |release: &ReleaseView| (release.revision, release.stage, release.step, release.paused, release.gate_failed);
@@ -109,6 +115,7 @@ pub fn fields(release: &ReleaseView, now: Timestamp) -> Vec<(&'static str, Strin
         fields.push(("Standby:", format!("{} instance{plural} of {}", release.standby, release.previous)));
     }
     fields.extend(counts(release).into_iter().map(|line| ("Requests:", line)));
+    fields.extend(release.warning.clone().map(|warning| ("Warning:", warning)));
     fields.extend(release.failure.as_ref().map(|failure| ("Failure:", failed_request(failure))));
     fields
 }

@@ -36,6 +36,9 @@ pub(crate) fn view(state: &State, observed: &ObservedState, app: &AppRecord, url
     let duration = duration_millis(spec, &release.stage).filter(|_| !release.is_paused && stage != ReleaseStage::Trial);
     let preview_token = step.map(|_| release.preview.clone());
     let evidence = observed.releases.evidence.get(&app.id).into_iter().flatten();
+    let warning = evidence.clone().find(|(_, one)| release.is_gated() && one.refuses_everybody()).map(|(name, one)| {
+        format!("{name} of {} refuses {} of {} requests with 401, 403, 404 or 429", app.wanted, one.refused.failed, one.refused.answered)
+    });
     let stalled = evidence.filter(|(_, one)| one.is_stalled).map(|(name, _)| format!("; {name} does not answer"));
     Some(ReleaseView {
         revision: app.wanted,
@@ -52,6 +55,7 @@ pub(crate) fn view(state: &State, observed: &ObservedState, app: &AppRecord, url
         proven: is_proven(spec, &result),
         preview_url: url.zip(preview_token.as_ref()).map(|(url, token)| format!("{url}?shoal-preview={token}")),
         preview_token,
+        warning,
         standby: state.placements_of(&app.id).filter(|placement| app.is_standby(placement)).count() as u32,
         message: sentence(app, release, (stage, step), spec, &result) + &stalled.collect::<String>(),
         components: result.components.into_iter().map(counts).collect(),

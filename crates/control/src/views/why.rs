@@ -174,18 +174,25 @@ fn walk(subject: &str, app: &AppView, asked: &WhySubject) -> WhyAnswer {
     };
     let rollout = step("rollout", state, status.rollout.message.clone());
     steps.push(WhyStep { code: status.rollout.code.clone(), ..rollout });
-    steps.extend(release(app));
+    steps.extend(release(app).into_iter().chain(refusals(app)));
     steps.extend(instances(app, asked));
     steps.extend(components(app, asked).filter_map(|component| failing(&app.id(), component)));
     steps.extend(pending_instances(app, asked).iter().map(|wait| step("waiting", WhyState::Blocks, wait.sentence())));
     let worst = steps.iter().find(|step| step.state == WhyState::Blocks);
-    let verdict = worst.map_or_else(|| running_verdict(subject, app, asked), |step| step.text.clone());
+    let warning = status.release.iter().flat_map(|release| &release.warning).map(|text| format!("; {text}")).collect::<String>();
+    let verdict = worst.map_or_else(|| running_verdict(subject, app, asked) + &warning, |step| step.text.clone());
     WhyAnswer { subject: subject.to_owned(), works: worst.is_none(), verdict, steps, component: None }
 }
 
 /// Whether the old revision serves, because the new one failed its gate or was aborted.
 fn was_rolled_back(app: &AppView) -> bool {
     matches!(app.status.rollout.code.as_deref().and_then(Code::parse), Some(Code::E0435 | Code::E0436))
+}
+
+fn refusals(app: &AppView) -> Option<WhyStep> {
+    let text = app.status.release.as_ref()?.warning.clone()?;
+    let help = format!("if that is not its purpose:   shoal rollout abort {}{}", app.metadata.name, app.metadata.namespace.within());
+    Some(WhyStep { help: Some(help), ..step("release", WhyState::Warns, text) })
 }
 
 /// The stage of a release under way. It blocks while a revision that failed its gate still gets requests.

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use http::Request;
+use http::{HeaderMap, HeaderValue, Request};
 use model::policy::RequestValue;
 use ring::digest::{Context, SHA256};
 
@@ -20,6 +20,20 @@ pub(crate) fn hash<B>(seed: &[u8], of: &RequestValue, request: &Request<B>, clie
         RequestValue::Query(name) => value_of(request.uri().query()?.split('&'), name)?.as_bytes(),
     };
     Some(digest(seed, b'v', value))
+}
+
+/// The same for all requests of one browser, on any host. `None` for other clients, and where a balancer hides the address of all.
+pub(crate) fn hash_browser(headers: &HeaderMap, client: IpAddr) -> Option<u64> {
+    let text = |name: &str| headers.get(name).map_or(&[][..], HeaderValue::as_bytes);
+    let (agent, forwarded) = (text("user-agent"), text("x-forwarded-for").split(|byte| *byte == b',').next().unwrap_or_default());
+    match client.to_canonical() {
+        _ if !agent.starts_with(b"Mozilla/") => None,
+        // Whoever forges it chooses a revision, as with the cookie.
+        _ if !forwarded.is_empty() => Some(digest(agent, b'f', forwarded)),
+        IpAddr::V4(address) if address.is_private() => None,
+        IpAddr::V6(address) if address.is_unique_local() => None,
+        _ => Some(hash_address(agent, client)),
+    }
 }
 
 /// A subscriber has a whole /64 of IPv6.

@@ -1,18 +1,28 @@
 //! Which revision gets a request while its app has a release. Owns the trial, the weights, previews and links; must
 //! never send anything: `mod.rs` does.
 
+use std::{
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+    net::IpAddr,
+    sync::Arc,
+};
+
 use http::{HeaderValue, Method, Request};
 use http_body::Body as _;
-use model::{release::ReleaseRule, rollout::Split};
+use model::{policy::RoutePolicy, release::ReleaseRule, rollout::Split};
 use tokio::time::Instant;
 
 use crate::{
     body::RequestBody,
     live_table::LiveTable,
+    policy::client_value,
     random,
     refusal::Refusal,
-    release::cookies,
-    release::counts::Outstanding,
+    release::{
+        cookies,
+        counts::{Counter, Detour},
+        mark::ReleaseMark,
+    },
     request::{Choice, DeliveryAttempt, Destination, HostAndPath, Link, LocalOnly, MessageBody, SocketDraw},
     table::{RouteMatch, TableRelease},
 };
@@ -23,6 +33,8 @@ type Chosen = (Destination, Option<Box<Choice>>);
 struct Candidates<'a> {
     rule: &'a ReleaseRule,
     request: &'a Request<RequestBody>,
+    client: IpAddr,
+    has_several_hosts: bool,
     new: Option<Destination>,
     old: Option<Destination>,
 }
@@ -32,6 +44,7 @@ pub(crate) fn choose(
     live: &LiveTable,
     address: &HostAndPath,
     request: &Request<RequestBody>,
+    client: IpAddr,
     serving: Result<Destination, Refusal>,
 ) -> Result<Chosen, Refusal> {
     let is_client = request.extensions().get::<Link>().is_none();
@@ -42,24 +55,32 @@ pub(crate) fn choose(
         && let Some(found) = second(release).filter(|found| outranks(found, serving.as_ref().ok()))
     {
         let cookie = token.filter(|token| token.is_in_query).and_then(|_| cookies::preview_cookie(release.rule.preview.as_deref()));
-        return Ok((found, Some(Box::new(Choice { cookie, is_preview: true, ..Choice::default() }))));
+        return Ok((found, uncounted(ReleaseMark { cookie, is_preview: true, ..ReleaseMark::default() })));
     }
     let serving = match serving {
         Ok(serving) => serving,
         Err(refusal) => {
-            // A page of the new revision may use a route that only that has.
-            let mut seen = live.table.releases.values().filter(|release| is_client && may_have_seen(&release.rule, request));
-            return seen.find_map(second).map(|found| (found, Some(Box::default()))).ok_or(refusal);
+            // A page or a redirect of the new revision may lead to a route that only that has, on a host without the cookie.
+            let is_public = |release: &&TableRelease| is_client && matches!(release.rule.split, Split::Trial | Split::Weight(1..));
+            let found = live.table.releases.values().filter(is_public).find_map(second);
+            return found.map(|found| (found, uncounted(ReleaseMark::default()))).ok_or(refusal);
         }
     };
     let Some(release) = live.table.releases.get(&serving.route.rule.component.app) else { return Ok((serving, None)) };
     let (rule, second) = (&release.rule, second(release));
     let (new, old) = if rule.split == Split::Watch { (Some(serving.clone()), second) } else { (second, Some(serving.clone())) };
-    let (destination, mut choice) = Candidates { rule, request, new, old }.choose().unwrap_or((serving, Choice::default()));
+    let has_several_hosts = release.second.has_several_hosts();
+    let (destination, mut choice) =
+        Candidates { rule, request, client, has_several_hosts, new, old }.choose().unwrap_or((serving, Choice::default()));
     if previewed.is_none() && token.is_some_and(|token| token.is_in_query) {
-        choice.cookie = cookies::preview_cookie(None);
+        choice.mark.cookie = cookies::preview_cookie(None);
     }
     Ok((destination, Some(Box::new(choice))))
+}
+
+/// For a request that only the new revision can answer.
+pub(crate) fn uncounted(mark: ReleaseMark) -> Option<Box<Choice>> {
+    Some(Box::new(Choice { mark: ReleaseMark { is_new: true, ..mark }, ..Choice::default() }))
 }
 
 /// The destination in the revision of `release` that does not serve.
@@ -75,18 +96,10 @@ pub(crate) fn find_in<B>(live: &LiveTable, release: &TableRelease, address: &Hos
 }
 
 /// Whether `found` would win against the route of another app, once its revision serves.
-fn outranks(found: &Destination, serving: Option<&Destination>) -> bool {
+pub(crate) fn outranks(found: &Destination, serving: Option<&Destination>) -> bool {
     serving.is_none_or(|serving| {
         serving.route.rule.component.app == found.route.rule.component.app || found.route.specificity() >= serving.route.specificity()
     })
-}
-
-fn may_have_seen<B>(rule: &ReleaseRule, request: &Request<B>) -> bool {
-    match rule.split {
-        Split::Trial => true,
-        Split::Weight(weight) => cookies::affinity(request.headers()).is_some_and(|number| number < weight),
-        Split::Watch => false,
-    }
 }
 
 impl Candidates<'_> {
@@ -100,44 +113,91 @@ impl Candidates<'_> {
         let caller = link.and_then(|link| link.from.as_ref()).filter(|(app, _)| *app == component.app).map(|(_, revision)| *revision);
         let pinned = caller.filter(|revision| [self.rule.new, self.rule.old].contains(revision));
         let is_foreign = attempt.is_some() && !self.rule.same_triggers.contains(&component.component);
-        let (is_safe, now) = (self.is_safe(), Instant::now());
-        let (is_new_ready, is_old_ready) = (self.is_ready(&self.new), !is_foreign && self.is_ready(&self.old));
-        let (mut cookie, mut trial): (Option<HeaderValue>, Option<Outstanding>) = (None, None);
-        let is_new = match (pinned, self.rule.split) {
-            (Some(revision), _) if revision == self.rule.new => is_new_ready || !is_old_ready,
-            (Some(_), _) => !is_old_ready && is_new_ready && self.rule.split == Split::Watch,
-            (None, split) if is_foreign || !is_old_ready && split == Split::Watch => split == Split::Watch,
-            _ if !is_new_ready || self.rule.falls_back && (counter.is_tripped() || counter.is_stalled(now)) => false,
-            (None, Split::Watch) => true,
-            (None, Split::Weight(0)) => false,
-            (None, Split::Weight(weight)) => self.draw(&mut cookie) < weight || !is_old_ready,
-            (None, Split::Trial) => {
-                trial = counter.try_trial(is_safe, now);
-                trial.is_some()
-            }
-        };
+        let (is_safe, is_watched) = (self.is_safe(), self.rule.split == Split::Watch);
+        let is_new_ready = self.is_ready(&self.new) && (is_watched || !counter.lacks_keys());
+        let is_old_ready = !is_foreign && self.is_ready(&self.old);
         let is_hidden = self.rule.split == Split::Weight(0);
-        let is_other_usable = if is_new { is_old_ready } else { is_new_ready && !counter.is_tripped() };
+        let mut choice = Choice { is_safe, has_counterpart: self.old.is_some() && !is_foreign, ..Choice::default() };
+        let is_new = match pinned {
+            Some(revision) if revision == self.rule.new => is_new_ready || !is_old_ready,
+            Some(_) => !is_old_ready && is_new_ready && is_watched,
+            None if is_foreign || !is_old_ready && is_watched => is_watched,
+            // After the switch, the old revision is no way around a new `auth`.
+            None if is_watched && self.replaces_auth() => true,
+            None if is_hidden || !is_new_ready || self.rule.falls_back && counter.is_tripped() => false,
+            None => self.split(&counter, is_old_ready, &mut choice),
+        };
+        let is_other_usable = if is_new { is_old_ready } else { is_new_ready };
         let may_resend = is_safe && is_other_usable && pinned.is_none() && !is_foreign && !is_hidden;
-        let tries_missing = link.is_none() && (self.rule.split == Split::Trial || cookies::is_asset(self.request.headers()));
-        let falls_back = is_new && self.rule.falls_back;
+        choice.is_new = is_new;
+        choice.tries_missing = link.is_none() && cookies::is_asset(self.request);
+        choice.falls_back = is_new && self.rule.falls_back;
+        choice.other =
+            if is_new { &self.old } else { &self.new }.clone().filter(|_| may_resend && (choice.falls_back || choice.tries_missing));
+        choice.mark.is_new = is_new || matches!(self.policies(|policy| policy.auth.as_ref()), [None, Some(_)]);
+        choice.mark.counter = link.is_none().then(|| counter.clone());
         // The later attempts of a message prove nothing new.
         let is_repeated = is_foreign && attempt != Some(&DeliveryAttempt(1));
-        let is_counted = !is_hidden && !is_repeated;
-        let choice = Choice {
-            outstanding: trial.or_else(|| (is_new && is_counted).then(|| counter.begin(now))),
-            counter: is_counted.then_some(counter),
-            has_counterpart: self.old.is_some() && !is_foreign,
-            other: if is_new { &self.old } else { &self.new }.clone().filter(|_| may_resend && (falls_back || tries_missing)),
-            is_trial: self.rule.split == Split::Trial,
-            is_new,
-            is_safe,
-            falls_back,
-            tries_missing,
-            cookie,
-            is_preview: false,
-        };
+        if !is_hidden && !is_repeated {
+            choice.outstanding = choice.outstanding.or_else(|| is_new.then(|| counter.begin(self.path(), Instant::now())));
+            choice.counter = Some(counter);
+        }
         Some((if is_new { self.new } else { self.old }?, choice))
+    }
+
+    /// Whether the stage gives the request to the new revision.
+    fn split(&self, counter: &Arc<Counter>, is_old_ready: bool, choice: &mut Choice) -> bool {
+        // Only a client that stays on its revision finds the target of that revision's redirect.
+        let redirects_alike = || self.is_alike(|policy| policy.redirect.as_ref());
+        let is_candidate = match self.rule.split {
+            Split::Watch => true,
+            Split::Weight(weight) => {
+                let number = self.lasting_number(&mut choice.mark.cookie).or_else(|| redirects_alike().then(|| random::below(100) as u8));
+                number.is_some_and(|number| number < weight) || !is_old_ready
+            }
+            // The next request of this client would go to the old revision.
+            Split::Trial => redirects_alike() && !cookies::is_page(self.request) && self.hashed_number().is_none(),
+        };
+        if !is_candidate {
+            return false;
+        }
+        let may_detour = self.rule.falls_back && is_old_ready && self.is_same_route();
+        match may_detour.then(|| counter.detour(self.path(), Instant::now())).flatten() {
+            Some(Detour::Old) => false,
+            Some(Detour::Drawn(drawn)) => choice.drawn.insert(drawn).is_probe,
+            None if self.rule.split == Split::Trial => {
+                choice.outstanding = counter.try_trial(choice.is_safe, self.path(), Instant::now());
+                choice.outstanding.is_some()
+            }
+            None => true,
+        }
+    }
+
+    fn path(&self) -> u64 {
+        BuildHasherDefault::<DefaultHasher>::default().hash_one(self.request.uri().path())
+    }
+
+    /// One policy of the old and of the new route.
+    fn policies<T>(&self, field: fn(&RoutePolicy) -> Option<&T>) -> [Option<&T>; 2] {
+        [&self.old, &self.new].map(|destination| field(&destination.as_ref()?.route.rule.policy.as_ref()?.spec))
+    }
+
+    fn is_alike<T: PartialEq>(&self, field: fn(&RoutePolicy) -> Option<&T>) -> bool {
+        let [old, new] = self.policies(field);
+        old == new
+    }
+
+    fn replaces_auth(&self) -> bool {
+        matches!(self.policies(|policy| policy.auth.as_ref()), [Some(old), Some(new)] if old != new)
+    }
+
+    /// Whether both revisions take and refuse the same requests.
+    fn is_same_route(&self) -> bool {
+        let routes = self.old.as_ref().zip(self.new.as_ref()).map(|(old, new)| (&old.route, &new.route));
+        routes.is_some_and(|(old, new)| old.is_same_as(new) && old.takes_sockets() == new.takes_sockets())
+            && !self.replaces_auth()
+            && self.is_alike(|policy| policy.redirect.as_ref())
+            && self.is_alike(|policy| policy.rate_limit.as_ref())
     }
 
     /// Whether the request may be sent twice. Messages are delivered at least once anyway.
@@ -153,13 +213,25 @@ impl Candidates<'_> {
             .is_some_and(|one| if is_local { !one.backend.endpoints.locals().is_empty() } else { !one.backend.endpoints.is_empty() })
     }
 
-    /// A number below 100: that of the browser, or a random one, which a browser then keeps.
-    fn draw(&self, cookie: &mut Option<HeaderValue>) -> u8 {
-        let of_socket = || self.request.extensions().get::<SocketDraw>().map(|draw| draw.0);
-        cookies::affinity(self.request.headers()).or_else(of_socket).unwrap_or_else(|| {
-            let number = random::below(100) as u8;
-            *cookie = cookies::is_from_browser(self.request).then(|| cookies::affinity_cookie(number)).flatten();
-            number
+    /// From the value of `hashBy`, which either revision may have.
+    fn hashed_number(&self) -> Option<u8> {
+        let mut policies = [&self.new, &self.old].into_iter().filter_map(|destination| destination.as_ref()?.route.rule.policy.as_ref());
+        policies.find_map(|policy| policy.user_hash(self.request, self.client)).map(|hash| (hash % 100) as u8)
+    }
+
+    /// A number below 100 that the next request of this client has too.
+    fn lasting_number(&self, cookie: &mut Option<HeaderValue>) -> Option<u8> {
+        let (headers, socket) = (self.request.headers(), self.request.extensions().get::<SocketDraw>());
+        self.hashed_number().or_else(|| cookies::affinity(headers)).or_else(|| {
+            // A cookie does not reach the other hosts.
+            let derived = self.has_several_hosts.then(|| client_value::hash_browser(headers, self.client)).flatten();
+            let number = derived.map(|hash| (hash % 100) as u8).or(socket.map(|draw| draw.0));
+            if socket.is_some() || !cookies::is_from_browser(self.request) {
+                return number;
+            }
+            let number = number.unwrap_or_else(|| random::below(100) as u8);
+            *cookie = cookies::affinity_cookie(number);
+            Some(number)
         })
     }
 }

@@ -1,12 +1,14 @@
 //! How browsers take part in a release: the cookie that keeps them on one revision, and the preview token. Pure.
 
-use http::{HeaderMap, HeaderValue, Method, Request, header};
+use http::{HeaderMap, HeaderValue, Request, header};
 
 /// The name of the header, the query parameter and the cookie.
-const PREVIEW: &str = "shoal-preview";
+pub(crate) const PREVIEW: &str = "shoal-preview";
 
 /// Its value is a number below 100. The browser gets the new revision from the step whose weight exceeds it.
 const AFFINITY: &str = "shoal-release";
+
+const ASSET_ENDINGS: [&str; 14] = ["js", "mjs", "css", "woff", "woff2", "ttf", "otf", "png", "jpg", "jpeg", "gif", "svg", "webp", "avif"];
 
 const ATTRIBUTES: &str = "Path=/; HttpOnly; SameSite=Lax";
 
@@ -42,13 +44,20 @@ pub(crate) fn affinity_cookie(number: u8) -> Option<HeaderValue> {
 /// Whether a browser asks for a page, or a page for something of its own origin. Without TLS browsers send no
 /// `Sec-Fetch-*`, except to localhost.
 pub(crate) fn is_from_browser<B>(request: &Request<B>) -> bool {
-    let text = |name: &str| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    text("sec-fetch-site") == "same-origin" || request.method() == Method::GET && text("accept").contains("text/html")
+    request.headers().get("sec-fetch-site").is_some_and(|site| site == "same-origin") || is_page(request)
+}
+
+/// Whether a browser opens a page or sends a form. Further requests depend on the answer.
+pub(crate) fn is_page<B>(request: &Request<B>) -> bool {
+    request.headers().get(header::ACCEPT).and_then(|value| value.to_str().ok()).is_some_and(|accept| accept.contains("text/html"))
 }
 
 /// Whether a page asks for a file whose name may exist in its own revision only.
-pub(crate) fn is_asset(headers: &HeaderMap) -> bool {
-    headers.get("sec-fetch-dest").is_some_and(|kind| ["script", "style", "font", "image"].iter().any(|known| kind == known))
+pub(crate) fn is_asset<B>(request: &Request<B>) -> bool {
+    match request.headers().get("sec-fetch-dest") {
+        Some(kind) => ["script", "worker", "style", "font", "image"].iter().any(|known| kind == known),
+        None => request.uri().path().rsplit_once('.').is_some_and(|(_, ending)| ASSET_ENDINGS.contains(&ending)) && !is_page(request),
+    }
 }
 
 pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {

@@ -6,20 +6,29 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU32, AtomicU64, Ordering},
     },
+    time::Duration,
 };
 
 use model::{
-    gate::{Answer, Evidence, FAILURES_IN_A_ROW, Tally, Verdict},
+    gate::{Answer, Evidence, Tally, Verdict},
     id::{AppId, Index, Name, RevisionNumber},
     release::ReleaseReport,
     rollout::Gate,
 };
-use tokio::{sync::watch, time::Instant};
+use tokio::{
+    sync::{Semaphore, watch},
+    time::Instant,
+};
 
 use crate::{
-    limits::{HEDGE_SILENT_AFTER, TRIAL_SAFE_ANSWERS, TRIAL_SAFE_ONLY},
+    limits::{ABANDONED_AFTER, TIMEOUT_CONTROLS_MAX, TRIAL_SAFE_ANSWERS, TRIAL_SAFE_ONLY},
+    policy::issuer_keys::IssuerKeys,
     random,
+    release::stall::{Drawn, PROBE_ONE_IN, Stall},
 };
+
+/// Each with its URL.
+pub(crate) type NewIssuers = Vec<(String, Arc<IssuerKeys>)>;
 
 /// The counters of all components.
 #[derive(Debug)]
@@ -43,6 +52,8 @@ struct Shared {
 pub(crate) struct Counter {
     shared: Arc<Shared>,
     counted: Mutex<Counted>,
+    /// For requests that the old revision gets after a timeout.
+    pub(crate) controls: Arc<Semaphore>,
 }
 
 #[derive(Debug, Default)]
@@ -52,21 +63,17 @@ struct Counted {
     trial_since: Option<Instant>,
     /// Requests to leave to the old revision before the next one is tried.
     trial_gap: usize,
-    /// Since when the new revision has had requests without a break.
-    busy_since: Option<Instant>,
-    /// Its successes.
-    successes: u64,
-    /// Its requests that the old revision has answered first, since the last success.
-    overtaken: u32,
+    stall: Stall,
+    /// The issuers that only the new revision has.
+    issuers: NewIssuers,
 }
 
-impl Counted {
-    /// Timeouts come late, and each further request would be lost until then.
-    fn is_stalled(&self, now: Instant) -> bool {
-        let has_never_answered =
-            self.evidence.new.has_no_success() && self.busy_since.is_some_and(|since| now >= since + HEDGE_SILENT_AFTER);
-        self.evidence.outstanding > 0 && (has_never_answered || self.overtaken >= FAILURES_IN_A_ROW)
-    }
+/// Where a request goes while the new revision seems to hang.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Detour {
+    /// To the old revision: the requests under way will tell.
+    Old,
+    Drawn(Drawn),
 }
 
 /// A request that the new revision has not answered yet.
@@ -74,6 +81,9 @@ impl Counted {
 pub(crate) struct Outstanding {
     counter: Arc<Counter>,
     is_trial: bool,
+    path: u64,
+    begun: Instant,
+    has_hung: bool,
 }
 
 /// The recent answers of a component, outside of releases too: the measure for the next one. Concurrent requests may
@@ -89,7 +99,9 @@ impl ReleaseCounts {
     /// `old` is used if the component has no counter yet.
     pub(crate) fn counter(&mut self, component: &Name, old: Tally) -> Arc<Counter> {
         let counted = || Mutex::new(Counted { evidence: Evidence::new(old), ..Counted::default() });
-        let new = || Arc::new(Counter { shared: self.shared.clone(), counted: counted() });
+        let new = || {
+            Arc::new(Counter { shared: self.shared.clone(), counted: counted(), controls: Arc::new(Semaphore::new(TIMEOUT_CONTROLS_MAX)) })
+        };
         self.components.entry(component.clone()).or_insert_with(new).clone()
     }
 
@@ -98,10 +110,17 @@ impl ReleaseCounts {
         let all = self.components.iter().map(|(name, counter)| {
             let counted = counter.lock();
             let mut evidence = counted.evidence.clone();
-            evidence.is_stalled = counted.is_stalled(Instant::now());
+            evidence.is_stalled = counted.stall.is_undecided(evidence.outstanding > 0, Instant::now());
+            for (issuer, keys) in counted.issuers.iter().filter(|(_, keys)| keys.is_empty()) {
+                evidence.is_stalled = true;
+                evidence.fault =
+                    evidence.fault.or(keys.lasting_error().map(|error| format!("cannot check the tokens of {issuer}: {error}")));
+            }
             (name.clone(), evidence)
         });
-        let used = all.filter(|(_, one)| one.new_total.answered > 0 || one.old_total.answered > 0 || one.outstanding > 0);
+        let used = all.filter(|(_, one)| {
+            one.is_stalled || [one.new_total.answered, one.old_total.answered, one.refused.answered, one.outstanding] != [0; 4]
+        });
         let components: BTreeMap<_, _> = used.collect();
         (!components.is_empty()).then(|| ReleaseReport { app: app.clone(), id: self.id, components })
     }
@@ -113,21 +132,37 @@ impl Counter {
         self.shared.tripped.load(Ordering::Relaxed) > 0
     }
 
-    pub(crate) fn successes(&self) -> u64 {
-        self.lock().successes
+    pub(crate) fn set_issuers(&self, issuers: NewIssuers) {
+        self.lock().issuers = issuers;
     }
 
-    /// Whether the new revision has requests, and seems to answer none.
-    pub(crate) fn is_stalled(&self, now: Instant) -> bool {
-        self.lock().is_stalled(now)
+    /// Whether the new revision would answer tokens with 503.
+    pub(crate) fn lacks_keys(&self) -> bool {
+        self.lock().issuers.iter().any(|(_, keys)| keys.is_empty())
     }
 
-    pub(crate) fn count_overtaken(&self) {
-        self.lock().overtaken += 1;
+    pub(crate) fn count_refusal(&self, is_new: bool, is_refused: bool) {
+        let evidence = &mut self.lock().evidence;
+        let tally = if is_new { &mut evidence.refused } else { &mut evidence.old_refused };
+        *tally = tally.with(is_refused);
+    }
+
+    /// `None` unless requests for `path` hang.
+    pub(crate) fn detour(&self, path: u64, now: Instant) -> Option<Detour> {
+        let mut counted = self.lock();
+        counted.stall.affects(path, now).then(|| match counted.evidence.outstanding {
+            0 => Detour::Drawn(counted.stall.draw(random::below(PROBE_ONE_IN) == 0)),
+            _ => Detour::Old,
+        })
+    }
+
+    /// See [`Stall::settle`].
+    pub(crate) fn settle(&self, drawn: Drawn, is_answered: bool, took: Duration) -> bool {
+        self.lock().stall.settle(drawn, is_answered, took)
     }
 
     /// Takes a request for the trial, unless one is under way or it is the turn of the old revision.
-    pub(crate) fn try_trial(self: &Arc<Self>, is_safe: bool, now: Instant) -> Option<Outstanding> {
+    pub(crate) fn try_trial(self: &Arc<Self>, is_safe: bool, path: u64, now: Instant) -> Option<Outstanding> {
         let mut counted = self.lock();
         let since = *counted.trial_since.get_or_insert(now);
         let Tally { answered, failed } = counted.evidence.new;
@@ -138,25 +173,20 @@ impl Counter {
         }
         // A fixed gap would never try the `POST` of a client that alternates two requests.
         counted.trial_gap = 1 + random::below(2);
-        counted.busy_since = Some(now);
+        counted.stall.begin(path, now);
         counted.evidence.outstanding += 1;
-        Some(Outstanding { counter: self.clone(), is_trial: true })
+        Some(Outstanding { counter: self.clone(), is_trial: true, path, begun: now, has_hung: false })
     }
 
-    pub(crate) fn begin(self: &Arc<Self>, now: Instant) -> Outstanding {
+    pub(crate) fn begin(self: &Arc<Self>, path: u64, now: Instant) -> Outstanding {
         let mut counted = self.lock();
-        if counted.evidence.outstanding == 0 {
-            counted.busy_since = Some(now);
-        }
+        counted.stall.begin(path, now);
         counted.evidence.outstanding += 1;
-        Outstanding { counter: self.clone(), is_trial: false }
+        Outstanding { counter: self.clone(), is_trial: false, path, begun: now, has_hung: false }
     }
 
     pub(crate) fn record(&self, answer: Answer) {
         let mut counted = self.lock();
-        if matches!(answer, Answer::New { .. }) {
-            (counted.successes, counted.overtaken) = (counted.successes + 1, 0);
-        }
         let before = counted.evidence.verdict;
         counted.evidence.record(&self.shared.gate, answer);
         match (before, counted.evidence.verdict) {
@@ -173,9 +203,25 @@ impl Counter {
     }
 }
 
+impl Outstanding {
+    pub(crate) fn note_answer(&self) {
+        self.counter.lock().stall.end(self.begun.elapsed());
+    }
+
+    /// The request has ended while it waited for its instance.
+    pub(crate) fn note_no_answer(&mut self) {
+        self.has_hung = self.begun.elapsed() >= ABANDONED_AFTER;
+    }
+}
+
 impl Drop for Outstanding {
     fn drop(&mut self) {
-        self.counter.lock().evidence.outstanding -= 1;
+        let mut counted = self.counter.lock();
+        counted.evidence.outstanding -= 1;
+        if !self.has_hung {
+            counted.stall.forget(self.path, self.begun);
+        }
+        drop(counted);
         if self.is_trial {
             self.counter.shared.news.send_replace(());
         }
@@ -217,9 +263,9 @@ mod tests {
     fn trial_takes_one_request_at_a_time_and_safe_ones_first() {
         let mut counts = ReleaseCounts::new(Index(1), RolloutSpec::usual().gate, watch::Sender::new(()));
         let (counter, start) = (counts.counter(&"web".parse().expect("a name"), Tally::default()), Instant::now());
-        let taken = |is_safe, now| (0..300).filter(|_| counter.try_trial(is_safe, now).is_some()).count();
+        let taken = |is_safe, now| (0..300).filter(|_| counter.try_trial(is_safe, 0, now).is_some()).count();
         assert_eq!(taken(false, start), 0);
-        let held = counter.try_trial(true, start).expect("the first safe request");
+        let held = counter.try_trial(true, 0, start).expect("the first safe request");
         assert_eq!(taken(true, start), 0);
         drop(held);
         assert!((100..=150).contains(&taken(true, start)));

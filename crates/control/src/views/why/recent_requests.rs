@@ -8,6 +8,7 @@ use std::{
 use api::v1::{AccessLine, LogEntry, WhyAnswer, WhyState, WhyStep};
 use model::{
     Code,
+    gate::{Tally, is_refusal},
     id::{ComponentId, RevisionNumber},
 };
 
@@ -30,6 +31,8 @@ enum RequestFailure {
 impl RequestFailure {
     fn of(line: &AccessLine) -> Option<Self> {
         match line.code.as_deref().and_then(Code::parse) {
+            // Also with the status 200: a broken body, or an error of gRPC.
+            Some(Code::E0510) => Some(Self::Failed),
             _ if line.status < 500 => None,
             Some(Code::E0504) => Some(Self::Refused),
             Some(Code::E0308 | Code::E0311) => Some(Self::NoRoom),
@@ -67,9 +70,23 @@ pub fn add_failed_requests(answer: &mut WhyAnswer, asked: &WhySubject, serving: 
         let steps = components.into_iter().filter_map(|(component, lines)| failure_step(fate, component, &lines, latest.len(), entries));
         answer.steps.extend(steps);
     }
+    if let Some(step) = refusal_step(asked, &latest) {
+        counts.push("nearly all got 401, 403, 404 or 429".to_owned());
+        answer.steps.push(step);
+    }
     if answer.works && !counts.is_empty() {
         answer.verdict.push_str(&format!("; of the last {} requests {}", latest.len(), counts.join(", ")));
     }
+}
+
+/// Some refusals are normal. Nearly nothing else is a sign of a wrong `auth` or path.
+fn refusal_step(asked: &WhySubject, latest: &[&AccessLine]) -> Option<WhyStep> {
+    let refused: Vec<_> = latest.iter().filter(|line| is_refusal(line.status)).collect();
+    let last = refused.first().filter(|_| Tally { answered: latest.len() as u32, failed: refused.len() as u32 }.is_nearly_all())?;
+    let text =
+        format!("{} of the last {} requests were turned away, the latest with {} at {}", refused.len(), latest.len(), last.status, last.at);
+    let help = format!("`shoal logs {}{} --status 4xx` lists them", asked.app.name, asked.app.namespace.within());
+    Some(WhyStep { code: last.code.clone(), help: Some(help), ..step("answers", WhyState::Warns, text) })
 }
 
 /// The recent requests of `serving`, newest first. A request without an instance has no revision. It counts if it began

@@ -1,0 +1,36 @@
+//! The statuses of gRPC, which travel in a header or a trailer beside the status 200. Pure.
+
+use http::{HeaderMap, HeaderName, Method, StatusCode, header, request::Parts};
+
+pub(crate) const STATUS: HeaderName = HeaderName::from_static("grpc-status");
+pub(crate) const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
+
+/// Not gRPC-Web, which has its trailers in the body.
+pub(crate) fn is_call(request: &Parts) -> bool {
+    let suffix = || request.headers.get(header::CONTENT_TYPE)?.as_bytes().strip_prefix(b"application/grpc");
+    request.method == Method::POST && suffix().is_some_and(|suffix| !suffix.starts_with(b"-"))
+}
+
+/// The name of the status in `fields`, if the server is at fault. Any client can bring about `DEADLINE_EXCEEDED` and `UNIMPLEMENTED`.
+pub(crate) fn server_error(fields: &HeaderMap) -> Option<&'static str> {
+    match fields.get(STATUS)?.as_bytes() {
+        b"2" => Some("gRPC UNKNOWN"),
+        b"13" => Some("gRPC INTERNAL"),
+        b"14" => Some("gRPC UNAVAILABLE"),
+        b"15" => Some("gRPC DATA_LOSS"),
+        _ => None,
+    }
+}
+
+/// For an error of the gateway. Without it clients take a limit and a timeout for `UNAVAILABLE`, and repeat the call.
+pub(crate) fn status_for(status: StatusCode) -> u16 {
+    match status.as_u16() {
+        401 => 16,
+        403 => 7,
+        404 | 405 | 501 => 12,
+        408 | 504 => 4,
+        413 | 429 | 431 => 8,
+        502 | 503 => 14,
+        _ => 13,
+    }
+}
