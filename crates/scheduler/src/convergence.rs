@@ -4,7 +4,7 @@ use model::{
     frozen::ComponentSpecV1,
     id::{Name, Timestamp},
 };
-use state::{AppRecord, Placement, Revision, Rollout, State};
+use state::{AppRecord, Placement, Revision, State};
 
 use crate::{
     observed_state::{ObservedState, is_failed},
@@ -13,7 +13,7 @@ use crate::{
     workload::{Planned, Workload},
 };
 
-/// Whether `app` serves its wanted revision with exactly the desired instances, none of them failed, on a node that does
+/// Whether `app` serves its settled revision with exactly the desired instances, none of them failed, on a node that does
 /// not keep it or about to move, and the autoscaler has no other size. Most apps are converged, and a plan checks all of
 /// them, so this allocates nothing.
 pub(crate) fn is_converged(state: &State, observed: &ObservedState, app: &AppRecord, now: Timestamp) -> bool {
@@ -24,7 +24,7 @@ pub(crate) fn is_converged(state: &State, observed: &ObservedState, app: &AppRec
     {
         return false;
     }
-    let Some(revision) = state.revision(&app.id, app.wanted) else { return false };
+    let Some(revision) = state.revision(&app.id, app.target_revision()) else { return false };
     let is_well = |placement: &Placement| {
         if app.is_standby(placement) {
             return placement.is_parked() && reason_to_stop_standby(observed, app, placement).is_none();
@@ -33,7 +33,7 @@ pub(crate) fn is_converged(state: &State, observed: &ObservedState, app: &AppRec
         let is_kept =
             if app.scale.contains_key(component) { observed.keeps_scaled(placement.node) } else { observed.keeps_per_node(placement.node) };
         let is_booked = placement.is_parked() == app.is_idle(component);
-        placement.should_run() && placement.revision == app.wanted && is_kept && is_booked && !is_failed(observed.phase(placement))
+        placement.should_run() && placement.revision == revision.number && is_kept && is_booked && !is_failed(observed.phase(placement))
     };
     let has_size = |component: &ComponentSpecV1| {
         let of_it = state.placements_of(&app.id).filter(|placement| placement.instance.component.component == component.name);
@@ -55,7 +55,7 @@ pub(crate) fn reason_to_stop_standby(observed: &ObservedState, app: &AppRecord, 
 
 /// Whether `app` has no rollout and no new size.
 pub(crate) fn is_settled(observed: &ObservedState, app: &AppRecord) -> bool {
-    !app.is_deleting && app.rollout == Rollout::Done && app.serving == Some(app.wanted) && !observed.sizes.contains_key(&app.id)
+    app.settled_revision().is_some() && !observed.sizes.contains_key(&app.id)
 }
 
 /// The instances that `component` should have. An idle service has one. Without a scale it has one on every node that its

@@ -48,7 +48,7 @@ pub(crate) fn plan_and_find_idle<'a>(
 }
 
 fn highest_priority(state: &State, app: &AppRecord) -> Option<u32> {
-    Workload::all(state.revision(&app.id, app.wanted)?).map(|workload| workload.rules().priority).max()
+    Workload::all(state.revision(&app.id, app.target_revision())?).map(|workload| workload.rules().priority).max()
 }
 
 /// Returns the apps that need no step.

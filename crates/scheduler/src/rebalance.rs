@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::id::{AppId, ComponentId, Index, NodeId, Timestamp};
 use state::{
-    Rollout, State,
+    State,
     command::{Availability, PlacementPhase, REBALANCE_SCHEMA},
 };
 
@@ -86,7 +86,7 @@ impl Rebalancer {
     fn goes_on(&mut self, state: &State, observed: &ObservedState, one: &Move, now: Timestamp) -> bool {
         let Some(old) = state.placement(one.placement).filter(|old| old.should_run()) else { return false };
         let component = &old.instance.component;
-        let is_calm = state.app(&component.app).is_some_and(|app| app.rollout == Rollout::Done && !app.is_deleting);
+        let is_calm = state.app(&component.app).is_some_and(|app| app.settled_revision().is_some());
         let is_open = state.node(one.to).is_some_and(|node| node.availability == Availability::Active);
         if !is_calm || !is_open || !observed.keeps_scaled(one.to) || !observed.keeps_scaled(old.node) {
             return false;

@@ -4,7 +4,7 @@ use model::{
     id::{ComponentId, RevisionNumber},
     quantity::CpuMillis,
 };
-use state::{AppRecord, NodeRecord, Rollout, State};
+use state::{AppRecord, NodeRecord, State};
 
 use super::room::{Need, Pool, Room};
 use crate::{
@@ -66,7 +66,7 @@ struct Wait<'a> {
 
 fn waits_of<'a>(state: &'a State, observed: &ObservedState, app: &'a AppRecord) -> Vec<Wait<'a>> {
     let current = rollout::unplaced_instances(state, observed, app);
-    let newest = app.serving.filter(|_| matches!(app.rollout, Rollout::Failed { .. })).unwrap_or(app.wanted);
+    let newest = app.target_revision();
     let mut waits: Vec<Wait<'a>> = Vec::new();
     for (instance, reason) in &app.pending {
         let id = &instance.component;

@@ -98,7 +98,7 @@ pub(super) fn find_moves(
 
 /// The components that have an `affinity`, or are named in one.
 fn tied_components(state: &State) -> BTreeSet<ComponentId> {
-    let wanted = state.apps().filter_map(|app| state.revision(&app.id, app.wanted)).flat_map(Workload::all);
+    let wanted = state.apps().filter_map(|app| state.revision(&app.id, app.target_revision())).flat_map(Workload::all);
     let pairs = wanted.flat_map(|one| one.rules().affinity.iter().map(move |target| [one.id(), target.of(&one.revision.app)]));
     pairs.flatten().collect()
 }
@@ -117,7 +117,7 @@ impl<'a> Search<'a> {
 
     /// The components of `app` that have a scale, allow moves, and have all their instances ready.
     fn movable_components(&self, app: &'a AppRecord, serving: &[&'a Placement]) -> Vec<Movable<'a>> {
-        let Some(revision) = self.state.revision(&app.id, app.wanted) else { return Vec::new() };
+        let Some(revision) = self.state.revision(&app.id, app.target_revision()) else { return Vec::new() };
         let movable = |workload: Workload<'a>| {
             let spec = workload.spec;
             let mut instances: Vec<&Placement> =

@@ -227,8 +227,9 @@ pub(crate) async fn scale(
 ) -> Result<JsonResponse<ObjectAnswer>, ApiError> {
     let state = context.state();
     let record = state.app(&app).ok_or_else(|| unknown_app(&app))?;
-    let wanted = state.revision(&app, record.wanted).and_then(|revision| context.apps.get(revision)).ok_or_else(|| unknown_app(&app))?;
-    let scale = scaling::requested_scale(&state, &wanted, &request.components)?;
+    let target =
+        state.revision(&app, record.target_revision()).and_then(|revision| context.apps.get(revision)).ok_or_else(|| unknown_app(&app))?;
+    let scale = scaling::requested_scale(&state, &target, &request.components)?;
     let change_request = ChangeRequest::change(&caller, &request.by, clock::now(), Change::SetScale(SetScale { app: app.clone(), scale }));
     let written = context.write_queue.write(change_request).await?;
     let state_view = context.state_view();

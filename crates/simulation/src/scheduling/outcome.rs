@@ -46,8 +46,12 @@ pub(super) fn check(cluster: &Cluster) -> Vec<String> {
         }
         if app.rollout == Rollout::Progressing {
             violations.push(format!("the rollout does not end: {} {revision}", app.id));
-        } else if !has_failed && !cluster.state.is_job(app) {
-            violations.extend(components.iter().filter_map(|component| component.check_status().or_else(|| component.check_spread())));
+        } else if app.settled_revision().is_some() && !cluster.state.is_job(app) {
+            violations.extend(
+                components
+                    .iter()
+                    .filter_map(|component| (!has_failed).then(|| component.check_status()).flatten().or_else(|| component.check_spread())),
+            );
         }
     }
     violations
@@ -192,7 +196,7 @@ impl<'a> Deployed<'a> {
         };
         let names_it = |app: &AppRecord| {
             app.replicas.keys().any(|name| {
-                rules::of(&cluster.state, &app.id.component(name.clone()), app.wanted)
+                rules::of(&cluster.state, &app.id.component(name.clone()), app.target_revision())
                     .affinity
                     .iter()
                     .any(|target| target.of(&app.id) == self.id)

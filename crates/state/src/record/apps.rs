@@ -100,6 +100,20 @@ impl AppRecord {
         placement.should_run() && self.standby() == Some(placement.revision)
     }
 
+    /// The revision that serves with no rollout under way: the wanted one, or the earlier one after that has failed.
+    pub fn settled_revision(&self) -> Option<RevisionNumber> {
+        self.routed_revision().filter(|serving| match self.rollout {
+            Rollout::Done => *serving == self.wanted,
+            Rollout::Failed { .. } => *serving != self.wanted,
+            Rollout::Progressing => false,
+        })
+    }
+
+    /// The revision that is to run in the end.
+    pub fn target_revision(&self) -> RevisionNumber {
+        self.settled_revision().unwrap_or(self.wanted)
+    }
+
     /// The revision to which a rollback returns.
     pub fn fallback(&self) -> Option<RevisionNumber> {
         self.standby().or(self.serving.filter(|_| self.is_switching()))
