@@ -20,6 +20,7 @@ use scheduler::spares::Spares;
 use state::{
     AppRecord, Placement, Revision, Rollout, SecretRecord, State,
     command::{Availability, SCALE_SCHEMA, SecretKind, Stage, StopCause},
+    record::Unserved,
 };
 
 use crate::{acme, views::limits::EARLIER_SITES_MAX};
@@ -258,18 +259,37 @@ fn provided_data(state: &State, namespace: &Name, spec: &Component) -> Option<Pr
     (provided != ProvidedData::default()).then_some(provided)
 }
 
-/// The other artifacts that `component` had in the last revisions that served before `revision`, newest first. What needed
-/// `auth` does not become public through a revision without it.
+/// The other artifacts of `component` whose files open tabs may ask `revision` for: those of the last revisions that served before it, newest
+/// first, and that of a release which may be or was rolled back. What needed `auth` does not become public through a revision without it.
 fn earlier_artifacts(state: &State, revision: &Revision, component: &Name) -> Vec<Digest> {
     let digest = |revision: &Revision| revision.component(component.as_str()).map(|found| found.digest);
     let served = state.revisions(&revision.app).rev().filter(|earlier| earlier.number < revision.number && earlier.unserved.is_none());
+    let unproven = unproven_revision(state, revision).and_then(|other| Some((other, digest(other)?)));
     let mut seen = BTreeSet::from_iter(digest(revision));
     let others = served.filter_map(|earlier| Some((earlier, digest(earlier).filter(|digest| seen.insert(*digest))?)));
     others
         .take(EARLIER_SITES_MAX)
+        .chain(unproven.filter(|(_, other)| Some(*other) != digest(revision)))
         .filter(|(earlier, _)| !earlier.frozen.loses_auth_in(&revision.frozen))
         .map(|(_, digest)| digest)
         .collect()
+}
+
+/// The newest revision beside `revision` that visitors may have seen during its release. A preview does not count.
+fn unproven_revision<'a>(state: &'a State, revision: &Revision) -> Option<&'a Revision> {
+    let app = state.app(&revision.app)?;
+    let was_public = |other: &&Revision| {
+        let steps = other.frozen.rollout().effective_steps();
+        let has_public_stage = steps.is_empty() || steps.iter().any(|step| step.weight > 0);
+        match (&app.rollout, app.release.as_ref().map(|release| &release.stage)) {
+            _ if other.number != app.wanted => other.unserved == Some(Unserved::Failed) && has_public_stage,
+            (Rollout::Failed { .. }, _) => has_public_stage || app.serving_since > app.version,
+            (_, Some(Stage::Step(number))) => steps.get(*number as usize).is_some_and(|step| step.weight > 0),
+            (_, stage) => matches!(stage, Some(Stage::Trial | Stage::Watch { .. })),
+        }
+    };
+    let recent = state.revisions(&app.id).rev().take_while(|other| other.number >= revision.number || other.unserved.is_some());
+    recent.filter(|other| other.number != revision.number).find(was_public)
 }
 
 /// Whether `digest` is an earlier artifact of a program on `node`.

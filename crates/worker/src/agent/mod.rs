@@ -234,7 +234,9 @@ impl<E: Engine> RunningAgent<E> {
             }
             differs
         });
-        for key in self.state.take_changed_programs() {
+        let mut sites = self.state.take_changed_sites();
+        sites.retain(|key| self.state.program(key).is_some_and(|program| self.agent.jobs.sites.has(program.digest)));
+        for key in self.state.take_changed_programs().into_iter().chain(sites) {
             if self.agent.programs.contains(&key) {
                 self.reload(key);
             }
@@ -293,7 +295,9 @@ impl<E: Engine> RunningAgent<E> {
 
     /// Makes a program callable, and reloads it when its values have changed meanwhile.
     fn insert(&mut self, key: &ProgramKey, slot: Arc<ProgramSlot<E>>) {
-        let is_old = self.state.program(key).is_some_and(|assigned| !is_same_program(assigned, slot.assigned()));
+        let lacks_files =
+            |assigned: &AssignedProgram| assigned.earlier != slot.assigned().earlier && self.agent.jobs.sites.has(assigned.digest);
+        let is_old = self.state.program(key).is_some_and(|assigned| !is_same_program(assigned, slot.assigned()) || lacks_files(assigned));
         self.agent.programs.insert(key, slot);
         if is_old {
             self.reload(key.clone());

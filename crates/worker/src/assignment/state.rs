@@ -90,6 +90,8 @@ pub struct AssignmentState {
     changed: Vec<PlacementId>,
     /// Programs whose configuration or secrets have changed.
     changed_programs: Vec<ProgramKey>,
+    /// Programs with other earlier artifacts, which matter only to a site.
+    changed_sites: Vec<ProgramKey>,
     version: u64,
 }
 
@@ -181,6 +183,10 @@ impl AssignmentState {
         }
     }
 
+    pub fn take_changed_sites(&mut self) -> Vec<ProgramKey> {
+        std::mem::take(&mut self.changed_sites)
+    }
+
     /// Replaces the part of the assignment for `app`.
     fn replace_app(&mut self, app: &AppId, part: AppAssignment) {
         let before = self.apps.get(app).cloned().unwrap_or_default();
@@ -196,6 +202,8 @@ impl AssignmentState {
             let known = before.programs.iter().find(|known| ProgramKey::of(known) == key);
             if known.is_some_and(|known| !is_same_program(known, program)) {
                 self.changed_programs.push(key);
+            } else if known.is_some_and(|known| known.earlier != program.earlier) {
+                self.changed_sites.push(key);
             }
         }
         let named: BTreeSet<_> = placements_of(&after).map(|(_, placement)| placement.placement).collect();
