@@ -19,8 +19,21 @@ const WELL_KNOWN_JSON: [&str; 11] = [
     "matrix/support",
 ];
 
+/// The coding and the plain name of a file that exists compressed for browsers, as Unity builds them. An archive is a download, and stays as it is.
+pub(crate) fn stored_coding(path: &str) -> Option<(&'static str, &str)> {
+    let (plain, ending) = path.rsplit_once('.')?;
+    let is_for_browsers = ["js", "mjs", "css", "wasm", "svg"].contains(&extension(plain))
+        || plain.contains("Build/") && (plain.ends_with(".data") || plain.ends_with(".symbols.json"));
+    match ending {
+        "svgz" => Some(("gzip", &path[..path.len() - 1])),
+        "gz" if is_for_browsers => Some(("gzip", plain)),
+        "br" if is_for_browsers => Some(("br", plain)),
+        _ => None,
+    }
+}
+
 pub(crate) fn of(path: &str) -> HeaderValue {
-    match name(path) {
+    match name(stored_coding(path).map_or(path, |(_, plain)| plain)) {
         name if name.starts_with("text/") && !name.contains(';') => {
             HeaderValue::try_from(format!("{name}; charset=utf-8")).expect("a media type is ASCII")
         }

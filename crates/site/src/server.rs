@@ -149,7 +149,8 @@ fn file_response(status: StatusCode, file: Entry<'_>, encoding: Encoding) -> Res
     if file.has(Encoding::Gzip) || file.has(Encoding::Brotli) {
         headers.insert(header::VARY, HeaderValue::from_static("accept-encoding"));
     }
-    headers.extend(coding(encoding).map(|name| (header::CONTENT_ENCODING, HeaderValue::from_static(name))));
+    let codings = media_type::stored_coding(path).map(|(stored, _)| stored).into_iter().chain(coding(encoding));
+    headers.extend(codings.map(|name| (header::CONTENT_ENCODING, HeaderValue::from_static(name))));
     response
 }
 

@@ -81,7 +81,14 @@ pub fn resolve(documents: &mut Documents, form: SiteForm, downloads: &Downloads)
 pub fn warnings(documents: &Documents, artifacts: &Artifacts) -> Vec<(AppId, Problem)> {
     let components =
         documents.apps.iter().flat_map(|loaded| loaded.app.spec.components.iter().map(|component| (loaded.app.id(), component)));
-    components.filter_map(|(app, (name, component))| Some((app, static_site::missing_fallback(component, name, artifacts)?))).collect()
+    let mut warnings = Vec::new();
+    for (app, (name, component)) in components {
+        let own = static_site::missing_fallback(component, name, artifacts)
+            .into_iter()
+            .chain(static_site::foreign_settings(component, name, artifacts));
+        warnings.extend(own.map(|warning| (app.clone(), warning)));
+    }
+    warnings
 }
 
 /// Uploads missing artifacts. Returns the number of bytes sent.

@@ -123,11 +123,27 @@ fn open_alias(component: &Component, name: &Name, index: usize, has_file: impl F
 /// The warning about a `FALLBACK` that names no file of the site `component`.
 pub fn missing_fallback(component: &Component, name: &Name, artifacts: &Artifacts) -> Option<Problem> {
     let named = component.env.get(FALLBACK)?;
-    let site = site::Site::open(artifacts.get(&component.source.digest()?)?.packed.clone()?).ok()?;
+    let site = opened(component, artifacts)?;
     let problem = || Problem::new(Code::E0213, format!("`{FALLBACK}` of component `{name}` is `{named}`, and its site has no such file"));
     let help = "name the page of the app, such as index.html: until then its deep links answer 404";
     (!site.has_file(&site::Server::fallback_path(Some(named))))
         .then(|| problem().at(format!("spec.components.{name}.env.{FALLBACK}")).help(help))
+}
+
+/// The warnings about files of the site `component` with which other hosts are configured.
+pub fn foreign_settings(component: &Component, name: &Name, artifacts: &Artifacts) -> Vec<Problem> {
+    let Some(site) = opened(component, artifacts) else { return Vec::new() };
+    let warning = |(file, fields)| {
+        let problem =
+            Problem::new(Code::E0213, format!("`{file}` in the site of component `{name}` has no effect, and is served as a file"));
+        problem.at(format!("spec.components.{name}.source")).help(format!("remove it, and write {fields}"))
+    };
+    let known = [("_redirects", "`redirect` in routes, or `FALLBACK` in `env`"), ("_headers", "`responseHeaders` in routes")];
+    known.into_iter().filter(|(file, _)| site.has_file(file)).map(warning).collect()
+}
+
+fn opened(component: &Component, artifacts: &Artifacts) -> Option<site::Site> {
+    site::Site::open(artifacts.get(&component.source.digest()?)?.packed.clone()?).ok()
 }
 
 /// The app of `shoal dev DIR`, which needs no manifest.
