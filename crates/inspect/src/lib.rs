@@ -30,6 +30,9 @@ pub use requirements::SandboxRequirements;
 /// Stands for the exports of a site. No component can have a name with a space.
 const SITE_EXPORT: &str = "static site";
 
+/// Beside it, for a site without a home page.
+const NO_INDEX_EXPORT: &str = "no index";
+
 impl Inspection {
     /// The imported interfaces that a namespace can restrict, sorted and unique.
     pub fn grantable_interfaces(&self) -> Vec<String> {
@@ -43,8 +46,14 @@ impl Inspection {
     }
 
     /// The facts of a site, which imports nothing and answers requests.
-    pub fn of_site(size: u64, digest: Digest) -> Self {
-        Self::from_names(size, digest, None, &[], &[SITE_EXPORT.to_owned()])
+    pub fn of_site(size: u64, digest: Digest, has_index: bool) -> Self {
+        let exports: Vec<String> = [SITE_EXPORT].into_iter().chain((!has_index).then_some(NO_INDEX_EXPORT)).map(str::to_owned).collect();
+        Self::from_names(size, digest, None, &[], &exports)
+    }
+
+    /// Whether the artifact is a site without `index.html` at its top.
+    pub fn lacks_index(&self) -> bool {
+        self.exports.iter().any(|export| export.name == NO_INDEX_EXPORT)
     }
 
     /// Whether the artifact is a site and no component.
@@ -108,7 +117,7 @@ pub fn inspect(bytes: &[u8]) -> Result<Inspection, InspectError> {
     }
     if site::is_site(bytes) {
         site::Site::check(bytes).map_err(InspectError::DamagedSite)?;
-        return Ok(Inspection::of_site(size, Digest::of(bytes)));
+        return Ok(Inspection::of_site(size, Digest::of(bytes), site::has_index(bytes)));
     }
     // Scan and digest take about the same time, and the user waits for both: 3 ms for 300 KB on a 2 GHz Xeon.
     let (found, digest) = thread::scope(|scope| {

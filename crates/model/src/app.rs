@@ -49,6 +49,12 @@ impl App {
         self.spec.components.iter().flat_map(|(name, one)| one.routes.iter().enumerate().map(move |(index, route)| (name, index, route)))
     }
 
+    /// The narrowest route that matches every request of `probe`.
+    pub fn route_for(&self, probe: &Route) -> Option<&Route> {
+        let matching = self.routes().map(|(.., route)| route).filter(|route| route.covers(probe));
+        matching.reduce(|one, other| if one.is_wider_than(other) { other } else { one })
+    }
+
     /// The routes without `auth` that get requests which need it in `other`, another revision.
     pub fn routes_opened_since<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = (&'a Name, usize, &'a Route)> {
         let guarded = other.routes().map(|(.., route)| route).filter(|route| route.auth.is_some());

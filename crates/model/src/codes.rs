@@ -118,7 +118,7 @@ codes! {
     E0435 "the release failed its gate"
     E0436 "the release was aborted"
     E0437 "no such stage of a release"
-    E0438 "a route loses its auth"
+    E0438 "who may call a route"
     E0439 "a run has not ended"
     E0440 "a component is not signed"
     E0441 "the database cannot be used"

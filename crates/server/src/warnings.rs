@@ -19,6 +19,7 @@ use state::State;
 use tokio::time::timeout;
 
 use crate::{
+    artifacts::ArtifactStore,
     limits::{HOSTS_CHECKED_MAX, WARNINGS_MAX},
     worker_client::WorkerClient,
 };
@@ -27,6 +28,7 @@ use crate::{
 pub(crate) async fn warnings_by_app(
     worker_client: &WorkerClient,
     cache: &AppCache,
+    artifacts: &ArtifactStore,
     apps: &[ValidatedApp],
     before: &State,
     after: &State,
@@ -45,15 +47,36 @@ pub(crate) async fn warnings_by_app(
         let rings = model::dead_letter_rings::warnings(&one.app, consuming.iter().map(AsRef::as_ref));
         let warnings = warnings::of(&one.app, &known).into_iter().chain(warnings::of_artifacts(one)).chain(broken).chain(rings);
         let orders = route_policies::order_warnings(after, &one.app, without_https.as_deref());
-        (id, warnings.chain(orders).chain(warnings::of_placement(after, &one.app)).chain(lost_auth(cache, before, &one.app)).collect())
+        (id, warnings.chain(orders).chain(warnings::of_placement(after, &one.app)).chain(changed_auth(cache, before, &one.app)).collect())
     };
-    apps.iter().map(about).collect()
+    let mut all: BTreeMap<AppId, Vec<Problem>> = apps.iter().map(about).collect();
+    for one in apps {
+        let lost = lost_indexes(artifacts, before, one).await;
+        all.entry(one.app.id()).or_default().extend(lost);
+    }
+    all
 }
 
-/// The routes of `app` that lose the `auth` of the revision that serves in `before`.
-pub(crate) fn lost_auth(cache: &AppCache, before: &State, app: &App) -> Vec<Problem> {
+/// The sites of `checked` that lack the `index.html` of the serving revision.
+async fn lost_indexes(artifacts: &ArtifactStore, before: &State, checked: &ValidatedApp) -> Vec<Problem> {
+    let serving = before.app(&checked.app.id()).and_then(|record| before.revision(&record.id, record.routed_revision()?));
+    let mut lost = Vec::new();
+    for (name, facts) in &checked.inspections {
+        if matches!(facts.as_deref(), Some(Ok(facts)) if facts.lacks_index())
+            && let Some(earlier) = serving.and_then(|revision| revision.component(name.as_str()))
+            && let Ok(Some(earlier)) = artifacts.inspection(&earlier.digest).await
+            && matches!(&*earlier, Ok(earlier) if earlier.is_site() && !earlier.lacks_index())
+        {
+            lost.push(warnings::of_lost_index(name));
+        }
+    }
+    lost
+}
+
+/// The routes of `app` that differ in `auth` from the revision that serves in `before`.
+pub(crate) fn changed_auth(cache: &AppCache, before: &State, app: &App) -> Vec<Problem> {
     let serving = before.app(&app.id()).and_then(|record| cache.get(before.revision(&record.id, record.routed_revision()?)?));
-    serving.map(|serving| route_policies::lost_auth_warnings(&serving, app)).unwrap_or_default()
+    serving.map(|serving| route_policies::auth_warnings(&serving, app)).unwrap_or_default()
 }
 
 /// The name of the nearest node, if its gateway has no TLS listener.

@@ -96,10 +96,19 @@ impl Site {
     }
 
     pub(crate) fn find(&self, path: &str) -> Option<Entry<'_>> {
-        let (entries, _) = self.bytes[HEADER_BYTES..][..self.files * ENTRY_BYTES].as_chunks::<ENTRY_BYTES>();
-        let at = entries.binary_search_by(|fields| self.bytes[range(fields, 0)].cmp(path.as_bytes())).ok()?;
-        Some(Entry { site: &self.bytes, fields: &entries[at] })
+        Some(Entry { site: &self.bytes, fields: find_fields(&self.bytes, self.files, path)? })
     }
+}
+
+/// Whether `bytes` are a site with a home page.
+pub fn has_index(bytes: &[u8]) -> bool {
+    check_index(bytes).is_ok_and(|files| find_fields(bytes, files, "index.html").is_some())
+}
+
+fn find_fields<'a>(bytes: &'a [u8], files: usize, path: &str) -> Option<&'a [u8]> {
+    let (entries, _) = bytes[HEADER_BYTES..][..files * ENTRY_BYTES].as_chunks::<ENTRY_BYTES>();
+    let at = entries.binary_search_by(|fields| bytes[range(fields, 0)].cmp(path.as_bytes())).ok()?;
+    Some(&entries[at])
 }
 
 impl<'a> Entry<'a> {

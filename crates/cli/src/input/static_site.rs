@@ -96,7 +96,7 @@ pub fn expand(
     }
     let files = site_directory::read(files).map_err(refusal)?;
     let packed = Bytes::from(site::pack(&files).map_err(|error| refusal(site_directory::too_much(&error)))?);
-    let facts = facts(&Inspection::of_site(packed.len() as u64, Digest::of(&packed)));
+    let facts = facts(&Inspection::of_site(packed.len() as u64, Digest::of(&packed), site::has_index(&packed)));
     component.source = Source::Digest { digest: facts.digest, from };
     artifacts.insert(facts.digest, Artifact { path, facts, packed: Some(packed) });
     Ok(())

@@ -43,7 +43,11 @@ fn missing_keys(state: &State, request: &ValidatedRequest, app: &App, route: &Ro
         None => "does not exist".to_owned(),
     };
     let problem = Problem::new(Code::E0402, format!("the Secret `{id}` with the API keys of `{}{}` {what}", route.host, route.path));
-    Some(problem.help(format!("create it:   shoal secret set {}{} --type apiKeys CALLER=KEY", id.name, id.namespace.within())))
+    Some(problem.help(format!(
+        "create it, and type the key:   shoal secret set {}{} --type apiKeys CALLER",
+        id.name,
+        id.namespace.within()
+    )))
 }
 
 /// Workers fetch the keys of an issuer for the app, so its namespace must allow that destination.
@@ -95,18 +99,37 @@ pub fn check_unused(state: &State, id: &ObjectId) -> Result<(), ErrorDetail> {
         apps.flat_map(|app| app.active_revisions().chain(app.standby()).filter_map(|number| state.revision(&app.id, number)));
     let Some(revision) = revisions.find(|revision| revision.frozen.api_keys().contains(&id.name)) else { return Ok(()) };
     let message = format!("the Secret `{id}` has the API keys of {} of app `{}`", revision.number, revision.app);
-    Err(ErrorDetail::new(Code::E0417, message, "change the app first; to lock callers out, replace their keys with   shoal secret set"))
+    Err(ErrorDetail::new(Code::E0417, message, "change the app first; to lock callers out, revoke their keys with   shoal secret unset"))
 }
 
-/// The routes of `app` that lose the `auth` of `before`.
-pub fn lost_auth_warnings(before: &App, app: &App) -> Vec<Problem> {
+/// The routes of `app` that lose, gain or change the `auth` of `before`.
+pub fn auth_warnings(before: &App, app: &App) -> Vec<Problem> {
     let warning = |(name, index, route): (&Name, usize, &Route)| {
         let message = format!("`{}{}` of component `{name}` will answer requests that need `auth` now", route.host, route.path);
         Problem::new(Code::E0438, message)
             .at(format!("spec.components.{name}.routes[{index}]"))
             .help("add `auth` to it, unless anybody may call it")
     };
-    app.routes_opened_since(before).map(warning).collect()
+    let changed = app.routes().filter_map(|(name, index, route)| {
+        let problem =
+            Problem::new(Code::E0438, format!("`{}{}` of component `{name}` {}", route.host, route.path, auth_change(before, app, route)?));
+        Some(
+            problem
+                .at(format!("spec.components.{name}.routes[{index}].auth"))
+                .help("check that its callers can pass: a 401 rolls nothing back"),
+        )
+    });
+    app.routes_opened_since(before).map(warning).chain(changed).collect()
+}
+
+/// How the `auth` of `route` differs from that of the routes of `before` whose requests it takes.
+fn auth_change(before: &App, app: &App, route: &Route) -> Option<&'static str> {
+    let narrower = before.routes().map(|(.., earlier)| earlier).filter(|earlier| app.route_for(earlier) == Some(route));
+    let mut taken = before.route_for(route).into_iter().chain(narrower).filter(|earlier| earlier.redirect.is_none());
+    Some(match taken.find(|earlier| route.auth.is_some() && earlier.auth != route.auth)?.auth {
+        None => "gets `auth`: all its requests need it from the start of the release, also at a weight of 0",
+        Some(_) => "changes its `auth`, and so who may call it",
+    })
 }
 
 /// What happens for the hosts of `app` that have no certificate yet. `without_https` is a node that has no TLS listener.

@@ -97,7 +97,8 @@ pub fn patched(
         drop(values.0.remove(name).map(Zeroizing::new));
     }
     values.0.extend(patch.data.clone());
-    if values.0.is_empty() {
+    // The last API key must be revocable while a route names its Secret.
+    if values.0.is_empty() && known.is_none_or(|record| record.kind != SecretKind::ApiKeys) {
         return Err(invalid("no key would remain", "delete it:   shoal secret rm NAME"));
     }
     Ok(values)

@@ -52,6 +52,11 @@ pub fn of_artifacts(checked: &ValidatedApp) -> Vec<Problem> {
     inspected.flat_map(|(name, inspection)| inspect::warnings::of(inspection, &checked.app.spec.components[name], name)).collect()
 }
 
+pub fn of_lost_index(component: &model::id::Name) -> Problem {
+    let problem = Problem::new(Code::E0213, format!("the site of component `{component}` loses its index.html, and so its home page"));
+    problem.at(format!("spec.components.{component}.source")).help("name the directory in which the build has put it")
+}
+
 fn needs_gateway_certificate(route: &Route) -> bool {
     route.tls.is_none() && route.https() == Https::Redirect
 }

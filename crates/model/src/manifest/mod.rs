@@ -18,6 +18,7 @@ mod policies;
 mod print;
 mod resources;
 mod rollout;
+mod route_warnings;
 mod schedules;
 mod vars;
 mod walk;

@@ -111,7 +111,15 @@ async fn write_documents(
     }
     data.refuse_if(check, Some(validated), effects.iter().filter(|effect| effect.is_loss()).cloned().collect())?;
     let written = context.write_queue.write(change_request).await?;
-    let mut warnings = warnings::warnings_by_app(&context.worker_client, &context.apps, &validated.apps, &state, &context.state()).await;
+    let mut warnings = warnings::warnings_by_app(
+        &context.worker_client,
+        &context.apps,
+        &context.artifacts.local,
+        &validated.apps,
+        &state,
+        &context.state(),
+    )
+    .await;
     let state_view = context.state_view();
     let mut values = change_set.value_answers(&written.applied);
     values.iter_mut().for_each(|value| value.warnings = data.of_object(&value.kind, &value.name));
@@ -172,7 +180,15 @@ async fn compute_plan(context: Arc<ServerContext>, caller: Caller, text: Bytes) 
     let decision = proposal::prepare(&before, &change_request).map_err(ApiError::problems)?;
     let plan = scheduler::plan(&decision.state, &observed, now);
     add_inspections(&context, &mut stored, permissions::replaced_artifacts(&before, &validated.apps, &parsed)).await;
-    let mut warnings = warnings::warnings_by_app(&context.worker_client, &context.apps, &validated.apps, &before, &decision.state).await;
+    let mut warnings = warnings::warnings_by_app(
+        &context.worker_client,
+        &context.apps,
+        &context.artifacts.local,
+        &validated.apps,
+        &before,
+        &decision.state,
+    )
+    .await;
     let data = DataWarnings::between(&context, &before, &decision.state, &app_ids(&validated)).await.with_providers(&before, &validated);
     let plan_context = PlanContext {
         before: &before,

@@ -192,7 +192,7 @@ pub(crate) async fn undo(
         .ok_or_else(|| unknown_app(&app))?;
     answer.warnings = data.of_app(&app);
     if let Some(restored) = state_view.state.revision(&app, answer.revision).and_then(|revision| context.apps.get(revision)) {
-        answer.warnings.extend(crate::warnings::lost_auth(&context.apps, &before, &restored));
+        answer.warnings.extend(crate::warnings::changed_auth(&context.apps, &before, &restored));
     }
     Ok(JsonResponse(answer))
 }

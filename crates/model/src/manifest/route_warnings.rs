@@ -1,0 +1,127 @@
+//! Routes that let in more than they seem to, or whose policies do not do what they say. Must never refuse anything.
+
+use crate::{
+    Code,
+    app::{App, Component},
+    policy::{RequestValue, Url},
+    problem::Problem,
+    route::Route,
+};
+
+/// Browsers give up after 20 redirects.
+const REDIRECTS_FOLLOWED_MAX: usize = 20;
+
+struct Warning {
+    code: Code,
+    /// Completes a sentence about the route.
+    text: String,
+    help: &'static str,
+}
+
+pub(super) fn of(app: &App) -> Vec<Problem> {
+    let guarded: Vec<&Route> = app.routes().map(|(.., route)| route).filter(|route| route.auth.is_some()).collect();
+    let mut problems = Vec::new();
+    for (name, index, route) in app.routes() {
+        let found = [open_below(&guarded, route), public_cache(route), dropped_header(route), redirect_loop(app, route)];
+        for Warning { code, text, help } in found.into_iter().flatten().chain(exposed_triggers(app, &app.spec.components[name], route)) {
+            let problem = Problem::new(code, format!("`{}{}` of component `{name}` {text}", route.host, route.path));
+            problems.push(problem.at(format!("spec.components.{name}.routes[{index}]")).help(help));
+        }
+    }
+    problems
+}
+
+fn is_open(route: &Route) -> bool {
+    route.auth.is_none() && route.redirect.is_none()
+}
+
+fn open_below(guarded: &[&Route], route: &Route) -> Option<Warning> {
+    let shares_a_method = |wider: &Route| route.methods.is_empty() && wider.path != route.path;
+    let is_below =
+        |wider: &Route| wider.covers(route) || shares_a_method(wider) && Route { methods: Vec::new(), ..wider.clone() }.covers(route);
+    let wider = guarded.iter().find(|wider| is_open(route) && is_below(wider))?;
+    let text = format!("is open to anybody, although `{}{}` needs `auth`", wider.host, wider.path);
+    Some(Warning { code: Code::E0438, text, help: "a route inherits nothing: repeat `auth` in it, unless anybody may call it" })
+}
+
+fn exposed_triggers(app: &App, component: &Component, route: &Route) -> Vec<Warning> {
+    let cron = component.cron_triggers().iter().map(|trigger| ("cron", &trigger.path));
+    let mut triggers: Vec<_> = cron.chain(component.message_trigger().map(|trigger| ("messages", &trigger.path))).collect();
+    triggers.dedup();
+    let exposed = |(kind, path): (&str, &String)| {
+        let path = path.split('?').next().unwrap_or_default();
+        let path =
+            route.rewrite.as_ref().map_or_else(|| Some(path.to_owned()), |rewrite| replaced(path, rewrite, &route.path, route.exact))?;
+        let probe = Route { path, exact: true, methods: vec!["POST".to_owned()], ..route.clone() };
+        let text = format!("lets anybody send `POST {}`, the request of `triggers.{kind}`", probe.path);
+        let help = "give that path a route with `auth`, or answer it only with the header `x-shoal-attempt`, which no client can set";
+        (is_open(route) && app.route_for(&probe) == Some(route)).then_some(Warning { code: Code::E0438, text, help })
+    };
+    triggers.into_iter().filter_map(exposed).collect()
+}
+
+/// `path` with `to` in the place of its beginning `from`.
+fn replaced(path: &str, from: &str, to: &str, is_exact: bool) -> Option<String> {
+    if path == from {
+        return Some(if to.is_empty() { "/" } else { to }.to_owned());
+    }
+    let rest = path.strip_prefix(from.trim_end_matches('/')).filter(|rest| !is_exact && rest.starts_with('/'))?;
+    Some(format!("{}{rest}", to.trim_end_matches('/')))
+}
+
+fn public_cache(route: &Route) -> Option<Warning> {
+    let value = route.auth.as_ref().and(route.response_headers.get("cache-control"))?.to_ascii_lowercase();
+    let word = ["public", "s-maxage"].into_iter().find(|word| value.contains(word))?;
+    let text = format!("needs `auth`, so `{word}` in its `cache-control` becomes `private`");
+    Some(Warning { code: Code::E0438, text, help: "remove the word, or give public files a route without `auth`" })
+}
+
+fn dropped_header(route: &Route) -> Option<Warning> {
+    let values = route.rate_limit.iter().map(|limit| &limit.by).chain(&route.hash_by).filter_map(|text| text.parse().ok());
+    let mut names = values.filter_map(|value| if let RequestValue::Header(name) = value { Some(name) } else { None });
+    let text = format!("never sees the header `{}`: the gateway drops names with `_`", names.find(|name| name.contains('_'))?);
+    Some(Warning { code: Code::E0106, text, help: "let clients send it with `-`" })
+}
+
+fn redirect_loop(app: &App, first: &Route) -> Option<Warning> {
+    let (mut route, mut probe) = (first, first.redirect.as_ref().map(|_| Route { exact: true, ..first.clone() })?);
+    for _ in 0..REDIRECTS_FOLLOWED_MAX {
+        let target = route.redirect.as_ref()?;
+        let (host, path) = Url::parse(target).map_or((probe.host.clone(), target.as_str()), |url| (url.authority.to_lowercase(), url.path));
+        (probe.host, probe.path) = (host, replaced(&probe.path, &route.path, path, route.exact)?);
+        route = app.route_for(&probe)?;
+    }
+    Some(Warning { code: Code::E0106, text: "redirects in a circle".to_owned(), help: "remove one of the redirects" })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::manifest::{Document, parse};
+
+    #[test]
+    fn routes_that_surprise_get_a_warning() {
+        let cron = "triggers: {cron: [{schedule: '* * * * *', path: /tick}]}";
+        for (routes, fields, expected) in [
+            ("AUTH|path: /assets", "", "is open to anybody"),
+            ("AUTH, methods: [GET]|path: /assets", "", "is open to anybody"),
+            ("AUTH, methods: [POST]|", "", ""),
+            ("|AUTH, path: /admin", "", ""),
+            ("", cron, "`POST /tick`"),
+            ("path: /api, rewrite: /", cron, "`POST /api/tick`"),
+            ("path: /api", cron, ""),
+            ("methods: [GET]", cron, ""),
+            ("|AUTH, path: /tick", cron, ""),
+            ("AUTH, responseHeaders: {cache-control: Public}", "", "becomes `private`"),
+            ("hashBy: 'header:tenant_id'", "", "never sees"),
+            ("path: /a, redirect: /b|path: /b, redirect: /a", "", "in a circle"),
+            ("path: /a, redirect: /b|path: /b, redirect: /c", "", ""),
+        ] {
+            let listed = routes.replace("AUTH", "auth: {apiKeys: {secret: keys}}").replace('|', "}, {host: a.test, ");
+            let web = format!("{{source: a.wasm, routes: [{{host: a.test, {listed}}}], {fields}}}");
+            let text = format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: a}}, spec: {{components: {{web: {web}}}}}}}");
+            let Some(Document::App(app)) = parse(&text, "", &Default::default()).expect(routes).pop() else { panic!("an App") };
+            let found = super::of(&app).pop().map(|problem| problem.message).unwrap_or_default();
+            assert!(found.contains(expected) && found.is_empty() == expected.is_empty(), "{routes}: {found}");
+        }
+    }
+}
