@@ -4,7 +4,9 @@
 //! allowed: its caller does.
 
 mod client;
+mod retry_after;
 mod roots;
 
 pub use client::{AddressFilter, Client, RequestError};
+pub use retry_after::{retry_after, retry_wait};
 pub use roots::{root_certificates, tls_config};

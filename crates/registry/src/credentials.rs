@@ -1,7 +1,8 @@
-//! The logins of Docker: `config.json` and its `docker-credential-*` programs.
+//! The logins of Docker, Podman and skopeo: their files and the `docker-credential-*` programs.
 
 use std::{
-    path::PathBuf,
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
     process::{Output, Stdio},
     time::Duration,
 };
@@ -24,14 +25,30 @@ pub(crate) struct Login {
     pub(crate) password: String,
 }
 
-/// The login that is stored under `server`, a host or a URL.
-pub(crate) async fn find(server: &str) -> Result<Option<Login>> {
+/// The login for `repository`, which is `HOST/NAME`. Docker stores it under `server`, a host or a URL.
+pub(crate) async fn find(server: &str, repository: &str) -> Result<Option<Login>> {
     let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let Some(directory) = variable("DOCKER_CONFIG").or_else(|| variable("HOME").map(|home| home.join(".docker"))) else { return Ok(None) };
-    let path = directory.join("config.json");
+    let at_home = |name: &str| variable("HOME").map(|home| home.join(name));
+    let docker = variable("DOCKER_CONFIG").or_else(|| at_home(".docker")).map(|directory| directory.join("config.json"));
+    // As containers-auth.json(5) has them.
+    let podman = [variable("XDG_RUNTIME_DIR"), variable("XDG_CONFIG_HOME").or_else(|| at_home(".config"))];
+    let podman = podman.map(|directory| Some(directory?.join("containers/auth.json")));
+    let without_session = std::fs::metadata("/proc/self").ok().map(|own| format!("/run/containers/{}/auth.json", own.uid()).into());
+    let others = [variable("REGISTRY_AUTH_FILE")].into_iter().chain(podman).chain([without_session]).flatten();
+    let mut found = Ok(None);
+    for path in docker.into_iter().chain(others.filter(|path| path.exists())) {
+        match find_in(&path, server, repository).await {
+            Ok(Some(login)) => return Ok(Some(login)),
+            other => found = found.and(other),
+        }
+    }
+    found
+}
+
+async fn find_in(path: &Path, server: &str, repository: &str) -> Result<Option<Login>> {
     let unreadable =
         |why: String| failure(format!("cannot read the logins in {}: {why}", path.display()), "mend the file, or log in again");
-    let config: Value = match std::fs::read(&path).map(model::text::decode) {
+    let config: Value = match std::fs::read(path).map(model::text::decode) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(unreadable(error.to_string())),
         Ok(text) => text.ok().and_then(|text| serde_json::from_str(&text).ok()).ok_or_else(|| unreadable("it is not JSON".to_owned()))?,
@@ -39,7 +56,7 @@ pub(crate) async fn find(server: &str) -> Result<Option<Login>> {
     let helper = config["credHelpers"][host_of(server)].as_str().or_else(|| config["credsStore"].as_str()).filter(|name| !name.is_empty());
     let helped =
         if let Some(helper) = helper { ask_helper(&format!("docker-credential-{helper}"), server, HELPER_MAX).await } else { Ok(None) };
-    match (helped, stored(&config, server)) {
+    match (helped, stored(&config, server, repository)) {
         (Ok(None) | Err(_), Some(login)) => Ok(Some(login)),
         (helped, _) => helped,
     }
@@ -50,8 +67,11 @@ fn host_of(server: &str) -> &str {
     rest.split('/').next().unwrap_or(rest)
 }
 
-fn stored(config: &Value, server: &str) -> Option<Login> {
-    let (_, entry) = config["auths"].as_object()?.iter().find(|(key, _)| host_of(key).eq_ignore_ascii_case(host_of(server)))?;
+/// Podman may have one for each namespace of a registry.
+fn stored(config: &Value, server: &str, repository: &str) -> Option<Login> {
+    let all = config["auths"].as_object()?;
+    let of_host = || all.iter().find(|(key, _)| host_of(key).eq_ignore_ascii_case(host_of(server))).map(|(_, entry)| entry);
+    let entry = Path::new(repository).ancestors().find_map(|scope| all.get(scope.to_str()?)).or_else(of_host)?;
     let text = |field: &str| entry[field].as_str().filter(|text| !text.is_empty());
     let pair = text("auth").and_then(|auth| String::from_utf8(BASE64.decode(auth.as_bytes()).ok()?).ok());
     let (user, password) = text("identitytoken")
@@ -135,7 +155,7 @@ mod tests {
             "b.example": {"username": "bo", "password": "x"},
             "c.example": {},
         }});
-        let found = |server| stored(&config, server).map_or_else(String::new, |login| format!("{} {}", login.user, login.password));
+        let found = |server| stored(&config, server, "").map_or_else(String::new, |login| format!("{} {}", login.user, login.password));
         assert_eq!(
             ["a.example", "a.example:5000", "b.example", "c.example", "example"].map(found),
             ["ana p:w", "<token> t", "bo x", "", ""]

@@ -81,7 +81,9 @@ impl Repository {
     /// The manifest or index at `target`; `None` for 404.
     pub(crate) async fn document(&mut self, target: &str) -> Result<Option<Manifest>> {
         let response = self.send(Call::of(Method::GET, target)).await?;
-        if response.status() == StatusCode::NOT_FOUND {
+        // Artifactory answers 403 for a missing tag. One of cosign is asked for only after its subject was read.
+        let is_missing_signature = response.status() == StatusCode::FORBIDDEN && target.starts_with("manifests/sha256-");
+        if response.status() == StatusCode::NOT_FOUND || is_missing_signature {
             return Ok(None);
         }
         let bytes = transfer::read(self.succeeded(response).await?, &self.host, DOCUMENT_BYTES_MAX, SILENT).await?;
@@ -108,13 +110,27 @@ impl Repository {
             let _ = self.base.set_scheme("https");
             response = self.send_once(&call).await?;
         }
-        // The host that a redirect leads to gets no login by asking for one.
-        if response.status() != StatusCode::UNAUTHORIZED || response.url().origin() != self.base.origin() {
+        if response.status() != StatusCode::UNAUTHORIZED {
             return Ok(response);
         }
         let challenge = response.headers().get(header::WWW_AUTHENTICATE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        if response.url().origin() != self.base.origin() {
+            let anonymous = self.send_anonymously(&call, response.url(), challenge).await?;
+            return Ok(anonymous.unwrap_or(response));
+        }
         self.log_in(challenge).await?;
         self.send_once(&call).await
+    }
+
+    /// Reads `url` of another host that a redirect has led to. That gets no login by asking for one, only a token of its own.
+    async fn send_anonymously(&mut self, call: &Call<'_>, url: &Url, challenge: &str) -> Result<Option<Response>> {
+        let Some(mut parameters) = bearer_parameters(challenge).filter(|_| call.method.is_safe()) else { return Ok(None) };
+        let (client, realm) = (self.client()?, self.url(parameters.get("realm").copied().unwrap_or_default())?);
+        parameters.retain(|name, _| ["scope", "service"].contains(name));
+        let granted = self.exchange(client.get(realm).query(&parameters), 0).await?;
+        let Some(authorization) = bearer_of(&self.json(granted).await) else { return Ok(None) };
+        let request = client.request(call.method.clone(), url.clone()).header(header::ACCEPT, ACCEPTED);
+        self.exchange(request.header(header::AUTHORIZATION, authorization), call.bytes).await.map(Some)
     }
 
     async fn send_once(&mut self, call: &Call<'_>) -> Result<Response> {
@@ -155,7 +171,10 @@ impl Repository {
 
     async fn log_in(&mut self, challenge: &str) -> Result<()> {
         if self.login.is_none() {
-            self.login = Some(credentials::find(if self.host == DOCKER[0] { DOCKER[2] } else { &self.host }).await);
+            self.login = Some(
+                credentials::find(if self.host == DOCKER[0] { DOCKER[2] } else { &self.host }, &format!("{}/{}", self.host, self.name))
+                    .await,
+            );
         }
         self.authorization = None;
         let Some(parameters) = bearer_parameters(challenge) else {
@@ -178,7 +197,7 @@ impl Repository {
         };
         let response = self.exchange(request, 0).await?;
         let answer = self.json(self.succeeded(response).await?).await;
-        self.authorization = answer["token"].as_str().or_else(|| answer["access_token"].as_str()).map(|token| format!("Bearer {token}"));
+        self.authorization = bearer_of(&answer);
         Ok(())
     }
 
@@ -188,7 +207,8 @@ impl Repository {
 
     async fn refusal(&self, response: Response) -> Box<Problem> {
         let (Self { host, name, .. }, status) = (self, response.status());
-        let said = self.json(response).await["errors"][0]["message"].as_str().map(|said| format!(": {said:.200}")).unwrap_or_default();
+        let when = outbound::retry_after(response.headers()).map(|wait| format!(" in {} s", wait.as_secs())).unwrap_or_default();
+        let said = reason(&self.json(response).await["errors"][0]);
         let work = if self.pushes { "push to" } else { "pull" };
         let log_in = format!("check the name, and log in: docker login {host}");
         if let (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, Some(Err(problem))) = (status, &self.login) {
@@ -206,7 +226,7 @@ impl Repository {
             (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, None) => {
                 failure(format!("{host} wants a login to {work} {name}{said}"), &log_in)
             }
-            _ => failure(format!("{host} answers {status} for {name}{said}"), "try again, or ask who runs the registry"),
+            _ => failure(format!("{host} answers {status} for {name}{said}"), &format!("try again{when}, or ask who runs the registry")),
         }
     }
 
@@ -214,6 +234,15 @@ impl Repository {
         let bytes = transfer::read(response, &self.host, DOCUMENT_BYTES_MAX, SILENT).await.ok().flatten();
         bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
     }
+}
+
+fn bearer_of(answer: &Value) -> Option<String> {
+    answer["token"].as_str().or_else(|| answer["access_token"].as_str()).map(|token| format!("Bearer {token}"))
+}
+
+/// What a registry says about `error`. GitLab has the reason in `detail`; other registries repeat the request there, as JSON.
+fn reason(error: &Value) -> String {
+    ["message", "detail"].iter().filter_map(|field| error[field].as_str()).map(|said| format!(": {said:.200}")).collect()
 }
 
 /// Those of `Bearer realm="…",service="…"`; `None` for another scheme.

@@ -50,9 +50,18 @@ pub(crate) fn client(host: &str, uploads: bool) -> Result<Client> {
     if is_local { builder.no_proxy() } else { builder }.build().map_err(|error| broken(host, error))
 }
 
-/// `bytes` is the most that is sent or expected.
+/// Repeats the request while the server is busy. `bytes` is the most that is sent or expected.
 pub(crate) async fn send(request: RequestBuilder, host: &str, bytes: u64) -> Result<Response> {
-    request.timeout(TRANSFER_MAX + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN)).send().await.map_err(|error| broken(host, error))
+    let (mut request, mut retries) = (request.timeout(TRANSFER_MAX + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN)), 0);
+    loop {
+        let copy = request.try_clone();
+        let response = request.send().await.map_err(|error| broken(host, error))?;
+        let Some((wait, copy)) = outbound::retry_wait(response.status(), response.headers(), retries).zip(copy) else {
+            return Ok(response);
+        };
+        tokio::time::sleep(wait).await;
+        (request, retries) = (copy, retries + 1);
+    }
 }
 
 /// The body, or `None` as soon as it is known to have more than `bytes_max`.
