@@ -10,7 +10,10 @@ use std::{
 use bytes::Bytes;
 use http::{HeaderValue, Request, Response, Uri, header, uri::Scheme};
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_util::rt::TokioIo;
+use hyper_util::{
+    client::proxy::matcher::{Intercept, Matcher},
+    rt::TokioIo,
+};
 use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -31,12 +34,14 @@ const CONNECT_MAX: Duration = Duration::from_secs(4);
 /// Bytes of a response. Certificate chains and key sets have some kilobytes.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
+static PROXIES: LazyLock<Matcher> = LazyLock::new(Matcher::from_env);
+
 static TLS: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| Arc::new(tls_config()));
 
 /// Says in a few words that complete "the address is …" why no connection may go there. It may block.
 pub type AddressFilter = Arc<dyn Fn(SocketAddr) -> Result<(), &'static str> + Send + Sync>;
 
-/// Follows no redirects. Cheap to clone.
+/// Honors `HTTPS_PROXY` and `NO_PROXY`, and follows no redirects. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Client {
     filter: Option<AddressFilter>,
@@ -83,7 +88,7 @@ impl Client {
         request.headers_mut().entry(header::USER_AGENT).or_insert(HeaderValue::from_static(concat!("shoal/", env!("CARGO_PKG_VERSION"))));
         *request.uri_mut() = uri.path_and_query().cloned().map_or_else(|| Uri::from_static("/"), Uri::from);
         let send = async {
-            let stream = self.connect(&host, port).await?;
+            let stream = self.connect(&host, port, PROXIES.intercept(&uri).filter(|_| is_tls)).await?;
             let exchanged = if is_tls {
                 exchange(secure(stream, &host).await.map_err(|source| RequestError::Tls { host: host.clone(), source })?, request).await
             } else {
@@ -94,7 +99,7 @@ impl Client {
         timeout(REQUEST_MAX, send).await.unwrap_or_else(|_| Err(RequestError::Timeout { host: host.clone() }))
     }
 
-    async fn connect(&self, host: &str, port: u16) -> Result<TcpStream, RequestError> {
+    async fn connect(&self, host: &str, port: u16, proxy: Option<Intercept>) -> Result<TcpStream, RequestError> {
         let (name, filter) = (host.to_owned(), self.filter.clone());
         let lookup = move || {
             let judge = |address| (address, filter.as_ref().map_or(Ok(()), |filter| filter(address)));
@@ -102,6 +107,18 @@ impl Client {
         };
         let host = || host.to_owned();
         let addresses = spawn_blocking(lookup).await.unwrap_or_else(|error| Err(error.into()));
+        // Behind a proxy the name may not resolve here. Where it does, the proxy is no way around the filter.
+        let is_remote = addresses.iter().flatten().all(|(address, verdict)| verdict.is_ok() && !address.ip().is_loopback());
+        if let Some(proxy) = proxy.filter(|_| is_remote) {
+            match timeout(2 * CONNECT_MAX, tunnel(&proxy, &host(), port)).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+                Ok(stream) => return Ok(stream),
+                // A server in the own network need not be in `NO_PROXY`.
+                Err(error) if addresses.is_ok() => tracing::warn!(host = host(), %error, "the proxy fails; connecting without it"),
+                Err(error) => {
+                    return Err(RequestError::Connect { host: format!("{} through HTTPS_PROXY", host()), source: io::Error::other(error) });
+                }
+            }
+        }
         let mut error = RequestError::Lookup { host: host(), source: io::ErrorKind::NotFound.into() };
         for (address, verdict) in addresses.map_err(|source| RequestError::Lookup { host: host(), source })? {
             if let Err(why) = verdict {
@@ -117,6 +134,20 @@ impl Client {
         }
         Err(error)
     }
+}
+
+async fn tunnel(proxy: &Intercept, host: &str, port: u16) -> Result<TcpStream, Box<dyn std::error::Error + Send + Sync>> {
+    let address = (proxy.uri().host().unwrap_or_default().trim_matches(['[', ']']), proxy.uri().port_u16().unwrap_or(80));
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(TcpStream::connect(address).await?)).await?;
+    let target = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+    let mut request = Request::connect(&target).header(header::HOST, &target).body(Full::<Bytes>::default())?;
+    request.headers_mut().extend(proxy.basic_auth().map(|login| (header::PROXY_AUTHORIZATION, login.clone())));
+    let established = async {
+        let status = sender.send_request(request).await?.status();
+        if status.is_success() { Ok(()) } else { Err(Box::<dyn std::error::Error + Send + Sync>::from(format!("it answers {status}"))) }
+    };
+    let ((), parts) = tokio::try_join!(established, async { Ok(connection.without_shutdown().await?) })?;
+    Ok(parts.io.into_inner())
 }
 
 async fn secure(stream: TcpStream, host: &str) -> io::Result<impl AsyncRead + AsyncWrite + Unpin + Send + use<>> {
@@ -168,6 +199,26 @@ mod tests {
         let result = client.send(request).await.map(|response| response.body().len()).map_err(|error| error.to_string());
         server.abort();
         result
+    }
+
+    #[tokio::test]
+    async fn a_proxy_gets_the_login_and_hands_the_connection_over() {
+        for status in [200, 403] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+            let proxies = Matcher::builder().https(format!("http://a:b@{}", listener.local_addr().expect("bound"))).build();
+            let proxy = proxies.intercept(&Uri::from_static("https://id.example")).expect("it applies");
+            let serve = async {
+                let (mut stream, mut head) = (listener.accept().await?.0, String::new());
+                while !head.ends_with("\r\n\r\n") {
+                    head.push(stream.read_u8().await?.into());
+                }
+                assert!(head.starts_with("CONNECT id.example:443 ") && head.contains("Basic YTpi"), "{head}");
+                stream.write_all(format!("HTTP/1.1 {status} X\r\n\r\n").as_bytes()).await?;
+                stream.read_u8().await
+            };
+            let ask = async { tunnel(&proxy, "id.example", 443).await.ok()?.write_u8(7).await.ok() };
+            assert_eq!(tokio::join!(serve, ask).0.ok(), (status == 200).then_some(7));
+        }
     }
 
     #[tokio::test]

@@ -27,9 +27,20 @@ use super::{
 /// The environment variable with the configuration of a child as JSON.
 pub const CHILD_CONFIG: &str = "SHOAL_CHILD_CONFIG";
 
-/// The environment variables that a child inherits: those for logging and trusted certificates.
-const INHERITED_VARIABLES: [&str; 7] =
-    [FILTER_VARIABLE, "NO_COLOR", "RUST_BACKTRACE", "TZ", "LANG", TRUST_VARIABLES[0], TRUST_VARIABLES[1]];
+/// The environment variables that a child inherits: those for logging, trusted certificates, and the proxy to issuers.
+const INHERITED_VARIABLES: [&str; 11] = [
+    FILTER_VARIABLE,
+    "NO_COLOR",
+    "RUST_BACKTRACE",
+    "TZ",
+    "LANG",
+    TRUST_VARIABLES[0],
+    TRUST_VARIABLES[1],
+    "HTTPS_PROXY",
+    "https_proxy",
+    "NO_PROXY",
+    "no_proxy",
+];
 
 /// The kinds of long-lived children.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
