@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use api::time::Time;
+pub use model::route::certificate_secret as secret_id;
 use model::{
     app::{Route, RouteTls},
     id::{AppId, Digest, Name, ObjectId, Timestamp},
@@ -18,8 +20,15 @@ const HOST_ANNOTATION: &str = "shoal.dev/acme-host";
 /// The annotation with the directory of its issuer.
 const DIRECTORY_ANNOTATION: &str = "shoal.dev/acme-directory";
 
-/// Minutes after the first failures, and after all later ones. Let's Encrypt allows five failed validations of a host in an hour.
-const RETRY_MINUTES: [u64; 4] = [1, 4, 15, 60];
+/// Minutes after the first failures, and after all later ones. Let's Encrypt allows five failed validations of a host in an hour, and
+/// pauses a name after 1,152 in a row.
+const RETRY_MINUTES: [u64; 9] = [1, 4, 15, 60, 60, 120, 240, 480, 1_440];
+
+/// The most while a valid certificate runs out.
+const RENEWAL_RETRY_MINUTES_MAX: u64 = 60;
+
+/// Begins the message of a failure with `Retry-After`, before the time. The record has no field for it, and every leader must obey it.
+const DEFERRED: &str = "the issuer takes no order before ";
 
 /// A host that needs a certificate in a namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,13 +54,12 @@ impl Validity {
     }
 }
 
-/// The Secret that keeps the certificate of `host`.
-pub fn secret_id(namespace: &Name, host: &str) -> ObjectId {
-    let name = format!("acme-{}", &Digest::of(host.as_bytes()).hex()[..16]);
-    ObjectId { namespace: namespace.clone(), name: name.parse().expect("hexadecimal digits fit into a name") }
+/// The Secret that keeps the certificate of an earlier issuer until it expires, for a return to that issuer.
+pub fn spare_id(namespace: &Name, host: &str, directory: &str) -> ObjectId {
+    secret_id(namespace, &format!("{host} {directory}"))
 }
 
-/// The metadata of that Secret.
+/// The metadata of these Secrets.
 pub fn secret_metadata(host: &str, directory: &str) -> ObjectMetadata {
     let annotations = [(HOST_ANNOTATION, host), (DIRECTORY_ANNOTATION, directory)];
     ObjectMetadata { annotations: annotations.map(|(key, value)| (key.to_owned(), value.to_owned())).into(), ..ObjectMetadata::default() }
@@ -60,8 +68,9 @@ pub fn secret_metadata(host: &str, directory: &str) -> ObjectMetadata {
 /// The directory of the issuer from which the cluster got the certificate in `record`.
 pub fn issuer_of(record: &SecretRecord) -> Option<&str> {
     let host = record.metadata.annotations.get(HOST_ANNOTATION)?;
-    let is_own = record.kind == SecretKind::Tls && record.id == secret_id(&record.id.namespace, host);
-    record.metadata.annotations.get(DIRECTORY_ANNOTATION).map(String::as_str).filter(|_| is_own)
+    let (directory, namespace) = (record.metadata.annotations.get(DIRECTORY_ANNOTATION)?, &record.id.namespace);
+    let is_own = record.id == secret_id(namespace, host) || record.id == spare_id(namespace, host, directory);
+    (record.kind == SecretKind::Tls && is_own).then_some(directory)
 }
 
 /// The Secrets that may have a certificate for a `host` with `tls: auto`, the best first. Until the ordered one arrives, that of an
@@ -95,8 +104,10 @@ pub fn obstacle(state: &State) -> Option<&'static str> {
 pub fn wanted(state: &State) -> BTreeMap<ObjectId, WantedCertificate> {
     let mut wanted = BTreeMap::new();
     for app in state.apps() {
-        let Some(revision) = app.routed_revision().and_then(|number| state.revision(&app.id, number)) else { continue };
-        for host in revision.frozen.acme_hosts() {
+        // Gateways have the routes of a release from its first stage on.
+        let released = app.release.as_ref().filter(|release| release.is_gated() && app.is_switching()).map(|_| app.wanted);
+        let revisions = app.routed_revision().into_iter().chain(released).filter_map(|number| state.revision(&app.id, number));
+        for (revision, host) in revisions.flat_map(|revision| revision.frozen.acme_hosts().iter().map(move |host| (revision, host))) {
             let first = || WantedCertificate { host: host.clone(), deployed_at: revision.at };
             let known = wanted.entry(secret_id(&app.id.namespace, host)).or_insert_with(first);
             known.deployed_at = known.deployed_at.max(revision.at);
@@ -109,8 +120,11 @@ pub fn wanted(state: &State) -> BTreeMap<ObjectId, WantedCertificate> {
 pub fn next_order(state: &State, wanted: &WantedCertificate, stored: Option<Validity>) -> Timestamp {
     let renewal = stored.map_or(Timestamp(0), |stored| renewal_time(&wanted.host, stored));
     let settings_changed_at = state.settings().map_or(Timestamp(0), |settings| settings.changed_at);
-    renewal
-        .max(state.acme_failure(&wanted.host).map_or(Timestamp(0), |failure| retry_time(failure, settings_changed_at, wanted.deployed_at)))
+    renewal.max(
+        state
+            .acme_failure(&wanted.host)
+            .map_or(Timestamp(0), |failure| retry_time(failure, settings_changed_at, wanted.deployed_at, stored)),
+    )
 }
 
 /// Whether no order will follow the failure of `wanted`: the Cluster has returned to the issuer of `stored`.
@@ -131,13 +145,25 @@ fn renewal_time(host: &str, Validity { begins, ends, suggested }: Validity) -> T
 }
 
 /// A changed Cluster may have mended the cause, and so may a new revision.
-fn retry_time(failure: &AcmeFailure, settings_changed_at: Timestamp, deployed_at: Timestamp) -> Timestamp {
+fn retry_time(failure: &AcmeFailure, settings_changed_at: Timestamp, deployed_at: Timestamp, stored: Option<Validity>) -> Timestamp {
     let minutes = match failure.count as usize {
-        _ if settings_changed_at > failure.at => 0,
+        _ if settings_changed_at > failure.at => return failure.at,
         _ if deployed_at > failure.at => RETRY_MINUTES[0],
         count => RETRY_MINUTES[count.clamp(1, RETRY_MINUTES.len()) - 1],
     };
-    Timestamp(failure.at.0 + minutes * 60_000)
+    let minutes = if stored.is_some_and(|stored| stored.ends > failure.at) { minutes.min(RENEWAL_RETRY_MINUTES_MAX) } else { minutes };
+    Timestamp(failure.at.0 + minutes * 60_000).max(deferred_until(&failure.message).unwrap_or_default())
+}
+
+/// The message of a failure for which the issuer has named a time.
+pub fn deferral(until: Timestamp, reason: &str) -> String {
+    format!("{DEFERRED}{}; {reason}", Time::from(until))
+}
+
+/// The time in a [`deferral`].
+pub fn deferred_until(message: &str) -> Option<Timestamp> {
+    let (time, _) = message.strip_prefix(DEFERRED)?.split_once(';')?;
+    serde_json::from_value::<Time>(time.into()).ok().map(|time| time.0)
 }
 
 #[cfg(test)]
@@ -165,10 +191,18 @@ mod tests {
     fn waits_longer_after_each_failure_until_something_changes() {
         let check = |count: u32, settings: u64, deployed: u64, minutes: u64| {
             let failure = AcmeFailure { at: Timestamp(1_000), count, message: String::new() };
-            assert_eq!(retry_time(&failure, Timestamp(settings), Timestamp(deployed)), Timestamp(1_000 + minutes * 60_000), "{count}");
+            assert_eq!(
+                retry_time(&failure, Timestamp(settings), Timestamp(deployed), None),
+                Timestamp(1_000 + minutes * 60_000),
+                "{count}"
+            );
         };
-        [(1, 1), (2, 4), (3, 15), (4, 60), (900, 60)].into_iter().for_each(|(count, minutes)| check(count, 0, 0, minutes));
+        [(1, 1), (2, 4), (3, 15), (4, 60), (900, 1_440)].into_iter().for_each(|(count, minutes)| check(count, 0, 0, minutes));
         check(4, 2_000, 0, 0);
         check(4, 0, 2_000, 1);
+        let valid = Some(Validity { begins: Timestamp(0), ends: Timestamp(DAY), suggested: None });
+        let failure = |count, message| AcmeFailure { at: Timestamp(0), count, message };
+        assert_eq!(retry_time(&failure(900, String::new()), Timestamp(0), Timestamp(0), valid), Timestamp(DAY / 24));
+        assert_eq!(retry_time(&failure(1, deferral(Timestamp(DAY), "a; b")), Timestamp(0), Timestamp(9), valid), Timestamp(DAY));
     }
 }

@@ -19,7 +19,7 @@ use crate::{
     limits::CPU_UNBOOKED_MAX,
     links::LinkTarget,
     placement::Constraints,
-    policy::KeySource,
+    policy::{KeySource, Url},
     quantity::Millis,
     rollout::RolloutSpec,
     scale::{AutoScale, Concurrency, Scale},
@@ -33,7 +33,7 @@ pub struct Frozen {
     /// What decisions read.
     pub spec: AppSpecV1,
     #[serde(skip)]
-    derived: OnceLock<Derived>,
+    derived: OnceLock<Box<Derived>>,
 }
 
 /// What decisions read beyond the frozen spec. Parsed from the canonical JSON on first use, and never stored.
@@ -43,6 +43,7 @@ struct Derived {
     has_triggers: bool,
     cron: Vec<(Name, CronTrigger)>,
     has_auth: bool,
+    redirect_hosts: BTreeSet<String>,
     issuers: BTreeSet<KeySource>,
     job: Option<JobSpec>,
     work: Option<Digest>,
@@ -143,6 +144,11 @@ impl Frozen {
         self.derived().has_auth && app(self).zip(app(other)).is_none_or(|(own, other)| other.routes_opened_since(&own).next().is_some())
     }
 
+    /// The hosts with `tls: auto` to which it redirects, and `earlier` does not.
+    pub fn new_redirect_hosts<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a String> {
+        self.derived().redirect_hosts.difference(&earlier.derived().redirect_hosts).filter(|host| self.acme_hosts().contains(*host))
+    }
+
     /// Whether it needs the keys of an issuer that `earlier` does not.
     pub fn has_new_issuer_since(&self, earlier: &Self) -> bool {
         !self.derived().issuers.is_subset(&earlier.derived().issuers)
@@ -180,9 +186,10 @@ impl Frozen {
                 .collect();
             let placements = outline.into_iter().flat_map(|outline| outline.spec.components).map(|(name, one)| (name, one.placement));
             let routes = || components().flat_map(|component| &component.routes);
-            Derived {
+            Box::new(Derived {
                 has_auth: routes().any(|route| route.auth.is_some()),
                 issuers: routes().filter_map(|route| Some(route.auth.as_ref()?.jwt.as_ref()?.key_source())).collect(),
+                redirect_hosts: routes().filter_map(|route| Some(Url::parse(route.redirect.as_ref()?)?.host.to_lowercase())).collect(),
                 acme_hosts: routes().filter(|route| route.orders_certificate()).map(|route| route.host.clone()).collect(),
                 api_keys: routes().filter_map(|route| route.api_keys().cloned()).collect(),
                 job: app.as_ref().and_then(|app| app.spec.job.clone()),
@@ -195,7 +202,7 @@ impl Frozen {
                 placements: placements.filter(|(_, placement)| !placement.is_empty()).collect(),
                 written_stores,
                 rollout,
-            }
+            })
         })
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    id::Name,
+    id::{Digest, Name, ObjectId},
     kinds::shape::{Shape, record, record_of},
     path_pattern,
     policy::{AUTH, Auth, CORS, Cors, RATE_LIMIT, RateLimit, RoutePolicy},
@@ -167,6 +167,12 @@ impl Route {
             websocket: self.websocket,
         }
     }
+}
+
+/// The Secret that keeps the certificate which `tls: auto` has ordered for `host`.
+pub fn certificate_secret(namespace: &Name, host: &str) -> ObjectId {
+    let name = format!("acme-{}", &Digest::of(host.as_bytes()).hex()[..16]);
+    ObjectId { namespace: namespace.clone(), name: name.parse().expect("hexadecimal digits fit into a name") }
 }
 
 /// What a request without TLS gets.

@@ -10,6 +10,7 @@ use model::{
     gate::{Evidence, Tally, Verdict},
     id::{Digest, Name, RevisionNumber, Timestamp},
     rollout::RolloutSpec,
+    route::certificate_secret,
 };
 use state::{
     AppRecord, Placement, Release, State,
@@ -146,6 +147,10 @@ impl<'a> ReleasePlanner<'a> {
                 Some((_, one)) if one.verdict == Verdict::Suspect => return None,
                 _ => {}
             }
+            if let Some(host) = self.awaited_host().filter(|_| is_over && release.stage == Stage::Trial && !release.is_promoted) {
+                let cause = self.state.acme_failure(host).map(|failure| format!(": {}", failure.message)).unwrap_or_default();
+                return Some(self.fail(format!("it redirects to {host}, which has got no certificate{cause}")));
+            }
             if let Some(name) = self.unready_component() {
                 return Some(self.fail(format!("{name} had no ready instance for {}s", UNREADY_MILLIS / 1_000)));
             }
@@ -167,6 +172,7 @@ impl<'a> ReleasePlanner<'a> {
         match () {
             () if release.is_paused || !self.observed.releases.is_complete => false,
             () if release.is_promoted || elapsed >= millis.saturating_add(UNANSWERED_MILLIS_MAX) => true,
+            () if release.stage == Stage::Trial && self.awaited_host().is_some() => false,
             () if self.awaits_success() && !release.has_failed_gate => false,
             () => elapsed >= millis || release.stage == Stage::Trial && self.is_flawless() && !self.has_new_issuer(),
         }
@@ -184,6 +190,15 @@ impl<'a> ReleasePlanner<'a> {
     fn is_flawless(&self) -> bool {
         let is_enough = |one: &Evidence| one.new_total.answered >= self.spec.gate.requests && one.new_total.failed == 0;
         self.busy_components().all(|name| self.evidence.get(name).is_some_and(is_enough))
+    }
+
+    /// A new host that would refuse the handshake of redirected visitors. The trial shows no redirect, and lasts until it has its certificate.
+    fn awaited_host(&self) -> Option<&'a String> {
+        let frozen = |number| self.state.revision(&self.app.id, number).map(|revision| &revision.frozen);
+        let serving = frozen(self.app.serving?).filter(|_| !self.state.is_drill())?;
+        let has_stored = |host: &str| serving.spec.components.iter().flat_map(|one| &one.certificates).any(|used| used.host == host);
+        let has_ordered = |host: &str| self.state.secret(&certificate_secret(&self.app.id.namespace, host)).is_some();
+        frozen(self.app.wanted)?.new_redirect_hosts(serving).find(|host| !has_ordered(host) && !has_stored(host))
     }
 
     /// Such a release has its whole trial also without requests: gateways fetch the keys in it.
@@ -212,11 +227,14 @@ impl<'a> ReleasePlanner<'a> {
         // A revision without a ready instance is nothing to fall back to, nor is one that writes to another Store.
         let can_fall_back = self.app.serving.is_some_and(|serving| self.placements(serving).any(|placement| self.is_ready(placement)))
             && cutover::moved_links(self.state, self.app).next().is_none();
-        let is_tried = self.spec.auto_rollback && can_fall_back && (self.busy_components().next().is_some() || self.has_new_issuer());
+        let is_tried = self.spec.auto_rollback
+            && can_fall_back
+            && (self.busy_components().next().is_some() || self.has_new_issuer() || self.awaited_host().is_some());
         let wanted = self.app.wanted;
         let (stage, preview, message) = match steps.get(next) {
             _ if next == previews && stage != Some(&Stage::Trial) && is_tried => {
-                (Stage::Trial, String::new(), format!("{wanted} is tried on single requests"))
+                let until = self.awaited_host().map(|host| format!(" until {host} has its certificate")).unwrap_or_default();
+                (Stage::Trial, String::new(), format!("{wanted} is tried on single requests{until}"))
             }
             Some(step) => {
                 let until = step.hold.map_or_else(|| "until it is promoted".to_owned(), |hold| format!("for {hold}"));

@@ -393,6 +393,9 @@ pub(crate) const ACME_POLL_FIRST: Duration = Duration::from_millis(200);
 /// Longest wait for a validation or a certificate. Issuers call from several places, which takes seconds.
 pub(crate) const ACME_POLL_MAX: Duration = Duration::from_secs(120);
 
+/// The longest `Retry-After` that is obeyed. The limits of issuers last a week.
+pub(crate) const ACME_DEFERRAL_MAX: Duration = Duration::from_secs(7 * 86_400);
+
 /// Longest time between two questions when to renew a certificate. An issuer announces a revocation a day ahead.
 pub(crate) const ACME_ASK_EVERY: Duration = Duration::from_secs(6 * 3_600);
 

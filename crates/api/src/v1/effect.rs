@@ -42,6 +42,13 @@ pub enum Effect {
         #[schema(value_type = String)]
         component: ComponentId,
     },
+    /// The Cluster names another issuer, whose certificates replace those in use.
+    CertificatesReplaced {
+        /// The hosts of these certificates.
+        hosts: Vec<String>,
+        /// The directory of the new issuer.
+        issuer: String,
+    },
     /// Of a later release.
     #[serde(other)]
     Unknown,
@@ -63,7 +70,7 @@ pub struct SecretKey {
 impl Effect {
     /// Whether something that works now is taken away, which is said before it happens.
     pub fn is_loss(&self) -> bool {
-        matches!(self, Self::HostGoes { .. } | Self::SecretReplaced(_) | Self::SecretRemoved(_))
+        matches!(self, Self::HostGoes { .. } | Self::SecretReplaced(_) | Self::SecretRemoved(_) | Self::CertificatesReplaced { .. })
     }
 
     /// The Job that gets a run.
@@ -88,6 +95,15 @@ impl fmt::Display for Effect {
             }
             Self::StaysStopped { component } => {
                 write!(out, "{component} stays scaled to 0 and answers nothing: its manifest has no `scale`; `shoal scale` starts it")
+            }
+            Self::CertificatesReplaced { hosts, issuer } => {
+                let (named, others) = hosts.split_at(hosts.len().min(3));
+                let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+                write!(
+                    out,
+                    "the certificates of {}{more} are replaced at once by those of {issuer}; browsers trust no staging issuer",
+                    named.join(", ")
+                )
             }
             Self::Unknown => out.write_str("a further effect, which a newer `shoal` can show"),
         }

@@ -1,4 +1,4 @@
-//! What a change does beyond its fields: runs, hosts and values of Secrets. `plan`, `apply` and `rollout undo` all read it from the states before and
+//! What a change does beyond its fields: runs, hosts, certificates and values of Secrets. `plan`, `apply` and `rollout undo` all read it from the states before and
 //! after their dry run.
 
 use std::collections::BTreeSet;
@@ -14,6 +14,7 @@ use state::State;
 use transport::ClusterKey;
 
 use crate::{
+    acme,
     admission::{documents::ValidatedRequest, secret_values},
     jobs::{
         self,
@@ -22,7 +23,7 @@ use crate::{
 };
 
 pub fn of_request(key: &ClusterKey, before: &State, after: &State, request: &ValidatedRequest) -> Vec<Effect> {
-    let mut effects = Vec::new();
+    let mut effects = Vec::from_iter(of_issuer(before, after));
     for (_, document) in &request.values {
         if let Document::Secret(secret) = document {
             effects.extend(of_secret(key, before, after, &secret.id()));
@@ -58,6 +59,15 @@ pub fn of_app(before: &State, after: &State, id: &AppId) -> Vec<Effect> {
         hosts(after, &other.id, other.wanted).for_each(|host| _ = gone.remove(host));
     }
     gone.into_iter().map(|host| Effect::HostGoes { app: id.clone(), host: host.to_owned() }).collect()
+}
+
+fn of_issuer(before: &State, after: &State) -> Option<Effect> {
+    let issuer =
+        Some(after.cluster_spec().acme_directory().to_owned()).filter(|issuer| issuer != before.cluster_spec().acme_directory())?;
+    let is_of_another = |id: &ObjectId| after.secret(id).and_then(acme::issuer_of).is_some_and(|own| own != issuer);
+    let hosts: BTreeSet<String> =
+        acme::wanted(after).into_iter().filter(|(id, _)| is_of_another(id)).map(|(_, wanted)| wanted.host).collect();
+    (!hosts.is_empty()).then(|| Effect::CertificatesReplaced { hosts: hosts.into_iter().collect(), issuer })
 }
 
 fn hosts<'a>(state: &'a State, app: &AppId, revision: RevisionNumber) -> impl Iterator<Item = &'a str> + use<'a> {

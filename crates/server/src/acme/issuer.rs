@@ -2,9 +2,10 @@
 
 use std::{future::Future, pin::Pin};
 
-use axum::http::Request;
+use axum::http::{Request, Response};
 use bytes::Bytes;
 use certificates::CertificateInfo;
+use control::acme;
 use http_body_util::{BodyExt as _, Full};
 use instant_acme::{
     Account, AccountBuilder, AuthorizationStatus, BodyWrapper, BytesResponse, CertificateIdentifier, ChallengeStatus, ChallengeType, Error,
@@ -14,7 +15,13 @@ use model::{id::Timestamp, problem::chain};
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use zeroize::Zeroizing;
 
-use crate::limits::{ACME_POLL_FIRST, ACME_POLL_MAX};
+use crate::{
+    clock,
+    limits::{ACME_DEFERRAL_MAX, ACME_POLL_FIRST, ACME_POLL_MAX},
+};
+
+/// Begins the error for an account that was deactivated.
+const ACCOUNT_REFUSED: &str = "the account may not order";
 
 /// An account at an issuer. Cheap to clone.
 #[derive(Clone)]
@@ -41,10 +48,27 @@ impl HttpClient for Transport {
         Box::pin(async move {
             let (head, body) = request.into_parts();
             let Ok(body) = body.collect().await;
-            let response = client.send(Request::from_parts(head, body.to_bytes())).await;
-            Ok(response.map_err(|error| Error::Other(error.into()))?.map(Full::new).into())
+            let (request, mut retries) = (Request::from_parts(head, body.to_bytes()), 0);
+            loop {
+                let response = client.send(request.clone()).await.map_err(|error| Error::Other(error.into()))?;
+                // If its nonce is used up, the library signs the request again.
+                let Some(wait) = outbound::retry_wait(response.status(), response.headers(), retries) else {
+                    return deferral(&response).map_or_else(|| Ok(response.map(Full::new).into()), |text| Err(Error::Other(text.into())));
+                };
+                tokio::time::sleep(wait).await;
+                retries += 1;
+            }
         })
     }
+}
+
+/// The message for an error with `Retry-After`, a header that the library does not pass on.
+fn deferral(response: &Response<Bytes>) -> Option<String> {
+    let wait =
+        outbound::retry_after(response.headers()).filter(|_| matches!(response.status().as_u16(), 429 | 500..))?.min(ACME_DEFERRAL_MAX);
+    let said = serde_json::from_slice(response.body()).map(|problem| describe(Error::Api(problem)));
+    let until = Timestamp(clock::now().0 + wait.as_millis() as u64);
+    Some(acme::deferral(until, &said.unwrap_or_else(|_| format!("it answers {}", response.status()))))
 }
 
 fn builder() -> AccountBuilder {
@@ -87,13 +111,14 @@ impl Issuer {
     pub(crate) async fn order(&self, host: &str, replaces: Option<&str>) -> Result<Issued, String> {
         let identifiers = [Identifier::Dns(host.to_owned())];
         let renewal = match replaces.and_then(identifier) {
-            Some(old) => self.0.new_order(&NewOrder::new(&identifiers).replaces(old)).await.ok(),
+            Some(old) => Some(self.0.new_order(&NewOrder::new(&identifiers).replaces(old)).await.map_err(describe)),
             None => None,
         };
         let mut order = match renewal {
-            Some(order) => order,
+            Some(Ok(order)) => order,
+            Some(Err(message)) if acme::deferred_until(&message).is_some() => return Err(message),
             // Also when the order of an earlier leader has replaced it already.
-            None => self.0.new_order(&NewOrder::new(&identifiers)).await.map_err(describe)?,
+            _ => self.0.new_order(&NewOrder::new(&identifiers)).await.map_err(describe_refused_order)?,
         };
         let patience = RetryPolicy::new().initial_delay(ACME_POLL_FIRST).backoff(1.5).timeout(ACME_POLL_MAX);
         request_validation(&mut order).await.map_err(describe)?;
@@ -113,7 +138,13 @@ impl Issuer {
 
 /// Whether `message` says that the issuer does not know the account any more, so that a new one is needed.
 pub(crate) fn is_account_gone(message: &str) -> bool {
-    message.ends_with("(accountDoesNotExist)")
+    message.ends_with("(accountDoesNotExist)") || message.starts_with(ACCOUNT_REFUSED)
+}
+
+/// Before any challenge, `unauthorized` is about the account (RFC 8555, section 7.3.6).
+fn describe_refused_order(error: Error) -> String {
+    let text = describe(error);
+    text.strip_suffix(" (unauthorized)").map_or_else(|| text.clone(), |said| format!("{ACCOUNT_REFUSED}; {said}"))
 }
 
 async fn request_validation(order: &mut Order) -> Result<(), Error> {
@@ -154,6 +185,7 @@ fn describe(error: Error) -> String {
             format!("the issuer said: {} ({kind})", problem.detail.as_deref().unwrap_or("no details"))
         }
         Error::Json(_) => "the issuer's answer is not that of an ACME server; check `acme.directory` of the Cluster".to_owned(),
+        Error::Other(cause) => chain(&*cause),
         other => chain(&other),
     };
     text.replace(char::is_control, " ")

@@ -14,7 +14,7 @@ use state::{
     command::{AcmeAccount, AcmeStep, Change, CommandV1, DeleteObject, PutSecret, SealedBytes, SecretKind},
 };
 use tokio::{sync::Mutex, time::sleep};
-use transport::{SealContext, Sealed};
+use transport::{ClusterKey, SealContext, Sealed};
 
 use super::issuer::{Issued, Issuer, Suggestion, is_account_gone};
 use crate::{clock, context::ServerContext, limits::ACME_SPREAD_WAIT};
@@ -88,6 +88,21 @@ impl Orders {
     }
 
     async fn try_order(&self, id: &ObjectId, host: &str, replaces: Option<&str>) -> Result<(), String> {
+        let (state, key) = (self.context.state(), &self.context.cluster_key);
+        let directory = state.cluster_spec().acme_directory().to_owned();
+        // Issuers give a name only a few certificates a week, so a try of another issuer must not cost the one in use.
+        if let Some(record) = state.secret(id)
+            && let Some(earlier) = acme::issuer_of(record).filter(|earlier| *earlier != directory)
+        {
+            if let Some(issued) = opened(key, record) {
+                let _ = self.store(&acme::spare_id(&id.namespace, host, earlier), host, earlier, &issued).await;
+            }
+            if let Some(spare) = state.secret(&acme::spare_id(&id.namespace, host, &directory)).and_then(|spare| opened(key, spare))
+                && self.store(id, host, &directory, &spare).await.is_ok()
+            {
+                return Ok(());
+            }
+        }
         let (account, issuer) = self.issuer().await?;
         let ordered = issuer.order(host, replaces).await;
         if ordered.as_ref().is_err_and(|message| is_account_gone(message)) {
@@ -165,6 +180,11 @@ impl Orders {
             .into_iter()
             .try_for_each(|(_, answer)| answer.map(drop).map_err(|refused| format!("the certificate cannot be stored: {refused}")))
     }
+}
+
+fn opened(key: &ClusterKey, record: &SecretRecord) -> Option<Issued> {
+    let values = secret_values::text_values(key, record, record.versions.last()?.number);
+    Some(Issued { chain: values.get(TLS_CERTIFICATE)?.reveal().to_owned(), key: values.get(TLS_KEY)?.reveal().to_owned().into() })
 }
 
 fn step(step: AcmeStep) -> Command {

@@ -29,6 +29,7 @@ pub fn add_issuer(answer: &mut WhyAnswer, view: &StateView, host: &str, obstacle
             let next = next.map_or_else(|| "due now".to_owned(), |next| format!("at {next}"));
             let text = format!("{held}the order at {} failed: {}; the next one is {next}", Time::from(failure.at), failure.message);
             let help = match is_about_host(&failure.message) {
+                _ if acme::deferred_until(&failure.message).is_some() => "wait: the issuer limits orders, or is busy".to_owned(),
                 true => format!("`{host}` must lead to port 80 of the nodes, for every one of its addresses"),
                 false => format!("check `acme` of the Cluster, and that the servers reach {directory}"),
             };
