@@ -29,6 +29,11 @@ pub struct RouteMatch<'a> {
     pub rest: &'a str,
 }
 
+/// The link to `component` where a store has its name. `COMPONENT.spin.internal` leads there.
+pub fn second_link_name(component: &str) -> String {
+    format!("{component}-component")
+}
+
 /// `route` without the wildcard at its end, and whether it has one.
 pub fn without_wildcard(route: &str) -> (&str, bool) {
     route.strip_suffix("/...").or_else(|| route.strip_suffix("/*")).map_or((route, false), |prefix| (prefix, true))

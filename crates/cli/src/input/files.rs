@@ -39,7 +39,7 @@ pub fn expand(component: &mut Component, name: &Name, directory: &Path, artifact
     for (index, FileMount { source, to }) in component.files.iter().enumerate() {
         let read = match source {
             Source::Digest { .. } => reading.insert(to.clone(), source.clone()),
-            Source::File(from) | Source::Remote(from) => reading.read_entry(from, to, directory),
+            Source::File(from) | Source::Remote(from) => reading.read_entry(from, to, directory, component.spin.is_some()),
         };
         if let Err(FileError { message, help }) = read {
             problems.push(problem_at(index, message, help));
@@ -98,10 +98,11 @@ impl FileCollector {
     }
 
     /// Reads the file or directory `from`, which the guest sees at `to`.
-    fn read_entry(&mut self, from: &str, to: &str, directory: &Path) -> Result<(), FileError> {
+    fn read_entry(&mut self, from: &str, to: &str, directory: &Path, is_of_spin: bool) -> Result<(), FileError> {
         let path: PathBuf = directory.join(from).components().collect();
         let metadata = fs::metadata(&path).map_err(|error| unreadable(&path, &error))?;
         let root = fs::canonicalize(directory).map_err(|error| unreadable(directory, &error))?;
+        let root = shared_root(&root, from).filter(|_| is_of_spin).unwrap_or(root);
         if metadata.is_dir() {
             check_inside(&path, &root)?;
             return self.read_directory(&path, to.trim_end_matches('/'), &root, 0);
@@ -182,6 +183,14 @@ pub(super) fn check_inside(path: &Path, root: &Path) -> Result<(), FileError> {
     }
     let message = format!("{} leads out of the manifest's directory", path.display());
     Err(FileError { message, help: "copy it next to the manifest: an apply uploads only files from there" })
+}
+
+/// Spin apps share files with their neighbors. So `from` may lead up within the Git repository of `directory`, to nothing hidden.
+fn shared_root(directory: &Path, from: &str) -> Option<PathBuf> {
+    let repository = directory.ancestors().find(|above| above.join(".git").exists()).filter(|_| from.starts_with("../"))?;
+    let real = fs::canonicalize(directory.join(from)).ok().filter(|real| real != repository)?;
+    let is_visible = real.strip_prefix(repository).ok()?.iter().all(|name| !name.as_encoded_bytes().starts_with(b"."));
+    is_visible.then_some(real)
 }
 
 pub(super) fn unreadable(path: &Path, error: &io::Error) -> FileError {

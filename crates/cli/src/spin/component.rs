@@ -15,6 +15,9 @@ use super::{
 
 const NO_SQL: &str = "keep the data in `key_value_stores`, or reach a database server with a client library over tcp://HOST:PORT";
 
+/// Ports of a range that become a rule each. With three schemes and two kinds of address they still fit into `egress`.
+const RANGE_PORTS_MAX: usize = 32;
+
 /// Fields that cannot work, each with the way around it.
 const REFUSED: [(&str, &str); 4] = [
     ("sqlite_databases", NO_SQL),
@@ -45,6 +48,8 @@ pub(super) struct App<'a> {
     pub(super) name: String,
     pub(super) directory: &'a Path,
     pub(super) variables: Variables,
+    /// Of the variables, as far as they are given.
+    pub(super) values: &'a BTreeMap<String, String>,
     /// The variable with the host of all routes.
     pub(super) host: &'static str,
     pub(super) components: Vec<String>,
@@ -126,8 +131,10 @@ impl App<'_> {
     fn site(&self, id: &str, given: &Value) -> Option<Value> {
         given["source"]["url"].as_str().filter(|url| url.ends_with("/spin_static_fs.wasm"))?;
         let [mount] = items(&given["files"]) else { return None };
-        let directory = mount["source"].as_str().filter(|_| mount["destination"] == "/" && is_empty(&given["exclude_files"]))?;
-        let mut out = json!({"source": literal(directory), "routes": self.routes(id)});
+        let directory = mount["source"]
+            .as_str()
+            .filter(|path| !path.starts_with("..") && mount["destination"] == "/" && is_empty(&given["exclude_files"]))?;
+        let mut out = json!({"source": literal(directory), "build": self.build(&given["build"]), "routes": self.routes(id)});
         for route in out["routes"].as_array_mut()?.iter_mut().filter(|route| route["path"] != "/") {
             route["rewrite"] = "/".into();
         }
@@ -144,9 +151,11 @@ impl App<'_> {
     }
 
     fn routes(&self, id: &str) -> Vec<Value> {
-        let paths: BTreeSet<_> = self.routes.iter().filter(|(_, to)| to == id).map(|(route, _)| path_of(route)).collect();
+        let own = self.routes.iter().filter(|(_, to)| to == id);
+        let paths: BTreeSet<_> = own.flat_map(|(route, _)| paths_of(route)).collect();
         let route = |(path, exact): (String, bool)| {
-            without_empty(json!({"host": format!("${{var.{}}}", self.host), "path": literal(&path), "exact": exact.then_some(true)}))
+            let (host, parameters) = (format!("${{var.{}}}", self.host), path.contains("/:").then_some(true));
+            without_empty(json!({"host": host, "path": literal(&path), "exact": exact.then_some(true), "parameters": parameters}))
         };
         paths.into_iter().map(route).collect()
     }
@@ -199,21 +208,25 @@ impl App<'_> {
     /// The egress rules for an allowed host. Hosts of the app itself become links in `out`.
     fn outbound(&mut self, id: &str, allowed: &str, out: &mut Value) -> Vec<String> {
         let field = format!("component.{id}.allowed_outbound_hosts");
+        let value = |name: &str| self.values.get(name).cloned().or_else(|| self.variables.get(name)?.default.clone());
+        if variables::render(allowed, str::to_owned, value).is_ok_and(|host| host.trim().is_empty()) {
+            self.notes.push(format!("the allowed host `{allowed}` of component `{id}` is empty, and is left out"));
+            return Vec::new();
+        }
         let Some(allowed) = self.with_vars(&field, allowed) else { return Vec::new() };
         let Some((scheme, authority)) = allowed.trim_end_matches('/').split_once("://") else { return vec![allowed] };
         let (host, port) = authority.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')).unwrap_or((authority, ""));
         let called = host.strip_suffix(".spin.internal");
         for other in self.components.iter().filter(|other| host == "*" || called == Some("*") || called == Some(other.as_str())) {
-            out["links"]["http"][other] = json!({"to": other});
+            link_to(other, out);
         }
         for (route, other) in self.routes.iter().filter(|_| ["self", "self.alt", "*"].contains(&host)) {
-            out["links"]["http"][other] = json!({"to": other});
-            out["spin"]["selfRoutes"][route] = other.as_str().into();
+            out["spin"]["selfRoutes"][route] = link_to(other, out).into();
         }
-        let is_number = port.parse::<u16>().is_ok() || port.starts_with("${var.");
+        let (ports, is_whole) = ports_of(port);
         let schemes = match scheme {
             _ if called.is_some() || host == "self" || host == "self.alt" => return Vec::new(),
-            "*" if is_number => vec!["http", "https", "tcp"],
+            "*" if ports != [""] => vec!["http", "https", "tcp"],
             "*" => vec!["http", "https"],
             "redis" | "rediss" | "postgres" | "mysql" | "mqtt" | "mqtts" => {
                 let help = "of Spin's interfaces there are variables and key-value; use a client library over tcp://HOST:PORT";
@@ -222,12 +235,10 @@ impl App<'_> {
             }
             other => vec![other],
         };
-        let is_narrowed = host == "*" || !is_number && !port.is_empty();
-        let port = if is_number { format!(":{port}") } else { String::new() };
         let hosts = if host == "*" { vec!["0.0.0.0/0", "[::/0]"] } else { vec![host] };
-        let rules: Vec<String> =
-            schemes.iter().flat_map(|scheme| hosts.iter().map(|host| format!("{scheme}://{host}{port}")).collect::<Vec<_>>()).collect();
-        if is_narrowed {
+        let origins = schemes.iter().flat_map(|scheme| hosts.iter().map(move |host| format!("{scheme}://{host}")));
+        let rules: Vec<String> = origins.flat_map(|origin| ports.iter().map(move |port| format!("{origin}{port}"))).collect();
+        if host == "*" || !is_whole {
             let rest = "other ports and loopback need rules of their own, in an --overlay";
             self.notes.push(format!("{allowed} of component `{id}` becomes {}: {rest}", rules.join(", ")));
         }
@@ -235,11 +246,31 @@ impl App<'_> {
     }
 }
 
-/// The path of a manifest that takes all requests of `route`, and whether it is exact.
-pub(super) fn path_of(route: &str) -> (String, bool) {
+/// Adds a link to `component` to `out`, and returns its name.
+fn link_to(component: &str, out: &mut Value) -> String {
+    let is_taken = out.pointer(&format!("/links/store/{component}")).is_some();
+    let name = if is_taken { model::spin::second_link_name(component) } else { component.to_owned() };
+    out["links"]["http"][&name] = json!({"to": component});
+    name
+}
+
+/// The paths of a manifest that take the requests of `route`, each with whether it is exact. Spin ignores a last slash.
+fn paths_of(route: &str) -> Vec<(String, bool)> {
     let (prefix, has_wildcard) = without_wildcard(route);
-    let fixed = prefix.split("/:").next().unwrap_or(prefix);
-    (format!("/{}", fixed.trim_matches('/')), !has_wildcard && fixed == prefix)
+    let path = format!("/{}", prefix.trim_matches('/'));
+    let slashed = (!has_wildcard && path != "/" && !path.contains("/:")).then(|| format!("{path}/"));
+    [path].into_iter().chain(slashed).map(|path| (path, !has_wildcard)).collect()
+}
+
+/// Each as `:PORT`, or empty for that of the scheme, and whether these are all that `text` allows.
+fn ports_of(text: &str) -> (Vec<String>, bool) {
+    let Some(range) = text.split_once("..").and_then(|(first, end)| Some(first.parse::<u16>().ok()?.max(1)..end.parse().ok()?)) else {
+        let is_number = text.parse::<u16>().is_ok() || text.starts_with("${var.");
+        return (vec![if is_number { format!(":{text}") } else { String::new() }], is_number || text.is_empty());
+    };
+    let usual = [80, 443].into_iter().filter(|port| range.contains(port));
+    let ports: BTreeSet<u16> = range.clone().take(RANGE_PORTS_MAX).chain(usual).collect();
+    (ports.iter().map(|port| format!(":{port}")).collect(), ports.len() == range.len())
 }
 
 fn text_of(value: &Value) -> String {

@@ -180,6 +180,34 @@ fn variables_come_from_flags_and_from_the_env_file() {
 }
 
 #[test]
+fn hosts_stores_and_builds_mean_what_they_do_in_spin() {
+    let root = project(
+        r#"
+[variables]
+traces = { default = "" }
+[component.cache]
+source = "a.wasm"
+key_value_stores = ["cache"]
+allowed_outbound_hosts = ["{{ traces }}", "http://a.example:8000..8002", "http://*.spin.internal"]
+[[trigger.http]]
+route = "/..."
+[trigger.http.component]
+source = { url = "https://a.example/spin_static_fs.wasm", digest = "sha256:00" }
+files = [{ source = "assets", destination = "/" }]
+build.command = "make"
+"#,
+    );
+    for (vars, rules) in [(vec![], 2), (vec!["traces=https://t.example".to_owned()], 3)] {
+        let documents = Documents::load(&FileArgs { vars, ..FileArgs::single(root.path().join("spin.toml")) }, None).expect("it can run");
+        let cache = &documents.canonical()[1]["spec"]["components"]["cache"];
+        let allowed = cache["egress"]["allow"].as_array().expect("rules");
+        assert!(allowed.len() == rules && allowed.contains(&"http://a.example:8001".into()), "{allowed:?}");
+        assert_eq!(cache["links"]["http"]["cache-component"]["to"], "cache");
+        assert!(documents.texts.values().any(|text| text.contains("command: make")));
+    }
+}
+
+#[test]
 fn what_cannot_work_is_refused_with_its_field() {
     let app = r#"
 trigger.redis = [{ channel = "a", component = "a" }]

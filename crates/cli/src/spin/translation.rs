@@ -5,11 +5,11 @@ use std::{
     path::Path,
 };
 
-use model::{Code, id::Name, kinds::Kind, problem::Problem};
+use model::{Code, id::Name, kinds::Kind, path_pattern, problem::Problem, spin::without_wildcard};
 use serde_json::{Map, Value, json};
 
 use super::{
-    component::{App, entries, is_empty, items, path_of, without_empty},
+    component::{App, entries, is_empty, items, without_empty},
     variables::{self, Variables, environment_name, literal},
 };
 use crate::{input::temporary_app, output::yaml};
@@ -76,7 +76,7 @@ impl Converted {
     }
 }
 
-pub(super) fn translate(given: &Value, directory: &Path) -> Result<Converted, Vec<Problem>> {
+pub(super) fn translate(given: &Value, directory: &Path, values: &BTreeMap<String, String>) -> Result<Converted, Vec<Problem>> {
     let name = given["application"]["name"].as_str().filter(|_| given["spin_manifest_version"] == 2).ok_or_else(|| {
         let help = "it needs `spin_manifest_version = 2` and `[application]` with a `name`; `spin doctor` upgrades version 1";
         vec![Problem::new(Code::E0215, "this is no Spin manifest of version 2").help(help)]
@@ -85,7 +85,7 @@ pub(super) fn translate(given: &Value, directory: &Path) -> Result<Converted, Ve
     let variables = variables::declared(&given["variables"]);
     let host = if variables.contains_key("host") { "route-host" } else { "host" };
     let (components, routes, buckets, secrets, notes, problems) = Default::default();
-    let mut app = App { name: name.to_string(), directory, variables, host, components, routes, buckets, secrets, notes, problems };
+    let mut app = App { name: name.to_string(), directory, variables, values, host, components, routes, buckets, secrets, notes, problems };
     let mut specs: Map<String, Value> = entries(&given["component"]).map(|(id, spec)| (id.clone(), spec.clone())).collect();
     read_triggers(&mut app, given, &mut specs);
     app.components = specs.keys().cloned().collect();
@@ -121,9 +121,10 @@ fn read_triggers(app: &mut App<'_>, given: &Value, specs: &mut Map<String, Value
             app.refuse(&format!("trigger.http[{index}].component"), "names no component of the app", "correct the name");
         }
         let Some(route) = trigger["route"].as_str().map(|route| format!("{base}/{}", route.trim_start_matches('/'))) else { continue };
-        if let Some((other, _)) = app.routes.iter().find(|(other, to)| *to != id && path_of(other) == path_of(&route)) {
-            let why = format!("is {route}, and {other} of another component begins the same before its first parameter");
-            app.refuse(&format!("trigger.http[{index}].route"), &why, "give each component a prefix of its own");
+        let key = |route| (path_pattern::shape(without_wildcard(route).0), without_wildcard(route).1);
+        if let Some(place) = app.routes.iter().position(|(other, _)| key(other) == key(&route)) {
+            let (other, to) = app.routes.remove(place);
+            app.notes.push(format!("{other} of component `{to}` gets no request: {route} of `{id}` matches the same, and comes later"));
         }
         app.routes.push((route, id));
     }

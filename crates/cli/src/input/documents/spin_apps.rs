@@ -54,6 +54,7 @@ impl SpinApps {
                     own_origins.insert(variable.clone(), origin);
                 }
             }
+            let converted = if own.is_empty() { converted } else { spin::convert_with(Path::new(name), text, &own)? };
             name.push_str(CONVERTED);
             let values = converted.secret_values(&own).map_err(|problem| Failure::from_problem(*problem))?;
             let values = values.into_iter().map(|(key, value)| (key.clone(), (value, converted.origin_of(&key, &own_origins))));

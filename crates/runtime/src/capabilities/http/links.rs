@@ -30,7 +30,9 @@ pub(super) struct LinkTable(pub(super) BTreeMap<Name, ComponentId>);
 impl LinkTable {
     /// The linked component at `destination`.
     pub(super) fn find(&self, destination: &Destination) -> Option<&ComponentId> {
-        self.0.get(plain_link_name(destination)?)
+        let name = plain_link_name(destination)?;
+        let second = || self.0.get(model::spin::second_link_name(name).as_str()).filter(|_| destination.host.ends_with(".spin.internal"));
+        self.0.get(name).or_else(|| second().filter(|linked| linked.component.as_str() == name))
     }
 
     /// Suggests how `component` can reach `destination`, if it looks like a link. `is_there` reports whether a

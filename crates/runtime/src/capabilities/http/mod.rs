@@ -90,10 +90,9 @@ impl EgressGrant {
     fn data_link(&self, request: &Request<WasiBody>, app: &AppId) -> Option<DataLink> {
         let suffix = request.uri().host()?.trim_end_matches('.').rsplit_once('.')?.1;
         let destination = suffix.eq_ignore_ascii_case(LINK_DOMAIN).then(|| Destination::from_uri(request.uri()))??;
-        let name = links::plain_link_name(&destination)?;
+        let name = links::plain_link_name(&destination).filter(|_| self.links.find(&destination).is_none())?;
         // A link or a rule of the manifest with this name goes first.
-        let is_own =
-            || name == OWN_APP_LINK && self.links.find(&destination).is_none() && destination.decide(self.rules()) == Verdict::Denied;
+        let is_own = || name == OWN_APP_LINK && destination.decide(self.rules()) == Verdict::Denied;
         self.data_links.get(name).cloned().or_else(|| is_own().then(|| DataLink::OwnApp(app.clone(), self.client.links())))
     }
 }
