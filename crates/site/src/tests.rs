@@ -198,3 +198,16 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_file_that_exists_compressed_has_its_coding_unless_it_is_a_download() {
+    for (path, kind, coding) in [
+        ("Build/game.wasm.br", "application/wasm", "br"),
+        ("Build/game.data.gz", "application/octet-stream", "gzip"),
+        ("logo.svgz", "image/svg+xml", "gzip"),
+        ("source.tar.gz", "application/gzip", ""),
+    ] {
+        let response = ask(&Server::new(site(&[path]), Vec::new(), None), &format!("GET /{path}"));
+        assert_eq!([header(&response, "content-type"), header(&response, "content-encoding")], [kind, coding], "{path}");
+    }
+}

@@ -17,7 +17,7 @@ fn rule(component: &str, route: &str) -> RouteRule {
         host: host.to_owned(),
         path: format!("/{path}"),
         exact: false,
-        parameters: false,
+        parameters: path.contains(':'),
         methods: Vec::new(),
         headers: Vec::new(),
         rewrite: None,
@@ -295,5 +295,19 @@ proptest! {
             RouteMatch::NotFound => "404".to_owned(),
         };
         prop_assert_eq!(answer, naive(&kept, ask));
+    }
+}
+
+proptest! {
+    #[test]
+    fn parameters_match_as_in_spin(routes in proptest::collection::btree_set("(/(a|b|:x)){0,3}(/\\.\\.\\.)?", 1..8), path in "(/[abc]){1,4}") {
+        let mut builder = TableBuilder::new();
+        for (index, route) in routes.iter().enumerate() {
+            let (prefix, has_wildcard) = model::spin::without_wildcard(route);
+            let text = format!("a.test/{} {}", prefix.trim_start_matches('/'), if has_wildcard { "" } else { "exact" });
+            builder.route(rule(&format!("a/c{index}"), &text)).expect("a valid route");
+        }
+        let best = model::spin::best_match(routes.iter(), &path).and_then(|found| routes.iter().position(|route| route == found.route));
+        prop_assert_eq!(ask(&builder.build(), &format!("GET a.test{path}")), best.map_or("404".to_owned(), |index| format!("a/c{index}")));
     }
 }

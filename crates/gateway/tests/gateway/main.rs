@@ -2,9 +2,11 @@
 //! code. Tests over loopback sockets wait for events, with a deadline. Timeouts are tested in virtual time (`memory`).
 
 mod admission;
+mod caching;
 mod drain;
 mod forwarding;
 mod framing;
+mod healthy_releases;
 mod https_redirect;
 mod limits;
 mod lost_nodes;
@@ -17,8 +19,10 @@ mod releases;
 mod responses;
 mod retries;
 mod room;
+mod script;
 mod support;
 mod timeouts;
 mod tls;
+mod tokens;
 mod trailers;
 mod upgrades;

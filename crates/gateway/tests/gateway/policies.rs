@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, io::Write as _, sync::Arc};
 
 use bytes::Bytes;
-use gateway::{Credentials, Endpoint, Instances, IssuerKeys, Policy, RouteRule, TableBuilder};
+use gateway::{Credentials, Endpoint, Instances, Policy, RouteRule, RoutingTable, TableBuilder};
 use http::Method;
 use model::{
     id::{Digest, Index, RevisionNumber},
@@ -13,49 +13,37 @@ use model::{
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use crate::support::{Bench, BenchOptions, DEADLINE, Reply, Stub, get, one_endpoint, rule, table, wait_until, with_deadline};
+use crate::support::{Bench, BenchOptions, DEADLINE, Reply, Stub, get, one_endpoint, rule, table, wait_until};
 
-fn policy(spec: Value, credentials: Credentials) -> Option<Arc<Policy>> {
+pub fn policy(spec: Value, credentials: Credentials) -> Option<Arc<Policy>> {
     Policy::new(&serde_json::from_value(spec).expect("a policy"), "route", credentials)
 }
 
 /// With the key `NAME-key` for each of `names`.
-fn with_keys(mut spec: Value, names: &[&str]) -> Option<Arc<Policy>> {
+pub fn with_keys(mut spec: Value, names: &[&str]) -> Option<Arc<Policy>> {
     spec["auth"] = json!({"apiKeys": {"secret": names.join("-")}});
     let key = |name: &&str| (Digest::of(format!("{name}-key").as_bytes()).0, (*name).to_owned());
     policy(spec, Credentials::ApiKeys(names.iter().map(key).collect()))
 }
 
-fn with_issuer(keys: &Arc<IssuerKeys>) -> Option<Arc<Policy>> {
-    policy(json!({"auth": {"jwt": {"issuer": "https://id.example", "audience": "shop"}}}), Credentials::Issuer(keys.clone()))
-}
-
-fn start(policy: Option<Arc<Policy>>) -> Bench {
+pub fn start(policy: Option<Arc<Policy>>) -> Bench {
     Bench::with(BenchOptions { table: table(&one_endpoint(100), |rule| rule.policy = policy), ..BenchOptions::default() })
 }
 
 /// `head` is the request line without its version, and further header lines.
-fn request(head: &str) -> String {
+pub fn request(head: &str) -> String {
     let (line, headers) = head.split_once('\n').unwrap_or((head, "Accept: */*"));
     format!("{line} HTTP/1.1\r\nHost: hello.localhost\r\n{}\r\n\r\n", headers.replace('\n', "\r\n"))
 }
 
-async fn send(bench: &Bench, head: &str) -> Reply {
+pub async fn send(bench: &Bench, head: &str) -> Reply {
     bench.ask(&request(head)).await
 }
 
 /// The caller that the component sees, or status and code.
-async fn caller(bench: &Bench, headers: &str) -> String {
+pub async fn caller(bench: &Bench, headers: &str) -> String {
     let reply = send(bench, &format!("GET /see\n{headers}")).await;
     reply.body.lines().find_map(|line| line.strip_prefix("x-shoal-caller: ")).map_or_else(|| reply.status_and_code(), str::to_owned)
-}
-
-fn vectors() -> Value {
-    serde_json::from_str(include_str!("tokens.json")).expect("JSON")
-}
-
-fn bearer(name: &str) -> String {
-    format!("Authorization: Bearer {}", vectors()["tokens"][name].as_str().expect("a token"))
 }
 
 #[tokio::test]
@@ -82,51 +70,6 @@ async fn api_keys_name_the_caller_and_nobody_else_does() {
 }
 
 #[tokio::test]
-async fn only_valid_tokens_of_the_issuer_pass() {
-    let keys = Arc::<IssuerKeys>::default();
-    keys.set(vectors()["keySet"].to_string().as_bytes()).expect("three usable keys");
-    let bench = start(with_issuer(&keys));
-    for name in ["rs256", "es256", "eddsa", "no-kid", "audiences"] {
-        assert_eq!(caller(&bench, &bearer(name)).await, "ada", "{name}");
-    }
-    let claims = bearer("es256").split('.').nth(1).expect("claims").to_owned();
-    assert!(send(&bench, &format!("GET /see\n{}", bearer("es256"))).await.body.contains(&format!("x-shoal-claims: {claims}\n")));
-    let refusals: [(&str, &[&str]); 8] = [
-        ("has expired", &["expired"]),
-        ("is not valid yet", &["early"]),
-        ("is of another issuer", &["other-issuer"]),
-        ("is for another audience", &["other-audience"]),
-        ("lacks one of", &["no-exp", "no-aud", "no-iss"]),
-        ("is not signed with RS256", &["hs256", "hs256-with-public-key", "rs512"]),
-        ("is not signed with a key", &["other-key", "unknown-kid", "key-of-other-algorithm", "changed"]),
-        ("is not a signed JSON", &["unsigned", "nbf-text", "line-break", "critical"]),
-    ];
-    for (reason, name) in refusals.into_iter().flat_map(|(reason, names)| names.iter().map(move |name| (reason, name))) {
-        let reply = send(&bench, &format!("GET /\n{}", bearer(name))).await;
-        assert!(reply.status == 401 && reply.body.contains(&format!("the token {reason}")), "{name}: {reply:?}");
-    }
-    let whole = bearer("es256");
-    for end in (whole.len() - 250..whole.len()).step_by(7).filter(|end| *end > "Authorization:".len()) {
-        assert_eq!(caller(&bench, &whole[..end]).await, "401 E0517", "{}", &whole[..end]);
-    }
-    assert_eq!(bench.calls(), 6);
-    with_deadline("the wish for new keys", keys.unknown_key_seen()).await;
-}
-
-#[tokio::test]
-async fn without_keys_nobody_passes_and_the_last_good_ones_stay() {
-    let keys = Arc::<IssuerKeys>::default();
-    let bench = start(with_issuer(&keys));
-    keys.fail("connection refused".to_owned());
-    assert_eq!(caller(&bench, &bearer("es256")).await, "503 E0519");
-    let why = bench.handle.why(&Method::GET, "hello.localhost");
-    assert!(!why.ok && why.steps.last().is_some_and(|step| step.message.ends_with("connection refused")), "{why:?}");
-    keys.set(vectors()["keySet"].to_string().as_bytes()).expect("three usable keys");
-    assert!([&b"<html>"[..], b"{\"keys\": []}"].iter().all(|broken| keys.set(broken).is_err()));
-    assert_eq!(caller(&bench, &bearer("es256")).await, "ada");
-}
-
-#[tokio::test]
 async fn a_queued_request_passes_the_auth_of_the_table_that_serves_it() {
     let check = async |before: Option<Arc<Policy>>, after: Option<Arc<Policy>>, header: &str, expected: &str| {
         let bench = Bench::with(BenchOptions { table: table(&[], |rule| rule.policy = before), ..BenchOptions::default() });
@@ -144,20 +87,26 @@ async fn a_queued_request_passes_the_auth_of_the_table_that_serves_it() {
 }
 
 /// A release from r1 to r2, each with its policy and the path to which its route rewrites `/`.
-fn release(split: Split, revisions: [(Option<Arc<Policy>>, &str); 2]) -> Bench {
+pub fn release(split: Split, revisions: [(Option<Arc<Policy>>, &str); 2]) -> Bench {
+    let rules =
+        revisions.map(|(policy, behavior)| RouteRule { policy, exact: true, rewrite: Some(behavior.to_owned()), ..rule("hello/web", 0) });
+    Bench::with(BenchOptions { table: release_table(split, rules), ..BenchOptions::default() })
+}
+
+pub fn release_table(split: Split, rules: [RouteRule; 2]) -> Arc<RoutingTable> {
     let (old, new, gate, preview) = (RevisionNumber(1), RevisionNumber(2), RolloutSpec::usual().gate, Some("token".to_owned()));
     let mut builder = TableBuilder::new();
     builder.release(
         &"hello".parse().expect("an app"),
         ReleaseRule { id: Index(1), new, old, split, gate, falls_back: true, preview, same_triggers: Vec::new() },
     );
-    for (revision, (policy, behavior)) in (1..).zip(revisions) {
-        let rule = RouteRule { policy, exact: true, rewrite: Some(behavior.to_owned()), ..rule("hello/web", revision) };
-        let (component, endpoints) = (rule.component.clone(), one_endpoint(9));
+    for (revision, rule) in [old, new].into_iter().zip(rules) {
+        let rule = RouteRule { revision, ..rule };
+        let (component, endpoints) = (rule.component.clone(), one_endpoint(100));
         builder.instances(Instances { component, revision: rule.revision, queue_length: 2, queue_wait: DEADLINE, endpoints });
         builder.route(rule).expect("a valid route");
     }
-    Bench::with(BenchOptions { table: builder.build(), ..BenchOptions::default() })
+    builder.build()
 }
 
 #[tokio::test]
@@ -266,7 +215,7 @@ async fn compresses_text_for_clients_that_accept_it_and_holds_nothing_back() {
     let mut client = bench.connect().await;
     client.send(request("GET /page\nAccept-Encoding: br, gzip")).await;
     let head = String::from_utf8(client.read_to(b"\r\n\r\n").await).expect("a head");
-    assert!(["content-encoding: gzip", "etag: W/\"1\"", "vary: accept-encoding"].iter().all(|line| head.contains(line)), "{head}");
+    assert!(["content-encoding: gzip", "etag: \"1+gzip\"", "vary: accept-encoding"].iter().all(|line| head.contains(line)), "{head}");
     let (mut decoder, mut bytes) = (flate2::write::GzDecoder::new(Vec::new()), 0);
     while let chunk @ [_, ..] = &*client.read_chunk().await {
         decoder.write_all(chunk).expect("gzip");
@@ -343,5 +292,72 @@ async fn no_spelling_of_a_guarded_path_passes_another_route() {
     for (path, is_guarded) in [("Keys/a%2Fb", true), ("caf%c3%a9", true), ("other%2FKeys", false), ("Keys%252Fa", false)] {
         let reply = send(&bench, &format!("GET /see/{path}")).await.status_and_code();
         assert_eq!((reply == "401 E0517", reply.contains("E05")), (is_guarded, is_guarded), "{path}: {reply}");
+    }
+}
+
+#[tokio::test]
+async fn conditions_reach_the_component_with_its_own_tag() {
+    let bench = start(policy(json!({"compress": true}), Credentials::Missing));
+    assert!(send(&bench, "PUT /see\nIf-Match: \"1+gzip\", W/\"2\"").await.body.contains("if-match: \"1\", W/\"2\"\n"));
+    for tag in ["\"1\"", "\"1+gzip\""] {
+        let reply = send(&bench, &format!("GET /script\nStatus: 304\nSet-Etag: \"1\"\nIf-None-Match: {tag}")).await;
+        assert_eq!([reply.header("etag"), reply.header("vary")], [Some(tag), Some("accept-encoding")]);
+    }
+}
+
+#[tokio::test]
+async fn a_preflight_finds_a_route_by_header_names_in_either_revision() {
+    let policy =
+        policy(json!({"cors": {"origins": ["https://shop.example"], "credentials": false, "maxAge": 600_000}}), Credentials::Missing);
+    let route = |name: &str| RouteRule { policy: policy.clone(), headers: vec![(name.to_owned(), "2".to_owned())], ..rule("hello/web", 0) };
+    for (split, name, expected) in [
+        (Split::Weight(0), "x-old", (204, Some("600"))),
+        (Split::Weight(0), "X-New", (204, None)),
+        (Split::Weight(0), "x-other", (404, None)),
+        (Split::Watch, "x-new", (204, None)),
+        (Split::Watch, "x-old", (404, None)),
+    ] {
+        let bench = Bench::with(BenchOptions { table: release_table(split, [route("x-old"), route("x-new")]), ..BenchOptions::default() });
+        let announced = format!("Access-Control-Request-Method: GET\nAccess-Control-Request-Headers: a, {name}");
+        let reply = send(&bench, &format!("OPTIONS /\nOrigin: https://shop.example\n{announced}")).await;
+        assert_eq!((reply.status, reply.header("access-control-max-age")), expected, "{split:?} {name}");
+    }
+}
+
+#[tokio::test]
+async fn only_a_client_that_stays_on_a_revision_gets_its_redirect() {
+    for (split, header, status) in [
+        (Split::Trial, "Accept: */*", 200),
+        (Split::Weight(100), "Accept: */*", 200),
+        (Split::Weight(100), "Accept: text/html", 308),
+        (Split::Watch, "Accept: */*", 308),
+    ] {
+        let bench = release(split, [(None, "/who"), (policy(json!({"redirect": "/plans"}), Credentials::Missing), "/who")]);
+        let reply = send(&bench, &format!("GET /\n{header}")).await;
+        assert_eq!((reply.status, reply.header("cache-control")), (status, (status == 308).then_some("no-store")), "{split:?} {header}");
+        assert_eq!(reply.header("set-cookie").is_some(), header.ends_with("html"));
+    }
+}
+
+#[tokio::test]
+async fn hash_by_keeps_a_caller_on_one_revision() {
+    let names = ["a", "b", "c", "d", "e", "f", "g", "h"];
+    for (split, revisions) in [(Split::Trial, 1), (Split::Weight(50), 2)] {
+        let bench = release(split, [(); 2].map(|()| (with_keys(json!({"hashBy": "caller"}), &names), "/who")));
+        let mut seen = BTreeSet::new();
+        for name in names.repeat(6) {
+            seen.insert((name, send(&bench, &format!("GET /\nX-Api-Key: {name}-key")).await.body));
+        }
+        assert_eq!((seen.len(), seen.iter().map(|(_, body)| body).collect::<BTreeSet<_>>().len()), (names.len(), revisions), "{seen:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_has_a_status_for_grpc() {
+    let bench = start(with_keys(json!({"rateLimit": {"requests": 2, "every": 7_200_000, "by": "ip"}}), &["ada"]));
+    for (key, status, code) in [("guess", "16", "E0517"), ("ada-key", "4", "E0505"), ("ada-key", "8", "E0518")] {
+        let reply = send(&bench, &format!("POST /late\nContent-Type: application/grpc+proto\nX-Api-Key: {key}")).await;
+        assert_eq!((reply.header("grpc-status"), &*reply.body), (Some(status), ""));
+        assert!(reply.header("grpc-message").is_some_and(|message| message.starts_with(code)), "{reply:?}");
     }
 }

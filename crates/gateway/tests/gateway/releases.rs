@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use gateway::{
     Instances, RouteRule, TableBuilder,
-    limits::{HEDGE_SILENT_AFTER, HEDGE_TRIAL_AFTER, TRIAL_SAFE_ONLY},
+    limits::{STALL_AFTER, TRIAL_SAFE_ONLY},
 };
 use model::{
     gate::{Evidence, Verdict},
@@ -115,46 +115,85 @@ async fn the_trial_risks_no_post_at_first_and_three_at_most() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_revision_that_hangs_delays_one_get_and_is_condemned_by_its_timeout() {
-    for (split, delay) in [(Split::Trial, HEDGE_TRIAL_AFTER), (Split::Watch, HEDGE_SILENT_AFTER)] {
-        let release = Release::start(split, ["/who", "/wait"]);
-        assert_eq!(after(delay, release.send("GET /")).await.body, "hello/web.1 r1");
-        assert_eq!((release.evidence().outstanding, release.evidence().verdict), (1, Verdict::Passing));
-        release.check("POST /", 5, "{r1: 5}").await;
+async fn a_timeout_condemns_a_revision_only_if_the_old_one_succeeds() {
+    for (old, verdict) in [("/who", Verdict::Bad), ("/wait", Verdict::Passing), ("/404", Verdict::Passing)] {
+        let release = Release::start(Split::Trial, [old, "/wait"]);
+        assert_eq!(after(DEADLINE, release.send("GET /")).await.status, 504);
         sleep(DEADLINE).await;
-        assert_eq!((release.evidence().outstanding, release.evidence().verdict), (0, Verdict::Bad));
-        assert_eq!(after(Duration::ZERO, release.send("GET /")).await.body, "hello/web.1 r1");
+        assert_eq!((release.evidence().outstanding, release.evidence().verdict), (0, verdict), "{old}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_revision_that_begins_to_hang_is_left_after_three_gets() {
+async fn a_revision_that_begins_to_hang_gets_no_new_requests_and_is_condemned() {
     let release = Release::start(Split::Watch, ["/who", "/wait"]);
     release.edge.open_gate(200);
     release.check("GET /", 200, "{waited: 200}").await;
-    for _ in 0..3 {
-        assert!(!release.evidence().is_stalled);
-        assert_eq!(after(HEDGE_SILENT_AFTER, release.send("GET /")).await.body, "hello/web.1 r1");
-    }
-    after(Duration::ZERO, release.check("POST /", 1, "{r1: 1}")).await;
-    assert!(release.evidence().is_stalled);
+    let _held = [release.edge.begin("/").await, release.edge.begin("/").await, release.edge.begin("/").await];
+    sleep(STALL_AFTER).await;
+    after(Duration::ZERO, release.check("POST /", 20, "{r1: 20}")).await;
+    assert_eq!((release.evidence().is_stalled, release.edge.calls()), (true, 223));
     sleep(DEADLINE).await;
     assert_eq!(release.evidence().verdict, Verdict::Bad);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_answer_is_no_failure_and_a_client_that_gives_up_is_one() {
-    let release = Release::start(Split::Trial, ["/who", "/wait"]);
-    release.send("GET /").await;
-    release.edge.open_gate(1);
-    sleep(Duration::from_millis(1)).await;
-    assert_eq!((release.evidence().new.answered, release.evidence().new.failed), (1, 0));
+async fn clients_that_leave_condemn_a_revision_only_if_it_alone_hangs() {
+    for split in [Split::Trial, Split::Weight(50), Split::Watch] {
+        for (old, verdict, lost_max) in [("/who", Verdict::Bad, 15), ("/wait", Verdict::Passing, 300)] {
+            let (release, mut lost) = (Release::start(split, [old, "/wait"]), 0);
+            for _ in 0..300 {
+                lost += u32::from(tokio::time::timeout(Duration::from_secs(2), release.send("POST /")).await.is_err());
+                sleep(Duration::from_millis(100)).await;
+            }
+            assert!(release.evidence().verdict == verdict && lost <= lost_max, "{split:?} {old}: {lost} lost, {:?}", release.evidence());
+        }
+    }
+}
 
-    release.publish(Split::Watch, |_| {});
-    for (patience_ms, failed) in [(100, 0), (1_500, 1)] {
-        assert!(tokio::time::timeout(Duration::from_millis(patience_ms), release.send("POST /")).await.is_err());
-        sleep(Duration::from_millis(1)).await;
-        assert_eq!((release.evidence().new.failed, release.evidence().outstanding), (failed, 0));
+#[tokio::test(start_paused = true)]
+async fn an_upload_that_stands_still_or_breaks_off_is_no_failure() {
+    let release = Release::start(Split::Watch, ["/read", "/read"]);
+    for seconds in [1, 2, 15, 15, 15] {
+        let mut client = release.edge.connect();
+        for part in ["POST / HTTP/1.1\r\nHost: hello.localhost\r\nContent-Length: 9\r\n\r\n", "a"] {
+            client.send(part).await;
+            sleep(Duration::from_secs(seconds)).await;
+        }
+    }
+    assert_eq!((release.evidence().new.failed, release.evidence().is_stalled), (0, false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn server_errors_of_grpc_count_in_the_head_and_in_the_trailer() {
+    for field in ["Set-Grpc-Status", "Trailer-Status"] {
+        for (script, verdict) in [("13\nOnly-In: r2", Verdict::Bad), ("13", Verdict::Passing), ("7\nOnly-In: r2", Verdict::Passing)] {
+            let release = Release::start(Split::Watch, ["/script", "/script"]);
+            release.count(&format!("POST /\nContent-Type: application/grpc\n{field}: {script}"), 10).await;
+            assert_eq!(release.evidence().verdict, verdict, "{field}: {script}");
+            assert_eq!(release.edge.log.lines()[0].ends_with("E0510"), script.starts_with("13"));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn refusals_are_reported_and_neither_fall_back_nor_condemn() {
+    for status in [401, 403, 404, 429] {
+        for (scope, is_reported) in [("\nOnly-In: r2", true), ("", false)] {
+            let release = Release::start(Split::Trial, ["/script", "/script"]);
+            release.count(&format!("GET /\nStatus: {status}{scope}"), 60).await;
+            let evidence = release.evidence();
+            assert_eq!((evidence.verdict, evidence.refuses_everybody(), release.edge.calls()), (Verdict::Passing, is_reported, 60));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_browser_has_one_revision_on_hosts_that_its_cookie_does_not_reach() {
+    let release = Release::start(Split::Weight(50), ["/who", "/who"]);
+    for version in 0..10 {
+        let page = release.send(&format!("GET /\nAccept: text/html\nUser-Agent: Mozilla/{version}")).await.body.replace("hello/web.1 ", "");
+        release.check(&format!("GET /\nSec-Fetch-Site: same-site\nUser-Agent: Mozilla/{version}"), 5, &format!("{{{page}: 5}}")).await;
     }
 }
 
@@ -197,7 +236,7 @@ async fn weights_split_requests_and_browsers_keep_their_number() {
     assert_eq!(release.send("GET /").await.header("set-cookie"), None);
     assert!(release.send("GET /\nAccept: text/html").await.header("set-cookie").is_some_and(|cookie| cookie.starts_with("shoal-release=")));
     release.check("GET /who\nHost: new.localhost\nCookie: shoal-release=29", 1, "{r2: 1}").await;
-    release.check("GET /who\nHost: new.localhost\nCookie: shoal-release=30", 1, "{404: 1}").await;
+    release.check("GET /who\nHost: new.localhost", 1, "{r2: 1}").await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -216,7 +255,7 @@ async fn only_the_token_shows_a_hidden_revision_and_its_failures_are_not_counted
 
 #[tokio::test(start_paused = true)]
 async fn a_file_that_one_revision_lacks_comes_from_the_other() {
-    Release::start(Split::Trial, ["/404", "/who"]).check("GET /", 20, "{r2: 20}").await;
+    Release::start(Split::Trial, ["/404", "/who"]).check("GET /\nSec-Fetch-Dest: style", 20, "{r2: 20}").await;
     let release = Release::start(Split::Watch, ["/who", "/404"]);
     release.check("GET /\nSec-Fetch-Dest: script", 5, "{r1: 5}").await;
     release.check("GET /\nSec-Fetch-Dest: document", 5, "{404: 5}").await;

@@ -9,6 +9,8 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::{
+    memory::{MemoryBench, after, patient},
+    policies::{policy, request},
     support::{Bench, BenchOptions, with_deadline},
     tls::{Authority, connect, secure},
 };
@@ -64,4 +66,21 @@ async fn refuses_upgrade_over_http_1() {
         Bench::start().ask("CONNECT hello.localhost:443 HTTP/1.1\r\nHost: hello.localhost\r\n\r\n").await.status_and_code(),
         "405 E0502"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_ping_is_answered_during_an_event_and_no_message_before_the_close_is_lost() {
+    let edge =
+        MemoryBench::with(patient(|rule| rule.policy = policy(serde_json::json!({"websocket": true}), gateway::Credentials::Missing)));
+    let mut client = edge.connect();
+    let upgrade = "Connection: upgrade\nUpgrade: websocket\nSec-WebSocket-Version: 13\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==";
+    edge.open_gate(1);
+    client.send(request(&format!("GET /wait\n{upgrade}"))).await;
+    client.read_to(b"waited").await;
+    // Empty frames with a mask of zero.
+    let [text, ping, close] = [0x81, 0x89, 0x88].map(|first| [first, 0x80, 0, 0, 0, 0]);
+    client.send([text, text, ping, text, close].concat()).await;
+    assert_eq!(after(gateway::limits::SOCKET_READ_AHEAD_AFTER, client.read_exact(2)).await, [0x8a, 0]);
+    edge.open_gate(4);
+    crate::support::wait_until("open, three messages and close", || edge.calls() == 5).await;
 }

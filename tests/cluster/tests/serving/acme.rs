@@ -331,3 +331,36 @@ async fn nodes_trust_the_proxies_of_the_cluster_unless_they_have_their_own() {
     first.apply(&settings("")).expect(0);
     until(&first, 308).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_release_gets_its_certificate_first_and_a_tried_issuer_costs_none() {
+    let Some(pebble) = Pebble::start(DAY_S).await else { return };
+    let node = single(&pebble, &pebble.directory).await;
+    node.apply(&app("shop", "{host: old.invalid}")).expect(0);
+    let moved = app("shop", "{host: old.invalid, redirect: 'https://shop.invalid'}, {host: shop.invalid, tls: auto}");
+    node.apply(&format!("{moved}  rollout: {{steps: [{{weight: 50}}]}}\n")).expect(0);
+    assert_eq!(pebble.orders(HOST), 1, "the step begins after the order");
+    let first = certificate(&pebble, &node, HOST).await;
+
+    let other = issuer(&format!("{}?staging", pebble.directory), "ops");
+    check_has(&words(&plan(&node, &other)), &["the certificates of shop.invalid are replaced"]);
+    check_has(&words(&node.apply(&other).expect(0)), &["the certificates of shop.invalid are replaced"]);
+    eventually("another certificate", || async { fetch(&pebble, &node, HOST).await.ok().filter(|found| *found != first) }).await;
+    node.apply(&issuer(&pebble.directory, "ops")).expect(0);
+    eventually("the first one again", || async { fetch(&pebble, &node, HOST).await.ok().filter(|found| *found == first) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_busy_issuer_is_asked_again_when_it_says() {
+    let Some(pebble) = Pebble::start(DAY_S).await else { return };
+    let asked = std::sync::Arc::new(std::sync::OnceLock::new());
+    let busy = cluster_tests::registry::scripted(move |_, _, stream| {
+        let head = if asked.set(()).is_ok() { "503 X\r\nretry-after: 0" } else { "429 X\r\nretry-after: 86400" };
+        crate::sources::respond(stream, head, br#"{"type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many"}"#)
+    });
+    let node = single(&pebble, &format!("http://{busy}/dir")).await;
+    node.apply(&auto("shop")).expect(0);
+    let said = until_why(&node, HOST, "too many (rateLimited)").await;
+    let time = said.split("takes no order before ").nth(1).and_then(|rest| rest.split(';').next()).expect(&said);
+    check_has(&said, &[&format!("the next one is at {time}"), "wait: the issuer"]);
+}

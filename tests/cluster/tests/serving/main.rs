@@ -2,6 +2,7 @@
 
 mod acme;
 mod bad_input;
+mod caches;
 mod certificates;
 mod chat;
 mod consumers;

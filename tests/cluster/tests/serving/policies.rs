@@ -4,8 +4,11 @@
 use std::{
     fs,
     path::Path,
-    sync::{Arc, Mutex},
-    time::UNIX_EPOCH,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::{Instant, UNIX_EPOCH},
 };
 
 use cluster_tests::{
@@ -114,31 +117,37 @@ async fn api_keys_name_the_caller_at_every_gateway_until_they_are_replaced() {
         until_answered(node, &[("x-api-key", "second-key-of-ada-0123456789")], 200).await;
         assert_eq!(send(node, "GET", "/", &[("x-api-key", KEY)]).await.unwrap().status, 401);
     }
+    run(server, "secret unset keys ada").expect(0);
+    until_answered(worker, &[("x-api-key", "second-key-of-ada-0123456789")], 401).await;
 }
 
 /// An issuer of tokens. Each key is a number.
-struct Issuer {
-    url: String,
+pub struct Issuer {
+    pub url: String,
     /// The key that it publishes. Without one it is down.
     key: Arc<Mutex<Option<u8>>>,
+    fetches: Arc<AtomicU64>,
     _task: JoinSet<()>,
 }
 
 impl Issuer {
-    async fn start() -> Self {
+    pub async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (url, key) = (format!("http://{}", listener.local_addr().unwrap()), Arc::new(Mutex::new(None)));
-        let (own, published) = (url.clone(), key.clone());
+        let fetches = Arc::<AtomicU64>::default();
+        let (own, published, counted) = (url.clone(), key.clone(), fetches.clone());
         let service = hyper::service::service_fn(move |request| {
             let (status, body) = match (*published.lock().unwrap(), request.uri().path()) {
                 (Some(_), "/.well-known/openid-configuration") => (200, json!({"issuer": own, "jwks_uri": format!("{own}/keys")})),
+                (_, "/moved") => (307, Value::Null),
                 (Some(key), "/keys") => {
+                    counted.fetch_add(1, Relaxed);
                     let public = BASE64URL_NOPAD.encode(Self::pair(key).public_key().as_ref());
                     (200, json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": key.to_string(), "x": public}]}))
                 }
                 _ => (502, Value::Null),
             };
-            std::future::ready(Response::builder().status(status).body(body.to_string()))
+            std::future::ready(Response::builder().status(status).header("location", "/keys").body(body.to_string()))
         });
         let mut task = JoinSet::new();
         task.spawn(async move {
@@ -146,19 +155,19 @@ impl Issuer {
                 tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service.clone()));
             }
         });
-        Self { url, key, _task: task }
+        Self { url, key, fetches, _task: task }
     }
 
     fn pair(key: u8) -> Ed25519KeyPair {
         Ed25519KeyPair::from_seed_unchecked(&[key; 32]).unwrap()
     }
 
-    fn publish(&self, key: Option<u8>) {
+    pub fn publish(&self, key: Option<u8>) {
         *self.key.lock().unwrap() = key;
     }
 
     /// The `Authorization` of `ada`.
-    fn bearer(&self, key: u8, audience: &str) -> String {
+    pub fn bearer(&self, key: u8, audience: &str) -> String {
         let expires = UNIX_EPOCH.elapsed().unwrap().as_secs() + 3_600;
         let parts =
             [json!({"alg": "EdDSA", "kid": key.to_string()}), json!({"iss": self.url, "aud": audience, "sub": "ada", "exp": expires})];
@@ -183,9 +192,8 @@ async fn tokens_follow_the_keys_of_their_issuer_and_outlast_its_outage() {
     assert_eq!(shown, format!("ada {}", first.split('.').nth(1).unwrap()));
     until_answered(&node, &[("authorization", &issuer.bearer(1, "other"))], 401).await;
 
-    // Only the first unknown key is looked up at once.
     issuer.publish(Some(2));
-    until_answered(&node, &[("authorization", &second)], 200).await;
+    assert_eq!(send(&node, "GET", "/", &[("authorization", &second)]).await.unwrap().status, 200);
     assert_eq!(send(&node, "GET", "/", &[("authorization", &first)]).await.unwrap().status, 401);
 
     let public = BASE64URL_NOPAD.encode(Issuer::pair(2).public_key().as_ref());
@@ -273,7 +281,8 @@ async fn auth_holds_while_either_revision_of_a_release_has_it() {
     for (policy, before, version) in [(BY_KEYS, "open", "guarded"), ("", "guarded", "reopened")] {
         canary(policy, version);
         let plan = run(&node, "plan -f next.yaml").expect(2);
-        assert_eq!(format!("{}{}", plan.out, plan.err).contains("E0438"), policy.is_empty(), "{plan:#?}");
+        let change = if policy.is_empty() { "need `auth` now" } else { "gets `auth`" };
+        assert!(format!("{}{}", plan.out, plan.err).contains(change), "{plan:#?}");
         run(&node, "apply --detach -f next.yaml").expect(0);
         until_release(&node, "stage", "step").await;
         check_guarded(&node, version).await;
@@ -301,4 +310,36 @@ async fn auth_holds_while_either_revision_of_a_release_has_it() {
     run(&node, "rollout undo app/api --to 2").expect(0);
     let undone = run(&node, "rollout undo app/api --to 1").expect(0);
     assert!(undone.err.contains("E0438"), "{undone:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flood_of_unknown_keys_causes_few_fetches_of_a_named_key_set() {
+    let (node, issuer, begin) = (Node::start().await, Issuer::start().await, Instant::now());
+    issuer.publish(Some(1));
+    let auth = format!("auth: {{jwt: {{issuer: '{0}', jwksUri: '{0}/moved?p=a', audience: api}}}}", issuer.url);
+    node.apply(&app("lean", &auth, "", "")).expect(0);
+    let status = async |key| send(&node, "GET", "/", &[("authorization", &issuer.bearer(key, "api"))]).await.unwrap().status;
+    let statuses = futures_util::future::join_all((1..=200).map(status)).await;
+    assert!(statuses[0] == 200 && statuses[1..] == [401; 199], "{statuses:?}");
+    assert!(issuer.fetches.load(Relaxed) <= 1 + begin.elapsed().as_secs() / 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_issuer_is_rolled_back_without_traffic_and_a_wrong_audience_is_reported() {
+    let (node, issuer) = (Node::start().await, Issuer::start().await);
+    issuer.publish(Some(1));
+    let apply = |slash: &str, audience: &str| {
+        node.apply(&app("lean", &format!("auth: {{jwt: {{issuer: '{}{slash}', audience: {audience}}}}}", issuer.url), "", "watch: 1h"))
+    };
+    apply("", "api").expect(0);
+    apply("/", "api");
+    assert!(until_release(&node, "stage", "rolledBack").await["rollout"]["message"].to_string().contains("it calls itself"));
+    assert!(apply("", "other").expect(0).err.contains("changes its `auth`"));
+    for _ in 0..3 {
+        until_answered(&node, &[("authorization", &issuer.bearer(1, "api"))], 401).await;
+    }
+    node.until_says("why api", "refuses 3 of 3 requests").await;
+    assert!(apply("", "other").expect(0).err.contains("warning: api: web of r3 refuses"));
+    run(&node, "rollout promote app/api --full").expect(0);
+    node.until_says("why api", "were turned away").await;
 }

@@ -1,4 +1,4 @@
-//! A bad release costs no GET and no message; a canary keeps browsers and links on one revision; a release outlasts its leader.
+//! A failing release costs no GET and no message; a canary keeps browsers and links on one revision; a release outlasts its leader.
 
 use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -57,7 +57,7 @@ fn load(node: &Node) -> Load {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_release_that_fails_or_hangs_costs_no_get() {
+async fn a_release_that_fails_costs_no_get_and_one_that_hangs_only_its_trial() {
     let cluster = Cluster::start(1, 1).await;
     let node = &cluster.nodes[0];
     node.apply(&shop("{VERSION: good}", "{}")).expect(0);
@@ -73,7 +73,8 @@ async fn a_release_that_fails_or_hangs_costs_no_get() {
     for load in loads {
         load.answered(20).await;
         let counts = load.finish().await;
-        assert_eq!(counts.failed(), 0, "{:?} beside {} good ones", counts.first_bad, counts.good.load(Relaxed));
+        let is_timeout = format!("{:?}", counts.first_bad).contains("504");
+        assert!(counts.failed() <= u64::from(is_timeout), "{:?} beside {} good ones", counts.first_bad, counts.good.load(Relaxed));
     }
     let instances =
         until_status(node, "the end of the bad instances", |status| status["instances"].as_array().is_some_and(|all| all.len() == 4)).await;
@@ -236,4 +237,14 @@ async fn a_release_survives_the_loss_of_the_leader_in_every_stage() {
     load.answered(20).await;
     let counts = load.finish().await;
     assert_eq!(counts.failed(), 0, "{:?}", counts.first_bad);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_rollback_a_component_that_the_failed_revision_lacks_scales() {
+    let node = Node::start().await;
+    node.apply(&shop("{}", "{}")).expect(0);
+    node.apply_with_permissions(&shop("{}", "{watch: 1h}").replace("to: api", "to: other").replace(" api: {}", " other: {}")).expect(0);
+    node.run("rollout abort shop").expect(0);
+    node.run("scale shop/api=3").expect(0);
+    until_status(&node, "the new size", |status| status["instances"].as_array().is_some_and(|all| all.len() == 5)).await;
 }

@@ -38,6 +38,7 @@ impl User {
         let mut command = self.node.command(&words.split(' ').collect::<Vec<_>>());
         // For credential helpers.
         command.env("PATH", format!("{}:{}", self.docker.display(), std::env::var("PATH").unwrap_or_default()));
+        command.env("REGISTRY_AUTH_FILE", self.path("auth.json"));
         command.env("DOCKER_CONFIG", &self.docker).env("XDG_CACHE_HOME", self.path("cache")).output().expect("shoal runs").into()
     }
 
@@ -82,7 +83,7 @@ fn says(text: &str, part: &str) {
     assert!(text.contains(part), "`{part}` is not in:\n{text}");
 }
 
-fn respond(stream: &mut TcpStream, head: &str, body: &[u8]) -> std::io::Result<()> {
+pub fn respond(stream: &mut TcpStream, head: &str, body: &[u8]) -> std::io::Result<()> {
     write!(stream, "HTTP/1.1 {head}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", body.len())?;
     stream.write_all(body)
 }
@@ -266,7 +267,8 @@ async fn cached_signatures_outlast_the_registry() {
         path if path.ends_with(&format!("manifests/{digest}")) => respond(stream, "200 OK", manifest.as_bytes()),
         path if path.ends_with(&Digest::of(&wasm).hex()) => respond(stream, "200 OK", &wasm),
         path if path.contains("/blobs/") => respond(stream, "200 OK", payload.as_bytes()),
-        _ => respond(stream, "404 Not Found", b""),
+        // As Artifactory says that something is missing.
+        _ => respond(stream, "403 Forbidden", b""),
     });
     user.node.apply(&demand(&key, &["default"])).expect(0);
     let [planned, unasked] = ["planned", "unasked"].map(|name| format!("oci://{host}/{name}@{digest}"));
@@ -415,4 +417,31 @@ async fn a_spin_app_runs_from_a_registry() {
     says(&user.get("shop.example", "/?read=/docs/b.txt").await, "large");
     says(&user.apply(&format!("oci://{host}/shop:1")).expect(1).err, "one of #reader, #hello");
     user.apply(&format!("oci://{host}/shop:1#hello")).expect(0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pulls_from_a_busy_registry_and_its_mirror_with_the_login_of_podman() {
+    let wasm = fs::read(guest("lean")).expect("the guest");
+    let manifest = json!({"layers": [layer("application/wasm", &wasm)]}).to_string();
+    let mirror = registry::scripted(move |own, head, stream| match () {
+        () if head.contains("basic ") => respond(stream, "400 Leaked", b""),
+        () if head.starts_with("get /token?scope=a ") => respond(stream, "200 OK", br#"{"token": "free"}"#),
+        () if head.contains("bearer free") => respond(stream, "200 OK", &wasm),
+        () => respond(stream, &format!("401 X\r\nwww-authenticate: Bearer realm=\"http://{own}/token\",scope=\"a\""), b""),
+    });
+    let asked = Arc::new(AtomicUsize::new(0));
+    let host = registry::scripted(move |_, head, stream| match () {
+        () if asked.fetch_add(1, SeqCst).is_multiple_of(2) => respond(stream, "429 X\r\nretry-after: 0", b""),
+        () if !head.contains("basic ytpi") => respond(stream, "401 X\r\nwww-authenticate: Basic", b""),
+        () if head.contains("/blobs/") => respond(stream, &format!("307 X\r\nlocation: http://{mirror}/blob"), b""),
+        () if head.contains("/manifests/1 ") => respond(stream, "200 OK", manifest.as_bytes()),
+        () => respond(stream, "422 X", br#"{"errors": [{"message": "manifest invalid", "detail": "unknown media type"}]}"#),
+    });
+    let user = User::with_logins(Path::new("none")).await;
+    user.node.write(
+        "auth.json",
+        &json!({"auths": {format!("{host}/other"): {"auth": "eDp5"}, format!("{host}/team"): {"auth": "YTpi"}}}).to_string(),
+    );
+    user.apply(&format!("oci://{host}/team/web:1")).expect(0);
+    says(&user.apply(&format!("oci://{host}/team/web:2")).expect(1).err, "unknown media type");
 }

@@ -18,7 +18,7 @@ use model::id::Digest;
 const MANIFEST: &str = "apiVersion: shoal.dev/v1\nkind: App\nmetadata: {name: site}\nspec:\n  components:\n    web:\n      source: ./site\n      \
                         routes: [{host: site.localhost}]\n";
 
-fn write(directory: &Path, files: &[(&str, &str)]) {
+pub fn write(directory: &Path, files: &[(&str, &str)]) {
     for (name, text) in files {
         let path = directory.join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -260,4 +260,25 @@ async fn dev_reuses_the_port_of_a_project() {
     let node = dev(directory, &[]).await;
     assert_eq!(node.http, before);
     assert_eq!(node.stop().await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_scripts_of_an_aborted_revision_stay_unless_it_was_a_preview() {
+    let node = Node::start().await;
+    let deploy = |files: &[(&str, &str)], rollout: &str| {
+        let site = node.data().with_file_name("site");
+        let _ = fs::remove_dir_all(&site);
+        write(&site, files);
+        node.apply(&format!("{MANIFEST}  rollout: {{{rollout}}}\n")).expect(0).err
+    };
+    deploy(&[("index.html", "one"), ("404.html", "lost")], "");
+    let warned = deploy(&[("browser/index.html", "two"), ("_redirects", ""), ("a-DRn5ISkt.js", "hidden")], "strategy: blueGreen");
+    assert!(warned.contains("loses its index.html") && warned.contains("`_redirects` in the site"), "{warned}");
+    node.run("rollout abort site").expect(0);
+    assert!(!deploy(&[("index.html", "three"), ("a-CZyOD9hy.js", "seen"), ("plain.js", "")], "watch: 1h").contains("E0213"));
+    node.run("rollout abort site").expect(0);
+    until_home(&node, "one").await;
+    eventually("the script", || async { (ask(&node, "GET", "/a-CZyOD9hy.js", ("accept", "*/*")).await.body == "seen").then_some(()) })
+        .await;
+    check(&node, &[("/a-DRn5ISkt.js", 404, "lost"), ("/plain.js", 404, "lost")]).await;
 }

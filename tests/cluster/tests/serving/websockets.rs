@@ -379,3 +379,28 @@ async fn a_chat_on_three_nodes_keeps_its_order_and_outlives_rollouts_and_scale_t
     }
     assert_eq!(elsewhere.ask("alone").await, "alone");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_star_in_cors_gives_a_foreign_page_no_cookie() {
+    let node = puppet("{host: ws.localhost, websocket: true, cors: {origins: ['*', 'https://app.example']}}").await;
+    for (origin, shown) in
+        [("https://other.example", "- -"), ("https://app.example", "a=b Basic YTpi"), ("http://ws.localhost", "a=b Basic YTpi")]
+    {
+        let headers = [("origin", origin), ("cookie", "a=b"), ("authorization", "Basic YTpi"), ("do-show", "cookie authorization")];
+        let mut socket = Socket::open(&node, "/", &headers).await;
+        assert_eq!([socket.text().await, socket.ask("show: cookie authorization").await], [shown; 2], "{origin}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_listening_socket_ends_with_its_signing_key() {
+    let issuer = crate::policies::Issuer::start().await;
+    issuer.publish(Some(1));
+    let node =
+        puppet(&format!("{{host: {HOST}, websocket: true, auth: {{jwt: {{issuer: '{}', audience: a, cookie: id}}}}}}", issuer.url)).await;
+    let cookie = |key| issuer.bearer(key, "a").replace("Bearer ", "id=");
+    let old = Socket::open(&node, "/", &[("cookie", &cookie(1))]).await;
+    issuer.publish(Some(2));
+    let mut new = Socket::open(&node, "/", &[("cookie", &cookie(2)), ("origin", "http://ws.localhost")]).await;
+    assert_eq!((old.end().await.0, &*new.ask("show: x-shoal-caller").await), (1008, "ada"));
+}
