@@ -26,6 +26,8 @@ pub enum Goal {
     Switch,
     /// The same, or until a step after this one has begun. Steps count from 1.
     StepAfter(u32),
+    /// Until the instances of a new scale are there, long before the steps of a release have ended. After a rollback those of the serving revision.
+    Size,
     /// Until the watch has ended, whoever has to promote before.
     Stable,
 }
@@ -33,6 +35,14 @@ pub enum Goal {
 /// Evaluates the release of `revision`; none while it has not reached `goal`.
 pub fn evaluate(app: &AppView, revision: RevisionNumber, goal: Goal) -> Option<Verdict> {
     let status = &app.status;
+    if goal == Goal::Size
+        && status.rollout.phase == RolloutPhase::Failed
+        && status.wanted == revision
+        && !status.deleting
+        && let Some(serving) = status.serving.filter(|serving| *serving != revision)
+    {
+        return verdict::evaluate_size(app, serving);
+    }
     let plain = verdict::evaluate(app, revision);
     match (plain, &status.release) {
         (ended @ Some(Verdict::Deleted | Verdict::Replaced { .. }), _) => ended,
@@ -57,6 +67,7 @@ fn is_held(app: &AppView, release: &ReleaseView, goal: Goal) -> bool {
         Goal::Stable => false,
         _ if release.paused || release.awaits_promotion && goal == Goal::Switch => true,
         Goal::Switch => false,
+        Goal::Size => is_held(app, release, Goal::StepAfter(0)),
         Goal::StepAfter(earlier) => !is_starting && (release.awaits_promotion || release.step.is_some_and(|step| step > earlier)),
     }
 }

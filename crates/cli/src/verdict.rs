@@ -111,6 +111,19 @@ pub fn evaluate(app: &AppView, revision: RevisionNumber) -> Option<Verdict> {
     }
 }
 
+/// Evaluates the fixed sizes of `serving`, beside a revision that has failed.
+pub fn evaluate_size(app: &AppView, serving: RevisionNumber) -> Option<Verdict> {
+    let own = || app.status.instances.iter().filter(|one| one.revision == serving && one.wanted == Wanted::Run && !one.is_on_silent_node());
+    if let Some(failed) = own().find(|one| one.phase == InstancePhase::Failed) {
+        return Some(instance_failure(failed, Some(serving)));
+    }
+    // The write of a scale has the first plan with it, so each instance is placed or waits.
+    own().all(|one| one.phase == InstancePhase::Ready).then(|| match unplaced(app).collect::<Vec<_>>() {
+        waits if waits.is_empty() => Verdict::Done { ready: own().count() as u32, silent: Vec::new(), stopped: Vec::new() },
+        waits => Verdict::CannotPlace { waits },
+    })
+}
+
 /// Whether an autoscaled component has its minimum, and as many ready instances as the serving revision. The rollout
 /// does not wait for further ones that its load asks for and that have no room.
 fn has_enough_instances(app: &AppView, component: &Name) -> bool {
@@ -150,6 +163,11 @@ pub fn scaled_size(app: &AppView, component: &Name) -> String {
     let id = app.id().component(component.clone());
     let found = app.status.components.iter().find(|status| status.name == *component);
     match found.filter(|component| component.wanted > 0) {
+        // Only the serving revision has it.
+        None if found.is_none() => {
+            let own = app.status.instances.iter().filter(|one| one.instance.component == id && one.wanted == Wanted::Run);
+            format!("{id} has instances ready: {}", own.filter(|one| one.phase == InstancePhase::Ready).count())
+        }
         None => format!("{id} is scaled to 0"),
         // The counts of a component are those of the desired revision only.
         Some(status) if app.status.serving.is_some_and(|serving| serving != app.status.wanted) => {

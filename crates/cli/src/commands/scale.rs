@@ -66,9 +66,8 @@ async fn wait(scaled: &[(ObjectAnswer, Vec<Name>)], timeout: Duration, session: 
     let since = Instant::now();
     let deadline = &Deadline::after(Some(timeout));
     let ends = scaled.iter().map(|(object, _)| {
-        // The instances are there long before the steps of a release have ended.
-        let goal = Goal::StepAfter(0);
-        let expected = ExpectedRollout { app: object.app.clone(), revision: object.revision, min_index: object.version, since, goal };
+        let expected =
+            ExpectedRollout { app: object.app.clone(), revision: object.revision, min_index: object.version, since, goal: Goal::Size };
         async move { rollout_watch::until_verdict(session, &expected, deadline).await }
     });
     let mut exit = Exit::Done;
