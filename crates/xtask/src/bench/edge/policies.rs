@@ -52,7 +52,10 @@ pub fn cost(run: &Run<'_>) -> Result<Vec<Figure>> {
         let added = median(own.iter().zip(&rounds[0]).map(|(own, plain)| own - plain));
         Figure::new(format!("{what}, CPU time added to a request"), format!("{added:+.1} µs (to {plain:.1} µs)"), goal, added <= micros_max)
     };
-    Ok(vec![figure("an API key and a rate limit", &rounds[1], "≤ 3 µs", 3.0), figure("a JWT with RS256", &rounds[2], "≤ 60 µs", 60.0)])
+    Ok(vec![
+        figure("an API key and a rate limit", &rounds[1], "≤ 3 µs", 3.0),
+        figure("a JWT with RS256 that was seen before", &rounds[2], "≤ 60 µs", 60.0),
+    ])
 }
 
 pub fn limit(run: &Run<'_>) -> Result<Vec<Figure>> {

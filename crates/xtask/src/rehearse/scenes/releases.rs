@@ -27,6 +27,8 @@ pub fn bad(stage: &mut Stage) -> Result<()> {
     stage.check(output.status.code() == Some(ROLLED_BACK), format!("`apply` of a bad release ended with {}: {said}", output.status));
     stage.note(status(stage)?["rollout"]["message"].as_str().unwrap_or_default());
     stage.ask_all_gateways(&Request::api("/api/release", &before))?;
+    // An app that was rolled back is scaled like any other.
+    stage.laptop.run("scale shop/api=4")?;
     stage.laptop.run(&format!("apply -f shop/app.yaml --var release={before}")).map(drop)
 }
 
