@@ -102,7 +102,11 @@ fn an_app_becomes_an_app_a_store_and_a_secret() {
                 path: /health
                 exact: true
               - host: ${var.host}
-                path: /users
+                path: /health/
+                exact: true
+              - host: ${var.host}
+                path: /users/:id
+                parameters: true
               spin:
                 routes:
                 - /users/:id/...
@@ -228,9 +232,6 @@ component.b = { source = "b.wasm", variables = { x = "{{ y }}" }, files = ["gone
         error[E0215]: spin.toml: `trigger.http[0].executor` is not supported
           = help: answer from a component of `wasi:http`
 
-        error[E0215]: spin.toml: `trigger.http[1].route` is /users/:id/b, and /users/:id/a of another component begins the same before its first parameter
-          = help: give each component a prefix of its own
-
         error[E0215]: spin.toml: `trigger.http[2].static_response` is not supported
           = help: answer from a component of `wasi:http`
 
@@ -250,5 +251,6 @@ component.b = { source = "b.wasm", variables = { x = "{{ y }}" }, files = ["gone
           = help: add it to `[variables]`
         error[E0215]: spin.toml: this is no Spin manifest of version 2
           = help: it needs `spin_manifest_version = 2` and `[application]` with a `name`; `spin doctor` upgrades version 1
-        error[E0101]: spin.toml:2: string values must be quoted, expected literal string"#]].assert_eq(&[refusal(&text), refusal("spin_manifest_version = \"1\""), refusal("a = 1\nb =")].join("\n"));
+        error[E0101]: spin.toml:2: string values must be quoted, expected literal string"#]]
+    .assert_eq(&[refusal(&text), refusal("spin_manifest_version = \"1\""), refusal("a = 1\nb =")].join("\n"));
 }

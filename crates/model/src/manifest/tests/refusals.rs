@@ -236,7 +236,7 @@ fn wrong_type_error_shows_correct_syntax() {
             14 |         - {host: 8080, exact: yes, methods: GET, timeout: [1s]}
                |                                                           ^^^^ expected a duration like 30s
 
-            error[E0103]: `routes[1]` of component `web` must be a map of host, path, exact, methods, …, and this is `web.localhost`
+            error[E0103]: `routes[1]` of component `web` must be a map of host, path, exact, parameters, …, and this is `web.localhost`
               --> app.yaml:15:11
                |
             15 |         - web.localhost
