@@ -4,9 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::data_parts::{DataKind, Part};
+use model::{
+    data_parts::{DataKind, Part},
+    id::ComponentId,
+};
 use state::{
-    AppRecord, ProviderRecord, State,
+    ProviderRecord, State,
     command::{Claim, LEDGER_SCHEMA, Place, UpdateLedger},
 };
 use storage::{DeclaredAt, Holding, TopicConfiguration};
@@ -30,7 +33,7 @@ pub struct Claims {
 #[derive(Debug)]
 struct DeclaredTopic {
     configuration: TopicConfiguration,
-    /// The consumers whose release may still be rolled back.
+    /// The consumers that a rollback of their release would remove.
     on_trial: BTreeSet<String>,
 }
 
@@ -175,8 +178,12 @@ pub fn part_claim(stored: &Holding) -> Claim {
 }
 
 fn consumers_on_trial(state: &State, topic: &Subscriptions) -> BTreeSet<String> {
-    let may_roll_back = |app: &AppRecord| app.serving.is_some_and(|serving| serving != app.wanted) || app.standby().is_some();
-    let consumers = topic.consumers.keys().filter(|component| state.app(&component.app).is_some_and(may_roll_back));
+    let is_new = |component: &&ComponentId| {
+        let app = state.app(&component.app).filter(|app| app.fallback().is_some());
+        app.and_then(|app| state.revision(&app.id, app.wanted))
+            .is_some_and(|wanted| wanted.at == topic.declared_at.of(&consumer_name(component)))
+    };
+    let consumers = topic.consumers.keys().filter(is_new);
     consumers.map(consumer_name).collect()
 }
 
