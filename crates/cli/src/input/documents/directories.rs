@@ -63,7 +63,8 @@ impl ManifestFiles {
         let entries = std::fs::read_dir(directory).and_then(Iterator::collect::<io::Result<Vec<_>>>);
         let entries = entries.map_err(|error| Failure::from_problem(unreadable(directory, &error)))?;
         let (hidden, visible): (Vec<_>, Vec<_>) = entries.iter().partition(|entry| entry.file_name().as_encoded_bytes().starts_with(b"."));
-        let unread: BTreeSet<PathBuf> = hidden.iter().filter_map(|entry| self.unread_manifest(&entry.path())).collect();
+        let unread: BTreeSet<PathBuf> =
+            hidden.iter().filter_map(|entry| Self::unread_manifest(&entry.path(), &mut self.named.clone())).collect();
         self.skipped.extend(unread.iter().map(|path| format!("{} is skipped: it is hidden; name it with -f", path.display())));
         let (before, mut directories) = (self.paths.len(), Vec::new());
         for path in visible.iter().map(|entry| entry.path()).collect::<BTreeSet<_>>() {
@@ -90,20 +91,22 @@ impl ManifestFiles {
         Ok(directories)
     }
 
-    /// A manifest at or below `path` that the command does not name.
-    fn unread_manifest(&self, path: &Path) -> Option<PathBuf> {
-        if self.named.contains(&path.canonicalize().ok()?) {
+    /// A manifest at or below `path` that was not `seen`, also behind links.
+    fn unread_manifest(path: &Path, seen: &mut BTreeSet<PathBuf>) -> Option<PathBuf> {
+        if !seen.insert(path.canonicalize().ok()?) {
             return None;
         }
-        if path.symlink_metadata().ok()?.is_dir() {
+        if path.is_dir() {
             // Kubernetes mounts files as links into a directory that begins with two dots.
             let is_copy = path.file_name()?.as_encoded_bytes().starts_with(b"..") || path.join("children.lock").exists();
             let entries = std::fs::read_dir(path).ok().filter(|_| !is_copy && !is_generated(path))?;
-            return entries.flatten().find_map(|entry| self.unread_manifest(&entry.path()));
+            return entries.flatten().find_map(|entry| Self::unread_manifest(&entry.path(), seen));
         }
-        // A workflow may quote a manifest, but not at the start of a line.
-        let is_head = |line: &str| line.contains("shoal.dev/v") && (line.starts_with(['a', '{']) || line.contains("\"apiVersion\""));
-        let is_own = has_extension(path) && path.is_file() && text_of(path)?.lines().any(is_head);
+        // A workflow may quote a manifest in a script.
+        let is_manifest = |text: String| {
+            text.contains("shoal.dev/v") && !text.lines().any(|line| line.starts_with("jobs:") || line.trim().starts_with("script:"))
+        };
+        let is_own = has_extension(path) && path.is_file() && is_manifest(text_of(path)?);
         (is_own || path.ends_with(spin::MANIFEST)).then(|| path.to_owned())
     }
 }
@@ -139,8 +142,8 @@ mod tests {
     #[test]
     fn what_may_hold_an_app_is_read_or_named_as_skipped() {
         let cases: [(&[(&str, &str)], _); 7] = [
-            (&[(".app.yaml", "apiVersion: shoal.dev/v1")], (0, 1)),
-            (&[(".ci.yml", "run: |\n  apiVersion: shoal.dev/v1")], (0, 0)),
+            (&[(".app.yaml", "  apiVersion: shoal.dev/v1")], (0, 1)),
+            (&[(".ci.yml", "jobs:\n  apiVersion: shoal.dev/v1")], (0, 0)),
             (&[("app.yaml", "\n")], (0, 1)),
             (&[("app.yaml", "kind: App")], (1, 0)),
             (&[("app.yaml", "kind: App"), ("CACHEDIR.TAG", "")], (0, 0)),
