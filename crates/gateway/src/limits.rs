@@ -187,8 +187,8 @@ pub const STALL_AFTER: Duration = Duration::from_secs(3);
 /// Requests that must have waited so long. One or two are the long polls of a quiet app.
 pub const STALL_REQUESTS: usize = 3;
 
-/// With this many paths unanswered, all paths count as hanging.
-pub const STALL_PATHS_MAX: usize = 8;
+/// Paths of one component that are watched for a hang: more than an API has, when its ids do not count.
+pub const STALL_PATHS_MAX: usize = 256;
 
 /// Requests that have timed out, and that the old revision of one component gets at once to show whether it does better.
 pub const TIMEOUT_CONTROLS_MAX: usize = 3;

@@ -116,6 +116,8 @@ pub(crate) struct Choice {
     pub(crate) is_new: bool,
     /// It may be sent twice.
     pub(crate) is_safe: bool,
+    /// The new revision seems to hang on its path.
+    pub(crate) is_stalled: bool,
     /// Chance has chosen its revision during a stall.
     pub(crate) drawn: Option<Drawn>,
     /// The old revision has a route or a trigger for it.

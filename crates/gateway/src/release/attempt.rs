@@ -17,7 +17,7 @@ use crate::{
     refusal::Refusal,
     release::{
         counts::{Counter, Outstanding},
-        stall::Drawn,
+        stall::{Drawn, path_key},
     },
     request::{Choice, MessageBody, RoutedRequest},
     response_body::{BodyFailure, GuestBody},
@@ -60,6 +60,7 @@ pub(super) struct Attempt {
     deadline: Instant,
     is_new: bool,
     is_safe: bool,
+    is_detour: bool,
     has_counterpart: bool,
     outcome: Option<Outcome>,
     drawn: Option<Drawn>,
@@ -79,6 +80,7 @@ impl Attempt {
             has_counterpart: choice.has_counterpart,
             outcome: None,
             control: Control::NotAsked,
+            is_detour: choice.is_stalled && !choice.is_new,
             drawn: choice.drawn,
             outstanding: choice.outstanding.take(),
         }
@@ -87,6 +89,9 @@ impl Attempt {
     /// Takes the reply of the chosen revision.
     pub(super) fn take_reply<B>(&mut self, reply: &Reply<B>) -> Outcome {
         let outcome = self.judge(reply);
+        if self.is_detour && reply.as_ref().is_ok_and(|response| matches!(response.status().as_u16(), 404 | 405)) {
+            self.counter.iter().for_each(|counter| counter.end_detours(path_key(self.exchange.uri.path())));
+        }
         self.conclude(outcome.clone());
         outcome
     }

@@ -1,11 +1,7 @@
 //! Which revision gets a request while its app has a release. Owns the trial, the weights, previews and links; must
 //! never send anything: `mod.rs` does.
 
-use std::{
-    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
-    net::IpAddr,
-    sync::Arc,
-};
+use std::{net::IpAddr, sync::Arc};
 
 use http::{HeaderValue, Method, Request};
 use http_body::Body as _;
@@ -22,6 +18,7 @@ use crate::{
         cookies,
         counts::{Counter, Detour},
         mark::ReleaseMark,
+        stall::path_key,
     },
     request::{Choice, DeliveryAttempt, Destination, HostAndPath, Link, LocalOnly, MessageBody, SocketDraw},
     table::{RouteMatch, TableRelease},
@@ -62,8 +59,9 @@ pub(crate) fn choose(
         Err(refusal) => {
             // A page or a redirect of the new revision may lead to a route that only that has, on a host without the cookie.
             let is_public = |release: &&TableRelease| is_client && matches!(release.rule.split, Split::Trial | Split::Weight(1..));
-            let found = live.table.releases.values().filter(is_public).find_map(second);
-            return found.map(|found| (found, uncounted(ReleaseMark::default()))).ok_or(refusal);
+            let found = live.table.releases.values().filter(is_public).find_map(second).ok_or(refusal)?;
+            let (counter, mark) = (found.backend.counter.clone(), ReleaseMark { is_new: true, ..ReleaseMark::default() });
+            return Ok((found, Some(Box::new(Choice { is_new: true, counter, mark, ..Choice::default() }))));
         }
     };
     let Some(release) = live.table.releases.get(&serving.route.rule.component.app) else { return Ok((serving, None)) };
@@ -162,7 +160,9 @@ impl Candidates<'_> {
             return false;
         }
         let may_detour = self.rule.falls_back && is_old_ready && self.is_same_route();
-        match may_detour.then(|| counter.detour(self.path(), Instant::now())).flatten() {
+        let detour = may_detour.then(|| counter.detour(self.path(), Instant::now())).flatten();
+        choice.is_stalled = detour.is_some();
+        match detour {
             Some(Detour::Old) => false,
             Some(Detour::Drawn(drawn)) => choice.drawn.insert(drawn).is_probe,
             None if self.rule.split == Split::Trial => {
@@ -174,7 +174,7 @@ impl Candidates<'_> {
     }
 
     fn path(&self) -> u64 {
-        BuildHasherDefault::<DefaultHasher>::default().hash_one(self.request.uri().path())
+        path_key(self.request.uri().path())
     }
 
     /// One policy of the old and of the new route.
@@ -191,13 +191,12 @@ impl Candidates<'_> {
         matches!(self.policies(|policy| policy.auth.as_ref()), [Some(old), Some(new)] if old != new)
     }
 
-    /// Whether both revisions take and refuse the same requests.
+    /// Whether both revisions take the same requests, of the same callers.
     fn is_same_route(&self) -> bool {
         let routes = self.old.as_ref().zip(self.new.as_ref()).map(|(old, new)| (&old.route, &new.route));
         routes.is_some_and(|(old, new)| old.is_same_as(new) && old.takes_sockets() == new.takes_sockets())
             && !self.replaces_auth()
             && self.is_alike(|policy| policy.redirect.as_ref())
-            && self.is_alike(|policy| policy.rate_limit.as_ref())
     }
 
     /// Whether the request may be sent twice. Messages are delivered at least once anyway.

@@ -24,7 +24,7 @@ use crate::{
     limits::{ABANDONED_AFTER, TIMEOUT_CONTROLS_MAX, TRIAL_SAFE_ANSWERS, TRIAL_SAFE_ONLY},
     policy::issuer_keys::IssuerKeys,
     random,
-    release::stall::{Drawn, PROBE_ONE_IN, Stall},
+    release::stall::{Drawn, PROBE_ONE_IN, Stalls},
 };
 
 /// Each with its URL.
@@ -63,7 +63,7 @@ struct Counted {
     trial_since: Option<Instant>,
     /// Requests to leave to the old revision before the next one is tried.
     trial_gap: usize,
-    stall: Stall,
+    stalls: Stalls,
     /// The issuers that only the new revision has.
     issuers: NewIssuers,
 }
@@ -110,7 +110,7 @@ impl ReleaseCounts {
         let all = self.components.iter().map(|(name, counter)| {
             let counted = counter.lock();
             let mut evidence = counted.evidence.clone();
-            evidence.is_stalled = counted.stall.is_undecided(evidence.outstanding > 0, Instant::now());
+            evidence.is_stalled = counted.stalls.is_undecided(Instant::now());
             for (issuer, keys) in counted.issuers.iter().filter(|(_, keys)| keys.is_empty()) {
                 evidence.is_stalled = true;
                 evidence.fault =
@@ -149,16 +149,20 @@ impl Counter {
 
     /// `None` unless requests for `path` hang.
     pub(crate) fn detour(&self, path: u64, now: Instant) -> Option<Detour> {
-        let mut counted = self.lock();
-        counted.stall.affects(path, now).then(|| match counted.evidence.outstanding {
-            0 => Detour::Drawn(counted.stall.draw(random::below(PROBE_ONE_IN) == 0)),
+        self.lock().stalls.affecting(path, now).map(|stall| match stall.waiting {
+            0 => Detour::Drawn(stall.draw(path, random::below(PROBE_ONE_IN) == 0)),
             _ => Detour::Old,
         })
     }
 
-    /// See [`Stall::settle`].
+    /// Returns whether the new revision is shown to hang.
     pub(crate) fn settle(&self, drawn: Drawn, is_answered: bool, took: Duration) -> bool {
-        self.lock().stall.settle(drawn, is_answered, took)
+        self.lock().stalls.of(drawn.path).is_some_and(|stall| stall.settle(drawn, is_answered, took))
+    }
+
+    /// The old revision lacks the path, so it is neither a way around it nor a measure.
+    pub(crate) fn end_detours(&self, path: u64) {
+        self.lock().stalls.of(path).into_iter().for_each(|stall| stall.end(Duration::MAX));
     }
 
     /// Takes a request for the trial, unless one is under way or it is the turn of the old revision.
@@ -173,14 +177,14 @@ impl Counter {
         }
         // A fixed gap would never try the `POST` of a client that alternates two requests.
         counted.trial_gap = 1 + random::below(2);
-        counted.stall.begin(path, now);
+        counted.stalls.begin(path, now);
         counted.evidence.outstanding += 1;
         Some(Outstanding { counter: self.clone(), is_trial: true, path, begun: now, has_hung: false })
     }
 
     pub(crate) fn begin(self: &Arc<Self>, path: u64, now: Instant) -> Outstanding {
         let mut counted = self.lock();
-        counted.stall.begin(path, now);
+        counted.stalls.begin(path, now);
         counted.evidence.outstanding += 1;
         Outstanding { counter: self.clone(), is_trial: false, path, begun: now, has_hung: false }
     }
@@ -205,7 +209,9 @@ impl Counter {
 
 impl Outstanding {
     pub(crate) fn note_answer(&self) {
-        self.counter.lock().stall.end(self.begun.elapsed());
+        let stalls = &mut self.counter.lock().stalls;
+        stalls.answered_at = Some(Instant::now());
+        stalls.of(self.path).into_iter().for_each(|stall| stall.end(self.begun.elapsed()));
     }
 
     /// The request has ended while it waited for its instance.
@@ -218,9 +224,7 @@ impl Drop for Outstanding {
     fn drop(&mut self) {
         let mut counted = self.counter.lock();
         counted.evidence.outstanding -= 1;
-        if !self.has_hung {
-            counted.stall.forget(self.path, self.begun);
-        }
+        counted.stalls.of(self.path).into_iter().for_each(|stall| stall.finish(self.begun, self.has_hung));
         drop(counted);
         if self.is_trial {
             self.counter.shared.news.send_replace(());

@@ -1,9 +1,13 @@
-//! Whether the new revision hangs. Pure.
+//! Whether the new revision hangs on a path. Pure.
 //!
 //! A client that leaves proves nothing: it may have asked for a long poll. So chance decides which of the next such requests the new revision
 //! gets. No client knows that choice, so only a difference between the revisions makes exactly these go unanswered.
 
-use std::time::Duration;
+use std::{
+    collections::HashMap,
+    hash::{DefaultHasher, Hash as _, Hasher as _},
+    time::Duration,
+};
 
 use tokio::time::Instant;
 
@@ -21,12 +25,24 @@ const QUICK_CONTROL: f64 = 4.0 / 3.0;
 /// Equal revisions reach these odds in at most one of this many stalls (Ville's inequality). A revision that hangs does after about six probes.
 const ODDS_OF_A_HANG: f64 = 100_000.0;
 
-/// What has happened since the last answer of the new revision.
+/// The paths of one component, by [`path_key`].
+#[derive(Debug, Default)]
+pub(crate) struct Stalls {
+    paths: HashMap<u64, Stall>,
+    /// The last answer of the new revision on any path.
+    pub(crate) answered_at: Option<Instant>,
+}
+
+/// What has happened on one path since the last answer of the new revision.
 #[derive(Debug)]
 pub(crate) struct Stall {
-    /// The hashes of paths, with the start of their request: the first few requests, and then one for each path.
-    unanswered: Vec<(u64, Instant)>,
-    /// An app that is known to be slow gets more.
+    /// When the first few requests began.
+    unanswered: Vec<Instant>,
+    /// Those that have ended so.
+    lost: usize,
+    /// Requests under way.
+    pub(crate) waiting: usize,
+    /// A path that is known to be slow gets more.
     patience: Duration,
     odds: f64,
     /// Counts the answers, so that a request of an earlier stall changes no later one.
@@ -37,54 +53,82 @@ pub(crate) struct Stall {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Drawn {
     pub(crate) is_probe: bool,
+    pub(crate) path: u64,
     round: u64,
 }
 
 impl Default for Stall {
     fn default() -> Self {
-        Self { unanswered: Vec::new(), patience: STALL_AFTER, odds: 1.0, round: 0 }
+        Self { unanswered: Vec::new(), lost: 0, waiting: 0, patience: STALL_AFTER, odds: 1.0, round: 0 }
+    }
+}
+
+/// The same for paths that differ only in ids, which are the elements with a digit.
+pub(crate) fn path_key(path: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    path.split('/')
+        .map(|element| if element.bytes().any(|byte| byte.is_ascii_digit()) { "0" } else { element })
+        .for_each(|one| one.hash(&mut hasher));
+    hasher.finish()
+}
+
+impl Stalls {
+    /// The new revision gets a request.
+    pub(crate) fn begin(&mut self, path: u64, now: Instant) {
+        if self.paths.len() >= STALL_PATHS_MAX && !self.paths.contains_key(&path) {
+            self.paths.retain(|_, stall| stall.waiting > 0 || stall.lost > 1);
+            if self.paths.len() >= STALL_PATHS_MAX {
+                return;
+            }
+        }
+        let stall = self.paths.entry(path).or_default();
+        stall.waiting += 1;
+        if stall.unanswered.len() < STALL_REQUESTS {
+            stall.unanswered.push(now);
+        }
+    }
+
+    pub(crate) fn of(&mut self, path: u64) -> Option<&mut Stall> {
+        self.paths.get_mut(&path)
+    }
+
+    /// The stall of `path`, if a request for it would probably hang too.
+    pub(crate) fn affecting(&mut self, path: u64, now: Instant) -> Option<&mut Stall> {
+        self.paths.get_mut(&path).filter(|stall| stall.seems_to_hang(self.answered_at, now))
+    }
+
+    /// Whether a stage must wait for a decision.
+    pub(crate) fn is_undecided(&self, now: Instant) -> bool {
+        self.paths.values().any(|stall| stall.seems_to_hang(self.answered_at, now) && (stall.waiting > 0 || stall.odds > 1.0))
     }
 }
 
 impl Stall {
-    /// The new revision gets a request.
-    pub(crate) fn begin(&mut self, path: u64, now: Instant) {
-        let count = self.unanswered.len();
-        if count < STALL_REQUESTS || count < STALL_PATHS_MAX && self.unanswered.iter().all(|(known, _)| *known != path) {
-            self.unanswered.push((path, now));
-        }
-    }
-
-    /// A request has ended for another reason than its revision.
-    pub(crate) fn forget(&mut self, path: u64, begun: Instant) {
-        self.unanswered.retain(|known| *known != (path, begun));
+    /// A request has ended. Unless it `has_hung`, it says nothing against its revision.
+    pub(crate) fn finish(&mut self, begun: Instant, has_hung: bool) {
+        self.waiting = self.waiting.saturating_sub(1);
+        self.lost += usize::from(has_hung);
+        self.unanswered.retain(|known| has_hung || *known != begun);
     }
 
     /// The new revision has answered, however badly.
     pub(crate) fn end(&mut self, took: Duration) {
         self.unanswered.clear();
-        (self.patience, self.odds, self.round) = (self.patience.max(took * 2), 1.0, self.round + 1);
+        (self.patience, self.odds, self.lost, self.round) = (self.patience.max(took.saturating_mul(2)), 1.0, 0, self.round + 1);
     }
 
-    fn late_paths(&self, now: Instant) -> impl Iterator<Item = u64> {
-        self.unanswered.iter().filter(move |(_, begun)| now >= *begun + self.patience).map(|(path, _)| *path)
-    }
-
-    /// Whether a request for `path` would probably hang too. Other paths stay with the new revision, and an answer to them ends the stall.
-    pub(crate) fn affects(&self, path: u64, now: Instant) -> bool {
-        let count = self.late_paths(now).count();
-        count >= STALL_PATHS_MAX || count >= STALL_REQUESTS && self.late_paths(now).any(|late| late == path)
-    }
-
-    /// Whether a stage must wait for a decision.
-    pub(crate) fn is_undecided(&self, has_requests: bool, now: Instant) -> bool {
-        self.late_paths(now).count() >= STALL_REQUESTS && (has_requests || self.odds > 1.0)
+    /// Requests that only wait, while other paths are answered, are long polls.
+    fn seems_to_hang(&self, answered_at: Option<Instant>, now: Instant) -> bool {
+        let late = self.unanswered.get(STALL_REQUESTS - 1).filter(|begun| now.duration_since(**begun) >= self.patience);
+        late.is_some_and(|begun| {
+            self.lost >= STALL_REQUESTS || answered_at.is_none_or(|at| at <= *begun || now.duration_since(at) >= self.patience)
+        })
     }
 
     /// A request of the old revision counts as lost until it is answered.
-    pub(crate) fn draw(&mut self, is_probe: bool) -> Drawn {
+    pub(crate) fn draw(&mut self, path: u64, is_probe: bool) -> Drawn {
         self.odds *= if is_probe { 1.0 } else { LOST_CONTROL };
-        Drawn { is_probe, round: self.round }
+        Drawn { path, is_probe, round: self.round }
     }
 
     /// Returns whether the new revision is shown to hang. The gap between the two times keeps a revision that is only a little slower out of it.
@@ -106,18 +150,16 @@ mod tests {
 
     #[test]
     fn only_paths_that_hang_leave_the_new_revision() {
-        let (mut stall, start) = (Stall::default(), Instant::now());
-        let late = start + STALL_AFTER;
-        for _ in 0..STALL_REQUESTS {
-            assert!(!stall.affects(1, late));
-            stall.begin(1, start);
-        }
-        assert_eq!([stall.affects(1, start), stall.affects(1, late), stall.affects(2, late)], [false, true, false]);
-        (10..30).for_each(|path| stall.begin(path, start));
-        assert!(stall.affects(2, late), "every path hangs");
-        stall.end(STALL_AFTER);
-        (0..STALL_REQUESTS).for_each(|_| stall.begin(1, start));
-        assert_eq!([stall.affects(1, late), stall.affects(1, late + STALL_AFTER)], [false, true], "it is known to be slow");
+        let (mut stalls, start) = (Stalls::default(), Instant::now());
+        let (late, room) = (start + STALL_AFTER, path_key("/room/99"));
+        (0..20).for_each(|number| stalls.begin(path_key(&format!("/room/{number}")), start));
+        let affected = [(room, start), (room, late), (path_key("/admin"), late)].map(|(path, now)| stalls.affecting(path, now).is_some());
+        assert_eq!(affected, [false, true, false]);
+        stalls.answered_at = Some(late);
+        assert!(stalls.affecting(room, late).is_none(), "long polls of a revision that answers");
+        (0..STALL_REQUESTS).for_each(|_| stalls.of(room).expect("a stall").finish(start, true));
+        stalls.affecting(room, late).expect("its clients have left").end(STALL_AFTER);
+        assert!(!stalls.is_undecided(late));
     }
 
     #[test]
@@ -125,7 +167,7 @@ mod tests {
         for (is_answered, millis) in [(true, 1), (true, 900), (true, 9_000), (false, 1), (false, 9_000)] {
             let odds = |is_probe| {
                 let mut stall = Stall::default();
-                let drawn = stall.draw(is_probe);
+                let drawn = stall.draw(0, is_probe);
                 stall.settle(drawn, is_answered, Duration::from_millis(millis));
                 if is_probe && is_answered { 0.0 } else { stall.odds }
             };
