@@ -73,7 +73,7 @@ pub use links::LinkService;
 pub use mesh::{MeshBody, MeshService};
 pub use policy::{Policy, auth::Credentials, issuer_keys::IssuerKeys};
 pub use request::{DeliveryAttempt, Link, LocalOnly, LocalRequest, MessageBody};
-pub use table::{Endpoint, Instances, RouteRule, RoutingTable, TableBuilder, TableError};
+pub use table::{Endpoint, Instances, RouteRule, RoutingTable, TableError, builder::TableBuilder};
 pub use target::{EndpointLocation, Target};
 pub use telemetry::{
     access::{self, AccessLog, AccessRecord},

@@ -10,7 +10,7 @@ use std::{
 
 use futures_util::future::{Either, Ready, ready};
 use http::{HeaderMap, Request, header};
-use model::{app::Https, id::AppId};
+use model::{app::Https, id::AppId, rollout::Split};
 use tower::Service;
 
 use crate::{
@@ -95,10 +95,18 @@ fn answer_challenge<B>(table: &RoutingTable, address: &HostAndPath, request: &Re
 }
 
 /// The route that an open socket of `app` has now, in either revision of a release.
-pub(crate) fn find_for_socket<B>(live: &LiveTable, app: &AppId, address: &HostAndPath, head: &Request<B>) -> Option<Arc<Route>> {
+pub(crate) fn find_for_socket<B>(
+    live: &LiveTable,
+    app: &AppId,
+    address: &HostAndPath,
+    head: &Request<B>,
+    admits: impl Fn(&Route) -> bool,
+) -> Option<Arc<Route>> {
     let second = live.table.releases.get(app).and_then(|release| choice::find_in(live, release, address, head));
-    let mut routes = find_route(live, address, head).ok().into_iter().chain(second).map(|found| found.route);
-    routes.find(|route| route.takes_sockets() && route.rule.component.app == *app)
+    let routes = find_route(live, address, head).ok().into_iter().chain(second).map(|found| found.route);
+    // Before the switch it may be a socket that only the new revision admits.
+    let is_split = live.table.releases.get(app).is_some_and(|release| release.rule.split != Split::Watch);
+    routes.filter(|route| route.takes_sockets() && route.rule.component.app == *app).min_by_key(|route| is_split && !admits(route))
 }
 
 /// The destination of a waiting request in a newer table: in the revision that a release chose, while the table has it.

@@ -5,7 +5,7 @@
 //! goes before a parameter; then a route with methods over one without; then most headers. A path without a route for the headers is skipped; a path whose
 //! routes match the headers but not the method ends the search with 405.
 
-mod builder;
+pub(crate) mod builder;
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -22,7 +22,6 @@ use model::{
     rollout::Split,
 };
 
-pub use self::builder::TableBuilder;
 use crate::{
     host,
     policy::{
@@ -230,7 +229,14 @@ impl RoutingTable {
     /// Finds the route of the request that the preflight `query` announces, which has the names of its headers and no values.
     pub(crate) fn find_announced(&self, query: RouteQuery<'_>) -> RouteMatch<'_> {
         let is_announced = |route: &Route| route.headers.iter().all(|(name, _)| cors::may_send(query.headers, name));
-        self.find_by(query, |route| route.matches_headers(query.headers) || route.allows_origin(query.headers) && is_announced(route))
+        let may_match = |route: &Route| route.matches_headers(query.headers) || route.allows_origin(query.headers) && is_announced(route);
+        match self.find(query) {
+            // Its answer is good for a request with any headers.
+            RouteMatch::Route(route) if route.allows_origin(query.headers) && route.cors().is_some_and(|cors| cors.credentials) => {
+                RouteMatch::Route(route)
+            }
+            _ => self.find_by(query, may_match),
+        }
     }
 
     fn find_by(&self, query: RouteQuery<'_>, has_headers: impl Fn(&Route) -> bool + Copy) -> RouteMatch<'_> {
@@ -292,10 +298,16 @@ impl HostRoutes {
             match (best_route(routes, query, has_headers), &plain) {
                 (RouteMatch::NotFound, _) => {}
                 (_, RouteMatch::Route(plain)) if plain.path_rank() >= routes[0].path_rank() => break,
+                (_, RouteMatch::MethodNotAllowed(_)) if self.has_plain_above(&routes[0], query.path, has_headers) => break,
                 (found, _) => return found,
             }
         }
         plain
+    }
+
+    fn has_plain_above(&self, pattern: &Route, path: &str, has_headers: impl Fn(&Route) -> bool) -> bool {
+        let matching = self.exact.get(path).into_iter().chain(prefixes(path, self.depth_max).filter_map(|prefix| self.prefix.get(prefix)));
+        matching.flatten().any(|plain| has_headers(plain) && plain.path_rank() >= pattern.path_rank())
     }
 
     fn find_plain(&self, query: RouteQuery<'_>, has_headers: impl Fn(&Route) -> bool + Copy) -> RouteMatch<'_> {

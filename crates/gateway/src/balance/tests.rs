@@ -18,7 +18,7 @@ use crate::{
     config::{Config, Handle},
     limits::Limits,
     request::LocalRequest,
-    table::{Endpoint, Instances, RouteRule, RoutingTable, TableBuilder},
+    table::{Endpoint, Instances, RouteRule, RoutingTable, builder::TableBuilder},
     telemetry::{access::NoAccessLog, metrics::Metrics},
 };
 

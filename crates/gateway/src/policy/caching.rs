@@ -27,7 +27,9 @@ pub(crate) fn audience(status: StatusCode, own: &HeaderMap, is_guarded: bool, ha
 
 /// Whether a header of the route goes onto a response with `status`. It is meant for the content, and not for an error or the way to a login.
 pub(crate) fn takes_general(status: StatusCode, name: &HeaderName, value: &HeaderValue) -> bool {
-    let forbids = || value.to_str().is_ok_and(|value| value.to_ascii_lowercase().contains("no-store"));
+    let forbids = || {
+        value.to_str().is_ok_and(|value| ["no-store", "no-cache", "private"].iter().any(|word| value.to_ascii_lowercase().contains(word)))
+    };
     status.is_success() || matches!(status.as_u16(), 301 | 304 | 308) || !is_about_caching(name) || forbids()
 }
 

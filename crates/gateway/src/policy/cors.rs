@@ -8,7 +8,7 @@ use crate::headers::{elements, remove_headers};
 pub(crate) struct Cors {
     origins: Vec<String>,
     is_public: bool,
-    credentials: bool,
+    pub(crate) credentials: bool,
     exposed: Option<HeaderValue>,
     max_age: HeaderValue,
 }

@@ -46,7 +46,8 @@ where
 
     fn call(&mut self, mut routed: RoutedRequest) -> Self::Future {
         // The other revision of a release may have `auth`, and so may another reading of the path.
-        let is_plain = routed.route.rule.policy.is_none() && routed.choice.is_none();
+        let is_plain =
+            routed.route.rule.policy.is_none() && routed.choice.is_none() && !routed.request.headers().contains_key(header::IF_MATCH);
         if is_plain && !decoded_path::is_ambiguous(routed.address.path(routed.request.uri())) {
             return Either::Left(self.inner.call(routed));
         }
@@ -80,8 +81,9 @@ where
 fn before_auth(routed: &mut RoutedRequest) -> Result<Option<Arc<Policy>>, Refusal> {
     let guard = unambiguous_guard(&routed.exchange.connection.gateway.publisher.live(), routed)?;
     let policy = routed.route.rule.policy.clone();
-    // The other revision of a release may have compressed what the client has.
-    let may_be_marked = routed.choice.is_some() || policy.as_ref().is_some_and(|policy| policy.spec.compress);
+    // The other revision of a release, or the route for reads, may have compressed what the client has.
+    let may_be_marked =
+        routed.choice.is_some() || !routed.request.method().is_safe() || policy.as_ref().is_some_and(|policy| policy.spec.compress);
     let has_gzip_tag = may_be_marked && compress::unmark_tags(routed.request.headers_mut());
     if let Some(policy) = &policy {
         answer_without_component(routed, policy, has_gzip_tag)?;

@@ -90,7 +90,7 @@ impl IssuerKeys {
         self.set.borrow().as_ref().is_none_or(|set| set.keys.is_empty())
     }
 
-    /// Ready when a fetch has ended that could have found a key which is published by now. Without any set, only the first fetch is waited for.
+    /// Ready when a fetch has succeeded that could have found a key which is published by now. Without any set, only the first fetch is waited for.
     pub(crate) async fn refreshed(&self) {
         let mut fetches = self.fetches.subscribe();
         if self.current().is_none() {
@@ -103,7 +103,7 @@ impl IssuerKeys {
             awaited = fetches.begun + 1;
             std::mem::replace(&mut fetches.wanted, awaited) != awaited
         });
-        let _ = fetches.wait_for(|fetches| fetches.ended >= awaited).await;
+        let _ = fetches.wait_for(|fetches| fetches.ended >= awaited && fetches.error.is_none()).await;
     }
 
     pub(crate) fn current(&self) -> Option<Arc<KeySet>> {

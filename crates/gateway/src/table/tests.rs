@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use proptest::prelude::*;
 
-use super::*;
+use super::{builder::TableBuilder, *};
 
 fn rule(component: &str, route: &str) -> RouteRule {
     let mut words = route.split_whitespace();
@@ -310,4 +310,10 @@ proptest! {
         let best = model::spin::best_match(routes.iter(), &path).and_then(|found| routes.iter().position(|route| route == found.route));
         prop_assert_eq!(ask(&builder.build(), &format!("GET a.test{path}")), best.map_or("404".to_owned(), |index| format!("a/c{index}")));
     }
+}
+
+#[test]
+fn a_parameter_takes_no_request_that_a_more_specific_path_refuses() {
+    let routes = [("a/admin", "a.test/admin methods=PUT"), ("a/page", "a.test/:page"), ("a/rest", "a.test/ methods=PUT")];
+    check(&routes, &[("POST a.test/admin", "405 [PUT]"), ("POST a.test/other", "a/page")]);
 }

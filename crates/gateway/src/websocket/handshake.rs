@@ -30,6 +30,7 @@ use crate::{
     policy::auth::{BEARER_PROTOCOL, bearer_of_authorization, offered_protocols},
     refusal::{Refusal, SocketRefusal},
     request::{HostAndPath, RoutedRequest, SocketDraw},
+    table::Route,
     telemetry::request_id::RequestId,
 };
 
@@ -212,6 +213,14 @@ fn check(routed: &RoutedRequest) -> Result<Option<HeaderValue>, SocketRefusal> {
     let key = headers.get(header::SEC_WEBSOCKET_KEY).filter(is_key);
     let key = key.filter(|_| request.method() == Method::GET && request.body().is_end_stream()).ok_or(SocketRefusal::Handshake)?;
     Ok(BASE64.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, &[key.as_bytes(), KEY_SUFFIX].concat()).as_ref()).parse().ok())
+}
+
+/// Whether `route` still admits the page of an open socket, with the credentials that its `head` has kept.
+pub(super) fn is_origin_allowed(route: &Route, address: &HostAndPath, head: &HeaderMap) -> bool {
+    let has_ambient =
+        head.contains_key(header::COOKIE) || head.contains_key(header::AUTHORIZATION) && bearer_of_authorization(head).is_none();
+    let is_listed = |origin| route.cors().is_some_and(|cors| if has_ambient { cors.names(origin) } else { cors.allows(origin) });
+    head.get(header::ORIGIN).is_none_or(|origin| is_same_host(origin, &address.host) || is_listed(origin))
 }
 
 /// `*` in `cors` admits any page, and never as its visitor. A browser adds no bearer token by itself.

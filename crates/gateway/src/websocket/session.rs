@@ -23,7 +23,7 @@ use tokio_websockets::CloseCode;
 use tower::{Service, ServiceExt as _};
 
 use super::{
-    handshake::{Accepted, Event, Upgrader},
+    handshake::{Accepted, Event, Upgrader, is_origin_allowed},
     outbox::Payload,
     reply::{Close, Reply},
     wire::{ABNORMAL, Wire},
@@ -43,6 +43,7 @@ use crate::{
     request::{ReceivedRequest, SocketDraw, SocketPhase},
     route,
     state::GatewayState,
+    table::Route,
     telemetry::request_id::RequestId,
 };
 
@@ -171,8 +172,14 @@ impl<T: Stack> Session<T> {
     /// Whether the handshake would still pass, which a socket that only listens would never learn. Returns when to ask again.
     fn check_route(&mut self) -> Result<Instant, Close> {
         let (live, Accepted { head, address, subscriber, .. }) = (self.connection.gateway.publisher.live(), &self.socket);
-        let route =
-            route::find_for_socket(&live, &subscriber.app, address, head).ok_or_else(|| close_for(Code::E0501, StatusCode::NOT_FOUND))?;
+        let admits = |route: &Route| {
+            is_origin_allowed(route, address, head.headers()) && route.rule.policy.as_ref().is_none_or(|policy| policy.caller(head).is_ok())
+        };
+        let route = route::find_for_socket(&live, &subscriber.app, address, head, admits)
+            .ok_or_else(|| close_for(Code::E0501, StatusCode::NOT_FOUND))?;
+        if !is_origin_allowed(&route, address, head.headers()) {
+            return Err(close_for(Code::E0520, StatusCode::FORBIDDEN));
+        }
         let guard = enforce::guard(&live, &route, address, head);
         self.key_changes = guard.as_ref().and_then(|guard| Some(guard.auth.as_ref()?.jwt()?.keys.changes()));
         let expires = match guard.map(|guard| guard.caller(head)) {

@@ -14,6 +14,7 @@ async fn only_public_content_gets_the_caching_of_its_route() {
     for (policy, headers, expected) in [
         (&open, "Status: 200", "public, max-age=9, s-maxage=9"),
         (&open, "Status: 302", ""),
+        (&policy(json!({"responseHeaders": {"cache-control": "private"}}), Credentials::Missing), "Status: 302", "private"),
         (&open, "Status: 404", "no-store"),
         (&None, "Status: 404", "no-store"),
         (&open, "Status: 404\nSet-Cache-Control: max-age=1", "max-age=1"),

@@ -100,9 +100,7 @@ async fn answer(stub: Arc<Stub>, local: LocalRequest) -> Result<Response<StubBod
     let fail = |kind, code, message: &str| Err(CallError { kind, code, message: message.to_owned(), retry: Retry::No });
     let reply = match parts.uri.path() {
         path if path.ends_with("/see") => Response::new(text(format!("{}scheme {}\n", seen(&parts), local.scheme))),
-        "/who" => {
-            Response::new(text(format!("{}.{} {}", local.target.component, local.target.ordinal().unwrap_or(0), local.target.revision)))
-        }
+        "/who" => Response::new(text(who(&local.target))),
         "/echo" => {
             let mut response = Response::new(body.map_err(BoxError::from).boxed_unsync());
             if let Some(names) = parts.headers.get("trailer") {
@@ -162,6 +160,10 @@ async fn answer(stub: Arc<Stub>, local: LocalRequest) -> Result<Response<StubBod
         _ => Response::new(text("hello\n")),
     };
     Ok(reply)
+}
+
+fn who(target: &gateway::Target) -> String {
+    format!("{}.{} {}", target.component, target.ordinal().unwrap_or(0), target.revision)
 }
 
 async fn read_later(stub: Arc<Stub>, body: impl http_body::Body<Data = Bytes> + Send) {

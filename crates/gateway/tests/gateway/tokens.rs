@@ -103,7 +103,7 @@ async fn a_new_key_is_waited_for_and_a_withdrawn_one_admits_no_remembered_token(
     let confirm = async {
         with_deadline("the wish for keys", keys.fetch_wanted()).await;
         keys.begin_fetch();
-        publish(3);
+        publish(0);
     };
     assert_eq!(tokio::join!(caller(&bench, &new), confirm).0, "401 E0517");
 }
