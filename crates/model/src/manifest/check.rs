@@ -400,11 +400,11 @@ impl Check {
         let mut owners: HashMap<RouteKeyV1, String> = HashMap::new();
         for (name, component) in &app.spec.components {
             for (index, route) in component.routes.iter().enumerate() {
-                // An older node would take the path literally, and serve its requests by the wider route.
-                let is_open_around = |other: &Route| other.auth.is_none() && !other.parameters && other.covers(route);
+                // An open route with a word in the place of the parameter would win, and so would any wider one on an older node.
+                let is_open_around = |other: &Route| other.auth.is_none() && other.redirect.is_none();
                 if route.parameters && route.auth.is_some() && component.routes.iter().any(is_open_around) {
                     let message =
-                        format!("`{}` of component `{name}` has `auth` and `parameters` below a route without `auth`", route.path);
+                        format!("`{}` of component `{name}` has `auth` and `parameters` beside a route without `auth`", route.path);
                     let problem = Problem::new(Code::E0106, message).help("put `auth` on the path before the first parameter");
                     self.add(problem, component_path(name.as_str(), &format!("routes[{index}].auth")));
                 }

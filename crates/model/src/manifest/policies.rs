@@ -192,6 +192,9 @@ fn redirect(route: &Route, target: &str) -> Option<Fault> {
 }
 
 fn parameters(route: &Route) -> Option<Fault> {
+    if route.parameters && route.redirect.iter().chain(&route.rewrite).any(|target| target.contains("/:")) {
+        return Some(fault("parameters", "`redirect` and `rewrite` take no parameter".to_owned(), "let the component do it"));
+    }
     (route.parameters && !route.path.contains("/:"))
         .then(|| fault("parameters", "`parameters` has no effect".to_owned(), "write one into the path, like /users/:id"))
 }
