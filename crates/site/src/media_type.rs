@@ -19,11 +19,10 @@ const WELL_KNOWN_JSON: [&str; 11] = [
     "matrix/support",
 ];
 
-/// The coding and the plain name of a file that exists compressed for browsers, as Unity builds them. An archive is a download, and stays as it is.
+/// The coding and the plain name of a file that exists compressed for browsers, as Unity builds them. Others are downloads, or are unpacked by a script.
 pub(crate) fn stored_coding(path: &str) -> Option<(&'static str, &str)> {
     let (plain, ending) = path.rsplit_once('.')?;
-    let is_for_browsers = ["js", "mjs", "css", "wasm", "svg"].contains(&extension(plain))
-        || plain.contains("Build/") && (plain.ends_with(".data") || plain.ends_with(".symbols.json"));
+    let is_for_browsers = plain.contains("Build/") && [".js", ".wasm", ".data", ".symbols.json"].iter().any(|end| plain.ends_with(end));
     match ending {
         "svgz" => Some(("gzip", &path[..path.len() - 1])),
         "gz" if is_for_browsers => Some(("gzip", plain)),
