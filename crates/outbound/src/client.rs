@@ -137,6 +137,9 @@ impl Client {
 }
 
 async fn tunnel(proxy: &Intercept, host: &str, port: u16) -> Result<TcpStream, Box<dyn std::error::Error + Send + Sync>> {
+    if proxy.uri().scheme() != Some(&Scheme::HTTP) {
+        return Err("only an http:// proxy is supported".into());
+    }
     let address = (proxy.uri().host().unwrap_or_default().trim_matches(['[', ']']), proxy.uri().port_u16().unwrap_or(80));
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(TcpStream::connect(address).await?)).await?;
     let target = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };

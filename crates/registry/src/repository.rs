@@ -110,16 +110,15 @@ impl Repository {
             let _ = self.base.set_scheme("https");
             response = self.send_once(&call).await?;
         }
-        if response.status() != StatusCode::UNAUTHORIZED {
+        if response.status() == StatusCode::UNAUTHORIZED && response.url().origin() == self.base.origin() {
+            self.log_in(challenge_of(&response)).await?;
+            response = self.send_once(&call).await?;
+        }
+        if response.status() != StatusCode::UNAUTHORIZED || response.url().origin() == self.base.origin() {
             return Ok(response);
         }
-        let challenge = response.headers().get(header::WWW_AUTHENTICATE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        if response.url().origin() != self.base.origin() {
-            let anonymous = self.send_anonymously(&call, response.url(), challenge).await?;
-            return Ok(anonymous.unwrap_or(response));
-        }
-        self.log_in(challenge).await?;
-        self.send_once(&call).await
+        let anonymous = self.send_anonymously(&call, response.url(), challenge_of(&response)).await?;
+        Ok(anonymous.unwrap_or(response))
     }
 
     /// Reads `url` of another host that a redirect has led to. That gets no login by asking for one, only a token of its own.
@@ -234,6 +233,10 @@ impl Repository {
         let bytes = transfer::read(response, &self.host, DOCUMENT_BYTES_MAX, SILENT).await.ok().flatten();
         bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
     }
+}
+
+fn challenge_of(response: &Response) -> &str {
+    response.headers().get(header::WWW_AUTHENTICATE).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
 fn bearer_of(answer: &Value) -> Option<String> {

@@ -141,10 +141,12 @@ pub(crate) fn is_account_gone(message: &str) -> bool {
     message.ends_with("(accountDoesNotExist)") || message.starts_with(ACCOUNT_REFUSED)
 }
 
-/// Before any challenge, `unauthorized` is about the account (RFC 8555, section 7.3.6).
+/// `unauthorized` is about the host, or about a deactivated account (RFC 8555, section 7.3.6).
 fn describe_refused_order(error: Error) -> String {
     let text = describe(error);
-    text.strip_suffix(" (unauthorized)").map_or_else(|| text.clone(), |said| format!("{ACCOUNT_REFUSED}; {said}"))
+    text.strip_suffix(" (unauthorized)")
+        .filter(|said| said.contains("deactivated"))
+        .map_or_else(|| text.clone(), |said| format!("{ACCOUNT_REFUSED}; {said}"))
 }
 
 async fn request_validation(order: &mut Order) -> Result<(), Error> {

@@ -342,7 +342,8 @@ async fn a_release_gets_its_certificate_first_and_a_tried_issuer_costs_none() {
     assert_eq!(pebble.orders(HOST), 1, "the step begins after the order");
     let first = certificate(&pebble, &node, HOST).await;
 
-    let other = issuer(&format!("{}?staging", pebble.directory), "ops");
+    // Another URL counts as another issuer.
+    let other = issuer(&pebble.directory.replace("/dir", "/%64ir"), "ops");
     check_has(&words(&plan(&node, &other)), &["the certificates of shop.invalid are replaced"]);
     check_has(&words(&node.apply(&other).expect(0)), &["the certificates of shop.invalid are replaced"]);
     eventually("another certificate", || async { fetch(&pebble, &node, HOST).await.ok().filter(|found| *found != first) }).await;
