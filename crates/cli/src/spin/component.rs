@@ -15,8 +15,8 @@ use super::{
 
 const NO_SQL: &str = "keep the data in `key_value_stores`, or reach a database server with a client library over tcp://HOST:PORT";
 
-/// Ports of a range that become a rule each. With three schemes and two kinds of address they still fit into `egress`.
-const RANGE_PORTS_MAX: usize = 32;
+/// Ports of a range that become a rule each. With three schemes and two kinds of address four such ranges fit into `egress`.
+const RANGE_PORTS_MAX: usize = 8;
 
 /// Fields that cannot work, each with the way around it.
 const REFUSED: [(&str, &str); 4] = [
@@ -152,7 +152,9 @@ impl App<'_> {
 
     fn routes(&self, id: &str) -> Vec<Value> {
         let own = self.routes.iter().filter(|(_, to)| to == id);
-        let paths: BTreeSet<_> = own.flat_map(|(route, _)| paths_of(route)).collect();
+        // With very many routes there is no room for the forms with a last slash.
+        let forms = if own.clone().count() * 2 > model::limits::ROUTES_PER_COMPONENT_MAX { 1 } else { 2 };
+        let paths: BTreeSet<_> = own.flat_map(|(route, _)| paths_of(route).into_iter().take(forms)).collect();
         let route = |(path, exact): (String, bool)| {
             let (host, parameters) = (format!("${{var.{}}}", self.host), path.contains("/:").then_some(true));
             without_empty(json!({"host": host, "path": literal(&path), "exact": exact.then_some(true), "parameters": parameters}))

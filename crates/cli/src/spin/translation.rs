@@ -124,7 +124,10 @@ fn read_triggers(app: &mut App<'_>, given: &Value, specs: &mut Map<String, Value
         let key = |route| (path_pattern::shape(without_wildcard(route).0), without_wildcard(route).1);
         if let Some(place) = app.routes.iter().position(|(other, _)| key(other) == key(&route)) {
             let (other, to) = app.routes.remove(place);
-            app.notes.push(format!("{other} of component `{to}` gets no request: {route} of `{id}` matches the same, and comes later"));
+            if to != id {
+                let why = format!("is {route}, and {other} of another component matches the same");
+                app.refuse(&format!("trigger.http[{index}].route"), &why, "give both to one component");
+            }
         }
         app.routes.push((route, id));
     }
