@@ -343,7 +343,9 @@ async fn a_release_gets_its_certificate_first_and_a_tried_issuer_costs_none() {
     let first = certificate(&pebble, &node, HOST).await;
 
     // Another URL counts as another issuer.
-    let other = issuer(&pebble.directory.replace("/dir", "/%64ir"), "ops");
+    let other = issuer(&pebble.with_early_renewal().await.0, "ops");
+    let outdated = pebble.validations().pop().map(|validation| validation.thumbprint);
+    pebble.balancer.mode.send_replace(Mode::Forward { gateways: vec![node.http.clone()], outdated });
     check_has(&words(&plan(&node, &other)), &["the certificates of shop.invalid are replaced"]);
     check_has(&words(&node.apply(&other).expect(0)), &["the certificates of shop.invalid are replaced"]);
     eventually("another certificate", || async { fetch(&pebble, &node, HOST).await.ok().filter(|found| *found != first) }).await;
