@@ -193,8 +193,11 @@ pub const STALL_PATHS_MAX: usize = 256;
 /// Requests that have timed out, and that the old revision of one component gets at once to show whether it does better.
 pub const TIMEOUT_CONTROLS_MAX: usize = 3;
 
-/// A client that leaves before this time says nothing about a revision.
-pub const ABANDONED_AFTER: Duration = Duration::from_secs(1);
+/// The least time that a new revision has for a request that it has failed, once the old one has answered it.
+pub const RECHECK_WAIT_MIN: Duration = Duration::from_secs(1);
+
+/// A client that leaves before this time says nothing about a revision. Services give each other a few hundred milliseconds.
+pub const ABANDONED_AFTER: Duration = Duration::from_millis(100);
 
 /// Method and path of a failed request in load reports and in the state.
 pub const FAILED_PATH_BYTES_MAX: usize = 120;

@@ -285,7 +285,8 @@ pub fn combine(gate: &Gate, gateways: &[(&Name, &Evidence)]) -> BTreeMap<Name, E
     for (component, evidence) in gateways {
         sums.entry((*component).clone()).or_default().add(evidence);
     }
-    let is_excused = sums.values().any(|sum| sum.shared > 0 || sum.control.exceeds(gate, sum.old));
+    let fails_too = |control: Tally| control.failed > 0 && control.has_no_success();
+    let is_excused = sums.values().any(|sum| sum.shared > 0 || fails_too(sum.control) || sum.control.exceeds(gate, sum.old));
     for (name, sum) in &mut sums {
         let exceeds = sum.new.exceeds(gate, sum.old);
         let counts = |one: &Evidence| exceeds || one.new.answered >= gate.requests || sum.new.answered < gate.requests;

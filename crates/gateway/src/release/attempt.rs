@@ -17,7 +17,7 @@ use crate::{
     refusal::Refusal,
     release::{
         counts::{Counter, Outstanding},
-        stall::{Drawn, path_key},
+        stall::{Drawn, PathKeys},
     },
     request::{Choice, MessageBody, RoutedRequest},
     response_body::{BodyFailure, GuestBody},
@@ -90,7 +90,7 @@ impl Attempt {
     pub(super) fn take_reply<B>(&mut self, reply: &Reply<B>) -> Outcome {
         let outcome = self.judge(reply);
         if self.is_detour && reply.as_ref().is_ok_and(|response| matches!(response.status().as_u16(), 404 | 405)) {
-            self.counter.iter().for_each(|counter| counter.end_detours(path_key(self.exchange.uri.path())));
+            self.counter.iter().for_each(|counter| counter.end_detours(PathKeys::of(&self.exchange.method, self.exchange.uri.path())));
         }
         self.conclude(outcome.clone());
         outcome

@@ -18,7 +18,7 @@ use crate::{
         cookies,
         counts::{Counter, Detour},
         mark::ReleaseMark,
-        stall::path_key,
+        stall::PathKeys,
     },
     request::{Choice, DeliveryAttempt, Destination, HostAndPath, Link, LocalOnly, MessageBody, SocketDraw},
     table::{RouteMatch, TableRelease},
@@ -173,8 +173,8 @@ impl Candidates<'_> {
         }
     }
 
-    fn path(&self) -> u64 {
-        path_key(self.request.uri().path())
+    fn path(&self) -> PathKeys {
+        PathKeys::of(self.request.method(), self.request.uri().path())
     }
 
     /// One policy of the old and of the new route.

@@ -24,7 +24,7 @@ use crate::{
     limits::{ABANDONED_AFTER, TIMEOUT_CONTROLS_MAX, TRIAL_SAFE_ANSWERS, TRIAL_SAFE_ONLY},
     policy::issuer_keys::IssuerKeys,
     random,
-    release::stall::{Drawn, PROBE_ONE_IN, Stalls},
+    release::stall::{Drawn, PROBE_ONE_IN, PathKeys, Stalls},
 };
 
 /// Each with its URL.
@@ -148,8 +148,10 @@ impl Counter {
     }
 
     /// `None` unless requests for `path` hang.
-    pub(crate) fn detour(&self, path: u64, now: Instant) -> Option<Detour> {
-        self.lock().stalls.affecting(path, now).map(|stall| match stall.waiting {
+    pub(crate) fn detour(&self, path: PathKeys, now: Instant) -> Option<Detour> {
+        let stalls = &mut self.lock().stalls;
+        let path = stalls.key(path);
+        stalls.affecting(path, now).map(|stall| match stall.waiting {
             0 => Detour::Drawn(stall.draw(path, random::below(PROBE_ONE_IN) == 0)),
             _ => Detour::Old,
         })
@@ -160,13 +162,12 @@ impl Counter {
         self.lock().stalls.of(drawn.path).is_some_and(|stall| stall.settle(drawn, is_answered, took))
     }
 
-    /// The old revision lacks the path, so it is neither a way around it nor a measure.
-    pub(crate) fn end_detours(&self, path: u64) {
-        self.lock().stalls.of(path).into_iter().for_each(|stall| stall.end(Duration::MAX));
+    pub(crate) fn end_detours(&self, path: PathKeys) {
+        self.lock().stalls.exempt(path);
     }
 
     /// Takes a request for the trial, unless one is under way or it is the turn of the old revision.
-    pub(crate) fn try_trial(self: &Arc<Self>, is_safe: bool, path: u64, now: Instant) -> Option<Outstanding> {
+    pub(crate) fn try_trial(self: &Arc<Self>, is_safe: bool, path: PathKeys, now: Instant) -> Option<Outstanding> {
         let mut counted = self.lock();
         let since = *counted.trial_since.get_or_insert(now);
         let Tally { answered, failed } = counted.evidence.new;
@@ -177,14 +178,14 @@ impl Counter {
         }
         // A fixed gap would never try the `POST` of a client that alternates two requests.
         counted.trial_gap = 1 + random::below(2);
-        counted.stalls.begin(path, now);
+        let path = counted.stalls.begin(path, now);
         counted.evidence.outstanding += 1;
         Some(Outstanding { counter: self.clone(), is_trial: true, path, begun: now, has_hung: false })
     }
 
-    pub(crate) fn begin(self: &Arc<Self>, path: u64, now: Instant) -> Outstanding {
+    pub(crate) fn begin(self: &Arc<Self>, path: PathKeys, now: Instant) -> Outstanding {
         let mut counted = self.lock();
-        counted.stalls.begin(path, now);
+        let path = counted.stalls.begin(path, now);
         counted.evidence.outstanding += 1;
         Outstanding { counter: self.clone(), is_trial: false, path, begun: now, has_hung: false }
     }
@@ -267,9 +268,10 @@ mod tests {
     fn trial_takes_one_request_at_a_time_and_safe_ones_first() {
         let mut counts = ReleaseCounts::new(Index(1), RolloutSpec::usual().gate, watch::Sender::new(()));
         let (counter, start) = (counts.counter(&"web".parse().expect("a name"), Tally::default()), Instant::now());
-        let taken = |is_safe, now| (0..300).filter(|_| counter.try_trial(is_safe, 0, now).is_some()).count();
+        let path = PathKeys::of(&http::Method::GET, "/");
+        let taken = |is_safe, now| (0..300).filter(|_| counter.try_trial(is_safe, path, now).is_some()).count();
         assert_eq!(taken(false, start), 0);
-        let held = counter.try_trial(true, 0, start).expect("the first safe request");
+        let held = counter.try_trial(true, path, start).expect("the first safe request");
         assert_eq!(taken(true, start), 0);
         drop(held);
         assert!((100..=150).contains(&taken(true, start)));

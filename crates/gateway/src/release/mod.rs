@@ -13,6 +13,7 @@ use std::{
     pin::Pin,
     sync::atomic::Ordering,
     task::{Context, Poll},
+    time::Duration,
 };
 
 use futures_util::future::Either;
@@ -24,6 +25,7 @@ use tower::{Service, ServiceExt as _};
 use self::attempt::{Attempt, Control, Outcome, Reply};
 use crate::{
     body::RequestBody,
+    limits::RECHECK_WAIT_MIN,
     refusal::Refusal,
     request::{Choice, Destination, MessageBody, RoutedRequest},
     response_body::GuestBody,
@@ -66,7 +68,7 @@ where
 {
     let mut attempt = Attempt::new(&routed, &mut choice);
     let copy = choice.other.take().map(|other| copy_for(&routed, other));
-    let (route, component) = (routed.route.clone(), routed.backend.component.clone());
+    let (route, backend) = (routed.route.clone(), routed.backend.clone());
     // The layer above has the same deadline, and polls this one first.
     let reply = timeout_at(routed.deadline, inner.clone().oneshot(routed)).await;
     let reply = reply.unwrap_or_else(|_| Err(Refusal::Timeout { after: route.rule.timeout }));
@@ -76,16 +78,24 @@ where
     if outcome == Outcome::TimedOut && !attempt.is_message {
         if choice.falls_back && copy.route.is_same_as(&route) {
             attempt.control = Control::Undecided;
-            tokio::spawn(compare_timeout(inner, copy, attempt));
+            tokio::spawn(compare_timeout(inner, copy, Destination { route, backend }, attempt));
         }
         return reply;
     }
     if outcome != Outcome::Answered && choice.falls_back {
         drop(reply);
-        component.metrics.fallbacks.fetch_add(1, Ordering::Relaxed);
+        backend.component.metrics.fallbacks.fetch_add(1, Ordering::Relaxed);
         attempt.control = Control::Undecided;
-        let reply = inner.oneshot(copy).await;
-        attempt.take_control(&reply);
+        let again = copy_for(&copy, Destination { route, backend });
+        let reply = inner.clone().oneshot(copy).await;
+        // The first call may have used up a one-time code. Then the new revision rejects the request too by now.
+        let is_rejected = !attempt.is_message
+            && matches!(outcome, Outcome::Failed(_))
+            && reply.as_ref().is_ok_and(|response| response.status().is_client_error());
+        let limit = RECHECK_WAIT_MIN.min(again.deadline.saturating_duration_since(Instant::now()));
+        if !is_rejected || status_within(limit, inner, again).await.is_none_or(|status| status >= 500) {
+            attempt.take_control(&reply);
+        }
         return reply;
     }
     let is_missing = choice.tries_missing && reply.as_ref().is_ok_and(|response| response.status() == StatusCode::NOT_FOUND);
@@ -99,21 +109,38 @@ where
     reply
 }
 
-/// The client has its 504. That counts against the new revision only if the old one succeeds in a quarter of the time.
-async fn compare_timeout<S, B>(inner: S, mut copy: RoutedRequest, mut attempt: Attempt)
+/// The client has its 504. That counts only if the old revision succeeds in half of the time, and the `new` one then still does not: the first
+/// call may have filled a cache.
+async fn compare_timeout<S, B>(inner: S, copy: RoutedRequest, new: Destination, mut attempt: Attempt)
 where
-    S: Service<RoutedRequest, Response = Response<GuestBody<B>>, Error = Refusal>,
+    S: Service<RoutedRequest, Response = Response<GuestBody<B>>, Error = Refusal> + Clone,
 {
     let counter = attempt.counter.as_ref().filter(|counter| !counter.is_tripped());
     let Some(_permit) = counter.and_then(|counter| counter.controls.clone().try_acquire_owned().ok()) else { return };
     let abort = copy.exchange.connection.gateway.abort_all.clone();
-    copy.deadline = Instant::now() + copy.exchange.started.elapsed() / 4;
-    attempt.control = match abort.run_until_cancelled(timeout_at(copy.deadline, inner.oneshot(copy))).await {
-        Some(Ok(Ok(response))) if response.status().as_u16() < 400 => Control::Answered,
-        Some(Err(_)) => Control::Failed,
-        // The first call may have used up a one-time code.
-        _ => Control::Undecided,
+    let (again, begun, limit) = (copy_for(&copy, new), Instant::now(), copy.exchange.started.elapsed() / 2);
+    let compared = async move {
+        match status_within(limit, inner.clone(), copy).await {
+            Some(..400) => {}
+            // The first call may have used up a one-time code.
+            Some(_) => return Control::Undecided,
+            None => return Control::Failed,
+        }
+        match status_within((begun.elapsed() * 4).min(2 * limit).max(RECHECK_WAIT_MIN), inner, again).await {
+            Some(..500) => Control::Undecided,
+            _ => Control::Answered,
+        }
     };
+    attempt.control = abort.run_until_cancelled(compared).await.unwrap_or(Control::Undecided);
+}
+
+async fn status_within<S, B>(limit: Duration, inner: S, mut routed: RoutedRequest) -> Option<u16>
+where
+    S: Service<RoutedRequest, Response = Response<B>, Error = Refusal>,
+{
+    (routed.waiting_since, routed.deadline) = (Instant::now(), Instant::now() + limit);
+    let reply = timeout_at(routed.deadline, inner.oneshot(routed)).await.ok()?;
+    Some(reply.map_or_else(|refusal| refusal.status(), |response| response.status()).as_u16())
 }
 
 /// The request for the other revision. It has no body, or is a message.

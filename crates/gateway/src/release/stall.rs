@@ -17,15 +17,15 @@ use crate::limits::{ABANDONED_AFTER, STALL_AFTER, STALL_PATHS_MAX, STALL_REQUEST
 pub(crate) const PROBE_ONE_IN: usize = 4;
 
 /// What a drawn request multiplies the odds by. With equal revisions the expected factor is at most 1 for each kind of request: 3.5 / 4 + 3 / 4 / 6
-/// for one that nobody answers, and 3 / 4 * 4 / 3 for a quick one, whose probe ends the stall.
+/// for one that nobody answers, and 3 / 4 * 4 / 3 for one that both answer, whose probe ends the stall.
 const LOST_PROBE: f64 = 3.5;
 const LOST_CONTROL: f64 = 1.0 / 6.0;
-const QUICK_CONTROL: f64 = 4.0 / 3.0;
+const ANSWERED_CONTROL: f64 = 4.0 / 3.0;
 
 /// Equal revisions reach these odds in at most one of this many stalls (Ville's inequality). A revision that hangs does after about six probes.
 const ODDS_OF_A_HANG: f64 = 100_000.0;
 
-/// The paths of one component, by [`path_key`].
+/// The paths of one component, by [`PathKeys`].
 #[derive(Debug, Default)]
 pub(crate) struct Stalls {
     paths: HashMap<u64, Stall>,
@@ -63,29 +63,54 @@ impl Default for Stall {
     }
 }
 
-/// The same for paths that differ only in ids, which are the elements with a digit.
-pub(crate) fn path_key(path: &str) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    path.split('/')
-        .map(|element| if element.bytes().any(|byte| byte.is_ascii_digit()) { "0" } else { element })
-        .for_each(|one| one.hash(&mut hasher));
-    hasher.finish()
+/// Where a request is counted. The first one for a path stands with those of its method and depth, so that a hang shows although no path repeats.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct PathKeys {
+    /// The same for paths that differ only in ids, which are the elements with a digit.
+    own: u64,
+    first: u64,
+}
+
+impl PathKeys {
+    pub(crate) fn of(method: &http::Method, path: &str) -> Self {
+        let mut hasher = DefaultHasher::new();
+        (method, path.split('/').count()).hash(&mut hasher);
+        let first = hasher.finish();
+        let elements = path.split('/').map(|element| if element.bytes().any(|byte| byte.is_ascii_digit()) { "0" } else { element });
+        elements.for_each(|one| one.hash(&mut hasher));
+        Self { own: hasher.finish(), first }
+    }
 }
 
 impl Stalls {
-    /// The new revision gets a request.
-    pub(crate) fn begin(&mut self, path: u64, now: Instant) {
-        if self.paths.len() >= STALL_PATHS_MAX && !self.paths.contains_key(&path) {
+    pub(crate) fn key(&self, path: PathKeys) -> u64 {
+        if self.paths.contains_key(&path.own) { path.own } else { path.first }
+    }
+
+    /// The old revision lacks the path, so it is neither a way around it nor a measure.
+    pub(crate) fn exempt(&mut self, path: PathKeys) {
+        self.watch(path.own).into_iter().for_each(|stall| stall.end(Duration::MAX));
+    }
+
+    /// `None` if too many paths are watched.
+    fn watch(&mut self, key: u64) -> Option<&mut Stall> {
+        let has_room = |paths: &HashMap<u64, Stall>| paths.len() < STALL_PATHS_MAX || paths.contains_key(&key);
+        if !has_room(&self.paths) {
             self.paths.retain(|_, stall| stall.waiting > 0 || stall.lost > 1);
-            if self.paths.len() >= STALL_PATHS_MAX {
-                return;
-            }
         }
-        let stall = self.paths.entry(path).or_default();
+        has_room(&self.paths).then(|| self.paths.entry(key).or_default())
+    }
+
+    /// The new revision gets a request. Returns where it is counted.
+    pub(crate) fn begin(&mut self, path: PathKeys, now: Instant) -> u64 {
+        let key = self.key(path);
+        self.watch(path.own);
+        let Some(stall) = self.watch(key) else { return key };
         stall.waiting += 1;
         if stall.unanswered.len() < STALL_REQUESTS {
             stall.unanswered.push(now);
         }
+        key
     }
 
     pub(crate) fn of(&mut self, path: u64) -> Option<&mut Stall> {
@@ -131,14 +156,13 @@ impl Stall {
         Drawn { path, is_probe, round: self.round }
     }
 
-    /// Returns whether the new revision is shown to hang. The gap between the two times keeps a revision that is only a little slower out of it.
+    /// Returns whether the new revision is shown to hang.
     pub(crate) fn settle(&mut self, drawn: Drawn, is_answered: bool, took: Duration) -> bool {
         match (drawn.is_probe, is_answered) {
             _ if drawn.round != self.round => return false,
             (true, false) if took >= ABANDONED_AFTER => self.odds *= LOST_PROBE,
             (true, _) | (false, false) => return false,
-            (false, true) if took <= ABANDONED_AFTER / 2 => self.odds *= QUICK_CONTROL / LOST_CONTROL,
-            (false, true) => self.odds /= LOST_CONTROL,
+            (false, true) => self.odds *= ANSWERED_CONTROL / LOST_CONTROL,
         }
         drawn.is_probe && self.odds >= ODDS_OF_A_HANG
     }
@@ -151,10 +175,15 @@ mod tests {
     #[test]
     fn only_paths_that_hang_leave_the_new_revision() {
         let (mut stalls, start) = (Stalls::default(), Instant::now());
-        let (late, room) = (start + STALL_AFTER, path_key("/room/99"));
-        (0..20).for_each(|number| stalls.begin(path_key(&format!("/room/{number}")), start));
-        let affected = [(room, start), (room, late), (path_key("/admin"), late)].map(|(path, now)| stalls.affecting(path, now).is_some());
-        assert_eq!(affected, [false, true, false]);
+        let get = |path: &str| PathKeys::of(&http::Method::GET, path);
+        for number in 0..20 {
+            stalls.begin(get(&format!("/room/{number}")), start);
+        }
+        let late = start + STALL_AFTER;
+        let [room, admin, post] =
+            [get("/room/99"), get("/admin/keys"), PathKeys::of(&http::Method::POST, "/room/1")].map(|path| stalls.key(path));
+        let affected = [(room, start), (room, late), (admin, late), (post, late)].map(|(path, now)| stalls.affecting(path, now).is_some());
+        assert_eq!(affected, [false, true, false, false]);
         stalls.answered_at = Some(late);
         assert!(stalls.affecting(room, late).is_none(), "long polls of a revision that answers");
         (0..STALL_REQUESTS).for_each(|_| stalls.of(room).expect("a stall").finish(start, true));

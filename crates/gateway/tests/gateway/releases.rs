@@ -16,6 +16,7 @@ use tokio::time::sleep;
 
 use crate::{
     memory::{MemoryBench, after, patient},
+    policies::release_table,
     support::{DEADLINE, Reply, one_endpoint, rule},
 };
 
@@ -131,19 +132,19 @@ async fn a_revision_that_begins_to_hang_gets_no_new_requests_and_is_condemned() 
     release.check("GET /", 200, "{waited: 200}").await;
     let _held = [release.edge.begin("/").await, release.edge.begin("/").await, release.edge.begin("/").await];
     sleep(STALL_AFTER).await;
-    after(Duration::ZERO, release.check("POST /", 20, "{r1: 20}")).await;
+    after(Duration::ZERO, release.check("GET /", 20, "{r1: 20}")).await;
     assert_eq!((release.evidence().is_stalled, release.edge.calls()), (true, 223));
-    sleep(DEADLINE).await;
+    sleep(DEADLINE + STALL_AFTER).await;
     assert_eq!(release.evidence().verdict, Verdict::Bad);
 }
 
 #[tokio::test(start_paused = true)]
 async fn clients_that_leave_condemn_a_revision_only_if_it_alone_hangs() {
-    for split in [Split::Trial, Split::Weight(50), Split::Watch] {
-        for (old, verdict, lost_max) in [("/who", Verdict::Bad, 15), ("/wait", Verdict::Passing, 300)] {
+    for (split, patience_ms) in [(Split::Trial, 2_000), (Split::Weight(50), 2_000), (Split::Watch, 2_000), (Split::Watch, 300)] {
+        for (old, verdict, lost_max) in [("/who", Verdict::Bad, 15 + 3_000 / patience_ms), ("/wait", Verdict::Passing, 300)] {
             let (release, mut lost) = (Release::start(split, [old, "/wait"]), 0);
             for _ in 0..300 {
-                lost += u32::from(tokio::time::timeout(Duration::from_secs(2), release.send("POST /")).await.is_err());
+                lost += u64::from(tokio::time::timeout(Duration::from_millis(patience_ms), release.send("POST /")).await.is_err());
                 sleep(Duration::from_millis(100)).await;
             }
             assert!(release.evidence().verdict == verdict && lost <= lost_max, "{split:?} {old}: {lost} lost, {:?}", release.evidence());
@@ -260,4 +261,32 @@ async fn a_file_that_one_revision_lacks_comes_from_the_other() {
     release.check("GET /\nSec-Fetch-Dest: script", 5, "{r1: 5}").await;
     release.check("GET /\nSec-Fetch-Dest: document", 5, "{404: 5}").await;
     assert_eq!(release.evidence().new.failed, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revision_that_hangs_is_condemned_although_no_path_is_asked_twice() {
+    for (scope, verdict) in [("\nOnly-In: r2", Verdict::Bad), ("", Verdict::Passing)] {
+        let release = Release::start(Split::Watch, ["/who", "/who"]);
+        for (first, second) in ('a'..='z').flat_map(|first| ('a'..='e').map(move |second| (first, second))) {
+            let route = RouteRule { path: format!("/{first}{second}"), rewrite: Some("/script".to_owned()), ..rule("hello/web", 0) };
+            release.edge.handle.publish(release_table(Split::Watch, [route.clone(), route.clone()]));
+            let _ =
+                tokio::time::timeout(Duration::from_secs(2), release.send(&format!("GET {}\nWait-Ms: 900000{scope}", route.path))).await;
+            sleep(Duration::from_millis(100)).await;
+        }
+        assert_eq!(release.evidence().verdict, verdict);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_the_first_call_has_changed_speaks_against_no_revision() {
+    let used_up = Release::start(Split::Watch, ["/script", "/script"]);
+    used_up.check("GET /\nFirst-Status: 500\nStatus: 404", 1, "{404: 1}").await;
+    let broken = Release::start(Split::Watch, ["/404", "/trap"]);
+    broken.check("GET /", 1, "{404: 1}").await;
+    let warmed = Release::start(Split::Watch, ["/wait", "/wait"]);
+    warmed.check("GET /", 1, "{504: 1}").await;
+    warmed.edge.open_gate(2);
+    sleep(DEADLINE).await;
+    assert_eq!([used_up, warmed, broken].map(|release| (release.evidence().new.failed, release.edge.calls())), [(0, 3), (0, 3), (1, 3)]);
 }

@@ -12,8 +12,8 @@ use tokio::time::sleep;
 use crate::support::StubBody;
 
 /// The head comes after `wait-ms`, with `status` and each `set-NAME`. The body ends after `stream-ms`, with `trailer-status` for gRPC. With
-/// `only-in`, other revisions just answer. Waits are for virtual time.
-pub async fn answer(mut script: HeaderMap, revision: RevisionNumber) -> Response<StubBody> {
+/// `only-in`, other revisions just answer. The first call of the stub has `first-status`. Waits are for virtual time.
+pub async fn answer(mut script: HeaderMap, revision: RevisionNumber, is_first: bool) -> Response<StubBody> {
     if script.get("only-in").is_some_and(|named| *named != revision.to_string()) {
         script.clear();
     }
@@ -27,7 +27,9 @@ pub async fn answer(mut script: HeaderMap, revision: RevisionNumber) -> Response
         sleep(stream).await;
         sender.send_trailers(trailers?).await.ok()
     });
-    let head = Response::builder().status(number("status").unwrap_or(200) as u16).header("revision", revision.to_string());
+    let head = Response::builder()
+        .status(number("first-status").filter(|_| is_first).or(number("status")).unwrap_or(200) as u16)
+        .header("revision", revision.to_string());
     let set = script.iter().filter_map(|(name, value)| Some((name.as_str().strip_prefix("set-")?, value)));
     set.fold(head, |head, (name, value)| head.header(name, value)).body(body.boxed_unsync()).expect("a response")
 }

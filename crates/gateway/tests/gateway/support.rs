@@ -141,7 +141,7 @@ async fn answer(stub: Arc<Stub>, local: LocalRequest) -> Result<Response<StubBod
             let head = if parts.uri.path() == "/stream" { head } else { head.header("content-type", "text/plain") };
             head.body(body.boxed_unsync()).expect("a response")
         }
-        "/script" => crate::script::answer(parts.headers, local.target.revision).await,
+        "/script" => crate::script::answer(parts.headers, local.target.revision, stub.calls.load(Ordering::SeqCst) == 1).await,
         "/page" => page(),
         "/trap" => return fail(CallErrorKind::Failed, model::Code::E0304, "wasm trap: the guest's secret"),
         "/late" => return fail(CallErrorKind::Timeout, model::Code::E0306, "epoch deadline"),

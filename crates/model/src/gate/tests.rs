@@ -99,6 +99,7 @@ fn gateways_are_judged_together() {
     check(&["P", "P", "P"], "", Verdict::Suspect);
     check(&["Pp", "Pp", "Pp"], "", Verdict::Passing);
     check(&["PPP"], "", Verdict::Suspect);
+    check(&["PPPp"], "", Verdict::Passing);
     check(&["PPP"], "PPPppp", Verdict::Passing);
 }
 
