@@ -22,6 +22,11 @@ pub(crate) fn server_error(fields: &HeaderMap) -> Option<&'static str> {
     }
 }
 
+/// Whether `fields` have a status that stands for 401, 403, 404 or 429.
+pub(crate) fn is_refusal(fields: &HeaderMap) -> bool {
+    fields.get(STATUS).is_some_and(|status| matches!(status.as_bytes(), b"5" | b"7" | b"8" | b"12" | b"16"))
+}
+
 /// For an error of the gateway. Without it clients take a limit and a timeout for `UNAVAILABLE`, and repeat the call.
 pub(crate) fn status_for(status: StatusCode) -> u16 {
     match status.as_u16() {

@@ -229,13 +229,12 @@ impl RoutingTable {
     /// Finds the route of the request that the preflight `query` announces, which has the names of its headers and no values.
     pub(crate) fn find_announced(&self, query: RouteQuery<'_>) -> RouteMatch<'_> {
         let is_announced = |route: &Route| route.headers.iter().all(|(name, _)| cors::may_send(query.headers, name));
-        let may_match = |route: &Route| route.matches_headers(query.headers) || route.allows_origin(query.headers) && is_announced(route);
-        match self.find(query) {
+        let allows = |route: &Route| route.allows_origin(query.headers) && is_announced(route);
+        let allows_cookies = |route: &Route| allows(route) && route.cors().is_some_and(|cors| cors.credentials);
+        match self.find_by(query, |route| route.matches_headers(query.headers) || allows_cookies(route)) {
             // Its answer is good for a request with any headers.
-            RouteMatch::Route(route) if route.allows_origin(query.headers) && route.cors().is_some_and(|cors| cors.credentials) => {
-                RouteMatch::Route(route)
-            }
-            _ => self.find_by(query, may_match),
+            RouteMatch::Route(route) if allows_cookies(route) => RouteMatch::Route(route),
+            _ => self.find_by(query, |route| route.matches_headers(query.headers) || allows(route)),
         }
     }
 

@@ -134,6 +134,9 @@ impl Candidates<'_> {
             if is_new { &self.old } else { &self.new }.clone().filter(|_| may_resend && (choice.falls_back || choice.tries_missing));
         choice.mark.is_new = is_new || matches!(self.policies(|policy| policy.auth.as_ref()), [None, Some(_)]);
         choice.mark.counter = link.is_none().then(|| counter.clone());
+        if !is_new && matches!(self.rule.split, Split::Weight(1..)) && new.route.allows_origin(self.request.headers()) {
+            choice.mark.announced_cors = new.route.rule.policy.clone().zip(self.request.headers().get(http::header::ORIGIN).cloned());
+        }
         // The later attempts of a message prove nothing new.
         let is_repeated = is_foreign && attempt != Some(&DeliveryAttempt(1));
         if !is_hidden && !is_repeated {

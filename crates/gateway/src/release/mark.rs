@@ -5,7 +5,11 @@ use std::sync::Arc;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use model::gate::is_refusal;
 
-use crate::{policy::caching::Audience, release::counts::Counter};
+use crate::{
+    grpc,
+    policy::{Policy, caching::Audience},
+    release::counts::Counter,
+};
 
 #[derive(Debug, Default)]
 pub(crate) struct ReleaseMark {
@@ -13,6 +17,8 @@ pub(crate) struct ReleaseMark {
     pub(crate) is_new: bool,
     pub(crate) is_preview: bool,
     pub(crate) cookie: Option<HeaderValue>,
+    /// The policy of the new revision, which has answered the preflight of this origin, where the old one answers the request.
+    pub(crate) announced_cors: Option<(Arc<Policy>, HeaderValue)>,
     /// Counts whether the client is refused.
     pub(crate) counter: Option<Arc<Counter>>,
 }
@@ -20,7 +26,12 @@ pub(crate) struct ReleaseMark {
 impl ReleaseMark {
     /// Returns who may keep the response. Browsers keep a redirect and a preflight beyond a rollback, and ask nobody.
     pub(crate) fn apply(&self, status: StatusCode, headers: &mut HeaderMap) -> Audience {
-        self.counter.iter().for_each(|counter| counter.count_refusal(self.is_new, is_refusal(status.as_u16())));
+        let is_refused = is_refusal(status.as_u16()) || grpc::is_refusal(headers);
+        self.counter.iter().for_each(|counter| counter.count_refusal(self.is_new, is_refused));
+        if let Some((policy, origin)) = self.announced_cors.as_ref().filter(|_| !headers.contains_key(header::ACCESS_CONTROL_ALLOW_ORIGIN))
+        {
+            policy.cors.iter().for_each(|cors| cors.set_headers(Some(origin), headers));
+        }
         if let Some(cookie) = &self.cookie {
             headers.append(header::SET_COOKIE, cookie.clone());
         }

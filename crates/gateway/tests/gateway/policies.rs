@@ -361,3 +361,26 @@ async fn a_refusal_has_a_status_for_grpc() {
         assert!(reply.header("grpc-message").is_some_and(|message| message.starts_with(code)), "{reply:?}");
     }
 }
+
+#[tokio::test]
+async fn an_origin_that_a_canary_adds_reads_the_answers_of_both_revisions() {
+    let cors = || policy(json!({"cors": {"origins": ["https://b.example"], "credentials": false, "maxAge": 0}}), Credentials::Missing);
+    for (weight, allowed) in [(50, Some("https://b.example")), (0, None)] {
+        let bench = release(Split::Weight(weight), [(None, "/who"), (cors(), "/who")]);
+        let reply = send(&bench, "PUT /\nOrigin: https://b.example\nCookie: shoal-release=99").await;
+        assert_eq!((&*reply.body, reply.header("access-control-allow-origin")), ("hello/web.1 r1", allowed));
+    }
+}
+
+#[tokio::test]
+async fn a_preflight_allows_credentials_if_one_of_its_routes_does() {
+    let mut builder = TableBuilder::new();
+    for (version, origin) in [("1", "*"), ("2", "https://b.example")] {
+        let policy = policy(json!({"cors": {"origins": [origin], "credentials": origin != "*", "maxAge": 0}}), Credentials::Missing);
+        builder.route(RouteRule { policy, headers: vec![("v".to_owned(), version.to_owned())], ..rule("hello/web", 1) }).expect("a route");
+    }
+    let bench = Bench::with(BenchOptions { table: builder.build(), ..BenchOptions::default() });
+    let announced = "Access-Control-Request-Method: PUT\nAccess-Control-Request-Headers: v";
+    let reply = send(&bench, &format!("OPTIONS /\nOrigin: https://b.example\n{announced}")).await;
+    assert_eq!(reply.header("access-control-allow-credentials"), Some("true"));
+}

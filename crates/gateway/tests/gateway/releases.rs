@@ -179,7 +179,7 @@ async fn server_errors_of_grpc_count_in_the_head_and_in_the_trailer() {
 
 #[tokio::test(start_paused = true)]
 async fn refusals_are_reported_and_neither_fall_back_nor_condemn() {
-    for status in [401, 403, 404, 429] {
+    for status in ["401", "403", "404", "429", "200\nSet-Grpc-Status: 16"] {
         for (scope, is_reported) in [("\nOnly-In: r2", true), ("", false)] {
             let release = Release::start(Split::Trial, ["/script", "/script"]);
             release.count(&format!("GET /\nStatus: {status}{scope}"), 60).await;
