@@ -46,6 +46,9 @@ pub enum BodyError {
     /// The client disconnected or sent malformed data.
     #[error("reading the request body")]
     Read(#[source] hyper::Error),
+    /// The client has lost its permission.
+    #[error("the key of the request was withdrawn")]
+    KeyWithdrawn,
     /// The calling component aborted it.
     #[error("the calling component broke off the request body")]
     Component(#[source] BoxError),
@@ -131,6 +134,10 @@ impl RequestBody {
                 Err(frame) => frame,
             });
         };
+        if self.exchange.is_key_withdrawn() {
+            self.exchange.fail_body(BodyFault::KeyWithdrawn);
+            return Err(BodyError::KeyWithdrawn);
+        }
         self.taken_bytes += data.len() as u64;
         if self.taken_bytes > self.max_bytes {
             self.exchange.fail_body(BodyFault::TooLarge);

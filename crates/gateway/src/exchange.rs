@@ -13,16 +13,17 @@ use std::{
 };
 
 use futures_util::task::AtomicWaker;
-use http::{HeaderValue, Method, Uri, Version};
+use http::{HeaderMap, HeaderValue, Method, Uri, Version};
 use tokio::time::Instant;
 
 use crate::{
     balance::{endpoint::EndpointState, queue::ComponentState},
     connection::Connection,
-    grpc,
-    policy::ResponsePolicy,
-    refusal::{BadRequest, Refusal},
+    grpc, host,
+    policy::{ResponsePolicy, admission::Admission},
+    refusal::{BadRequest, Refusal, Unauthorized},
     release::mark::ReleaseMark,
+    table::{RouteMatch, RouteQuery},
     telemetry::{
         request_id::RequestId,
         trace::{self, RequestTrace},
@@ -64,6 +65,8 @@ pub(crate) struct Exchange {
     pub(crate) release: OnceLock<Box<ReleaseMark>>,
     /// It had to pass `auth`.
     pub(crate) is_guarded: AtomicBool,
+    /// Set once it has.
+    pub(crate) admission: OnceLock<Admission>,
     /// The endpoint of the first attempt, which is read without a lock.
     first_endpoint: OnceLock<Arc<EndpointState>>,
     /// The endpoint of the last retry.
@@ -84,6 +87,8 @@ pub(crate) enum BodyFault {
     Malformed = 3,
     /// The client has left, or reset its stream.
     Broken = 4,
+    /// The key with which it has passed `auth` is gone.
+    KeyWithdrawn = 5,
 }
 
 impl Exchange {
@@ -110,6 +115,7 @@ impl Exchange {
             response_policy: OnceLock::new(),
             release: OnceLock::new(),
             is_guarded: AtomicBool::new(false),
+            admission: OnceLock::new(),
             first_endpoint: OnceLock::new(),
             retry_endpoint: OnceLock::new(),
             body_fault: AtomicU8::new(0),
@@ -158,6 +164,19 @@ impl Exchange {
         }
     }
 
+    /// Both bodies ask before each frame that they pass on.
+    pub(crate) fn is_key_withdrawn(&self) -> bool {
+        let Some((admission, component)) = self.admission.get().zip(self.component.get()) else { return false };
+        let live = self.connection.gateway.publisher.live();
+        let is_open = || {
+            let (host, path) =
+                (host::normalize(self.host_text()).unwrap_or_default(), model::path::normal(self.uri.path()).unwrap_or_default());
+            let found = live.table.find(RouteQuery { host: &host, path: &path, method: &self.method, headers: &HeaderMap::new() });
+            matches!(found, RouteMatch::Route(route) if route.rule.policy.as_ref().is_none_or(|policy| policy.auth.is_none()))
+        };
+        live.table.guards.get(&component.id.app).is_some_and(|guards| admission.is_withdrawn(guards, is_open))
+    }
+
     /// Whether a failure may be that of a client whose body is slow, broken or too large.
     pub(crate) fn is_client_at_fault(&self) -> bool {
         self.has_body_fault() || self.awaits_body.load(Ordering::Relaxed)
@@ -173,6 +192,7 @@ impl Exchange {
             1 => Some(Refusal::BodyTooLarge { max_bytes }),
             2 => Some(Refusal::BodyIdle { after: idle }),
             3 => Some(BadRequest::Chunk.into()),
+            5 => Some(Unauthorized::Withdrawn.into()),
             _ => None,
         }
     }

@@ -93,6 +93,8 @@ pub(crate) enum Unauthorized {
     Claims,
     #[error("the token is in a cookie, and the page is of an origin that `cors` of this route does not allow with `credentials`")]
     Origin,
+    #[error("the key of this request was withdrawn while it ran")]
+    Withdrawn,
 }
 
 /// Why a WebSocket is not opened.

@@ -31,7 +31,7 @@ use crate::{
         ResponsePolicy, caching,
         compress::{self, GzipBody},
     },
-    refusal::Refusal,
+    refusal::{Refusal, Unauthorized},
     request::ReceivedRequest,
     response_body::{ClientResponse, GuestBody, GuestBodyError, ResponseBody},
     telemetry::access::AccessRecord,
@@ -80,7 +80,8 @@ where
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.project();
-        Poll::Ready(Ok(match ready!(this.call.poll(cx)).and_then(reject_informational) {
+        let if_admitted = |response| if this.exchange.is_key_withdrawn() { Err(Unauthorized::Withdrawn.into()) } else { Ok(response) };
+        Poll::Ready(Ok(match ready!(this.call.poll(cx)).and_then(reject_informational).and_then(if_admitted) {
             Ok(response) => (response.map(|inner| ResponseBody::Guest { inner }), None),
             Err(Refusal::Answered(response)) => (response.map(|body| ResponseBody::Own { inner: Full::new(body) }), None),
             Err(refusal) => {
@@ -311,7 +312,13 @@ where
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, GuestBodyError>>> {
         let this = self.project();
-        let polled = this.body.poll_frame(cx);
+        let is_own = matches!(*this.body, ResponseBody::Own { .. });
+        let polled = match this.body.poll_frame(cx) {
+            Poll::Ready(Some(Ok(_))) if !is_own && this.recorder.exchange.is_key_withdrawn() => {
+                Poll::Ready(Some(Err(GuestBodyError::KeyWithdrawn)))
+            }
+            polled => polled,
+        };
         write_timeout::record_poll(&polled);
         let frame = ready!(polled);
         match &frame {

@@ -130,6 +130,8 @@ pub(crate) enum GuestBodyError {
     Broken(#[source] BoxError),
     #[error("the instance was stopped before the end of the response body")]
     InstanceStopped,
+    #[error("the key of the request was withdrawn")]
+    KeyWithdrawn,
 }
 
 impl GuestBodyError {
@@ -139,6 +141,7 @@ impl GuestBodyError {
             Self::Idle { .. } => Code::E0511,
             Self::Broken(error) => error.downcast_ref::<CallError>().map_or(Code::E0510, |error| error.code),
             Self::InstanceStopped => Code::E0512,
+            Self::KeyWithdrawn => Code::E0517,
         }
     }
 }

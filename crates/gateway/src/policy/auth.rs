@@ -55,6 +55,8 @@ pub(crate) struct Caller {
     claims: Option<HeaderValue>,
     /// When its token is no longer accepted, in seconds since 1970.
     pub(crate) expires: Option<u64>,
+    /// The SHA-256 of its API key, or of the key that has signed its token.
+    pub(crate) key: [u8; 32],
 }
 
 impl Auth {
@@ -73,7 +75,7 @@ impl Auth {
         let headers = request.headers();
         match self {
             Self::Unavailable => Err(Refusal::NoKeys),
-            Self::ApiKeys(keys) => Ok(Caller { name: Some(key_name(keys, headers)?), ..Caller::default() }),
+            Self::ApiKeys(keys) => Ok(owner_of_key(keys, headers)?),
             Self::Jwt(jwt) => {
                 let claims = match (bearer(headers), token_of_cookie(jwt, headers)) {
                     (Some(token), _) => jwt.verify(&token)?,
@@ -81,7 +83,12 @@ impl Auth {
                     (None, Some(_)) => return Err(Unauthorized::Origin.into()),
                     (None, None) => return Err(Unauthorized::NoToken.into()),
                 };
-                Ok(Caller { name: claims.subject.clone(), claims: Some(claims.encoded.clone()), expires: Some(jwt::refused_from(&claims)) })
+                Ok(Caller {
+                    name: claims.subject.clone(),
+                    claims: Some(claims.encoded.clone()),
+                    expires: Some(jwt::refused_from(&claims)),
+                    key: claims.signer,
+                })
             }
         }
     }
@@ -90,8 +97,17 @@ impl Auth {
     pub(crate) fn claimed_name(&self, headers: &HeaderMap) -> Option<HeaderValue> {
         match self {
             Self::Unavailable => None,
-            Self::ApiKeys(keys) => key_name(keys, headers).ok(),
+            Self::ApiKeys(keys) => owner_of_key(keys, headers).ok()?.name,
             Self::Jwt(jwt) => Unverified::parse(bearer(headers).as_deref().or(token_of_cookie(jwt, headers))?).ok()?.claims.subject,
+        }
+    }
+
+    /// Whether its keys are known, and the `key` of a [`Caller`] is none of them.
+    pub(crate) fn lacks(&self, key: &[u8; 32]) -> bool {
+        match self {
+            Self::Unavailable => false,
+            Self::ApiKeys(keys) => !keys.contains_key(key),
+            Self::Jwt(jwt) => jwt.keys.lacks(key),
         }
     }
 
@@ -112,11 +128,12 @@ impl Caller {
     }
 }
 
-fn key_name(keys: &HashMap<[u8; 32], HeaderValue>, headers: &HeaderMap) -> Result<HeaderValue, Unauthorized> {
+fn owner_of_key(keys: &HashMap<[u8; 32], HeaderValue>, headers: &HeaderMap) -> Result<Caller, Unauthorized> {
     let bearer = bearer(headers);
     let mut given = headers.get(API_KEY).map(HeaderValue::as_bytes).into_iter().chain(bearer.as_deref()).peekable();
     given.peek().ok_or(Unauthorized::NoKey)?;
-    given.find_map(|key| keys.get(digest(&SHA256, key).as_ref())).cloned().ok_or(Unauthorized::UnknownKey)
+    let (key, name) = given.find_map(|key| keys.get_key_value(digest(&SHA256, key).as_ref())).ok_or(Unauthorized::UnknownKey)?;
+    Ok(Caller { name: Some(name.clone()), key: *key, ..Caller::default() })
 }
 
 fn token_of_cookie<'a>(jwt: &JwtAuth, headers: &'a HeaderMap) -> Option<&'a [u8]> {

@@ -18,7 +18,7 @@ use crate::{
     limits::KEYS_WAIT,
     live_table::LiveTable,
     mesh::AFFINITY_HEADER,
-    policy::{Policy, ResponsePolicy, auth::Caller, client_value, compress, cors, decoded_path},
+    policy::{Policy, ResponsePolicy, admission::Admission, auth::Caller, client_value, compress, cors, decoded_path},
     refusal::{BadRequest, Refusal, Unauthorized},
     request::{HostAndPath, Link, RoutedRequest},
     table::{Route, RouteMatch, RouteQuery, RoutingTable},
@@ -56,7 +56,7 @@ where
             Ok(guard) => guard,
             Err(refusal) => return refuse(refusal),
         };
-        let refusal = match from_auth_on(&mut routed, guard.as_deref()) {
+        let refusal = match from_auth_on(&mut routed, guard.as_ref()) {
             Ok(()) => return Either::Left(self.inner.call(routed)),
             Err(refusal) => refusal,
         };
@@ -71,7 +71,7 @@ where
             let _ = tokio::time::timeout(KEYS_WAIT, keys.refreshed()).await;
             let waited = routed.waiting_since.elapsed();
             (routed.deadline, routed.waiting_since) = (routed.deadline + waited, routed.waiting_since + waited);
-            from_auth_on(&mut routed, guard.as_deref())?;
+            from_auth_on(&mut routed, guard.as_ref())?;
             inner.oneshot(routed).await
         })))
     }
@@ -92,13 +92,15 @@ fn before_auth(routed: &mut RoutedRequest) -> Result<Option<Arc<Policy>>, Refusa
     Ok(guard)
 }
 
-fn authenticate(routed: &mut RoutedRequest, guard: &Policy) -> Result<(), Refusal> {
+fn authenticate(routed: &mut RoutedRequest, guard: &Arc<Policy>) -> Result<(), Refusal> {
     routed.exchange.is_guarded.store(true, Ordering::Relaxed);
-    guard.caller(&routed.request)?.set_headers(routed.request.headers_mut());
+    let caller = guard.caller(&routed.request)?;
+    let _ = routed.exchange.admission.set(Admission { guard: guard.clone(), key: caller.key });
+    caller.set_headers(routed.request.headers_mut());
     Ok(())
 }
 
-fn from_auth_on(routed: &mut RoutedRequest, guard: Option<&Policy>) -> Result<(), Refusal> {
+fn from_auth_on(routed: &mut RoutedRequest, guard: Option<&Arc<Policy>>) -> Result<(), Refusal> {
     let policy = routed.route.rule.policy.clone();
     if let Some(guard) = guard {
         authenticate(routed, guard)?;

@@ -106,6 +106,11 @@ impl IssuerKeys {
         let _ = fetches.wait_for(|fetches| fetches.ended >= awaited && fetches.error.is_none()).await;
     }
 
+    /// Whether a set is known, and none of its keys has `digest`.
+    pub(crate) fn lacks(&self, digest: &[u8; 32]) -> bool {
+        self.set.borrow().as_ref().is_some_and(|set| set.keys.iter().all(|key| key.digest != *digest))
+    }
+
     pub(crate) fn current(&self) -> Option<Arc<KeySet>> {
         self.set.borrow().clone()
     }
@@ -135,8 +140,8 @@ impl KeySet {
 
     /// `parsed` is `token`.
     pub(super) fn verify(&self, token: &[u8], parsed: Unverified<'_>) -> Option<Arc<Claims>> {
-        self.keys.iter().filter(|key| parsed.names(key)).take(TOKEN_KEYS_TRIED_MAX).find(|key| parsed.is_signed_by(key))?;
-        let claims = Arc::new(parsed.claims);
+        let key = self.keys.iter().filter(|key| parsed.names(key)).take(TOKEN_KEYS_TRIED_MAX).find(|key| parsed.is_signed_by(key))?;
+        let claims = Arc::new(Claims { signer: key.digest, ..parsed.claims });
         self.verified.lock().unwrap_or_else(PoisonError::into_inner).insert(token, claims.clone());
         Some(claims)
     }
@@ -166,7 +171,15 @@ mod tests {
     #[test]
     fn verified_tokens_take_bounded_memory() {
         let encoded = http::HeaderValue::from_static("");
-        let claims = Arc::new(Claims { issuer: String::new(), audiences: Vec::new(), subject: None, expires: 0, not_before: 0, encoded });
+        let claims = Arc::new(Claims {
+            issuer: String::new(),
+            audiences: Vec::new(),
+            subject: None,
+            expires: 0,
+            not_before: 0,
+            encoded,
+            signer: [0; 32],
+        });
         let mut verified = Verified::default();
         (0..10_000).for_each(|number| verified.insert(format!("{number:1000}").as_bytes(), claims.clone()));
         let bytes = (verified.recent.len() + verified.older.len()) * 1_000;

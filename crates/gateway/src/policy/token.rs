@@ -19,6 +19,8 @@ pub(crate) struct Claims {
     pub(crate) not_before: u64,
     /// All claims in base64url, as the token has them.
     pub(crate) encoded: HeaderValue,
+    /// The digest of the key that has signed it, once that is known.
+    pub(crate) signer: [u8; 32],
 }
 
 /// A token whose signature is not checked yet.
@@ -35,6 +37,8 @@ pub(crate) struct Key {
     /// A key for RSA need not name one. No token can choose an algorithm of another kind of key.
     algorithm: Option<Algorithm>,
     key: DecodingKey,
+    /// Of its numbers, so it is the same in every set.
+    pub(crate) digest: [u8; 32],
 }
 
 #[derive(Deserialize)]
@@ -132,7 +136,7 @@ impl Claims {
         };
         let (issuer, expires) = claims.iss.zip(claims.exp).ok_or(Unauthorized::Claims)?;
         let not_before = claims.nbf.unwrap_or_default().round() as u64;
-        Ok(Self { issuer, audiences, subject, expires: expires.round() as u64, not_before, encoded: value(encoded)? })
+        Ok(Self { issuer, audiences, subject, expires: expires.round() as u64, not_before, encoded: value(encoded)?, signer: [0; 32] })
     }
 }
 
@@ -161,6 +165,7 @@ impl Key {
             id: json["kid"].as_str().map(str::to_owned),
             algorithm,
             key,
+            digest: model::id::Digest::of(format!("{}{}", json["n"], json["x"]).as_bytes()).0,
         })
     }
 }

@@ -26,3 +26,4 @@ mod tls;
 mod tokens;
 mod trailers;
 mod upgrades;
+mod withdrawn_keys;

@@ -27,11 +27,11 @@ pub fn fetched_keys() -> Arc<IssuerKeys> {
     keys
 }
 
-fn with_issuer(keys: &Arc<IssuerKeys>) -> Option<Arc<Policy>> {
+pub fn with_issuer(keys: &Arc<IssuerKeys>) -> Option<Arc<Policy>> {
     policy(json!({"auth": {"jwt": {"issuer": "https://id.example", "audience": "shop"}}}), Credentials::Issuer(keys.clone()))
 }
 
-fn vectors() -> Value {
+pub fn vectors() -> Value {
     serde_json::from_str(include_str!("tokens.json")).expect("JSON")
 }
 

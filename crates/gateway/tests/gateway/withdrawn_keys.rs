@@ -1,0 +1,56 @@
+//! A withdrawn key ends the requests that it has admitted, and no others. In virtual time.
+
+use std::sync::Arc;
+
+use gateway::{Credentials, Policy};
+use model::id::Digest;
+use serde_json::json;
+
+use crate::{
+    memory::{MemoryBench, patient},
+    policies::{policy, request, with_keys},
+    support::{one_endpoint, table, wait_until},
+    tokens::{bearer, fetched_keys, vectors, with_issuer},
+};
+
+fn partners(names: &[&str]) -> Option<Arc<Policy>> {
+    let keys = names.iter().map(|name| (Digest::of(format!("{name}-key").as_bytes()).0, (*name).to_owned()));
+    policy(json!({"auth": {"apiKeys": {"secret": "partners"}}}), Credentials::ApiKeys(keys.collect()))
+}
+
+/// A long poll, an upload and a stream are under way when `change` happens.
+async fn check(guard: Option<Arc<Policy>>, credentials: &str, change: impl FnOnce(&MemoryBench), goes_on: bool) {
+    let edge = MemoryBench::with(patient(|rule| rule.policy = guard));
+    let [mut poll, mut upload, mut stream] = [(); 3].map(|()| edge.connect());
+    poll.send(request(&format!("GET /wait\n{credentials}"))).await;
+    upload.send(request(&format!("POST /read\nContent-Length: 1\n{credentials}"))).await;
+    stream.send(request(&format!("GET /script\nStream-Ms: 2000\nTrailer-Status: 0\nConnection: close\n{credentials}"))).await;
+    stream.read_to(b"first").await;
+    wait_until("three calls", || edge.calls() == 3).await;
+    change(&edge);
+    edge.open_gate(1);
+    upload.send("a").await;
+    assert_eq!([poll.reply().await.status, upload.reply().await.status], [if goes_on { 200 } else { 401 }; 2]);
+    assert_eq!(stream.read_end().await.ends_with(b"0\r\n\r\n"), goes_on);
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_end_with_their_api_key() {
+    let other_secret = |name| with_keys(json!({}), &[name]);
+    for (after, goes_on) in
+        [(partners(&["ada"]), true), (partners(&["bob"]), false), (other_secret("ada"), true), (other_secret("bob"), false), (None, true)]
+    {
+        let change = |edge: &MemoryBench| {
+            edge.handle.publish(table(&one_endpoint(100), |rule| rule.policy = after));
+        };
+        check(partners(&["ada", "bob"]), "X-Api-Key: ada-key", change, goes_on).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_end_with_the_key_that_has_signed_their_token() {
+    for (kept, goes_on) in [(0, true), (1, false)] {
+        let (keys, set) = (fetched_keys(), json!({"keys": [vectors()["keySet"]["keys"][kept]]}).to_string());
+        check(with_issuer(&keys), &bearer("rs256"), |_| keys.set(set.as_bytes()).expect("a key set"), goes_on).await;
+    }
+}
