@@ -31,8 +31,11 @@ pub(crate) fn may_send(preflight: &HeaderMap, name: &HeaderName) -> bool {
 pub(crate) fn may_use_cookies<B>(request: &Request<B>, cors: Option<&Cors>) -> bool {
     let headers = request.headers();
     let is_own = |origin: &HeaderValue| {
-        let authority = origin.to_str().ok().and_then(|origin| Some(origin.split_once("://")?.1));
-        authority.zip(headers.get(header::HOST)).is_some_and(|(authority, host)| host.as_bytes().eq_ignore_ascii_case(authority.as_bytes()))
+        let Some((scheme, authority)) = origin.to_str().ok().and_then(|origin| origin.split_once("://")) else { return false };
+        // A proxy may write the port that a browser leaves out.
+        let usual_port = if scheme == "https" { ":443" } else { ":80" };
+        let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
+        host.is_some_and(|host| host.trim_end_matches(usual_port).eq_ignore_ascii_case(authority))
     };
     match (headers.get("sec-fetch-site"), headers.get(header::ORIGIN)) {
         _ if request.method().is_safe() && !headers.contains_key(header::SEC_WEBSOCKET_VERSION) => true,

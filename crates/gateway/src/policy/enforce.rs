@@ -68,11 +68,15 @@ where
         routed.choice.iter_mut().for_each(|choice| (choice.outstanding, choice.drawn) = (None, None));
         let inner = self.inner.clone();
         Either::Right(Either::Right(Box::pin(async move {
-            let _ = tokio::time::timeout(KEYS_WAIT, keys.refreshed()).await;
+            let is_outdated = tokio::time::timeout(KEYS_WAIT, keys.refreshed()).await.is_err() && !keys.is_empty();
             let waited = routed.waiting_since.elapsed();
             (routed.deadline, routed.waiting_since) = (routed.deadline + waited, routed.waiting_since + waited);
-            from_auth_on(&mut routed, guard.as_ref())?;
-            inner.oneshot(routed).await
+            match from_auth_on(&mut routed, guard.as_ref()) {
+                Ok(()) => inner.oneshot(routed).await,
+                // The token may be valid, and a client that gets 401 logs its user out.
+                Err(Refusal::Unauthorized(Unauthorized::Signature)) if is_outdated => Err(Refusal::NoKeys),
+                Err(refusal) => Err(refusal),
+            }
         })))
     }
 }

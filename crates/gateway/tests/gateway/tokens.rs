@@ -8,7 +8,8 @@ use model::rollout::Split;
 use serde_json::{Value, json};
 
 use crate::{
-    policies::{caller, policy, release, send, start},
+    memory::{MemoryBench, patient},
+    policies::{caller, policy, release, request, send, start},
     support::with_deadline,
 };
 
@@ -140,6 +141,8 @@ async fn no_foreign_page_writes_with_the_token_in_a_cookie() {
     ] {
         assert_eq!(send(&bench, &format!("{head}\n{cookie}")).await.status, status, "{head}");
     }
+    let proxied = request(&format!("POST /\nOrigin: https://hello.localhost\n{cookie}")).replacen("localhost", "localhost:443", 1);
+    assert_eq!(bench.ask(&proxied).await.status, 200);
 }
 
 #[tokio::test]
@@ -156,4 +159,14 @@ async fn only_a_new_issuer_without_keys_fails_a_release() {
     }
     assert_eq!([has_fault(0), has_fault(1)], [true, false]);
     assert_eq!(send(&benches[0], &format!("GET /\n{}", bearer("es256"))).await.body, "hello/web.1 r1");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_token_is_not_called_invalid_while_its_issuer_is_silent() {
+    let keys = Arc::<IssuerKeys>::default();
+    keys.set(vectors()["keySet"].to_string().as_bytes()).expect("a key set");
+    let edge = MemoryBench::with(patient(|rule| rule.policy = with_issuer(&keys)));
+    let mut client = edge.connect();
+    client.send(request(&format!("GET /\n{}", bearer("unknown-kid")))).await;
+    assert_eq!(client.reply().await.status_and_code(), "503 E0519");
 }
