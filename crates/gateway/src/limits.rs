@@ -135,7 +135,7 @@ pub const CHANNEL_NAME_BYTES_MAX: usize = 128;
 /// Interval of pings, and their timeout. Proxies and NAT close a connection that is silent for a minute.
 pub const SOCKET_PING_EVERY: Duration = Duration::from_secs(30);
 
-/// Time of an event after which pings are answered beside it. A quicker one is answered before a close frame behind it is seen.
+/// Time of an event after which pings are answered beside it. A quicker one is answered before a malformed frame behind it ends the socket.
 pub const SOCKET_READ_AHEAD_AFTER: Duration = Duration::from_millis(250);
 
 /// Time from a new table until sockets check their route and authorization.

@@ -1,5 +1,6 @@
 //! The bytes of one socket on their way to the library, whose read buffer grows to the largest message and never shrinks. Counts that
-//! memory for the node, and knows when the buffer is empty and can be replaced. Must never judge or change a frame.
+//! memory for the node, and knows when the buffer is empty and can be replaced. Holds back a close frame, which the library would answer before
+//! the replies that are due. Must never judge or change a frame.
 
 use std::{
     io::{self, IoSlice},
@@ -15,6 +16,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::limits::{SOCKET_SMALL_MESSAGE_BYTES, SOCKETS_RECEIVED_BYTES_MAX};
 
+/// Its first byte.
+const CLOSE_FRAME: u8 = 0x88;
+
 #[derive(Debug)]
 pub(crate) struct Intake<T> {
     /// `None` after [`Self::take_io`].
@@ -23,6 +27,10 @@ pub(crate) struct Intake<T> {
     /// Its share of `node_bytes`: what its largest message has beyond a small one.
     held_bytes: usize,
     node_bytes: Arc<AtomicUsize>,
+    /// What was read from the start of a close frame on.
+    closing: Vec<u8>,
+    /// Whoever clears it must read again: no task is woken.
+    pub(crate) holds_close: bool,
 }
 
 /// Where the bytes that were read end within frames (RFC 6455, section 5.2).
@@ -39,7 +47,7 @@ struct Position {
 
 impl<T> Intake<T> {
     pub(crate) fn new(io: T, node_bytes: Arc<AtomicUsize>) -> Self {
-        Self { io: Some(io), position: Position::default(), held_bytes: 0, node_bytes }
+        Self { io: Some(io), position: Position::default(), held_bytes: 0, node_bytes, closing: Vec::new(), holds_close: false }
     }
 
     /// It has a large message, and the node has no room for that.
@@ -49,7 +57,7 @@ impl<T> Intake<T> {
 
     /// The connection, if a large message has passed and no other has begun. The caller must have taken all whole messages.
     pub(crate) fn take_io(&mut self) -> Option<T> {
-        self.io.take_if(|_| self.held_bytes > 0 && self.position.is_between_messages())
+        self.io.take_if(|_| self.held_bytes > 0 && self.closing.is_empty() && self.position.is_between_messages())
     }
 
     fn io(&mut self) -> Pin<&mut T>
@@ -61,8 +69,13 @@ impl<T> Intake<T> {
 }
 
 impl Position {
-    fn advance(&mut self, mut bytes: &[u8]) {
+    /// Returns how many of `bytes` belong to a close frame that begins in them, or follow it.
+    fn advance(&mut self, mut bytes: &[u8]) -> usize {
+        let mut closing = 0;
         while let Some(&first) = bytes.first() {
+            if self.header_bytes == 0 && self.payload_left == 0 && first == CLOSE_FRAME {
+                closing = closing.max(bytes.len());
+            }
             let length = self.payload_left.clamp(1, bytes.len() as u64) as usize;
             if self.is_between_messages() {
                 self.message_bytes = 0;
@@ -75,6 +88,7 @@ impl Position {
             }
             bytes = &bytes[length..];
         }
+        closing
     }
 
     /// The library refuses a frame without a mask.
@@ -112,12 +126,23 @@ impl<T> Drop for Intake<T> {
 impl<T: AsyncRead + Unpin> AsyncRead for Intake<T> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let (this, before) = (self.get_mut(), buf.filled().len());
-        ready!(this.io().poll_read(cx, buf))?;
-        this.position.advance(&buf.filled()[before..]);
-        let held_bytes = this.position.largest_bytes.saturating_sub(SOCKET_SMALL_MESSAGE_BYTES);
-        if held_bytes > this.held_bytes {
-            this.node_bytes.fetch_add(held_bytes - this.held_bytes, Relaxed);
-            this.held_bytes = held_bytes;
+        if this.closing.is_empty() {
+            ready!(this.io().poll_read(cx, buf))?;
+            let end = buf.filled().len() - this.position.advance(&buf.filled()[before..]);
+            this.closing.extend(&buf.filled()[end..]);
+            buf.set_filled(end);
+            let held_bytes = this.position.largest_bytes.saturating_sub(SOCKET_SMALL_MESSAGE_BYTES);
+            if held_bytes > this.held_bytes {
+                this.node_bytes.fetch_add(held_bytes - this.held_bytes, Relaxed);
+                this.held_bytes = held_bytes;
+            }
+        }
+        if !this.closing.is_empty() && buf.filled().len() == before {
+            if this.holds_close {
+                return Poll::Pending;
+            }
+            let length = this.closing.len().min(buf.remaining());
+            buf.put_slice(this.closing.drain(..length).as_slice());
         }
         Poll::Ready(Ok(()))
     }
@@ -180,7 +205,9 @@ mod tests {
         fn any_bytes_end_at_the_same_position_however_they_are_cut(bytes in vec(any::<u8>(), 0..600), step in 1..20_usize) {
             let (mut whole, mut cut) = (Position::default(), Position::default());
             whole.advance(&bytes);
-            bytes.chunks(step).for_each(|piece| cut.advance(piece));
+            for piece in bytes.chunks(step) {
+                cut.advance(piece);
+            }
             prop_assert_eq!(format!("{whole:?}"), format!("{cut:?}"));
         }
     }

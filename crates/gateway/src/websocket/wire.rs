@@ -73,6 +73,7 @@ impl Wire {
             if !may_read || self.owes_pong {
                 return Poll::Pending;
             }
+            self.stream.get_mut().holds_close = !is_idle;
             let next = self.stream.poll_next_unpin(cx);
             // The library holds nothing now but its buffer, which an idle socket must not keep at the size of its largest message.
             if let Some(io) = (is_idle && is_flushed && next.is_pending()).then(|| self.stream.get_mut().take_io()).flatten() {
@@ -128,6 +129,7 @@ impl Wire {
     /// Sends the last messages and the close frame, and waits for that of the client. The library has answered a close frame and a
     /// malformed one already, and refuses to send more.
     pub(super) async fn close(&mut self, close: &Close) {
+        self.stream.get_mut().holds_close = false;
         let _ = poll_fn(|cx| self.poll_send(cx)).await;
         if let Some(code) = CloseCode::try_from(close.code).ok().filter(|code| !code.is_reserved()) {
             let _ = self

@@ -82,5 +82,6 @@ async fn a_ping_is_answered_during_an_event_and_no_message_before_the_close_is_l
     client.send([text, text, ping, text, close].concat()).await;
     assert_eq!(after(gateway::limits::SOCKET_READ_AHEAD_AFTER, client.read_exact(2)).await, [0x8a, 0]);
     edge.open_gate(4);
+    assert_eq!(String::from_utf8_lossy(&client.read_to(&[0x88]).await).matches("waited").count(), 3);
     crate::support::wait_until("open, three messages and close", || edge.calls() == 5).await;
 }
