@@ -18,6 +18,7 @@ use crate::{
     quantity::{Bytes, CpuMillis, Millis},
     queue::{MessageTrigger, Triggers},
     rollout::RolloutSpec,
+    route_overlap,
     scale::Scale,
 };
 pub use crate::{
@@ -49,25 +50,21 @@ impl App {
         self.spec.components.iter().flat_map(|(name, one)| one.routes.iter().enumerate().map(move |(index, route)| (name, index, route)))
     }
 
-    /// The narrowest route that matches every request of `probe`.
+    /// The route that answers `probe`.
     pub fn route_for(&self, probe: &Route) -> Option<&Route> {
-        let matching = self.routes().map(|(.., route)| route).filter(|route| route.covers(probe));
-        matching.reduce(|one, other| if one.is_wider_than(other) { other } else { one })
+        route_overlap::answering(self.routes().map(|(.., route)| route), probe)
+    }
+
+    /// Whether its `route` gets requests that `earlier` gets in `other`, another revision.
+    pub fn takes_over(&self, route: &Route, other: &Self, earlier: &Route) -> bool {
+        let shared = route_overlap::shared_requests(route, earlier);
+        shared.iter().any(|probe| self.route_for(probe) == Some(route) && other.route_for(probe) == Some(earlier))
     }
 
     /// The routes without `auth` that get requests which need it in `other`, another revision.
     pub fn routes_opened_since<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = (&'a Name, usize, &'a Route)> {
         let guarded = other.routes().map(|(.., route)| route).filter(|route| route.auth.is_some());
-        let is_opened = move |open: &Route| {
-            guarded.clone().any(|guarded| {
-                let is_kept =
-                    |kept: &Route| (kept.auth.is_some() || kept.redirect.is_some()) && kept.covers(guarded) && !kept.is_wider_than(open);
-                let was_open = |before: &Route| before.auth.is_none() && before.covers(open) && !before.is_wider_than(guarded);
-                open.covers(guarded) && !self.routes().any(|(.., kept)| is_kept(kept))
-                    || guarded.covers(open) && !other.routes().any(|(.., before)| was_open(before))
-            })
-        };
-        self.routes().filter(move |(.., route)| route.auth.is_none() && route.redirect.is_none() && is_opened(route))
+        self.routes().filter(move |(.., route)| route.is_open() && guarded.clone().any(|guarded| self.takes_over(route, other, guarded)))
     }
 
     /// `App` or `Job`.

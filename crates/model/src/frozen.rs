@@ -144,6 +144,11 @@ impl Frozen {
         self.derived().has_auth && app(self).zip(app(other)).is_none_or(|(own, other)| other.routes_opened_since(&own).next().is_some())
     }
 
+    /// Whether one of its routes has `auth`.
+    pub fn has_auth(&self) -> bool {
+        self.derived().has_auth
+    }
+
     /// The hosts with `tls: auto` to which it redirects, and `earlier` does not.
     pub fn new_redirect_hosts<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a String> {
         self.derived().redirect_hosts.difference(&earlier.derived().redirect_hosts).filter(|host| self.acme_hosts().contains(*host))

@@ -111,7 +111,6 @@ impl Route {
 
     /// Whether it matches every request that `other` matches.
     pub fn covers(&self, other: &Self) -> bool {
-        let host = self.host == other.host || self.host.strip_prefix('*').is_some_and(|suffix| other.host.ends_with(suffix));
         let rest = other.path.strip_prefix(self.path.trim_end_matches('/'));
         let path = if self.parameters {
             (other.exact || !self.exact) && path_pattern::matches(&self.path, self.exact, &other.path)
@@ -120,14 +119,21 @@ impl Route {
         } else {
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
         };
-        let methods =
-            self.methods.is_empty() || !other.methods.is_empty() && other.methods.iter().all(|method| self.methods.contains(method));
-        host && path && methods && self.headers.iter().all(|(name, value)| other.headers.get(name) == Some(value))
+        let methods = self.methods.is_empty() || !other.methods.is_empty() && other.methods.iter().all(|method| self.names_method(method));
+        self.has_host(&other.host) && path && methods && self.headers.iter().all(|(name, value)| other.headers.get(name) == Some(value))
     }
 
-    /// Whether it matches more than `other`, and all of that.
-    pub fn is_wider_than(&self, other: &Self) -> bool {
-        self.covers(other) && !other.covers(self)
+    pub(crate) fn has_host(&self, host: &str) -> bool {
+        self.host == host || self.host.strip_prefix('*').is_some_and(|suffix| host.ends_with(suffix))
+    }
+
+    fn names_method(&self, method: &str) -> bool {
+        self.methods.iter().any(|own| own == method || own == "GET" && method == "HEAD")
+    }
+
+    /// Whether anybody reaches its component through it.
+    pub fn is_open(&self) -> bool {
+        self.auth.is_none() && self.redirect.is_none()
     }
 
     /// The Secret that `tls` names.

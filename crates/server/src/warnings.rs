@@ -50,9 +50,15 @@ pub(crate) async fn warnings_by_app(
         (id, warnings.chain(orders).chain(warnings::of_placement(after, &one.app)).chain(changed_auth(cache, before, &one.app)).collect())
     };
     let mut all: BTreeMap<AppId, Vec<Problem>> = apps.iter().map(about).collect();
+    let revisions = after.apps().filter(|app| !app.is_deleting).filter_map(|app| after.revision(&app.id, app.wanted));
+    let guarded: Vec<_> = revisions.filter(|revision| revision.frozen.has_auth()).filter_map(|revision| cache.get(revision)).collect();
     for one in apps {
         let lost = lost_indexes(artifacts, before, one).await;
-        all.entry(one.app.id()).or_default().extend(lost);
+        // The caller may have no right to read another namespace.
+        let own = &one.app.metadata;
+        let neighbors = guarded.iter().filter(|other| other.metadata.namespace == own.namespace && other.metadata.name != own.name);
+        let opened = neighbors.flat_map(|other| model::manifest::open_below_other_app(&one.app, other));
+        all.entry(one.app.id()).or_default().extend(lost.into_iter().chain(opened));
     }
     all
 }

@@ -110,9 +110,7 @@ fn open_alias(component: &Component, name: &Name, index: usize, has_file: impl F
         None => Some(format!("{}.html", route.path.trim_end_matches('/'))).filter(|page| has_file(page))?,
     };
     let probe = Route { path: alias, exact: true, ..route.clone() };
-    let matching = component.routes.iter().filter(|other| other.covers(&probe));
-    let answering = matching.reduce(|one, other| if one.is_wider_than(other) { other } else { one })?;
-    (answering.auth.is_none() && answering.redirect.is_none()).then(|| {
+    model::route_overlap::answering(component.routes.iter(), &probe)?.is_open().then(|| {
         let message =
             format!("the page `{}` of component `{name}` needs `auth`, and would be served without it as `{}`", route.path, probe.path);
         let help = format!("add a route with the same `auth` for   path: {}", probe.path);

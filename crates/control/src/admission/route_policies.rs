@@ -124,9 +124,9 @@ pub fn auth_warnings(before: &App, app: &App) -> Vec<Problem> {
 
 /// How the `auth` of `route` differs from that of the routes of `before` whose requests it takes.
 fn auth_change(before: &App, app: &App, route: &Route) -> Option<&'static str> {
-    let narrower = before.routes().map(|(.., earlier)| earlier).filter(|earlier| app.route_for(earlier) == Some(route));
-    let mut taken = before.route_for(route).into_iter().chain(narrower).filter(|earlier| earlier.redirect.is_none());
-    Some(match taken.find(|earlier| route.auth.is_some() && earlier.auth != route.auth)?.auth {
+    let differs = |earlier: &&Route| route.auth.is_some() && earlier.redirect.is_none() && earlier.auth != route.auth;
+    let mut others = before.routes().map(|(.., earlier)| earlier).filter(differs);
+    Some(match others.find(|earlier| app.takes_over(route, before, earlier))?.auth {
         None => "gets `auth`: all its requests need it from the start of the release, also at a weight of 0",
         Some(_) => "changes its `auth`, and so who may call it",
     })

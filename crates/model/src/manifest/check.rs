@@ -401,8 +401,7 @@ impl Check {
         for (name, component) in &app.spec.components {
             for (index, route) in component.routes.iter().enumerate() {
                 // An open route with a word in the place of the parameter would win, and so would any wider one on an older node.
-                let is_open_around = |other: &Route| other.auth.is_none() && other.redirect.is_none();
-                if route.parameters && route.auth.is_some() && component.routes.iter().any(is_open_around) {
+                if route.parameters && route.auth.is_some() && component.routes.iter().any(Route::is_open) {
                     let message =
                         format!("`{}` of component `{name}` has `auth` and `parameters` beside a route without `auth`", route.path);
                     let problem = Problem::new(Code::E0106, message).help("put `auth` on the path before the first parameter");

@@ -42,6 +42,7 @@ pub use print::{
     to_yaml,
 };
 pub use resources::complete;
+pub use route_warnings::open_below_other_app;
 pub use warnings::{open_secret, warnings, written_without_effect};
 pub use wording::near;
 

@@ -6,6 +6,7 @@ use crate::{
     policy::{RequestValue, Url},
     problem::Problem,
     route::Route,
+    route_overlap::{answering, shared_requests},
 };
 
 /// Browsers give up after 20 redirects.
@@ -19,11 +20,29 @@ struct Warning {
 }
 
 pub(super) fn of(app: &App) -> Vec<Problem> {
-    let guarded: Vec<&Route> = app.routes().map(|(.., route)| route).filter(|route| route.auth.is_some()).collect();
+    let guarded: Vec<&Route> = routes(app).filter(|route| route.auth.is_some()).collect();
+    for_routes(app, |component, route| {
+        let opened = open_below(&[app], &guarded, route).or_else(|| open_by_rewrite(app, component, route));
+        let found = [opened, public_cache(route), dropped_header(route), redirect_loop(app, route)];
+        found.into_iter().flatten().chain(exposed_triggers(app, component, route)).collect()
+    })
+}
+
+/// The open routes of `app` that take requests away from the `auth` of `other`.
+pub fn open_below_other_app(app: &App, other: &App) -> Vec<Problem> {
+    let guarded: Vec<&Route> = routes(other).filter(|route| route.auth.is_some()).collect();
+    let named = |found: Warning| Warning { text: format!("{} in app `{}`", found.text, other.id()), ..found };
+    for_routes(app, |_, route| open_below(&[app, other], &guarded, route).map(named).into_iter().collect())
+}
+
+fn routes(app: &App) -> impl Iterator<Item = &Route> {
+    app.routes().map(|(.., route)| route)
+}
+
+fn for_routes(app: &App, check: impl Fn(&Component, &Route) -> Vec<Warning>) -> Vec<Problem> {
     let mut problems = Vec::new();
     for (name, index, route) in app.routes() {
-        let found = [open_below(&guarded, route), public_cache(route), dropped_header(route), redirect_loop(app, route)];
-        for Warning { code, text, help } in found.into_iter().flatten().chain(exposed_triggers(app, &app.spec.components[name], route)) {
+        for Warning { code, text, help } in check(&app.spec.components[name], route) {
             let problem = Problem::new(code, format!("`{}{}` of component `{name}` {text}", route.host, route.path));
             problems.push(problem.at(format!("spec.components.{name}.routes[{index}]")).help(help));
         }
@@ -31,17 +50,33 @@ pub(super) fn of(app: &App) -> Vec<Problem> {
     problems
 }
 
-fn is_open(route: &Route) -> bool {
-    route.auth.is_none() && route.redirect.is_none()
+/// `route` gets a request that one of `guarded` matches too.
+fn open_below(apps: &[&App], guarded: &[&Route], route: &Route) -> Option<Warning> {
+    let gets = |probe: &Route| answering(apps.iter().copied().flat_map(routes), probe) == Some(route);
+    guarded.iter().find(|guarded| route.is_open() && shared_requests(route, guarded).iter().any(gets)).map(|guarded| opened(guarded))
 }
 
-fn open_below(guarded: &[&Route], route: &Route) -> Option<Warning> {
-    let shares_a_method = |wider: &Route| route.methods.is_empty() && wider.path != route.path;
-    let is_below =
-        |wider: &Route| wider.covers(route) || shares_a_method(wider) && Route { methods: Vec::new(), ..wider.clone() }.covers(route);
-    let wider = guarded.iter().find(|wider| is_open(route) && is_below(wider))?;
-    let text = format!("is open to anybody, although `{}{}` needs `auth`", wider.host, wider.path);
-    Some(Warning { code: Code::E0438, text, help: "a route inherits nothing: repeat `auth` in it, unless anybody may call it" })
+/// `route` hands its component a path that another route guards under another name.
+fn open_by_rewrite(app: &App, component: &Component, route: &Route) -> Option<Warning> {
+    let is_reached = |guarded: &&Route| {
+        let inner = guarded.rewrite.as_ref().unwrap_or(&guarded.path);
+        let leads_below = || replaced(route.rewrite.as_ref()?, inner, "", guarded.exact).map(|_| route.path.clone());
+        let Some(path) = outer_path(route, inner).or_else(leads_below) else { return false };
+        let renamed = Route { path, ..(*guarded).clone() };
+        shared_requests(route, &renamed).iter().any(|probe| app.route_for(probe) == Some(route))
+    };
+    let rewritten = component.routes.iter().filter(|other| route.is_open() && (route.rewrite.is_some() || other.rewrite.is_some()));
+    rewritten.filter(|other| other.auth.is_some()).find(is_reached).map(opened)
+}
+
+fn opened(guarded: &Route) -> Warning {
+    let text = format!("is open to anybody, although `{}{}` needs `auth`", guarded.host, guarded.path);
+    Warning { code: Code::E0438, text, help: "a route inherits nothing: repeat `auth` in it, unless anybody may call it" }
+}
+
+/// What a client asks `route` for, so that its component sees `path`.
+fn outer_path(route: &Route, path: &str) -> Option<String> {
+    route.rewrite.as_ref().map_or_else(|| Some(path.to_owned()), |rewrite| replaced(path, rewrite, &route.path, route.exact))
 }
 
 fn exposed_triggers(app: &App, component: &Component, route: &Route) -> Vec<Warning> {
@@ -49,13 +84,11 @@ fn exposed_triggers(app: &App, component: &Component, route: &Route) -> Vec<Warn
     let mut triggers: Vec<_> = cron.chain(component.message_trigger().map(|trigger| ("messages", &trigger.path))).collect();
     triggers.dedup();
     let exposed = |(kind, path): (&str, &String)| {
-        let path = path.split('?').next().unwrap_or_default();
-        let path =
-            route.rewrite.as_ref().map_or_else(|| Some(path.to_owned()), |rewrite| replaced(path, rewrite, &route.path, route.exact))?;
+        let path = outer_path(route, path.split('?').next().unwrap_or_default())?;
         let probe = Route { path, exact: true, methods: vec!["POST".to_owned()], ..route.clone() };
         let text = format!("lets anybody send `POST {}`, the request of `triggers.{kind}`", probe.path);
         let help = "give that path a route with `auth`, or answer it only with the header `x-shoal-attempt`, which no client can set";
-        (is_open(route) && app.route_for(&probe) == Some(route)).then_some(Warning { code: Code::E0438, text, help })
+        (route.is_open() && app.route_for(&probe) == Some(route)).then_some(Warning { code: Code::E0438, text, help })
     };
     triggers.into_iter().filter_map(exposed).collect()
 }
@@ -104,6 +137,14 @@ mod tests {
         for (routes, fields, expected) in [
             ("AUTH|path: /assets", "", "is open to anybody"),
             ("AUTH, methods: [GET]|path: /assets", "", "is open to anybody"),
+            ("AUTH, methods: [POST, PUT]|path: /admin, methods: [GET, POST]", "", "is open to anybody"),
+            ("AUTH, methods: [GET]|methods: [HEAD]", "", "is open to anybody"),
+            ("AUTH, headers: {a: b}|path: /assets", "", "is open to anybody"),
+            ("AUTH, path: /admin|path: /v1, rewrite: /", "", "is open to anybody"),
+            ("AUTH, path: /admin|path: /v1, rewrite: /admin/keys", "", "is open to anybody"),
+            ("AUTH, path: /admin|path: /v1, rewrite: /|AUTH, path: /v1/admin, rewrite: /admin", "", ""),
+            ("AUTH, path: /admin|path: '/:any/keys', parameters: true", "", ""),
+            ("headers: {a: b}|AUTH, path: /tick", cron, ""),
             ("AUTH, methods: [POST]|", "", ""),
             ("|AUTH, path: /admin", "", ""),
             ("", cron, "`POST /tick`"),

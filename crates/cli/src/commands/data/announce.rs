@@ -47,10 +47,14 @@ pub fn warn(warning: &Problem, terminal: &Terminal) {
     terminal.eprint(plan_text::bare_warning(warning, terminal.err_color));
 }
 
-/// Prints a warning about `app`. `-q` hides it, unless messages are at stake.
+/// Prints a warning about `app`. `-q` hides it, unless messages or access are at stake.
 pub fn warn_about_app(app: &AppId, warning: &Problem, terminal: &Terminal) {
     let text = plan_text::warning(app, warning, terminal.err_color);
-    if warning.code == Code::E0433 || warning.code == Code::E0434 { terminal.eprint(text) } else { terminal.hint(text) }
+    if [Code::E0433, Code::E0434, Code::E0438].iter().any(|code| warning.code == *code) {
+        terminal.eprint(text)
+    } else {
+        terminal.hint(text)
+    }
 }
 
 /// Reads what a command is about to delete. Finds nothing after an error that the command reports itself, or at a server without Stores and Queues.

@@ -99,6 +99,12 @@ fn finds_routes_that_lose_their_auth() {
     check("{HOST}, {HOST, path: /admin, KEY}", "{HOST}", &["/"]);
     check("{HOST}, {HOST, path: /admin, KEY}", "{HOST}, {HOST, path: /administer}, {HOST, path: /admin, KEY}", &[]);
     check("{HOST, path: /admin, KEY}", "{host: '*.example'}", &["/"]);
+    check("{host: '*.example', path: /admin, KEY}", "{host: '*.example', path: /admin, KEY}, {HOST}", &["/"]);
+    check("{HOST, KEY, methods: [GET, POST]}", "{HOST, KEY, methods: [GET, POST]}, {HOST, path: /a, methods: [GET, PUT]}", &["/a"]);
+    check("{HOST, KEY, path: '/:id/keys', parameters: true}", "{HOST, path: /ada}", &["/ada"]);
+    check("{HOST, KEY, path: /a/, exact: true}", "{HOST, path: /a}", &["/a"]);
+    let beside = |own| crate::manifest::open_below_other_app(&routes(own), &routes("{HOST, path: /admin, KEY}")).len();
+    assert_eq!(["{HOST}", "{HOST, path: /admin/api}"].map(beside), [0, 1]);
 }
 
 #[test]
