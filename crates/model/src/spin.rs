@@ -1,5 +1,6 @@
 //! `spin`: the routes of a Spin app, and which of them a path matches.
 
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use std::collections::BTreeMap;
 
 use crate::{
@@ -32,6 +33,12 @@ pub struct RouteMatch<'a> {
 /// The link to `component` where a store has its name. `COMPONENT.spin.internal` leads there.
 pub fn second_link_name(component: &str) -> String {
     format!("{component}-component")
+}
+
+/// `route` as requests spell it.
+pub fn encoded(route: &str) -> String {
+    const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'<').add(b'>').add(b'?').add(b'`');
+    utf8_percent_encode(route, ESCAPED).to_string()
 }
 
 /// `route` without the wildcard at its end, and whether it has one.

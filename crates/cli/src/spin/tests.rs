@@ -212,6 +212,13 @@ build.command = "make"
 }
 
 #[test]
+fn a_route_may_have_any_letters() {
+    let root = project("[[trigger.http]]\nroute = '/u/:id/é'\ncomponent = { source = 'a.wasm' }\n");
+    let documents = Documents::load(&FileArgs::single(root.path().join("spin.toml")), None).expect("it can run");
+    assert!(documents.apps[0].app.routes().any(|(.., route)| route.path == "/u/:id/%C3%A9"));
+}
+
+#[test]
 fn what_cannot_work_is_refused_with_its_field() {
     let app = r#"
 trigger.redis = [{ channel = "a", component = "a" }]

@@ -121,6 +121,7 @@ fn read_triggers(app: &mut App<'_>, given: &Value, specs: &mut Map<String, Value
             app.refuse(&format!("trigger.http[{index}].component"), "names no component of the app", "correct the name");
         }
         let Some(route) = trigger["route"].as_str().map(|route| format!("{base}/{}", route.trim_start_matches('/'))) else { continue };
+        let route = model::spin::encoded(&route);
         let key = |route| (path_pattern::shape(without_wildcard(route).0), without_wildcard(route).1);
         if let Some(place) = app.routes.iter().position(|(other, _)| key(other) == key(&route)) {
             let (other, to) = app.routes.remove(place);
