@@ -34,10 +34,11 @@ pub(crate) async fn find(server: &str, repository: &str) -> Result<Option<Login>
     let podman = [variable("XDG_RUNTIME_DIR"), variable("XDG_CONFIG_HOME").or_else(|| at_home(".config"))];
     let podman = podman.map(|directory| Some(directory?.join("containers/auth.json")));
     let without_session = std::fs::metadata("/proc/self").ok().map(|own| format!("/run/containers/{}/auth.json", own.uid()).into());
-    let others = [variable("REGISTRY_AUTH_FILE")].into_iter().chain(podman).chain([without_session]).flatten();
+    let of_podman = |path: Option<PathBuf>| path.filter(|path| path.exists()).map(|path| (path, true));
+    let named = [of_podman(variable("REGISTRY_AUTH_FILE")), docker.map(|path| (path, false))];
     let mut found = Ok(None);
-    for path in docker.into_iter().chain(others.filter(|path| path.exists())) {
-        match find_in(&path, server, repository).await {
+    for (path, has_scopes) in named.into_iter().chain(podman.map(of_podman)).chain([of_podman(without_session)]).flatten() {
+        match find_in(&path, server, repository, has_scopes).await {
             Ok(Some(login)) => return Ok(Some(login)),
             other => found = found.and(other),
         }
@@ -45,7 +46,7 @@ pub(crate) async fn find(server: &str, repository: &str) -> Result<Option<Login>
     found
 }
 
-async fn find_in(path: &Path, server: &str, repository: &str) -> Result<Option<Login>> {
+async fn find_in(path: &Path, server: &str, repository: &str, has_scopes: bool) -> Result<Option<Login>> {
     let unreadable =
         |why: String| failure(format!("cannot read the logins in {}: {why}", path.display()), "mend the file, or log in again");
     let config: Value = match std::fs::read(path).map(model::text::decode) {
@@ -56,7 +57,7 @@ async fn find_in(path: &Path, server: &str, repository: &str) -> Result<Option<L
     let helper = config["credHelpers"][host_of(server)].as_str().or_else(|| config["credsStore"].as_str()).filter(|name| !name.is_empty());
     let helped =
         if let Some(helper) = helper { ask_helper(&format!("docker-credential-{helper}"), server, HELPER_MAX).await } else { Ok(None) };
-    match (helped, stored(&config, server, repository)) {
+    match (helped, stored(&config, server, repository, has_scopes)) {
         (Ok(None) | Err(_), Some(login)) => Ok(Some(login)),
         (helped, _) => helped,
     }
@@ -67,10 +68,16 @@ fn host_of(server: &str) -> &str {
     rest.split('/').next().unwrap_or(rest)
 }
 
-/// Podman may have one for each namespace of a registry.
-fn stored(config: &Value, server: &str, repository: &str) -> Option<Login> {
+/// Podman may have one for each namespace of a registry, while Docker ignores a path.
+fn stored(config: &Value, server: &str, repository: &str, has_scopes: bool) -> Option<Login> {
     let all = config["auths"].as_object()?;
-    let of_host = || all.iter().find(|(key, _)| host_of(key).eq_ignore_ascii_case(host_of(server))).map(|(_, entry)| entry);
+    let is_scoped = |key: &str| has_scopes && key.contains('/') && !key.contains("://");
+    let of_host = || {
+        all.iter()
+            .filter(|(key, _)| !is_scoped(key))
+            .find(|(key, _)| host_of(key).eq_ignore_ascii_case(host_of(server)))
+            .map(|(_, entry)| entry)
+    };
     let entry = Path::new(repository).ancestors().find_map(|scope| all.get(scope.to_str()?)).or_else(of_host)?;
     let text = |field: &str| entry[field].as_str().filter(|text| !text.is_empty());
     let pair = text("auth").and_then(|auth| String::from_utf8(BASE64.decode(auth.as_bytes()).ok()?).ok());
@@ -155,7 +162,10 @@ mod tests {
             "b.example": {"username": "bo", "password": "x"},
             "c.example": {},
         }});
-        let found = |server| stored(&config, server, "").map_or_else(String::new, |login| format!("{} {}", login.user, login.password));
+        let scoped = serde_json::json!({"auths": {"a.example/team": {"auth": "YTpi"}}});
+        assert_eq!(["a.example/team/app", "a.example/other"].map(|name| stored(&scoped, "a.example", name, true).is_some()), [true, false]);
+        let found =
+            |server| stored(&config, server, "", false).map_or_else(String::new, |login| format!("{} {}", login.user, login.password));
         assert_eq!(
             ["a.example", "a.example:5000", "b.example", "c.example", "example"].map(found),
             ["ana p:w", "<token> t", "bo x", "", ""]
