@@ -50,7 +50,12 @@ impl HttpClient for Transport {
             let Ok(body) = body.collect().await;
             let (request, mut retries) = (Request::from_parts(head, body.to_bytes()), 0);
             loop {
-                let response = client.send(request.clone()).await.map_err(|error| Error::Other(error.into()))?;
+                let response = match client.send(request.clone()).await {
+                    // One broken connection must not cost an order: issuers count certificates, also those that nobody has fetched.
+                    Err(_) if request.method() == http::Method::POST => client.send(request.clone()).await,
+                    sent => sent,
+                };
+                let response = response.map_err(|error| Error::Other(error.into()))?;
                 // If its nonce is used up, the library signs the request again.
                 let Some(wait) = outbound::retry_wait(response.status(), response.headers(), retries) else {
                     return deferral(&response).map_or_else(|| Ok(response.map(Full::new).into()), |text| Err(Error::Other(text.into())));
