@@ -98,10 +98,7 @@ pub(crate) async fn output(
         let workers: Vec<_> = nodes.into_iter().map(|id| WorkerNode { id, name: context.peers.name(id.0) }).collect();
         order.bytes = RUN_OUTPUT_BYTES / workers.len().max(1);
         let answers = join_all(workers.iter().map(|worker| context.worker_client.read_output(worker, &order))).await;
-        // The nodes take turns: a slow reader takes only the first chunks.
-        let mut turns: Vec<_> = answers.into_iter().flatten().flat_map(|answer| answer.chunks.into_iter().enumerate()).collect();
-        turns.sort_by_key(|(turn, _)| *turn);
-        let mut chunks: Vec<_> = turns.into_iter().map(|(_, chunk)| chunk).collect();
+        let mut chunks = in_turns(answers.into_iter().flatten().map(|answer| answer.chunks));
         // Each node sends at least one chunk. What does not fit comes again.
         let mut bytes = 0;
         chunks.retain(|chunk| {
@@ -117,6 +114,13 @@ pub(crate) async fn output(
     }
 }
 
+/// The chunks of each node keep their order, and the nodes take turns: a slow reader takes only the first chunks.
+fn in_turns<T>(nodes: impl Iterator<Item = Vec<T>>) -> Vec<T> {
+    let mut turns: Vec<_> = nodes.flat_map(|chunks| chunks.into_iter().enumerate()).collect();
+    turns.sort_by_key(|(turn, _)| *turn);
+    turns.into_iter().map(|(_, chunk)| chunk).collect()
+}
+
 async fn write(context: &ServerContext, job: &AppId, request: ChangeRequest) -> Result<JsonResponse<RunView>, ApiError> {
     let written = context.write_queue.write(request).await?;
     let mut runs = view(context, job)?.status.job.into_iter().flat_map(|status| status.runs);
@@ -127,4 +131,12 @@ async fn write(context: &ServerContext, job: &AppId, request: ChangeRequest) -> 
 fn view(context: &ServerContext, job: &AppId) -> Result<AppView, ApiError> {
     let state_view = context.state_view();
     state_view.app(job).filter(|app| app.status.job.is_some()).ok_or_else(|| jobs::unknown_job(&state_view.state, job).into())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_output_of_one_node_does_not_starve_another() {
+        assert_eq!(super::in_turns([vec!["a1", "a2", "a3"], vec![], vec!["c1", "c2"]].into_iter()), ["a1", "c1", "a2", "c2", "a3"]);
+    }
 }
