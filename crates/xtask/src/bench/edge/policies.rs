@@ -9,7 +9,12 @@ use super::{
     part::{Figure, Run, Subject, apply, gateways},
 };
 use crate::{
-    bench::{client, nodes::cluster::Cluster, report::median},
+    bench::{
+        client,
+        nodes::cluster::Cluster,
+        report::median,
+        server::{Bench, Server},
+    },
     overload::Limited,
     process,
 };
@@ -22,40 +27,55 @@ const LIMIT_PER_SECOND: u32 = 200;
 /// The overload lasts this many times `--seconds`.
 const OVERLOAD_PERIODS: u64 = 15;
 
-/// All routes lead to one instance, so that only their policies differ.
 pub fn cost(run: &Run<'_>) -> Result<Vec<Figure>> {
-    let (server, issuer) = (run.bench.start()?, Issuer::start()?);
+    let (issuer, mut servers, mut all) = (Issuer::start()?, Vec::new(), Vec::new());
+    for bench in [run.bench].into_iter().chain(run.old) {
+        let server = bench.start()?;
+        all.extend(subjects(run, bench, &server, &issuer)?);
+        servers.push(server);
+    }
+    let added = |own: &[f64], plain: &[f64]| {
+        let micros = median(own.iter().zip(plain).map(|(own, plain)| own - plain));
+        (micros, format!("{micros:+.1} µs (to {:.1} µs)", median(plain.iter().copied())))
+    };
+    let mut figures = Vec::new();
+    for [plain, unchecked, keyed, token] in run.cpu_micros(&all)?.as_chunks().0 {
+        let ((key_micros, key), (token_micros, token)) = (added(keyed, plain), added(token, unchecked));
+        if figures.is_empty() {
+            figures.push(Figure::new("an API key and a rate limit, CPU time added to a request", key, "≤ 3 µs", key_micros <= 3.0));
+            figures.push(Figure::new("a JWT with RS256 that was seen before, CPU time added", token, "≤ 6 µs", token_micros <= 6.0));
+        } else {
+            figures.push(Figure::without_goal("the same JWT, other program", token));
+        }
+    }
+    Ok(figures)
+}
+
+/// Plain, with a token that nobody checks, with a key, and with a token. All routes lead to one instance, so that only their policies differ.
+fn subjects(run: &Run<'_>, bench: &Bench, server: &Server, issuer: &Issuer) -> Result<[Subject; 4]> {
     let key = server.directory.path().join("key");
     fs::write(&key, KEY)?;
     let secret = ["secret", "set", "keys", "--type", "apiKeys", "--from-file"];
-    process::output(run.bench.command(&server).args(secret).arg(format!("ana={}", key.display())))?;
+    process::output(bench.command(server).args(secret).arg(format!("ana={}", key.display())))?;
     let routes = format!(
         "{{host: plain.localhost}}, \
          {{host: keyed.localhost, auth: {{apiKeys: {{secret: keys}}}}, rateLimit: {{requests: 1000000, by: caller}}}}, \
          {{host: token.localhost, auth: {{jwt: {{issuer: \"{}\", audience: {AUDIENCE}}}}}}}",
         issuer.url
     );
-    apply(run.bench.command(&server), &run.app("policies", "lean", &format!("reuse: {{mode: serial}}, routes: [{routes}]")))?;
+    apply(bench.command(server), &run.app("policies", "lean", &format!("reuse: {{mode: serial}}, routes: [{routes}]")))?;
     let subject = |host, headers| Subject { process: server.process.id(), address: server.http.clone(), host, path: "/", headers };
     let subjects = [
         subject("plain.localhost", vec![]),
+        subject("plain.localhost", vec![format!("Authorization: Bearer {}", issuer.token)]),
         subject("keyed.localhost", vec![format!("X-Api-Key: {KEY}")]),
         subject("token.localhost", vec![format!("Authorization: Bearer {}", issuer.token)]),
     ];
-    for Subject { host, .. } in &subjects[1..] {
+    for Subject { host, .. } in &subjects[2..] {
         let status = client::status(&server.http, host)?;
         ensure!(status == 401, "{host} answers {status} without credentials");
     }
-    let rounds = run.cpu_micros(&subjects)?;
-    let plain = median(rounds[0].iter().copied());
-    let figure = |what: &str, own: &[f64], goal, micros_max: f64| {
-        let added = median(own.iter().zip(&rounds[0]).map(|(own, plain)| own - plain));
-        Figure::new(format!("{what}, CPU time added to a request"), format!("{added:+.1} µs (to {plain:.1} µs)"), goal, added <= micros_max)
-    };
-    Ok(vec![
-        figure("an API key and a rate limit", &rounds[1], "≤ 3 µs", 3.0),
-        figure("a JWT with RS256 that was seen before", &rounds[2], "≤ 60 µs", 60.0),
-    ])
+    Ok(subjects)
 }
 
 pub fn limit(run: &Run<'_>) -> Result<Vec<Figure>> {
