@@ -13,17 +13,19 @@ use std::{
 };
 
 use futures_util::task::AtomicWaker;
-use http::{HeaderMap, HeaderValue, Method, Uri, Version};
+use http::{HeaderValue, Method, Uri, Version};
 use tokio::time::Instant;
 
 use crate::{
     balance::{endpoint::EndpointState, queue::ComponentState},
     connection::Connection,
     grpc, host,
-    policy::{ResponsePolicy, admission::Admission},
+    limits::SOCKET_RECHECK_AFTER,
+    policy::ResponsePolicy,
+    readmission::{self, Running},
     refusal::{BadRequest, Refusal, Unauthorized},
     release::mark::ReleaseMark,
-    table::{RouteMatch, RouteQuery},
+    table::Route,
     telemetry::{
         request_id::RequestId,
         trace::{self, RequestTrace},
@@ -65,8 +67,10 @@ pub(crate) struct Exchange {
     pub(crate) release: OnceLock<Box<ReleaseMark>>,
     /// It had to pass `auth`.
     pub(crate) is_guarded: AtomicBool,
-    /// Set once it has.
-    pub(crate) admission: OnceLock<Admission>,
+    /// The key with which it has.
+    pub(crate) key: OnceLock<[u8; 32]>,
+    /// The route of a request of a client.
+    pub(crate) route: OnceLock<Arc<Route>>,
     /// The endpoint of the first attempt, which is read without a lock.
     first_endpoint: OnceLock<Arc<EndpointState>>,
     /// The endpoint of the last retry.
@@ -115,7 +119,8 @@ impl Exchange {
             response_policy: OnceLock::new(),
             release: OnceLock::new(),
             is_guarded: AtomicBool::new(false),
-            admission: OnceLock::new(),
+            key: OnceLock::new(),
+            route: OnceLock::new(),
             first_endpoint: OnceLock::new(),
             retry_endpoint: OnceLock::new(),
             body_fault: AtomicU8::new(0),
@@ -164,17 +169,13 @@ impl Exchange {
         }
     }
 
-    /// Both bodies ask before each frame that they pass on.
+    /// Both bodies ask before each frame that they pass on. A short request ends as it has begun.
     pub(crate) fn is_key_withdrawn(&self) -> bool {
-        let Some((admission, component)) = self.admission.get().zip(self.component.get()) else { return false };
-        let live = self.connection.gateway.publisher.live();
-        let is_open = || {
-            let (host, path) =
-                (host::normalize(self.host_text()).unwrap_or_default(), model::path::normal(self.uri.path()).unwrap_or_default());
-            let found = live.table.find(RouteQuery { host: &host, path: &path, method: &self.method, headers: &HeaderMap::new() });
-            matches!(found, RouteMatch::Route(route) if route.rule.policy.as_ref().is_none_or(|policy| policy.auth.is_none()))
-        };
-        live.table.guards.get(&component.id.app).is_some_and(|guards| admission.is_withdrawn(guards, is_open))
+        let Some(route) = self.route.get().filter(|_| self.started.elapsed() >= SOCKET_RECHECK_AFTER) else { return false };
+        let host = host::normalize(self.host_text()).unwrap_or_default();
+        let path = model::path::normal(self.uri.path()).unwrap_or_default();
+        let running = Running { host: &host, path: &path, method: &self.method, route, key: self.key.get() };
+        !readmission::goes_on(&self.connection.gateway.publisher.live().table, running)
     }
 
     /// Whether a failure may be that of a client whose body is slow, broken or too large.

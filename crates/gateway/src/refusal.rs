@@ -93,7 +93,7 @@ pub(crate) enum Unauthorized {
     Claims,
     #[error("the token is in a cookie, and the page is of an origin that `cors` of this route does not allow with `credentials`")]
     Origin,
-    #[error("the key of this request was withdrawn while it ran")]
+    #[error("this request has lost its permission while it ran")]
     Withdrawn,
 }
 

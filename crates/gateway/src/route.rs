@@ -61,6 +61,10 @@ where
             Err(refusal) => return Either::Left(ready(Err(refusal))),
         };
         let _ = exchange.component.set(backend.component.clone());
+        // A socket is checked by its session.
+        if request.extensions().get::<Link>().is_none() && !address.is_socket && exchange.method != http::Method::CONNECT {
+            let _ = exchange.route.set(route.clone());
+        }
         if let Some(choice) = &mut choice {
             let _ = exchange.release.set(Box::new(std::mem::take(&mut choice.mark)));
         }

@@ -136,8 +136,6 @@ pub struct RoutingTable {
     pub(crate) instances: Vec<Instances>,
     /// Components that others on this node may call.
     links: HashMap<ComponentId, Arc<Route>>,
-    /// A policy for each `auth` of an app, in any revision.
-    pub(crate) guards: HashMap<AppId, Vec<Arc<Policy>>>,
     /// Some route redirects to HTTPS.
     pub(crate) requires_tls: bool,
     pub(crate) releases: HashMap<AppId, TableRelease>,
@@ -184,7 +182,7 @@ pub struct Route {
     /// Index of its [`Instances`] in the table.
     pub(crate) target: usize,
     methods: Vec<Method>,
-    headers: Vec<(HeaderName, HeaderValue)>,
+    pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
 }
 
 #[derive(Debug, Default)]

@@ -18,7 +18,7 @@ use crate::{
     limits::KEYS_WAIT,
     live_table::LiveTable,
     mesh::AFFINITY_HEADER,
-    policy::{Policy, ResponsePolicy, admission::Admission, auth::Caller, client_value, compress, cors, decoded_path},
+    policy::{Policy, ResponsePolicy, auth::Caller, client_value, compress, cors, decoded_path},
     refusal::{BadRequest, Refusal, Unauthorized},
     request::{HostAndPath, Link, RoutedRequest},
     table::{Route, RouteMatch, RouteQuery, RoutingTable},
@@ -56,7 +56,7 @@ where
             Ok(guard) => guard,
             Err(refusal) => return refuse(refusal),
         };
-        let refusal = match from_auth_on(&mut routed, guard.as_ref()) {
+        let refusal = match from_auth_on(&mut routed, guard.as_deref()) {
             Ok(()) => return Either::Left(self.inner.call(routed)),
             Err(refusal) => refusal,
         };
@@ -71,7 +71,7 @@ where
             let is_outdated = tokio::time::timeout(KEYS_WAIT, keys.refreshed()).await.is_err() && !keys.is_empty();
             let waited = routed.waiting_since.elapsed();
             (routed.deadline, routed.waiting_since) = (routed.deadline + waited, routed.waiting_since + waited);
-            match from_auth_on(&mut routed, guard.as_ref()) {
+            match from_auth_on(&mut routed, guard.as_deref()) {
                 Ok(()) => inner.oneshot(routed).await,
                 // The token may be valid, and a client that gets 401 logs its user out.
                 Err(Refusal::Unauthorized(Unauthorized::Signature)) if is_outdated => Err(Refusal::NoKeys),
@@ -96,15 +96,15 @@ fn before_auth(routed: &mut RoutedRequest) -> Result<Option<Arc<Policy>>, Refusa
     Ok(guard)
 }
 
-fn authenticate(routed: &mut RoutedRequest, guard: &Arc<Policy>) -> Result<(), Refusal> {
+fn authenticate(routed: &mut RoutedRequest, guard: &Policy) -> Result<(), Refusal> {
     routed.exchange.is_guarded.store(true, Ordering::Relaxed);
     let caller = guard.caller(&routed.request)?;
-    let _ = routed.exchange.admission.set(Admission { guard: guard.clone(), key: caller.key });
+    let _ = routed.exchange.key.set(caller.key);
     caller.set_headers(routed.request.headers_mut());
     Ok(())
 }
 
-fn from_auth_on(routed: &mut RoutedRequest, guard: Option<&Arc<Policy>>) -> Result<(), Refusal> {
+fn from_auth_on(routed: &mut RoutedRequest, guard: Option<&Policy>) -> Result<(), Refusal> {
     let policy = routed.route.rule.policy.clone();
     if let Some(guard) = guard {
         authenticate(routed, guard)?;

@@ -1,7 +1,6 @@
 //! The policies of a route in the form that requests are held against. Each file is one policy and decides without waiting;
 //! `enforce.rs` is the layer that applies them. Must never know a table or an instance.
 
-pub(crate) mod admission;
 pub(crate) mod auth;
 pub(crate) mod caching;
 pub(crate) mod client_value;

@@ -69,12 +69,6 @@ impl TableBuilder {
         if let Some(release) = issuer_of(&rule).and_then(|_| self.table.releases.get_mut(&rule.component.app)) {
             release.with_tokens.push(rule.clone());
         }
-        if let Some(policy) = rule.policy.as_ref().filter(|policy| policy.auth.is_some()) {
-            let guards = self.table.guards.entry(rule.component.app.clone()).or_default();
-            if guards.iter().all(|known| known.spec.auth != policy.spec.auth) {
-                guards.push(policy.clone());
-            }
-        }
         self.table.requires_tls |= rule.https == Https::Redirect;
         let table = self.table_of(&rule.component, rule.revision);
         let routes = match rule.host.as_str() {

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use gateway::{Credentials, Policy};
+use gateway::{Credentials, Policy, RouteRule, TableBuilder};
 use model::id::Digest;
 use serde_json::json;
 
 use crate::{
     memory::{MemoryBench, patient},
     policies::{policy, request, with_keys},
-    support::{one_endpoint, table, wait_until},
+    support::{one_endpoint, rule, table, wait_until},
     tokens::{bearer, fetched_keys, vectors, with_issuer},
 };
 
@@ -24,9 +24,10 @@ async fn check(guard: Option<Arc<Policy>>, credentials: &str, change: impl FnOnc
     let [mut poll, mut upload, mut stream] = [(); 3].map(|()| edge.connect());
     poll.send(request(&format!("GET /wait\n{credentials}"))).await;
     upload.send(request(&format!("POST /read\nContent-Length: 1\n{credentials}"))).await;
-    stream.send(request(&format!("GET /script\nStream-Ms: 2000\nTrailer-Status: 0\nConnection: close\n{credentials}"))).await;
+    stream.send(request(&format!("GET /script\nStream-Ms: 5000\nTrailer-Status: 0\nConnection: close\n{credentials}"))).await;
     stream.read_to(b"first").await;
     wait_until("three calls", || edge.calls() == 3).await;
+    tokio::time::advance(gateway::limits::SOCKET_RECHECK_AFTER).await;
     change(&edge);
     edge.open_gate(1);
     upload.send("a").await;
@@ -52,5 +53,27 @@ async fn requests_end_with_the_key_that_has_signed_their_token() {
     for (kept, goes_on) in [(0, true), (1, false)] {
         let (keys, set) = (fetched_keys(), json!({"keys": [vectors()["keySet"]["keys"][kept]]}).to_string());
         check(with_issuer(&keys), &bearer("rs256"), |_| keys.set(set.as_bytes()).expect("a key set"), goes_on).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_route_of_a_request_keeps_it_going() {
+    let ada = || partners(&["ada"]);
+    let route = |path: &str, policy| RouteRule { path: path.to_owned(), policy, ..rule("hello/web", 1) };
+    for (before, own, goes_on) in [
+        (ada(), Some(with_keys(json!({}), &["bob"])), false),
+        (ada(), None, false),
+        (None, Some(ada()), false),
+        (None, None, true),
+        (with_keys(json!({}), &["ada"]), Some(None), true),
+    ] {
+        let mut builder = TableBuilder::new();
+        for rule in own.map(|policy| route("/", policy)).into_iter().chain([route("/other", ada())]) {
+            builder.route(rule).expect("a route");
+        }
+        let change = |edge: &MemoryBench| {
+            edge.handle.publish(builder.build());
+        };
+        check(before, "X-Api-Key: ada-key", change, goes_on).await;
     }
 }

@@ -1,0 +1,37 @@
+//! A request goes on only while the route that it would take now has its key, or needs none. A download outlasts the expiry of its token. Pure.
+
+use http::Method;
+use model::rollout::Split;
+
+use crate::table::{Route, RouteMatch, RouteQuery, RoutingTable};
+
+/// A request under way.
+pub(crate) struct Running<'a> {
+    pub(crate) host: &'a str,
+    pub(crate) path: &'a str,
+    pub(crate) method: &'a Method,
+    /// The one that it has taken. Its headers stand for those of the request, which the component has by now.
+    pub(crate) route: &'a Route,
+    /// With which it has passed `auth`.
+    pub(crate) key: Option<&'a [u8; 32]>,
+}
+
+pub(crate) fn goes_on(table: &RoutingTable, Running { host, path, method, route, key }: Running<'_>) -> bool {
+    let headers = route.headers.iter().cloned().collect();
+    let (app, query) = (&route.rule.component.app, RouteQuery { host, path, method, headers: &headers });
+    let release = table.releases.get(app);
+    let tables = [table].into_iter().chain(release.map(|release| &release.second));
+    let found = tables.filter_map(|table| if let RouteMatch::Route(route) = table.find(query) { Some(route) } else { None });
+    // Another app may have taken the route with the same keys. Otherwise its routes say nothing about this request.
+    let (own, foreign): (Vec<_>, Vec<_>) = found.partition(|route| route.rule.component.app == *app);
+    let has_key =
+        |route: &&std::sync::Arc<Route>| route.rule.policy.as_ref()?.auth.as_ref().map(|auth| key.is_some_and(|key| !auth.lacks(key)));
+    let verdicts: Vec<bool> = own.iter().filter_map(has_key).collect();
+    match verdicts.first() {
+        // Without a route no revocation would reach it.
+        None if own.is_empty() => key.is_none() || foreign.iter().any(|route| has_key(route) == Some(true)),
+        None => true,
+        Some(serving) if release.is_some_and(|release| release.rule.split == Split::Watch) => *serving,
+        Some(_) => verdicts.contains(&true),
+    }
+}
