@@ -128,6 +128,8 @@ struct Pending {
     start: StartSession,
     /// `Sec-WebSocket-Accept`; HTTP/2 has none.
     accept: Option<HeaderValue>,
+    /// Its page may neither use nor replace the cookies of the visitor.
+    is_foreign: bool,
     exchange: Arc<crate::exchange::Exchange>,
 }
 
@@ -147,7 +149,8 @@ impl Pending {
             (choice.other, choice.is_safe) = (None, false);
         }
         let is_trusted = |origin| is_same_host(origin, &routed.address.host) || routed.route.cors().is_some_and(|cors| cors.names(origin));
-        if !routed.request.headers().get(header::ORIGIN).is_none_or(is_trusted) {
+        let is_foreign = !routed.request.headers().get(header::ORIGIN).is_none_or(is_trusted);
+        if is_foreign {
             remove_ambient_credentials(routed.request.headers_mut());
         }
         let request = &mut routed.request;
@@ -160,7 +163,7 @@ impl Pending {
         let head = copy_head(request);
         request.headers_mut().extend([(EVENT, HeaderValue::from_static("open")), (CONNECTION, id.clone())]);
         let socket = Accepted { head, address: routed.address.clone(), id, subscriber, state: None, close: None, message_bytes_max };
-        Ok(Self { socket, start, accept, exchange })
+        Ok(Self { socket, start, accept, is_foreign, exchange })
     }
 
     /// Any response but a success goes to the client as it is.
@@ -168,8 +171,11 @@ impl Pending {
         self,
         response: impl Future<Output = Result<Response<B>, Refusal>>,
     ) -> Result<Response<B>, Refusal> {
-        let Self { mut socket, start, accept, exchange } = self;
-        let response = response.await?;
+        let Self { mut socket, start, accept, is_foreign, exchange } = self;
+        let mut response = response.await?;
+        if is_foreign {
+            response.headers_mut().remove(header::SET_COOKIE);
+        }
         if !response.status().is_success() {
             return Ok(response);
         }

@@ -54,7 +54,9 @@ impl Wire {
             return self.ahead.pop_front().map_or_else(|| self.poll_frames(cx, true, true), Poll::Ready);
         }
         while !self.has_ended() {
-            let has_room = self.ahead.iter().flatten().map(Payload::queued_bytes).sum::<usize>() < SOCKET_SMALL_MESSAGE_BYTES;
+            // The largest one counts against the memory of the node already.
+            let sizes = self.ahead.iter().flatten().map(Payload::queued_bytes);
+            let has_room = sizes.clone().sum::<usize>() - sizes.max().unwrap_or(0) < SOCKET_SMALL_MESSAGE_BYTES;
             let next = ready!(self.poll_frames(cx, self.reads_ahead && has_room, false));
             self.ahead.push_back(next);
         }

@@ -39,6 +39,8 @@ async fn check_h2(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) 
     assert_eq!(with_deadline("a response", sender.send_request(page())).await.expect("a response").status(), StatusCode::OK);
 }
 
+const HANDSHAKE: &str = "Connection: upgrade\nUpgrade: websocket\nSec-WebSocket-Version: 13\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==";
+
 #[tokio::test]
 async fn refuses_websocket_over_http_2() {
     let authority = Authority::new();
@@ -73,15 +75,26 @@ async fn a_ping_is_answered_during_an_event_and_no_message_before_the_close_is_l
     let edge =
         MemoryBench::with(patient(|rule| rule.policy = policy(serde_json::json!({"websocket": true}), gateway::Credentials::Missing)));
     let mut client = edge.connect();
-    let upgrade = "Connection: upgrade\nUpgrade: websocket\nSec-WebSocket-Version: 13\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==";
     edge.open_gate(1);
-    client.send(request(&format!("GET /wait\n{upgrade}"))).await;
+    client.send(request(&format!("GET /wait\n{HANDSHAKE}"))).await;
     client.read_to(b"waited").await;
     // Empty frames with a mask of zero.
     let [text, ping, close] = [0x81, 0x89, 0x88].map(|first| [first, 0x80, 0, 0, 0, 0]);
-    client.send([text, text, ping, text, close].concat()).await;
+    let large = [&[0x82, 0xfe, 0x40, 0][..], &[0; 4 + 0x4000]].concat();
+    client.send([&text[..], &large, &ping, &text, &close].concat()).await;
     assert_eq!(after(gateway::limits::SOCKET_READ_AHEAD_AFTER, client.read_exact(2)).await, [0x8a, 0]);
     edge.open_gate(4);
     assert_eq!(String::from_utf8_lossy(&client.read_to(&[0x88]).await).matches("waited").count(), 3);
     crate::support::wait_until("open, three messages and close", || edge.calls() == 5).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_page_that_only_the_star_admits_replaces_no_cookie() {
+    let spec = serde_json::json!({"websocket": true, "cors": {"origins": ["*"], "credentials": false, "maxAge": 0}});
+    let edge = MemoryBench::with(patient(|rule| rule.policy = policy(spec, gateway::Credentials::Missing)));
+    for (origin, is_set) in [("http://hello.localhost", true), ("https://other.example", false)] {
+        let mut client = edge.connect();
+        client.send(request(&format!("GET /script\nSet-Set-Cookie: user=nobody\nOrigin: {origin}\n{HANDSHAKE}"))).await;
+        assert_eq!(String::from_utf8_lossy(&client.read_to(b"first").await).contains("user=nobody"), is_set, "{origin}");
+    }
 }
