@@ -84,8 +84,8 @@ pub const TOKEN_KEYS_TRIED_MAX: usize = 4;
 /// Keys of one issuer. Issuers publish a few, and more only while they rotate.
 pub const ISSUER_KEYS_MAX: usize = 100;
 
-/// How long a request waits for the keys of its issuer: the pause between two fetches, and as long for the fetch.
-pub const KEYS_WAIT: Duration = Duration::from_secs(6);
+/// How long a request waits for the keys of its issuer: the pause between two fetches, and a slow fetch before and after it.
+pub const KEYS_WAIT: Duration = Duration::from_secs(12);
 
 /// Failed fetches after which a new issuer fails its release. They take at least 3.5 s.
 pub const ISSUER_FAILURES_OF_A_RELEASE: u32 = 4;
