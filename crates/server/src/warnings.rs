@@ -50,17 +50,24 @@ pub(crate) async fn warnings_by_app(
         (id, warnings.chain(orders).chain(warnings::of_placement(after, &one.app)).chain(changed_auth(cache, before, &one.app)).collect())
     };
     let mut all: BTreeMap<AppId, Vec<Problem>> = apps.iter().map(about).collect();
-    let revisions = after.apps().filter(|app| !app.is_deleting).filter_map(|app| after.revision(&app.id, app.wanted));
-    let guarded: Vec<_> = revisions.filter(|revision| revision.frozen.has_auth()).filter_map(|revision| cache.get(revision)).collect();
     for one in apps {
         let lost = lost_indexes(artifacts, before, one).await;
-        // The caller may have no right to read another namespace.
-        let own = &one.app.metadata;
-        let neighbors = guarded.iter().filter(|other| other.metadata.namespace == own.namespace && other.metadata.name != own.name);
-        let opened = neighbors.flat_map(|other| model::manifest::open_below_other_app(&one.app, other));
+        let opened = open_beside(cache, after, &one.app).into_iter().chain(route_policies::older_gateway_warning(after, &one.app));
         all.entry(one.app.id()).or_default().extend(lost.into_iter().chain(opened));
     }
     all
+}
+
+/// Only within the namespace of `app`: the caller may have no right to read another.
+fn open_beside(cache: &AppCache, state: &State, app: &App) -> Vec<Problem> {
+    let (id, has_auth) = (app.id(), app.routes().any(|(.., route)| route.auth.is_some()));
+    let may_share = |host: &String| app.routes().any(|(.., own)| own.host == *host || own.host.starts_with('*') || host.starts_with('*'));
+    let neighbors = state.apps().filter(|other| other.id.namespace == id.namespace && other.id != id && !other.is_deleting);
+    let revisions = neighbors.filter_map(|other| state.revision(&other.id, other.wanted)).filter(|revision| {
+        let mut routes = revision.frozen.spec.components.iter().flat_map(|component| &component.routes);
+        routes.any(|route| may_share(&route.host)) && (has_auth || revision.frozen.has_auth())
+    });
+    revisions.filter_map(|revision| cache.get(revision)).flat_map(|other| model::manifest::open_below_other_app(app, &other)).collect()
 }
 
 /// The sites of `checked` that lack the `index.html` of the serving revision.

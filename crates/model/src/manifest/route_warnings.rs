@@ -22,14 +22,20 @@ struct Warning {
 pub(super) fn of(app: &App) -> Vec<Problem> {
     let guarded: Vec<&Route> = routes(app).filter(|route| route.auth.is_some()).collect();
     for_routes(app, |component, route| {
-        let opened = open_below(&[app], &guarded, route).or_else(|| open_by_rewrite(app, component, route));
+        let opened = open_below(&[app], &guarded, route).or_else(|| open_by_alias(app, component, route));
         let found = [opened, public_cache(route), dropped_header(route), redirect_loop(app, route)];
         found.into_iter().flatten().chain(exposed_triggers(app, component, route)).collect()
     })
 }
 
-/// The open routes of `app` that take requests away from the `auth` of `other`.
+/// Where one of two apps takes requests away from the `auth` of the other, as warnings about `app`.
 pub fn open_below_other_app(app: &App, other: &App) -> Vec<Problem> {
+    let of_other =
+        |found: Problem| Problem { message: format!("in app `{}`, {}", other.id(), found.message), path: String::new(), ..found };
+    open_below_guards_of(app, other).into_iter().chain(open_below_guards_of(other, app).into_iter().map(of_other)).collect()
+}
+
+fn open_below_guards_of(app: &App, other: &App) -> Vec<Problem> {
     let guarded: Vec<&Route> = routes(other).filter(|route| route.auth.is_some()).collect();
     let named = |found: Warning| Warning { text: format!("{} in app `{}`", found.text, other.id()), ..found };
     for_routes(app, |_, route| open_below(&[app, other], &guarded, route).map(named).into_iter().collect())
@@ -56,17 +62,16 @@ fn open_below(apps: &[&App], guarded: &[&Route], route: &Route) -> Option<Warnin
     guarded.iter().find(|guarded| route.is_open() && shared_requests(route, guarded).iter().any(gets)).map(|guarded| opened(guarded))
 }
 
-/// `route` hands its component a path that another route guards under another name.
-fn open_by_rewrite(app: &App, component: &Component, route: &Route) -> Option<Warning> {
+/// `route` hands its component a path that another route guards under another name or host. Whole hosts may differ on purpose.
+fn open_by_alias(app: &App, component: &Component, route: &Route) -> Option<Warning> {
     let is_reached = |guarded: &&Route| {
         let inner = guarded.rewrite.as_ref().unwrap_or(&guarded.path);
         let leads_below = || replaced(route.rewrite.as_ref()?, inner, "", guarded.exact).map(|_| route.path.clone());
         let Some(path) = outer_path(route, inner).or_else(leads_below) else { return false };
-        let renamed = Route { path, ..(*guarded).clone() };
+        let renamed = Route { path, host: if guarded.path == "/" { &guarded.host } else { &route.host }.clone(), ..(*guarded).clone() };
         shared_requests(route, &renamed).iter().any(|probe| app.route_for(probe) == Some(route))
     };
-    let rewritten = component.routes.iter().filter(|other| route.is_open() && (route.rewrite.is_some() || other.rewrite.is_some()));
-    rewritten.filter(|other| other.auth.is_some()).find(is_reached).map(opened)
+    component.routes.iter().filter(|other| route.is_open() && other.auth.is_some()).find(is_reached).map(opened)
 }
 
 fn opened(guarded: &Route) -> Warning {

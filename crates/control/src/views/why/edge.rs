@@ -70,18 +70,17 @@ pub fn add_older_nodes(answer: &mut WhyAnswer, view: &StateView, app: &AppId) {
     let effect = match spec.routes().map(|(.., route)| route) {
         routes if node.schema >= EDGE_SCHEMA => match routes.clone().find_map(|route| route.newer_field()) {
             Some(_) => "does not know `parameters` or the options of `auth.jwt` in this app's routes",
-            None if routes.clone().any(|route| route.auth.is_some()) => {
-                let text = format!("{} runs shoal {} and lets shared caches keep answers behind `auth`", node.name, node.release);
-                let help = Some("upgrade it, then empty any cache in front of it".to_owned());
-                return answer.steps.push(WhyStep {
+            None => {
+                let warning = crate::admission::route_policies::older_gateway_warning(&view.state, &spec);
+                let step = |found: model::problem::Problem| WhyStep {
                     name: "nodes".to_owned(),
                     state: WhyState::Warns,
-                    text,
-                    code: Some(Code::E0414.into()),
-                    help,
-                });
+                    text: found.message,
+                    code: Some(found.code),
+                    help: Some(found.help),
+                };
+                return answer.steps.extend(warning.map(step));
             }
-            None => return,
         },
         routes if routes.clone().any(|route| route.auth.is_some()) => "answers 404 for this app, because it cannot check `auth`",
         routes if routes.clone().any(|route| !route.policy().is_empty()) || routes.clone().any(|route| route.orders_certificate()) => {

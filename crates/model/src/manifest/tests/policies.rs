@@ -105,6 +105,9 @@ fn finds_routes_that_lose_their_auth() {
     check("{HOST, KEY, path: /a/, exact: true}", "{HOST, path: /a}", &["/a"]);
     let beside = |own| crate::manifest::open_below_other_app(&routes(own), &routes("{HOST, path: /admin, KEY}")).len();
     assert_eq!(["{HOST}", "{HOST, path: /admin/api}"].map(beside), [0, 1]);
+    assert_eq!(crate::manifest::open_below_other_app(&routes("{HOST, KEY}"), &routes("{HOST, path: /api}")).len(), 1);
+    let with_alias = |own| crate::manifest::warnings(&routes(&format!("{own}, {{host: www.a.example}}")), &[]).len();
+    assert_eq!(["{HOST, KEY}", "{HOST, path: /admin, KEY}"].map(with_alias), [0, 1]);
 }
 
 #[test]
