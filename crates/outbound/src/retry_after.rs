@@ -8,7 +8,7 @@ use http::{HeaderMap, StatusCode, header};
 const RETRIES_MAX: u32 = 3;
 
 /// A longer wait ends the request, and its caller says when to come back.
-const WAIT_MAX: Duration = Duration::from_secs(30);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// `Retry-After`, in seconds or as a date (RFC 9110, section 10.2.3).
 pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
@@ -19,7 +19,7 @@ pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
 
 /// The wait before a request with this response is sent again, after `retries` earlier ones. `None` if it is not.
 pub fn retry_wait(status: StatusCode, headers: &HeaderMap, retries: u32) -> Option<Duration> {
-    let is_passing = matches!(status.as_u16(), 408 | 429 | 500 | 502..=504) && retries < RETRIES_MAX;
+    let is_passing = matches!(status.as_u16(), 408 | 429 | 500 | 502..=504 | 520..=524) && retries < RETRIES_MAX;
     is_passing.then(|| retry_after(headers).unwrap_or(Duration::from_secs(1 << retries))).filter(|wait| *wait <= WAIT_MAX)
 }
 
@@ -33,6 +33,7 @@ mod tests {
             (429, "7", 0, Some(7)),
             (503, "Sun, 06 Nov 1994 08:49:37 GMT", 0, Some(0)),
             (502, "soon", 2, Some(4)),
+            (520, "40", 0, Some(40)),
             (502, "1", 3, None),
             (429, "86400", 0, None),
             (404, "1", 0, None),

@@ -55,7 +55,14 @@ pub(crate) async fn send(request: RequestBuilder, host: &str, bytes: u64) -> Res
     let (mut request, mut retries) = (request.timeout(TRANSFER_MAX + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN)), 0);
     loop {
         let copy = request.try_clone();
-        let response = request.send().await.map_err(|error| broken(host, error))?;
+        let (response, copy) = match (request.send().await, copy) {
+            // The server has closed the connection.
+            (Err(error), Some(copy)) if retries == 0 && error.is_request() && !error.is_connect() && !error.is_timeout() => {
+                (request, retries) = (copy, 1);
+                continue;
+            }
+            (sent, copy) => (sent.map_err(|error| broken(host, error))?, copy),
+        };
         let Some((wait, copy)) = outbound::retry_wait(response.status(), response.headers(), retries).zip(copy) else {
             return Ok(response);
         };

@@ -135,7 +135,11 @@ impl Issuer {
         let unmade = |error: rcgen::Error| format!("cannot make a key: {error}");
         let (key, mut params) = (KeyPair::generate().map_err(unmade)?, CertificateParams::new([host.to_owned()]).map_err(unmade)?);
         params.distinguished_name = DistinguishedName::new();
-        order.finalize_csr(params.serialize_request(&key).map_err(unmade)?.der()).await.map_err(describe)?;
+        if let Err(error) = order.finalize_csr(params.serialize_request(&key).map_err(unmade)?.der()).await {
+            // The issuer refuses a repetition if only the answer to the first try was lost.
+            let is_taken = order.refresh().await.is_ok_and(|state| matches!(state.status, OrderStatus::Processing | OrderStatus::Valid));
+            is_taken.then_some(()).ok_or_else(|| describe(error))?;
+        }
         let chain = order.poll_certificate(&patience).await.map_err(describe)?;
         Ok(Issued { chain, key: Zeroizing::new(key.serialize_pem()) })
     }

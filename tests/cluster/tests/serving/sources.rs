@@ -279,7 +279,7 @@ async fn cached_signatures_outlast_the_registry() {
     let refused = user.apply(&unasked).expect(1);
     says(&refused.err, "cannot fetch the signatures of component `web`");
     assert!(!refused.err.contains("E0440"), "{}", refused.err);
-    assert_eq!(unanswered.load(SeqCst), 1, "a registry without an answer is asked once");
+    assert_eq!(unanswered.load(SeqCst), 2, "a closed connection is retried once, and no other request follows");
     says(&user.apply(&planned).expect(0).err, "using the cached signatures");
 }
 
