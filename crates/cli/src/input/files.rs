@@ -189,7 +189,8 @@ pub(super) fn check_inside(path: &Path, root: &Path) -> Result<(), FileError> {
 fn shared_root(directory: &Path, from: &str) -> Option<PathBuf> {
     let repository = directory.ancestors().find(|above| above.join(".git").exists()).filter(|_| from.starts_with("../"))?;
     let real = fs::canonicalize(directory.join(from)).ok().filter(|real| real != repository)?;
-    let is_visible = real.strip_prefix(repository).ok()?.iter().all(|name| !name.as_encoded_bytes().starts_with(b"."));
+    let is_visible =
+        real.strip_prefix(repository).ok()?.iter().all(|name| name == ".well-known" || !name.as_encoded_bytes().starts_with(b"."));
     is_visible.then_some(real)
 }
 
