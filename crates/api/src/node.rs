@@ -408,6 +408,9 @@ pub struct AssignedPlacement {
     /// The instance stops because it has moved to another node. Its open requests and streams are not cut while this is set.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub moved: bool,
+    /// The memory that it has booked, in bytes. Left out, its whole limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub booked: Option<u64>,
 }
 
 /// The desired state of a placement.

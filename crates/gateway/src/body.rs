@@ -21,7 +21,7 @@ use crate::{
     expect_continue::ExpectContinueBody,
     headers::strip_request_trailers,
     idle_timeout::IdleTimeout,
-    limits::{LINGER, LINGER_BYTES_MAX, REPLAY_BODY_BYTES_MAX, REPLAY_BYTES_MAX},
+    limits::{LINGER, LINGER_BYTES_MAX, REPLAY_BODY_BYTES_MAX},
     state::GatewayState,
 };
 
@@ -379,7 +379,7 @@ impl ReplayState {
         self.bytes += bytes;
         self.frames.push_back(buffered);
         self.taken += 1;
-        if self.bytes > REPLAY_BODY_BYTES_MAX || all_bytes > REPLAY_BYTES_MAX {
+        if self.bytes > REPLAY_BODY_BYTES_MAX || all_bytes > self.body.gateway().limits.replay_bytes_max() {
             self.discard_buffer();
         }
     }

@@ -91,6 +91,7 @@ impl<S: BackendService> Config<S> {
             listeners.push(Listener { socket, tls: Some(Arc::new(acceptor)) });
         }
         let connection_slots = Arc::new(ConnectionSlots::new(&self.limits));
+        let _ = self.metrics.sockets().unsent_bytes_max.set(self.limits.buffer_bytes_max);
         let shared = Arc::new(GatewayState {
             publisher: Publisher::new(self.metrics.clone()),
             ports,

@@ -114,14 +114,8 @@ pub const SOCKET_MESSAGE_BYTES_MAX: usize = 1024 * 1024;
 /// Bytes that wait for one client: two of the largest messages, with the memory of their places in the queue.
 pub const SOCKET_UNSENT_BYTES_MAX: usize = 2 * SOCKET_MESSAGE_BYTES_MAX + 1024;
 
-/// Bytes that wait for all clients of a node.
-pub const SOCKETS_UNSENT_BYTES_MAX: usize = 256 * 1024 * 1024;
-
 /// Bytes of a message that every socket may receive: about the read buffer that it has anyway.
 pub const SOCKET_SMALL_MESSAGE_BYTES: usize = 8 * 1024;
-
-/// Bytes of larger messages that all clients of a node are sending, or whose events are under way.
-pub const SOCKETS_RECEIVED_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// Bytes of `websocket-state`, which travels with every event.
 pub const SOCKET_STATE_BYTES_MAX: usize = 4 * 1024;
@@ -223,9 +217,6 @@ pub const ATTEMPTS_MAX: usize = 3;
 /// it reads.
 pub const REPLAY_BODY_BYTES_MAX: usize = 384 * 1024;
 
-/// Bytes of all buffered bodies. Beyond it requests are sent without the option of a retry.
-pub const REPLAY_BYTES_MAX: usize = 64 * 1024 * 1024;
-
 /// How long an instance that left the table still accepts requests from other nodes: their gateways are updated within
 /// 20 ms. A large cluster adds its propagation delay.
 pub const WITHDRAWN_GRACE: Duration = Duration::from_millis(250);
@@ -259,6 +250,8 @@ pub struct Limits {
     pub drain_idle: Duration,
     /// After this time a drain aborts all requests under way.
     pub drain_max: Duration,
+    /// Of all WebSockets, once for unsent and once for large received messages. Bodies that may be sent again have a quarter of it.
+    pub buffer_bytes_max: usize,
 }
 
 impl Limits {
@@ -279,6 +272,17 @@ impl Limits {
             drain_min: Duration::ZERO,
             drain_idle: Duration::from_millis(500),
             drain_max: Duration::from_secs(30),
+            buffer_bytes_max: 256 << 20,
         }
+    }
+
+    /// For a node with `bytes` of memory, of which each kind of buffer may take a sixteenth.
+    pub fn for_memory(bytes: u64) -> Self {
+        let (standard, share) = (Self::standard(), usize::try_from(bytes / 16).unwrap_or(usize::MAX));
+        Self { buffer_bytes_max: share.clamp(16 * SOCKET_MESSAGE_BYTES_MAX, standard.buffer_bytes_max), ..standard }
+    }
+
+    pub(crate) fn replay_bytes_max(&self) -> usize {
+        self.buffer_bytes_max / 4
     }
 }

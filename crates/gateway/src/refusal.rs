@@ -164,6 +164,7 @@ pub(crate) enum RefusalReason {
     QueueWait,
     NoInstance,
     InstanceMemory,
+    NodeMemory,
     NoSandbox,
     Gone,
     Unreachable,
@@ -173,11 +174,12 @@ pub(crate) enum RefusalReason {
 }
 
 impl RefusalReason {
-    pub(crate) const ALL: [Self; 10] = [
+    pub(crate) const ALL: [Self; 11] = [
         Self::QueueFull,
         Self::QueueWait,
         Self::NoInstance,
         Self::InstanceMemory,
+        Self::NodeMemory,
         Self::NoSandbox,
         Self::Gone,
         Self::Unreachable,
@@ -192,6 +194,7 @@ impl RefusalReason {
             Self::QueueWait => "queue-wait",
             Self::NoInstance => "no-instance",
             Self::InstanceMemory => "instance-memory",
+            Self::NodeMemory => "node-memory",
             Self::NoSandbox => "no-sandbox",
             Self::Gone => "gone",
             Self::Unreachable => "unreachable",
@@ -293,9 +296,13 @@ impl Refusal {
             StatusCode::INTERNAL_SERVER_ERROR => "http_response_incomplete",
             StatusCode::BAD_GATEWAY => "connection_terminated",
             StatusCode::SERVICE_UNAVAILABLE => match self.reason() {
-                Some(RefusalReason::QueueFull | RefusalReason::QueueWait | RefusalReason::InstanceMemory | RefusalReason::NoSandbox) => {
-                    "connection_limit_reached"
-                }
+                Some(
+                    RefusalReason::QueueFull
+                    | RefusalReason::QueueWait
+                    | RefusalReason::InstanceMemory
+                    | RefusalReason::NodeMemory
+                    | RefusalReason::NoSandbox,
+                ) => "connection_limit_reached",
                 _ => "destination_unavailable",
             },
             _ => "http_request_error",
@@ -314,6 +321,7 @@ impl Refusal {
                 CallErrorKind::Failed => RefusalReason::Failed,
                 CallErrorKind::Timeout => RefusalReason::Timeout,
                 CallErrorKind::Overloaded if error.code == Code::E0311 => RefusalReason::InstanceMemory,
+                CallErrorKind::Overloaded if error.code == Code::E0315 => RefusalReason::NodeMemory,
                 // The queue of another node.
                 CallErrorKind::Overloaded if error.code == Code::E0504 => RefusalReason::QueueFull,
                 CallErrorKind::Overloaded => RefusalReason::NoSandbox,

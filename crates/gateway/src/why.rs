@@ -322,6 +322,7 @@ fn queue(backend: &Backend, full: bool) -> Result<(String, ()), String> {
         (RefusalReason::QueueFull, "found the queue full"),
         (RefusalReason::QueueWait, "timed out in the queue"),
         (RefusalReason::InstanceMemory, "found no instance memory"),
+        (RefusalReason::NodeMemory, "found the memory of the node full"),
     ];
     let refused = refused.map(|(reason, words)| (metrics.refused(reason), words));
     let since: Vec<_> = refused.iter().filter(|(count, _)| *count > 0).map(|(count, words)| format!("{count} {words}")).collect();

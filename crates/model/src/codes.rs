@@ -86,6 +86,7 @@ codes! {
     E0312 "host limit reached"
     E0313 "egress denied"
     E0314 "the sandbox ended"
+    E0315 "node memory full"
     E0401 "routes collide"
     E0402 "not found"
     E0403 "changed in the meantime"
@@ -167,7 +168,7 @@ codes! {
 impl Code {
     /// Whether it is in the group about running components.
     pub fn is_of_guest(self) -> bool {
-        (Self::E0301..Self::E0401).contains(&self)
+        (Self::E0301..Self::E0401).contains(&self) && self != Self::E0315
     }
 }
 

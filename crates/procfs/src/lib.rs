@@ -1,10 +1,12 @@
 //! Reads resource usage of processes and of the machine from /proc. Never fails: a value that the kernel does not
 //! report is zero.
 
+mod gauge;
 mod memory;
 
 use std::fs;
 
+pub use gauge::MemoryGauge;
 pub use memory::available_memory_bytes;
 use memory::kibibytes_field;
 

@@ -23,21 +23,24 @@ pub(crate) fn kibibytes_field(text: &str, name: &str) -> u64 {
 
 /// The lowest limit of the control groups that contain this process.
 fn cgroup_memory_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
-    let groups = read(Path::new("/proc/self/cgroup"))?;
-    let mounts = read(Path::new("/proc/self/mountinfo"))?;
-    let limits = mounts.lines().filter_map(CgroupMount::parse).filter_map(|mount| {
-        let group = own_cgroup(&groups, mount.version)?;
-        match mount.version {
-            CgroupVersion::One => hierarchical_limit(&mount.directory_of(group), &read),
-            CgroupVersion::Two => {
-                let own = mount.directory_of(group);
-                let up = own.ancestors().take_while(|directory| directory.starts_with(&mount.mount_point));
-                // The root group has no such file, and `max` is no number.
-                up.filter_map(|directory| read(&directory.join("memory.max"))?.trim().parse().ok()).min()
-            }
-        }
-    });
-    limits.min()
+    limited_groups(read).into_iter().map(|(_, limit)| limit).min()
+}
+
+/// The directories of the control groups that contain this process, each with its limit.
+pub(crate) fn limited_groups(read: impl Fn(&Path) -> Option<String>) -> Vec<(PathBuf, u64)> {
+    let [groups, mounts] = ["/proc/self/cgroup", "/proc/self/mountinfo"].map(|path| read(Path::new(path)).unwrap_or_default());
+    let mut limited = Vec::new();
+    for mount in mounts.lines().filter_map(CgroupMount::parse) {
+        let Some(own) = own_cgroup(&groups, mount.version).map(|group| mount.directory_of(group)) else { continue };
+        let limit = |directory: &Path| match mount.version {
+            CgroupVersion::One => hierarchical_limit(directory, &read),
+            // The root group has no such file, and `max` is no number.
+            CgroupVersion::Two => read(&directory.join("memory.max"))?.trim().parse().ok(),
+        };
+        let up = own.ancestors().take_while(|directory| directory.starts_with(&mount.mount_point));
+        limited.extend(up.filter_map(|directory| Some((directory.to_owned(), limit(directory)?))));
+    }
+    limited
 }
 
 /// Version 1 reports the lowest limit of the group and all its parents, those outside of a container included.

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
 };
 
-use crate::limits;
+use crate::{limits, node_memory::account::Account};
 
 /// The counters of one component, shared by all its programs.
 #[derive(Debug, Default)]
@@ -30,6 +30,7 @@ pub struct ComponentMetrics {
     estimate_bytes: AtomicU64,
     /// Requests that wait for a sandbox or for memory.
     waiting: AtomicU32,
+    pub(crate) account: Arc<Account>,
 }
 
 /// Counts a request as waiting until it is dropped.
@@ -108,6 +109,11 @@ impl ComponentMetrics {
             egress_denials: self.egress_denials.load(Relaxed),
             health_failures: self.health_failures.load(Relaxed),
         }
+    }
+
+    /// Sets the memory that the instances of the component have booked on this node.
+    pub fn set_booked(&self, bytes: u64) {
+        self.account.booked.store(bytes, Relaxed);
     }
 
     pub(crate) fn count(&self, counter: &AtomicU64) {

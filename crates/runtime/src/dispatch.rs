@@ -11,8 +11,8 @@ use crate::{
     body::{ResponseContext, SandboxBody},
     error::SandboxError,
     guest_task::{GuestExit, GuestTask},
-    instance_memory::MemoryReservation,
     logs::SandboxLog,
+    memory_limit::Reserved,
     pending_response::{PendingResponse, StartedRequest},
     program::Program,
     request::{OwnSandbox, RequestContext},
@@ -82,7 +82,7 @@ impl Program {
         self: &Arc<Self>,
         request: http::Request<B>,
         context: RequestContext,
-        (reservation, left): (MemoryReservation, Duration),
+        (reservation, left): (Reserved, Duration),
         limit: Duration,
         log: &SandboxLog,
     ) -> Result<PendingResponse, SandboxError>
@@ -91,7 +91,7 @@ impl Program {
         B::Error: Into<Box<dyn Error + Send + Sync>>,
     {
         let response_context = ResponseContext::new(request.method(), Arc::clone(self), context.request_id);
-        let mut sandbox = self.create_sandbox(Some(reservation), log.clone())?;
+        let mut sandbox = self.create_sandbox(reservation, log.clone())?;
         if let Some(own) = request.extensions().get::<OwnSandbox>() {
             own.started.get_or_init(|| ());
         }

@@ -147,6 +147,12 @@ pub enum SandboxError {
         /// Memory of its sandboxes at that time, in bytes.
         held_bytes: u64,
     },
+    /// The node has no memory for the sandbox.
+    #[error("the node has no memory left{}", if *has_begun { " for what the component uses beyond its booking" } else { "" })]
+    NodeMemory {
+        /// It was ended while it ran.
+        has_begun: bool,
+    },
     /// The guest exceeded its processor time.
     #[error("the component used up its processor time of {} ms", limit.as_millis())]
     CpuTime {
@@ -227,7 +233,7 @@ impl SandboxError {
 
     /// Whether the same request may succeed later.
     pub fn is_transient(&self) -> bool {
-        matches!(self, Self::SlotsExhausted { .. } | Self::Busy { .. } | Self::InstanceMemory { .. })
+        matches!(self, Self::SlotsExhausted { .. } | Self::Busy { .. } | Self::InstanceMemory { .. } | Self::NodeMemory { .. })
     }
 
     /// The error code, see docs/reference/errors.
@@ -243,6 +249,7 @@ impl SandboxError {
             Self::InstanceMemory { .. } => Code::E0311,
             Self::HostLimit { .. } => Code::E0312,
             Self::Ended { .. } => Code::E0314,
+            Self::NodeMemory { .. } => Code::E0315,
             Self::BadRequest { .. } => Code::E0507,
         }
     }

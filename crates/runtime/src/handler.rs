@@ -35,7 +35,7 @@ use wasmtime_wasi_http::{
 use crate::{
     capabilities::host_state::HostState,
     error::{OpenError, SandboxError},
-    instance_memory::UnusedReservation,
+    memory_limit::Unused,
     meter::CpuMeter,
     request::Scheme,
 };
@@ -184,6 +184,11 @@ impl HandlerInstance {
     /// # Errors
     /// The guest trapped or exited.
     pub(crate) async fn handle_request(&self, store: &mut Store<HostState>, incoming: IncomingRequest) -> wasmtime::Result<()> {
+        let holding = store.data().memory.holding();
+        holding.unless_revoked(std::pin::pin!(self.call(store, incoming))).await?
+    }
+
+    async fn call(&self, store: &mut Store<HostState>, incoming: IncomingRequest) -> wasmtime::Result<()> {
         match (self, incoming) {
             (Self::Wasi02(proxy), IncomingRequest::Wasi02 { request, outparam }) => {
                 proxy.wasi_http_incoming_handler().call_handle(store, request, outparam).await
@@ -341,7 +346,7 @@ impl ConcurrentCall {
 
 /// By the start of the response most guests have allocated all their memory. An unused reservation would block other
 /// requests until the response ends, possibly for days.
-fn release_unused_memory(unused: Option<Arc<UnusedReservation>>) {
+fn release_unused_memory(unused: Option<Unused>) {
     if let Some(unused) = unused {
         unused.release();
     }

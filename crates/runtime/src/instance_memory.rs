@@ -31,7 +31,12 @@ pub(crate) struct InstanceMemory {
     /// Woken by the next release. While `is_watched` is false, it is not locked.
     watcher: Mutex<Option<Waker>>,
     is_watched: AtomicBool,
+    /// Reservations that wait for memory of the node.
+    starved: AtomicU64,
 }
+
+/// Its instance has no further room until it is dropped.
+pub(crate) struct Starved<'a>(&'a InstanceMemory);
 
 /// The memory of one sandbox. Dropping it releases the memory.
 #[derive(Debug)]
@@ -81,13 +86,27 @@ impl InstanceMemory {
             queue: Mutex::default(),
             watcher: Mutex::default(),
             is_watched: AtomicBool::new(false),
+            starved: AtomicU64::new(0),
         })
     }
 
     /// The reservations that exist, and those of `bytes` each that the free memory allows.
     pub(crate) fn reservations_max(&self, bytes: u64) -> u64 {
         let state = self.state.load(SeqCst);
+        if self.is_starved() {
+            return state / RESERVATION;
+        }
         (state % RESERVATION).checked_div(units_of(bytes).min(self.total)).map_or(u64::MAX, |more| state / RESERVATION + more)
+    }
+
+    /// Further requests should go to other nodes while one waits for this one.
+    pub(crate) fn starve(&self) -> Starved<'_> {
+        self.starved.fetch_add(1, SeqCst);
+        Starved(self)
+    }
+
+    pub(crate) fn is_starved(&self) -> bool {
+        self.starved.load(SeqCst) > 0
     }
 
     pub(crate) fn reservations(&self) -> u64 {
@@ -182,6 +201,13 @@ impl InstanceMemory {
     fn queue(&self) -> MutexGuard<'_, Queue> {
         // Each change is atomic under the lock, so the queue is consistent after a panic.
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Starved<'_> {
+    fn drop(&mut self) {
+        self.0.starved.fetch_sub(1, SeqCst);
+        self.0.release(0, 0);
     }
 }
 

@@ -133,6 +133,24 @@ pub(crate) const SPARE_DEBT_NANOS_MAX: u64 = 8_000_000;
 /// Unit of instance memory: a WebAssembly page.
 pub(crate) const MEMORY_UNIT_BYTES: u64 = 64 << 10;
 
+/// Time between two tries of a sandbox that waits for memory of the node. A release wakes nobody, so requests pay nothing for those that wait.
+pub(crate) const MEMORY_RETRY: Duration = Duration::from_millis(5);
+
+/// How long a booking waits for borrowers to end by themselves, as most requests do in this time.
+pub(crate) const MEMORY_REVOKE_AFTER: Duration = Duration::from_millis(200);
+
+/// Time after which a request has allocated what it needs, as far as nothing else is known. Well below the default `queue.wait`.
+pub(crate) const MEMORY_GUESS_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// The least wait of a sandbox within a booking, whatever `queue.wait` is: borrowers are ended in several rounds.
+pub(crate) const BOOKED_WAIT_MIN: Duration = Duration::from_secs(5);
+
+/// The same for one that borrows: idle sandboxes are ended in this time.
+pub(crate) const BORROWED_WAIT_MIN: Duration = Duration::from_millis(50);
+
+/// How long a running sandbox waits to borrow more, before it is ended. All of them may be waiting for each other.
+pub(crate) const BORROWED_GROWTH_WAIT_MAX: Duration = Duration::from_secs(5);
+
 /// Failures per window that are logged with a backtrace: enough to see a pattern, at most 80 KiB.
 pub(crate) const FULL_FAILURES_LOGGED_MAX: u64 = 5;
 

@@ -1,4 +1,4 @@
-//! Reserves memory of an instance for each request, and waits for it when necessary.
+//! Reserves memory of an instance and of the node for each request, and waits for it when necessary.
 
 use std::{
     collections::BTreeMap,
@@ -14,7 +14,9 @@ use crate::{
     error::SandboxError,
     instance_memory::{InstanceMemory, MemoryReservation},
     logs::SandboxLog,
-    metrics::Counters,
+    memory_limit::Reserved,
+    metrics::{Counters, NodeMemoryMetrics},
+    node_memory::lease::Tenant,
     room::{InstanceLimits, InstanceRoom, SandboxUsage},
 };
 
@@ -33,6 +35,7 @@ pub(crate) struct MemoryBudget {
     pub(crate) instances: Arc<InstanceMemories>,
     /// The memory of each instance.
     pub(crate) bytes: u64,
+    pub(crate) tenant: Tenant,
     /// Longest time that a request waits.
     pub(crate) wait_max: Duration,
     /// Maximum number of requests that wait, per instance.
@@ -87,11 +90,13 @@ impl InstanceMemories {
 
 impl MemoryBudget {
     /// Reserves memory for a sandbox without waiting.
-    pub(crate) fn try_reserve(&self, ordinal: u32, metrics: &ComponentMetrics) -> Option<MemoryReservation> {
-        if let Some(instance) = self.instances.by_ordinal.load().get(&ordinal) {
-            return instance.try_reserve(metrics.estimate_bytes());
-        }
-        self.instances.instance(ordinal, self.bytes).try_reserve(metrics.estimate_bytes())
+    pub(crate) fn try_reserve(&self, ordinal: u32, metrics: &ComponentMetrics) -> Option<Reserved> {
+        let bytes = metrics.estimate_bytes();
+        let of_instance = match self.instances.by_ordinal.load().get(&ordinal) {
+            Some(instance) => instance.try_reserve(bytes),
+            None => self.instances.instance(ordinal, self.bytes).try_reserve(bytes),
+        };
+        Some(Reserved { of_instance: Some(of_instance?), of_node: self.tenant.try_start(bytes)? })
     }
 
     /// Waits in the queue, as far as a request that has `waited` still may. Returns the memory with the remaining part of `limit`.
@@ -103,13 +108,16 @@ impl MemoryBudget {
         metrics: &ComponentMetrics,
         counters: &Counters,
         log: &SandboxLog,
-    ) -> Result<(MemoryReservation, Duration), SandboxError> {
+    ) -> Result<(Reserved, Duration), SandboxError> {
         let begin = Instant::now();
         let instance = self.instances.instance(ordinal, self.bytes);
         let wait_max = self.wait_max.saturating_sub(waited).min(limit);
         let taken = tokio::time::timeout(wait_max, instance.reserve(metrics.estimate_bytes(), self.waiters_max)).await;
         if let Ok(Some(reservation)) = taken {
-            return Ok((reservation, limit.saturating_sub(begin.elapsed())));
+            let reserved =
+                self.add_node_memory(reservation, metrics.estimate_bytes(), wait_max.saturating_sub(begin.elapsed()), log).await?;
+            // A task that has waited for its neighbors must not run out of time for that.
+            return Ok((reserved, if log.is_task() { limit } else { limit.saturating_sub(begin.elapsed()) }));
         }
         counters.count(&counters.instance_memory_refusals);
         metrics.count(&metrics.memory_denials);
@@ -131,6 +139,30 @@ impl MemoryBudget {
             "",
         );
         Err(SandboxError::InstanceMemory { limit_bytes, held_bytes })
+    }
+
+    async fn add_node_memory(
+        &self,
+        reservation: MemoryReservation,
+        bytes: u64,
+        wait_max: Duration,
+        log: &SandboxLog,
+    ) -> Result<Reserved, SandboxError> {
+        let mut lease = self.tenant.try_start(bytes);
+        if lease.is_none() {
+            let _starved = reservation.instance().starve();
+            lease = Box::pin(self.tenant.start(bytes, wait_max)).await;
+        }
+        lease.map(|of_node| Reserved { of_instance: Some(reservation), of_node }).ok_or_else(|| {
+            let NodeMemoryMetrics { held_bytes, capacity_bytes, .. } = self.tenant.node.read();
+            log.log_failure(&format!("node memory is full: no sandbox could start, those of all components hold {held_bytes} of {capacity_bytes} bytes; add a worker"), "");
+            SandboxError::NodeMemory { has_begun: false }
+        })
+    }
+
+    /// Whether a sandbox of the instance waits for memory of the node.
+    pub(crate) fn is_starved(&self, ordinal: u32) -> bool {
+        self.instances.by_ordinal.load().get(&ordinal).is_some_and(|instance| instance.is_starved())
     }
 
     /// Reserved memory of an instance in bytes, including other programs of the revision.

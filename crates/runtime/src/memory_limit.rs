@@ -1,12 +1,12 @@
 //! The memory limit of one sandbox: linear memories, tables and retained host memory. Also grows its reservation in the
-//! memory of its instance.
+//! memory of its instance and of the node.
 
 use std::{
     mem,
     sync::{Arc, atomic::Ordering::Relaxed},
 };
 
-use wasmtime::ResourceLimiter;
+use wasmtime::ResourceLimiterAsync;
 
 use crate::{
     component_metrics::ComponentMetrics,
@@ -15,6 +15,10 @@ use crate::{
     limits,
     logs::SandboxLog,
     metrics::Counters,
+    node_memory::{
+        lease::{Lease, NoNodeMemory},
+        pool::Holding,
+    },
 };
 
 /// Current memory and limit of a sandbox.
@@ -23,12 +27,24 @@ pub(crate) struct MemoryLimit {
     held_bytes: usize,
     /// The part that the host retains between calls.
     retained_bytes: usize,
-    /// None for a probe, which belongs to no instance.
-    reservation: Option<MemoryReservation>,
+    reserved: Reserved,
     denied: Option<MemoryDenial>,
     log: SandboxLog,
     counters: Arc<Counters>,
     metrics: Arc<ComponentMetrics>,
+}
+
+/// The memory with which a sandbox starts.
+pub(crate) struct Reserved {
+    /// None for a probe, which belongs to no instance.
+    pub(crate) of_instance: Option<MemoryReservation>,
+    pub(crate) of_node: Lease,
+}
+
+/// The part of it that the sandbox has not used yet.
+pub(crate) struct Unused {
+    of_instance: Arc<UnusedReservation>,
+    of_node: Arc<Holding>,
 }
 
 /// A denied allocation.
@@ -47,22 +63,30 @@ pub(crate) enum MemoryDenialScope {
         /// Memory of all sandboxes of the instance at that time.
         held_bytes: u64,
     },
+    Node,
+}
+
+impl Unused {
+    pub(crate) fn release(&self) {
+        self.of_node.settle();
+        self.of_instance.release();
+    }
 }
 
 impl MemoryLimit {
     pub(crate) fn new(
         limit_bytes: usize,
-        reservation: Option<MemoryReservation>,
+        reserved: Reserved,
         log: SandboxLog,
         counters: Arc<Counters>,
         metrics: Arc<ComponentMetrics>,
     ) -> Self {
-        Self { limit_bytes, held_bytes: 0, retained_bytes: 0, reservation, denied: None, log, counters, metrics }
+        Self { limit_bytes, held_bytes: 0, retained_bytes: 0, reserved, denied: None, log, counters, metrics }
     }
 
     /// Charges the host's metadata of the sandbox.
     pub(crate) fn charge_host_bytes(&mut self, host_bytes: usize) -> Result<(), SandboxError> {
-        if host_bytes > 0 && !self.grow(host_bytes) {
+        if host_bytes > 0 && !self.charge(host_bytes) {
             return Err(self.denied.expect("a failed growth sets the denial").into());
         }
         Ok(())
@@ -73,12 +97,31 @@ impl MemoryLimit {
     pub(crate) fn charge_retained(&mut self, bytes: usize) -> bool {
         let more_bytes = bytes.saturating_sub(limits::RETAINED_BYTES_FREE + self.retained_bytes);
         self.retained_bytes += more_bytes;
-        more_bytes == 0 || self.grow(more_bytes)
+        more_bytes == 0 || self.charge(more_bytes)
     }
 
     /// The unused part of the sandbox's reservation; none for a probe.
-    pub(crate) fn unused_reservation(&self) -> Option<Arc<UnusedReservation>> {
-        self.reservation.as_ref().map(|reservation| Arc::clone(reservation.unused()))
+    pub(crate) fn unused_reservation(&self) -> Option<Unused> {
+        Some(Unused { of_instance: Arc::clone(self.reserved.of_instance.as_ref()?.unused()), of_node: self.holding() })
+    }
+
+    pub(crate) fn holding(&self) -> Arc<Holding> {
+        Arc::clone(self.reserved.of_node.holding())
+    }
+
+    /// Counts and logs it if the node has ended the guest with `error`.
+    pub(crate) fn node_failure(&self, error: &wasmtime::Error) -> Option<SandboxError> {
+        (error.is::<NoNodeMemory>() || self.denied.is_some_and(|denied| denied.by == MemoryDenialScope::Node)).then(|| {
+            self.reserved.of_node.count_ended();
+            self.log.log_failure(
+                &format!(
+                    "node memory is full: the sandbox was ended at {} bytes, beyond the booking of its component; add a worker",
+                    self.held_bytes
+                ),
+                "",
+            );
+            SandboxError::NodeMemory { has_begun: true }
+        })
     }
 
     /// The last denied allocation, the likely cause of a later failure.
@@ -95,12 +138,29 @@ impl MemoryLimit {
         &self.metrics
     }
 
-    fn grow(&mut self, more_bytes: usize) -> bool {
+    /// For memory of the host.
+    fn charge(&mut self, more_bytes: usize) -> bool {
+        self.grow_in_instance(more_bytes)
+            && (self.reserved.of_node.charge(more_bytes as u64).is_ok() || self.deny(MemoryDenialScope::Node, 0, 0))
+    }
+
+    /// A guest for which the node has nothing is ended: with a refused allocation it would answer an error of its own, which hides the cause.
+    async fn grow(&mut self, more_bytes: usize) -> wasmtime::Result<bool> {
+        if !self.grow_in_instance(more_bytes) {
+            return Ok(false);
+        }
+        if let rest @ 1.. = self.reserved.of_node.try_grow(more_bytes as u64) {
+            Box::pin(self.reserved.of_node.grow(rest)).await?;
+        }
+        Ok(true)
+    }
+
+    fn grow_in_instance(&mut self, more_bytes: usize) -> bool {
         let wanted_bytes = self.held_bytes.saturating_add(more_bytes);
         if wanted_bytes > self.limit_bytes {
             return self.deny(MemoryDenialScope::Sandbox, self.limit_bytes as u64, wanted_bytes as u64);
         }
-        if let Some(reservation) = &mut self.reservation
+        if let Some(reservation) = &mut self.reserved.of_instance
             && !reservation.grow_to(wanted_bytes as u64)
         {
             let held_bytes = reservation.instance().held_bytes();
@@ -130,6 +190,7 @@ impl MemoryLimit {
                 MemoryDenialScope::Instance { held_bytes } => format!(
                     "instance memory is full: the sandbox asked for {wanted_bytes} bytes{retained}, {held_bytes} of {limit_bytes} are reserved for its sandboxes; raise `resources.instanceMemory` of the {owner}{or_fewer}"
                 ),
+                MemoryDenialScope::Node => "node memory is full: it has none for the requests, responses and headers of the sandbox".to_owned(),
             });
         }
         self.denied = Some(MemoryDenial { by, limit_bytes, wanted_bytes });
@@ -143,6 +204,7 @@ impl From<MemoryDenial> for SandboxError {
         match by {
             MemoryDenialScope::Sandbox => Self::Memory { limit_bytes, wanted_bytes },
             MemoryDenialScope::Instance { held_bytes } => Self::InstanceMemory { limit_bytes, held_bytes },
+            MemoryDenialScope::Node => Self::NodeMemory { has_begun: true },
         }
     }
 }
@@ -159,17 +221,18 @@ impl Drop for MemoryLimit {
     }
 }
 
-impl ResourceLimiter for MemoryLimit {
-    fn memory_growing(&mut self, current: usize, desired: usize, maximum: Option<usize>) -> wasmtime::Result<bool> {
+#[wasmtime_wasi::async_trait]
+impl ResourceLimiterAsync for MemoryLimit {
+    async fn memory_growing(&mut self, current: usize, desired: usize, maximum: Option<usize>) -> wasmtime::Result<bool> {
         // Growth beyond the module's own maximum fails and must not be charged.
-        Ok(maximum.is_none_or(|maximum| desired <= maximum) && self.grow(desired.saturating_sub(current)))
+        Ok(maximum.is_none_or(|maximum| desired <= maximum) && self.grow(desired.saturating_sub(current)).await?)
     }
 
-    fn table_growing(&mut self, current: usize, desired: usize, maximum: Option<usize>) -> wasmtime::Result<bool> {
+    async fn table_growing(&mut self, current: usize, desired: usize, maximum: Option<usize>) -> wasmtime::Result<bool> {
         if desired > limits::TABLE_ELEMENTS_MAX || maximum.is_some_and(|maximum| desired > maximum) {
             return Ok(false);
         }
-        Ok(self.grow(desired.saturating_sub(current).saturating_mul(limits::TABLE_ELEMENT_BYTES)))
+        self.grow(desired.saturating_sub(current).saturating_mul(limits::TABLE_ELEMENT_BYTES)).await
     }
 
     fn instances(&self) -> usize {

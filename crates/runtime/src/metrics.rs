@@ -56,6 +56,19 @@ pub struct RuntimeMetrics {
     pub pool: Option<PoolMetrics>,
 }
 
+/// The memory of all sandboxes of the node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NodeMemoryMetrics {
+    /// What they may hold.
+    pub capacity_bytes: u64,
+    /// What they hold, or have taken in advance.
+    pub held_bytes: u64,
+    /// Sandboxes that did not start for lack of it.
+    pub refusals: u64,
+    /// Running sandboxes that were ended for lack of it.
+    pub ended: u64,
+}
+
 /// A histogram.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Histogram {

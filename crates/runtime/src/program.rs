@@ -12,13 +12,13 @@ use crate::{
     failure_log::FailureLog,
     guest_task::{GuestExit, GuestShare, GuestTask},
     handler::{GuestResponse, Handler},
-    instance_memory::MemoryReservation,
     limits,
     logs::{LogSink, ProgramLog, SandboxLog},
     memory_budget::MemoryBudget,
-    memory_limit::MemoryLimit,
+    memory_limit::{MemoryLimit, Reserved},
     meter::CpuMeter,
     metrics::Slot,
+    node_memory::lease::Tenant,
     program_config::ProgramConfig,
     reuse::{policy::ReusePolicy, pool::ReusePools},
     sandbox::Sandbox,
@@ -67,6 +67,12 @@ impl Program {
         let memory_budget = MemoryBudget {
             instances: Arc::clone(&config.instances),
             bytes: config.instance_memory_bytes,
+            tenant: Tenant {
+                node: Arc::clone(&shared.memory),
+                account: Arc::clone(&config.metrics.account),
+                limit_bytes: config.memory_bytes,
+                is_task: config.is_task,
+            },
             // No client waits for a task, and `parallelism` limits their number.
             wait_max: if config.is_task { config.timeout } else { config.queue_wait },
             waiters_max: if config.is_task { u32::MAX } else { config.max_in_flight },
@@ -99,7 +105,7 @@ impl Program {
     /// Starts and drops one sandbox, to check that the component starts. Runs its start function, but no export.
     pub async fn probe(self: &Arc<Self>) -> Result<(), SandboxError> {
         let log = SandboxLog::new(&self.log, None);
-        let mut sandbox = self.create_sandbox(None, log.clone())?;
+        let mut sandbox = self.create_sandbox(Reserved { of_instance: None, of_node: self.memory_budget.tenant.probe() }, log.clone())?;
         let program = Arc::clone(self);
         let start = async move {
             let result = sandbox.instantiate(&program.handler).await.map(drop);
@@ -113,7 +119,7 @@ impl Program {
     }
 
     /// Creates an empty sandbox that uses the memory of `reservation`.
-    pub(crate) fn create_sandbox(&self, reservation: Option<MemoryReservation>, log: SandboxLog) -> Result<Sandbox, SandboxError> {
+    pub(crate) fn create_sandbox(&self, reservation: Reserved, log: SandboxLog) -> Result<Sandbox, SandboxError> {
         let slot = self.take_slot()?;
         let counters = Arc::clone(&self.shared.counters);
         let mut memory = MemoryLimit::new(self.memory.limit_bytes, reservation, log.clone(), counters, Arc::clone(&self.metrics));
@@ -128,7 +134,7 @@ impl Program {
             if let Some(slot) = counters.take_slot() {
                 return Ok(slot);
             }
-            if !self.shared.idle.evict_oldest() {
+            if !self.shared.idle.evict_oldest(|_| true) {
                 counters.count_exhaustion();
                 return Err(SandboxError::SlotsExhausted { slots: counters.slots });
             }
@@ -142,7 +148,7 @@ impl Program {
         limit: Duration,
         waited: Duration,
         log: &SandboxLog,
-    ) -> Result<(MemoryReservation, Duration), SandboxError> {
+    ) -> Result<(Reserved, Duration), SandboxError> {
         match self.memory_budget.try_reserve(ordinal, &self.metrics) {
             Some(reservation) => Ok((reservation, limit)),
             None => self.memory_budget.reserve(ordinal, limit, waited, &self.metrics, &self.shared.counters, log).await,

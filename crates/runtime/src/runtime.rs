@@ -22,10 +22,11 @@ use crate::{
     limits,
     links::LinkClient,
     logs::LogSink,
-    metrics::{Counters, PoolMetrics, RuntimeMetrics},
+    metrics::{Counters, NodeMemoryMetrics, PoolMetrics, RuntimeMetrics},
+    node_memory::{account::Account, pool::NodeMemory},
     program::{Program, SandboxMemory},
     program_config::ProgramConfig,
-    reuse::policy::SandboxMode,
+    reuse::{eviction::IdleSandboxes, policy::SandboxMode},
     settings::Settings,
     shared_state::SharedState,
 };
@@ -89,11 +90,13 @@ impl Runtime {
         let wasi_02 = LinkedEngine::start(EngineKind::Wasi02, settings, &executors)?;
         let cluster = Arc::new(ClusterSockets::new(settings));
         let host_context = Arc::new(HostContext::new(Arc::clone(&cluster), tasks.clone()));
-        let idle = Arc::default();
+        let idle = Arc::<IdleSandboxes>::default();
+        let evictable = Arc::clone(&idle);
+        let memory = NodeMemory::new(move || evictable.evict_oldest(Account::borrows));
         let ending = CancellationToken::new();
         let after_response = settings.after_response;
         let reuse_idle_timeout = settings.reuse_idle_timeout;
-        let shared = SharedState { counters, executors, host_context, idle, ending, tasks, after_response, reuse_idle_timeout };
+        let shared = SharedState { counters, executors, host_context, idle, memory, ending, tasks, after_response, reuse_idle_timeout };
         Ok(Self { settings: settings.clone(), wasi_02, wasi_03: OnceLock::new(), verified: Mutex::default(), logs, cluster, shared })
     }
 
@@ -187,9 +190,19 @@ impl Runtime {
         let shared = SharedState { ending: self.shared.ending.child_token(), ..self.shared.clone() };
         let program = Program::new(linked, config, memory, Arc::clone(&self.logs), shared).map(Arc::new)?;
         if program.reuse.policy.mode != SandboxMode::Fresh {
-            self.shared.idle.add(Arc::downgrade(&program.reuse));
+            self.shared.idle.add(Arc::downgrade(&program.reuse), Arc::clone(&program.metrics.account));
         }
         Ok(program)
+    }
+
+    /// Sets what all sandboxes together may hold. If they hold more, those that borrow are ended.
+    pub fn set_memory_capacity(&self, bytes: u64) {
+        self.shared.memory.set_capacity(bytes);
+    }
+
+    /// The memory of all sandboxes.
+    pub fn memory(&self) -> NodeMemoryMetrics {
+        self.shared.memory.read()
     }
 
     /// Reads the metrics of the runtime.

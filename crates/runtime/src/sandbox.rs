@@ -25,7 +25,7 @@ impl Sandbox {
     pub(crate) fn new(engine: &Engine, host: HostState, slot: Slot) -> Self {
         let call_bytes = if host.has_buckets() { limits::HOST_CALL_WITH_BUCKETS_BYTES_MAX } else { limits::HOST_CALL_BYTES_MAX };
         let mut store = Store::new(engine, host);
-        store.limiter(|host| &mut host.memory);
+        store.limiter_async(|host| &mut host.memory);
         store.set_hostcall_fuel(call_bytes);
         store.set_max_component_handles(limits::HANDLES_MAX);
         store.set_epoch_deadline(1);
@@ -59,6 +59,9 @@ impl Sandbox {
     pub(crate) fn failure(&self, error: &wasmtime::Error) -> SandboxError {
         let counters = self.slot.counters();
         let host = self.store.data();
+        if let Some(failure) = host.memory.node_failure(error) {
+            return failure;
+        }
         let log = host.log();
         let subject = log.subject();
         let metrics = host.memory.metrics();
@@ -95,6 +98,9 @@ impl Sandbox {
         if error.is::<PoolConcurrencyLimitError>() {
             counters.count_exhaustion();
             return SandboxError::SlotsExhausted { slots: counters.slots };
+        }
+        if let Some(failure) = self.store.data().memory.node_failure(error) {
+            return failure;
         }
         counters.count(&counters.start_failures);
         if error.is::<WasmBacktrace>() || self.store.data().memory.denied().is_some() || host_limit::reached_limit(error).is_some() {

@@ -4,7 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::{capabilities::host_context::HostContext, guest_task::GuestExecutors, metrics::Counters, reuse::eviction::IdleSandboxes};
+use crate::{
+    capabilities::host_context::HostContext, guest_task::GuestExecutors, metrics::Counters, node_memory::pool::NodeMemory,
+    reuse::eviction::IdleSandboxes,
+};
 
 #[derive(Clone)]
 pub(crate) struct SharedState {
@@ -12,6 +15,7 @@ pub(crate) struct SharedState {
     pub(crate) executors: Arc<GuestExecutors>,
     /// Programs that may have idle sandboxes.
     pub(crate) idle: Arc<IdleSandboxes>,
+    pub(crate) memory: Arc<NodeMemory>,
     /// Cancelled when the runtime or the program ends: sandboxes are not reused any more.
     pub(crate) ending: CancellationToken,
     pub(crate) host_context: Arc<HostContext>,

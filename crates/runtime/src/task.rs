@@ -53,7 +53,7 @@ impl Program {
         let log = SandboxLog::with_output(self.log(), Some(task.id.into()), task.output.clone());
         let reservation = self.reserve_memory(task.ordinal, self.timeout, Duration::ZERO, &log);
         let (reservation, left) = self.metrics.count_wait(reservation).await?;
-        let mut sandbox = self.create_sandbox(Some(reservation), log.clone())?;
+        let mut sandbox = self.create_sandbox(reservation, log.clone())?;
         let outputs = sandbox.store.data_mut().begin_task(task.env, task.args);
         let exit_code = Arc::new(OnceLock::new());
         let (program, exited, written) = (Arc::clone(self), Arc::clone(&exit_code), outputs.clone());

@@ -45,7 +45,7 @@ impl CompileConfig {
         Self {
             digest,
             // Without another compilation, a deployment waits for this one.
-            every_core: node.compiles.available_permits() + 1 == std::thread::available_parallelism().map_or(1, usize::from),
+            every_core: node.compiles.available_permits() + 1 == crate::compile_memory::compilers_max(),
             lend: node.worker_user.is_some(),
             parent: std::process::id(),
             log: node.options.log.clone(),
@@ -73,6 +73,8 @@ pub enum CompileOutput {
 
 pub fn run(config: &CompileConfig) -> anyhow::Result<ExitCode> {
     set_resource_limits()?;
+    // If the kernel must kill a process of the node, then this one.
+    let _ = fs::write("/proc/self/oom_score_adj", "1000");
     // The worker has already logged missing protections for all children.
     let _ = Hardening { user: None, rules: sandbox_process::compile_rules(Node::child_data_directory()) }.apply();
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;

@@ -138,8 +138,15 @@ async fn run_child(node: &Node, digest: Digest) -> io::Result<ToWorker> {
     let mut child = tokio::process::Command::from(command).kill_on_drop(true).spawn()?;
     let out = child.stdout.take();
     let err = child.stderr.take();
-    let (output, errors, status) = tokio::join!(read_output(out), read_output(err), child.wait());
-    let status = status?;
+    let process = child.id().and_then(|id| rustix::process::Pid::from_raw(id.cast_signed())).ok_or(io::ErrorKind::NotFound)?;
+    let (output, errors) = tokio::select! {
+        said = async { tokio::join!(read_output(out), read_output(err)) } => said,
+        bytes = crate::compile_memory::until_starved(process) => {
+            let message = format!("the node has no memory left for the compiler, which had {} MiB and needs more", bytes >> 20);
+            return Ok(failed(digest, Code::E0315, message, true));
+        }
+    };
+    let status = child.wait().await?;
     match serde_json::from_str(output.trim()) {
         Ok(CompileOutput::Compiled { millis }) => {
             tracing::info!(artifact = %digest.short(), took.ms = millis, "compiled an artifact");

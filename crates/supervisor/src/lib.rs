@@ -10,6 +10,7 @@ mod child;
 mod child_main;
 mod code_directory;
 mod compile;
+mod compile_memory;
 mod compile_pool;
 mod contradiction;
 mod control_plane_process;

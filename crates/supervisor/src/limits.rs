@@ -85,6 +85,18 @@ pub const ACCEPT_QUEUE: i32 = 4_096;
 /// Address space of a compile process in bytes: 30 times that of the largest real component.
 pub const COMPILE_ADDRESS_BYTES_MAX: u64 = 4 << 30;
 
+/// Memory of the node for each compiler that runs at once: a guest in Python takes about half of it.
+pub const COMPILE_NODE_BYTES: u64 = 1 << 30;
+
+/// A compiler with less never pauses, and one with more leaves this much to requests. Small guests in Rust stay below.
+pub const COMPILE_BYTES_FREE: u64 = 32 << 20;
+
+/// Time between two readings of a compiler's memory.
+pub const COMPILE_MEMORY_EVERY: Duration = Duration::from_millis(50);
+
+/// How long a compiler waits for memory: the default timeout of the requests that hold it.
+pub const COMPILE_PAUSE_MAX: Duration = Duration::from_secs(30);
+
 /// CPU time of a compile process in seconds.
 pub const COMPILE_CPU_SECONDS_MAX: u64 = 300;
 

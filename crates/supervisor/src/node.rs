@@ -85,7 +85,6 @@ impl Node {
             directory.create_layout(None)?;
         }
         let sockets = Sockets::bind(&options, &directory.path, worker_user)?;
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let store = CodeStore::new(directory.path.join("code"));
         let code = CodeDirectory::new(store, CodeLimits::of(options.retention.code_bytes_max), Instant::now());
         let node = Self {
@@ -94,7 +93,7 @@ impl Node {
             sockets,
             worker_user,
             certificates,
-            compiles: Semaphore::new(cores),
+            compiles: Semaphore::new(crate::compile_memory::compilers_max()),
             enrolled: OnceLock::new(),
             secrets: SecretHandoffStore::default(),
             stopping: CancellationToken::new(),

@@ -70,6 +70,7 @@ pub fn run(config: WorkerConfig, mut inherited: InheritedDescriptors) -> anyhow:
             previous: inherited.fd("secrets").ok(),
         }),
         settings: config.settings,
+        memory: procfs::MemoryGauge::open().into(),
     };
     drop(inherited);
     let mut rules = sandbox_process::worker_rules(Node::child_data_directory());

@@ -46,7 +46,13 @@ pub fn place(component: &str, revision: u64, placement: u64, wanted: Wanted) -> 
         health: None,
         idle_health: None,
         earlier: Vec::new(),
-        placements: vec![AssignedPlacement { placement: PlacementId(placement), ordinal: placement as u32, wanted, moved: false }],
+        placements: vec![AssignedPlacement {
+            placement: PlacementId(placement),
+            ordinal: placement as u32,
+            wanted,
+            moved: false,
+            booked: None,
+        }],
     }
 }
 

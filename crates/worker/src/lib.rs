@@ -16,6 +16,7 @@ mod event_buffer;
 #[cfg(test)]
 mod fixtures;
 mod limits;
+mod memory_capacity;
 mod mesh;
 mod programs;
 mod requests;
@@ -114,6 +115,7 @@ async fn run_sandboxes(config: Config, stop: CancellationToken) -> Result<(), Ru
     };
     let engine = SandboxEngine::start(&settings, &directories, logs.clone())?;
     let runtime = engine.runtime().clone();
+    let _capacity = AbortOnDropHandle::new(tokio::spawn(memory_capacity::follow(config.memory.clone(), runtime.clone())));
     let mut registry = Registry::with_prefix("shoal");
     registry.register_collector(Box::new(SandboxMetrics { runtime: runtime.clone() }));
     serve(config, Arc::new(engine), logs, registry, stop).await?;
@@ -134,7 +136,7 @@ async fn serve<E>(
 where
     E: Engine<Program: RequestHandler>,
 {
-    let Config { settings, http, https, mesh_socket, mesh, metrics, supervisor, secret_handoff } = config;
+    let Config { settings, http, https, mesh_socket, mesh, metrics, supervisor, secret_handoff, memory } = config;
     let io = |attempt| move |source| RunError::Io { attempt, source };
     let started_at = Instant::now();
     let directories = Directories::new(&settings.data);
@@ -162,7 +164,7 @@ where
     let spans = tracing.as_ref().map(|tracing| tracing.spans.clone());
     let mesh_client = MeshClient::new(identity.dialer(HOP_CONNECT_MAX));
     let service = InstanceService::new(programs.clone(), mesh_client.clone(), spans.clone());
-    let (server, gateway) = bind_gateway(Listeners { http, tls }, &settings, service, logs.clone(), (traffic.clone(), spans))?;
+    let (server, gateway) = bind_gateway(Listeners { http, tls }, &settings, &memory, service, logs.clone(), (traffic.clone(), spans))?;
     let broadcaster = Broadcaster::new(gateway.clone(), mesh_client.clone(), &mut registry);
     engine.set_links(Arc::new(GatewayLinks { gateway: server.links(), endpoints: endpoints.subscribe(), broadcaster }));
     let consumers = ConsumerContext::new((transport, stores.clone()), server.links(), programs.clone(), logs.clone(), &mut registry);
@@ -456,6 +458,7 @@ struct Listeners {
 fn bind_gateway<S: gateway::BackendService>(
     listeners: Listeners,
     settings: &Settings,
+    memory: &procfs::MemoryGauge,
     service: S,
     logs: Arc<LogStore>,
     (metrics, spans): (gateway::Metrics, Option<Spans>),
@@ -465,7 +468,7 @@ fn bind_gateway<S: gateway::BackendService>(
         tls: listeners.tls,
         backend: service,
         trusted_proxies: parse_networks(&settings.trusted_proxies)?,
-        limits: gateway::Limits { drain_max: WORKER_DRAIN_MAX, ..gateway::Limits::standard() },
+        limits: gateway::Limits { drain_max: WORKER_DRAIN_MAX, ..gateway::Limits::for_memory(memory.total_bytes()) },
         own_spans: settings.traces.as_ref().map(|traces| gateway::Sampling::millionths(traces.ratio.0)),
         access_log: Arc::new(telemetry::access_log::AccessLogWriter { logs, spans }),
         metrics,

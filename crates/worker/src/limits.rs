@@ -395,3 +395,6 @@ pub const RUN_READER_STALL_MAX: Duration = Duration::from_secs(60);
 
 /// The last lines of a failed task, and their bytes: what the state keeps of a text.
 pub const TASK_LAST_LINES: (usize, usize) = (20, 2_000);
+
+/// Time between two readings of the node's free memory. Buffers and a compiler grow by less than the margin in it.
+pub const MEMORY_READING_EVERY: Duration = Duration::from_millis(200);

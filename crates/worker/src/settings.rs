@@ -72,4 +72,6 @@ pub struct Config {
     pub supervisor: std::os::unix::net::UnixStream,
     /// Passes secret values from the previous worker to the next one.
     pub secret_handoff: Option<SecretHandoff>,
+    /// Opened before the worker gives up its rights.
+    pub memory: std::sync::Arc<procfs::MemoryGauge>,
 }

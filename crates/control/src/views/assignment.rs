@@ -196,7 +196,8 @@ fn programs(state: &State, placements: &[&Placement], record: &AppRecord, source
         };
         let wanted = if placement.should_run() { Wanted::Run } else { Wanted::Stop };
         let moved = may_finish_streams(state, record, placement);
-        program.placements.push(AssignedPlacement { placement: placement.id, ordinal: placement.instance.ordinal, wanted, moved });
+        let booked = Some(placement.memory_bytes).filter(|bytes| *bytes != program.resources.instance_memory.0);
+        program.placements.push(AssignedPlacement { placement: placement.id, ordinal: placement.instance.ordinal, wanted, moved, booked });
     }
     // An idle component books no memory for health checks, but a new revision must pass them.
     let has_load = |program: &AssignedProgram| {

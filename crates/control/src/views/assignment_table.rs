@@ -95,7 +95,7 @@ struct NodeBits([u64; 4]);
 struct Placed {
     id: PlacementId,
     stops: Option<StopCause>,
-    is_parked: bool,
+    booked_bytes: u64,
 }
 
 #[derive(Debug, Default, PartialEq)]
@@ -324,7 +324,7 @@ impl Listed {
 
 impl AppEntry {
     fn of(state: &State, record: &AppRecord, workers: &[NodeId], sources: &impl AssignmentSources) -> Self {
-        let placed = |one: &Placement| (one.node, Placed { id: one.id, stops: one.stop_cause(), is_parked: one.is_parked() });
+        let placed = |one: &Placement| (one.node, Placed { id: one.id, stops: one.stop_cause(), booked_bytes: one.memory_bytes });
         let mut placements: Vec<_> = state.placements_of(&record.id).map(placed).collect();
         placements.sort_unstable();
         Self {

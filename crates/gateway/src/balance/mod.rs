@@ -34,7 +34,7 @@ use crate::{
     body::{ReplayBody, RequestBody},
     clock,
     error::{BoxError, CallError, CallErrorKind, Retry},
-    limits::{REFUSED_BACKOFF, REPLAY_BYTES_MAX},
+    limits::REFUSED_BACKOFF,
     live_table::{Backend, LiveTable},
     mesh::NO_WAIT_HEADER,
     policy::enforce,
@@ -188,7 +188,8 @@ fn others_may_have_capacity(routed: &RoutedRequest, endpoint: &EndpointState, tr
 
 /// Whether the body of one more request can be kept for a retry.
 fn has_buffer_space(routed: &RoutedRequest) -> bool {
-    routed.exchange.connection.gateway.replay_bytes.load(Ordering::Relaxed) < REPLAY_BYTES_MAX / 2
+    let gateway = &routed.exchange.connection.gateway;
+    gateway.replay_bytes.load(Ordering::Relaxed) < gateway.limits.replay_bytes_max() / 2
 }
 
 fn record_failure(routed: &RoutedRequest, endpoint: &Arc<EndpointState>, error: &CallError, is_client_fault: bool) {

@@ -30,9 +30,10 @@ use crate::{
 };
 
 /// Error codes of responses that the gateway makes itself.
-const REFUSAL_CODES: [Code; 20] = [
+const REFUSAL_CODES: [Code; 21] = [
     Code::E0308,
     Code::E0311,
+    Code::E0315,
     Code::E0501,
     Code::E0502,
     Code::E0503,

@@ -15,7 +15,7 @@ use model::id::AppId;
 use serde::{Deserialize, Serialize};
 
 use super::outbox::{Outbox, Payload};
-use crate::limits::{CHANNEL_NAME_BYTES_MAX, SOCKET_CHANNELS_MAX, SOCKETS_MAX, SOCKETS_UNSENT_BYTES_MAX};
+use crate::limits::{CHANNEL_NAME_BYTES_MAX, Limits, SOCKET_CHANNELS_MAX, SOCKETS_MAX};
 
 /// A message for all sockets of an app that have subscribed to a channel.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +43,7 @@ pub(crate) struct Sockets {
     registry: Mutex<Registry>,
     /// Of all messages that wait; one for many sockets counts once.
     unsent_bytes: Arc<AtomicUsize>,
+    pub(crate) unsent_bytes_max: std::sync::OnceLock<usize>,
     /// Of the large messages of all clients.
     pub(crate) received_bytes: Arc<AtomicUsize>,
     pub(crate) counts: SocketCounts,
@@ -142,11 +143,12 @@ impl Sockets {
     /// `payload`, counted as unsent. Beyond the limit of the node the slowest sockets make room.
     fn counted(&self, registry: &Registry, payload: &Payload) -> Payload {
         let bytes = payload.bytes.len();
-        if self.unsent_bytes.fetch_add(bytes, Relaxed) + bytes > SOCKETS_UNSENT_BYTES_MAX {
+        let bytes_max = *self.unsent_bytes_max.get_or_init(|| Limits::standard().buffer_bytes_max);
+        if self.unsent_bytes.fetch_add(bytes, Relaxed) + bytes > bytes_max {
             let mut slowest: Vec<_> =
                 registry.sockets.values().map(|outbox| (outbox.bytes(), outbox)).filter(|(bytes, _)| *bytes > 0).collect();
             slowest.sort_unstable_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
-            let is_over = |_: &_| self.unsent_bytes.load(Relaxed) > SOCKETS_UNSENT_BYTES_MAX;
+            let is_over = |_: &_| self.unsent_bytes.load(Relaxed) > bytes_max;
             slowest.into_iter().take_while(is_over).for_each(|(_, outbox)| outbox.overflow());
         }
         Payload { bytes: Bytes::from_owner(Counted(payload.bytes.clone(), self.unsent_bytes.clone())), is_text: payload.is_text }
@@ -247,7 +249,7 @@ mod tests {
         let all: Vec<Subscriber> = (0..300).map(add).collect();
         sockets.broadcast(&broadcast("chat", "0", "small".into()));
         (1..300).for_each(|id| sockets.broadcast(&broadcast("chat", &id.to_string(), megabyte.clone())));
-        assert!(sockets.unsent_bytes.load(Relaxed) <= SOCKETS_UNSENT_BYTES_MAX);
+        assert!(sockets.unsent_bytes.load(Relaxed) <= Limits::standard().buffer_bytes_max);
         assert_eq!((all[0].outbox.bytes(), all.iter().filter(|socket| socket.outbox.bytes() > 0).count()), (69, 256));
     }
 }

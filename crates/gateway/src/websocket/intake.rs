@@ -14,7 +14,7 @@ use std::{
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::limits::{SOCKET_SMALL_MESSAGE_BYTES, SOCKETS_RECEIVED_BYTES_MAX};
+use crate::limits::SOCKET_SMALL_MESSAGE_BYTES;
 
 /// Its first byte.
 const CLOSE_FRAME: u8 = 0x88;
@@ -51,8 +51,8 @@ impl<T> Intake<T> {
     }
 
     /// It has a large message, and the node has no room for that.
-    pub(crate) fn is_over_limit(&self) -> bool {
-        self.held_bytes > 0 && self.node_bytes.load(Relaxed) > SOCKETS_RECEIVED_BYTES_MAX
+    pub(crate) fn is_over_limit(&self, node_bytes_max: usize) -> bool {
+        self.held_bytes > 0 && self.node_bytes.load(Relaxed) > node_bytes_max
     }
 
     /// The connection, if a large message has passed and no other has begun. The caller must have taken all whole messages.
@@ -178,6 +178,8 @@ mod tests {
 
     use super::*;
 
+    const NODE_BYTES_MAX: usize = 1 << 20;
+
     fn frame(first: u8, length: usize) -> Vec<u8> {
         let header = match length {
             ..126 => vec![first, 0x80 | length as u8],
@@ -190,14 +192,14 @@ mod tests {
     #[test]
     fn gives_up_its_connection_and_its_share_only_between_messages() {
         let messages = [frame(0x82, 70_000), frame(0x81, 0), [frame(0x01, 126), frame(0x89, 125), frame(0x80, 1)].concat()];
-        let (bytes, node_bytes) = (messages.concat(), Arc::new(AtomicUsize::new(SOCKETS_RECEIVED_BYTES_MAX)));
+        let (bytes, node_bytes) = (messages.concat(), Arc::new(AtomicUsize::new(NODE_BYTES_MAX)));
         let ends = [messages[0].len(), messages[0].len() + messages[1].len(), bytes.len()];
         for cut in (1..20).chain(70_000..=bytes.len()) {
             let mut intake = Intake::new(&bytes[..cut], node_bytes.clone());
             intake.read_to_end(&mut Vec::new()).now_or_never().expect("a slice is ready").expect("bytes");
-            assert_eq!((intake.is_over_limit(), intake.take_io().is_some()), (cut >= 20, ends.contains(&cut)), "{cut}");
+            assert_eq!((intake.is_over_limit(NODE_BYTES_MAX), intake.take_io().is_some()), (cut >= 20, ends.contains(&cut)), "{cut}");
         }
-        assert_eq!(node_bytes.load(Relaxed), SOCKETS_RECEIVED_BYTES_MAX);
+        assert_eq!(node_bytes.load(Relaxed), NODE_BYTES_MAX);
     }
 
     proptest! {

@@ -95,6 +95,9 @@ async fn wait_for_sandbox(
             waiter.count_as_waiting(&program.metrics);
         }
         if left.is_zero() || (stays_full && waited >= pool.policy.queue_timeout) {
+            if program.memory_budget.is_starved(pool.ordinal) {
+                return Err(SandboxError::NodeMemory { has_begun: false });
+            }
             return Err(SandboxError::Busy { sandboxes: pool.policy.sandboxes_max });
         }
         if pool.queue_polls() == polls {

@@ -105,7 +105,7 @@ impl ActiveSandbox {
         let waited = params.waited + params.limit.saturating_sub(left);
         let (reservation, left) = program.metrics.count_wait(program.reserve_memory(params.ordinal, left, waited, &request_log)).await?;
         let log = SandboxLog::new(program.log(), None);
-        let sandbox = program.create_sandbox(Some(reservation), log.clone())?;
+        let sandbox = program.create_sandbox(reservation, log.clone())?;
         let meter = program.meter(&log);
         let counted = KeptSandboxGauge::increment(&program.shared.counters);
         Ok((Self { sandbox, instance: None, meter, log, born: Instant::now(), requests: 0, counted }, left))

@@ -202,11 +202,13 @@ impl DriverRun {
         let HandlerInstance::Wasi03(service) = &warm.instance else { unreachable!("handlers of WASI 0.2 never share a sandbox") };
         let host = warm.sandbox.store.data_mut();
         host.memory.clear_denial();
+        let holding = host.memory.holding();
         host.set_trace_lookup(Arc::clone(shared_sandbox) as _);
         let requests = AtomicU32::new(warm.requests);
         let driven = DrivenSandbox { requests: &requests, born: warm.born, log: &warm.log };
         let run = async |accessor: &Accessor<HostState>| self.drive(service, accessor, driven).await;
-        let ran = warm.sandbox.store.run_concurrent(run).await.and_then(|ran| ran);
+        let ran = holding.unless_revoked(std::pin::pin!(warm.sandbox.store.run_concurrent(run))).await;
+        let ran = ran.map_err(wasmtime::Error::from).flatten().flatten();
         warm.requests = requests.into_inner();
         let Err(error) = ran else {
             warm.log.set_request_id(None);
@@ -237,7 +239,7 @@ impl DriverRun {
         let (reservation, _) =
             program.reserve_memory(self.pool.ordinal, self.pool.policy.queue_timeout, std::time::Duration::ZERO, &log).await?;
         self.shared_sandbox.set_blocked(false);
-        let mut sandbox = program.create_sandbox(Some(reservation), log.clone())?;
+        let mut sandbox = program.create_sandbox(reservation, log.clone())?;
         let instance = sandbox.instantiate(&program.handler).await?;
         let counted = KeptSandboxGauge::increment(&program.shared.counters);
         Ok(WarmSandbox {

@@ -57,6 +57,7 @@ impl SandboxFailure {
     pub(super) fn error_for(&self, request: &Arc<PendingRequest>) -> SandboxError {
         match &self.failed_request {
             Some(failed_request) if Arc::ptr_eq(failed_request, request) => self.error.clone(),
+            _ if matches!(self.error, SandboxError::NodeMemory { .. }) => self.error.clone(),
             _ => SandboxError::Ended { reason: self.reason },
         }
     }

@@ -7,6 +7,7 @@ mod failures;
 mod host_access;
 mod instance_memory;
 mod key_value;
+mod node_memory;
 mod responses;
 mod sandbox_replacement;
 mod sandbox_reuse;

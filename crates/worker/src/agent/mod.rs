@@ -191,7 +191,7 @@ impl<E: Engine> RunningAgent<E> {
         let new_secrets = take_secrets(&mut offered);
         let generation = offered.generation;
         let whole = offered.since.is_none();
-        let apps = offered.apps.len();
+        let apps: Vec<_> = offered.apps.iter().map(|app| app.app.clone()).collect();
         let more = offered.more;
         let with_files = offered.apps.iter().flat_map(|app| &app.programs).filter(|program| !program.files.is_empty());
         let files: Vec<_> = with_files.map(|program| (ProgramKey::of(program), program.files.clone())).collect();
@@ -208,7 +208,8 @@ impl<E: Engine> RunningAgent<E> {
                 }
             }
             Ok(()) => {
-                tracing::debug!(generation = %generation, whole, apps, "applied an assignment");
+                tracing::debug!(generation = %generation, whole, apps = apps.len(), "applied an assignment");
+                self.agent.jobs.engine.set_bookings(&self.state, &apps);
                 self.track_files(files, more);
                 self.drains.update(&self.state);
                 self.apply_secrets(new_secrets);

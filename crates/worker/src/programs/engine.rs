@@ -6,11 +6,14 @@ use api::node::AssignedProgram;
 use model::{
     Code,
     health::HttpCheck,
-    id::{ComponentId, Digest},
+    id::{AppId, ComponentId, Digest},
 };
 use runtime::{ComponentMetricsSnapshot, SandboxUsage};
 
-use crate::assignment::secrets::{MissingSecret, SecretValues};
+use crate::{
+    assignment::secrets::{MissingSecret, SecretValues},
+    assignment::state::AssignmentState,
+};
 
 /// Opens code and creates programs. The implementation is [`crate::requests::sandbox_engine::SandboxEngine`]; tests use a stub.
 pub trait Engine: Send + Sync + 'static {
@@ -58,6 +61,9 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Sends calls of guests to buckets and topics to `stores`.
     fn set_stores(&self, _: api::store_client::StoreClient) {}
+
+    /// Sets the memory that the programs of `apps` have booked on this node.
+    fn set_bookings(&self, _: &AssignmentState, _apps: &[AppId]) {}
 
     /// Removes the counters of `component`, which has no program on this node any more.
     fn forget_component(&self, component: &ComponentId);

@@ -247,9 +247,11 @@ fn sandbox_error(error: SandboxError) -> CallError {
     let (kind, retry) = match &error {
         SandboxError::Timeout { .. } => (CallErrorKind::Timeout, Retry::No),
         // No sandbox started the request.
-        SandboxError::SlotsExhausted { .. } | SandboxError::Busy { .. } => (CallErrorKind::Overloaded, Retry::Unread),
+        SandboxError::SlotsExhausted { .. } | SandboxError::Busy { .. } | SandboxError::NodeMemory { has_begun: false } => {
+            (CallErrorKind::Overloaded, Retry::Unread)
+        }
         // The request may have begun before it was denied more memory.
-        SandboxError::InstanceMemory { .. } => (CallErrorKind::Overloaded, Retry::Broken),
+        SandboxError::InstanceMemory { .. } | SandboxError::NodeMemory { .. } => (CallErrorKind::Overloaded, Retry::Broken),
         // Another request caused this.
         SandboxError::Ended { .. } => (CallErrorKind::Failed, Retry::Broken),
         _ => (CallErrorKind::Failed, Retry::No),

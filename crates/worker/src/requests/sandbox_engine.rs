@@ -22,7 +22,7 @@ use logs::LogStore;
 use model::{
     Code,
     health::HttpCheck,
-    id::{ComponentId, Digest, Name, RevisionNumber},
+    id::{AppId, ComponentId, Digest, Name, RevisionNumber},
     problem::chain,
 };
 use runtime::{
@@ -33,6 +33,7 @@ use storage::{KeyValue, queue::Topics, wire::Target};
 
 use crate::{
     assignment::secrets::SecretValues,
+    assignment::state::AssignmentState,
     clock::now,
     directories::Directories,
     programs::{
@@ -47,6 +48,8 @@ pub struct SandboxEngine {
     runtime: Arc<Runtime>,
     code: CodeStore,
     components: Mutex<BTreeMap<ComponentId, ComponentShared>>,
+    /// In bytes. They are known before a component has a program.
+    bookings: Mutex<BTreeMap<ComponentId, u64>>,
     codes_max: usize,
     files: GuestFiles,
     sites: SiteFiles,
@@ -93,6 +96,7 @@ impl SandboxEngine {
             sites: SiteFiles::new(directories.sites()),
             codes_max,
             components: Mutex::default(),
+            bookings: Mutex::default(),
             stores: OnceLock::new(),
         })
     }
@@ -104,7 +108,10 @@ impl SandboxEngine {
 
     /// The counters of a component. They live as long as it has a program on this node, loaded or not.
     pub fn figures(&self, component: &ComponentId) -> Arc<ComponentMetrics> {
-        self.components().entry(component.clone()).or_default().figures.clone()
+        let bookings = self.bookings.lock().unwrap_or_else(PoisonError::into_inner);
+        let figures = self.components().entry(component.clone()).or_default().figures.clone();
+        figures.set_booked(bookings.get(component).copied().unwrap_or(0));
+        figures
     }
 
     /// The memory of the instances of a revision. A reloaded program shares the limit with the one that it replaces.
@@ -259,6 +266,22 @@ impl Engine for SandboxEngine {
         Arc::strong_count(program) > 1 || program.guest().is_some_and(|program| Arc::strong_count(program) > 1)
     }
 
+    fn set_bookings(&self, state: &AssignmentState, apps: &[AppId]) {
+        let mut changed = BTreeMap::<ComponentId, u64>::new();
+        for program in apps.iter().filter_map(|app| state.apps().get(app)).flat_map(|part| &part.programs) {
+            let booked = program.placements.iter().map(|placement| placement.booked.unwrap_or(program.resources.instance_memory.0));
+            *changed.entry(program.component.clone()).or_default() += booked.sum::<u64>();
+        }
+        let mut bookings = self.bookings.lock().unwrap_or_else(PoisonError::into_inner);
+        for (component, bytes) in changed {
+            self.components().get(&component).inspect(|shared| shared.figures.set_booked(bytes));
+            bookings.insert(component, bytes);
+        }
+        if bookings.len() > 2 * state.placements().size() {
+            bookings.retain(|id, _| state.apps().get(&id.app).is_some_and(|part| part.programs.iter().any(|one| one.component == *id)));
+        }
+    }
+
     fn forget_component(&self, component: &ComponentId) {
         self.components().remove(component);
     }
@@ -266,7 +289,10 @@ impl Engine for SandboxEngine {
     async fn probe(&self, program: &Arc<AnyProgram>) -> Result<(), JobError> {
         let Some(program) = program.guest() else { return Ok(()) };
         program.probe().await.map_err(|error| {
-            let again = if matches!(error, SandboxError::SlotsExhausted { .. }) { RetryPolicy::Limited } else { RetryPolicy::Never };
+            let again = match error {
+                SandboxError::SlotsExhausted { .. } | SandboxError::NodeMemory { .. } => RetryPolicy::Limited,
+                _ => RetryPolicy::Never,
+            };
             JobError::new(again, error.code(), chain(&error))
         })
     }
@@ -275,7 +301,9 @@ impl Engine for SandboxEngine {
         let Some(program) = program.guest() else { return TaskOutcome::Failed { how: "is a site".to_owned() } };
         match program.run_task(task).await {
             Ok(code) => TaskOutcome::Exited(code),
-            Err(SandboxError::SlotsExhausted { .. } | SandboxError::Busy { .. }) => TaskOutcome::NoRoom,
+            Err(SandboxError::SlotsExhausted { .. } | SandboxError::Busy { .. } | SandboxError::NodeMemory { has_begun: false }) => {
+                TaskOutcome::NoRoom
+            }
             Err(error) => TaskOutcome::Failed {
                 how: format!("was ended ({} {})", error.code(), error.task_message().lines().next().unwrap_or_default()),
             },

@@ -99,6 +99,11 @@ impl Collector for SandboxMetrics {
             "Requests rejected at the memory limit of their instance",
             figures.instance_memory_refusals,
         )?;
+        let memory = self.runtime.memory();
+        gauge(out, "worker_node_memory_capacity", "Memory that all sandboxes may hold", Some(&Unit::Bytes), memory.capacity_bytes)?;
+        gauge(out, "worker_node_memory_held", "Memory that all sandboxes hold", Some(&Unit::Bytes), memory.held_bytes)?;
+        counter(out, "worker_node_memory_refusals", "Sandboxes that did not start because the node had no memory", memory.refusals)?;
+        counter(out, "worker_node_memory_ended", "Running sandboxes ended because the node had no memory to lend", memory.ended)?;
         counter(out, "worker_cpu_exhausted", "Guests stopped at their CPU time limit", figures.cpu_exhausted)?;
         counter(out, "worker_host_limits", "Guests that reached a limit of the host", figures.host_limits)?;
         counter(out, "worker_slow_lane", "Guests that ran in the background pool", figures.moved_to_background)?;

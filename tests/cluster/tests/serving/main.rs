@@ -22,6 +22,7 @@ mod limits;
 mod links;
 mod logs;
 mod moved_routes;
+mod node_memory;
 mod observability;
 mod placement;
 mod policies;

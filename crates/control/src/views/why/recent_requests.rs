@@ -26,6 +26,7 @@ enum RequestFailure {
     NoInstance,
     /// The instances had no sandbox or memory for it.
     NoRoom,
+    NodeMemory,
 }
 
 impl RequestFailure {
@@ -33,6 +34,7 @@ impl RequestFailure {
         match line.code.as_deref().and_then(Code::parse) {
             // Also with the status 200: a broken body, or an error of gRPC.
             Some(Code::E0510) => Some(Self::Failed),
+            Some(Code::E0315) => Some(Self::NodeMemory),
             _ if line.status < 500 => None,
             Some(Code::E0504) => Some(Self::Refused),
             Some(Code::E0308 | Code::E0311) => Some(Self::NoRoom),
@@ -48,6 +50,7 @@ impl RequestFailure {
             (Self::Refused, _) => "were refused",
             (Self::NoInstance, _) => "found no instance",
             (Self::NoRoom, _) => "found the instances full",
+            (Self::NodeMemory, _) => "found the memory of the node full",
         }
     }
 }
@@ -120,7 +123,9 @@ fn failure_step(fate: RequestFailure, component: &ComponentId, lines: &[&AccessL
                 format!("`scale.max` of component `{component}` (or `shoal scale {}/{component}=N{}`)", app.name, app.namespace.within());
             (", as all instances were busy", format!("raise {scale}, its `resources.maxInFlight`, or `resources.queue`"))
         }
-        (RequestFailure::NoInstance | RequestFailure::NoRoom, Some(code)) => ("", format!("`shoal explain {code}` has the causes")),
+        (RequestFailure::NoInstance | RequestFailure::NoRoom | RequestFailure::NodeMemory, Some(code)) => {
+            ("", format!("`shoal explain {code}` has the causes"))
+        }
         _ => ("", log_hint(component, lines, entries)),
     };
     let share = format!("{count} of the last {all} requests {}{more}", fate.verb(count));

@@ -61,8 +61,8 @@ pub fn judge(Failure { code, is_unavailable, may_have_run }: Failure, isolation:
         // Limits of a sandbox, which others in it may have used up.
         Code::E0305 | Code::E0312 if isolation == Isolation::Shared => Cause::Sandbox,
         Code::E0515 => Cause::Connection,
-        // The instance was stopped.
-        Code::E0512 => return Verdict::GiveBack,
+        // The instance was stopped, or its node is full.
+        Code::E0512 | Code::E0315 => return Verdict::GiveBack,
         _ if is_unavailable => return Verdict::GiveBack,
         _ => return Verdict::Counts,
     };
@@ -114,6 +114,7 @@ mod tests {
             (Code::E0310, false, true, [Counts; 3]),
             (Code::E0311, true, false, [GiveBack; 3]),
             (Code::E0308, true, true, [GiveBack; 3]),
+            (Code::E0315, true, true, [GiveBack; 3]),
             (Code::E0503, true, true, [GiveBack; 3]),
             (Code::E0504, true, true, [GiveBack; 3]),
             (Code::E0512, false, true, [GiveBack; 3]),

@@ -1,0 +1,44 @@
+//! What one component has booked and holds on this node. Its revisions share it, so a rollout on a full node borrows nothing.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// In bytes.
+#[derive(Debug, Default)]
+pub(crate) struct Account {
+    pub(crate) booked: AtomicU64,
+    pub(super) held: AtomicU64,
+    /// What its sandboxes wait for.
+    pub(super) wanted: AtomicU64,
+    /// Of the next sandbox; 0 until one has shown it.
+    expected: AtomicU64,
+    /// Only one of its requests at a time stands in the queue of the node, so components take turns.
+    pub(super) turn: tokio::sync::Mutex<()>,
+}
+
+impl Account {
+    pub(super) fn covers(&self, more: u64) -> bool {
+        self.held.load(Relaxed) + more <= self.booked.load(Relaxed)
+    }
+
+    pub(super) fn borrowed(&self) -> u64 {
+        self.held.load(Relaxed).saturating_sub(self.booked.load(Relaxed))
+    }
+
+    /// Also if it only waits to.
+    pub(crate) fn borrows(&self) -> bool {
+        !self.covers(self.wanted.load(Relaxed))
+    }
+
+    pub(super) fn expected(&self) -> Option<u64> {
+        Some(self.expected.load(Relaxed)).filter(|bytes| *bytes > 0)
+    }
+
+    /// Up at once, down by a quarter.
+    pub(super) fn record(&self, used: u64) {
+        let before = self.expected.load(Relaxed);
+        let next = used.max(before - before.saturating_sub(used) / 4);
+        if next != before {
+            self.expected.store(next, Relaxed);
+        }
+    }
+}

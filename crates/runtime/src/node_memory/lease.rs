@@ -1,0 +1,231 @@
+//! How a sandbox gets memory of the node: at its start, when it grows, and until it is ended.
+
+use std::{
+    future::poll_fn,
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{
+            AtomicBool, AtomicU64,
+            Ordering::{Relaxed, SeqCst},
+        },
+    },
+    task::Poll,
+    time::Duration,
+};
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{
+    account::Account,
+    pool::{Borrower, Holding, NodeMemory, Urgency},
+};
+use crate::limits::{BOOKED_WAIT_MIN, BORROWED_GROWTH_WAIT_MAX, BORROWED_WAIT_MIN, MEMORY_RETRY};
+
+/// The way of one program to the memory of the node.
+pub(crate) struct Tenant {
+    pub(crate) node: Arc<NodeMemory>,
+    pub(crate) account: Arc<Account>,
+    /// Of one sandbox.
+    pub(crate) limit_bytes: u64,
+    /// A task never counts as borrowing.
+    pub(crate) is_task: bool,
+}
+
+/// Dropping it releases the memory.
+pub(crate) struct Lease {
+    holding: Arc<Holding>,
+    is_task: bool,
+    /// It has run no request, so it says nothing about the next sandbox.
+    is_probe: bool,
+}
+
+/// Ends a guest.
+#[derive(Debug, thiserror::Error)]
+#[error("the node has no memory for it")]
+pub(crate) struct NoNodeMemory;
+
+/// What a new sandbox takes in advance.
+#[derive(Clone, Copy)]
+struct Advance {
+    bytes: u64,
+    urgency: Urgency,
+    is_guess: bool,
+}
+
+/// Leaves the list of borrowers when it is dropped.
+struct Listed<'a>(&'a Holding);
+
+impl Tenant {
+    /// Overtakes other components where it fits, but not its own. `initial_bytes` is what a sandbox has at least.
+    pub(crate) fn try_start(&self, initial_bytes: u64) -> Option<Lease> {
+        let advance = self.advance(initial_bytes);
+        (advance.urgency == Urgency::Booked || self.account.turn.try_lock().is_ok()).then(|| self.take(advance)).flatten()
+    }
+
+    /// Waits for `wait_max`, and at least until memory can have been taken back.
+    pub(crate) async fn start(&self, initial_bytes: u64, wait_max: Duration) -> Option<Lease> {
+        let is_booked = self.advance(initial_bytes).urgency == Urgency::Booked;
+        let in_turn = async {
+            let _own = self.account.turn.lock().await;
+            // Its booking may come to cover it meanwhile, and then it stands behind no borrower.
+            tokio::select! {
+                biased;
+                lease = self.retry(initial_bytes, Urgency::Booked) => lease,
+                lease = async {
+                    let _turn = self.node.turn.lock().await;
+                    self.retry(initial_bytes, Urgency::Start).await
+                } => lease,
+            }
+        };
+        let lease = timeout(wait_max.max(if is_booked { BOOKED_WAIT_MIN } else { BORROWED_WAIT_MIN }), in_turn).await.ok();
+        if lease.is_none() {
+            self.node.refusals.fetch_add(1, Relaxed);
+            // Or one large request would keep all small ones out for good.
+            if let Some(expected) = self.account.expected().filter(|_| self.account.held.load(Relaxed) == 0) {
+                self.account.record(expected - expected / 4);
+            }
+        }
+        lease
+    }
+
+    pub(crate) fn probe(&self) -> Lease {
+        Lease { holding: self.holding(0, false), is_task: self.is_task, is_probe: true }
+    }
+
+    /// Tries whenever the sandbox has `urgency`.
+    async fn retry(&self, initial_bytes: u64, urgency: Urgency) -> Lease {
+        let mut _wish = None;
+        loop {
+            let advance = Some(self.advance(initial_bytes)).filter(|advance| advance.urgency == urgency);
+            if let Some(lease) = advance.and_then(|advance| self.take(advance)) {
+                return lease;
+            }
+            _wish = advance.map(|advance| self.node.wish(&self.account, advance.bytes, urgency));
+            self.node.start_relief();
+            sleep(MEMORY_RETRY).await;
+        }
+    }
+
+    /// A burst on a component of which nothing is known would otherwise be admitted whole, and fail halfway.
+    fn advance(&self, initial_bytes: u64) -> Advance {
+        let expected = self.account.expected();
+        let bytes = expected.unwrap_or(initial_bytes).min(self.limit_bytes);
+        if self.is_task || self.account.covers(bytes) {
+            return Advance { bytes, urgency: Urgency::Booked, is_guess: false };
+        }
+        let is_guess = expected.is_none() && self.account.held.load(Relaxed) > 0;
+        let guess = self.limit_bytes.min(self.node.capacity.load(Relaxed) / 4);
+        Advance { bytes: if is_guess { guess } else { bytes }, urgency: Urgency::Start, is_guess }
+    }
+
+    fn take(&self, Advance { bytes, urgency, is_guess }: Advance) -> Option<Lease> {
+        let lease = || Lease { holding: self.holding(bytes, is_guess), is_task: self.is_task, is_probe: false };
+        self.node.try_take(&self.account, bytes, urgency).then(lease)
+    }
+
+    fn holding(&self, spare: u64, is_guess: bool) -> Arc<Holding> {
+        Arc::new(Holding {
+            node: Arc::clone(&self.node),
+            account: Arc::clone(&self.account),
+            used: AtomicU64::new(0),
+            spare: AtomicU64::new(spare),
+            is_guess,
+            is_revoked: AtomicBool::new(false),
+        })
+    }
+}
+
+impl Lease {
+    pub(crate) fn holding(&self) -> &Arc<Holding> {
+        &self.holding
+    }
+
+    pub(crate) fn count_ended(&self) {
+        self.holding.node.ended.fetch_add(u64::from(!self.is_probe), Relaxed);
+    }
+
+    /// Takes what it can of `bytes`, and returns the rest.
+    pub(crate) fn try_grow(&self, bytes: u64) -> u64 {
+        let Holding { node, account, used, spare, .. } = &*self.holding;
+        let advanced = spare.fetch_update(SeqCst, SeqCst, |spare| Some(spare.saturating_sub(bytes))).unwrap_or_default().min(bytes);
+        let rest = bytes - advanced;
+        let rest = if rest == 0 || node.try_take(account, rest, self.urgency(rest)) { 0 } else { rest };
+        used.fetch_add(bytes - rest, Relaxed);
+        rest
+    }
+
+    /// Within a booking it waits for as long as its request may take.
+    pub(crate) async fn grow(&self, mut bytes: u64) -> Result<(), NoNodeMemory> {
+        let (Holding { node, account, used, .. }, begin) = (&*self.holding, Instant::now());
+        let mut _wish = None;
+        while bytes > 0 {
+            let urgency = self.urgency(bytes);
+            // The next ones should wait before they start.
+            account.record((used.load(Relaxed) + bytes).max(account.expected().unwrap_or(0)));
+            if urgency != Urgency::Booked && begin.elapsed() >= BORROWED_GROWTH_WAIT_MAX {
+                return Err(NoNodeMemory);
+            }
+            _wish = Some(node.wish(account, bytes, urgency));
+            node.start_relief();
+            sleep(MEMORY_RETRY).await;
+            bytes = self.try_grow(bytes);
+        }
+        Ok(())
+    }
+
+    /// For memory that the host has allocated already, and cannot wait for.
+    pub(crate) fn charge(&self, bytes: u64) -> Result<(), NoNodeMemory> {
+        let rest = self.try_grow(bytes);
+        if rest > 0 && self.urgency(rest) != Urgency::Booked {
+            return Err(NoNodeMemory);
+        }
+        self.holding.node.overdraw(&self.holding.account, rest);
+        self.holding.used.fetch_add(rest, Relaxed);
+        Ok(())
+    }
+
+    fn urgency(&self, more: u64) -> Urgency {
+        if self.is_task || self.holding.account.covers(more) { Urgency::Booked } else { Urgency::Growth }
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        let Holding { node, account, used, spare, .. } = &*self.holding;
+        let used = used.load(Relaxed);
+        // Its response has lowered the expectation already, and a sandbox without one shows only that it needs no less.
+        if !self.is_probe && (self.is_task || used > account.expected().unwrap_or(0)) {
+            account.record(used);
+        }
+        node.release(account, used + spare.swap(0, SeqCst));
+    }
+}
+
+impl Holding {
+    /// Runs `work`, the requests of the sandbox, until a booking needs the memory that it has borrowed.
+    pub(crate) async fn unless_revoked<T>(self: &Arc<Self>, mut work: Pin<&mut impl Future<Output = T>>) -> Result<T, NoNodeMemory> {
+        let mut listed = None;
+        // Its last request has ended just in time.
+        self.is_revoked.store(false, Relaxed);
+        poll_fn(|context| {
+            if let Poll::Ready(ended) = work.as_mut().poll(context) {
+                return Poll::Ready(Ok(ended));
+            }
+            if listed.is_some() || self.account.borrowed() > 0 {
+                listed.get_or_insert_with(|| Listed(self));
+                let first = || Borrower { holding: Arc::clone(self), since: Instant::now(), waker: context.waker().clone() };
+                self.node.borrowers().entry(self.id()).or_insert_with(first).waker.clone_from(context.waker());
+            }
+            if self.is_revoked.load(SeqCst) { Poll::Ready(Err(NoNodeMemory)) } else { Poll::Pending }
+        })
+        .await
+    }
+}
+
+impl Drop for Listed<'_> {
+    fn drop(&mut self) {
+        // Its waker may own a task, which must not end under the lock.
+        let _borrower = self.0.node.borrowers().remove(&self.0.id());
+    }
+}

@@ -1,0 +1,114 @@
+//! The rules of the node's memory, with modeled sandboxes in virtual time.
+
+use std::{
+    pin::pin,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use futures_util::future::join_all;
+use proptest::{collection::vec, prelude::*};
+use tokio::time::sleep;
+
+use super::{lease::Tenant, pool::NodeMemory};
+
+const CAPACITY: u64 = 800;
+const LIMIT: u64 = 64;
+const WAIT: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    Served,
+    Refused,
+    Ended,
+}
+
+fn node() -> Arc<NodeMemory> {
+    let node = NodeMemory::new(|| false);
+    node.set_capacity(CAPACITY);
+    node
+}
+
+fn tenant(node: &Arc<NodeMemory>, booked: u64) -> Tenant {
+    let tenant = Tenant { node: Arc::clone(node), account: Arc::default(), limit_bytes: LIMIT, is_task: false };
+    tenant.account.booked.store(booked, Relaxed);
+    tenant
+}
+
+/// Begins after `delay_ms`, grows to `bytes` in two steps, and holds them for `hold_ms`.
+async fn request(tenant: &Tenant, delay_ms: u64, bytes: u64, hold_ms: u64) -> Fate {
+    sleep(Duration::from_millis(delay_ms)).await;
+    let started = match tenant.try_start(1) {
+        None => tenant.start(1, WAIT).await,
+        started => started,
+    };
+    let Some(lease) = started else { return Fate::Refused };
+    let work = pin!(async {
+        for step in [1, bytes - 1] {
+            lease.grow(lease.try_grow(step)).await?;
+            assert!(tenant.node.read().held_bytes <= CAPACITY);
+            sleep(Duration::from_millis(1)).await;
+        }
+        sleep(Duration::from_millis(hold_ms)).await;
+        lease.holding().settle();
+        Ok(())
+    });
+    let ended = if tenant.is_task { work.await } else { lease.holding().unless_revoked(work).await.flatten() };
+    ended.map_or(Fate::Ended, |()| Fate::Served)
+}
+
+fn count(fates: &[Fate]) -> [usize; 3] {
+    [Fate::Served, Fate::Refused, Fate::Ended].map(|fate| fates.iter().filter(|one| **one == fate).count())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cold_burst_is_refused_before_it_starts() {
+    let idle = tenant(&node(), 0);
+    assert_eq!(count(&join_all((0..60).map(|_| request(&idle, 0, 40, 60_000))).await), [17, 43, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_long_polls_of_an_unknown_component_all_start() {
+    let idle = tenant(&node(), 0);
+    assert_eq!(count(&join_all((0..300).map(|_| request(&idle, 0, 2, 60_000))).await), [300, 0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_booking_takes_back_from_the_largest_borrower_only_what_it_needs() {
+    let node = node();
+    let (large, small, owner) = (tenant(&node, 0), tenant(&node, 0), tenant(&node, 4 * LIMIT));
+    let burst =
+        |tenant, from_ms: u64, requests| join_all((0..requests).map(move |number| request(tenant, from_ms + number, LIMIT, 60_000)));
+    let (large, small, owner) = tokio::join!(burst(&large, 0, 8), burst(&small, 100, 2), burst(&owner, 9_000, 4));
+    assert_eq!((count(&small), count(&owner), count(&large[..6]), count(&large[6..])), ([2, 0, 0], [4, 0, 0], [6, 0, 0], [0, 0, 2]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_loses_memory_ends_borrowers_and_no_task() {
+    let node = node();
+    let tenants = [tenant(&node, 0), tenant(&node, LIMIT), Tenant { is_task: true, ..tenant(&node, 0) }];
+    let shrink = async {
+        sleep(WAIT).await;
+        node.set_capacity(1);
+    };
+    let (fates, ()) = tokio::join!(join_all(tenants.iter().map(|tenant| request(tenant, 0, LIMIT, 60_000))), shrink);
+    assert_eq!(fates, [Fate::Ended, Fate::Served, Fate::Served]);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    #[test]
+    fn the_node_holds_no_more_than_it_has_and_use_within_a_booking_is_served(
+        borrowed in vec((0..4_usize, 0..2_000_u64, 1..=LIMIT, 0..9_000_u64), 0..80),
+        booked in vec((0..4_000_u64, 1..=LIMIT, 0..9_000_u64), 1..=8),
+    ) {
+        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap().block_on(async {
+            let node = node();
+            let (others, owner) = ([0, 0, 8, 100].map(|booked| tenant(&node, booked)), tenant(&node, 8 * LIMIT));
+            let borrowed = join_all(borrowed.iter().map(|&(who, delay, bytes, hold)| request(&others[who], delay, bytes, hold)));
+            let (_, fates) = tokio::join!(borrowed, join_all(booked.iter().map(|&(delay, bytes, hold)| request(&owner, delay, bytes, hold))));
+            assert_eq!((count(&fates), node.read().held_bytes, node.borrowers().len()), ([booked.len(), 0, 0], 0, 0));
+        });
+    }
+}
