@@ -27,6 +27,9 @@ pub struct LoadReport {
     /// As [`ComponentLoad::pressure`], for all components together.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pressure: Option<f64>,
+    /// The bytes that its sandboxes hold. Older workers omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory: Option<u64>,
     /// The pace that it keeps.
     #[serde(default, skip_serializing_if = "Pace::is_normal")]
     pub pace: Pace,
@@ -56,6 +59,9 @@ pub struct ComponentLoad {
     /// `maxInFlight`. Not summed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capacity: Option<u32>,
+    /// The most bytes that it has needed in the last seconds, for each of its instances on this node. Not summed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory: Option<u64>,
     /// The instances on this node that have open requests now.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub instances: Vec<InstanceLoad>,

@@ -221,8 +221,11 @@ pub struct FileMount {
 pub struct Resources {
     /// Hard cap of one sandbox, all its memories and tables together [64Mi].
     pub memory: Bytes,
-    /// Hard sum over one instance's sandboxes; what the scheduler books [256Mi].
+    /// Hard sum over one instance's sandboxes [256Mi].
     pub instance_memory: Bytes,
+    /// What an instance books at least.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reserve: Option<Bytes>,
     /// Its share of a busy node; above the default also booked by the scheduler [100m].
     pub cpu: CpuMillis,
     /// Requests one instance answers at once [100].

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     app::{App, Component, Source},
+    booking::BookingRange,
     cron::CronTrigger,
     egress::EgressRule,
     id::{Digest, Name},
@@ -43,6 +44,7 @@ struct Derived {
     has_triggers: bool,
     cron: Vec<(Name, CronTrigger)>,
     has_auth: bool,
+    reserves: BTreeMap<Name, Option<u64>>,
     redirect_hosts: BTreeSet<String>,
     issuers: BTreeSet<KeySource>,
     job: Option<JobSpec>,
@@ -172,6 +174,12 @@ impl Frozen {
         &self.derived().cron
     }
 
+    /// What an instance of `component` may book. A task books its limit.
+    pub fn booking_range(&self, component: &ComponentSpecV1) -> BookingRange {
+        let limit = component.instance_memory_bytes;
+        BookingRange::new(limit, *self.derived().reserves.get(&component.name).filter(|_| self.job().is_none()).unwrap_or(&Some(limit)))
+    }
+
     /// What makes it a Job.
     pub fn job(&self) -> Option<&JobSpec> {
         self.derived().job.as_ref()
@@ -185,6 +193,7 @@ impl Frozen {
             let mut outline = serde_json::from_str::<Outline>(&self.canonical).ok();
             let rollout = outline.as_mut().and_then(|outline| outline.spec.rollout.take());
             let outlined = outline.iter().flat_map(|outline| &outline.spec.components);
+            let reserves = outlined.clone().filter_map(|(name, one)| Some((name.clone(), one.resources.as_ref()?.reserve))).collect();
             let links = outlined.flat_map(|(name, one)| one.links.store.iter().map(move |link| (name, link)));
             let written_stores = (links.filter(|(_, (_, link))| link.access == "write"))
                 .map(|(component, (name, link))| ((component.clone(), name.clone()), link.to.clone()))
@@ -205,6 +214,7 @@ impl Frozen {
                     .flat_map(|(name, component)| component.cron_triggers().iter().map(|trigger| (name.clone(), trigger.clone())))
                     .collect(),
                 placements: placements.filter(|(_, placement)| !placement.is_empty()).collect(),
+                reserves,
                 written_stores,
                 rollout,
             })
@@ -258,6 +268,12 @@ struct OutlineComponent {
     placement: Constraints,
     #[serde(default)]
     links: OutlineLinks,
+    resources: Option<OutlineResources>,
+}
+
+#[derive(Debug, Deserialize)]
+struct OutlineResources {
+    reserve: Option<u64>,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -6,6 +6,7 @@
 #![warn(missing_docs)]
 
 pub mod app;
+pub mod booking;
 pub mod cluster;
 mod codes;
 pub mod cron;

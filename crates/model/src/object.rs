@@ -192,6 +192,9 @@ pub struct Limits {
     /// Hard sum over one instance's sandboxes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub instance_memory: Option<Bytes>,
+    /// Only of a component.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reserve: Option<Bytes>,
     /// Booked by the scheduler.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu: Option<CpuMillis>,

@@ -31,6 +31,8 @@ pub struct ComponentMetrics {
     /// Requests that wait for a sandbox or for memory.
     waiting: AtomicU32,
     pub(crate) account: Arc<Account>,
+    /// The most of `memory_held_bytes` since it was last taken.
+    held_peak_bytes: AtomicU64,
 }
 
 /// Counts a request as waiting until it is dropped.
@@ -114,6 +116,19 @@ impl ComponentMetrics {
     /// Sets the memory that the instances of the component have booked on this node.
     pub fn set_booked(&self, bytes: u64) {
         self.account.booked.store(bytes, Relaxed);
+    }
+
+    /// The most memory that its sandboxes have held together since the last call, with a sandbox that waits for the node.
+    pub fn take_memory_demand(&self) -> u64 {
+        let held = self.memory_held_bytes.load(Relaxed);
+        self.held_peak_bytes.swap(held, Relaxed).max(held + self.account.awaited())
+    }
+
+    pub(crate) fn add_held_memory(&self, bytes: u64) {
+        let held = self.memory_held_bytes.fetch_add(bytes, Relaxed) + bytes;
+        if held > self.held_peak_bytes.load(Relaxed) {
+            self.held_peak_bytes.fetch_max(held, Relaxed);
+        }
     }
 
     pub(crate) fn count(&self, counter: &AtomicU64) {

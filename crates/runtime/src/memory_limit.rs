@@ -115,7 +115,7 @@ impl MemoryLimit {
             self.reserved.of_node.count_ended();
             self.log.log_failure(
                 &format!(
-                    "node memory is full: the sandbox was ended at {} bytes, beyond the booking of its component; add a worker",
+                    "node memory is full: the sandbox was ended at {} bytes, beyond the booking of its component; set `resources.reserve` of the component, or add a worker",
                     self.held_bytes
                 ),
                 "",
@@ -167,7 +167,7 @@ impl MemoryLimit {
             let total_bytes = reservation.instance().total_bytes();
             return self.deny(MemoryDenialScope::Instance { held_bytes }, total_bytes, wanted_bytes as u64);
         }
-        self.metrics.memory_held_bytes.fetch_add(more_bytes as u64, Relaxed);
+        self.metrics.add_held_memory(more_bytes as u64);
         // A reused sandbox may hold the memory for days before it ends.
         self.metrics.record_peak_memory(wanted_bytes as u64);
         self.held_bytes = wanted_bytes;

@@ -32,7 +32,7 @@ pub(crate) fn is_converged(state: &State, observed: &ObservedState, app: &AppRec
         let component = &placement.instance.component.component;
         let is_kept =
             if app.scale.contains_key(component) { observed.keeps_scaled(placement.node) } else { observed.keeps_per_node(placement.node) };
-        let is_booked = placement.is_parked() == app.is_idle(component);
+        let is_booked = placement.is_parked() == app.is_idle(component) && state.missing_booking(placement).is_none();
         placement.should_run() && placement.revision == revision.number && is_kept && is_booked && !is_failed(observed.phase(placement))
     };
     let has_size = |component: &ComponentSpecV1| {

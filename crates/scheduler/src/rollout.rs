@@ -105,7 +105,7 @@ struct AppPlanner<'a> {
     sizes: BTreeMap<&'a Name, u32>,
     /// Memory that the wanted revision gets from the serving one at the switch.
     handover: Handover<'a>,
-    /// Parked placements that need memory, and whose node has none for them.
+    /// Placements that need memory, and whose node has none for them.
     unbooked: BTreeSet<PlacementId>,
     /// Placements that break a rule, and are replaced.
     displaced: BTreeMap<PlacementId, Exclusion>,

@@ -41,7 +41,7 @@ pub(crate) struct Planned {
 impl<'a> Workload<'a> {
     /// An instance that is not parked.
     pub fn new(revision: &'a Revision, spec: &'a ComponentSpecV1) -> Self {
-        Self { revision, spec, need: Amount { memory_bytes: spec.instance_memory_bytes, cpu_millis: spec.booked_cpu_millis().into() } }
+        Self { revision, spec, need: Amount { memory_bytes: revision.booking(spec), cpu_millis: spec.booked_cpu_millis().into() } }
     }
 
     /// `None` if the revision is not kept or has no such component.

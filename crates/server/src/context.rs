@@ -103,6 +103,7 @@ impl ServerContext {
             state,
             observed,
             reports,
+            used_memory: self.loads.reports.used_memory(now),
             now,
             apps: self.apps.clone(),
             gateway_port: self.settings.gateway_port,

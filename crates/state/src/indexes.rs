@@ -48,6 +48,7 @@ type RevisionsBy<K> = RedBlackTreeMapSync<K, RedBlackTreeMapSync<(AppId, Revisio
 pub(crate) struct NodeUsage {
     pub(crate) memory_bytes: u64,
     pub(crate) cpu_millis: u64,
+    pub(crate) limit_bytes: u64,
     pub(crate) placements: usize,
     /// Placements that do not stop.
     pub(crate) running: usize,
@@ -58,6 +59,8 @@ pub(crate) struct NodeUsage {
 pub(crate) struct Footprint {
     pub(crate) artifact: Option<Digest>,
     pub(crate) cpu_millis: u32,
+    /// Its `instanceMemory`.
+    pub(crate) limit_bytes: u64,
 }
 
 impl Indexes {
@@ -133,7 +136,7 @@ impl Indexes {
         self.workers -= usize::from(node.is_worker());
     }
 
-    pub(crate) fn add_placement(&mut self, placement: &Placement, Footprint { artifact, cpu_millis }: Footprint) {
+    pub(crate) fn add_placement(&mut self, placement: &Placement, Footprint { artifact, cpu_millis, limit_bytes }: Footprint) {
         let id = placement.id;
         let node = placement.node;
         self.placements_by_app.insert_mut((placement.instance.component.app.clone(), id), ());
@@ -148,7 +151,9 @@ impl Indexes {
         let memory_bytes = before.memory_bytes.saturating_add(placement.memory_bytes);
         let running = before.running + usize::from(placement.should_run());
         let cpu_millis = before.cpu_millis + u64::from(cpu_millis);
-        self.usage_by_node.insert_mut(node, NodeUsage { memory_bytes, cpu_millis, placements: before.placements + 1, running });
+        let limit_bytes = before.limit_bytes.wrapping_add(limit_bytes);
+        self.usage_by_node
+            .insert_mut(node, NodeUsage { memory_bytes, cpu_millis, limit_bytes, placements: before.placements + 1, running });
     }
 
     /// The memory stays booked until the placement is removed.
@@ -162,7 +167,7 @@ impl Indexes {
         }
     }
 
-    pub(crate) fn remove_placement(&mut self, placement: &Placement, Footprint { artifact, cpu_millis }: Footprint) {
+    pub(crate) fn remove_placement(&mut self, placement: &Placement, Footprint { artifact, cpu_millis, limit_bytes }: Footprint) {
         let id = placement.id;
         let node = placement.node;
         self.placements_by_app.remove_mut(&(placement.instance.component.app.clone(), id));
@@ -181,7 +186,9 @@ impl Indexes {
         }
         let memory_bytes = before.memory_bytes.saturating_sub(placement.memory_bytes);
         let cpu_millis = before.cpu_millis.saturating_sub(u64::from(cpu_millis));
-        self.usage_by_node.insert_mut(node, NodeUsage { memory_bytes, cpu_millis, placements: before.placements - 1, ..before });
+        let limit_bytes = before.limit_bytes.wrapping_sub(limit_bytes);
+        self.usage_by_node
+            .insert_mut(node, NodeUsage { memory_bytes, cpu_millis, limit_bytes, placements: before.placements - 1, ..before });
     }
 }
 

@@ -25,6 +25,11 @@ impl State {
         !self.indexes.revisions_by_avoided.is_empty()
     }
 
+    /// The sum of `instanceMemory` over the placements on `node`.
+    pub fn memory_limits(&self, node: NodeId) -> u64 {
+        self.indexes.usage_by_node.get(&node).map_or(0, |usage| usage.limit_bytes)
+    }
+
     /// Whether `node` has `cpu_millis` that are not booked.
     pub(crate) fn has_free_cpu(&self, node: NodeId, cpu_millis: u32) -> bool {
         let total = self.node(node).map_or(0, |node| u64::from(node.cpu_millis));
@@ -36,6 +41,6 @@ impl State {
         let ComponentId { app, component } = &placement.instance.component;
         let spec = self.revision(app, placement.revision).and_then(|revision| revision.component(component.as_str()));
         let cpu_millis = spec.filter(|_| !placement.is_parked()).map_or(0, |spec| spec.booked_cpu_millis());
-        Footprint { artifact: spec.map(|spec| spec.digest), cpu_millis }
+        Footprint { artifact: spec.map(|spec| spec.digest), cpu_millis, limit_bytes: spec.map_or(0, |spec| spec.instance_memory_bytes) }
     }
 }

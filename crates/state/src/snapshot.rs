@@ -103,6 +103,12 @@ impl State {
             .chain(self.placements.values().filter_map(|row| Some(RecordV1::StopCause(row.id, row.recorded_cause?))))
             .chain((self.ledger != Default::default()).then(|| RecordV1::Ledger(Cow::Borrowed(&self.ledger))))
             .chain(self.job_notes())
+            .chain(
+                self.revisions
+                    .values()
+                    .filter(|row| !row.bookings.is_empty())
+                    .map(|row| RecordV1::Bookings(row.app.clone(), row.number, row.bookings.clone())),
+            )
     }
 
     fn job_notes(&self) -> impl Iterator<Item = RecordV1<'_>> + Send {

@@ -24,6 +24,7 @@ pub fn place(component: &str, revision: u64, placement: u64, wanted: Wanted) -> 
         resources: Resources {
             memory: Bytes(64 << 20),
             instance_memory: Bytes(256 << 20),
+            reserve: None,
             cpu: CpuMillis(100),
             max_in_flight: 100,
             queue_length: 1024,

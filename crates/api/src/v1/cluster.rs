@@ -48,6 +48,14 @@ pub struct NodeView {
     /// Booked memory in bytes.
     #[schema(value_type = u64)]
     pub memory_booked: Bytes,
+    /// What their sandboxes hold now, if the node reports it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub memory_used: Option<Bytes>,
+    /// The sum of their `instanceMemory`, which may be more than the node has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub memory_limits: Option<Bytes>,
     /// Total bookable CPU in thousandths of a core.
     #[schema(value_type = u32)]
     pub cpu: CpuMillis,

@@ -35,7 +35,9 @@ pub use apply::{ApplyAnswer, ApplyRequest, DataCheck, DeleteAnswer, ObjectAnswer
 pub use authority::{AuthorityView, HolderView, RetiredView, RotationView};
 pub use capacity::{CapacityNode, CapacityView, Cure, ShortageView};
 pub use change::{Change, Direction, Outcome, PermissionChange};
-pub use cluster::{AvailabilityRequest, EventQuery, EventView, List, NodeAvailability, NodeState, NodeView, ReadyView, VersionView};
+pub use cluster::{
+    AvailabilityRequest, EventQuery, EventView, List, NodeAvailability, NodeFaultView, NodeState, NodeView, ReadyView, VersionView,
+};
 pub use coverage::Coverage;
 pub use effect::{Effect, SecretKey};
 pub use error::{Details, DocumentProblem, ErrorBody, ErrorDetail};

@@ -219,6 +219,12 @@ pub struct InstanceUsage {
     /// Memory of its sandboxes in bytes.
     #[serde(default)]
     pub memory_bytes: u64,
+    /// The memory that it has booked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub booked_bytes: Option<u64>,
+    /// Its `instanceMemory`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit_bytes: Option<u64>,
 }
 
 /// Defines the counters once, for the struct and for the sum.

@@ -148,7 +148,7 @@ pub fn instances(rows: &mut [Instance], order: Option<SortBy>, shape: TableShape
             rows.sort_by(|one, other| other.rates.requests_per_second.total_cmp(&one.rates.requests_per_second));
         }
     }
-    let mut table = shape.table(&["name", "revision", "node", "memory", "req/s", "in flight"], &["requests"]);
+    let mut table = shape.table(&["name", "revision", "node", "memory", "req/s", "in flight", "booked", "limit"], &["requests"]);
     for WithRates { usage, rates } in rows {
         let component = &usage.instance.component;
         let usual = [
@@ -158,6 +158,8 @@ pub fn instances(rows: &mut [Instance], order: Option<SortBy>, shape: TableShape
             bytes(usage.memory_bytes),
             rate(rates.requests_per_second),
             format!("{}/{}", usage.in_flight, usage.capacity),
+            usage.booked_bytes.map(bytes).unwrap_or_default(),
+            usage.limit_bytes.map(bytes).unwrap_or_default(),
         ];
         shape.row(&mut table, Some(&component.app), usual, [usage.requests.to_string()]);
     }
@@ -366,8 +368,8 @@ mod tests {
         check(
             &instances(rows, Some(SortBy::Cpu), TableShape { namespaces: true, ..shape(false) }),
             expect![[r#"
-            NAMESPACE   NAME          REVISION   NODE   MEMORY   REQ/S   IN FLIGHT
-            team        hello/web.2   r3         one    1Mi      20.0    7/100"#]],
+                NAMESPACE   NAME          REVISION   NODE   MEMORY   REQ/S   IN FLIGHT   BOOKED   LIMIT
+                team        hello/web.2   r3         one    1Mi      20.0    7/100       -        -"#]],
         );
     }
 }

@@ -220,7 +220,8 @@ pub fn change_summary(view: &RevisionView) -> String {
 /// `reported` is the time since the last report of the worker.
 pub fn nodes(nodes: &[NodeView], shape: TableShape) -> Table {
     let shape = TableShape { namespaces: false, ..shape };
-    let mut table = shape.table(&["name", "status", "instances", "memory", "cpu", "reported"], &["id", "version", "worker", "labels"]);
+    let mut table = shape
+        .table(&["name", "status", "instances", "memory", "cpu", "reported", "used", "limits"], &["id", "version", "worker", "labels"]);
     for node in nodes {
         let state = match node.state {
             NodeState::Ready => "ready",
@@ -243,6 +244,8 @@ pub fn nodes(nodes: &[NodeView], shape: TableShape) -> Table {
             format!("{}/{}", bytes(node.memory_booked.0), bytes(node.memory.0)),
             format!("{}m/{}m", node.cpu_booked.0, node.cpu.0),
             node.last_report_at.map(|at| age(at.0, shape.now)).unwrap_or_default(),
+            node.memory_used.map(|used| bytes(used.0)).unwrap_or_default(),
+            node.memory_limits.map(|limits| bytes(limits.0)).unwrap_or_default(),
         ];
         let labels: Vec<_> = node.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
         let worker = node.worker_pid.map(|pid| format!("pid {pid}")).unwrap_or_default();

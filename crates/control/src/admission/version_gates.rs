@@ -5,8 +5,8 @@ use model::{app::Component, limits::CPU_UNBOOKED_MAX};
 use state::{
     NodeRecord, State,
     command::{
-        CRON_SCHEMA, EDGE_SCHEMA, JOB_SCHEMA, LEDGER_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, PROVIDER_SCHEMA, REBALANCE_SCHEMA,
-        RELEASE_SCHEMA, ROUTE_OPTIONS_SCHEMA, SCALE_SCHEMA, SCHEDULING_SCHEMA, SOURCES_SCHEMA, STORE_SCHEMA,
+        BOOKING_SCHEMA, CRON_SCHEMA, EDGE_SCHEMA, JOB_SCHEMA, LEDGER_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, PROVIDER_SCHEMA,
+        REBALANCE_SCHEMA, RELEASE_SCHEMA, ROUTE_OPTIONS_SCHEMA, SCALE_SCHEMA, SCHEDULING_SCHEMA, SOURCES_SCHEMA, STORE_SCHEMA,
     },
 };
 
@@ -72,6 +72,7 @@ const COMPONENT_FIELDS: &[(&str, u32, IsSet)] = &[
     ("triggers.cron", CRON_SCHEMA, |component| !component.cron_triggers().is_empty()),
     ("triggers", STORE_SCHEMA, |component| component.triggers.is_some()),
     ("egress.allow", STORE_SCHEMA, |component| component.egress.allows_tcp()),
+    ("resources.reserve", BOOKING_SCHEMA, |component| component.resources.reserve.is_some()),
 ];
 
 impl VersionGate {

@@ -5,3 +5,12 @@ pub const PHASES_PER_COMMAND_MAX: usize = 512;
 
 /// Status updates that are recorded together, of all nodes; at 2 KiB each they need one flush.
 pub const PHASES_PER_BATCH_MAX: usize = 4_096;
+
+/// How long a component keeps a booking that it does not use. A peak that returns within it finds its memory.
+pub(super) const BOOKING_HOLD_MILLIS: u64 = 600_000;
+
+/// Time between two looks at the bookings of apps without load.
+pub(super) const BOOKING_SWEEP_MILLIS: u64 = 10_000;
+
+/// After an upgrade all bookings fall at once, and a plan is one log entry.
+pub(super) const REBOOKS_PER_PLAN_MAX: usize = 256;

@@ -2,6 +2,7 @@
 //! what it returns.
 
 mod autoscaler;
+mod bookings;
 mod limits;
 mod status;
 
@@ -43,6 +44,7 @@ pub struct Decision {
 pub struct Reconciler {
     preview_secret: Digest,
     autoscaler: Autoscaler,
+    bookings: bookings::Bookings,
     rebalancer: Rebalancer,
     pending: PendingClock,
     planner: Planner,
@@ -63,6 +65,7 @@ impl Reconciler {
         Self {
             preview_secret,
             autoscaler,
+            bookings: bookings::Bookings::default(),
             rebalancer,
             pending,
             planner,
@@ -103,8 +106,9 @@ impl Reconciler {
             None => self.add_load(state, &mut observed, load, now),
         }
         observed.releases.evidence = load.release_evidence(state);
-        let is_due = cause != Cause::Load || !observed.sizes.is_empty() || is_any_release_due(state, &observed, now);
-        let decision = is_due.then(|| self.plan(state, &mut observed, cause, now));
+        let rebooks = if needs_load { self.bookings.decide(state, load, now) } else { Vec::new() };
+        let is_due = cause != Cause::Load || !rebooks.is_empty() || !observed.sizes.is_empty() || is_any_release_due(state, &observed, now);
+        let decision = is_due.then(|| self.plan(state, &mut observed, rebooks, cause, now));
         self.load = Some(observed);
         decision
     }
@@ -119,7 +123,7 @@ impl Reconciler {
         observed.releases.preview_secret = Some(self.preview_secret);
     }
 
-    fn plan(&mut self, state: &State, observed: &mut ObservedState, cause: Cause, now: Timestamp) -> Decision {
+    fn plan(&mut self, state: &State, observed: &mut ObservedState, rebooks: Vec<PlanStep>, cause: Cause, now: Timestamp) -> Decision {
         if cause == Cause::Tick {
             self.ineffective_steps.clear();
             self.planner.sweep(state);
@@ -127,11 +131,13 @@ impl Reconciler {
         observed.overdue = self.pending.update(state, now);
         observed.has_backlog = self.has_backlog;
         observed.moves = self.rebalancer.update(state, observed, now);
-        let plan = self.planner.plan(state, observed, now);
+        let mut plan = self.planner.plan(state, observed, now);
         self.has_backlog = plan.steps.len() >= STEPS_PER_PLAN_MAX;
         if self.checks_plans {
             assert_eq!(plan, scheduler::plan(state, observed, now), "an app that needs a step is asleep");
         }
+        // Last, because the other steps were planned with the amounts of the state.
+        plan.steps.extend(rebooks);
         let plan = Some(plan).filter(|plan| !plan.is_empty() && plan.steps != self.ineffective_steps);
         Decision { plan, status: self.status.unrecorded(state, observed, now) }
     }

@@ -227,7 +227,8 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         args: spec.args.clone(),
         resources: match &app.spec.job {
             Some(job) => Resources { timeout: job.timeout, cpu_time: job.cpu_time.unwrap_or(job.timeout), ..spec.resources.clone() },
-            None => Resources { timeout: spec.effective_timeout(), ..spec.resources.clone() },
+            // Workers get the booking with each placement, and older ones refuse `reserve`.
+            None => Resources { timeout: spec.effective_timeout(), reserve: None, ..spec.resources.clone() },
         },
         reuse: spec.reuse.clone(),
         egress: if state.is_drill() { Default::default() } else { spec.egress.clone() },

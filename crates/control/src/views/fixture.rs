@@ -76,6 +76,7 @@ pub(crate) fn state_view(commands: &[CommandV1]) -> StateView {
         reports: WorkerReports::default(),
         now: Timestamp(0),
         apps: Default::default(),
+        used_memory: Default::default(),
         gateway_port: 80,
         https_port: None,
         certificate: std::sync::Arc::new(|_| None),

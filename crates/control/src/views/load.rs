@@ -37,6 +37,8 @@ struct Received {
 pub struct ClusterLoad {
     /// Busy components only.
     pub totals: BTreeMap<ComponentId, LoadTotals>,
+    /// The most memory that one of their instances has needed lately, in bytes.
+    pub memory_peaks: BTreeMap<ComponentId, u64>,
     /// The nodes whose load is part of it.
     pub reporting: BTreeSet<NodeId>,
     reports: Vec<Arc<LoadReport>>,
@@ -134,6 +136,7 @@ impl LoadReports {
         let reports: Vec<Arc<LoadReport>> = nodes.values().map(|received| received.report.clone()).collect();
         drop(nodes);
         let mut totals: BTreeMap<ComponentId, LoadTotals> = BTreeMap::new();
+        let mut memory_peaks: BTreeMap<ComponentId, u64> = BTreeMap::new();
         for load in reports.iter().flat_map(|report| &report.components).filter(|load| is_wanted(&load.component.app)) {
             let total = totals.entry(load.component.clone()).or_default();
             total.in_flight_1s += load.in_flight_1s;
@@ -143,8 +146,21 @@ impl LoadReports {
             total.pressure += load.pressure;
             total.cpu += load.cpu;
             total.capacity = total.capacity.into_iter().chain(load.capacity).min();
+            if let Some(bytes) = load.memory {
+                memory_peaks.entry(load.component.clone()).and_modify(|peak| *peak = bytes.max(*peak)).or_insert(bytes);
+            }
         }
-        ClusterLoad { totals, reporting: reports.iter().map(|report| report.node).collect(), reports }
+        ClusterLoad { totals, memory_peaks, reporting: reports.iter().map(|report| report.node).collect(), reports }
+    }
+
+    /// What the sandboxes of each node hold, in bytes.
+    pub fn used_memory(&self, now: Timestamp) -> BTreeMap<NodeId, u64> {
+        let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        nodes
+            .iter()
+            .filter(|(_, received)| received.counts(now))
+            .filter_map(|(node, received)| Some((*node, received.report.memory?)))
+            .collect()
     }
 
     /// Increases with every report that is not idle.
@@ -180,6 +196,7 @@ mod tests {
         let report = |node: u64, sequence: u64, in_flight: &[f64], now: u64| {
             let load = |in_flight: &f64| ComponentLoad {
                 component: "hello/web".parse().expect("an id"),
+                memory: None,
                 in_flight_1s: *in_flight,
                 in_flight_10s: 1.0,
                 waiting: 3,
@@ -191,6 +208,7 @@ mod tests {
             };
             let report = LoadReport {
                 pace: Default::default(),
+                memory: None,
                 node: NodeId(node),
                 sequence,
                 components: in_flight.iter().map(load).collect(),

@@ -37,6 +37,8 @@ pub struct StateView {
     pub state: State,
     pub observed: ObservedState,
     pub reports: WorkerReports,
+    /// What the sandboxes of each node hold, in bytes.
+    pub used_memory: std::collections::BTreeMap<model::id::NodeId, u64>,
     pub now: Timestamp,
     pub apps: Arc<AppCache>,
     /// For URLs.
@@ -229,6 +231,8 @@ impl StateView {
             worker_pid: seen.map(|seen| seen.pid),
             memory: Bytes(scheduler::capacity::offered_memory(&self.state, node)),
             memory_booked: Bytes(self.state.booked_memory(node.id)),
+            memory_used: self.used_memory.get(&node.id).copied().map(Bytes),
+            memory_limits: Some(Bytes(self.state.memory_limits(node.id))),
             cpu: CpuMillis(node.cpu_millis),
             cpu_booked: CpuMillis(u32::try_from(self.state.booked_cpu_millis(node.id)).unwrap_or(u32::MAX)),
             instances: self.state.placement_count(node.id) - standbys,

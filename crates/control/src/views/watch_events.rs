@@ -225,6 +225,7 @@ mod tests {
             reports: WorkerReports::default(),
             now: Timestamp(0),
             apps: Arc::default(),
+            used_memory: Default::default(),
             gateway_port: 80,
             https_port: None,
             certificate: Arc::new(|_| None),

@@ -141,8 +141,10 @@ record! {
     pub RESOURCES "Resources" {
         /// Hard cap of one sandbox, all its memories and tables together: 1Mi to `instanceMemory`, and at most 4Gi.
         "memory": Shape::Size; default("64Mi"),
-        /// Hard sum over one instance's sandboxes; what the scheduler books.
+        /// Hard sum over one instance's sandboxes, and what it counts against `quota.memory`.
         "instanceMemory": Shape::Size; default("256Mi"),
+        /// What an instance books even if it uses less, up to `instanceMemory`. Left out, 2Mi, or an `instanceMemory` above 256Mi. Not for `limits` of a Namespace.
+        "reserve": Shape::Size,
         /// The share of an instance on a busy node, and what it counts against `quota.cpu`. More than 100m is also booked on the node.
         "cpu": Shape::Cpu; default("100m"),
         /// Requests one instance answers at once.

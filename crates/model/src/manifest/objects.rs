@@ -69,6 +69,10 @@ pub(super) fn namespace(namespace: &Namespace) -> Vec<Finding> {
             check.add(problem.label("invalid").help(help), format!("spec.interfaces.allowed[{index}]"));
         }
     }
+    if spec.limits.reserve.is_some() {
+        let problem = Problem::new(Code::E0106, "a Namespace reserves no memory for its components");
+        check.add(problem.help("write `resources.reserve` in a component, or in `defaults` of an App"), "spec.limits.reserve".to_owned());
+    }
     let resources = spec.limits.resources();
     check.resources("spec.limits", &resources);
     let default = |limit: Option<Bytes>| limit.is_none().then(|| "by default".to_owned());

@@ -93,6 +93,10 @@ pub(super) fn memory_conflict(
     instance_memory_from: Option<String>,
 ) -> Option<Problem> {
     let Resources { memory, instance_memory, .. } = *resources;
+    if let Some(reserve) = resources.reserve.filter(|reserve| *reserve > instance_memory) {
+        let problem = Problem::new(Code::E0106, format!("`reserve` is {reserve}, and an instance may use only {instance_memory}"));
+        return Some(problem.at(join(path, "reserve")).help(format!("lower it, or write   instanceMemory: {reserve}")));
+    }
     // A value that is out of range by itself is reported as such.
     let is_out_of_range = instance_memory < SANDBOX_MEMORY_MIN || memory > SANDBOX_MEMORY_MAX;
     if (SANDBOX_MEMORY_MIN..=instance_memory).contains(&memory) || is_out_of_range {

@@ -13,6 +13,15 @@ pub(crate) struct Account {
     expected: AtomicU64,
     /// Only one of its requests at a time stands in the queue of the node, so components take turns.
     pub(super) turn: tokio::sync::Mutex<()>,
+    queued: AtomicU64,
+}
+
+pub(super) struct Queued<'a>(&'a Account);
+
+impl Drop for Queued<'_> {
+    fn drop(&mut self) {
+        self.0.queued.fetch_sub(1, Relaxed);
+    }
 }
 
 impl Account {
@@ -27,6 +36,21 @@ impl Account {
     /// Also if it only waits to.
     pub(crate) fn borrows(&self) -> bool {
         !self.covers(self.wanted.load(Relaxed))
+    }
+
+    /// What its next sandbox needs, if that waits to start.
+    pub(crate) fn awaited(&self) -> u64 {
+        if self.queued.load(Relaxed) > 0 { self.expected.load(Relaxed) } else { 0 }
+    }
+
+    /// Counts a sandbox that waits to start until the result is dropped.
+    pub(super) fn queue(&self) -> Queued<'_> {
+        self.queued.fetch_add(1, Relaxed);
+        Queued(self)
+    }
+
+    pub(super) fn has_queue(&self) -> bool {
+        self.queued.load(Relaxed) > 0
     }
 
     pub(super) fn expected(&self) -> Option<u64> {

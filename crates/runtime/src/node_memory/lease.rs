@@ -60,13 +60,14 @@ impl Tenant {
     /// Overtakes other components where it fits, but not its own. `initial_bytes` is what a sandbox has at least.
     pub(crate) fn try_start(&self, initial_bytes: u64) -> Option<Lease> {
         let advance = self.advance(initial_bytes);
-        (advance.urgency == Urgency::Booked || self.account.turn.try_lock().is_ok()).then(|| self.take(advance)).flatten()
+        (advance.urgency == Urgency::Booked || !self.account.has_queue()).then(|| self.take(advance)).flatten()
     }
 
     /// Waits for `wait_max`, and at least until memory can have been taken back.
     pub(crate) async fn start(&self, initial_bytes: u64, wait_max: Duration) -> Option<Lease> {
         let is_booked = self.advance(initial_bytes).urgency == Urgency::Booked;
         let in_turn = async {
+            let _queued = self.account.queue();
             let _own = self.account.turn.lock().await;
             // Its booking may come to cover it meanwhile, and then it stands behind no borrower.
             tokio::select! {

@@ -6,7 +6,7 @@
 //! - It belongs to a new revision, on a node without memory for both. It has no traffic yet, and takes over the memory of
 //!   an old instance there at the switch.
 //!
-//! A parked instance that needs memory and gets none is replaced on another node, and serves until then.
+//! An instance that needs memory, or more than it has booked, and gets none is replaced on another node, and serves until then.
 
 use model::id::{InstanceId, NodeId, PlacementId, RevisionNumber};
 use state::{
@@ -67,6 +67,24 @@ impl<'a> AppPlanner<'a> {
             }
         }
         self.book(targets, capacity);
+        self.top_up(capacity);
+    }
+
+    /// Raises the bookings that their component has outgrown. A rollout goes first, as the revision that it replaces gives its memory back.
+    fn top_up(&mut self, capacity: &mut FreeCapacity) {
+        for placement in self.running.values().filter(|placement| Some(placement.revision) == self.app.settled_revision()) {
+            let Some((memory_bytes, workload)) = self.state.missing_booking(placement).zip(Workload::of(self.state, placement)) else {
+                continue;
+            };
+            if self.sizes.get(&workload.spec.name) == Some(&0) {
+                continue;
+            }
+            if capacity.book(placement.node, &workload, Amount { memory_bytes, cpu_millis: 0 }) {
+                self.steps.push(PlanStep::TopUp { placement: placement.id });
+            } else {
+                self.unbooked.insert(placement.id);
+            }
+        }
     }
 
     /// Books the memory of the wanted revision, after the serving one was stopped.

@@ -279,6 +279,8 @@ impl TestCluster {
             PlanStep::PlaceParked { instance, revision, node } => {
                 format!("place   {instance} {revision} on {}, parked", self.node_name(*node))
             }
+            PlanStep::TopUp { placement } => format!("top up {}", placed(*placement)),
+            PlanStep::Rebook { component, revision, bytes } => format!("rebook {component} {revision}: {} MiB", bytes >> 20),
             PlanStep::Unbook { placement } => format!("unbook  {}", placed(*placement)),
             PlanStep::ParkStandby { placement } => format!("standby {}", placed(*placement)),
             PlanStep::Release { app, revision, step, .. } => match step {

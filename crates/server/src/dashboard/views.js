@@ -116,6 +116,7 @@ function nodeView(node, instances) {
     h("div", "row", h("h3", "", node.name), node.name === state.leader && h("span", "muted", "leader"), badge("end", label)),
     bar(node.memoryBooked, node.memory),
     h("p", "muted", `${Math.ceil(100 * node.memoryBooked / (node.memory || 1))}% of ${bytes(node.memory)} booked`),
+    node.memoryUsed !== undefined && h("p", "muted", `${bytes(node.memoryUsed)} used, limits of ${bytes(node.memoryLimits)}`),
     // Summaries of apps have only the instances that are changing or in trouble.
     isLarge() && !state.selected ? h("ul", "", h("li", "muted", count(node.instances, "instance")), groups.length > 0 && rows(groups, placedView))
       : h("ul", "", groups.length ? rows(groups, placedView) : h("li", "muted", "No instances")));

@@ -45,6 +45,7 @@ async fn rejects_load_report_of_another_node() {
     let node = FakeWorker::connect(&plane).await.node();
     let load = |pressure| ComponentLoad {
         component: "hello/web".parse().expect("an id"),
+        memory: None,
         in_flight_1s: 3.5,
         in_flight_10s: 1.0,
         waiting: 2,
@@ -54,8 +55,15 @@ async fn rejects_load_report_of_another_node() {
         capacity: None,
         instances: Vec::new(),
     };
-    let good =
-        LoadReport { releases: Vec::new(), node, sequence: 1, pressure: None, pace: Default::default(), components: vec![load(0.5)] };
+    let good = LoadReport {
+        releases: Vec::new(),
+        memory: None,
+        node,
+        sequence: 1,
+        pressure: None,
+        pace: Default::default(),
+        components: vec![load(0.5)],
+    };
     plane.node.load(&good).await.expect("a good report");
     let check = async |report: LoadReport, code: &str| {
         let refused = plane.node.load(&report).await.expect_err("a bad report");

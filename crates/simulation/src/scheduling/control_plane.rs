@@ -209,6 +209,7 @@ impl ControlPlane {
             reports,
             now,
             apps,
+            used_memory: Default::default(),
             gateway_port: 80,
             https_port: None,
             certificate: Arc::new(|_| None),

@@ -57,7 +57,7 @@ const SECTIONS: [&[&str]; 6] = [
         "scale: {min: 2, max: 6, target: {concurrency: 10}, stabilize: {down: 5s}}",
     ],
     &["", "", "", "nodeSelector: {disk: ssd}", "nodeSelector: {zone: east}", "rebalance: false"],
-    &["", "maxInFlight: 20", "memory: 16Mi, instanceMemory: 16Mi", "instanceMemory: 512Mi"],
+    &["", "maxInFlight: 20, reserve: 256Mi", "memory: 16Mi, instanceMemory: 16Mi", "instanceMemory: 512Mi"],
     &["", "", "reuse: {mode: serial, sandboxes: 4}", "reuse: {mode: concurrent}"],
     &["", "health: {http: {path: /health}}"],
     &["", "", "", "triggers: {messages: {from: jobs, topic: work}}"],

@@ -192,6 +192,7 @@ impl Oracle {
                 node.availability == Availability::Drained || !rules::suits(node, rules::of(state, component, placement.revision))
             });
             let needs_memory = placement.is_parked() && state.app(&component.app).is_some_and(|app| !app.is_idle(&component.component));
+            let needs_memory = needs_memory || state.missing_booking(placement).is_some();
             was_absent(cluster, placement.node) || is_drained || needs_memory || matches!(placement.phase, PlacementPhase::Failed { .. })
         };
         let lost: Vec<&Placement> = state.placements().filter(|one| one.should_run()).filter(is_lost).collect();
@@ -297,6 +298,8 @@ fn describe(cluster: &Cluster, step: &PlanStep) -> String {
     match step {
         PlanStep::Place { instance, revision, node } => format!("place {instance} {revision} on {}", cluster.name(*node)),
         PlanStep::PlaceParked { instance, revision, node } => format!("place {instance} {revision} parked on {}", cluster.name(*node)),
+        PlanStep::TopUp { placement } => format!("top up {}", placed(placement)),
+        PlanStep::Rebook { component, revision, bytes } => format!("rebook {component} {revision}: {} MiB", bytes >> 20),
         PlanStep::Unbook { placement } => format!("unbook {}", placed(placement)),
         PlanStep::Stop { placement, why } | PlanStep::StopFor { placement, why, .. } => format!("stop {}: {why}", placed(placement)),
         PlanStep::Forget { placement } => format!("forget {}", placed(placement)),

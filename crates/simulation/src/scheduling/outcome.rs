@@ -47,6 +47,11 @@ pub(super) fn check(cluster: &Cluster) -> Vec<String> {
         if app.rollout == Rollout::Progressing {
             violations.push(format!("the rollout does not end: {} {revision}", app.id));
         } else if app.settled_revision().is_some() && !cluster.state.is_job(app) {
+            violations.extend(components.iter().filter_map(Deployed::check_booking));
+            // It waits for a node with room, and is not moved for anything less.
+            if cluster.state.placements_of(&app.id).any(|one| cluster.state.missing_booking(one).is_some()) {
+                continue;
+            }
             violations.extend(
                 components
                     .iter()
@@ -104,6 +109,23 @@ impl<'a> Deployed<'a> {
         self.running.iter().filter(|one| one.node == node.id).count()
     }
 
+    fn booking(&self) -> u64 {
+        self.cluster.state.revision(&self.app.id, self.revision).map_or(0, |revision| revision.booking(self.spec))
+    }
+
+    /// An instance has booked what it uses, unless neither its node nor another has the room.
+    fn check_booking(&self) -> Option<String> {
+        let state = &self.cluster.state;
+        let loads = self.cluster.traffic.by_node.values().flatten().filter(|load| load.component == self.id);
+        let used = loads.filter_map(|load| load.memory).max().unwrap_or(0);
+        let can_move = self.nodes.iter().any(|node| self.has_room(node) && self.is_open(node));
+        let could_grow = |one: &&Placement| {
+            state.missing_booking(one).zip(state.node(one.node)).is_some_and(|(more, node)| can_move || self.free_memory(node) >= more)
+        };
+        let is_short = used > self.booking() || self.running.iter().any(could_grow);
+        is_short.then(|| format!("uses more than it books: {} uses {used} bytes", self.id))
+    }
+
     fn free_memory(&self, node: &NodeRecord) -> u64 {
         node.memory_bytes.saturating_sub(self.cluster.state.booked_memory(node.id))
     }
@@ -114,7 +136,7 @@ impl<'a> Deployed<'a> {
         let replaced: u64 = on_node().filter(|one| one.revision != self.revision).map(|one| one.memory_bytes).sum();
         let unbooked = on_node().filter(|one| one.revision == self.revision && one.is_parked()).count() as u64;
         let replaced_cpu = rules::booked_cpu(&self.cluster.state, on_node().filter(|one| one.revision != self.revision));
-        self.free_memory(node) + replaced >= (unbooked + 1) * self.spec.instance_memory_bytes
+        self.free_memory(node) + replaced >= (unbooked + 1) * self.booking()
             && self.free_cpu(node) + replaced_cpu >= (unbooked + 1) * self.cpu_need()
     }
 
@@ -148,7 +170,7 @@ impl<'a> Deployed<'a> {
                 && rules::rank(state, &one.instance.component, one.revision) < rules::rank(state, &self.id, self.revision)
                 && rules::spare_instances(state, one, |other| is_alive(self.cluster, other.node) && other.phase == PlacementPhase::Ready)
                     > 0
-                && self.free_memory(node) + one.memory_bytes >= self.spec.instance_memory_bytes
+                && self.free_memory(node) + one.memory_bytes >= self.booking()
                 && self.free_cpu(node) + rules::booked_cpu(state, std::iter::once(one)) >= self.cpu_need()
         };
         !state.placements_on(node.id).any(is_switching) && state.placements_on(node.id).filter(|one| one.should_run()).any(yields)
@@ -206,7 +228,7 @@ impl<'a> Deployed<'a> {
         let living: Vec<usize> =
             cluster.workers.keys().filter(|node| is_alive(cluster, **node)).map(|node| instances_on(cluster, *node)).collect();
         let tolerance = (living.iter().sum::<usize>() / living.iter().filter(|count| **count > 0).count().max(1) / 4).max(1);
-        let need = self.spec.instance_memory_bytes;
+        let need = self.booking();
         for from in self.nodes.iter().filter(|node| self.count_on(node) > 0) {
             for to in self
                 .nodes

@@ -78,6 +78,7 @@ impl Traffic {
                 loads.push(idle_load(id, Some(seen_capacity).filter(|capacity| *capacity < slots)));
             }
             let load = loads.last_mut().expect("it was just added");
+            load.memory = load.memory.max(Some((u64::from(open) * SANDBOX_BYTES).min(component.resources.instance_memory.0)));
             load.in_flight_1s += f64::from(open);
             load.in_flight_10s += f64::from(open);
             load.cpu += f64::from(open) * CORES_PER_REQUEST;
@@ -100,6 +101,7 @@ fn idle_load(component: &ComponentId, capacity: Option<u32>) -> ComponentLoad {
     let component = component.clone();
     ComponentLoad {
         component,
+        memory: None,
         in_flight_1s: 0.0,
         in_flight_10s: 0.0,
         waiting: 0,

@@ -288,6 +288,7 @@ impl World {
                 let releases = if self.bug == Some(SchedulingBug::LostVerdicts) { Vec::new() } else { worker.gateway.reports() };
                 let report = LoadReport {
                     node: worker.node,
+                    memory: None,
                     sequence: worker.next_sequence(),
                     components,
                     releases,

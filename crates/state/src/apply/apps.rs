@@ -215,7 +215,8 @@ impl State {
     }
 
     /// Makes `revision` the wanted one and prunes the history.
-    fn set_wanted_revision(&mut self, at: Timestamp, revision: Revision) {
+    fn set_wanted_revision(&mut self, at: Timestamp, mut revision: Revision) {
+        revision.bookings = self.first_bookings(&revision);
         let app = revision.app.clone();
         let number = revision.number;
         self.mark_unserved(&app);
@@ -322,6 +323,7 @@ impl State {
             identity: deploy.identity,
             note: String::new(),
             unserved: None,
+            bookings: Default::default(),
         }
     }
 

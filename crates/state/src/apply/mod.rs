@@ -2,6 +2,7 @@
 
 mod apps;
 mod authority;
+mod bookings;
 mod cluster;
 mod cron;
 mod jobs;

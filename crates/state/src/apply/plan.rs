@@ -63,6 +63,8 @@ impl State {
             PlanStep::Unbook { placement } => self.unbook(*placement),
             PlanStep::Release { app, revision, expected, step } => self.advance_release(at, app, *revision, *expected, step),
             PlanStep::ParkStandby { placement } => self.park_standby(*placement),
+            PlanStep::Rebook { component, revision, bytes } => self.rebook(component, *revision, *bytes),
+            PlanStep::TopUp { placement } => self.top_up(*placement),
         }
     }
 
@@ -104,7 +106,7 @@ impl State {
         let record = self.apps.get(app)?;
         let failed = matches!(record.rollout, Rollout::Failed { .. }) && record.wanted == revision && record.serving != Some(revision);
         let component = self.revision(app, revision)?.component(instance.component.component.as_str())?;
-        let need = if booking == Booking::Parked { 0 } else { component.instance_memory_bytes };
+        let need = if booking == Booking::Parked { 0 } else { self.revision(app, revision)?.booking(component) };
         let held = record.active_revisions().any(|held| held == revision);
         let twice = self.indexes.running_placements.get(&(instance.clone(), revision)).is_some();
         let fits = booking == Booking::Parked || self.booked_memory(node).checked_add(need)? <= self.node(node)?.memory_bytes;
@@ -112,48 +114,6 @@ impl State {
         let fits = fits && (booking == Booking::Parked || self.has_free_cpu(node, component.booked_cpu_millis()));
         let crowded = self.placement_count(node) >= PLACEMENTS_PER_NODE_MAX;
         (held && !failed && !twice && fits && !crowded).then_some(need)
-    }
-
-    /// Releases the memory of an instance whose component is idle.
-    fn park(&mut self, id: PlacementId) -> bool {
-        let Some(placement) = self.placements.get(&id).filter(|placement| placement.should_run() && !placement.is_parked()) else {
-            return false;
-        };
-        let component = &placement.instance.component;
-        let is_idle = self.apps.get(&component.app).is_some_and(|app| app.is_idle(&component.component));
-        is_idle && self.set_booked(id, 0)
-    }
-
-    fn park_standby(&mut self, id: PlacementId) -> bool {
-        self.placements.get(&id).is_some_and(|placement| self.is_standby(placement) && !placement.is_parked()) && self.set_booked(id, 0)
-    }
-
-    /// Books memory for a parked instance if the node has enough.
-    fn book(&mut self, id: PlacementId) -> bool {
-        let Some(placement) = self.placements.get(&id).filter(|placement| placement.should_run() && placement.is_parked()) else {
-            return false;
-        };
-        let ComponentId { app, component } = &placement.instance.component;
-        let spec = self.revision(app, placement.revision).and_then(|revision| revision.component(component.as_str()));
-        let Some(spec) = spec.filter(|spec| self.has_free_cpu(placement.node, spec.booked_cpu_millis())) else { return false };
-        let need = spec.instance_memory_bytes;
-        let after = self.booked_memory(placement.node).checked_add(need);
-        let fits = self.node(placement.node).is_some_and(|node| after.is_some_and(|after| after <= node.memory_bytes));
-        fits && self.set_booked(id, need)
-    }
-
-    fn unbook(&mut self, id: PlacementId) -> bool {
-        self.placements.get(&id).is_some_and(|placement| !placement.should_run() && !placement.is_parked()) && self.set_booked(id, 0)
-    }
-
-    fn set_booked(&mut self, id: PlacementId, memory_bytes: u64) -> bool {
-        let Some(before) = self.placements.get(&id).cloned() else { return false };
-        let after = Placement { memory_bytes, ..before.clone() };
-        self.indexes.remove_placement(&before, self.footprint_of(&before));
-        self.indexes.add_placement(&after, self.footprint_of(&after));
-        self.placements.insert(after);
-        self.update_app(&before.instance.component.app, |_| {});
-        true
     }
 
     fn stop_placement(&mut self, at: Timestamp, id: PlacementId, cause: Option<StopCause>, why: &str) -> bool {

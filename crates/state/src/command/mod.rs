@@ -113,6 +113,9 @@ pub const RUN_NOTES_SCHEMA: u32 = 16;
 /// The first schema whose nodes read `parameters` of a route, and `cookie`, `jwksUri` and `otherAudiences` of `auth.jwt`.
 pub const ROUTE_OPTIONS_SCHEMA: u32 = 16;
 
+/// The first schema whose workers keep all sandboxes within the memory of their node, so that instances may book less than their limit.
+pub const BOOKING_SCHEMA: u32 = 16;
+
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {

@@ -78,6 +78,10 @@ pub enum PlanStep {
     ParkStandby { placement: PlacementId },
     /// As `Stop`, with its cause. Written from schema 16 on.
     StopFor { placement: PlacementId, cause: StopCause, why: String },
+    /// Sets the memory that each instance of a component books. Those with more give the rest back. From `BOOKING_SCHEMA` on, as `TopUp`.
+    Rebook { component: ComponentId, revision: RevisionNumber, bytes: u64 },
+    /// Books what an instance lacks of that amount.
+    TopUp { placement: PlacementId },
 }
 
 /// Phases that a worker reported.

@@ -162,6 +162,9 @@ pub struct Revision {
     /// record in snapshots.
     #[serde(skip)]
     pub unserved: Option<Unserved>,
+    /// The bytes that an instance books, for the components that book less than their limit. A separate record in snapshots.
+    #[serde(skip)]
+    pub bookings: BTreeMap<Name, u64>,
 }
 
 /// Why a revision never had the traffic with a ready instance.
@@ -174,6 +177,11 @@ pub enum Unserved {
 }
 
 impl Revision {
+    /// The memory that an instance of `component` books, in bytes.
+    pub fn booking(&self, component: &ComponentSpecV1) -> u64 {
+        self.bookings.get(&component.name).copied().unwrap_or(component.instance_memory_bytes)
+    }
+
     pub fn component(&self, component: &str) -> Option<&ComponentSpecV1> {
         self.frozen.spec.components.iter().find(|spec| spec.name.as_str() == component)
     }

@@ -76,6 +76,8 @@ pub(super) enum RecordV1<'a> {
     Ledger(Cow<'a, Ledger>),
     /// Only of Jobs that have one: the revision whose work is done, and the output by run.
     JobNotes(AppId, Option<RevisionNumber>, BTreeMap<u64, OutputRecord>),
+    /// Only of revisions that have some.
+    Bookings(AppId, RevisionNumber, BTreeMap<Name, u64>),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -123,6 +125,7 @@ pub(super) fn rank(record: &RecordV1<'_>) -> u8 {
         RecordV1::StopCause(..) => 32,
         RecordV1::Ledger(_) => 33,
         RecordV1::JobNotes(..) => 34,
+        RecordV1::Bookings(..) => 35,
         RecordV1::End(_) => u8::MAX,
     }
 }

@@ -138,6 +138,7 @@ impl SnapshotRestore {
             | RecordV1::AcmeFailure(..) => self.merge_supplement(record)?,
             RecordV1::StoreProvider(..) | RecordV1::QueueProvider(..) => self.merge_provider(record)?,
             RecordV1::JobNotes(id, done, outputs) => self.merge_job_notes(&id, done, outputs)?,
+            RecordV1::Bookings(app, number, bookings) => self.merge_bookings(&(app, number), bookings)?,
             RecordV1::End(count) => {
                 self.ended = true;
                 count != self.records - 1
@@ -211,6 +212,13 @@ impl SnapshotRestore {
             }
             _ => Ok(false),
         }
+    }
+
+    fn merge_bookings(&mut self, key: &(AppId, RevisionNumber), bookings: BTreeMap<model::id::Name, u64>) -> Result<bool, RestoreError> {
+        let row = self.state.revisions.get(key).cloned().ok_or_else(|| self.misplaced("belongs to a revision that does not exist"))?;
+        let twice = !row.bookings.is_empty();
+        self.state.revisions.load(Revision { bookings, ..row });
+        Ok(twice)
     }
 
     /// Returns whether they do not fit the runs of their Job, or it had some already.

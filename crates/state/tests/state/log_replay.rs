@@ -25,7 +25,9 @@ const UNRELEASED: &[&str] = &[
     "JobStep::KeepLines",
     "JobStep::LoseOutput",
     "JobStep::PassRevision",
+    "PlanStep::Rebook",
     "PlanStep::StopFor",
+    "PlanStep::TopUp",
 ];
 
 /// Commands between two restarts from a snapshot.
@@ -94,7 +96,7 @@ fn count(coverage: &mut Coverage, command: &CommandV1) {
         CommandV1::ApplyPlan(plan) => {
             for step in &plan.steps {
                 cover!(coverage, step, PlanStep: Place Stop Serve FailRollout Forget MarkPending ClearPending CompleteRollout Resize
-                    ServeTogether Park Book PlaceParked Unbook Release ParkStandby StopFor);
+                    ServeTogether Park Book PlaceParked Unbook Release ParkStandby StopFor Rebook TopUp);
                 if let PlanStep::Release { step, .. } = step {
                     cover!(coverage, step, ReleaseStep: Enter Watch Alarm End RollBack);
                 }

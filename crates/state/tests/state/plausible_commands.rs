@@ -98,7 +98,13 @@ impl Generator<'_> {
         let standby = self.state.placements().find(|one| self.state.is_standby(one) && !one.is_parked());
         let cause = self.pick([StopCause::Unwanted, StopCause::Replaced, StopCause::Moved, StopCause::Preempted])?;
         let why = self.pick(["it is surplus", "moved to b: a had 2", "preempted by drones/web"])?.to_owned();
-        Some(match self.sample(0..12) {
+        let outgrown = self.state.placements().find(|one| self.state.missing_booking(one).is_some());
+        let own = self.state.placement(placement)?;
+        Some(match self.sample(0..15) {
+            12 => PlanStep::TopUp { placement: outgrown.map_or(placement, |one| one.id) },
+            13.. => {
+                PlanStep::Rebook { component: own.instance.component.clone(), revision: own.revision, bytes: (own.memory_bytes + 1) % 64 }
+            }
             0 => PlanStep::Stop { placement, why },
             1 => PlanStep::StopFor { placement, cause, why },
             6.. if app.is_deleting => PlanStep::Stop { placement, why },

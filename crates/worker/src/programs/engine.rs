@@ -65,6 +65,16 @@ pub trait Engine: Send + Sync + 'static {
     /// Sets the memory that the programs of `apps` have booked on this node.
     fn set_bookings(&self, _: &AssignmentState, _apps: &[AppId]) {}
 
+    /// The most memory that `component` has needed since the last call, for each of its instances.
+    fn take_memory_demand(&self, _: &ComponentId) -> u64 {
+        0
+    }
+
+    /// What all sandboxes hold.
+    fn used_memory(&self) -> Option<u64> {
+        None
+    }
+
     /// Removes the counters of `component`, which has no program on this node any more.
     fn forget_component(&self, component: &ComponentId);
 

@@ -48,8 +48,8 @@ pub struct SandboxEngine {
     runtime: Arc<Runtime>,
     code: CodeStore,
     components: Mutex<BTreeMap<ComponentId, ComponentShared>>,
-    /// In bytes. They are known before a component has a program.
-    bookings: Mutex<BTreeMap<ComponentId, u64>>,
+    /// They are known before a component has a program.
+    bookings: Mutex<BTreeMap<ComponentId, Booking>>,
     codes_max: usize,
     files: GuestFiles,
     sites: SiteFiles,
@@ -62,6 +62,14 @@ struct ComponentShared {
     figures: Arc<ComponentMetrics>,
     /// The memory of the instances of each revision, also while its program is unloaded.
     instances: BTreeMap<RevisionNumber, Arc<InstanceMemories>>,
+}
+
+/// Of all revisions of a component on this node.
+#[derive(Default)]
+struct Booking {
+    bytes: u64,
+    /// Of the revision that has the most.
+    instances: u64,
 }
 
 /// The room of an instance, for the gateway.
@@ -110,7 +118,7 @@ impl SandboxEngine {
     pub fn figures(&self, component: &ComponentId) -> Arc<ComponentMetrics> {
         let bookings = self.bookings.lock().unwrap_or_else(PoisonError::into_inner);
         let figures = self.components().entry(component.clone()).or_default().figures.clone();
-        figures.set_booked(bookings.get(component).copied().unwrap_or(0));
+        figures.set_booked(bookings.get(component).map_or(0, |booking| booking.bytes));
         figures
     }
 
@@ -267,19 +275,30 @@ impl Engine for SandboxEngine {
     }
 
     fn set_bookings(&self, state: &AssignmentState, apps: &[AppId]) {
-        let mut changed = BTreeMap::<ComponentId, u64>::new();
+        let mut changed = BTreeMap::<ComponentId, Booking>::new();
         for program in apps.iter().filter_map(|app| state.apps().get(app)).flat_map(|part| &part.programs) {
             let booked = program.placements.iter().map(|placement| placement.booked.unwrap_or(program.resources.instance_memory.0));
-            *changed.entry(program.component.clone()).or_default() += booked.sum::<u64>();
+            let booking = changed.entry(program.component.clone()).or_default();
+            booking.bytes += booked.sum::<u64>();
+            booking.instances = booking.instances.max(program.placements.len() as u64);
         }
         let mut bookings = self.bookings.lock().unwrap_or_else(PoisonError::into_inner);
-        for (component, bytes) in changed {
-            self.components().get(&component).inspect(|shared| shared.figures.set_booked(bytes));
-            bookings.insert(component, bytes);
+        for (component, booking) in changed {
+            self.components().get(&component).inspect(|shared| shared.figures.set_booked(booking.bytes));
+            bookings.insert(component, booking);
         }
         if bookings.len() > 2 * state.placements().size() {
             bookings.retain(|id, _| state.apps().get(&id.app).is_some_and(|part| part.programs.iter().any(|one| one.component == *id)));
         }
+    }
+
+    fn take_memory_demand(&self, component: &ComponentId) -> u64 {
+        let instances = self.bookings.lock().unwrap_or_else(PoisonError::into_inner).get(component).map_or(0, |booking| booking.instances);
+        self.components().get(component).map_or(0, |shared| shared.figures.take_memory_demand() / instances.max(1))
+    }
+
+    fn used_memory(&self) -> Option<u64> {
+        Some(self.runtime.memory().held_bytes)
     }
 
     fn forget_component(&self, component: &ComponentId) {

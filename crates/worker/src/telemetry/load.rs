@@ -40,6 +40,8 @@ pub struct ComponentTotals {
     pub instances: Vec<InstanceLoad>,
     /// Its sandboxes now; none without a program on this node.
     pub sandboxes: Option<SandboxUsage>,
+    /// The most memory for each of its instances since the last reading.
+    pub memory_bytes: u64,
 }
 
 /// Averages over the last seconds, computed from growing counters. Pure: the caller passes the time.
@@ -61,6 +63,8 @@ struct ComponentMeter {
     instances: Vec<InstanceLoad>,
     capacity_meter: CapacityMeter,
     capacity: Option<u32>,
+    /// A peak with its time. It stays for some reports, as the leader reads only the newest.
+    memory: (u64, Duration),
 }
 
 impl LoadAverages {
@@ -90,6 +94,9 @@ impl LoadAverages {
             meter.stalled.add_rate(at, f64::from(stalled));
             meter.waiting = counted.waiting.saturating_add(stalled);
             meter.instances = counted.instances;
+            if counted.memory_bytes >= meter.memory.0 || at >= meter.memory.1 + LOAD_LONG {
+                meter.memory = (counted.memory_bytes, at);
+            }
             meter.capacity = counted.sandboxes.and_then(|usage| meter.capacity_meter.update(at, &usage));
         }
         self.components.iter().filter(|(_, meter)| meter.is_busy()).map(|(component, meter)| self.load(component, meter)).collect()
@@ -105,6 +112,7 @@ impl LoadAverages {
             pressure: self.pressure(meter.cpu.per_second(LOAD_SHORT)),
             cpu: meter.cpu.per_second(LOAD_SHORT),
             capacity: meter.capacity,
+            memory: Some(meter.memory.0).filter(|bytes| *bytes > 0),
             instances: meter.instances.clone(),
         }
     }
@@ -220,7 +228,15 @@ impl<E: Engine> LoadReporter<E> {
             let pressure = averages.node_pressure();
             sequence += 1;
             let pace = *pace.borrow();
-            let report = LoadReport { node: self.node, sequence, components, releases: self.gateway.release_reports(), pressure, pace };
+            let report = LoadReport {
+                node: self.node,
+                sequence,
+                components,
+                releases: self.gateway.release_reports(),
+                pressure,
+                memory: self.engine.used_memory(),
+                pace,
+            };
             reports.send_replace(serde_json::to_vec(&report).expect("a load report has string keys only").into());
             let sampled_at = Instant::now();
             tokio::select! {
@@ -241,7 +257,11 @@ impl<E: Engine> LoadReporter<E> {
             let instances: Vec<_> = instances.into_iter().map(open).collect();
             let is_used = finished > 0 || waiting > 0 || !instances.is_empty();
             let sandboxes = is_used.then(|| self.engine.sandbox_usage(&component)).flatten();
-            counted.insert(component, ComponentTotals { in_flight_seconds, finished, waiting, cpu_seconds: 0.0, instances, sandboxes });
+            let memory_bytes = if is_used { self.engine.take_memory_demand(&component) } else { 0 };
+            counted.insert(
+                component,
+                ComponentTotals { in_flight_seconds, finished, waiting, cpu_seconds: 0.0, instances, sandboxes, memory_bytes },
+            );
         }
         for (component, reading) in self.engine.counters() {
             if let Some(counted) = counted.get_mut(&component) {

@@ -131,6 +131,9 @@ impl<E: Engine> UsageSources<E> {
         let mut instances: Vec<_> = placements
             .filter_map(|local| {
                 let reading = self.gateway.endpoint_stats(&local.target())?;
+                let program = state.program(&local.key);
+                let limit_bytes = program.map(|program| program.resources.instance_memory.0);
+                let assigned = program.and_then(|program| program.placements.iter().rfind(|one| one.ordinal == local.ordinal));
                 Some(InstanceUsage {
                     instance: InstanceId { component: local.key.component.clone(), ordinal: local.ordinal },
                     revision: local.key.revision,
@@ -140,6 +143,8 @@ impl<E: Engine> UsageSources<E> {
                     in_flight: reading.in_flight,
                     capacity: reading.capacity,
                     memory_bytes: self.programs.held_bytes(&local.key, local.ordinal),
+                    booked_bytes: assigned.and_then(|assigned| assigned.booked.or(limit_bytes)),
+                    limit_bytes,
                 })
             })
             .collect();

@@ -286,8 +286,15 @@ impl HollowNode {
             let every = pace.heartbeat_every();
             heartbeats.sequence += 1;
             let components = self.state().load();
-            let report =
-                LoadReport { node: self.id, sequence: heartbeats.sequence, components, releases: Vec::new(), pressure: None, pace };
+            let report = LoadReport {
+                node: self.id,
+                memory: None,
+                sequence: heartbeats.sequence,
+                components,
+                releases: Vec::new(),
+                pressure: None,
+                pace,
+            };
             let is_accepted = post(channel, LOAD_PATH, serde_json::to_vec(&report)?).await.is_ok();
             // With a margin for the way from this server to the leader.
             let late_after = every + (if is_first { pace.quiet_after_lost_server() } else { pace.quiet_after() } - every) / 2;

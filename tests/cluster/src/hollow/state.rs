@@ -164,6 +164,7 @@ impl NodeState {
         let busy = self.placements().filter(|placement| placement.id.0 % BUSY_EVERY == 0 && placement.phase == Phase::Ready);
         let load = |placement: &Placement| ComponentLoad {
             component: placement.component.clone(),
+            memory: None,
             in_flight_1s: 0.5,
             in_flight_10s: 0.5,
             waiting: 0,

@@ -66,7 +66,7 @@ fn app(name: &str, fields: &str) -> String {
 async fn idle_apps_that_wake_together_harm_neither_the_node_nor_a_booking() {
     let Some(group) = ControlGroup::create() else { return test_support::skip("needs the right to limit the memory of a control group") };
     let node = group.start_node().await;
-    node.apply(&app("paid", "scale: {replicas: 1}, resources: {memory: 256Mi, cpuTime: 1m}")).expect(0);
+    node.apply(&app("paid", "scale: {replicas: 1}, resources: {memory: 256Mi, reserve: 256Mi, cpuTime: 1m}")).expect(0);
     let idle: Vec<String> = (0..8).map(|number| format!("idle-{number}")).collect();
     node.apply(&idle.iter().map(|name| app(name, "resources: {queue: {wait: 1s}}")).collect::<String>()).expect(0);
 
@@ -90,4 +90,24 @@ async fn idle_apps_that_wake_together_harm_neither_the_node_nor_a_booking() {
     eventually("room again", || async { (ask("idle-0", REQUEST_MIB).await.status == 200).then_some(()) }).await;
     assert!(group.has_had_no_kill());
     node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_instance_books_what_it_uses_and_at_least_its_reserve() {
+    let node = Node::start().await;
+    let mebibytes = |field: &str| node.json("get nodes")["items"][0][field].as_u64().map(|bytes| bytes >> 20);
+    node.apply(&[app("plain", "scale: {replicas: 1}"), app("sure", "scale: {replicas: 1}, resources: {reserve: 100Mi}")].concat())
+        .expect(0);
+    assert_eq!(["memoryBooked", "memoryLimits"].map(mebibytes), [Some(102), Some(512)]);
+
+    let mut held = TcpStream::connect(&node.http).await.expect("the gateway listens");
+    held.write_all(b"GET /?ms=600000&mib=49 HTTP/1.1\r\nHost: plain.localhost\r\n\r\n").await.expect("it reads");
+    eventually("a larger booking", || async {
+        (mebibytes("memoryBooked") > Some(149) && mebibytes("memoryUsed") > Some(49)).then_some(())
+    })
+    .await;
+    node.until_says("why plain", "Mi and may use 256Mi").await;
+    node.until_says("top instances", "100Mi").await;
+    let refused = node.apply(&app("sure", "resources: {reserve: 1Gi}")).expect(1);
+    assert!(refused.err.contains("an instance may use only 256Mi"), "{refused:?}");
 }

@@ -170,7 +170,18 @@ mod tests {
             let views: Vec<_> = (1..=in_flight.len()).map(|ordinal| instance(&format!("a/b.{ordinal}"), "c", "draining")).collect();
             let used = |(view, in_flight): (&InstanceView, &u32)| {
                 let InstanceView { instance, revision, node, since, .. } = view.clone();
-                InstanceUsage { instance, revision, node, since, requests: 9, in_flight: *in_flight, capacity: 9, memory_bytes: 0 }
+                InstanceUsage {
+                    instance,
+                    revision,
+                    node,
+                    since,
+                    requests: 9,
+                    in_flight: *in_flight,
+                    capacity: 9,
+                    memory_bytes: 0,
+                    booked_bytes: None,
+                    limit_bytes: None,
+                }
             };
             let usage: Vec<_> = views.iter().zip(in_flight).map(used).collect();
             assert_eq!(open_requests(&instances_on("c", &views), &usage).as_deref(), expected);

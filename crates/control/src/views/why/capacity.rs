@@ -23,6 +23,22 @@ pub fn add_waiting_requests(answer: &mut WhyAnswer, view: &StateView, subject: &
     }
 }
 
+/// Adds a step for each component of `subject` whose instances have used memory lately.
+pub fn add_memory(answer: &mut WhyAnswer, view: &StateView, subject: &WhySubject, peaks: &BTreeMap<ComponentId, u64>) {
+    let Some(revision) = view.state.app(&subject.app).and_then(|app| view.state.revision(&app.id, app.serving?)) else { return };
+    for (id, peak) in peaks.iter().filter(|(id, _)| subject.component.as_ref().is_none_or(|asked| *asked == id.component)) {
+        let running = view.state.placements_of(&id.app).filter(|one| one.should_run() && one.revision == revision.number);
+        let booked = running.filter(|one| one.instance.component == *id).map(|one| one.memory_bytes).min();
+        let Some((spec, booked)) = revision.component(id.component.as_str()).zip(booked) else { continue };
+        let [used, booked, limit] = [*peak, booked, spec.instance_memory_bytes].map(|bytes| format!("{}Mi", bytes.div_ceil(1 << 20)));
+        answer.steps.push(step(
+            "memory",
+            WhyState::Passes,
+            format!("an instance of {id} uses up to {used}, books {booked} and may use {limit}"),
+        ));
+    }
+}
+
 fn waiting_step(id: &ComponentId, scale: Option<(&ScaleV1, u32)>, max_in_flight: u32, load: &LoadTotals) -> WhyStep {
     let (limit, larger) = match load.capacity {
         Some(capacity) => {

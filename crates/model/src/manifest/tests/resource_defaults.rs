@@ -192,6 +192,7 @@ fn some_limits() -> impl Strategy<Value = Limits> {
     let count = || option::of(prop_oneof![Just(100), Just(1_024), 1..999_u32]);
     (memory(), instance_memory, count(), count(), time(), time(), time()).prop_map(
         |(memory, instance_memory, max_in_flight, queue_length, queue_wait, timeout, cpu_time)| Limits {
+            reserve: None,
             memory,
             instance_memory,
             cpu: None,
