@@ -2,7 +2,7 @@
 //!
 //! A failure is *confirmed* if the old revision answered the same request. Other requests, like a `POST`, cannot be
 //! sent twice. Too many failures of those make the release *suspect*: the gateway then uses the old revision, and its
-//! next answers show whether it fails too.
+//! next answers show whether it fails too. While all failures are of one path, only that path is suspect.
 
 use std::collections::BTreeMap;
 
@@ -43,6 +43,8 @@ pub struct Evidence {
     pub hung: u32,
     /// The new revision has stopped answering. No stage ends until that is decided.
     pub is_stalled: bool,
+    /// One path is suspect, and nobody has asked for it since. A single client can bring that about.
+    pub is_untested: bool,
     /// Recent answers of the old revision, also from before the release.
     pub old: Tally,
     /// Answers of the old revision since the release began or became suspect.
@@ -74,6 +76,17 @@ pub struct Evidence {
     /// Answers of the old revision that confirm the suspicion.
     #[serde(skip)]
     decisive: u32,
+    #[serde(skip)]
+    failed_paths: FailedPaths,
+}
+
+/// Where the new revision has failed. A path is a hash, which includes the method.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+enum FailedPaths {
+    #[default]
+    None,
+    One(u64),
+    Several,
 }
 
 /// Whether a release may go on.
@@ -183,8 +196,14 @@ impl Evidence {
         Self { old, ..Self::default() }
     }
 
-    /// Counts `answer` at a gateway. `Bad` is final.
-    pub fn record(&mut self, gate: &Gate, answer: Answer) {
+    /// Counts the `answer` to a request for `path` at a gateway. `Bad` is final.
+    pub fn record(&mut self, gate: &Gate, path: u64, answer: Answer) {
+        let is_only_path = [FailedPaths::None, FailedPaths::One(path)].contains(&self.failed_paths);
+        match answer {
+            Answer::Unconfirmed { .. } if is_only_path => self.failed_paths = FailedPaths::One(path),
+            Answer::Unconfirmed { .. } | Answer::Confirmed { .. } => self.failed_paths = FailedPaths::Several,
+            Answer::New { .. } | Answer::Shared | Answer::Old { .. } => {}
+        }
         match answer {
             Answer::New { is_safe } => {
                 (self.hung, self.writes) = (0, if is_safe { self.writes } else { self.writes.with(false) });
@@ -200,9 +219,26 @@ impl Evidence {
                 self.count_new(Tally { answered: u32::from(!was_counted || self.new.has_no_success()), failed: 1 });
             }
             Answer::Shared => self.shared = self.shared.saturating_add(1),
-            Answer::Old { failed, is_safe } => self.count_old(failed, is_safe),
+            Answer::Old { failed, is_safe } => self.count_old(path, failed, is_safe),
         }
         self.advance_verdict(gate);
+        self.is_untested = self.suspect_path().is_some() && self.control.answered == 0;
+    }
+
+    /// The only path that has to leave the new revision.
+    pub fn suspect_path(&self) -> Option<u64> {
+        match (self.verdict, self.failed_paths) {
+            (Verdict::Suspect, FailedPaths::One(path)) => Some(path),
+            _ => None,
+        }
+    }
+
+    /// The new revision gets a request for `path`. If the suspect path cannot leave it alone, as with a call over a link, all must.
+    pub fn begin(&mut self, path: u64) {
+        self.outstanding += 1;
+        if self.suspect_path() == Some(path) {
+            (self.failed_paths, self.is_untested) = (FailedPaths::Several, false);
+        }
     }
 
     /// Whether the new revision refuses nearly everybody, and the old one is not known to refuse most.
@@ -219,12 +255,12 @@ impl Evidence {
         }
     }
 
-    fn count_old(&mut self, failed: bool, is_safe: bool) {
+    fn count_old(&mut self, path: u64, failed: bool, is_safe: bool) {
         self.old_total = self.old_total.plus(Tally { answered: 1, failed: u32::from(failed) });
         if self.verdict == Verdict::Passing {
             self.old = self.old.with(failed);
         }
-        if self.verdict == Verdict::Passing || is_safe == self.is_suspect_safe {
+        if self.verdict == Verdict::Passing || self.suspect_path().map_or(is_safe == self.is_suspect_safe, |suspect| suspect == path) {
             self.control = self.control.with(failed);
         }
     }
@@ -250,7 +286,7 @@ impl Evidence {
         let Tally { answered, failed } = self.new_total;
         self.new_total = Tally { answered: answered.saturating_sub(excused), failed: failed.saturating_sub(excused) };
         (self.verdict, self.confirmed, self.hung, self.failure) = (Verdict::Passing, 0, 0, None);
-        (self.old, self.writes) = (self.control, Tally::default());
+        (self.old, self.writes, self.failed_paths) = (self.control, Tally::default(), FailedPaths::None);
     }
 
     /// Timeouts take long, so a short row of them is enough, and one without any success.
@@ -291,6 +327,8 @@ pub fn combine(gate: &Gate, gateways: &[(&Name, &Evidence)]) -> BTreeMap<Name, E
         let exceeds = sum.new.exceeds(gate, sum.old);
         let counts = |one: &Evidence| exceeds || one.new.answered >= gate.requests || sum.new.answered < gate.requests;
         let local = gateways.iter().filter(|(component, one)| *component == name && counts(one)).map(|(_, one)| one.verdict).max();
+        let mut suspects = gateways.iter().filter(|(component, one)| *component == name && one.verdict != Verdict::Passing).peekable();
+        sum.is_untested = !sum.new.has_no_success() && suspects.peek().is_some() && suspects.all(|(_, one)| one.is_untested);
         sum.verdict = match local.unwrap_or_default() {
             _ if sum.is_confirmed_bad(gate) => Verdict::Bad,
             Verdict::Bad => Verdict::Bad,

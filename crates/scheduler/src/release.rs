@@ -112,7 +112,7 @@ pub fn is_proven(spec: &RolloutSpec, result: &ReleaseResult) -> bool {
 }
 
 fn worst(evidence: &BTreeMap<Name, Evidence>) -> Option<(&Name, &Evidence)> {
-    evidence.iter().max_by_key(|(_, one)| (one.verdict, one.new_total.failed))
+    evidence.iter().max_by_key(|(_, one)| (one.verdict, !one.is_untested, one.new_total.failed))
 }
 
 impl<'a> ReleasePlanner<'a> {
@@ -141,6 +141,7 @@ impl<'a> ReleasePlanner<'a> {
             // Without a fallback the standby gets no request that could decide a suspicion.
             let is_decided = is_over && (is_overdue || release.is_promoted) || is_watched && !self.spec.auto_rollback;
             match worst(self.evidence) {
+                Some((_, one)) if one.verdict == Verdict::Suspect && one.is_untested && is_decided => {}
                 Some((name, one)) if one.verdict == Verdict::Bad || one.verdict == Verdict::Suspect && is_decided => {
                     return Some(self.fail(describe_failures(name, one, self.evidence)));
                 }

@@ -56,6 +56,7 @@ pub(super) struct Attempt {
     pub(super) counter: Option<Arc<Counter>>,
     pub(super) is_message: bool,
     pub(super) control: Control,
+    pub(super) path: PathKeys,
     exchange: Arc<Exchange>,
     deadline: Instant,
     is_new: bool,
@@ -73,6 +74,7 @@ impl Attempt {
         Self {
             counter: choice.counter.take(),
             exchange: routed.exchange.clone(),
+            path: PathKeys::of(&routed.exchange.method, routed.exchange.uri.path()),
             deadline: routed.deadline,
             is_new: choice.is_new,
             is_safe: choice.is_safe,
@@ -90,7 +92,7 @@ impl Attempt {
     pub(super) fn take_reply<B>(&mut self, reply: &Reply<B>) -> Outcome {
         let outcome = self.judge(reply);
         if self.is_detour && reply.as_ref().is_ok_and(|response| matches!(response.status().as_u16(), 404 | 405)) {
-            self.counter.iter().for_each(|counter| counter.end_detours(PathKeys::of(&self.exchange.method, self.exchange.uri.path())));
+            self.counter.iter().for_each(|counter| counter.end_detours(self.path));
         }
         self.conclude(outcome.clone());
         outcome
@@ -116,12 +118,12 @@ impl Attempt {
             response.body_mut().on_failure(move |failure| self.fail_late(failure));
             return reply;
         }
-        let (exchange, is_safe, is_new) = (self.exchange.clone(), self.is_safe, self.is_new);
+        let (exchange, path, is_safe, is_new) = (self.exchange.clone(), self.path, self.is_safe, self.is_new);
         response.body_mut().on_failure(move |failure| match describe_late(&exchange, failure) {
             Some(result) if is_new => {
-                counter.record(Answer::Unconfirmed { failure: failed_request(&exchange, result), is_safe, was_counted: true });
+                counter.record(path, Answer::Unconfirmed { failure: failed_request(&exchange, result), is_safe, was_counted: true });
             }
-            Some(_) => counter.record(Answer::Old { failed: true, is_safe }),
+            Some(_) => counter.record(path, Answer::Old { failed: true, is_safe }),
             None => {}
         });
         reply
@@ -163,7 +165,8 @@ impl Attempt {
         {
             // The requests that began the stall count now.
             for _ in 0..FAILURES_IN_A_ROW {
-                counter.record(Answer::Confirmed { failure: failed_request(&self.exchange, NO_ANSWER.to_owned()), has_hung: true });
+                counter
+                    .record(self.path, Answer::Confirmed { failure: failed_request(&self.exchange, NO_ANSWER.to_owned()), has_hung: true });
             }
         }
         self.outcome = Some(outcome);
@@ -179,20 +182,23 @@ impl Drop for Attempt {
         let (is_safe, has_hung) = (self.is_safe, outcome == Outcome::TimedOut);
         let failure = match outcome {
             Outcome::Abandoned | Outcome::Unserved => return,
-            _ if !self.is_new => return counter.record(Answer::Old { failed: outcome != Outcome::Answered, is_safe }),
-            Outcome::Answered => return counter.record(Answer::New { is_safe }),
+            _ if !self.is_new => return counter.record(self.path, Answer::Old { failed: outcome != Outcome::Answered, is_safe }),
+            Outcome::Answered => return counter.record(self.path, Answer::New { is_safe }),
             Outcome::Failed(result) => failed_request(&self.exchange, result),
             Outcome::TimedOut => failed_request(&self.exchange, NO_ANSWER.to_owned()),
         };
-        counter.record(match self.control {
-            Control::Undecided => return,
-            Control::Answered => Answer::Confirmed { failure, has_hung },
-            Control::NotAsked if !self.has_counterpart => Answer::Confirmed { failure, has_hung: false },
-            Control::NotAsked => Answer::Unconfirmed { failure, is_safe, was_counted: false },
-            Control::Failed => Answer::Shared,
-        });
+        counter.record(
+            self.path,
+            match self.control {
+                Control::Undecided => return,
+                Control::Answered => Answer::Confirmed { failure, has_hung },
+                Control::NotAsked if !self.has_counterpart => Answer::Confirmed { failure, has_hung: false },
+                Control::NotAsked => Answer::Unconfirmed { failure, is_safe, was_counted: false },
+                Control::Failed => Answer::Shared,
+            },
+        );
         if matches!(self.control, Control::Answered | Control::Failed) {
-            counter.record(Answer::Old { failed: self.control == Control::Failed, is_safe });
+            counter.record(self.path, Answer::Old { failed: self.control == Control::Failed, is_safe });
         }
     }
 }

@@ -122,7 +122,7 @@ impl Candidates<'_> {
             None if is_foreign || !is_old_ready && is_watched => is_watched,
             // After the switch, the old revision is no way around a new `auth`.
             None if is_watched && self.replaces_auth() => true,
-            None if is_hidden || !is_new_ready || self.rule.falls_back && counter.is_tripped() => false,
+            None if is_hidden || !is_new_ready || self.rule.falls_back && counter.avoids(self.path()) => false,
             None => self.split(&counter, is_old_ready, &mut choice),
         };
         let is_other_usable = if is_new { is_old_ready } else { is_new_ready };

@@ -41,7 +41,7 @@ pub(crate) struct ReleaseCounts {
 #[derive(Debug)]
 struct Shared {
     gate: Gate,
-    /// Components whose verdict is not `Passing`.
+    /// Components that are bad, or suspect beyond one path.
     tripped: AtomicU32,
     /// Tells the worker to report at once.
     news: watch::Sender<()>,
@@ -127,9 +127,9 @@ impl ReleaseCounts {
 }
 
 impl Counter {
-    /// Whether any component of the app is suspect or bad. They call each other, so all leave the new revision together.
-    pub(crate) fn is_tripped(&self) -> bool {
-        self.shared.tripped.load(Ordering::Relaxed) > 0
+    /// Whether a request for `path` should leave the new revision. The components of an app call each other, so all leave it together.
+    pub(crate) fn is_tripped(&self, path: PathKeys) -> bool {
+        self.shared.tripped.load(Ordering::Relaxed) > 0 || self.lock().evidence.suspect_path() == Some(path.own)
     }
 
     pub(crate) fn set_issuers(&self, issuers: NewIssuers) {
@@ -178,26 +178,30 @@ impl Counter {
         }
         // A fixed gap would never try the `POST` of a client that alternates two requests.
         counted.trial_gap = 1 + random::below(2);
+        self.change(&mut counted.evidence, |evidence| evidence.begin(path.own));
         let path = counted.stalls.begin(path, now);
-        counted.evidence.outstanding += 1;
         Some(Outstanding { counter: self.clone(), is_trial: true, path, begun: now, has_hung: false })
     }
 
     pub(crate) fn begin(self: &Arc<Self>, path: PathKeys, now: Instant) -> Outstanding {
         let mut counted = self.lock();
+        self.change(&mut counted.evidence, |evidence| evidence.begin(path.own));
         let path = counted.stalls.begin(path, now);
-        counted.evidence.outstanding += 1;
         Outstanding { counter: self.clone(), is_trial: false, path, begun: now, has_hung: false }
     }
 
-    pub(crate) fn record(&self, answer: Answer) {
-        let mut counted = self.lock();
-        let before = counted.evidence.verdict;
-        counted.evidence.record(&self.shared.gate, answer);
-        match (before, counted.evidence.verdict) {
+    pub(crate) fn record(&self, path: PathKeys, answer: Answer) {
+        self.change(&mut self.lock().evidence, |evidence| evidence.record(&self.shared.gate, path.own, answer));
+    }
+
+    fn change(&self, evidence: &mut Evidence, change: impl FnOnce(&mut Evidence)) {
+        let standing = |one: &Evidence| (one.verdict, one.verdict != Verdict::Passing && one.suspect_path().is_none());
+        let before = standing(evidence);
+        change(evidence);
+        match (before, standing(evidence)) {
             (before, after) if before == after => return,
-            (Verdict::Passing, _) => self.shared.tripped.fetch_add(1, Ordering::Relaxed),
-            (_, Verdict::Passing) => self.shared.tripped.fetch_sub(1, Ordering::Relaxed),
+            ((_, false), (_, true)) => self.shared.tripped.fetch_add(1, Ordering::Relaxed),
+            ((_, true), (_, false)) => self.shared.tripped.fetch_sub(1, Ordering::Relaxed),
             _ => 0,
         };
         self.shared.news.send_replace(());

@@ -67,7 +67,7 @@ impl Default for Stall {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PathKeys {
     /// The same for paths that differ only in ids, which are the elements with a digit.
-    own: u64,
+    pub(crate) own: u64,
     first: u64,
 }
 

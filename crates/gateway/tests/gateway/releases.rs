@@ -290,3 +290,13 @@ async fn what_the_first_call_has_changed_speaks_against_no_revision() {
     sleep(DEADLINE).await;
     assert_eq!([used_up, warmed, broken].map(|release| (release.evidence().new.failed, release.edge.calls())), [(0, 3), (0, 3), (1, 3)]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn writes_that_fail_on_one_path_take_no_other_from_the_new_revision() {
+    let release = Release::start(Split::Watch, ["/script", "/script"]);
+    release.check("PUT /\nStatus: 500", 3, "{500: 3}").await;
+    release.check("POST /\nStatus: 201\nOnly-In: r2", 30, "{201: 30}").await;
+    assert!(release.evidence().is_untested);
+    release.check("PUT /\nStatus: 500", 3, "{500: 3}").await;
+    assert_eq!(release.evidence().verdict, Verdict::Passing);
+}

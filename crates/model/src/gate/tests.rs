@@ -12,19 +12,20 @@ fn tally(failed: u32, answered: u32) -> Tally {
 }
 
 /// Lower case is the old revision. `.` and `o` are successes, `P` and `p` failed `POST`s, `,` and `g` successful `GET`s; `G` is
-/// a confirmed failure, `H` a confirmed timeout, `S` a shared failure and `B` a body that broke off.
+/// a confirmed failure, `H` a confirmed timeout, `S` a shared failure and `B` a body that broke off. `X` is a failed `POST` to another path.
 fn evidence(old: Tally, answers: &str) -> Evidence {
     let failure = || FailedRequest { id: "id".into(), request: "GET /".into(), result: "500".into() };
     let mut evidence = Evidence::new(old);
     for letter in answers.chars() {
+        let path = if letter == 'X' { 2 } else { u64::from(",gGHB".contains(letter)) };
         let answer = match letter {
             '.' | ',' => Answer::New { is_safe: letter == ',' },
             'G' | 'H' => Answer::Confirmed { failure: failure(), has_hung: letter == 'H' },
-            'P' | 'B' => Answer::Unconfirmed { failure: failure(), is_safe: letter == 'B', was_counted: letter == 'B' },
+            'P' | 'X' | 'B' => Answer::Unconfirmed { failure: failure(), is_safe: letter == 'B', was_counted: letter == 'B' },
             'S' => Answer::Shared,
             _ => Answer::Old { failed: letter == 'p', is_safe: letter == 'g' },
         };
-        evidence.record(&gate(), answer);
+        evidence.record(&gate(), path, answer);
     }
     evidence
 }
@@ -77,6 +78,22 @@ fn verdict_follows_the_answers_of_both_revisions() {
 }
 
 #[test]
+fn a_suspicion_of_one_path_counts_only_with_a_comparison_or_without_any_success() {
+    let web: Name = "web".parse().unwrap();
+    for (answers, verdict, is_untested) in [
+        ("XXX.ooo", Verdict::Suspect, true),
+        (",XXX", Verdict::Suspect, true),
+        ("XXX", Verdict::Suspect, false),
+        (",PPPo", Verdict::Suspect, false),
+        (",XXXP", Verdict::Suspect, false),
+        (",XXXPooo", Verdict::Bad, false),
+    ] {
+        let sum = &combine(&gate(), &[(&web, &evidence(tally(0, 100), answers))])[&web];
+        assert_eq!((sum.verdict, sum.is_untested), (verdict, is_untested), "{answers}");
+    }
+}
+
+#[test]
 fn excused_failures_leave_the_totals() {
     let found = evidence(tally(0, 1_000), "PpPpPppp.");
     assert_eq!((found.new_total, found.old_total, found.shared, found.failure), (tally(0, 1), tally(5, 5), 3, None));
@@ -126,9 +143,9 @@ fn rollbacks(old_percent: u64, new_percent: u64) -> usize {
                 (true, true, false) => Answer::Confirmed { failure: failure(), has_hung: false },
                 (true, true, true) => Answer::Shared,
             };
-            evidence.record(&gate(), answer);
+            evidence.record(&gate(), u64::from(is_safe), answer);
             if !is_old && new_fails && is_safe {
-                evidence.record(&gate(), Answer::Old { failed, is_safe });
+                evidence.record(&gate(), u64::from(is_safe), Answer::Old { failed, is_safe });
             }
             if new_fails && combine(&gate(), &gateways.each_ref().map(|one| (&name, one)))[&name].verdict == Verdict::Bad {
                 return true;

@@ -41,8 +41,10 @@ pub fn answers(cluster: &mut TestCluster, component: &ComponentId, letters: &str
             'P' => Answer::Unconfirmed { failure: failure("POST /"), is_safe: false, was_counted: false },
             _ => Answer::Old { failed: false, is_safe: false },
         };
-        evidence.record(&cluster.rollout.gate, answer);
+        evidence.record(&cluster.rollout.gate, 0, answer);
     }
+    evidence.is_untested =
+        model::gate::combine(&cluster.rollout.gate, &[(&component.component, evidence)])[&component.component].is_untested;
 }
 
 pub fn steer(verb: &str, app: &str, flags: &[&str]) -> Change {

@@ -58,7 +58,7 @@ impl Gateway {
                 Some(true) => Answer::Shared,
                 Some(false) | None => Answer::Confirmed { failure, has_hung: false },
             };
-            evidence.record(&rule.gate, answer);
+            evidence.record(&rule.gate, 0, answer);
         }
         if evidence.verdict == Verdict::Bad {
             self.condemned.entry(id.app.clone()).or_insert(now);
