@@ -56,7 +56,7 @@ pub(super) struct Attempt {
     pub(super) counter: Option<Arc<Counter>>,
     pub(super) is_message: bool,
     pub(super) control: Control,
-    pub(super) path: PathKeys,
+    path: PathKeys,
     exchange: Arc<Exchange>,
     deadline: Instant,
     is_new: bool,
@@ -93,6 +93,8 @@ impl Attempt {
         let outcome = self.judge(reply);
         if self.is_detour && reply.as_ref().is_ok_and(|response| matches!(response.status().as_u16(), 404 | 405)) {
             self.counter.iter().for_each(|counter| counter.end_detours(self.path));
+        } else if self.is_detour && outcome == Outcome::Answered {
+            self.counter.iter().for_each(|counter| counter.count_answered_detour());
         }
         self.conclude(outcome.clone());
         outcome

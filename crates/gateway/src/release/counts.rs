@@ -111,6 +111,11 @@ impl ReleaseCounts {
             let counted = counter.lock();
             let mut evidence = counted.evidence.clone();
             evidence.is_stalled = counted.stalls.is_undecided(Instant::now());
+            // Too few requests may come for a proof. The suspicion counts at the end of the stage, unless any answer ends it before.
+            if let Some(lost) = counted.stalls.lost_alone(self.shared.gate.requests).filter(|_| self.shared.gate.errors.0 < 100) {
+                evidence.new_total = evidence.new_total.plus(Tally { answered: lost, failed: lost });
+                (evidence.verdict, evidence.is_stalled, evidence.is_untested) = (evidence.verdict.max(Verdict::Suspect), false, false);
+            }
             for (issuer, keys) in counted.issuers.iter().filter(|(_, keys)| keys.is_empty()) {
                 evidence.is_stalled = true;
                 evidence.fault =
@@ -127,9 +132,13 @@ impl ReleaseCounts {
 }
 
 impl Counter {
-    /// Whether a request for `path` should leave the new revision. The components of an app call each other, so all leave it together.
-    pub(crate) fn is_tripped(&self, path: PathKeys) -> bool {
-        self.shared.tripped.load(Ordering::Relaxed) > 0 || self.lock().evidence.suspect_path() == Some(path.own)
+    /// Whether any component of the app is bad, or suspect beyond one path. They call each other, so all leave the new revision together.
+    pub(crate) fn is_tripped(&self) -> bool {
+        self.shared.tripped.load(Ordering::Relaxed) > 0
+    }
+
+    pub(crate) fn avoids(&self, path: PathKeys) -> bool {
+        self.is_tripped() || self.lock().evidence.suspect_path() == Some(path.own)
     }
 
     pub(crate) fn set_issuers(&self, issuers: NewIssuers) {
@@ -151,10 +160,15 @@ impl Counter {
     pub(crate) fn detour(&self, path: PathKeys, now: Instant) -> Option<Detour> {
         let stalls = &mut self.lock().stalls;
         let path = stalls.key(path);
-        stalls.affecting(path, now).map(|stall| match stall.waiting {
-            0 => Detour::Drawn(stall.draw(path, random::below(PROBE_ONE_IN) == 0)),
-            _ => Detour::Old,
-        })
+        let stall = stalls.affecting(path, now)?;
+        let drawn = (stall.waiting == 0).then(|| stall.draw(path, random::below(PROBE_ONE_IN) == 0));
+        stalls.detours = stalls.detours.saturating_add(u32::from(drawn.is_none_or(|drawn| !drawn.is_probe)));
+        Some(drawn.map_or(Detour::Old, Detour::Drawn))
+    }
+
+    pub(crate) fn count_answered_detour(&self) {
+        let answered = &mut self.lock().stalls.answered_detours;
+        *answered = answered.saturating_add(1);
     }
 
     /// Returns whether the new revision is shown to hang.
@@ -214,9 +228,7 @@ impl Counter {
 
 impl Outstanding {
     pub(crate) fn note_answer(&self) {
-        let stalls = &mut self.counter.lock().stalls;
-        stalls.answered_at = Some(Instant::now());
-        stalls.of(self.path).into_iter().for_each(|stall| stall.end(self.begun.elapsed()));
+        self.counter.lock().stalls.note_answer(self.path, self.begun, Instant::now());
     }
 
     /// The request has ended while it waited for its instance.

@@ -300,3 +300,20 @@ async fn writes_that_fail_on_one_path_take_no_other_from_the_new_revision() {
     release.check("PUT /\nStatus: 500", 3, "{500: 3}").await;
     assert_eq!(release.evidence().verdict, Verdict::Passing);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_revision_that_alone_answers_nothing_is_suspect_until_it_answers() {
+    let release = Release::start(Split::Watch, ["/who", "/wait"]);
+    let held = futures_util::future::join_all((0..4).map(|_| release.edge.begin("/"))).await;
+    sleep(STALL_AFTER).await;
+    release.check("GET /", 20, "{r1: 20}").await;
+    drop(held);
+    sleep(STALL_AFTER).await;
+    assert_eq!(release.evidence().verdict, Verdict::Passing, "they may have been long polls");
+    while tokio::time::timeout(STALL_AFTER, release.send("GET /")).await.is_ok() {}
+    sleep(STALL_AFTER).await;
+    assert_eq!((release.evidence().verdict, release.evidence().new_total.failed), (Verdict::Suspect, 5));
+    release.edge.open_gate(1);
+    release.check("POST /", 1, "{waited: 1}").await;
+    assert_eq!(release.evidence().verdict, Verdict::Passing);
+}
