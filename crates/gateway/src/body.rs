@@ -134,7 +134,7 @@ impl RequestBody {
                 Err(frame) => frame,
             });
         };
-        if self.exchange.is_key_withdrawn() {
+        if self.exchange.has_lost_access() {
             self.exchange.fail_body(BodyFault::KeyWithdrawn);
             return Err(BodyError::KeyWithdrawn);
         }

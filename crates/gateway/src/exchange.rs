@@ -67,6 +67,8 @@ pub(crate) struct Exchange {
     pub(crate) release: OnceLock<Box<ReleaseMark>>,
     /// It had to pass `auth`.
     pub(crate) is_guarded: AtomicBool,
+    /// The number of the last table that let it go on.
+    admitted_by: AtomicU64,
     /// The key with which it has.
     pub(crate) key: OnceLock<[u8; 32]>,
     /// The route of a request of a client.
@@ -119,6 +121,7 @@ impl Exchange {
             response_policy: OnceLock::new(),
             release: OnceLock::new(),
             is_guarded: AtomicBool::new(false),
+            admitted_by: AtomicU64::new(0),
             key: OnceLock::new(),
             route: OnceLock::new(),
             first_endpoint: OnceLock::new(),
@@ -170,12 +173,21 @@ impl Exchange {
     }
 
     /// Both bodies ask before each frame that they pass on. A short request ends as it has begun.
-    pub(crate) fn is_key_withdrawn(&self) -> bool {
+    pub(crate) fn has_lost_access(&self) -> bool {
         let Some(route) = self.route.get().filter(|_| self.started.elapsed() >= SOCKET_RECHECK_AFTER) else { return false };
+        let live = self.connection.gateway.publisher.live();
+        if self.admitted_by.load(Ordering::Relaxed) == live.number {
+            return false;
+        }
         let host = host::normalize(self.host_text()).unwrap_or_default();
         let path = model::path::normal(self.uri.path()).unwrap_or_default();
         let running = Running { host: &host, path: &path, method: &self.method, route, key: self.key.get() };
-        !readmission::goes_on(&self.connection.gateway.publisher.live().table, running)
+        let goes_on = readmission::goes_on(&live.table, running);
+        // The keys of an issuer change without a new table.
+        if goes_on && self.key.get().is_none() {
+            self.admitted_by.store(live.number, Ordering::Relaxed);
+        }
+        !goes_on
     }
 
     /// Whether a failure may be that of a client whose body is slow, broken or too large.

@@ -42,6 +42,8 @@ type RoomOf<'a> = &'a dyn Fn(&Target) -> Option<Box<dyn Room>>;
 /// The table in use.
 #[derive(Debug, Default)]
 pub(crate) struct LiveTable {
+    /// Counts the published tables.
+    pub(crate) number: u64,
     pub(crate) table: Arc<RoutingTable>,
     /// In the order of the table's instances.
     backends: Vec<Arc<Backend>>,
@@ -230,7 +232,7 @@ impl Publisher {
         }
         let sets: Vec<_> = registry.components.values().map(|component| (component.clone(), sets.remove(&component.id))).collect();
         let by_key = backends.iter().map(|backend| ((backend.component.id.clone(), backend.revision), backend.clone())).collect();
-        self.live.store(Arc::new(LiveTable { table, backends, by_key, withdrawn }));
+        self.live.store(Arc::new(LiveTable { number: self.live.load().number + 1, table, backends, by_key, withdrawn }));
         for (component, sets) in sets {
             component.update(sets.unwrap_or_default());
         }

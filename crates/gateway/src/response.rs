@@ -80,7 +80,7 @@ where
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.project();
-        let if_admitted = |response| if this.exchange.is_key_withdrawn() { Err(Unauthorized::Withdrawn.into()) } else { Ok(response) };
+        let if_admitted = |response| if this.exchange.has_lost_access() { Err(Unauthorized::Withdrawn.into()) } else { Ok(response) };
         Poll::Ready(Ok(match ready!(this.call.poll(cx)).and_then(reject_informational).and_then(if_admitted) {
             Ok(response) => (response.map(|inner| ResponseBody::Guest { inner }), None),
             Err(Refusal::Answered(response)) => (response.map(|body| ResponseBody::Own { inner: Full::new(body) }), None),
@@ -314,7 +314,7 @@ where
         let this = self.project();
         let is_own = matches!(*this.body, ResponseBody::Own { .. });
         let polled = match this.body.poll_frame(cx) {
-            Poll::Ready(Some(Ok(_))) if !is_own && this.recorder.exchange.is_key_withdrawn() => {
+            Poll::Ready(Some(Ok(_))) if !is_own && this.recorder.exchange.has_lost_access() => {
                 Poll::Ready(Some(Err(GuestBodyError::KeyWithdrawn)))
             }
             polled => polled,
