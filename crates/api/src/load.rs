@@ -1,7 +1,7 @@
 //! The load of components, from workers to the leader. The autoscaler sizes components by it.
 
 use model::{
-    id::{ComponentId, NodeId, RevisionNumber},
+    id::{ComponentId, NodeId, PlacementId, RevisionNumber},
     release::ReleaseReport,
 };
 use serde::{Deserialize, Serialize};
@@ -30,9 +30,36 @@ pub struct LoadReport {
     /// The bytes that its sandboxes hold. Older workers omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<u64>,
+    /// What may keep this node or its neighbors from serving.
+    #[serde(default)]
+    pub health: NodeHealth,
     /// The pace that it keeps.
     #[serde(default, skip_serializing_if = "Pace::is_normal")]
     pub pace: Pace,
+}
+
+/// What a worker has found out about its node, and about those that it probes. Older workers omit it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct NodeHealth {
+    /// Nodes whose mesh port answers.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub reached: Vec<NodeId>,
+    /// Those whose mesh port does not, each with the error.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unreached: Vec<(NodeId, String)>,
+    /// Free bytes in the data directory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_free: Option<u64>,
+    /// Why the disk takes no more code.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_fault: Option<String>,
+    /// The instances that cannot start because of that.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub blocked: Vec<PlacementId>,
+    /// How the last workers have ended, if they keep dying.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub crash_loop: Option<String>,
 }
 
 /// The load of one component on one node, over all revisions. The figures can be summed over nodes.

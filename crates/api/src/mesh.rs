@@ -140,6 +140,9 @@ pub struct WorkerStatus {
     pub connected: bool,
     /// Whether its gateway accepts connections. A new node starts to when it can serve what the others do.
     pub open: bool,
+    /// Why it cannot serve, as far as it knows.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub faults: Vec<crate::v1::NodeFaultView>,
     /// All its instances.
     pub instances: Vec<InstanceLoad>,
 }

@@ -24,6 +24,7 @@ pub mod limits;
 pub mod links;
 pub mod machine_name;
 pub mod manifest;
+pub mod node_fault;
 pub mod object;
 pub mod path;
 pub mod path_pattern;

@@ -14,6 +14,7 @@ mod compile_memory;
 mod compile_pool;
 mod contradiction;
 mod control_plane_process;
+mod crash_loop;
 mod data_directory;
 mod discovery;
 mod enroll;

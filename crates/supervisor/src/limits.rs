@@ -175,3 +175,6 @@ pub const DISCOVERY_AFTER: u32 = 3;
 
 /// Interval between log lines about servers that are not found: they may be down for days.
 pub const DISCOVERY_LOGGED_EVERY: Duration = Duration::from_secs(600);
+
+/// One or two may be the work of an operator, or of another program that took all memory.
+pub const CRASHES_OF_A_LOOP: u32 = 3;

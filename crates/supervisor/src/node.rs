@@ -45,6 +45,7 @@ pub struct Node {
     pub secrets: SecretHandoffStore,
     /// Cancelled when the node begins to stop, before any child is stopped.
     pub stopping: CancellationToken,
+    pub crashes: tokio::sync::watch::Sender<crate::crash_loop::Crashes>,
     code: Mutex<CodeDirectory>,
 }
 
@@ -97,6 +98,7 @@ impl Node {
             enrolled: OnceLock::new(),
             secrets: SecretHandoffStore::default(),
             stopping: CancellationToken::new(),
+            crashes: Default::default(),
             code: Mutex::new(code),
         };
         node.block_new_gateway();

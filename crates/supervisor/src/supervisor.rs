@@ -170,14 +170,21 @@ async fn keep_running(node: Arc<Node>, role: ChildRole, events: mpsc::Sender<Chi
     let mut turnover = ReplacementBackoff::default();
     while !stop.is_cancelled() {
         let start = Instant::now();
+        let record_end = |status: Option<&str>| {
+            if role == ChildRole::Worker {
+                node.crashes.send_modify(|crashes| crashes.record(start.elapsed(), status));
+            }
+        };
         let words = match run_once(&node, role, &events, &stop, turnover.life_min).await {
             Ok(ChildExit::Stopped) => {
+                record_end(None);
                 turnover.worker_replaced(start.elapsed());
                 continue;
             }
             Ok(ChildExit::Exited(Ok(status))) => status.to_string(),
             Ok(ChildExit::Exited(Err(error))) | Err(error) => error.to_string(),
         };
+        record_end(Some(&words));
         let wait = restarts.delay_after(start.elapsed());
         tracing::warn!(status = words, lived.ms = start.elapsed().as_millis(), wait.ms = wait.as_millis(), "{role} exited; restarting");
         // The receiver is gone when the node stops.

@@ -40,6 +40,7 @@ impl WorkerConfig {
             traces: node.options.traces.clone(),
             drain_max: worker::INSTANCE_DRAIN_MAX,
             unload_after: node.options.retention.unload_after,
+            crash_loop: node.crashes.borrow().describe_loop(),
         };
         Self { settings, user: node.worker_user, log: node.options.log.clone() }
     }

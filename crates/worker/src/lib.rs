@@ -32,7 +32,7 @@ mod worker_metrics;
 
 use std::{io, net::TcpListener, sync::Arc, time::Instant};
 
-use api::store_client::StoreClient;
+use api::{load::NodeHealth, store_client::StoreClient};
 use control_plane::{ControlPlaneClient, connection::ControlPlaneTransport};
 use futures_util::future::LocalBoxFuture;
 use model::id::Generation;
@@ -70,8 +70,8 @@ use assignment::{
     state::AgentStatus,
 };
 use event_buffer::EventBuffer;
+pub use limits::{CRASH_LOOP_ENDS_AFTER, INSTANCE_DRAIN_MAX, UNLOAD_AFTER};
 use limits::{FINISH_WAIT_MAX, HOP_CONNECT_MAX, LAST_SPANS_MAX, WORKER_DRAIN_MAX};
-pub use limits::{INSTANCE_DRAIN_MAX, UNLOAD_AFTER};
 use logs::{LogConfig, LogStore};
 use mesh::{client::MeshClient, endpoint_watcher::EndpointWatcher, handlers::MeshApi, server::MeshServer};
 use programs::{Programs, engine::Engine, prepare::Jobs};
@@ -173,8 +173,8 @@ where
     let worker =
         Worker { settings, directories, identity, control_plane, supervisor, engine, logs, events, jobs, programs, gateway, traffic };
     let reader = EndpointWatcher { identity: worker.identity.clone(), gateway: worker.gateway.clone(), mesh_client, endpoints };
-    let endpoints = worker.follow_endpoints(reader, &mut tasks);
-    let agent = worker.start_agent(certificates, endpoints.clone(), secret_handoff, &mut tasks);
+    let (endpoints, health) = worker.follow_endpoints(reader, &mut tasks);
+    let agent = worker.start_agent(certificates, endpoints, health, secret_handoff, &mut tasks);
     assignment::backends::follow(&stores, agent.status.clone());
     let consumers_ended = triggers::spawn(agent.status.clone(), consumers, (worker.supervisor.clone(), stop.clone()), &mut tasks);
     let opened = watch::Sender::new(false);
@@ -187,7 +187,7 @@ where
     listen_for_nodes(&mut tasks, (mesh, port), (metrics, api)).map_err(io("listen for other machines"))?;
 
     tasks.spawn(agent::readiness::report_when_ready(worker.supervisor.clone(), agent.status.clone(), opened.subscribe(), started_at));
-    let before = worker.start_condition(&agent, endpoints);
+    let before = worker.start_condition(&agent);
     tasks.spawn(drain_on_stop(worker.control_plane.clone(), worker.supervisor.clone()));
     let opening = GatewayOpening { status: agent.status, gate, opened, events: worker.events.clone(), started_at };
     let result = run_gateway(server, opening.open_when_ready(before), &mut tasks, stop).await;
@@ -234,21 +234,31 @@ struct AgentHandle {
     is_resuming: bool,
     history: watch::Receiver<TrafficHistory>,
     busy: BusyInstances,
+    endpoints: watch::Receiver<Endpoints>,
+    health: watch::Receiver<NodeHealth>,
 }
 
 impl<E: Engine> Worker<E> {
     /// Follows the endpoint table, and reports the load of this node to the autoscaler and its rates to the leader.
-    fn follow_endpoints(&self, reader: EndpointWatcher, tasks: &mut JoinSet<()>) -> watch::Receiver<Endpoints> {
+    fn follow_endpoints(
+        &self,
+        reader: EndpointWatcher,
+        tasks: &mut JoinSet<()>,
+    ) -> (watch::Receiver<Endpoints>, watch::Sender<NodeHealth>) {
         let path = self.directories.endpoints();
         reader.load(&path);
         let endpoints = reader.endpoints.subscribe();
         tasks.spawn(mesh::endpoint_watcher::persist(path, endpoints.clone(), self.identity.clone()));
+        let node = self.identity.identity().node;
+        let health = watch::Sender::new(NodeHealth { crash_loop: self.settings.crash_loop.clone(), ..NodeHealth::default() });
+        let prober = mesh::probes::Prober { client: reader.mesh_client.clone(), pace: self.control_plane.pace(), health: health.clone() };
+        tasks.spawn(prober.run(node, endpoints.clone()));
         tasks.spawn(reader.follow(self.control_plane.clone()));
-        let loads = LoadReporter { node: self.identity.identity().node, gateway: self.gateway.clone(), engine: self.engine.clone() };
+        let loads = LoadReporter { node, health: health.subscribe(), gateway: self.gateway.clone(), engine: self.engine.clone() };
         tasks.spawn(loads.run(self.control_plane.clone()));
-        self.gateway.set_node(self.identity.identity().node);
+        self.gateway.set_node(node);
         tasks.spawn(requests::rate_sharing::run(self.gateway.clone(), self.control_plane.clone(), endpoints.clone()));
-        endpoints
+        (endpoints, health)
     }
 
     fn mesh_api(
@@ -268,6 +278,8 @@ impl<E: Engine> Worker<E> {
             gateway: self.gateway.clone(),
             usage,
             history: agent.history.clone(),
+            health: agent.health.clone(),
+            endpoints: agent.endpoints.clone(),
             started_at,
         }
     }
@@ -285,11 +297,11 @@ impl<E: Engine> Worker<E> {
         job_tasks
     }
 
-    fn start_condition(&self, agent: &AgentHandle, endpoints: watch::Receiver<Endpoints>) -> StartCondition {
+    fn start_condition(&self, agent: &AgentHandle) -> StartCondition {
         if agent.is_resuming {
             return StartCondition::Resumed;
         }
-        StartCondition::FirstStart(FirstStart { endpoints, component_count: self.control_plane.component_count() })
+        StartCondition::FirstStart(FirstStart { endpoints: agent.endpoints.clone(), component_count: self.control_plane.component_count() })
     }
 
     fn gateway_feed(&self) -> GatewayFeed {
@@ -304,6 +316,7 @@ impl<E: Engine> Worker<E> {
         &self,
         certificates: watch::Sender<Arc<RouteCertificates>>,
         endpoints: watch::Receiver<Endpoints>,
+        health: watch::Sender<NodeHealth>,
         handoff: Option<SecretHandoff>,
         tasks: &mut JoinSet<()>,
     ) -> AgentHandle {
@@ -335,8 +348,10 @@ impl<E: Engine> Worker<E> {
             saved_assignment,
             saved_secrets,
             certificates,
-            endpoints,
+            endpoints: endpoints.clone(),
+            failed_writes: watch::Sender::default(),
         };
+        tasks.spawn(telemetry::node_health::follow(self.directories.logs(), agent.failed_writes.clone(), health.clone()));
         let (offer, offers) = mpsc::channel(4);
         tasks.spawn(agent.run((saved, previous_secrets), offers, CancellationToken::new()));
         let connect = watch::Sender::new(false);
@@ -353,6 +368,11 @@ impl<E: Engine> Worker<E> {
         tasks.spawn(programs::needed_code::report_changes(status.clone(), self.supervisor.clone(), self.jobs.sites.clone()));
         tasks.spawn(programs::idle::unload(self.programs.clone(), self.settings.unload_after));
         tasks.spawn(self.identity.clone().renew_periodically(self.control_plane.clone()));
+        let history = self.start_housekeeping(&status, tasks);
+        AgentHandle { status, connected, is_resuming, history, busy, endpoints, health: health.subscribe() }
+    }
+
+    fn start_housekeeping(&self, status: &watch::Receiver<AgentStatus>, tasks: &mut JoinSet<()>) -> watch::Receiver<TrafficHistory> {
         let (samples, history) = watch::channel(TrafficHistory::default());
         let housekeeping = Housekeeping {
             history: samples,
@@ -363,7 +383,7 @@ impl<E: Engine> Worker<E> {
             events: self.events.clone(),
         };
         tasks.spawn(housekeeping.run());
-        AgentHandle { status, connected, is_resuming, history, busy }
+        history
     }
 }
 

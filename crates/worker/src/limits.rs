@@ -398,3 +398,36 @@ pub const TASK_LAST_LINES: (usize, usize) = (20, 2_000);
 
 /// Time between two readings of the node's free memory. Buffers and a compiler grow by less than the margin in it.
 pub const MEMORY_READING_EVERY: Duration = Duration::from_millis(200);
+
+/// Living nodes that each worker probes: in a cluster of four, all others.
+pub const PROBED_NODES: usize = 3;
+
+/// The same with the silent ones between them.
+pub const PROBED_NODES_MAX: usize = 8;
+
+/// Heartbeats between two probes of a node that answers.
+pub const PROBE_EVERY_HEARTBEATS: u32 = 3;
+
+/// The wait for a probe is counted in such steps, so that a stall of this process is not held against the other node.
+pub const PROBE_STEP: Duration = Duration::from_millis(250);
+
+/// Steps without an answer after which a node is reported: as long as a request waits for its connection.
+pub const PROBE_STEPS_MAX: u32 = 8;
+
+/// A firewall may pass old connections and refuse new ones.
+pub const PROBES_PER_CONNECTION: u32 = 4;
+
+/// With less, the code of even a small component may not fit.
+pub const DISK_FREE_BYTES_MIN: u64 = 4 << 20;
+
+/// After a failed write the disk counts as full until it has this much more room.
+pub const DISK_FREED_BYTES: u64 = 32 << 20;
+
+/// Or until no write has failed for this long: a quota or a read-only mount ends without more room.
+pub const DISK_FAULT_AGE_MAX: Duration = Duration::from_secs(600);
+
+/// Between two readings of the free space.
+pub const DISK_READING_EVERY: Duration = Duration::from_secs(1);
+
+/// A worker that lives this long has ended a crash loop.
+pub const CRASH_LOOP_ENDS_AFTER: Duration = Duration::from_secs(300);

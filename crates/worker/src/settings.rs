@@ -51,6 +51,9 @@ pub struct Settings {
     pub drain_max: Duration,
     /// Code without a request for this long is unloaded; zero keeps it loaded.
     pub unload_after: Duration,
+    /// How the workers before this one have ended, if they keep dying.
+    #[serde(default)]
+    pub crash_loop: Option<String>,
 }
 
 /// Settings, sockets and descriptors of a worker.

@@ -330,6 +330,7 @@ impl WorkerFixture {
             traces: None,
             drain_max: Duration::from_millis(100),
             unload_after: UNLOAD_AFTER,
+            crash_loop: None,
         };
         let logs = Arc::new(LogStore::start(LogConfig::new(directory.join("worker/logs"), "one".into(), LogRate::standard())).unwrap());
         let stop = CancellationToken::new();

@@ -83,6 +83,28 @@ pub struct NodeView {
     /// left.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub silent_together: bool,
+    /// Why it cannot serve although it reports.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fault: Option<NodeFaultView>,
+}
+
+/// Why a node cannot serve although it reports.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NodeFaultView {
+    /// `unreachable`, `crashing` or `disk-full`. Later releases may add more.
+    pub kind: String,
+    /// What was found.
+    pub message: String,
+    /// The remedy.
+    pub help: String,
+}
+
+impl NodeFaultView {
+    /// With the remedy for `kind`.
+    pub fn new(kind: model::node_fault::FaultKind, message: String) -> Self {
+        Self { kind: kind.word().to_owned(), message, help: kind.remedy().to_owned() }
+    }
 }
 
 /// Whether the scheduler may use a node.

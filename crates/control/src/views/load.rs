@@ -207,6 +207,7 @@ mod tests {
                 instances: Vec::new(),
             };
             let report = LoadReport {
+                health: Default::default(),
                 pace: Default::default(),
                 memory: None,
                 node: NodeId(node),

@@ -244,6 +244,7 @@ impl StateView {
             leaving: seen.is_some_and(|seen| seen.leaving),
             version: node.release.clone(),
             labels: labels(node),
+            fault: None,
             quiet: self.is_quiet(node.id),
             silent_together: self.observed.mass_silence && self.observed.silent.contains(&node.id),
         }

@@ -287,6 +287,7 @@ impl World {
                 }
                 let releases = if self.bug == Some(SchedulingBug::LostVerdicts) { Vec::new() } else { worker.gateway.reports() };
                 let report = LoadReport {
+                    health: Default::default(),
                     node: worker.node,
                     memory: None,
                     sequence: worker.next_sequence(),

@@ -42,6 +42,7 @@ use crate::{
         prepare::{Job, JobOutput, Jobs},
     },
     requests::routing_table::GatewayFeed,
+    telemetry::node_health::FailedWrites,
 };
 
 /// A job and its result.
@@ -72,6 +73,7 @@ pub struct Agent<E: Engine> {
     pub gateway: gateway::Handle,
     pub feed: GatewayFeed,
     pub busy: BusyInstances,
+    pub failed_writes: watch::Sender<FailedWrites>,
     /// How long a withdrawn instance may finish its requests.
     pub drain_max: Duration,
     pub status: watch::Sender<AgentStatus>,
@@ -452,6 +454,7 @@ impl<E: Engine> RunningAgent<E> {
                 self.state.advance(&concerned, &busy, &before);
             }
             Ok(done) => {
+                self.agent.failed_writes.send_modify(|failed| failed.remove(&job));
                 self.failures.remove(&job);
                 let moved = self.state.advance(&concerned, &busy, &after);
                 match (done, &job) {
@@ -476,6 +479,9 @@ impl<E: Engine> RunningAgent<E> {
         };
         tracing::warn!(job = %job, error.code = %failure.code, error = %failure.message, tries = *tries, again, "a job failed");
         let concerned = job.waiting_placements(&self.state);
+        if failure.code == Code::E0406 {
+            self.agent.failed_writes.send_modify(|failed| failed.insert(&job, &failure.message, concerned.clone()));
+        }
         if concerned.is_empty() {
             self.failures.remove(&job);
             return;

@@ -15,7 +15,10 @@ use model::id::{AppId, Index, Name, NodeId, RevisionNumber};
 use rpds::RedBlackTreeMapSync;
 use transport::{ClusterId, KeyDigest, MemberList, NodeIdentity, Role};
 
-use crate::assignment::state::ProgramKey;
+use crate::{
+    assignment::state::ProgramKey,
+    limits::{PROBED_NODES, PROBED_NODES_MAX},
+};
 
 /// What is known of the instances on other nodes.
 #[derive(Debug, Clone, Default)]
@@ -175,6 +178,25 @@ impl EndpointTable {
     /// The mesh addresses of all nodes.
     pub fn addresses(&self) -> impl Iterator<Item = (NodeId, &str)> {
         self.nodes.values().filter(|node| !node.mesh.is_empty()).map(|node| (node.node, node.mesh.as_str()))
+    }
+
+    /// The workers that `own` probes: the next ones in the ring of all ids. A silent one may probe nobody, so it does not count.
+    pub fn probed_by(&self, own: NodeId) -> Vec<NodeId> {
+        let ring = self.nodes.range(own..).chain(self.nodes.range(..own)).map(|(_, node)| node);
+        let (mut probed, mut living) = (Vec::new(), 0);
+        for node in ring.filter(|node| node.node != own && !node.mesh.is_empty()).take(PROBED_NODES_MAX) {
+            probed.push(node.node);
+            living += usize::from(!node.silent);
+            if living == PROBED_NODES {
+                break;
+            }
+        }
+        probed
+    }
+
+    /// Whether gateways try `node` last.
+    pub fn is_avoided(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|node| node.silent)
     }
 
     /// The public keys of all nodes.

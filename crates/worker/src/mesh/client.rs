@@ -73,6 +73,11 @@ impl MeshClient {
         self.0.nodes.load().keys().copied().collect()
     }
 
+    /// A connection to `node` that no request shares.
+    pub fn separate_channel(&self, node: NodeId) -> Option<Channel> {
+        Some(self.0.nodes.load().get(&node)?.channel(node, &self.0.dialer, mesh::STREAM_WINDOW_BYTES))
+    }
+
     /// Hands encoded broadcasts to the gateway of `node`.
     ///
     /// # Errors

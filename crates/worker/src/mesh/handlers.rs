@@ -18,11 +18,12 @@ use axum::{
 };
 use futures_util::{StreamExt, stream};
 use logs::{LogFilter, LogStore};
-use model::{Code, quantity::Millis};
+use model::{Code, node_fault::FaultKind, quantity::Millis};
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 
 use crate::{
+    assignment::endpoints::Endpoints,
     assignment::state::AgentStatus,
     clock,
     telemetry::{traffic_history::TrafficHistory, usage::UsageReader},
@@ -41,6 +42,8 @@ pub struct MeshApi {
     pub gateway: gateway::Handle,
     pub usage: UsageReader,
     pub history: watch::Receiver<TrafficHistory>,
+    pub health: watch::Receiver<api::load::NodeHealth>,
+    pub endpoints: watch::Receiver<Endpoints>,
     pub started_at: Instant,
 }
 
@@ -113,7 +116,14 @@ async fn status(State(mesh): State<MeshApi>) -> Json<WorkerStatus> {
         phase: local.state.phase(),
         in_flight: mesh.gateway.in_flight(&local.target()),
     });
+    let is_avoided = |node| matches!(&*mesh.endpoints.borrow(), Endpoints::Known(table) if table.is_avoided(node));
+    let unreachable =
+        (*mesh.connected.borrow() && assignment.node().is_some_and(is_avoided)).then(|| "other gateways do not reach it".to_owned());
+    let health = mesh.health.borrow().clone();
+    let faults =
+        [(FaultKind::Crashing, health.crash_loop), (FaultKind::Unreachable, unreachable), (FaultKind::DiskFull, health.disk_fault)];
     Json(WorkerStatus {
+        faults: faults.into_iter().filter_map(|(kind, message)| Some(api::v1::NodeFaultView::new(kind, message?))).collect(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         pid: process::id(),
         uptime: Millis(u64::try_from(mesh.started_at.elapsed().as_millis()).unwrap_or(u64::MAX)),

@@ -4,4 +4,5 @@ pub(crate) mod client;
 pub(crate) mod endpoint_watcher;
 pub(crate) mod handlers;
 pub(crate) mod pool;
+pub(crate) mod probes;
 pub(crate) mod server;

@@ -204,6 +204,7 @@ impl CounterWindow {
 /// Sends load reports.
 pub struct LoadReporter<E: Engine> {
     pub node: NodeId,
+    pub health: watch::Receiver<api::load::NodeHealth>,
     pub gateway: gateway::Handle,
     pub engine: Arc<E>,
 }
@@ -235,6 +236,7 @@ impl<E: Engine> LoadReporter<E> {
                 releases: self.gateway.release_reports(),
                 pressure,
                 memory: self.engine.used_memory(),
+                health: self.health.borrow().clone(),
                 pace,
             };
             reports.send_replace(serde_json::to_vec(&report).expect("a load report has string keys only").into());

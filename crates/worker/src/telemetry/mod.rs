@@ -6,6 +6,7 @@ pub(crate) mod failing_components;
 pub(crate) mod housekeeping;
 pub(crate) mod load;
 pub(crate) mod metrics;
+pub(crate) mod node_health;
 pub(crate) mod recent_counts;
 pub(crate) mod sandbox_load;
 pub(crate) mod spans;

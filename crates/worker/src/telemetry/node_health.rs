@@ -1,0 +1,81 @@
+//! What this worker reports about its disk and about the workers before it.
+
+use std::{collections::BTreeMap, path::PathBuf};
+
+use api::load::NodeHealth;
+use model::id::PlacementId;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+
+use crate::{
+    limits::{CRASH_LOOP_ENDS_AFTER, DISK_FAULT_AGE_MAX, DISK_FREE_BYTES_MIN, DISK_FREED_BYTES, DISK_READING_EVERY},
+    programs::prepare::Job,
+};
+
+/// The jobs whose last attempt could not write. One that nothing waits for stays, or its instances would be moved back.
+#[derive(Debug, Default)]
+pub struct FailedWrites(BTreeMap<Job, FailedWrite>);
+
+#[derive(Debug)]
+struct FailedWrite {
+    at: Instant,
+    message: String,
+    waiting: Vec<PlacementId>,
+    /// At the next reading.
+    free_bytes: Option<u64>,
+}
+
+impl FailedWrites {
+    pub fn insert(&mut self, job: &Job, message: &str, waiting: Vec<PlacementId>) {
+        self.0.insert(job.clone(), FailedWrite { at: Instant::now(), message: message.to_owned(), waiting, free_bytes: None });
+    }
+
+    pub fn remove(&mut self, job: &Job) {
+        self.0.remove(job);
+    }
+
+    fn update(&mut self, free_bytes: Option<u64>, now: Instant, health: &mut NodeHealth) {
+        let free = free_bytes.unwrap_or(u64::MAX);
+        self.0.retain(|_, one| {
+            now < one.at + DISK_FAULT_AGE_MAX && free.saturating_sub(*one.free_bytes.get_or_insert(free)) < DISK_FREED_BYTES
+        });
+        let failure = self.0.values().next().map(|one| format!("it cannot write to its disk (E0406): {}", one.message));
+        health.disk_fault = (free < DISK_FREE_BYTES_MIN).then(|| "its disk is full (E0406)".to_owned()).or(failure);
+        health.blocked = self.0.values().flat_map(|one| one.waiting.iter().copied()).collect();
+        health.disk_free = free_bytes;
+    }
+}
+
+/// Runs until the worker ends.
+pub async fn follow(directory: PathBuf, failed: watch::Sender<FailedWrites>, health: watch::Sender<NodeHealth>) {
+    let started_at = Instant::now();
+    loop {
+        let directory = directory.clone();
+        let free = tokio::task::spawn_blocking(move || procfs::free_disk_bytes(&directory)).await.ok().flatten();
+        health.send_modify(|health| {
+            failed.send_modify(|failed| failed.update(free, Instant::now(), health));
+            health.crash_loop.take_if(|_| started_at.elapsed() >= CRASH_LOOP_ENDS_AFTER);
+        });
+        sleep(DISK_READING_EVERY).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_failed_write_counts_until_there_is_more_room_or_it_is_old() {
+        for (mebibytes, seconds, expected) in [(21, 1, (true, 1)), (60, 1, (false, 0)), (20, 900, (false, 0)), (1, 900, (true, 0))] {
+            let (mut failed, mut health, start) = (FailedWrites::default(), NodeHealth::default(), Instant::now());
+            failed.insert(&Job::Fetch(model::id::Digest([1; 32])), "no space", vec![PlacementId(7)]);
+            failed.update(Some(20 << 20), start, &mut health);
+            failed.update(Some(mebibytes << 20), start + Duration::from_secs(seconds), &mut health);
+            assert_eq!((health.disk_fault.is_some(), health.blocked.len()), expected, "{mebibytes} MiB after {seconds} s");
+        }
+    }
+}
