@@ -4,13 +4,18 @@
 //! A listener on an unspecified address is advertised under the source address of the join: that one has a route to the
 //! cluster.
 
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::{
+    net::{IpAddr, SocketAddr, UdpSocket},
+    sync::Arc,
+};
 
 use api::peer::Introduction;
 use nix::{ifaddrs::getifaddrs, net::if_::InterfaceFlags};
 use tokio::net::TcpStream;
+use tokio_util::sync::CancellationToken;
 
 use super::{enrollment::Enrollment, node::Node};
+use crate::limits::ADDRESS_CHECK_EVERY;
 
 /// Addresses of the documentation ranges (RFC 5737, RFC 3849): they follow the default route and belong to no machine.
 const DOCUMENTATION_ADDRESSES: [&str; 2] = ["192.0.2.1:9", "[2001:db8::1]:9"];
@@ -40,6 +45,28 @@ pub fn introduction(node: &Node, sources: &[IpAddr]) -> Introduction {
         cpu_millis,
         release: bootstrap::founding::node_facts::RELEASE.to_owned(),
         schema: bootstrap::founding::node_facts::SCHEMA,
+    }
+}
+
+/// Cancels `child` once the node would advertise other addresses than now. The next one tells the cluster, over new connections.
+pub fn stop_on_change(node: Arc<Node>, child: CancellationToken) -> impl Future<Output = ()> {
+    let current = move || {
+        let Introduction { peer, mesh, .. } = introduction(&node, &of_member(node.enrollment()));
+        [peer, mesh].into_iter().flatten().collect::<Vec<String>>()
+    };
+    let advertised = current();
+    async move {
+        let mut last = advertised.clone();
+        loop {
+            tokio::time::sleep(ADDRESS_CHECK_EVERY).await;
+            let now = current();
+            // Without a network there is nothing to tell.
+            if now == last && now.iter().any(|address| !advertised.contains(address)) {
+                tracing::warn!(before = advertised.join(" "), now = now.join(" "), "the address of this node has changed");
+                return child.cancel();
+            }
+            last = now;
+        }
     }
 }
 

@@ -178,3 +178,6 @@ pub const DISCOVERY_LOGGED_EVERY: Duration = Duration::from_secs(600);
 
 /// One or two may be the work of an operator, or of another program that took all memory.
 pub const CRASHES_OF_A_LOOP: u32 = 3;
+
+/// Between two looks at the addresses of this machine. A new one counts when two in a row show it.
+pub const ADDRESS_CHECK_EVERY: Duration = Duration::from_secs(2);

@@ -206,6 +206,10 @@ async fn run_once(
 ) -> std::io::Result<ChildExit> {
     // Read before the start: the worker may not be able to read a file that is replaced meanwhile.
     let files = ResolverFiles::read_current();
+    let stop = &stop.child_token();
+    let introduces_node = role == ChildRole::ControlPlane || !node.options.kind.has_control_plane();
+    let _address =
+        introduces_node.then(|| AbortOnDropHandle::new(tokio::spawn(crate::addresses::stop_on_change(node.clone(), stop.clone()))));
     let child::StartedChild { mut process, link, watchdog, secrets: secrets_socket, exit_notice } = child::start(node, role)?;
     tracing::info!(pid = process.id(), "{role} started");
     match role {
@@ -217,10 +221,9 @@ async fn run_once(
         }
         ChildRole::Worker => {
             let _priority = AbortOnDropHandle::new(tokio::spawn(exit_watch::raise_priority_on_exit(exit_notice, process.id())));
-            let stop = stop.child_token();
             let _files = AbortOnDropHandle::new(tokio::spawn(files.stop_worker_on_change(stop.clone(), life_min)));
             let serve = compile_pool::serve(node.clone(), link, events.clone());
-            let end = child::wait(&mut process, role, &watchdog, &stop);
+            let end = child::wait(&mut process, role, &watchdog, stop);
             let secrets = node.secrets.receive_all(&secrets_socket);
             let serve = async {
                 tokio::select! {
