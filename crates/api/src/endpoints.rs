@@ -87,7 +87,7 @@ pub struct MeshNode {
     /// SHA-256 of the public key of its server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server_key: Option<Digest>,
-    /// It has not reported recently: gateways try it last.
+    /// It has not reported recently, or cannot serve: gateways try it last.
     #[serde(default)]
     pub silent: bool,
 }

@@ -30,8 +30,11 @@ pub(crate) fn is_converged(state: &State, observed: &ObservedState, app: &AppRec
             return placement.is_parked() && reason_to_stop_standby(observed, app, placement).is_none();
         }
         let component = &placement.instance.component.component;
-        let is_kept =
-            if app.scale.contains_key(component) { observed.keeps_scaled(placement.node) } else { observed.keeps_per_node(placement.node) };
+        let is_kept = if app.scale.contains_key(component) {
+            observed.keeps_scaled(placement.node) && crate::faults::evicting(state, observed, placement).is_none()
+        } else {
+            observed.keeps_per_node(placement.node)
+        };
         let is_booked = placement.is_parked() == app.is_idle(component) && state.missing_booking(placement).is_none();
         placement.should_run() && placement.revision == revision.number && is_kept && is_booked && !is_failed(observed.phase(placement))
     };

@@ -9,6 +9,7 @@
 pub mod autoscaler;
 pub mod capacity;
 pub mod cutover;
+pub mod faults;
 pub mod limits;
 pub mod moves;
 pub mod node_demand;
@@ -40,7 +41,7 @@ use state::{
 use crate::pending::{PendingCause, PendingReason, PriorityWait};
 pub use crate::{
     convergence::desired_instances,
-    observed_state::{ObservedReleases, ObservedState, ReportedPhases},
+    observed_state::{NodeFault, ObservedReleases, ObservedState, ReportedPhases},
     planner::Planner,
 };
 

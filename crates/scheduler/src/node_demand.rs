@@ -79,6 +79,7 @@ pub fn node_demand(state: &State, observed: &ObservedState, busy: &BTreeMap<Node
     let open = state.nodes().filter(|node| node.is_worker() && node.availability == Availability::Active);
     // A quiet node counts until it is silent: a stall of a second is no reason for a machine.
     let open = open.filter(|node| !observed.silent.contains(&node.id) && !observed.leaving.contains(&node.id));
+    let open = open.filter(|node| !observed.faults.contains_key(&node.id));
     let rooms: Vec<Room<'_>> = open.map(|node| Room::of(state, node)).collect();
     let autoscaled = || state.nodes().filter(|node| node.is_worker() && !node.is_server() && machine_name::is_autoscaled(&node.name));
     let blank = autoscaled().max_by_key(|node| node.id).map(blank_copy);

@@ -41,6 +41,8 @@ pub struct ObservedState {
     pub drained: BTreeSet<NodeId>,
     /// Drained nodes and nodes that are about to stop: instances of components with a scale move to other nodes.
     pub leaving: BTreeSet<NodeId>,
+    /// Nodes that report and cannot serve; see [`crate::faults`].
+    pub faults: BTreeMap<NodeId, NodeFault>,
     /// Sizes from the autoscaler that are not in the state yet.
     pub sizes: BTreeMap<AppId, BTreeMap<Name, Resize>>,
     /// Components with requests that wait.
@@ -54,6 +56,17 @@ pub struct ObservedState {
     /// Moves of the rebalancer that are under way.
     pub moves: BTreeMap<AppId, Vec<Move>>,
     pub releases: ObservedReleases,
+}
+
+/// Why a node that reports cannot serve.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeFault {
+    pub kind: model::node_fault::FaultKind,
+    pub message: String,
+    /// Instances that cannot start for lack of disk space.
+    pub blocked: BTreeSet<PlacementId>,
+    /// What came here from another node whose worker kept dying, before this one began to.
+    pub suspects: BTreeSet<(ComponentId, model::id::RevisionNumber)>,
 }
 
 /// What the load reports say about releases. With the default no stage ends and no step begins.
@@ -94,7 +107,16 @@ impl ObservedState {
     /// A copy of the phases and of the nodes that do not keep their instances.
     pub fn of_nodes(&self) -> Self {
         let [silent, quiet, drained, leaving] = [&self.silent, &self.quiet, &self.drained, &self.leaving].map(BTreeSet::clone);
-        Self { phases: self.phases.clone(), silent, quiet, drained, leaving, mass_silence: self.mass_silence, ..Self::default() }
+        Self {
+            phases: self.phases.clone(),
+            faults: self.faults.clone(),
+            silent,
+            quiet,
+            drained,
+            leaving,
+            mass_silence: self.mass_silence,
+            ..Self::default()
+        }
     }
 
     /// The placements with another reported phase than in `before`.

@@ -15,6 +15,7 @@ use state::{AppRecord, NodeRecord, Placement, Revision, State, command::Availabi
 
 use crate::{
     capacity::{CapacityError, FreeCapacity},
+    faults::Usable,
     limits::{SAMPLED_NODES_MIN, SCORE_ALL_NODES_MAX},
     moves::tolerance,
     observed_state::ObservedState,
@@ -90,6 +91,7 @@ pub(crate) struct Candidates<'a> {
     /// The nodes of the heap, by their number there.
     nodes: Vec<&'a NodeRecord>,
     filter: NodeFilter<'a>,
+    usable: Usable,
     spread: Spread<'a>,
     neighbors: Neighbors,
     /// Instances of the app that this revision replaces.
@@ -117,6 +119,7 @@ impl<'a> Candidates<'a> {
             heap: BinaryHeap::new(),
             nodes: Vec::new(),
             filter: NodeFilter::new(state, &workload, &capacity.planned),
+            usable: Usable::of(state, observed, &workload),
             spread: Spread::new(&workload, request.staying.iter().filter_map(|placement| state.node(placement.node))),
             neighbors: Neighbors::new(state, &workload, &capacity.planned),
             replaced: BTreeMap::new(),
@@ -147,7 +150,8 @@ impl<'a> Candidates<'a> {
         }
         let fitting = |node: NodeId| {
             // The record of a node is the slowest to find.
-            let has_room = self.observed.takes_scaled(state, node) && capacity.check(node, workload, workload.need).is_ok();
+            let is_open = self.observed.takes_scaled(state, node) && self.usable.contains(self.observed, node);
+            let has_room = is_open && capacity.check(node, workload, workload.need).is_ok();
             has_room.then(|| state.node(node))?.filter(|node| node.availability == Availability::Active && self.filter.allows(node))
         };
         let mut seed = DefaultHasher::new();
@@ -170,6 +174,7 @@ impl<'a> Candidates<'a> {
         let constraints = self.workload.revision.frozen.node_selector(&self.workload.spec.name);
         let active = || state.nodes().filter(|node| node.is_worker() && node.availability == Availability::Active);
         let matching = active().filter(|node| constraints.is_none_or(|constraints| node.matches_constraints(constraints)));
+        let matching = matching.filter(|node| self.usable.contains(observed, node.id));
         let (open, closed): (Vec<&NodeRecord>, Vec<&NodeRecord>) = matching.partition(|node| observed.takes_scaled(state, node.id));
         let may_return =
             |node: &&&NodeRecord| !observed.silent.contains(&node.id) && !observed.leaving.contains(&node.id) && self.filter.allows(node);

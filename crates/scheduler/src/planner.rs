@@ -85,6 +85,7 @@ impl Planner {
         for (before, now) in sets(before).iter().zip(&sets(observed)) {
             nodes.extend(before.symmetric_difference(now));
         }
+        nodes.extend(observed.faults.iter().filter(|(node, fault)| before.faults.get(node) != Some(fault)).map(|(node, _)| *node));
         if are_nodes_changed || !nodes.is_empty() {
             state.apps().filter(|app| app.desired_per_node() > 0).for_each(|app| self.wake(&app.id));
         }

@@ -84,7 +84,10 @@ fn add_steps<'a>(
 fn may_sleep(state: &State, observed: &ObservedState, app: &AppRecord) -> bool {
     let waits = |placement: &Placement| {
         let lacks_room = placement.is_parked() && !app.is_idle(&placement.instance.component.component);
-        placement.should_run() && (lacks_room || state.missing_booking(placement).is_some() || is_failed(observed.phase(placement)))
+        // A healthy node may appear.
+        let is_affected = crate::faults::affecting(observed, placement).is_some();
+        placement.should_run()
+            && (lacks_room || is_affected || state.missing_booking(placement).is_some() || is_failed(observed.phase(placement)))
     };
     is_settled(observed, app)
         && app.pending.is_empty()

@@ -190,7 +190,9 @@ impl<'a> Claims<'a> {
             let leaving = stopping.map(|placement| Amount::booked_by(state, placement)).sum();
             (node.id, Room { node, total: offered(state, node), used: booked(state, node.id), leaving })
         };
-        let open = state.nodes().filter(|node| node.is_worker() && observed.takes_scaled(state, node.id));
+        let open = state
+            .nodes()
+            .filter(|node| node.is_worker() && observed.takes_scaled(state, node.id) && !observed.faults.contains_key(&node.id));
         let mut rooms: BTreeMap<_, _> = open.filter(|node| state.placement_count(node.id) < PLACEMENTS_PER_NODE_MAX).map(room).collect();
         for (node, amount) in &tried.pledged {
             rooms.entry(*node).and_modify(|room| room.used += *amount);
@@ -248,7 +250,12 @@ impl<'a> Victims<'a> {
         let mut victims = Self { on_node: BTreeMap::new(), spare: Vec::new() };
         for (group, (other, Yielding { keep, order })) in yielding.iter().enumerate() {
             let is_of_it = |one: &&Placement| one.revision == other.revision.number && other.is(&one.instance.component);
-            let stays = |one: &&Placement| one.should_run() && observed.keeps_scaled(one.node) && !claims.taken.contains(&one.id);
+            let stays = |one: &&Placement| {
+                one.should_run()
+                    && observed.keeps_scaled(one.node)
+                    && crate::faults::affecting(observed, one).is_none()
+                    && !claims.taken.contains(&one.id)
+            };
             // A move stops its old instance, and must find it.
             let moves = observed.moves.get(&other.revision.app).map_or(&[][..], Vec::as_slice);
             let is_settled = |one: &&Placement| moves.iter().all(|next| next.placement != one.id && next.to != one.node);

@@ -88,7 +88,8 @@ impl Rebalancer {
         let component = &old.instance.component;
         let is_calm = state.app(&component.app).is_some_and(|app| app.settled_revision().is_some());
         let is_open = state.node(one.to).is_some_and(|node| node.availability == Availability::Active);
-        if !is_calm || !is_open || !observed.keeps_scaled(one.to) || !observed.keeps_scaled(old.node) {
+        let has_fault = [one.to, old.node].iter().any(|node| observed.faults.contains_key(node));
+        if !is_calm || !is_open || has_fault || !observed.keeps_scaled(one.to) || !observed.keeps_scaled(old.node) {
             return false;
         }
         let Some(new) = state.placements_of(&component.app).find(|new| one.has_placed(old, new)) else {

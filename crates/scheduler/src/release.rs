@@ -264,7 +264,11 @@ impl<'a> ReleasePlanner<'a> {
             let is_broken = |placement: &Placement| {
                 let is_judged = placement.decided_at_index < self.app.serving_since || is_failed(&placement.phase);
                 let is_lasting = placement.phase != PlacementPhase::Ready && self.now.millis_since(placement.since) >= UNREADY_MILLIS;
-                is_judged && is_lasting && !self.is_ready(placement) && self.observed.keeps_scaled(placement.node)
+                is_judged
+                    && is_lasting
+                    && !self.is_ready(placement)
+                    && self.observed.keeps_scaled(placement.node)
+                    && crate::faults::affecting(self.observed, placement).is_none()
             };
             of(self.app.wanted).all(is_broken) && of(standby).any(|placement| self.is_ready(placement))
         })

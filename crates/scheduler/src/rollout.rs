@@ -27,7 +27,10 @@ mod traffic_switch;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::id::{InstanceId, Name, NodeId, PlacementId, RevisionNumber, Timestamp};
+use model::{
+    id::{InstanceId, Name, NodeId, PlacementId, RevisionNumber, Timestamp},
+    node_fault::FaultKind,
+};
 use state::{
     AppRecord, NodeRecord, Placement, Rollout, State,
     command::{PlacementPhase, PlanStep, ReleaseStep, SCALE_SCHEMA, StopCause},
@@ -36,7 +39,7 @@ use state::{
 use self::handover::Handover;
 use crate::{
     capacity::{CapacityError, FreeCapacity},
-    cutover,
+    cutover, faults,
     limits::{RETRY_MILLIS, STEPS_PER_PLAN_MAX},
     observed_state::{ObservedState, is_failed},
     pending::{Exclusion, PendingReason, PriorityWait},
@@ -109,6 +112,8 @@ struct AppPlanner<'a> {
     unbooked: BTreeSet<PlacementId>,
     /// Placements that break a rule, and are replaced.
     displaced: BTreeMap<PlacementId, Exclusion>,
+    /// Placements that leave a node with a fault.
+    evicted: BTreeMap<PlacementId, FaultKind>,
     /// New instances of moves, until they are ready. They are neither surplus nor part of the size.
     arriving: BTreeSet<PlacementId>,
     steps: Vec<PlanStep>,
@@ -119,7 +124,8 @@ impl<'a> AppPlanner<'a> {
         let sizes = app.scale.keys().map(|name| (name, app.replicas.get(name).copied().unwrap_or_default())).collect();
         let (running, handover, unbooked, arriving, steps) = Default::default();
         let displaced = rules::displaced(state, &app.id);
-        Self { state, observed, now, app, running, sizes, handover, unbooked, displaced, arriving, steps }
+        let evicted = state.placements_of(&app.id).filter_map(|one| Some((one.id, faults::evicting(state, observed, one)?))).collect();
+        Self { state, observed, now, app, evicted, running, sizes, handover, unbooked, displaced, arriving, steps }
     }
 
     /// Why a component without a scale has no node.
@@ -155,7 +161,9 @@ impl<'a> AppPlanner<'a> {
 
     /// Why the wanted revision cannot run. Failures from before its last deployment do not count.
     fn rollout_failure(&self) -> Option<(String, String)> {
-        let decisive = |placement: &&&Placement| placement.revision == self.app.wanted && placement.decided_at_index > self.app.version;
+        let decisive = |placement: &&&Placement| {
+            placement.revision == self.app.wanted && placement.decided_at_index > self.app.version && !self.is_blocked(placement)
+        };
         let failed = self.running.values().filter(decisive).find_map(|placement| match self.observed.phase(placement) {
             PlacementPhase::Failed { code, message } => Some((code.clone(), message.clone())),
             _ => None,
@@ -245,7 +253,9 @@ impl<'a> AppPlanner<'a> {
             self.state.revision(&app.id, app.wanted).into_iter().flat_map(Workload::all).any(|one| !one.rules().node_selector.is_empty())
         };
         let is_counted_here = || !app.scale.is_empty() || selects() || !self.observed.drained.is_empty() || rules::can_displace(self.state);
-        let done = app.rollout == Rollout::Progressing && app.serving == Some(app.wanted) && (is_counted_here() || silent());
+        let done = app.rollout == Rollout::Progressing
+            && app.serving == Some(app.wanted)
+            && (is_counted_here() || silent() || !self.evicted.is_empty());
         if done && self.all_ready(app.wanted) {
             self.steps.push(PlanStep::CompleteRollout { app: app.id.clone(), revision: app.wanted });
         }
@@ -389,7 +399,8 @@ impl<'a> AppPlanner<'a> {
         let mut any = self.scaled_components(revision).next().is_some();
         for DesiredInstance { instance, node, .. } in self.desired_per_node(revision) {
             let Some(node) = node else { return false };
-            if self.silent_reason(node).is_some() {
+            let is_blocked = self.running.get(&(revision, instance.clone())).is_some_and(|placement| self.is_blocked(placement));
+            if self.silent_reason(node).is_some() || is_blocked {
                 continue;
             }
             if !self.is_ready(revision, &instance) {
@@ -404,6 +415,12 @@ impl<'a> AppPlanner<'a> {
         let placement = self.running.get(&(revision, instance.clone()));
         let waits_for_memory = |placement: &Placement| self.app.serving != Some(revision) && self.unbooked.contains(&placement.id);
         placement.is_some_and(|placement| *self.observed.phase(placement) == PlacementPhase::Ready && !waits_for_memory(placement))
+    }
+
+    /// Whether a fault of its node keeps `placement` from getting ready, and other nodes can do its work.
+    fn is_blocked(&self, placement: &Placement) -> bool {
+        matches!(self.evicted.get(&placement.id), Some(FaultKind::DiskFull | FaultKind::Crashing))
+            && *self.observed.phase(placement) != PlacementPhase::Ready
     }
 
     fn silent_reason(&self, node: &NodeRecord) -> Option<PendingReason> {

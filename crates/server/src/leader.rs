@@ -144,6 +144,9 @@ impl LeaderLoop {
         if wake == Wake::Tick && state.cluster().is_some_and(|cluster| cluster.schema >= LINKS_SCHEMA) {
             self.live.record_silence_events(&state, now);
         }
+        if wake == Wake::Tick && state.has_schema(state::command::NODE_FAULT_SCHEMA) {
+            self.live.record_fault_events(&state, now);
+        }
         let cause = match wake {
             Wake::Tick => Cause::Tick,
             Wake::LoadChanged => Cause::Load,

@@ -105,6 +105,9 @@ pub enum EventKind {
     DatabaseUp,
     /// Stored data was found that the state does not know. It is kept.
     UnknownData,
+    /// A node reports and cannot serve.
+    NodeFault,
+    NodeRecovered,
 }
 
 impl EventKind {
@@ -147,6 +150,8 @@ impl EventKind {
             Self::AuthoritySigning => "AuthoritySigning",
             Self::AuthorityRotated => "AuthorityRotated",
             Self::NodeSilent => "NodeSilent",
+            Self::NodeFault => "NodeFault",
+            Self::NodeRecovered => "NodeRecovered",
             Self::NodeBack => "NodeBack",
             Self::StoreChanged => "StoreChanged",
             Self::StoreDeleted => "StoreDeleted",

@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use api::endpoints::{ComponentEndpoints, EndpointUpdate, MeshNode, TableChecksum};
-use model::id::{AppId, ComponentId, Digest, Index, Name, NodeId, RevisionNumber};
+use model::{
+    id::{AppId, ComponentId, Digest, Index, Name, NodeId, RevisionNumber},
+    node_fault::FaultKind,
+};
 use scheduler::ObservedState;
 use state::{
     AppRecord, NodeRecord, Placement, State,
@@ -95,7 +98,7 @@ impl EndpointTable {
     pub fn update(&mut self, state: &State, observed: ObservedState, apps: &AppCache) -> Option<EndpointUpdate> {
         let dirty = self.dirty(state, &observed);
         let mut update = EndpointUpdate { index: state.index(), ..EndpointUpdate::default() };
-        if dirty.nodes || observed.silent != self.observed.silent {
+        if dirty.nodes || observed.silent != self.observed.silent || observed.faults != self.observed.faults {
             self.update_nodes(state, &observed, &mut update);
         }
         for app in dirty.apps {
@@ -167,7 +170,7 @@ fn mesh_node(node: &NodeRecord, observed: &ObservedState) -> MeshNode {
         zone: node.locality.zone.clone(),
         worker_key: node.keys.worker.map(Digest),
         server_key: node.keys.server.map(Digest),
-        silent: observed.silent.contains(&node.id),
+        silent: observed.silent.contains(&node.id) || observed.faults.get(&node.id).is_some_and(|fault| fault.kind != FaultKind::DiskFull),
     }
 }
 

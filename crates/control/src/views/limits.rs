@@ -78,3 +78,15 @@ pub const EARLIER_SITES_MAX: usize = 2;
 
 /// Shortages in one answer, which is read every second: about 200 KB.
 pub const SHORTAGES_SHOWN_MAX: usize = 1_000;
+
+/// Probes that fail in this time after a node was quiet may have begun before it returned.
+pub const PROBE_GRACE_MILLIS: u64 = 3_000;
+
+/// A node stays unreachable this long after the last failed probe: longer than a restart of the worker that probes it.
+pub const UNREACHABLE_HOLD_MILLIS: u64 = 5_000;
+
+/// After its fault has ended, a node gets no instance back for this long: the fault may come and go.
+pub const CURED_AFTER_MILLIS: u64 = 20_000;
+
+/// How long the work of a node whose worker kept dying is remembered: longer than three crashes may take on the next one.
+pub const SUSPICION_MILLIS: u64 = 1_800_000;

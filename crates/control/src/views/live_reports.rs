@@ -20,10 +20,13 @@ use state::{
 };
 use tokio::sync::watch;
 
-use crate::views::{
-    limits::{PENDING_EVENT_AGE_MAX, PENDING_EVENTS_MAX, SLOW_CHECK_EVERY},
-    liveness::{Liveness, NodeStates, Role, Via, pace_of},
-    reports::{LastReport, WorkerReports, event_for_log, is_silent, phase_for_log},
+use crate::{
+    views::node_faults::{NodeFaults, SUSPECT_MESSAGE},
+    views::{
+        limits::{PENDING_EVENT_AGE_MAX, PENDING_EVENTS_MAX, SLOW_CHECK_EVERY},
+        liveness::{Liveness, NodeStates, Role, Via, pace_of},
+        reports::{LastReport, WorkerReports, event_for_log, is_silent, phase_for_log},
+    },
 };
 
 /// Worker events that are not in the log yet.
@@ -38,6 +41,9 @@ struct PendingEvents {
 #[derive(Debug)]
 pub struct LiveReports {
     liveness: Mutex<Liveness>,
+    faults: Mutex<NodeFaults>,
+    /// Nodes whose fault has an event in the log, each with the word for it.
+    recorded_faults: Mutex<BTreeMap<NodeId, String>>,
     reports: Mutex<WorkerReports>,
     events: Mutex<PendingEvents>,
     /// The liveness at the last check, and the nodes that were shown as silent. `None` stands for all that never reported.
@@ -54,6 +60,8 @@ impl LiveReports {
         Self {
             liveness: Mutex::new(Liveness::new(node, since)),
             reports: Mutex::new(WorkerReports { listening_since: since, ..WorkerReports::default() }),
+            faults: Mutex::default(),
+            recorded_faults: Mutex::default(),
             events: Mutex::default(),
             checked: Mutex::default(),
             checked_at: Mutex::default(),
@@ -66,21 +74,48 @@ impl LiveReports {
         self.liveness.lock().expect("the lock is not poisoned")
     }
 
+    fn faults(&self) -> MutexGuard<'_, NodeFaults> {
+        self.faults.lock().expect("the lock is not poisoned")
+    }
+
     fn last_reports(&self) -> MutexGuard<'_, WorkerReports> {
         self.reports.lock().expect("the lock is not poisoned")
     }
 
-    /// Reads which nodes an earlier leader has recorded as silent.
+    /// Reads which nodes an earlier leader has recorded as silent or faulty.
     pub fn start_leading(&self, state: &State) {
-        let mut recorded = BTreeSet::new();
-        for (kind, node) in state.events_after(0).filter_map(|event| Some((event.kind, state.node_named(&event.object)?.id))) {
-            match kind {
+        let (mut recorded, mut faulty) = (BTreeSet::new(), BTreeMap::new());
+        for (event, node) in state.events_after(0).filter_map(|event| Some((event, state.node_named(&event.object)?.id))) {
+            match event.kind {
+                EventKind::NodeFault => drop(faulty.insert(node, event.message.split(':').next().unwrap_or_default().to_owned())),
+                EventKind::NodeRecovered => drop(faulty.remove(&node)),
                 EventKind::NodeSilent => drop(recorded.insert(node)),
                 EventKind::NodeBack => drop(recorded.remove(&node)),
                 _ => {}
             }
         }
         *self.recorded_silent.lock().expect("the lock is not poisoned") = recorded;
+        *self.recorded_faults.lock().expect("the lock is not poisoned") = faulty;
+    }
+
+    /// Records events for the faults that have begun or ended since the last call. Leader only.
+    pub fn record_fault_events(&self, state: &State, now: Timestamp) {
+        let ObservedState { faults, steady, .. } = self.observed(state);
+        let mut recorded = self.recorded_faults.lock().expect("the lock is not poisoned");
+        let pending = &mut self.events.lock().expect("the lock is not poisoned").pending;
+        let mut add = |node, kind, component, message| pending.push_back((now, node, NodeEvent { at: now, kind, component, message }));
+        for (node, word) in recorded.extract_if(.., |node, _| steady.contains(node) || state.node(*node).is_none()) {
+            add(node, NodeEventKind::NodeRecovered, None, format!("is no longer {word}, and gets its share of instances again"));
+        }
+        for (node, fault) in faults {
+            let word = fault.kind.word();
+            if recorded.insert(node, word.to_owned()).is_none_or(|known| known != word) {
+                add(node, NodeEventKind::NodeFault, None, format!("{word}: {}", fault.message));
+                for (component, revision) in fault.suspects.into_iter().take(PENDING_EVENTS_MAX / 4) {
+                    add(node, NodeEventKind::NodeFault, Some(component), format!("{revision} {SUSPECT_MESSAGE}"));
+                }
+            }
+        }
     }
 
     /// Records events for workers that became silent or returned since the last call. Leader only.
@@ -140,17 +175,21 @@ impl LiveReports {
         self.liveness().record_heartbeats(via, nodes, now);
     }
 
-    /// As [`Self::record_heartbeats`], with the pace of each node.
+    /// As [`Self::record_heartbeats`], with the pace and the health of each node.
     pub fn record_load_reports(&self, via: Via, reports: &[LoadReport], now: Timestamp) {
         let mut liveness = self.liveness();
         liveness.record_heartbeats(via, reports.iter().map(|report| report.node), now);
         reports.iter().for_each(|report| liveness.set_pace(report.node, report.pace));
+        drop(liveness);
+        let mut faults = self.faults();
+        reports.iter().for_each(|report| faults.record(report.node, &report.health));
     }
 
     /// Drops nodes that `state` no longer has.
     pub fn retain_nodes(&self, state: &State) {
         let is_gone = |node: &NodeId| node.0 <= state.index().0 && state.node(*node).is_none();
         self.liveness().forget(is_gone);
+        self.faults().forget(is_gone);
         Arc::make_mut(&mut self.last_reports().last).retain(|node, _| !is_gone(node));
         self.events.lock().expect("the lock is not poisoned").last_sequences.retain(|node, _| !is_gone(node));
     }
@@ -193,8 +232,10 @@ impl LiveReports {
         *checked_at = now;
         let checked = (self.liveness().check(state, role, now), self.reports().silent_nodes(now));
         self.last_reports().pace = pace_of(state);
+        let last = self.reports().last;
+        let has_news = self.faults().check(state, &checked.0, |node| last.get(node).is_some_and(|seen| seen.leaving), now);
         let mut known = self.checked.lock().expect("the lock is not poisoned");
-        if *known != checked {
+        if *known != checked || has_news {
             self.last_reports().lost = Arc::new(checked.0.silent.clone());
             *known = checked;
             self.changes.send_modify(|version| *version += 1);
@@ -221,7 +262,9 @@ impl LiveReports {
             Pace::Normal => self.liveness().states(state),
             Pace::Slow => self.checked.lock().expect("the lock is not poisoned").0.clone(),
         };
-        self.reports().observed(state, nodes)
+        let mut observed = self.reports().observed(state, nodes);
+        self.faults().add_to(&mut observed);
+        observed
     }
 
     pub fn node_state(&self, node: NodeId, now: Timestamp) -> NodeState {

@@ -268,7 +268,7 @@ fn elapsed(since: Timestamp, now: Timestamp) -> Duration {
 }
 
 /// Whether so many of `workers` are lost that the network may be the cause.
-fn is_mass_silence(lost: usize, workers: usize) -> bool {
+pub(super) fn is_mass_silence(lost: usize, workers: usize) -> bool {
     lost >= 2 && lost * 3 > workers
 }
 

@@ -12,6 +12,7 @@ pub mod jobs;
 pub mod live_reports;
 pub mod liveness;
 pub mod load;
+mod node_faults;
 pub mod object_views;
 mod release;
 pub mod reports;

@@ -122,7 +122,11 @@ impl<'a> Search<'a> {
             let spec = workload.spec;
             let mut instances: Vec<&Placement> =
                 serving.iter().copied().filter(|one| one.instance.component.component == spec.name).collect();
-            let is_ready = |one: &&Placement| self.observed.keeps_scaled(one.node) && *self.observed.phase(one) == PlacementPhase::Ready;
+            let is_ready = |one: &&Placement| {
+                self.observed.keeps_scaled(one.node)
+                    && crate::faults::evicting(self.state, self.observed, one).is_none()
+                    && *self.observed.phase(one) == PlacementPhase::Ready
+            };
             if !instances.iter().all(is_ready) || instances.len() != desired_instances(self.state, self.observed, app, revision, &spec.name)
             {
                 return None;

@@ -1,7 +1,7 @@
 //! Components with a scale: reaches the size on any nodes with capacity. The size comes from the autoscaler or the
 //! user.
 //!
-//! - Instances on quiet, silent, drained or tainted nodes are replaced first, and stopped when enough others are ready (see
+//! - Instances on quiet, silent, faulty, drained or tainted nodes are replaced first, and stopped when enough others are ready (see
 //!   `surplus`). A node that returns in time loses nothing.
 //! - With `min: 0` a component without load is idle: one instance stays ready and books no memory until there is load.
 //! - A failed instance keeps its node until its retry, because it would fail on the next node too.
@@ -99,7 +99,10 @@ impl<'a> AppPlanner<'a> {
 
     /// Whether `placement` needs no replacement.
     pub(super) fn stays(&self, placement: &Placement) -> bool {
-        self.observed.keeps_scaled(placement.node) && !self.unbooked.contains(&placement.id) && !self.displaced.contains_key(&placement.id)
+        self.observed.keeps_scaled(placement.node)
+            && !self.unbooked.contains(&placement.id)
+            && !self.displaced.contains_key(&placement.id)
+            && !self.evicted.contains_key(&placement.id)
     }
 
     pub(super) fn running_placements(&self, revision: RevisionNumber, component: &Name) -> Vec<&'a Placement> {
@@ -135,8 +138,10 @@ impl<'a> AppPlanner<'a> {
             let staying: Vec<&Placement> = running.iter().copied().filter(|placement| self.stays(placement)).collect();
             let is_overloaded = self.observed.overloaded.contains(&self.app.id.component(component.name.clone()));
             let waits_for_nodes = self.observed.mass_silence && !staying.is_empty() && !is_overloaded;
-            let is_unheard =
-                |placement: &&&Placement| !self.observed.keeps_scaled(placement.node) && !self.observed.leaving.contains(&placement.node);
+            let is_unheard = |placement: &&&Placement| {
+                let seems_lost = !self.observed.keeps_scaled(placement.node) || self.evicted.contains_key(&placement.id);
+                seems_lost && !self.observed.leaving.contains(&placement.node)
+            };
             let present = staying.len() + if waits_for_nodes { running.iter().filter(is_unheard).count() } else { 0 };
             let missing = size.saturating_sub(u32::try_from(present).unwrap_or(u32::MAX));
             if missing == 0 {

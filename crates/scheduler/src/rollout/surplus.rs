@@ -68,11 +68,13 @@ impl<'a> AppPlanner<'a> {
         let books_cpu =
             || Workload::named(self.state, &placement.instance.component, placement.revision).is_some_and(|one| one.need.cpu_millis > 0);
         let broken = self.displaced.get(&placement.id).map(|rule| format!("is ruled out: {rule}"));
+        let fault = self.evicted.get(&placement.id).map(|kind| format!("is {}", kind.word()));
         let why = match () {
             () if observed.quiet.contains(node) && !observed.silent.contains(node) => return None,
             () if is_replaced && observed.drained.contains(node) => "is drained",
             () if is_replaced && observed.leaving.contains(node) => "stops",
             () if is_replaced && observed.silent.contains(node) => "does not report",
+            () if is_replaced && let Some(fault) = &fault => fault,
             () if is_replaced && books_cpu() => broken.as_deref().unwrap_or("has no room for it"),
             () if is_replaced => broken.as_deref().unwrap_or("has no memory for it"),
             () if self.all_drained() => "is drained, like every other",

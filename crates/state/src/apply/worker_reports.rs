@@ -42,6 +42,8 @@ impl State {
                 NodeEventKind::GuestsTrapped => EventKind::GuestsTrapped,
                 NodeEventKind::NodeSilent => EventKind::NodeSilent,
                 NodeEventKind::NodeBack => EventKind::NodeBack,
+                NodeEventKind::NodeFault => EventKind::NodeFault,
+                NodeEventKind::NodeRecovered => EventKind::NodeRecovered,
             };
             let object = event.component.as_ref().map_or_else(|| node_name.clone(), ToString::to_string);
             let message = truncated(&event.message);

@@ -116,6 +116,9 @@ pub const ROUTE_OPTIONS_SCHEMA: u32 = 16;
 /// The first schema whose workers keep all sandboxes within the memory of their node, so that instances may book less than their limit.
 pub const BOOKING_SCHEMA: u32 = 16;
 
+/// The first schema with events for the faults of nodes.
+pub const NODE_FAULT_SCHEMA: u32 = 16;
+
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {

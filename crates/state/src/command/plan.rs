@@ -122,6 +122,10 @@ pub enum NodeEventKind {
     NodeSilent,
     /// Written from schema 7 on.
     NodeBack,
+    /// Written from schema 16 on.
+    NodeFault,
+    /// Written from schema 16 on.
+    NodeRecovered,
 }
 
 impl PlanStep {

@@ -120,8 +120,11 @@ async fn status(State(mesh): State<MeshApi>) -> Json<WorkerStatus> {
     let unreachable =
         (*mesh.connected.borrow() && assignment.node().is_some_and(is_avoided)).then(|| "other gateways do not reach it".to_owned());
     let health = mesh.health.borrow().clone();
-    let faults =
-        [(FaultKind::Crashing, health.crash_loop), (FaultKind::Unreachable, unreachable), (FaultKind::DiskFull, health.disk_fault)];
+    let faults = [
+        (FaultKind::Unreachable, unreachable.filter(|_| health.crash_loop.is_none())),
+        (FaultKind::Crashing, health.crash_loop),
+        (FaultKind::DiskFull, health.disk_fault),
+    ];
     Json(WorkerStatus {
         faults: faults.into_iter().filter_map(|(kind, message)| Some(api::v1::NodeFaultView::new(kind, message?))).collect(),
         version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -1,0 +1,175 @@
+//! Which nodes cannot serve although they report, from what the workers have found. Every server keeps this, like the liveness.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::load::NodeHealth;
+use model::{
+    id::{ComponentId, NodeId, RevisionNumber, Timestamp},
+    node_fault::FaultKind,
+};
+use scheduler::{NodeFault, ObservedState};
+use state::{Placement, State, limits::truncated};
+
+use crate::views::{
+    limits::{CURED_AFTER_MILLIS, MASS_SILENCE_MAX, PROBE_GRACE_MILLIS, SUSPICION_MILLIS, UNREACHABLE_HOLD_MILLIS},
+    liveness::{NodeStates, is_mass_silence},
+};
+
+pub(super) const SUSPECT_MESSAGE: &str = "may be what crashes workers: they kept dying on two nodes that ran it, so it is not moved again";
+
+type Work = (ComponentId, RevisionNumber);
+
+#[derive(Debug, Default)]
+pub(super) struct NodeFaults {
+    nodes: BTreeMap<NodeId, Watched>,
+    /// What has run on a node whose worker kept dying: the first such node, and when that began.
+    suspects: BTreeMap<Work, (NodeId, Timestamp)>,
+    verdict: Verdict,
+}
+
+#[derive(Debug, Default)]
+struct Watched {
+    health: NodeHealth,
+    /// When it was last not heard.
+    absent_at: Option<Timestamp>,
+    /// When no probe reached it last, and what one said.
+    unreached: Option<(Timestamp, String)>,
+    /// The begin and the last moment of its last fault.
+    faulty: Option<(Timestamp, Timestamp)>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Verdict {
+    faults: BTreeMap<NodeId, NodeFault>,
+    /// Those with a fault now or lately.
+    unsteady: BTreeSet<NodeId>,
+    is_mass_loss: bool,
+}
+
+impl NodeFaults {
+    pub(super) fn record(&mut self, node: NodeId, health: &NodeHealth) {
+        self.nodes.entry(node).or_default().health.clone_from(health);
+    }
+
+    pub(super) fn forget(&mut self, is_gone: impl Fn(&NodeId) -> bool) {
+        self.nodes.retain(|node, _| !is_gone(node));
+    }
+
+    pub(super) fn add_to(&self, observed: &mut ObservedState) {
+        observed.faults.clone_from(&self.verdict.faults);
+        self.verdict.unsteady.iter().for_each(|node| _ = observed.steady.remove(node));
+        observed.mass_silence |= self.verdict.is_mass_loss;
+    }
+
+    /// Returns whether anything has changed. A node that `is_stopping` closes its port before its last report.
+    pub(super) fn check(&mut self, state: &State, live: &NodeStates, is_stopping: impl Fn(&NodeId) -> bool, now: Timestamp) -> bool {
+        self.note_unreached(state, live, is_stopping, now);
+        self.suspects.retain(|_, (_, at)| now.millis_since(*at) < SUSPICION_MILLIS);
+        let (mut verdict, mut lately) = (Verdict::default(), BTreeSet::new());
+        for (node, watched) in self.nodes.iter_mut().filter(|(node, _)| !live.silent.contains(node)) {
+            watched.faulty.take_if(|(_, last)| now.millis_since(*last) >= CURED_AFTER_MILLIS);
+            if let Some(mut fault) = watched.fault() {
+                let since = watched.faulty.map_or(now, |(since, _)| since);
+                watched.faulty = Some((since, now));
+                let is_new = u128::from(now.millis_since(since)) <= MASS_SILENCE_MAX.as_millis();
+                lately.extend((is_new && fault.kind != FaultKind::DiskFull).then_some(*node));
+                if fault.kind == FaultKind::Crashing {
+                    let known = self.verdict.faults.get(node).filter(|known| known.kind == FaultKind::Crashing);
+                    fault.suspects = known.map_or_else(|| accuse(&mut self.suspects, state, *node, now), |known| known.suspects.clone());
+                }
+                verdict.faults.insert(*node, fault);
+            }
+            verdict.unsteady.extend(watched.faulty.map(|_| *node));
+        }
+        let bad = lately.iter().chain(live.quiet.difference(&live.silent)).collect::<BTreeSet<_>>().len();
+        verdict.is_mass_loss = !lately.is_empty() && is_mass_silence(bad, state.worker_count().saturating_sub(live.silent.len()));
+        std::mem::replace(&mut self.verdict, verdict) != self.verdict
+    }
+
+    fn note_unreached(&mut self, state: &State, live: &NodeStates, is_stopping: impl Fn(&NodeId) -> bool, now: Timestamp) {
+        for node in live.quiet.iter().chain(&live.silent) {
+            self.nodes.entry(*node).and_modify(|watched| watched.absent_at = Some(now));
+        }
+        let witnesses = || self.nodes.iter().filter(|(_, watched)| watched.is_present(now));
+        let complaints =
+            witnesses().flat_map(|(by, one)| one.health.unreached.iter().map(move |(node, error)| (*node, (*by, error.clone()))));
+        let mut complaints: BTreeMap<_, _> = complaints.collect();
+        witnesses().flat_map(|(_, one)| &one.health.reached).for_each(|node| drop(complaints.remove(node)));
+        for (node, watched) in &mut self.nodes {
+            watched.unreached.take_if(|(at, _)| now.millis_since(*at) >= UNREACHABLE_HOLD_MILLIS || live.silent.contains(node));
+            if let Some((by, error)) = complaints.get(node).filter(|_| watched.is_present(now) && !is_stopping(node))
+                && let Some((witness, record)) = state.node(*by).zip(state.node(*node))
+            {
+                watched.unreached =
+                    Some((now, format!("no other gateway reaches it at {} ({}: {error})", record.addresses.mesh, witness.name)));
+            }
+        }
+    }
+}
+
+impl Watched {
+    fn is_present(&self, now: Timestamp) -> bool {
+        self.absent_at.is_none_or(|at| now.millis_since(at) >= PROBE_GRACE_MILLIS)
+    }
+
+    fn fault(&self) -> Option<NodeFault> {
+        let all = [
+            (FaultKind::Crashing, self.health.crash_loop.as_deref()),
+            (FaultKind::Unreachable, self.unreached.as_ref().map(|(_, message)| message.as_str())),
+            (FaultKind::DiskFull, self.health.disk_fault.as_deref()),
+        ];
+        let (kind, _) = all.iter().find(|(_, message)| message.is_some())?;
+        let message = truncated(&all.iter().filter_map(|(_, message)| *message).collect::<Vec<_>>().join("; "));
+        Some(NodeFault { kind: *kind, message, blocked: self.health.blocked.iter().copied().collect(), suspects: BTreeSet::new() })
+    }
+}
+
+/// The worker of `node` has begun to keep dying. Remembers its work, and returns that which has come from another such node.
+fn accuse(suspects: &mut BTreeMap<Work, (NodeId, Timestamp)>, state: &State, node: NodeId, now: Timestamp) -> BTreeSet<Work> {
+    let has_followed = |placement: &Placement| {
+        let work = (placement.instance.component.clone(), placement.revision);
+        let (first, at) = *suspects.entry(work.clone()).or_insert((node, now));
+        // It may have left while that node was only quiet.
+        (first != node && placement.at.0 + PROBE_GRACE_MILLIS >= at.0).then_some(work)
+    };
+    state.placements_on(node).filter(|placement| placement.should_run()).filter_map(has_followed).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::views::fixture;
+
+    /// Four workers. Each pair is a node and one that it fails to reach; it reaches the others. Returns the nodes with a fault, and the brake.
+    fn judge(rounds: &[(u64, &[(usize, usize)])], quiet_at_first: &[usize]) -> (Vec<usize>, bool) {
+        let (mut state, mut faults, mut observed) = (fixture::founded(state::SCHEMA), NodeFaults::default(), ObservedState::default());
+        ["two", "three", "four"]
+            .into_iter()
+            .zip(3..)
+            .for_each(|(name, key)| fixture::join(&mut state, fixture::worker(name, key, state::SCHEMA)));
+        let ids: Vec<NodeId> = state.nodes().map(|node| node.id).collect();
+        let mut live = NodeStates { quiet: quiet_at_first.iter().map(|number| ids[*number]).collect(), ..NodeStates::default() };
+        for (now, cut) in rounds {
+            for from in 0..4 {
+                let others = |is_cut| (0..4).filter(move |to| *to != from && cut.contains(&(from, *to)) == is_cut).map(|to| ids[to]);
+                let (reached, unreached) = (others(false).collect(), others(true).map(|node| (node, "no answer".to_owned())).collect());
+                faults.record(ids[from], &NodeHealth { reached, unreached, ..NodeHealth::default() });
+            }
+            faults.check(&state, &std::mem::take(&mut live), |_| false, Timestamp(*now));
+        }
+        faults.add_to(&mut observed);
+        ((0..4).filter(|number| observed.faults.contains_key(&ids[*number])).collect(), observed.mass_silence)
+    }
+
+    #[test]
+    fn a_node_is_unreachable_while_it_reports_and_no_gateway_reaches_it() {
+        let (one, two) = (&[(0, 3), (1, 3), (2, 3)], &[(0, 3), (1, 3), (2, 3), (0, 2), (1, 2), (3, 2)]);
+        assert_eq!(judge(&[(0, &[(0, 1), (0, 2), (0, 3), (1, 3)])], &[]), (vec![], false));
+        assert_eq!(judge(&[(0, one)], &[]), (vec![3], false));
+        assert_eq!(judge(&[(0, one), (2_000, one)], &[3]), (vec![], false), "it has only stalled");
+        assert_eq!(judge(&[(0, one), (4_000, &[])], &[]), (vec![3], false));
+        assert_eq!(judge(&[(0, one), (5_000, &[])], &[]), (vec![], false));
+        assert_eq!(judge(&[(0, two)], &[]), (vec![2, 3], true));
+        assert_eq!(judge(&[(0, two), (16_000, two), (31_000, two)], &[]), (vec![2, 3], false));
+    }
+}

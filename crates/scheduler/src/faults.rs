@@ -1,0 +1,58 @@
+//! A component avoids a node with a fault, and leaves it, only if its rules allow a healthy node. A full disk moves only what cannot start.
+//! What may have crashed the workers of two nodes stays on the second.
+
+use std::collections::BTreeSet;
+
+use model::{id::NodeId, node_fault::FaultKind};
+use state::{NodeRecord, Placement, State, command::Availability};
+
+use crate::{observed_state::ObservedState, rules::is_eligible, workload::Workload};
+
+/// The nodes that faults leave to one component.
+#[derive(Debug)]
+pub(crate) enum Usable {
+    All,
+    Healthy,
+    /// It is a suspect there.
+    Only(BTreeSet<NodeId>),
+}
+
+impl Usable {
+    pub(crate) fn of(state: &State, observed: &ObservedState, workload: &Workload<'_>) -> Self {
+        if observed.faults.is_empty() {
+            return Self::All;
+        }
+        let key = (workload.id(), workload.revision.number);
+        let holding = observed.faults.iter().filter(|(node, fault)| fault.suspects.contains(&key) && !observed.leaving.contains(node));
+        let holding: BTreeSet<NodeId> = holding.map(|(node, _)| *node).collect();
+        let is_refuge = |node: &NodeRecord| {
+            let is_healthy = !observed.faults.contains_key(&node.id) && observed.keeps_scaled(node.id);
+            is_healthy && node.is_worker() && node.availability == Availability::Active && is_eligible(state, node, workload.rules())
+        };
+        match () {
+            () if !holding.is_empty() => Self::Only(holding),
+            () if state.nodes().any(is_refuge) => Self::Healthy,
+            () => Self::All,
+        }
+    }
+
+    pub(crate) fn contains(&self, observed: &ObservedState, node: NodeId) -> bool {
+        match self {
+            Self::All => true,
+            Self::Healthy => !observed.faults.contains_key(&node),
+            Self::Only(nodes) => nodes.contains(&node),
+        }
+    }
+}
+
+/// The fault that keeps `placement` from serving.
+pub fn affecting(observed: &ObservedState, placement: &Placement) -> Option<FaultKind> {
+    let fault = observed.faults.get(&placement.node)?;
+    Some(fault.kind).filter(|kind| *kind != FaultKind::DiskFull || fault.blocked.contains(&placement.id))
+}
+
+/// The fault for which `placement` is replaced, or not waited for if its component runs on every node.
+pub(crate) fn evicting(state: &State, observed: &ObservedState, placement: &Placement) -> Option<FaultKind> {
+    let kind = affecting(observed, placement)?;
+    matches!(Usable::of(state, observed, &Workload::of(state, placement)?), Usable::Healthy).then_some(kind)
+}
