@@ -29,6 +29,11 @@ impl Client {
         self.get("/v1/capacity?autoscaler=true").await
     }
 
+    /// For a client of the `mesh.sock` of a worker.
+    pub async fn worker_status(&self) -> Result<crate::mesh::WorkerStatus, ClientError> {
+        self.get(crate::mesh::STATUS_PATH).await
+    }
+
     /// Promotes the learner `node` to a voter.
     pub async fn promote_member(&self, node: &str) -> Result<MemberAnswer, ClientError> {
         self.call(Method::POST, &format!("/v1/members/{}/promote", query::escape(node)), None).await

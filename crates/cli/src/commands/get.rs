@@ -181,12 +181,12 @@ fn error_lines(used: &TopView, apps: &BTreeMap<AppId, Option<Time>>, within: imp
     usage::sum_over_nodes(&used.components.iter().map(recent).collect::<Vec<_>>()).into_iter().filter_map(line).collect()
 }
 
-/// Prints deletions that wait for a silent node, and the number of silent nodes, unless `previous` has the same line.
+/// Prints deletions that wait for a silent node, the number of silent nodes and the faults of nodes, unless `previous` has the same line.
 fn print_stuck(listing: &Listing, format: &Format, previous: &mut Vec<String>, terminal: &Terminal) {
     if !matches!(format, Format::Table | Format::Wide) {
         return;
     }
-    let stuck: Vec<String> = stuck_deletions(listing).into_iter().chain(silent_together(listing)).collect();
+    let stuck: Vec<String> = stuck_deletions(listing).into_iter().chain(silent_together(listing)).chain(node_faults(listing)).collect();
     stuck.iter().filter(|line| !previous.contains(line)).for_each(|line| terminal.hint(line));
     *previous = stuck;
 }
@@ -198,6 +198,14 @@ fn stuck_deletions(listing: &Listing) -> Vec<String> {
         verdict::stuck_deletion(&conditions).map(|words| format!("{name} {words}"))
     };
     listing.names.iter().zip(&listing.objects).filter_map(of).collect()
+}
+
+/// Only nodes have a fault.
+fn node_faults(listing: &Listing) -> impl Iterator<Item = String> {
+    listing.objects.iter().filter_map(|node| {
+        let [name, message, help] = [&node["name"], &node["fault"]["message"], &node["fault"]["help"]].map(Value::as_str);
+        Some(crate::output::sanitize::sanitize_line(&format!("{}: {}; {}", name?, message?, help?)))
+    })
 }
 
 /// The server sets `silentTogether` when too many nodes are silent at once to move their instances.

@@ -157,7 +157,11 @@ async fn jobs(namespace: Option<&Name>, session: &Session) -> Result<Vec<AppView
 /// The number of `nodes` in each state, and of those that take no instances.
 fn node_summary(nodes: &[Value]) -> String {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for word in nodes.iter().flat_map(|node| [&node["state"], &node["availability"]]).filter_map(Value::as_str) {
+    for word in nodes
+        .iter()
+        .flat_map(|node| [node.pointer("/fault/kind").unwrap_or(&node["state"]), &node["availability"]])
+        .filter_map(Value::as_str)
+    {
         let word = if word == "absent" { "without a worker" } else { word };
         *counts.entry(word).or_default() += 1;
     }

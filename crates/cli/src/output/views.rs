@@ -224,7 +224,7 @@ pub fn nodes(nodes: &[NodeView], shape: TableShape) -> Table {
         .table(&["name", "status", "instances", "memory", "cpu", "reported", "used", "limits"], &["id", "version", "worker", "labels"]);
     for node in nodes {
         let state = match node.state {
-            NodeState::Ready => "ready",
+            NodeState::Ready => node.fault.as_ref().map_or("ready", |fault| &fault.kind),
             NodeState::Silent => "silent",
             NodeState::Unknown => "unknown",
             NodeState::Absent => "no worker",

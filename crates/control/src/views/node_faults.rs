@@ -137,16 +137,15 @@ fn accuse(suspects: &mut BTreeMap<Work, (NodeId, Timestamp)>, state: &State, nod
 
 #[cfg(test)]
 mod tests {
+    use state::command::SCHEMA;
+
     use super::*;
     use crate::views::fixture;
 
     /// Four workers. Each pair is a node and one that it fails to reach; it reaches the others. Returns the nodes with a fault, and the brake.
     fn judge(rounds: &[(u64, &[(usize, usize)])], quiet_at_first: &[usize]) -> (Vec<usize>, bool) {
-        let (mut state, mut faults, mut observed) = (fixture::founded(state::SCHEMA), NodeFaults::default(), ObservedState::default());
-        ["two", "three", "four"]
-            .into_iter()
-            .zip(3..)
-            .for_each(|(name, key)| fixture::join(&mut state, fixture::worker(name, key, state::SCHEMA)));
+        let (mut state, mut faults, mut observed) = (fixture::founded_with(SCHEMA), NodeFaults::default(), ObservedState::default());
+        ["two", "three", "four"].into_iter().zip(3..).for_each(|(name, key)| fixture::join(&mut state, fixture::worker(name, key, SCHEMA)));
         let ids: Vec<NodeId> = state.nodes().map(|node| node.id).collect();
         let mut live = NodeStates { quiet: quiet_at_first.iter().map(|number| ids[*number]).collect(), ..NodeStates::default() };
         for (now, cut) in rounds {

@@ -128,16 +128,22 @@ impl StateView {
     /// The pending instances of `app`. A reason from the worker replaces that of the scheduler.
     fn pending_instances(&self, app: &AppId, placements: &[&Placement]) -> Vec<Waiting> {
         let named = placements.iter().filter_map(|placement| match self.live_phase(placement) {
-            Some(Phase::Waiting { message }) => Some((&placement.instance, message)),
-            _ => None,
+            Some(Phase::Waiting { message }) => Some((&placement.instance, message.clone())),
+            _ => Some((&placement.instance, format!("waits for {}", self.describe_fault(placement)?))),
         });
         let named: BTreeMap<_, _> = named.collect();
         let waits = scheduler::pending_reasons(&self.state, &self.observed, app).into_iter().map(|(instance, reason)| {
             let named = named.get(&instance).filter(|_| matches!(reason, PendingReason::Preparing { .. }));
             let wait = waiting(instance, &reason);
-            Waiting { reason: named.map_or(wait.reason, |message| (*message).clone()), ..wait }
+            Waiting { reason: named.map_or(wait.reason, String::clone), ..wait }
         });
         waits.collect()
+    }
+
+    /// `NODE: REASON`, if a fault of its node keeps `placement` from serving.
+    pub(crate) fn describe_fault(&self, placement: &Placement) -> Option<String> {
+        scheduler::faults::affecting(&self.observed, placement)?;
+        Some(format!("{}: {}", self.state.node(placement.node)?.name, self.observed.faults.get(&placement.node)?.message))
     }
 
     /// The phase in the last report.
@@ -244,7 +250,7 @@ impl StateView {
             leaving: seen.is_some_and(|seen| seen.leaving),
             version: node.release.clone(),
             labels: labels(node),
-            fault: None,
+            fault: self.observed.faults.get(&node.id).map(|fault| api::v1::NodeFaultView::new(fault.kind, fault.message.clone())),
             quiet: self.is_quiet(node.id),
             silent_together: self.observed.mass_silence && self.observed.silent.contains(&node.id),
         }

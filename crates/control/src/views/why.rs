@@ -4,6 +4,7 @@ pub mod capacity;
 pub mod data;
 pub mod edge;
 pub mod links;
+pub mod nodes;
 pub mod recent_requests;
 
 use std::collections::BTreeMap;

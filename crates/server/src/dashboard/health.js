@@ -72,6 +72,7 @@ function assessComponent({ id, status }, component, traffic) {
   return wanted ? verdict("good", component.idle ? "Idle" : "Ready") : verdict("quiet", "Scaled to 0");
 }
 
-const nodeTone = node => ({ ready: node.availability === "active" && !node.leaving && !node.quiet ? "good" : "warn", silent: "bad", absent: "quiet" })[node.state] ?? "warn";
+const nodeTone = node => node.fault ? "bad"
+  : ({ ready: node.availability === "active" && !node.leaving && !node.quiet ? "good" : "warn", silent: "bad", absent: "quiet" })[node.state] ?? "warn";
 const phaseTone = phase => ({ ready: "good", failed: "bad", draining: "quiet", stopped: "quiet" })[phase] ?? "warn";
 const eventTone = kind => /Failed|Lost|Silent|Trapped/.test(kind) ? "bad" : /Waiting|RolledBack/.test(kind) ? "warn" : /Done|Back/.test(kind) ? "good" : "";

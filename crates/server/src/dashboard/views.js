@@ -109,11 +109,12 @@ function instancesOf({ id, status, components }) {
 
 function nodeView(node, instances) {
   const label = node.state === "absent" ? "no worker" : node.state !== "ready" ? node.state
-    : node.leaving ? "leaving" : node.quiet ? "quiet" : node.availability === "active" ? "ready" : node.availability;
+    : node.fault ? node.fault.kind : node.leaving ? "leaving" : node.quiet ? "quiet" : node.availability === "active" ? "ready" : node.availability;
   const sorted = instances.toSorted((a, b) => RANK[a.tone] - RANK[b.tone]);
   const groups = [...Map.groupBy(sorted, instance => instance.component)];
   return h("li", { "data-key": node.id, class: `node ${nodeTone(node)}` },
     h("div", "row", h("h3", "", node.name), node.name === state.leader && h("span", "muted", "leader"), badge("end", label)),
+    node.fault && h("p", "", node.fault.message),
     bar(node.memoryBooked, node.memory),
     h("p", "muted", `${Math.ceil(100 * node.memoryBooked / (node.memory || 1))}% of ${bytes(node.memory)} booked`),
     node.memoryUsed !== undefined && h("p", "muted", `${bytes(node.memoryUsed)} used, limits of ${bytes(node.memoryLimits)}`),

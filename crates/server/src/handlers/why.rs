@@ -119,6 +119,7 @@ async fn add_observations(context: &ServerContext, state_view: &StateView, answe
     let serving = state_view.state.app(&subject.app).and_then(|record| record.serving);
     let Some(serving) = serving else { return };
     let load = context.loads.reports.current_of(|app| *app == subject.app, clock::now());
+    why::nodes::add_faults(answer, state_view, subject);
     why::capacity::add_memory(answer, state_view, subject, &load.memory_peaks);
     why::capacity::add_waiting_requests(answer, state_view, subject, &load.totals);
     let (entries, coverage) = query_logs(context, Scope::App(&subject.app), &subject.log_query(), RECENT_REQUESTS_WAIT_MAX).await;

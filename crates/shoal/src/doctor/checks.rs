@@ -2,6 +2,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
+use api::{mesh::WorkerStatus, v1::NodeFaultView};
 use bootstrap::founding::latency_check::{DiskLatency, format_millis};
 use cli::output::{age, views::bytes};
 use runtime::SystemRequirements;
@@ -55,6 +56,10 @@ pub struct Measurements {
     pub members: Vec<(String, Result<Duration, String>)>,
     /// A server answered and reported no reachable leader.
     pub leaderless: bool,
+    /// The nodes of the cluster that report and cannot serve.
+    pub faults: Vec<(String, NodeFaultView)>,
+    /// On a node without a control plane.
+    pub worker: Option<Result<WorkerStatus, String>>,
 }
 
 #[derive(Debug, Clone)]
@@ -144,6 +149,8 @@ pub fn evaluate(measured: &Measurements, profile: Profile, own_version: &str) ->
         let remedy = "start the unreachable members; if most are lost for good:   shoal recover";
         lines.push(CheckResult::new(Status::Broken, "leader", "there is no leader: nothing can be changed, but traffic continues", remedy));
     }
+    lines.extend(measured.worker.iter().flat_map(check_worker));
+    lines.extend(measured.faults.iter().map(|(name, fault)| check_fault(&format!("node {name}"), fault)));
     let fsync = measured.disk.as_ref().and_then(|disk| disk.writes.as_ref().ok()).map_or(Duration::ZERO, |writes| writes.p99);
     // A slow disk has its own line, and a better network does not fix it.
     let fsync = if fsync > profile.budget() { Duration::ZERO } else { fsync };
@@ -297,6 +304,22 @@ fn check_member(name: &str, time: &Result<Duration, String>, fsync: Duration, pr
     }
 }
 
+fn check_fault(check: &str, fault: &NodeFaultView) -> CheckResult {
+    CheckResult::new(Status::Broken, check, &fault.message, &fault.help)
+}
+
+fn check_worker(worker: &Result<WorkerStatus, String>) -> Vec<CheckResult> {
+    let line = |status, found: &str, remedy: &str| vec![CheckResult::new(status, "worker", found, remedy)];
+    match worker {
+        Err(error) => line(Status::Broken, error, "start the node, and run this command as root or as its user"),
+        Ok(status) if !status.faults.is_empty() => status.faults.iter().map(|fault| check_fault("worker", fault)).collect(),
+        Ok(status) if !status.connected => {
+            line(Status::Broken, "it reaches no server, and serves what it had", "open the peer port of the servers to this node")
+        }
+        Ok(status) => line(Status::Ok, &format!("it follows a server; instances: {}", status.instances.len()), ""),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use expect_test::expect;
@@ -314,6 +337,8 @@ mod tests {
             servers: vec![ServerProbe { address: "https://10.0.0.1:7070".to_owned(), answer: Ok(answer) }],
             members: vec![("two".to_owned(), Ok(Duration::from_micros(320)))],
             leaderless: false,
+            faults: Vec::new(),
+            worker: None,
         }
     }
 

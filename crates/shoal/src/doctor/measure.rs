@@ -104,6 +104,24 @@ pub async fn cluster(resolved: &ResolvedCluster) -> Option<(ClusterView, bool)> 
     None
 }
 
+/// Empty when no server answers or access is denied.
+pub async fn faults(resolved: &ResolvedCluster) -> Vec<(String, api::v1::NodeFaultView)> {
+    for server in &resolved.addresses {
+        if let Ok(nodes) = client(resolved, server).allow_stale(|_| {}).nodes().await {
+            return nodes.items.into_iter().filter_map(|node| Some((node.name, node.fault?))).collect();
+        }
+    }
+    Vec::new()
+}
+
+/// `None` unless `directory` is that of a node without a control plane.
+pub async fn worker(directory: &Path) -> Option<Result<api::mesh::WorkerStatus, String>> {
+    if !directory.join("worker/assignment.json").exists() || directory.join("control/cluster.key").exists() {
+        return None;
+    }
+    Some(Client::new(Server::Socket(directory.join("worker/mesh.sock"))).worker_status().await.map_err(|error| error_chain(&error)))
+}
+
 fn client(resolved: &ResolvedCluster, server: &Server) -> Client {
     let client = Client::new(server.clone());
     match &resolved.token {

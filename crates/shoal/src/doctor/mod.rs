@@ -38,7 +38,9 @@ pub async fn run(args: DoctorArgs, session: &Session) -> Outcome {
         }
         None => None,
     };
-    let resolved = session.resolve_cluster()?;
+    let worker = if let Some(directory) = &directory { measure::worker(directory).await } else { None };
+    let mut resolved = session.resolve_cluster()?;
+    resolved.addresses.retain(|server| worker.is_none() || !matches!(server, api::client::Server::Socket(_)));
     session.terminal.live("contacting servers …");
     // Without a named server the addresses are guesses, and a missing one is no problem.
     let guessed = !resolved.is_one_cluster && resolved.addresses.len() > 1;
@@ -48,7 +50,8 @@ pub async fn run(args: DoctorArgs, session: &Session) -> Outcome {
         None => (Vec::new(), true),
     };
     let layout = directory.as_deref().map(measure::layout);
-    let measured = Measurements { disk, layout, system: measure::system(), servers, members, leaderless: !leads };
+    let faults = measure::faults(&resolved).await;
+    let measured = Measurements { faults, worker, disk, layout, system: measure::system(), servers, members, leaderless: !leads };
     let lines = checks::evaluate(&measured, args.profile, env!("CARGO_PKG_VERSION"));
     let terminal = &session.terminal;
     if args.output.is_some() {
@@ -58,7 +61,7 @@ pub async fn run(args: DoctorArgs, session: &Session) -> Outcome {
         if measured.disk.is_none() {
             terminal.hint("the disk was not measured; next, on a node: shoal doctor --data-dir DIR");
         }
-        if measured.servers.is_empty() {
+        if measured.servers.is_empty() && measured.worker.is_none() {
             terminal.hint("no server was checked: none was named, and none answers on this machine");
         }
     }

@@ -5,6 +5,7 @@ mod autoscaling;
 mod deletion;
 mod draining;
 mod failover;
+mod faults;
 mod formation;
 mod hollow;
 mod installation;

@@ -62,6 +62,7 @@ impl NodeDetails {
         }
         if let Some(node) = &self.node {
             field("Worker:", worker_status(node, now));
+            node.fault.iter().for_each(|fault| field("Fault:", sanitize(&format!("{}; {}", fault.message, fault.help))));
             field("Memory:", format!("{} of {} booked", bytes(node.memory_booked.0), bytes(node.memory.0)));
             field("Processor:", format!("{}m of {}m booked", node.cpu_booked.0, node.cpu.0));
             let taints: Vec<String> = Taint::among(&node.labels).map(|taint| taint.to_string()).collect();
