@@ -39,7 +39,7 @@ pub(super) enum Process {
 #[derive(Debug, Clone)]
 pub(super) enum Message {
     Report(Box<Report>),
-    Load(LoadReport),
+    Load(Box<LoadReport>),
 }
 
 pub(super) struct ControlPlane {
@@ -121,8 +121,8 @@ impl ControlPlane {
                 match message {
                     Message::Report(report) => self.live.report(via, *report, now),
                     Message::Load(report) => {
-                        self.live.record_heartbeats(via, [report.node], now);
-                        self.loads.report(report, now);
+                        self.live.record_load_reports(via, std::slice::from_ref(&report), now);
+                        self.loads.report(*report, now);
                     }
                 }
             }
@@ -224,6 +224,7 @@ impl ControlPlane {
     pub(super) fn why(&self, state: &State, apps: &Arc<AppCache>, component: &ComponentId, now: Timestamp) -> Option<WhyAnswer> {
         let view = self.view(state, apps, now);
         let (mut answer, subject) = why::of_app(&view, &component.to_string(), |_| Ok(())).ok()?;
+        why::nodes::add_faults(&mut answer, &view, &subject);
         why::capacity::add_waiting_requests(&mut answer, &view, &subject, &self.loads.current(now).totals);
         Some(answer)
     }

@@ -9,6 +9,7 @@ mod bug;
 mod cluster;
 mod control_plane;
 mod events;
+mod faults;
 mod gateway;
 mod jobs;
 mod machines;
@@ -22,6 +23,7 @@ mod world;
 
 pub use self::{
     bug::SchedulingBug,
+    faults::{nodes_crashed_by_one_app, run_with_faults},
     jobs::{JobsOutcome, run_with_jobs, run_with_quota},
     machines::{MachinesOutcome, run_with_machines},
 };

@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use api::node::{AssignedApp, AssignmentPosition, Phase, Report, ReportedPlacement, SecretText, Wanted};
+use api::{
+    load::NodeHealth,
+    node::{AssignedApp, AssignmentPosition, Phase, Report, ReportedPlacement, SecretText, Wanted},
+};
 use control::views::{
     app_cache::AppCache,
     assignment::AssignmentSources,
@@ -12,6 +15,7 @@ use control::views::{
 use model::{
     app::App,
     id::{AppId, ComponentId, Digest, Generation, Index, NodeId, PlacementId, RevisionNumber, Timestamp},
+    node_fault::FaultKind,
 };
 use state::{Revision, SecretRecord};
 
@@ -51,6 +55,8 @@ pub(super) struct Worker {
     /// When it has found another server, while its own does not answer.
     pub(super) switches_at: Option<Timestamp>,
     pub(super) outage: Option<Outage>,
+    /// With the time of its begin.
+    pub(super) fault: Option<(FaultKind, Timestamp)>,
     /// The last time that it had an outage, or had not joined.
     pub(super) absent_at: Timestamp,
     pub(super) instances: BTreeMap<PlacementId, Instance>,
@@ -84,6 +90,7 @@ impl Worker {
             server,
             switches_at: None,
             outage: None,
+            fault: None,
             absent_at: now,
             instances,
             gateway: Gateway::default(),
@@ -155,7 +162,8 @@ impl Worker {
     }
 
     pub(super) fn work(&mut self, now: Timestamp) {
-        for instance in self.instances.values_mut().filter(|instance| instance.until <= now) {
+        let blocked = self.blocked();
+        for (_, instance) in self.instances.iter_mut().filter(|(id, instance)| instance.until <= now && !blocked.contains(id)) {
             match instance.phase {
                 Phase::Starting if instance.digest == broken_artifact() => {
                     instance.phase = Phase::Failed { code: model::Code::E0301.into(), message: "does not compile".to_owned() };
@@ -164,6 +172,27 @@ impl Worker {
                 Phase::Draining => instance.phase = Phase::Stopped,
                 _ => {}
             }
+        }
+    }
+
+    /// The instances whose code was not on the disk before it filled up.
+    pub(super) fn blocked(&self) -> Vec<PlacementId> {
+        let Some((FaultKind::DiskFull, since)) = self.fault else { return Vec::new() };
+        self.instances.iter().filter(|(_, one)| one.phase == Phase::Starting && self.code[&one.digest] > since).map(|(id, _)| *id).collect()
+    }
+
+    pub(super) fn has_fault(&self, kind: FaultKind) -> bool {
+        self.fault.is_some_and(|(own, _)| own == kind)
+    }
+
+    pub(super) fn health(&self, unreachable: &[NodeId]) -> NodeHealth {
+        let found = |kind| self.has_fault(kind).then(|| kind.word().to_owned());
+        NodeHealth {
+            unreached: unreachable.iter().filter(|node| **node != self.node).map(|node| (*node, "no answer".to_owned())).collect(),
+            disk_fault: found(FaultKind::DiskFull),
+            blocked: self.blocked(),
+            crash_loop: found(FaultKind::Crashing),
+            ..NodeHealth::default()
         }
     }
 

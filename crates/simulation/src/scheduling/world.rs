@@ -5,6 +5,7 @@ use api::load::LoadReport;
 use control::reconcile::Decision;
 use model::{
     id::{AppId, ComponentId, Digest, NodeId, Timestamp, TokenId},
+    node_fault::FaultKind,
     placement::{TAINT_PREFIX, Taint},
 };
 use state::{
@@ -151,6 +152,11 @@ impl World {
         }
     }
 
+    pub(super) fn set_fault(&mut self, node: NodeId, fault: Option<FaultKind>) {
+        self.note(format!("{} has the fault {fault:?}", self.cluster.name(node)));
+        self.cluster.workers.entry(node).and_modify(|worker| worker.fault = fault.map(|kind| (kind, self.cluster.now)));
+    }
+
     pub(super) fn interrupt(&mut self, server: NodeId, process: Process) {
         self.note(format!("the control plane of {} is {process:?} at {}", self.cluster.name(server), self.cluster.now.0));
         self.cluster.servers.entry(server).and_modify(|server| server.interrupt(process));
@@ -255,6 +261,8 @@ impl World {
             self.cluster.traffic =
                 Traffic::of(&self.cluster.state, &self.cluster.apps, &self.cluster.workers, &self.cluster.demand, hides_waiting);
         }
+        let closed: Vec<_> =
+            self.cluster.workers.values().filter(|one| one.has_fault(FaultKind::Unreachable)).map(|one| one.node).collect();
         for worker in self.cluster.workers.values_mut().filter(|worker| worker.is_running()) {
             worker.work(self.cluster.now);
             let is_local = worker.server == worker.node;
@@ -287,7 +295,7 @@ impl World {
                 }
                 let releases = if self.bug == Some(SchedulingBug::LostVerdicts) { Vec::new() } else { worker.gateway.reports() };
                 let report = LoadReport {
-                    health: Default::default(),
+                    health: worker.health(&closed),
                     node: worker.node,
                     memory: None,
                     sequence: worker.next_sequence(),
@@ -296,7 +304,7 @@ impl World {
                     pressure: None,
                     pace: Default::default(),
                 };
-                self.cluster.servers.entry(heartbeat_to).and_modify(|server| server.accept(Message::Load(report)));
+                self.cluster.servers.entry(heartbeat_to).and_modify(|server| server.accept(Message::Load(Box::new(report))));
             }
         }
     }

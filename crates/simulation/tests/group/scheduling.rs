@@ -1,6 +1,8 @@
 //! Placement, scaling and failover keep their guarantees in random clusters, and each guarantee notices a planted bug.
 
-use simulation::scheduling::{SchedulingBug, run, run_with_jobs, run_with_machines, run_with_quota};
+use simulation::scheduling::{
+    SchedulingBug, nodes_crashed_by_one_app, run, run_with_faults, run_with_jobs, run_with_machines, run_with_quota,
+};
 
 /// Worlds from seed 0 on. `cargo xtask simulate scheduling` runs more.
 const WORLDS: u64 = 60;
@@ -19,6 +21,19 @@ fn guarantees_hold_in_random_clusters() {
     }
     assert!(placements > 20 * WORLDS && moves > WORLDS, "hardly anything happened: {placements} placements, {moves} moves");
     assert!(rollbacks >= 5 && preemptions >= 5, "{rollbacks} rollbacks, {preemptions} preemptions");
+}
+
+#[test]
+fn work_leaves_a_node_that_cannot_serve_and_returns_after_its_cure() {
+    for seed in 0..WORLDS / 2 {
+        let (violations, trace) = run_with_faults(seed);
+        assert!(violations.is_empty(), "{}\nseed {seed}: {violations:#?}", trace.join("\n"));
+    }
+}
+
+#[test]
+fn an_app_that_crashes_workers_is_moved_once() {
+    assert_eq!([0, 1, 2].map(nodes_crashed_by_one_app), [2; 3]);
 }
 
 #[test]
@@ -76,7 +91,8 @@ fn planted_bugs_are_found() {
         (SchedulingBug::Restless, "the cluster still changes"),
     ] {
         let is_found = |seed| run(seed, Some(bug)).violations.iter().any(|violation| violation.starts_with(expected));
-        assert!((0..PLANTED_WORLDS_MAX).any(is_found), "no world notices {bug:?}");
+        let seed = (0..PLANTED_WORLDS_MAX).position(is_found).unwrap_or_else(|| panic!("no world notices {bug:?}"));
+        println!("{bug:?} is noticed with seed {seed}");
     }
 }
 
