@@ -11,6 +11,7 @@ pub mod endpoints;
 pub mod limits;
 pub mod load;
 pub mod mesh;
+pub mod metrics_format;
 pub mod node;
 pub mod openapi;
 pub mod pace;

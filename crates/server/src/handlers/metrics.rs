@@ -4,7 +4,7 @@ use std::{fmt::Write as _, sync::Arc};
 
 use axum::{
     extract::State,
-    http::header,
+    http::HeaderMap,
     response::{IntoResponse, Response},
 };
 use consensus::ReplicationProgress;
@@ -12,8 +12,8 @@ use storage::{Contents as _, Summary};
 
 use crate::{clock, context::ServerContext, quorum_contact, stores::databases::Surveyed};
 
-pub(crate) async fn read(State(context): State<Arc<ServerContext>>) -> Response {
-    ([(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], page(&context).await).into_response()
+pub(crate) async fn read(State(context): State<Arc<ServerContext>>, headers: HeaderMap) -> Response {
+    api::metrics_format::negotiate(&headers, page(&context).await).into_response()
 }
 
 /// Omits the page of the local worker if it does not answer.

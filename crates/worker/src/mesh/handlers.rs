@@ -52,12 +52,18 @@ impl MeshApi {
     pub fn router(self) -> Router {
         Router::new()
             .route(LOGS_PATH, get(logs))
-            .route(METRICS_PATH, get(metrics))
+            .route(METRICS_PATH, get(async |State(mesh): State<Self>| mesh.metrics_page()))
             .route(WHY_PATH, get(why))
             .route(STATUS_PATH, get(status))
             .route(FIGURES_PATH, get(figures))
             .route(TRAFFIC_PATH, get(traffic))
             .with_state(self)
+    }
+
+    fn metrics_page(&self) -> String {
+        let mut page = String::new();
+        prometheus_client::encoding::text::encode(&mut page, &self.registry).expect("a String takes any text");
+        page
     }
 
     /// The routes for Prometheus.
@@ -79,12 +85,8 @@ async fn logs(State(mesh): State<MeshApi>, Query(query): Query<LogQuery>) -> Res
     ([(CONTENT_TYPE, "application/x-ndjson")], body).into_response()
 }
 
-async fn metrics(State(mesh): State<MeshApi>) -> Response {
-    let mut text = String::new();
-    match prometheus_client::encoding::text::encode(&mut text, &mesh.registry) {
-        Ok(()) => ([(CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], text).into_response(),
-        Err(error) => refusal(StatusCode::INTERNAL_SERVER_ERROR, Code::E0407, error.to_string()),
-    }
+async fn metrics(State(mesh): State<MeshApi>, headers: http::HeaderMap) -> Response {
+    api::metrics_format::negotiate(&headers, mesh.metrics_page()).into_response()
 }
 
 async fn why(State(mesh): State<MeshApi>, Query(query): Query<WhyQuery>) -> Response {

@@ -50,7 +50,7 @@ fn attribute(span: &Value, key: &str) -> Value {
 
 /// Names of the metrics on the page, from its `TYPE` lines.
 fn names_on(page: &str) -> BTreeSet<String> {
-    page.lines().filter_map(|line| Some(line.strip_prefix("# TYPE ")?.split(' ').next()?.to_owned())).collect()
+    page.lines().filter_map(|line| Some(line.strip_prefix("# TYPE ")?.split(' ').next()?.trim_end_matches("_total").to_owned())).collect()
 }
 
 /// Current value of `series` in the metrics of `node`.
