@@ -295,6 +295,7 @@ fn value_endpoints() -> Vec<Endpoint> {
         Endpoint::new(Method::GET, "/v1/snapshot", "The whole state as one file", get(snapshot::save))
             .query(shape::<v1::SnapshotQuery>())
             .response(Content::Bytes),
+        Endpoint::new(Method::POST, "/v1/snapshot/saved", "Reset the age of the last backup on this server", post(snapshot::note_saved)),
         Endpoint::new(Method::GET, "/v1/audit", "The audit log of requested changes, the oldest first", get(values::audit))
             .query(shape::<v1::AuditQuery>())
             .response(Content::List(shape::<v1::AuditView>())),

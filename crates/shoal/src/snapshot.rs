@@ -85,6 +85,8 @@ async fn save_command(file: &Path, query: SnapshotQuery, yes: bool, session: &Se
     }
     let mut download = reconnect::open_stream(session, async |client| client.snapshot(&query).await).await?;
     let SavedSnapshot { size, about } = save(&mut download, file, &session.terminal).await?;
+    // Older servers lack the path. After any other failure the metric is too old, which is the safe side.
+    let _ = session.client().await?.note_snapshot_saved().await;
     let artifacts = about.artifacts.map(|count| format!(", {count} artifacts")).unwrap_or_default();
     session.terminal.print(format!(
         "{} saved: {}{artifacts}, entry {}, state {}",

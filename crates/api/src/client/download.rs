@@ -73,6 +73,11 @@ impl Client {
         self.servers.first_reachable(|server| self.download(server, &path)).await
     }
 
+    /// Tells a server that a backup is complete, for its metric.
+    pub async fn note_snapshot_saved(&self) -> Result<(), ClientError> {
+        self.call(Method::POST, "/v1/snapshot/saved", None).await
+    }
+
     async fn download(&self, server: Server, path: &str) -> Result<Download, ClientError> {
         let mut request = connection::request(&server, Method::GET, path, None)?;
         if let Some(token) = &self.servers.token {

@@ -146,6 +146,7 @@ mod tests {
         check(Method::GET, "/v1/tokens", RequiredAccess::Admin);
         check(Method::GET, "/v1/audit", RequiredAccess::Admin);
         check(Method::GET, "/v1/snapshot", RequiredAccess::Admin);
+        check(Method::POST, "/v1/snapshot/saved", RequiredAccess::Admin);
         check(Method::POST, "/v1/members/{name}/promote", RequiredAccess::Admin);
     }
 

@@ -47,6 +47,7 @@ pub fn request_target(method: &Method, path: &str, query: &str) -> RequestTarget
     // are in the storage group, which has a leader of its own.
     let own = path.starts_with("/v1/artifacts/")
         || path == RUN_OUTPUT_PATH
+        || path == "/v1/snapshot/saved"
         || principal::is_data_path(path)
         || principal::required_access(method, path) == RequiredAccess::Public;
     let stale = Consistency::from_query(query) == Consistency::Stale;

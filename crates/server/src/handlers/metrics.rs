@@ -8,6 +8,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use consensus::ReplicationProgress;
+use control::views::gauges::{NODE_STATES, failed_runs, instance_counts, node_state};
 use storage::{Contents as _, Summary};
 
 use crate::{clock, context::ServerContext, quorum_contact, stores::databases::Surveyed};
@@ -22,6 +23,7 @@ async fn page(context: &ServerContext) -> String {
     gauges(context, &mut page);
     group_gauges(context, &mut page);
     capacity_gauges(context, &mut page);
+    outage_gauges(context, &mut page);
     store_gauges(context, &mut page);
     process_metrics(context, &mut page);
     let own = context.worker_client.workers(&context.state()).into_iter().find(|worker| worker.id == context.replica.node);
@@ -100,13 +102,65 @@ fn store_lag_gauges(context: &ServerContext, progress: &[ReplicationProgress], p
     member_gauges(page, "store_members_behind", "Entries of the log of Stores and Queues that each member lacks", behind);
 }
 
-fn member_gauges(page: &mut String, name: &str, help: &str, values: impl Iterator<Item = (String, u64)>) {
-    let _ = write!(page, "# HELP shoal_{name} {help}.\n# TYPE shoal_{name} gauge\n");
-    for (member, value) in values {
-        // Node names are free text; escaped as OpenMetrics requires.
-        let member = member.replace('\\', r"\\").replace('"', r#"\""#).replace('\n', r"\n");
-        let _ = writeln!(page, "shoal_{name}{{member=\"{member}\"}} {value}");
+/// Only the leader has the series of all nodes and components: they are many, and a server that is cut off would call all nodes silent.
+fn outage_gauges(context: &ServerContext, page: &mut String) {
+    gauge(
+        page,
+        "backup_age_seconds",
+        "Time since a snapshot was saved from this server, or else since the cluster began",
+        super::snapshot::age_seconds(context),
+    );
+    let own = procfs::free_disk_bytes(&context.settings.data).map(|free| (context.replica.node, free));
+    let mut disks = std::collections::BTreeMap::from_iter(own);
+    if crate::liveness::role(&context.replica) == control::views::liveness::Role::Leader {
+        let view = context.state_view();
+        let load = context.loads.reports.current_of(|_| false, view.now);
+        disks.extend(load.reports().filter_map(|report| Some((report.node, report.health.disk_free?))));
+
+        let nodes: Vec<_> = view.state.nodes().filter_map(|node| Some((&node.name, node_state(&view, node)?))).collect();
+        let counts = NODE_STATES.map(|state| (label("state", state), nodes.iter().filter(|(_, own)| *own == state).count() as u64));
+        labeled_gauges(page, "nodes", "Workers in each state", counts.into_iter());
+        let states = nodes.iter().map(|(name, state)| (format!("{},{}", label("node", name), label("state", state)), 1));
+        labeled_gauges(page, "node_state", "The state of each worker", states);
+
+        let of = |id: &model::id::ComponentId| {
+            format!("namespace=\"{}\",app=\"{}\",component=\"{}\"", id.app.namespace, id.app.name, id.component)
+        };
+        let counts = instance_counts(&view);
+        labeled_gauges(
+            page,
+            "instances_wanted",
+            "Instances that a component should have",
+            counts.iter().map(|one| (of(&one.component), one.wanted as u64)),
+        );
+        labeled_gauges(
+            page,
+            "instances_ready",
+            "Instances of a component that can serve",
+            counts.iter().map(|one| (of(&one.component), one.ready as u64)),
+        );
+        let runs = failed_runs(&view.state).into_iter().map(|(id, has_failed)| (of(&id), u64::from(has_failed)));
+        labeled_gauges(page, "last_run_failed", "Whether the last run of a Job or of a cron trigger has failed", runs);
     }
+    let state = context.state();
+    let disks = disks.into_iter().filter_map(|(node, free)| Some((label("node", &state.node(node)?.name), free)));
+    labeled_gauges(page, "node_disk_free_bytes", "Free space in the data directory of a node", disks);
+}
+
+fn member_gauges(page: &mut String, name: &str, help: &str, values: impl Iterator<Item = (String, u64)>) {
+    labeled_gauges(page, name, help, values.map(|(member, value)| (label("member", &member), value)));
+}
+
+fn labeled_gauges(page: &mut String, name: &str, help: &str, values: impl Iterator<Item = (String, u64)>) {
+    let _ = write!(page, "# HELP shoal_{name} {help}.\n# TYPE shoal_{name} gauge\n");
+    for (labels, value) in values {
+        let _ = writeln!(page, "shoal_{name}{{{labels}}} {value}");
+    }
+}
+
+/// Node names are free text; escaped as OpenMetrics requires.
+fn label(name: &str, value: &str) -> String {
+    format!("{name}=\"{}\"", value.replace('\\', r"\\").replace('"', r#"\""#).replace('\n', r"\n"))
 }
 
 /// Nothing in a cluster without Stores and Queues.

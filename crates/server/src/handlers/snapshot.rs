@@ -39,6 +39,9 @@ use crate::{
     listener::request_source::RequestSource,
 };
 
+/// Below the data directory: when a snapshot was saved last, in milliseconds since 1970.
+const SAVED_FILE: &str = "control/backed-up";
+
 /// Limits concurrent snapshots: a slow reader blocks a thread.
 static SENDING: Semaphore = Semaphore::const_new(SNAPSHOTS_SENT_MAX);
 
@@ -86,6 +89,19 @@ pub(crate) async fn save(
         sent.recv().await.map(|piece| (piece, sent))
     }));
     Ok(([(header::CONTENT_TYPE, "application/octet-stream")], body).into_response())
+}
+
+/// Only the client knows whether its file is complete.
+pub(crate) async fn note_saved(State(context): State<Arc<ServerContext>>) -> Result<axum::Json<()>, ApiError> {
+    let failed = |error| ApiError::new(Code::E0406, format!("cannot write {SAVED_FILE}: {error}"), "free some space on this server");
+    tokio::fs::write(context.settings.data.join(SAVED_FILE), clock::now().0.to_string()).await.map(axum::Json).map_err(failed)
+}
+
+/// Since the last [`note_saved`] on this server, or else since the cluster began.
+pub(super) fn age_seconds(context: &ServerContext) -> u64 {
+    let saved_at = std::fs::read_to_string(context.settings.data.join(SAVED_FILE)).ok().and_then(|text| text.parse().ok());
+    let since = saved_at.map(model::id::Timestamp).or_else(|| Some(context.state().cluster()?.created_at));
+    since.map_or(0, |since| clock::now().millis_since(since) / 1_000)
 }
 
 /// The artifacts of all kept revisions.

@@ -18,7 +18,7 @@ enum AuditTrail {
 }
 
 /// Every endpoint that is not a plain read.
-const AUDITED: [(&str, &str, AuditTrail); 40] = [
+const AUDITED: [(&str, &str, AuditTrail); 41] = [
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/output", AuditTrail::Nothing("it is a read with a body")),
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/detach", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/runs", AuditTrail::Change),
@@ -58,6 +58,7 @@ const AUDITED: [(&str, &str, AuditTrail); 40] = [
     ("DELETE", "/v1/namespaces/{namespace}/queues/{name}/topics/{topic}/messages", AuditTrail::Nothing("messages are data of apps")),
     ("POST", "/v1/namespaces/{namespace}/queues/{name}/topics/{topic}/messages/retry", AuditTrail::Nothing("messages are data of apps")),
     ("GET", "/v1/snapshot", AuditTrail::Intent),
+    ("POST", "/v1/snapshot/saved", AuditTrail::Nothing("it changes only a metric")),
     ("GET", "/v1/secrets", AuditTrail::Nothing("it shows no value")),
 ];
 
