@@ -55,6 +55,8 @@ fi
 install -D -m 755 shoal "$root/usr/local/bin/shoal"
 install -D -m 755 uninstall.sh "$root/usr/local/sbin/shoal-uninstall"
 install -D -m 644 shoal.service "$root/etc/systemd/system/shoal.service"
+install -D -m 755 shoal-backup "$root/usr/local/sbin/shoal-backup"
+install -m 644 shoal-backup.service shoal-backup.timer "$root/etc/systemd/system/"
 install -D -m 644 shoal.sysusers "$root/etc/sysusers.d/shoal.conf"
 install -D -m 644 60-shoal.conf "$root/etc/sysctl.d/60-shoal.conf"
 install -D -m 644 completions/shoal.bash "$root/usr/local/share/bash-completion/completions/shoal"

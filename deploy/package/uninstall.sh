@@ -16,10 +16,14 @@ if [ -z "$root" ] && [ "$(id -u)" -ne 0 ]; then
 fi
 
 if [ -z "$root" ] && [ -d /run/systemd/system ]; then
+    systemctl --quiet disable --now shoal-backup.timer shoal-backup.service || true
     systemctl --quiet disable --now shoal || true
 fi
 rm -f "$root/usr/local/bin/shoal" \
     "$root/etc/systemd/system/shoal.service" \
+    "$root/etc/systemd/system/shoal-backup.service" \
+    "$root/etc/systemd/system/shoal-backup.timer" \
+    "$root/usr/local/sbin/shoal-backup" \
     "$root/etc/sysusers.d/shoal.conf" \
     "$root/etc/sysctl.d/60-shoal.conf" \
     "$root/usr/local/share/bash-completion/completions/shoal" \

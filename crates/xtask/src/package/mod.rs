@@ -19,11 +19,14 @@ const USAGE: &str = "usage: cargo xtask package [--binary FILE]
   --binary   pack this program instead of building one";
 
 /// Files of the archive besides the program and its completions, as paths in the repository.
-const FILES: [&str; 12] = [
+const FILES: [&str; 15] = [
     "deploy/package/install.sh",
     "deploy/package/uninstall.sh",
     "deploy/package/README.md",
     "deploy/systemd/shoal.service",
+    "deploy/systemd/shoal-backup",
+    "deploy/systemd/shoal-backup.service",
+    "deploy/systemd/shoal-backup.timer",
     "deploy/systemd/shoal.sysusers",
     "deploy/systemd/60-shoal.conf",
     "deploy/systemd/https.conf",
@@ -35,7 +38,7 @@ const FILES: [&str; 12] = [
 ];
 
 /// The manual, at the same paths as in the repository, so that its links work.
-const MANUAL: [&str; 4] = ["docs", "deploy/autoscale", "deploy/systemd", "deploy/package/README.md"];
+const MANUAL: [&str; 5] = ["docs", "deploy/prometheus", "deploy/autoscale", "deploy/systemd", "deploy/package/README.md"];
 
 /// Builds the archive and prints its path.
 ///
@@ -127,7 +130,7 @@ mod tests {
         assert!(["docs/operate/forming.md", "deploy/systemd/README.md"].iter().all(|page| staged.join(page).is_file()));
         process::run(Command::new(staged.join("install.sh")).arg("--no-start").env("DESTDIR", &system)).unwrap();
         let installed = files_below(&system);
-        assert_eq!(installed.len(), 9, "{installed:?}");
+        assert_eq!(installed.len(), 12, "{installed:?}");
         let unit = fs::read_to_string(system.join("etc/systemd/system/shoal.service")).unwrap();
         let program = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/")?.split(' ').next()).unwrap();
         assert!(system.join(program).is_file(), "the unit starts a missing program");

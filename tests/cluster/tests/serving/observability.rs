@@ -155,6 +155,7 @@ async fn documents_every_metric_and_drops_series_of_deleted_apps() {
     let series = "shoal_component_cpu_seconds_total{namespace=\"default\",app=\"hello\",component=\"web\"}";
     assert!(page.contains(series), "{page}");
 
+    assert!(page.contains("shoal_instances_ready{namespace=\"default\",app=\"hello\",component=\"web\"} 1"), "{page}");
     let document = include_str!("../../../../docs/operate/observability.md");
     let rows = document.lines().filter_map(|line| line.strip_prefix("| `shoal_")?.split_once("` | "));
     let (always, sometimes): (Vec<_>, Vec<_>) = rows.partition(|(_, what)| !what.contains("--https"));
@@ -173,4 +174,24 @@ async fn documents_every_metric_and_drops_series_of_deleted_apps() {
     })
     .await;
     assert_eq!(node.stop().await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_backup_that_succeeds_deletes_old_ones_and_resets_the_age() {
+    let (node, backups) = (Node::start().await, tempfile::tempdir().unwrap());
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
+    let old = [(host.trim(), 1), (host.trim(), 2), ("another", 1)];
+    let old = old.map(|(host, day)| backups.path().join(format!("shoal-{host}-2001010{day}T000000Z.backup")));
+    old.iter().for_each(|path| std::fs::write(path, "").unwrap());
+    std::fs::write(node.data().join("control/backed-up"), "0").unwrap();
+    for (data, succeeds) in [(backups.path().to_owned(), false), (node.data(), true)] {
+        let mut script = std::process::Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/systemd/shoal-backup"));
+        script.env("PATH", format!("{}:/usr/bin:/bin", cluster_tests::binary().parent().unwrap().display()));
+        let output =
+            script.env("SHOAL_DATA_DIR", data).env("SHOAL_BACKUP_DIR", backups.path()).env("SHOAL_BACKUP_KEEP", "2").output().unwrap();
+        assert_eq!((output.status.success(), old.each_ref().map(|path| path.exists())), (succeeds, [!succeeds, true, true]), "{output:?}");
+        let page = raw::get(&node.metrics, "localhost", "/metrics").await.unwrap().body;
+        let age: u64 = page.lines().find_map(|line| line.strip_prefix("shoal_backup_age_seconds ")?.parse().ok()).unwrap();
+        assert_eq!(age < 86_400, succeeds);
+    }
 }

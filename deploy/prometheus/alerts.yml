@@ -1,0 +1,150 @@
+# Alerts for one Shoal cluster. See docs/operate/observability.md.
+groups:
+  - name: shoal
+    rules:
+      - alert: ShoalNotScraped
+        expr: absent(shoal_member_has_leader)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No server answers Prometheus."
+
+      - alert: ShoalNoLeader
+        expr: max(shoal_member_has_leader) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Traffic goes on, and nothing can be changed: shoal member list"
+
+      - alert: ShoalStoresWithoutLeader
+        expr: max(shoal_store_has_leader) == 0 and count(shoal_store_leads) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Calls to Stores and Queues fail: shoal member list"
+
+      - alert: ShoalNodeDown
+        expr: max by (node) (shoal_node_state{state=~"silent|unreachable|crashing|disk-full"})
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node }} cannot serve: shoal get nodes"
+
+      - alert: ShoalComponentDown
+        expr: max by (namespace, app, component) (shoal_instances_ready == 0 and shoal_instances_wanted > 0)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.app }}/{{ $labels.component }} has no ready instance: shoal why {{ $labels.app }} -n {{ $labels.namespace }}"
+
+      - alert: ShoalComponentDegraded
+        expr: max by (namespace, app, component) (shoal_instances_wanted - shoal_instances_ready) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.app }}/{{ $labels.component }} lacks instances: shoal why {{ $labels.app }} -n {{ $labels.namespace }}"
+
+      - alert: ShoalRequestsFail
+        expr: >-
+          sum by (namespace, app, component) (rate(shoal_gateway_requests_total{code=~"5.."}[2m]))
+          > 0.05 * sum by (namespace, app, component) (rate(shoal_gateway_requests_total[2m]))
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.app }}/{{ $labels.component }} fails over 5 % of its requests: shoal why {{ $labels.app }} -n {{ $labels.namespace }}"
+
+      - alert: ShoalRunFailed
+        expr: max by (namespace, app, component) (shoal_last_run_failed) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The last run of {{ $labels.app }}/{{ $labels.component }} has failed: shoal why {{ $labels.app }} -n {{ $labels.namespace }}"
+
+      - alert: ShoalDatabaseDown
+        expr: min by (namespace, kind, name) (shoal_provider_up) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The database of {{ $labels.kind }} {{ $labels.name }} cannot be used: shoal events"
+
+      - alert: ShoalDiskLow
+        expr: min by (node) (shoal_node_disk_free_bytes) < 2^30
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} has less than 1 GiB of free disk space."
+
+      - alert: ShoalNodeMemoryFull
+        expr: rate(shoal_worker_node_memory_refusals_total[2m]) + rate(shoal_worker_node_memory_ended_total[2m]) > 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} fails requests for lack of memory: shoal top apps -A"
+
+      - alert: ShoalBackupOld
+        expr: min(shoal_backup_age_seconds) > 26 * 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "There has been no backup for over a day: journalctl -u shoal-backup"
+
+      - alert: ShoalServerWithoutLeader
+        expr: shoal_member_has_leader == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has no contact with a leader: shoal member list"
+
+      - alert: ShoalNoFaultTolerance
+        expr: max(shoal_members_tolerated_losses) == 0 and max(shoal_members_voting) > 2
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The next lost server stops all writes: shoal member list"
+
+      - alert: ShoalFrequentElections
+        expr: increase(shoal_member_elections_total[15m]) > 3
+        labels: {severity: warning}
+        annotations:
+          summary: "A disk or the network is too slow for --profile: shoal doctor"
+
+      - alert: ShoalServerLags
+        expr: max by (member) (shoal_members_behind) > 10000 or max by (member) (shoal_store_members_behind) > 10000
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.member }} is far behind the log."
+
+      - alert: ShoalNodeCertificateNotRenewed
+        expr: >-
+          shoal_server_certificate_not_after_seconds - time() < 6 * 3600
+          or shoal_worker_certificate_not_after_seconds - time() < 6 * 3600
+        labels: {severity: critical}
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} ends within six hours."
+
+      - alert: ShoalSiteCertificateNotRenewed
+        expr: time() > shoal_gateway_certificate_renew_by_seconds
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate {{ $labels.name }} ends soon."
+
+      - alert: ShoalCertificateMissing
+        expr: max(shoal_acme_certificates_missing) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The issuer gives no certificate: shoal why https://HOST"
+
+      - alert: ShoalLacksNodes
+        expr: max(shoal_capacity_nodes_wanted) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Instances wait for room, and `shoal node autoscale` does not run, fails, or is at --max."
+
+      - alert: ShoalSnapshotFailing
+        expr: shoal_log_snapshot_failing == 1 or shoal_store_snapshot_failing == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The log of {{ $labels.instance }} grows: check its disk."
