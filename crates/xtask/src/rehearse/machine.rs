@@ -52,7 +52,8 @@ impl Machine {
 
     /// Makes `shoal LINE` the service, with the name of the machine and the ports of an installation, and starts it without waiting.
     pub fn enable(&mut self, line: &str) -> Result<()> {
-        self.service = format!("{line} --name {} --http 0.0.0.0:80 --https 0.0.0.0:443 --ready-file {READY_FILE}", self.name);
+        self.service =
+            format!("{line} --name {} --http 0.0.0.0:80 --https 0.0.0.0:443 --metrics 0.0.0.0:9090 --ready-file {READY_FILE}", self.name);
         self.spawn()
     }
 
@@ -91,6 +92,11 @@ impl Machine {
         let status = status.with_context(|| format!("{} still ran {STOP_TIMEOUT:?} after SIGTERM: {}", self.name, self.last_log_line()))?;
         ensure!(status.success(), "{} stopped with {status}: {}", self.name, self.last_log_line());
         Ok(())
+    }
+
+    /// The process of its worker.
+    pub fn worker(&self) -> Result<u32> {
+        crate::process::child(self.supervisor.as_ref().context("the service is stopped")?.id(), "worker")
     }
 
     /// The cable goes first, so that no peer learns of it from a closed connection.

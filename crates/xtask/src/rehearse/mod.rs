@@ -7,6 +7,7 @@ mod machine;
 mod network;
 mod options;
 mod previous;
+mod prometheus;
 mod request;
 mod scenes;
 mod shell;
@@ -42,9 +43,12 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let plays = |name: &str| scenes.iter().any(|scene| scene.name == name);
     ensure!(!plays(scenes::CERTIFICATES) || pebble::is_installed(), "the scene `{}` {}", scenes::CERTIFICATES, pebble::NEEDS);
     ensure!(!plays(scenes::REGISTRY) || docker_registry::is_installed(), "the scene `{}` {}", scenes::REGISTRY, docker_registry::NEEDS);
-    ensure!(!plays(scenes::POSTGRESQL) || postgres::programs().is_some(), "the scene `{}` {}", scenes::POSTGRESQL, postgres::NEEDS);
+    for scene in [scenes::POSTGRESQL, scenes::OUTAGES] {
+        ensure!(!plays(scene) || postgres::programs().is_some(), "the scene `{scene}` {}", postgres::NEEDS);
+    }
+    ensure!(!plays(scenes::OUTAGES) || prometheus::is_installed(), "the scene `{}` {}", scenes::OUTAGES, prometheus::NEEDS);
     let chat = if plays(scenes::WEBSOCKETS) { guests::build_named(root, &["chat"])?.pop() } else { None };
-    let task = if plays(scenes::JOB) { guests::build_named(root, &["task"])?.pop() } else { None };
+    let task = if plays(scenes::JOB) || plays(scenes::OUTAGES) { guests::build_named(root, &["task"])?.pop() } else { None };
     let component = guests::build_language(root, "shop")?;
     let programs = programs(root, &options, plays(scenes::UPGRADE))?;
     let parent = process::target_directory(root).join("rehearsals");

@@ -110,6 +110,18 @@ impl Link {
         action().and(self.at_machine(&format!("ip route delete blackhole {address}")))
     }
 
+    /// Runs `action` while this machine sends nothing from `port`, as behind a firewall.
+    pub fn with_closed_port(&self, port: u16, action: impl FnOnce() -> Result<()>) -> Result<()> {
+        let rule = |verb: &str| self.at_machine(&format!("ip rule {verb} ipproto tcp sport {port} blackhole"));
+        rule("add")?;
+        action().and(rule("delete"))
+    }
+
+    pub fn change_address(&self, old: &str, new: &str) -> Result<()> {
+        self.at_machine(&format!("ip address delete {old}/24 dev eth0"))?;
+        self.at_machine(&format!("ip address add {new}/24 dev eth0"))
+    }
+
     fn at_switch(&self, line: &str) -> Result<()> {
         process::output(&mut command(line)).map(drop)
     }

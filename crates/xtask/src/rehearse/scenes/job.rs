@@ -67,6 +67,6 @@ fn work_through_drain(stage: &Stage) -> Result<()> {
     Ok(())
 }
 
-fn job(name: &str, fields: &str) -> String {
+pub fn job(name: &str, fields: &str) -> String {
     format!("apiVersion: shoal.dev/v1\nkind: Job\nmetadata: {{name: {name}}}\nspec: {{source: {TASK_COMPONENT}, {fields}}}\n")
 }

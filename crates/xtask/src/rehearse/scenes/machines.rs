@@ -24,10 +24,15 @@ pub fn drain(stage: &mut Stage) -> Result<()> {
     Ok(())
 }
 
-pub fn join(stage: &mut Stage) -> Result<()> {
+/// The spare machine joins as a worker.
+pub fn add_spare(stage: &mut Stage) -> Result<()> {
     stage.spare.shell.write("join.token", stage.servers[0].shell.run("join-token create worker")?)?;
     stage.spare.enable(&format!("worker --join {} --token-file join.token", stage.servers[0].address))?;
-    stage.spare.start()?;
+    stage.spare.start()
+}
+
+pub fn join(stage: &mut Stage) -> Result<()> {
+    add_spare(stage)?;
     for request in [Request::page(), Request::api("/api/release", ""), Request::small_app(0)] {
         stage::ask(&stage.spare, &request)?;
     }

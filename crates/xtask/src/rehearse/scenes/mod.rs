@@ -9,6 +9,7 @@ mod job;
 mod load;
 mod machines;
 mod mixed_versions;
+mod outages;
 mod placement;
 mod registry;
 mod releases;
@@ -44,6 +45,7 @@ const MIXED_VERSIONS: &str = "mixed-versions";
 /// These need preparation before the machines start.
 pub const CERTIFICATES: &str = "certificates";
 pub const JOB: &str = "job";
+pub const OUTAGES: &str = "outages";
 pub const POSTGRESQL: &str = "postgresql";
 pub const REGISTRY: &str = "registry";
 pub const WEBSOCKETS: &str = "websockets";
@@ -76,6 +78,7 @@ const SCENES: &[Scene] = &[
     script("lost-machine", "the leader of the Stores is lost with its disk, and replaced", machines::lose),
     script("restore", "a backup is restored beside the live cluster", restore::drill),
     script(POSTGRESQL, "a second shop moves its orders into PostgreSQL, which then crashes", database::play),
+    script(OUTAGES, "Prometheus watches a deploy, a drain, failing apps and a machine with one fault after the other", outages::play),
 ];
 
 const fn script(name: &'static str, story: &'static str, script: Script) -> Scene {
