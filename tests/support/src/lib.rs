@@ -1,5 +1,6 @@
 //! What the tests of all crates share. Must never depend on another crate.
 
+pub mod control_group;
 pub mod recorded_log;
 
 use std::{

@@ -33,10 +33,15 @@ impl Bench {
 
     /// Starts a server with additional flags.
     pub(crate) fn start_with(&self, flags: &[&str]) -> Result<Server> {
+        Self::start_through(Command::new(&self.shoal), flags)
+    }
+
+    /// `program` must become the measured one.
+    pub(crate) fn start_through(mut program: Command, flags: &[&str]) -> Result<Server> {
         let directory = tempfile::tempdir()?;
         let ready = directory.path().join("ready.json");
         let log = std::fs::File::create(directory.path().join("stderr.log"))?;
-        let process = Command::new(&self.shoal)
+        let process = program
             .arg("server")
             .arg("--data-dir")
             .arg(directory.path().join("data"))

@@ -115,7 +115,9 @@ pub fn check(graph: &Graph) -> Vec<Offence> {
             report("layer", format!("`{name}` has no layer: add it to LAYERS"));
         }
         for dependency in dependencies {
-            if graph.direct.contains_key(dependency) && layer(dependency) >= layer(name) {
+            // It depends on nothing, so the tool still builds when the product does not.
+            let is_shared = name == TOOL && dependency == "test-support";
+            if !is_shared && graph.direct.contains_key(dependency) && layer(dependency) >= layer(name) {
                 report("layer", format!("{} must not depend on {}", with_layer(name), with_layer(dependency)));
             }
             for (_, owners) in OWNERS.iter().filter(|(library, owners)| matches(library, dependency) && !owners.contains(&name.as_str())) {

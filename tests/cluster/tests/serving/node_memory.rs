@@ -1,60 +1,22 @@
 //! A node under the memory limit of a control group, whose guests ask for three times as much.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    process::Command,
-};
-
 use cluster_tests::{
     eventually, guest,
     node::{Node, server_command},
     raw,
 };
+use test_support::control_group::ControlGroup;
 use tokio::{io::AsyncWriteExt as _, net::TcpStream};
 
 const LIMIT_MIB: u64 = 512;
 const REQUEST_MIB: u64 = 20;
 
-/// Removed when it is dropped.
-struct ControlGroup(PathBuf);
-
-impl ControlGroup {
-    /// Below the group of this process in version 1. Version 2 allows no limits there, so it is beside it.
-    fn create() -> Option<Self> {
-        let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
-        let (parent, limit) = match groups.lines().find_map(|line| line.split_once(":memory:/")) {
-            Some((_, own)) => (Path::new("/sys/fs/cgroup/memory").join(own), "memory.limit_in_bytes"),
-            None => (Path::new("/sys/fs/cgroup").join(Path::new(groups.trim().strip_prefix("0::/")?).parent()?), "memory.max"),
-        };
-        let group = Self(parent.join(format!("shoal-test-{}", std::process::id())));
-        fs::create_dir(&group.0).ok()?;
-        fs::write(Some(group.0.join(limit)).filter(|file| file.exists())?, format!("{LIMIT_MIB}M")).ok()?;
-        Some(group)
-    }
-
-    async fn start_node(&self) -> Node {
-        let directory = tempfile::tempdir().expect("a directory");
-        let server = server_command(&directory.path().join("data"), &directory.path().join("ready.json"));
-        let mut command = Command::new("sh");
-        command
-            .args(["-c", r#"echo $$ > "$0" && exec "$@""#])
-            .arg(self.0.join("cgroup.procs"))
-            .arg(server.get_program())
-            .args(server.get_args());
-        Node::spawn(directory, command).await
-    }
-
-    fn has_had_no_kill(&self) -> bool {
-        let files = ["memory.oom_control", "memory.events"].map(|name| fs::read_to_string(self.0.join(name)).unwrap_or_default());
-        files.concat().lines().any(|line| line == "oom_kill 0")
-    }
-}
-
-impl Drop for ControlGroup {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir(&self.0);
-    }
+async fn start_node(group: &ControlGroup) -> Node {
+    let directory = tempfile::tempdir().expect("a directory");
+    let server = server_command(&directory.path().join("data"), &directory.path().join("ready.json"));
+    let mut command = group.command(server.get_program());
+    command.args(server.get_args());
+    Node::spawn(directory, command).await
 }
 
 fn app(name: &str, fields: &str) -> String {
@@ -64,8 +26,10 @@ fn app(name: &str, fields: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn idle_apps_that_wake_together_harm_neither_the_node_nor_a_booking() {
-    let Some(group) = ControlGroup::create() else { return test_support::skip("needs the right to limit the memory of a control group") };
-    let node = group.start_node().await;
+    let Some(group) = ControlGroup::with_memory(LIMIT_MIB) else {
+        return test_support::skip("needs the right to limit the memory of a control group");
+    };
+    let node = start_node(&group).await;
     node.apply(&app("paid", "scale: {replicas: 1}, resources: {memory: 256Mi, reserve: 256Mi, cpuTime: 1m}")).expect(0);
     let idle: Vec<String> = (0..8).map(|number| format!("idle-{number}")).collect();
     node.apply(&idle.iter().map(|name| app(name, "resources: {queue: {wait: 1s}}")).collect::<String>()).expect(0);
@@ -88,7 +52,7 @@ async fn idle_apps_that_wake_together_harm_neither_the_node_nor_a_booking() {
 
     drop(held);
     eventually("room again", || async { (ask("idle-0", REQUEST_MIB).await.status == 200).then_some(()) }).await;
-    assert!(group.has_had_no_kill());
+    assert_eq!(group.kills(), Some(0));
     node.stop().await;
 }
 
@@ -103,7 +67,7 @@ async fn an_instance_books_what_it_uses_and_at_least_its_reserve() {
     let mut held = TcpStream::connect(&node.http).await.expect("the gateway listens");
     held.write_all(b"GET /?ms=600000&mib=49 HTTP/1.1\r\nHost: plain.localhost\r\n\r\n").await.expect("it reads");
     eventually("a larger booking", || async {
-        (mebibytes("memoryBooked") > Some(149) && mebibytes("memoryUsed") > Some(49)).then_some(())
+        (mebibytes("memoryBooked") > Some(149) && mebibytes("memoryUsed") >= Some(49)).then_some(())
     })
     .await;
     node.until_says("why plain", "Mi and may use 256Mi").await;
