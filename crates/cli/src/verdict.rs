@@ -36,6 +36,8 @@ pub enum Verdict {
         ready: u32,
         /// Silent nodes. They get the revision when they report again.
         silent: Vec<String>,
+        /// What the instances on nodes with a fault wait for.
+        blocked: Vec<Waiting>,
         /// Components that are scaled to 0.
         stopped: Vec<Name>,
     },
@@ -102,10 +104,13 @@ pub fn evaluate(app: &AppView, revision: RevisionNumber) -> Option<Verdict> {
             // Every gateway must route to the new revision before it is reported as done. Without a ready instance this
             // cannot be confirmed.
             (complete && status.routed && (ready > 0 || !wanted)).then(|| {
-                let silent: BTreeSet<_> = silences.into_values().map(str::to_owned).collect();
+                let is_blocked = |wait: &&Waiting| wait.cause == Some(WaitCause::SilentNode) && !wait.reason.ends_with(SILENT_NODE_WAITS.1);
+                let blocked: Vec<Waiting> = status.waits.iter().filter(is_blocked).cloned().collect();
+                let silent = silences.into_values().filter(|node| blocked.iter().all(|wait| wait.node.as_deref() != Some(node)));
+                let silent: BTreeSet<_> = silent.map(str::to_owned).collect();
                 let stopped = status.components.iter().filter(|component| component.wanted == 0);
                 let stopped = stopped.map(|component| component.name.clone()).collect();
-                Verdict::Done { ready, silent: silent.into_iter().collect(), stopped }
+                Verdict::Done { ready, silent: silent.into_iter().collect(), blocked, stopped }
             })
         }
     }
@@ -119,7 +124,9 @@ pub fn evaluate_size(app: &AppView, serving: RevisionNumber) -> Option<Verdict> 
     }
     // The write of a scale has the first plan with it, so each instance is placed or waits.
     own().all(|one| one.phase == InstancePhase::Ready).then(|| match unplaced(app).collect::<Vec<_>>() {
-        waits if waits.is_empty() => Verdict::Done { ready: own().count() as u32, silent: Vec::new(), stopped: Vec::new() },
+        waits if waits.is_empty() => {
+            Verdict::Done { ready: own().count() as u32, silent: Vec::new(), blocked: Vec::new(), stopped: Vec::new() }
+        }
         waits => Verdict::CannotPlace { waits },
     })
 }
@@ -231,7 +238,7 @@ impl Verdict {
         let took = age::brief(took);
         match self {
             Self::Done { ready: 0, .. } => format!("{app} {revision} is done: all its components are scaled to 0"),
-            Self::Done { ready, silent, stopped } => {
+            Self::Done { ready, silent, blocked, stopped } => {
                 let plural = if *ready == 1 { "instance" } else { "instances" };
                 let without: String = stopped.iter().map(|component| format!("; {component} is scaled to 0")).collect();
                 let later = match silent.as_slice() {
@@ -239,7 +246,8 @@ impl Verdict {
                     [one] => format!("; {one} does not report and gets it when it comes back"),
                     several => format!("; {} do not report and get it when they come back", several.join(", ")),
                 };
-                format!("{app} {revision} is done: {ready} {plural} ready in {took}{without}{later}")
+                let blocked = blocked.first().map(|wait| format!("; {}", wait.sentence())).unwrap_or_default();
+                format!("{app} {revision} is done: {ready} {plural} ready in {took}{without}{later}{blocked}")
             }
             Self::Stable { message } => format!("{app} {message}"),
             Self::Held { position } => format!("{app} {revision} {position}"),

@@ -4,7 +4,10 @@
 use std::collections::BTreeSet;
 
 use model::{id::NodeId, node_fault::FaultKind};
-use state::{NodeRecord, Placement, State, command::Availability};
+use state::{
+    NodeRecord, Placement, State,
+    command::{Availability, PlacementPhase},
+};
 
 use crate::{observed_state::ObservedState, rules::is_eligible, workload::Workload};
 
@@ -51,8 +54,14 @@ pub fn affecting(observed: &ObservedState, placement: &Placement) -> Option<Faul
     Some(fault.kind).filter(|kind| *kind != FaultKind::DiskFull || fault.blocked.contains(&placement.id))
 }
 
-/// The fault for which `placement` is replaced, or not waited for if its component runs on every node.
+/// The fault for which `placement` is replaced, unless its component runs on every node.
 pub(crate) fn evicting(state: &State, observed: &ObservedState, placement: &Placement) -> Option<FaultKind> {
     let kind = affecting(observed, placement)?;
     matches!(Usable::of(state, observed, &Workload::of(state, placement)?), Usable::Healthy).then_some(kind)
+}
+
+/// Whether a fault of its node keeps `placement` from getting ready, and other nodes can do its work. No rollout waits for it.
+pub fn is_blocked(state: &State, observed: &ObservedState, placement: &Placement) -> bool {
+    matches!(evicting(state, observed, placement), Some(FaultKind::DiskFull | FaultKind::Crashing))
+        && *observed.phase(placement) != PlacementPhase::Ready
 }

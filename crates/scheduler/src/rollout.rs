@@ -162,7 +162,9 @@ impl<'a> AppPlanner<'a> {
     /// Why the wanted revision cannot run. Failures from before its last deployment do not count.
     fn rollout_failure(&self) -> Option<(String, String)> {
         let decisive = |placement: &&&Placement| {
-            placement.revision == self.app.wanted && placement.decided_at_index > self.app.version && !self.is_blocked(placement)
+            placement.revision == self.app.wanted
+                && placement.decided_at_index > self.app.version
+                && !faults::is_blocked(self.state, self.observed, placement)
         };
         let failed = self.running.values().filter(decisive).find_map(|placement| match self.observed.phase(placement) {
             PlacementPhase::Failed { code, message } => Some((code.clone(), message.clone())),
@@ -399,7 +401,10 @@ impl<'a> AppPlanner<'a> {
         let mut any = self.scaled_components(revision).next().is_some();
         for DesiredInstance { instance, node, .. } in self.desired_per_node(revision) {
             let Some(node) = node else { return false };
-            let is_blocked = self.running.get(&(revision, instance.clone())).is_some_and(|placement| self.is_blocked(placement));
+            let is_blocked = self
+                .running
+                .get(&(revision, instance.clone()))
+                .is_some_and(|placement| faults::is_blocked(self.state, self.observed, placement));
             if self.silent_reason(node).is_some() || is_blocked {
                 continue;
             }
@@ -415,12 +420,6 @@ impl<'a> AppPlanner<'a> {
         let placement = self.running.get(&(revision, instance.clone()));
         let waits_for_memory = |placement: &Placement| self.app.serving != Some(revision) && self.unbooked.contains(&placement.id);
         placement.is_some_and(|placement| *self.observed.phase(placement) == PlacementPhase::Ready && !waits_for_memory(placement))
-    }
-
-    /// Whether a fault of its node keeps `placement` from getting ready, and other nodes can do its work.
-    fn is_blocked(&self, placement: &Placement) -> bool {
-        matches!(self.evicted.get(&placement.id), Some(FaultKind::DiskFull | FaultKind::Crashing))
-            && *self.observed.phase(placement) != PlacementPhase::Ready
     }
 
     fn silent_reason(&self, node: &NodeRecord) -> Option<PendingReason> {

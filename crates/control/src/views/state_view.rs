@@ -128,16 +128,28 @@ impl StateView {
     /// The pending instances of `app`. A reason from the worker replaces that of the scheduler.
     fn pending_instances(&self, app: &AppId, placements: &[&Placement]) -> Vec<Waiting> {
         let named = placements.iter().filter_map(|placement| match self.live_phase(placement) {
-            Some(Phase::Waiting { message }) => Some((&placement.instance, message.clone())),
-            _ => Some((&placement.instance, format!("waits for {}", self.describe_fault(placement)?))),
+            Some(Phase::Waiting { message }) => Some((&placement.instance, message)),
+            _ => None,
         });
         let named: BTreeMap<_, _> = named.collect();
+        let blocked: BTreeMap<_, _> = placements.iter().filter_map(|one| Some((&one.instance, self.wait_for_faulty_node(one)?))).collect();
         let waits = scheduler::pending_reasons(&self.state, &self.observed, app).into_iter().map(|(instance, reason)| {
+            if let Some(wait) = blocked.get(&instance) {
+                return wait.clone();
+            }
             let named = named.get(&instance).filter(|_| matches!(reason, PendingReason::Preparing { .. }));
             let wait = waiting(instance, &reason);
-            Waiting { reason: named.map_or(wait.reason, String::clone), ..wait }
+            Waiting { reason: named.map_or(wait.reason, |message| (*message).clone()), ..wait }
         });
         waits.collect()
+    }
+
+    /// With the cause of a silent node: clients of all releases know that a rollout does not wait for that.
+    fn wait_for_faulty_node(&self, placement: &Placement) -> Option<Waiting> {
+        let is_blocked = placement.should_run() && scheduler::faults::is_blocked(&self.state, &self.observed, placement);
+        let reason = format!("waits for {}", self.describe_fault(placement).filter(|_| is_blocked)?);
+        let node = self.state.node(placement.node)?.name.clone();
+        Some(Waiting { reason, ..waiting(placement.instance.clone(), &PendingReason::SilentNode { node }) })
     }
 
     /// `NODE: REASON`, if a fault of its node keeps `placement` from serving.

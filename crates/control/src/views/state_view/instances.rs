@@ -52,6 +52,9 @@ impl StateView {
         if phase == InstancePhase::Ready && self.is_quiet(placement.node) {
             (phase, cause, message) = (InstancePhase::Unknown, Some(UnknownCause::QuietNode), QUIET_NODE_MESSAGE.to_owned());
         }
+        if let Some(wait) = self.wait_for_faulty_node(placement) {
+            (phase, message) = (InstancePhase::Starting, wait.reason);
+        }
         let compiling = match live {
             Some(Phase::Compiling { since: Some(since), bytes }) if !silent => Some(CompilingView { since: *since, bytes: *bytes }),
             _ => None,
