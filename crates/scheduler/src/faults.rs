@@ -4,12 +4,9 @@
 use std::collections::BTreeSet;
 
 use model::{id::NodeId, node_fault::FaultKind};
-use state::{
-    NodeRecord, Placement, State,
-    command::{Availability, PlacementPhase},
-};
+use state::{NodeRecord, Placement, State, command::PlacementPhase};
 
-use crate::{observed_state::ObservedState, rules::is_eligible, workload::Workload};
+use crate::{observed_state::ObservedState, pending::Exclusion, rules::is_eligible, workload::Workload};
 
 /// The nodes that faults leave to one component.
 #[derive(Debug)]
@@ -28,9 +25,10 @@ impl Usable {
         let key = (workload.id(), workload.revision.number);
         let holding = observed.faults.iter().filter(|(node, fault)| fault.suspects.contains(&key) && !observed.leaving.contains(node));
         let holding: BTreeSet<NodeId> = holding.map(|(node, _)| *node).collect();
+        // Also one that is drained or stalls: its instances must not give way to some that cannot serve.
         let is_refuge = |node: &NodeRecord| {
-            let is_healthy = !observed.faults.contains_key(&node.id) && observed.keeps_scaled(node.id);
-            is_healthy && node.is_worker() && node.availability == Availability::Active && is_eligible(state, node, workload.rules())
+            let is_healthy = !observed.faults.contains_key(&node.id) && !observed.silent.contains(&node.id);
+            is_healthy && node.is_worker() && is_eligible(state, node, workload.rules())
         };
         match () {
             () if !holding.is_empty() => Self::Only(holding),
@@ -39,18 +37,28 @@ impl Usable {
         }
     }
 
-    pub(crate) fn contains(&self, observed: &ObservedState, node: NodeId) -> bool {
-        match self {
-            Self::All => true,
-            Self::Healthy => !observed.faults.contains_key(&node),
-            Self::Only(nodes) => nodes.contains(&node),
-        }
+    /// Why `node` gets no instance of `workload`. A full disk may have its code, until an instance there shows otherwise.
+    pub(crate) fn exclusion(
+        &self,
+        state: &State,
+        observed: &ObservedState,
+        workload: &Workload<'_>,
+        node: &NodeRecord,
+    ) -> Option<Exclusion> {
+        let fault = match self {
+            Self::All => return None,
+            Self::Only(nodes) => return (!nodes.contains(&node.id)).then_some(Exclusion::Suspect),
+            Self::Healthy => observed.faults.get(&node.id)?,
+        };
+        let mut blocked = fault.blocked.iter().filter_map(|id| state.placement(*id));
+        let is_useless = fault.kind != FaultKind::DiskFull || blocked.any(|one| workload.is(&one.instance.component));
+        is_useless.then(|| Exclusion::Fault(node.name.clone(), fault.kind))
     }
 }
 
 /// The fault that keeps `placement` from serving.
 pub fn affecting(observed: &ObservedState, placement: &Placement) -> Option<FaultKind> {
-    let fault = observed.faults.get(&placement.node)?;
+    let fault = observed.faults.get(&placement.node).filter(|fault| !fault.is_ending)?;
     Some(fault.kind).filter(|kind| *kind != FaultKind::DiskFull || fault.blocked.contains(&placement.id))
 }
 

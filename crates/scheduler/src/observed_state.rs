@@ -63,6 +63,8 @@ pub struct ObservedState {
 pub struct NodeFault {
     pub kind: model::node_fault::FaultKind,
     pub message: String,
+    /// It is reached again: nothing leaves it any more, and nothing goes there yet.
+    pub is_ending: bool,
     /// Instances that cannot start for lack of disk space.
     pub blocked: BTreeSet<PlacementId>,
     /// What came here from another node whose worker kept dying, before this one began to.

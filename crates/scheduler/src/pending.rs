@@ -95,6 +95,10 @@ pub enum Exclusion {
     AntiAffinity(ComponentId),
     /// It avoids itself, and runs there.
     OnePerNode,
+    /// This node cannot serve.
+    Fault(String, model::node_fault::FaultKind),
+    /// It may be what crashes workers.
+    Suspect,
 }
 
 /// A wait that ends when some instances have stopped.
@@ -127,6 +131,8 @@ impl fmt::Display for Exclusion {
         match self {
             Self::Taint(taint) => write!(out, "the taint {taint} is not in its `placement.tolerations`"),
             Self::AntiAffinity(other) => write!(out, "`placement.antiAffinity` keeps it apart from {other}"),
+            Self::Fault(node, kind) => write!(out, "{node} is {}", kind.word()),
+            Self::Suspect => write!(out, "it may be what crashes workers, and stays on the nodes that it has"),
             Self::OnePerNode => write!(out, "`placement.antiAffinity` allows one of its instances per node"),
         }
     }
@@ -145,6 +151,9 @@ impl fmt::Display for PendingReason {
 impl PendingReason {
     fn write_cause(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Instances { cause: PendingCause::Rule(fault @ (Exclusion::Fault(..) | Exclusion::Suspect)), .. } => {
+                write!(out, "waits for a node: {fault}; `shoal get nodes` has the remedy")
+            }
             Self::Rule(rule) | Self::Instances { cause: PendingCause::Rule(rule), .. } => {
                 write!(out, "waits for a node: {rule}; add a node, or change the rule")
             }

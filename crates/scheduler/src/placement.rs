@@ -41,6 +41,7 @@ pub fn reason(rules: &Constraints, size: Option<u32>, workers: usize, here: u32)
 /// Lower is better; fields are compared in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Score {
+    has_fault: bool,
     /// Other nodes cannot send requests to it.
     unreachable: bool,
     /// Requests wait, and could not be answered there before a compilation. Rebalancing spreads the instances later.
@@ -150,7 +151,7 @@ impl<'a> Candidates<'a> {
         }
         let fitting = |node: NodeId| {
             // The record of a node is the slowest to find.
-            let is_open = self.observed.takes_scaled(state, node) && self.usable.contains(self.observed, node);
+            let is_open = self.observed.takes_scaled(state, node) && !self.observed.faults.contains_key(&node);
             let has_room = is_open && capacity.check(node, workload, workload.need).is_ok();
             has_room.then(|| state.node(node))?.filter(|node| node.availability == Availability::Active && self.filter.allows(node))
         };
@@ -174,7 +175,6 @@ impl<'a> Candidates<'a> {
         let constraints = self.workload.revision.frozen.node_selector(&self.workload.spec.name);
         let active = || state.nodes().filter(|node| node.is_worker() && node.availability == Availability::Active);
         let matching = active().filter(|node| constraints.is_none_or(|constraints| node.matches_constraints(constraints)));
-        let matching = matching.filter(|node| self.usable.contains(observed, node.id));
         let (open, closed): (Vec<&NodeRecord>, Vec<&NodeRecord>) = matching.partition(|node| observed.takes_scaled(state, node.id));
         let may_return =
             |node: &&&NodeRecord| !observed.silent.contains(&node.id) && !observed.leaving.contains(&node.id) && self.filter.allows(node);
@@ -218,6 +218,7 @@ impl<'a> Candidates<'a> {
         let is_tight = capacity.is_tight(node.id, self.workload.need.memory_bytes);
         let instances = self.instances(node.id, capacity);
         Score {
+            has_fault: self.observed.faults.contains_key(&node.id),
             unreachable: self.state.worker_count() > 1 && node.addresses.mesh.is_empty(),
             too_late: self.is_urgent && code == Code::Missing,
             crowding: self.spread.crowding(node),
@@ -253,6 +254,10 @@ impl<'a> Candidates<'a> {
             if let Some(rule) = self.filter.exclusion(node) {
                 // A taint says least: most nodes with one were never meant for the component.
                 self.excluded = self.excluded.take().filter(|known| !matches!(known, Exclusion::Taint(_))).or(Some(rule));
+                continue;
+            }
+            if let Some(fault) = self.usable.exclusion(self.state, self.observed, &self.workload, node) {
+                self.excluded = Some(fault);
                 continue;
             }
             match place(node.id, capacity) {

@@ -250,7 +250,10 @@ impl<E: Engine> Worker<E> {
         let endpoints = reader.endpoints.subscribe();
         tasks.spawn(mesh::endpoint_watcher::persist(path, endpoints.clone(), self.identity.clone()));
         let node = self.identity.identity().node;
-        let health = watch::Sender::new(NodeHealth { crash_loop: self.settings.crash_loop.clone(), ..NodeHealth::default() });
+        let health = watch::Sender::new(NodeHealth {
+            crash_loop: self.settings.crash_loop.clone(),
+            ..telemetry::node_health::of_disk(&self.directories.logs())
+        });
         let prober = mesh::probes::Prober { client: reader.mesh_client.clone(), pace: self.control_plane.pace(), health: health.clone() };
         tasks.spawn(prober.run(node, endpoints.clone()));
         tasks.spawn(reader.follow(self.control_plane.clone()));

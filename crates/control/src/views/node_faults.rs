@@ -68,7 +68,7 @@ impl NodeFaults {
         let (mut verdict, mut lately) = (Verdict::default(), BTreeSet::new());
         for (node, watched) in self.nodes.iter_mut().filter(|(node, _)| !live.silent.contains(node)) {
             watched.faulty.take_if(|(_, last)| now.millis_since(*last) >= CURED_AFTER_MILLIS);
-            if let Some(mut fault) = watched.fault() {
+            if let Some(mut fault) = watched.fault(now) {
                 let since = watched.faulty.map_or(now, |(since, _)| since);
                 watched.faulty = Some((since, now));
                 let is_new = u128::from(now.millis_since(since)) <= MASS_SILENCE_MAX.as_millis();
@@ -91,13 +91,17 @@ impl NodeFaults {
             self.nodes.entry(*node).and_modify(|watched| watched.absent_at = Some(now));
         }
         let witnesses = || self.nodes.iter().filter(|(_, watched)| watched.is_present(now));
-        let complaints =
-            witnesses().flat_map(|(by, one)| one.health.unreached.iter().map(move |(node, error)| (*node, (*by, error.clone()))));
-        let mut complaints: BTreeMap<_, _> = complaints.collect();
+        let mut complaints: BTreeMap<NodeId, Vec<(NodeId, String)>> = BTreeMap::new();
+        for (by, witness) in witnesses() {
+            witness.health.unreached.iter().for_each(|(node, error)| complaints.entry(*node).or_default().push((*by, error.clone())));
+        }
+        // Older workers do not say whom they reach.
+        complaints.retain(|node, all| all.len() > 1 || witnesses().filter(|(other, _)| *other != node).nth(1).is_none());
         witnesses().flat_map(|(_, one)| &one.health.reached).for_each(|node| drop(complaints.remove(node)));
         for (node, watched) in &mut self.nodes {
             watched.unreached.take_if(|(at, _)| now.millis_since(*at) >= UNREACHABLE_HOLD_MILLIS || live.silent.contains(node));
-            if let Some((by, error)) = complaints.get(node).filter(|_| watched.is_present(now) && !is_stopping(node))
+            if let Some((by, error)) =
+                complaints.get(node).and_then(|all| all.first()).filter(|_| watched.is_present(now) && !is_stopping(node))
                 && let Some((witness, record)) = state.node(*by).zip(state.node(*node))
             {
                 watched.unreached =
@@ -112,7 +116,7 @@ impl Watched {
         self.absent_at.is_none_or(|at| now.millis_since(at) >= PROBE_GRACE_MILLIS)
     }
 
-    fn fault(&self) -> Option<NodeFault> {
+    fn fault(&self, now: Timestamp) -> Option<NodeFault> {
         let all = [
             (FaultKind::Crashing, self.health.crash_loop.as_deref()),
             (FaultKind::Unreachable, self.unreached.as_ref().map(|(_, message)| message.as_str())),
@@ -120,7 +124,14 @@ impl Watched {
         ];
         let (kind, _) = all.iter().find(|(_, message)| message.is_some())?;
         let message = truncated(&all.iter().filter_map(|(_, message)| *message).collect::<Vec<_>>().join("; "));
-        Some(NodeFault { kind: *kind, message, blocked: self.health.blocked.iter().copied().collect(), suspects: BTreeSet::new() })
+        let is_ending = *kind == FaultKind::Unreachable && self.unreached.as_ref().is_some_and(|(at, _)| *at != now);
+        Some(NodeFault {
+            kind: *kind,
+            is_ending,
+            message,
+            blocked: self.health.blocked.iter().copied().collect(),
+            suspects: BTreeSet::new(),
+        })
     }
 }
 

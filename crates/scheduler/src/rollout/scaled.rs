@@ -21,6 +21,7 @@ use super::{AppPlanner, Pending};
 use crate::{
     capacity::FreeCapacity,
     cutover,
+    faults::Usable,
     limits::STEPS_PER_PLAN_MAX,
     pending::PendingReason,
     placement::{Candidates, Request},
@@ -137,7 +138,8 @@ impl<'a> AppPlanner<'a> {
             let running = self.running_placements(revision, &component.name);
             let staying: Vec<&Placement> = running.iter().copied().filter(|placement| self.stays(placement)).collect();
             let is_overloaded = self.observed.overloaded.contains(&self.app.id.component(component.name.clone()));
-            let waits_for_nodes = self.observed.mass_silence && !staying.is_empty() && !is_overloaded;
+            let is_suspect = matches!(Usable::of(self.state, self.observed, &workload), Usable::Only(_));
+            let waits_for_nodes = is_suspect || self.observed.mass_silence && !staying.is_empty() && !is_overloaded;
             let is_unheard = |placement: &&&Placement| {
                 let seems_lost = !self.observed.keeps_scaled(placement.node) || self.evicted.contains_key(&placement.id);
                 seems_lost && !self.observed.leaving.contains(&placement.node)

@@ -133,7 +133,9 @@ impl<'a> AppPlanner<'a> {
             let (numbered, mut others): (Vec<_>, Vec<_>) =
                 self.running_placements(revision, &component.name).into_iter().partition(is_numbered);
             let is_ready = |placement: &&Placement| {
-                self.observed.keeps_per_node(placement.node) && *self.observed.phase(placement) == PlacementPhase::Ready
+                self.observed.keeps_per_node(placement.node)
+                    && !self.evicted.contains_key(&placement.id)
+                    && *self.observed.phase(placement) == PlacementPhase::Ready
             };
             if !numbered.iter().any(is_ready) {
                 let blocks_all = numbered.is_empty() && !others.is_empty() && others.len() >= self.state.worker_count();

@@ -48,6 +48,13 @@ impl FailedWrites {
     }
 }
 
+/// For the first report: a restart does not free the disk.
+pub fn of_disk(directory: &std::path::Path) -> NodeHealth {
+    let mut health = NodeHealth::default();
+    FailedWrites::default().update(procfs::free_disk_bytes(directory), Instant::now(), &mut health);
+    health
+}
+
 /// Runs until the worker ends.
 pub async fn follow(directory: PathBuf, failed: watch::Sender<FailedWrites>, health: watch::Sender<NodeHealth>) {
     let started_at = Instant::now();
