@@ -27,7 +27,7 @@ pub(crate) fn is_converged(state: &State, observed: &ObservedState, app: &AppRec
     let Some(revision) = state.revision(&app.id, app.target_revision()) else { return false };
     let is_well = |placement: &Placement| {
         if app.is_standby(placement) {
-            return placement.is_parked() && reason_to_stop_standby(observed, app, placement).is_none();
+            return placement.is_parked() && reason_to_stop_standby(state, observed, app, placement).is_none();
         }
         let component = &placement.instance.component.component;
         let is_kept = if app.scale.contains_key(component) {
@@ -46,11 +46,17 @@ pub(crate) fn is_converged(state: &State, observed: &ObservedState, app: &AppRec
 }
 
 /// Why an instance of the standby stops before the end of the watch, if it does.
-pub(crate) fn reason_to_stop_standby(observed: &ObservedState, app: &AppRecord, placement: &Placement) -> Option<&'static str> {
+pub(crate) fn reason_to_stop_standby(
+    state: &State,
+    observed: &ObservedState,
+    app: &AppRecord,
+    placement: &Placement,
+) -> Option<&'static str> {
     let component = &placement.instance.component.component;
     match () {
         () if is_failed(observed.phase(placement)) => Some("it is a standby, and failed"),
         () if observed.leaving.contains(&placement.node) => Some("it is a standby, and its node leaves"),
+        () if crate::faults::evicting(state, observed, placement).is_some() => Some("it is a standby, and its node cannot serve"),
         () if app.scaled_replicas(component.as_str()) == Some(0) && !app.is_idle(component) => Some("it is a standby, and scaled to 0"),
         () => None,
     }

@@ -142,7 +142,10 @@ impl<'a> ReleasePlanner<'a> {
             let is_decided = is_over && (is_overdue || release.is_promoted) || is_watched && !self.spec.auto_rollback;
             match worst(self.evidence) {
                 Some((_, one)) if one.verdict == Verdict::Suspect && one.is_untested && is_decided => {}
-                Some((name, one)) if one.verdict == Verdict::Bad || one.verdict == Verdict::Suspect && is_decided => {
+                Some((name, one))
+                    if one.verdict == Verdict::Bad
+                        || one.verdict == Verdict::Suspect && (is_decided || !one.is_untested && self.has_lost_standby(name)) =>
+                {
                     return Some(self.fail(describe_failures(name, one, self.evidence)));
                 }
                 Some((_, one)) if one.verdict == Verdict::Suspect => return None,
@@ -165,6 +168,13 @@ impl<'a> ReleasePlanner<'a> {
         let result = ReleaseResult { failure: None, ..self.result() };
         let message = format!("the watch of {} has ended: {}", self.app.wanted, describe_result(self.spec, &result));
         Some(Action::Step(ReleaseStep::End { result, message }))
+    }
+
+    /// Then no request can decide a suspicion of `component`.
+    fn has_lost_standby(&self, component: &Name) -> bool {
+        let mut own = self.state.placements_of(&self.app.id).filter(|one| one.instance.component.component == *component);
+        self.app.standby().is_some()
+            && !own.any(|one| self.app.is_standby(one) && one.should_run() && !self.observed.silent.contains(&one.node))
     }
 
     fn is_over(&self, release: &Release) -> bool {

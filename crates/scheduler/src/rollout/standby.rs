@@ -11,7 +11,7 @@ impl AppPlanner<'_> {
     pub(super) fn keep_standby(&mut self, standby: RevisionNumber, capacity: &mut FreeCapacity) {
         let placements: Vec<_> = self.running.extract_if(.., |(revision, _), _| *revision == standby).map(|(_, one)| one).collect();
         for placement in placements {
-            if let Some(why) = reason_to_stop_standby(self.observed, self.app, placement) {
+            if let Some(why) = reason_to_stop_standby(self.state, self.observed, self.app, placement) {
                 self.steps.push(self.state.stop_step(placement.id, StopCause::Unwanted, why.to_owned()));
             } else if !placement.is_parked() {
                 capacity.unbook(placement.node, Amount::booked_by(self.state, placement));
