@@ -4,15 +4,11 @@
 //! A listener on an unspecified address is advertised under the source address of the join: that one has a route to the
 //! cluster.
 
-use std::{
-    net::{IpAddr, SocketAddr, UdpSocket},
-    sync::Arc,
-};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 
 use api::peer::Introduction;
 use nix::{ifaddrs::getifaddrs, net::if_::InterfaceFlags};
 use tokio::net::TcpStream;
-use tokio_util::sync::CancellationToken;
 
 use super::{enrollment::Enrollment, node::Node};
 use crate::limits::ADDRESS_CHECK_EVERY;
@@ -48,22 +44,21 @@ pub fn introduction(node: &Node, sources: &[IpAddr]) -> Introduction {
     }
 }
 
-/// Cancels `child` once the node would advertise other addresses than now. The next one tells the cluster, over new connections.
-pub fn stop_on_change(node: Arc<Node>, child: CancellationToken) -> impl Future<Output = ()> {
-    let current = move || {
-        let Introduction { peer, mesh, .. } = introduction(&node, &of_member(node.enrollment()));
-        [peer, mesh].into_iter().flatten().collect::<Vec<String>>()
-    };
-    let advertised = current();
+/// Returns once the node would advertise other addresses than at this call.
+pub fn next_change(node: &Node) -> impl Future<Output = Introduction> {
+    let current = || introduction(node, &of_member(node.enrollment()));
+    let dialed = |of: &Introduction| of.peer.iter().chain(&of.mesh).cloned().collect::<Vec<String>>();
+    let advertised = dialed(&current());
     async move {
         let mut last = advertised.clone();
         loop {
             tokio::time::sleep(ADDRESS_CHECK_EVERY).await;
-            let now = current();
+            let introduction = current();
+            let now = dialed(&introduction);
             // Without a network there is nothing to tell.
             if now == last && now.iter().any(|address| !advertised.contains(address)) {
                 tracing::warn!(before = advertised.join(" "), now = now.join(" "), "the address of this node has changed");
-                return child.cancel();
+                return introduction;
             }
             last = now;
         }

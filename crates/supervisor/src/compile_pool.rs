@@ -22,6 +22,7 @@ use super::{
     node::Node,
     sockets::PassedDescriptors,
 };
+use crate::addresses;
 
 /// Longest line from a worker.
 const LINE_BYTES_MAX: usize = 64 << 10;
@@ -47,6 +48,7 @@ async fn handle_messages(
     let mut lines = FramedRead::new(reader, LinesCodec::new_with_max_length(LINE_BYTES_MAX));
     let mut compiles: JoinSet<ToWorker> = JoinSet::new();
     let mut leave_sent = false;
+    let mut moved = Box::pin(addresses::next_change(&node));
     let mut sets = node.certificates.as_ref().map(|keeper| keeper.subscribe());
     if node.sockets.worker.as_ref().is_some_and(|sockets| sockets.https.is_some()) {
         let bundle = sets.as_mut().map(|sets| sets.borrow_and_update().clone()).unwrap_or_default();
@@ -59,6 +61,10 @@ async fn handle_messages(
             () = node.stopping.cancelled(), if !leave_sent => {
                 leave_sent = true;
                 ToWorker::Leave {}
+            }
+            introduction = &mut moved, if !node.options.kind.has_control_plane() => {
+                moved.set(addresses::next_change(&node));
+                ToWorker::Moved { introduction: Box::new(introduction) }
             }
             line = lines.next() => {
                 let Some(line) = line else { return Ok(()) };

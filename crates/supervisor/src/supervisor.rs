@@ -207,15 +207,19 @@ async fn run_once(
     // Read before the start: the worker may not be able to read a file that is replaced meanwhile.
     let files = ResolverFiles::read_current();
     let stop = &stop.child_token();
-    let introduces_node = role == ChildRole::ControlPlane || !node.options.kind.has_control_plane();
-    let _address =
-        introduces_node.then(|| AbortOnDropHandle::new(tokio::spawn(crate::addresses::stop_on_change(node.clone(), stop.clone()))));
     let child::StartedChild { mut process, link, watchdog, secrets: secrets_socket, exit_notice } = child::start(node, role)?;
     tracing::info!(pid = process.id(), "{role} started");
     match role {
         ChildRole::ControlPlane => {
+            // The next one advertises the new address. This one would wait for connections that have the old one.
+            let has_moved = async {
+                crate::addresses::next_change(node).await;
+                stop.cancel();
+                tokio::time::sleep(crate::limits::MOVED_STOP_WAIT_MAX).await;
+            };
             tokio::select! {
                 ended = child::wait(&mut process, role, &watchdog, stop) => Ok(ended),
+                () = has_moved => process.kill().await.map(|()| ChildExit::Stopped),
                 never = announce_stop(link, &node.stopping) => match never {},
             }
         }

@@ -365,7 +365,7 @@ impl<E: Engine> Worker<E> {
         let control_plane = self.control_plane.clone();
         let reports = status.clone();
         let events = self.events.clone();
-        let introduction = self.settings.introduction.clone();
+        let introduction = self.supervisor.introduction(self.settings.introduction.clone());
         tasks.spawn(async move { control_plane.send_reports(reports, reported, &events, introduction).await });
 
         tasks.spawn(programs::needed_code::report_changes(status.clone(), self.supervisor.clone(), self.jobs.sites.clone()));

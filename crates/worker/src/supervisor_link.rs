@@ -4,6 +4,7 @@
 
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
+use api::peer::Introduction;
 use futures_util::StreamExt;
 use gateway::{CertificatePair, CertificateSet};
 use model::{Code, id::Digest};
@@ -67,6 +68,11 @@ pub enum ToWorker {
     },
     /// The node is about to stop: other nodes must replace its instances.
     Leave {},
+    /// A node without a control plane has another address.
+    Moved {
+        /// For its reports from now on.
+        introduction: Box<Introduction>,
+    },
     /// The compilation failed.
     Failed {
         /// The artifact.
@@ -104,6 +110,7 @@ pub struct SupervisorLink {
     requests: mpsc::Sender<Request>,
     certificates: watch::Receiver<Arc<CertificateSet>>,
     stopping: CancellationToken,
+    moved: watch::Sender<Option<Introduction>>,
 }
 
 /// Messages that the supervisor sends without a request.
@@ -111,6 +118,7 @@ pub struct SupervisorLink {
 struct Signals {
     certificates: watch::Sender<Arc<CertificateSet>>,
     stopping: CancellationToken,
+    moved: watch::Sender<Option<Introduction>>,
 }
 
 #[derive(Debug)]
@@ -130,13 +138,14 @@ impl SupervisorLink {
         let (requests, receiver) = mpsc::channel(REQUESTS_WAITING_MAX);
         let (sender, certificates) = watch::channel(Arc::default());
         let leaves = CancellationToken::new();
-        let signals = Signals { certificates: sender, stopping: leaves.clone() };
+        let moved = watch::Sender::default();
+        let signals = Signals { certificates: sender, moved: moved.clone(), stopping: leaves.clone() };
         let task = async move {
             let error = run_link(stream, receiver, signals).await.err();
             tracing::info!(error = error.map(tracing::field::display), "the supervisor is gone");
             gone.cancel();
         };
-        (Self { requests, certificates, stopping: leaves }, task)
+        (Self { requests, certificates, stopping: leaves, moved }, task)
     }
 
     /// Has the incoming artifact `digest` compiled; returns how long that took.
@@ -157,6 +166,12 @@ impl SupervisorLink {
         let mut certificates = self.certificates.clone();
         certificates.changed().await.map_err(|_| CompileError::SupervisorGone)?;
         Ok(certificates)
+    }
+
+    /// The description of this node, from `first` on.
+    pub fn introduction(&self, first: Option<Introduction>) -> watch::Receiver<Option<Introduction>> {
+        self.moved.send_modify(|known| *known = known.take().or(first));
+        self.moved.subscribe()
     }
 
     /// Waits until the node is about to stop.
@@ -285,6 +300,10 @@ fn handle_message(waiting: &mut PendingCompiles, signals: &Signals, line: &str) 
             signals.certificates.send_replace(Arc::new(load_certificates(&pairs, broken)));
             return Ok(());
         }
+        ToWorker::Moved { introduction } => {
+            signals.moved.send_replace(Some(*introduction));
+            return Ok(());
+        }
         ToWorker::Leave {} => {
             signals.stopping.cancel();
             return Ok(());
@@ -407,7 +426,8 @@ mod tests {
         let (ours, mut theirs) = UnixStream::pair().unwrap();
         theirs.write_all(b"{\"certificates\":{\"pairs\":\"PRIVATE KEY\"}}\n").await.unwrap();
         let (_, requests) = mpsc::channel(1);
-        let signals = Signals { certificates: watch::channel(Arc::default()).0, stopping: CancellationToken::new() };
+        let signals =
+            Signals { moved: Default::default(), certificates: watch::channel(Arc::default()).0, stopping: CancellationToken::new() };
         let error = run_link(ours, requests, signals).await.unwrap_err();
         assert!(!error.to_string().contains("PRIVATE"), "{error}");
     }

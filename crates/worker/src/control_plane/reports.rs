@@ -35,7 +35,7 @@ impl ControlPlaneClient {
         mut status: watch::Receiver<AgentStatus>,
         mut kept: watch::Receiver<Generation>,
         event_buffer: &EventBuffer,
-        introduction: Option<Introduction>,
+        mut introduction: watch::Receiver<Option<Introduction>>,
     ) {
         let mut backoff = Backoff::default();
         let (mut events, mut authorities, mut leaving) =
@@ -50,7 +50,7 @@ impl ControlPlaneClient {
             let (pace, current) = (*self.pace.borrow(), status.borrow_and_update().clone());
             sequence += 1;
             let report = current.assignment.report(std::process::id()).map(|report| {
-                let (authorities, introduction) = (Some(self.identity.authorities()), introduction.clone());
+                let (authorities, introduction) = (Some(self.identity.authorities()), introduction.borrow_and_update().clone());
                 let mut report =
                     Report { sequence, authorities, introduction, leaving: leaves, precompiling: current.precompiling, pace, ..report };
                 event_buffer.fill_report(&mut report, &current.assignment);
@@ -88,6 +88,7 @@ impl ControlPlaneClient {
                 Ok(()) = events.changed() => {}
                 Ok(()) = authorities.changed() => {}
                 Ok(()) = leaving.changed() => {}
+                Ok(()) = introduction.changed() => {}
                 () = sleep_until(due) => continue,
             }
             if !pace.report_delay().is_zero() {
