@@ -43,7 +43,7 @@ pub struct Evidence {
     pub hung: u32,
     /// The new revision has stopped answering. No stage ends until that is decided.
     pub is_stalled: bool,
-    /// One path is suspect, and nobody has asked for it since. A single client can bring that about.
+    /// One path has failed or hung, and too few have asked for it since to tell a bad revision from a bad client.
     pub is_untested: bool,
     /// Recent answers of the old revision, also from before the release.
     pub old: Tally,
@@ -199,11 +199,11 @@ impl Evidence {
     /// Counts the `answer` to a request for `path` at a gateway. `Bad` is final.
     pub fn record(&mut self, gate: &Gate, path: u64, answer: Answer) {
         let is_only_path = [FailedPaths::None, FailedPaths::One(path)].contains(&self.failed_paths);
-        match answer {
-            Answer::Unconfirmed { .. } if is_only_path => self.failed_paths = FailedPaths::One(path),
-            Answer::Unconfirmed { .. } | Answer::Confirmed { .. } => self.failed_paths = FailedPaths::Several,
-            Answer::New { .. } | Answer::Shared | Answer::Old { .. } => {}
-        }
+        let failed_paths = match answer {
+            Answer::Unconfirmed { .. } if is_only_path => FailedPaths::One(path),
+            Answer::Unconfirmed { .. } | Answer::Confirmed { .. } => FailedPaths::Several,
+            Answer::New { .. } | Answer::Shared | Answer::Old { .. } => self.failed_paths,
+        };
         match answer {
             Answer::New { is_safe } => {
                 (self.hung, self.writes) = (0, if is_safe { self.writes } else { self.writes.with(false) });
@@ -220,6 +220,10 @@ impl Evidence {
             }
             Answer::Shared => self.shared = self.shared.saturating_add(1),
             Answer::Old { failed, is_safe } => self.count_old(path, failed, is_safe),
+        }
+        // Beside a suspect path, others have their tolerance.
+        if self.suspect_path().is_none() || self.failed_row(gate).is_some() || self.new.exceeds(gate, self.old) {
+            self.failed_paths = failed_paths;
         }
         self.advance_verdict(gate);
         self.is_untested = self.suspect_path().is_some() && self.control.answered == 0;
@@ -265,8 +269,12 @@ impl Evidence {
         }
     }
 
+    fn failed_row(&self, gate: &Gate) -> Option<Tally> {
+        [self.writes, self.new].into_iter().find(|tally| tally.has_no_success() && tally.exceeds(gate, self.old))
+    }
+
     fn advance_verdict(&mut self, gate: &Gate) {
-        let row = [self.writes, self.new].into_iter().find(|tally| tally.has_no_success() && tally.exceeds(gate, self.old));
+        let row = self.failed_row(gate);
         match self.verdict {
             _ if self.is_confirmed_bad(gate) => self.verdict = Verdict::Bad,
             Verdict::Passing if row.is_some() || self.new.exceeds(gate, self.old) => {
@@ -310,6 +318,7 @@ impl Evidence {
         self.old_refused = self.old_refused.plus(other.old_refused);
         self.fault = self.fault.take().or_else(|| other.fault.clone());
         self.is_stalled |= other.is_stalled;
+        self.is_untested |= other.is_untested;
         self.failure = self.failure.take().or_else(|| other.failure.clone());
     }
 }
@@ -327,8 +336,8 @@ pub fn combine(gate: &Gate, gateways: &[(&Name, &Evidence)]) -> BTreeMap<Name, E
         let exceeds = sum.new.exceeds(gate, sum.old);
         let counts = |one: &Evidence| exceeds || one.new.answered >= gate.requests || sum.new.answered < gate.requests;
         let local = gateways.iter().filter(|(component, one)| *component == name && counts(one)).map(|(_, one)| one.verdict).max();
-        let mut suspects = gateways.iter().filter(|(component, one)| *component == name && one.verdict != Verdict::Passing).peekable();
-        sum.is_untested = !sum.new.has_no_success() && suspects.peek().is_some() && suspects.all(|(_, one)| one.is_untested);
+        let mut suspects = gateways.iter().filter(|(component, one)| *component == name && one.verdict != Verdict::Passing);
+        sum.is_untested &= suspects.all(|(_, one)| one.is_untested && !sum.new.has_no_success());
         sum.verdict = match local.unwrap_or_default() {
             _ if sum.is_confirmed_bad(gate) => Verdict::Bad,
             Verdict::Bad => Verdict::Bad,

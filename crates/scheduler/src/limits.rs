@@ -83,3 +83,6 @@ pub const BOOKED_AFTER_REMOVAL_PERCENT_MAX: u64 = 70;
 
 /// New nodes that are counted for waiting instances: each costs a pass over all that wait.
 pub const NODES_WANTED_MAX: usize = 1_000;
+
+/// How much longer a watch waits for the requests that decide about one path. A still later rollback would surprise whoever has deployed.
+pub const UNTESTED_MILLIS_MAX: u64 = 3_600_000;

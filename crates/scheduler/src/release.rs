@@ -19,7 +19,7 @@ use state::{
 
 use crate::{
     cutover,
-    limits::{SUSPICION_MILLIS, TRIAL_MILLIS, UNANSWERED_MILLIS_MAX, UNREADY_MILLIS},
+    limits::{SUSPICION_MILLIS, TRIAL_MILLIS, UNANSWERED_MILLIS_MAX, UNREADY_MILLIS, UNTESTED_MILLIS_MAX},
     observed_state::{ObservedState, is_failed},
 };
 
@@ -141,7 +141,7 @@ impl<'a> ReleasePlanner<'a> {
             // Without a fallback the standby gets no request that could decide a suspicion.
             let is_decided = is_over && (is_overdue || release.is_promoted) || is_watched && !self.spec.auto_rollback;
             match worst(self.evidence) {
-                Some((_, one)) if one.verdict == Verdict::Suspect && one.is_untested && is_decided => {}
+                Some((_, one)) if one.verdict == Verdict::Suspect && one.is_untested && is_decided && self.can_wait() => {}
                 Some((name, one))
                     if one.verdict == Verdict::Bad
                         || one.verdict == Verdict::Suspect && (is_decided || !one.is_untested && self.has_lost_standby(name)) =>
@@ -170,6 +170,15 @@ impl<'a> ReleasePlanner<'a> {
         Some(Action::Step(ReleaseStep::End { result, message }))
     }
 
+    /// Whether a standby can take a path in doubt until its requests decide.
+    fn can_wait(&self) -> bool {
+        self.spec.auto_rollback && self.spec.watch.0 > 0
+    }
+
+    fn needs_standby(&self) -> bool {
+        self.app.standby().is_some() && self.can_wait() && self.evidence.values().any(|one| one.is_untested)
+    }
+
     /// Then no request can decide a suspicion of `component`.
     fn has_lost_standby(&self, component: &Name) -> bool {
         let mut own = self.state.placements_of(&self.app.id).filter(|one| one.instance.component.component == *component);
@@ -182,6 +191,7 @@ impl<'a> ReleasePlanner<'a> {
         let millis = duration_millis(self.spec, &release.stage).unwrap_or(u64::MAX);
         match () {
             () if release.is_paused || !self.observed.releases.is_complete => false,
+            () if !release.is_promoted && self.needs_standby() && elapsed < millis.saturating_add(UNTESTED_MILLIS_MAX) => false,
             () if release.is_promoted || elapsed >= millis.saturating_add(UNANSWERED_MILLIS_MAX) => true,
             () if release.stage == Stage::Trial && self.awaited_host().is_some() => false,
             () if self.awaits_success() && !release.has_failed_gate => false,

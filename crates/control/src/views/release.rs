@@ -39,7 +39,12 @@ pub(crate) fn view(state: &State, observed: &ObservedState, app: &AppRecord, url
     let warning = evidence.clone().find(|(_, one)| release.is_gated() && one.refuses_everybody()).map(|(name, one)| {
         format!("{name} of {} refuses {} of {} requests with 401, 403, 404 or 429", app.wanted, one.refused.failed, one.refused.answered)
     });
-    let stalled = evidence.filter(|(_, one)| one.is_stalled).map(|(name, _)| format!("; {name} does not answer"));
+    let stalled = evidence.filter_map(|(name, one)| match () {
+        () if one.is_untested => {
+            Some(format!("; one path of {name} is in doubt, until its next requests, `rollout promote` or `rollout abort`"))
+        }
+        () => one.is_stalled.then(|| format!("; {name} does not answer")),
+    });
     Some(ReleaseView {
         revision: app.wanted,
         previous: result.previous,

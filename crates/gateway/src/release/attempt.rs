@@ -94,7 +94,7 @@ impl Attempt {
         if self.is_detour && reply.as_ref().is_ok_and(|response| matches!(response.status().as_u16(), 404 | 405)) {
             self.counter.iter().for_each(|counter| counter.end_detours(self.path));
         } else if self.is_detour && outcome == Outcome::Answered {
-            self.counter.iter().for_each(|counter| counter.count_answered_detour());
+            self.counter.iter().for_each(|counter| counter.note_answered_detour(self.path));
         }
         self.conclude(outcome.clone());
         outcome

@@ -111,11 +111,7 @@ impl ReleaseCounts {
             let counted = counter.lock();
             let mut evidence = counted.evidence.clone();
             evidence.is_stalled = counted.stalls.is_undecided(Instant::now());
-            // Too few requests may come for a proof. The suspicion counts at the end of the stage, unless any answer ends it before.
-            if let Some(lost) = counted.stalls.lost_alone(self.shared.gate.requests).filter(|_| self.shared.gate.errors.0 < 100) {
-                evidence.new_total = evidence.new_total.plus(Tally { answered: lost, failed: lost });
-                (evidence.verdict, evidence.is_stalled, evidence.is_untested) = (evidence.verdict.max(Verdict::Suspect), false, false);
-            }
+            evidence.is_untested |= evidence.verdict == Verdict::Passing && counted.stalls.relies_on_old();
             for (issuer, keys) in counted.issuers.iter().filter(|(_, keys)| keys.is_empty()) {
                 evidence.is_stalled = true;
                 evidence.fault =
@@ -124,7 +120,9 @@ impl ReleaseCounts {
             (name.clone(), evidence)
         });
         let used = all.filter(|(_, one)| {
-            one.is_stalled || [one.new_total.answered, one.old_total.answered, one.refused.answered, one.outstanding] != [0; 4]
+            one.is_stalled
+                || one.is_untested
+                || [one.new_total.answered, one.old_total.answered, one.refused.answered, one.outstanding] != [0; 4]
         });
         let components: BTreeMap<_, _> = used.collect();
         (!components.is_empty()).then(|| ReleaseReport { app: app.clone(), id: self.id, components })
@@ -160,15 +158,16 @@ impl Counter {
     pub(crate) fn detour(&self, path: PathKeys, now: Instant) -> Option<Detour> {
         let stalls = &mut self.lock().stalls;
         let path = stalls.key(path);
-        let stall = stalls.affecting(path, now)?;
-        let drawn = (stall.waiting == 0).then(|| stall.draw(path, random::below(PROBE_ONE_IN) == 0));
-        stalls.detours = stalls.detours.saturating_add(u32::from(drawn.is_none_or(|drawn| !drawn.is_probe)));
-        Some(drawn.map_or(Detour::Old, Detour::Drawn))
+        stalls.affecting(path, now).map(|stall| match stall.waiting {
+            0 => Detour::Drawn(stall.draw(path, random::below(PROBE_ONE_IN) == 0)),
+            _ => Detour::Old,
+        })
     }
 
-    pub(crate) fn count_answered_detour(&self) {
-        let answered = &mut self.lock().stalls.answered_detours;
-        *answered = answered.saturating_add(1);
+    pub(crate) fn note_answered_detour(&self, path: PathKeys) {
+        let stalls = &mut self.lock().stalls;
+        let path = stalls.key(path);
+        stalls.affecting(path, Instant::now()).into_iter().for_each(|stall| stall.is_bypassed = true);
     }
 
     /// Returns whether the new revision is shown to hang.
@@ -228,7 +227,9 @@ impl Counter {
 
 impl Outstanding {
     pub(crate) fn note_answer(&self) {
-        self.counter.lock().stalls.note_answer(self.path, self.begun, Instant::now());
+        let stalls = &mut self.counter.lock().stalls;
+        stalls.answered_at = Some(Instant::now());
+        stalls.of(self.path).into_iter().for_each(|stall| stall.end(self.begun.elapsed()));
     }
 
     /// The request has ended while it waited for its instance.

@@ -30,10 +30,7 @@ const ODDS_OF_A_HANG: f64 = 100_000.0;
 pub(crate) struct Stalls {
     paths: HashMap<u64, Stall>,
     /// The last answer of the new revision on any path.
-    answered_at: Option<Instant>,
-    /// Requests that have gone to the old revision since then, and those that it has answered.
-    pub(crate) detours: u32,
-    pub(crate) answered_detours: u32,
+    pub(crate) answered_at: Option<Instant>,
 }
 
 /// What has happened on one path since the last answer of the new revision.
@@ -48,7 +45,8 @@ pub(crate) struct Stall {
     /// A path that is known to be slow gets more.
     patience: Duration,
     odds: f64,
-    has_lost_probe: bool,
+    /// The old revision has answered a request in its place.
+    pub(crate) is_bypassed: bool,
     /// Counts the answers, so that a request of an earlier stall changes no later one.
     round: u64,
 }
@@ -63,7 +61,7 @@ pub(crate) struct Drawn {
 
 impl Default for Stall {
     fn default() -> Self {
-        Self { unanswered: Vec::new(), lost: 0, waiting: 0, patience: STALL_AFTER, odds: 1.0, has_lost_probe: false, round: 0 }
+        Self { unanswered: Vec::new(), lost: 0, waiting: 0, patience: STALL_AFTER, odds: 1.0, is_bypassed: false, round: 0 }
     }
 }
 
@@ -126,16 +124,9 @@ impl Stalls {
         self.paths.get_mut(&path).filter(|stall| stall.seems_to_hang(self.answered_at, now))
     }
 
-    /// The new revision has answered a request for `path`, however badly.
-    pub(crate) fn note_answer(&mut self, path: u64, begun: Instant, now: Instant) {
-        (self.answered_at, self.detours, self.answered_detours) = (Some(now), 0, 0);
-        self.of(path).into_iter().for_each(|stall| stall.end(now - begun));
-    }
-
-    /// The requests that the new revision has lost, if it answers nothing, not even a probe, while the old one has answered all of `enough`.
-    pub(crate) fn lost_alone(&self, enough: u32) -> Option<u32> {
-        let is_silent = self.paths.values().any(|stall| stall.has_lost_probe) && self.paths.values().all(|stall| stall.waiting == 0);
-        (is_silent && self.answered_detours >= self.detours.max(enough)).then(|| self.paths.values().map(|stall| stall.lost as u32).sum())
+    /// Whether only the old revision has answered some path since requests for it were lost.
+    pub(crate) fn relies_on_old(&self) -> bool {
+        self.paths.values().any(|stall| stall.is_bypassed && stall.lost >= STALL_REQUESTS)
     }
 
     /// Whether a stage must wait for a decision.
@@ -152,9 +143,10 @@ impl Stall {
         self.unanswered.retain(|known| has_hung || *known != begun);
     }
 
-    fn end(&mut self, took: Duration) {
+    /// The new revision has answered, however badly.
+    pub(crate) fn end(&mut self, took: Duration) {
         self.unanswered.clear();
-        self.has_lost_probe = false;
+        self.is_bypassed = false;
         (self.patience, self.odds, self.lost, self.round) = (self.patience.max(took.saturating_mul(2)), 1.0, 0, self.round + 1);
     }
 
@@ -176,7 +168,7 @@ impl Stall {
     pub(crate) fn settle(&mut self, drawn: Drawn, is_answered: bool, took: Duration) -> bool {
         match (drawn.is_probe, is_answered) {
             _ if drawn.round != self.round => return false,
-            (true, false) if took >= ABANDONED_AFTER => (self.odds, self.has_lost_probe) = (self.odds * LOST_PROBE, true),
+            (true, false) if took >= ABANDONED_AFTER => self.odds *= LOST_PROBE,
             (true, _) | (false, false) => return false,
             (false, true) => self.odds *= ANSWERED_CONTROL / LOST_CONTROL,
         }

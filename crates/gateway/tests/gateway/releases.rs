@@ -302,18 +302,15 @@ async fn writes_that_fail_on_one_path_take_no_other_from_the_new_revision() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_revision_that_alone_answers_nothing_is_suspect_until_it_answers() {
+async fn a_path_that_only_the_old_revision_answers_stays_in_doubt() {
     let release = Release::start(Split::Watch, ["/who", "/wait"]);
     let held = futures_util::future::join_all((0..4).map(|_| release.edge.begin("/"))).await;
     sleep(STALL_AFTER).await;
     release.check("GET /", 20, "{r1: 20}").await;
     drop(held);
     sleep(STALL_AFTER).await;
-    assert_eq!(release.evidence().verdict, Verdict::Passing, "they may have been long polls");
-    while tokio::time::timeout(STALL_AFTER, release.send("GET /")).await.is_ok() {}
-    sleep(STALL_AFTER).await;
-    assert_eq!((release.evidence().verdict, release.evidence().new_total.failed), (Verdict::Suspect, 5));
-    release.edge.open_gate(1);
-    release.check("POST /", 1, "{waited: 1}").await;
-    assert_eq!(release.evidence().verdict, Verdict::Passing);
+    assert_eq!((release.evidence().verdict, release.evidence().is_untested), (Verdict::Passing, true), "they may have been long polls");
+    release.edge.open_gate(200);
+    release.count("GET /", 200).await;
+    assert!(!release.evidence().is_untested);
 }

@@ -82,6 +82,7 @@ fn a_suspicion_of_one_path_counts_only_with_a_comparison_or_without_any_success(
     let web: Name = "web".parse().unwrap();
     for (answers, verdict, is_untested) in [
         ("XXX.ooo", Verdict::Suspect, true),
+        ("XXX....Pooo", Verdict::Suspect, true),
         (",XXX", Verdict::Suspect, true),
         ("XXX", Verdict::Suspect, false),
         (",PPPo", Verdict::Suspect, false),
