@@ -30,6 +30,20 @@ groups:
         annotations:
           summary: "{{ $labels.node }} cannot serve: shoal get nodes"
 
+      - alert: ShoalNodesUnsteady
+        expr: max(avg_over_time(shoal_nodes{state=~"silent|unreachable"}[15m])) > 0.4
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Much of the time some node cannot serve: shoal events"
+
+      - alert: ShoalServerDown
+        expr: up == 0 and on (job, instance) last_over_time(shoal_member_votes[7d])
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The server {{ $labels.instance }} does not answer: shoal member list"
+
       - alert: ShoalComponentDown
         expr: max by (namespace, app, component) (shoal_instances_ready == 0 and shoal_instances_wanted > 0)
         for: 1m
@@ -46,9 +60,9 @@ groups:
 
       - alert: ShoalRequestsFail
         expr: >-
-          sum by (namespace, app, component) (rate(shoal_gateway_requests_total{code=~"5.."}[2m]))
-          > 0.05 * sum by (namespace, app, component) (rate(shoal_gateway_requests_total[2m]))
-        for: 3m
+          sum by (namespace, app, component) (increase(shoal_gateway_requests_total{code=~"5.."}[15m]))
+          > clamp_min(0.05 * sum by (namespace, app, component) (increase(shoal_gateway_requests_total[15m])), 2.5)
+        for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.app }}/{{ $labels.component }} fails over 5 % of its requests: shoal why {{ $labels.app }} -n {{ $labels.namespace }}"
@@ -81,7 +95,7 @@ groups:
           summary: "{{ $labels.instance }} fails requests for lack of memory: shoal top apps -A"
 
       - alert: ShoalBackupOld
-        expr: min(shoal_backup_age_seconds) > 26 * 3600
+        expr: min(min_over_time(shoal_backup_age_seconds[1h])) > 25 * 3600
         for: 5m
         labels: {severity: warning}
         annotations:

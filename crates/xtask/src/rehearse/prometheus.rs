@@ -32,7 +32,8 @@ pub fn is_installed() -> bool {
 impl Prometheus {
     /// Returns when it has scraped all `targets`.
     pub fn start(directory: &Path, targets: &[String]) -> Result<Self> {
-        let mut rules = fs::read_to_string(process::root().join("deploy/prometheus/alerts.yml"))?.replace("26 * 3600", "60");
+        let mut rules =
+            fs::read_to_string(process::root().join("deploy/prometheus/alerts.yml"))?.replace("[1h])) > 25 * 3600", "[5s])) > 60");
         for (minutes, before) in (1..=15).flat_map(|minutes| [(minutes, "for: "), (minutes, "[")]) {
             rules = rules.replace(&format!("{before}{minutes}m"), &format!("{before}{}s", 5 * minutes));
         }
