@@ -2,7 +2,10 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use api::{mesh::WorkerStatus, v1::NodeFaultView};
+use api::{
+    mesh::WorkerStatus,
+    v1::{NodeAvailability, NodeFaultView, NodeState, NodeView},
+};
 use bootstrap::founding::latency_check::{DiskLatency, format_millis};
 use cli::output::{age, views::bytes};
 use runtime::SystemRequirements;
@@ -56,8 +59,7 @@ pub struct Measurements {
     pub members: Vec<(String, Result<Duration, String>)>,
     /// A server answered and reported no reachable leader.
     pub leaderless: bool,
-    /// The nodes of the cluster that report and cannot serve.
-    pub faults: Vec<(String, NodeFaultView)>,
+    pub nodes: Vec<NodeView>,
     /// On a node without a control plane.
     pub worker: Option<Result<WorkerStatus, String>>,
 }
@@ -150,7 +152,7 @@ pub fn evaluate(measured: &Measurements, profile: Profile, own_version: &str) ->
         lines.push(CheckResult::new(Status::Broken, "leader", "there is no leader: nothing can be changed, but traffic continues", remedy));
     }
     lines.extend(measured.worker.iter().flat_map(check_worker));
-    lines.extend(measured.faults.iter().map(|(name, fault)| check_fault(&format!("node {name}"), fault)));
+    lines.extend(measured.nodes.iter().filter_map(check_node));
     let fsync = measured.disk.as_ref().and_then(|disk| disk.writes.as_ref().ok()).map_or(Duration::ZERO, |writes| writes.p99);
     // A slow disk has its own line, and a better network does not fix it.
     let fsync = if fsync > profile.budget() { Duration::ZERO } else { fsync };
@@ -304,6 +306,15 @@ fn check_member(name: &str, time: &Result<Duration, String>, fsync: Duration, pr
     }
 }
 
+/// `None` for a node that is well, or drained and switched off.
+fn check_node(node: &NodeView) -> Option<CheckResult> {
+    let check = format!("node {}", node.name);
+    if node.state == NodeState::Silent && node.availability != NodeAvailability::Drained {
+        return Some(CheckResult::new(Status::Warning, check, "its worker does not report", "on that machine:   shoal doctor"));
+    }
+    node.fault.as_ref().map(|fault| check_fault(&check, fault))
+}
+
 fn check_fault(check: &str, fault: &NodeFaultView) -> CheckResult {
     CheckResult::new(Status::Broken, check, &fault.message, &fault.help)
 }
@@ -337,7 +348,7 @@ mod tests {
             servers: vec![ServerProbe { address: "https://10.0.0.1:7070".to_owned(), answer: Ok(answer) }],
             members: vec![("two".to_owned(), Ok(Duration::from_micros(320)))],
             leaderless: false,
-            faults: Vec::new(),
+            nodes: Vec::new(),
             worker: None,
         }
     }

@@ -105,10 +105,10 @@ pub async fn cluster(resolved: &ResolvedCluster) -> Option<(ClusterView, bool)> 
 }
 
 /// Empty when no server answers or access is denied.
-pub async fn faults(resolved: &ResolvedCluster) -> Vec<(String, api::v1::NodeFaultView)> {
+pub async fn nodes(resolved: &ResolvedCluster) -> Vec<api::v1::NodeView> {
     for server in &resolved.addresses {
         if let Ok(nodes) = client(resolved, server).allow_stale(|_| {}).nodes().await {
-            return nodes.items.into_iter().filter_map(|node| Some((node.name, node.fault?))).collect();
+            return nodes.items;
         }
     }
     Vec::new()

@@ -50,8 +50,8 @@ pub async fn run(args: DoctorArgs, session: &Session) -> Outcome {
         None => (Vec::new(), true),
     };
     let layout = directory.as_deref().map(measure::layout);
-    let faults = measure::faults(&resolved).await;
-    let measured = Measurements { faults, worker, disk, layout, system: measure::system(), servers, members, leaderless: !leads };
+    let nodes = measure::nodes(&resolved).await;
+    let measured = Measurements { nodes, worker, disk, layout, system: measure::system(), servers, members, leaderless: !leads };
     let lines = checks::evaluate(&measured, args.profile, env!("CARGO_PKG_VERSION"));
     let terminal = &session.terminal;
     if args.output.is_some() {
