@@ -21,7 +21,7 @@ use crate::{
     expect_continue::ExpectContinueBody,
     headers::strip_request_trailers,
     idle_timeout::IdleTimeout,
-    limits::{LINGER, LINGER_BYTES_MAX, REPLAY_BODY_BYTES_MAX},
+    limits::{LINGER, LINGER_BYTES_MAX, REPLAY_BODY_BYTES_MAX, UNPAUSED_BODY_BYTES, UPLOAD_PAUSE},
     state::GatewayState,
 };
 
@@ -77,6 +77,7 @@ pub struct RequestBody {
     max_bytes: u64,
     taken_bytes: u64,
     idle: IdleTimeout,
+    pause: Option<Pin<Box<tokio::time::Sleep>>>,
 }
 
 impl RequestBody {
@@ -107,7 +108,7 @@ impl RequestBody {
     }
 
     fn from_source(inner: BodySource, exchange: Arc<Exchange>) -> Self {
-        Self { inner, exchange, max_bytes: 0, taken_bytes: 0, idle: IdleTimeout::new(Duration::ZERO) }
+        Self { inner, exchange, max_bytes: 0, taken_bytes: 0, pause: None, idle: IdleTimeout::new(Duration::ZERO) }
     }
 
     fn gateway(&self) -> &GatewayState {
@@ -122,6 +123,13 @@ impl RequestBody {
     /// A shared handle to a body that the client sends after `100 Continue`.
     pub(crate) fn expect_continue(&self) -> Option<ExpectContinueBody> {
         if let BodySource::ExpectContinue(body) = &self.inner { Some(body.clone()) } else { None }
+    }
+
+    /// If so, `cx` is woken to ask again.
+    fn is_paused(&mut self, cx: &mut Context<'_>) -> bool {
+        let is_paused =
+            self.taken_bytes >= UNPAUSED_BODY_BYTES && self.gateway().are_uploads_paused.load(Ordering::Relaxed) && !self.is_end_stream();
+        is_paused && self.pause.insert(Box::pin(tokio::time::sleep(UPLOAD_PAUSE))).as_mut().poll(cx).is_pending()
     }
 
     fn accept_frame(&mut self, frame: Frame<Bytes>) -> Result<Frame<Bytes>, BodyError> {
@@ -153,7 +161,9 @@ impl Body for RequestBody {
     type Error = BodyError;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let is_paused = self.is_paused(cx);
         let polled = match &mut self.inner {
+            _ if is_paused => Poll::Pending,
             BodySource::Client(Some(body)) => Pin::new(body).poll_frame(cx).map_err(BodyError::Read),
             BodySource::Client(None) => Poll::Ready(None),
             BodySource::ExpectContinue(body) => body.poll_frame(cx).map_err(BodyError::Read),

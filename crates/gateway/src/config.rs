@@ -114,6 +114,7 @@ impl<S: BackendService> Config<S> {
             tasks: TaskTracker::new(),
             mesh_calls: TaskTracker::new(),
             replay_bytes: AtomicUsize::new(0),
+            are_uploads_paused: AtomicBool::new(false),
         });
         let handle = Handle { shared: shared.clone(), address };
         Ok((Gateway { listeners, backend: self.backend, shared, connection_slots }, handle))
@@ -170,6 +171,11 @@ impl Handle {
     /// Names this node, so that `hashBy` finds the same node at every gateway. Only the first call has an effect.
     pub fn set_node(&self, node: NodeId) {
         let _ = self.shared.node.set(node);
+    }
+
+    /// Stops or resumes the reading of large request bodies. The idle timeout of their routes goes on.
+    pub fn pause_uploads(&self, are_paused: bool) {
+        self.shared.are_uploads_paused.store(are_paused, std::sync::atomic::Ordering::Relaxed);
     }
 
     /// Ready when a request has met a rate limit since the last [`Self::take_rate_spending`], or may have.

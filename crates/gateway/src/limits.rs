@@ -30,6 +30,12 @@ pub const H2_STREAM_WINDOW_BYTES: u32 = 64 * 1024;
 /// Receive window of one HTTP/2 connection in bytes: the most that all its streams can make us buffer.
 pub const H2_CONNECTION_WINDOW_BYTES: u32 = 1024 * 1024;
 
+/// So much of a body is read also while the node lacks memory: forms and most calls of an API.
+pub const UNPAUSED_BODY_BYTES: u64 = 16 * 1024;
+
+/// Until a paused upload asks again.
+pub const UPLOAD_PAUSE: Duration = Duration::from_millis(100);
+
 /// Bytes of one HTTP/2 stream's response that may wait for the peer.
 pub const H2_SEND_BUFFER_BYTES_MAX: usize = 64 * 1024;
 

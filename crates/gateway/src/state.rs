@@ -59,6 +59,7 @@ pub(crate) struct GatewayState {
     pub(crate) mesh_calls: TaskTracker,
     /// Bytes of all request bodies that are buffered for a retry.
     pub(crate) replay_bytes: AtomicUsize,
+    pub(crate) are_uploads_paused: AtomicBool,
 }
 
 impl std::fmt::Debug for GatewayState {

@@ -43,7 +43,11 @@ impl MemoryGauge {
         let machine = Some(read(self.machine.as_ref()?)).filter(|text| text.contains("MemAvailable:"))?;
         let of_groups = self.groups.iter().map(|(stat, limit)| limit.saturating_sub(unreclaimable_bytes(&read(stat))));
         let free = of_groups.fold(kibibytes_field(&machine, "MemAvailable:"), u64::min);
-        free.checked_signed_diff((self.total_bytes / 10).min(MARGIN_BYTES_MAX))
+        free.checked_signed_diff(self.margin_bytes())
+    }
+
+    pub fn margin_bytes(&self) -> u64 {
+        (self.total_bytes / 10).min(MARGIN_BYTES_MAX)
     }
 
     /// The resident bytes of this process that no file backs.

@@ -113,15 +113,16 @@ impl ComponentMetrics {
         }
     }
 
-    /// Sets the memory that the instances of the component have booked on this node.
-    pub fn set_booked(&self, bytes: u64) {
-        self.account.booked.store(bytes, Relaxed);
+    /// Sets the memory that the instances of the component have booked on this node. A guarantee is for the guests, and their buffers come on top.
+    pub fn set_booked(&self, bytes: u64, is_guaranteed: bool) {
+        self.account.booked.store(if is_guaranteed { bytes + bytes / 16 } else { bytes }, Relaxed);
+        self.account.is_guaranteed.store(is_guaranteed, Relaxed);
     }
 
     /// The most memory that its sandboxes have held together since the last call, with a sandbox that waits for the node.
     pub fn take_memory_demand(&self) -> u64 {
         let held = self.memory_held_bytes.load(Relaxed);
-        self.held_peak_bytes.swap(held, Relaxed).max(held + self.account.awaited())
+        self.held_peak_bytes.swap(held, Relaxed).max(held + self.account.awaited()) + self.account.overhead.load(Relaxed)
     }
 
     pub(crate) fn add_held_memory(&self, bytes: u64) {

@@ -140,13 +140,19 @@ pub(crate) const MEMORY_RETRY: Duration = Duration::from_millis(5);
 pub(crate) const MEMORY_REVOKE_AFTER: Duration = Duration::from_millis(200);
 
 /// Time after which a request has allocated what it needs, as far as nothing else is known. Well below the default `queue.wait`.
-pub(crate) const MEMORY_GUESS_AGE_MAX: Duration = Duration::from_secs(1);
+pub(crate) const MEMORY_GUESS_AGE_MAX: Duration = Duration::from_millis(400);
 
 /// The least wait of a sandbox within a booking, whatever `queue.wait` is: borrowers are ended in several rounds.
 pub(crate) const BOOKED_WAIT_MIN: Duration = Duration::from_secs(5);
 
 /// The same for one that borrows: idle sandboxes are ended in this time.
 pub(crate) const BORROWED_WAIT_MIN: Duration = Duration::from_millis(50);
+
+/// A request whose client sends fast and reads slowly takes 0.4 MiB in buffers of the gateway and of the host.
+pub(crate) const SANDBOX_OVERHEAD_BYTES: u64 = 512 << 10;
+
+/// How long a request waits for booked memory that other programs have taken. Below the default timeout, which would not name the cause.
+pub(crate) const BOOKED_GROWTH_WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// How long a running sandbox waits to borrow more, before it is ended. All of them may be waiting for each other.
 pub(crate) const BORROWED_GROWTH_WAIT_MAX: Duration = Duration::from_secs(5);

@@ -136,9 +136,9 @@ impl Counters {
         Self { slots, ..Self::default() }
     }
 
-    /// Takes a slot; none when all are in use.
-    pub(crate) fn take_slot(self: &Arc<Self>) -> Option<Slot> {
-        if self.live.fetch_add(1, Relaxed) < self.slots {
+    /// Takes a slot; none when all but `left_free` are in use.
+    pub(crate) fn take_slot(self: &Arc<Self>, left_free: u32) -> Option<Slot> {
+        if self.live.fetch_add(1, Relaxed) < self.slots - left_free {
             return Some(Slot(Arc::clone(self)));
         }
         self.live.fetch_sub(1, Relaxed);
@@ -208,11 +208,11 @@ mod tests {
     #[test]
     fn limits_and_releases_slots() {
         let counters = Arc::new(Counters::new(2));
-        let first = counters.take_slot();
-        let second = counters.take_slot();
-        assert!(first.is_some() && second.is_some() && counters.take_slot().is_none());
+        let first = counters.take_slot(0);
+        let second = counters.take_slot(0);
+        assert!(first.is_some() && second.is_some() && counters.take_slot(0).is_none());
         drop(first);
-        assert!(counters.take_slot().is_some());
+        assert!(counters.take_slot(0).is_some());
         drop(second);
         let metrics = counters.snapshot(0, None);
         assert_eq!(metrics.sandboxes_live, 0);

@@ -71,6 +71,7 @@ impl Program {
                 node: Arc::clone(&shared.memory),
                 account: Arc::clone(&config.metrics.account),
                 limit_bytes: config.memory_bytes,
+                overhead_bytes: crate::limits::SANDBOX_OVERHEAD_BYTES,
                 is_task: config.is_task,
             },
             // No client waits for a task, and `parallelism` limits their number.
@@ -131,7 +132,7 @@ impl Program {
     fn take_slot(&self) -> Result<Slot, SandboxError> {
         let counters = &self.shared.counters;
         loop {
-            if let Some(slot) = counters.take_slot() {
+            if let Some(slot) = counters.take_slot(self.memory_budget.tenant.slots_to_leave(counters.slots)) {
                 return Ok(slot);
             }
             if !self.shared.idle.evict_oldest(|_| true) {

@@ -200,6 +200,11 @@ impl Runtime {
         self.shared.memory.set_capacity(bytes);
     }
 
+    /// Sets what guaranteed bookings may take beyond the capacity.
+    pub fn set_memory_headroom(&self, bytes: u64) {
+        self.shared.memory.headroom.store(bytes, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// The memory of all sandboxes.
     pub fn memory(&self) -> NodeMemoryMetrics {
         self.shared.memory.read()

@@ -165,6 +165,7 @@ where
     let mesh_client = MeshClient::new(identity.dialer(HOP_CONNECT_MAX));
     let service = InstanceService::new(programs.clone(), mesh_client.clone(), spans.clone());
     let (server, gateway) = bind_gateway(Listeners { http, tls }, &settings, &memory, service, logs.clone(), (traffic.clone(), spans))?;
+    tasks.spawn(memory_capacity::pause_uploads(memory, engine.clone(), gateway.clone()));
     let broadcaster = Broadcaster::new(gateway.clone(), mesh_client.clone(), &mut registry);
     engine.set_links(Arc::new(GatewayLinks { gateway: server.links(), endpoints: endpoints.subscribe(), broadcaster }));
     let consumers = ConsumerContext::new((transport, stores.clone()), server.links(), programs.clone(), logs.clone(), &mut registry);

@@ -6,10 +6,12 @@ use std::sync::Arc;
 use procfs::MemoryGauge;
 use runtime::Runtime;
 
-use crate::limits::MEMORY_READING_EVERY;
+use crate::{limits::MEMORY_READING_EVERY, programs::engine::Engine};
 
 /// Sets the capacity of `runtime` now, and at intervals for as long as the future runs.
 pub fn follow(gauge: Arc<MemoryGauge>, runtime: Arc<Runtime>) -> impl Future<Output = ()> {
+    // A node books nine tenths of its memory, and Shoal itself needs a part of the last.
+    runtime.set_memory_headroom(gauge.margin_bytes() / 4 * 3);
     let measure = move || {
         // What a sandbox releases during the reading must not look like the memory of something else.
         let resident = || runtime.memory().held_bytes.min(gauge.own_bytes().unwrap_or(u64::MAX));
@@ -24,6 +26,16 @@ pub fn follow(gauge: Arc<MemoryGauge>, runtime: Arc<Runtime>) -> impl Future<Out
             tokio::time::sleep(MEMORY_READING_EVERY).await;
             measure();
         }
+    }
+}
+
+/// Buffers of forwarded requests and of shared sandboxes are charged to no component. Uploads stand still while these fill the node.
+pub async fn pause_uploads(gauge: Arc<MemoryGauge>, engine: Arc<impl Engine>, gateway: gateway::Handle) {
+    loop {
+        let (spare, eighth) = (gauge.spare_bytes().unwrap_or(i64::MAX), gauge.total_bytes() / 8);
+        let uncharged = || gauge.own_bytes().unwrap_or(0).saturating_sub(engine.used_memory().unwrap_or(0));
+        gateway.pause_uploads(spare < 0 && uncharged() > eighth);
+        tokio::time::sleep(if spare < eighth.cast_signed() { MEMORY_READING_EVERY / 8 } else { MEMORY_READING_EVERY }).await;
     }
 }
 

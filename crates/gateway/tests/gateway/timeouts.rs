@@ -148,3 +148,23 @@ async fn evicts_idle_connections_at_the_limit() {
     bench.open_gate(1);
     assert_eq!(busy.reply().await.body, "waited");
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_a_large_upload_waits_while_uploads_are_paused() {
+    let edge = MemoryBench::with(crate::memory::patient(|_| {}));
+    for (pieces, is_paused) in [(1, false), (3, true)] {
+        edge.handle.pause_uploads(true);
+        let mut client = edge.connect();
+        client
+            .send(format!(
+                "POST /read HTTP/1.1\r\nHost: hello.localhost\r\nTransfer-Encoding: chunked\r\n\r\n{}0\r\n\r\n",
+                format!("2000\r\n{}\r\n", "a".repeat(0x2000)).repeat(pieces)
+            ))
+            .await;
+        let mut reply = std::pin::pin!(client.reply());
+        let early = tokio::time::timeout(Duration::from_secs(1), &mut reply).await.ok();
+        edge.handle.pause_uploads(false);
+        assert_eq!(early.is_none(), is_paused);
+        assert_eq!(if let Some(early) = early { early } else { reply.await }.status, 200);
+    }
+}

@@ -1,12 +1,16 @@
 //! What one component has booked and holds on this node. Its revisions share it, so a rollout on a full node borrows nothing.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 /// In bytes.
 #[derive(Debug, Default)]
 pub(crate) struct Account {
     pub(crate) booked: AtomicU64,
+    /// Its manifest asks for a booking, or it is a task.
+    pub(crate) is_guaranteed: AtomicBool,
     pub(super) held: AtomicU64,
+    /// The part of `held` that stands for buffers.
+    pub(crate) overhead: AtomicU64,
     /// What its sandboxes wait for.
     pub(super) wanted: AtomicU64,
     /// Of the next sandbox; 0 until one has shown it.

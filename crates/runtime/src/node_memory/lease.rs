@@ -20,7 +20,9 @@ use super::{
     account::Account,
     pool::{Borrower, Holding, NodeMemory, Urgency},
 };
-use crate::limits::{BOOKED_WAIT_MIN, BORROWED_GROWTH_WAIT_MAX, BORROWED_WAIT_MIN, MEMORY_RETRY};
+use crate::limits::{
+    BOOKED_GROWTH_WAIT_MAX, BOOKED_WAIT_MIN, BORROWED_GROWTH_WAIT_MAX, BORROWED_WAIT_MIN, MEMORY_GUESS_AGE_MAX, MEMORY_RETRY,
+};
 
 /// The way of one program to the memory of the node.
 pub(crate) struct Tenant {
@@ -28,6 +30,8 @@ pub(crate) struct Tenant {
     pub(crate) account: Arc<Account>,
     /// Of one sandbox.
     pub(crate) limit_bytes: u64,
+    /// What each sandbox takes for its stack and for the buffers of its request.
+    pub(crate) overhead_bytes: u64,
     /// A task never counts as borrowing.
     pub(crate) is_task: bool,
 }
@@ -35,6 +39,7 @@ pub(crate) struct Tenant {
 /// Dropping it releases the memory.
 pub(crate) struct Lease {
     holding: Arc<Holding>,
+    overhead_bytes: u64,
     is_task: bool,
     /// It has run no request, so it says nothing about the next sandbox.
     is_probe: bool,
@@ -65,7 +70,11 @@ impl Tenant {
 
     /// Waits for `wait_max`, and at least until memory can have been taken back.
     pub(crate) async fn start(&self, initial_bytes: u64, wait_max: Duration) -> Option<Lease> {
-        let is_booked = self.advance(initial_bytes).urgency == Urgency::Booked;
+        let wait_min = match self.advance(initial_bytes) {
+            Advance { urgency: Urgency::Booked, .. } => BOOKED_WAIT_MIN,
+            Advance { is_guess: true, .. } => 4 * MEMORY_GUESS_AGE_MAX,
+            _ => BORROWED_WAIT_MIN,
+        };
         let in_turn = async {
             let _queued = self.account.queue();
             let _own = self.account.turn.lock().await;
@@ -79,7 +88,7 @@ impl Tenant {
                 } => lease,
             }
         };
-        let lease = timeout(wait_max.max(if is_booked { BOOKED_WAIT_MIN } else { BORROWED_WAIT_MIN }), in_turn).await.ok();
+        let lease = timeout(wait_max.max(wait_min), in_turn).await.ok();
         if lease.is_none() {
             self.node.refusals.fetch_add(1, Relaxed);
             // Or one large request would keep all small ones out for good.
@@ -90,8 +99,17 @@ impl Tenant {
         lease
     }
 
+    /// How many of the node's `slots` for sandboxes it must leave to guaranteed components.
+    pub(crate) fn slots_to_leave(&self, slots: u32) -> u32 {
+        let (is_guaranteed, has_guarantees) = (self.account.is_guaranteed.load(Relaxed), self.node.has_guarantees.load(Relaxed));
+        if is_guaranteed && !has_guarantees {
+            self.node.has_guarantees.store(true, Relaxed);
+        }
+        if has_guarantees && !is_guaranteed { slots / 16 } else { 0 }
+    }
+
     pub(crate) fn probe(&self) -> Lease {
-        Lease { holding: self.holding(0, false), is_task: self.is_task, is_probe: true }
+        Lease { holding: self.holding(0, false), is_task: self.is_task, overhead_bytes: 0, is_probe: true }
     }
 
     /// Tries whenever the sandbox has `urgency`.
@@ -102,7 +120,7 @@ impl Tenant {
             if let Some(lease) = advance.and_then(|advance| self.take(advance)) {
                 return lease;
             }
-            _wish = advance.map(|advance| self.node.wish(&self.account, advance.bytes, urgency));
+            _wish = advance.map(|advance| self.node.wish(&self.account, advance.bytes + self.overhead_bytes, urgency));
             self.node.start_relief();
             sleep(MEMORY_RETRY).await;
         }
@@ -112,8 +130,15 @@ impl Tenant {
     fn advance(&self, initial_bytes: u64) -> Advance {
         let expected = self.account.expected();
         let bytes = expected.unwrap_or(initial_bytes).min(self.limit_bytes);
-        if self.is_task || self.account.covers(bytes) {
-            return Advance { bytes, urgency: Urgency::Booked, is_guess: false };
+        if self.is_task || self.account.covers(bytes + self.overhead_bytes) {
+            // An estimate beyond the node would never start.
+            return Advance { bytes: bytes.min(self.node.capacity.load(Relaxed) / 2), urgency: Urgency::Booked, is_guess: false };
+        }
+        // The last request was larger than a guarantee, and this one may not be.
+        let is_unused = self.account.is_guaranteed.load(Relaxed) && self.account.held.load(Relaxed) == 0;
+        let booked = self.account.booked.load(Relaxed).saturating_sub(self.overhead_bytes);
+        if is_unused && booked > 0 && !self.node.fits(bytes + self.overhead_bytes, Urgency::Start) {
+            return Advance { bytes: booked, urgency: Urgency::Booked, is_guess: false };
         }
         let is_guess = expected.is_none() && self.account.held.load(Relaxed) > 0;
         let guess = self.limit_bytes.min(self.node.capacity.load(Relaxed) / 4);
@@ -121,8 +146,13 @@ impl Tenant {
     }
 
     fn take(&self, Advance { bytes, urgency, is_guess }: Advance) -> Option<Lease> {
-        let lease = || Lease { holding: self.holding(bytes, is_guess), is_task: self.is_task, is_probe: false };
-        self.node.try_take(&self.account, bytes, urgency).then(lease)
+        let Self { overhead_bytes, is_task, .. } = *self;
+        // The first small sandbox of a component does not wait for the large ones of others.
+        let is_small = urgency == Urgency::Start && bytes <= self.node.capacity.load(Relaxed) / 256 && self.account.held.load(Relaxed) == 0;
+        self.node.try_take(&self.account, bytes + overhead_bytes, if is_small { Urgency::Growth } else { urgency }).then(|| {
+            self.account.overhead.fetch_add(overhead_bytes, Relaxed);
+            Lease { holding: self.holding(bytes, is_guess), overhead_bytes, is_task, is_probe: false }
+        })
     }
 
     fn holding(&self, spare: u64, is_guess: bool) -> Arc<Holding> {
@@ -156,7 +186,7 @@ impl Lease {
         rest
     }
 
-    /// Within a booking it waits for as long as its request may take.
+    /// A task waits until its own timeout.
     pub(crate) async fn grow(&self, mut bytes: u64) -> Result<(), NoNodeMemory> {
         let (Holding { node, account, used, .. }, begin) = (&*self.holding, Instant::now());
         let mut _wish = None;
@@ -164,7 +194,8 @@ impl Lease {
             let urgency = self.urgency(bytes);
             // The next ones should wait before they start.
             account.record((used.load(Relaxed) + bytes).max(account.expected().unwrap_or(0)));
-            if urgency != Urgency::Booked && begin.elapsed() >= BORROWED_GROWTH_WAIT_MAX {
+            let wait_max = if urgency == Urgency::Booked { BOOKED_GROWTH_WAIT_MAX } else { BORROWED_GROWTH_WAIT_MAX };
+            if !self.is_task && begin.elapsed() >= wait_max {
                 return Err(NoNodeMemory);
             }
             _wish = Some(node.wish(account, bytes, urgency));
@@ -199,7 +230,8 @@ impl Drop for Lease {
         if !self.is_probe && (self.is_task || used > account.expected().unwrap_or(0)) {
             account.record(used);
         }
-        node.release(account, used + spare.swap(0, SeqCst));
+        account.overhead.fetch_sub(self.overhead_bytes, Relaxed);
+        node.release(account, used + spare.swap(0, SeqCst) + self.overhead_bytes);
     }
 }
 

@@ -20,6 +20,10 @@ use crate::metrics::NodeMemoryMetrics;
 /// In bytes.
 pub(crate) struct NodeMemory {
     pub(super) capacity: AtomicU64,
+    /// What only guaranteed bookings may take beyond that.
+    pub(crate) headroom: AtomicU64,
+    /// A guaranteed component has run here.
+    pub(super) has_guarantees: AtomicBool,
     held: AtomicU64,
     /// What sandboxes wait for, by [`Urgency`].
     wanted: [AtomicU64; 3],
@@ -74,6 +78,8 @@ impl NodeMemory {
     pub(crate) fn new(evict_idle: impl Fn() -> bool + Send + Sync + 'static) -> Arc<Self> {
         Arc::new(Self {
             capacity: AtomicU64::new(u64::MAX),
+            headroom: AtomicU64::default(),
+            has_guarantees: AtomicBool::new(false),
             held: AtomicU64::default(),
             wanted: Default::default(),
             turn: tokio::sync::Mutex::default(),
@@ -95,12 +101,17 @@ impl NodeMemory {
     }
 
     pub(super) fn try_take(&self, account: &Account, bytes: u64, urgency: Urgency) -> bool {
-        let limit = self.limit(urgency);
+        let is_guaranteed = urgency == Urgency::Booked && account.is_guaranteed.load(Relaxed);
+        let limit = self.limit(urgency).saturating_add(if is_guaranteed { self.headroom.load(Relaxed) } else { 0 });
         let is_taken = self.held.fetch_update(SeqCst, Relaxed, |held| Some(held + bytes).filter(|after| *after <= limit)).is_ok();
         if is_taken {
             account.held.fetch_add(bytes, Relaxed);
         }
         is_taken
+    }
+
+    pub(super) fn fits(&self, bytes: u64, urgency: Urgency) -> bool {
+        self.held.load(Relaxed) + bytes <= self.limit(urgency)
     }
 
     /// For memory that the host has allocated already.

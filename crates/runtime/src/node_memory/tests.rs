@@ -30,7 +30,7 @@ fn node() -> Arc<NodeMemory> {
 }
 
 fn tenant(node: &Arc<NodeMemory>, booked: u64) -> Tenant {
-    let tenant = Tenant { node: Arc::clone(node), account: Arc::default(), limit_bytes: LIMIT, is_task: false };
+    let tenant = Tenant { node: Arc::clone(node), account: Arc::default(), limit_bytes: LIMIT, overhead_bytes: 0, is_task: false };
     tenant.account.booked.store(booked, Relaxed);
     tenant
 }
@@ -93,6 +93,27 @@ async fn a_node_that_loses_memory_ends_borrowers_and_no_task() {
     };
     let (fates, ()) = tokio::join!(join_all(tenants.iter().map(|tenant| request(tenant, 0, LIMIT, 60_000))), shrink);
     assert_eq!(fates, [Fate::Ended, Fate::Served, Fate::Served]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn buffers_count_from_the_start() {
+    let node = node();
+    let idle = Tenant { overhead_bytes: 33, ..tenant(&node, 0) };
+    assert_eq!(request(&idle, 0, 2, 0).await, Fate::Served);
+    assert_eq!((count(&join_all((0..30).map(|_| request(&idle, 0, 2, 60_000))).await), node.read().held_bytes), ([20, 10, 0], 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_guarantee_holds_after_a_larger_request_and_beside_bookings_that_fill_the_node() {
+    let node = node();
+    let (owner, other) = (tenant(&node, 16), tenant(&node, CAPACITY));
+    owner.account.is_guaranteed.store(true, Relaxed);
+    assert_eq!(request(&owner, 0, LIMIT, 0).await, Fate::Served);
+    node.set_capacity(10 * LIMIT);
+    node.headroom.store(16, Relaxed);
+    let (others, small) = tokio::join!(join_all((0..10).map(|_| request(&other, 0, LIMIT, 60_000))), request(&owner, 1_000, 16, 0));
+    assert_eq!((count(&others), small), ([10, 0, 0], Fate::Served));
+    assert_eq!([&owner, &other].map(|tenant| tenant.slots_to_leave(160)), [0, 10]);
 }
 
 proptest! {

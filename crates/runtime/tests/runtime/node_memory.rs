@@ -18,7 +18,7 @@ const KINDS: [(&str, ReuseMode); 4] = [
 
 fn program(bench: &TestRuntime, (guest, mode): (&str, ReuseMode), booked: u64) -> (Arc<Program>, Arc<ComponentMetrics>) {
     let metrics = Arc::<ComponentMetrics>::default();
-    metrics.set_booked(booked);
+    metrics.set_booked(booked, booked > 0);
     let (reuse, timeout) = (Some(Reuse { mode: Some(mode), ..Reuse::default() }), Duration::from_secs(600));
     let config = ProgramConfig { metrics: Arc::clone(&metrics), reuse, timeout, memory_bytes: 16 * MIB, ..config() };
     (bench.sample_with(guest, config), metrics)

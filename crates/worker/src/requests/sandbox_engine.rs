@@ -68,6 +68,7 @@ struct ComponentShared {
 #[derive(Default)]
 struct Booking {
     bytes: u64,
+    is_guaranteed: bool,
     /// Of the revision that has the most.
     instances: u64,
 }
@@ -118,7 +119,7 @@ impl SandboxEngine {
     pub fn figures(&self, component: &ComponentId) -> Arc<ComponentMetrics> {
         let bookings = self.bookings.lock().unwrap_or_else(PoisonError::into_inner);
         let figures = self.components().entry(component.clone()).or_default().figures.clone();
-        figures.set_booked(bookings.get(component).map_or(0, |booking| booking.bytes));
+        bookings.get(component).inspect(|booking| figures.set_booked(booking.bytes, booking.is_guaranteed));
         figures
     }
 
@@ -280,11 +281,14 @@ impl Engine for SandboxEngine {
             let booked = program.placements.iter().map(|placement| placement.booked.unwrap_or(program.resources.instance_memory.0));
             let booking = changed.entry(program.component.clone()).or_default();
             booking.bytes += booked.sum::<u64>();
+            let range =
+                model::booking::BookingRange::new(program.resources.instance_memory.0, program.resources.reserve.map(|bytes| bytes.0));
+            booking.is_guaranteed |= program.is_task || range.min_bytes > model::booking::BOOKING_BYTES_MIN;
             booking.instances = booking.instances.max(program.placements.len() as u64);
         }
         let mut bookings = self.bookings.lock().unwrap_or_else(PoisonError::into_inner);
         for (component, booking) in changed {
-            self.components().get(&component).inspect(|shared| shared.figures.set_booked(booking.bytes));
+            self.components().get(&component).inspect(|shared| shared.figures.set_booked(booking.bytes, booking.is_guaranteed));
             bookings.insert(component, booking);
         }
         if bookings.len() > 2 * state.placements().size() {
