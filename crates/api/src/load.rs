@@ -30,6 +30,9 @@ pub struct LoadReport {
     /// The bytes that its sandboxes hold. Older workers omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<u64>,
+    /// As [`ComponentLoad::memory`], for components without requests whose sandboxes are kept.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kept: Vec<(ComponentId, u64)>,
     /// What may keep this node or its neighbors from serving.
     #[serde(default)]
     pub health: NodeHealth,

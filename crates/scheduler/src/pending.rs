@@ -200,6 +200,11 @@ impl PendingReason {
     }
 }
 
+/// Whether smaller bookings of others could end the wait with this recorded `reason`.
+pub fn may_lack_memory(reason: &str) -> bool {
+    reason.starts_with("waits for memory") || [PriorityWait::Preempts, PriorityWait::Held].iter().any(|wait| wait.text() == reason)
+}
+
 /// Bytes in the units of a manifest, rounded down.
 pub(crate) struct DisplayBytes(pub(crate) u64);
 

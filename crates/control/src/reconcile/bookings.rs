@@ -1,5 +1,5 @@
 //! What each component books: more as soon as an instance uses more, less once it has used at most half for ten minutes. Steady load changes
-//! nothing.
+//! nothing. While an instance waits for memory, nothing books more than it uses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use model::{
 };
 use state::{AppRecord, State, command::PlanStep};
 
-use super::limits::{BOOKING_HOLD_MILLIS, BOOKING_SWEEP_MILLIS, REBOOKS_PER_PLAN_MAX};
+use super::limits::{BOOKING_HOLD_MILLIS, BOOKING_SWEEP_MILLIS, REBOOKS_PER_PLAN_MAX, SHORT_SWEEP_MILLIS};
 use crate::views::load::ClusterLoad;
 
 /// It lasts for one term: a new leader raises at once, and lowers after the hold time.
@@ -29,7 +29,9 @@ struct Low {
 
 impl Bookings {
     pub(super) fn decide(&mut self, state: &State, load: &ClusterLoad, now: Timestamp) -> Vec<PlanStep> {
-        let apps: Vec<&AppRecord> = if now.0.abs_diff(self.swept_at.0) >= BOOKING_SWEEP_MILLIS {
+        let is_short = state.apps().flat_map(|app| app.pending.values()).any(|reason| scheduler::pending::may_lack_memory(reason));
+        let sweep_millis = if is_short { SHORT_SWEEP_MILLIS } else { BOOKING_SWEEP_MILLIS };
+        let apps: Vec<&AppRecord> = if now.0.abs_diff(self.swept_at.0) >= sweep_millis {
             self.swept_at = now;
             self.low.retain(|(id, number), _| state.app(&id.app).is_some_and(|app| app.active_revisions().any(|active| active == *number)));
             state.apps().collect()
@@ -38,15 +40,22 @@ impl Bookings {
         };
         let (mut steps, is_supported) = (Vec::new(), state.books_by_use());
         for app in apps.into_iter().filter(|app| !app.is_deleting) {
-            let Some(revision) = state.revision(&app.id, app.target_revision()) else { continue };
-            for spec in &revision.frozen.spec.components {
+            let revisions = app.active_revisions().filter_map(|number| state.revision(&app.id, number));
+            for (revision, spec) in revisions.flat_map(|revision| revision.frozen.spec.components.iter().map(move |spec| (revision, spec)))
+            {
                 let (range, booked) = (revision.frozen.booking_range(spec), revision.booking(spec));
                 let key = (app.id.component(spec.name.clone()), revision.number);
                 let peak = load.memory_peaks.get(&key.0).copied().unwrap_or(0);
                 let mut low = self.low.remove(&key);
-                let bytes = if is_supported { next_booking(range, booked, peak, &mut low, now) } else { booked };
+                let bytes = match next_booking(range, booked, peak, &mut low, now) {
+                    _ if !is_supported => booked,
+                    // First as much as the instances can have where they are.
+                    bytes if bytes > booked => in_place(state, &key).filter(|room| *room > booked).map_or(bytes, |room| bytes.min(room)),
+                    bytes if is_short => bytes.min(range.for_peak(peak)),
+                    bytes => bytes,
+                };
                 // More would keep a rollout on a full node from ending. Its instances borrow until then.
-                if bytes < booked || bytes > booked && app.settled_revision().is_some() {
+                if bytes < booked || bytes > booked && app.settled_revision() == Some(revision.number) {
                     steps.push(PlanStep::Rebook { component: key.0.clone(), revision: revision.number, bytes });
                 }
                 self.low.extend(low.map(|low| (key, low)));
@@ -55,6 +64,16 @@ impl Bookings {
         steps.truncate(REBOOKS_PER_PLAN_MAX);
         steps
     }
+}
+
+/// The largest booking, in whole MiB, for which each node of the component has room.
+fn in_place(state: &State, (id, number): &(ComponentId, RevisionNumber)) -> Option<u64> {
+    let own = state.placements_of(&id.app).filter(|one| one.instance.component == *id && one.revision == *number && one.should_run());
+    let room = |one: &state::Placement| {
+        let offered = scheduler::capacity::offered_memory(state, state.node(one.node)?);
+        Some((one.memory_bytes + offered.saturating_sub(state.booked_memory(one.node))) >> 20 << 20)
+    };
+    own.filter_map(room).min()
 }
 
 fn next_booking(range: BookingRange, booked: u64, peak: u64, low: &mut Option<Low>, now: Timestamp) -> u64 {

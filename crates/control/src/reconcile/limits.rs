@@ -14,3 +14,6 @@ pub(super) const BOOKING_SWEEP_MILLIS: u64 = 10_000;
 
 /// After an upgrade all bookings fall at once, and a plan is one log entry.
 pub(super) const REBOOKS_PER_PLAN_MAX: usize = 256;
+
+/// Between two looks at all bookings while an instance waits for memory: its requests may be waiting too.
+pub(super) const SHORT_SWEEP_MILLIS: u64 = 250;

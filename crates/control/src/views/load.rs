@@ -150,6 +150,9 @@ impl LoadReports {
                 memory_peaks.entry(load.component.clone()).and_modify(|peak| *peak = bytes.max(*peak)).or_insert(bytes);
             }
         }
+        for (component, bytes) in reports.iter().flat_map(|report| &report.kept).filter(|(component, _)| is_wanted(&component.app)) {
+            memory_peaks.entry(component.clone()).and_modify(|peak| *peak = (*bytes).max(*peak)).or_insert(*bytes);
+        }
         ClusterLoad { totals, memory_peaks, reporting: reports.iter().map(|report| report.node).collect(), reports }
     }
 
@@ -207,6 +210,7 @@ mod tests {
                 instances: Vec::new(),
             };
             let report = LoadReport {
+                kept: Vec::new(),
                 health: Default::default(),
                 pace: Default::default(),
                 memory: None,

@@ -56,6 +56,7 @@ async fn rejects_load_report_of_another_node() {
         instances: Vec::new(),
     };
     let good = LoadReport {
+        kept: Vec::new(),
         health: Default::default(),
         releases: Vec::new(),
         memory: None,

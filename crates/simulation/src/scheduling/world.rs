@@ -295,6 +295,7 @@ impl World {
                 }
                 let releases = if self.bug == Some(SchedulingBug::LostVerdicts) { Vec::new() } else { worker.gateway.reports() };
                 let report = LoadReport {
+                    kept: Vec::new(),
                     health: worker.health(&closed),
                     node: worker.node,
                     memory: None,

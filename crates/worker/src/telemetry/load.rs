@@ -117,6 +117,11 @@ impl LoadAverages {
         }
     }
 
+    fn kept_memory(&self) -> Vec<(ComponentId, u64)> {
+        let kept = self.components.iter().filter(|(_, meter)| meter.memory.0 > model::booking::BOOKING_BYTES_MIN && !meter.is_busy());
+        kept.map(|(component, meter)| (component.clone(), meter.memory.0)).collect()
+    }
+
     /// The pressure of all components together, if there is any.
     fn node_pressure(&self) -> Option<f64> {
         let used = self.components.values().map(|meter| meter.cpu.per_second(LOAD_SHORT)).sum();
@@ -236,6 +241,7 @@ impl<E: Engine> LoadReporter<E> {
                 releases: self.gateway.release_reports(),
                 pressure,
                 memory: self.engine.used_memory(),
+                kept: averages.kept_memory(),
                 health: self.health.borrow().clone(),
                 pace,
             };

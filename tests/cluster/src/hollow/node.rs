@@ -287,6 +287,7 @@ impl HollowNode {
             heartbeats.sequence += 1;
             let components = self.state().load();
             let report = LoadReport {
+                kept: Vec::new(),
                 health: Default::default(),
                 node: self.id,
                 memory: None,

@@ -72,6 +72,11 @@ async fn an_instance_books_what_it_uses_and_at_least_its_reserve() {
     .await;
     node.until_says("why plain", "Mi and may use 256Mi").await;
     node.until_says("top instances", "100Mi").await;
+    // A past peak keeps nothing else from starting.
+    drop(held);
+    let rest = format!("scale: {{replicas: 1}}, resources: {{instanceMemory: {}Mi}}", mebibytes("memory").expect("an offer") - 110);
+    node.apply(&app("rest", &rest));
+    node.until_says("why rest", "1 of 1 instances are ready").await;
     let refused = node.apply(&app("sure", "resources: {reserve: 1Gi}")).expect(1);
     assert!(refused.err.contains("an instance may use only 256Mi"), "{refused:?}");
 }
