@@ -325,6 +325,9 @@ pub struct AssignedProgram {
     /// Whether the leader may ask this node to call it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_cron: bool,
+    /// Its `resources.reserve`, which older workers would refuse there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reserve: Option<Bytes>,
     /// It belongs to a Job: it runs tasks, and answers no request.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_task: bool,

@@ -39,6 +39,7 @@ pub fn place(component: &str, revision: u64, placement: u64, wanted: Wanted) -> 
         queues: Vec::new(),
         trigger: None,
         has_cron: false,
+        reserve: None,
         provided: None,
         is_task: false,
         spin: None,

@@ -237,6 +237,7 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         queues: spec.links.queue.keys().cloned().collect(),
         provided: provided_data(state, &component.app.namespace, spec),
         trigger: spec.message_trigger().cloned(),
+        reserve: spec.resources.reserve,
         has_cron: !spec.cron_triggers().is_empty(),
         is_task: app.spec.job.is_some(),
         spin: spec.spin.clone(),

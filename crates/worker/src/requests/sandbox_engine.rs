@@ -281,8 +281,7 @@ impl Engine for SandboxEngine {
             let booked = program.placements.iter().map(|placement| placement.booked.unwrap_or(program.resources.instance_memory.0));
             let booking = changed.entry(program.component.clone()).or_default();
             booking.bytes += booked.sum::<u64>();
-            let range =
-                model::booking::BookingRange::new(program.resources.instance_memory.0, program.resources.reserve.map(|bytes| bytes.0));
+            let range = model::booking::BookingRange::new(program.resources.instance_memory.0, program.reserve.map(|bytes| bytes.0));
             booking.is_guaranteed |= program.is_task || range.min_bytes > model::booking::BOOKING_BYTES_MIN;
             booking.instances = booking.instances.max(program.placements.len() as u64);
         }
