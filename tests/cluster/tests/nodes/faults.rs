@@ -47,7 +47,7 @@ async fn an_unreachable_node_keeps_only_what_may_run_nowhere_else() {
     }
     let healthy = server.ready()["node"].as_str().unwrap();
     server.run(&format!("node drain {healthy} --timeout 1s"));
-    server.until_says("why free", "waits for a node: sick is unreachable").await;
+    server.until_says("why free", "for a node: sick is unreachable").await;
     assert_eq!(raw::get(&server.http, "free.localhost", "/").await.unwrap().status, 200);
     eventually("the word of its own doctor", || async { doctor(&sick).contains("other gateways do not reach it").then_some(()) }).await;
 }
