@@ -189,7 +189,6 @@ where
 
     tasks.spawn(agent::readiness::report_when_ready(worker.supervisor.clone(), agent.status.clone(), opened.subscribe(), started_at));
     let before = worker.start_condition(&agent);
-    tasks.spawn(drain_on_stop(worker.control_plane.clone(), worker.supervisor.clone()));
     let opening = GatewayOpening { status: agent.status, gate, opened, events: worker.events.clone(), started_at };
     let result = run_gateway(server, opening.open_when_ready(before), &mut tasks, stop).await;
     tokio::join!(gateway_connections.wait_until_closed(), consumers_ended.cancelled(), cron.finish(), job_tasks.finish());
@@ -369,6 +368,7 @@ impl<E: Engine> Worker<E> {
         let introduction = self.supervisor.introduction(self.settings.introduction.clone());
         tasks.spawn(async move { control_plane.send_reports(reports, reported, &events, introduction).await });
 
+        tasks.spawn(drain_on_stop(self.control_plane.clone(), self.supervisor.clone()));
         tasks.spawn(programs::needed_code::report_changes(status.clone(), self.supervisor.clone(), self.jobs.sites.clone()));
         tasks.spawn(programs::idle::unload(self.programs.clone(), self.settings.unload_after));
         tasks.spawn(self.identity.clone().renew_periodically(self.control_plane.clone()));
