@@ -136,14 +136,17 @@ pub(crate) const MEMORY_UNIT_BYTES: u64 = 64 << 10;
 /// Time between two tries of a sandbox that waits for memory of the node. A release wakes nobody, so requests pay nothing for those that wait.
 pub(crate) const MEMORY_RETRY: Duration = Duration::from_millis(5);
 
-/// How long a booking waits for borrowers to end by themselves, as most requests do in this time.
+/// How long a guarantee waits for borrowers to end by themselves, as most requests do in this time.
 pub(crate) const MEMORY_REVOKE_AFTER: Duration = Duration::from_millis(200);
 
-/// Time after which a request has allocated what it needs, as far as nothing else is known. Well below the default `queue.wait`.
+/// How much longer a measured booking waits. In an overload these grow to fill the node, and would end a running request for each new one.
+pub(crate) const BOOKING_PATIENCE: Duration = Duration::from_secs(4);
+
+/// Time without growth after which a request has what it needs, as far as nothing else is known. Well below the default `queue.wait`.
 pub(crate) const MEMORY_GUESS_AGE_MAX: Duration = Duration::from_millis(400);
 
 /// The least wait of a sandbox within a booking, whatever `queue.wait` is: borrowers are ended in several rounds.
-pub(crate) const BOOKED_WAIT_MIN: Duration = Duration::from_secs(5);
+pub(crate) const BOOKED_WAIT_MIN: Duration = Duration::from_secs(8);
 
 /// The same for one that borrows: idle sandboxes are ended in this time.
 pub(crate) const BORROWED_WAIT_MIN: Duration = Duration::from_millis(50);

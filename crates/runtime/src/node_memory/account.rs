@@ -61,6 +61,13 @@ impl Account {
         Some(self.expected.load(Relaxed)).filter(|bytes| *bytes > 0)
     }
 
+    /// A running sandbox needs at least `bytes`. That is no estimate yet for a component without one.
+    pub(super) fn raise(&self, bytes: u64) {
+        if self.expected().is_some_and(|expected| expected < bytes) {
+            self.expected.fetch_max(bytes, Relaxed);
+        }
+    }
+
     /// Up at once, down by a quarter.
     pub(super) fn record(&self, used: u64) {
         let before = self.expected.load(Relaxed);

@@ -21,7 +21,8 @@ use super::{
     pool::{Borrower, Holding, NodeMemory, Urgency},
 };
 use crate::limits::{
-    BOOKED_GROWTH_WAIT_MAX, BOOKED_WAIT_MIN, BORROWED_GROWTH_WAIT_MAX, BORROWED_WAIT_MIN, MEMORY_GUESS_AGE_MAX, MEMORY_RETRY,
+    BOOKED_GROWTH_WAIT_MAX, BOOKED_WAIT_MIN, BOOKING_PATIENCE, BORROWED_GROWTH_WAIT_MAX, BORROWED_WAIT_MIN, MEMORY_GUESS_AGE_MAX,
+    MEMORY_RETRY,
 };
 
 /// The way of one program to the memory of the node.
@@ -64,16 +65,18 @@ struct Listed<'a>(&'a Holding);
 impl Tenant {
     /// Overtakes other components where it fits, but not its own. `initial_bytes` is what a sandbox has at least.
     pub(crate) fn try_start(&self, initial_bytes: u64) -> Option<Lease> {
-        let advance = self.advance(initial_bytes);
-        (advance.urgency == Urgency::Booked || !self.account.has_queue()).then(|| self.take(advance)).flatten()
+        let advance = self.advance(initial_bytes, Duration::ZERO);
+        (advance.urgency != Urgency::Start || !self.account.has_queue()).then(|| self.take(advance)).flatten()
     }
 
     /// Waits for `wait_max`, and at least until memory can have been taken back.
     pub(crate) async fn start(&self, initial_bytes: u64, wait_max: Duration) -> Option<Lease> {
-        let wait_min = match self.advance(initial_bytes) {
-            Advance { urgency: Urgency::Booked, .. } => BOOKED_WAIT_MIN,
+        let first = self.advance(initial_bytes, Duration::ZERO);
+        let booked_since = (first.urgency != Urgency::Start).then(Instant::now);
+        let wait_min = match first {
             Advance { is_guess: true, .. } => 4 * MEMORY_GUESS_AGE_MAX,
-            _ => BORROWED_WAIT_MIN,
+            Advance { urgency: Urgency::Start, .. } => BORROWED_WAIT_MIN,
+            _ => BOOKED_WAIT_MIN,
         };
         let in_turn = async {
             let _queued = self.account.queue();
@@ -81,10 +84,10 @@ impl Tenant {
             // Its booking may come to cover it meanwhile, and then it stands behind no borrower.
             tokio::select! {
                 biased;
-                lease = self.retry(initial_bytes, Urgency::Booked) => lease,
+                lease = self.retry(initial_bytes, booked_since, |urgency| urgency != Urgency::Start) => lease,
                 lease = async {
                     let _turn = self.node.turn.lock().await;
-                    self.retry(initial_bytes, Urgency::Start).await
+                    self.retry(initial_bytes, None, |urgency| urgency == Urgency::Start).await
                 } => lease,
             }
         };
@@ -112,44 +115,59 @@ impl Tenant {
         Lease { holding: self.holding(0, false), is_task: self.is_task, overhead_bytes: 0, is_probe: true }
     }
 
-    /// Tries whenever the sandbox has `urgency`.
-    async fn retry(&self, initial_bytes: u64, urgency: Urgency) -> Lease {
+    /// Tries whenever the urgency of the sandbox `is_due`.
+    async fn retry(&self, initial_bytes: u64, mut due_since: Option<Instant>, is_due: fn(Urgency) -> bool) -> Lease {
         let mut _wish = None;
         loop {
-            let advance = Some(self.advance(initial_bytes)).filter(|advance| advance.urgency == urgency);
+            let since = due_since.unwrap_or_else(Instant::now);
+            let advance = Some(self.advance(initial_bytes, since.elapsed())).filter(|advance| is_due(advance.urgency));
+            due_since = advance.map(|_| since);
             if let Some(lease) = advance.and_then(|advance| self.take(advance)) {
                 return lease;
             }
-            _wish = advance.map(|advance| self.node.wish(&self.account, advance.bytes + self.overhead_bytes, urgency));
+            _wish = advance.map(|advance| self.node.wish(&self.account, advance.bytes + self.overhead_bytes, advance.urgency));
             self.node.start_relief();
             sleep(MEMORY_RETRY).await;
         }
     }
 
     /// A burst on a component of which nothing is known would otherwise be admitted whole, and fail halfway.
-    fn advance(&self, initial_bytes: u64) -> Advance {
-        let expected = self.account.expected();
-        let bytes = expected.unwrap_or(initial_bytes).min(self.limit_bytes);
+    fn advance(&self, initial_bytes: u64, waited: Duration) -> Advance {
+        let (expected, capacity) = (self.account.expected(), self.node.capacity.load(Relaxed));
+        // An estimate beyond the node would never start.
+        let bytes = expected.unwrap_or(initial_bytes).min(self.limit_bytes).min(capacity / 2);
+        let is_owed = self.is_task || is_owed(&self.account, waited);
+        let guess = Advance { bytes: self.limit_bytes.min(capacity / 4), urgency: Urgency::Start, is_guess: true };
+        if expected.is_none() && !is_owed && self.node.fits(guess.bytes + self.overhead_bytes, Urgency::Start) {
+            return guess;
+        }
         if self.is_task || self.account.covers(bytes + self.overhead_bytes) {
-            // An estimate beyond the node would never start.
-            return Advance { bytes: bytes.min(self.node.capacity.load(Relaxed) / 2), urgency: Urgency::Booked, is_guess: false };
+            return Advance { bytes, urgency: if is_owed { Urgency::Owed } else { Urgency::BookedStart }, is_guess: false };
         }
         // The last request was larger than a guarantee, and this one may not be.
         let is_unused = self.account.is_guaranteed.load(Relaxed) && self.account.held.load(Relaxed) == 0;
         let booked = self.account.booked.load(Relaxed).saturating_sub(self.overhead_bytes);
         if is_unused && booked > 0 && !self.node.fits(bytes + self.overhead_bytes, Urgency::Start) {
-            return Advance { bytes: booked, urgency: Urgency::Booked, is_guess: false };
+            return Advance { bytes: booked, urgency: Urgency::Owed, is_guess: false };
         }
-        let is_guess = expected.is_none() && self.account.held.load(Relaxed) > 0;
-        let guess = self.limit_bytes.min(self.node.capacity.load(Relaxed) / 4);
-        Advance { bytes: if is_guess { guess } else { bytes }, urgency: Urgency::Start, is_guess }
+        // Its first sandbox does not wait for a guess, or a full node would wake no small app.
+        if expected.is_none() && self.account.held.load(Relaxed) > 0 {
+            guess
+        } else {
+            Advance { bytes, urgency: Urgency::Start, is_guess: false }
+        }
     }
 
     fn take(&self, Advance { bytes, urgency, is_guess }: Advance) -> Option<Lease> {
         let Self { overhead_bytes, is_task, .. } = *self;
-        // The first small sandbox of a component does not wait for the large ones of others.
-        let is_small = urgency == Urgency::Start && bytes <= self.node.capacity.load(Relaxed) / 256 && self.account.held.load(Relaxed) == 0;
-        self.node.try_take(&self.account, bytes + overhead_bytes, if is_small { Urgency::Growth } else { urgency }).then(|| {
+        // A small sandbox does not wait for the large ones of others.
+        let is_small = bytes <= self.node.capacity.load(Relaxed) / 256;
+        let urgency = match urgency {
+            Urgency::BookedStart if is_small => Urgency::Booked,
+            Urgency::Start if is_small && self.account.held.load(Relaxed) == 0 => Urgency::Growth,
+            other => other,
+        };
+        self.node.try_take(&self.account, bytes + overhead_bytes, urgency).then(|| {
             self.account.overhead.fetch_add(overhead_bytes, Relaxed);
             Lease { holding: self.holding(bytes, is_guess), overhead_bytes, is_task, is_probe: false }
         })
@@ -178,30 +196,33 @@ impl Lease {
 
     /// Takes what it can of `bytes`, and returns the rest.
     pub(crate) fn try_grow(&self, bytes: u64) -> u64 {
+        self.try_grow_after(bytes, Duration::ZERO)
+    }
+
+    fn try_grow_after(&self, bytes: u64, waited: Duration) -> u64 {
         let Holding { node, account, used, spare, .. } = &*self.holding;
         let advanced = spare.fetch_update(SeqCst, SeqCst, |spare| Some(spare.saturating_sub(bytes))).unwrap_or_default().min(bytes);
         let rest = bytes - advanced;
-        let rest = if rest == 0 || node.try_take(account, rest, self.urgency(rest)) { 0 } else { rest };
-        used.fetch_add(bytes - rest, Relaxed);
+        let rest = if rest == 0 || node.try_take(account, rest, self.urgency(rest, waited)) { 0 } else { rest };
+        // The next ones should wait before they start.
+        account.raise(used.fetch_add(bytes - rest, Relaxed) + bytes);
         rest
     }
 
     /// A task waits until its own timeout.
     pub(crate) async fn grow(&self, mut bytes: u64) -> Result<(), NoNodeMemory> {
-        let (Holding { node, account, used, .. }, begin) = (&*self.holding, Instant::now());
+        let (Holding { node, account, .. }, begin) = (&*self.holding, Instant::now());
         let mut _wish = None;
         while bytes > 0 {
-            let urgency = self.urgency(bytes);
-            // The next ones should wait before they start.
-            account.record((used.load(Relaxed) + bytes).max(account.expected().unwrap_or(0)));
-            let wait_max = if urgency == Urgency::Booked { BOOKED_GROWTH_WAIT_MAX } else { BORROWED_GROWTH_WAIT_MAX };
+            let urgency = self.urgency(bytes, begin.elapsed());
+            let wait_max = if urgency == Urgency::Growth { BORROWED_GROWTH_WAIT_MAX } else { BOOKED_GROWTH_WAIT_MAX };
             if !self.is_task && begin.elapsed() >= wait_max {
                 return Err(NoNodeMemory);
             }
             _wish = Some(node.wish(account, bytes, urgency));
             node.start_relief();
             sleep(MEMORY_RETRY).await;
-            bytes = self.try_grow(bytes);
+            bytes = self.try_grow_after(bytes, begin.elapsed());
         }
         Ok(())
     }
@@ -209,7 +230,7 @@ impl Lease {
     /// For memory that the host has allocated already, and cannot wait for.
     pub(crate) fn charge(&self, bytes: u64) -> Result<(), NoNodeMemory> {
         let rest = self.try_grow(bytes);
-        if rest > 0 && self.urgency(rest) != Urgency::Booked {
+        if rest > 0 && self.urgency(rest, Duration::ZERO) == Urgency::Growth {
             return Err(NoNodeMemory);
         }
         self.holding.node.overdraw(&self.holding.account, rest);
@@ -217,9 +238,20 @@ impl Lease {
         Ok(())
     }
 
-    fn urgency(&self, more: u64) -> Urgency {
-        if self.is_task || self.holding.account.covers(more) { Urgency::Booked } else { Urgency::Growth }
+    fn urgency(&self, more: u64, waited: Duration) -> Urgency {
+        let account = &self.holding.account;
+        match () {
+            () if self.is_task => Urgency::Owed,
+            () if !account.covers(more) => Urgency::Growth,
+            () if is_owed(account, waited) => Urgency::Owed,
+            () => Urgency::Booked,
+        }
     }
+}
+
+/// Whether running borrowers are ended for the booking of `account`.
+fn is_owed(account: &Account, waited: Duration) -> bool {
+    account.is_guaranteed.load(Relaxed) || waited >= BOOKING_PATIENCE
 }
 
 impl Drop for Lease {
@@ -247,7 +279,10 @@ impl Holding {
             }
             if listed.is_some() || self.account.borrowed() > 0 {
                 listed.get_or_insert_with(|| Listed(self));
-                let first = || Borrower { holding: Arc::clone(self), since: Instant::now(), waker: context.waker().clone() };
+                let first = || {
+                    let since = Instant::now();
+                    Borrower { holding: Arc::clone(self), since, seen: (self.used.load(Relaxed), since), waker: context.waker().clone() }
+                };
                 self.node.borrowers().entry(self.id()).or_insert_with(first).waker.clone_from(context.waker());
             }
             if self.is_revoked.load(SeqCst) { Poll::Ready(Err(NoNodeMemory)) } else { Poll::Pending }

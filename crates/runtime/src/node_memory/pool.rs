@@ -26,7 +26,7 @@ pub(crate) struct NodeMemory {
     pub(super) has_guarantees: AtomicBool,
     held: AtomicU64,
     /// What sandboxes wait for, by [`Urgency`].
-    wanted: [AtomicU64; 3],
+    wanted: [AtomicU64; Urgency::ALL.len()],
     /// The queue of sandboxes that would start on borrowed memory.
     pub(super) turn: tokio::sync::Mutex<()>,
     /// The running sandboxes that may be ended, by [`Holding::id`].
@@ -38,14 +38,23 @@ pub(crate) struct NodeMemory {
     pub(crate) ended: AtomicU64,
 }
 
-/// From the highest.
+/// From the highest. Each leaves more of the node free than the one before, so a request is refused before a running one is ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Urgency {
+    /// Within a guarantee, or within a booking after a long wait. Running borrowers are ended for nothing else.
+    Owed,
+    /// A running sandbox, or a small new one, within a booking.
     Booked,
-    /// A running sandbox borrows more. It leaves a sixteenth of the node to bookings.
+    /// A running sandbox borrows more.
     Growth,
-    /// A new sandbox borrows. It leaves an eighth, so that it is refused before a running one is.
+    /// A new sandbox within a booking.
+    BookedStart,
+    /// A new sandbox borrows.
     Start,
+}
+
+impl Urgency {
+    const ALL: [Self; 5] = [Self::Owed, Self::Booked, Self::Growth, Self::BookedStart, Self::Start];
 }
 
 /// The memory of one sandbox.
@@ -64,6 +73,8 @@ pub(crate) struct Holding {
 pub(super) struct Borrower {
     pub(super) holding: Arc<Holding>,
     pub(super) since: Instant,
+    /// What it was last seen to use, and since when.
+    pub(super) seen: (u64, Instant),
     pub(super) waker: Waker,
 }
 
@@ -101,7 +112,7 @@ impl NodeMemory {
     }
 
     pub(super) fn try_take(&self, account: &Account, bytes: u64, urgency: Urgency) -> bool {
-        let is_guaranteed = urgency == Urgency::Booked && account.is_guaranteed.load(Relaxed);
+        let is_guaranteed = urgency == Urgency::Owed && account.is_guaranteed.load(Relaxed);
         let limit = self.limit(urgency).saturating_add(if is_guaranteed { self.headroom.load(Relaxed) } else { 0 });
         let is_taken = self.held.fetch_update(SeqCst, Relaxed, |held| Some(held + bytes).filter(|after| *after <= limit)).is_ok();
         if is_taken {
@@ -135,16 +146,21 @@ impl NodeMemory {
         Wish { counts, bytes }
     }
 
-    /// What must be released for those that wait with `urgency`. For bookings, also what is held beyond the capacity.
+    /// What must be released for those that wait with `urgency`.
     pub(super) fn shortfall(&self, urgency: Urgency) -> u64 {
         match self.wanted[urgency as usize].load(SeqCst) {
-            0 if urgency != Urgency::Booked => 0,
+            0 => 0,
             wanted => (self.held.load(SeqCst) + wanted).saturating_sub(self.limit(urgency)),
         }
     }
 
+    /// What is held beyond the capacity.
+    pub(super) fn excess(&self) -> u64 {
+        self.held.load(SeqCst).saturating_sub(self.capacity.load(Relaxed))
+    }
+
     pub(super) fn is_short(&self) -> bool {
-        [Urgency::Booked, Urgency::Growth, Urgency::Start].into_iter().any(|urgency| self.shortfall(urgency) > 0)
+        self.excess() > 0 || Urgency::ALL.into_iter().any(|urgency| self.shortfall(urgency) > 0)
     }
 
     pub(super) fn borrowers(&self) -> MutexGuard<'_, BTreeMap<usize, Borrower>> {
@@ -155,8 +171,9 @@ impl NodeMemory {
     fn limit(&self, urgency: Urgency) -> u64 {
         let capacity = self.capacity.load(Relaxed);
         let kept_free = match urgency {
-            Urgency::Booked => 0,
-            Urgency::Growth => capacity / 16,
+            Urgency::Owed | Urgency::Booked => 0,
+            Urgency::Growth => capacity / 32,
+            Urgency::BookedStart => capacity / 16,
             Urgency::Start => capacity / 8,
         };
         (capacity - kept_free).saturating_sub(self.wanted[..urgency as usize].iter().map(|wanted| wanted.load(SeqCst)).sum())

@@ -11,7 +11,7 @@ use std::{
 use tokio::time::{Instant, sleep};
 
 use super::pool::{Borrower, NodeMemory, Urgency};
-use crate::limits::{MEMORY_GUESS_AGE_MAX, MEMORY_RETRY, MEMORY_REVOKE_AFTER};
+use crate::limits::{BOOKING_PATIENCE, MEMORY_GUESS_AGE_MAX, MEMORY_RETRY, MEMORY_REVOKE_AFTER};
 
 impl NodeMemory {
     pub(crate) fn set_capacity(self: &Arc<Self>, bytes: u64) {
@@ -27,29 +27,44 @@ impl NodeMemory {
     }
 
     async fn relieve(self: Arc<Self>) {
-        let mut revoke_at = None;
+        let (mut revoke_at, mut within_at) = (None, Instant::now());
         while self.is_short() {
             while self.is_short() && (self.evict_idle)() {}
-            let (is_owed, now) = (self.shortfall(Urgency::Booked) > 0, Instant::now());
-            for Borrower { holding, since, .. } in self.borrowers().values() {
-                let is_unproven = holding.is_guess && holding.spare.load(Relaxed) > 0 || holding.account.expected().is_none();
-                if is_unproven && now >= *since + MEMORY_GUESS_AGE_MAX {
-                    holding.settle();
-                } else if is_owed && holding.account.borrowed() > 0 {
-                    holding.release_spare();
-                }
+            self.settle_guesses();
+            let (excess, now) = (self.excess(), Instant::now());
+            if excess == 0 {
+                within_at = now;
             }
-            revoke_at = is_owed.then(|| revoke_at.unwrap_or(now + MEMORY_REVOKE_AFTER));
+            // The capacity is measured, and wavers a little.
+            let is_overdrawn = excess > self.headroom.load(Relaxed) / 2 || now >= within_at + BOOKING_PATIENCE;
+            let owed = || self.shortfall(Urgency::Owed).max(if is_overdrawn { self.excess() } else { 0 });
+            revoke_at = (owed() > 0).then(|| revoke_at.unwrap_or(now + MEMORY_REVOKE_AFTER));
             if revoke_at.take_if(|at| now >= *at).is_some() {
-                self.revoke();
+                self.borrowers().values().filter(|one| one.holding.account.borrowed() > 0).for_each(|one| one.holding.release_spare());
+                self.revoke(owed());
             }
             sleep(MEMORY_RETRY).await;
         }
         self.is_relieving.store(false, SeqCst);
     }
 
+    /// A sandbox of an unknown component has shown what it needs once it has stopped growing.
+    fn settle_guesses(&self) {
+        let now = Instant::now();
+        for Borrower { holding, seen, .. } in self.borrowers().values_mut() {
+            let used = holding.used.load(Relaxed);
+            if used != seen.0 {
+                *seen = (used, now);
+            }
+            let is_unproven = holding.is_guess && holding.spare.load(Relaxed) > 0 || holding.account.expected().is_none();
+            if is_unproven && now >= seen.1 + MEMORY_GUESS_AGE_MAX {
+                holding.settle();
+            }
+        }
+    }
+
     /// Ends the youngest sandboxes of the largest borrowers. One that was ended before and is still there waits for its client to read.
-    fn revoke(&self) {
+    fn revoke(&self, mut shortfall: u64) {
         let mut running: Vec<Borrower> = self.borrowers().values().cloned().collect();
         let account = |one: &Borrower| Arc::as_ptr(&one.holding.account);
         let used = |one: &Borrower| one.holding.used.load(Relaxed);
@@ -57,7 +72,6 @@ impl NodeMemory {
         for ending in running.extract_if(.., |one| one.holding.is_revoked.load(SeqCst)) {
             borrowed.entry(account(&ending)).and_modify(|bytes| *bytes = bytes.saturating_sub(used(&ending)));
         }
-        let mut shortfall = self.shortfall(Urgency::Booked);
         while shortfall > 0 {
             let ranked = running.iter().enumerate().map(|(index, one)| (borrowed[&account(one)], one.since, index));
             let Some((bytes @ 1.., _, index)) = ranked.max() else { return };

@@ -14,6 +14,7 @@ use super::{lease::Tenant, pool::NodeMemory};
 
 const CAPACITY: u64 = 800;
 const LIMIT: u64 = 64;
+const STEP: Duration = Duration::from_millis(20);
 const WAIT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +36,7 @@ fn tenant(node: &Arc<NodeMemory>, booked: u64) -> Tenant {
     tenant
 }
 
-/// Begins after `delay_ms`, grows to `bytes` in two steps, and holds them for `hold_ms`.
+/// Begins after `delay_ms`, grows to `bytes` in steps, and holds them for `hold_ms`.
 async fn request(tenant: &Tenant, delay_ms: u64, bytes: u64, hold_ms: u64) -> Fate {
     sleep(Duration::from_millis(delay_ms)).await;
     let started = match tenant.try_start(1) {
@@ -44,10 +45,10 @@ async fn request(tenant: &Tenant, delay_ms: u64, bytes: u64, hold_ms: u64) -> Fa
     };
     let Some(lease) = started else { return Fate::Refused };
     let work = pin!(async {
-        for step in [1, bytes - 1] {
-            lease.grow(lease.try_grow(step)).await?;
+        for _ in 0..bytes {
+            lease.grow(lease.try_grow(1)).await?;
             assert!(tenant.node.read().held_bytes <= CAPACITY);
-            sleep(Duration::from_millis(1)).await;
+            sleep(STEP).await;
         }
         sleep(Duration::from_millis(hold_ms)).await;
         lease.holding().settle();
@@ -114,6 +115,31 @@ async fn a_guarantee_holds_after_a_larger_request_and_beside_bookings_that_fill_
     let (others, small) = tokio::join!(join_all((0..10).map(|_| request(&other, 0, LIMIT, 60_000))), request(&owner, 1_000, 16, 0));
     assert_eq!((count(&others), small), ([10, 0, 0], Fate::Served));
     assert_eq!([&owner, &other].map(|tenant| tenant.slots_to_leave(160)), [0, 10]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lasting_overload_refuses_requests_and_ends_none_while_bookings_shift() {
+    let node = node();
+    let (hungry, steady) = ([2; 16].map(|booked| tenant(&node, booked)), tenant(&node, 24));
+    let client = async |tenant, delay_ms, bytes, hold_ms, requests| {
+        let mut fates = Vec::new();
+        for _ in 0..requests {
+            fates.push(request(tenant, delay_ms, bytes, hold_ms).await);
+        }
+        fates
+    };
+    let rebook = async {
+        for round in 0..6 {
+            sleep(Duration::from_secs(1)).await;
+            (round..).zip(&hungry).for_each(|(number, one)| one.account.booked.store([128, 64, 2, 2][number % 4], Relaxed));
+            sleep(Duration::from_secs(9)).await;
+        }
+    };
+    let overload = join_all((0..80).zip(hungry.iter().cycle()).map(|(number, one)| client(one, number * 6, 40, 3_000, 12)));
+    let (fates, neighbor, ()) = tokio::join!(overload, client(&steady, 300, 20, 200, 40), rebook);
+    let [served, refused, ended] = count(&fates.concat());
+    assert!(served > 200 && refused > 200 && ended == 0, "{served} served, {refused} refused, {ended} ended");
+    assert_eq!(count(&neighbor), [40, 0, 0]);
 }
 
 proptest! {
