@@ -30,6 +30,9 @@ pub const FIGURES_PATH: &str = "/mesh/v1/figures";
 /// `GET` with a [`crate::v1::TrafficQuery`], a JSON list of [`crate::v1::ComponentTraffic`]. Earlier releases answer 404.
 pub const TRAFFIC_PATH: &str = "/mesh/v1/traffic";
 
+/// `POST` with a [`crate::peer::ServerAddress`], at which a worker that has lost its servers finds one. Earlier releases answer 404.
+pub const RECALL_PATH: &str = "/mesh/v1/recall";
+
 /// `POST` with a [`CronCall`] as its query; JSON of [`CronProgress`], when the call has ended or after two seconds.
 pub const CRON_PATH: &str = "/mesh/v1/cron";
 

@@ -44,6 +44,7 @@ mod members;
 mod metrics;
 mod peers;
 mod quorum_contact;
+mod recall;
 mod remote_workers;
 mod renewal;
 mod replica;
@@ -238,6 +239,7 @@ async fn run_tasks(context: &Arc<ServerContext>, writes: mpsc::Receiver<batch::Q
     tasks.spawn(acme::run(context.clone()));
     tasks.spawn(cron::run(context.clone()));
     tasks.spawn(jobs::run(context.clone()));
+    tasks.spawn(recall::run(context.clone()));
     tasks.spawn(log_watermark::run(replica.clone(), data.clone()));
     let storage = StorageSettings { data: data.clone(), control_group: context.settings.group, profile: context.settings.profile.into() };
     tasks.spawn(stores::lifecycle::run(context.stores.member.clone(), storage));

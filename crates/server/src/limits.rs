@@ -437,3 +437,9 @@ pub const RUN_OUTPUT_PAUSE: Duration = Duration::from_millis(10);
 
 /// For how long after its last request `shoal node autoscale` counts as running.
 pub const NODE_AUTOSCALER_SEEN_FOR: Duration = Duration::from_secs(120);
+
+/// Pause between two rounds in which the leader calls the workers that do not report. Below the time after which their instances move.
+pub const RECALL_EVERY: Duration = Duration::from_secs(1);
+
+/// Calls of a round at once. One to a machine that is down takes seconds.
+pub const RECALLS_AT_ONCE: usize = 32;

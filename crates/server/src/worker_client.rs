@@ -11,7 +11,8 @@ use std::{
 
 use api::{
     client::{ClientError, Server, full},
-    mesh::{CronCall, CronProgress, STATUS_PATH, WorkerStatus},
+    mesh::{CronCall, CronProgress, RECALL_PATH, STATUS_PATH, WorkerStatus},
+    peer::ServerAddress,
     tasks::{OUTPUT_PATH, OutputOrder, TASKS_PATH, TaskOrder, TaskReport},
     v1::{ErrorBody, NodeState, RunOutput},
 };
@@ -132,6 +133,12 @@ impl WorkerClient {
         let json = serde_json::to_vec(order).expect("wire types have string keys only");
         let answer = whole(worker, self.send(worker, Method::POST, OUTPUT_PATH.to_owned(), json.into()).await?).await?;
         serde_json::from_slice(&answer).map_err(|error| unavailable(worker, &error.to_string()))
+    }
+
+    /// Tells a worker where `server` listens.
+    pub(crate) async fn recall(&self, worker: &WorkerNode, server: &ServerAddress) -> Result<(), ApiError> {
+        let json = serde_json::to_vec(server).expect("wire types have string keys only");
+        self.send(worker, Method::POST, RECALL_PATH.to_owned(), json.into()).await.map(drop)
     }
 
     /// Returns the answer as a stream.

@@ -277,6 +277,7 @@ impl<E: Engine> Worker<E> {
             registry: Arc::new(registry),
             status: agent.status.clone(),
             connected: agent.connected.clone(),
+            transport: self.control_plane.transport().clone(),
             is_open,
             gateway: self.gateway.clone(),
             usage,

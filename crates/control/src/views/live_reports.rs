@@ -247,6 +247,12 @@ impl LiveReports {
         self.checked.lock().expect("the lock is not poisoned").0.quiet.clone()
     }
 
+    /// The nodes that were quiet, silent or not known to follow a server at the last check.
+    pub fn absent_nodes(&self) -> BTreeSet<NodeId> {
+        let checked = self.checked.lock().expect("the lock is not poisoned");
+        checked.0.quiet.iter().chain(&checked.0.silent).chain(&checked.0.unheard).copied().collect()
+    }
+
     /// Increases with every report that has changes, and when the liveness of a node changes.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()

@@ -119,6 +119,15 @@ impl Servers {
         true
     }
 
+    /// Tries `server` too, until the next answer to a report lists them all.
+    pub fn add(&self, ServerAddress { node, peer }: ServerAddress) {
+        let cluster = self.dialer.credentials.current().identity().cluster;
+        let server = Server { expected: ExpectedPeer::Node(NodeIdentity { cluster, node, role: Role::Server }), address: peer };
+        let mut state = self.state();
+        state.listed.retain(|known| known.address != server.address);
+        state.listed.push(server);
+    }
+
     /// Updates the keys of the servers, when there is no endpoint table with all nodes.
     pub fn update_keys(&self, answer: &ReportAnswer) {
         let own = self.dialer.credentials.current().identity();

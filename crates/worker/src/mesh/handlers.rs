@@ -1,11 +1,13 @@
-//! HTTP handlers for control planes: logs, metrics, traffic, why, status. All of them are read-only.
+//! HTTP handlers for control planes: logs, metrics, traffic, why, status, and the address of a server.
 
 use std::{convert::Infallible, process, sync::Arc, time::Instant};
 
 use api::{
     mesh::{
-        FIGURES_PATH, FiguresQuery, InstanceLoad, LOGS_PATH, METRICS_PATH, STATUS_PATH, TRAFFIC_PATH, WHY_PATH, WorkerFigures, WorkerStatus,
+        FIGURES_PATH, FiguresQuery, InstanceLoad, LOGS_PATH, METRICS_PATH, RECALL_PATH, STATUS_PATH, TRAFFIC_PATH, WHY_PATH, WorkerFigures,
+        WorkerStatus,
     },
+    peer::ServerAddress,
     v1::{ComponentTraffic, Details, ErrorBody, ErrorDetail, LogQuery, TrafficQuery, WhyAnswer, WhyQuery, WhyState, WhyStep},
 };
 use axum::{
@@ -14,7 +16,7 @@ use axum::{
     extract::{Query, State},
     http::{Method, StatusCode, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
-    routing::get,
+    routing::{get, post},
 };
 use futures_util::{StreamExt, stream};
 use logs::{LogFilter, LogStore};
@@ -26,6 +28,7 @@ use crate::{
     assignment::endpoints::Endpoints,
     assignment::state::AgentStatus,
     clock,
+    control_plane::connection::ControlPlaneTransport,
     telemetry::{traffic_history::TrafficHistory, usage::UsageReader},
 };
 
@@ -37,6 +40,7 @@ pub struct MeshApi {
     pub status: watch::Receiver<AgentStatus>,
     /// Whether the assignment stream is open.
     pub connected: watch::Receiver<bool>,
+    pub transport: ControlPlaneTransport,
     /// Whether the gateway accepts connections.
     pub is_open: watch::Receiver<bool>,
     pub gateway: gateway::Handle,
@@ -57,6 +61,7 @@ impl MeshApi {
             .route(STATUS_PATH, get(status))
             .route(FIGURES_PATH, get(figures))
             .route(TRAFFIC_PATH, get(traffic))
+            .route(RECALL_PATH, post(recall))
             .with_state(self)
     }
 
@@ -106,6 +111,13 @@ async fn figures(State(mesh): State<MeshApi>, Query(query): Query<FiguresQuery>)
 
 async fn traffic(State(mesh): State<MeshApi>, Query(query): Query<TrafficQuery>) -> Json<Vec<ComponentTraffic>> {
     Json(mesh.history.borrow().read(&query, clock::now()))
+}
+
+/// A worker that follows a server stays with it: the caller may be a copy of that machine.
+async fn recall(State(mesh): State<MeshApi>, Json(server): Json<ServerAddress>) {
+    if let Some(servers) = mesh.transport.servers().filter(|_| !*mesh.connected.borrow()) {
+        servers.add(server);
+    }
 }
 
 async fn status(State(mesh): State<MeshApi>) -> Json<WorkerStatus> {

@@ -1,6 +1,6 @@
-//! Servers that all restart with other addresses find each other, elect a leader and accept writes.
+//! Servers that all restart with other addresses find each other, elect a leader, accept writes and get their workers back.
 
-use cluster_tests::{cluster::Cluster, eventually, free_address, node::Node};
+use cluster_tests::{cluster::Cluster, eventually, free_address, guest, node::Node, raw};
 use tempfile::TempDir;
 
 const CONFIG: &str = "apiVersion: shoal.dev/v1\nkind: Config\nmetadata: {name: after}\nspec: {data: {the: move}}\n";
@@ -51,4 +51,20 @@ async fn servers_with_swapped_addresses_find_each_other() {
         nodes.push(Node::start_in(directory, &["--name", &name, "--peer", peer]).await);
     }
     check_writes(&nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_finds_its_only_server_at_a_new_address() {
+    let mut nodes = Cluster::start(1, 1).await.nodes;
+    let (old, worker) = (nodes.remove(0), nodes.remove(0));
+    let (name, peer) = (old.ready()["node"].as_str().expect("a name").to_owned(), free_address());
+    let server = Node::start_in(old.cut_power(), &["--name", &name, "--peer", &peer]).await;
+    let web = format!("{{source: {}, routes: [{{host: later.localhost}}]}}", guest("hello").display());
+    server
+        .apply(&format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: later}}, spec: {{components: {{web: {web}}}}}}}"))
+        .expect(0);
+    eventually("the new app through the worker", || async {
+        raw::get(&worker.http, "later.localhost", "/").await.ok().filter(|answer| answer.status == 200)
+    })
+    .await;
 }
