@@ -117,6 +117,15 @@ fn sends_full_assignment_then_changes() {
 }
 
 #[test]
+fn a_reserve_reaches_the_worker_where_an_older_one_does_not_refuse_it() {
+    let mut world = Fixture::new();
+    world.deploy_with("sure", "resources: {reserve: 64Mi}");
+    let part = world.send().expect("a new app");
+    let program = &part.apps[0].programs[0];
+    assert_eq!((program.reserve.map(|bytes| bytes.0 >> 20), program.resources.reserve), (Some(64), None));
+}
+
+#[test]
 fn resends_app_when_referenced_values_change() {
     let mut world = Fixture::new();
     world.put_config("colors", "blue");
