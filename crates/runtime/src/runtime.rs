@@ -92,7 +92,8 @@ impl Runtime {
         let host_context = Arc::new(HostContext::new(Arc::clone(&cluster), tasks.clone()));
         let idle = Arc::<IdleSandboxes>::default();
         let evictable = Arc::clone(&idle);
-        let memory = NodeMemory::new(move || evictable.evict_oldest(Account::borrows));
+        let memory =
+            NodeMemory::new(move || evictable.evict_oldest(Account::borrows) || evictable.evict_oldest(Account::has_spare_sandbox));
         let ending = CancellationToken::new();
         let after_response = settings.after_response;
         let reuse_idle_timeout = settings.reuse_idle_timeout;

@@ -9,7 +9,7 @@ use model::{
 };
 use state::{AppRecord, State, command::PlanStep};
 
-use super::limits::{BOOKING_HOLD_MILLIS, BOOKING_SWEEP_MILLIS, REBOOKS_PER_PLAN_MAX, SHORT_SWEEP_MILLIS};
+use super::limits::{BOOKING_HOLD_MILLIS, BOOKING_SWEEP_MILLIS, REBOOKS_PER_PLAN_MAX, SHORT_SWEEP_MILLIS, UNMEASURED_OFFER_BYTES_MAX};
 use crate::views::load::ClusterLoad;
 
 /// It lasts for one term: a new leader raises at once, and lowers after the hold time.
@@ -49,8 +49,7 @@ impl Bookings {
                 let mut low = self.low.remove(&key);
                 let bytes = match next_booking(range, booked, peak, &mut low, now) {
                     _ if !is_supported => booked,
-                    // First as much as the instances can have where they are.
-                    bytes if bytes > booked => in_place(state, &key).filter(|room| *room > booked).map_or(bytes, |room| bytes.min(room)),
+                    bytes if bytes > booked => raised(booked, bytes, in_place(state, &key)),
                     bytes if is_short => bytes.min(range.for_peak(peak)),
                     bytes => bytes,
                 };
@@ -66,14 +65,31 @@ impl Bookings {
     }
 }
 
-/// The largest booking, in whole MiB, for which each node of the component has room.
-fn in_place(state: &State, (id, number): &(ComponentId, RevisionNumber)) -> Option<u64> {
+/// The largest bookings, in whole MiB, for which each node of a component has room.
+#[derive(Debug, Clone, Copy)]
+struct Room {
+    offered: u64,
+    /// Without the last of the offer, which a small node needs for itself.
+    real: u64,
+}
+
+fn in_place(state: &State, (id, number): &(ComponentId, RevisionNumber)) -> Option<Room> {
     let own = state.placements_of(&id.app).filter(|one| one.instance.component == *id && one.revision == *number && one.should_run());
     let room = |one: &state::Placement| {
-        let offered = scheduler::capacity::offered_memory(state, state.node(one.node)?);
-        Some((one.memory_bytes + offered.saturating_sub(state.booked_memory(one.node))) >> 20 << 20)
+        let offer = scheduler::capacity::offered_memory(state, state.node(one.node)?);
+        let within = |total: u64| (one.memory_bytes + total.saturating_sub(state.booked_memory(one.node))) >> 20 << 20;
+        Some(Room { offered: within(offer), real: within(offer - UNMEASURED_OFFER_BYTES_MAX.min(offer / 6)) })
     };
-    own.filter_map(room).min()
+    own.filter_map(room).reduce(|least, room| Room { offered: least.offered.min(room.offered), real: least.real.min(room.real) })
+}
+
+/// First as much as the instances can have where they are. Then they borrow, until they need so much that they move.
+fn raised(booked: u64, wanted: u64, room: Option<Room>) -> u64 {
+    match room {
+        Some(room) if room.real > booked => wanted.min(room.real),
+        Some(room) if room.offered >= wanted => booked,
+        _ => wanted,
+    }
 }
 
 fn next_booking(range: BookingRange, booked: u64, peak: u64, low: &mut Option<Low>, now: Timestamp) -> u64 {
@@ -106,6 +122,13 @@ mod tests {
     fn a_booking_rises_at_once_and_falls_after_ten_minutes() {
         assert_eq!(changes(2, [1, 40].into_iter().chain([1; 30])), [(1, 64), (12, 2)]);
         assert_eq!(changes(256, [1, 9].into_iter().chain([0; 30])), [(10, 12), (21, 2)]);
+    }
+
+    #[test]
+    fn use_does_not_book_the_last_of_a_node() {
+        for (booked, wanted, expected) in [(2, 48, 48), (2, 96, 64), (64, 96, 64), (64, 192, 192)] {
+            assert_eq!(raised(booked, wanted, Some(Room { offered: 160, real: 64 })), expected, "{booked} {wanted}");
+        }
     }
 
     #[test]

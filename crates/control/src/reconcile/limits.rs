@@ -17,3 +17,6 @@ pub(super) const REBOOKS_PER_PLAN_MAX: usize = 256;
 
 /// Between two looks at all bookings while an instance waits for memory: its requests may be waiting too.
 pub(super) const SHORT_SWEEP_MILLIS: u64 = 250;
+
+/// The part of a node's offer into which no booking grows: about what Shoal itself uses. A node could not keep such a booking.
+pub const UNMEASURED_OFFER_BYTES_MAX: u64 = 96 << 20;

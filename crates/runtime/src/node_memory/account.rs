@@ -42,6 +42,11 @@ impl Account {
         !self.covers(self.wanted.load(Relaxed))
     }
 
+    /// A measured booking grows to cover idle sandboxes, and protects only one of them.
+    pub(crate) fn has_spare_sandbox(&self) -> bool {
+        !self.is_guaranteed.load(Relaxed) && self.overhead.load(Relaxed) > crate::limits::SANDBOX_OVERHEAD_BYTES
+    }
+
     /// What its next sandbox needs, if that waits to start.
     pub(crate) fn awaited(&self) -> u64 {
         if self.queued.load(Relaxed) > 0 { self.expected.load(Relaxed) } else { 0 }

@@ -160,11 +160,12 @@ impl Tenant {
 
     fn take(&self, Advance { bytes, urgency, is_guess }: Advance) -> Option<Lease> {
         let Self { overhead_bytes, is_task, .. } = *self;
-        // A small sandbox does not wait for the large ones of others.
+        // A small sandbox, or the only one of its booking, does not wait for the many of others.
         let is_small = bytes <= self.node.capacity.load(Relaxed) / 256;
+        let is_first = self.account.held.load(Relaxed) == 0;
         let urgency = match urgency {
-            Urgency::BookedStart if is_small => Urgency::Booked,
-            Urgency::Start if is_small && self.account.held.load(Relaxed) == 0 => Urgency::Growth,
+            Urgency::BookedStart if is_small || is_first && self.node.shortfall(Urgency::Growth) == 0 => Urgency::Booked,
+            Urgency::Start if is_small && is_first => Urgency::Growth,
             other => other,
         };
         self.node.try_take(&self.account, bytes + overhead_bytes, urgency).then(|| {
@@ -277,7 +278,8 @@ impl Holding {
             if let Poll::Ready(ended) = work.as_mut().poll(context) {
                 return Poll::Ready(Ok(ended));
             }
-            if listed.is_some() || self.account.borrowed() > 0 {
+            // The first of its component is listed to be measured.
+            if listed.is_some() || self.account.borrowed() > 0 || self.account.expected().is_none() {
                 listed.get_or_insert_with(|| Listed(self));
                 let first = || {
                     let since = Instant::now();

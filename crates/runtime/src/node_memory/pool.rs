@@ -20,7 +20,7 @@ use crate::metrics::NodeMemoryMetrics;
 /// In bytes.
 pub(crate) struct NodeMemory {
     pub(super) capacity: AtomicU64,
-    /// What only guaranteed bookings may take beyond that.
+    /// What guaranteed bookings may take beyond that. Small ones may take half of it.
     pub(crate) headroom: AtomicU64,
     /// A guaranteed component has run here.
     pub(super) has_guarantees: AtomicBool,
@@ -31,7 +31,7 @@ pub(crate) struct NodeMemory {
     pub(super) turn: tokio::sync::Mutex<()>,
     /// The running sandboxes that may be ended, by [`Holding::id`].
     borrowers: Mutex<BTreeMap<usize, Borrower>>,
-    /// Ends an idle sandbox of a component that borrows. False if there is none.
+    /// Ends an idle sandbox that its component can spare. False if there is none.
     pub(super) evict_idle: Box<dyn Fn() -> bool + Send + Sync>,
     pub(super) is_relieving: AtomicBool,
     pub(crate) refusals: AtomicU64,
@@ -112,8 +112,13 @@ impl NodeMemory {
     }
 
     pub(super) fn try_take(&self, account: &Account, bytes: u64, urgency: Urgency) -> bool {
-        let is_guaranteed = urgency == Urgency::Owed && account.is_guaranteed.load(Relaxed);
-        let limit = self.limit(urgency).saturating_add(if is_guaranteed { self.headroom.load(Relaxed) } else { 0 });
+        let headroom = self.headroom.load(Relaxed);
+        let beyond = match urgency {
+            Urgency::Owed if account.is_guaranteed.load(Relaxed) => headroom,
+            Urgency::Owed | Urgency::Booked if account.held.load(Relaxed) + bytes <= headroom / 8 => headroom / 2,
+            _ => 0,
+        };
+        let limit = self.limit(urgency).saturating_add(beyond);
         let is_taken = self.held.fetch_update(SeqCst, Relaxed, |held| Some(held + bytes).filter(|after| *after <= limit)).is_ok();
         if is_taken {
             account.held.fetch_add(bytes, Relaxed);

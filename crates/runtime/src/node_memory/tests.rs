@@ -75,6 +75,15 @@ async fn small_long_polls_of_an_unknown_component_all_start() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn small_long_polls_of_many_unknown_components_all_start() {
+    for booked in [0, 2] {
+        let node = node();
+        let all: Vec<_> = (0..160).map(|_| tenant(&node, booked)).collect();
+        assert_eq!(count(&join_all(all.iter().flat_map(|one| [0; 4].map(|delay| request(one, delay, 1, 60_000)))).await), [640, 0, 0]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_booking_takes_back_from_the_largest_borrower_only_what_it_needs() {
     let node = node();
     let (large, small, owner) = (tenant(&node, 0), tenant(&node, 0), tenant(&node, 4 * LIMIT));
