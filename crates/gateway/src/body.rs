@@ -21,7 +21,7 @@ use crate::{
     expect_continue::ExpectContinueBody,
     headers::strip_request_trailers,
     idle_timeout::IdleTimeout,
-    limits::{LINGER, LINGER_BYTES_MAX, REPLAY_BODY_BYTES_MAX, UNPAUSED_BODY_BYTES, UPLOAD_PAUSE},
+    limits::{LINGER, LINGER_BYTES_MAX, REPLAY_BODY_BYTES_MAX, UNPAUSED_BODY_BYTES, UNPAUSED_REQUESTS, UPLOAD_PAUSE},
     state::GatewayState,
 };
 
@@ -77,6 +77,7 @@ pub struct RequestBody {
     max_bytes: u64,
     taken_bytes: u64,
     idle: IdleTimeout,
+    may_pause: bool,
     pause: Option<Pin<Box<tokio::time::Sleep>>>,
 }
 
@@ -108,7 +109,7 @@ impl RequestBody {
     }
 
     fn from_source(inner: BodySource, exchange: Arc<Exchange>) -> Self {
-        Self { inner, exchange, max_bytes: 0, taken_bytes: 0, pause: None, idle: IdleTimeout::new(Duration::ZERO) }
+        Self { inner, exchange, max_bytes: 0, taken_bytes: 0, may_pause: true, pause: None, idle: IdleTimeout::new(Duration::ZERO) }
     }
 
     fn gateway(&self) -> &GatewayState {
@@ -120,6 +121,11 @@ impl RequestBody {
         self.idle = IdleTimeout::new(idle);
     }
 
+    /// A component with few `others` in flight has not filled the buffers of the node, so its upload does not wait for them.
+    pub(crate) fn set_other_requests(&mut self, others: u64) {
+        self.may_pause = others >= UNPAUSED_REQUESTS;
+    }
+
     /// A shared handle to a body that the client sends after `100 Continue`.
     pub(crate) fn expect_continue(&self) -> Option<ExpectContinueBody> {
         if let BodySource::ExpectContinue(body) = &self.inner { Some(body.clone()) } else { None }
@@ -127,8 +133,10 @@ impl RequestBody {
 
     /// If so, `cx` is woken to ask again.
     fn is_paused(&mut self, cx: &mut Context<'_>) -> bool {
-        let is_paused =
-            self.taken_bytes >= UNPAUSED_BODY_BYTES && self.gateway().are_uploads_paused.load(Ordering::Relaxed) && !self.is_end_stream();
+        let is_paused = self.may_pause
+            && self.taken_bytes >= UNPAUSED_BODY_BYTES
+            && self.gateway().are_uploads_paused.load(Ordering::Relaxed)
+            && !self.is_end_stream();
         is_paused && self.pause.insert(Box::pin(tokio::time::sleep(UPLOAD_PAUSE))).as_mut().poll(cx).is_pending()
     }
 

@@ -33,6 +33,9 @@ pub const H2_CONNECTION_WINDOW_BYTES: u32 = 1024 * 1024;
 /// So much of a body is read also while the node lacks memory: forms and most calls of an API.
 pub const UNPAUSED_BODY_BYTES: u64 = 16 * 1024;
 
+/// So many requests of each component are read whole even then. Their buffers fit into the least booking.
+pub const UNPAUSED_REQUESTS: u64 = 4;
+
 /// Until a paused upload asks again.
 pub const UPLOAD_PAUSE: Duration = Duration::from_millis(100);
 

@@ -382,6 +382,11 @@ fn prepare(
     let mut body = RequestBody::new(body, false, exchange.clone());
     // The other gateway applies the limits of the route.
     body.set_limits(u64::MAX, Duration::MAX);
+    if !http_body::Body::is_end_stream(&body)
+        && let Some(backend) = connection.gateway.publisher.live().serving(&(call.component.clone(), call.revision))
+    {
+        body.set_other_requests(backend.component.metrics.open_requests().saturating_sub(1));
+    }
     let request = Request::from_parts(parts, body);
     let deadline = arrived + call.timeout;
     let waited = call.waited + exchange.started.saturating_duration_since(arrived);

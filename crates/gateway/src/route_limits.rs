@@ -48,6 +48,7 @@ where
             return Either::Left(ready(Err(Refusal::BodyTooLarge { max_bytes })));
         }
         body.set_limits(max_bytes, idle);
+        body.set_other_requests(routed.backend.component.metrics.open_requests());
         let expect_continue = body.expect_continue();
         let response = self.inner.call(routed);
         Either::Right(match expect_continue {

@@ -191,7 +191,12 @@ impl ComponentMetrics {
     }
 
     pub(crate) fn is_busy(&self) -> bool {
-        self.in_flight.load(Ordering::Relaxed) + self.at_other_nodes.load(Ordering::Relaxed) > 0
+        self.open_requests() > 0
+    }
+
+    /// At local instances and at other nodes.
+    pub(crate) fn open_requests(&self) -> u64 {
+        self.in_flight.load(Ordering::Relaxed) + self.at_other_nodes.load(Ordering::Relaxed)
     }
 
     /// Adds the load of one instance since the last call.

@@ -150,9 +150,16 @@ async fn evicts_idle_connections_at_the_limit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_large_upload_waits_while_uploads_are_paused() {
+async fn only_a_large_upload_of_a_busy_component_waits_while_uploads_are_paused() {
     let edge = MemoryBench::with(crate::memory::patient(|_| {}));
-    for (pieces, is_paused) in [(1, false), (3, true)] {
+    let mut stalled = Vec::new();
+    for (others, pieces, is_paused) in [(3, 3, false), (4, 1, false), (4, 3, true)] {
+        while stalled.len() < others {
+            let mut client = edge.connect();
+            client.send("POST /read HTTP/1.1\r\nHost: hello.localhost\r\nContent-Length: 9\r\n\r\n").await;
+            assert!(tokio::time::timeout(Duration::from_millis(10), client.reply()).await.is_err());
+            stalled.push(client);
+        }
         edge.handle.pause_uploads(true);
         let mut client = edge.connect();
         client
