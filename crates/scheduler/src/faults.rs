@@ -13,7 +13,7 @@ use crate::{observed_state::ObservedState, pending::Exclusion, rules::is_eligibl
 pub(crate) enum Usable {
     All,
     Healthy,
-    /// It is a suspect there.
+    /// It is a suspect, and has these already: the healthy ones, if any.
     Only(BTreeSet<NodeId>),
 }
 
@@ -31,7 +31,12 @@ impl Usable {
             is_healthy && node.is_worker() && is_eligible(state, node, workload.rules())
         };
         match () {
-            () if !holding.is_empty() => Self::Only(holding),
+            () if !holding.is_empty() => {
+                let own = state.placements_of(&key.0.app).filter(|one| one.should_run() && workload.is(&one.instance.component));
+                let is_healthy = |node: &NodeId| !observed.faults.contains_key(node) && !observed.silent.contains(node);
+                let healthy: BTreeSet<NodeId> = own.map(|one| one.node).filter(is_healthy).collect();
+                Self::Only(if healthy.is_empty() { holding } else { healthy })
+            }
             () if state.nodes().any(is_refuge) => Self::Healthy,
             () => Self::All,
         }
