@@ -180,7 +180,7 @@ pub const DISCOVERY_LOGGED_EVERY: Duration = Duration::from_secs(600);
 pub const CRASHES_OF_A_LOOP: u32 = 3;
 
 /// Between two looks at the addresses of this machine. A new one counts when two in a row show it.
-pub const ADDRESS_CHECK_EVERY: Duration = Duration::from_secs(2);
+pub const ADDRESS_CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// For a control plane whose address has changed: enough for the writes of its own worker that are under way.
 pub const MOVED_STOP_WAIT_MAX: Duration = Duration::from_secs(1);

@@ -87,8 +87,8 @@ impl NodeFaults {
     }
 
     fn note_unreached(&mut self, state: &State, live: &NodeStates, is_stopping: impl Fn(&NodeId) -> bool, now: Timestamp) {
-        for node in live.quiet.iter().chain(&live.silent) {
-            self.nodes.entry(*node).and_modify(|watched| watched.absent_at = Some(now));
+        for node in live.quiet.iter().chain(&live.silent).chain(&live.unheard) {
+            self.nodes.entry(*node).or_default().absent_at = Some(now);
         }
         let witnesses = || self.nodes.iter().filter(|(_, watched)| watched.is_present(now));
         let mut complaints: BTreeMap<NodeId, Vec<(NodeId, String)>> = BTreeMap::new();

@@ -180,6 +180,11 @@ impl EndpointTable {
         self.nodes.values().filter(|node| !node.mesh.is_empty()).map(|node| (node.node, node.mesh.as_str()))
     }
 
+    /// The mesh address of `node`.
+    pub fn address(&self, node: NodeId) -> Option<&str> {
+        self.nodes.get(&node).map(|node| node.mesh.as_str())
+    }
+
     /// The workers that `own` probes: the next ones in the ring of all ids. A silent one may probe nobody, so it does not count.
     pub fn probed_by(&self, own: NodeId) -> Vec<NodeId> {
         let ring = self.nodes.range(own..).chain(self.nodes.range(..own)).map(|(_, node)| node);

@@ -82,7 +82,11 @@ async fn send_to_own(control: &ControlPlaneClient, mut reports: watch::Receiver<
             }
             own.connection.clone_from(&connection);
         });
-        let miss = || own.send_modify(|own| own.standing = own.standing.after_miss(Instant::now()));
+        let note = |is_answered| _ = transport.servers().inspect(|servers| servers.set_answered(is_answered));
+        let miss = || {
+            note(false);
+            own.send_modify(|own| own.standing = own.standing.after_miss(Instant::now()));
+        };
         let begin = Instant::now();
         let attempt = timeout(pace.server_silence_max(), async {
             match &connection {
@@ -101,7 +105,10 @@ async fn send_to_own(control: &ControlPlaneClient, mut reports: watch::Receiver<
             }
         };
         match status.ok().flatten() {
-            Some(status) if status.is_success() => own.send_modify(|own| own.standing = Standing::after_acceptance(begin.elapsed(), pace)),
+            Some(status) if status.is_success() => {
+                note(true);
+                own.send_modify(|own| own.standing = Standing::after_acceptance(begin.elapsed(), pace));
+            }
             Some(StatusCode::NOT_FOUND) => {
                 own.send_modify(|own| own.standing = Standing::OnTime);
                 sleep(UNKNOWN_PATH_RETRY).await;

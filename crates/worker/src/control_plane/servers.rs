@@ -59,6 +59,8 @@ struct ServersState {
     /// In the order in which this worker tries them.
     listed: Vec<Server>,
     current: Option<Arc<Connection>>,
+    /// The last heartbeat was accepted in time.
+    is_answered: bool,
 }
 
 impl Servers {
@@ -71,7 +73,7 @@ impl Servers {
         listed.extend(ranked(own, addresses.into_iter().map(any)));
         let mut seen = BTreeSet::new();
         listed.retain(|server| seen.insert(server.address.clone()));
-        Self { dialer, files, state: Mutex::new(ServersState { listed, current: None }) }
+        Self { dialer, files, state: Mutex::new(ServersState { listed, current: None, is_answered: false }) }
     }
 
     fn state(&self) -> MutexGuard<'_, ServersState> {
@@ -119,13 +121,19 @@ impl Servers {
         true
     }
 
-    /// Tries `server` too, until the next answer to a report lists them all.
+    pub fn set_answered(&self, is_answered: bool) {
+        self.state().is_answered = is_answered;
+    }
+
+    /// Tries a server too, until the next answer to a report lists them all. Not while another answers: this may be a copy of that machine.
     pub fn add(&self, ServerAddress { node, peer }: ServerAddress) {
         let cluster = self.dialer.credentials.current().identity().cluster;
         let server = Server { expected: ExpectedPeer::Node(NodeIdentity { cluster, node, role: Role::Server }), address: peer };
         let mut state = self.state();
-        state.listed.retain(|known| known.address != server.address);
-        state.listed.push(server);
+        if !state.is_answered {
+            state.listed.retain(|known| known.address != server.address);
+            state.listed.push(server);
+        }
     }
 
     /// Updates the keys of the servers, when there is no endpoint table with all nodes.

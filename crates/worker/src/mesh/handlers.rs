@@ -113,9 +113,8 @@ async fn traffic(State(mesh): State<MeshApi>, Query(query): Query<TrafficQuery>)
     Json(mesh.history.borrow().read(&query, clock::now()))
 }
 
-/// A worker that follows a server stays with it: the caller may be a copy of that machine.
 async fn recall(State(mesh): State<MeshApi>, Json(server): Json<ServerAddress>) {
-    if let Some(servers) = mesh.transport.servers().filter(|_| !*mesh.connected.borrow()) {
+    if let Some(servers) = mesh.transport.servers() {
         servers.add(server);
     }
 }

@@ -37,10 +37,15 @@ impl Prober {
         let mut probes = BTreeMap::new();
         endpoints.mark_changed();
         while endpoints.changed().await.is_ok() {
-            let nodes = if let Endpoints::Known(table) = &*endpoints.borrow_and_update() { table.probed_by(own) } else { Vec::new() };
-            probes.retain(|node, _| nodes.contains(node));
-            for node in nodes {
-                probes.entry(node).or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(self.clone().follow(node))));
+            let nodes = if let Endpoints::Known(table) = &*endpoints.borrow_and_update() {
+                table.probed_by(own).into_iter().map(|node| (node, table.address(node).map(str::to_owned))).collect()
+            } else {
+                Vec::new()
+            };
+            // What was found at another address says nothing.
+            probes.retain(|target, _| nodes.contains(target));
+            for (node, address) in nodes {
+                probes.entry((node, address)).or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(self.clone().follow(node))));
             }
         }
     }
