@@ -30,7 +30,7 @@ pub(crate) async fn record_intent(
     write_queue.write(ChangeRequest::intent(caller, clock::now(), RecordIntent { action, object })).await.map(drop)
 }
 
-/// The same for actions that may be needed to free a full disk: if there is no space for the entry, a line in the log of this server
+/// The same for actions that may be needed to free a full disk or to save what is on it: if there is no space for the entry, a line in the log of this server
 /// replaces it.
 ///
 /// # Errors

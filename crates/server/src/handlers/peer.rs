@@ -221,7 +221,7 @@ async fn record_key_intent(context: &ServerContext, node: NodeId) -> Result<(), 
     let name = context.state().node(node).map_or_else(|| node.to_string(), |node| node.name.clone());
     let principal = Principal { name: format!("owner of {name}"), role: ApiRole::Admin, namespace: None };
     let caller = Caller { principal, by_token: false, token: None, source_address: String::new(), idempotency_key: None };
-    audit::record_intent(&context.write_queue, &caller, ExternalAction::GiveKey, "cluster/key".to_owned()).await
+    audit::record_intent_or_log(&context.write_queue, &caller, ExternalAction::GiveKey, "cluster/key".to_owned()).await
 }
 
 pub(crate) async fn report_state_hash(

@@ -164,7 +164,8 @@ fn check_disk_writes(disk: &Disk, profile: supervisor::Profile) -> CheckResult {
     let place = disk.directory.display();
     match &disk.writes {
         Err(why) => {
-            CheckResult::new(Status::Broken, "disk writes", format!("cannot write in {place}: {why}"), "run as the user the server runs as")
+            let help = if why.contains("No space") { "free some space there" } else { "run as the user the server runs as" };
+            CheckResult::new(Status::Broken, "disk writes", format!("cannot write in {place}: {why}"), help)
         }
         Ok(DiskLatency { count, p50, p99 }) => {
             let budget = profile.budget();
