@@ -16,6 +16,9 @@ use crate::{
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The node may be drained because it does not answer.
+const USAGE_WAIT_MAX: Duration = Duration::from_secs(3);
+
 /// Instances with open requests that one line names.
 const INSTANCES_NAMED_MAX: usize = 5;
 
@@ -98,8 +101,9 @@ async fn usage(node: &str, draining: &[&InstanceView], session: &Session) -> Res
     if draining.is_empty() {
         return Ok(Vec::new());
     }
-    let top = session.client().await?.top(&TopQuery { node: Some(node.to_owned()), ..TopQuery::new(TopKind::Instances, None) }).await;
-    Ok(top.map(|top| top.instances).unwrap_or_default())
+    let (client, query) = (session.client().await?, TopQuery { node: Some(node.to_owned()), ..TopQuery::new(TopKind::Instances, None) });
+    let top = tokio::time::timeout(USAGE_WAIT_MAX, client.top(&query)).await;
+    Ok(top.ok().and_then(Result::ok).map(|top| top.instances).unwrap_or_default())
 }
 
 /// Names the `draining` instances that still have requests.
