@@ -134,15 +134,19 @@ impl Tenant {
     /// A burst on a component of which nothing is known would otherwise be admitted whole, and fail halfway.
     fn advance(&self, initial_bytes: u64, waited: Duration) -> Advance {
         let (expected, capacity) = (self.account.expected(), self.node.capacity.load(Relaxed));
-        // An estimate beyond the node would never start.
-        let bytes = expected.unwrap_or(initial_bytes).min(self.limit_bytes).min(capacity / 2);
+        let bytes = expected.unwrap_or(initial_bytes).min(self.limit_bytes);
         let is_owed = self.is_task || is_owed(&self.account, waited);
         let guess = Advance { bytes: self.limit_bytes.min(capacity / 4), urgency: Urgency::Start, is_guess: true };
         if expected.is_none() && !is_owed && self.node.fits(guess.bytes + self.overhead_bytes, Urgency::Start) {
             return guess;
         }
         if self.is_task || self.account.covers(bytes + self.overhead_bytes) {
-            return Advance { bytes, urgency: if is_owed { Urgency::Owed } else { Urgency::BookedStart }, is_guess: false };
+            // An estimate beyond the node would never start.
+            return Advance {
+                bytes: bytes.min(capacity / 2),
+                urgency: if is_owed { Urgency::Owed } else { Urgency::BookedStart },
+                is_guess: false,
+            };
         }
         // The last request was larger than a guarantee, and this one may not be.
         let is_unused = self.account.is_guaranteed.load(Relaxed) && self.account.held.load(Relaxed) == 0;
