@@ -311,7 +311,8 @@ async fn finish(mut guest: GuestTask, mut body: WasiBody) {
         while open {
             match Pin::new(&mut body).poll_frame(context) {
                 Poll::Ready(Some(Ok(_))) => {}
-                Poll::Ready(_) => open = false,
+                // With a `content-length`, a guest of WASI 0.3 learns only by the drop that its response was sent.
+                Poll::Ready(_) => (open, body) = (false, WasiBody::default()),
                 Poll::Pending => break,
             }
         }
