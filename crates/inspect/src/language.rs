@@ -47,6 +47,13 @@ pub(crate) fn refine_guess(guess: Option<String>, bytes: &[u8]) -> Option<String
     if may_be_part && memchr::memmem::find(bytes, DOTNET_CORE_LIBRARY).is_some() { Some("C#".to_owned()) } else { guess }
 }
 
+/// Whether a component, or its compiled code, answers through the one `FetchEvent` of StarlingMonkey. That is never reset, so a second request
+/// would run with the method and headers of the first. A program that exports its own handler has generated bindings for it.
+pub fn uses_fetch_event(bytes: &[u8]) -> bool {
+    let has = |text: &str| memchr::memmem::find(bytes, text.as_bytes()).is_some();
+    has("FetchEvent#respondWith") && !has("export_incomingHandler")
+}
+
 /// The language that the producer names in `notes` indicate.
 pub(crate) fn guess(notes: &[String]) -> Option<String> {
     let notes: Vec<String> = notes.iter().map(|note| note.to_lowercase()).collect();

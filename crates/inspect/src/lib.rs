@@ -16,6 +16,7 @@ pub mod limits;
 pub mod permission;
 mod requirements;
 mod scan;
+pub mod shared_modules;
 pub mod warnings;
 
 use std::{collections::BTreeSet, thread};
@@ -25,6 +26,7 @@ use model::id::Digest;
 pub use error::{CoreModule, InspectError, NotWasm};
 pub use inspection::{Export, ExternKind, Handler, Import, Inspection};
 pub use interface::{Interface, Version};
+pub use language::uses_fetch_event;
 pub use requirements::SandboxRequirements;
 
 /// Stands for the exports of a site. No component can have a name with a space.

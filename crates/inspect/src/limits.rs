@@ -36,3 +36,9 @@ pub const TABLE_ELEMENTS_MAX: u32 = 100_000;
 
 /// Most producer names that are read to guess the language; composed components repeat them.
 pub const PRODUCERS_MAX: usize = 64;
+
+/// Code of a core module from which it is compiled once for all components: about half a second of the compiler.
+pub const SHARED_CODE_BYTES_MIN: u32 = 256 << 10;
+
+/// Most such modules of one component. Each is a file and three memory maps. Python has four.
+pub const SHARED_MODULES_MAX: usize = 16;

@@ -1,8 +1,17 @@
 //! Warnings about a component that can run, but probably not as its author expects.
 
-use model::{Code, app::Component, id::Name, problem::Problem};
+use model::{
+    Code,
+    app::{Component, ReuseMode},
+    id::Name,
+    problem::Problem,
+};
 
-use crate::{host_interfaces, inspection::Inspection, permission};
+use crate::{
+    host_interfaces,
+    inspection::{Handler, Inspection},
+    permission,
+};
 
 /// The warnings about `component`, named `name` in its manifest.
 pub fn of(inspection: &Inspection, component: &Component, name: &Name) -> Vec<Problem> {
@@ -20,6 +29,25 @@ pub fn of(inspection: &Inspection, component: &Component, name: &Name) -> Vec<Pr
         let message = format!("component `{name}` gets a fresh sandbox per request, so it opens its TCP connections again for each");
         let help = "to keep connections between requests, write   reuse: {mode: serial}";
         warnings.push(Problem::new(Code::E0210, message).at(at(".egress.allow")).help(help));
+    }
+    let is_javascript = inspection.language.as_deref() == Some("JavaScript");
+    let keeps_sandboxes =
+        component.reuse.as_ref().is_some_and(|reuse| reuse.max_requests == 0 && matches!(reuse.mode, None | Some(ReuseMode::Concurrent)));
+    // Only `shoal componentize` exports both.
+    if is_javascript
+        && inspection.handler == Handler::Http03
+        && inspection.exports_run()
+        && !keeps_sandboxes
+        && !component.routes.is_empty()
+    {
+        let message = format!("component `{name}` starts many sandboxes, and each keeps its connections and timers for up to 25 s");
+        let help = "write   reuse: {mode: concurrent, sandboxes: 2, maxConcurrent: 50, maxRequests: 0}";
+        warnings.push(Problem::new(Code::E0210, message).at(at("")).help(help));
+    }
+    if is_javascript && inspection.handler == Handler::Http02 && permission::reuses_sandbox(component, Some(inspection)) {
+        let message = format!("if component `{name}` listens for `fetch` events, it gets a fresh sandbox per request in spite of `reuse`");
+        let help = "its engine would mix up two requests; build it with `shoal componentize` to reuse sandboxes";
+        warnings.push(Problem::new(Code::E0210, message).at(at(".reuse")).help(help));
     }
     warnings
 }

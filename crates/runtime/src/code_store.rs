@@ -3,6 +3,9 @@
 //! A file is the engine's code followed by a 16-byte trailer: `SHOALCD1`, a crc32c, and the bytes that the host retains
 //! per sandbox. The checksum detects damaged files. File permissions protect against forgery: only the compile process
 //! can write the directory.
+//!
+//! With `SHOALCD2` the digests of shared modules, and their number as one byte, stand before the trailer. Each has a file under its digest.
+//! Releases that do not know this take the file for damaged, and compile the artifact again.
 
 use std::{
     fs::{self, File},
@@ -17,7 +20,6 @@ use atomic_file::AtomicFile;
 use model::{Code, id::Digest};
 
 use crate::{
-    compile::Compiled,
     engine::{self, EngineKind},
     error::OpenError,
     limits,
@@ -25,6 +27,8 @@ use crate::{
 
 /// Magic bytes of the trailer; the digit is the format version.
 const TRAILER_MAGIC: &[u8; 8] = b"SHOALCD1";
+
+const SHARING_MAGIC: &[u8; 8] = b"SHOALCD2";
 
 const TRAILER_BYTES: usize = 16;
 
@@ -36,6 +40,28 @@ const TEMPORARY_SUFFIX: &str = ".tmp";
 #[derive(Debug, Clone)]
 pub struct CodeStore {
     directory: PathBuf,
+}
+
+/// The result of a compilation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Compiled {
+    /// The engine it is for.
+    pub kind: EngineKind,
+    /// The code.
+    pub bytes: Vec<u8>,
+    /// Maximum bytes that the host retains per sandbox beyond the free allowance.
+    pub host_bytes: u32,
+    /// The modules that the code imports, in their order.
+    pub shared: Vec<SharedModule>,
+}
+
+/// A core module with a code file of its own, which every component with the same bytes uses.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SharedModule {
+    /// Of its bytes, which are all that its code depends on.
+    pub digest: Digest,
+    /// None if the store has its code.
+    pub code: Option<Vec<u8>>,
 }
 
 /// A code file.
@@ -75,16 +101,32 @@ impl CodeStore {
 
     /// The code file of `digest` for an engine of this process.
     pub fn path(&self, digest: &Digest) -> Option<PathBuf> {
-        let of = |kind| self.directory.join(code_file_name(digest, engine::compatibility_key(kind)));
-        EngineKind::ALL.into_iter().map(of).find(|path| path.is_file())
+        EngineKind::ALL.into_iter().map(|kind| self.path_for(digest, kind)).find(|path| path.is_file())
     }
 
     /// Writes code atomically: readers and crashes see either the whole file or none. Blocks for two fsyncs.
     pub fn put(&self, digest: &Digest, code: &Compiled) -> Result<PathBuf, CodeStoreError> {
-        let name = code_file_name(digest, engine::compatibility_key(code.kind));
-        let path = self.directory.join(&name);
-        write(&path, code).map_err(|source| CodeStoreError { attempt: "writing the code file", path: path.clone(), source })?;
-        Ok(path)
+        let put = |digest, bytes: &[u8], host_bytes, shared: &[Digest]| {
+            let path = self.path_for(digest, code.kind);
+            write(&path, bytes, host_bytes, shared).map_err(|source| CodeStoreError {
+                attempt: "writing the code file",
+                path: path.clone(),
+                source,
+            })?;
+            Ok(path)
+        };
+        for module in &code.shared {
+            module.code.as_ref().map(|bytes| put(&module.digest, bytes, 0, &[])).transpose()?;
+        }
+        put(digest, &code.bytes, code.host_bytes, &code.shared.iter().map(|module| module.digest).collect::<Vec<_>>())
+    }
+
+    pub(crate) fn has_intact(&self, digest: &Digest, kind: EngineKind) -> bool {
+        verify(&self.path_for(digest, kind)).is_ok()
+    }
+
+    fn path_for(&self, digest: &Digest, kind: EngineKind) -> PathBuf {
+        self.directory.join(code_file_name(digest, engine::compatibility_key(kind)))
     }
 
     /// All code files, for any engine.
@@ -179,8 +221,16 @@ impl From<&fs::Metadata> for FileIdentity {
     }
 }
 
+/// What is known of a file that was read whole.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Verified {
+    pub(crate) identity: FileIdentity,
+    /// A sandbox of it must not get a second request.
+    pub(crate) is_single_use: bool,
+}
+
 /// Checks permissions and checksum, which makes it safe to run the code. Reads the whole file.
-pub(crate) fn verify(path: &Path) -> Result<FileIdentity, OpenError> {
+pub(crate) fn verify(path: &Path) -> Result<Verified, OpenError> {
     let read = |source| OpenError::Read { path: path.to_owned(), source };
     let damaged = |reason| OpenError::Damaged { path: path.to_owned(), reason };
     let mut file = File::open(path).map_err(read)?;
@@ -200,13 +250,13 @@ pub(crate) fn verify(path: &Path) -> Result<FileIdentity, OpenError> {
     let mut bytes = Vec::with_capacity(usize::try_from(metadata.len()).unwrap_or(0));
     file.read_to_end(&mut bytes).map_err(read)?;
     let (code, trailer) = bytes.split_last_chunk::<TRAILER_BYTES>().ok_or_else(|| damaged("it is truncated"))?;
-    if !trailer.starts_with(TRAILER_MAGIC) {
+    if !trailer.starts_with(TRAILER_MAGIC) && !trailer.starts_with(SHARING_MAGIC) {
         return Err(damaged("it is truncated or was not written by this program"));
     }
-    if *trailer != trailer_of(code, host_bytes_in(trailer)) {
+    if trailer[8..] != trailer_of(crc32c::crc32c(code), host_bytes_in(trailer))[8..] {
         Err(damaged("its checksum does not match"))
     } else {
-        Ok(FileIdentity::from(&metadata))
+        Ok(Verified { identity: FileIdentity::from(&metadata), is_single_use: inspect::uses_fetch_event(code) })
     }
 }
 
@@ -218,22 +268,39 @@ pub(crate) fn host_bytes(path: &Path) -> io::Result<u32> {
     Ok(host_bytes_in(&trailer))
 }
 
+/// The files of the shared modules that the code file at `path` imports, in their order.
+pub fn shared_files(path: &Path) -> io::Result<Vec<PathBuf>> {
+    let (file, mut end) = (File::open(path)?, [0; 1 + TRAILER_BYTES]);
+    let Some(list_end) = file.metadata()?.len().checked_sub(end.len() as u64) else { return Ok(Vec::new()) };
+    file.read_exact_at(&mut end, list_end)?;
+    let Some(kind) = kind_of_file(path).filter(|_| end[1..].starts_with(SHARING_MAGIC)) else { return Ok(Vec::new()) };
+    let mut digests = vec![[0; 32]; end[0].into()];
+    let list = digests.as_flattened_mut();
+    file.read_exact_at(list, list_end.saturating_sub(list.len() as u64))?;
+    Ok(digests.into_iter().map(|digest| path.with_file_name(code_file_name(&Digest(digest), engine::compatibility_key(kind)))).collect())
+}
+
 fn host_bytes_in(trailer: &[u8; TRAILER_BYTES]) -> u32 {
     u32::from_le_bytes(*trailer.last_chunk().expect("the trailer has more than four bytes"))
 }
 
-fn write(path: &Path, code: &Compiled) -> io::Result<()> {
+fn write(path: &Path, code: &[u8], host_bytes: u32, shared: &[Digest]) -> io::Result<()> {
+    let count = u8::try_from(shared.len()).map_err(io::Error::other)?;
+    let list: Vec<u8> = shared.iter().flat_map(|digest| digest.0).chain((count > 0).then_some(count)).collect();
+    let mut trailer = trailer_of(crc32c::crc32c_append(crc32c::crc32c(code), &list), host_bytes);
+    if count > 0 {
+        trailer[..8].copy_from_slice(SHARING_MAGIC);
+    }
     let mut file = AtomicFile::with_suffix(path, &format!(".{}{TEMPORARY_SUFFIX}", process::id()))?;
-    file.write_all(&code.bytes)?;
-    file.write_all(&trailer_of(&code.bytes, code.host_bytes))?;
+    [code, &list, &trailer].into_iter().try_for_each(|part| file.write_all(part))?;
     file.as_file().set_permissions(fs::Permissions::from_mode(0o400))?;
     file.commit()
 }
 
-fn trailer_of(code: &[u8], host_bytes: u32) -> [u8; TRAILER_BYTES] {
+fn trailer_of(code_sum: u32, host_bytes: u32) -> [u8; TRAILER_BYTES] {
     let host_bytes = host_bytes.to_le_bytes();
     // Compatible with files from before the field existed: they have zeros that the checksum does not cover.
-    let sum = if host_bytes == [0; 4] { crc32c::crc32c(code) } else { crc32c::crc32c_append(crc32c::crc32c(code), &host_bytes) };
+    let sum = if host_bytes == [0; 4] { code_sum } else { crc32c::crc32c_append(code_sum, &host_bytes) };
     let mut trailer = [0; TRAILER_BYTES];
     trailer[..8].copy_from_slice(TRAILER_MAGIC);
     trailer[8..12].copy_from_slice(&sum.to_le_bytes());
@@ -252,7 +319,7 @@ mod tests {
     }
 
     fn code(kind: EngineKind) -> Compiled {
-        Compiled { kind, bytes: b"some code".to_vec(), host_bytes: 0 }
+        Compiled { kind, bytes: b"some code".to_vec(), host_bytes: 0, shared: Vec::new() }
     }
 
     /// Files written before the field existed are still valid.
@@ -269,7 +336,7 @@ mod tests {
         fs::write(&path, &bytes).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o400)).unwrap();
         assert!(verify(&path).is_err());
-        assert_eq!(trailer_of(b"some code", 0)[8..], [&crc32c::crc32c(b"some code").to_le_bytes()[..], &[0; 4]].concat());
+        assert_eq!(trailer_of(crc32c::crc32c(b"some code"), 0)[8..], [&crc32c::crc32c(b"some code").to_le_bytes()[..], &[0; 4]].concat());
     }
 
     #[test]

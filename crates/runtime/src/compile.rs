@@ -1,14 +1,19 @@
 //! Compiles components to machine code. Runs in its own process, never in one that serves requests: hostile input can
 //! use unlimited time and memory.
 
-use model::Code;
+use inspect::shared_modules;
+use model::{Code, id::Digest};
 
 use crate::{
+    code_store::CodeStore,
     engine::{self, EngineKind},
     limits,
 };
 
-pub use crate::engine::Threads;
+pub use crate::{
+    code_store::{Compiled, SharedModule},
+    engine::Threads,
+};
 
 /// Magic bytes of WebAssembly files.
 const MAGIC: &[u8] = b"\0asm";
@@ -47,28 +52,28 @@ impl CompileError {
     }
 }
 
-/// The result of a compilation.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Compiled {
-    /// The engine it is for.
-    pub kind: EngineKind,
-    /// The code.
-    pub bytes: Vec<u8>,
-    /// Maximum bytes that the host retains per sandbox beyond the free allowance.
-    pub host_bytes: u32,
-}
-
-/// Compiles a component for the engine it needs. Blocks: 0.3 s for a small component.
-pub fn compile(wasm: &[u8], threads: Threads) -> Result<Compiled, CompileError> {
+/// Compiles a component for the engine it needs, without the modules that `store` has. Blocks: 0.3 s for a small component.
+pub fn compile(wasm: &[u8], threads: Threads, store: &CodeStore) -> Result<Compiled, CompileError> {
     check_header(wasm)?;
     let failed = |error: wasmtime::Error| CompileError::Failed { reason: format!("{error:#}") };
     let kind = if inspect::needs_concurrency(wasm) { EngineKind::Wasi03 } else { EngineKind::Wasi02 };
     let engine = engine::compiling_engine(kind, threads).map_err(failed)?;
-    let bytes = engine.precompile_component(wasm).map_err(|error| classify_error(&error))?;
+    // If the parts are refused, the error must name offsets of the user's file.
+    let parts = shared_modules::unbundle(wasm).and_then(|parts| Some((engine.precompile_component(&parts.component).ok()?, parts.modules)));
+    let (bytes, modules) = match parts {
+        Some(parts) => parts,
+        None => (engine.precompile_component(wasm).map_err(|error| classify_error(&error))?, Vec::new()),
+    };
+    let share = |module| {
+        let digest = Digest::of(module);
+        let code = (!store.has_intact(&digest, kind)).then(|| engine.precompile_module(module)).transpose();
+        Ok(SharedModule { digest, code: code.map_err(|error| classify_error(&error))? })
+    };
+    let shared = modules.into_iter().map(share).collect::<Result<_, CompileError>>()?;
     let needs = inspect::sandbox_requirements(wasm).map_err(|error| CompileError::Invalid { reason: format!("it {error}") })?;
     let kept_bytes = needs.records.saturating_mul(limits::RECORD_BYTES);
     let host_bytes = u32::try_from(kept_bytes.saturating_sub(limits::METADATA_BYTES_FREE)).unwrap_or(u32::MAX);
-    Ok(Compiled { kind, bytes, host_bytes })
+    Ok(Compiled { kind, bytes, host_bytes, shared })
 }
 
 fn check_header(wasm: &[u8]) -> Result<(), CompileError> {
@@ -93,7 +98,7 @@ mod tests {
     use super::*;
 
     fn check(wasm: &[u8], code: &str, words: &str) {
-        let error = compile(wasm, Threads::One).unwrap_err();
+        let error = compile(wasm, Threads::One, &CodeStore::new("")).unwrap_err();
         assert_eq!(error.code(), code, "{error}");
         assert!(error.to_string().contains(words), "{error}");
     }
@@ -113,8 +118,8 @@ mod tests {
     fn compiles_component() {
         let component = wat::parse_str("(component (core module (func (export \"f\"))))").unwrap();
         for threads in [Threads::One, Threads::EveryCore] {
-            let Compiled { kind, bytes, host_bytes } = compile(&component, threads).unwrap();
-            assert!(kind == EngineKind::Wasi02 && !bytes.is_empty() && host_bytes == 0);
+            let Compiled { kind, bytes, host_bytes, shared } = compile(&component, threads, &CodeStore::new("")).unwrap();
+            assert!(kind == EngineKind::Wasi02 && !bytes.is_empty() && host_bytes == 0 && shared.is_empty());
         }
     }
 }

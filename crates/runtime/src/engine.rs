@@ -27,6 +27,10 @@ pub enum EngineKind {
 
 impl EngineKind {
     pub(crate) const ALL: [Self; 2] = [Self::Wasi02, Self::Wasi03];
+
+    pub(crate) fn extra_stack_bytes(self) -> usize {
+        if self == Self::Wasi03 { limits::DEEP_STACK_BYTES } else { 0 }
+    }
 }
 
 /// Number of cores that a compilation uses.
@@ -53,8 +57,10 @@ fn codegen_config(kind: EngineKind) -> Config {
         // hostile guests in this process.
         .wasm_backtrace_details(WasmBacktraceDetails::Disable)
         .wasm_backtrace_max_frames(NonZeroUsize::new(limits::BACKTRACE_FRAMES_MAX))
-        .max_wasm_stack(limits::GUEST_STACK_BYTES)
-        .async_stack_size(limits::STACK_BYTES);
+        .max_wasm_stack(limits::GUEST_STACK_BYTES + kind.extra_stack_bytes())
+        .async_stack_size(limits::STACK_BYTES + kind.extra_stack_bytes())
+        // Or the pool would keep the memory of deep stacks. A shared sandbox pays for this once.
+        .async_stack_zeroing(kind.extra_stack_bytes() > 0);
     config
 }
 

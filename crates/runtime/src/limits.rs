@@ -52,6 +52,10 @@ pub(crate) const STACK_BYTES: usize = 1 << 20;
 /// The guest's part of the stack; the rest is for host calls.
 pub(crate) const GUEST_STACK_BYTES: usize = 512 << 10;
 
+/// What a guest of WASI 0.3 gets beyond that, and counts as its memory on the node. A call in JavaScript takes up to 1 KiB, and React makes ten
+/// for each level of a page.
+pub(crate) const DEEP_STACK_BYTES: usize = 2 << 20;
+
 /// Memory maps of the process without slots: binaries, thread stacks, heap arenas.
 pub(crate) const MAPS_BASE: u64 = 2_000;
 

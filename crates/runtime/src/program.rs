@@ -31,6 +31,7 @@ pub(crate) struct SandboxMemory {
     pub(crate) limit_bytes: usize,
     /// The part that holds the host's metadata.
     pub(crate) host_bytes: usize,
+    pub(crate) extra_stack_bytes: usize,
 }
 
 /// A component that is ready to handle requests.
@@ -71,7 +72,7 @@ impl Program {
                 node: Arc::clone(&shared.memory),
                 account: Arc::clone(&config.metrics.account),
                 limit_bytes: config.memory_bytes,
-                overhead_bytes: crate::limits::SANDBOX_OVERHEAD_BYTES,
+                overhead_bytes: crate::limits::SANDBOX_OVERHEAD_BYTES + memory.extra_stack_bytes as u64,
                 is_task: config.is_task,
             },
             // No client waits for a task, and `parallelism` limits their number.

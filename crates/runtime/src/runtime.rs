@@ -1,20 +1,21 @@
 //! The wasmtime engines of a node. Opens code files and creates programs.
 
 use std::{
+    borrow::Cow,
     collections::HashMap,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
 };
 
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use wasmtime::{
-    Engine,
+    Engine, Module,
     component::{Component, Linker},
 };
 
 use crate::{
     capabilities::{self, host_context::HostContext, host_state::HostState, http::cluster::ClusterSockets},
-    code_store::{self, FileIdentity},
+    code_store::{self, FileIdentity, Verified},
     engine::{self, EngineKind},
     epoch_ticker::EpochTicker,
     error::{OpenError, StartError},
@@ -38,7 +39,9 @@ pub struct Runtime {
     /// Created for the first component that needs it. A failure is permanent.
     wasi_03: OnceLock<Result<LinkedEngine, String>>,
     /// Code files that this process has verified.
-    verified: Mutex<HashMap<PathBuf, FileIdentity>>,
+    verified: Mutex<HashMap<PathBuf, Verified>>,
+    /// The shared modules that are open.
+    modules: Mutex<HashMap<PathBuf, Weak<Module>>>,
     logs: Arc<dyn LogSink>,
     cluster: Arc<ClusterSockets>,
     shared: SharedState,
@@ -57,6 +60,8 @@ pub struct Code {
     kind: EngineKind,
     /// Bytes that the host retains per sandbox beyond the free allowance.
     host_bytes: u32,
+    shared: Vec<Arc<Module>>,
+    is_single_use: bool,
 }
 
 impl Code {
@@ -98,7 +103,16 @@ impl Runtime {
         let after_response = settings.after_response;
         let reuse_idle_timeout = settings.reuse_idle_timeout;
         let shared = SharedState { counters, executors, host_context, idle, memory, ending, tasks, after_response, reuse_idle_timeout };
-        Ok(Self { settings: settings.clone(), wasi_02, wasi_03: OnceLock::new(), verified: Mutex::default(), logs, cluster, shared })
+        Ok(Self {
+            settings: settings.clone(),
+            wasi_02,
+            wasi_03: OnceLock::new(),
+            verified: Mutex::default(),
+            modules: Mutex::default(),
+            logs,
+            cluster,
+            shared,
+        })
     }
 
     /// Blocks the peer sockets of other nodes, each as `HOST:PORT`, for all guests and all rules. Replaces the previous
@@ -120,47 +134,57 @@ impl Runtime {
 
     /// Opens a code file and verifies its permissions and checksum. Blocks for about 1 ms per MiB.
     pub fn open(&self, path: &Path) -> Result<Code, OpenError> {
-        let identity = code_store::verify(path)?;
-        let mut verified = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
-        if verified.len() >= limits::VERIFIED_MAX {
-            verified.clear();
-        }
-        verified.insert(path.to_owned(), identity);
-        drop(verified);
-        self.load(path)
+        self.load(path, self.verify(path)?)
     }
 
     /// Opens a code file, without verification if this process has verified it and it is unchanged. Blocks for 0.2 ms
     /// then, otherwise like [`Self::open`].
     pub fn open_cached(&self, path: &Path) -> Result<Code, OpenError> {
-        let known = self.verified.lock().unwrap_or_else(PoisonError::into_inner).get(path).copied();
-        match FileIdentity::read(path) {
-            Ok(identity) if Some(identity) == known => self.load(path),
-            _ => self.open(path),
-        }
+        self.load(path, self.verify_once(path)?)
     }
 
-    /// Maps a verified file, or copies it where its file system forbids to execute it (`noexec`, a security module).
-    fn load(&self, path: &Path) -> Result<Code, OpenError> {
+    fn verify(&self, path: &Path) -> Result<Verified, OpenError> {
+        let file = code_store::verify(path)?;
+        let mut verified = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        if verified.len() >= limits::VERIFIED_MAX {
+            verified.clear();
+        }
+        verified.insert(path.to_owned(), file);
+        Ok(file)
+    }
+
+    fn verify_once(&self, path: &Path) -> Result<Verified, OpenError> {
+        let known = self.verified.lock().unwrap_or_else(PoisonError::into_inner).get(path).copied();
+        known.filter(|known| FileIdentity::read(path).is_ok_and(|now| now == known.identity)).map_or_else(|| self.verify(path), Ok)
+    }
+
+    fn load(&self, path: &Path, Verified { is_single_use, .. }: Verified) -> Result<Code, OpenError> {
         // wasmtime rejects code of another engine.
         let kind = code_store::kind_of_file(path).unwrap_or(EngineKind::Wasi02);
         let engine = &self.linked(kind)?.engine;
         // SAFETY: the compiler wrote this file: this process has verified its checksum, and only the compile process
         // can write it, which never changes a file with its final name. wasmtime rejects code of other versions or
         // settings.
-        let mapped = unsafe { Component::deserialize_file(engine, path) };
+        let component =
+            unsafe { or_copied(Component::deserialize_file(engine, path), path, |bytes| Component::deserialize(engine, bytes))? };
         let unreadable = |source| OpenError::Read { path: path.to_owned(), source };
-        let component = match mapped {
-            Ok(component) => component,
-            // An error that is not of the file system comes again.
-            Err(_) => {
-                let bytes = std::fs::read(path).map_err(unreadable)?;
-                // SAFETY: the same file, as above.
-                unsafe { Component::deserialize(engine, &bytes) }.map_err(|error| load_error(path, &error))?
-            }
-        };
         let host_bytes = code_store::host_bytes(path).map_err(unreadable)?;
-        Ok(Code { component, kind, host_bytes })
+        let shared = code_store::shared_files(path).map_err(unreadable)?.into_iter().map(|path| self.load_shared(engine, path));
+        Ok(Code { component, kind, host_bytes, shared: shared.collect::<Result<_, _>>()?, is_single_use })
+    }
+
+    fn load_shared(&self, engine: &Engine, path: PathBuf) -> Result<Arc<Module>, OpenError> {
+        let modules = || self.modules.lock().unwrap_or_else(PoisonError::into_inner);
+        self.verify_once(&path)?;
+        if let Some(module) = modules().get(&path).and_then(Weak::upgrade) {
+            return Ok(module);
+        }
+        // SAFETY: as for a component.
+        let module =
+            Arc::new(unsafe { or_copied(Module::deserialize_file(engine, &path), &path, |bytes| Module::deserialize(engine, bytes))? });
+        modules().retain(|_, open| open.strong_count() > 0);
+        modules().insert(path, Arc::downgrade(&module));
+        Ok(module)
     }
 
     fn linked(&self, kind: EngineKind) -> Result<&LinkedEngine, OpenError> {
@@ -176,17 +200,25 @@ impl Runtime {
     }
 
     /// Creates a program and links all its imports, so that linking cannot fail at a request.
-    pub fn program(&self, code: &Code, config: ProgramConfig) -> Result<Arc<Program>, OpenError> {
+    pub fn program(&self, code: &Code, mut config: ProgramConfig) -> Result<Arc<Program>, OpenError> {
+        config.reuse.take_if(|_| code.is_single_use);
         let memory_bytes = usize::try_from(config.memory_bytes).unwrap_or(usize::MAX);
         let most = self.settings.slot_memory_bytes_max;
         if memory_bytes > most {
             let wanted = config.memory_bytes;
             return Err(OpenError::TooLarge { reason: format!("its memory limit of {wanted} bytes is above the {most} bytes of a slot") });
         }
-        let linker = &self.linked(code.kind)?.linker;
-        let linked = capabilities::variants::instantiate_pre(linker, &code.component)
-            .map_err(|error| OpenError::Import { reason: format!("{error:#}") })?;
-        let memory = SandboxMemory { limit_bytes: memory_bytes, host_bytes: code.host_bytes as usize };
+        let unlinked = |error| OpenError::Import { reason: format!("{error:#}") };
+        let mut linker = Cow::Borrowed(&self.linked(code.kind)?.linker);
+        for (index, module) in code.shared.iter().enumerate() {
+            linker.to_mut().root().module(&inspect::shared_modules::import_name(index), module).map_err(unlinked)?;
+        }
+        let linked = capabilities::variants::instantiate_pre(&linker, &code.component).map_err(unlinked)?;
+        let memory = SandboxMemory {
+            limit_bytes: memory_bytes,
+            host_bytes: code.host_bytes as usize,
+            extra_stack_bytes: code.kind.extra_stack_bytes(),
+        };
         // A program may end before the runtime.
         let shared = SharedState { ending: self.shared.ending.child_token(), ..self.shared.clone() };
         let program = Program::new(linked, config, memory, Arc::clone(&self.logs), shared).map(Arc::new)?;
@@ -233,6 +265,14 @@ impl Runtime {
         self.shared.tasks.close();
         self.shared.tasks.wait().await;
     }
+}
+
+/// Copies a file that is not `mapped` because its file system forbids to execute it (`noexec`, a security module). Any other error comes again.
+fn or_copied<T>(mapped: wasmtime::Result<T>, path: &Path, copy: impl FnOnce(&[u8]) -> wasmtime::Result<T>) -> Result<T, OpenError> {
+    mapped.or_else(|_| {
+        let bytes = std::fs::read(path).map_err(|source| OpenError::Read { path: path.to_owned(), source })?;
+        copy(&bytes).map_err(|error| load_error(path, &error))
+    })
 }
 
 /// wasmtime checks the component against the pool limits while loading. Its errors are text.

@@ -10,7 +10,7 @@ use std::{
 };
 
 use model::id::Digest;
-use runtime::code_store::{CodeEntry, CodeStore};
+use runtime::code_store::{self, CodeEntry, CodeStore};
 
 use super::limits::{CODE_FILES_MAX, UNNEEDED_CODE_KEPT_FOR};
 
@@ -94,8 +94,11 @@ impl CodeDirectory {
         if !self.is_needed(&digest) {
             self.last_needed.insert(digest, now);
         }
-        let bytes = self.store.path(&digest).and_then(|path| fs::metadata(path).ok()).map_or(0, |metadata| metadata.len());
-        self.usage = self.usage.map(|sum| DiskUsage { bytes: sum.bytes + bytes, files: sum.files + 1 });
+        let own = self.store.path(&digest);
+        let shared = own.iter().flat_map(|path| code_store::shared_files(path).unwrap_or_default());
+        for metadata in shared.chain(own.clone()).flat_map(fs::metadata) {
+            self.usage = self.usage.map(|sum| DiskUsage { bytes: sum.bytes + metadata.len(), files: sum.files + 1 });
+        }
         self.evict(now)
     }
 
@@ -120,10 +123,19 @@ impl CodeDirectory {
         }
         let entries = self.store.entries()?;
         let mut sum = DiskUsage::of(&entries);
-        let since = |entry: CodeEntry| Some((self.unneeded_since(&entry.digest)?, entry));
+        // A shared module is needed as long as the last component that imports it.
+        let mut imported = HashMap::<_, Option<Instant>>::new();
+        for entry in &entries {
+            let since = self.unneeded_since(&entry.digest);
+            for path in code_store::shared_files(&entry.path).unwrap_or_default() {
+                imported.entry(path).and_modify(|last| *last = last.and(since).and(since.max(*last))).or_insert(since);
+            }
+        }
+        let since =
+            |entry: CodeEntry| Some((imported.get(&entry.path).copied().unwrap_or_else(|| self.unneeded_since(&entry.digest))?, entry));
         let mut unneeded: Vec<(Instant, CodeEntry)> = entries.into_iter().filter_map(since).collect();
         unneeded.retain(|(since, _)| now.saturating_duration_since(*since) >= self.limits.kept_for);
-        unneeded.sort_by_key(|(since, entry)| (*since, entry.written));
+        unneeded.sort_by_key(|(since, entry)| (*since, imported.contains_key(&entry.path), entry.written));
         let mut removed = 0;
         for (_, entry) in unneeded {
             if !self.limits.are_exceeded_by(sum) {
@@ -212,6 +224,21 @@ mod tests {
         assert_eq!(code.set_needed(digests(&["b"]), false, now + HOUR * 9).unwrap(), 0, "new code is kept for an hour");
         assert_eq!(code.set_needed(digests(&["a", "b"]), false, now + HOUR * 10).unwrap(), 1);
         check(&directory, &["a", "b"]);
+    }
+
+    #[test]
+    fn keeps_a_shared_module_until_its_last_component_is_evicted() {
+        use runtime::compile::{Compiled, SharedModule};
+        let (directory, mut code, now) = directory(&[], 1);
+        let shared = vec![SharedModule { digest: digest("engine"), code: Some(vec![0; 100]) }];
+        let compiled = Compiled { kind: runtime::EngineKind::Wasi02, bytes: vec![0; 100], host_bytes: 0, shared };
+        for name in ["a", "b"] {
+            code.store.put(&digest(name), &compiled).unwrap();
+        }
+        for (hours, needed, left) in [(1, &["b"][..], &["b", "engine"][..]), (2, &[], &["b", "engine"]), (3, &[], &[])] {
+            code.set_needed(digests(needed), false, now + HOUR * hours).unwrap();
+            check(&directory, left);
+        }
     }
 
     #[test]

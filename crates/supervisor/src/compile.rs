@@ -1,4 +1,4 @@
-//! The compile process: reads one artifact and writes one code file, with limits for memory and time. Only it writes
+//! The compile process: reads one artifact and writes its code, with limits for memory and time. Only it writes
 //! the code directory, and it verifies the artifact again because the worker may be compromised.
 
 use std::{
@@ -12,7 +12,7 @@ use std::{
 
 use model::{Code, id::Digest};
 use runtime::{
-    code_store::CodeStore,
+    code_store::{self, CodeStore},
     compile::{self, Threads},
 };
 use rustix::process::{Resource, Rlimit, Signal};
@@ -101,12 +101,13 @@ fn compile_artifact(config: &CompileConfig, data: &Path) -> CompileOutput {
         return failed(Code::E0209, format!("the file of artifact {} holds other bytes", config.digest), true);
     }
     let threads = if config.every_core { Threads::EveryCore } else { Threads::One };
-    let code = match compile::compile(&wasm, threads) {
+    let store = CodeStore::new(worker::Directories::new(data).code());
+    let code = match compile::compile(&wasm, threads, &store) {
         Ok(code) => code,
         Err(error) => return failed(error.code(), error.to_string(), false),
     };
     drop(wasm);
-    let stored = CodeStore::new(worker::Directories::new(data).code()).put(&config.digest, &code);
+    let stored = store.put(&config.digest, &code);
     match stored.map_err(anyhow::Error::from).and_then(|path| make_readable(config, &path).map_err(anyhow::Error::from)) {
         Ok(()) => CompileOutput::Compiled { millis: u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX) },
         Err(error) => failed(Code::E0406, format!("{error:#}"), true),
@@ -114,7 +115,13 @@ fn compile_artifact(config: &CompileConfig, data: &Path) -> CompileOutput {
 }
 
 fn make_readable(config: &CompileConfig, path: &Path) -> io::Result<()> {
-    if config.lend { fs::set_permissions(path, Permissions::from_mode(0o444)) } else { Ok(()) }
+    for path in code_store::shared_files(path)?.into_iter().chain([path.to_owned()]).filter(|_| config.lend) {
+        // A change would make the worker verify a shared file again.
+        if fs::metadata(&path)?.permissions().mode() & 0o777 != 0o444 {
+            fs::set_permissions(path, Permissions::from_mode(0o444))?;
+        }
+    }
+    Ok(())
 }
 
 /// Reads an artifact from a directory whose owner may be hostile: follows no link and limits the size.

@@ -11,6 +11,7 @@ pub(crate) struct Account {
     pub(super) held: AtomicU64,
     /// The part of `held` that stands for buffers.
     pub(crate) overhead: AtomicU64,
+    pub(super) sandboxes: AtomicU64,
     /// What its sandboxes wait for.
     pub(super) wanted: AtomicU64,
     /// Of the next sandbox; 0 until one has shown it.
@@ -44,7 +45,7 @@ impl Account {
 
     /// A measured booking grows to cover idle sandboxes, and protects only one of them.
     pub(crate) fn has_spare_sandbox(&self) -> bool {
-        !self.is_guaranteed.load(Relaxed) && self.overhead.load(Relaxed) > crate::limits::SANDBOX_OVERHEAD_BYTES
+        !self.is_guaranteed.load(Relaxed) && self.sandboxes.load(Relaxed) > 1
     }
 
     /// What its next sandbox needs, if that waits to start.

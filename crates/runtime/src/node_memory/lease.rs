@@ -173,6 +173,7 @@ impl Tenant {
             other => other,
         };
         self.node.try_take(&self.account, bytes + overhead_bytes, urgency).then(|| {
+            self.account.sandboxes.fetch_add(1, Relaxed);
             self.account.overhead.fetch_add(overhead_bytes, Relaxed);
             Lease { holding: self.holding(bytes, is_guess), overhead_bytes, is_task, is_probe: false }
         })
@@ -267,6 +268,7 @@ impl Drop for Lease {
         if !self.is_probe && (self.is_task || used > account.expected().unwrap_or(0)) {
             account.record(used);
         }
+        account.sandboxes.fetch_sub(u64::from(!self.is_probe), Relaxed);
         account.overhead.fetch_sub(self.overhead_bytes, Relaxed);
         node.release(account, used + spare.swap(0, SeqCst) + self.overhead_bytes);
     }

@@ -3,16 +3,20 @@
 use std::{fs, os::unix::fs::PermissionsExt, sync::Arc};
 
 use model::id::Digest;
-use runtime::{ComponentMetrics, EngineKind, OpenError, ProgramConfig, SandboxError, Settings, code_store::CodeStore, compile::Compiled};
+use runtime::{
+    ComponentMetrics, EngineKind, OpenError, ProgramConfig, SandboxError, Settings,
+    code_store::{self, CodeStore},
+    compile::{Compiled, Threads, compile},
+};
 
-use crate::support::{TestRuntime, compiled, config, handler, sample, settings};
+use crate::support::{TestRuntime, compiled, config, fetch, handler, sample, settings};
 
 const EMPTY_HANDLER: &str = r#"(func (export "handle") (param i32 i32))"#;
 
 /// A valid code file with code of another compiler is rejected with E0302.
 fn check_incompatible(code: &[u8]) {
     let directory = tempfile::tempdir().unwrap();
-    let code = Compiled { kind: EngineKind::Wasi02, bytes: code.to_vec(), host_bytes: 0 };
+    let code = Compiled { kind: EngineKind::Wasi02, bytes: code.to_vec(), host_bytes: 0, shared: Vec::new() };
     let path = CodeStore::new(directory.path()).put(&Digest::of(b"x"), &code).unwrap();
     let error = TestRuntime::new().runtime.open(&path).err().unwrap();
     assert!(matches!(error, OpenError::Incompatible { .. }), "{error:?}");
@@ -124,4 +128,38 @@ fn rejects_component_larger_than_slot() {
     let code = bench.open(&wat::parse_str(handler(EMPTY_HANDLER)).unwrap());
     let error = bench.runtime.program(&code, ProgramConfig { memory_bytes: 5 << 30, ..config() }).err().unwrap();
     assert!(matches!(error, OpenError::TooLarge { .. }) && error.code() == "E0303", "{error:?}");
+}
+
+#[test]
+fn an_engine_is_compiled_once_and_again_when_its_file_is_damaged() {
+    let (directory, bench) = (tempfile::tempdir().unwrap(), TestRuntime::new());
+    let store = CodeStore::new(directory.path());
+    let put = |engine: usize, program: &str| {
+        let text = handler(&format!(r#"(func (export "handle") (param i32 i32) {})"#, "nop ".repeat(300_000 + engine)));
+        let image = format!(r#"(core module (memory 1) (data (i32.const 0) "{program}")) (core instance"#);
+        let wasm = wat::parse_str(text.replace("(core instance", &image)).unwrap();
+        let code = compile(&wasm, Threads::One, &store).unwrap();
+        let path = store.put(&Digest::of(&wasm), &code).unwrap();
+        bench.runtime.program(&bench.runtime.open(&path).unwrap(), config()).unwrap();
+        (code.shared[0].code.is_some(), path)
+    };
+    let [first, second, other] = [put(0, "one"), put(0, "two"), put(1, "one")];
+    assert_eq!([first.0, second.0, other.0], [true, false, true]);
+    let engine = code_store::shared_files(&first.1).unwrap().remove(0);
+    fs::remove_file(&engine).unwrap();
+    fs::write(&engine, "damaged").unwrap();
+    assert_eq!(bench.runtime.open(&second.1).err().unwrap().code(), "E0302");
+    assert!(put(0, "two").0);
+}
+
+#[tokio::test]
+async fn an_engine_with_one_fetch_event_never_gets_a_second_request() {
+    for (text, kept) in [("FetchEvent#respondWith", 0), ("FetchEvent#respondWith export_incomingHandler", 1)] {
+        let (bench, reuse) =
+            (TestRuntime::new(), Some(model::app::Reuse { mode: Some(model::app::ReuseMode::Serial), ..Default::default() }));
+        let component = handler(&format!(r#"(memory 1) (data (i32.const 0) "{text}") {EMPTY_HANDLER}"#));
+        let program = bench.program_from_wat_with(&component, ProgramConfig { reuse, ..config() });
+        fetch(&program, "/").await.expect_err("it sets no response");
+        assert_eq!(bench.live_sandboxes(), kept, "{text}");
+    }
 }

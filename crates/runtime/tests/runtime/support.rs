@@ -201,7 +201,7 @@ pub fn compiled(wasm: &[u8]) -> PathBuf {
     if let Some(path) = store.path(&digest) {
         return path;
     }
-    let compiled = compile(wasm, Threads::EveryCore).unwrap();
+    let compiled = compile(wasm, Threads::EveryCore, &store).unwrap();
     store.put(&digest, &compiled).unwrap()
 }
 
