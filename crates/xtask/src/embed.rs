@@ -1,5 +1,5 @@
-//! `cargo xtask embed`: the guest that `shoal` embeds to serve directories without a WebAssembly compiler. Owns the built component in the repository
-//! and the digest of its sources. Never compares the components themselves, because compilers differ.
+//! `cargo xtask embed`: the components that `shoal` carries, so that neither its build nor its users need a WebAssembly compiler. Owns the built
+//! components in the repository and the digests of their sources. Never compares the components themselves, because compilers differ.
 
 use std::{
     fs,
@@ -10,41 +10,77 @@ use anyhow::{Context, Result};
 
 use crate::guests;
 
-/// The guest in sample-apps/.
-const GUEST: &str = "static";
-/// The built component.
-const COMPONENT: &str = "crates/cli/embedded/static.wasm";
-/// The digest of its sources.
-const DIGEST: &str = "crates/cli/embedded/static.sources";
+const DIRECTORY: &str = "crates/cli/embedded";
 
-/// Builds the guest and copies it to the path that the program embeds.
+struct Embedded {
+    /// The directory of its crate.
+    sources: &'static str,
+    /// The file of the component.
+    component: &'static str,
+    /// The file with the digest of its sources.
+    digest: &'static str,
+    /// Gets the root of the repository.
+    build: fn(&Path) -> Result<Vec<u8>>,
+}
+
+const ENGINE_SOURCES: &str = "crates/cli/toolchains/engine";
+
+const ALL: [Embedded; 2] = [
+    Embedded {
+        sources: "sample-apps/static",
+        component: "static.wasm",
+        digest: "static.sources",
+        build: |root| Ok(fs::read(guests::build_named(root, &["static"])?.first().context("a guest that was built has a file")?)?),
+    },
+    Embedded {
+        sources: ENGINE_SOURCES,
+        component: "javascript.wasm.gz",
+        digest: "javascript.sources",
+        build: |root| guests::javascript_engine::build(&root.join(ENGINE_SOURCES)),
+    },
+];
+
+/// Builds those whose sources have changed.
 ///
 /// # Errors
-/// It does not compile, or a file cannot be written.
+/// One does not compile, or a file cannot be written.
 pub fn run(root: &Path) -> Result<()> {
-    let built = guests::build_named(root, &[GUEST])?;
-    let from = built.first().context("a guest that was built has a file")?;
-    fs::copy(from, root.join(COMPONENT)).with_context(|| format!("copying {}", from.display()))?;
-    fs::write(root.join(DIGEST), digest(root)? + "\n").with_context(|| format!("writing {DIGEST}"))?;
-    println!("{COMPONENT} is built from its sources");
+    let (changed, directory) = (outdated(root)?, root.join(DIRECTORY));
+    for one in ALL.iter().filter(|one| changed.contains(&one.sources)) {
+        fs::write(directory.join(one.component), (one.build)(root)?).with_context(|| format!("writing {}", one.component))?;
+        fs::write(directory.join(one.digest), digest(&root.join(one.sources))? + "\n")
+            .with_context(|| format!("writing {}", one.digest))?;
+    }
+    println!("{DIRECTORY} is built from its sources");
     Ok(())
 }
 
-/// Whether the component is built from the current sources.
+/// The directories of the sources that have changed since their build.
 ///
 /// # Errors
 /// A source cannot be read.
-pub fn is_current(root: &Path) -> Result<bool> {
-    let now = digest(root)?;
-    Ok(fs::read_to_string(root.join(DIGEST)).is_ok_and(|built_from| built_from.trim() == now))
+pub fn outdated(root: &Path) -> Result<Vec<&'static str>> {
+    let mut changed = Vec::new();
+    for one in &ALL {
+        let built_from = fs::read_to_string(root.join(DIRECTORY).join(one.digest)).unwrap_or_default();
+        changed.extend((built_from.trim() != digest(&root.join(one.sources))?).then_some(one.sources));
+    }
+    Ok(changed)
 }
 
-/// FNV-1a over the names and contents of the guest's files. It detects a forgotten build, not a manipulation.
-fn digest(root: &Path) -> Result<String> {
-    let guest = root.join("sample-apps").join(GUEST);
-    let listed = fs::read_dir(guest.join("src")).with_context(|| format!("listing {}", guest.display()))?;
-    let mut sources = listed.map(|entry| Ok(entry?.path())).collect::<Result<Vec<PathBuf>>>()?;
-    sources.push(guest.join("Cargo.toml"));
+/// FNV-1a over the names and contents of a crate's files. It detects a forgotten build, not a manipulation.
+fn digest(guest: &Path) -> Result<String> {
+    let (mut open, mut sources) = (vec![guest.to_owned()], Vec::<PathBuf>::new());
+    while let Some(directory) = open.pop() {
+        for entry in fs::read_dir(&directory).with_context(|| format!("listing {}", directory.display()))? {
+            let path = entry?.path();
+            if path.is_dir() && !path.ends_with("target") {
+                open.push(path);
+            } else if path.extension().is_some_and(|found| ["rs", "toml", "lock", "patch"].iter().any(|known| found == *known)) {
+                sources.push(path);
+            }
+        }
+    }
     sources.sort();
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     for source in sources {
@@ -71,15 +107,15 @@ mod tests {
         };
         write("sample-apps/static/Cargo.toml", "");
         write("sample-apps/static/src/lib.rs", "one");
-        assert!(!is_current(root.path()).unwrap(), "a missing digest counts as current");
-        write(DIGEST, &digest(root.path()).unwrap());
-        assert!(is_current(root.path()).unwrap());
+        write(&format!("{ENGINE_SOURCES}/Cargo.toml"), "");
+        write(&format!("{DIRECTORY}/static.sources"), &digest(&root.path().join("sample-apps/static")).unwrap());
+        assert_eq!(outdated(root.path()).unwrap(), [ENGINE_SOURCES], "it has no digest");
         write("sample-apps/static/src/lib.rs", "two");
-        assert!(!is_current(root.path()).unwrap());
+        assert_eq!(outdated(root.path()).unwrap(), ["sample-apps/static", ENGINE_SOURCES]);
     }
 
     #[test]
     fn embedded_component_is_current() {
-        assert!(is_current(&process::root()).unwrap(), "run `cargo xtask embed`");
+        assert!(outdated(&process::root()).unwrap().is_empty(), "run `cargo xtask embed`");
     }
 }

@@ -37,7 +37,7 @@ const HELP: &str = "usage: cargo xtask COMMAND
                    `test --test PROGRAM [FILTER]` builds and runs one test program, `test --lib CRATE [FILTER]` the unit tests of one crate
   guests [NAME…]   build sample-apps/ for wasm32-wasip2, also where rustup cannot install the target
   package          build an archive that runs a node on a machine without Rust; `package --help` says more
-  embed            build sample-apps/static again, which the program carries to serve directories
+  embed            build again the components that the program carries: sample-apps/static and the JavaScript engine
   tidy             hold the rules of the repository: layers, sizes, documents
   simulate         whole clusters from seeds, in virtual time, under faults; `simulate --help` says more
   rehearse         an operator's week on three machines under traffic, as root; `rehearse --help` says more

@@ -2,6 +2,7 @@
 
 mod apt_sources;
 mod debian;
+pub mod javascript_engine;
 mod languages;
 mod target;
 mod toolchain;
@@ -215,7 +216,7 @@ fn newest_source(directory: &Path) -> Result<SystemTime> {
     for entry in fs::read_dir(directory).with_context(|| format!("listing {}", directory.display()))? {
         let (path, kind) = entry.and_then(|entry| Ok((entry.path(), entry.file_type()?)))?;
         let is_source = path.extension().is_some_and(|extension| SOURCES.iter().any(|known| extension == *known));
-        if kind.is_dir() && !path.ends_with("target") {
+        if kind.is_dir() && !path.ends_with("target") && !path.ends_with("node_modules") {
             newest = newest.max(newest_source(&path)?);
         } else if kind.is_file() && is_source {
             newest = newest.max(fs::metadata(&path)?.modified()?);

@@ -33,9 +33,9 @@ pub fn run(root: &Path) -> Result<()> {
     offences.extend(sizes::check(&files));
     offences.extend(cycles::check(&files));
     offences.extend(words::check(&files));
-    if !embed::is_current(root)? {
+    for sources in embed::outdated(root)? {
         let message = "its sources have changed since the program's copy was built: cargo xtask embed".to_owned();
-        offences.push(Offence { path: "sample-apps/static".to_owned(), line: 0, rule: "embedded", message });
+        offences.push(Offence { path: sources.to_owned(), line: 0, rule: "embedded", message });
     }
     offences.extend(links::check(&files, |path| root.join(path).exists()));
     offences.sort();
@@ -69,7 +69,7 @@ fn read_tree(root: &Path) -> Result<Vec<File>> {
 
 /// True for built, downloaded and generated files.
 fn is_foreign(path: &Path) -> bool {
-    let foreign = ["target", ".git", ".shoal", "node_modules", "Cargo.lock", "LICENSE"];
+    let foreign = ["target", ".git", ".shoal", "node_modules", "Cargo.lock", "package-lock.json", "LICENSE"];
     path.file_name().is_some_and(|name| foreign.iter().any(|foreign| name == *foreign))
 }
 

@@ -1,0 +1,111 @@
+//! The one context of QuickJS, and the calls into the runtime.
+
+use std::ffi::CStr;
+
+use rquickjs::{CatchResultExt, Context, Ctx, Function, Runtime, Value, function::IntoArgs, qjs};
+
+use crate::{
+    allocator::Aborting,
+    binding::{Input, Object, export},
+};
+
+unsafe extern "C" {
+    /// From quickjs.patch: each job runs with the value that this had when the job was asked for.
+    static mut js_async_context: qjs::JSValue;
+}
+
+thread_local! {
+    /// The functions of the engine, and the hooks that the runtime adds.
+    static HOST: Object = create();
+}
+
+fn create() -> Object {
+    let runtime = Runtime::new_with_alloc(Aborting).expect("there is memory");
+    runtime.set_host_promise_rejection_tracker(Some(Box::new(|_, promise, reason, is_handled| {
+        // On a full stack the rejection stays unreported.
+        let _ = hook("rejected").call::<_, ()>((retain(promise.as_raw()), retain(reason.as_raw()), is_handled)).catch(&context());
+    })));
+    let owner = Box::leak(Box::new(Context::full(&runtime).expect("there is memory")));
+    // SAFETY: the context is leaked, and there is one thread.
+    Object::new(unsafe { Ctx::from_raw(owner.as_raw()) }).expect("there is memory")
+}
+
+pub fn host() -> Object {
+    HOST.with(Object::clone)
+}
+
+pub fn context() -> Ctx<'static> {
+    HOST.with(|host| host.ctx().clone())
+}
+
+fn retain(live: qjs::JSValue) -> Value<'static> {
+    // SAFETY: the caller holds a reference to the value.
+    unsafe { Value::from_raw(context(), qjs::JS_DupValue(context().as_raw().as_ptr(), live)) }
+}
+
+fn hook(name: &str) -> Function<'static> {
+    HOST.with(|host| host.get(name)).expect("the runtime has set its hooks")
+}
+
+/// The runtime catches all errors of the program.
+pub fn call(name: &str, arguments: impl IntoArgs<'static>) {
+    if let Err(error) = hook(name).call::<_, ()>(arguments).catch(&context()) {
+        panic!("the runtime has failed in `{name}`: {error}");
+    }
+}
+
+/// The bytecode of a script.
+pub fn compile(name: &CStr, source: &[u8]) -> rquickjs::Result<&'static [u8]> {
+    let (raw, terminated, mut length) = (context().as_raw().as_ptr(), [source, &[0]].concat(), 0);
+    // SAFETY: the context is alive, the source ends with a zero, and the buffer of the result is never freed.
+    unsafe {
+        let script = qjs::JS_Eval(raw, terminated.as_ptr().cast(), source.len() as _, name.as_ptr(), qjs::JS_EVAL_FLAG_COMPILE_ONLY as _);
+        let start = qjs::JS_WriteObject(raw, &raw mut length, checked(script)?, qjs::JS_WRITE_OBJ_BYTECODE as _);
+        if start.is_null() { Err(rquickjs::Error::Exception) } else { Ok(std::slice::from_raw_parts(start, length as usize)) }
+    }
+}
+
+/// Runs a result of [`compile`].
+pub fn evaluate(bytecode: &[u8]) -> rquickjs::Result<Value<'static>> {
+    let raw = context().as_raw().as_ptr();
+    // SAFETY: the context is alive, and each call takes over the result of the one before.
+    unsafe {
+        let script = checked(qjs::JS_ReadObject(raw, bytecode.as_ptr(), bytecode.len() as _, qjs::JS_READ_OBJ_BYTECODE as _))?;
+        Ok(Value::from_raw(context(), checked(qjs::JS_EvalFunction(raw, script))?))
+    }
+}
+
+fn checked(value: qjs::JSValue) -> rquickjs::Result<qjs::JSValue> {
+    // SAFETY: it reads only the tag.
+    if unsafe { qjs::JS_IsException(value) } { Err(rquickjs::Error::Exception) } else { Ok(value) }
+}
+
+fn run_jobs() -> rquickjs::Result<()> {
+    let mut current = context().as_raw().as_ptr();
+    // SAFETY: the context is alive.
+    let runtime = unsafe { qjs::JS_GetRuntime(current) };
+    loop {
+        // SAFETY: so is its runtime.
+        match unsafe { qjs::JS_ExecutePendingJob(runtime, &raw mut current) } {
+            0 => return Ok(()),
+            ..0 => return Err(rquickjs::Error::Exception),
+            _ => {}
+        }
+    }
+}
+
+pub fn install(host: &Object) {
+    export!(host, evaluate(bytecode: Input) { evaluate(&bytecode)? });
+    // SAFETY: the context is alive.
+    export!(host, limitStack(bytes: u32) { unsafe { qjs::JS_SetMaxStackSize(qjs::JS_GetRuntime(context().as_raw().as_ptr()), bytes) } });
+    export!(host, runJobs() { run_jobs()? });
+    // SAFETY: there is one thread, and the variable owns one reference.
+    export!(host, scope() { retain(unsafe { js_async_context }) });
+    export!(host, swapScope(next: Value<'static>) {
+        // SAFETY: as above. The reference of `next` passes to the variable, and the earlier one to the result.
+        unsafe {
+            let owned = qjs::JS_DupValue(context().as_raw().as_ptr(), next.as_raw());
+            Value::from_raw(context(), (&raw mut js_async_context).replace(owned))
+        }
+    });
+}
