@@ -1,0 +1,130 @@
+/** The functions of the engine in ../../../engine. Those with an `id` start an operation, whose result arrives at `completed`. */
+
+/** Closed when nothing refers to it. */
+export type Handle<Kind extends string> = { readonly kind: Kind };
+export type Bytes = Uint8Array<ArrayBuffer>;
+/** A string counts as UTF-8. */
+export type Input = Uint8Array | string;
+export type Pairs = [name: string, value: string][];
+
+/** The async context. Callbacks and promise reactions run in the scope that registered them. */
+export interface Scope {
+  readonly exchange?: Handle<"exchange">;
+  readonly stores?: ReadonlyMap<object, unknown>;
+}
+
+/** What the runtime sets, and the engine or the build calls. */
+interface Hooks {
+  serve(exchange: Handle<"exchange">, method: string, isSecure: boolean, authority: string, target: string, headers: Pairs): void;
+  run(): void;
+  completed(id: number, error: Error | undefined, value: never): void;
+  rejected(promise: Promise<unknown>, reason: unknown, isHandled: boolean): void;
+  /** Data that the build adds, by name. */
+  assets: Map<string, Bytes>;
+  /** The bundle of the user's code, compiled but not run. */
+  program(require: (name: string) => unknown, exported: (entry: Record<string, unknown>) => void): Promise<void>;
+  /** The path of its first file. */
+  entry: string;
+}
+
+interface Interpreter {
+  evaluate(bytecode: Uint8Array): unknown;
+  runJobs(): void;
+  limitStack(bytes: number): void;
+  scope(): Scope | undefined;
+  /** Returns the earlier one. */
+  swapScope(next: Scope | undefined): Scope | undefined;
+}
+
+interface System {
+  environment(): Pairs;
+  commandLine(): string[];
+  exit(code: number): never;
+  /** Monotonic milliseconds. */
+  now(): number;
+  random(): number;
+  memoryBytes(): number;
+  print(descriptor: number, bytes: Input): void;
+  readFile(path: string, start: number, length: number): Bytes;
+  stat(path: string): [isDirectory: boolean, size: number, modifiedMs: number];
+  readDirectory(path: string): string[];
+}
+
+interface Text {
+  encode(text: string, encoding: string): Bytes;
+  decode(bytes: Uint8Array, encoding: string): string;
+  byteLength(text: Input): number;
+  find(bytes: Uint8Array, part: Input): number;
+  compare(left: Uint8Array, right: Uint8Array): -1 | 0 | 1;
+  decoder(label: string, keepsMark: boolean): [name: string, decoder: Handle<"decoder">] | undefined;
+  decodePart(decoder: Handle<"decoder">, bytes: Input, isLast: boolean, isFatal: boolean): string | undefined;
+  parseUrl(text: string, base: string | undefined): string[] | undefined;
+  changeUrl(href: string, part: string, value: string): string[];
+  parseQuery(text: Input): Pairs;
+  escapeQuery(text: string): string;
+  collator(locale: string, sensitivity: string, ignoresPunctuation: boolean): Handle<"collator">;
+  collate(collator: Handle<"collator">, left: string, right: string): number;
+  /** Without a level it unpacks. */
+  codec(format: string, level: number | undefined): Handle<"codec">;
+  codecStep(codec: Handle<"codec">, input: Uint8Array, flush: number): [output: Bytes, taken: number, hasEnded: boolean];
+}
+
+/** A body is given `whole`, or else written to the result. */
+interface Io {
+  cancel(id: number): void;
+  sleep(id: number, millis: number): void;
+  read(id: number, reader: Handle<"reader">): void;
+  closeReader(reader: Handle<"reader">): void;
+  write(id: number, writer: Handle<"writer">, bytes: Input): void;
+  closeWriter(writer: Handle<"writer">, isComplete: boolean): void;
+  requestBody(exchange: Handle<"exchange">): Handle<"reader">;
+  respond(id: number, exchange: Handle<"exchange">, status: number, headers: Pairs, whole: Input | undefined): Handle<"writer"> | undefined;
+  closeExchange(exchange: Handle<"exchange">): void;
+  send(
+    id: number,
+    cause: Handle<"exchange"> | undefined,
+    method: string,
+    url: string,
+    headers: Pairs,
+    whole: Input | undefined,
+  ): Handle<"writer"> | undefined;
+  addressFamily(text: string): number;
+  resolve(id: number, name: string): void;
+  connect(id: number, address: string, port: number): void;
+}
+
+interface Cryptography {
+  randomBytes(length: number): Bytes;
+  hash(name: string): Handle<"hash">;
+  hmac(name: string, key: Input): Handle<"hash">;
+  hashUpdate(state: Handle<"hash">, bytes: Input): void;
+  hashCopy(state: Handle<"hash">): Handle<"hash">;
+  hashDigest(state: Handle<"hash">): Bytes;
+  pbkdf2(hash: string, password: Input, salt: Input, rounds: number, length: number): Bytes;
+  scrypt(password: Input, salt: Input, logCost: number, blockSize: number, lanes: number, length: number): Bytes;
+  /** The tag follows the cipher text. */
+  gcm(encrypts: boolean, key: Input, nonce: Input, associated: Input, bytes: Input): Bytes;
+  cipher(mode: string, encrypts: boolean, key: Input, vector: Input): Handle<"cipher">;
+  cipherUpdate(cipher: Handle<"cipher">, bytes: Input): Bytes;
+  generateKey(kind: string, bits: number): Handle<"key">;
+  readKey(der: Input): Handle<"key">;
+  writeKey(key: Handle<"key">, format: string): Bytes;
+  joinKey(kind: string, parts: Uint8Array[]): Handle<"key">;
+  splitKey(key: Handle<"key">): [kind: string, parts: Bytes[]];
+  sign(key: Handle<"key">, hash: string, saltBytes: number | undefined, isDer: boolean, message: Input): Bytes;
+  verify(key: Handle<"key">, hash: string, saltBytes: number | undefined, isDer: boolean, message: Input, signature: Input): boolean;
+  oaep(encrypts: boolean, key: Handle<"key">, hash: string, bytes: Input): Bytes;
+  agree(own: Handle<"key">, other: Handle<"key">): Bytes;
+  tls(name: string, identityPem: string | undefined, protocols: string[]): Handle<"tls">;
+  tlsReceive(session: Handle<"tls">, records: Input): [plain: Bytes, hasClosed: boolean];
+  /** Without text it closes. */
+  tlsSend(session: Handle<"tls">, plain: Input | undefined): Bytes;
+  /** Undefined during the handshake. */
+  tlsPeer(session: Handle<"tls">): [certificate: Bytes, version: string, protocol: string | undefined] | undefined;
+  checkChain(session: Handle<"tls">, authoritiesPem: string, trustsPublic: boolean): void;
+  checkName(certificate: Input, name: string): void;
+}
+
+declare const __host: Hooks & Interpreter & System & Text & Io & Cryptography;
+export const host = __host;
+host.assets = new Map();

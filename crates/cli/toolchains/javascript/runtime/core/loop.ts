@@ -1,0 +1,231 @@
+/**
+ * The event loop. It runs from the start of a request until the work that requests have begun is done, and then *rests*: it cancels what it
+ * waits for, so the host sees an idle sandbox. Timers and sockets go on with the next request.
+ */
+import { host, type Scope } from "./host.ts";
+import { type AnyFunction, coded, type Failure, takeCallback } from "./support.ts";
+
+/** The host ends a sandbox that works for 30 s without a client. */
+const AFTER_REQUESTS_MS_MAX = 25_000;
+
+export interface Timer {
+  dueAt: number;
+  hasRef(): boolean;
+  fire(): void;
+}
+
+/** Something that waits without an end, like the read of a socket. */
+export interface Watcher {
+  hasRef(): boolean;
+  rest(): void;
+  wake(): void;
+}
+
+interface Operation {
+  done(error: Failure | undefined, value: never): void;
+  scope: Scope | undefined;
+  isWork: boolean;
+}
+
+/** What the entry points set. */
+export const loop = {
+  isJob: false,
+  isResting: false,
+  /** Set when a socket has read or is closing. */
+  hasNews: false,
+  watchers: new Set<Watcher>(),
+  uncaught: (_error: unknown, _promise?: Promise<unknown>): void => {},
+  /** Called while a process of Node.js would exit. */
+  onEmpty: undefined as (() => void) | undefined,
+};
+
+const operations = new Map<number, Operation>();
+const rejections = new Map<Promise<unknown>, unknown>();
+/** By their time, the next one last. */
+const timers: Timer[] = [];
+let ticks: [AnyFunction, unknown[], Scope | undefined][] = [];
+let lastId = 0;
+let workCount = 0;
+let holdCount = 0;
+let releasedAt = 0;
+let alarm: { id: number; at: number } | undefined;
+let hasWarnedOfTimer = false;
+
+export function requireFunction(callback: unknown): void {
+  if (typeof callback !== "function") throw coded("ERR_INVALID_ARG_TYPE", 'The "callback" argument must be of type function', TypeError);
+}
+
+export function nextTick<Values extends unknown[]>(callback: (...values: Values) => unknown, ...values: Values): void {
+  requireFunction(callback);
+  ticks.push([callback as AnyFunction, values, host.scope()]);
+}
+
+/** The variant of a synchronous function that takes a callback. */
+export function withCallback(work: (...values: never[]) => unknown): AnyFunction {
+  return (...values) => {
+    const done = takeCallback<AnyFunction>(values) as AnyFunction;
+    try {
+      nextTick(done, null, work(...(values as never[])));
+    } catch (error) {
+      nextTick(done, error);
+    }
+  };
+}
+
+export function within<Result>(scope: Scope | undefined, work: () => Result): Result {
+  const outer = host.swapScope(scope);
+  try {
+    return work();
+  } finally {
+    host.swapScope(outer);
+  }
+}
+
+/** Starts an operation of the engine, and returns its id. The loop does not rest while one `isWork`. */
+export function operate<Value = void>(
+  start: (id: number) => void,
+  done: (error: Failure | undefined, value: Value) => void,
+  isWork = true,
+): number {
+  do lastId = (lastId + 1) & 0x3fffffff;
+  while (operations.has(lastId));
+  start(lastId);
+  operations.set(lastId, { done, scope: host.scope(), isWork });
+  if (isWork) workCount++;
+  return lastId;
+}
+
+/** Keeps the loop running until `release`. Returns whether sockets have rested. */
+export function hold(): boolean {
+  holdCount++;
+  if (!loop.isResting) return false;
+  loop.isResting = false;
+  for (const watcher of loop.watchers) watcher.wake();
+  return loop.watchers.size > 0;
+}
+
+export function release(): void {
+  if (--holdCount === 0) releasedAt = Number.NaN;
+}
+
+export function addTimer(timer: Timer): void {
+  let [low, high] = [0, timers.length];
+  while (low < high) {
+    const middle = (low + high) >> 1;
+    if (timers[middle].dueAt > timer.dueAt) low = middle + 1;
+    else high = middle;
+  }
+  timers.splice(low, 0, timer);
+}
+
+export function removeTimer(timer: Timer): void {
+  const at = timers.indexOf(timer);
+  if (at >= 0) timers.splice(at, 1);
+}
+
+/** One entry from the engine. */
+export function turn(scope: Scope | undefined, work: () => void): void {
+  guarded(scope, work);
+  drain();
+  if (loop.onEmpty && isEmpty()) {
+    guarded(undefined, loop.onEmpty);
+    drain();
+  }
+  host.swapScope(undefined);
+  plan();
+}
+
+/** Whether nothing would keep a process of Node.js alive, apart from timers after `limit`. */
+export function isEmpty(limit = Infinity): boolean {
+  return (
+    workCount === 0 &&
+    !timers.some((timer) => timer.hasRef() && timer.dueAt < limit) &&
+    ![...loop.watchers].some((watcher) => watcher.hasRef())
+  );
+}
+
+function guarded(scope: Scope | undefined, work: AnyFunction, values?: unknown[]): boolean {
+  host.swapScope(scope);
+  try {
+    values ? work(...values) : work();
+    return true;
+  } catch (error) {
+    loop.uncaught(error);
+    return false;
+  }
+}
+
+/** Runs ticks and promise reactions until there are none. */
+export function drain(): void {
+  for (;;) {
+    while (ticks.length > 0) {
+      const due = ticks;
+      ticks = [];
+      for (const tick of due) guarded(tick[2], tick[0], tick[1]);
+    }
+    if (!guarded(undefined, host.runJobs) || ticks.length > 0) continue;
+    if (rejections.size === 0) return;
+    const [[promise, reason]] = rejections;
+    rejections.delete(promise);
+    guarded(undefined, () => loop.uncaught(reason, promise));
+  }
+}
+
+function fireTimers(): void {
+  const now = host.now();
+  while (timers.length > 0 && timers[timers.length - 1].dueAt < now) {
+    const timer = timers.pop() as Timer;
+    guarded(undefined, () => timer.fire());
+    drain();
+  }
+}
+
+/** When the work that requests have left is done. */
+function restTime(now: number): number {
+  if (Number.isNaN(releasedAt)) releasedAt = now;
+  if (loop.isJob || holdCount > 0 || workCount > 0) return Infinity;
+  const limit = releasedAt + AFTER_REQUESTS_MS_MAX;
+  return isEmpty(limit) ? 0 : limit;
+}
+
+/** Sets the one alarm of the engine, or rests. */
+function plan(): void {
+  if (!alarm && timers.length === 0 && loop.watchers.size === 0) return;
+  const now = host.now();
+  const restAt = restTime(now);
+  const at = restAt <= now ? Infinity : Math.min(restAt, timers.at(-1)?.dueAt ?? Infinity);
+  if (restAt <= now && !loop.isResting) rest();
+  if (restAt > now && loop.isResting) {
+    loop.isResting = false;
+    for (const watcher of loop.watchers) watcher.wake();
+  }
+  if (alarm && (restAt <= now || at < alarm.at)) {
+    host.cancel(alarm.id);
+    alarm = undefined;
+  }
+  if (alarm || at === Infinity) return;
+  const ring = (): void => {
+    if (alarm?.id !== id) return;
+    alarm = undefined;
+    fireTimers();
+  };
+  const id = operate((id) => host.sleep(id, at - now), ring, false);
+  alarm = { id, at };
+}
+
+function rest(): void {
+  loop.isResting = true;
+  for (const watcher of loop.watchers) watcher.rest();
+  if (hasWarnedOfTimer || !timers.some((timer) => timer.hasRef())) return;
+  hasWarnedOfTimer = true;
+  host.print(2, "a timer waits for the next request, and ends with its sandbox; use a cron trigger or a Queue for work that must happen\n");
+}
+
+host.completed = (id, error, value) => {
+  const operation = operations.get(id) as Operation;
+  operations.delete(id);
+  if (operation.isWork) workCount--;
+  turn(operation.scope, () => operation.done(error, value));
+};
+
+host.rejected = (promise, reason, isHandled) => void (isHandled ? rejections.delete(promise) : rejections.set(promise, reason));

@@ -1,0 +1,66 @@
+/** Stacks of errors as V8 writes them, with the files and lines of the sources. */
+import { host } from "./host.ts";
+import { define } from "./support.ts";
+
+let origins: { files: string[]; lines: Uint32Array } | undefined;
+
+class CallSite {
+  #name: string | null;
+  #file: string;
+  #line: number;
+  #column: number;
+
+  constructor(site: NodeJS.CallSite) {
+    this.#name = site.getFunctionName() || null;
+    this.#file = site.getFileName() ?? "native";
+    this.#line = site.getLineNumber() ?? 0;
+    this.#column = site.getColumnNumber() ?? 0;
+    const [files, lines] = [host.assets.get("source files"), host.assets.get("source lines")];
+    if (this.#file !== "program" || !files || !lines) return;
+    origins ??= { files: host.decode(files, "utf8").split("\n"), lines: new Uint32Array(lines.buffer) };
+    this.#file = origins.files[origins.lines[2 * this.#line - 2]] ?? "native";
+    this.#line = origins.lines[2 * this.#line - 1];
+  }
+
+  getFunctionName(): string | null {
+    return this.#name;
+  }
+  getFileName(): string {
+    return this.#file;
+  }
+  getLineNumber(): number {
+    return this.#line;
+  }
+  getColumnNumber(): number {
+    return this.#column;
+  }
+  isNative(): boolean {
+    return this.#file === "native";
+  }
+
+  toString(): string {
+    const place = `${this.#file}:${this.#line}:${this.#column}`;
+    return this.#name ? `${this.#name} (${place})` : place;
+  }
+}
+
+for (const name of ["isEval", "isToplevel", "isConstructor", "isAsync"]) define(CallSite.prototype, { [name]: () => false });
+for (const name of ["getThis", "getTypeName", "getMethodName", "getFunction", "getEvalOrigin"])
+  define(CallSite.prototype, { [name]: () => null });
+
+function headline(error: Error): string {
+  try {
+    return Error.prototype.toString.call(error);
+  } catch {
+    // A getter of a subclass whose constructor has not finished.
+    return "Error";
+  }
+}
+
+Error.prepareStackTrace = (error, raw) => {
+  const sites = raw.map((site) => new CallSite(site));
+  if (Error.prepareStackTrace) return Error.prepareStackTrace(error, sites as unknown as NodeJS.CallSite[]);
+  return [headline(error), ...sites.filter((site) => !site.isNative())].join("\n    at ");
+};
+// The engine keeps the function above, and the property is the program's.
+Object.defineProperty(Error, "prepareStackTrace", { value: undefined, writable: true, configurable: true });

@@ -1,0 +1,77 @@
+/** Errors, and small helpers of all modules. */
+import { type Bytes, host } from "./host.ts";
+
+export type Failure = Error & { code?: string };
+export type Callback<Value = void> = (error?: Failure | null, value?: Value) => void;
+export type AnyFunction = (...values: unknown[]) => unknown;
+
+/** Where the program finds the directory of its project. */
+export const PROJECT = "/app";
+
+export function coded(code: string, message: string, Kind: new (message: string) => Error = Error): Failure {
+  return Object.assign(new Kind(message), { code });
+}
+
+export function unsupported(what: string, remedy = ""): Failure {
+  return coded("ERR_NOT_SUPPORTED", `${what} is not available in Shoal${remedy && `: ${remedy}`}`);
+}
+
+/** Functions or classes of `module` that throw when they are used. */
+export function refusing(module: string, names: string, remedy?: string): Record<string, () => never> {
+  const stub = (name: string) =>
+    function refuse(): never {
+      throw unsupported(`${module}.${name}`, remedy);
+    };
+  return Object.fromEntries(names.split(" ").map((name) => [name, stub(name)]));
+}
+
+/** Throws if one of `names` is set, since ignoring it would give another result than Node.js. */
+export function refuseOptions(what: string, options: object | undefined, names: string[], remedy?: string): void {
+  const set = options && names.find((name) => Reflect.get(options, name));
+  if (set) throw unsupported(`the option \`${set}\` of ${what}`, remedy);
+}
+
+/** Adds members that `for … in` does not list. */
+export function define<Target extends object>(target: Target, members: object & ThisType<Target>): Target {
+  for (const name of Reflect.ownKeys(members)) {
+    Object.defineProperty(target, name, { ...Object.getOwnPropertyDescriptor(members, name), enumerable: false });
+  }
+  return target;
+}
+
+/** Names classes for `Object.prototype.toString`, by which libraries recognize them. */
+export function tag(classes: Record<string, { prototype: object }>): void {
+  for (const [name, kind] of Object.entries(classes)) define(kind.prototype, { [Symbol.toStringTag]: name });
+}
+
+export function isBinary(value: unknown): value is ArrayBuffer | ArrayBufferView {
+  return ArrayBuffer.isView(value) || value instanceof ArrayBuffer;
+}
+
+/** Shares the memory of `value`. */
+export function view(value: unknown): Bytes {
+  if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer as ArrayBuffer, value.byteOffset, value.byteLength);
+  if (value instanceof ArrayBuffer) return new Uint8Array(value);
+  throw coded(
+    "ERR_INVALID_ARG_TYPE",
+    `The argument must be a Buffer, TypedArray, DataView or ArrayBuffer. Received ${typeof value}`,
+    TypeError,
+  );
+}
+
+export function concat(parts: (Uint8Array | string)[]): Bytes {
+  const all = parts.map((part) => (typeof part === "string" ? host.encode(part, "utf8") : part));
+  const joined = new Uint8Array(all.reduce((sum, part) => sum + part.length, 0));
+  let at = 0;
+  for (const part of all) {
+    joined.set(part, at);
+    at += part.length;
+  }
+  return joined;
+}
+
+/** Removes the last argument if it is a function. */
+export function takeCallback<Kind = Callback>(values: unknown[]): Kind | undefined {
+  while (values.length > 0 && values.at(-1) === undefined) values.pop();
+  return typeof values.at(-1) === "function" ? (values.pop() as Kind) : undefined;
+}

@@ -1,0 +1,91 @@
+/** `URL` and `URLSearchParams`, on the parser of the engine. */
+import { host } from "../core/host.ts";
+import { coded } from "../core/support.ts";
+import { byName, CHANGED, CONVERT, EntryList, LIST, toPairs } from "./entries.ts";
+
+/** In the order of the engine. */
+const PARTS = ["href", "protocol", "username", "password", "host", "hostname", "port", "pathname", "search", "hash", "origin"];
+
+export class URLSearchParams extends EntryList<string> {
+  constructor(source: unknown = "") {
+    super();
+    this[LIST] = typeof source === "object" ? toPairs(source ?? []) : host.parseQuery(`${source}`.replace(/^\?/, ""));
+  }
+
+  get size(): number {
+    return this[LIST].length;
+  }
+  [CONVERT](value: unknown): string {
+    return `${value}`;
+  }
+
+  sort(): void {
+    this[LIST].sort(byName);
+    this[CHANGED]?.();
+  }
+
+  override toString(): string {
+    return this[LIST].map(([name, value]) => `${host.escapeQuery(name)}=${host.escapeQuery(value)}`).join("&");
+  }
+}
+
+function tryParse(text: unknown, base?: unknown): string[] | undefined {
+  return host.parseUrl(`${text}`, base === undefined ? undefined : `${base}`);
+}
+
+function parse(text: unknown, base?: unknown): string[] {
+  const parts = tryParse(text, base);
+  if (!parts) throw Object.assign(coded("ERR_INVALID_URL", "Invalid URL", TypeError), { input: `${text}` });
+  return parts;
+}
+
+export class URL {
+  declare href: string;
+  declare search: string;
+  #parts: string[];
+  #query: URLSearchParams | undefined;
+
+  constructor(text: unknown, base?: unknown) {
+    this.#parts = parse(text, base);
+  }
+
+  static canParse(text: unknown, base?: unknown): boolean {
+    return !!tryParse(text, base);
+  }
+  static parse(text: unknown, base?: unknown): URL | null {
+    return tryParse(text, base) ? new URL(text, base) : null;
+  }
+
+  get searchParams(): URLSearchParams {
+    if (!this.#query) {
+      this.#query = new URLSearchParams(this.#parts[PARTS.indexOf("search")]);
+      this.#query[CHANGED] = () => {
+        this.#parts = host.changeUrl(this.#parts[0], "search", `${this.#query}`);
+      };
+    }
+    return this.#query;
+  }
+
+  toString(): string {
+    return this.#parts[0];
+  }
+  toJSON(): string {
+    return this.#parts[0];
+  }
+  [Symbol.for("nodejs.util.inspect.custom")](): string {
+    return `URL { ${this.href} }`;
+  }
+
+  static {
+    for (const [index, part] of PARTS.entries()) {
+      function get(this: URL): string {
+        return this.#parts[index];
+      }
+      function set(this: URL, value: unknown): void {
+        this.#parts = part === "href" ? parse(value) : host.changeUrl(this.#parts[0], part, `${value}`);
+        if (this.#query) this.#query[LIST] = host.parseQuery(this.search.slice(1));
+      }
+      Object.defineProperty(URL.prototype, part, { get, set: part === "origin" ? undefined : set, enumerable: true, configurable: true });
+    }
+  }
+}
