@@ -1,0 +1,116 @@
+/** The runtime: the APIs of Node.js on the engine. The build evaluates it, and each sandbox evaluates the program, at its first request. */
+import "./globals.ts";
+import { Exchange } from "./core/exchange.ts";
+import { host } from "./core/host.ts";
+import { drain, hold, isEmpty, loop, nextTick, turn, within } from "./core/loop.ts";
+import { define, tag } from "./core/support.ts";
+import { webcrypto } from "./node/crypto/index.ts";
+import { KeyObject } from "./node/crypto/keys.ts";
+import { CryptoKey } from "./node/crypto/web-keys.ts";
+import { listening, Server, serveNode } from "./node/http/server.ts";
+import { builtinModule, requireBuiltin } from "./node/modules.ts";
+import { beginProcess, process } from "./node/process.ts";
+import { Console, standardStreams, util } from "./node/util.ts";
+import { serveFetch } from "./web/serve.ts";
+import "./intl/index.ts";
+
+type Handler = (exchange: Exchange) => void;
+
+/** That of Node.js for a top-level `await` that never ends. */
+const UNSETTLED_EXIT_CODE = 13;
+
+/** Of the stack in linear memory. A `RangeError` must come before the host's limit for the native stack, which ends the sandbox. */
+const STACK_BYTES_MAX = 960 << 10;
+
+/** A socket that never falls silent must not hold up requests. */
+const CATCH_UP_ROUNDS_MAX = 10;
+
+const ready = Promise.withResolvers<Handler>();
+let handler: Handler | undefined;
+let catchingUp: Promise<Handler> | undefined;
+let hasStarted = false;
+/** The exports of the first file, once it has run. */
+let entry: Record<string, unknown> | undefined;
+
+tag({ CryptoKey, KeyObject });
+define(globalThis, { crypto: webcrypto, CryptoKey });
+Object.assign(console, Console({ write: (text) => host.print(1, text) }, { write: (text) => host.print(2, text) }));
+Object.assign(process, standardStreams, { getBuiltinModule: builtinModule });
+
+function crash(error: unknown): never {
+  host.print(2, `${util.format(error)}\n`);
+  return process.exit(1);
+}
+
+loop.uncaught = (error, promise) => {
+  try {
+    if (promise && process.emit("unhandledRejection", error, promise)) return;
+    if (!process.emit("uncaughtException", error, promise ? "unhandledRejection" : "uncaughtException")) crash(error);
+  } catch (inner) {
+    crash(inner);
+  }
+};
+
+async function runProgram(): Promise<void> {
+  hasStarted = true;
+  host.limitStack(STACK_BYTES_MAX);
+  beginProcess();
+  await host.program(requireBuiltin, (exports) => {
+    entry = exports;
+  });
+}
+
+function use(found: Handler): void {
+  handler = found;
+  loop.onEmpty = undefined;
+  ready.resolve(found);
+}
+
+function startService(): void {
+  const useServer = (server: Server): void => use((exchange) => serveNode(server, exchange));
+  listening.onChange = useServer;
+  // A program may export its app long before it has connected and listens.
+  loop.onEmpty = () => {
+    if (typeof entry?.default === "function") useServer(new Server(entry.default));
+    else crash(`${host.entry} neither listens with node:http nor has a default export with \`fetch\``);
+  };
+  runProgram().then(() => {
+    const app = Object(entry?.default);
+    if (typeof app.fetch === "function" && !listening.server) use((exchange) => serveFetch(app, exchange));
+  }, crash);
+}
+
+/** A pool must first learn which connections were closed while the loop rested, which takes several turns. */
+async function catchUp(): Promise<Handler> {
+  for (let round = 0; round < CATCH_UP_ROUNDS_MAX; round++) {
+    loop.hasNews = false;
+    await new Promise((resolve) => setTimeout(resolve, 1));
+    // After a slow turn, a timer is due before any socket was read again.
+    await new Promise((resolve) => setImmediate(resolve));
+    if (!loop.hasNews) break;
+  }
+  catchingUp = undefined;
+  return ready.promise;
+}
+
+host.serve = (handle, method, isSecure, authority, target, headers) => {
+  turn({ exchange: handle }, () => {
+    headers.unshift(["host", authority]);
+    const exchange = new Exchange(handle, { method, isSecure, authority, target, headers });
+    if (hold()) catchingUp = catchUp();
+    if (!hasStarted) within(undefined, startService);
+    if (handler && !catchingUp) handler(exchange);
+    else (catchingUp ?? ready.promise).then((found) => nextTick(found, exchange));
+  });
+};
+
+host.run = () => {
+  loop.isJob = true;
+  listening.onChange = () => crash("the program of a Job gets no requests, so it cannot listen");
+  loop.onEmpty = () => {
+    process.emit("beforeExit", process.exitCode ?? 0);
+    drain();
+    if (isEmpty()) process.exit(entry ? undefined : UNSETTLED_EXIT_CODE);
+  };
+  turn(undefined, () => runProgram().catch(crash));
+};

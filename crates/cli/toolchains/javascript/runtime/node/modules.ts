@@ -1,0 +1,133 @@
+/** The built-in modules, by their names. */
+import assert from "node:assert";
+import { Buffer } from "node:buffer";
+import path from "node:path";
+import querystring from "node:querystring";
+import { finished, pipeline } from "node:stream/promises";
+import { StringDecoder } from "node:string_decoder";
+import url from "node:url";
+import constants from "unenv/node/constants";
+import channels from "unenv/node/diagnostics_channel";
+import * as http2Constants from "unenv/node/internal/http2/constants";
+import os from "unenv/node/os";
+import punycode from "unenv/node/punycode";
+import * as webStreams from "web-streams-polyfill";
+import { type AnyFunction, coded, define, refusing } from "../core/support.ts";
+import * as transforms from "../web/transforms.ts";
+import { asyncHooks } from "./async-hooks.ts";
+import { buffer } from "./buffer.ts";
+import { crypto } from "./crypto/index.ts";
+import { dns, dnsPromises } from "./dns.ts";
+import { fs, fsPromises } from "./fs.ts";
+import { http, https } from "./http/index.ts";
+import { net } from "./net.ts";
+import { consumers, events, stream } from "./stream.ts";
+import { timerPromises, timers } from "./timers.ts";
+import { tls } from "./tls.ts";
+import { util } from "./util.ts";
+import { zlib } from "./zlib.ts";
+
+const ALONE = "a sandbox has one thread and no processes; use a Job or a Queue";
+
+const ABSENT: Record<string, object> = {
+  child_process: refusing("child_process", "ChildProcess exec execFile execFileSync execSync fork spawn spawnSync", ALONE),
+  cluster: { ...refusing("cluster", "fork on setupPrimary", ALONE), isPrimary: true, isMaster: true, isWorker: false },
+  worker_threads: {
+    ...refusing("worker_threads", "Worker", ALONE),
+    MessageChannel,
+    MessagePort,
+    isMainThread: true,
+    parentPort: null,
+    threadId: 0,
+  },
+  dgram: refusing("dgram", "createSocket"),
+  domain: refusing("domain", "create"),
+  http2: {
+    ...refusing("http2", "connect createServer createSecureServer Http2ServerRequest Http2ServerResponse", "use fetch or node:http"),
+    constants: http2Constants,
+  },
+  inspector: refusing("inspector", "Session open"),
+  readline: refusing("readline", "createInterface"),
+  repl: refusing("repl", "start"),
+  v8: refusing("v8", "serialize deserialize getHeapStatistics getHeapSpaceStatistics"),
+  vm: refusing("vm", "Script compileFunction createContext runInContext runInNewContext runInThisContext"),
+};
+
+// Libraries trace their calls, and unenv refuses that. Without a subscriber there is nothing to publish.
+const tracing = Object.getPrototypeOf(channels.tracingChannel("shoal"));
+const untraced = (work: AnyFunction, _context: unknown, self: unknown, ...values: unknown[]): unknown => work.apply(self, values);
+define(tracing, { ...refusing("TracingChannel", "subscribe"), hasSubscribers: false, traceSync: untraced, tracePromise: untraced });
+
+const MODULES: Record<string, object> = {
+  ...ABSENT,
+  assert,
+  constants,
+  crypto,
+  dns,
+  events,
+  fs,
+  http,
+  https,
+  net,
+  path,
+  process,
+  punycode,
+  querystring,
+  stream,
+  tls,
+  url,
+  util,
+  zlib,
+  "assert/strict": assert.strict,
+  async_hooks: asyncHooks,
+  buffer: { ...buffer, Buffer, Blob, File },
+  get console() {
+    return console;
+  },
+  diagnostics_channel: channels,
+  "dns/promises": dnsPromises,
+  "fs/promises": fsPromises,
+  module: {
+    createRequire: () => requireBuiltin,
+    get builtinModules() {
+      return Object.keys(MODULES);
+    },
+  },
+  os: {
+    ...os,
+    cpus: () => os.cpus().slice(0, 1),
+    availableParallelism: () => 1,
+    hostname: () => "localhost",
+    platform: () => process.platform,
+    arch: () => process.arch,
+  },
+  "path/posix": path,
+  perf_hooks: { ...refusing("perf_hooks", "PerformanceObserver createHistogram monitorEventLoopDelay"), performance, constants: {} },
+  "stream/consumers": consumers,
+  "stream/promises": { finished, pipeline },
+  "stream/web": { ...webStreams, ...transforms },
+  string_decoder: { StringDecoder },
+  timers: { ...timers, promises: timerPromises },
+  "timers/promises": timerPromises,
+  tty: { ...refusing("tty", "ReadStream WriteStream"), isatty: () => false },
+  "util/types": util.types,
+};
+
+export function builtinModule(given: string): object | undefined {
+  const name = given.replace(/^node:/, "");
+  return Object.hasOwn(MODULES, name) ? MODULES[name] : undefined;
+}
+
+/** Gets every name that the build has not resolved. */
+export function requireBuiltin(name: string): object {
+  return builtinModule(name) ?? notFound(name);
+}
+
+function notFound(name: string): never {
+  throw coded(
+    "MODULE_NOT_FOUND",
+    `Cannot find module '${name}': a component has the installed modules that are imported by a literal name`,
+  );
+}
+
+requireBuiltin.resolve = (name: string): string => (builtinModule(name) ? name : notFound(name));
