@@ -1,21 +1,46 @@
 """The entry of the component: passes each request to the WSGI application `app` of src/app.py."""
 
 import encodings.idna  # noqa: F401 (frameworks load this codec late, and only the build can import)
+import importlib
 import io
 import itertools
+import os
 import random
 import sys
 import traceback
+from typing import Any
 from urllib.parse import unquote
 
 import host
-from app import app
 from componentize_py_types import Ok
 from wit_world import exports
 from wit_world.imports import wasi_http_types as http
 
 # Headers of one connection, which WASI refuses.
 HOP_BY_HOP = {"connection", "keep-alive", "transfer-encoding", "upgrade"}
+
+
+def import_app() -> Any:
+    """The build has no settings, so a default such as a development secret would stay in the component. It fails instead."""
+    kind, reads = type(os.environ), []
+    original = kind.__getitem__
+
+    def noted(environ: Any, name: str) -> Any:
+        reader = next(frame for frame, _ in traceback.walk_stack(sys._getframe(1)) if not frame.f_code.co_filename.startswith("<frozen"))
+        if reader.f_code.co_filename.startswith("/0/"):
+            reads.append(f"src/{reader.f_code.co_filename[3:]}:{reader.f_lineno} reads {name}")
+        return original(environ, name)
+
+    kind.__getitem__ = noted
+    try:
+        return importlib.import_module("app").app
+    finally:
+        kind.__getitem__ = original
+        if reads:
+            raise RuntimeError(f"{', '.join(reads)} during the build, which has no settings: read it while a request is handled")
+
+
+app = import_app()
 
 
 class IncomingHandler(exports.IncomingHandler):
