@@ -1,19 +1,22 @@
-//! Lists the pages of the error codes for `shoal explain`. They are part of this crate, so that a change of a page compiles no other.
+//! Lists the files of the toolchains that the program carries.
 
 use std::{env, fs, io, path::Path};
 
+/// Not the whole directory: a developer has packages installed there.
+const JAVASCRIPT: [&str; 5] = ["package.json", "package-lock.json", "tsconfig.json", "build", "runtime"];
+
 fn main() -> io::Result<()> {
-    let pages = "../../docs/reference/errors";
-    println!("cargo::rerun-if-changed={pages}");
-    let mut rows = Vec::new();
-    for entry in fs::read_dir(pages)? {
-        let name = entry?.file_name().to_string_lossy().into_owned();
-        if let Some(code) = name.strip_suffix(".md").filter(|code| code.starts_with('E')) {
-            rows.push(format!("Code::{code} => include_str!(concat!(env!(\"CARGO_MANIFEST_DIR\"), \"/{pages}/{name}\")),\n"));
+    let (root, mut entries) = (Path::new("toolchains/javascript"), Vec::new());
+    let mut open = JAVASCRIPT.map(|name| root.join(name)).to_vec();
+    open.iter().for_each(|path| println!("cargo::rerun-if-changed={}", path.display()));
+    while let Some(path) = open.pop() {
+        if path.is_dir() {
+            fs::read_dir(path)?.try_for_each(|entry| entry.map(|entry| open.push(entry.path())))?;
+        } else {
+            let name = path.strip_prefix(root).map_err(io::Error::other)?;
+            entries.push(format!(r#"({name:?}, include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), "/", {path:?})))"#));
         }
     }
-    rows.sort();
-    let out = env::var_os("OUT_DIR").ok_or_else(|| io::Error::other("cargo sets OUT_DIR"))?;
-    let function = format!("fn page(code: Code) -> &'static str {{ match code {{\n{} }} }}", rows.concat());
-    fs::write(Path::new(&out).join("error_pages.rs"), function)
+    entries.sort();
+    fs::write(Path::new(&env::var_os("OUT_DIR").expect("cargo sets it")).join("javascript.rs"), format!("&[{}]", entries.join(",\n")))
 }

@@ -20,4 +20,5 @@ pub mod run_watch;
 pub mod session;
 pub mod spin;
 pub mod terminal;
+mod toolchain;
 mod verdict;

@@ -39,7 +39,7 @@ const SUGGESTIONS: [(&[&str], &str, &str); 12] = [
         "there is no port to forward: the gateway answers for every component",
         "`shoal http APP/COMPONENT GET /` sends a request, `shoal get routes -o wide` lists the URLs",
     ),
-    (&["init", "template", "launch"], "a project is made by another command", "shoal new NAME"),
+    (&["template", "launch"], "a project is made by another command", "shoal new NAME"),
     (&["create"], "objects are created by their manifests", "`shoal apply -f FILE`; `shoal new NAME` starts a project"),
     (&["swarm", "cluster"], "the first server creates the cluster", "`shoal server`, and `shoal server --join HOST` for the others"),
     (&["up", "serve", "watch"], "a local node and the app in this directory are started by another command", "shoal dev"),
@@ -113,7 +113,7 @@ mod tests {
         for (typed, expected) in [
             ("shoal exec hello sh", "`shoal logs APP`"),
             ("shoal port-forward hello 8080", "`shoal http APP/COMPONENT GET /`"),
-            ("shoal init", "shoal new NAME"),
+            ("shoal launch", "shoal new NAME"),
             ("shoal create -f app.yaml", "`shoal apply -f FILE`"),
             ("shoal swarm init", "`shoal server`"),
             ("shoal apply -f app.yaml --dry-run", "shoal plan -f FILE"),

@@ -5,8 +5,8 @@ use std::{io::Write as _, process::ExitCode};
 use clap::{CommandFactory, Parser, Subcommand};
 use cli::{
     commands::{
-        apply, build, cluster, completions, convert, data, delete, describe, diff, events, explain, get, http, inspect, job, lint, logs,
-        new, plan, push, rollout, run, scale, schema, top, trigger, version, wait, why,
+        apply, build, cluster, completions, componentize, convert, data, delete, describe, diff, events, explain, get, http, init, inspect,
+        job, lint, logs, new, plan, push, rollout, run, scale, schema, top, trigger, version, wait, why,
     },
     context,
     failure::{Exit, Outcome},
@@ -46,8 +46,12 @@ enum Command {
     Dev(dev::DevArgs),
     /// Create a small project: a component, its manifest and a test.
     New(new::NewArgs),
+    /// Write the manifest for the Node.js project in this directory.
+    Init(init::InitArgs),
     /// Run the build commands of the components.
     Build(build::BuildArgs),
+    /// Turn a program for Node.js into a component.
+    Componentize(componentize::ComponentizeArgs),
     /// Publish a component in an OCI registry, and print its reference with the digest.
     Push(push::PushArgs),
     /// Print the manifest of a Spin app.
@@ -193,7 +197,8 @@ impl Command {
         match self {
             #[cfg(feature = "node")]
             Self::Dev(_) | Self::Recover(_) => false,
-            Self::New(_) | Self::Build(_) | Self::Push(_) | Self::Convert(_) | Self::Lint(_) | Self::Inspect(_) => false,
+            Self::New(_) | Self::Init(_) | Self::Build(_) | Self::Componentize(_) => false,
+            Self::Push(_) | Self::Convert(_) | Self::Lint(_) | Self::Inspect(_) => false,
             Self::Login(_) | Self::Context(_) | Self::FormationToken(_) | Self::Explain(_) | Self::Schema(_) | Self::Completions(_) => {
                 false
             }
@@ -294,6 +299,8 @@ async fn dispatch(command: Command, session: &Session) -> Outcome {
         Command::Dev(args) => dev::run(args, session).await,
         Command::New(args) => new::run(&args, session),
         Command::Build(args) => build::run(args, session).await,
+        Command::Init(args) => init::run(&args, session),
+        Command::Componentize(args) => componentize::run(args, session).await,
         Command::Push(args) => push::run(args, session).await,
         Command::Convert(args) => convert::run(args, session).await,
         Command::Run(args) => run::run(args, session).await,

@@ -9,6 +9,7 @@ use model::id::Name;
 use crate::{
     failure::{Exit, Failure, Outcome},
     session::Session,
+    toolchain::{NODE_ADVICE, is_installed},
 };
 
 /// The placeholder for the project name in the templates.
@@ -35,6 +36,8 @@ const JAVASCRIPT: Files = &[
     ("src/app.js", include_str!("../../templates/javascript/app.js")),
     ("src/app.test.js", include_str!("../../templates/javascript/app.test.js")),
     ("README.md", include_str!("../../templates/javascript/README.md")),
+    ("app.yaml", include_str!("../../templates/javascript/app.yaml")),
+    (".gitignore", include_str!("../../templates/javascript/gitignore")),
 ];
 
 const TYPESCRIPT: Files = &[
@@ -43,14 +46,7 @@ const TYPESCRIPT: Files = &[
     ("src/app.ts", include_str!("../../templates/typescript/app.ts")),
     ("src/app.test.ts", include_str!("../../templates/typescript/app.test.ts")),
     ("README.md", include_str!("../../templates/typescript/README.md")),
-];
-
-/// What JavaScript and TypeScript share.
-const NPM_BUILD: Files = &[
-    ("tools/build.js", include_str!("../../templates/javascript/build.js")),
-    ("tools/host.js", include_str!("../../templates/javascript/host.js")),
-    ("app.yaml", include_str!("../../templates/javascript/app.yaml")),
-    ("build.sh", include_str!("../../templates/javascript/build.sh")),
+    ("app.yaml", include_str!("../../templates/typescript/app.yaml")),
     (".gitignore", include_str!("../../templates/javascript/gitignore")),
 ];
 
@@ -93,17 +89,14 @@ const WIT: Files = &[
     ("wit/deps/sockets.wit", include_str!("../../../../wit/0.2/deps/sockets.wit")),
 ];
 
-/// A program that a build needs. The `build.sh` of the project prints the same advice.
+/// A program that a build needs. The build prints the same advice.
 struct Tool {
     program: &'static str,
     advice: &'static str,
 }
 
 const CARGO: Tool = Tool { program: "cargo", advice: "Rust is needed: `curl -sSf https://sh.rustup.rs | sh`, or see https://rustup.rs" };
-const NPM: Tool = Tool {
-    program: "npm",
-    advice: "Node.js 20 or later with npm is needed: `brew install node`, `sudo apt install nodejs npm`, or see https://nodejs.org",
-};
+const NPM: Tool = Tool { program: "npm", advice: NODE_ADVICE };
 const PYTHON3: Tool = Tool {
     program: "python3",
     advice: "Python 3.10 or later with venv is needed: `brew install python`, `sudo apt install python3-venv`, or see https://www.python.org",
@@ -137,8 +130,8 @@ impl Language {
     fn files(self, name: &str) -> Vec<(&'static str, String)> {
         let parts: &[Files] = match self {
             Self::Rust => &[RUST],
-            Self::Javascript => &[JAVASCRIPT, NPM_BUILD, WIT],
-            Self::Typescript => &[TYPESCRIPT, NPM_BUILD, WIT],
+            Self::Javascript => &[JAVASCRIPT],
+            Self::Typescript => &[TYPESCRIPT],
             Self::Python => &[PYTHON, WIT],
             Self::Go => &[GO, WIT],
         };
@@ -158,7 +151,7 @@ impl Language {
     fn first_build(self) -> &'static str {
         match self {
             Self::Rust => "the first build takes a minute or two",
-            Self::Javascript | Self::Typescript => "the first build fetches 400 MB of tools from npm, and each takes about 20 s",
+            Self::Javascript | Self::Typescript => "the first build fetches its tools from npm",
             Self::Python => "the first build fetches 120 MB of tools from PyPI, and each takes about 20 s",
             Self::Go => "the first build fetches 340 MB of tools from npm and takes a minute",
         }
@@ -204,10 +197,6 @@ fn is_verbatim(path: &str) -> bool {
     path.starts_with("wit/") || path.starts_with("tools/")
 }
 
-fn is_installed(program: &str) -> bool {
-    std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(|directory| directory.join(program).is_file()))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -241,7 +230,7 @@ mod tests {
 
     #[test]
     fn build_without_toolchain_says_how_to_install_it() {
-        for language in Language::value_variants() {
+        for language in &[Language::Rust, Language::Python, Language::Go] {
             let project = tempfile::tempdir().expect("a temporary directory");
             write(project.path(), "shop", *language).expect("written");
             let script = fs::read_to_string(project.path().join("build.sh")).expect("written");

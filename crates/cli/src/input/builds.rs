@@ -31,6 +31,10 @@ const CHECKOUT_SPAN: Duration = Duration::from_secs(1);
 /// Written by tools, also by the build itself and by tests.
 const GENERATED: [&str; 3] = ["node_modules", "target", "__pycache__"];
 
+const COPIED_JAVASCRIPT_TOOLS: &str = "\
+warning: with the tools/ of Shoal 0.2 uploaded files are corrupted, NODE_ENV is always `development`, and locales are ignored
+  = help: set `build.command` to   shoal componentize src/app.js   (or src/app.ts), and delete tools/, wit/ and build.sh";
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BuildCommand {
     /// Run through `sh -c`.
@@ -78,10 +82,19 @@ pub async fn run_all(builds: &[(ComponentId, BuildCommand)], terminal: &Terminal
 /// The process is killed when the future is dropped.
 async fn run(name: &ComponentId, work: &BuildCommand, terminal: &Terminal) -> Result<(), Failure> {
     terminal.hint(terminal.err(Style::Dim, &format!("building {name}: {}", work.command)));
+    if fs::read_to_string(work.directory.join("tools/host.js")).is_ok_and(|text| text.contains("requireSandbox"))
+        && !work.command.contains("componentize")
+    {
+        terminal.eprint(COPIED_JAVASCRIPT_TOOLS);
+    }
     let start = Instant::now();
     let mut child = Command::new("sh");
+    // `shoal` in the command is this program, also if another one or none is on the PATH.
+    let own = std::env::current_exe().ok().filter(|path| path.exists()).map(|path| ("SHOAL_PROGRAM", path));
+    let script = format!("{}{}", if own.is_some() { r#"shoal() { "$SHOAL_PROGRAM" "$@"; }; "# } else { "" }, work.command);
+    child.envs(own);
     // The terminal input belongs to the user, and standard output to the result of the command.
-    child.arg("-c").arg(&work.command).current_dir(&work.directory).stdin(Stdio::null()).stdout(io::stderr()).kill_on_drop(true);
+    child.arg("-c").arg(script).current_dir(&work.directory).stdin(Stdio::null()).stdout(io::stderr()).kill_on_drop(true);
     let failed = |what: String| Failure::new(Exit::Error, format!("the build of `{name}` {what}"), "");
     let status = child.status().await.map_err(|error| failed(format!("cannot start in {}: {error}", work.directory.display())))?;
     if !status.success() {

@@ -6,9 +6,11 @@ spec:
     web:
       source: ./app.wasm
       build:
-        command: sh build.sh
+        command: shoal componentize src/app.js
         watch: [src, package.json]
-      env: {GREETING: Hello}
+      # Like a process of Node.js, a sandbox answers many requests and keeps its connections.
+      reuse: {mode: concurrent, sandboxes: 2, maxConcurrent: 50, maxRequests: 0}
+      env: {NODE_ENV: production, GREETING: Hello}
       links:
         store:
           counters: {to: NAME, bucket: counters, access: write}

@@ -19,9 +19,6 @@ use http::Request;
 use http_body_util::Full;
 use serde_json::{Value, json};
 
-/// The exit code of a `build.sh` that misses its toolchain.
-const NO_TOOLCHAIN: i32 = 127;
-
 /// Marks a project that was built and passed its test.
 const BUILT: &str = "built";
 
@@ -63,10 +60,11 @@ async fn check(language: &str, own_test: &str) {
     turn.lock().unwrap();
     let project = cache.join(language);
     update(&project, language);
-    if !project.join(BUILT).exists() {
-        let build = shell(&project, "sh build.sh");
-        if build.code == NO_TOOLCHAIN && build.err.contains(" is needed: ") {
-            return test_support::skip(build.err.trim());
+    // The tools of a project without a script are those of this program.
+    if !project.join(BUILT).exists() || !project.join("build.sh").exists() {
+        let build = shell(&project, &format!("'{}' build -f app.yaml", binary().display()));
+        if build.code != 0 && build.err.contains(" is needed: ") {
+            return test_support::skip(build.err.replace('\n', " "));
         }
         if build.code != 0 && !is_online(&project, language) {
             return test_support::skip("the package registry cannot be reached");
@@ -99,7 +97,7 @@ fn is_online(project: &Path, language: &str) -> bool {
     shell(project, probe).code == 0
 }
 
-fn cache_directory() -> PathBuf {
+pub fn cache_directory() -> PathBuf {
     let set = |name: &str| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let base = set("XDG_CACHE_HOME").or_else(|| set("HOME").map(|home| home.join(".cache")));
     base.expect("XDG_CACHE_HOME or HOME is set").join("shoal/templates")

@@ -1,0 +1,24 @@
+apiVersion: shoal.dev/v1
+kind: App
+metadata: {name: NAME}
+spec:
+  components:
+    web:
+      source: ./app.wasm
+      build:
+        command: shoal componentize src/app.ts --run check
+        watch: [src, package.json]
+      # Like a process of Node.js, a sandbox answers many requests and keeps its connections.
+      reuse: {mode: concurrent, sandboxes: 2, maxConcurrent: 50, maxRequests: 0}
+      env: {NODE_ENV: production, GREETING: Hello}
+      links:
+        store:
+          counters: {to: NAME, bucket: counters, access: write}
+      routes: [{host: NAME.localhost}]
+---
+apiVersion: shoal.dev/v1
+kind: Store
+metadata: {name: NAME}
+spec:
+  buckets:
+    counters: {maxBytes: 1Mi}

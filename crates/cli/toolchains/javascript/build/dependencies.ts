@@ -1,0 +1,39 @@
+/** Installs the packages of a project when their lists have changed, with the package manager whose lock file it has. */
+import { spawnSync } from "node:child_process";
+import { createHash } from "node:crypto";
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+
+const STAMP = "node_modules/.shoal-installed";
+const NPM = "npm install --include=dev --no-audit --no-fund";
+const INSTALLERS = Object.entries({
+  "package-lock.json": NPM,
+  "pnpm-lock.yaml": "pnpm install",
+  "yarn.lock": "yarn install",
+  "bun.lock": "bun install",
+});
+
+export function run(program: string, ...words: string[]): void {
+  const { status, error } = spawnSync(program, words, { stdio: "inherit" });
+  if (status !== 0) throw new Error(`\`${program} ${words.join(" ")}\` ${error ? `cannot start: ${error.message}` : "has failed"}`);
+}
+
+/** The lock file of a workspace is above its packages. */
+function installer(directory: string): [lockFile: string, command: string] {
+  const found = INSTALLERS.find(([name]) => existsSync(join(directory, name)));
+  if (found) return [join(directory, found[0]), found[1]];
+  return directory === dirname(directory) || existsSync(join(directory, ".git")) ? INSTALLERS[0] : installer(dirname(directory));
+}
+
+export function install(): void {
+  const text = (path: string): string => (existsSync(path) ? readFileSync(path, "utf8") : "");
+  const wanted = (): string =>
+    createHash("sha256")
+      .update(text("package.json") + text(installer(process.cwd())[0]))
+      .digest("hex");
+  if (!/ependencies"/.test(text("package.json")) || text(STAMP) === wanted()) return;
+  const [program, ...words] = installer(process.cwd())[1].split(" ");
+  run(program, ...words);
+  mkdirSync(dirname(STAMP), { recursive: true });
+  writeFileSync(STAMP, wanted());
+}

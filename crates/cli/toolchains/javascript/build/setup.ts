@@ -1,0 +1,52 @@
+/** Runs once after the toolchain is unpacked: evaluates the runtime, and packs what all programs share. */
+import { writeFileSync } from "node:fs";
+import { build, type Plugin } from "esbuild";
+import { BASE_IMAGE, Engine, TOOLS } from "./engine.ts";
+import { packIntl } from "./locales.ts";
+
+/** The packages behind the modules of Node.js that the runtime and its libraries import. */
+const PACKAGES: Record<string, string> = {
+  assert: "assert/build/assert.js",
+  buffer: "buffer/index.js",
+  events: "events/events.js",
+  path: "path-browserify",
+  querystring: "unenv/node/querystring",
+  stream: "readable-stream/lib/stream.js",
+  "stream/promises": "readable-stream/lib/stream/promises.js",
+  string_decoder: "string_decoder/lib/string_decoder.js",
+  url: "unenv/node/url",
+  util: "util/util.js",
+};
+
+const GLOBALS: Record<string, string> = { process: "globalThis.process", "abort-controller": "globalThis" };
+
+const packages: Plugin = {
+  name: "packages",
+  setup(bundler) {
+    bundler.onResolve({ filter: /^[a-z]/ }, ({ path, kind }) => {
+      const name = path.replace(/^node:|\/$/, "");
+      if (name in GLOBALS) return { path: name, namespace: "global" };
+      return name in PACKAGES ? bundler.resolve(PACKAGES[name], { kind, resolveDir: TOOLS }) : undefined;
+    });
+    bundler.onLoad({ filter: /./, namespace: "global" }, ({ path }) => ({ contents: `module.exports = ${GLOBALS[path]}` }));
+  },
+};
+
+const { outputFiles } = await build({
+  absWorkingDir: TOOLS,
+  entryPoints: ["runtime/main.ts"],
+  bundle: true,
+  format: "esm",
+  target: "es2023",
+  minifyWhitespace: true,
+  lineLimit: 200,
+  keepNames: true,
+  // Otherwise esbuild puts in a constant.
+  define: { "process.env.NODE_ENV": "process.env.NODE_ENV" },
+  plugins: [packages],
+  write: false,
+});
+const engine = new Engine();
+engine.run("node:internal", `"use strict";${outputFiles[0].text}`);
+writeFileSync(BASE_IMAGE, engine.memory);
+await packIntl();
