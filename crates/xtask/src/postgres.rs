@@ -77,6 +77,11 @@ impl Postgres {
         )
     }
 
+    /// With the password.
+    pub fn url(&self) -> String {
+        format!("postgres://postgres:{PASSWORD}@{}/postgres", self.address)
+    }
+
     /// The field of a Store or a Queue.
     pub fn provider(&self) -> String {
         format!("provider: {{url: \"postgres://{}/postgres?sslmode=disable\", secret: db}}", self.address)

@@ -43,7 +43,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let plays = |name: &str| scenes.iter().any(|scene| scene.name == name);
     ensure!(!plays(scenes::CERTIFICATES) || pebble::is_installed(), "the scene `{}` {}", scenes::CERTIFICATES, pebble::NEEDS);
     ensure!(!plays(scenes::REGISTRY) || docker_registry::is_installed(), "the scene `{}` {}", scenes::REGISTRY, docker_registry::NEEDS);
-    for scene in [scenes::POSTGRESQL, scenes::OUTAGES] {
+    for scene in [scenes::POSTGRESQL, scenes::HELPDESK, scenes::OUTAGES] {
         ensure!(!plays(scene) || postgres::programs().is_some(), "the scene `{scene}` {}", postgres::NEEDS);
     }
     ensure!(!plays(scenes::OUTAGES) || prometheus::is_installed(), "the scene `{}` {}", scenes::OUTAGES, prometheus::NEEDS);
@@ -55,6 +55,9 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     fs::create_dir_all(&parent).with_context(|| format!("making {}", parent.display()))?;
     let directory = tempfile::Builder::new().prefix("").tempdir_in(parent)?.keep();
     println!("logs and data are in {}", directory.display());
+    if plays(scenes::HELPDESK) {
+        scenes::helpdesk::build(&programs.current, &directory)?;
+    }
 
     let network = Network::enter()?;
     let mut stage = Stage::new(&network, &directory, programs, options)?;

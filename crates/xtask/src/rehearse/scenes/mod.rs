@@ -5,6 +5,7 @@ mod cron;
 mod data;
 mod database;
 mod edge;
+pub mod helpdesk;
 mod job;
 mod load;
 mod machines;
@@ -44,6 +45,7 @@ const MIXED_VERSIONS: &str = "mixed-versions";
 
 /// These need preparation before the machines start.
 pub const CERTIFICATES: &str = "certificates";
+pub const HELPDESK: &str = "helpdesk";
 pub const JOB: &str = "job";
 pub const OUTAGES: &str = "outages";
 pub const POSTGRESQL: &str = "postgresql";
@@ -78,6 +80,11 @@ const SCENES: &[Scene] = &[
     script("lost-machine", "the leader of the Stores is lost with its disk, and replaced", machines::lose),
     script("restore", "a backup is restored beside the live cluster", restore::drill),
     script(POSTGRESQL, "a second shop moves its orders into PostgreSQL, which then crashes", database::play),
+    script(
+        HELPDESK,
+        "a TypeScript service on PostgreSQL is migrated and deployed, and outlives a drain and a crash of its database",
+        helpdesk::play,
+    ),
     script(OUTAGES, "Prometheus watches a deploy, a drain, failing apps and a machine with one fault after the other", outages::play),
 ];
 
