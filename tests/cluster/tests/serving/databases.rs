@@ -11,7 +11,7 @@ use cluster_tests::{
 };
 use rustix::process::{Pid, Signal, kill_process};
 
-struct Server(Child);
+pub struct Server(pub Child);
 
 impl Drop for Server {
     fn drop(&mut self) {
@@ -36,7 +36,7 @@ async fn check_visits(path: &str, variable: &str, url: &str, address: &str) {
     assert_eq!([first.body, get().await.body], ["visit 1\n", "visit 2\n"]);
 }
 
-fn port(address: &str) -> &str {
+pub fn port(address: &str) -> &str {
     address.rsplit(':').next().expect("an address has a port")
 }
 

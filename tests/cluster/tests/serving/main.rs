@@ -16,6 +16,7 @@ mod full_instances;
 mod health;
 mod https;
 mod idle;
+mod javascript;
 mod jobs;
 mod languages;
 mod limits;

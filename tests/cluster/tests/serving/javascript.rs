@@ -1,0 +1,202 @@
+//! A program gives the answers that Node.js gives, or an error that names the cause. The programs are in tests/parity/javascript.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+};
+
+use cluster_tests::{
+    binary,
+    browser::Browser,
+    eventually, free_address,
+    node::{CommandOutput, Node},
+    postgres::{PASSWORD, Postgres, find_program},
+    raw,
+};
+
+use super::{
+    databases::{Server, port},
+    templates::cache_directory,
+};
+
+const PARITY: &str = "tests/parity/javascript";
+
+/// A setting of the machine that builds.
+const BUILD_SECRET: &str = "a secret of the build";
+
+fn run(command: &mut Command) -> CommandOutput {
+    command.output().expect("it starts").into()
+}
+
+fn shoal(project: &Path, words: &str) -> CommandOutput {
+    run(Command::new(binary()).args(words.split(' ')).current_dir(project).env("SECRET", BUILD_SECRET))
+}
+
+/// None without the tools.
+fn project_with(files: &[(&str, &str)]) -> Option<tempfile::TempDir> {
+    let project = tempfile::tempdir().unwrap();
+    for (name, text) in files.iter().chain(&[("empty.js", "")]) {
+        fs::create_dir_all(project.path().join(name).parent().unwrap()).unwrap();
+        fs::write(project.path().join(name), text).unwrap();
+    }
+    let built = shoal(project.path(), "componentize empty.js");
+    if built.err.contains(" is needed: ") || built.err.contains("`npm ci") {
+        test_support::skip("needs Node.js 20 and the registry of npm");
+        return None;
+    }
+    built.expect(0);
+    Some(project)
+}
+
+/// A copy of a directory of the repository, which keeps its packages between runs, and the lock for it.
+fn copy_of(directory: &str) -> Option<(PathBuf, fs::File)> {
+    project_with(&[])?;
+    let project = cache_directory().join(directory);
+    fs::create_dir_all(&project).unwrap();
+    let turn = fs::File::create(project.join("lock")).unwrap();
+    turn.lock().unwrap();
+    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(directory);
+    let script = r#"rm -rf src probes public ./*.ts; tar -C "$0" --exclude node_modules -cf - . | tar -xf -"#;
+    run(Command::new("sh").args(["-c", script]).arg(sources).current_dir(&project)).expect(0);
+    Some((project, turn))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_same_sources_answer_alike_on_node_js_and_on_shoal() {
+    let Some((project, _turn)) = copy_of(PARITY) else { return };
+    let (Some(postgres), Some(redis)) = (Postgres::start().await, find_program("redis-server", "redis-server")) else { return };
+    let (peer, cache) = (free_address(), free_address());
+    let flags = "--bind 127.0.0.1 --port 0 --tls-cert-file server.crt --tls-key-file server.key --tls-auth-clients no".split(' ');
+    let mut redis = Command::new(redis);
+    redis.args(flags).args(["--tls-port", port(&cache), "--requirepass", PASSWORD, "--save", ""]).current_dir(postgres.directory());
+    let _redis = Server(redis.stdout(Stdio::null()).spawn().unwrap());
+    shoal(&project, "componentize server.ts --run check").expect(0);
+
+    let script = |file: &str| {
+        let mut command = Command::new("node");
+        command.args(["--import", "tsx", file]).current_dir(&project).env("TZ", "UTC");
+        command
+    };
+    let settings = [
+        ("NODE_ENV", "production"),
+        ("SECRET", "from the manifest"),
+        ("PORT", port(&peer)),
+        ("PEER", &format!("http://{peer}")),
+        ("DATABASE_URL", &format!("postgres://shoal:{PASSWORD}@localhost:{}/postgres", port(&postgres.address))),
+        ("REDIS_URL", &format!("rediss://:{PASSWORD}@localhost:{}", port(&cache))),
+        ("AUTHORITY", &postgres.certificate),
+    ];
+    let _native = Server(script("server.ts").envs(settings).spawn().unwrap());
+    eventually("Node.js to listen", || async { raw::get(&peer, "localhost", "/settings").await.ok() }).await;
+
+    let node = Node::start().await;
+    let variables =
+        [("peer", port(&peer)), ("postgres", port(&postgres.address)), ("redis", port(&cache)), ("authority", &postgres.certificate)];
+    let variables = variables.map(|(name, value)| format!("--var={name}={value}"));
+    run(node.command(&["apply", "--accept-permissions", "-f"]).arg(project.join("app.yaml")).args(variables)).expect(0);
+    let compared = run(script("compare.ts").args([format!("http://{peer}"), format!("http://localhost:{}", port(&node.http))]));
+    assert_eq!(compared.code, 0, "{}{}{}", compared.out, compared.err, node.run("logs parity").out);
+    let connections = postgres.sql("SELECT count(*) FROM pg_stat_activity WHERE usename = 'shoal' AND query <> ''");
+    assert!(connections.parse::<u32>().unwrap() <= 9, "{connections} connections for three pools of three");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_ends_as_a_process_would_and_within_its_limits() {
+    let Some((project, _turn)) = copy_of(PARITY) else { return };
+    let [first, second] = [(); 2].map(|()| {
+        shoal(&project, "componentize job.ts --to job.wasm").expect(0);
+        fs::read(project.join("job.wasm")).unwrap()
+    });
+    assert!(first == second && !first.windows(BUILD_SECRET.len()).any(|part| part == BUILD_SECRET.as_bytes()), "the build has left traces");
+    let node = Node::start().await;
+    let spec = format!("{{source: {}, suspend: true, retries: 0, resources: {{cpuTime: 5s}}}}", project.join("job.wasm").display());
+    node.apply(&format!("{{apiVersion: shoal.dev/v1, kind: Job, metadata: {{name: tasks}}, spec: {spec}}}")).expect(0);
+    for (task, succeeds, said) in [
+        ("exit", false, "{ last: true }"),
+        ("reject", false, "at reject (job.ts:"),
+        ("refusals", true, "ERR_NOT_SUPPORTED ERR_NOT_SUPPORTED"),
+        ("hash", false, "processor time"),
+    ] {
+        let ran = node.run(&format!("job run tasks -- {task}"));
+        assert!((ran.code == 0) == succeeds && format!("{}{}", ran.out, ran.err).contains(said), "{ran:?}");
+    }
+    let draw =
+        || node.run("job run tasks -- draw").out.split_whitespace().find(|word| word.starts_with("0.")).expect("a number").to_owned();
+    assert_ne!(draw(), draw());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_existing_project_needs_one_command_and_keeps_its_globals() {
+    let server = "visits = 0; if (require.main === module) require('http').createServer((_, to) => to.end(`${++visits}`)).listen(3000);";
+    let Some(project) = project_with(&[("package.json", r#"{"scripts": {"start": "node bin/www"}}"#), ("bin/www", server)]) else { return };
+    shoal(project.path(), "init --name old").expect(0);
+    assert!(shoal(project.path(), "init").expect(1).err.contains("app.yaml exists"));
+    let node = Node::start().await;
+    let manifest = project.path().join("app.yaml");
+    for is_serial in [false, true] {
+        let applied = run(node.command(&["apply", "--build", "--accept-permissions", "--no-gate", "-f"]).arg(&manifest)).expect(0);
+        assert_eq!(applied.err.contains("starts many sandboxes"), is_serial, "{applied:?}");
+        eventually("a third visit", || async { (raw::get(&node.http, "old.localhost", "/").await.unwrap().body == "3").then_some(()) })
+            .await;
+        fs::write(
+            &manifest,
+            fs::read_to_string(&manifest).unwrap().replace("concurrent, sandboxes: 2, maxConcurrent: 50", "serial, sandboxes: 1"),
+        )
+        .unwrap();
+    }
+}
+
+#[test]
+fn a_module_that_cannot_load_fails_the_build_unless_it_is_optional() {
+    let addon = [("node_modules/bcrypt/package.json", "{}"), ("node_modules/bcrypt/index.js", ""), ("node_modules/bcrypt/binding.gyp", "")];
+    let Some(project) = project_with(&addon) else { return };
+    for (source, code, said) in [
+        ("import bcrypt from 'bcrypt'", 1, "'bcrypt' is a native addon, which no sandbox can load: hash passwords with `scrypt`"),
+        ("const gone = require('gone')", 1, "app.js: 'gone' is not installed"),
+        ("try { require('bcrypt') } catch {}; import('gone').catch(() => {})", 0, ""),
+    ] {
+        fs::write(project.path().join("app.js"), source).unwrap();
+        let built = shoal(project.path(), "componentize app.js").expect(code);
+        assert!(built.err.contains(said), "{built:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_customer_of_the_helpdesk_signs_up_and_opens_a_ticket_in_chromium() {
+    let Some((project, _turn)) = copy_of("sample-apps/helpdesk") else { return };
+    let (Some(postgres), Some(browser)) = (Postgres::start().await, Browser::start().await) else { return };
+    let (node, url) = (Node::start().await, format!("postgres://postgres:{PASSWORD}@{}/postgres", postgres.address));
+    node.apply(&format!("{{apiVersion: shoal.dev/v1, kind: Secret, metadata: {{name: helpdesk}}, spec: {{data: {{url: '{url}'}}}}}}"))
+        .expect(0);
+    for file in ["migrate.yaml", "app.yaml"] {
+        let words = ["apply", "--build", "--accept-permissions", &format!("--var=database={}", postgres.address), "-f"];
+        run(node.command(&words).arg(project.join(file))).expect(0);
+    }
+    let home = format!("http://helpdesk.localhost:{}/", port(&node.http));
+    browser.open(&home).await;
+    let fill =
+        "const [email, password, logIn, signUp] = document.forms[0]; email.value = 'ada@example.com'; password.value = 'correct horse';";
+    browser.run(&format!("{fill} logIn.click()")).await;
+    browser.wait_for("document.querySelector('[role=alert]')?.textContent").await;
+    browser.run(&format!("{fill} signUp.click()")).await;
+    assert_eq!(browser.wait_for("document.querySelector('output')?.textContent").await, "1.234,50\u{a0}€");
+
+    let bytes = "Uint8Array.from({length: 100000}, (_, at) => at)";
+    let pick = format!("const picked = new DataTransfer(); picked.items.add(new File([{bytes}], 'Größe.bin'));");
+    browser
+        .run(&format!(
+            "{pick} const [subject, file, send] = document.forms[0]; subject.value = '<i>Hilfe'; file.files = picked.files; send.click()"
+        ))
+        .await;
+    browser.wait_for("document.querySelector('li')?.textContent").await;
+    postgres.sql("UPDATE tickets SET opened = '2026-03-31 23:30Z'");
+    browser.open(&home).await;
+    let shown = browser.run("return [...document.querySelectorAll('output, li')].map((one) => one.textContent).join()").await;
+    assert_eq!(shown, "1.184,60\u{a0}€,01.04.2026, 01:30 <i>Hilfe Größe.bin");
+    assert_eq!(
+        browser.run(&format!("return fetch(document.links[0]).then(async (got) => `${{await got.bytes()}}` === `${{{bytes}}}`)")).await,
+        true
+    );
+    assert_eq!(raw::get(&node.http, "helpdesk.localhost", "/tickets/1/file").await.unwrap().status, 401);
+}

@@ -1,0 +1,60 @@
+// Usage: compare.ts URL-OF-NODE URL-OF-SHOAL. Fails if any answer differs.
+import assert from "node:assert/strict";
+import test from "node:test";
+
+const [native, shoal] = process.argv.slice(2);
+const HEADERS = ["content-type", "content-range", "location", "set-cookie"];
+const noise = (length: number) => Uint8Array.from({ length }, (_, at) => (at * at) >> 3);
+const json = { "content-type": "application/json" };
+
+function form(): RequestInit {
+  const body = new FormData();
+  body.set("title", "Grüße");
+  body.set("file", new File([noise(400_000)], "ä.bin", { type: "image/png" }));
+  return { method: "POST", body };
+}
+
+async function ask(url: string, options: RequestInit) {
+  const response = await fetch(url, { redirect: "manual", ...options });
+  return { status: response.status, headers: HEADERS.map((name) => response.headers.get(name)), body: await response.text() };
+}
+
+async function same(path: string, status: number, options: () => RequestInit = () => ({})): Promise<void> {
+  const expected = await ask(native + path, options());
+  assert.equal(expected.status, status, expected.body);
+  assert.deepEqual(await ask(shoal + path, options()), expected);
+}
+
+const CASES: Parameters<typeof same>[] = [
+  ["/settings", 200],
+  ["/settings", 200, () => ({ method: "HEAD" })],
+  ["/cookies?a=1&a=%C3%A4", 201, () => ({ headers: { cookie: "x=1" } })],
+  ["/redirect", 302],
+  ["/empty", 204],
+  ["/stream", 200],
+  ["/gzip", 200],
+  ["/fail", 500],
+  ["/files/missing", 404],
+  ["/files/hello.txt", 200],
+  ["/files/hello.txt", 206, () => ({ headers: { range: "bytes=2-5" } })],
+  ["/echo", 200, () => ({ method: "DELETE", headers: json })],
+  ["/echo", 200, () => ({ method: "PUT", body: new URLSearchParams({ a: "ü +" }) })],
+  ["/echo", 200, () => ({ method: "POST", headers: json, body: new Blob(['{"a":"😀"}']).stream(), duplex: "half" })],
+  ["/echo", 400, () => ({ method: "POST", headers: json, body: "{" })],
+  ["/echo", 413, () => ({ method: "POST", headers: json, body: noise(200_000) })],
+  ["/form", 200, form],
+  ["/hono/form", 200, form],
+  ["/sum", 200, () => ({ method: "POST", body: Buffer.alloc(20 << 20, "seven b") })],
+];
+
+const probes: string[] = await (await fetch(`${native}/probes`)).json();
+for (const name of probes) CASES.push([`/probes/${name}`, 200]);
+for (const one of CASES) test(`${one[0]} ${one[1]}`, () => same(...one));
+
+test("a broken response does not look complete", async () => {
+  for (const server of [native, shoal]) assert.notEqual((await ask(`${server}/broken`, {}).catch(() => undefined))?.status, 200);
+});
+
+test("requests at once keep their own headers and context", async () => {
+  await Promise.all(Array.from({ length: 80 }, (_, user) => same("/who", 200, () => ({ headers: { cookie: `user=${user}` } }))));
+});

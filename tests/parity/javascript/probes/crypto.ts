@@ -1,0 +1,75 @@
+// Hashes, ciphers and signatures. Node.js checks what Shoal has signed, and the other way round.
+import crypto from "node:crypto";
+import * as jose from "jose";
+import { failure } from "./failure.ts";
+
+const secret = Buffer.alloc(32, "key");
+const hex = (bytes: ArrayBuffer): string => Buffer.from(bytes).toString("hex");
+
+export const hashes = () => [
+  ["md5", "sha1", "sha256", "sha512"].map((name) => [
+    crypto.createHash(name).update("ä").digest("hex"),
+    crypto.createHmac(name, "k").update("ä").digest("base64"),
+  ]),
+  crypto.pbkdf2Sync("password", "salt", 100_000, 40, "sha256").toString("hex"),
+  crypto.scryptSync("password", "salt", 32).toString("hex"),
+  hex(crypto.hkdfSync("sha256", secret, "salt", "info", 70)),
+];
+
+export async function ciphers() {
+  const results = Object.entries({ "aes-256-cbc": 16, "aes-256-ctr": 16, "aes-256-gcm": 12 }).map(([name, length]) => {
+    const settings = [name, secret, Buffer.alloc(length, 7)] as const;
+    const [cipher, decipher] = [crypto.createCipheriv(...settings), crypto.createDecipheriv(...settings)];
+    const sealed = cipher.update("twenty characters ää", "utf8", "base64") + cipher.final("base64");
+    const tag = length === 12 && (cipher as crypto.CipherGCM).getAuthTag();
+    if (tag) (decipher as crypto.DecipherGCM).setAuthTag(tag);
+    return [sealed, tag, decipher.update(sealed, "base64", "utf8") + decipher.final("utf8")];
+  });
+  return [
+    results,
+    await failure(() => crypto.createDecipheriv("aes-256-gcm", secret, Buffer.alloc(16)).setAuthTag(Buffer.alloc(16)).final()),
+  ];
+}
+
+export async function subtle() {
+  const base = await crypto.subtle.importKey("raw", secret, "PBKDF2", false, ["deriveKey"]);
+  const key = await crypto.subtle.deriveKey(
+    { name: "PBKDF2", hash: "SHA-512", salt: secret, iterations: 9 },
+    base,
+    { name: "AES-GCM", length: 128 },
+    false,
+    ["encrypt"],
+  );
+  const algorithm = { name: "AES-GCM", iv: new Uint8Array(12), additionalData: secret };
+  const sealed = await crypto.subtle.encrypt(algorithm, key, secret);
+  return [hex(sealed), await failure(() => crypto.subtle.decrypt(algorithm, key, sealed))];
+}
+
+export async function signatures() {
+  const results = [];
+  for (const alg of ["RS256", "PS384", "ES256", "ES384", "EdDSA"]) {
+    const peer = await (await fetch(`${process.env.PEER}/signed/${alg}`)).json();
+    const own = await new jose.SignJWT({ alg }).setProtectedHeader({ alg }).sign(await jose.importPKCS8(peer.pem, alg));
+    const key = await jose.importJWK(peer.jwk, alg);
+    const pem = crypto.createPublicKey(peer.pem).export({ type: "spki", format: "pem" });
+    const verdict = await fetch(`${process.env.PEER}/verified?${new URLSearchParams({ own, pem: `${pem}` })}`);
+    results.push(
+      (await jose.jwtVerify(peer.token, key)).payload,
+      await verdict.json(),
+      await failure(() => jose.jwtVerify(own.replace(/\..*\./, ".e30."), key)),
+    );
+  }
+  return results;
+}
+
+export async function encryptedTokens() {
+  const { publicKey, privateKey } = await jose.generateKeyPair("ECDH-ES");
+  const token = await new jose.EncryptJWT({ a: 1 }).setProtectedHeader({ alg: "ECDH-ES", enc: "A256CBC-HS512" }).encrypt(publicKey);
+  return (await jose.jwtDecrypt(token, privateKey)).payload;
+}
+
+export function encodedSecrets() {
+  const cipher = crypto.createCipheriv("aes-128-gcm", Buffer.alloc(16), Buffer.alloc(12));
+  Reflect.apply(cipher.setAAD, cipher, ["abcd", { encoding: "hex" }]).final();
+  return [cipher.getAuthTag(), crypto.createHmac("sha256", "abcd", { encoding: "hex" }).digest("hex")];
+}

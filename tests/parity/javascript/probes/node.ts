@@ -1,0 +1,97 @@
+// The modules of Node.js.
+import { once } from "node:events";
+import fs from "node:fs";
+import { readdir, readFile } from "node:fs/promises";
+import http from "node:http";
+import { createRequire } from "node:module";
+import net from "node:net";
+import { Readable } from "node:stream";
+import { json, text } from "node:stream/consumers";
+import { format, isDeepStrictEqual, promisify } from "node:util";
+import zlib from "node:zlib";
+import { failure } from "./failure.ts";
+
+export function buffers() {
+  const small = Buffer.alloc(4);
+  return [
+    (["hex", "base64", "base64url", "latin1", "utf16le"] as const).map((encoding) => Buffer.from("ä€😀?").toString(encoding)),
+    [Buffer.from("YW\nJj-_8", "base64"), Buffer.from("abcx", "hex"), Buffer.of(0xff, 0x61).toString()],
+    [small.write("ab€"), small, small.indexOf("b"), Buffer.byteLength("€")],
+  ];
+}
+
+export async function order() {
+  const seen: string[] = [];
+  await new Promise((resolve) =>
+    setTimeout(() => {
+      setTimeout(() => resolve(seen.push("timeout")), 5);
+      clearTimeout(setTimeout(() => seen.push("cleared")));
+      setImmediate(() => seen.push("immediate"));
+      Promise.resolve().then(() => seen.push("promise"));
+      process.nextTick(() => seen.push("tick"));
+    }),
+  );
+  return seen;
+}
+
+export const utilities = () => [
+  format("%s %d %j", "a", 1, { b: 2 }, new Map([[1, { c: [Buffer.of(1)] }]])),
+  [isDeepStrictEqual({ a: 1, b: [2] }, { b: [2], a: 1 }), isDeepStrictEqual(new Set([1]), new Set([2]))],
+  new TypeError("named").stack?.match(/^.*|probes\/node\.ts:\d+/g),
+];
+
+export const files = async () => [
+  await readdir("public"),
+  await readFile(new URL("../public/hello.txt", import.meta.url), "utf8"),
+  await failure(() => readFile("missing")),
+];
+
+export async function compression() {
+  const packed = await promisify(zlib.gzip)("abc".repeat(100_000));
+  return [
+    (await text(Readable.from([packed, packed]).pipe(zlib.createGunzip()))).length,
+    await failure(() => zlib.gunzipSync(packed.subarray(0, 100))),
+    await failure(() => zlib.gunzipSync(packed, { maxOutputLength: 1000 })),
+  ];
+}
+
+export async function client() {
+  const request = http.request(`${process.env.PEER}/echo`, { method: "PATCH", headers: { "Content-Type": "application/json" } });
+  request.write("[1,");
+  const [response] = await once(request.end("2]"), "response");
+  return [response.statusCode, response.headers["content-type"], await json(response)];
+}
+
+// @ts-expect-error It is not installed.
+export const optionalImport = () => import("not-installed").catch(() => "caught");
+
+const require = createRequire(import.meta.url);
+
+export function createdRequire() {
+  return typeof require("../package.json");
+}
+
+export async function readsByDescriptor() {
+  const [file, part] = [fs.openSync("public/hello.txt", "r"), Buffer.alloc(3)];
+  return [
+    [fs.readSync(file, part, { position: 1, length: 2 }), part],
+    await promisify(fs.read)(file, Buffer.alloc(2), 0, 2, 0),
+    await new Promise((resolve) => fs.read(file, Buffer.alloc(2), 0, 2, 1, (...results) => resolve(results))),
+  ];
+}
+
+export function existingDirectory() {
+  return [fs.mkdirSync("public", { recursive: true })];
+}
+
+export const writeBeforeConnection = () =>
+  new Promise((resolve) => {
+    const socket = net.connect(Number(new URL(process.env.REDIS_URL ?? "").port), "127.0.0.1");
+    socket.write("x", (error?: NodeJS.ErrnoException | null) => resolve(error?.code));
+    socket.destroy();
+  });
+
+export async function rawTarget() {
+  const [response] = await once(http.get(`${process.env.PEER}`, { path: "/a/../%2e%2e/b?c='d'" }), "response");
+  return text(response);
+}

@@ -1,0 +1,69 @@
+// Runs on Node.js and on Shoal. compare.ts sends both the same requests.
+import { AsyncLocalStorage } from "node:async_hooks";
+import { createHash, createPublicKey } from "node:crypto";
+import { join } from "node:path";
+import { Readable } from "node:stream";
+import { setTimeout as sleep } from "node:timers/promises";
+import { gzipSync } from "node:zlib";
+import { getRequestListener } from "@hono/node-server";
+import express from "express";
+import { Hono } from "hono";
+import * as jose from "jose";
+import multer from "multer";
+import * as crypto from "./probes/crypto.ts";
+import * as databases from "./probes/databases.ts";
+import * as node from "./probes/node.ts";
+import * as web from "./probes/web.ts";
+
+const probes: Record<string, () => unknown> = { ...crypto, ...databases, ...node, ...web };
+const atTopLevel = { stage: process.env.NODE_ENV, secret: process.env.SECRET ?? "dev" };
+const users = new AsyncLocalStorage<unknown>();
+const sum = (bytes: Uint8Array): string => createHash("md5").update(bytes).digest("hex");
+
+const hono = new Hono().post("/hono/form", async (c) => {
+  const { title, file } = await c.req.parseBody<{ title: string; file: File }>();
+  return c.json([title, file.name, file.type, sum(new Uint8Array(await file.arrayBuffer()))]);
+});
+
+const app = express();
+app.use("/files", express.static(join(import.meta.dirname, "public"), { etag: false, lastModified: false }));
+app.all("/hono/*rest", getRequestListener(hono.fetch, { overrideGlobalObjects: false }));
+app.get("/probes", (_, response) => response.json(Object.keys(probes)));
+app.get("/probes/:name", async (request, response) => response.json(await probes[request.params.name]()));
+app.get("/settings", (_, response) => response.json(atTopLevel));
+app.get("/cookies", (request, response) =>
+  response.cookie("a", "1 ä").cookie("b", "2").status(201).json([request.query, request.headers.cookie]),
+);
+app.get("/redirect", (_, response) => response.redirect("/settings"));
+app.get("/gzip", (_, response) => response.set("content-encoding", "gzip").send(gzipSync("packed".repeat(30_000))));
+app.get("/empty", (_, response) => response.sendStatus(204));
+app.get("/never", () => {});
+app.get("/stream", (_, response) => Readable.from(Array.from({ length: 200 }, (_, at) => `${at} `.repeat(500))).pipe(response));
+app.get("/broken", (_, response) => response.write("half", () => response.destroy()));
+app.get("/fail", () => Promise.reject(new Error("on purpose")));
+app.all("/echo", express.json(), express.urlencoded(), (request, response) => response.json([request.method, request.body]));
+app.post("/form", multer().single("file"), ({ body, file }, response) => response.json([body.title, file && sum(file.buffer)]));
+
+app.post("/sum", async (request, response) => {
+  const hash = createHash("md5");
+  for await (const chunk of request) hash.update(chunk);
+  response.send(hash.digest("hex"));
+});
+
+app.get("/signed/:alg", async ({ params: { alg } }, response) => {
+  const { publicKey, privateKey } = await jose.generateKeyPair(alg, { extractable: true });
+  const token = await new jose.SignJWT({ alg }).setProtectedHeader({ alg }).sign(privateKey);
+  response.json({ token, jwk: await jose.exportJWK(publicKey), pem: await jose.exportPKCS8(privateKey) });
+});
+app.get("/verified", async ({ query }, response) => response.json(await jose.jwtVerify(`${query.own}`, createPublicKey(`${query.pem}`))));
+
+app.get("/who", (request, response) => {
+  const before = users.getStore();
+  return users.run(request.headers.cookie, async () => {
+    await databases.pooledQuery();
+    await sleep(1);
+    response.json([before, users.getStore(), request.headers.cookie]);
+  });
+});
+
+app.listen(Number(process.env.PORT), "127.0.0.1");
