@@ -13,6 +13,7 @@ mod hollow;
 mod hop;
 mod hostile;
 mod idle;
+mod javascript;
 mod jobs;
 mod lost;
 mod machines;
@@ -44,7 +45,7 @@ use server::Bench;
 
 /// Usage of `bench`.
 const USAGE: &str =
-    "usage: cargo xtask bench [requests|rollout|releases|recovery|neighbors|jobs|cold|idle|many|density|overload|hop|endpoints|step|lost|nodes|machines|hollow|pull|cluster|store|hostile|edge|calls|drones|all|page] [--rounds N] [--seconds N]
+    "usage: cargo xtask bench [requests|rollout|releases|recovery|neighbors|jobs|cold|idle|many|density|overload|javascript|hop|endpoints|step|lost|nodes|machines|hollow|pull|cluster|store|hostile|edge|calls|drones|all|page] [--rounds N] [--seconds N]
                          [--workers N] [--nodes N] [--apps N] [--instances N] [--only PART] [--sockets N]
                          [--binary BINARY] [--against BINARY] [--write]
   requests   CPU per request of `hello` against `wasmtime serve` 48, interleaved (needs wrk)
@@ -62,6 +63,7 @@ const USAGE: &str =
              beside pgbench (needs postgresql and 7 GiB of disk); not part of `all`
   many       10,000 apps over 100 artifacts: deploy, list, route
   density    busy apps with default settings on nodes of 1 and 4 GiB (needs root)
+  javascript a service in TypeScript beside Node.js: an edit, a request, the memory of 100 (needs wrk)
   overload   guests that ask for three times the memory of their node, beside one with a booking (needs root)
   hop        what a node spends on a request that another one answers, beside nginx (needs wrk, nginx and openssl)
   endpoints  from the first answer of a new instance until all gateways use it
@@ -108,7 +110,7 @@ enum Measure {
 /// The rounds of `hostile` in `page`, for each of `--rounds`.
 const HOSTILE_ROUNDS: usize = 40;
 
-const BENCHMARKS: [(&str, Measure); 26] = [
+const BENCHMARKS: [(&str, Measure); 27] = [
     ("requests", Whole(|run| Ok(vec![requests::measure(run.bench, run.old, run.options.rounds, run.options.seconds)?]))),
     (
         "calls",
@@ -129,6 +131,7 @@ const BENCHMARKS: [(&str, Measure); 26] = [
     ("many", Single(|bench, _| many::measure(bench, 10_000, 100))),
     ("density", Single(|bench, options| memory::density(bench, options.seconds))),
     ("overload", Single(|bench, options| memory::overload(bench, options.seconds))),
+    ("javascript", Single(|bench, options| javascript::measure(bench, options.rounds, options.seconds))),
     ("hop", Single(|bench, options| hop::measure(bench, options.rounds, options.seconds))),
     ("endpoints", Single(|bench, options| endpoints::measure(bench, options.rounds * 20))),
     ("step", Single(|bench, options| step::measure(bench, options.rounds, options.seconds))),
@@ -156,8 +159,8 @@ const BENCHMARKS: [(&str, Measure); 26] = [
 ];
 
 /// Benchmarks that `all` does not include, because they take long or need root.
-const NAMED_ONLY: [&str; 12] =
-    ["density", "overload", "pull", "nodes", "machines", "hollow", "cluster", "store", "hostile", "edge", "calls", "drones"];
+const NAMED_ONLY: [&str; 13] =
+    ["javascript", "density", "overload", "pull", "nodes", "machines", "hollow", "cluster", "store", "hostile", "edge", "calls", "drones"];
 
 /// Options of a run.
 #[derive(Default)]
