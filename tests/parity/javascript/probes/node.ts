@@ -37,6 +37,7 @@ export async function order() {
 export const utilities = () => [
   format("%s %d %j", "a", 1, { b: 2 }, new Map([[1, { c: [Buffer.of(1)] }]])),
   [isDeepStrictEqual({ a: 1, b: [2] }, { b: [2], a: 1 }), isDeepStrictEqual(new Set([1]), new Set([2]))],
+  isDeepStrictEqual(new URL("http://a.example"), new URL("http://b.example")),
   new TypeError("named").stack?.match(/^.*|probes\/node\.ts:\d+/g),
 ];
 

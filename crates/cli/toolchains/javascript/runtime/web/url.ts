@@ -6,6 +6,9 @@ import { byName, CHANGED, CONVERT, EntryList, LIST, toPairs } from "./entries.ts
 /** In the order of the engine. */
 const PARTS = ["href", "protocol", "username", "password", "host", "hostname", "port", "pathname", "search", "hash", "origin"];
 
+/** No private field, or a deep comparison would take all URLs for equal. */
+const VALUES = Symbol("values");
+
 export class URLSearchParams extends EntryList<string> {
   constructor(source: unknown = "") {
     super();
@@ -42,11 +45,11 @@ function parse(text: unknown, base?: unknown): string[] {
 export class URL {
   declare href: string;
   declare search: string;
-  #parts: string[];
+  [VALUES]: string[];
   #query: URLSearchParams | undefined;
 
   constructor(text: unknown, base?: unknown) {
-    this.#parts = parse(text, base);
+    this[VALUES] = parse(text, base);
   }
 
   static canParse(text: unknown, base?: unknown): boolean {
@@ -58,19 +61,19 @@ export class URL {
 
   get searchParams(): URLSearchParams {
     if (!this.#query) {
-      this.#query = new URLSearchParams(this.#parts[PARTS.indexOf("search")]);
+      this.#query = new URLSearchParams(this[VALUES][PARTS.indexOf("search")]);
       this.#query[CHANGED] = () => {
-        this.#parts = host.changeUrl(this.#parts[0], "search", `${this.#query}`);
+        this[VALUES] = host.changeUrl(this[VALUES][0], "search", `${this.#query}`);
       };
     }
     return this.#query;
   }
 
   toString(): string {
-    return this.#parts[0];
+    return this[VALUES][0];
   }
   toJSON(): string {
-    return this.#parts[0];
+    return this[VALUES][0];
   }
   [Symbol.for("nodejs.util.inspect.custom")](): string {
     return `URL { ${this.href} }`;
@@ -79,10 +82,10 @@ export class URL {
   static {
     for (const [index, part] of PARTS.entries()) {
       function get(this: URL): string {
-        return this.#parts[index];
+        return this[VALUES][index];
       }
       function set(this: URL, value: unknown): void {
-        this.#parts = part === "href" ? parse(value) : host.changeUrl(this.#parts[0], part, `${value}`);
+        this[VALUES] = part === "href" ? parse(value) : host.changeUrl(this[VALUES][0], part, `${value}`);
         if (this.#query) this.#query[LIST] = host.parseQuery(this.search.slice(1));
       }
       Object.defineProperty(URL.prototype, part, { get, set: part === "origin" ? undefined : set, enumerable: true, configurable: true });
