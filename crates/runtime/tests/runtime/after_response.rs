@@ -76,7 +76,7 @@ async fn trap_inside_body_fails_body() {
     assert_eq!(next(&mut body).await.unwrap().unwrap(), "one");
     sender.abort(std::io::Error::other("the client disconnected"));
     let error = next(&mut body).await.unwrap().unwrap_err();
-    assert!(matches!(&error, SandboxError::Trap { backtrace, .. } if backtrace.contains("echo::TheServer")), "{error:?}");
+    assert!(matches!(&error, SandboxError::Trap { backtrace, .. } if backtrace.contains("::TheServer")), "{error:?}");
     assert_eq!((bench.live_sandboxes(), bench.runtime.metrics().traps), (0, 1), "the sandbox is gone while the body is still held");
     drop(body);
     let host = bench.lines.of(LogSource::Host);

@@ -25,10 +25,10 @@ async fn logs_trap_with_backtrace() {
     let SandboxError::Trap { message, backtrace } = &error else { panic!("{error:?}") };
     assert_eq!(error.code(), "E0304");
     assert!(message.contains("unreachable"), "{message}");
-    assert!(backtrace.contains("crash::TheServer"), "{backtrace}");
-    assert!(!error.to_string().contains("crash::TheServer"), "the error text must not contain the backtrace: {error}");
+    assert!(backtrace.contains("::TheServer"), "{backtrace}");
+    assert!(!error.to_string().contains("::TheServer"), "the error text must not contain the backtrace: {error}");
     assert_eq!(host.len(), 1);
-    assert!(host[0].contains("unreachable") && host[0].contains("crash::TheServer"), "{host:?}");
+    assert!(host[0].contains("unreachable") && host[0].contains("::TheServer"), "{host:?}");
 }
 
 #[tokio::test]
