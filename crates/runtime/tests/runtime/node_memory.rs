@@ -69,3 +69,16 @@ async fn an_idle_sandbox_gives_way_unless_it_is_booked() {
         assert_eq!((fetch(&other, "/?ms=0&mib=10").await.is_ok(), metrics.read().recycled == 1), (gives_way, gives_way));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_measured_booking_protects_one_idle_sandbox() {
+    let bench = TestRuntime::new();
+    bench.runtime.set_memory_capacity(32 * MIB);
+    let ((idle, metrics), (other, _)) = (program(&bench, ("slow", ReuseMode::Serial), 0), program(&bench, ("slow", ReuseMode::Fresh), 0));
+    metrics.set_booked(32 * MIB, false);
+    tokio::try_join!(fetch(&idle, "/?ms=100&mib=10"), fetch(&idle, "/?ms=100&mib=10")).unwrap();
+    for (capacity, is_served) in [(32, true), (20, false)] {
+        bench.runtime.set_memory_capacity(capacity * MIB);
+        assert_eq!((fetch(&other, "/?ms=0&mib=10").await.is_ok(), metrics.read().recycled), (is_served, 1));
+    }
+}

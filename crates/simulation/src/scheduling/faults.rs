@@ -60,11 +60,7 @@ fn is_stranded(cluster: &Cluster, placement: &Placement) -> bool {
 
 /// Of six nodes, each of whose workers keeps dying once it runs that app. Its load and an election come after the second.
 pub fn nodes_crashed_by_one_app(seed: u64) -> usize {
-    let mut world = World::new(Random::new(seed), None);
-    (0..6).for_each(|number| _ = world.join(number < 3, "", false, 16 << 30));
-    let web = format!("{{source: \"{}\", scale: {{min: 1, max: 6, target: {{concurrency: 10}}}}}}", Digest::of(b"deadly"));
-    let text = format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: deadly}}, spec: {{components: {{web: {web}}}}}}}");
-    world.request(format!("apply {text}"), manifests::change(&text, &world.cluster.state));
+    let mut world = with_deadly_app(seed, 1);
     for round in 0..8 {
         world.advance(15_000);
         if round == 2 {
@@ -75,4 +71,28 @@ pub fn nodes_crashed_by_one_app(seed: u64) -> usize {
         nodes.into_iter().for_each(|node| world.set_fault(node, Some(FaultKind::Crashing)));
     }
     world.cluster.workers.values().filter(|worker| worker.fault.is_some()).count()
+}
+
+/// One of two instances crashes its node, and the next. Then the load grows. Returns the instances on crashing nodes and on healthy ones.
+pub fn instances_of_a_suspect(seed: u64) -> [usize; 2] {
+    let mut world = with_deadly_app(seed, 2);
+    let nodes = |world: &World| world.cluster.state.placements().filter(|one| one.should_run()).map(|one| one.node).collect::<Vec<_>>();
+    world.advance(15_000);
+    let spared = nodes(&world)[0];
+    for _ in 0..2 {
+        nodes(&world).into_iter().filter(|node| *node != spared).for_each(|node| world.set_fault(node, Some(FaultKind::Crashing)));
+        world.advance(CALM_MS);
+    }
+    world.set_demand("deadly/web".parse().expect("a valid name"), 200);
+    world.advance(CALM_MS);
+    [false, true].map(|is_spared| nodes(&world).into_iter().filter(|node| (*node == spared) == is_spared).count())
+}
+
+fn with_deadly_app(seed: u64, min: u32) -> World {
+    let mut world = World::new(Random::new(seed), None);
+    (0..6).for_each(|number| _ = world.join(number < 3, "", false, 16 << 30));
+    let web = format!("{{source: \"{}\", scale: {{min: {min}, max: 6, target: {{concurrency: 10}}}}}}", Digest::of(b"deadly"));
+    let text = format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: deadly}}, spec: {{components: {{web: {web}}}}}}}");
+    world.request(format!("apply {text}"), manifests::change(&text, &world.cluster.state));
+    world
 }

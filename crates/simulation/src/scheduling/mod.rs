@@ -23,7 +23,7 @@ mod world;
 
 pub use self::{
     bug::SchedulingBug,
-    faults::{nodes_crashed_by_one_app, run_with_faults},
+    faults::{instances_of_a_suspect, nodes_crashed_by_one_app, run_with_faults},
     jobs::{JobsOutcome, run_with_jobs, run_with_quota},
     machines::{MachinesOutcome, run_with_machines},
 };

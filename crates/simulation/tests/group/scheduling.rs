@@ -1,7 +1,7 @@
 //! Placement, scaling and failover keep their guarantees in random clusters, and each guarantee notices a planted bug.
 
 use simulation::scheduling::{
-    SchedulingBug, nodes_crashed_by_one_app, run, run_with_faults, run_with_jobs, run_with_machines, run_with_quota,
+    SchedulingBug, instances_of_a_suspect, nodes_crashed_by_one_app, run, run_with_faults, run_with_jobs, run_with_machines, run_with_quota,
 };
 
 /// Worlds from seed 0 on. `cargo xtask simulate scheduling` runs more.
@@ -34,6 +34,11 @@ fn work_leaves_a_node_that_cannot_serve_and_returns_after_its_cure() {
 #[test]
 fn an_app_that_crashes_workers_is_moved_once() {
     assert_eq!([0, 1, 2].map(nodes_crashed_by_one_app), [2; 3]);
+}
+
+#[test]
+fn a_suspect_grows_only_on_the_healthy_node_that_it_has() {
+    assert_eq!([0, 1, 2].map(instances_of_a_suspect), [[1, 5]; 3]);
 }
 
 #[test]
