@@ -23,6 +23,7 @@ use state::{
 use crate::{
     capacity::FreeCapacity,
     convergence::{desired_instances, is_settled},
+    faults::Usable,
     limits::{MOVES_MAX, MOVES_PER_NODE_MAX},
     moves::{Move, tolerance},
     observed_state::ObservedState,
@@ -137,7 +138,8 @@ impl<'a> Search<'a> {
             let filter = NodeFilter::new(self.state, &workload, &Planned::default());
             Some(Movable { id: workload.id(), workload, filter, instances, spread, targets: BTreeSet::new() })
         };
-        let allows_moves = |one: &Workload<'_>| revision.frozen.rebalances(&one.spec.name) && !one.rules().packs();
+        let is_suspect = |one: &Workload<'_>| matches!(Usable::of(self.state, self.observed, one), Usable::Only(_));
+        let allows_moves = |one: &Workload<'_>| revision.frozen.rebalances(&one.spec.name) && !one.rules().packs() && !is_suspect(one);
         Workload::all(revision).filter(|one| app.scale.contains_key(&one.spec.name)).filter(allows_moves).filter_map(movable).collect()
     }
 
