@@ -1,4 +1,4 @@
-//! Lists the files of the toolchains that the program carries.
+//! Lists the files that the program carries. They are part of this crate, so that a change of one compiles no other.
 
 use std::{env, fs, io, path::Path};
 
@@ -6,6 +6,28 @@ use std::{env, fs, io, path::Path};
 const JAVASCRIPT: [&str; 5] = ["package.json", "package-lock.json", "tsconfig.json", "build", "runtime"];
 
 fn main() -> io::Result<()> {
+    let out = env::var_os("OUT_DIR").ok_or_else(|| io::Error::other("cargo sets OUT_DIR"))?;
+    fs::write(Path::new(&out).join("error_pages.rs"), error_pages()?)?;
+    fs::write(Path::new(&out).join("javascript.rs"), javascript_toolchain()?)
+}
+
+/// A function from an error code to its page, for `shoal explain`.
+fn error_pages() -> io::Result<String> {
+    let pages = "../../docs/reference/errors";
+    println!("cargo::rerun-if-changed={pages}");
+    let mut rows = Vec::new();
+    for entry in fs::read_dir(pages)? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        if let Some(code) = name.strip_suffix(".md").filter(|code| code.starts_with('E')) {
+            rows.push(format!("Code::{code} => include_str!(concat!(env!(\"CARGO_MANIFEST_DIR\"), \"/{pages}/{name}\")),\n"));
+        }
+    }
+    rows.sort();
+    Ok(format!("fn page(code: Code) -> &'static str {{ match code {{\n{} }} }}", rows.concat()))
+}
+
+/// A slice of names and contents.
+fn javascript_toolchain() -> io::Result<String> {
     let (root, mut entries) = (Path::new("toolchains/javascript"), Vec::new());
     let mut open = JAVASCRIPT.map(|name| root.join(name)).to_vec();
     open.iter().for_each(|path| println!("cargo::rerun-if-changed={}", path.display()));
@@ -18,5 +40,5 @@ fn main() -> io::Result<()> {
         }
     }
     entries.sort();
-    fs::write(Path::new(&env::var_os("OUT_DIR").expect("cargo sets it")).join("javascript.rs"), format!("&[{}]", entries.join(",\n")))
+    Ok(format!("&[{}]", entries.join(",\n")))
 }
