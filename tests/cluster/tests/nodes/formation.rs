@@ -347,7 +347,10 @@ async fn check_formation(sender: usize, receiver: usize, when: Partition) {
     let cluster = forming.await.expect("the servers start");
     cluster.until_members(3, 3).await;
     cluster.until_all_answer().await;
-    let ids: Vec<_> = cluster.nodes.iter().map(|node| Cluster::view(node).expect("a member list")["id"].to_string()).collect();
+    let mut ids = Vec::new();
+    for node in &cluster.nodes {
+        ids.push(eventually("a member list", || async { Cluster::view(node) }).await["id"].to_string());
+    }
     assert!(ids.iter().all(|id| *id == ids[0]), "more than one cluster: {ids:?}");
 }
 
