@@ -1,6 +1,10 @@
-//! `shoal componentize`: turns a program for Node.js into a component. toolchains/javascript does the work.
+//! `shoal componentize`: turns a program for Node.js, Python or Go into a component. The toolchains do the work.
 
-use std::{io, path::PathBuf, process::Stdio};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    process::Stdio,
+};
 
 use anyhow::Context as _;
 use clap::Args;
@@ -8,31 +12,40 @@ use serde::Serialize;
 use tokio::process::Command;
 
 use crate::{
-    failure::{Exit, Outcome},
+    failure::{Exit, Failure, Outcome},
     session::Session,
-    toolchain,
+    toolchain::{self, Language},
 };
 
 #[derive(Debug, Args, Serialize)]
 pub struct ComponentizeArgs {
-    /// The file that Node.js would run, in JavaScript or TypeScript.
-    #[arg(value_name = "FILE")]
+    /// The file that Node.js or Python would run, an application of Python as `MODULE:NAME`, or the directory of a main package of Go.
+    #[arg(value_name = "ENTRY")]
     entry: PathBuf,
     /// The component to write. It can be the source of an App or of a Job.
     #[arg(long, value_name = "FILE", default_value = "app.wasm")]
     to: PathBuf,
-    /// Run this script of package.json first, after the dependencies are installed.
+    /// JavaScript: run this script of package.json first, after the dependencies are installed.
     #[arg(long = "run", value_name = "SCRIPT")]
     script: Option<String>,
-    /// Locales for `Intl`, beside those that the sources name: `de-DE,fr`.
+    /// JavaScript: locales for `Intl`, beside those that the sources name: `de-DE,fr`.
     #[arg(long, value_name = "LOCALES", value_delimiter = ',')]
     locales: Vec<String>,
 }
 
 pub async fn run(args: ComponentizeArgs, session: &Session) -> Outcome {
-    let mut node = Command::new("node");
-    node.arg(toolchain::javascript(&session.terminal)?).arg(serde_json::to_string(&args).context("reading the arguments")?);
-    let status = node.stdin(Stdio::null()).stdout(io::stderr()).kill_on_drop(true).status().await.context("starting Node.js")?;
+    let language = Language::of_entry(Path::new("."), &args.entry);
+    if language != Language::Javascript && (args.script.is_some() || !args.locales.is_empty()) {
+        let message = format!("--run and --locales are for JavaScript, and {} is {language:?}", args.entry.display());
+        return Err(Failure::usage(message, "leave them out; put another step before this command with `&&`"));
+    }
+    let mut builder = Command::from(match language {
+        Language::Go => return toolchain::go::componentize(&args.entry, &args.to, &session.terminal).await.map(|()| Exit::Done),
+        Language::Javascript => toolchain::javascript::builder(&session.terminal)?,
+        Language::Python => toolchain::python::builder(&session.terminal)?,
+    });
+    builder.arg(serde_json::to_string(&args).context("reading the arguments")?);
+    let status = builder.stdin(Stdio::null()).stdout(io::stderr()).kill_on_drop(true).status().await.context("starting the toolchain")?;
     // The script has printed the reason.
     Ok(if status.success() { Exit::Done } else { Exit::Error })
 }

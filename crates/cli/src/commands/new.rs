@@ -9,7 +9,7 @@ use model::id::Name;
 use crate::{
     failure::{Exit, Failure, Outcome},
     session::Session,
-    toolchain::{NODE_ADVICE, is_installed},
+    toolchain::{self, is_installed},
 };
 
 /// The placeholder for the project name in the templates.
@@ -96,7 +96,7 @@ struct Tool {
 }
 
 const CARGO: Tool = Tool { program: "cargo", advice: "Rust is needed: `curl -sSf https://sh.rustup.rs | sh`, or see https://rustup.rs" };
-const NPM: Tool = Tool { program: "npm", advice: NODE_ADVICE };
+const NPM: Tool = Tool { program: "npm", advice: toolchain::javascript::ADVICE };
 const PYTHON3: Tool = Tool {
     program: "python3",
     advice: "Python 3.10 or later with venv is needed: `brew install python`, `sudo apt install python3-venv`, or see https://www.python.org",

@@ -2,44 +2,28 @@
 
 use std::{
     fs,
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::{Command, Stdio},
 };
 
 use cluster_tests::{
-    binary,
     browser::Browser,
     eventually, free_address,
-    node::{CommandOutput, Node},
+    node::Node,
     postgres::{PASSWORD, Postgres, find_program},
     raw,
 };
 
 use super::{
     databases::{Server, port},
-    templates::cache_directory,
+    parity::{self, BUILD_SECRET, run, shoal},
 };
 
 const PARITY: &str = "tests/parity/javascript";
 
-/// A setting of the machine that builds.
-const BUILD_SECRET: &str = "a secret of the build";
-
-fn run(command: &mut Command) -> CommandOutput {
-    command.output().expect("it starts").into()
-}
-
-fn shoal(project: &Path, words: &str) -> CommandOutput {
-    run(Command::new(binary()).args(words.split(' ')).current_dir(project).env("SECRET", BUILD_SECRET))
-}
-
 /// None without the tools.
 fn project_with(files: &[(&str, &str)]) -> Option<tempfile::TempDir> {
-    let project = tempfile::tempdir().unwrap();
-    for (name, text) in files.iter().chain(&[("empty.js", "")]) {
-        fs::create_dir_all(project.path().join(name).parent().unwrap()).unwrap();
-        fs::write(project.path().join(name), text).unwrap();
-    }
+    let project = parity::directory_with(&[files, &[("empty.js", "")]].concat());
     let built = shoal(project.path(), "componentize empty.js");
     if built.err.contains(" is needed: ") || built.err.contains("`npm ci") {
         test_support::skip("needs Node.js 20 and the registry of npm");
@@ -52,14 +36,7 @@ fn project_with(files: &[(&str, &str)]) -> Option<tempfile::TempDir> {
 /// A copy of a directory of the repository, which keeps its packages between runs, and the lock for it.
 fn copy_of(directory: &str) -> Option<(PathBuf, fs::File)> {
     project_with(&[])?;
-    let project = cache_directory().join(directory);
-    fs::create_dir_all(&project).unwrap();
-    let turn = fs::File::create(project.join("lock")).unwrap();
-    turn.lock().unwrap();
-    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(directory);
-    let script = r#"rm -rf src probes public ./*.ts; tar -C "$0" --exclude node_modules -cf - . | tar -xf -"#;
-    run(Command::new("sh").args(["-c", script]).arg(sources).current_dir(&project)).expect(0);
-    Some((project, turn))
+    Some(parity::copy_of(directory))
 }
 
 #[tokio::test(flavor = "multi_thread")]

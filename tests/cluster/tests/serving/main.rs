@@ -25,6 +25,7 @@ mod logs;
 mod moved_routes;
 mod node_memory;
 mod observability;
+mod parity;
 mod placement;
 mod policies;
 mod provider_model;

@@ -1,18 +1,14 @@
-//! `shoal init`: writes the app.yaml for the Node.js project in this directory. Never overwrites a file.
+//! The app.yaml of a project for Node.js.
 
-use std::{fs, io::Write as _, path::Path};
+use std::{fs, path::Path};
 
 use anyhow::Context as _;
-use clap::Args;
 use model::id::Name;
 use serde_json::{Value, json};
 
-use crate::{
-    failure::{Exit, Failure, Outcome},
-    session::Session,
-};
+use super::project::shell_word;
+use crate::failure::Failure;
 
-const MANIFEST: &str = "app.yaml";
 const EXTENSIONS: [&str; 6] = ["ts", "js", "mts", "mjs", "cjs", "tsx"];
 const USUAL_ENTRIES: [&str; 7] = ["src/server", "src/main", "src/index", "src/app", "server", "index", "app"];
 
@@ -22,44 +18,19 @@ const USUAL_FILES: [&str; 6] = ["public", "static", "views", "templates", "migra
 /// What builds and tests write.
 const OUTPUTS: [&str; 5] = ["node_modules", "build", "dist", "out", "coverage"];
 
-#[derive(Debug, Args)]
-pub struct InitArgs {
-    /// The file that starts the server; by default that of `npm start`.
-    #[arg(value_name = "FILE")]
-    entry: Option<String>,
-    /// The app, and its host NAME.localhost; by default the name of the directory.
-    #[arg(long, value_name = "NAME")]
-    name: Option<Name>,
-}
-
-pub fn run(args: &InitArgs, session: &Session) -> Outcome {
-    let directory = std::env::current_dir().context("reading the working directory")?;
-    if Path::new(MANIFEST).symlink_metadata().is_ok() {
-        return Err(Failure::new(Exit::Error, format!("{MANIFEST} exists, so nothing was written"), "move it away to get a new one"));
-    }
-    let text = manifest(&directory, args)?;
-    fs::File::create_new(MANIFEST).and_then(|mut file| file.write_all(text.as_bytes())).with_context(|| format!("writing {MANIFEST}"))?;
-    session
-        .terminal
-        .hint(format!("wrote {MANIFEST}; add the settings of the app as `env` and `secrets`, and the hosts that it calls as `egress`"));
-    session.terminal.hint("next: shoal dev");
-    Ok(Exit::Done)
-}
-
-fn manifest(directory: &Path, args: &InitArgs) -> Result<String, Failure> {
+pub fn manifest(directory: &Path, name: &Name, entry: Option<String>) -> Result<String, Failure> {
     let text = fs::read_to_string(directory.join("package.json")).map_err(|error| {
-        Failure::usage(format!("package.json cannot be read: {error}"), "run this in a Node.js project, or start one with `shoal new`")
+        Failure::usage(
+            format!("package.json cannot be read: {error}"),
+            "run this in a project of Node.js, Python or Go, or start one with `shoal new`",
+        )
     })?;
     let package: Value = serde_json::from_str(text.trim_start_matches('\u{feff}')).context("reading package.json")?;
-    let own_name = directory.file_name().unwrap_or_default().to_string_lossy().to_lowercase().replace(['_', '.', ' '], "-");
-    let name = args.name.clone().or_else(|| own_name.parse().ok());
-    let name = name.ok_or_else(|| Failure::usage(format!("`{own_name}` is no name for an app"), "choose one with --name"))?;
     let is_svelte = ["dependencies", "devDependencies"].iter().any(|list| package[list]["@sveltejs/adapter-node"].is_string());
-    let entry = args.entry.clone().or_else(|| is_svelte.then(|| "build/index.js".to_owned())).or_else(|| find_entry(directory, &package));
+    let entry = entry.or_else(|| is_svelte.then(|| "build/index.js".to_owned())).or_else(|| find_entry(directory, &package));
     let entry =
         entry.ok_or_else(|| Failure::usage("package.json names no file that starts a server", "name it: shoal init src/server.js"))?;
-    let is_plain = entry.chars().all(|letter| letter.is_ascii_alphanumeric() || "._/-".contains(letter));
-    let word = if is_plain { entry.clone() } else { format!("'{}'", entry.replace('\'', r"'\''")) };
+    let word = shell_word(&entry);
     let command = json!(format!("shoal componentize {word}{}", if is_built(&entry, &package) { " --run build" } else { "" }));
     let files = if is_svelte { vec!["build"] } else { USUAL_FILES.into_iter().filter(|name| directory.join(name).is_dir()).collect() };
     let watch = json!(sources(directory, &files).context("listing the project")?);
@@ -67,7 +38,7 @@ fn manifest(directory: &Path, args: &InitArgs) -> Result<String, Failure> {
     // SvelteKit takes every request for one of HTTPS, and then refuses the forms of its own pages.
     let settings = if is_svelte { ", PROTOCOL_HEADER: x-forwarded-proto" } else { "" };
     Ok(format!(
-        include_str!("../../templates/javascript/existing.yaml"),
+        include_str!("../../../templates/javascript/existing.yaml"),
         name = name,
         command = command,
         watch = watch,
@@ -116,8 +87,8 @@ mod tests {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, package).unwrap();
         }
-        let path = project.path().join(MANIFEST);
-        fs::write(&path, manifest(project.path(), &InitArgs { entry: None, name: "shop".parse().ok() }).ok()?).unwrap();
+        let path = project.path().join("app.yaml");
+        fs::write(&path, manifest(project.path(), &"shop".parse().unwrap(), None).ok()?).unwrap();
         let documents = Documents::load(&FileArgs::single(path), None).expect("a valid manifest");
         Some(documents.apps[0].app.spec.components.values().next()?.build.as_ref()?.command.replace("shoal componentize ", ""))
     }

@@ -1,0 +1,59 @@
+//! `shoal init`: writes the app.yaml for the project of Node.js, Python or Go in this directory. Never overwrites a file.
+
+mod go;
+mod javascript;
+mod project;
+mod python;
+
+use std::{fs, io::Write as _, path::Path};
+
+use anyhow::Context as _;
+use clap::Args;
+use model::id::Name;
+
+use crate::{
+    failure::{Exit, Failure, Outcome},
+    session::Session,
+    toolchain::Language,
+};
+
+const MANIFEST: &str = "app.yaml";
+
+#[derive(Debug, Args)]
+pub struct InitArgs {
+    /// What starts the server, as for `shoal componentize`; by default it is looked for.
+    #[arg(value_name = "ENTRY")]
+    entry: Option<String>,
+    /// The app, and its host NAME.localhost; by default the name of the directory.
+    #[arg(long, value_name = "NAME")]
+    name: Option<Name>,
+}
+
+pub fn run(args: &InitArgs, session: &Session) -> Outcome {
+    let directory = std::env::current_dir().context("reading the working directory")?;
+    if Path::new(MANIFEST).symlink_metadata().is_ok() {
+        return Err(Failure::new(Exit::Error, format!("{MANIFEST} exists, so nothing was written"), "move it away to get a new one"));
+    }
+    let text = manifest(&directory, args)?;
+    fs::File::create_new(MANIFEST).and_then(|mut file| file.write_all(text.as_bytes())).with_context(|| format!("writing {MANIFEST}"))?;
+    session
+        .terminal
+        .hint(format!("wrote {MANIFEST}; add the settings of the app as `env` and `secrets`, and the hosts that it calls as `egress`"));
+    session.terminal.hint("next: shoal dev");
+    Ok(Exit::Done)
+}
+
+fn manifest(directory: &Path, args: &InitArgs) -> Result<String, Failure> {
+    let own_name = directory.file_name().unwrap_or_default().to_string_lossy().to_lowercase().replace(['_', '.', ' '], "-");
+    let name = args.name.clone().or_else(|| own_name.parse().ok());
+    let name = name.ok_or_else(|| Failure::usage(format!("`{own_name}` is no name for an app"), "choose one with --name"))?;
+    let language = match &args.entry {
+        Some(entry) => Language::of_entry(directory, Path::new(entry)),
+        None => Language::of_project(directory),
+    };
+    match language {
+        Language::Go => go::manifest(directory, &name, args.entry.clone()),
+        Language::Javascript => javascript::manifest(directory, &name, args.entry.clone()),
+        Language::Python => python::manifest(directory, &name, args.entry.clone()),
+    }
+}
