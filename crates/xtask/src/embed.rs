@@ -13,9 +13,9 @@ use crate::guests;
 const DIRECTORY: &str = "crates/cli/embedded";
 
 struct Embedded {
-    /// The directory of its crate.
+    /// The directory of its crate or recipe.
     sources: &'static str,
-    /// The file of the component.
+    /// The file of the component, or the archive of modules.
     component: &'static str,
     /// The file with the digest of its sources.
     digest: &'static str,
@@ -24,8 +24,12 @@ struct Embedded {
 }
 
 const ENGINE_SOURCES: &str = "crates/cli/toolchains/engine";
+const PYTHON_SOURCES: &str = "crates/cli/toolchains/python/native";
 
-const ALL: [Embedded; 2] = [
+/// The extensions of the files that a digest covers.
+const EXTENSIONS: [&str; 7] = ["rs", "toml", "lock", "patch", "c", "h", "py"];
+
+const ALL: [Embedded; 3] = [
     Embedded {
         sources: "sample-apps/static",
         component: "static.wasm",
@@ -37,6 +41,12 @@ const ALL: [Embedded; 2] = [
         component: "javascript.wasm.gz",
         digest: "javascript.sources",
         build: |root| guests::javascript_engine::build(&root.join(ENGINE_SOURCES)),
+    },
+    Embedded {
+        sources: PYTHON_SOURCES,
+        component: "python-modules.tar.gz",
+        digest: "python-modules.sources",
+        build: |root| guests::python_modules::build(&root.join(PYTHON_SOURCES)),
     },
 ];
 
@@ -76,7 +86,7 @@ fn digest(guest: &Path) -> Result<String> {
             let path = entry?.path();
             if path.is_dir() && !path.ends_with("target") {
                 open.push(path);
-            } else if path.extension().is_some_and(|found| ["rs", "toml", "lock", "patch"].iter().any(|known| found == *known)) {
+            } else if path.extension().is_some_and(|found| EXTENSIONS.iter().any(|known| found == *known)) {
                 sources.push(path);
             }
         }
@@ -108,10 +118,14 @@ mod tests {
         write("sample-apps/static/Cargo.toml", "");
         write("sample-apps/static/src/lib.rs", "one");
         write(&format!("{ENGINE_SOURCES}/Cargo.toml"), "");
+        write(&format!("{PYTHON_SOURCES}/build.py"), "one");
+        write(&format!("{DIRECTORY}/python-modules.sources"), &digest(&root.path().join(PYTHON_SOURCES)).unwrap());
         write(&format!("{DIRECTORY}/static.sources"), &digest(&root.path().join("sample-apps/static")).unwrap());
         assert_eq!(outdated(root.path()).unwrap(), [ENGINE_SOURCES], "it has no digest");
         write("sample-apps/static/src/lib.rs", "two");
         assert_eq!(outdated(root.path()).unwrap(), ["sample-apps/static", ENGINE_SOURCES]);
+        write(&format!("{PYTHON_SOURCES}/build.py"), "two");
+        assert!(outdated(root.path()).unwrap().contains(&PYTHON_SOURCES));
     }
 
     #[test]

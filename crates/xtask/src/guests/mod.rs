@@ -4,6 +4,7 @@ mod apt_sources;
 mod debian;
 pub mod javascript_engine;
 mod languages;
+pub mod python_modules;
 mod target;
 mod toolchain;
 
