@@ -4,10 +4,11 @@ import os
 import re
 import shutil
 
-from workshop import ARCHIVER, C_FLAGS, CLANG, TOOLS, WORK, emptied, run, step
+from workshop import ARCHIVER, C_FLAGS, CLANG, HERE, TOOLS, WORK, emptied, run, step
 
 CRATE_VERSION = "300.6.1"
 DIRECTORY = WORK / "openssl"
+PATCH = HERE / "patches/openssl.patch"
 LIBRARIES = [DIRECTORY / "libssl.a", DIRECTORY / "libcrypto.a"]
 
 WITHOUT_SYSTEM = "afalgeng asm async autoload-config dgram dso engine http module posix-io secure-memory shared sock threads ui-console"
@@ -30,7 +31,7 @@ FAST = r"^(crypto/(?:aes|blake2|chacha|md5|modes|poly1305|sha)/\S+\.o|\S+-(?:bn_
 
 
 def build() -> None:
-    step("openssl-source", [CRATE_VERSION, *OPTIONS, *C_FLAGS], configure)
+    step("openssl-source", [CRATE_VERSION, PATCH, *OPTIONS, *C_FLAGS], configure)
     step("openssl", [WORK / "stamps/openssl-source", FAST], make)
 
 
@@ -50,6 +51,7 @@ def configure() -> None:
     run("cargo", "vendor", "--quiet", "--respect-source-config", directory=download)
     shutil.rmtree(DIRECTORY, ignore_errors=True)
     (download / "vendor/openssl-src/openssl").rename(DIRECTORY)
+    run("patch", "--quiet", "--strip=1", "--input", PATCH, directory=DIRECTORY)
     # OpenSSL records the command of its compiler, which therefore must not have a path in it.
     compiler = DIRECTORY / "wasi-clang"
     compiler.write_text(f'#!/bin/sh\nexec {CLANG} {" ".join(C_FLAGS)} "$@"\n')
