@@ -53,12 +53,9 @@ const TYPESCRIPT: Files = &[
 const PYTHON: Files = &[
     ("requirements.txt", include_str!("../../templates/python/requirements.txt")),
     ("src/app.py", include_str!("../../templates/python/app.py")),
-    ("src/host.py", include_str!("../../templates/python/host.py")),
     ("tests/test_app.py", include_str!("../../templates/python/test_app.py")),
-    ("tools/component.py", include_str!("../../templates/python/component.py")),
     ("README.md", include_str!("../../templates/python/README.md")),
     ("app.yaml", include_str!("../../templates/python/app.yaml")),
-    ("build.sh", include_str!("../../templates/python/build.sh")),
     (".gitignore", include_str!("../../templates/python/gitignore")),
 ];
 
@@ -66,27 +63,9 @@ const GO: Files = &[
     ("go.mod", include_str!("../../templates/go/go.mod")),
     ("src/main.go", include_str!("../../templates/go/main.go")),
     ("src/main_test.go", include_str!("../../templates/go/main_test.go")),
-    ("src/host/host.go", include_str!("../../templates/go/host.go")),
-    ("src/host/host_bindings_wasip1.go", include_str!("../../templates/go/host_bindings_wasip1.go")),
-    ("src/host/host_http_wasip1.go", include_str!("../../templates/go/host_http_wasip1.go")),
-    ("tools/package.json", include_str!("../../templates/go/package.json")),
-    ("tools/link.mjs", include_str!("../../templates/go/link.mjs")),
     ("README.md", include_str!("../../templates/go/README.md")),
     ("app.yaml", include_str!("../../templates/go/app.yaml")),
-    ("build.sh", include_str!("../../templates/go/build.sh")),
     (".gitignore", include_str!("../../templates/go/gitignore")),
-];
-
-/// The worlds for WASI 0.2. Rust needs none: its target and `wstd` bring the same interfaces.
-const WIT: Files = &[
-    ("wit/shoal.wit", include_str!("../../../../wit/0.2/shoal.wit")),
-    ("wit/deps/cli.wit", include_str!("../../../../wit/0.2/deps/cli.wit")),
-    ("wit/deps/clocks.wit", include_str!("../../../../wit/0.2/deps/clocks.wit")),
-    ("wit/deps/filesystem.wit", include_str!("../../../../wit/0.2/deps/filesystem.wit")),
-    ("wit/deps/http.wit", include_str!("../../../../wit/0.2/deps/http.wit")),
-    ("wit/deps/io.wit", include_str!("../../../../wit/0.2/deps/io.wit")),
-    ("wit/deps/random.wit", include_str!("../../../../wit/0.2/deps/random.wit")),
-    ("wit/deps/sockets.wit", include_str!("../../../../wit/0.2/deps/sockets.wit")),
 ];
 
 /// A program that a build needs. The build prints the same advice.
@@ -97,14 +76,8 @@ struct Tool {
 
 const CARGO: Tool = Tool { program: "cargo", advice: "Rust is needed: `curl -sSf https://sh.rustup.rs | sh`, or see https://rustup.rs" };
 const NPM: Tool = Tool { program: "npm", advice: toolchain::javascript::ADVICE };
-const PYTHON3: Tool = Tool {
-    program: "python3",
-    advice: "Python 3.10 or later with venv is needed: `brew install python`, `sudo apt install python3-venv`, or see https://www.python.org",
-};
-const GO_COMPILER: Tool = Tool {
-    program: "go",
-    advice: "Go 1.24 or later is needed: `brew install go`, `sudo snap install go --classic`, or see https://go.dev/dl",
-};
+const PYTHON3: Tool = Tool { program: "python3", advice: toolchain::python::ADVICE };
+const GO_COMPILER: Tool = Tool { program: "go", advice: toolchain::go::ADVICE };
 
 #[derive(Debug, Args)]
 pub struct NewArgs {
@@ -128,15 +101,14 @@ enum Language {
 impl Language {
     /// The paths and texts of the project `name`.
     fn files(self, name: &str) -> Vec<(&'static str, String)> {
-        let parts: &[Files] = match self {
-            Self::Rust => &[RUST],
-            Self::Javascript => &[JAVASCRIPT],
-            Self::Typescript => &[TYPESCRIPT],
-            Self::Python => &[PYTHON, WIT],
-            Self::Go => &[GO, WIT],
+        let files = match self {
+            Self::Rust => RUST,
+            Self::Javascript => JAVASCRIPT,
+            Self::Typescript => TYPESCRIPT,
+            Self::Python => PYTHON,
+            Self::Go => GO,
         };
-        let named = |path: &str, text: &str| if is_verbatim(path) { text.to_owned() } else { text.replace(PLACEHOLDER, name) };
-        parts.iter().copied().flatten().map(|&(path, text)| (path, named(path, text))).collect()
+        files.iter().map(|&(path, text)| (path, text.replace(PLACEHOLDER, name))).collect()
     }
 
     fn tools(self) -> &'static [Tool] {
@@ -144,7 +116,7 @@ impl Language {
             Self::Rust => &[CARGO],
             Self::Javascript | Self::Typescript => &[NPM],
             Self::Python => &[PYTHON3],
-            Self::Go => &[GO_COMPILER, NPM],
+            Self::Go => &[GO_COMPILER],
         }
     }
 
@@ -152,8 +124,8 @@ impl Language {
         match self {
             Self::Rust => "the first build takes a minute or two",
             Self::Javascript | Self::Typescript => "the first build fetches its tools from npm",
-            Self::Python => "the first build fetches 120 MB of tools from PyPI, and each takes about 20 s",
-            Self::Go => "the first build fetches 340 MB of tools from npm and takes a minute",
+            Self::Python => "the first build fetches its tools from PyPI, and takes a minute or two",
+            Self::Go => "the first build compiles the standard library, and takes a minute",
         }
     }
 }
@@ -192,11 +164,6 @@ fn write(directory: &Path, name: &str, language: Language) -> Result<(), Failure
     Ok(())
 }
 
-/// These files are the same in every project, and have the placeholder in words such as `SERVER_NAME`.
-fn is_verbatim(path: &str) -> bool {
-    path.starts_with("wit/") || path.starts_with("tools/")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -214,7 +181,7 @@ mod tests {
             assert_eq!(app.id().to_string(), "shop");
             let build = component.build.as_ref().expect("it is built");
             assert!(build.watch.iter().all(|path| project.join(path).exists()), "{build:?}");
-            for (path, _) in language.files("shop").into_iter().filter(|(path, _)| !is_verbatim(path)) {
+            for (path, _) in language.files("shop") {
                 let text = fs::read_to_string(project.join(path)).expect("written");
                 assert!(!text.contains(PLACEHOLDER), "{path}");
             }
@@ -230,16 +197,15 @@ mod tests {
 
     #[test]
     fn build_without_toolchain_says_how_to_install_it() {
-        for language in &[Language::Rust, Language::Python, Language::Go] {
-            let project = tempfile::tempdir().expect("a temporary directory");
-            write(project.path(), "shop", *language).expect("written");
-            let script = fs::read_to_string(project.path().join("build.sh")).expect("written");
-            assert!(language.tools().iter().all(|tool| script.contains(tool.advice)), "{language:?}");
-            let mut build = std::process::Command::new("/bin/sh");
-            let output = build.arg("build.sh").current_dir(project.path()).env("PATH", project.path()).output().expect("a shell");
-            let said = String::from_utf8_lossy(&output.stderr);
-            assert_eq!((output.status.code(), said.trim_end()), (Some(127), language.tools()[0].advice));
-        }
+        let language = Language::Rust;
+        let project = tempfile::tempdir().expect("a temporary directory");
+        write(project.path(), "shop", language).expect("written");
+        let script = fs::read_to_string(project.path().join("build.sh")).expect("written");
+        assert!(language.tools().iter().all(|tool| script.contains(tool.advice)), "{language:?}");
+        let mut build = std::process::Command::new("/bin/sh");
+        let output = build.arg("build.sh").current_dir(project.path()).env("PATH", project.path()).output().expect("a shell");
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert_eq!((output.status.code(), said.trim_end()), (Some(127), language.tools()[0].advice));
     }
 
     #[test]

@@ -31,9 +31,37 @@ const CHECKOUT_SPAN: Duration = Duration::from_secs(1);
 /// Written by tools, also by the build itself and by tests.
 const GENERATED: [&str; 3] = ["node_modules", "target", "__pycache__"];
 
-const COPIED_JAVASCRIPT_TOOLS: &str = "\
+/// Glue that `shoal new` of 0.2 has copied into a project.
+struct CopiedTools {
+    file: &'static str,
+    /// A text by which that file is known.
+    mark: &'static str,
+    warning: &'static str,
+}
+
+const COPIED_TOOLS: &[CopiedTools] = &[
+    CopiedTools {
+        file: "tools/host.js",
+        mark: "requireSandbox",
+        warning: "\
 warning: with the tools/ of Shoal 0.2 uploaded files are corrupted, NODE_ENV is always `development`, and locales are ignored
-  = help: set `build.command` to   shoal componentize src/app.js   (or src/app.ts), and delete tools/, wit/ and build.sh";
+  = help: set `build.command` to   shoal componentize src/app.js   (or src/app.ts), and delete tools/, wit/ and build.sh",
+    },
+    CopiedTools {
+        file: "tools/component.py",
+        mark: "IncomingHandler",
+        warning: "\
+warning: with the tools/ of Shoal 0.2 the top level of a module gets no settings, so a default such as a development secret stays in use
+  = help: set `build.command` to   shoal componentize src/app.py   and delete tools/, wit/, build.sh and the requirement componentize-py",
+    },
+    CopiedTools {
+        file: "src/host/host_http_wasip1.go",
+        mark: "func serve(incoming",
+        warning: "\
+warning: with the src/host/ of Shoal 0.2 `main` never runs, a call blocks all goroutines and ignores timeouts, and no database can be reached
+  = help: call http.ListenAndServe in `main`, set `build.command` to   shoal componentize ./src   and delete src/host/, tools/, wit/ and build.sh",
+    },
+];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BuildCommand {
@@ -82,10 +110,9 @@ pub async fn run_all(builds: &[(ComponentId, BuildCommand)], terminal: &Terminal
 /// The process is killed when the future is dropped.
 async fn run(name: &ComponentId, work: &BuildCommand, terminal: &Terminal) -> Result<(), Failure> {
     terminal.hint(terminal.err(Style::Dim, &format!("building {name}: {}", work.command)));
-    if fs::read_to_string(work.directory.join("tools/host.js")).is_ok_and(|text| text.contains("requireSandbox"))
-        && !work.command.contains("componentize")
-    {
-        terminal.eprint(COPIED_JAVASCRIPT_TOOLS);
+    let is_there = |tools: &&CopiedTools| fs::read_to_string(work.directory.join(tools.file)).is_ok_and(|text| text.contains(tools.mark));
+    if let Some(tools) = COPIED_TOOLS.iter().find(is_there).filter(|_| !work.command.contains("shoal componentize")) {
+        terminal.eprint(tools.warning);
     }
     let start = Instant::now();
     let mut child = Command::new("sh");

@@ -6,8 +6,10 @@ spec:
     web:
       source: ./app.wasm
       build:
-        command: sh build.sh
+        command: shoal componentize ./src
         watch: [src, go.mod]
+      # Like a process, a sandbox answers many requests and keeps its connections.
+      reuse: {mode: concurrent, sandboxes: 2, maxConcurrent: 50, maxRequests: 0}
       env: {GREETING: Hello}
       links:
         store:

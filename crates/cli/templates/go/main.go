@@ -1,4 +1,4 @@
-// An HTTP server that answers JSON with JSON. The handler is any http.Handler.
+// An HTTP server that answers JSON with JSON. It also runs without Shoal: go run ./src
 package main
 
 import (
@@ -8,14 +8,11 @@ import (
 	"log"
 	"net/http"
 	"os"
-
-	"app/src/host"
 )
 
-// The host calls the handler; it does not call main.
-func init() { host.Handle(routes()) }
-
-func main() {}
+func main() {
+	log.Fatal(http.ListenAndServe(":"+cmp.Or(os.Getenv("PORT"), "3000"), routes()))
+}
 
 func routes() http.Handler {
 	mux := http.NewServeMux()

@@ -1,11 +1,88 @@
 //! The app.yaml of a project in Go.
 
-use std::path::Path;
+use std::{fs, path::Path};
 
 use model::id::Name;
+use serde_json::json;
 
+use super::project::shell_word;
 use crate::failure::Failure;
 
+/// What programs read while they run, unless they embed it.
+const USUAL_FILES: [&str; 5] = ["public", "static", "views", "templates", "migrations"];
+
+/// What builds write, and other tools install.
+const OUTPUTS: [&str; 4] = ["bin", "dist", "node_modules", "tmp"];
+
+/// Which of several programs is the server.
+const USUAL_SERVERS: [&str; 4] = ["./cmd/server", "./cmd/api", "./cmd/web", "./cmd/app"];
+
 pub fn manifest(directory: &Path, name: &Name, entry: Option<String>) -> Result<String, Failure> {
-    Err(Failure::usage(format!("{name} in {} has no main package {entry:?}", directory.display()), ""))
+    let entry = entry.map_or_else(|| find_entry(directory), Ok)?;
+    let is_source = |name: &String| {
+        let is_code = directory.join(name).is_dir() || name.ends_with(".go") || name == "go.mod";
+        is_code && !name.starts_with('.') && !OUTPUTS.contains(&name.as_str())
+    };
+    let files = USUAL_FILES.into_iter().filter(|name| directory.join(name).is_dir());
+    Ok(format!(
+        include_str!("../../../templates/go/existing.yaml"),
+        name = name,
+        command = json!(format!("shoal componentize {}", shell_word(&entry))),
+        watch = json!(names_in(directory).into_iter().filter(is_source).collect::<Vec<_>>()),
+        files = files.map(|name| format!("{{from: ./{name}, to: /app/{name}}}")).collect::<Vec<_>>().join(", "),
+    ))
+}
+
+fn find_entry(directory: &Path) -> Result<String, Failure> {
+    let below = |parent: &'static str| names_in(&directory.join(parent)).into_iter().map(move |name| format!("{parent}/{name}"));
+    let candidates = [".".to_owned()].into_iter().chain(below("./cmd")).chain(below("."));
+    let programs: Vec<_> = candidates.filter(|path| is_main_package(&directory.join(path))).collect();
+    let usual = ["."].into_iter().chain(USUAL_SERVERS).find(|usual| programs.iter().any(|path| path == usual));
+    match (usual, &programs[..]) {
+        (Some(usual), _) => Ok(usual.to_owned()),
+        (None, [only]) => Ok(only.clone()),
+        (None, []) => Err(Failure::usage("no main package was found", "name its directory: shoal init ./cmd/api")),
+        (None, [first, ..]) => Err(Failure::usage(
+            format!("the project has several programs: {}", programs.join(", ")),
+            format!("name the server: shoal init {first}"),
+        )),
+    }
+}
+
+/// Generators are often main packages that `go build` ignores.
+fn is_main_package(directory: &Path) -> bool {
+    let sources = names_in(directory).into_iter().filter(|name| name.ends_with(".go") && !name.ends_with("_test.go"));
+    let mut texts = sources.filter_map(|name| fs::read_to_string(directory.join(name)).ok());
+    let is_clause = |line: &str| line.split_whitespace().take(2).eq(["package", "main"]);
+    texts.any(|text| text.lines().any(is_clause) && !text.contains("//go:build ignore"))
+}
+
+fn names_in(directory: &Path) -> Vec<String> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let mut names: Vec<_> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+    names.sort();
+    names
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_entry_is_the_only_or_the_usual_main_package() {
+        for (files, expected) in [
+            (&["main.go", "cmd/api/main.go"][..], Some(".")),
+            (&["cmd/migrate/main.go", "cmd/api/main.go"], Some("./cmd/api")),
+            (&["src/main.go", "main_test.go"], Some("./src")),
+            (&["cmd/one/main.go", "cmd/two/main.go"], None),
+            (&[], None),
+        ] {
+            let project = tempfile::tempdir().unwrap();
+            for path in files.iter().map(|file| project.path().join(file)) {
+                fs::create_dir_all(path.parent().unwrap()).unwrap();
+                fs::write(path, "package main\n").unwrap();
+            }
+            assert_eq!(find_entry(project.path()).ok().as_deref(), expected, "{files:?}");
+        }
+    }
 }

@@ -1,0 +1,32 @@
+//! Turns the module of the Go compiler into a component.
+
+use anyhow::Context as _;
+use wasi_preview1_component_adapter_provider::{WASI_SNAPSHOT_PREVIEW1_ADAPTER_NAME, WASI_SNAPSHOT_PREVIEW1_REACTOR_ADAPTER};
+use wit_component::{ComponentEncoder, StringEncoding, embed_component_metadata};
+use wit_parser::Resolve;
+
+const WORLD: &str = include_str!("../../../toolchains/go/glue/world.wit");
+
+/// Each comes after those that it uses.
+const PACKAGES: [(&str, &str); 6] = [
+    ("clocks.wit", include_str!("../../../../../wit/0.3/deps/clocks.wit")),
+    ("random.wit", include_str!("../../../../../wit/0.3/deps/random.wit")),
+    ("filesystem.wit", include_str!("../../../../../wit/0.3/deps/filesystem.wit")),
+    ("sockets.wit", include_str!("../../../../../wit/0.3/deps/sockets.wit")),
+    ("cli.wit", include_str!("../../../../../wit/0.3/deps/cli.wit")),
+    ("http.wit", include_str!("../../../../../wit/0.3/deps/http.wit")),
+];
+
+pub fn encode(mut module: Vec<u8>) -> anyhow::Result<Vec<u8>> {
+    let mut resolve = Resolve::default();
+    for (name, text) in PACKAGES {
+        resolve.push_str(name, text)?;
+    }
+    let package = resolve.push_str("world.wit", WORLD)?;
+    let world = resolve.select_world(&[package], None)?;
+    embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8)?;
+    // The node validates it.
+    let encoder = ComponentEncoder::default().validate(false).module(&module);
+    let encoder = encoder.and_then(|encoder| encoder.adapter(WASI_SNAPSHOT_PREVIEW1_ADAPTER_NAME, WASI_SNAPSHOT_PREVIEW1_REACTOR_ADAPTER));
+    encoder.and_then(|mut encoder| encoder.encode()).context("making a component of the output of Go")
+}

@@ -1,0 +1,123 @@
+//! The files that `go build -overlay` reads in place of those of the standard library.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    os::unix::fs::symlink,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, ensure};
+use data_encoding::BASE64;
+use model::id::Digest;
+use serde::Deserialize;
+
+use super::installation::Installation;
+use crate::{
+    failure::{Exit, Failure},
+    terminal::Terminal,
+    toolchain::cache::{Carried, cache_of, prepare},
+};
+
+const SOURCES: &[Carried] = include!(concat!(env!("OUT_DIR"), "/go.rs"));
+const PATCHES: &str = include_str!("../../../toolchains/go/glue/patches.toml");
+
+const AUTHORITIES_FILE: &str = "crypto/x509/shoal_authorities.go";
+
+pub struct Overlay {
+    /// A link to GOROOT. Go refuses an overlay below GOMODCACHE, where it keeps the toolchains that it downloads.
+    root: PathBuf,
+    files: BTreeMap<PathBuf, PathBuf>,
+}
+
+/// The changes of one file. patches.toml explains them.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Patch {
+    wrap: Vec<String>,
+    replace: BTreeMap<String, String>,
+}
+
+impl Overlay {
+    pub fn prepare(go: &Installation, terminal: &Terminal) -> Result<Self, Failure> {
+        let mut made = patched_files(go)?;
+        made.insert(AUTHORITIES_FILE.to_owned(), authorities());
+        let key = Digest::of(format!("{}{made:?}", go.root.display()).as_bytes());
+        let directory = prepare(&cache_of("go")?.join(key.short()), SOURCES, |directory| {
+            terminal.hint(format!("compiling the standard library of {} for Shoal, once", go.version));
+            for (path, text) in made.iter().map(|(name, text)| (directory.join("glue/src").join(name), text)) {
+                fs::create_dir_all(path.parent().unwrap_or(directory))?;
+                fs::write(path, text)?;
+            }
+            if !directory.join("root").is_symlink() {
+                symlink(&go.root, directory.join("root"))?;
+            }
+            Ok(())
+        })?;
+        let root = directory.join("root");
+        let names = SOURCES.iter().filter_map(|(name, _)| name.strip_prefix("glue/src/")).chain(made.keys().map(String::as_str));
+        let files = names.map(|name| (root.join("src").join(name), directory.join("glue/src").join(name))).collect();
+        Ok(Self { root, files })
+    }
+
+    /// The GOROOT to build with.
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
+    pub fn replace(&mut self, path: PathBuf, by: PathBuf) {
+        self.files.insert(path, by);
+    }
+
+    pub fn to_json(&self) -> String {
+        let files: BTreeMap<_, _> = self.files.iter().map(|(path, by)| (path.to_string_lossy(), by.to_string_lossy())).collect();
+        serde_json::json!({ "Replace": files }).to_string()
+    }
+}
+
+fn patched_files(go: &Installation) -> Result<BTreeMap<String, String>, Failure> {
+    let patches: BTreeMap<String, Patch> = toml::from_str(PATCHES).expect("the carried patches are valid");
+    let patched = |(name, patch): (String, Patch)| {
+        let original = fs::read_to_string(go.root.join("src").join(&name)).context("it cannot be read");
+        let text = original.and_then(|text| patch.apply(text)).map_err(|error| {
+            let message = format!("Shoal does not know the standard library of {}: {name}: {error}", go.version);
+            Failure::new(Exit::Error, message, "update Shoal, or build with Go 1.24 to 1.26: GOTOOLCHAIN=go1.26.3")
+        })?;
+        Ok((name, text))
+    };
+    patches.into_iter().map(patched).collect()
+}
+
+impl Patch {
+    fn apply(self, mut text: String) -> anyhow::Result<String> {
+        let renamed = self.wrap.iter().map(|start| {
+            let (keyword, name) = start.rsplit_once(' ').expect("a declaration starts with `func`");
+            (format!("\n{start}"), format!("\n{keyword} native_{name}"))
+        });
+        for (old, new) in renamed.chain(self.replace) {
+            let count = text.matches(&old).count();
+            ensure!(count == 1, "it has `{}` {count} times", old.trim());
+            text = text.replace(&old, &new);
+        }
+        Ok(text)
+    }
+}
+
+/// A file of Go with Mozilla's root certificates.
+fn authorities() -> String {
+    let block = |certificate: &[u8]| format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", BASE64.encode(certificate));
+    let blocks: String = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().map(|certificate| block(certificate)).collect();
+    format!("package x509\n\nconst shoalAuthorities = `{blocks}`\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_patch_needs_its_text_exactly_once() {
+        let apply = |text: &str| Patch { wrap: vec!["func (a *A) Read(".to_owned()], ..Patch::default() }.apply(text.to_owned()).ok();
+        assert_eq!(apply("\nfunc (a *A) Read() {}").as_deref(), Some("\nfunc (a *A) native_Read() {}"));
+        assert_eq!([apply("\nfunc Read() {}"), apply(&"\nfunc (a *A) Read() {}".repeat(2))], [None, None]);
+    }
+}

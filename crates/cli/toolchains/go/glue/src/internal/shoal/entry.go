@@ -1,0 +1,69 @@
+// Package shoal connects a Go program to WASI 0.3. The host calls it before any package is initialized, so the variables
+// of its event loop have no initializers.
+//
+// WebAssembly has one thread, and Go does not preempt there: nothing here needs a lock.
+package shoal
+
+import "runtime"
+
+// Handler answers a request. Package net/http sets it.
+var Handler func(*Exchange)
+
+var (
+	isJob       bool
+	initialized chan struct{}
+)
+
+//go:wasmexport [async-lift]wasi:http/handler@0.3.0#handle
+func handle(request uint32) uint32 {
+	exchange := &Exchange{task: newTask(), request: request}
+	start(exchange.task)
+	go func() {
+		*runtime.ShoalCause() = exchange.task.id
+		<-initialized
+		if Handler == nil {
+			Fail("the program does not import net/http, so it can only be the source of a Job")
+		}
+		Handler(exchange)
+		exchange.task.finish()
+	}()
+	return exchange.task.turn()
+}
+
+//go:wasmexport [async-lift]wasi:cli/run@0.3.0#run
+func run() uint32 {
+	isJob = true
+	job := newTask()
+	start(job)
+	return job.turn()
+}
+
+//go:wasmexport [callback][async-lift]wasi:http/handler@0.3.0#handle
+func continueHandle(event, handle, code uint32) uint32 { return resume(event, handle, code) }
+
+//go:wasmexport [callback][async-lift]wasi:cli/run@0.3.0#run
+func continueRun(event, handle, code uint32) uint32 { return resume(event, handle, code) }
+
+// start runs the program, unless it runs already.
+func start(first *task) {
+	if initialized != nil {
+		return
+	}
+	initialized = make(chan struct{})
+	go func() {
+		*runtime.ShoalCause() = first.id
+		runtime.ShoalInitialize()
+		close(initialized)
+		runtime.ShoalMain()
+		if !isJob {
+			Fail("main has returned, so the program answers no request; a program that ends is the source of a Job")
+		}
+		runtime.ShoalExit(0)
+	}()
+}
+
+// Fail ends the sandbox with a line in its log.
+func Fail(reason string) {
+	print(reason + "\n")
+	runtime.ShoalExit(1)
+}

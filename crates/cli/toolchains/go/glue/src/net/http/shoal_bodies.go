@@ -1,0 +1,79 @@
+package http
+
+import (
+	"context"
+	"internal/shoal"
+	"io"
+	"runtime"
+	"sync"
+)
+
+// A sandbox has few connections, so the collector looks for forgotten bodies after this many more are open.
+const shoalBodiesPerCollection = 8
+
+// The bodies that hold a connection, and their least number since the last collection.
+var shoalBodiesOpen, shoalBodiesKept int
+
+// A shoalBody is the body of a response. Only the program refers to it, so its finalizer can free the connection.
+type shoalBody struct {
+	ctx      context.Context
+	incoming *shoal.Incoming
+	trailer  Header
+	release  func()
+	reading  sync.Mutex
+	isClosed bool
+}
+
+func shoalOpenBody(ctx context.Context, cancel context.CancelCauseFunc, call *shoal.Call, incoming *shoal.Incoming) *shoalBody {
+	shoalBodiesOpen++
+	release := sync.OnceFunc(func() {
+		cancel(errRequestDone)
+		incoming.Close()
+		call.Body.Abort()
+		call.Body.Release()
+		shoalBodiesOpen--
+		shoalBodiesKept = min(shoalBodiesKept, shoalBodiesOpen)
+	})
+	context.AfterFunc(ctx, release)
+	body := &shoalBody{ctx: ctx, incoming: incoming, release: release}
+	runtime.SetFinalizer(body, (*shoalBody).Close)
+	return body
+}
+
+func shoalCollectBodies() {
+	if shoalBodiesOpen >= shoalBodiesKept+shoalBodiesPerCollection {
+		shoalBodiesKept = shoalBodiesOpen
+		runtime.GC()
+		shoal.Settle()
+	}
+}
+
+func (b *shoalBody) Read(buffer []byte) (int, error) {
+	b.reading.Lock()
+	defer b.reading.Unlock()
+	if b.isClosed {
+		return 0, errReadOnClosedResBody
+	}
+	count, err := b.incoming.Read(buffer, nil)
+	switch {
+	case err == nil:
+		return count, nil
+	case err == shoal.ErrStopped && b.isClosed:
+		err = errReadOnClosedResBody
+	case err == shoal.ErrStopped:
+		err = context.Cause(b.ctx)
+	case err == io.EOF && b.trailer != nil:
+		for _, field := range b.incoming.Trailers {
+			b.trailer.Add(field.Name, field.Value)
+		}
+		b.trailer = nil
+	}
+	b.release()
+	return count, err
+}
+
+func (b *shoalBody) Close() error {
+	b.isClosed = true
+	b.release()
+	return nil
+}

@@ -1,0 +1,207 @@
+package http
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"internal/shoal"
+	"io"
+	"net"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// shoalRoundTrip sends a request through the host. It returns ErrSkipAltProtocol for one that needs a connection of its own.
+func (t *Transport) shoalRoundTrip(request *Request) (*Response, error) {
+	err := t.shoalChoose(request)
+	if err == nil {
+		err = context.Cause(request.Context())
+	}
+	if err == ErrSkipAltProtocol {
+		return nil, err
+	}
+	var call *shoal.Call
+	head, wantsGzip := t.shoalHead(request)
+	if err == nil {
+		shoalCollectBodies()
+		call, err = shoal.NewCall(head, request.outgoingLength() != 0)
+	}
+	if err != nil {
+		request.closeBody()
+		return nil, err
+	}
+	ctx, cancel := context.WithCancelCause(request.Context())
+	if request.Cancel != nil {
+		go awaitLegacyCancel(ctx, cancel, request)
+	}
+	answered := make(chan struct{})
+	go t.shoalUpload(request, call.Body, answered, cancel)
+	received, err := call.Send(ctx.Done())
+	close(answered)
+	if err != nil {
+		err = cmp.Or(context.Cause(ctx), shoalDialError(err, request))
+		cancel(err)
+		call.Body.Abort()
+		call.Body.Release()
+		return nil, err
+	}
+	response := shoalResponse(request, received, shoalOpenBody(ctx, cancel, call, received.Body))
+	if wantsGzip && response.Body != NoBody && strings.EqualFold(response.Header.Get("Content-Encoding"), "gzip") {
+		response.Body = &gzipReader{body: &bodyEOFSignal{body: response.Body}}
+		response.Header.Del("Content-Encoding")
+		response.Header.Del("Content-Length")
+		response.ContentLength, response.Uncompressed = -1, true
+	}
+	return response, nil
+}
+
+// shoalChoose returns nil if the host can do all that the Transport asks for.
+func (t *Transport) shoalChoose(request *Request) error {
+	address := canonicalAddr(request.URL)
+	if t.shoalDialsItself || request.Header.has("Upgrade") || net.ShoalListensOn(address) {
+		return ErrSkipAltProtocol
+	}
+	if request.URL.Scheme == "https" && t.shoalHasOwnTLS() {
+		return ErrSkipAltProtocol
+	}
+	if t.Proxy != nil {
+		if proxy, err := t.Proxy(request); err != nil || proxy != nil {
+			return ErrSkipAltProtocol
+		}
+	}
+	if t.DialContext == nil {
+		return nil
+	}
+	connection, err := t.DialContext(context.WithValue(request.Context(), net.ShoalProbe{}, address), "tcp", address)
+	if errors.Is(err, net.ErrShoalPlainDial) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	if connection != nil {
+		connection.Close()
+	}
+	t.shoalDialsItself = true
+	return ErrSkipAltProtocol
+}
+
+func (t *Transport) shoalHasOwnTLS() bool {
+	config := t.TLSClientConfig
+	if config == nil {
+		return t.hasCustomTLSDialer()
+	}
+	hasIdentity := len(config.Certificates) > 0 || config.GetClientCertificate != nil
+	hasTrust := config.RootCAs != nil || config.InsecureSkipVerify || config.ServerName != ""
+	hasChecks := config.VerifyPeerCertificate != nil || config.VerifyConnection != nil
+	return t.hasCustomTLSDialer() || hasIdentity || hasTrust || hasChecks
+}
+
+// shoalHead adds the headers that a Transport adds.
+func (t *Transport) shoalHead(request *Request) (head shoal.Request, wantsGzip bool) {
+	method, header := cmp.Or(request.Method, "GET"), request.Header.Clone()
+	if !header.has("User-Agent") {
+		header.Set("User-Agent", defaultUserAgent)
+	} else if header.Get("User-Agent") == "" {
+		header.Del("User-Agent")
+	}
+	wantsGzip = !t.DisableCompression && header.Get("Accept-Encoding") == "" && header.Get("Range") == "" && method != "HEAD"
+	if wantsGzip {
+		header.Set("Accept-Encoding", "gzip")
+	}
+	header.Del("Content-Length")
+	if length := request.outgoingLength(); length > 0 || (length == 0 && (method == "POST" || method == "PUT" || method == "PATCH")) {
+		header.Set("Content-Length", strconv.FormatInt(length, 10))
+	}
+	for name := range request.Trailer {
+		header.Add("Trailer", name)
+	}
+	authority := idnaASCIIFromURL(request.URL)
+	if strings.Contains(authority, ":") {
+		authority = "[" + authority + "]"
+	}
+	if port := request.URL.Port(); port != "" {
+		authority += ":" + port
+	}
+	head = shoal.Request{Method: method, Authority: authority, Target: request.URL.RequestURI(), Headers: shoalFields(header)}
+	head.IsSecure = request.URL.Scheme == "https"
+	return head, wantsGzip
+}
+
+// shoalUpload writes the body, and then watches over ResponseHeaderTimeout.
+func (t *Transport) shoalUpload(request *Request, body *shoal.Outgoing, answered <-chan struct{}, cancel context.CancelCauseFunc) {
+	var err error
+	if length := request.outgoingLength(); length != 0 {
+		source := &shoalSource{reader: request.Body}
+		var written int64
+		written, err = shoalCopy(body, source)
+		if err == nil && length > 0 && written != length {
+			source.failure = fmt.Errorf("http: ContentLength=%d with Body length %d", length, written)
+		}
+		// A peer that stops reading may still answer.
+		if source.failure != nil {
+			err = source.failure
+			cancel(err)
+		}
+	}
+	request.closeBody()
+	if err != nil {
+		body.Abort()
+		return
+	}
+	body.Finish(shoalFields(request.Trailer))
+	if t.ResponseHeaderTimeout > 0 {
+		select {
+		case <-answered:
+		case <-time.After(t.ResponseHeaderTimeout):
+			cancel(errTimeout)
+		}
+	}
+}
+
+// A shoalSource tells the errors of a body from those of its peer.
+type shoalSource struct {
+	reader  io.Reader
+	failure error
+}
+
+func (s *shoalSource) Read(buffer []byte) (int, error) {
+	count, err := s.reader.Read(buffer)
+	if err != io.EOF {
+		s.failure = err
+	}
+	return count, err
+}
+
+// shoalDialError gives an error the types that programs look for.
+func shoalDialError(err error, request *Request) error {
+	if errors.Is(err, shoal.ErrNoSuchHost) {
+		err = &net.DNSError{Err: err.Error(), Name: request.URL.Hostname(), IsNotFound: true}
+	} else if errors.Is(err, io.ErrUnexpectedEOF) || errors.Unwrap(err) == nil {
+		return err
+	}
+	return &net.OpError{Op: "dial", Net: "tcp", Err: err}
+}
+
+func shoalResponse(request *Request, received *shoal.Response, body *shoalBody) *Response {
+	response := &Response{Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Header: Header{}, ContentLength: -1, Request: request}
+	response.StatusCode, response.Status = received.Status, strconv.Itoa(received.Status)+" "+StatusText(received.Status)
+	for _, field := range received.Headers {
+		response.Header.Add(field.Name, field.Value)
+	}
+	if length, err := strconv.ParseInt(response.Header.Get("Content-Length"), 10, 64); err == nil {
+		response.ContentLength = length
+	}
+	if request.Method != "HEAD" && !bodyAllowedForStatus(received.Status) {
+		response.ContentLength = 0
+	}
+	if request.Method == "HEAD" || response.ContentLength == 0 {
+		body.Close()
+		response.Body = NoBody
+		return response
+	}
+	response.Trailer, _ = fixTrailer(response.Header, true)
+	response.Body, body.trailer = body, response.Trailer
+	return response
+}

@@ -1,0 +1,171 @@
+package syscall
+
+import (
+	"internal/stringslite"
+	"unsafe"
+)
+
+const (
+	// The descriptor of /tmp. Those of its files follow, and those of the host are far below.
+	shoalTemporary = 1 << 20
+	// What stands for the directory of a path when the component has no `files`.
+	shoalNowhere = -1
+)
+
+// For internal/syscall/unix.
+var (
+	ShoalUnlinkFile      = path_unlink_file
+	ShoalRemoveDirectory = path_remove_directory
+	ShoalStat            = path_filestat_get
+	ShoalCreateDirectory = path_create_directory
+)
+
+func preparePath(path string) (int32, *byte, size) {
+	directory := cwd
+	if isAbs(path) {
+		directory = "/"
+	}
+	rest, isBelow := stringslite.CutPrefix(joinPath(directory, path)+"/", "/tmp/")
+	if !isBelow {
+		return native_preparePath(path)
+	}
+	return shoalTemporary, unsafe.StringData(rest), size(len(rest))
+}
+
+// shoalIsHosts says whether the host has the descriptor.
+func shoalIsHosts(fd int32) bool { return fd != shoalNowhere && fd < shoalTemporary }
+
+func shoalFind(fd int32, path *byte, length size) (parent *shoalNode, name string, node *shoalNode, errno Errno) {
+	directory := shoalFiles[fd]
+	if directory == nil {
+		return nil, "", nil, ENOENT
+	}
+	return directory.node.find(unsafe.String(path, length))
+}
+
+func path_open(fd int32, lookup lookupflags, path *byte, length size, open oflags, allowed, inherited rights, flags fdflags, opened *int32) Errno {
+	if shoalIsHosts(fd) {
+		return native_path_open(fd, lookup, path, length, open, allowed, inherited, flags, opened)
+	}
+	parent, name, node, errno := shoalFind(fd, path, length)
+	switch {
+	case fd == shoalNowhere && open&OFLAG_CREATE != 0:
+		return EROFS
+	case errno != 0:
+		return errno
+	case node == nil && open&OFLAG_CREATE == 0:
+		return ENOENT
+	case node == nil:
+		node = shoalNewNode(false)
+		parent.children[name] = node
+	case open&OFLAG_EXCL != 0:
+		return EEXIST
+	case node.children == nil && open&OFLAG_DIRECTORY != 0:
+		return ENOTDIR
+	case node.children != nil && allowed&RIGHT_FD_WRITE != 0:
+		return EISDIR
+	case open&OFLAG_TRUNC != 0:
+		node.truncate(0)
+	}
+	for *opened = shoalTemporary; shoalFiles[*opened] != nil; {
+		*opened++
+	}
+	shoalFiles[*opened] = &shoalFile{node: node, allowed: allowed, appends: flags&FDFLAG_APPEND != 0}
+	return 0
+}
+
+func path_filestat_get(fd int32, lookup lookupflags, path *byte, length size, stat unsafe.Pointer) Errno {
+	if shoalIsHosts(fd) {
+		return native_path_filestat_get(fd, lookup, path, length, stat)
+	}
+	_, _, node, errno := shoalFind(fd, path, length)
+	if node == nil {
+		return shoalMissing(errno)
+	}
+	*(*Stat_t)(stat) = node.stat()
+	return 0
+}
+
+func path_create_directory(fd int32, path *byte, length size) Errno {
+	if shoalIsHosts(fd) {
+		return native_path_create_directory(fd, path, length)
+	}
+	parent, name, node, errno := shoalFind(fd, path, length)
+	switch {
+	case fd == shoalNowhere:
+		return EROFS
+	case node != nil:
+		return EEXIST
+	case errno == 0:
+		parent.children[name] = shoalNewNode(true)
+	}
+	return errno
+}
+
+func path_remove_directory(fd int32, path *byte, length size) Errno {
+	if shoalIsHosts(fd) {
+		return native_path_remove_directory(fd, path, length)
+	}
+	parent, name, node, errno := shoalFind(fd, path, length)
+	switch {
+	case node == nil:
+		return shoalMissing(errno)
+	case node.children == nil:
+		return ENOTDIR
+	case len(node.children) > 0:
+		return ENOTEMPTY
+	case parent == nil:
+		return EBUSY
+	}
+	delete(parent.children, name)
+	return 0
+}
+
+func path_unlink_file(fd int32, path *byte, length size) Errno {
+	if shoalIsHosts(fd) {
+		return native_path_unlink_file(fd, path, length)
+	}
+	parent, name, node, errno := shoalFind(fd, path, length)
+	switch {
+	case node == nil:
+		return shoalMissing(errno)
+	case node.children != nil:
+		return EISDIR
+	}
+	delete(parent.children, name)
+	return 0
+}
+
+func path_rename(fd int32, path *byte, length size, newFd int32, newPath *byte, newLength size) Errno {
+	if shoalIsHosts(fd) && shoalIsHosts(newFd) {
+		return native_path_rename(fd, path, length, newFd, newPath, newLength)
+	}
+	if fd < shoalTemporary || newFd < shoalTemporary {
+		return EXDEV
+	}
+	parent, name, node, errno := shoalFind(fd, path, length)
+	newParent, newName, replaced, newErrno := shoalFind(newFd, newPath, newLength)
+	switch {
+	case node == nil:
+		return shoalMissing(errno)
+	case newErrno != 0 || node == replaced:
+		return newErrno
+	case parent == nil || newParent == nil || node.contains(newParent):
+		return EINVAL
+	case replaced != nil && replaced.children != nil:
+		return EEXIST
+	case replaced != nil && node.children != nil:
+		return ENOTDIR
+	}
+	delete(parent.children, name)
+	newParent.children[newName] = node
+	return 0
+}
+
+// shoalMissing is the error of a path without a node.
+func shoalMissing(errno Errno) Errno {
+	if errno == 0 {
+		return ENOENT
+	}
+	return errno
+}
