@@ -53,6 +53,8 @@ func complete(handle, code uint32) {
 
 // abandon completes an operation with what the host has done so far.
 func abandon(handle uint32, cancel func(uint32) uint32) {
+	// The host may have planned to resume the owner with this event, and Wasmtime traps if it then finds none.
+	operations[handle].task.wake()
 	waitableJoin(handle, 0)
 	complete(handle, cancel(handle))
 }

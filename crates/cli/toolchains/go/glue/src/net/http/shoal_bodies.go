@@ -11,6 +11,9 @@ import (
 // A sandbox has few connections, so the collector looks for forgotten bodies after this many more are open.
 const shoalBodiesPerCollection = 8
 
+// With this many open, the host makes the next request wait.
+const shoalBodiesMax = 32
+
 // The bodies that hold a connection, and their least number since the last collection.
 var shoalBodiesOpen, shoalBodiesKept int
 
@@ -41,7 +44,7 @@ func shoalOpenBody(ctx context.Context, cancel context.CancelCauseFunc, call *sh
 }
 
 func shoalCollectBodies() {
-	if shoalBodiesOpen >= shoalBodiesKept+shoalBodiesPerCollection {
+	if shoalBodiesOpen >= min(shoalBodiesKept+shoalBodiesPerCollection, shoalBodiesMax) {
 		shoalBodiesKept = shoalBodiesOpen
 		runtime.GC()
 		shoal.Settle()
