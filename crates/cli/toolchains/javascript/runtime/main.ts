@@ -94,9 +94,9 @@ async function catchUp(): Promise<Handler> {
 }
 
 host.serve = (handle, method, isSecure, authority, target, headers) => {
-  turn({ exchange: handle }, () => {
-    headers.unshift(["host", authority]);
-    const exchange = new Exchange(handle, { method, isSecure, authority, target, headers });
+  headers.unshift(["host", authority]);
+  const exchange = new Exchange(handle, { method, isSecure, authority, target, headers });
+  turn({ cause: exchange.cause }, () => {
     if (hold()) catchingUp = catchUp();
     if (!hasStarted) within(undefined, startService);
     if (handler && !catchingUp) handler(exchange);

@@ -1,6 +1,6 @@
 /** One request that the component answers, and one that it sends. Both kinds of HTTP API are built on these. */
-import { type Handle, host, type Input, type Pairs } from "./host.ts";
-import { operate, release } from "./loop.ts";
+import { type Cause, type Handle, host, type Input, type Pairs } from "./host.ts";
+import { loop, operate, release } from "./loop.ts";
 import { Reader, Writer } from "./pipes.ts";
 import { coded, type Failure } from "./support.ts";
 
@@ -20,6 +20,7 @@ export function hasNoBody(status: number): boolean {
 
 export class Exchange {
   readonly head: RequestHead;
+  readonly cause: Cause;
   /** Gets an error if the client did not get the whole response. */
   onClose: ((error?: Failure) => void) | undefined;
   #handle: Handle<"exchange">;
@@ -29,6 +30,7 @@ export class Exchange {
   constructor(handle: Handle<"exchange">, head: RequestHead) {
     this.#handle = handle;
     this.head = head;
+    this.cause = { exchange: handle, headers: head.headers };
   }
 
   /** Can be called once. */
@@ -54,6 +56,7 @@ export class Exchange {
     if (this.#isClosed) return;
     this.#isClosed = true;
     if (error) this.#writer?.abort();
+    this.cause.exchange = undefined;
     host.closeExchange(this.#handle);
     release();
     const { onClose } = this;
@@ -68,6 +71,26 @@ export interface Call {
   cancel(): void;
 }
 
+const LINK_URL = /^http:\/\/[^/]+\.internal\//;
+
+/**
+ * A call has the trace of the request that caused it, or a new one. The host knows it only while that request lasts: for any other call
+ * it would take that of the request in whose task the engine happens to run.
+ */
+function withTrace(headers: Pairs, url: string, cause: Cause | undefined): Pairs {
+  if (cause?.exchange || loop.isJob) return headers;
+  const lacks = (wanted: string): boolean => !headers.some(([name]) => name.toLowerCase() === wanted);
+  const inherited = (wanted: string): Pairs => cause?.headers.filter(([name]) => name === wanted) ?? [];
+  const random = (bytes: number): string => host.decode(host.randomBytes(bytes), "hex");
+  const traced = [...headers];
+  if (lacks("traceparent")) {
+    traced.push(inherited("traceparent")[0] ?? ["traceparent", `00-${random(16)}-${random(8)}-00`]);
+    if (lacks("tracestate")) traced.push(...inherited("tracestate"));
+  }
+  if (LINK_URL.test(url) && lacks("x-request-id")) traced.push(inherited("x-request-id")[0] ?? ["x-request-id", random(16)]);
+  return traced;
+}
+
 export function call(
   method: string,
   url: string,
@@ -77,7 +100,8 @@ export function call(
 ): Call {
   let writer: Writer | undefined;
   const start = (id: number): void => {
-    const handle = host.send(id, host.scope()?.exchange, method, url, headers, whole);
+    const cause = host.scope()?.cause;
+    const handle = host.send(id, cause?.exchange, method, url, withTrace(headers, url, cause), whole);
     writer = handle && new Writer(handle);
   };
   const id = operate(start, done);

@@ -7,9 +7,16 @@ export type Bytes = Uint8Array<ArrayBuffer>;
 export type Input = Uint8Array | string;
 export type Pairs = [name: string, value: string][];
 
+/** The request on whose behalf the program works. */
+export interface Cause {
+  /** Until its response has ended. */
+  exchange?: Handle<"exchange">;
+  readonly headers: Pairs;
+}
+
 /** The async context. Callbacks and promise reactions run in the scope that registered them. */
 export interface Scope {
-  readonly exchange?: Handle<"exchange">;
+  readonly cause?: Cause;
   readonly stores?: ReadonlyMap<object, unknown>;
 }
 

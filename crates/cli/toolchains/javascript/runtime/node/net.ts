@@ -21,7 +21,8 @@ export function addressOf<Options extends Address>(values: unknown[]): Options {
 class Receiver implements Watcher {
   #socket: Socket;
   #reader: Handle<"reader">;
-  #scope: Scope | undefined = host.scope();
+  /** Without the request that opened the connection: a pool reads the answers for all requests from it. */
+  #scope: Scope = { stores: host.scope()?.stores };
   #running: number | undefined;
   #isWanted = true;
 
