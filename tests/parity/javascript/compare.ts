@@ -58,3 +58,23 @@ test("a broken response does not look complete", async () => {
 test("requests at once keep their own headers and context", async () => {
   await Promise.all(Array.from({ length: 80 }, (_, user) => same("/who", 200, () => ({ headers: { cookie: `user=${user}` } }))));
 });
+
+test("a call never has the trace of another request", async () => {
+  const traces = Array.from({ length: 30 }, (_, user) => `${user + 1}`.padStart(32, "a"));
+  const check = async (trace: string) => {
+    const answer = await ask(`${shoal}/traces`, { headers: { traceparent: `00-${trace}-${"b".repeat(16)}-01` } });
+    const { awaited, calledBack } = JSON.parse(answer.body);
+    assert.ok(awaited.includes(trace), awaited);
+    assert.ok(!traces.some((other) => other !== trace && calledBack.includes(other)), calledBack);
+  };
+  await Promise.all(traces.map(check));
+});
+
+// In Node.js, React leaves out elements when the stack is full.
+test("a deep render is whole, or fails with the cause", async () => {
+  assert.equal((await ask(`${shoal}/deep`, {})).body, "[true,true]");
+});
+
+test("a stack names the installed file of a package", async () => {
+  assert.match((await ask(`${shoal}/stack`, {})).body, /node_modules\/drizzle-orm\/sql\/sql\.js:\d+/);
+});

@@ -6,6 +6,7 @@ import { Readable } from "node:stream";
 import { setTimeout as sleep } from "node:timers/promises";
 import { gzipSync } from "node:zlib";
 import { getRequestListener } from "@hono/node-server";
+import { eq, sql } from "drizzle-orm";
 import express from "express";
 import { Hono } from "hono";
 import * as jose from "jose";
@@ -13,12 +14,21 @@ import multer from "multer";
 import * as crypto from "./probes/crypto.ts";
 import * as databases from "./probes/databases.ts";
 import * as node from "./probes/node.ts";
+import { deepComponents, nestedComponents } from "./probes/react.ts";
 import * as web from "./probes/web.ts";
 
-const probes: Record<string, () => unknown> = { ...crypto, ...databases, ...node, ...web };
+const probes: Record<string, () => unknown> = { ...crypto, ...databases, ...node, ...web, nestedComponents };
 const atTopLevel = { stage: process.env.NODE_ENV, secret: process.env.SECRET ?? "dev" };
 const users = new AsyncLocalStorage<unknown>();
 const sum = (bytes: Uint8Array): string => createHash("md5").update(bytes).digest("hex");
+
+function stackInPackage(): string | undefined {
+  try {
+    eq(sql`1`, 1).toQuery(Object(undefined));
+  } catch (error) {
+    return Object(error).stack;
+  }
+}
 
 const hono = new Hono().post("/hono/form", async (c) => {
   const { title, file } = await c.req.parseBody<{ title: string; file: File }>();
@@ -64,6 +74,15 @@ app.get("/who", (request, response) => {
     await sleep(1);
     response.json([before, users.getStore(), request.headers.cookie]);
   });
+});
+
+app.get("/deep", async (_, response) => response.json(await deepComponents()));
+app.get("/stack", (_, response) => response.send(stackInPackage()));
+app.get("/trace", (request, response) => response.send(request.headers.traceparent ?? ""));
+app.get("/traces", async (_, response) => {
+  const ask = async () => (await fetch(`${process.env.PEER}/trace`)).text();
+  const [awaited, calledBack] = [await databases.pooledQuery().then(ask), await databases.afterQuery(ask)];
+  response.json({ awaited, calledBack });
 });
 
 app.listen(Number(process.env.PORT), "127.0.0.1");

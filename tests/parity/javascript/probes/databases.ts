@@ -12,6 +12,9 @@ const redis = new Redis(REDIS_URL, { tls: { ca } });
 export const pooledQuery = async () =>
   (await pool.query("select ssl, $1::bytea as bytes from pg_stat_ssl where pid = pg_backend_pid()", [Buffer.of(0, 255)])).rows;
 
+/** Calls `work` while the driver reads from a connection, which another request may have opened. */
+export const afterQuery = (work: () => unknown = () => "called") => new Promise((resolve) => pool.query("select 1", () => resolve(work())));
+
 export const largeResult = async () => (await pool.query("select $1::text from generate_series(1, 5)", ["ä".repeat(100_000)])).rows;
 
 export const transaction = () =>

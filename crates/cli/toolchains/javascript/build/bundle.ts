@@ -47,12 +47,29 @@ function withPlainRequires(path: string, source: string): string {
   return source.replace("require(mod)", `(${choices.join("")}$&)`);
 }
 
+const OVERFLOW_CHECK = /"Maximum call stack size exceeded" ===\s+[\w$]+\.message/g;
+
+/**
+ * React catches a full stack, and renders the rest in a new task. That loses elements, or never ends if the stack is full again while it
+ * creates the task. The stack of a sandbox is full sooner than that of Node.js, so the render fails with the `RangeError` instead.
+ */
+function withoutOverflowRecovery(path: string, source: string): string {
+  return /\/react-dom[^/]*\/cjs\//.test(path) ? source.replace(OVERFLOW_CHECK, (check) => `(false && ${check})`) : source;
+}
+
+/** As in Node.js, a stack names the installed file of a package: the sources in its map are rarely there. */
+function withoutSourceMap(path: string, source: string): string {
+  return path.includes("/node_modules/") ? source.replace(/\n\/\/# sourceMappingURL=.*\s*$/, "\n") : source;
+}
+
 /** Gives each file its own `__dirname`, `import.meta` and `require.main`. */
 function locations(entry: string): Plugin {
   const locate = async (path: string): Promise<OnLoadResult | undefined> => {
     const original = readFileSync(path, "utf8");
-    const source = withPlainRequires(path, original);
-    if (source === original && !/__dirname|__filename|import\.meta|require\.main|module\.parent/.test(source)) return undefined;
+    const source = [withPlainRequires, withoutOverflowRecovery, withoutSourceMap].reduce((text, change) => change(path, text), original);
+    const loader = (/\.[cm]?([jt]sx?)$/.exec(path)?.[1] ?? "js") as Loader;
+    if (!/__dirname|__filename|import\.meta|require\.main|module\.parent/.test(source))
+      return source === original ? undefined : { contents: source, loader };
     const [filename, main] = [inSandbox(path), path === entry];
     const meta = { url: pathToFileURL(filename).href, filename, dirname: dirname(filename), main };
     const values = {
@@ -68,7 +85,6 @@ function locations(entry: string): Plugin {
       ...Object.fromEntries(Object.entries(values).map(([name, value]) => [name, JSON.stringify(value)])),
       ...(main && { "require.main": "module" }),
     };
-    const loader = (/\.[cm]?([jt]sx?)$/.exec(path)?.[1] ?? "js") as Loader;
     const tsconfigRaw = loader.startsWith("ts") && existsSync("tsconfig.json") ? readFileSync("tsconfig.json", "utf8") : undefined;
     const { code } = await transform(source, {
       define,
