@@ -177,3 +177,27 @@ async fn a_customer_of_the_helpdesk_signs_up_and_opens_a_ticket_in_chromium() {
     );
     assert_eq!(raw::get(&node.http, "helpdesk.localhost", "/tickets/1/file").await.unwrap().status, 401);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sveltekit_renders_a_page_and_takes_its_form() {
+    let Some((project, _turn)) = copy_of("tests/parity/sveltekit") else { return };
+    shoal(&project, "init --name guestbook").expect(0);
+    let node = Node::start().await;
+    run(node.command(&["apply", "--build", "--accept-permissions", "-f"]).arg(project.join("app.yaml"))).expect(0);
+    let page = raw::get(&node.http, "guestbook.localhost", "/?guest=Ada").await.unwrap();
+    assert!(page.status == 200 && page.body.contains("Welcome, Ada"), "{}{}", page.body, node.run("logs guestbook").out);
+
+    let script = page.body.split('"').find(|text| text.contains("/entry/start.")).expect("the page loads a script");
+    assert_eq!(raw::get(&node.http, "guestbook.localhost", script.trim_start_matches('.')).await.unwrap().status, 200);
+
+    for (origin, status, said) in [("http://guestbook.localhost", 200, "Jürgen has signed"), ("http://other.localhost", 403, "Cross-site")]
+    {
+        let form = http::Request::post("/")
+            .header("host", "guestbook.localhost")
+            .header("origin", origin)
+            .header("accept", "text/html")
+            .header("content-type", "application/x-www-form-urlencoded");
+        let answer = raw::send(&node.http, form.body("name=J%C3%BCrgen".into()).unwrap()).await.unwrap();
+        assert!(answer.status == status && answer.body.contains(said), "{} {}", answer.status, answer.body);
+    }
+}
