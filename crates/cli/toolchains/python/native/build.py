@@ -77,7 +77,7 @@ def write_licenses(chosen: Sequence[packages.Package]) -> None:
     shutil.copy(cpython.DIRECTORY / "LICENSE", directory / "cpython.txt")
     shutil.copy(openssl.DIRECTORY / "LICENSE.txt", directory / "openssl.txt")
     shutil.copy(DEBIAN / "usr/share/doc/libclang-rt-22-dev-wasm32/copyright", directory / "compiler-rt.txt")
-    shutil.copy(TOOLS / "share/doc/rust/COPYRIGHT-library.html", directory / "rust.html")
+    shutil.copy(TOOLS / "share/doc/rust/licenses/Apache-2.0.txt", directory / "rust.txt")
     for package in chosen:
         (directory / f"{package.name}.txt").write_text(packages.licenses(package), encoding="utf-8")
 
