@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    fs,
+    fs, io,
     os::unix::fs::symlink,
     path::{Path, PathBuf},
 };
@@ -24,8 +24,11 @@ const PATCHES: &str = include_str!("../../../toolchains/go/glue/patches.toml");
 
 const AUTHORITIES_FILE: &str = "crypto/x509/shoal_authorities.go";
 
+/// Go takes a package for one of its own only if the directory exists.
+const OWN_PACKAGE: [&str; 3] = ["src", "internal", "shoal"];
+
 pub struct Overlay {
-    /// A link to GOROOT. Go refuses an overlay below GOMODCACHE, where it keeps the toolchains that it downloads.
+    /// Links to the parts of GOROOT. Go refuses an overlay below GOMODCACHE, where it keeps the toolchains that it downloads.
     root: PathBuf,
     files: BTreeMap<PathBuf, PathBuf>,
 }
@@ -49,10 +52,7 @@ impl Overlay {
                 fs::create_dir_all(path.parent().unwrap_or(directory))?;
                 fs::write(path, text)?;
             }
-            if !directory.join("root").is_symlink() {
-                symlink(&go.root, directory.join("root"))?;
-            }
-            Ok(())
+            Ok(mirror(&go.root, &directory.join("root"), &OWN_PACKAGE)?)
         })?;
         let root = directory.join("root");
         let names = SOURCES.iter().filter_map(|(name, _)| name.strip_prefix("glue/src/")).chain(made.keys().map(String::as_str));
@@ -73,6 +73,19 @@ impl Overlay {
         let files: BTreeMap<_, _> = self.files.iter().map(|(path, by)| (path.to_string_lossy(), by.to_string_lossy())).collect();
         serde_json::json!({ "Replace": files }).to_string()
     }
+}
+
+/// Fills `copy` with links to the entries of `original`, and adds a package at the path `added`.
+fn mirror(original: &Path, copy: &Path, added: &[&str]) -> io::Result<()> {
+    fs::create_dir_all(copy)?;
+    let Some((next, rest)) = added.split_first() else { return fs::write(copy.join("doc.go"), "package shoal\n") };
+    for entry in fs::read_dir(original)? {
+        let name = entry?.file_name();
+        if name != *next && !copy.join(&name).is_symlink() {
+            symlink(original.join(&name), copy.join(&name))?;
+        }
+    }
+    mirror(&original.join(next), &copy.join(next), rest)
 }
 
 fn patched_files(go: &Installation) -> Result<BTreeMap<String, String>, Failure> {
