@@ -1,0 +1,127 @@
+//! A program gives the answers that native Go gives, or an error that names the cause. The programs are in tests/parity/go.
+
+use std::{
+    fs,
+    path::Path,
+    process::{Command, Stdio},
+};
+
+use cluster_tests::{binary, eventually, free_address, node::Node, postgres::Postgres, raw};
+
+use super::{
+    databases::{Server, port},
+    parity::{self, BUILD_SECRET, run, shoal},
+};
+
+/// Where Debian installs packages of Go. The suite builds from there, without modules or a network.
+const DEBIAN_PACKAGES: &str = "/usr/share/gocode";
+
+const MODULE: (&str, &str) = ("go.mod", "module shop\n\ngo 1.24\n");
+
+/// None without Go.
+fn project_with(files: &[(&str, &str)]) -> Option<tempfile::TempDir> {
+    let project = parity::directory_with(&[files, &[MODULE, ("empty/main.go", "package main\n\nfunc main() {}\n")]].concat());
+    let built = shoal(project.path(), "componentize empty");
+    if built.err.contains(" is needed: ") {
+        test_support::skip("needs Go 1.24 or later");
+        return None;
+    }
+    built.expect(0);
+    fs::remove_dir_all(project.path().join("empty")).unwrap();
+    Some(project)
+}
+
+fn build(project: &Path, program: &Path, words: &str) {
+    let mut command = Command::new(program);
+    command.envs([("GO111MODULE", "off"), ("GOPATH", DEBIAN_PACKAGES), ("CGO_ENABLED", "0"), ("SECRET", BUILD_SECRET)]);
+    run(command.args(words.split(' ')).current_dir(project)).expect(0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_same_sources_answer_alike_natively_and_on_shoal() {
+    let Some(_) = project_with(&[]) else { return };
+    if !Path::new(DEBIAN_PACKAGES).join("src/github.com/jackc/pgx/v4").exists() {
+        return test_support::skip("there is no pgx; on Debian: apt-get install golang-github-jackc-pgx-v4-dev");
+    }
+    let Some(postgres) = Postgres::start().await else { return };
+    let (project, _turn) = parity::copy_of("tests/parity/go");
+    fs::write(project.join("authority.pem"), &postgres.certificate).unwrap();
+    build(&project, Path::new("go"), "build -o . ./cmd/server ./cmd/compare");
+    build(&project, &binary(), "componentize ./cmd/server");
+    let component = fs::read(project.join("app.wasm")).unwrap();
+    assert!(!component.windows(BUILD_SECRET.len()).any(|part| part == BUILD_SECRET.as_bytes()), "the build has left traces");
+
+    let (peer, closed) = (free_address(), free_address());
+    let settings = [
+        ("SECRET", "from the manifest"),
+        ("TZ", "Europe/Berlin"),
+        ("PORT", port(&peer)),
+        ("PEER", &peer),
+        ("CLOSED", &closed),
+        ("DATABASE", &format!("localhost:{}", port(&postgres.address))),
+        ("SSL_CERT_FILE", "authority.pem"),
+    ];
+    let _native = Server(Command::new(project.join("server")).envs(settings).current_dir(&project).stderr(Stdio::null()).spawn().unwrap());
+    eventually("the native server to listen", || async { raw::get(&peer, "localhost", "/probes").await.ok() }).await;
+
+    let node = Node::start().await;
+    let variables = [("peer", &peer), ("postgres", &postgres.address), ("closed", &closed)];
+    let variables = variables.map(|(name, address)| format!("--var={name}={}", port(address)));
+    run(node.command(&["apply", "--accept-permissions", "-f"]).arg(project.join("app.yaml")).args(variables)).expect(0);
+    let servers = [format!("http://{peer}"), format!("http://localhost:{}", port(&node.http))];
+    let compared = run(Command::new(project.join("compare")).args(servers));
+    assert_eq!(compared.code, 0, "{}{}{}", compared.out, compared.err, node.run("logs parity").out);
+    let connections = postgres.sql("SELECT count(*) FROM pg_stat_activity WHERE usename = 'shoal' AND query <> ''");
+    assert!((4..=9).contains(&connections.parse::<u32>().unwrap()), "{connections} connections for three pools of three");
+    check_jobs(&node, &closed);
+}
+
+/// The same component ends as a process would, and within its limits.
+fn check_jobs(node: &Node, closed: &str) {
+    let refusals = format!("refusals http://{closed}");
+    for (task, succeeds, said) in [
+        ("exit now", false, &["last words [now]", "exited with 7"][..]),
+        ("deadlock", false, &["all goroutines are asleep - deadlock!"]),
+        ("panic", false, &["panic: out of order", "tasks.go:"]),
+        ("roots", true, &["has authorities: true"]),
+        (&refusals, true, &["neither `egress.allow` nor `links`", "no `tcp://` rule", "is missing: true"]),
+        ("hash", false, &["processor time"]),
+    ] {
+        let ran = node.run(&format!("job run tasks -- {task}"));
+        let output = format!("{}{}", ran.out, ran.err);
+        assert!((ran.code == 0) == succeeds && said.iter().all(|text| output.contains(text)), "{ran:?}");
+    }
+    let draw = || node.run("job run tasks -- draw").out.split_whitespace().find(|word| word.starts_with("drawn:")).map(str::to_owned);
+    assert_ne!(draw(), draw());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_existing_project_needs_one_command_and_keeps_its_globals() {
+    let server = r#"package main
+        import ("fmt"; "net/http"; "time")
+        var visits int
+        func main() {
+            go func() { for range time.Tick(time.Hour) {} }()
+            go http.ListenAndServe("localhost:6060", nil)
+            http.ListenAndServe(":3000", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { visits++; fmt.Fprint(w, visits) }))
+        }"#;
+    let Some(project) = project_with(&[("cmd/api/main.go", server)]) else { return };
+    shoal(project.path(), "init --name old").expect(0);
+    let node = Node::start().await;
+    run(node.command(&["apply", "--build", "--accept-permissions", "-f"]).arg(project.path().join("app.yaml"))).expect(0);
+    eventually("a third visit", || async { (raw::get(&node.http, "old.localhost", "/").await.unwrap().body == "3").then_some(()) }).await;
+}
+
+#[test]
+fn cgo_fails_the_build_unless_it_is_optional() {
+    let files = [
+        ("main.go", "package main\n\nimport _ \"shop/fast\"\n\nfunc main() {}\n"),
+        ("fast/fast.go", "package fast\n"),
+        ("fast/native.go", "package fast\n\nimport \"C\"\n"),
+    ];
+    let Some(project) = project_with(&files) else { return };
+    assert!(shoal(project.path(), "componentize .").expect(1).err.contains("the package shop/fast uses cgo"));
+    assert!(shoal(project.path(), "componentize ./fast").expect(64).err.contains("not a program"));
+    fs::write(project.path().join("fast/pure.go"), "//go:build !cgo\n\npackage fast\n").unwrap();
+    shoal(project.path(), "componentize main.go").expect(0);
+}
