@@ -1,8 +1,8 @@
 //! The directory of compiled code, one file per artifact and engine. Verifies files before use.
 //!
 //! A file is the engine's code followed by a 16-byte trailer: `SHOALCD1`, a crc32c, and the bytes that the host retains
-//! per sandbox. The checksum detects damaged files. File permissions protect against forgery: only the compile process
-//! can write the directory.
+//! per sandbox. The checksum detects damaged files. File permissions protect against forgery: only the supervisor
+//! can write the directory, and a compile process gets one open file of it.
 //!
 //! With `SHOALCD2` the digests of shared modules, and their number as one byte, stand before the trailer. Each has a file under its digest.
 //! Releases that do not know this take the file for damaged, and compile the artifact again.
@@ -10,9 +10,10 @@
 use std::{
     fs::{self, File},
     io::{self, Read, Write},
+    ops::Range,
     os::unix::fs::{FileExt, MetadataExt, PermissionsExt},
     path::{Path, PathBuf},
-    process,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
     time::SystemTime,
 };
 
@@ -22,7 +23,6 @@ use model::{Code, id::Digest};
 use crate::{
     engine::{self, EngineKind},
     error::OpenError,
-    limits,
 };
 
 /// Magic bytes of the trailer; the digit is the format version.
@@ -60,8 +60,19 @@ pub struct Compiled {
 pub struct SharedModule {
     /// Of its bytes, which are all that its code depends on.
     pub digest: Digest,
-    /// None if the store has its code.
-    pub code: Option<Vec<u8>>,
+    /// Where its bytes are in the artifact.
+    pub range: Range<u64>,
+    /// Whether the store has its code.
+    pub is_stored: bool,
+}
+
+/// The future code file of one digest. It is not found before [`PendingCode::commit`], and leaves nothing behind.
+#[derive(Debug)]
+pub struct PendingCode {
+    store: CodeStore,
+    digest: Digest,
+    /// Never committed itself: the final name depends on the engine, which only the compiler finds out.
+    temporary: AtomicFile,
 }
 
 /// A code file.
@@ -87,9 +98,47 @@ pub struct CodeStoreError {
 }
 
 impl CodeStoreError {
+    fn writing(path: &Path) -> impl FnOnce(io::Error) -> Self {
+        move |source| Self { attempt: "writing the code file", path: path.to_owned(), source }
+    }
+
     /// The error code, see docs/reference/errors.
     pub fn code(&self) -> Code {
         Code::E0406
+    }
+}
+
+impl PendingCode {
+    /// The file for [`Compiled::write_to`].
+    pub fn file(&self) -> &File {
+        self.temporary.as_file()
+    }
+
+    /// Makes it the code for the engine `kind`, with the permissions `mode`. Readers and crashes see either the whole file or none.
+    /// Blocks for two fsyncs.
+    pub fn commit(self, kind: EngineKind, mode: u32) -> Result<PathBuf, CodeStoreError> {
+        let path = self.store.path_for(&self.digest, kind);
+        let commit = || {
+            self.file().set_permissions(fs::Permissions::from_mode(mode))?;
+            self.file().sync_all()?;
+            fs::rename(self.temporary.temporary_path(), &path)?;
+            atomic_file::sync(&self.store.directory)
+        };
+        commit().map_err(CodeStoreError::writing(&path))?;
+        Ok(path)
+    }
+}
+
+impl Compiled {
+    /// Writes the content of its code file.
+    pub fn write_to(&self, mut file: &File) -> io::Result<()> {
+        let count = u8::try_from(self.shared.len()).map_err(io::Error::other)?;
+        let list: Vec<u8> = self.shared.iter().flat_map(|module| module.digest.0).chain((count > 0).then_some(count)).collect();
+        let mut trailer = trailer_of(crc32c::crc32c_append(crc32c::crc32c(&self.bytes), &list), self.host_bytes);
+        if count > 0 {
+            trailer[..8].copy_from_slice(SHARING_MAGIC);
+        }
+        [&self.bytes[..], &list[..], &trailer[..]].into_iter().try_for_each(|part| file.write_all(part))
     }
 }
 
@@ -104,21 +153,21 @@ impl CodeStore {
         EngineKind::ALL.into_iter().map(|kind| self.path_for(digest, kind)).find(|path| path.is_file())
     }
 
-    /// Writes code atomically: readers and crashes see either the whole file or none. Blocks for two fsyncs.
+    /// Creates the file to which the code of `digest` is written.
+    pub fn begin(&self, digest: &Digest) -> Result<PendingCode, CodeStoreError> {
+        // Two artifacts with the same module may be compiled at once.
+        static FILES: AtomicU64 = AtomicU64::new(0);
+        let path = self.directory.join(digest.hex());
+        let suffix = format!(".{}{TEMPORARY_SUFFIX}", FILES.fetch_add(1, Relaxed));
+        let temporary = AtomicFile::with_suffix(&path, &suffix).map_err(CodeStoreError::writing(&path))?;
+        Ok(PendingCode { store: self.clone(), digest: *digest, temporary })
+    }
+
+    /// Stores code that this process has compiled, without its shared modules.
     pub fn put(&self, digest: &Digest, code: &Compiled) -> Result<PathBuf, CodeStoreError> {
-        let put = |digest, bytes: &[u8], host_bytes, shared: &[Digest]| {
-            let path = self.path_for(digest, code.kind);
-            write(&path, bytes, host_bytes, shared).map_err(|source| CodeStoreError {
-                attempt: "writing the code file",
-                path: path.clone(),
-                source,
-            })?;
-            Ok(path)
-        };
-        for module in &code.shared {
-            module.code.as_ref().map(|bytes| put(&module.digest, bytes, 0, &[])).transpose()?;
-        }
-        put(digest, &code.bytes, code.host_bytes, &code.shared.iter().map(|module| module.digest).collect::<Vec<_>>())
+        let pending = self.begin(digest)?;
+        code.write_to(pending.file()).map_err(CodeStoreError::writing(pending.temporary.temporary_path()))?;
+        pending.commit(code.kind, 0o400)
     }
 
     pub(crate) fn has_intact(&self, digest: &Digest, kind: EngineKind) -> bool {
@@ -144,18 +193,15 @@ impl CodeStore {
         Ok(entries)
     }
 
-    /// Removes temporary files whose writer has exited. Returns their number.
+    /// Removes all temporary files, so call it before the first [`Self::begin`]. Returns their number.
     pub fn remove_leftovers(&self) -> io::Result<usize> {
-        self.remove_where(|name, age| {
-            let writer = name.strip_suffix(TEMPORARY_SUFFIX).and_then(|name| name.rsplit_once('.')).map(|(_, writer)| writer);
-            writer.is_some_and(|writer| age > limits::TEMPORARY_FILE_AGE_MAX || !Path::new("/proc").join(writer).exists())
-        })
+        self.remove_where(|name| name.ends_with(TEMPORARY_SUFFIX))
     }
 
     /// Removes code for other engines and code of artifacts for which `keep` returns false. Open files stay usable.
     /// Returns the number of removed files.
     pub fn retain(&self, keep: impl Fn(&Digest) -> bool) -> io::Result<usize> {
-        self.remove_where(|name, _| match name.strip_suffix(CODE_SUFFIX).and_then(|name| name.split_once('-')) {
+        self.remove_where(|name| match name.strip_suffix(CODE_SUFFIX).and_then(|name| name.split_once('-')) {
             Some((hex, compatibility)) => {
                 let digest = format!("sha256:{hex}").parse();
                 kind_for_compatibility(compatibility).is_none() || !digest.is_ok_and(|digest| keep(&digest))
@@ -164,12 +210,11 @@ impl CodeStore {
         })
     }
 
-    fn remove_where(&self, unwanted: impl Fn(&str, std::time::Duration) -> bool) -> io::Result<usize> {
+    fn remove_where(&self, unwanted: impl Fn(&str) -> bool) -> io::Result<usize> {
         let mut removed = 0;
         for entry in fs::read_dir(&self.directory)? {
             let entry = entry?;
-            let age = entry.metadata().and_then(|metadata| metadata.modified()).ok().and_then(|time| time.elapsed().ok());
-            if unwanted(&entry.file_name().to_string_lossy(), age.unwrap_or_default()) {
+            if unwanted(&entry.file_name().to_string_lossy()) {
                 fs::remove_file(entry.path())?;
                 removed += 1;
             }
@@ -242,9 +287,9 @@ pub(crate) fn verify(path: &Path) -> Result<Verified, OpenError> {
     if metadata.permissions().mode() & 0o222 != 0 {
         return unprotected("it can be written; code files have mode 0400");
     }
-    // The supervisor makes the directory its own, and compile processes have its user.
-    let is_compiler = |user| path.parent().and_then(|directory| fs::metadata(directory).ok()).is_some_and(|found| found.uid() == user);
-    if metadata.uid() != 0 && metadata.uid() != rustix::process::geteuid().as_raw() && !is_compiler(metadata.uid()) {
+    // The supervisor makes the directory its own, and creates its files.
+    let is_supervisor = |user| path.parent().and_then(|directory| fs::metadata(directory).ok()).is_some_and(|found| found.uid() == user);
+    if metadata.uid() != 0 && metadata.uid() != rustix::process::geteuid().as_raw() && !is_supervisor(metadata.uid()) {
         return unprotected("it belongs to another user");
     }
     let mut bytes = Vec::with_capacity(usize::try_from(metadata.len()).unwrap_or(0));
@@ -282,19 +327,6 @@ pub fn shared_files(path: &Path) -> io::Result<Vec<PathBuf>> {
 
 fn host_bytes_in(trailer: &[u8; TRAILER_BYTES]) -> u32 {
     u32::from_le_bytes(*trailer.last_chunk().expect("the trailer has more than four bytes"))
-}
-
-fn write(path: &Path, code: &[u8], host_bytes: u32, shared: &[Digest]) -> io::Result<()> {
-    let count = u8::try_from(shared.len()).map_err(io::Error::other)?;
-    let list: Vec<u8> = shared.iter().flat_map(|digest| digest.0).chain((count > 0).then_some(count)).collect();
-    let mut trailer = trailer_of(crc32c::crc32c_append(crc32c::crc32c(code), &list), host_bytes);
-    if count > 0 {
-        trailer[..8].copy_from_slice(SHARING_MAGIC);
-    }
-    let mut file = AtomicFile::with_suffix(path, &format!(".{}{TEMPORARY_SUFFIX}", process::id()))?;
-    [code, &list, &trailer].into_iter().try_for_each(|part| file.write_all(part))?;
-    file.as_file().set_permissions(fs::Permissions::from_mode(0o400))?;
-    file.commit()
 }
 
 fn trailer_of(code_sum: u32, host_bytes: u32) -> [u8; TRAILER_BYTES] {
@@ -371,16 +403,15 @@ mod tests {
     }
 
     #[test]
-    fn removes_temporary_files_of_dead_processes() {
+    fn unfinished_code_is_not_found_and_leaves_nothing() {
         let (directory, store, digest) = store();
-        let name = code_file_name(&digest, engine::compatibility_key(EngineKind::Wasi02));
-        let of_the_dead = directory.path().join(format!("{name}.4194305.tmp"));
-        let of_the_living = directory.path().join(format!("{name}.{}.tmp", process::id()));
-        let code = store.put(&digest, &code(EngineKind::Wasi02)).unwrap();
-        fs::write(&of_the_dead, b"half").unwrap();
-        fs::write(&of_the_living, b"half").unwrap();
+        let [dropped, crashed] = [(); 2].map(|()| store.begin(&digest).unwrap());
+        assert_eq!(store.path(&digest), None);
+        drop(dropped);
+        std::mem::forget(crashed);
+        store.put(&digest, &code(EngineKind::Wasi02)).unwrap();
         assert_eq!(store.remove_leftovers().unwrap(), 1);
-        assert!(!of_the_dead.exists() && of_the_living.exists() && code.exists());
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
     }
 
     #[test]

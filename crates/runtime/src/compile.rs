@@ -52,28 +52,38 @@ impl CompileError {
     }
 }
 
-/// Compiles a component for the engine it needs, without the modules that `store` has. Blocks: 0.3 s for a small component.
+/// Compiles a component for the engine it needs, without its shared modules. Blocks: 0.3 s for a small component.
 pub fn compile(wasm: &[u8], threads: Threads, store: &CodeStore) -> Result<Compiled, CompileError> {
     check_header(wasm)?;
-    let failed = |error: wasmtime::Error| CompileError::Failed { reason: format!("{error:#}") };
     let kind = if inspect::needs_concurrency(wasm) { EngineKind::Wasi03 } else { EngineKind::Wasi02 };
-    let engine = engine::compiling_engine(kind, threads).map_err(failed)?;
+    let engine = compiling_engine(kind, threads)?;
     // If the parts are refused, the error must name offsets of the user's file.
     let parts = shared_modules::unbundle(wasm).and_then(|parts| Some((engine.precompile_component(&parts.component).ok()?, parts.modules)));
     let (bytes, modules) = match parts {
         Some(parts) => parts,
         None => (engine.precompile_component(wasm).map_err(|error| classify_error(&error))?, Vec::new()),
     };
-    let share = |module| {
+    let share = |module: &[u8]| {
         let digest = Digest::of(module);
-        let code = (!store.has_intact(&digest, kind)).then(|| engine.precompile_module(module)).transpose();
-        Ok(SharedModule { digest, code: code.map_err(|error| classify_error(&error))? })
+        // `module` is a part of `wasm`.
+        let start = (module.as_ptr().addr() - wasm.as_ptr().addr()) as u64;
+        SharedModule { digest, range: start..start + module.len() as u64, is_stored: store.has_intact(&digest, kind) }
     };
-    let shared = modules.into_iter().map(share).collect::<Result<_, CompileError>>()?;
+    let shared = modules.into_iter().map(share).collect();
     let needs = inspect::sandbox_requirements(wasm).map_err(|error| CompileError::Invalid { reason: format!("it {error}") })?;
     let kept_bytes = needs.records.saturating_mul(limits::RECORD_BYTES);
     let host_bytes = u32::try_from(kept_bytes.saturating_sub(limits::METADATA_BYTES_FREE)).unwrap_or(u32::MAX);
     Ok(Compiled { kind, bytes, host_bytes, shared })
+}
+
+/// Compiles a [`SharedModule`] for the engine of its component.
+pub fn compile_module(wasm: &[u8], kind: EngineKind, threads: Threads) -> Result<Compiled, CompileError> {
+    let bytes = compiling_engine(kind, threads)?.precompile_module(wasm).map_err(|error| classify_error(&error))?;
+    Ok(Compiled { kind, bytes, host_bytes: 0, shared: Vec::new() })
+}
+
+fn compiling_engine(kind: EngineKind, threads: Threads) -> Result<wasmtime::Engine, CompileError> {
+    engine::compiling_engine(kind, threads).map_err(|error| CompileError::Failed { reason: format!("{error:#}") })
 }
 
 fn check_header(wasm: &[u8]) -> Result<(), CompileError> {

@@ -345,9 +345,6 @@ pub(crate) const IDLE_CPU_WINDOW: Duration = Duration::from_secs(60);
 /// Requests that a shared sandbox gets before its task yields.
 pub(crate) const REUSE_TURNS_MAX: u32 = 16;
 
-/// Age after which a temporary code file is removed: compilations time out long before.
-pub(crate) const TEMPORARY_FILE_AGE_MAX: Duration = Duration::from_secs(600);
-
 /// Open sockets per sandbox: more than a connection pool keeps by default. They also count towards the connections of
 /// the component and the node.
 pub(crate) const SOCKETS_OF_SANDBOX_MAX: usize = 32;

@@ -162,8 +162,8 @@ impl Runtime {
         // wasmtime rejects code of another engine.
         let kind = code_store::kind_of_file(path).unwrap_or(EngineKind::Wasi02);
         let engine = &self.linked(kind)?.engine;
-        // SAFETY: the compiler wrote this file: this process has verified its checksum, and only the compile process
-        // can write it, which never changes a file with its final name. wasmtime rejects code of other versions or
+        // SAFETY: the compiler wrote this file: this process has verified its checksum, and only the supervisor
+        // can write its directory, which never changes a file with its final name. wasmtime rejects code of other versions or
         // settings.
         let component =
             unsafe { or_copied(Component::deserialize_file(engine, path), path, |bytes| Component::deserialize(engine, bytes))? };

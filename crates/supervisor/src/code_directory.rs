@@ -89,14 +89,12 @@ impl CodeDirectory {
         self.evict(now)
     }
 
-    /// Records new code.
+    /// Records new code, of a component or of a shared module.
     pub fn add(&mut self, digest: Digest, now: Instant) -> io::Result<usize> {
         if !self.is_needed(&digest) {
             self.last_needed.insert(digest, now);
         }
-        let own = self.store.path(&digest);
-        let shared = own.iter().flat_map(|path| code_store::shared_files(path).unwrap_or_default());
-        for metadata in shared.chain(own.clone()).flat_map(fs::metadata) {
+        if let Some(metadata) = self.store.path(&digest).and_then(|path| fs::metadata(path).ok()) {
             self.usage = self.usage.map(|sum| DiskUsage { bytes: sum.bytes + metadata.len(), files: sum.files + 1 });
         }
         self.evict(now)
@@ -230,8 +228,9 @@ mod tests {
     fn keeps_a_shared_module_until_its_last_component_is_evicted() {
         use runtime::compile::{Compiled, SharedModule};
         let (directory, mut code, now) = directory(&[], 1);
-        let shared = vec![SharedModule { digest: digest("engine"), code: Some(vec![0; 100]) }];
+        let shared = vec![SharedModule { digest: digest("engine"), range: 0..1, is_stored: true }];
         let compiled = Compiled { kind: runtime::EngineKind::Wasi02, bytes: vec![0; 100], host_bytes: 0, shared };
+        code.store.put(&digest("engine"), &Compiled { shared: Vec::new(), ..compiled.clone() }).unwrap();
         for name in ["a", "b"] {
             code.store.put(&digest(name), &compiled).unwrap();
         }

@@ -1,18 +1,21 @@
-//! The compile process: reads one artifact and writes its code, with limits for memory and time. Only it writes
-//! the code directory, and it verifies the artifact again because the worker may be compromised.
+//! The compile process: compiles a component or one shared module, with limits for memory and time.
+//!
+//! Its input may take it over, so it can write nothing but the open file that the supervisor stores under the digest of that input.
+//! It verifies this digest before it parses a byte, because the worker, or the process that named a module, may be compromised.
 
 use std::{
-    fs::{self, OpenOptions, Permissions},
-    io::{self, Read},
-    os::unix::fs::{OpenOptionsExt, PermissionsExt},
+    fs::{self, File, OpenOptions},
+    io::{self, Read, Seek, SeekFrom},
+    ops::Range,
+    os::unix::fs::OpenOptionsExt,
     path::Path,
     process::ExitCode,
-    time::Instant,
 };
 
 use model::{Code, id::Digest};
 use runtime::{
-    code_store::{self, CodeStore},
+    EngineKind,
+    code_store::CodeStore,
     compile::{self, Threads},
 };
 use rustix::process::{Resource, Rlimit, Signal};
@@ -24,32 +27,58 @@ use super::{
     node::Node,
     options::LogOptions,
     sandbox_process::{self, Hardening},
+    sockets::InheritedDescriptors,
 };
+
+/// The name of the descriptor to which a compile process writes its code.
+pub const CODE_DESCRIPTOR: &str = "code";
 
 /// The configuration of a compile process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct CompileConfig {
-    pub digest: Digest,
+    pub artifact: Digest,
+    /// Compile only this part of the artifact.
+    pub module: Option<ModuleSource>,
     /// Use every core, because no other compilation runs.
     pub every_core: bool,
-    /// Make the code readable for a worker with another user id.
-    pub lend: bool,
     /// The process id of the supervisor; the compile process exits with it.
     pub parent: u32,
     pub log: LogOptions,
 }
 
+/// A shared module in an artifact.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ModuleSource {
+    pub digest: Digest,
+    pub range: Range<u64>,
+    #[serde(with = "EngineName")]
+    pub kind: EngineKind,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "EngineKind")]
+enum EngineName {
+    Wasi02,
+    Wasi03,
+}
+
 impl CompileConfig {
-    pub fn of(node: &Node, digest: Digest) -> Self {
+    pub fn of(node: &Node, artifact: Digest, module: Option<ModuleSource>) -> Self {
         Self {
-            digest,
+            artifact,
+            module,
             // Without another compilation, a deployment waits for this one.
             every_core: node.compiles.available_permits() + 1 == crate::compile_memory::compilers_max(),
-            lend: node.worker_user.is_some(),
             parent: std::process::id(),
             log: node.options.log.clone(),
         }
+    }
+
+    /// The digest of all that the process parses, under which its code is stored.
+    pub fn digest(&self) -> Digest {
+        self.module.as_ref().map_or(self.artifact, |module| module.digest)
     }
 }
 
@@ -57,10 +86,12 @@ impl CompileConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum CompileOutput {
-    /// The code is on disk.
+    /// The code is written.
     Compiled {
-        /// How long it took, in milliseconds.
-        millis: u64,
+        #[serde(with = "EngineName")]
+        kind: EngineKind,
+        /// The shared modules that have no code yet.
+        missing: Vec<ModuleSource>,
     },
     Failed {
         /// The error code, such as `E0301`.
@@ -71,69 +102,69 @@ pub enum CompileOutput {
     },
 }
 
-pub fn run(config: &CompileConfig) -> anyhow::Result<ExitCode> {
+pub fn run(config: &CompileConfig, mut inherited: InheritedDescriptors) -> anyhow::Result<ExitCode> {
+    let code_file = File::from(inherited.fd(CODE_DESCRIPTOR)?);
     set_resource_limits()?;
     // If the kernel must kill a process of the node, then this one.
     let _ = fs::write("/proc/self/oom_score_adj", "1000");
-    // The worker has already logged missing protections for all children.
-    let _ = Hardening { user: None, rules: sandbox_process::compile_rules(Node::child_data_directory()) }.apply();
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
     if rustix::process::getppid().is_none_or(|parent| parent.as_raw_nonzero().get().cast_unsigned() != config.parent) {
         anyhow::bail!("the supervisor is gone");
     }
-    let output = compile_artifact(config, Node::child_data_directory());
+    let data = Node::child_data_directory();
+    let wasm = read_source(config, data);
+    let rules = if config.module.is_some() { sandbox_process::system_rules() } else { sandbox_process::component_compile_rules(data) };
+    // The worker has already logged missing protections for all children.
+    let _ = Hardening { user: None, rules }.apply();
+    let output = compile_source(config, wasm, data, &code_file);
     println!("{}", serde_json::to_string(&output)?);
     Ok(ExitCode::SUCCESS)
 }
 
-fn compile_artifact(config: &CompileConfig, data: &Path) -> CompileOutput {
-    let start = Instant::now();
+fn compile_source(config: &CompileConfig, wasm: io::Result<Vec<u8>>, data: &Path, code_file: &File) -> CompileOutput {
     let failed = |code: Code, message: String, passing| CompileOutput::Failed { code: code.into(), message, passing };
-    let wasm = match read_artifact(&worker::Directories::new(data).artifact(config.digest)) {
+    let wasm = match wasm {
         Ok(wasm) => wasm,
-        Err(error) => return failed(Code::E0301, format!("reading artifact {}: {error}", config.digest), true),
+        Err(error) => return failed(Code::E0301, format!("reading artifact {}: {error}", config.artifact), true),
     };
     // Not earlier: the artifact belongs to the user of the worker.
     if let Err(error) = capabilities::drop_all() {
         return failed(Code::E0301, format!("dropping the capabilities of the compile process: {error}"), true);
     }
-    if Digest::of(&wasm) != config.digest {
-        return failed(Code::E0209, format!("the file of artifact {} holds other bytes", config.digest), true);
+    if Digest::of(&wasm) != config.digest() {
+        return failed(Code::E0209, format!("the file of artifact {} holds other bytes", config.artifact), true);
     }
     let threads = if config.every_core { Threads::EveryCore } else { Threads::One };
-    let store = CodeStore::new(worker::Directories::new(data).code());
-    let code = match compile::compile(&wasm, threads, &store) {
+    let compiled = match &config.module {
+        Some(module) => compile::compile_module(&wasm, module.kind, threads),
+        None => compile::compile(&wasm, threads, &CodeStore::new(worker::Directories::new(data).code())),
+    };
+    let code = match compiled {
         Ok(code) => code,
         Err(error) => return failed(error.code(), error.to_string(), false),
     };
     drop(wasm);
-    let stored = store.put(&config.digest, &code);
-    match stored.map_err(anyhow::Error::from).and_then(|path| make_readable(config, &path).map_err(anyhow::Error::from)) {
-        Ok(()) => CompileOutput::Compiled { millis: u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX) },
-        Err(error) => failed(Code::E0406, format!("{error:#}"), true),
+    if let Err(error) = code.write_to(code_file) {
+        return failed(Code::E0406, format!("writing the code file of artifact {}: {error}", config.artifact), true);
     }
+    let kind = code.kind;
+    let missing = code.shared.into_iter().filter(|module| !module.is_stored);
+    let missing = missing.map(|module| ModuleSource { digest: module.digest, range: module.range, kind }).collect();
+    CompileOutput::Compiled { kind, missing }
 }
 
-fn make_readable(config: &CompileConfig, path: &Path) -> io::Result<()> {
-    for path in code_store::shared_files(path)?.into_iter().chain([path.to_owned()]).filter(|_| config.lend) {
-        // A change would make the worker verify a shared file again.
-        if fs::metadata(&path)?.permissions().mode() & 0o777 != 0o444 {
-            fs::set_permissions(path, Permissions::from_mode(0o444))?;
-        }
-    }
-    Ok(())
-}
-
-/// Reads an artifact from a directory whose owner may be hostile: follows no link and limits the size.
-fn read_artifact(path: &Path) -> io::Result<Vec<u8>> {
+/// Reads the artifact, or only the module, from a directory whose owner may be hostile: follows no link and limits the size.
+fn read_source(config: &CompileConfig, data: &Path) -> io::Result<Vec<u8>> {
     let flags = (rustix::fs::OFlags::NOFOLLOW | rustix::fs::OFlags::NONBLOCK).bits().cast_signed();
-    let file = OpenOptions::new().read(true).custom_flags(flags).open(path)?;
+    let mut file = OpenOptions::new().read(true).custom_flags(flags).open(worker::Directories::new(data).artifact(config.artifact))?;
     let metadata = file.metadata()?;
     if !metadata.is_file() || metadata.len() > api::limits::ARTIFACT_BYTES_MAX {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "it is not a file of an artifact's size"));
     }
+    let Range { start, end } = config.module.as_ref().map_or(0..metadata.len(), |module| module.range.clone());
+    file.seek(SeekFrom::Start(start))?;
     let mut bytes = Vec::new();
-    file.take(api::limits::ARTIFACT_BYTES_MAX).read_to_end(&mut bytes)?;
+    file.take(end.min(metadata.len()).saturating_sub(start)).read_to_end(&mut bytes)?;
     Ok(bytes)
 }
 
@@ -152,8 +183,14 @@ fn set_resource_limits() -> rustix::io::Result<()> {
 mod tests {
     use super::*;
 
-    fn config(digest: Digest) -> CompileConfig {
-        CompileConfig { digest, every_core: false, lend: true, parent: 1, log: LogOptions::default() }
+    const MODULE: &[u8] = b"\0asm\x01\0\0\0";
+
+    fn config(artifact: Digest) -> CompileConfig {
+        CompileConfig { artifact, module: None, every_core: false, parent: 1, log: LogOptions::default() }
+    }
+
+    fn compile_artifact(config: &CompileConfig, data: &Path) -> CompileOutput {
+        compile_source(config, read_source(config, data), data, &tempfile::tempfile().unwrap())
     }
 
     fn data() -> tempfile::TempDir {
@@ -187,10 +224,23 @@ mod tests {
     #[test]
     fn rejects_core_module_permanently() {
         let data = data();
-        let module = b"\0asm\x01\0\0\0";
-        let digest = Digest::of(module);
-        fs::write(worker::Directories::new(data.path()).artifact(digest), module).unwrap();
+        let digest = Digest::of(MODULE);
+        fs::write(worker::Directories::new(data.path()).artifact(digest), MODULE).unwrap();
         check_failure(compile_artifact(&config(digest), data.path()), "E0202", false);
-        assert_eq!(fs::read_dir(data.path().join("code")).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn compiles_a_module_only_from_the_bytes_of_its_digest() {
+        let (data, kind) = (data(), EngineKind::Wasi03);
+        let wasm = [b"head", MODULE, b"tail"].concat();
+        let artifact = Digest::of(&wasm);
+        fs::write(worker::Directories::new(data.path()).artifact(artifact), wasm).unwrap();
+        let compile = |digest, range| {
+            let module = Some(ModuleSource { digest, range, kind });
+            compile_artifact(&CompileConfig { module, ..config(artifact) }, data.path())
+        };
+        assert_eq!(compile(Digest::of(MODULE), 4..12), CompileOutput::Compiled { kind, missing: Vec::new() });
+        check_failure(compile(Digest::of(b"the engine of another app"), 4..12), "E0209", true);
+        check_failure(compile(Digest::of(MODULE), 4..u64::MAX), "E0209", true);
     }
 }

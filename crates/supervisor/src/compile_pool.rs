@@ -6,6 +6,10 @@ use std::{io, process::Stdio, sync::Arc, time::Instant};
 use certificates::CertificateBundle;
 use futures_util::StreamExt;
 use model::{Code, id::Digest};
+use runtime::{
+    EngineKind,
+    code_store::{CodeStore, CodeStoreError, PendingCode},
+};
 use tokio::{
     io::{AsyncRead, AsyncReadExt},
     net::{UnixStream, unix::OwnedReadHalf},
@@ -17,7 +21,7 @@ use worker::supervisor_link::{LINES_WAITING_MAX, ToSupervisor, ToWorker, json_li
 
 use super::{
     child::{ChildEvent, child_command, config_json},
-    compile::{CompileConfig, CompileOutput},
+    compile::{CODE_DESCRIPTOR, CompileConfig, CompileOutput, ModuleSource},
     limits::{COMPILE_OUTPUT_BYTES_MAX, COMPILE_WAIT_MAX, COMPILES_WAITING_MAX},
     node::Node,
     sockets::PassedDescriptors,
@@ -26,6 +30,14 @@ use crate::addresses;
 
 /// Longest line from a worker.
 const LINE_BYTES_MAX: usize = 64 << 10;
+
+/// The code of a compile process that has exited, not stored yet.
+struct WrittenCode {
+    config: CompileConfig,
+    pending: PendingCode,
+    kind: EngineKind,
+    missing: Vec<ModuleSource>,
+}
 
 /// Serves a worker until it closes its link. Dropping the future kills the compile processes.
 pub async fn serve(node: Arc<Node>, link: UnixStream, events: mpsc::Sender<ChildEvent>) -> io::Result<()> {
@@ -122,24 +134,68 @@ async fn compile(node: &Node, digest: Digest) -> ToWorker {
     let Ok(_permit) = node.compiles.acquire().await else {
         return failed(digest, Code::E0301, "the supervisor is stopping".into(), true);
     };
-    // The compile process reports an unreadable directory with more detail.
+    // Creating the code file reports an unreadable directory with more detail.
     if let Ok(Some(full)) = node.code().full_reason(Instant::now()) {
         return failed(digest, Code::E0405, full, true);
     }
-    match tokio::time::timeout(COMPILE_WAIT_MAX, run_child(node, digest)).await {
-        Ok(Ok(answer)) => {
-            if let (ToWorker::Compiled { .. }, Err(error)) = (&answer, node.code().add(digest, Instant::now())) {
-                tracing::warn!(error = %error, "cannot evict unneeded code");
-            }
-            answer
+    let start = Instant::now();
+    match tokio::time::timeout(COMPILE_WAIT_MAX, compile_parts(node, digest)).await {
+        Ok(Ok(())) => {
+            let millis = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
+            tracing::info!(artifact = %digest.short(), took.ms = millis, "compiled an artifact");
+            ToWorker::Compiled { digest, millis }
         }
-        Ok(Err(error)) => failed(digest, Code::E0301, format!("starting the compiler: {error}"), true),
+        Ok(Err(failure)) => failure,
         Err(_) => failed(digest, Code::E0309, format!("compiling took longer than {} s", COMPILE_WAIT_MAX.as_secs()), false),
     }
 }
 
-async fn run_child(node: &Node, digest: Digest) -> io::Result<ToWorker> {
-    let mut command = child_command(node, "compile", &config_json(&CompileConfig::of(node, digest)), PassedDescriptors::default())?;
+/// Compiles the component, and each of its missing modules in a process of its own. The component is stored last: the worker opens it
+/// as soon as it finds it.
+async fn compile_parts(node: &Node, artifact: Digest) -> Result<(), ToWorker> {
+    let mut component = write_code(node, CompileConfig::of(node, artifact, None)).await?;
+    for module in std::mem::take(&mut component.missing) {
+        store_code(node, write_code(node, CompileConfig::of(node, artifact, Some(module))).await?).await?;
+    }
+    store_code(node, component).await
+}
+
+/// Runs one compile process. This is where its file gets the digest of its input, on which the process has no influence.
+async fn write_code(node: &Node, config: CompileConfig) -> Result<WrittenCode, ToWorker> {
+    let artifact = config.artifact;
+    let store = CodeStore::new(worker::Directories::new(&node.directory.path).code());
+    let pending = store.begin(&config.digest()).map_err(|error| not_stored(artifact, error))?;
+    match run_child(node, &config, &pending).await {
+        Ok(Ok(CompileOutput::Compiled { kind, missing })) => Ok(WrittenCode { config, pending, kind, missing }),
+        Ok(Ok(CompileOutput::Failed { code, message, passing })) => {
+            Err(failed(artifact, Code::parse(&code).unwrap_or(Code::E0301), message, passing))
+        }
+        Ok(Err(failure)) => Err(failure),
+        Err(error) => Err(failed(artifact, Code::E0301, format!("starting the compiler: {error}"), true)),
+    }
+}
+
+async fn store_code(node: &Node, WrittenCode { config, pending, kind, .. }: WrittenCode) -> Result<(), ToWorker> {
+    // A worker with another user id reads it too.
+    let mode = if node.worker_user.is_some() { 0o444 } else { 0o400 };
+    let stored = tokio::task::spawn_blocking(move || pending.commit(kind, mode)).await.expect("storing code does not panic");
+    stored.map_err(|error| not_stored(config.artifact, error))?;
+    if let Err(error) = node.code().add(config.digest(), Instant::now()) {
+        tracing::warn!(error = %error, "cannot evict unneeded code");
+    }
+    Ok(())
+}
+
+fn not_stored(artifact: Digest, error: CodeStoreError) -> ToWorker {
+    failed(artifact, error.code(), format!("{:#}", anyhow::Error::from(error)), true)
+}
+
+/// The output of a compile process, or why it has none.
+async fn run_child(node: &Node, config: &CompileConfig, pending: &PendingCode) -> io::Result<Result<CompileOutput, ToWorker>> {
+    let digest = config.artifact;
+    let mut lent = PassedDescriptors::default();
+    lent.add(CODE_DESCRIPTOR, pending.file())?;
+    let mut command = child_command(node, "compile", &config_json(config), lent)?;
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = tokio::process::Command::from(command).kill_on_drop(true).spawn()?;
     let out = child.stdout.take();
@@ -149,23 +205,14 @@ async fn run_child(node: &Node, digest: Digest) -> io::Result<ToWorker> {
         said = async { tokio::join!(read_output(out), read_output(err)) } => said,
         bytes = crate::compile_memory::until_starved(process) => {
             let message = format!("the node has no memory left for the compiler, which had {} MiB and needs more", bytes >> 20);
-            return Ok(failed(digest, Code::E0315, message, true));
+            return Ok(Err(failed(digest, Code::E0315, message, true)));
         }
     };
     let status = child.wait().await?;
-    match serde_json::from_str(output.trim()) {
-        Ok(CompileOutput::Compiled { millis }) => {
-            tracing::info!(artifact = %digest.short(), took.ms = millis, "compiled an artifact");
-            Ok(ToWorker::Compiled { digest, millis })
-        }
-        Ok(CompileOutput::Failed { code, message, passing }) => {
-            Ok(failed(digest, Code::parse(&code).unwrap_or(Code::E0301), message, passing))
-        }
-        Err(_) => {
-            tracing::warn!(artifact = %digest, status = %status, words = errors, "a compile process exited without a result");
-            Ok(explain_exit(digest, status))
-        }
-    }
+    Ok(serde_json::from_str(output.trim()).map_err(|_| {
+        tracing::warn!(artifact = %digest, status = %status, words = errors, "a compile process exited without a result");
+        explain_exit(digest, status)
+    }))
 }
 
 /// The cause of an exit without output. Its own limits and crashes repeat with the same input; a kill from outside may

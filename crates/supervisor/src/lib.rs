@@ -231,7 +231,7 @@ pub fn internal(command: InternalCommand) -> anyhow::Result<ExitCode> {
         InternalCommand::Compile => {
             let config: compile::CompileConfig = serde_json::from_str(&config)?;
             init_child(&config.log, c"compile")?;
-            compile::run(&config)
+            compile::run(&config, inherited)
         }
     }
 }

@@ -123,17 +123,13 @@ fn link_target_rules(directory: &Path) -> Vec<FileRule> {
     files.into_iter().map(|path| FileRule { path, allowed: FileAccess::Read }).collect()
 }
 
-/// Files that a compile process may access: incoming artifacts and the code directory.
-pub fn compile_rules(data: &Path) -> Vec<FileRule> {
-    let mut rules = vec![
-        FileRule { path: data.join("worker/incoming"), allowed: FileAccess::Read },
-        FileRule { path: data.join("code"), allowed: FileAccess::Write },
-    ];
-    rules.extend(system_rules());
-    rules
+/// Files that the compiler of a component may access: it looks which shared modules have code.
+pub fn component_compile_rules(data: &Path) -> Vec<FileRule> {
+    [vec![FileRule { path: data.join("code"), allowed: FileAccess::Read }], system_rules()].concat()
 }
 
-fn system_rules() -> Vec<FileRule> {
+/// Files that every child may access, and the only ones for the compiler of a shared module.
+pub fn system_rules() -> Vec<FileRule> {
     let read = ["/proc/self", "/proc/sys/vm", "/proc/cpuinfo", "/sys/devices/system/cpu", "/sys/fs/cgroup", "/sys/kernel/mm"];
     // Debian has the operator's own authorities below `local`; a new link in these directories leads to a readable
     // file.
@@ -300,13 +296,33 @@ mod tests {
     }
 
     #[test]
-    fn compile_rules_allow_incoming_artifacts_and_code_only() {
-        let rules = compile_rules(Path::new("/data"));
+    fn compile_rules_allow_only_to_read_code() {
+        let rules = component_compile_rules(Path::new("/data"));
         let check = |path, expected| assert_eq!(allowed(&rules, path), expected, "{path}");
-        check("/data/worker/incoming/x.wasm", Some(FileAccess::Read));
-        check("/data/code/x.code", Some(FileAccess::Write));
+        check("/data/worker/incoming/x.wasm", None);
+        check("/data/code/x.code", Some(FileAccess::Read));
         check("/data/worker/assignment.json", None);
         check("/data/control/log/1", None);
+    }
+
+    #[test]
+    fn compiler_writes_only_the_file_that_it_was_given() {
+        if crate::landlock_support::LandlockSupport::of_this_kernel() == crate::landlock_support::LandlockSupport::Missing {
+            test_support::skip("this kernel has no Landlock");
+            return;
+        }
+        let data = tempfile::tempdir().unwrap();
+        let [engine, own, new] = ["engine.code", "own.tmp", "new.code"].map(|name| data.path().join("code").join(name));
+        fs::create_dir(data.path().join("code")).unwrap();
+        fs::write(&engine, "code").unwrap();
+        let mut given = fs::File::create(&own).unwrap();
+        let rules = component_compile_rules(data.path());
+        let compiler = std::thread::spawn(move || {
+            restrict_files(&rules).unwrap();
+            std::io::Write::write_all(&mut given, b"code").unwrap();
+            [fs::write(&engine, "forged"), fs::rename(&own, &engine), fs::remove_file(&engine), fs::write(&new, "forged")]
+        });
+        assert_eq!(compiler.join().unwrap().map(|attempt| attempt.is_ok()), [false; 4]);
     }
 
     #[test]

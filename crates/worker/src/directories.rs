@@ -77,7 +77,7 @@ impl Directories {
         self.incoming().join(format!("{}.wasm", digest.hex()))
     }
 
-    /// Compiled code, written by compile processes only.
+    /// Compiled code, written by the supervisor only.
     pub fn code(&self) -> PathBuf {
         self.root.join("code")
     }

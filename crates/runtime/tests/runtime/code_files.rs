@@ -6,10 +6,10 @@ use model::id::Digest;
 use runtime::{
     ComponentMetrics, EngineKind, OpenError, ProgramConfig, SandboxError, Settings,
     code_store::{self, CodeStore},
-    compile::{Compiled, Threads, compile},
+    compile::Compiled,
 };
 
-use crate::support::{TestRuntime, compiled, config, fetch, handler, sample, settings};
+use crate::support::{TestRuntime, compile_into, compiled, config, fetch, handler, sample, settings};
 
 const EMPTY_HANDLER: &str = r#"(func (export "handle") (param i32 i32))"#;
 
@@ -138,10 +138,9 @@ fn an_engine_is_compiled_once_and_again_when_its_file_is_damaged() {
         let text = handler(&format!(r#"(func (export "handle") (param i32 i32) {})"#, "nop ".repeat(300_000 + engine)));
         let image = format!(r#"(core module (memory 1) (data (i32.const 0) "{program}")) (core instance"#);
         let wasm = wat::parse_str(text.replace("(core instance", &image)).unwrap();
-        let code = compile(&wasm, Threads::One, &store).unwrap();
-        let path = store.put(&Digest::of(&wasm), &code).unwrap();
+        let (path, modules_compiled) = compile_into(&store, &wasm);
         bench.runtime.program(&bench.runtime.open(&path).unwrap(), config()).unwrap();
-        (code.shared[0].code.is_some(), path)
+        (modules_compiled == 1, path)
     };
     let [first, second, other] = [put(0, "one"), put(0, "two"), put(1, "one")];
     assert_eq!([first.0, second.0, other.0], [true, false, true]);
@@ -157,9 +156,11 @@ async fn an_engine_with_one_fetch_event_never_gets_a_second_request() {
     for (text, kept) in [("FetchEvent#respondWith", 0), ("FetchEvent#respondWith export_incomingHandler", 1)] {
         let (bench, reuse) =
             (TestRuntime::new(), Some(model::app::Reuse { mode: Some(model::app::ReuseMode::Serial), ..Default::default() }));
-        let component = handler(&format!(r#"(memory 1) (data (i32.const 0) "{text}") {EMPTY_HANDLER}"#));
-        let program = bench.program_from_wat_with(&component, ProgramConfig { reuse, ..config() });
-        fetch(&program, "/").await.expect_err("it sets no response");
+        let module = wat::parse_str(format!(r#"(module (memory 1) (data (i32.const 0) "{text}"))"#)).unwrap();
+        let module_section = [vec![1, u8::try_from(module.len()).unwrap()], module].concat();
+        let code = bench.open(&[sample("lean"), module_section].concat());
+        let program = bench.runtime.program(&code, ProgramConfig { reuse, ..config() }).unwrap();
+        fetch(&program, "/").await.unwrap();
         assert_eq!(bench.live_sandboxes(), kept, "{text}");
     }
 }

@@ -18,7 +18,7 @@ use model::{
 use runtime::{
     Code, LogRecord, LogSink, LogSource, Program, ProgramConfig, RequestContext, Runtime, SandboxBody, SandboxError, Scheme, Settings,
     code_store::CodeStore,
-    compile::{Threads, compile},
+    compile::{Threads, compile, compile_module},
 };
 
 /// Enough for every test, and few enough to exhaust.
@@ -201,8 +201,19 @@ pub fn compiled(wasm: &[u8]) -> PathBuf {
     if let Some(path) = store.path(&digest) {
         return path;
     }
-    let compiled = compile(wasm, Threads::EveryCore, &store).unwrap();
-    store.put(&digest, &compiled).unwrap()
+    compile_into(&store, wasm).0
+}
+
+/// The code file of a component, and how many shared modules had to be compiled for it.
+pub fn compile_into(store: &CodeStore, wasm: &[u8]) -> (PathBuf, usize) {
+    let compiled = compile(wasm, Threads::EveryCore, store).unwrap();
+    let missing: Vec<_> = compiled.shared.iter().filter(|module| !module.is_stored).collect();
+    for module in &missing {
+        let bytes = &wasm[module.range.start as usize..module.range.end as usize];
+        assert_eq!(Digest::of(bytes), module.digest);
+        store.put(&module.digest, &compile_module(bytes, compiled.kind, Threads::EveryCore).unwrap()).unwrap();
+    }
+    (store.put(&Digest::of(wasm), &compiled).unwrap(), missing.len())
 }
 
 /// A component whose handler is the core function `handle` in `module`.
