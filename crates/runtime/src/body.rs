@@ -17,8 +17,9 @@ use crate::{error::SandboxError, guest_task::GuestTask, logs::SandboxLog, progra
 /// A response body. Polling it runs the guest; dropping it early ends the guest. A guest that still works after the end
 /// of its response continues in its own task, for a limited time and together with a limited number of others.
 pub struct SandboxBody {
-    body: WasiBody,
+    /// Dropped before the body, or a guest in the background pool could see its reader leave, return, and be kept.
     guest: Option<GuestTask>,
+    body: WasiBody,
     /// Set when the sandbox is shared.
     waiter: Option<ResponseWaiter>,
     peeked: PeekedFrame,

@@ -302,8 +302,8 @@ impl BackgroundGuest {
             Err(GuestExit { result, sandbox, on_exit }) => {
                 self.meter.end_request();
                 if let Some(on_exit) = on_exit {
-                    // The sandbox must be in its pool before the result is reported.
-                    self.in_origin(on_exit);
+                    // The sandbox must be in its pool before the result is reported. It ends if its request was given up in this turn.
+                    self.in_origin(|| if sender.is_closed() { drop(on_exit) } else { on_exit() });
                     let _ = sender.send(BackgroundOutcome::Ended(result));
                     return;
                 }

@@ -198,7 +198,9 @@ impl HandlerInstance {
                     let read = ConcurrentCall::start(service, accessor, request, answer)?.finish(service, accessor).await?;
                     poll_fn(|context| accessor.poll_no_interesting_tasks(context)).await;
                     // wasmtime delivers the end of a body only while the store runs.
-                    read.await;
+                    if read.await {
+                        accessor.with(|mut store| store.get().response.set_finished());
+                    }
                     Ok(())
                 };
                 store.run_concurrent(run).await?
@@ -313,7 +315,7 @@ impl ConcurrentCall {
     }
 
     /// Sends the response when it starts. The guest may continue, for the response body or after it. The returned
-    /// future resolves when the body was read or dropped.
+    /// future resolves when the body was read or dropped, with false if there was no response or its body failed.
     ///
     /// # Errors
     /// The guest trapped.
@@ -321,7 +323,7 @@ impl ConcurrentCall {
         self,
         service: &Service,
         accessor: &Accessor<HostState>,
-    ) -> wasmtime::Result<impl Future<Output = ()> + use<>> {
+    ) -> wasmtime::Result<impl Future<Output = bool> + use<>> {
         let Self { call, answer } = self;
         let (answered,) = service.wasi_http_handler().func_handle().finish_call_concurrent(accessor, call).await?;
         let (reading, read) = oneshot::channel::<()>();
@@ -338,9 +340,10 @@ impl ConcurrentCall {
             }
             Err(code) => Err(HttpError::from(code)),
         };
+        let has_response = answered.is_ok();
         // The request may have been cancelled.
         let _ = answer.send(answered);
-        Ok(async move { drop(read.await) })
+        Ok(async move { read.await.is_err() && has_response })
     }
 }
 
@@ -356,6 +359,7 @@ fn release_unused_memory(unused: Option<Unused>) {
 struct TrackedBody {
     body: WasiBody,
     is_started: bool,
+    /// The first is dropped at the end of the body, and sent if it fails.
     signals: Option<(oneshot::Sender<()>, oneshot::Sender<HttpError>)>,
 }
 
@@ -367,7 +371,11 @@ impl Body for TrackedBody {
         let this = self.get_mut();
         this.is_started = true;
         let polled = Pin::new(&mut this.body).poll_frame(context);
-        if matches!(polled, Poll::Ready(None | Some(Err(_)))) || this.body.is_end_stream() {
+        if let Poll::Ready(Some(Err(_))) = polled
+            && let Some((failed, _)) = this.signals.take()
+        {
+            let _ = failed.send(());
+        } else if matches!(polled, Poll::Ready(None)) || this.body.is_end_stream() {
             this.signals = None;
         }
         polled

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use tokio::sync::OwnedSemaphorePermit;
 use wasmtime::{Engine, PoolConcurrencyLimitError, Store, Trap, WasmBacktrace};
 use wasmtime_wasi::I32Exit;
 
@@ -18,6 +19,9 @@ pub(crate) struct Sandbox {
     // Dropped before the slot: a free slot must have room in the pool.
     pub(crate) store: Store<HostState>,
     slot: Slot,
+    /// Its place among the `reuse.sandboxes` of a serial instance, while it handles a request. Dropped after the store, so that its
+    /// connections are closed before a successor opens its own.
+    pub(crate) permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Sandbox {
@@ -30,7 +34,7 @@ impl Sandbox {
         store.set_max_component_handles(limits::HANDLES_MAX);
         store.set_epoch_deadline(1);
         store.epoch_deadline_async_yield_and_update(1);
-        Self { store, slot }
+        Self { store, slot, permit: None }
     }
 
     /// Instantiates the component.

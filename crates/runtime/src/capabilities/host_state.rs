@@ -34,6 +34,7 @@ pub(crate) struct Grants {
 /// The store data of a sandbox, on which host calls work.
 pub(crate) struct HostState {
     pub(crate) memory: MemoryLimit,
+    pub(crate) response: http::response_progress::ResponseProgress,
     pub(super) log: SandboxLog,
     pub(super) table: State<io::Io>,
     pub(super) cli: State<cli::Cli>,
@@ -84,6 +85,7 @@ impl HostState {
             keyvalue: keyvalue::KeyValues::build(&grants.keyvalue, &log),
             sockets: sockets::Sockets::new(&grants.sockets),
             retained: RetainedMemory::default(),
+            response: Default::default(),
             memory,
             log,
         }
@@ -124,6 +126,7 @@ impl HostState {
 
     /// Starts a request that has the sandbox alone: sets its trace and resets the limits for outgoing requests.
     pub(crate) fn begin_request(&mut self, trace: Option<Trace>) {
+        self.response = Default::default();
         self.http.begin_request(trace);
     }
 

@@ -1,4 +1,7 @@
 //! Reuses sandboxes serially: a request takes an idle sandbox, runs it like a fresh one, and returns it to the pool.
+//!
+//! A sandbox is kept only if its guest returns after a finished response, and somebody still waits for it. Any other may hold half a
+//! request, such as an open transaction.
 
 use std::{error::Error, sync::Arc, time::Duration};
 
@@ -66,13 +69,15 @@ impl SandboxPool {
     }
 
     /// Keeps an idle sandbox for the next request.
-    fn park(&self, program: &Arc<Program>, warm: WarmSandbox) {
+    fn park(&self, program: &Arc<Program>, mut warm: WarmSandbox) {
+        // Released after the sandbox is parked, so that the next holder finds it.
+        let _permit = warm.sandbox.permit.take();
         let mut state = self.state();
         // Shutdown sets `ending` before it ends the idle sandboxes.
         if program.shared.ending.is_cancelled() {
             // Drops the sandbox after the lock is released.
             drop(state);
-            return;
+            return drop(warm);
         }
         state.push_idle(warm);
         drop(state);
@@ -124,6 +129,7 @@ impl ActiveSandbox {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn Error + Send + Sync>>,
     {
+        self.sandbox.permit = Some(permit);
         let RequestParams { request_id, scheme, ordinal, limit, is_check, trace, .. } = params;
         let response_context = ResponseContext::new(request.method(), Arc::clone(program), Arc::clone(&request_id));
         self.log.set_request_id(Some(request_id));
@@ -145,7 +151,7 @@ impl ActiveSandbox {
             self.meter.begin_request();
         }
         let meter = Arc::clone(&self.meter);
-        let guest = GuestTask::new(self.run(Arc::clone(program), pool, incoming, permit), meter, program.share(), ordinal);
+        let guest = GuestTask::new(self.run(Arc::clone(program), pool, incoming), meter, program.share(), ordinal);
         Ok(PendingResponse { guest, answer, limit, left, is_check, response_context })
     }
 
@@ -156,13 +162,7 @@ impl ActiveSandbox {
         pool.recycle_if_expired(WarmSandbox { sandbox, instance: instance?, meter, log, born, requests, counted })
     }
 
-    async fn run(
-        mut self,
-        program: Arc<Program>,
-        pool: Arc<SandboxPool>,
-        incoming: IncomingRequest,
-        permit: OwnedSemaphorePermit,
-    ) -> GuestExit {
+    async fn run(mut self, program: Arc<Program>, pool: Arc<SandboxPool>, incoming: IncomingRequest) -> GuestExit {
         if self.instance.is_none() {
             match self.sandbox.instantiate(&program.handler).await {
                 Ok(instance) => self.instance = Some(instance),
@@ -175,13 +175,14 @@ impl ActiveSandbox {
             let result = Err(self.sandbox.failure(&error));
             return GuestExit { result, sandbox: Some(self.sandbox), on_exit: None };
         }
+        if !self.sandbox.store.data().response.is_finished() {
+            return GuestExit { result: Ok(()), sandbox: Some(self.sandbox), on_exit: None };
+        }
         let rest = self.into_warm(&pool);
         let on_exit = move || {
             if let Some(warm) = rest {
                 pool.park(&program, warm);
             }
-            // Released after the sandbox is parked, so that the next holder finds it.
-            drop(permit);
         };
         GuestExit { result: Ok(()), sandbox: None, on_exit: Some(Box::new(on_exit)) }
     }

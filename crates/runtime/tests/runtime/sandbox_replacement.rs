@@ -177,6 +177,48 @@ async fn disconnect_ends_unshared_sandbox() {
     }
 }
 
+#[tokio::test]
+async fn serial_sandbox_is_kept_only_after_a_finished_response() {
+    let ends = [
+        ("hostile", "/finished", 1),
+        ("hostile", "/silent", 0),
+        ("hostile", "/unfinished", 0),
+        ("hostile", "/length", 0),
+        ("hostile", "/trap-after-body", 0),
+        ("keeper", "/count", 1),
+        ("keeper", "/refuse", 0),
+    ];
+    for (sample, path, kept) in ends {
+        let bench = TestRuntime::new();
+        let program = bench.sample_with(sample, config_with_reuse(Reuse { sandboxes: Some(1), ..reuse_with_mode(ReuseMode::Serial) }));
+        // The second request waits until the first one has parked or dropped the only sandbox.
+        for _ in 0..2 {
+            let _ = fetch(&program, path).await;
+        }
+        assert_eq!(bench.runtime.metrics().instantiations, 2 - kept, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn serial_sandbox_that_timed_out_is_dropped() {
+    let bench = TestRuntime::new();
+    let program = bench.sample_with("hostile", config_with_reuse(reuse_with_mode(ReuseMode::Serial)));
+    let call = runtime::RequestContext { timeout: Some(Duration::from_millis(20)), ..request_context("request-1") };
+    assert_eq!(program.handle(get("/sleep"), call).await.err().unwrap(), SandboxError::Timeout { after: Duration::from_millis(20) });
+    assert_eq!(bench.live_sandboxes(), 0);
+}
+
+#[tokio::test]
+async fn burst_waits_for_serial_sandboxes() {
+    let bench = TestRuntime::new();
+    let reuse = Reuse { sandboxes: Some(2), max_requests: 0, ..reuse_with_mode(ReuseMode::Serial) };
+    let program = bench.sample_with("slow", config_with_reuse(reuse));
+    for answer in futures_util::future::join_all((0..20).map(|_| fetch(&program, "/?ms=5"))).await {
+        assert_eq!(answer.unwrap().0, 200);
+    }
+    assert_eq!(bench.runtime.metrics().instantiations, 2);
+}
+
 /// Other requests in the sandbox complete.
 #[tokio::test]
 async fn timeout_drains_sandbox() {

@@ -14,6 +14,7 @@ pub(crate) mod http_context;
 pub(super) mod linker;
 mod links;
 pub(super) mod resolver;
+pub(super) mod response_progress;
 pub(crate) mod spin;
 mod stream;
 

@@ -1,0 +1,96 @@
+//! Follows how far a guest has come with its response, which decides whether its sandbox gets another request. The reader of the body
+//! cannot tell: it may be behind the guest, and a body that the guest has forgotten ends only with the sandbox.
+
+use wasmtime::{
+    StoreContextMut,
+    component::{LinkerInstance, Resource, ResourceType},
+};
+use wasmtime_wasi_http::{
+    FieldMap,
+    p2::{
+        bindings::http::types::{self as wasi02, ErrorCode},
+        body::HostOutgoingBody,
+        types::{HostOutgoingResponse, HostResponseOutparam},
+    },
+};
+
+use crate::capabilities::host_state::HostState;
+
+/// The response to the request that has a sandbox alone.
+#[derive(Debug, Default)]
+pub(crate) struct ResponseProgress {
+    /// The guest has given a response, and not an error.
+    has_head: bool,
+    body: BodyProgress,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+enum BodyProgress {
+    /// Finished, or there is none.
+    #[default]
+    Whole,
+    /// The guest writes the resource with this number.
+    Open(u32),
+    Broken,
+}
+
+impl ResponseProgress {
+    pub(crate) fn is_finished(&self) -> bool {
+        self.has_head && self.body == BodyProgress::Whole
+    }
+
+    /// For WASI 0.3, where the host waits for the end of the body.
+    pub(crate) fn set_finished(&mut self) {
+        *self = Self { has_head: true, body: BodyProgress::Whole };
+    }
+
+    /// Ignores the bodies of outgoing requests.
+    fn end_body(&mut self, resource: u32, end: BodyProgress) {
+        if self.body == BodyProgress::Open(resource) {
+            self.body = end;
+        }
+    }
+}
+
+/// Replaces functions of `wasi:http/types` that wasmtime has linked.
+pub(super) fn link_wasi_02(types: &mut LinkerInstance<'_, HostState>) -> wasmtime::Result<()> {
+    types.resource("outgoing-body", ResourceType::host::<HostOutgoingBody>(), drop_body)?;
+    types.func_wrap("[static]response-outparam.set", set_response)?;
+    types.func_wrap("[method]outgoing-response.body", open_body)?;
+    types.func_wrap("[static]outgoing-body.finish", finish_body)
+}
+
+type SetParams = (Resource<HostResponseOutparam>, Result<Resource<HostOutgoingResponse>, ErrorCode>);
+type OpenResult = (Result<Resource<HostOutgoingBody>, ()>,);
+type FinishParams = (Resource<HostOutgoingBody>, Option<Resource<FieldMap>>);
+
+fn set_response(mut store: StoreContextMut<'_, HostState>, (outparam, response): SetParams) -> wasmtime::Result<()> {
+    let host = store.data_mut();
+    host.response.has_head = response.is_ok();
+    wasi02::HostResponseOutparam::set(&mut host.http_for_guest(), outparam, response)
+}
+
+fn open_body(mut store: StoreContextMut<'_, HostState>, (response,): (Resource<HostOutgoingResponse>,)) -> wasmtime::Result<OpenResult> {
+    let host = store.data_mut();
+    let body = wasi02::HostOutgoingResponse::body(&mut host.http_for_guest(), response)?;
+    if let Ok(body) = &body {
+        host.response.body = BodyProgress::Open(body.rep());
+    }
+    Ok((body,))
+}
+
+fn finish_body(mut store: StoreContextMut<'_, HostState>, (body, trailers): FinishParams) -> wasmtime::Result<(Result<(), ErrorCode>,)> {
+    let (host, resource) = (store.data_mut(), body.rep());
+    let finished = wasi02::HostOutgoingBody::finish(&mut host.http_for_guest(), body, trailers);
+    host.response.end_body(resource, if finished.is_ok() { BodyProgress::Whole } else { BodyProgress::Broken });
+    match finished {
+        Ok(()) => Ok((Ok(()),)),
+        Err(error) => Ok((Err(wasi02::Host::convert_error_code(&mut host.http(), error)?),)),
+    }
+}
+
+fn drop_body(mut store: StoreContextMut<'_, HostState>, resource: u32) -> wasmtime::Result<()> {
+    let host = store.data_mut();
+    host.response.end_body(resource, BodyProgress::Broken);
+    wasi02::HostOutgoingBody::drop(&mut host.http_for_guest(), Resource::new_own(resource))
+}
