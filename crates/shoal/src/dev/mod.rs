@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use api::client::Server;
+use api::{client::Server, v1::ApplyAnswer};
 use clap::Args;
 use cli::{
     commands::{apply, steer},
@@ -95,6 +95,15 @@ pub struct DevArgs {
     overlays: Vec<PathBuf>,
 }
 
+/// How far the last build and apply has come.
+#[derive(Default)]
+struct Attempt {
+    /// Unless it is done: the index from which on a change of another object may fix it.
+    since: Option<Index>,
+    /// The apply, and when it began, until its rollout has a verdict. A slow compilation can outlast any timeout.
+    rollout: Option<(ApplyAnswer, Instant)>,
+}
+
 /// Runs the node and the app until Ctrl-C.
 pub async fn run(args: DevArgs, session: &Session) -> Outcome {
     let terminal = &session.terminal;
@@ -150,13 +159,21 @@ async fn run_loop(project: Option<Project>, args: &DevArgs, session: &Session) -
     loop {
         let builds = project.due_builds(&changes);
         let mut watch = file_watch::FileWatch::start(&project.watched())?;
-        let mut objects = ObjectWatch::start_after(apply_and_report(&mut project, builds, session).await, session.client().await?);
-        for app in project.newly_applied() {
-            let session = session.duplicate();
-            logs.spawn(async move { inline_logs::show(&app, requests, &session).await });
-        }
+        let mut attempt = Attempt::default();
+        let outcome = build_and_apply(&mut project, builds, session, &mut attempt).await;
+        attempt.report(outcome, &mut project, session);
+        let mut objects = ObjectWatch::start_after(attempt.since, session.client().await?);
         loop {
+            for app in project.newly_applied() {
+                let session = session.duplicate();
+                logs.spawn(async move { inline_logs::show(&app, requests, &session).await });
+            }
             tokio::select! {
+                outcome = attempt.wait(session), if attempt.rollout.is_some() => {
+                    attempt.report(outcome, &mut project, session);
+                    objects = ObjectWatch::start_after(attempt.since, session.client().await?);
+                    continue;
+                }
                 next = watch.changed(), if !args.no_watch => changes = next,
                 others = objects.changed(), if !args.no_watch => changes = Changes { others, ..Changes::default() },
                 // The log task ends when stdout is closed.
@@ -171,29 +188,43 @@ async fn run_loop(project: Option<Project>, args: &DevArgs, session: &Session) -
     }
 }
 
-/// Builds and applies, and prints errors. After an error it returns the index from which on a change of another object
-/// may fix it.
-async fn apply_and_report(project: &mut Project, builds: Vec<(ComponentId, BuildCommand)>, session: &Session) -> Option<Index> {
-    let terminal = &session.terminal;
-    let mut since = None;
-    let kept = project.failure_hint();
-    match build_and_apply(project, builds, session, &mut since).await {
-        Ok(Exit::Done) => return None,
-        Ok(_) => terminal.hint(kept),
-        Err(failure) => {
-            terminal.eprint(failure.render(terminal.err_color));
-            terminal.hint(kept);
+impl Attempt {
+    async fn wait(&self, session: &Session) -> Outcome {
+        match &self.rollout {
+            Some((answer, _)) => apply::wait_for_rollouts(answer, session).await,
+            None => Ok(Exit::Done),
         }
     }
-    since
+
+    /// Prints how it has ended, or that it goes on.
+    fn report(&mut self, outcome: Outcome, project: &mut Project, session: &Session) {
+        let terminal = &session.terminal;
+        match (outcome, self.rollout.take()) {
+            (Ok(Exit::TimedOut), rollout) => {
+                self.rollout = rollout;
+                terminal.hint("waiting for the rollout, or for a change");
+            }
+            (Ok(Exit::Done), Some((answer, start))) => {
+                self.since = None;
+                let urls = answer.objects.iter().filter_map(|object| object.urls.first()).filter_map(|url| urls::Url::parse(url));
+                urls.for_each(|url| terminal.hint(format!("{}   (applied in {:.2}s)", urls::curl(&url), start.elapsed().as_secs_f64())));
+                project.applied(answer.objects.into_iter().map(|object| object.app), session);
+            }
+            (Ok(_), _) => terminal.hint(project.failure_hint()),
+            (Err(failure), _) => {
+                terminal.eprint(failure.render(terminal.err_color));
+                terminal.hint(project.failure_hint());
+            }
+        }
+    }
 }
 
-/// Sets `since` as soon as the server is asked to write.
+/// Notes its progress in `attempt`.
 async fn build_and_apply(
     project: &mut Project,
     builds: Vec<(ComponentId, BuildCommand)>,
     session: &Session,
-    since: &mut Option<Index>,
+    attempt: &mut Attempt,
 ) -> Outcome {
     let terminal = &session.terminal;
     builds::run_all(&builds, terminal).await?;
@@ -201,18 +232,12 @@ async fn build_and_apply(
     desired.accept_permissions = true;
     let start = Instant::now();
     // Read before the apply, so that a Secret that is written in the meantime counts as a change.
-    *since = Some(session.client().await?.namespaces().await?.resource_version);
+    attempt.since = Some(session.client().await?.namespaces().await?.resource_version);
     let mut answer = apply::write(&desired, session).await?;
     // A developer wants to see the errors of the new code, not answers of the old one.
     steer::skip_gates(&mut answer, session).await?;
-    *since = Some(answer.index);
-    let exit = apply::wait_for_rollouts(&answer, session).await?;
-    if exit == Exit::Done {
-        let urls = answer.objects.iter().filter_map(|object| object.urls.first()).filter_map(|url| urls::Url::parse(url));
-        urls.for_each(|url| terminal.hint(format!("{}   (applied in {:.2}s)", urls::curl(&url), start.elapsed().as_secs_f64())));
-        project.applied(answer.objects.into_iter().map(|object| object.app), session);
-    }
-    Ok(exit)
+    *attempt = Attempt { since: Some(answer.index), rollout: Some((answer, start)) };
+    attempt.wait(session).await
 }
 
 /// Saves the ports that no flag selected.
