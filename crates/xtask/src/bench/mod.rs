@@ -15,6 +15,7 @@ mod hostile;
 mod idle;
 mod javascript;
 mod jobs;
+mod language;
 mod lost;
 mod machines;
 mod many;
@@ -25,6 +26,7 @@ mod nodes;
 mod processes;
 mod programs;
 mod pull;
+mod python;
 mod recovery;
 mod releases;
 mod report;
@@ -45,7 +47,7 @@ use server::Bench;
 
 /// Usage of `bench`.
 const USAGE: &str =
-    "usage: cargo xtask bench [requests|rollout|releases|recovery|neighbors|jobs|cold|idle|many|density|overload|javascript|hop|endpoints|step|lost|nodes|machines|hollow|pull|cluster|store|hostile|edge|calls|drones|all|page] [--rounds N] [--seconds N]
+    "usage: cargo xtask bench [requests|rollout|releases|recovery|neighbors|jobs|cold|idle|many|density|overload|javascript|python|hop|endpoints|step|lost|nodes|machines|hollow|pull|cluster|store|hostile|edge|calls|drones|all|page] [--rounds N] [--seconds N]
                          [--workers N] [--nodes N] [--apps N] [--instances N] [--only PART] [--sockets N]
                          [--binary BINARY] [--against BINARY] [--write]
   requests   CPU per request of `hello` against `wasmtime serve` 48, interleaved (needs wrk)
@@ -63,7 +65,8 @@ const USAGE: &str =
              beside pgbench (needs postgresql and 7 GiB of disk); not part of `all`
   many       10,000 apps over 100 artifacts: deploy, list, route
   density    busy apps with default settings on nodes of 1 and 4 GiB (needs root)
-  javascript a service in TypeScript beside Node.js: an edit, a request, the memory of 100 (needs wrk)
+  javascript a service in TypeScript beside Node.js: an edit, a request, the memory of 100, or of fewer --apps (needs wrk)
+  python     a service with Flask beside gunicorn: an edit and a request (needs wrk)
   overload   guests that ask for three times the memory of their node, beside one with a booking (needs root)
   hop        what a node spends on a request that another one answers, beside nginx (needs wrk, nginx and openssl)
   endpoints  from the first answer of a new instance until all gateways use it
@@ -110,7 +113,7 @@ enum Measure {
 /// The rounds of `hostile` in `page`, for each of `--rounds`.
 const HOSTILE_ROUNDS: usize = 40;
 
-const BENCHMARKS: [(&str, Measure); 27] = [
+const BENCHMARKS: [(&str, Measure); 28] = [
     ("requests", Whole(|run| Ok(vec![requests::measure(run.bench, run.old, run.options.rounds, run.options.seconds)?]))),
     (
         "calls",
@@ -131,7 +134,8 @@ const BENCHMARKS: [(&str, Measure); 27] = [
     ("many", Single(|bench, _| many::measure(bench, 10_000, 100))),
     ("density", Single(|bench, options| memory::density(bench, options.seconds))),
     ("overload", Single(|bench, options| memory::overload(bench, options.seconds))),
-    ("javascript", Single(|bench, options| javascript::measure(bench, options.rounds, options.seconds))),
+    ("javascript", Single(|bench, options| javascript::measure(bench, options.rounds, options.seconds, options.apps))),
+    ("python", Single(|bench, options| python::measure(bench, options.rounds, options.seconds))),
     ("hop", Single(|bench, options| hop::measure(bench, options.rounds, options.seconds))),
     ("endpoints", Single(|bench, options| endpoints::measure(bench, options.rounds * 20))),
     ("step", Single(|bench, options| step::measure(bench, options.rounds, options.seconds))),
@@ -159,8 +163,22 @@ const BENCHMARKS: [(&str, Measure); 27] = [
 ];
 
 /// Benchmarks that `all` does not include, because they take long or need root.
-const NAMED_ONLY: [&str; 13] =
-    ["javascript", "density", "overload", "pull", "nodes", "machines", "hollow", "cluster", "store", "hostile", "edge", "calls", "drones"];
+const NAMED_ONLY: [&str; 14] = [
+    "javascript",
+    "python",
+    "density",
+    "overload",
+    "pull",
+    "nodes",
+    "machines",
+    "hollow",
+    "cluster",
+    "store",
+    "hostile",
+    "edge",
+    "calls",
+    "drones",
+];
 
 /// Options of a run.
 #[derive(Default)]
@@ -187,7 +205,10 @@ struct Options {
 /// A tool is missing, a build fails, a server does not start, or a request fails.
 pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let options = parse(arguments)?;
-    crate::guests::run(root)?;
+    // These build their own components.
+    if !["javascript", "python"].contains(&options.selection.as_str()) {
+        crate::guests::run(root)?;
+    }
     let given = options.binary.clone().or_else(|| std::env::var_os("SHOAL_BINARY").map(PathBuf::from));
     let shoal = given.map_or_else(|| programs::build(root, &["shoal", "cluster-tests"], "shoal"), Ok)?;
     let guests = root.join("sample-apps/target/wasm32-wasip2/release");
