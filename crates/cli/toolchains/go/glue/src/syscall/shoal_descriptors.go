@@ -146,3 +146,8 @@ func fd_readdir(fd int32, buffer *byte, length size, cookie dircookie, written *
 	}
 	return 0
 }
+
+// fd_fdstat_set_flags keeps all files blocking. Otherwise a read waits in Go's poller, which no event of the host resumes.
+func fd_fdstat_set_flags(fd int32, flags fdflags) Errno {
+	return native_fd_fdstat_set_flags(fd, flags&^FDFLAG_NONBLOCK)
+}
