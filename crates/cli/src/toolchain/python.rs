@@ -15,6 +15,7 @@ pub const ADVICE: &str =
     "Python 3.10 or later with venv is needed: `brew install python`, `sudo apt install python3-venv`, or see https://www.python.org";
 
 const SOURCES: &[Carried] = include!(concat!(env!("OUT_DIR"), "/python.rs"));
+const MODULES: Carried = ("modules.tar.gz", include_bytes!("../../embedded/python-modules.tar.gz"));
 
 /// What the world of the engine includes.
 const WASI: &[Carried] = &[
@@ -45,7 +46,7 @@ pub fn builder(terminal: &Terminal) -> Result<Command, Failure> {
         return Err(Failure::new(Exit::Error, "Python cannot be built on this machine", ADVICE));
     }
     let packages = packages?;
-    let tools = prepare(&packages, &[SOURCES, WASI].concat(), |directory| {
+    let tools = prepare(&packages, &[SOURCES, WASI, &[MODULES]].concat(), |directory| {
         terminal.hint("preparing the engine for Python, once; it takes a minute or two");
         run(python(&packages).arg(directory.join("builder")).arg("--set-up"))
     })?;

@@ -1,40 +1,35 @@
-"""An HTTP server that answers JSON with JSON. `app` is any WSGI application."""
+"""An HTTP server that answers JSON with JSON. `app` is any application of WSGI or ASGI."""
 
-import json
 import os
+from urllib.request import urlopen
 
-import host
+from flask import Flask, request
+
+# Set by `env` in app.yaml.
+GREETING = os.environ.get("GREETING", "Hello")
+
+app = Flask(__name__)
 
 
-def greet(name):
-    # Set by `env` in app.yaml. Read it in a function: the top level of a module runs during the build.
-    return {"message": f"{os.environ.get('GREETING', 'Hello')}, {name}!"}
+def greet(name: str) -> dict[str, str]:
+    return {"message": f"{GREETING}, {name}!"}
 
 
-def count_visit():
+@app.get("/")
+def greet_world() -> dict[str, str]:
+    return greet("world")
+
+
+@app.post("/")
+def greet_by_name() -> tuple[dict[str, str], int]:
+    question = request.get_json(force=True, silent=True)
+    if not isinstance(question, dict) or "name" not in question:
+        return {"message": 'expected JSON like {"name": "Ada"}'}, 400
+    return greet(question["name"]), 200
+
+
+@app.post("/visits")
+def count_visit() -> dict[str, int]:
     # `counters` is the link to the Store in app.yaml.
-    response = host.fetch("POST", "http://counters.internal/visits?add=1")
-    if response.status != 200:
-        raise RuntimeError(f"the Store answered {response.status}: {response.body.decode()}")
-    return {"visits": int(response.body)}
-
-
-def route(method, path, body):
-    match method, path:
-        case "GET" | "HEAD", "/":
-            return "200 OK", greet("world")
-        case "POST", "/":
-            try:
-                name = json.loads(body)["name"]
-            except (ValueError, KeyError, TypeError):
-                return "400 Bad Request", {"message": 'expected JSON like {"name": "Ada"}'}
-            return "200 OK", greet(name)
-        case "POST", "/visits":
-            return "200 OK", count_visit()
-    return "404 Not Found", {"message": "not found"}
-
-
-def app(environ, start_response):
-    status, answer = route(environ["REQUEST_METHOD"], environ["PATH_INFO"], environ["wsgi.input"].read())
-    start_response(status, [("content-type", "application/json")])
-    return [json.dumps(answer).encode()]
+    with urlopen("http://counters.internal/visits?add=1", data=b"") as response:
+        return {"visits": int(response.read())}

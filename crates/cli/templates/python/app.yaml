@@ -6,8 +6,10 @@ spec:
     web:
       source: ./app.wasm
       build:
-        command: sh build.sh
+        command: shoal componentize src/app.py
         watch: [src, requirements.txt]
+      # Like a worker of gunicorn, a sandbox answers one request after the other and keeps its connections.
+      reuse: {mode: serial, sandboxes: 4, maxRequests: 0}
       env: {GREETING: Hello}
       links:
         store:

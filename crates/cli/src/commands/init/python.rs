@@ -1,11 +1,143 @@
 //! The app.yaml of a project in Python.
 
-use std::path::Path;
+use std::{collections::BTreeMap, fs, io, path::Path};
 
+use anyhow::Context as _;
 use model::id::Name;
+use serde_json::json;
 
+use super::project::shell_word;
 use crate::failure::Failure;
 
+/// Files that have the command of a server.
+const COMMAND_FILES: [&str; 2] = ["Procfile", "Dockerfile"];
+const SERVERS: [&str; 5] = ["gunicorn", "uvicorn", "hypercorn", "daphne", "granian"];
+
+const USUAL_ENTRIES: [&str; 9] =
+    ["wsgi.py", "asgi.py", "app.py", "main.py", "server.py", "app/main.py", "src/app.py", "src/main.py", "app/__init__.py"];
+
+const DEPENDENCY_FILES: [&str; 5] = ["requirements.txt", "pyproject.toml", "uv.lock", "poetry.lock", "Pipfile.lock"];
+
+/// What tools write.
+const OUTPUTS: [&str; 6] = ["__pycache__", "node_modules", "build", "dist", "htmlcov", "staticfiles"];
+
+/// How a server is started.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Start {
+    application: String,
+    settings: BTreeMap<String, String>,
+}
+
 pub fn manifest(directory: &Path, name: &Name, entry: Option<String>) -> Result<String, Failure> {
-    Err(Failure::usage(format!("{name} in {} has no main package {entry:?}", directory.display()), ""))
+    let Start { application, settings } =
+        COMMAND_FILES.iter().find_map(|file| start_in(&fs::read_to_string(directory.join(file)).ok()?)).unwrap_or_default();
+    let entry = entry.or(Some(application).filter(|named| !named.is_empty())).or_else(|| find_entry(directory));
+    let entry = entry.ok_or_else(|| Failure::usage("no file here looks like a server", "name its application: shoal init shop.api:app"))?;
+    Ok(format!(
+        include_str!("../../../templates/python/existing.yaml"),
+        name = name,
+        command = json!(format!("shoal componentize {}", shell_word(&entry))),
+        watch = json!(sources(directory).context("listing the project")?),
+        env = json!(settings),
+    ))
+}
+
+/// The first line of `commands` that starts a server. Settings that the shell computes are left to the user.
+fn start_in(commands: &str) -> Option<Start> {
+    commands.replace("\r\n", "\n").replace("\\\n", " ").lines().filter(|line| !line.trim_start().starts_with('#')).find_map(|line| {
+        let words: Vec<&str> = line.split(|letter: char| letter.is_whitespace() || "\"',[]".contains(letter)).collect();
+        let server = words.iter().position(|word| SERVERS.iter().any(|server| word.ends_with(server)))?;
+        let settings = words.iter().filter_map(|word| word.trim_start_matches("--env=").split_once('=')).filter(|(name, value)| {
+            name.chars().all(|letter| letter.is_ascii_uppercase() || letter == '_') && !value.is_empty() && !value.contains('$')
+        });
+        let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let application = words[server + 1..].iter().find_map(|word| application_in(word))?;
+        let call = if words.contains(&"--factory") { "()" } else { "" };
+        Some(Start { application: format!("{application}{call}"), settings })
+    })
+}
+
+/// `shop.api:app` as it stands, and Django's `shop.wsgi` with the name that gunicorn assumes. An address is neither.
+fn application_in(word: &str) -> Option<String> {
+    let is_name = |text: &str| text.starts_with(|first: char| first.is_alphabetic() || first == '_') && !text.contains(['/', '=', '$']);
+    match word.split_once(':') {
+        Some((module, name)) => (is_name(module) && is_name(name) && module != "python").then(|| word.to_owned()),
+        None => (is_name(word) && word.rsplit('.').next() == Some("wsgi")).then(|| format!("{word}:application")),
+    }
+}
+
+fn find_entry(directory: &Path) -> Option<String> {
+    let of_django = || {
+        let script = fs::read_to_string(directory.join("manage.py")).ok()?;
+        let settings = script.split_once("DJANGO_SETTINGS_MODULE")?.1.split(['"', '\'']).nth(2)?;
+        let package = settings.split('.').next()?;
+        directory.join(package).join("wsgi.py").is_file().then(|| format!("{package}.wsgi:application"))
+    };
+    let usual = || match USUAL_ENTRIES.into_iter().find(|file| directory.join(file).is_file())? {
+        // As a module it can import its neighbors also if the directory has no `__init__.py`.
+        "app/main.py" => Some("app.main:app".to_owned()),
+        file => Some(file.to_owned()),
+    };
+    of_django().or_else(usual)
+}
+
+/// The names at the top of the project whose change calls for a build.
+fn sources(directory: &Path) -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
+        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let is_source_directory = path.is_dir() && !path.join("pyvenv.cfg").exists() && !OUTPUTS.contains(&name.as_str());
+        let is_module = path.extension().is_some_and(|extension| extension == "py");
+        if (is_source_directory || is_module || DEPENDENCY_FILES.contains(&name.as_str())) && !name.starts_with('.') {
+            names.push(name);
+        }
+    }
+    names.sort();
+    Ok(names)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::input::documents::{Documents, FileArgs};
+
+    #[test]
+    fn the_command_of_a_server_names_the_application_and_its_settings() {
+        for (commands, application, settings) in [
+            ("release: python manage.py migrate\r\nweb: gunicorn shop.wsgi -b localhost:8000\r\n", "shop.wsgi:application", ""),
+            ("web: DJANGO_SETTINGS_MODULE=shop.live PORT=$PORT gunicorn \\\n shop.wsgi:app", "shop.wsgi:app", "DJANGO_SETTINGS_MODULE"),
+            ("RUN pip install uvicorn\nCMD [\"uvicorn\", \"--factory\", \"api.main:make\"]", "api.main:make()", ""),
+            ("web: gunicorn 'app:create_app()' --env MODE=live", "app:create_app()", "MODE"),
+            ("# web: gunicorn old:app\nweb: python app.py", "", ""),
+        ] {
+            let start = start_in(commands).unwrap_or_default();
+            assert_eq!((start.application.as_str(), start.settings.into_keys().collect::<String>().as_str()), (application, settings));
+        }
+    }
+
+    #[test]
+    fn without_a_command_the_layout_names_it() {
+        let manage = "os.environ.setdefault('DJANGO_SETTINGS_MODULE', 'shop.settings.dev')";
+        for (files, expected) in [
+            (&["manage.py", "shop/wsgi.py", "main.py"][..], Some("shop.wsgi:application")),
+            (&["app/main.py", "app/__init__.py"], Some("app.main:app")),
+            (&["app.py", "venv/pyvenv.cfg"], Some("app.py")),
+            (&["requirements.txt"], None),
+        ] {
+            let project = tempfile::tempdir().unwrap();
+            for path in files.iter().map(|file| project.path().join(file)) {
+                fs::create_dir_all(path.parent().unwrap()).unwrap();
+                fs::write(path, manage).unwrap();
+            }
+            let build = manifest(project.path(), &"shop".parse().unwrap(), None).ok().and_then(|text| {
+                let path = project.path().join("app.yaml");
+                fs::write(&path, text).unwrap();
+                let documents = Documents::load(&FileArgs::single(path), None).expect("a valid manifest");
+                documents.apps[0].app.spec.components.values().next()?.build.clone()
+            });
+            assert_eq!(build.as_ref().and_then(|build| build.command.strip_prefix("shoal componentize ")), expected);
+            assert!(build.is_none_or(|build| !build.watch.is_empty() && !format!("{:?}", build.watch).contains("venv")));
+        }
+    }
 }

@@ -1,0 +1,50 @@
+"""`shoal componentize` for Python. The engine gets the files of the program and of its packages, and none of them runs."""
+
+import json
+import os
+import sys
+from pathlib import Path
+
+import archive
+import component
+import dependencies
+import engine
+import imports
+import project
+from errors import BuildError
+
+# Above this a build names the largest files, since each sandbox counts them as memory.
+PROJECT_BYTES_USUAL = 16 << 20
+
+
+def componentize(entry_text: str, target: Path) -> None:
+    entry = project.entry_of(entry_text)
+    files, left_out = project.files_of(Path.cwd(), target)
+    packages = dependencies.installed(Path.cwd(), Path(entry["file"].removeprefix("/app/")).parent)
+    own = archive.pack("app", files, {"entry": entry, "leftOut": left_out})
+    standard = archive.Layer.load(engine.STANDARD_LIBRARY)
+    imports.Program(entry["path"], [own, standard, packages], packages.notes["native"], left_out).check(entry["module"])
+    if len(own.data) > PROJECT_BYTES_USUAL:
+        largest = ", ".join(sorted(files, key=lambda name: len(files[name]), reverse=True)[:3])
+        print(f"warning: the project adds {len(own.data) >> 20} MiB to each sandbox; most of all {largest}", file=sys.stderr)
+    built = component.with_archive(engine.COMPONENT.read_bytes(), engine.facts()["archivePlace"], standard.data + packages.data + own.data)
+    # `shoal dev` must not see half of the file.
+    aside = target.with_name(f".{target.name}.{os.getpid()}")
+    target.parent.mkdir(parents=True, exist_ok=True)
+    aside.write_bytes(built)
+    aside.replace(target)
+
+
+def main() -> None:
+    try:
+        if sys.argv[1] == "--set-up":
+            engine.build()
+            archive.pack("python", engine.standard_library(), {}, keeps_sources=False).save(engine.STANDARD_LIBRARY)
+        else:
+            order = json.loads(sys.argv[1])
+            componentize(order["entry"], Path(order["to"]))
+    except (BuildError, OSError) as error:
+        sys.exit(f"error: {error}")
+
+
+main()

@@ -1,0 +1,131 @@
+"""Installs the packages of a project for the Python of the engine. Their compiled modules are for Linux, and are left out."""
+
+import hashlib
+import importlib.metadata
+import os
+import re
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import archive
+import engine
+import requirements
+from errors import BuildError
+
+TARGET = ["--python-version", "3.14", "--python-platform", "x86_64-manylinux_2_34"]
+
+# For compilers, translators and editors.
+UNUSED = re.compile(r"^bin/|__pycache__/|\.(so|so\.[\d.]+|dylib|pyd|a|c|h|cpp|pyx|pxd|pyi|po)$|\.dist-info/(direct_url.json|RECORD|sboms/)")
+
+ALTERNATIVES = {
+    "psycopg2": "use pg8000",
+    "psycopg2-binary": "use pg8000",
+    "psycopg-binary": "use pg8000",
+    "asyncpg": "use pg8000",
+    "mysqlclient": "use PyMySQL",
+    "argon2-cffi-bindings": "hash passwords with `hashlib.scrypt`",
+    "orjson": "use `json`",
+    "ujson": "use `json`",
+    "lxml": "use `xml.etree`",
+    "uvloop": "asyncio needs none here",
+    "greenlet": "use the interface without `async`",
+    "gevent": "use asyncio",
+}
+
+
+def installed(project: Path, entry_directory: Path) -> archive.Layer:
+    wanted = requirements.of(project, entry_directory)
+    fingerprint = wanted.fingerprint()
+    kept = engine.TOOLS / "packages" / hashlib.sha256(repr(fingerprint).encode()).hexdigest()
+    if fingerprint is not None and kept.exists():
+        return archive.Layer.load(kept)
+    with tempfile.TemporaryDirectory() as scratch:
+        directory = Path(scratch, "packages")
+        directory.mkdir()
+        if wanted.file or wanted.lines:
+            print(f"installing the packages of {wanted.file.name if wanted.file else 'Pipfile.lock'}", file=sys.stderr)
+            install(resolve(wanted, Path(scratch)), directory)
+        names = [str(path.relative_to(directory)) for path in directory.rglob("*") if path.is_file()]
+        files = {name: (directory / name).read_bytes() for name in names if not UNUSED.search(name)}
+        layer = archive.pack("packages", files, {"native": native_modules(directory)})
+    if fingerprint is not None:
+        layer.save(kept)
+    return layer
+
+
+def uv(*arguments: object) -> subprocess.CompletedProcess[str]:
+    """With the indexes and authorities that pip is set up for, so that a private package is not looked for in public."""
+    listed = subprocess.run([sys.executable, "-m", "pip", "config", "list"], capture_output=True, text=True, check=False).stdout
+    settings = dict(re.findall(r"^(?:global|install|:env:)\.([\w-]+)='(.*)'$", listed, re.MULTILINE))
+    names = {"index-url": "UV_INDEX_URL", "extra-index-url": "UV_EXTRA_INDEX_URL", "cert": "SSL_CERT_FILE"}
+    environment = {names[name]: value.replace("\\n", " ").strip() for name, value in settings.items() if name in names} | dict(os.environ)
+    command = [str(engine.PROGRAMS / "uv"), "--quiet", "--system-certs", "--no-python-downloads", "pip", *map(str, arguments)]
+    return subprocess.run([*command, "--python", sys.executable], env=environment, capture_output=True, text=True, check=False)
+
+
+def carried_versions() -> dict[str, str]:
+    """The packages whose compiled modules the engine has."""
+    return dict(re.findall(r"^([\w-]+)==(\S+)", (engine.NATIVE / "versions.txt").read_text().replace("_", "-"), re.MULTILINE))
+
+
+def resolve(wanted: requirements.Requirements, scratch: Path) -> list[str]:
+    """The lines of a requirements file with every package. It has the versions of the engine where the project allows them."""
+    source = wanted.file or scratch / "requirements.txt"
+    if not wanted.file:
+        source.write_text("\n".join(wanted.lines))
+
+    def attempt(pins: list[str]) -> subprocess.CompletedProcess[str]:
+        (scratch / "constraints.txt").write_text("\n".join([*wanted.pins, *pins]))
+        options = ["--no-header", "--no-annotate", "--emit-index-url", "--emit-find-links", "--constraint", scratch / "constraints.txt"]
+        return uv("compile", source, *TARGET, *options)
+
+    preferred = [f"{name}=={version}" for name, version in carried_versions().items()]
+    if (resolved := attempt(preferred)).returncode:
+        if (resolved := attempt([])).returncode:
+            raise BuildError(f"the packages of {source.name} cannot be resolved for Python 3.14:\n{resolved.stderr.rstrip()}")
+        fitting = attempt([pin for pin in preferred if not attempt([pin]).returncode])
+        resolved = resolved if fitting.returncode else fitting
+    # The project's own files are in the component anyway.
+    lines = [line.removeprefix("-e ") for line in resolved.stdout.splitlines() if line]
+    return [line for line in lines if line not in (".", Path.cwd().as_uri())]
+
+
+def install(lines: list[str], directory: Path) -> None:
+    options, packages = [line for line in lines if line.startswith("-")], [line for line in lines if not line.startswith("-")]
+    listing = directory.with_name("resolved.txt")
+
+    def attempt(some: list[str], *target: str) -> subprocess.CompletedProcess[str]:
+        listing.write_text("\n".join([*options, *some]))
+        return uv("install", "--no-deps", "--link-mode=copy", "--target", directory, "--requirement", listing, *target)
+
+    if not packages or not attempt(packages, *TARGET, "--only-binary=:all:").returncode:
+        return
+    # An older release has no wheel for Python 3.14. Any other has the same sources, and the last resort is to build one.
+    for package in packages:
+        older = [["--python-version", f"3.{minor}", *TARGET[2:], "--only-binary=:all:"] for minor in (14, 12, 10)]
+        if all(attempt([package], *target).returncode for target in older) and (built := attempt([package])).returncode:
+            advice = ALTERNATIVES.get(package.partition("==")[0], "remove it, or choose a package of pure Python")
+            raise BuildError(f"{built.stderr.rstrip()}\n{package} cannot be installed: {advice}")
+
+
+def native_modules(directory: Path) -> dict[str, str | None]:
+    """For each compiled module the reason why a sandbox cannot load it, or None."""
+    carried, reasons = carried_versions(), {}
+    for package in sorted(importlib.metadata.distributions(path=[str(directory)]), key=lambda package: package.name):
+        name = re.sub("[-_.]+", "-", package.name).lower()
+        for file in (file for file in package.files or [] if file.suffix == ".so"):
+            module = ".".join([*file.parts[:-1], file.name.partition(".")[0]])
+            advice = ALTERNATIVES.get(name, "choose a package of pure Python")
+            reason: str | None = f"{name} has native code, which no sandbox can load: {advice}"
+            if module in engine.facts()["linked"]:
+                is_carried = carried.get(name) == package.version
+                above = ", and the pydantic that needs it" if name == "pydantic-core" else ""
+                reason = (
+                    None
+                    if is_carried
+                    else f"{name} {package.version} has native code; Shoal has that of {carried.get(name)}: use this version{above}"
+                )
+            reasons[module] = reason
+    return reasons

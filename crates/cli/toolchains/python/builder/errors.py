@@ -1,0 +1,5 @@
+"""How a build fails."""
+
+
+class BuildError(Exception):
+    """Its text names the cause and the remedy."""

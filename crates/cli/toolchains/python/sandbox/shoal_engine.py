@@ -1,0 +1,46 @@
+"""The exports of the component. componentize-py imports this module, and saves the memory."""
+
+import struct
+from collections.abc import Callable
+
+import _shoal
+from shoal_sandbox import snapshot
+from wit_world import exports
+from wit_world.imports import wasi_http_types as wasi
+
+snapshot.prepare()
+
+from asyncio import CancelledError  # noqa: E402
+
+from shoal_sandbox import compiler, program  # noqa: E402
+from shoal_sandbox.serve.exchange import Exchange  # noqa: E402
+
+
+def archive() -> memoryview:
+    return _shoal.memory(*struct.unpack("<II", snapshot.ARCHIVE_PLACE))
+
+
+class IncomingHandler(exports.IncomingHandler):
+    application: Callable[[Exchange], None] | None = None
+
+    def handle(self, request: wasi.IncomingRequest, response_out: wasi.ResponseOutparam) -> None:
+        try:
+            self.application = self.application or program.serve(program.start(archive()))
+            exchange = Exchange(request, response_out)
+            try:
+                self.application(exchange)
+            except (Exception, CancelledError) as failure:
+                program.report(failure)
+            exchange.close()
+        except BaseException as cause:
+            program.end(cause)
+
+
+class Run(exports.Run):
+    def run(self) -> None:
+        if not archive():
+            return compiler.compile_all()
+        try:
+            program.run(program.start(archive()))
+        except BaseException as cause:
+            program.end(cause)

@@ -1,0 +1,1 @@
+"""The file system: the program, the `files` of the manifest, and /tmp in memory."""

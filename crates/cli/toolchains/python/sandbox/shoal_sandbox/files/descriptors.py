@@ -1,0 +1,232 @@
+"""Open files: the calls of `os` that take a descriptor, and `open` on top of them."""
+
+import builtins
+import errno
+import io
+import itertools
+import os
+import posix
+import time
+import tokenize
+from collections.abc import Buffer, Callable
+from typing import Any
+
+from ..patching import replace
+from .tree import READ_ONLY, Directory, File, TemporaryFile, disk, failure, host_open
+
+# Lower ones belong to the C library, and sockets have the odd ones.
+FIRST_DESCRIPTOR = 1000
+STANDARD_STREAMS = {"/dev/stdin": 0, "/dev/stdout": 1, "/dev/stderr": 2}
+ACCESS = os.O_RDONLY | os.O_WRONLY
+
+
+class OpenFile:
+    def __init__(self, file: File, flags: int) -> None:
+        self.file = file
+        self.flags = flags
+        self.data = file.content()
+        self.position = 0
+
+    def read(self, length: int) -> bytes:
+        if not self.flags & os.O_RDONLY:
+            raise failure(errno.EBADF, None)
+        piece = bytes(self.data[self.position : self.position + length])
+        self.position += len(piece)
+        return piece
+
+    def write(self, data: Buffer) -> int:
+        piece = bytes(data)
+        if self.flags & os.O_APPEND:
+            self.position = len(self.data)
+        content = self.changeable()
+        content.extend(bytes(max(0, self.position - len(content))))
+        content[self.position : self.position + len(piece)] = piece
+        self.position += len(piece)
+        return len(piece)
+
+    def lseek(self, offset: int, whence: int) -> int:
+        position = offset + (0, self.position, len(self.data))[whence]
+        if position < 0:
+            raise failure(errno.EINVAL, None)
+        self.position = position
+        return position
+
+    def ftruncate(self, length: int) -> None:
+        content = self.changeable()
+        content[length:] = bytes(max(0, length - len(content)))
+
+    def fstat(self) -> os.stat_result:
+        return self.file.status()
+
+    def fsync(self) -> None:
+        """Nothing lies below memory."""
+
+    def isatty(self) -> bool:
+        return False
+
+    def dup(self) -> int:
+        return register(self)
+
+    def changeable(self) -> bytearray:
+        if not self.flags & os.O_WRONLY or not isinstance(self.data, bytearray):
+            raise failure(errno.EBADF, None)
+        self.file.modified = time.time()
+        return self.data
+
+
+class NullDevice(OpenFile):
+    def write(self, data: Buffer) -> int:
+        return memoryview(data).nbytes
+
+
+opened: dict[int, OpenFile] = {}
+numbers = itertools.count(FIRST_DESCRIPTOR, 2)
+host_close = os.close
+
+
+def register(file: OpenFile) -> int:
+    descriptor = next(numbers)
+    opened[descriptor] = file
+    return descriptor
+
+
+def open_descriptor(path: Any, flags: int, mode: int = 0o777, *, dir_fd: None = None) -> int:
+    if disk.absolute(path) == os.devnull:
+        return register(NullDevice(TemporaryFile(mode), flags))
+    try:
+        node = disk.find(path)
+    except FileNotFoundError:
+        if not flags & os.O_CREAT:
+            raise
+        entries, name = disk.place(path)
+        node = entries[name] = TemporaryFile(mode & 0o755)
+    else:
+        if flags & os.O_CREAT and flags & os.O_EXCL:
+            raise failure(errno.EEXIST, os.fspath(path))
+    if isinstance(node, Directory) or not isinstance(node, File):
+        raise failure(errno.EISDIR, os.fspath(path))
+    if flags & os.O_WRONLY and not node.is_temporary:
+        raise failure(errno.EROFS, os.fspath(path), READ_ONLY)
+    file = OpenFile(node, flags)
+    if flags & os.O_TRUNC and flags & os.O_WRONLY:
+        file.ftruncate(0)
+    return register(file)
+
+
+def close(descriptor: int) -> None:
+    if opened.pop(descriptor, None) is None:
+        host_close(descriptor)
+
+
+def by_descriptor(name: str) -> Callable[..., Any]:
+    of_host = getattr(posix, name)
+
+    def call(descriptor: int, *arguments: Any) -> Any:
+        file = opened.get(descriptor)
+        return getattr(file, name)(*arguments) if file else of_host(descriptor, *arguments)
+
+    return call
+
+
+def flags_of(mode: str) -> int:
+    kinds = {"r": 0, "w": os.O_CREAT | os.O_TRUNC, "x": os.O_CREAT | os.O_EXCL, "a": os.O_CREAT | os.O_APPEND}
+    chosen = [letter for letter in mode if letter in kinds]
+    if len(chosen) != 1 or not set(mode) <= set("rwxab+t") or len(set(mode)) < len(mode):
+        raise ValueError(f"invalid mode: {mode!r}")
+    return kinds[chosen[0]] | (ACCESS if "+" in mode else os.O_RDONLY if "r" in mode else os.O_WRONLY)
+
+
+class FileIO(io.RawIOBase):
+    descriptor = -1
+    closefd = False
+
+    def __init__(self, file: Any, mode: str = "r", closefd: bool = True, opener: Callable[[Any, int], int] | None = None) -> None:
+        self.flags = flags_of(mode)
+        self.name = file if isinstance(file, int) else os.fspath(file)
+        if isinstance(file, int):
+            self.descriptor = file
+        else:
+            self.descriptor = opener(self.name, self.flags) if opener else open_descriptor(file, self.flags, 0o666)
+        self.closefd = closefd
+        kind = next(letter for letter in mode if letter in "rwxa")
+        self.mode = f"{kind.replace('w', 'r')}b+" if "+" in mode else f"{kind}b"
+        if "a" in mode and self.seekable():
+            self.seek(0, os.SEEK_END)
+
+    def fileno(self) -> int:
+        if self.closed:
+            raise ValueError("I/O operation on closed file")
+        return self.descriptor
+
+    def readable(self) -> bool:
+        return bool(self.flags & os.O_RDONLY)
+
+    def writable(self) -> bool:
+        return bool(self.flags & os.O_WRONLY)
+
+    def seekable(self) -> bool:
+        return self.descriptor >= FIRST_DESCRIPTOR
+
+    def readinto(self, buffer: Buffer) -> int:
+        target = memoryview(buffer).cast("B")
+        piece = os.read(self.fileno(), len(target))
+        target[: len(piece)] = piece
+        return len(piece)
+
+    def readall(self) -> bytes:
+        file = opened.get(self.fileno())
+        return file.read(len(file.data)) if file else super().readall()
+
+    def write(self, data: Buffer) -> int:
+        return os.write(self.fileno(), data)
+
+    def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
+        return os.lseek(self.fileno(), offset, whence)
+
+    def truncate(self, size: int | None = None) -> int:
+        length = self.tell() if size is None else size
+        os.ftruncate(self.fileno(), length)
+        return length
+
+    def close(self) -> None:
+        if not self.closed:
+            super().close()
+            if self.closefd:
+                close(self.descriptor)
+
+
+def open_file(
+    file: Any,
+    mode: str = "r",
+    buffering: int = -1,
+    encoding: str | None = None,
+    errors: str | None = None,
+    newline: str | None = None,
+    closefd: bool = True,
+    opener: Callable[[Any, int], int] | None = None,
+) -> Any:
+    if isinstance(file, str) and file in STANDARD_STREAMS:
+        file, closefd = STANDARD_STREAMS[file], False
+    if isinstance(file, int) and file < FIRST_DESCRIPTOR:
+        return host_open(file, mode.replace("a", "w"), buffering, encoding, errors, newline, closefd)
+    if "b" in mode and (encoding, errors, newline) != (None, None, None):
+        raise ValueError("binary mode doesn't take an encoding, errors or newline argument")
+    raw = FileIO(file, mode, closefd, opener)
+    if buffering == 0 and "b" in mode:
+        return raw
+    buffered: Any = (io.BufferedRandom if "+" in mode else io.BufferedReader if "r" in mode else io.BufferedWriter)(raw)
+    if "b" in mode:
+        return buffered
+    text = io.TextIOWrapper(buffered, encoding, errors, newline, line_buffering=buffering == 1)
+    replace(text, mode=mode)
+    return text
+
+
+def install() -> None:
+    calls = {name: by_descriptor(name) for name in ("read", "write", "lseek", "ftruncate", "fstat", "fsync", "isatty", "dup")}
+    for module in (os, posix):
+        replace(module, open=open_descriptor, close=close, fdatasync=calls["fsync"], **calls)
+    replace(builtins, open=open_file)
+    # It is loaded before this module, and tracebacks read their lines through it.
+    replace(tokenize, _builtin_open=open_file)
+    replace(io, open=open_file, FileIO=FileIO, open_code=lambda path: open_file(path, "rb"))

@@ -1,0 +1,221 @@
+"""The files and directories that a program sees. Only those below /tmp can change."""
+
+import errno
+import io
+import itertools
+import json
+import os
+import posixpath
+import stat
+import time
+import zlib
+from typing import Any
+
+# Taken before they are replaced.
+host_open, host_listdir, host_stat = io.open, os.listdir, os.stat
+
+PROJECT = "/app"
+READ_ONLY = "Read-only file system: a sandbox writes only below /tmp; keep data in a Store or a database"
+LENGTH_BYTES = 4
+
+inodes = itertools.count(1)
+
+
+def failure(number: int, path: object, message: str | None = None) -> OSError:
+    return OSError(number, message or os.strerror(number), path)
+
+
+class Node:
+    def __init__(self, mode: int) -> None:
+        self.mode = mode
+        self.inode = next(inodes)
+        self.modified = disk.modified
+        self.is_temporary = False
+
+    def size(self) -> int:
+        return 0
+
+    def status(self) -> os.stat_result:
+        seconds, nanos = int(self.modified), int(self.modified * 1e9)
+        times = {f"st_{name}time": self.modified for name in "amc"} | {f"st_{name}time_ns": nanos for name in "amc"}
+        fields = (self.mode, self.inode, 1, 1, 0, 0, self.size(), seconds, seconds, seconds)
+        return os.stat_result(fields, times | {"st_blksize": 4096})
+
+
+class File(Node):
+    def __init__(self) -> None:
+        super().__init__(stat.S_IFREG | 0o444)
+
+    def content(self) -> bytes | bytearray:
+        raise NotImplementedError
+
+
+class PackedFile(File):
+    """A file of the component. The builder's `archive` module has the format."""
+
+    def __init__(self, blobs: memoryview, place: list[int]) -> None:
+        super().__init__()
+        self.length, start, middle, end = place
+        self.data = blobs[start:middle]
+        self.code = blobs[middle:end]
+
+    def size(self) -> int:
+        return self.length
+
+    def content(self) -> bytes:
+        return zlib.decompress(self.data)
+
+
+class HostFile(File):
+    """A file from `files` of the manifest."""
+
+    def __init__(self, path: str, length: int) -> None:
+        super().__init__()
+        self.path = path
+        self.length = length
+
+    def size(self) -> int:
+        return self.length
+
+    def content(self) -> bytes:
+        with host_open(self.path, "rb", buffering=0) as file:
+            return file.readall()
+
+
+class TemporaryFile(File):
+    def __init__(self, permissions: int) -> None:
+        super().__init__()
+        self.mode = stat.S_IFREG | permissions
+        self.modified = time.time()
+        self.is_temporary = True
+        self.data = bytearray()
+
+    def size(self) -> int:
+        return len(self.data)
+
+    def content(self) -> bytearray:
+        return self.data
+
+
+class Directory(Node):
+    def __init__(self, index: dict[str, Any] | None = None, blobs: memoryview = memoryview(b"")) -> None:  # noqa: B008
+        super().__init__(stat.S_IFDIR | 0o555)
+        self.index = index or {}
+        self.blobs = blobs
+        self.unpacked: dict[str, Node] = {}
+
+    @classmethod
+    def temporary(cls, permissions: int) -> Directory:
+        directory = cls()
+        directory.mode = stat.S_IFDIR | permissions
+        directory.modified = time.time()
+        directory.is_temporary = True
+        return directory
+
+    @property
+    def entries(self) -> dict[str, Node]:
+        """Made at the first look, since a program uses few of its packages' directories."""
+        for name, entry in self.index.items():
+            self.unpacked[name] = Directory(entry, self.blobs) if isinstance(entry, dict) else PackedFile(self.blobs, entry)
+        self.index = {}
+        return self.unpacked
+
+
+class Disk:
+    def __init__(self) -> None:
+        # The time of all files of the component: the start of the sandbox. A constant would keep old files in the caches of browsers.
+        self.modified = 0.0
+        self.current = "/"
+        self.top: dict[str, Node] = {}
+        # Why a path of the project is not in the component.
+        self.left_out: dict[str, str] = {}
+
+    def mount(self, archive: memoryview) -> dict[str, Any]:
+        """Replaces all files by those of the component and of the manifest. Returns what the builder has noted about the program."""
+        self.modified = time.time()
+        self.current = PROJECT
+        self.top = {"tmp": Directory.temporary(0o1777)}
+        notes: dict[str, Any] = {}
+        while archive:
+            index_end = LENGTH_BYTES + int.from_bytes(archive[:LENGTH_BYTES], "little")
+            layer = json.loads(bytes(archive[LENGTH_BYTES:index_end]))
+            layer_end = index_end + layer["length"]
+            self.top[layer["directory"]] = Directory(layer["files"], archive[index_end:layer_end])
+            notes |= layer["notes"]
+            archive = archive[layer_end:]
+        self.left_out = notes["leftOut"]
+        add_host_files(self.top, "/")
+        return notes
+
+    def absolute(self, path: Any) -> str:
+        name = os.fsdecode(path)
+        if "\0" in name:
+            raise ValueError("embedded null byte")
+        if not name:
+            raise failure(errno.ENOENT, name)
+        return "/" + posixpath.normpath(posixpath.join(self.current, name)).lstrip("/")
+
+    def find(self, path: Any) -> Node:
+        whole = self.absolute(path)
+        first, *names = whole[1:].split("/")
+        node = self.top.get(first) if first else self.root()
+        for name in names:
+            if isinstance(node, File):
+                raise failure(errno.ENOTDIR, os.fspath(path))
+            node = node.entries.get(name) if isinstance(node, Directory) else None
+        if node is None:
+            raise failure(errno.ENOENT, os.fspath(path), self.why_missing(whole))
+        return node
+
+    def root(self) -> Directory:
+        directory = Directory()
+        directory.unpacked = self.top
+        return directory
+
+    def why_missing(self, path: str) -> str | None:
+        while path != "/":
+            if path in self.left_out:
+                return (
+                    f"No such file or directory: the build has left out {path}, {self.left_out[path]}; add it with `files` in the manifest"
+                )
+            path = posixpath.dirname(path)
+        return None
+
+    def directory(self, path: Any) -> Directory:
+        node = self.find(path)
+        if not isinstance(node, Directory):
+            raise failure(errno.ENOTDIR, os.fspath(path))
+        return node
+
+    def place(self, path: Any) -> tuple[dict[str, Node], str]:
+        """The entries of the directory of `path`, which is about to change, and its name there."""
+        above, name = posixpath.split(self.absolute(path))
+        try:
+            parent = self.directory(above)
+        except OSError as error:
+            raise failure(error.errno or errno.ENOENT, os.fspath(path)) from None
+        if not parent.is_temporary:
+            raise failure(errno.EROFS, os.fspath(path), READ_ONLY)
+        parent.modified = time.time()
+        return parent.entries, name
+
+
+def add_host_files(entries: dict[str, Node], path: str) -> None:
+    """They hide files of the component that have the same path."""
+    try:
+        names = host_listdir(path)
+    except OSError:
+        return
+    for name in names:
+        below = posixpath.join(path, name)
+        status = host_stat(below)
+        if not stat.S_ISDIR(status.st_mode):
+            entries[name] = HostFile(below, status.st_size)
+            continue
+        directory = entries.get(name)
+        if not isinstance(directory, Directory):
+            directory = entries[name] = Directory()
+        add_host_files(directory.entries, below)
+
+
+disk = Disk()

@@ -1,0 +1,1 @@
+"""Sockets, name lookups, `select` and TLS."""

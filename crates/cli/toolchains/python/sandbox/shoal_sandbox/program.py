@@ -1,0 +1,132 @@
+"""Starts the program of the component: as the application of an App, or as the script of a Job."""
+
+import asyncio
+import atexit
+import functools
+import importlib
+import logging
+import os
+import runpy
+import sys
+import time
+import traceback
+from collections.abc import Callable
+from typing import Any, NoReturn, TypedDict
+
+from wit_world.imports import exit as host
+
+from .files import modules
+from .files.tree import disk
+from .patching import after_import, replace
+from .serve import asgi, wsgi
+from .serve.exchange import Exchange
+
+# What gunicorn and `flask run` look for.
+USUAL_NAMES = ("app", "application", "create_app()", "make_app()")
+
+# What CPython has loaded before a script starts. A module of the program hides any other one of the standard library.
+LOADED_FIRST = frozenset([*sys.builtin_module_names, "__main__", "abc", "codecs", "encodings", "io", "os", "posixpath", "site", "stat"])
+
+
+class Entry(TypedDict):
+    module: str
+    file: str
+    # An attribute of the module, with `()` if it makes the application.
+    name: str | None
+    # The directories of the project that are searched for modules.
+    path: list[str]
+
+
+def start(archive: memoryview) -> Entry:
+    notes = disk.mount(archive)
+    entry: Entry = notes["entry"]
+    modules.native.update(notes["native"])
+    sys.path[:] = [*entry["path"], "/python", "/packages"]
+    sys.path_importer_cache.clear()
+    own = {name.removesuffix(".py") for path in entry["path"] for name in os.listdir(path) if is_module(f"{path}/{name}")} - LOADED_FIRST
+    for name in [name for name in sys.modules if name.partition(".")[0] in own]:
+        del sys.modules[name]
+    replace(logging, _startTime=time.time_ns())
+    sys.argv[:1] = [entry["file"]]
+    return entry
+
+
+def is_module(path: str) -> bool:
+    return path.endswith(".py") or os.path.isfile(f"{path}/__init__.py")
+
+
+def find(entry: Entry) -> Any:
+    module = importlib.import_module(entry["module"])
+    names = [entry["name"]] if entry["name"] else USUAL_NAMES
+    for name in names:
+        try:
+            found = functools.reduce(getattr, name.removesuffix("()").split("."), module)
+        except AttributeError:
+            continue
+        if callable(found):
+            return found() if name.endswith("()") else found
+    wanted = " or ".join(f"`{name}`" for name in names)
+    raise LookupError(f"{entry['file']} has no {wanted} that can be called; name it, as in `shoal componentize {entry['module']}:api`")
+
+
+def serve(entry: Entry) -> Callable[[Exchange], None]:
+    loop = asyncio.new_event_loop()
+    asyncio.set_event_loop(loop)
+    application = find(entry)
+    if asgi.is_asgi(application):
+        return asgi.Server(application, loop).call
+    return functools.partial(wsgi.call, application)
+
+
+def run(entry: Entry) -> NoReturn:
+    if entry["name"]:
+        sys.exit(find({**entry, "name": entry["name"].removesuffix("()")})())
+    if "." not in entry["module"] or os.path.isfile(f"{os.path.dirname(entry['file'])}/__init__.py"):
+        sys.path.insert(1, os.path.dirname(entry["file"]))
+    runpy._run_module_as_main(entry["module"])  # type: ignore[attr-defined]
+    sys.exit()
+
+
+def report(failure: BaseException) -> None:
+    """Prints a traceback from the first frame of the program on."""
+    frames = failure.__traceback__
+    while frames and ("shoal_" in (file := frames.tb_frame.f_code.co_filename) or not file.startswith(("/app/", "/packages/"))):
+        frames = frames.tb_next
+    if sys.excepthook is sys.__excepthook__:
+        print("".join(traceback.format_exception(type(failure), failure, frames)), end="", file=sys.stderr)
+    else:
+        sys.excepthook(type(failure), failure, frames)
+
+
+def end(cause: BaseException) -> NoReturn:
+    """Ends the sandbox, as `cause` ends a process."""
+    code = cause.code if isinstance(cause, SystemExit) else 1
+    if not isinstance(cause, SystemExit):
+        report(cause)
+    elif not isinstance(code, int | None):
+        print(code, file=sys.stderr)
+        code = 1
+    atexit._run_exitfuncs()
+    sys.stdout.flush()
+    sys.stderr.flush()
+    host.exit_with_code(int(code or 0) & 0xFF)
+    raise cause
+
+
+@after_import("zoneinfo")
+def add_time_zones(zoneinfo: Any) -> None:
+    zoneinfo.reset_tzpath(["/python/zones"])
+
+
+@after_import("sqlite3.dbapi2")
+def explain_sqlite(api: Any) -> None:
+    connect = api.connect
+
+    @functools.wraps(connect)
+    def connect_or_explain(*arguments: Any, **options: Any) -> Any:
+        try:
+            return connect(*arguments, **options)
+        except api.OperationalError as failure:
+            raise api.OperationalError(f"{failure}: in a sandbox SQLite has `:memory:`, and reads `files` of the manifest") from None
+
+    api.connect = connect_or_explain

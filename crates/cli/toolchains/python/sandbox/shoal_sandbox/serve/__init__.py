@@ -1,0 +1,1 @@
+"""Incoming requests, for WSGI and ASGI."""

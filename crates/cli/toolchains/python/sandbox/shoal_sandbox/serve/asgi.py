@@ -1,0 +1,178 @@
+"""Calls an application of ASGI 3, as uvicorn does. Its loop runs while the sandbox has a request."""
+
+import asyncio
+import contextvars
+import inspect
+import sys
+from typing import Any
+from urllib.parse import unquote
+
+from ..net.channels import Channel, channels, numbers
+from .exchange import Exchange
+
+type Message = dict[str, Any]
+
+# How long the tasks that a request has started go on after it. The sandbox takes no other request meanwhile.
+AFTER_RESPONSE_SECONDS = 10
+
+# Version 2.4 tells frameworks that `send` fails once the client has left.
+VERSIONS = {"version": "3.0", "spec_version": "2.4"}
+
+current: contextvars.ContextVar[Request] = contextvars.ContextVar("request")
+
+
+def is_asgi(application: Any) -> bool:
+    if inspect.iscoroutinefunction(application) or inspect.iscoroutinefunction(type(application).__call__):
+        return True
+    try:
+        return list(inspect.signature(application).parameters)[:3] == ["scope", "receive", "send"]
+    except ValueError:
+        return False
+
+
+class Request:
+    def __init__(self, exchange: Exchange) -> None:
+        self.exchange = exchange
+        self.is_read = False
+        self.reading = asyncio.Lock()
+        self.writing = asyncio.Lock()
+        self.ended = asyncio.Event()
+        self.waits: set[asyncio.Future[None]] = set()
+
+    def scope(self, state: dict[str, Any]) -> Message:
+        exchange = self.exchange
+        headers = [(name.encode(), value) for name, value in exchange.headers if name not in ("host", "cookie")]
+        # HTTP/2 sends each cookie by itself.
+        if cookies := [value for name, value in exchange.headers if name == "cookie"]:
+            headers.append((b"cookie", b"; ".join(cookies)))
+        return {
+            "type": "http",
+            "asgi": dict(VERSIONS),
+            "http_version": "1.1",
+            "method": exchange.method,
+            "scheme": exchange.scheme,
+            "root_path": "",
+            "path": unquote(exchange.path),
+            "raw_path": exchange.path.encode(),
+            "query_string": exchange.query.encode(),
+            "headers": [(b"host", exchange.authority.encode()), *headers],
+            "client": (exchange.client(), 0),
+            "server": exchange.server(),
+            "state": state.copy(),
+        }
+
+    async def wait(self, channel: Channel, for_writing: bool) -> None:
+        """Until the channel is ready, or the request has ended."""
+        loop, descriptor = asyncio.get_running_loop(), next(numbers)
+        add, remove = (loop.add_writer, loop.remove_writer) if for_writing else (loop.add_reader, loop.remove_reader)
+        ready: asyncio.Future[None] = loop.create_future()
+        channels[descriptor] = channel
+        add(descriptor, lambda: None if ready.done() else ready.set_result(None))
+        self.waits.add(ready)
+        try:
+            await ready
+        finally:
+            self.waits.discard(ready)
+            remove(descriptor)
+            del channels[descriptor]
+
+    async def receive(self) -> Message:
+        async with self.reading:
+            while not (self.is_read or self.ended.is_set()):
+                try:
+                    piece = self.exchange.body().read(blocks=False)
+                except OSError:
+                    self.ended.set()
+                    break
+                self.is_read = piece is None
+                if piece != b"":
+                    return {"type": "http.request", "body": piece or b"", "more_body": not self.is_read}
+                await self.wait(self.exchange.body(), for_writing=False)
+        await self.ended.wait()
+        return {"type": "http.disconnect"}
+
+    async def send(self, message: Message) -> None:
+        exchange = self.exchange
+        expected = "http.response.body" if exchange.has_answered else "http.response.start"
+        if message["type"] != expected or exchange.is_finished:
+            raise RuntimeError(f"Unexpected ASGI message '{message['type']}'")
+        if not exchange.has_answered:
+            exchange.start(message["status"], [(bytes(name).decode("latin-1"), bytes(value)) for name, value in message.get("headers", ())])
+            return
+        async with self.writing:
+            rest = memoryview(message.get("body", b""))
+            while exchange.outgoing and rest and (rest := rest[exchange.outgoing.write(rest) :]):
+                await self.wait(exchange.outgoing, for_writing=True)
+            if not message.get("more_body"):
+                exchange.finish()
+                self.ended.set()
+
+    async def end(self) -> None:
+        """Afterwards no task looks at the streams of the request."""
+        self.ended.set()
+        for wait in self.waits:
+            wait.cancel()
+        while self.waits:
+            await asyncio.sleep(0)
+
+
+class Server:
+    def __init__(self, application: Any, loop: asyncio.AbstractEventLoop) -> None:
+        self.application = application
+        self.loop = loop
+        self.state: dict[str, Any] = {}
+        self.lifespan: asyncio.Task[None] | None = None
+        loop.run_until_complete(self.start())
+
+    async def start(self) -> None:
+        """A sandbox ends without notice, so there is no shutdown."""
+        started: asyncio.Future[Message] = self.loop.create_future()
+        events: asyncio.Queue[Message] = asyncio.Queue()
+        events.put_nowait({"type": "lifespan.startup"})
+
+        async def send(message: Message) -> None:
+            started.set_result(message)
+
+        async def live() -> None:
+            try:
+                await self.application({"type": "lifespan", "asgi": dict(VERSIONS), "state": self.state}, events.get, send)
+            except Exception:
+                # This is how an application says that it has no lifespan.
+                return
+
+        self.lifespan = asyncio.create_task(live())
+        outcomes: list[asyncio.Future[Any]] = [started, self.lifespan]
+        await asyncio.wait(outcomes, return_when=asyncio.FIRST_COMPLETED)
+        if started.done() and started.result()["type"] == "lifespan.startup.failed":
+            raise RuntimeError(f"the application has failed to start: {started.result().get('message', '')}")
+
+    def call(self, exchange: Exchange) -> None:
+        request = Request(exchange)
+        task = self.loop.create_task(self.answer(request))
+        try:
+            self.loop.run_until_complete(task)
+        finally:
+            if not task.done() or request.waits:
+                task.cancel()
+                self.loop.run_until_complete(request.end())
+            request.ended.set()
+
+    async def answer(self, request: Request) -> None:
+        current.set(request)
+        await self.application(request.scope(self.state), request.receive, request.send)
+        if not request.exchange.is_finished:
+            raise RuntimeError("the application has returned without finishing its response")
+        if self.tasks_of(request):
+            await self.finish_tasks(request)
+
+    def tasks_of(self, request: Request) -> list[asyncio.Task[Any]]:
+        return [task for task in asyncio.all_tasks() if task is not asyncio.current_task() and task.get_context().get(current) is request]
+
+    async def finish_tasks(self, request: Request) -> None:
+        deadline = self.loop.time() + AFTER_RESPONSE_SECONDS
+        while (tasks := self.tasks_of(request)) and self.loop.time() < deadline:
+            await asyncio.wait(tasks, timeout=deadline - self.loop.time())
+        for task in tasks:
+            name = getattr(task.get_coro(), "__qualname__", task.get_name())
+            advice = "start lasting tasks in the lifespan, and hand long work to a Queue"
+            print(f"warning: the task `{name}` has kept its sandbox for {AFTER_RESPONSE_SECONDS} s, and rests; {advice}", file=sys.stderr)

@@ -1,0 +1,75 @@
+"""Runs once, when the engine is built. Its memory is then saved, so nothing here may read a setting or draw a random number."""
+
+import gc
+import importlib
+import json
+import os
+import sys
+
+from . import patching
+from .files import descriptors, modules, paths
+from .files.tree import Directory, add_host_files, disk, host_open
+from .net import channels, sockets
+
+# The directories that componentize-py gives the engine: the second and third of `--python-path`.
+NATIVE, REPORT = "/1", "/2"
+NATIVE_SUFFIX = ".cpython-314-wasm32-wasi.so"
+
+# What most programs import, and each sandbox would load again.
+PRELOADED = """
+    argparse base64 bisect calendar configparser contextvars copy csv dataclasses datetime decimal difflib email.message email.parser
+    email.utils encodings.ascii encodings.cp437 encodings.idna encodings.latin_1 encodings.raw_unicode_escape encodings.unicode_escape
+    encodings.utf_8_sig fractions gettext glob gzip hashlib hmac html http.client http.cookiejar http.cookies http.server importlib.metadata
+    importlib.resources inspect json logging.config mimetypes pathlib pickle pkgutil platform pprint queue secrets shlex shutil string
+    tempfile textwrap typing unicodedata urllib.request uuid zipfile _strptime
+""".split()
+
+# The builder writes the address and the length of the program's archive into this object.
+ARCHIVE_PLACE = bytes(bytearray(8))
+
+
+def prepare() -> None:
+    """The standard library is imported after each replacement, since modules keep what they find."""
+    importlib.import_module("_shoal")
+    standard_library = files_below("/python")
+    for directory in filter(os.path.isdir, sys.path):
+        disk.top.setdefault(directory.split("/")[1], host_directory(directory))
+    linked = {path[len(NATIVE) + 1 : -len(NATIVE_SUFFIX)].replace("/", "."): path for path in files_below(NATIVE) if path.endswith(".so")}
+    modules.linked.update(linked)
+    for part in (descriptors, paths, modules, channels, sockets, patching):
+        part.install()
+    for name in ("net.tls", "threads"):
+        importlib.import_module(f"{__package__}.{name}").install()
+    for name in (f"{__package__}.http.clients", f"{__package__}.program", f"{__package__}.compiler", *PRELOADED):
+        importlib.import_module(name)
+    sys.meta_path.append(modules.NativeFinder)
+    report(standard_library)
+    gc.collect()
+    # The collector then leaves these pages alone, and all sandboxes share them.
+    gc.freeze()
+
+
+def files_below(directory: str) -> list[str]:
+    return [f"{parent}/{name}" for parent, _, names in os.walk(directory) if "__pycache__" not in parent for name in names]
+
+
+def host_directory(path: str) -> Directory:
+    directory = Directory()
+    add_host_files(directory.entries, path)
+    return directory
+
+
+def report(standard_library: list[str]) -> None:
+    """Hands the builder the sources of the standard library, and what it must know about the engine."""
+    facts = {
+        "archivePlace": id(ARCHIVE_PLACE) + sys.getsizeof(b"") - 1,
+        "builtIn": sorted({*sys.builtin_module_names, *(name for name in sys.modules if "." not in name)}),
+        "standard": sorted(sys.stdlib_module_names),
+        "linked": sorted(modules.linked),
+    }
+    with host_open(f"{REPORT}/engine.json", "w") as text:
+        json.dump(facts, text)
+    with host_open(f"{REPORT}/python.zip", "wb") as file, importlib.import_module("zipfile").ZipFile(file, "w") as archive:
+        for path in standard_library:
+            with open(path, "rb") as source:
+                archive.writestr(path.removeprefix("/python/"), source.read())
