@@ -44,6 +44,12 @@ pub fn of(inspection: &Inspection, component: &Component, name: &Name) -> Vec<Pr
         let help = "write   reuse: {mode: concurrent, sandboxes: 2, maxConcurrent: 50, maxRequests: 0}";
         warnings.push(Problem::new(Code::E0210, message).at(at("")).help(help));
     }
+    let is_python_program = inspection.language.as_deref() == Some("Python") && inspection.exports_run();
+    if is_python_program && inspection.handler == Handler::Http02 && component.reuse.is_none() {
+        let message = format!("component `{name}` gets a fresh sandbox per request, so Python imports the program again for each");
+        let help = "write   reuse: {mode: serial, sandboxes: 4, maxRequests: 0}";
+        warnings.push(Problem::new(Code::E0210, message).at(at("")).help(help));
+    }
     if is_javascript && inspection.handler == Handler::Http02 && permission::reuses_sandbox(component, Some(inspection)) {
         let message = format!("if component `{name}` listens for `fetch` events, it gets a fresh sandbox per request in spite of `reuse`");
         let help = "its engine would mix up two requests; build it with `shoal componentize` to reuse sandboxes";
