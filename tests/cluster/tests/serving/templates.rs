@@ -44,7 +44,8 @@ async fn typescript_project_serves() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn python_project_serves() {
-    check("python", ".venv/bin/python -m unittest discover tests").await;
+    let install = "python3 -m venv .venv && .venv/bin/pip install --quiet -r requirements.txt";
+    check("python", &format!("{install} && .venv/bin/python -m unittest discover tests")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -91,7 +92,7 @@ async fn check(language: &str, own_test: &str) {
 fn is_online(project: &Path, language: &str) -> bool {
     let probe = match language {
         "rust" => "cargo info wstd",
-        "python" => ".venv/bin/python -m pip index versions --retries 0 componentize-py",
+        "python" => "python3 -m pip index versions --retries 0 componentize-py",
         _ => "npm view --prefer-online --fetch-retries 0 hono version",
     };
     shell(project, probe).code == 0

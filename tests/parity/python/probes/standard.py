@@ -1,0 +1,117 @@
+"""The standard library and data files. Imports are late on purpose."""
+
+from typing import Any
+
+
+def dates() -> Any:
+    from datetime import datetime
+    from zoneinfo import ZoneInfo
+
+    return datetime.strptime("2026-03-31 23:30 +0000", "%Y-%m-%d %H:%M %z").astimezone(ZoneInfo("Europe/Berlin")).isoformat()
+
+
+def codecs() -> Any:
+    return b"\xe4\x80".decode("cp1252"), b"\xef\xbb\xbfa".decode("utf-8-sig"), "日本".encode("shift_jis"), "bücher.example".encode("idna")
+
+
+def money() -> Any:
+    from babel.numbers import format_currency
+
+    return format_currency(1234.5, "EUR", locale="de_DE")
+
+
+def spreadsheet() -> Any:
+    import io
+
+    import openpyxl
+
+    book, file = openpyxl.Workbook(), io.BytesIO()
+    book.active.append(["Größe", 1.5])
+    book.save(file)
+    return list(openpyxl.load_workbook(file).active.values)
+
+
+def temporary_files() -> Any:
+    import pathlib
+    import shutil
+    import tempfile
+    import zipfile
+
+    with tempfile.TemporaryDirectory() as name:
+        top = pathlib.Path(name)
+        shutil.copytree("templates", top / "a/b")
+        (top / "a/b/page.html").rename(top / "a/page.txt")
+        with open(top / "a/log", "a+") as log:
+            log.writelines(["one\n", "two\n"])
+            log.truncate(6)
+            log.seek(0)
+            lines = log.readlines()
+        packed = zipfile.ZipFile(shutil.make_archive(f"{name}/all", "zip", top / "a"))
+        found = sorted((str(path.relative_to(top)), path.is_dir() or path.stat().st_size > 0) for path in top.rglob("*"))
+    return lines, sorted(packed.namelist()), found, top.exists()
+
+
+def file_errors() -> Any:
+    import os
+    import tempfile
+
+    def kind(call: Any, *arguments: Any) -> str:
+        try:
+            return repr(call(*arguments))
+        except OSError as error:
+            return type(error).__name__
+
+    with tempfile.NamedTemporaryFile() as file:
+        return [
+            kind(open, "gone"),
+            kind(open, "templates"),
+            kind(open, file.name, "x"),
+            kind(os.listdir, file.name),
+            kind(os.mkdir, "/tmp"),
+        ]
+
+
+def manifest_files() -> Any:
+    import pathlib
+
+    return (pathlib.Path(__file__).parent.parent / "private.env").read_text()
+
+
+def package_data() -> Any:
+    import importlib.metadata
+    import importlib.resources
+    import inspect
+
+    import flask
+
+    return (
+        importlib.metadata.metadata("flask")["Name"],
+        importlib.resources.files("certifi").joinpath("cacert.pem").is_file(),
+        inspect.getsource(flask.jsonify)[:11],
+    )
+
+
+def sqlite() -> Any:
+    import sqlite3
+
+    return sqlite3.connect(":memory:").execute("select json_array(1, 2)").fetchall()
+
+
+def pools() -> Any:
+    import asyncio
+    from concurrent.futures import ThreadPoolExecutor
+
+    with ThreadPoolExecutor(2) as pool:
+        return list(pool.map(abs, [-1, -2])), asyncio.run(asyncio.to_thread(asyncio.run, asyncio.sleep(0.001, "slept")))
+
+
+def recursion() -> Any:
+    import json
+
+    def deeper(depth: int) -> int:
+        return deeper(depth + 1)
+
+    try:
+        return deeper(0)
+    except RecursionError:
+        return len(json.dumps(json.loads("[" * 200 + "]" * 200)))
