@@ -13,13 +13,12 @@ use std::{
 
 use anyhow::Context as _;
 
+pub use self::installation::ADVICE;
 use self::{installation::Installation, overlay::Overlay};
 use crate::{
     failure::{Exit, Failure},
     terminal::Terminal,
 };
-
-pub const ADVICE: &str = "Go 1.24 or later is needed: `brew install go`, `sudo snap install go --classic`, or see https://go.dev/dl";
 
 /// Package os brings the exports of the component, so a program that does not use it gets this file.
 const IMPORTS_OF_MAIN: (&str, &str) = ("shoal_imports.go", "package main\n\nimport _ \"os\"\n");

@@ -8,8 +8,9 @@ use std::{
 
 use anyhow::Context as _;
 
-use super::ADVICE;
 use crate::failure::{Exit, Failure};
+
+pub const ADVICE: &str = "Go 1.24 or later is needed: `brew install go`, `sudo snap install go --classic`, or see https://go.dev/dl";
 
 /// The first with `go:wasmexport`.
 const MINOR_VERSION_MIN: u32 = 24;
