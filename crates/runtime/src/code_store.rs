@@ -155,7 +155,7 @@ impl CodeStore {
 
     /// Creates the file to which the code of `digest` is written.
     pub fn begin(&self, digest: &Digest) -> Result<PendingCode, CodeStoreError> {
-        // Two artifacts with the same module may be compiled at once.
+        // A compile process that was given up may still hold its file.
         static FILES: AtomicU64 = AtomicU64::new(0);
         let path = self.directory.join(digest.hex());
         let suffix = format!(".{}{TEMPORARY_SUFFIX}", FILES.fetch_add(1, Relaxed));
@@ -170,7 +170,8 @@ impl CodeStore {
         pending.commit(code.kind, 0o400)
     }
 
-    pub(crate) fn has_intact(&self, digest: &Digest, kind: EngineKind) -> bool {
+    /// Whether the code of `digest` is stored and undamaged. Reads the whole file.
+    pub fn has_intact(&self, digest: &Digest, kind: EngineKind) -> bool {
         verify(&self.path_for(digest, kind)).is_ok()
     }
 

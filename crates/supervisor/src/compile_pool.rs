@@ -13,7 +13,7 @@ use runtime::{
 use tokio::{
     io::{AsyncRead, AsyncReadExt},
     net::{UnixStream, unix::OwnedReadHalf},
-    sync::{mpsc, watch},
+    sync::{Mutex, mpsc, watch},
     task::JoinSet,
 };
 use tokio_util::codec::{FramedRead, LinesCodec};
@@ -139,32 +139,52 @@ async fn compile(node: &Node, digest: Digest) -> ToWorker {
         return failed(digest, Code::E0405, full, true);
     }
     let start = Instant::now();
-    match tokio::time::timeout(COMPILE_WAIT_MAX, compile_parts(node, digest)).await {
+    let mut has_progress = false;
+    let compiled = tokio::time::timeout(COMPILE_WAIT_MAX, compile_parts(node, digest, &mut has_progress)).await;
+    match compiled {
         Ok(Ok(())) => {
             let millis = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
             tracing::info!(artifact = %digest.short(), took.ms = millis, "compiled an artifact");
             ToWorker::Compiled { digest, millis }
         }
         Ok(Err(failure)) => failure,
-        Err(_) => failed(digest, Code::E0309, format!("compiling took longer than {} s", COMPILE_WAIT_MAX.as_secs()), false),
+        // The next attempt finds the modules that are stored.
+        Err(_) => failed(digest, Code::E0309, format!("compiling took longer than {} s", COMPILE_WAIT_MAX.as_secs()), has_progress),
     }
 }
 
 /// Compiles the component, and each of its missing modules in a process of its own. The component is stored last: the worker opens it
 /// as soon as it finds it.
-async fn compile_parts(node: &Node, artifact: Digest) -> Result<(), ToWorker> {
+async fn compile_parts(node: &Node, artifact: Digest, has_progress: &mut bool) -> Result<(), ToWorker> {
     let mut component = write_code(node, CompileConfig::of(node, artifact, None)).await?;
     for module in std::mem::take(&mut component.missing) {
-        store_code(node, write_code(node, CompileConfig::of(node, artifact, Some(module))).await?).await?;
+        compile_module(node, artifact, module).await?;
+        *has_progress = true;
     }
     store_code(node, component).await
+}
+
+/// One compiler at a time for a module: an App and its Job arrive together, and lack the same ones.
+async fn compile_module(node: &Node, artifact: Digest, module: ModuleSource) -> Result<(), ToWorker> {
+    /// By the first byte of the digest.
+    static TURNS: [Mutex<()>; 256] = [const { Mutex::const_new(()) }; 256];
+    let ModuleSource { digest, kind, .. } = module;
+    let _turn = TURNS[usize::from(digest.0[0])].lock().await;
+    let store = code_store_of(node);
+    if tokio::task::spawn_blocking(move || store.has_intact(&digest, kind)).await.expect("reading code does not panic") {
+        return Ok(());
+    }
+    store_code(node, write_code(node, CompileConfig::of(node, artifact, Some(module))).await?).await
+}
+
+fn code_store_of(node: &Node) -> CodeStore {
+    CodeStore::new(worker::Directories::new(&node.directory.path).code())
 }
 
 /// Runs one compile process. This is where its file gets the digest of its input, on which the process has no influence.
 async fn write_code(node: &Node, config: CompileConfig) -> Result<WrittenCode, ToWorker> {
     let artifact = config.artifact;
-    let store = CodeStore::new(worker::Directories::new(&node.directory.path).code());
-    let pending = store.begin(&config.digest()).map_err(|error| not_stored(artifact, error))?;
+    let pending = code_store_of(node).begin(&config.digest()).map_err(|error| not_stored(artifact, error))?;
     match run_child(node, &config, &pending).await {
         Ok(Ok(CompileOutput::Compiled { kind, missing })) => Ok(WrittenCode { config, pending, kind, missing }),
         Ok(Ok(CompileOutput::Failed { code, message, passing })) => {
