@@ -137,6 +137,7 @@ impl ActiveSandbox {
         let host = self.sandbox.store.data_mut();
         host.memory.clear_denial();
         host.begin_request(trace);
+        host.response.is_bodiless = request.method() == http::Method::HEAD;
         let incoming = match program.handler.insert_request(host, request, scheme, sender, &self.meter) {
             Ok(incoming) => incoming,
             Err(error) => {

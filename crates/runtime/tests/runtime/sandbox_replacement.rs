@@ -10,7 +10,7 @@ use runtime::{LogSource, ProgramConfig, SandboxError};
 
 use crate::{
     sandbox_reuse::{config_with_reuse, fetch_number, reuse_with_mode, wait_for_live_sandboxes, wait_for_number},
-    support::{TestRuntime, config, fetch, get, next, request_context},
+    support::{TestRuntime, config, fetch, get, next, read, request_context},
 };
 
 #[tokio::test]
@@ -197,6 +197,20 @@ async fn serial_sandbox_is_kept_only_after_a_finished_response() {
         }
         assert_eq!(bench.runtime.metrics().instantiations, 2 - kept, "{path}");
     }
+}
+
+#[tokio::test]
+async fn serial_sandbox_outlasts_the_missing_body_of_head() {
+    let bench = TestRuntime::new();
+    let program = bench.sample_with("hostile", config_with_reuse(Reuse { sandboxes: Some(1), ..reuse_with_mode(ReuseMode::Serial) }));
+    for _ in 0..2 {
+        let mut request = get("/length");
+        *request.method_mut() = http::Method::HEAD;
+        if let Ok(response) = program.handle(request, request_context("request-1")).await {
+            let _ = read(response).await;
+        }
+    }
+    assert_eq!(bench.runtime.metrics().instantiations, 1);
 }
 
 #[tokio::test]

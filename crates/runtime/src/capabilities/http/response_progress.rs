@@ -21,6 +21,8 @@ use crate::capabilities::host_state::HostState;
 pub(crate) struct ResponseProgress {
     /// The guest has given a response, and not an error.
     has_head: bool,
+    /// It answers HEAD, or has status 204 or 304. Its `content-length` is that of another response, so its body cannot be finished.
+    pub(crate) is_bodiless: bool,
     body: BodyProgress,
 }
 
@@ -36,12 +38,13 @@ enum BodyProgress {
 
 impl ResponseProgress {
     pub(crate) fn is_finished(&self) -> bool {
-        self.has_head && self.body == BodyProgress::Whole
+        self.has_head && (self.body == BodyProgress::Whole || self.is_bodiless && self.body == BodyProgress::Broken)
     }
 
     /// For WASI 0.3, where the host waits for the end of the body.
     pub(crate) fn set_finished(&mut self) {
-        *self = Self { has_head: true, body: BodyProgress::Whole };
+        self.has_head = true;
+        self.body = BodyProgress::Whole;
     }
 
     /// Ignores the bodies of outgoing requests.
@@ -67,6 +70,10 @@ type FinishParams = (Resource<HostOutgoingBody>, Option<Resource<FieldMap>>);
 fn set_response(mut store: StoreContextMut<'_, HostState>, (outparam, response): SetParams) -> wasmtime::Result<()> {
     let host = store.data_mut();
     host.response.has_head = response.is_ok();
+    if let Ok(response) = &response {
+        let status = host.table().get(response)?.status;
+        host.response.is_bodiless |= matches!(status.as_u16(), 204 | 304);
+    }
     wasi02::HostResponseOutparam::set(&mut host.http_for_guest(), outparam, response)
 }
 
