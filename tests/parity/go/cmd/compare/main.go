@@ -5,13 +5,16 @@ import (
 	"bufio"
 	"bytes"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"io"
 	"mime/multipart"
+	"net"
 	"net/http"
 	"os"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -64,6 +67,8 @@ func requests() map[string]check {
 		"large":       request("GET", "/large", nil),
 		"upload":      request("POST", "/upload", form.Bytes(), "Content-Type", parts.FormDataContentType()),
 		"proxy":       request("PUT", "/proxy/echo", binary[:1<<20], "X-Note", "passed on"),
+		"same host":   request("GET", "/same-host/host", nil, "Host", "localhost"),
+		"client":      fromElsewhere,
 		"panic":       fails("/panic"),
 		"broken":      fails("/broken"),
 		"dialog":      dialog,
@@ -78,6 +83,7 @@ func request(method, path string, body []byte, headers ...string) check {
 		for at := 0; at < len(headers); at += 2 {
 			request.Header.Add(headers[at], headers[at+1])
 		}
+		request.Host = request.Header.Get("Host")
 		response, err := client.Do(request)
 		if err != nil {
 			return err.Error()
@@ -98,6 +104,22 @@ func fails(path string) check {
 		}
 		return fmt.Sprint(err != nil || response.StatusCode >= 500)
 	}
+}
+
+// fromElsewhere has another address than the server, and claims a third.
+func fromElsewhere(server string) string {
+	dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
+	request, _ := http.NewRequest("GET", server+"/client", nil)
+	request.Header.Set("X-Forwarded-For", "127.0.0.3")
+	response, err := (&http.Transport{DialContext: dialer.DialContext}).RoundTrip(request)
+	if errors.Is(err, syscall.EADDRNOTAVAIL) {
+		return "this machine has only one address for loopback"
+	} else if err != nil {
+		return err.Error()
+	}
+	defer response.Body.Close()
+	content, err := io.ReadAll(response.Body)
+	return fmt.Sprint(string(content), err)
 }
 
 func dialog(server string) string {

@@ -39,6 +39,7 @@ func init() {
 	probes["parallel"] = parallel
 	probes["timeouts"] = timeouts
 	probes["transports"] = transports
+	probes["guards"] = guards
 	probes["unclosed"] = unclosed
 	probes["dialog"] = talk
 	probes["socket"] = socket
@@ -95,6 +96,22 @@ func transports(context.Context) (any, error) {
 		get((&net.Dialer{Control: guard}).DialContext, peer),
 		get(elsewhere, "http://"+os.Getenv("CLOSED")),
 	}, nil
+}
+
+// guards refuse a peer after they have connected, or in the older field Dial.
+func guards(context.Context) (any, error) {
+	afterwards := func(ctx context.Context, network, address string) (net.Conn, error) {
+		connection, err := new(net.Dialer).DialContext(ctx, network, address)
+		if err == nil && connection.RemoteAddr().(*net.TCPAddr).IP.IsLoopback() {
+			connection.Close()
+			return nil, errors.New("guarded")
+		}
+		return connection, err
+	}
+	older := func(string, string) (net.Conn, error) { return nil, errors.New("guarded") }
+	_, first := (&http.Client{Transport: &http.Transport{DialContext: afterwards}}).Get(peer + "/echo")
+	_, second := (&http.Client{Transport: &http.Transport{Dial: older}}).Get(peer + "/echo")
+	return []error{first, second}, nil
 }
 
 // unclosed forgets more bodies than a sandbox has connections.

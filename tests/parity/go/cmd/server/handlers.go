@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httputil"
 	"net/url"
@@ -15,7 +16,13 @@ import (
 
 func addHandlers(mux *http.ServeMux) {
 	target, _ := url.Parse(peer)
-	mux.Handle("/proxy/", http.StripPrefix("/proxy", httputil.NewSingleHostReverseProxy(target)))
+	mux.Handle("/proxy/", http.StripPrefix("/proxy", &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(target) }}))
+	mux.Handle("/same-host/", http.StripPrefix("/same-host", httputil.NewSingleHostReverseProxy(target)))
+	mux.HandleFunc("GET /host", func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, r.Host) })
+	mux.HandleFunc("GET /client", func(w http.ResponseWriter, r *http.Request) {
+		address, _, err := net.SplitHostPort(r.RemoteAddr)
+		fmt.Fprintln(w, address, err, r.TLS != nil)
+	})
 	mux.Handle("GET /public/", http.StripPrefix("/public", http.FileServer(http.Dir("public"))))
 	mux.Handle("GET /moved", http.RedirectHandler("/echo?moved", http.StatusFound))
 	mux.HandleFunc("/echo", echo)

@@ -40,8 +40,9 @@ func main() {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	// A second server, as for metrics, gets no requests.
+	// A second server, as for metrics, gets no requests, not even while it is the only one.
 	go http.ListenAndServe("localhost:0", http.NotFoundHandler())
+	time.Sleep(50 * time.Millisecond)
 	listener, err := net.Listen("tcp", "127.0.0.1:"+os.Getenv("PORT"))
 	if err != nil {
 		log.Fatal(err)

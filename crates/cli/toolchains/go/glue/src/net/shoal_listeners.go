@@ -11,11 +11,8 @@ import (
 	"time"
 )
 
-// How long a program that is still starting gets to open a better listener than it has.
-const shoalStartPatience = 2 * time.Second
-
 // How long a request waits for a listener before the log says so.
-const shoalSilenceMax = 5 * time.Second
+const shoalSilenceMax = 2 * time.Second
 
 type shoalListener struct {
 	fd         *netFD
@@ -53,61 +50,91 @@ func ShoalListensOn(address string) bool {
 	return (ip != nil || host == "" || host == "localhost") && shoalIsOwn(&TCPAddr{IP: ip, Port: port})
 }
 
-// ShoalConnect waits until the program listens, and opens a connection for the request of this goroutine.
-func ShoalConnect() (Conn, error) {
+// The key of a context whose value is the address of a client.
+type shoalClient struct{}
+
+// ShoalConnect waits until the program listens, and opens a connection for the request of this goroutine. The server
+// sees `client` at the other end, with a port that none of its other connections has.
+func ShoalConnect(client *TCPAddr) (Conn, error) {
 	listener, err := shoalAwaitListener()
 	if err != nil {
 		return nil, err
 	}
-	fd, err := native_socket(context.Background(), "tcp", listener.family, syscall.SOCK_STREAM, 0, false, nil, listener.laddr.(*TCPAddr), nil)
+	ctx := context.WithValue(context.Background(), shoalClient{}, client)
+	fd, err := native_socket(ctx, "tcp", listener.family, syscall.SOCK_STREAM, 0, false, nil, listener.laddr.(*TCPAddr), nil)
 	if err != nil {
 		return nil, err
 	}
-	fd.cause = *runtime.ShoalCause()
 	return &TCPConn{conn{fd}}, nil
 }
 
+// shoalArrive returns the address that the server sees. It runs before the server can accept the connection.
+func (fd *netFD) shoalArrive(ctx context.Context) Addr {
+	client, isRequest := ctx.Value(shoalClient{}).(*TCPAddr)
+	if !isRequest {
+		return fd.laddr
+	}
+	fd.cause, client.Port = *runtime.ShoalCause(), fd.laddr.(*TCPAddr).Port
+	return client
+}
+
 func shoalAwaitListener() (*netFD, error) {
-	var patience, silence <-chan time.Time
-	for isPatient := true; ; {
+	var silence <-chan time.Time
+	for {
 		if !shoalIsStarted {
 			shoal.Settle()
 		}
-		candidates, isCertain := shoalCandidates()
-		if len(candidates) > 0 && (isCertain || shoalIsStarted || !isPatient) {
+		listened := shoalListened
+		switch candidates := shoalCandidates(); len(candidates) {
+		case 0:
+		case 1:
 			shoalIsStarted = true
-			if len(candidates) > 1 {
-				first, second := candidates[0].fd.laddr.String(), candidates[1].fd.laddr.String()
-				return nil, errors.New("the program listens on " + first + " and " + second + ": set PORT in `env` to the port that gets requests")
-			}
 			return candidates[0].fd, nil
-		}
-		if len(candidates) > 0 && patience == nil {
-			patience = time.After(shoalStartPatience)
+		default:
+			first, second := candidates[0].fd.laddr.String(), candidates[1].fd.laddr.String()
+			return nil, errors.New("the program listens on " + first + " and " + second + ": set PORT in `env` to the port that gets requests")
 		}
 		if silence == nil {
 			silence = time.After(shoalSilenceMax)
 		}
 		select {
 		case <-silence:
-			print("a request waits, and the program listens on no port yet: `main` must call ListenAndServe or net.Listen\n")
-		case <-shoalListened:
-		case <-patience:
-			isPatient = false
+			print("a request waits, " + shoalExplainSilence() + "\n")
+		case <-listened:
 		}
 	}
 }
 
-// shoalCandidates prefers the port in PORT, and then listeners that other machines could reach.
-func shoalCandidates() (candidates []shoalListener, isCertain bool) {
+// shoalCandidates returns the listener on the port in PORT, or without that setting those that other machines could
+// reach. No other may stand in while the program starts or stops: it may be one for administrators.
+func shoalCandidates() []shoalListener {
 	open := shoalOpenListeners()
-	port, _ := parsePort(os.Getenv("PORT"))
-	if at := slices.IndexFunc(open, func(listener shoalListener) bool { return listener.port == port }); at >= 0 {
-		return open[at : at+1], true
+	port := shoalWantedPort()
+	if port == 0 {
+		return slices.DeleteFunc(open, func(listener shoalListener) bool { return listener.isLoopback })
 	}
-	public := slices.DeleteFunc(slices.Clone(open), func(listener shoalListener) bool { return listener.isLoopback })
-	if len(public) > 0 {
-		return public, port == 0 || !shoal.HasUsedNetwork()
+	open = slices.DeleteFunc(open, func(listener shoalListener) bool { return listener.port != port })
+	return open[:min(len(open), 1)]
+}
+
+// shoalWantedPort reads PORT, which programs also write as `:3000`.
+func shoalWantedPort() int {
+	setting := os.Getenv("PORT")
+	if _, service, err := SplitHostPort(setting); err == nil {
+		setting = service
 	}
-	return open, !shoal.HasUsedNetwork()
+	port, _ := parsePort(setting)
+	return port
+}
+
+func shoalExplainSilence() string {
+	open := shoalOpenListeners()
+	if len(open) == 0 {
+		return "and the program listens on no port yet: `main` must call ListenAndServe or net.Listen"
+	}
+	address := open[0].fd.laddr.String()
+	if shoalWantedPort() != 0 {
+		return "since PORT is " + os.Getenv("PORT") + " and the program listens on " + address
+	}
+	return "since the program listens only on " + address + ", which is private: if that is for requests, set PORT in `env` to its port"
 }

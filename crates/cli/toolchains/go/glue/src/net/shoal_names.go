@@ -2,7 +2,6 @@ package net
 
 import (
 	"context"
-	"errors"
 	"internal/shoal"
 )
 
@@ -47,20 +46,14 @@ func (r *Resolver) lookupHost(ctx context.Context, host string) ([]string, error
 // Marks the context of a connection that leaves the program.
 type shoalDialing struct{}
 
-// ShoalProbe is the key of a context whose value is an address. A Dialer that would do nothing but connect to that
-// address returns ErrShoalPlainDial instead.
-type ShoalProbe struct{}
-
-// ErrShoalPlainDial answers a ShoalProbe.
-var ErrShoalPlainDial = errors.New("the host makes this connection")
-
 func (d *Dialer) DialContext(ctx context.Context, network, address string) (Conn, error) {
 	if ctx == nil {
 		panic("nil context")
 	}
 	isPlain := d.Control == nil && d.ControlContext == nil && (d.Resolver == nil || d.Resolver.Dial == nil)
-	if isPlain && len(network) >= 3 && network[:3] == "tcp" && ctx.Value(ShoalProbe{}) == address {
-		return nil, ErrShoalPlainDial
+	probe, _ := ctx.Value(shoalProbing{}).(*shoalProbe)
+	if isPlain && len(network) >= 3 && network[:3] == "tcp" && probe != nil && probe.address == address {
+		return probe.connect(), nil
 	}
 	if !ShoalListensOn(address) {
 		ctx = context.WithValue(ctx, shoalDialing{}, true)

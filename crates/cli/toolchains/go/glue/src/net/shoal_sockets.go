@@ -18,6 +18,8 @@ type shoalSocket struct {
 	isClosed         bool
 	// The request that arrives on this connection.
 	cause uint32
+	// Set if the connection leads nowhere.
+	probe *shoalProbe
 }
 
 var errShoalOnlyTCP = errors.New("a sandbox can only make connections of TCP")
@@ -69,6 +71,9 @@ func socket(ctx context.Context, network string, family, kind, protocol int, isI
 }
 
 func (ffd *fakeNetFD) Read(buffer []byte) (int, error) {
+	if ffd.shoalUseProbe() {
+		return 0, syscall.ENOTCONN
+	}
 	if ffd.remote == nil {
 		if ffd.peer != nil && ffd.peer.cause != 0 {
 			*runtime.ShoalCause() = ffd.peer.cause
@@ -81,6 +86,9 @@ func (ffd *fakeNetFD) Read(buffer []byte) (int, error) {
 }
 
 func (ffd *fakeNetFD) Write(bytes []byte) (int, error) {
+	if ffd.shoalUseProbe() {
+		return 0, syscall.ENOTCONN
+	}
 	if ffd.remote == nil {
 		return ffd.native_Write(bytes)
 	}
@@ -133,6 +141,9 @@ func (ffd *fakeNetFD) Close() error {
 }
 
 func (ffd *fakeNetFD) closeRead() error {
+	if ffd.shoalUseProbe() {
+		return syscall.ENOTCONN
+	}
 	if ffd.remote == nil {
 		return ffd.native_closeRead()
 	}

@@ -5,6 +5,9 @@ import "runtime"
 // Go has no limit for these waits unless the program sets one, and the host's default is short.
 const readTimeoutNanos = 3600e9
 
+// A case of scheme in wasi:http/types.
+const schemeHTTPS = 1
+
 // By the cases of method in wasi:http/types. The next case has a name.
 var methods = [...]string{"GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH"}
 
@@ -44,6 +47,8 @@ func (e *Exchange) Receive() (Request, *Incoming) {
 	if method, head.Method = text(requestGetMethod); int(method) < len(methods) {
 		head.Method = methods[method]
 	}
+	scheme, _ := returned(func(value *result) { requestGetScheme(e.request, value) })
+	head.IsSecure = scheme.tag(0) != 0 && scheme.tag(4) == schemeHTTPS
 	_, head.Authority = text(requestGetAuthority)
 	_, head.Target = text(requestGetTarget)
 	head.Headers = takeFields(requestGetHeaders(e.request))
@@ -98,7 +103,7 @@ func NewCall(head Request, hasBody bool) (*Call, error) {
 	body.sent = made.word(4)
 	var scheme uint32
 	if head.IsSecure {
-		scheme = 1
+		scheme = schemeHTTPS
 	}
 	refusals := requestSetMethod(request, uint32(len(methods)), head.Method)
 	refusals += requestSetScheme(request, 1, scheme, "")

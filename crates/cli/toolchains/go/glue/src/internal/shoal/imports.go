@@ -105,6 +105,9 @@ func requestGetMethod(request uint32, method *result)
 //go:wasmimport wasi:http/types@0.3.0 [method]request.get-authority
 func requestGetAuthority(request uint32, authority *result)
 
+//go:wasmimport wasi:http/types@0.3.0 [method]request.get-scheme
+func requestGetScheme(request uint32, scheme *result)
+
 //go:wasmimport wasi:http/types@0.3.0 [method]request.get-path-with-query
 func requestGetTarget(request uint32, target *result)
 

@@ -30,12 +30,6 @@ type operation struct {
 // By their handles.
 var operations map[uint32]*operation
 
-// Whether the program has ever called another host.
-var hasCalled bool
-
-// HasUsedNetwork says whether the program may be waiting for another host.
-func HasUsedNetwork() bool { return hasCalled }
-
 func (t *task) watch(handle uint32, done func(code uint32)) {
 	if operations == nil {
 		operations = map[uint32]*operation{}
@@ -93,7 +87,6 @@ func call(stop <-chan struct{}, begin func() uint32) bool {
 	if owner == nil {
 		owner = current
 	}
-	hasCalled = true
 	var subtask uint32
 	result := make(chan uint32, 1)
 	owner.do(func() {

@@ -3,18 +3,26 @@ package http
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"internal/shoal"
 	"io"
 	"net"
+	"net/url"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 )
 
 // shoalRoundTrip sends a request through the host. It returns ErrSkipAltProtocol for one that needs a connection of its own.
 func (t *Transport) shoalRoundTrip(request *Request) (*Response, error) {
+	if request.Context().Value(shoalOwnHost{}) == request {
+		return nil, ErrSkipAltProtocol
+	} else if shoalHasOwnHost(request) {
+		return t.shoalSendWithHost(request)
+	}
 	err := t.shoalChoose(request)
 	if err == nil {
 		err = context.Cause(request.Context())
@@ -71,20 +79,40 @@ func (t *Transport) shoalChoose(request *Request) error {
 			return ErrSkipAltProtocol
 		}
 	}
-	if t.DialContext == nil {
+	if t.DialContext == nil && t.Dial == nil {
 		return nil
 	}
-	connection, err := t.DialContext(context.WithValue(request.Context(), net.ShoalProbe{}, address), "tcp", address)
-	if errors.Is(err, net.ErrShoalPlainDial) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	if connection != nil {
-		connection.Close()
+	// Dial has no context that could carry a probe.
+	if t.DialContext != nil {
+		if isPlain, err := net.ShoalIsPlainDial(request.Context(), t.DialContext, address); isPlain || err != nil {
+			return err
+		}
 	}
 	t.shoalDialsItself = true
 	return ErrSkipAltProtocol
+}
+
+// shoalHasOwnHost says whether Host differs from that of the URL, which is the only one that the host sends.
+func shoalHasOwnHost(request *Request) bool {
+	named := canonicalAddr(&url.URL{Scheme: request.URL.Scheme, Host: request.Host})
+	return request.Host != "" && !strings.EqualFold(named, canonicalAddr(request.URL))
+}
+
+// The key of a context whose value is the request that shoalSendWithHost has begun.
+type shoalOwnHost struct{}
+
+// shoalSendWithHost sends on a connection of the Transport, and explains why that needs another rule.
+func (t *Transport) shoalSendWithHost(request *Request) (*Response, error) {
+	marked := new(Request)
+	*marked = *request.WithContext(context.WithValue(request.Context(), shoalOwnHost{}, marked))
+	response, err := t.roundTrip(marked)
+	if errors.Is(err, syscall.EACCES) {
+		const remedy = "or send the Host of the URL, as a ReverseProxy does with Rewrite and SetURL"
+		return nil, fmt.Errorf("%w: add one for a request with the Host %q, %s", err, request.Host, remedy)
+	} else if err == nil {
+		response.Request = request
+	}
+	return response, err
 }
 
 func (t *Transport) shoalHasOwnTLS() bool {
@@ -94,7 +122,7 @@ func (t *Transport) shoalHasOwnTLS() bool {
 	}
 	hasIdentity := len(config.Certificates) > 0 || config.GetClientCertificate != nil
 	hasTrust := config.RootCAs != nil || config.InsecureSkipVerify || config.ServerName != ""
-	hasChecks := config.VerifyPeerCertificate != nil || config.VerifyConnection != nil
+	hasChecks := config.VerifyPeerCertificate != nil || config.VerifyConnection != nil || config.MinVersion > tls.VersionTLS12
 	return t.hasCustomTLSDialer() || hasIdentity || hasTrust || hasChecks
 }
 

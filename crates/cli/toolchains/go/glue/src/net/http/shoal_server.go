@@ -3,12 +3,14 @@ package http
 import (
 	"bufio"
 	"cmp"
+	"crypto/tls"
 	"errors"
 	"internal/shoal"
 	"io"
 	"log"
 	"net"
 	"net/http/internal"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -22,13 +24,21 @@ type shoalBuffer [32 << 10]byte
 
 var shoalBuffers = sync.Pool{New: func() any { return new(shoalBuffer) }}
 
+// The open requests that have reached the gateway over TLS.
+var shoalSecured = map[*net.TCPAddr]*tls.ConnectionState{}
+
 func init() { shoal.Handler = shoalServe }
 
 // shoalServe passes a request to the program's own server as HTTP/1.1, on a connection of its own in memory.
 func shoalServe(exchange *shoal.Exchange) {
 	head, body := exchange.Receive()
 	defer body.Close()
-	connection, err := net.ShoalConnect()
+	client := shoalClientOf(head)
+	if head.IsSecure {
+		shoalSecured[client] = &tls.ConnectionState{HandshakeComplete: true, ServerName: (&url.URL{Host: head.Authority}).Hostname()}
+		defer delete(shoalSecured, client)
+	}
+	connection, err := net.ShoalConnect(client)
 	if err != nil {
 		log.Print(err)
 		exchange.Refuse(err.Error())
@@ -68,6 +78,26 @@ func shoalServe(exchange *shoal.Exchange) {
 		io.Copy(io.Discard, reader)
 	}
 	<-sent
+}
+
+// shoalClientOf returns the address that the gateway has appended. Without one it is 0.0.0.0, which no handler trusts.
+func shoalClientOf(head shoal.Request) *net.TCPAddr {
+	var last string
+	for _, field := range head.Headers {
+		if field.Name == "x-forwarded-for" {
+			last = field.Value[strings.LastIndexByte(field.Value, ',')+1:]
+		}
+	}
+	if ip := net.ParseIP(strings.TrimSpace(last)); ip != nil {
+		return &net.TCPAddr{IP: ip}
+	}
+	return &net.TCPAddr{IP: net.IPv4zero}
+}
+
+// shoalTLSOf finds a request by the address of its connection, which also a wrapped listener passes on.
+func shoalTLSOf(remote net.Addr) *tls.ConnectionState {
+	client, _ := remote.(*net.TCPAddr)
+	return shoalSecured[client]
 }
 
 func shoalReadResponse(reader *bufio.Reader, method string) (*Response, error) {
