@@ -11,6 +11,7 @@ import dependencies
 import engine
 import imports
 import project
+import requirements
 from errors import BuildError
 
 # Above this a build names the largest files, since each sandbox counts them as memory.
@@ -19,9 +20,12 @@ PROJECT_BYTES_USUAL = 16 << 20
 
 def componentize(entry_text: str, target: Path) -> None:
     entry = project.entry_of(entry_text)
+    target.parent.mkdir(parents=True, exist_ok=True)
     files, left_out = project.files_of(Path.cwd(), target)
+    for line in project.summary(left_out):
+        print(line, file=sys.stderr)
     packages = dependencies.installed(Path.cwd(), Path(entry["file"].removeprefix("/app/")).parent)
-    own = archive.pack("app", files, {"entry": entry, "leftOut": left_out})
+    own = archive.pack("app", requirements.own_metadata(Path.cwd()) | files, {"entry": entry, "leftOut": left_out})
     standard = archive.Layer.load(engine.STANDARD_LIBRARY)
     imports.Program(entry["path"], [own, standard, packages], packages.notes["native"], left_out).check(entry["module"])
     if len(own.data) > PROJECT_BYTES_USUAL:
@@ -30,7 +34,6 @@ def componentize(entry_text: str, target: Path) -> None:
     built = component.with_archive(engine.COMPONENT.read_bytes(), engine.facts()["archivePlace"], standard.data + packages.data + own.data)
     # `shoal dev` must not see half of the file.
     aside = target.with_name(f".{target.name}.{os.getpid()}")
-    target.parent.mkdir(parents=True, exist_ok=True)
     aside.write_bytes(built)
     aside.replace(target)
 

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import engine
+from encoding import as_utf8
 
 LENGTH_BYTES = 4
 
@@ -43,18 +44,21 @@ class Layer:
 
 
 def pack(directory: str, files: dict[str, bytes], notes: dict[str, Any], keeps_sources: bool = True) -> Layer:
+    """A name that ends with a slash is a directory."""
     compiled = compile_modules({f"/{directory}/{name}": content for name, content in files.items() if name.endswith(".py")})
     tree: dict[str, Any] = {}
     blobs = bytearray()
     for name in sorted(files):
-        code = compiled.get(f"/{directory}/{name}", ({}, b""))[1]
-        content = files[name] if keeps_sources or not code else b""
-        start = len(blobs)
-        blobs += zlib.compress(content)
         *parents, last = name.split("/")
         branch = tree
         for parent in parents:
             branch = branch.setdefault(parent, {})
+        if not last:
+            continue
+        code = compiled.get(f"/{directory}/{name}", ({}, b""))[1]
+        content = files[name] if keeps_sources or not code else b""
+        start = len(blobs)
+        blobs += zlib.compress(content)
         branch[last] = [len(content), start, len(blobs), len(blobs) + len(code)]
         blobs += code
     index = json.dumps({"directory": directory, "length": len(blobs), "notes": notes, "files": tree}, separators=(",", ":")).encode()
@@ -70,7 +74,7 @@ def compile_modules(sources: dict[str, bytes]) -> dict[str, tuple[dict[str, Any]
     with contextlib.closing(sqlite3.connect(engine.TOOLS.parent / "compiled.sqlite", timeout=600)) as cache:
         cache.execute("CREATE TABLE IF NOT EXISTS modules (key BLOB PRIMARY KEY, found TEXT, code BLOB)")
         rows = {path: cache.execute("SELECT found, code FROM modules WHERE key = ?", [key]).fetchone() for path, key in keys.items()}
-        missing = {path: sources[path] for path, row in rows.items() if not row}
+        missing = {path: as_utf8(sources[path]) for path, row in rows.items() if not row}
         if missing:
             for path, (found, code) in zip(missing, engine.compile_all(missing), strict=True):
                 rows[path] = json.dumps(found), zlib.compress(code) if code else b""

@@ -1,5 +1,6 @@
 """Installs the packages of a project for the Python of the engine. Their compiled modules are for Linux, and are left out."""
 
+import functools
 import hashlib
 import importlib.metadata
 import os
@@ -32,37 +33,62 @@ ALTERNATIVES = {
     "uvloop": "asyncio needs none here",
     "greenlet": "use the interface without `async`",
     "gevent": "use asyncio",
+    "uwsgi": "Shoal is the server",
+}
+
+# Lists often name them, though they have no wheel for Linux and nothing that a sandbox could run. With the module of each.
+WITHOUT_WHEELS = {
+    "psycopg2": "psycopg2",
+    "mysqlclient": "MySQLdb",
+    "uwsgi": "uwsgi",
+    "pywin32": "win32api",
+    "pywinpty": "winpty",
+    "twisted-iocpsupport": "twisted_iocpsupport",
 }
 
 
 def installed(project: Path, entry_directory: Path) -> archive.Layer:
     wanted = requirements.of(project, entry_directory)
     fingerprint = wanted.fingerprint()
+    text = wanted.text().lower().replace("_", "-")
+    excluded = [name for name in WITHOUT_WHEELS if re.search(rf"^[^#\n]*?(?<![\w-]){name}(?![\w-])", text, re.MULTILINE)]
+    for name in excluded:
+        print(f"not installed: {why_native(name)}", file=sys.stderr)
     kept = engine.TOOLS / "packages" / hashlib.sha256(repr(fingerprint).encode()).hexdigest()
     if fingerprint is not None and kept.exists():
         return archive.Layer.load(kept)
     with tempfile.TemporaryDirectory() as scratch:
         directory = Path(scratch, "packages")
         directory.mkdir()
-        if wanted.file or wanted.lines:
-            print(f"installing the packages of {wanted.file.name if wanted.file else 'Pipfile.lock'}", file=sys.stderr)
-            install(resolve(wanted, Path(scratch)), directory)
+        if wanted.file:
+            print(f"installing the packages of {wanted.file.name}", file=sys.stderr)
+            install([wanted.with_hashes(line) for line in resolve(wanted, excluded, Path(scratch))], directory)
         names = [str(path.relative_to(directory)) for path in directory.rglob("*") if path.is_file()]
         files = {name: (directory / name).read_bytes() for name in names if not UNUSED.search(name)}
-        layer = archive.pack("packages", files, {"native": native_modules(directory)})
+        native = {WITHOUT_WHEELS[name]: why_native(name) for name in excluded} | native_modules(directory)
+        layer = archive.pack("packages", files, {"native": native})
     if fingerprint is not None:
         layer.save(kept)
     return layer
 
 
-def uv(*arguments: object) -> subprocess.CompletedProcess[str]:
+def why_native(package: str) -> str:
+    return f"{package} has native code, which no sandbox can load: {ALTERNATIVES.get(package, 'choose a package of pure Python')}"
+
+
+@functools.cache
+def environment() -> dict[str, str]:
     """With the indexes and authorities that pip is set up for, so that a private package is not looked for in public."""
-    listed = subprocess.run([sys.executable, "-m", "pip", "config", "list"], capture_output=True, text=True, check=False).stdout
+    # Without `-I`, a module of the project would run in place of one that pip imports.
+    listed = subprocess.run([sys.executable, "-I", "-m", "pip", "config", "list"], capture_output=True, text=True, check=False).stdout
     settings = dict(re.findall(r"^(?:global|install|:env:)\.([\w-]+)='(.*)'$", listed, re.MULTILINE))
     names = {"index-url": "UV_INDEX_URL", "extra-index-url": "UV_EXTRA_INDEX_URL", "cert": "SSL_CERT_FILE"}
-    environment = {names[name]: value.replace("\\n", " ").strip() for name, value in settings.items() if name in names} | dict(os.environ)
+    return {names[name]: value.replace("\\n", " ").strip() for name, value in settings.items() if name in names} | dict(os.environ)
+
+
+def uv(*arguments: object) -> subprocess.CompletedProcess[str]:
     command = [str(engine.PROGRAMS / "uv"), "--quiet", "--system-certs", "--no-python-downloads", "pip", *map(str, arguments)]
-    return subprocess.run([*command, "--python", sys.executable], env=environment, capture_output=True, text=True, check=False)
+    return subprocess.run([*command, "--python", sys.executable], env=environment(), capture_output=True, text=True, check=False)
 
 
 def carried_versions() -> dict[str, str]:
@@ -70,21 +96,23 @@ def carried_versions() -> dict[str, str]:
     return dict(re.findall(r"^([\w-]+)==(\S+)", (engine.NATIVE / "versions.txt").read_text().replace("_", "-"), re.MULTILINE))
 
 
-def resolve(wanted: requirements.Requirements, scratch: Path) -> list[str]:
+def resolve(wanted: requirements.Requirements, excluded: list[str], scratch: Path) -> list[str]:
     """The lines of a requirements file with every package. It has the versions of the engine where the project allows them."""
-    source = wanted.file or scratch / "requirements.txt"
-    if not wanted.file:
-        source.write_text("\n".join(wanted.lines))
+    assert wanted.file
+    source = wanted.file if wanted.lines is None else scratch / "requirements.txt"
+    (scratch / "requirements.txt").write_text("\n".join(wanted.lines or []), "utf-8")
+    (scratch / "excluded.txt").write_text("\n".join(excluded))
 
     def attempt(pins: list[str]) -> subprocess.CompletedProcess[str]:
         (scratch / "constraints.txt").write_text("\n".join([*wanted.pins, *pins]))
         options = ["--no-header", "--no-annotate", "--emit-index-url", "--emit-find-links", "--constraint", scratch / "constraints.txt"]
-        return uv("compile", source, *TARGET, *options)
+        return uv("compile", source, *TARGET, *options, "--excludes", scratch / "excluded.txt")
 
     preferred = [f"{name}=={version}" for name, version in carried_versions().items()]
     if (resolved := attempt(preferred)).returncode:
         if (resolved := attempt([])).returncode:
-            raise BuildError(f"the packages of {source.name} cannot be resolved for Python 3.14:\n{resolved.stderr.rstrip()}")
+            advice = "\nexact versions are those of the lock file; if it is out of date, lock the project again" if wanted.pins else ""
+            raise BuildError(f"the packages of {wanted.file.name} cannot be resolved for Python 3.14:\n{resolved.stderr.rstrip()}{advice}")
         fitting = attempt([pin for pin in preferred if not attempt([pin]).returncode])
         resolved = resolved if fitting.returncode else fitting
     # The project's own files are in the component anyway.
@@ -100,14 +128,20 @@ def install(lines: list[str], directory: Path) -> None:
         listing.write_text("\n".join([*options, *some]))
         return uv("install", "--no-deps", "--link-mode=copy", "--target", directory, "--requirement", listing, *target)
 
+    local = [package for package in packages if requirements.LOCAL_PACKAGE.search(package)]
+    packages = [package for package in packages if package not in local]
+    # The installer would take the wheel of an earlier build, since it notices only a change of pyproject.toml.
+    if local and attempt(local, "--refresh", *TARGET).returncode and (built := attempt(local, "--refresh")).returncode:
+        raise BuildError(f"{built.stderr.rstrip()}\n{', '.join(local)} cannot be installed")
     if not packages or not attempt(packages, *TARGET, "--only-binary=:all:").returncode:
         return
     # An older release has no wheel for Python 3.14. Any other has the same sources, and the last resort is to build one.
     for package in packages:
-        older = [["--python-version", f"3.{minor}", *TARGET[2:], "--only-binary=:all:"] for minor in (14, 12, 10)]
+        older = [["--python-version", f"3.{minor}", *TARGET[2:], "--only-binary=:all:"] for minor in range(14, 7, -1)]
         if all(attempt([package], *target).returncode for target in older) and (built := attempt([package])).returncode:
             advice = ALTERNATIVES.get(package.partition("==")[0], "remove it, or choose a package of pure Python")
-            raise BuildError(f"{built.stderr.rstrip()}\n{package} cannot be installed: {advice}")
+            advice = "its files are not those that the project has locked" if "Hash mismatch" in built.stderr else advice
+            raise BuildError(f"{built.stderr.rstrip()}\n{package.partition(' --hash')[0]} cannot be installed: {advice}")
 
 
 def native_modules(directory: Path) -> dict[str, str | None]:
@@ -117,8 +151,7 @@ def native_modules(directory: Path) -> dict[str, str | None]:
         name = re.sub("[-_.]+", "-", package.name).lower()
         for file in (file for file in package.files or [] if file.suffix == ".so"):
             module = ".".join([*file.parts[:-1], file.name.partition(".")[0]])
-            advice = ALTERNATIVES.get(name, "choose a package of pure Python")
-            reason: str | None = f"{name} has native code, which no sandbox can load: {advice}"
+            reason: str | None = why_native(name)
             if module in engine.facts()["linked"]:
                 is_carried = carried.get(name) == package.version
                 above = ", and the pydantic that needs it" if name == "pydantic-core" else ""

@@ -2,22 +2,40 @@
 
 import os
 import re
+import subprocess
 from pathlib import Path
 from typing import Any
 
 import pathspec
+from encoding import decode, text_of
 from errors import BuildError
 
 NAMED = re.compile(r"(?P<module>[\w.-]+):(?P<name>[\w.]+(\(\))?)")
 
-# Of tools, and never read by a program.
-GENERATED = pathspec.GitIgnoreSpec.from_lines([".*", "__pycache__", "node_modules", "*.wasm", "*.pyc", "*.egg-info", "*.so"])
+patterns = pathspec.GitIgnoreSpec.from_lines
 
-# A component is stored on every node and in backups, so files that tend to hold secrets or data stay out of it.
-PRIVATE = pathspec.GitIgnoreSpec.from_lines(
-    "*.env *.env.* *.pem *.key *.p12 *.pfx id_rsa* id_ed25519* *.sqlite *.sqlite3 *.db *.log *.tfstate* *.tfvars".split()
+# Never read by a program, so a build does not mention them.
+OF_TOOLS = patterns(".git* .*_cache .DS_Store .idea .vscode .shoal .*.sw? __pycache__ *.pyc *.egg-info".split())
+
+# Generated for the program, which would quietly answer otherwise without them. They go in although git ignores them.
+GENERATED = patterns("*.mo staticfiles *_pb2.py *_pb2_grpc.py _version.py".split())
+
+# A component is stored on every node and in backups, so files that tend to hold settings, secrets or data stay out of it.
+PRIVATE = patterns(
+    """*.env *.env.* *.key *.p12 *.pfx *.jks id_rsa* id_ed25519* *.tfstate* *.tfvars *.log *.sqlite *.sqlite3 *.db *-wal *-shm *-journal
+    secrets.json secrets.y*ml secrets.toml secrets.ini credentials.json client_secret*.json
+    dockerfile procfile compose*.y*ml docker-compose*.y*ml""".split()
 )
-PRIVATE_TEXT = re.compile(rb"^-----BEGIN [A-Z ]*PRIVATE KEY|\"private_key\": \"-----|^\W*apiVersion\W+shoal\.dev/", re.MULTILINE)
+PRIVATE_TEXT = re.compile(
+    r"-----BEGIN [A-Z ]*PRIVATE KEY[A-Z ]*-----(\\[rn]|\s)+[\w+/-]{7}|apiVersion\W+shoal\.dev/|(?m:^kind:\s*Secret\b)"
+)
+PACKAGE_LISTS = patterns("*requirements*.txt **/requirements/*.txt pyproject.toml pipfile *.lock pip.conf uv.toml".split())
+URL_WITH_LOGIN = re.compile(r"https?://[^/\s\"']+@")
+
+# The version and layer of a component. A module for browsers has others.
+COMPONENT_HEADER = b"\0asm\x0d\0\x01\0"
+
+NAMES_SHOWN_MAX = 8
 
 Rules = list[tuple[Path, pathspec.GitIgnoreSpec]]
 
@@ -37,6 +55,8 @@ def entry_of(text: str) -> dict[str, Any]:
         file = Path(os.path.relpath(path))
         if not file.is_file() or file.parts[0] == "..":
             raise BuildError(f"{path} is not a file in this directory; run the command at the top of the project")
+        if file.suffix != ".py" or "." in file.stem:
+            raise BuildError(f"{path} cannot be imported; give it a name whose only dot is that of `.py`")
         root = next((parent for parent in file.parents if not (parent / "__init__.py").exists()), Path())
         module = ".".join(file.relative_to(root).with_suffix("").parts).removesuffix(".__init__")
     path_in_sandbox = [str(Path("/app", directory)) for directory in dict.fromkeys([root, *roots])]
@@ -44,38 +64,80 @@ def entry_of(text: str) -> dict[str, Any]:
 
 
 def files_of(top: Path, target: Path) -> tuple[dict[str, bytes], dict[str, str]]:
-    """The content of the files by their relative path, and the reason for each one that is left out by its path in the sandbox."""
+    """The content of the files by their relative path, and the reason for each one that is left out by its path in the sandbox.
+
+    The path of a directory ends with a slash: a program may need one that is empty.
+    """
     files: dict[str, bytes] = {}
     left_out: dict[str, str] = {}
+    repository = next((parent for parent in [top, *top.parents] if (parent / ".git").exists()), top)
+    tracked = tracked_paths(top) if (repository / ".git").exists() else set()
 
-    def visit(directory: Path, rules: Rules, above: list[Path]) -> None:
+    def visit(directory: Path, rules: Rules, above: list[Path], is_in_ignored: bool) -> None:
         rules = rules + rules_of(directory)
         for path in sorted(directory.iterdir()):
             name = str(path.relative_to(top))
-            if GENERATED.match_file(path.name) or path == top / target or not path.exists() or is_environment(path):
+            if is_of_tools(path, top / target) or any(parent.is_relative_to(path.resolve()) for parent in above):
                 continue
-            if reason := why_left_out(path, rules):
+            has_rule = is_in_ignored or is_ignored(path, rules)
+            is_wanted = not has_rule or name in tracked or GENERATED.match_file(name)
+            if reason := why_left_out(path, name, repository.resolve()) if is_wanted else "which .gitignore names":
                 left_out[f"/app/{name}"] = reason
             elif path.is_file():
                 files[name] = path.read_bytes()
-            elif path.is_dir() and path.resolve() not in above:
-                visit(path, rules, [*above, path.resolve()])
+            elif path.is_dir():
+                files[f"{name}/"] = b""
+                visit(path, rules, [*above, path.resolve()], has_rule)
 
-    repository = next((parent for parent in [top, *top.parents] if (parent / ".git").exists()), top)
     outer = [rule for parent in reversed(top.parents) if parent.is_relative_to(repository) for rule in rules_of(parent)]
+    outer = rules_of(repository, ".git/info/exclude") + outer
     # A project that its repository ignores as a whole is still meant to be built.
-    visit(top, [] if is_ignored(top, outer) else outer, [top.resolve()])
+    visit(top, [] if top != repository and is_ignored(top, outer) else outer, [top.resolve()], False)
     return files, left_out
 
 
-def is_environment(path: Path) -> bool:
-    return (path / "pyvenv.cfg").exists() or (path / "conda-meta").exists()
+def summary(left_out: dict[str, str]) -> list[str]:
+    """One line for each reason."""
+    lines = []
+    for reason in sorted(set(left_out.values())):
+        names = [path.removeprefix("/app/") for path, its_reason in left_out.items() if its_reason == reason]
+        more = f" and {len(names) - NAMES_SHOWN_MAX} more" if len(names) > NAMES_SHOWN_MAX else ""
+        lines.append(f"leaving out each file {reason}: {', '.join(names[:NAMES_SHOWN_MAX])}{more}")
+    return lines
 
 
-def rules_of(directory: Path) -> Rules:
-    file = directory / ".gitignore"
-    lines = file.read_text("utf-8-sig", errors="replace").splitlines() if file.is_file() else []
-    return [(directory, pathspec.GitIgnoreSpec.from_lines(lines))] if lines else []
+def tracked_paths(top: Path) -> set[str]:
+    """With their directories. No rule of .gitignore applies to them."""
+    try:
+        listed = subprocess.run(["git", "ls-files", "-z", "--recurse-submodules"], cwd=top, capture_output=True, check=False).stdout
+    except FileNotFoundError:
+        return set()
+    return {str(path) for name in os.fsdecode(listed).split("\0") for path in (Path(name), *Path(name).parents)}
+
+
+def is_of_tools(path: Path, target: Path) -> bool:
+    """Also what is not there, such as the link with which an editor locks a file."""
+    is_output = path == target or path.name.startswith(f".{target.name}.")
+    if OF_TOOLS.match_file(path.name) or is_output or not os.path.exists(path):
+        return True
+    if path.suffix == ".wasm" and path.is_file():
+        return path.read_bytes().startswith(COMPONENT_HEADER)
+    return os.path.exists(path / "pyvenv.cfg") or os.path.exists(path / "conda-meta")
+
+
+def rules_of(directory: Path, name: str = ".gitignore") -> Rules:
+    file = directory / name
+    lines = list(filter(is_pattern, text_of(file).splitlines())) if os.path.isfile(file) else []
+    return [(directory, patterns(lines))] if lines else []
+
+
+def is_pattern(line: str) -> bool:
+    """git skips a line that is none."""
+    try:
+        patterns([line])
+    except (ValueError, re.error):
+        return False
+    return True
 
 
 def is_ignored(path: Path, rules: Rules) -> bool:
@@ -83,9 +145,22 @@ def is_ignored(path: Path, rules: Rules) -> bool:
     return next((verdict for verdict in verdicts if verdict is not None), False)
 
 
-def why_left_out(path: Path, rules: Rules) -> str | None:
-    if is_ignored(path, rules):
-        return "which .gitignore names"
-    if path.is_file() and path.suffix != ".py" and (PRIVATE.match_file(path.name) or PRIVATE_TEXT.search(path.read_bytes())):
+def why_left_out(path: Path, name: str, repository: Path) -> str | None:
+    """A link is judged by its own name and by that of its target."""
+    real = path.resolve()
+    if not real.is_relative_to(repository):
+        return "which links to a place outside the project"
+    names = [path.name, *(Path(os.path.relpath(real, path.parent.resolve())).parts if path.is_symlink() else [])]
+    if any(part.startswith(".") and part not in (".", "..", ".well-known") for part in names):
+        return "which is hidden"
+    if path.name == "node_modules":
+        return "which npm has installed"
+    if not path.is_file() or real.suffix == ".py":
+        return None
+    if path.suffix in (".so", ".pyd"):
+        return "which has native code"
+    if any(PRIVATE.match_file(part.lower()) for part in (path.name, real.name)):
         return "which may hold secrets"
-    return None
+    text = decode(path.read_bytes())
+    has_login = PACKAGE_LISTS.match_file(name.lower()) and URL_WITH_LOGIN.search(text)
+    return "which may hold secrets" if has_login or PRIVATE_TEXT.search(text) else None

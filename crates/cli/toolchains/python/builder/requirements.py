@@ -1,13 +1,15 @@
 """Finds out which packages a project asks for, and in which versions."""
 
-import codecs
 import json
 import re
 import sys
 from collections import Counter
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
+import poetry
+from encoding import text_of
 from errors import BuildError
 
 if sys.version_info >= (3, 11):
@@ -16,43 +18,117 @@ else:
     import tomli as tomllib
 
 LOCK_FILES = ("uv.lock", "poetry.lock", "pdm.lock")
+# Read if a project has no other list. The resolver runs setup.py.
+OTHER_LISTS = ("requirements/production.txt", "requirements/prod.txt", "requirements/base.txt", "setup.cfg", "setup.py")
+PINNED = re.compile(r"^\s*([\w.-]+)(?:\[.*?\])?\s*==\s*([^\s;]+)(.*)", re.MULTILINE)
 INCLUDE = re.compile(r"^\s*(?:-[rc]|--requirement|--constraint)[\s=]*(\S+)", re.MULTILINE)
 LOCAL_PACKAGE = re.compile(r"^\s*(?:-e\s*|--editable[\s=]*)?(?:\.|/)|file:|\bpath\s*=|\bworkspace\s*=", re.MULTILINE)
 
 
 @dataclass
 class Requirements:
-    # The file that the resolver reads, or else `lines`.
     file: Path | None = None
-    lines: list[str] = field(default_factory=list)
+    # What the resolver gets in place of a file that it cannot read.
+    lines: list[str] | None = None
     # The versions of a lock file. As constraints they also let a package in that the lock file does not have yet.
     pins: list[str] = field(default_factory=list)
+    # The hashes that the files of a release may have, by `release_of`.
+    hashes: dict[str, list[str]] = field(default_factory=dict)
+
+    def text(self) -> str:
+        return "\n".join([*(self.lines or []), *self.pins, with_includes(self.file, set()) if self.file else ""])
 
     def fingerprint(self) -> str | None:
         """Equal for equal requirements. None if they name a directory, whose content may have changed."""
-        text = "\n".join([*self.lines, *self.pins, with_includes(self.file, set()) if self.file else ""])
-        return None if LOCAL_PACKAGE.search(text) else text
+        text = self.text()
+        return None if LOCAL_PACKAGE.search(text) else f"{text}{self.hashes}"
+
+    def with_hashes(self, line: str) -> str:
+        """A line of the resolver, so that the installer refuses other files than those that the project has locked."""
+        pinned = PINNED.match(line)
+        hashes = self.hashes.get(release_of(pinned[1], pinned[2]), []) if pinned else []
+        return " ".join([line, *(f"--hash={value}" for value in hashes)])
 
 
 def of(project: Path, entry_directory: Path) -> Requirements:
     for directory in (project, project / entry_directory):
-        has_lock = any((directory / name).is_file() for name in LOCK_FILES)
+        lock = next((directory / name for name in LOCK_FILES if (directory / name).is_file()), None)
         description = directory / "pyproject.toml"
         has_dependencies = description.is_file() and re.search("dependencies", text_of(description))
-        if (directory / "requirements.txt").is_file() and not (has_lock and has_dependencies):
-            return Requirements(directory / "requirements.txt")
+        if (directory / "requirements.txt").is_file() and not (lock and has_dependencies):
+            return of_list(directory / "requirements.txt")
         if has_dependencies:
-            return Requirements(description, pins=pins_of(directory))
+            return of_description(description, lock)
         if (directory / "Pipfile.lock").is_file():
-            return Requirements(lines=pipenv_lines(directory / "Pipfile.lock"))
+            return of_pipenv(directory / "Pipfile.lock")
         if (directory / "Pipfile").is_file():
             raise BuildError("Pipfile has no Pipfile.lock; run `pipenv lock`")
+    for file in (project / name for name in OTHER_LISTS if (project / name).is_file()):
+        if file.suffix == ".txt" or "install_requires" in text_of(file):
+            return of_list(file)
     return Requirements()
 
 
-def text_of(file: Path) -> str:
-    content = file.read_bytes()
-    return content.decode("utf-16" if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig", errors="replace")
+def release_of(name: str, version: str) -> str:
+    return f"{re.sub('[-_.]+', '-', name).lower()}=={version}"
+
+
+def of_list(file: Path) -> Requirements:
+    text = with_includes(file, set())
+    pinned = PINNED.findall(re.sub(r"\\\r?\n", " ", text))
+    hashes = {release_of(name, version): found for name, version, rest in pinned if (found := re.findall(r"--hash[= ](\S+)", rest))}
+    # The resolver refuses a comment in a code page of Windows.
+    has_other_encoding = file.suffix == ".txt" and "\N{REPLACEMENT CHARACTER}" in text
+    return Requirements(file, lines=flattened(file, set()) if has_other_encoding else None, hashes=hashes)
+
+
+def flattened(file: Path, seen: set[Path]) -> list[str]:
+    """The lines of a list and of those that it includes. Constraints stay in their files."""
+    seen.add(file.resolve())
+    lines = []
+    for line in text_of(file).splitlines():
+        if not (include := INCLUDE.match(line)) or not (path := (file.parent / include[1]).resolve()).is_file():
+            lines.append(line)
+        elif line.lstrip().lstrip("-").startswith("c"):
+            lines.append(f"--constraint {path}")
+        elif path not in seen:
+            lines += flattened(path, seen)
+    return lines
+
+
+def of_description(file: Path, lock: Path | None) -> Requirements:
+    description, wanted = read_toml(file), Requirements(file)
+    of_poetry = description.get("tool", {}).get("poetry", {})
+    if "dependencies" in of_poetry and "dependencies" not in description.get("project", {}):
+        wanted.lines = poetry.lines_of(of_poetry, file.parent)
+    packages = [package for package in read_toml(lock).get("package", []) if "version" in package] if lock else []
+    # Of several versions the one for the newest Python comes last.
+    counts = Counter(package["name"] for package in packages)
+    versions = {package["name"]: package["version"] for package in packages}
+    wanted.pins = [f"{name}{'==' if counts[name] == 1 else '<='}{version}" for name, version in versions.items()]
+    for package in packages:
+        files = [*package.get("files", []), *package.get("wheels", []), package.get("sdist", {})]
+        wanted.hashes[release_of(package["name"], package["version"])] = [file["hash"] for file in files if "hash" in file]
+    return wanted
+
+
+def read_toml(file: Path) -> dict[str, Any]:
+    try:
+        content: dict[str, Any] = tomllib.loads(text_of(file))
+    except tomllib.TOMLDecodeError as error:
+        raise BuildError(f"{file.name} cannot be read: {error}") from None
+    return content
+
+
+def own_metadata(project: Path) -> dict[str, bytes]:
+    """What an installation of the project would add, since programs ask `importlib.metadata` for their version."""
+    description = read_toml(project / "pyproject.toml") if (project / "pyproject.toml").is_file() else {}
+    facts = description.get("tool", {}).get("poetry", {}) | description.get("project", {})
+    if "name" not in facts or "version" not in facts:
+        return {}
+    name, version = facts["name"], facts["version"]
+    content = f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n"
+    return {f"{re.sub('[-_./]+', '_', name)}-{version}.dist-info/METADATA": content.encode()}
 
 
 def with_includes(file: Path, seen: set[Path]) -> str:
@@ -62,24 +138,13 @@ def with_includes(file: Path, seen: set[Path]) -> str:
     return "\n".join([text, *(with_includes(path, seen) for path in included)])
 
 
-def pins_of(directory: Path) -> list[str]:
-    for lock in (directory / name for name in LOCK_FILES if (directory / name).is_file()):
-        try:
-            packages = tomllib.loads(text_of(lock)).get("package", [])
-        except tomllib.TOMLDecodeError as error:
-            raise BuildError(f"{lock.name} cannot be read: {error}") from None
-        # Of several versions the one for the newest Python comes last.
-        counts = Counter(package["name"] for package in packages)
-        versions = {package["name"]: package["version"] for package in packages if "version" in package}
-        return [f"{name}{'==' if counts[name] == 1 else '<='}{version}" for name, version in versions.items()]
-    return []
-
-
-def pipenv_lines(lock: Path) -> list[str]:
+def of_pipenv(lock: Path) -> Requirements:
     try:
         packages = json.loads(text_of(lock))["default"]
     except (ValueError, KeyError) as error:
         raise BuildError(f"Pipfile.lock cannot be read: {error}; run `pipenv lock`") from None
     if unpinned := [name for name, package in packages.items() if "version" not in package]:
         raise BuildError(f"Pipfile.lock has no version of {', '.join(unpinned)}; run `pipenv requirements > requirements.txt`")
-    return ["; ".join(filter(None, [name + package["version"], package.get("markers")])) for name, package in packages.items()]
+    lines = ["; ".join(filter(None, [name + package["version"], package.get("markers")])) for name, package in packages.items()]
+    hashes = {release_of(name, package["version"].lstrip("=")): package.get("hashes", []) for name, package in packages.items()}
+    return Requirements(lock, lines=lines, hashes=hashes)
