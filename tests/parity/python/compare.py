@@ -1,8 +1,11 @@
 """Usage: compare.py wsgi|asgi URL-OF-CPYTHON URL-OF-SHOAL. Fails if any answer differs."""
 
+import socket
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from urllib.parse import urlsplit
 
 import requests
 
@@ -40,6 +43,7 @@ ASGI: list[Case] = [
     ("POST", "/orders", 422, {"json": {"product": "a b", "price": "x"}}),
     ("GET", "/openapi.json", 200, {}),
     ("GET", "/gather", 200, {}),
+    ("GET", "/from-thread", 200, {}),
     ("GET", "/files/page.html", 200, {}),
     ("HEAD", "/files/page.html", 200, {}),
 ]
@@ -66,10 +70,26 @@ def looks_complete(server: str) -> bool:
         return False
 
 
+def unescaped(server: str) -> bytes:
+    """As curl sends it. gunicorn refuses it, and other servers take it for the escaped one."""
+    url = urlsplit(server)
+    with socket.create_connection((url.hostname, url.port or 80), 240) as connection:
+        connection.sendall(f"GET /echo?a=日本 HTTP/1.0\r\nHost: {url.netloc}\r\n\r\n".encode())
+        return connection.makefile("rb").read().partition(b"\r\n\r\n")[2]
+
+
+def finds_expired(server: str) -> bool:
+    time.sleep(0.1)
+    return ask(server, "GET", "/expiring", {})[3] != b"[]"
+
+
 cases = BOTH + ASGI
 if interface == "wsgi":
     cases = BOTH + WSGI + [("GET", f"/probes/{name}", 200, {}) for name in requests.get(f"{native}/probes", timeout=240).json()]
     assert not looks_complete(shoal), "a broken response looks complete"
+    assert unescaped(shoal) == ask(native, "GET", "/echo?a=日本", {})[3], "a query that is not escaped differs"
+else:
+    assert not any(map(finds_expired, [native, shoal] * 4)), "a request has run before a timer that was due"
 differences = sum(map(differs, cases))
 path = "/echo" if interface == "wsgi" else "/settings"
 with ThreadPoolExecutor(20) as burst:

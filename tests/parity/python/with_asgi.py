@@ -9,6 +9,7 @@ from datetime import date
 from decimal import Decimal
 from typing import Annotated, Any
 
+import anyio
 import httpx
 import uvicorn
 from django.core.asgi import get_asgi_application
@@ -20,6 +21,7 @@ from pydantic import BaseModel, Field
 os.environ.setdefault("DJANGO_SETTINGS_MODULE", "shop.settings")
 SECRET = os.environ.get("SECRET", "dev")
 PEER = os.environ["PEER"]
+tokens: list[str] = []
 
 
 @asynccontextmanager
@@ -76,6 +78,20 @@ async def stream() -> Any:
             yield f"{number}\n" * 30_000
 
     return StreamingResponse(pieces())
+
+
+@app.get("/from-thread")
+def from_thread() -> Any:
+    return anyio.from_thread.run(asyncio.sleep, 0.001, "slept")
+
+
+@app.get("/expiring")
+async def expiring() -> Any:
+    """The timer is due while no request runs."""
+    found = list(tokens)
+    tokens.append("expired")
+    asyncio.get_running_loop().call_later(0.03, tokens.clear)
+    return found
 
 
 @app.get("/fail")

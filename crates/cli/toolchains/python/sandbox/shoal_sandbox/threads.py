@@ -1,15 +1,24 @@
 """A sandbox has one thread. Work that is handed to a pool of threads runs in it, and a thread of the program is refused."""
 
 import asyncio
+import contextlib
 import contextvars
+import functools
+import queue
 import sys
 import threading
+import time
 import types
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, NoReturn
 
+from .net.channels import deadline_after, sleep
 from .patching import after_import, replace
+
+# The loops that have been left for a piece of work, the innermost last. None for one that was left in the middle of a callback.
+left_loops: list[Any] = []
 
 
 def refuse_thread(*_: object) -> NoReturn:
@@ -20,46 +29,132 @@ def refuse_process(*_: object, **__: object) -> NoReturn:
     raise OSError("can't start new process: a sandbox has only one; use a Queue or a Job")
 
 
+@contextlib.contextmanager
+def another_thread(loop: Any, may_go_on: bool) -> Iterator[None]:
+    """Work in here finds no running loop and no task, and may start its own."""
+    if task := asyncio.current_task(loop):
+        asyncio._leave_task(loop, task)
+    thread, loop._thread_id = loop._thread_id, None
+    asyncio._set_running_loop(None)
+    left_loops.append(loop if may_go_on else None)
+    try:
+        yield
+    finally:
+        left_loops.pop()
+        asyncio._set_running_loop(loop)
+        loop._thread_id = thread
+        if task:
+            asyncio._enter_task(loop, task)
+
+
+def settle(future: Any, work: Callable[[], Any]) -> None:
+    """A loop may cancel the future while the work waits."""
+    try:
+        result = contextvars.Context().run(work)
+    except BaseException as failure:
+        if not future.cancelled():
+            future.set_exception(failure)
+    else:
+        if not future.cancelled():
+            future.set_result(result)
+
+
 def submit(pool: Any, work: Callable[..., Any], /, *arguments: Any, **options: Any) -> Future[Any]:
     if pool._shutdown:
         raise RuntimeError("cannot schedule new futures after shutdown")
-    if prepare := vars(pool).pop("_prepare", None):
-        prepare()
     future: Future[Any] = Future()
-    try:
-        future.set_result(work(*arguments, **options))
-    except BaseException as failure:
-        future.set_exception(failure)
+    loop = asyncio._get_running_loop()
+    with another_thread(loop, may_go_on=False) if loop else contextlib.nullcontext():
+        if prepare := vars(pool).pop("_prepare", None):
+            prepare()
+        settle(future, functools.partial(work, *arguments, **options))
     return future
 
 
 def run_in_executor(loop: Any, _: object, work: Callable[..., Any], *arguments: Any) -> asyncio.Future[Any]:
-    """As in another thread, the work finds no running loop, and may start one."""
     future: asyncio.Future[Any] = loop.create_future()
-
-    def run() -> None:
-        if future.cancelled():
-            return
-        thread, loop._thread_id = loop._thread_id, None
-        asyncio._set_running_loop(None)
-        try:
-            future.set_result(work(*arguments))
-        except BaseException as failure:
-            future.set_exception(failure)
-        finally:
-            loop._thread_id = thread
-            asyncio._set_running_loop(loop)
-
-    loop.call_soon(run, context=contextvars.Context())
+    vars(loop).setdefault("_work", deque()).append((future, functools.partial(work, *arguments)))
     return future
+
+
+def run_once(loop: Any) -> None:
+    """Work runs between the rounds of a loop, so that the loop can go on when the work waits for it."""
+    if not getattr(loop, "_work", None):
+        return asyncio.BaseEventLoop._run_once(loop)  # type: ignore[attr-defined, no-any-return]
+    future, work = loop._work.popleft()
+    if not future.cancelled():
+        with another_thread(loop, may_go_on=True):
+            settle(future, work)
+
+
+class Lock:
+    """`Condition`, `Event`, `Semaphore`, `Queue` and `Future` wait on one too. The C library's would ignore a timeout, or trap."""
+
+    is_held = False
+
+    def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
+        if self.is_held and blocking:
+            deadline = deadline_after(None if timeout < 0 else timeout)
+            if left_loops and left_loops[-1] and not asyncio._get_running_loop():
+                self.run(left_loops[-1], deadline)
+            while self.is_held and sleep([], deadline):
+                pass
+        was_free, self.is_held = not self.is_held, True
+        return was_free
+
+    __enter__ = acquire
+
+    def release(self) -> None:
+        if not self.is_held:
+            raise RuntimeError("release unlocked lock")
+        self.is_held = False
+
+    def __exit__(self, *_: object) -> None:
+        self.release()
+
+    def locked(self) -> bool:
+        return self.is_held
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("cannot pickle '_thread.lock' object")
+
+    def run(self, loop: Any, deadline: float | None) -> None:
+        """Only the loop can end the wait. If it is told to stop, it does so after the work."""
+        alarm = None if deadline is None else loop.call_at(deadline, lambda: None)
+        stops = False
+        loop._thread_id = threading.get_ident()
+        asyncio._set_running_loop(loop)
+        try:
+            while self.is_held and (deadline is None or time.monotonic() < deadline):
+                stops, loop._stopping = stops or loop._stopping, False
+                run_once(loop)
+        finally:
+            asyncio._set_running_loop(None)
+            loop._thread_id = None
+            loop._stopping |= stops
+            if alarm:
+                alarm.cancel()
 
 
 @after_import("anyio._backends._asyncio")
 def adapt_anyio(backend: Any) -> None:
     """Starlette and FastAPI run every plain function through it."""
 
+    def as_worker(loop: asyncio.AbstractEventLoop, work: Callable[..., Any], arguments: tuple[Any, ...]) -> Any:
+        """`from_thread` finds the loop in `threadlocals`, which work below this one may have filled."""
+        known = vars(backend.threadlocals)
+        earlier = known.copy()
+        try:
+            with backend.claim_worker_thread(backend.AsyncIOBackend, loop):
+                known["current_cancel_scope"] = None
+                return work(*arguments)
+        finally:
+            known.clear()
+            known.update(earlier)
+
     async def run_sync(work: Callable[..., Any], arguments: tuple[Any, ...], *_: object, **__: object) -> Any:
-        return await asyncio.get_running_loop().run_in_executor(None, contextvars.copy_context().run, work, *arguments)
+        loop = asyncio.get_running_loop()
+        return await loop.run_in_executor(None, contextvars.copy_context().run, as_worker, loop, work, arguments)
 
     replace(backend.AsyncIOBackend, run_sync_in_worker_thread=staticmethod(run_sync))
 
@@ -89,10 +184,12 @@ def install() -> None:
         pool._prepare = initializer and (lambda: initializer(*initargs))
 
     replace(threading.Thread, start=refuse_thread)
+    replace(threading, Lock=Lock, _allocate_lock=Lock)
+    replace(queue, SimpleQueue=vars(queue)["_PySimpleQueue"])
     replace(ThreadPoolExecutor, __init__=create, submit=submit)
     # Servers such as uvicorn import it, also where they do not run.
     processes = sys.modules["_multiprocessing"] = types.ModuleType("_multiprocessing")
     replace(processes, SemLock=refuse_process, sem_unlink=refuse_process, flags={})
     # Nothing wakes a loop from outside: there is neither another thread nor a signal.
     replace(asyncio.SelectorEventLoop, _make_self_pipe=lambda _: None, _close_self_pipe=lambda _: None, _write_to_self=lambda _: None)
-    replace(asyncio.SelectorEventLoop, add_signal_handler=lambda *_: None, run_in_executor=run_in_executor)
+    replace(asyncio.SelectorEventLoop, add_signal_handler=lambda *_: None, run_in_executor=run_in_executor, _run_once=run_once)

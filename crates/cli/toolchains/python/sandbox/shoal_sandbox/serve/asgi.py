@@ -15,6 +15,9 @@ type Message = dict[str, Any]
 # How long the tasks that a request has started go on after it. The sandbox takes no other request meanwhile.
 AFTER_RESPONSE_SECONDS = 10
 
+# How many rounds a loop gets before a request, for what has become due while it rested.
+CATCH_UP_ROUNDS = 16
+
 # Version 2.4 tells frameworks that `send` fails once the client has left.
 VERSIONS = {"version": "3.0", "spec_version": "2.4"}
 
@@ -147,6 +150,7 @@ class Server:
             raise RuntimeError(f"the application has failed to start: {started.result().get('message', '')}")
 
     def call(self, exchange: Exchange) -> None:
+        self.catch_up()
         request = Request(exchange)
         task = self.loop.create_task(self.answer(request))
         try:
@@ -157,13 +161,28 @@ class Server:
                 self.loop.run_until_complete(request.end())
             request.ended.set()
 
+    def catch_up(self) -> None:
+        """A request must not find what a timer should have removed, or a connection that its peer has closed."""
+        loop: Any = self.loop
+        if not (loop._ready or loop._scheduled or loop._selector.get_map()):
+            return
+        for _ in range(CATCH_UP_ROUNDS):
+            loop.stop()
+            loop.run_forever()
+            if not (loop._ready or getattr(loop, "_work", None)):
+                return
+
     async def answer(self, request: Request) -> None:
         current.set(request)
-        await self.application(request.scope(self.state), request.receive, request.send)
-        if not request.exchange.is_finished:
-            raise RuntimeError("the application has returned without finishing its response")
-        if self.tasks_of(request):
-            await self.finish_tasks(request)
+        exchange = request.exchange
+        try:
+            await self.application(request.scope(self.state), request.receive, request.send)
+            if not exchange.is_finished:
+                raise RuntimeError("the application has returned without finishing its response")
+        finally:
+            exchange.fail_if_unanswered()
+            if exchange.is_finished and self.tasks_of(request):
+                await self.finish_tasks(request)
 
     def tasks_of(self, request: Request) -> list[asyncio.Task[Any]]:
         return [task for task in asyncio.all_tasks() if task is not asyncio.current_task() and task.get_context().get(current) is request]

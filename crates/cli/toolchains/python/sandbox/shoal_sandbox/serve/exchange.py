@@ -57,13 +57,16 @@ class Exchange:
         if body:
             body.finish()
 
-    def close(self) -> None:
-        """A response that has not begun becomes an error, and one that is not finished is cut."""
+    def fail_if_unanswered(self) -> None:
         if not self.has_answered:
             self.start(500, [("content-type", b"text/plain; charset=utf-8"), ("content-length", b"%d" % len(FAILURE))])
             if self.outgoing:
                 self.outgoing.write_all(FAILURE)
             self.finish()
+
+    def close(self) -> None:
+        """A response that has not begun becomes an error, and one that is not finished is cut."""
+        self.fail_if_unanswered()
         close_all(self.outgoing, self.incoming)
         self.outgoing = self.incoming = None
         self.is_finished = True

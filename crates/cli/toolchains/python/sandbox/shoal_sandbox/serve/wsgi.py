@@ -53,12 +53,14 @@ class Response:
 
 def environ_of(exchange: Exchange, body: RequestBody) -> dict[str, Any]:
     host, port = exchange.server()
+    # WSGI has one character for each byte, also where a client has not escaped them.
+    path, query = (text.encode().decode("latin-1") for text in (exchange.path, exchange.query))
     environ: dict[str, Any] = {
         "REQUEST_METHOD": exchange.method,
         "SCRIPT_NAME": "",
-        "PATH_INFO": unquote(exchange.path, "latin-1"),
-        "QUERY_STRING": exchange.query,
-        "RAW_URI": f"{exchange.path}?{exchange.query}" if exchange.query else exchange.path,
+        "PATH_INFO": unquote(path, "latin-1"),
+        "QUERY_STRING": query,
+        "RAW_URI": f"{path}?{query}" if query else path,
         "REMOTE_ADDR": exchange.client(),
         "SERVER_NAME": host,
         "SERVER_PORT": str(port),
