@@ -55,3 +55,23 @@ def with_aiohttp() -> Any:
             return await response.json()
 
     return asyncio.run(fetch(f"{PEER}/echo")), _failure(lambda: asyncio.run(fetch(CLOSED)))
+
+
+def own_connections() -> Any:
+    """None of them may go around the check."""
+    import aiohttp
+    import httpcore
+    import urllib3
+
+    def check(*_: object, **__: object) -> Any:
+        raise LookupError
+
+    connection = type("Checked", (urllib3.connection.HTTPConnection,), {"_new_conn": check})("127.0.0.1", 1)
+    pool = httpcore.ConnectionPool(network_backend=type("Checked", (httpcore.NetworkBackend,), {"connect_tcp": check})())
+
+    async def fetch() -> None:
+        connector = type("Checked", (aiohttp.TCPConnector,), {"_wrap_create_connection": check})()
+        async with aiohttp.ClientSession(connector=connector) as session:
+            await session.get(PEER)
+
+    return _failure(connection.connect), _failure(lambda: pool.request("GET", PEER)), _failure(lambda: asyncio.run(fetch()))

@@ -115,3 +115,42 @@ def recursion() -> Any:
         return deeper(0)
     except RecursionError:
         return len(json.dumps(json.loads("[" * 200 + "]" * 200)))
+
+
+def loop_in_a_pool() -> Any:
+    import asyncio
+    from concurrent.futures import ThreadPoolExecutor
+
+    async def outer() -> Any:
+        with ThreadPoolExecutor() as pool:
+            result = pool.submit(asyncio.run, asyncio.sleep(0.001, "inner")).result()
+        return await asyncio.wait_for(asyncio.sleep(0.001, result), 60)
+
+    return asyncio.run(outer())
+
+
+def waits() -> Any:
+    import asyncio
+    import queue
+    import threading
+    import time
+
+    async def hand_over() -> Any:
+        items: queue.SimpleQueue[str] = queue.SimpleQueue()
+        asyncio.get_running_loop().call_later(0.01, items.put, "from the loop")
+        taken = await asyncio.gather(asyncio.to_thread(items.get), asyncio.to_thread(items.put, "from a thread"))
+        return sorted([taken[0], await asyncio.to_thread(items.get, timeout=60)])
+
+    start, lock = time.monotonic(), threading.Lock()
+    with lock:
+        ended = threading.Event().wait(0.05), lock.acquire(timeout=0.05)
+    return ended, time.monotonic() - start >= 0.1, asyncio.run(hand_over())
+
+
+def numeric_hosts() -> Any:
+    import socket
+
+    try:
+        return socket.getaddrinfo("localhost", 1, flags=socket.AI_NUMERICHOST)
+    except socket.gaierror:
+        return socket.getaddrinfo("127.0.0.1", 1, flags=socket.AI_NUMERICHOST)[0][4]

@@ -7,6 +7,7 @@ import posixpath
 import stat
 import time
 from collections.abc import Iterator
+from types import GenericAlias
 from typing import Any, NoReturn, Self
 
 from ..patching import replace
@@ -14,6 +15,8 @@ from .tree import READ_ONLY, Directory, Node, disk, failure
 
 
 class DirEntry:
+    __class_getitem__: Any = classmethod(GenericAlias)
+
     def __init__(self, directory: Any, name: Any, node: Node) -> None:
         self.name = name
         self.path = posixpath.join(directory, name)

@@ -17,6 +17,15 @@ from ..patching import after_import, replace
 from . import relay
 
 
+def has_own_way(connection: object, base: type, *methods: str) -> bool:
+    """Whether the program connects in its own way, as for a SOCKS proxy or to check an address. A relay would go around that."""
+    return any(getattr(type(connection), name, None) is not getattr(base, name, None) for name in methods)
+
+
+def is_part_of(library: str, value: object) -> bool:
+    return type(value).__module__.partition(".")[0] == library
+
+
 def is_before_sending(failure: BaseException | None) -> bool:
     """The node connects once it has the request, so a library learns of that failure where it expects the response."""
     return getattr(failure, "is_before_sending", False)
@@ -30,13 +39,21 @@ def adapt_http_client(client: Any) -> None:
         def connect(self: Any) -> None:
             is_plain = scheme == "http" and isinstance(self, client.HTTPSConnection)
             context = getattr(self, "_context", None)
-            if is_plain or self._tunnel_host or not is_ordinary(context) or (context and not context.check_hostname):
+            is_indirect = self._tunnel_host or self._is_for_proxy or self._create_connection is not socket.create_connection
+            if is_plain or is_indirect or not is_ordinary(context) or (context and not context.check_hostname):
                 with_socket(self)
             else:
                 self.sock = relay.connect(scheme, self.host, self.port, self.timeout)
 
         kind.connect = connect
 
+    put_request = client.HTTPConnection.putrequest
+
+    def putrequest(self: Any, method: str, url: str, *arguments: Any, **options: Any) -> None:
+        self._is_for_proxy = bool(url) and url.lower().startswith(("http://", "https://"))
+        put_request(self, method, url, *arguments, **options)
+
+    replace(client.HTTPConnection, putrequest=putrequest, _is_for_proxy=False)
     adapt(client.HTTPConnection, "http")
     adapt(client.HTTPSConnection, "https")
 
@@ -76,7 +93,7 @@ def adapt_urllib3(module: Any) -> None:
         with_socket = kind.connect
 
         def connect(self: Any) -> None:
-            if urllib3_needs_socket(self):
+            if urllib3_needs_socket(self) or has_own_way(self, module.HTTPConnection, "_new_conn"):
                 with_socket(self)
             else:
                 self.sock = relay.connect(scheme, self.host, self.port, self.timeout)
@@ -149,6 +166,7 @@ def core_relay(connection: Any, request: Any) -> socket.socket | None:
     origin, context = connection._origin, connection._ssl_context
     scheme = origin.scheme.decode()
     is_direct = request.url.target.startswith(b"/") and not connection._uds and "sni_hostname" not in request.extensions
+    is_direct = is_direct and is_part_of(type(request).__module__.partition(".")[0], connection._network_backend)
     is_upgrade = any(name.lower() == b"upgrade" for name, _ in request.headers)
     is_usual = scheme == "http" or (scheme == "https" and is_ordinary(context) and (not context or context.check_hostname))
     return (
@@ -180,7 +198,8 @@ def adapt_aiohttp(client: Any) -> None:
 
     async def create_connection(self: Any, request: Any, *arguments: Any) -> Any:
         is_usual = not request.is_ssl() or (is_ordinary(self._get_ssl_context(request)) and not self._get_fingerprint(request))
-        if request.proxy or "upgrade" in request.headers or not is_usual:
+        is_own = has_own_way(self, client.TCPConnector, "_wrap_create_connection", "_create_direct_connection", "_resolve_host")
+        if is_own or not is_part_of("aiohttp", self._resolver) or request.proxy or "upgrade" in request.headers or not is_usual:
             return await with_socket(self, request, *arguments)
         connection = relay.connect("https" if request.is_ssl() else "http", request.url.raw_host, request.url.port, 0)
         return (await asyncio.get_running_loop().create_connection(self._factory, sock=connection))[1]

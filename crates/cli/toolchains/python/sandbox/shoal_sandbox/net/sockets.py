@@ -95,6 +95,13 @@ class Socket:
         target[: len(piece)] = piece
         return len(piece)
 
+    def recvfrom(self, length: int, flags: int = 0) -> tuple[bytes, None]:
+        return Socket.recv(self, length, flags), None
+
+    def sendto(self, data: Buffer, *flags_and_address: Any) -> int:
+        """TCP ignores the address."""
+        return Socket.send(self, data, *flags_and_address[:-1])
+
     def send(self, data: Buffer, flags: int = 0) -> int:
         return self._send(memoryview(data).cast("B"), deadline_after(self._timeout), flags)
 
@@ -162,13 +169,15 @@ class Socket:
     __del__ = close
 
 
-def getaddrinfo(host: str | bytes | None, port: str | bytes | int | None, family: int = 0, type: int = 0, *_: int) -> list[Any]:
+def getaddrinfo(
+    host: str | bytes | None, port: str | bytes | int | None, family: int = 0, type: int = 0, proto: int = 0, flags: int = 0
+) -> list[Any]:
     service = os.fsdecode(port) if isinstance(port, bytes) else str(port or 0)
     if not service.isdigit() and service not in SERVICES:
         raise _socket.gaierror(_socket.EAI_SERVICE, "Servname not supported for ai_socktype")
     number = SERVICES.get(service) or int(service)
     found: list[Any] = []
-    for address in resolve("127.0.0.1" if host is None else os.fsdecode(host)):
+    for address in resolve("127.0.0.1" if host is None else os.fsdecode(host), looks_up=not flags & _socket.AI_NUMERICHOST):
         kind, place = (_socket.AF_INET6, (address, number, 0, 0)) if ":" in address else (_socket.AF_INET, (address, number))
         if family in (_socket.AF_UNSPEC, kind):
             found.append((kind, type or _socket.SOCK_STREAM, _socket.IPPROTO_TCP, "", place))

@@ -49,9 +49,11 @@ def text_of(parts: tuple[int, ...]) -> str:
     return str(ipaddress.ip_address(bytes(parts) if len(parts) == 4 else struct.pack("!8H", *parts)))
 
 
-def resolve(host: str) -> list[str]:
+def resolve(host: str, looks_up: bool) -> list[str]:
     with contextlib.suppress(ValueError):
         return [str(ipaddress.ip_address(host))]
+    if not looks_up:
+        return []
     addresses: list[str] = []
     try:
         with ip_name_lookup.resolve_addresses(the_network(), host) as lookup:

@@ -60,6 +60,7 @@ class Session:
 
     def do_handshake(self) -> None:
         self.drive(self.inner.do_handshake)
+        self.give_back()
 
     def shutdown(self) -> Any:
         self.drive(self.inner.shutdown)
