@@ -34,7 +34,7 @@ pub fn of(inspection: &Inspection, component: &Component, name: &Name) -> Vec<Pr
     let keeps_sandboxes =
         component.reuse.as_ref().is_some_and(|reuse| reuse.max_requests == 0 && matches!(reuse.mode, None | Some(ReuseMode::Concurrent)));
     // Only `shoal componentize` exports both.
-    if is_javascript
+    if matches!(inspection.language.as_deref(), Some("JavaScript" | "Go"))
         && inspection.handler == Handler::Http03
         && inspection.exports_run()
         && !keeps_sandboxes
