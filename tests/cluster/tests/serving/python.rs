@@ -84,6 +84,7 @@ async fn the_same_sources_answer_alike(node: &Node) {
         let servers = [format!("http://{peer}"), format!("http://localhost:{}", port(&node.http))];
         let compared = run(tool(&project, "python").args(["compare.py", interface]).args(servers));
         assert_eq!(compared.code, 0, "{}{}{}", compared.out, compared.err, node.run("logs parity").out);
+        assert!(node.run("logs parity --tail 5000").out.contains("are in UTC, and not in Europe/Berlin"));
         let connections = postgres.sql("SELECT count(*) FROM pg_stat_activity WHERE usename = 'shoal' AND query <> ''");
         assert!(connections.parse::<u32>().unwrap() <= 3, "{connections} connections for three pools of one");
         node.run("delete app parity --yes").expect(0);

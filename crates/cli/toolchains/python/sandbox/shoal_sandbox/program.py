@@ -48,7 +48,17 @@ def start(archive: memoryview) -> Entry:
         del sys.modules[name]
     replace(logging, _startTime=time.time_ns())
     sys.argv[:1] = [entry["file"]]
+    replace(time, tzset=check_time_zone)
+    check_time_zone()
     return entry
+
+
+def check_time_zone() -> None:
+    """The C library knows no zones. Django calls this with its TIME_ZONE."""
+    zone = os.environ.get("TZ", "").removeprefix(":")
+    if zone.removeprefix("Etc/") not in ("", "UTC", "UTC0", "GMT"):
+        advice = f"for that zone call `datetime.now(ZoneInfo({zone!r}))`, or `timezone.localtime()` of Django"
+        print(f"warning: `datetime.now()` and `date.today()` are in UTC, and not in {zone}; {advice}", file=sys.stderr)
 
 
 def is_module(path: str) -> bool:
