@@ -46,11 +46,11 @@ enum Command {
     Dev(dev::DevArgs),
     /// Create a small project: a component, its manifest and a test.
     New(new::NewArgs),
-    /// Write the manifest for the Node.js project in this directory.
+    /// Write the manifest for the project in this directory.
     Init(init::InitArgs),
     /// Run the build commands of the components.
     Build(build::BuildArgs),
-    /// Turn a program for Node.js into a component.
+    /// Turn a program for Node.js, Python or Go into a component.
     Componentize(componentize::ComponentizeArgs),
     /// Publish a component in an OCI registry, and print its reference with the digest.
     Push(push::PushArgs),
