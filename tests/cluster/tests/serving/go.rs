@@ -64,10 +64,11 @@ async fn the_same_sources_answer_alike_natively_and_on_shoal() {
     let _native = Server(Command::new(project.join("server")).envs(settings).current_dir(&project).stderr(Stdio::null()).spawn().unwrap());
     eventually("the native server to listen", || async { raw::get(&peer, "localhost", "/probes").await.ok() }).await;
 
-    let node = Node::start().await;
+    let node = parity::node_with_code("go").await;
     let variables = [("peer", &peer), ("postgres", &postgres.address), ("closed", &closed)];
     let variables = variables.map(|(name, address)| format!("--var={name}={}", port(address)));
     run(node.command(&["apply", "--accept-permissions", "-f"]).arg(project.join("app.yaml")).args(variables)).expect(0);
+    parity::keep_code(&node, "go");
     let servers = [format!("http://{peer}"), format!("http://localhost:{}", port(&node.http))];
     let compared = run(Command::new(project.join("compare")).args(servers));
     assert_eq!(compared.code, 0, "{}{}{}", compared.out, compared.err, node.run("logs parity").out);
@@ -107,8 +108,9 @@ async fn an_existing_project_needs_one_command_and_keeps_its_globals() {
         }"#;
     let Some(project) = project_with(&[("cmd/api/main.go", server)]) else { return };
     shoal(project.path(), "init --name old").expect(0);
-    let node = Node::start().await;
+    let node = parity::node_with_code("go").await;
     run(node.command(&["apply", "--build", "--accept-permissions", "-f"]).arg(project.path().join("app.yaml"))).expect(0);
+    parity::keep_code(&node, "go");
     eventually("a third visit", || async { (raw::get(&node.http, "old.localhost", "/").await.unwrap().body == "3").then_some(()) }).await;
 }
 

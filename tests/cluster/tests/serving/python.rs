@@ -36,14 +36,15 @@ fn tool(project: &Path, name: &str) -> Command {
     command
 }
 
-/// On one node, since each would compile the engine for a minute.
+/// On one node, which compiles the engine once.
 #[tokio::test(flavor = "multi_thread")]
 async fn programs_run_as_on_cpython() {
     if !has_tools() {
         return;
     }
-    let node = Node::start().await;
+    let node = parity::node_with_code("python").await;
     an_existing_project_needs_one_command_and_keeps_its_globals_and_tasks(&node).await;
+    parity::keep_code(&node, "python");
     a_job_ends_as_a_process_would_and_within_its_limits(&node);
     the_same_sources_answer_alike(&node).await;
 }

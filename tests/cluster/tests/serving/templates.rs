@@ -4,7 +4,7 @@
 
 use std::{
     collections::BTreeMap,
-    env, fs,
+    fs,
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
@@ -18,6 +18,8 @@ use cluster_tests::{
 use http::Request;
 use http_body_util::Full;
 use serde_json::{Value, json};
+
+use super::parity::{cache_directory, keep_code, node_with_code};
 
 /// Marks a project that was built and passed its test.
 const BUILT: &str = "built";
@@ -75,7 +77,7 @@ async fn check(language: &str, own_test: &str) {
         fs::write(project.join(BUILT), "").unwrap();
     }
 
-    let node = Node::start().await;
+    let node = node_with_code(language).await;
     let manifest = fs::read_to_string(project.join("app.yaml")).unwrap().replace("GREETING: Hello", "GREETING: Moin");
     let changed = project.join("changed.yaml");
     fs::write(&changed, manifest).unwrap();
@@ -86,6 +88,7 @@ async fn check(language: &str, own_test: &str) {
     for visits in 1..=2 {
         assert_eq!(send(&node, "POST", "/visits", "").await, (200, json!({"visits": visits})));
     }
+    keep_code(&node, language);
     assert_eq!(node.stop().await, 0);
 }
 
@@ -96,12 +99,6 @@ fn is_online(project: &Path, language: &str) -> bool {
         _ => "npm view --prefer-online --fetch-retries 0 hono version",
     };
     shell(project, probe).code == 0
-}
-
-pub fn cache_directory() -> PathBuf {
-    let set = |name: &str| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let base = set("XDG_CACHE_HOME").or_else(|| set("HOME").map(|home| home.join(".cache")));
-    base.expect("XDG_CACHE_HOME or HOME is set").join("shoal/templates")
 }
 
 /// Makes the files of `project` those of a new project, and keeps what earlier builds installed.
