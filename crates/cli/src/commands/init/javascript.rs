@@ -19,12 +19,7 @@ const USUAL_FILES: [&str; 6] = ["public", "static", "views", "templates", "migra
 const OUTPUTS: [&str; 5] = ["node_modules", "build", "dist", "out", "coverage"];
 
 pub fn manifest(directory: &Path, name: &Name, entry: Option<String>) -> Result<String, Failure> {
-    let text = fs::read_to_string(directory.join("package.json")).map_err(|error| {
-        Failure::usage(
-            format!("package.json cannot be read: {error}"),
-            "run this in a project of Node.js, Python or Go, or start one with `shoal new`",
-        )
-    })?;
+    let text = fs::read_to_string(directory.join("package.json")).context("reading package.json")?;
     let package: Value = serde_json::from_str(text.trim_start_matches('\u{feff}')).context("reading package.json")?;
     let is_svelte = ["dependencies", "devDependencies"].iter().any(|list| package[list]["@sveltejs/adapter-node"].is_string());
     let entry = entry.or_else(|| is_svelte.then(|| "build/index.js".to_owned())).or_else(|| find_entry(directory, &package));

@@ -44,13 +44,17 @@ pub fn run(args: &InitArgs, session: &Session) -> Outcome {
 }
 
 fn manifest(directory: &Path, args: &InitArgs) -> Result<String, Failure> {
-    let own_name = directory.file_name().unwrap_or_default().to_string_lossy().to_lowercase().replace(['_', '.', ' '], "-");
-    let name = args.name.clone().or_else(|| own_name.parse().ok());
-    let name = name.ok_or_else(|| Failure::usage(format!("`{own_name}` is no name for an app"), "choose one with --name"))?;
     let language = match &args.entry {
         Some(entry) => Language::of_entry(directory, Path::new(entry)),
         None => Language::of_project(directory),
     };
+    if language == Language::Javascript && !directory.join("package.json").exists() {
+        let help = "run this in a project of Node.js, Python or Go, or start one with `shoal new`";
+        return Err(Failure::usage("this directory has no package.json, requirements.txt, pyproject.toml or go.mod", help));
+    }
+    let own_name = directory.file_name().unwrap_or_default().to_string_lossy().to_lowercase().replace(['_', '.', ' '], "-");
+    let name = args.name.clone().or_else(|| own_name.parse().ok());
+    let name = name.ok_or_else(|| Failure::usage(format!("`{own_name}` is no name for an app"), "choose one with --name"))?;
     match language {
         Language::Go => go::manifest(directory, &name, args.entry.clone()),
         Language::Javascript => javascript::manifest(directory, &name, args.entry.clone()),
