@@ -3,13 +3,13 @@
 use std::{
     fs,
     path::Path,
-    process::{Command, Stdio},
+    process::{Child, Command, Stdio},
 };
 
 use cluster_tests::{binary, eventually, free_address, node::Node, postgres::Postgres, raw};
 
 use super::{
-    databases::{Server, port},
+    databases::port,
     parity::{self, BUILD_SECRET, run, shoal},
 };
 
@@ -17,6 +17,16 @@ use super::{
 const DEBIAN_PACKAGES: &str = "/usr/share/gocode";
 
 const MODULE: (&str, &str) = ("go.mod", "module shop\n\ngo 1.24\n");
+
+/// Killed when dropped: after a signal the native server would wait for the handlers of probes that never end.
+struct Killed(Child);
+
+impl Drop for Killed {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
 
 /// None without Go.
 fn project_with(files: &[(&str, &str)]) -> Option<tempfile::TempDir> {
@@ -61,7 +71,7 @@ async fn the_same_sources_answer_alike_natively_and_on_shoal() {
         ("DATABASE", &format!("localhost:{}", port(&postgres.address))),
         ("SSL_CERT_FILE", "authority.pem"),
     ];
-    let _native = Server(Command::new(project.join("server")).envs(settings).current_dir(&project).stderr(Stdio::null()).spawn().unwrap());
+    let _native = Killed(Command::new(project.join("server")).envs(settings).current_dir(&project).stderr(Stdio::null()).spawn().unwrap());
     eventually("the native server to listen", || async { raw::get(&peer, "localhost", "/probes").await.ok() }).await;
 
     let node = parity::node_with_code("go").await;
