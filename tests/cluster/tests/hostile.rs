@@ -89,7 +89,7 @@ const CASES: &[Case] = &[
     case("brief3", "sleep", Expected::Whole(504), "E0306"),
     case("hostile3", "memory", Expected::Whole(500), "E0305"),
     // WASI 0.3 may return fewer random bytes than requested.
-    case("hostile3", "random", Expected::Whole(200), ""),
+    case("flood3", "random", Expected::Whole(200), ""),
     case("hostile3", "handles", Expected::Whole(500), "E0312"),
     case("flood3", "hoard-fields", Expected::Whole(500), "E0305"),
     case("hostile3", "long-error", Expected::Whole(200), ""),
