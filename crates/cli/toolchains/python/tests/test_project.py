@@ -47,7 +47,7 @@ class Contents(unittest.TestCase):
             ("page.wasm", {"page.wasm": b"\0asm\x01\0\0\0"}),
             ("ca.pem", {"ca.pem": "-----BEGIN CERTIFICATE-----\nMIIEvQIBADAN"}),
             ("pem.js", {"pem.js": 'header = "-----BEGIN PRIVATE KEY-----";'}),
-            ("shared/a.py", {"../.git": "", "../shared/a.py": "", "shared": Path("../shared")}),
+            ("common/a.py", {"../.git": "", "../common/a.py": "", "common": Path("../common")}),
         ]
         for name, files in cases:
             with self.subTest(name), project_with(files) as top:
