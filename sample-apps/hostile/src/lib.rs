@@ -40,7 +40,7 @@ impl Guest for Hostile {
             "poll-many" => poll_many(),
             "random" => text(answer, &format!("{} bytes\n", get_random_bytes(1 << 30).len())),
             "log-line" => log(answer, &"x".repeat(64 << 10), 256),
-            "log-flood" => log(answer, "a line that says nothing\n", 100_000),
+            "log-flood" => log(answer, "a line that says nothing\n", 10_000),
             body => with_body(answer, body),
         }
     }

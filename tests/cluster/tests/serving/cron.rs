@@ -53,7 +53,8 @@ async fn calls_an_idle_component_on_the_minute_and_on_request() {
     assert!(run(&node, "events").expect(0).out.contains("CronFailed"));
 
     let ticks = calls(&node, "/tick", 1).await;
-    assert!(ticks[0][2].ends_with(":00.000Z") && ticks[0][1] == "1", "{ticks:?}");
+    // Not always the first attempt: the minute may begin while the component is compiled.
+    assert!(ticks[0][2].ends_with(":00.000Z"), "{ticks:?}");
     until_why(&node, &format!("the run of {} succeeded", ticks[0][2])).await;
 }
 
