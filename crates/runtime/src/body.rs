@@ -1,12 +1,13 @@
 //! The response body. Polling it also runs the guest that writes it, until the sandbox ends.
 
 use std::{
-    pin::Pin,
+    pin::{Pin, pin},
     sync::Arc,
     task::{Context, Poll, Waker, ready},
 };
 
 use bytes::Bytes;
+use futures_util::future::{Either, select};
 use http::{Method, StatusCode, header};
 use http_body::{Body, Frame, SizeHint};
 use tokio::runtime::Handle;
@@ -80,9 +81,12 @@ impl ResponseContext {
         let Some(permit) = self.program.acquire_after_response_permit(&log) else { return };
         let program = Arc::clone(&self.program);
         let limit = self.program.shared.after_response;
+        let displaced = program.lingering.add(guest.ordinal());
         let rest = async move {
-            if tokio::time::timeout(limit, finish(guest, body)).await.is_err() {
-                program.report_overrun(limit, &log);
+            match select(pin!(tokio::time::timeout(limit, finish(guest, body))), displaced).await {
+                Either::Left((Ok(()), _)) => {}
+                Either::Left((Err(_), _)) => program.report_overrun(limit, &log),
+                Either::Right(_) => program.report_displaced(&log),
             }
             drop(permit);
         };

@@ -24,6 +24,7 @@ mod host_limit;
 mod instance_memory;
 mod io_budget;
 mod limits;
+mod lingering;
 mod links;
 mod logs;
 mod memory_budget;

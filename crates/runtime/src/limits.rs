@@ -244,6 +244,9 @@ pub(crate) const DENIALS_WINDOW: Duration = Duration::from_secs(60);
 /// Time limit for work after the complete response.
 pub(crate) const AFTER_RESPONSE: Duration = Duration::from_secs(30);
 
+/// Time between two sandboxes that a waiting request ends. One needs less than that to give back its memory.
+pub(crate) const DISPLACE_INTERVAL: Duration = Duration::from_millis(20);
+
 /// Slots per guest that may work after its response, for one program. Such guests have no request, so they must leave
 /// slots to others. 1,000 slots allow 125 of them, more than the default of 100 concurrent requests.
 pub(crate) const SLOTS_PER_PERMIT_AFTER_RESPONSE: u32 = 8;

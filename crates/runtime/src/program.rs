@@ -13,6 +13,7 @@ use crate::{
     guest_task::{GuestExit, GuestShare, GuestTask},
     handler::{GuestResponse, Handler},
     limits,
+    lingering::{LingeringSandboxes, PlaceWanted},
     logs::{LogSink, ProgramLog, SandboxLog},
     memory_budget::MemoryBudget,
     memory_limit::{MemoryLimit, Reserved},
@@ -48,6 +49,7 @@ pub struct Program {
     pub(crate) memory_budget: MemoryBudget,
     /// Permits for work after a response.
     after_response: Arc<Semaphore>,
+    pub(crate) lingering: LingeringSandboxes,
     share: Arc<GuestShare>,
     log: Arc<ProgramLog>,
     pub(crate) spin: Option<model::spin::Spin>,
@@ -83,7 +85,8 @@ impl Program {
         let after_response = Arc::new(Semaphore::new(after_response_permits(config.max_in_flight, shared.counters.slots)));
         let ProgramConfig { component: name, revision, is_task, timeout, cpu_time, metrics, spin, .. } = config;
         let log = Arc::new(ProgramLog { component: name, revision, is_task, sink, failures: FailureLog::default() });
-        Ok(Self { handler, grants, memory, shared, metrics, timeout, cpu_time, reuse, memory_budget, after_response, share, log, spin })
+        let lingering = LingeringSandboxes::default();
+        Ok(Self { handler, grants, memory, shared, metrics, timeout, cpu_time, reuse, memory_budget, after_response, lingering, share, log, spin })
     }
 
     /// Reserved memory of the instance `ordinal` in bytes.
@@ -151,10 +154,16 @@ impl Program {
         waited: Duration,
         log: &SandboxLog,
     ) -> Result<(Reserved, Duration), SandboxError> {
-        match self.memory_budget.try_reserve(ordinal, &self.metrics) {
-            Some(reservation) => Ok((reservation, limit)),
-            None => self.memory_budget.reserve(ordinal, limit, waited, &self.metrics, &self.shared.counters, log).await,
+        if let Some(reservation) = self.memory_budget.try_reserve(ordinal, &self.metrics) {
+            return Ok((reservation, limit));
         }
+        let reserve = self.memory_budget.reserve(ordinal, limit, waited, &self.metrics, &self.shared.counters, log);
+        Box::pin(self.lingering.displace_during(self.place_wanted(ordinal, limit, waited), || true, reserve)).await
+    }
+
+    /// A request that has `waited` before, and has `limit` left.
+    pub(crate) fn place_wanted(&self, ordinal: u32, limit: Duration, waited: Duration) -> PlaceWanted {
+        PlaceWanted { ordinal, wait_max: self.memory_budget.wait_max.min(limit + waited), waited }
     }
 
     pub(crate) fn share(&self) -> &Arc<GuestShare> {
@@ -179,6 +188,12 @@ impl Program {
     pub(crate) fn report_overrun(&self, limit: Duration, log: &SandboxLog) {
         self.shared.counters.count(&self.shared.counters.overruns);
         log.write_host_line(format!("the component was still at work {} ms after its response; the sandbox was ended", limit.as_millis()));
+    }
+
+    /// Counts and logs a lingering guest that was ended for a waiting request.
+    pub(crate) fn report_displaced(&self, log: &SandboxLog) {
+        self.shared.counters.count(&self.shared.counters.overruns);
+        log.log_failure(DISPLACED, "");
     }
 
     /// Counts and logs a guest that computed for too long between requests.
@@ -228,6 +243,8 @@ impl Program {
 
 const AFTER_RESPONSE_LIMIT_REACHED: &str =
     "the component was still at work after its response, as too many of its sandboxes already are; the sandbox was ended";
+
+const DISPLACED: &str = "the component was still at work after its response, and a request had waited half of `queue.wait` for its place; the sandbox was ended";
 
 /// The maximum number of guests that work after their response: the limit of concurrent requests, or a part of the
 /// node's slots.

@@ -48,6 +48,10 @@ impl wasip3::exports::http::handler::Guest for Keeper {
                 spawn_local(linger());
                 Ok(text("computes on".to_owned()))
             }
+            "/timer" => {
+                spawn_local(monotonic_clock::wait_for(number * MILLISECOND));
+                Ok(text("has a timer".to_owned()))
+            }
             "/echo" => Ok(echo(request)),
             "/forward" => forward(request, query.trim_start_matches("to=")).await,
             "/drip" => Ok(stream(|body| drip(body, number))),

@@ -37,7 +37,9 @@ pub(super) async fn handle(
     if let Some(driver) = pool.enqueue(&program, job) {
         poll_first_turn(&program, driver);
     }
-    let waited = match wait_for_sandbox(&program, &pool, &waiter, params.limit, params.waited, &mut answered).await? {
+    let wanted = program.place_wanted(params.ordinal, params.limit, params.waited);
+    let wait = wait_for_sandbox(&program, &pool, &waiter, params.limit, params.waited, &mut answered);
+    let waited = match program.lingering.displace_during(wanted, || waiter.is_waiting(), wait).await? {
         WaitOutcome::Answered(answer) => Ok(answer),
         WaitOutcome::Taken { left } => tokio::time::timeout(left, answered).await,
     };

@@ -47,7 +47,11 @@ where
     Ok(StartedRequest::Pending(Box::pin(async move {
         let (permit, left) = match permit {
             Some(permit) => (permit, params.limit),
-            None => program.metrics.count_wait(pool.acquire_permit(params.limit, params.waited)).await?,
+            None => {
+                let wanted = program.place_wanted(params.ordinal, params.limit, params.waited);
+                let permit = program.metrics.count_wait(pool.acquire_permit(params.limit, params.waited));
+                program.lingering.displace_during(wanted, || true, permit).await?
+            }
         };
         let (active, left) = match pool.pop() {
             Some(warm) => (ActiveSandbox::from(warm), left),

@@ -35,6 +35,7 @@ use crate::{
     guest_task::{GuestExit, GuestTask},
     handler::{ConcurrentCall, HandlerInstance, bad_request, insert_request_03, metered},
     limits,
+    lingering::Displaced,
     logs::SandboxLog,
     program::Program,
 };
@@ -140,7 +141,7 @@ fn start_driver(
     let driver_run = Arc::new(DriverRun::new(program, pool, shared_sandbox));
     let work = Box::pin(Arc::clone(&driver_run).execute(warm));
     let work =
-        GuestDriver { work, driver_run: Arc::clone(&driver_run), idle_cpu: IdleCpuBudget::default(), abandon_timer: None, finished: false };
+        GuestDriver { work, driver_run: Arc::clone(&driver_run), idle_cpu: IdleCpuBudget::default(), abandon_timer: None, displaced: None, finished: false };
     let guest = GuestTask::new(work, Arc::clone(&driver_run.shared_sandbox.meter), driver_run.program.share(), driver_run.pool.ordinal);
     Box::pin(async move {
         // The failure was logged and reported to all requests.
@@ -369,6 +370,8 @@ struct GuestDriver {
     idle_cpu: IdleCpuBudget,
     /// Time limit for work without clients.
     abandon_timer: Option<Pin<Box<Sleep>>>,
+    /// Set while it has no client and takes no further request.
+    displaced: Option<Displaced>,
     /// The run returned by itself and has reported any failure.
     finished: bool,
 }
@@ -418,12 +421,16 @@ impl Future for GuestDriver {
 impl GuestDriver {
     /// Ends a sandbox that still works when all clients are gone.
     fn poll_abandoned(&mut self, context: &mut Context<'_>) -> Poll<GuestExit> {
-        let DriverRun { program, shared_sandbox, .. } = &*self.driver_run;
+        let DriverRun { program, pool, shared_sandbox, .. } = &*self.driver_run;
         if shared_sandbox.has_waiters() {
             self.abandon_timer = None;
             return Poll::Pending;
         }
-        if !shared_sandbox.is_draining() {
+        if shared_sandbox.is_closed()
+            && Pin::new(self.displaced.get_or_insert_with(|| program.lingering.add(pool.ordinal))).poll(context).is_ready()
+        {
+            program.report_displaced(shared_sandbox.meter.log());
+        } else if !shared_sandbox.is_draining() {
             let limit = program.shared.after_response;
             let timer = self.abandon_timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit)));
             if timer.as_mut().poll(context).is_pending() {

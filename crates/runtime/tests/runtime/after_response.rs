@@ -1,12 +1,15 @@
 //! Tests when a sandbox ends after its response head.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use http_body_util::Channel;
-use runtime::{LogSource, SandboxError};
+use model::app::{Reuse, ReuseMode};
+use runtime::{LogSource, ProgramConfig, SandboxError, Settings};
 
 use crate::{
-    sandbox_reuse::wait_for_live_sandboxes,
-    support::{SLOTS, TestRuntime, fetch, next, request_context},
+    sandbox_reuse::{config_with_reuse, fetch_number, reuse_with_mode, wait_for_live_sandboxes},
+    support::{SLOTS, TestRuntime, fetch, next, request_context, settings},
 };
 
 #[tokio::test]
@@ -62,6 +65,38 @@ async fn limits_guests_working_after_response() {
     wait_for_live_sandboxes(&bench, 0).await;
     let _at_work = answer().await;
     assert_eq!((bench.live_sandboxes(), bench.runtime.metrics().overruns), (1, u64::from(SLOTS) - 1), "the permit was released");
+}
+
+/// Each guest has a timer of ten minutes, and the instance has room for fewer sandboxes than there are requests.
+#[tokio::test]
+async fn no_request_is_refused_for_a_lingering_sandbox() {
+    for mode in [ReuseMode::Fresh, ReuseMode::Serial, ReuseMode::Concurrent] {
+        let bench = TestRuntime::with_settings(Settings { slots: 128, ..settings() });
+        let reuse = Reuse { sandboxes: Some(1), max_requests: 1, ..reuse_with_mode(mode) };
+        let config = ProgramConfig { instance_memory_bytes: 4 << 20, queue_wait: Duration::from_secs(4), ..config_with_reuse(reuse) };
+        let program = bench.sample_with("keeper", config);
+        // The node learns what a sandbox needs.
+        fetch_number(&program, "/count").await;
+        for _ in 0..8 {
+            assert_eq!(fetch(&program, "/timer?ms=600000").await.map(|(status, _)| status), Ok(200), "{mode:?}");
+            if bench.runtime.metrics().overruns > 0 {
+                break;
+            }
+        }
+        let lines = bench.lines.of(LogSource::Host);
+        assert!(lines.first().is_some_and(|line| line.contains("half of `queue.wait`")), "{mode:?}: {lines:?}");
+    }
+}
+
+#[tokio::test]
+async fn short_work_after_response_ends_by_itself_while_a_request_waits() {
+    let bench = TestRuntime::new();
+    let reuse = Reuse { sandboxes: Some(1), ..reuse_with_mode(ReuseMode::Serial) };
+    let program = bench.sample_with("keeper", ProgramConfig { queue_wait: Duration::from_secs(60), ..config_with_reuse(reuse) });
+    for _ in 0..3 {
+        assert_eq!(fetch(&program, "/timer?ms=50").await.unwrap().0, 200);
+    }
+    assert_eq!(bench.runtime.metrics().overruns, 0);
 }
 
 /// The sample traps when the request that it echoes is aborted.

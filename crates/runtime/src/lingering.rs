@@ -1,0 +1,75 @@
+//! Sandboxes that work on without a client and take no further request. No request is refused for the place of such a
+//! sandbox: once the request has waited for half of its time, the oldest one of its instance ends. Not earlier, since what
+//! it does may matter, such as sending a mail.
+
+use std::{
+    collections::VecDeque,
+    pin::pin,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio::sync::oneshot;
+
+use crate::limits;
+
+/// The lingering sandboxes of one program, oldest first.
+#[derive(Default)]
+pub(crate) struct LingeringSandboxes(Mutex<VecDeque<Lingering>>);
+
+struct Lingering {
+    ordinal: u32,
+    displace: oneshot::Sender<()>,
+}
+
+/// Resolves when the sandbox must end. Dropping it takes the sandbox off the list.
+pub(crate) type Displaced = oneshot::Receiver<()>;
+
+/// A request that needs a sandbox of the instance `ordinal`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct PlaceWanted {
+    pub(crate) ordinal: u32,
+    /// The longest time that it waits, in all queues together.
+    pub(crate) wait_max: Duration,
+    pub(crate) waited: Duration,
+}
+
+impl LingeringSandboxes {
+    pub(crate) fn add(&self, ordinal: u32) -> Displaced {
+        let (displace, displaced) = oneshot::channel();
+        let mut all = self.all();
+        all.retain(|other| !other.displace.is_closed());
+        all.push_back(Lingering { ordinal, displace });
+        displaced
+    }
+
+    /// Runs `wait`, and ends lingering sandboxes for it one by one while the request `is_waiting`.
+    pub(crate) async fn displace_during<T>(&self, wanted: PlaceWanted, is_waiting: impl Fn() -> bool, wait: impl Future<Output = T>) -> T {
+        let mut wait = pin!(wait);
+        let mut pause = (wanted.wait_max / 2).saturating_sub(wanted.waited);
+        loop {
+            match tokio::time::timeout(pause, &mut wait).await {
+                Ok(outcome) => return outcome,
+                Err(_) if is_waiting() => self.displace_oldest(wanted.ordinal),
+                Err(_) => return wait.await,
+            }
+            pause = limits::DISPLACE_INTERVAL;
+        }
+    }
+
+    fn displace_oldest(&self, ordinal: u32) {
+        let mut all = self.all();
+        let oldest = all.iter().position(|other| other.ordinal == ordinal && !other.displace.is_closed());
+        let oldest = oldest.and_then(|index| all.remove(index));
+        drop(all);
+        if let Some(oldest) = oldest {
+            // It may just have ended by itself.
+            let _ = oldest.displace.send(());
+        }
+    }
+
+    fn all(&self) -> MutexGuard<'_, VecDeque<Lingering>> {
+        // Each change is atomic under the lock, so the list is consistent after a panic.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
