@@ -81,6 +81,9 @@ pub struct MeshNode {
     /// Empty if it has none.
     #[serde(default)]
     pub zone: String,
+    /// Empty if it has none, if the cluster has one region, or while it has a node that would drop this field.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub region: String,
     /// SHA-256 of the public key of its worker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub worker_key: Option<Digest>,

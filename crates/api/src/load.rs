@@ -21,6 +21,9 @@ pub struct LoadReport {
     pub sequence: u64,
     /// Busy components only.
     pub components: Vec<ComponentLoad>,
+    /// The requests that began at the gateway of this node. Only in a cluster with several regions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub entered: Vec<EnteredLoad>,
     /// The releases in which the gateway of this node had requests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub releases: Vec<ReleaseReport>,
@@ -39,6 +42,18 @@ pub struct LoadReport {
     /// The pace that it keeps.
     #[serde(default, skip_serializing_if = "Pace::is_normal")]
     pub pace: Pace,
+}
+
+/// The requests of clients and links for one component that began at one gateway within ten seconds, wherever they were served.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct EnteredLoad {
+    /// The component.
+    pub component: ComponentId,
+    /// Requests that ended in the last second.
+    pub per_second: f64,
+    /// Open requests, if there has been one for seconds without a gap.
+    pub open: u32,
 }
 
 /// What a worker has found out about its node, and about those that it probes. Older workers omit it.

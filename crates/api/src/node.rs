@@ -28,6 +28,8 @@ pub const WORKERS_PATH: &str = "/node/v1/workers";
 pub const STORE_WRITE_PATH: &str = "/node/v1/storage/write";
 /// A batch of reads from Stores.
 pub const STORE_READ_PATH: &str = "/node/v1/storage/read";
+/// The same over links with `reads: local`.
+pub const STORE_LOCAL_READ_PATH: &str = "/node/v1/storage/local-read";
 /// A pull of messages for a component.
 pub const PULL_PATH: &str = "/node/v1/storage/pull";
 /// Waits until some of a worker's idle consumers have messages.
@@ -313,6 +315,9 @@ pub struct AssignedProgram {
     /// The names of its links to buckets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stores: Vec<Name>,
+    /// Those of them that have `reads: local`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub local_stores: Vec<Name>,
     /// The names of its links to Queues.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub queues: Vec<Name>,

@@ -25,6 +25,8 @@ pub const STORAGE_PULL_PATH: &str = "/peer/v1/storage/pull";
 pub const STORAGE_WATCH_PATH: &str = "/peer/v1/storage/watch-messages";
 /// Removes a server from the storage group, at its leader.
 pub const STORAGE_REMOVE_PATH: &str = "/peer/v1/storage/remove";
+/// Makes another server lead the storage group, at its leader.
+pub const STORAGE_TRANSFER_PATH: &str = "/peer/v1/storage/transfer";
 /// `GET`, the cluster key, for servers only: 32 bytes.
 pub const CLUSTER_KEY_PATH: &str = "/peer/v1/cluster-key";
 /// `POST` [`crate::node::Report`], forwarded by the server that received it; answers 204.

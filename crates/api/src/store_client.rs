@@ -13,6 +13,7 @@ use model::{
     data_parts::DataKind,
     id::{ComponentId, Name, ObjectId, RevisionNumber},
     limits::BUCKETS_MAX,
+    store::Reads,
 };
 use storage::{
     Entry, KeyValue, ListQuery, Page, StoreError, StoreFuture, check_key,
@@ -40,6 +41,11 @@ pub trait StoreTransport: Send + Sync + 'static {
 
     /// The results of the first requests.
     fn read<'a>(&'a self, batch: &'a ReadBatch) -> StoreFuture<'a, Vec<Result<ReadResult, StoreError>>>;
+
+    /// The same for links with `reads: local`, at a server in this region.
+    fn read_local<'a>(&'a self, batch: &'a ReadBatch) -> StoreFuture<'a, Vec<Result<ReadResult, StoreError>>> {
+        self.read(batch)
+    }
 }
 
 /// A Store or a Queue in a database, or none for all that the servers hold.
@@ -64,6 +70,8 @@ struct Shared {
 struct Queues {
     writes: mpsc::Sender<Call<Change, Vec<Written>>>,
     reads: mpsc::Sender<Call<Read, ReadResult>>,
+    /// Apart, because the others may wait for a majority.
+    local_reads: mpsc::Sender<Call<Read, ReadResult>>,
 }
 
 /// One bucket or topic behind a [`StoreClient`].
@@ -71,6 +79,7 @@ pub struct TargetClient {
     client: StoreClient,
     target: Arc<Target>,
     session: Option<Session>,
+    reads: Reads,
 }
 
 /// A link of a component to a Queue.
@@ -122,21 +131,23 @@ impl StoreClient {
     fn start_lanes(&self) -> Queues {
         let (writes, write_queue) = mpsc::channel(STORE_QUEUE_MAX);
         let (reads, read_queue) = mpsc::channel(STORE_QUEUE_MAX);
+        let (local_reads, local_queue) = mpsc::channel(STORE_QUEUE_MAX);
         let transport = self.0.transport.clone();
         // If it fails, calls fail with it.
         self.0.runtime.spawn(async move {
             let write_queue = CallQueue::new(write_queue, Change::size);
-            let read_queue = CallQueue::new(read_queue, |_| (1, 0));
+            let [read_queue, local_queue] = [read_queue, local_queue].map(|calls| CallQueue::new(calls, |_| (1, 0)));
             let writers = join_all((0..STORE_LANES).map(|_| write_lane(&*transport, &write_queue)));
-            let readers = join_all((0..STORE_LANES).map(|_| read_lane(&*transport, &read_queue)));
-            tokio::join!(writers, readers);
+            let readers = join_all((0..STORE_LANES).map(|_| read_lane(&*transport, &read_queue, Reads::Linearizable)));
+            let local_readers = join_all((0..STORE_LANES).map(|_| read_lane(&*transport, &local_queue, Reads::Local)));
+            tokio::join!(writers, readers, local_readers);
         });
-        Queues { writes, reads }
+        Queues { writes, reads, local_reads }
     }
 
     /// The bucket or topic that `target` names.
     pub fn target(&self, target: Target) -> TargetClient {
-        TargetClient { client: self.clone(), target: Arc::new(target), session: None }
+        TargetClient { client: self.clone(), target: Arc::new(target), session: None, reads: Reads::Linearizable }
     }
 }
 
@@ -144,6 +155,19 @@ impl TargetClient {
     /// For one write that its caller may repeat at any server: it is applied once for each `id`.
     pub fn idempotent(self, id: [u8; 16]) -> Self {
         Self { session: Some(Session { id, sequence: 1 }), ..self }
+    }
+
+    /// For a link that says how it reads.
+    pub fn with_reads(self, reads: Reads) -> Self {
+        Self { reads, ..self }
+    }
+
+    async fn read(&self, read: Read) -> Result<ReadResult, StoreError> {
+        let queue: fn(&Queues) -> &mpsc::Sender<_> = match self.reads {
+            Reads::Linearizable => |queues| &queues.reads,
+            Reads::Local => |queues| &queues.local_reads,
+        };
+        self.call(queue, read).await
     }
 
     /// Applies `change` at most once.
@@ -184,11 +208,13 @@ impl TargetClient {
     async fn list_within(&self, query: ListQuery, wait: Duration) -> Result<ReadResult, StoreError> {
         let Some(_permit) = self.client.0.watches.try_acquire().ok().filter(|_| !wait.is_zero()) else {
             sleep(wait.min(STORE_POLL_EVERY)).await;
-            return self.call(|queues| &queues.reads, Read::List { query, wait_ms: 0 }).await;
+            return self.read(Read::List { query, wait_ms: 0 }).await;
         };
         let wait = wait.min(STORE_WATCH_ATTEMPT_MAX);
         let batch = ReadBatch { requests: vec![(self.target.clone(), Read::List { query, wait_ms: wait.as_millis() as u64 })] };
-        let (results, _) = retry(Instant::now() + STORE_CALL_MAX, wait, || self.client.0.transport.read(&batch)).await.map_err(of_read)?;
+        let (results, _) = retry(Instant::now() + STORE_CALL_MAX, wait, || send_reads(&*self.client.0.transport, &batch, self.reads))
+            .await
+            .map_err(of_read)?;
         results.into_iter().next().unwrap_or_else(|| Err(mismatch()))
     }
 }
@@ -197,7 +223,7 @@ impl KeyValue for TargetClient {
     fn get(&self, key: String) -> StoreFuture<'_, Option<Entry>> {
         Box::pin(async move {
             check_key(&key)?;
-            match self.call(|queues| &queues.reads, Read::Get { key }).await.map_err(of_read)? {
+            match self.read(Read::Get { key }).await.map_err(of_read)? {
                 ReadResult::Entry(entry) => Ok(entry),
                 _ => Err(mismatch()),
             }
@@ -236,7 +262,7 @@ impl Topics for QueueLinkClient {
 
     fn stats(&self, topic: Name) -> StoreFuture<'_, TopicStats> {
         Box::pin(async move {
-            match self.topic(topic).call(|queues| &queues.reads, Read::Stats).await.map_err(of_read)? {
+            match self.topic(topic).read(Read::Stats).await.map_err(of_read)? {
                 ReadResult::Stats(stats) => Ok(stats),
                 _ => Err(mismatch()),
             }
@@ -274,11 +300,22 @@ async fn write_lane(transport: &dyn StoreTransport, queue: &CallQueue<Change, Ve
     }
 }
 
-async fn read_lane(transport: &dyn StoreTransport, queue: &CallQueue<Read, ReadResult>) {
+fn send_reads<'a>(
+    transport: &'a dyn StoreTransport,
+    batch: &'a ReadBatch,
+    reads: Reads,
+) -> StoreFuture<'a, Vec<Result<ReadResult, StoreError>>> {
+    match reads {
+        Reads::Linearizable => transport.read(batch),
+        Reads::Local => transport.read_local(batch),
+    }
+}
+
+async fn read_lane(transport: &dyn StoreTransport, queue: &CallQueue<Read, ReadResult>, reads: Reads) {
     while let Some(Collected { requests, mut answers, deadline }) = queue.collect().await {
         let mut batch = ReadBatch { requests };
         while !answers.is_empty() {
-            match retry(deadline, Duration::ZERO, || transport.read(&batch)).await {
+            match retry(deadline, Duration::ZERO, || send_reads(transport, &batch, reads)).await {
                 Ok((results, _)) if (1..=answers.len()).contains(&results.len()) => {
                     batch.requests.drain(..results.len());
                     answers.drain(..results.len()).zip(results).for_each(|(answer, result)| drop(answer.send(result)));

@@ -48,8 +48,8 @@ pub struct Settings {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Record `count` new machines, and run `--add` for each.
-    Add { count: u32, why: String },
+    /// Record `count` new machines, and run `--add` for each. `region` is one of `--regions`.
+    Add { count: u32, region: Option<String>, why: String },
     /// Record the removal of a node, and drain it.
     Drain { name: String, why: String },
     /// Undo the drain, and end the record.
@@ -70,6 +70,8 @@ pub struct Decision {
 #[derive(Debug)]
 pub struct NodeAutoscaler {
     settings: Settings,
+    /// Those in which `--add` can start a machine.
+    regions: BTreeSet<String>,
     timers: Timers,
     /// Waits that a machine did not cure. The cluster forgets that together with the machine.
     unfit: BTreeMap<ComponentId, RevisionNumber>,
@@ -82,8 +84,12 @@ pub struct NodeAutoscaler {
 
 impl NodeAutoscaler {
     pub fn new(settings: Settings) -> Self {
-        let (timers, unfit, adding, removing, relapses) = Default::default();
-        Self { settings, timers, unfit, adding, removing, relapses }
+        let (regions, timers, unfit, adding, removing, relapses) = Default::default();
+        Self { settings, regions, timers, unfit, adding, removing, relapses }
+    }
+
+    pub fn with_regions(self, regions: BTreeSet<String>) -> Self {
+        Self { regions, ..self }
     }
 
     /// `running` has the machines for which this loop runs a command. `now` is any monotonic time.
@@ -124,7 +130,7 @@ impl NodeAutoscaler {
 
     fn observe(&mut self, snapshot: &Snapshot, now: Duration) {
         let capacity = &snapshot.capacity;
-        for shortage in &capacity.shortages {
+        for shortage in capacity.shortages.iter().filter(|shortage| shortage.region.is_none()) {
             match shortage.cure {
                 Cure::Unfit if self.unfit.len() < UNFIT_MAX => drop(self.unfit.insert(shortage.component.clone(), shortage.revision)),
                 Cure::Yes => drop(self.unfit.remove(&shortage.component)),
@@ -153,8 +159,16 @@ impl NodeAutoscaler {
         shortage.cure == Cure::Unknown && self.unfit.get(&shortage.component) == Some(&shortage.revision)
     }
 
+    /// The region that `shortage` needs, if `--add` can be told to use it.
+    fn region_for<'a>(&self, shortage: &'a ShortageView) -> Option<&'a String> {
+        shortage.region.as_ref().filter(|region| self.regions.contains(*region))
+    }
+
     fn curable<'a>(&self, capacity: &'a CapacityView) -> impl Iterator<Item = &'a ShortageView> {
-        capacity.shortages.iter().filter(|shortage| shortage.cure <= Cure::Unknown && !self.is_known_unfit(shortage))
+        let would_help = |shortage: &ShortageView| shortage.cure <= Cure::Unknown && !self.is_known_unfit(shortage);
+        // With `--regions` the region of the last machine says nothing about the next.
+        let is_placed = |shortage: &ShortageView| shortage.region.is_none() || self.regions.is_empty();
+        capacity.shortages.iter().filter(move |shortage| self.region_for(shortage).is_some() || is_placed(shortage) && would_help(shortage))
     }
 
     fn continue_change(&mut self, snapshot: &Snapshot, name: &str, change: Change, decision: &mut Decision) {
@@ -227,6 +241,10 @@ impl NodeAutoscaler {
         for shortage in &capacity.shortages {
             let why = match shortage.cure {
                 _ if !self.timers.has_lasted(&Condition::Waits(shortage.component.clone()), self.settings.add_after) => continue,
+                _ if self.region_for(shortage).is_some() => continue,
+                _ if shortage.region.is_some() && (shortage.cure == Cure::Unfit || !self.regions.is_empty()) => {
+                    "name that region in --regions if --add can start a machine there".to_owned()
+                }
                 _ if self.is_known_unfit(shortage) => "the last machine did not help".to_owned(),
                 Cure::Unfit => format!("a new machine would not help: {}", shortage.lack),
                 Cure::No => "a new machine would not help".to_owned(),
@@ -241,7 +259,9 @@ impl NodeAutoscaler {
         let Settings { min, max, add_after, .. } = self.settings;
         let is_short = self.timers.has_lasted(&Condition::Short, add_after);
         let (wanted, missing) = (if is_short { snapshot.capacity.nodes_wanted } else { 0 }, min.saturating_sub(snapshot.usable()));
-        let why = match self.curable(&snapshot.capacity).next().filter(|_| is_short) {
+        let first = self.curable(&snapshot.capacity).next().filter(|_| is_short);
+        let region = first.and_then(|first| self.region_for(first)).cloned();
+        let why = match first {
             Some(first) => describe_shortage(first, self.curable(&snapshot.capacity).count() - 1),
             None if missing > 0 => format!("the cluster can use {}, and --min is {min}", counted(snapshot.usable(), "node")),
             None => return None,
@@ -251,12 +271,12 @@ impl NodeAutoscaler {
         if snapshot.is_ordering() || snapshot.leaving().any(can_return) || !self.adding.is_over(self.timers.now()) {
             return None;
         }
-        let count = wanted.max(missing).min(max.saturating_sub(snapshot.machines()));
+        let count = if region.is_some() { 1 } else { wanted.max(missing) }.min(max.saturating_sub(snapshot.machines()));
         if count == 0 {
             decision.notes.insert(String::new(), format!("no machine is added, because --max is {max}, although {why}"));
             return None;
         }
-        Some(Action::Add { count: count.min(if self.adding.has_failed() { 1 } else { ORDER_MACHINES_MAX }), why })
+        Some(Action::Add { count: count.min(if self.adding.has_failed() { 1 } else { ORDER_MACHINES_MAX }), region, why })
     }
 
     fn drain(&self, snapshot: &Snapshot, decision: &mut Decision) -> Option<Action> {

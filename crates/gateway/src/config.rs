@@ -158,6 +158,11 @@ impl Handle {
         self.shared.publisher.set_remote_endpoints(changed);
     }
 
+    /// Sets the distance of another region; none if no node there answers, so that no request is sent there.
+    pub fn set_round_trip(&self, region: &str, round_trip: Option<std::time::Duration>) {
+        self.shared.publisher.set_round_trip(region, round_trip);
+    }
+
     /// Sets how much longer than in a small cluster other gateways may take to learn that an instance is withdrawn.
     pub fn set_propagation_delay(&self, delay: std::time::Duration) {
         self.shared.publisher.set_propagation_delay(delay);

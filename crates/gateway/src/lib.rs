@@ -34,6 +34,7 @@ mod normalize;
 mod policy;
 mod preflight;
 mod random;
+mod readiness;
 mod readmission;
 mod refusal;
 mod release;

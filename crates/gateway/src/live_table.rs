@@ -19,6 +19,7 @@ use crate::{
         endpoint::{EndpointSet, EndpointState, EndpointStats, QueueLimits, RemoteNodes, RemoteSet},
         health::NodeHealth,
         queue::{ComponentState, Permit, QueueTicket},
+        region::FarRegion,
         remote::RemoteEndpoints,
         room::Room,
     },
@@ -116,6 +117,11 @@ impl LiveTable {
     }
 }
 
+/// Regions are few, and stay when their nodes have gone.
+fn far_region(regions: &mut HashMap<String, Arc<FarRegion>>, name: &str) -> Arc<FarRegion> {
+    regions.entry(name.to_owned()).or_insert_with(|| Arc::new(FarRegion::new(name.to_owned()))).clone()
+}
+
 fn is_in_grace(endpoint: &EndpointState, now: u64) -> bool {
     let withdrawn_at = endpoint.withdrawn_at();
     withdrawn_at > 0 && now < withdrawn_at + WITHDRAWN_GRACE.as_micros() as u64 && !endpoint.is_aborted()
@@ -140,6 +146,7 @@ struct Registry {
     endpoints: HashMap<Target, Arc<EndpointState>>,
     remotes: HashMap<Key, Arc<RemoteSet>>,
     nodes: HashMap<NodeId, Arc<NodeHealth>>,
+    regions: HashMap<String, Arc<FarRegion>>,
     releases: HashMap<AppId, ReleaseCounts>,
     /// Requests in flight at a local instance before other nodes are considered.
     local_first: u32,
@@ -155,6 +162,7 @@ impl Publisher {
             endpoints: HashMap::new(),
             remotes: HashMap::new(),
             nodes: HashMap::new(),
+            regions: HashMap::new(),
             releases: HashMap::new(),
             local_first: processors.saturating_mul(LOCAL_FIRST_PER_PROCESSOR),
             propagation_micros: 0,
@@ -258,6 +266,14 @@ impl Publisher {
         }
     }
 
+    /// Queued requests are admitted when a region can be reached again.
+    pub(crate) fn set_round_trip(&self, region: &str, round_trip: Option<Duration>) {
+        let mut registry = self.registry();
+        if far_region(&mut registry.regions, region).set_round_trip(round_trip) {
+            registry.components.values().for_each(|component| component.admit_waiting());
+        }
+    }
+
     /// Whether `component` has instances, here or on other nodes.
     pub(crate) fn has_component(&self, component: &ComponentId) -> bool {
         let registry = self.registry();
@@ -349,15 +365,16 @@ impl Registry {
             health.set_silent(node.silent);
             let location = EndpointLocation::Node(node.node);
             let capacity = node.instances.saturating_mul(max_in_flight);
-            if let Ok(found) = before.endpoints.binary_search_by_key(&location, |endpoint| endpoint.target.location) {
+            if let Ok(found) = before.endpoints.binary_search_by(|endpoint| endpoint.order().cmp(&(node.far_region.as_deref(), location))) {
                 before.endpoints[found].update(capacity);
                 return before.endpoints[found].clone();
             }
             let target = Target { component: component.clone(), revision, location };
-            Arc::new(EndpointState::remote(target, capacity, health.clone()))
+            let region = node.far_region.map(|name| far_region(&mut self.regions, &name));
+            Arc::new(EndpointState::remote(target, capacity, health.clone()).in_region(region))
         };
         let mut endpoints: Vec<_> = nodes.into_iter().filter(|node| node.instances > 0).map(endpoint).collect();
-        endpoints.sort_by_key(|endpoint| endpoint.target.location);
+        endpoints.sort_by(|one, other| one.order().cmp(&other.order()));
         let is_listed = max_in_flight > 0;
         let has_length = |queue: QueueLimits| queue.length > 0;
         // A route may still lead to an unlisted component until the next table: its requests wait, also if it had no queue.

@@ -246,7 +246,7 @@ async fn handle<S: BackendService>(
     let deadline = arrived + call.timeout;
     let may_wait = !request.headers().contains_key(NO_WAIT_HEADER);
     let affinity = request.headers().get(AFFINITY_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
-    let permit = acquire_permit(gateway, &call, affinity, may_wait.then_some(deadline)).await?;
+    let permit = acquire_permit(gateway, &call, affinity, may_wait.then_some(deadline)).await?.forwarded();
     let endpoint = permit.endpoint().clone();
     let (request, exchange) = prepare(request, connection, endpoint.target.clone(), &call, arrived);
     let answered = tokio::select! {

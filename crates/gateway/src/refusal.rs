@@ -43,6 +43,8 @@ pub(crate) enum Refusal {
     NoEndpoint { waited: Duration },
     #[error("no instance of the component is ready: it is scaled to 0")]
     ScaledTo0,
+    #[error("the instances of the component are in regions that this node cannot reach: {}; waited {} ms", regions.join(", "), waited.as_millis())]
+    CutOff { regions: Vec<String>, waited: Duration },
     #[error("the request queue of the component is full")]
     QueueFull,
     #[error("the component is overloaded: no free endpoint within {} ms", waited.as_millis())]
@@ -226,6 +228,7 @@ impl Refusal {
             Self::Upgrade => Code::E0508,
             Self::UriTooLong | Self::TooManyHeaders | Self::HeadTooLarge => Code::E0509,
             Self::BodyIdle { .. } | Self::HeadTimeout => Code::E0511,
+            Self::CutOff { .. } => Code::E0515,
             Self::Draining => Code::E0512,
             Self::HttpsOnly { .. } => Code::E0514,
             Self::Unauthorized(_) => Code::E0517,
@@ -276,6 +279,7 @@ impl Refusal {
             Self::NoEndpoint { .. } | Self::ScaledTo0 | Self::QueueFull | Self::QueueWait { .. } | Self::Draining => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
+            Self::CutOff { .. } => StatusCode::BAD_GATEWAY,
             Self::Timeout { .. } => StatusCode::GATEWAY_TIMEOUT,
             Self::Failed(error) => match error.kind {
                 CallErrorKind::Failed => StatusCode::INTERNAL_SERVER_ERROR,
@@ -315,6 +319,7 @@ impl Refusal {
             Self::QueueFull => RefusalReason::QueueFull,
             Self::QueueWait { .. } => RefusalReason::QueueWait,
             Self::NoEndpoint { .. } | Self::ScaledTo0 => RefusalReason::NoInstance,
+            Self::CutOff { .. } => RefusalReason::Unreachable,
             Self::Draining => RefusalReason::Draining,
             Self::Timeout { .. } => RefusalReason::Timeout,
             Self::Failed(error) => match error.kind {

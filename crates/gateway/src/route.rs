@@ -1,9 +1,10 @@
 //! The routing layer. Owns the 404 without a route, the 405 for other methods, and the checks of a route before a
-//! request is queued: the redirect to HTTPS and the refusal of upgrades. Challenges of an issuer come before all routes.
+//! request is queued: the redirect to HTTPS and the refusal of upgrades. Challenges of an issuer come before all routes,
+//! the health path after them.
 //! Must never wait.
 
 use std::{
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     task::{Context, Poll},
     time::Duration,
 };
@@ -19,7 +20,7 @@ use crate::{
     forwarded_headers,
     limits::LOCAL_HOSTS_NAMED_MAX,
     live_table::LiveTable,
-    normalize, preflight,
+    normalize, preflight, readiness,
     refusal::{BadRequest, Refusal},
     release::choice,
     request::{Destination, HostAndPath, Link, NormalizedRequest, RoutedRequest},
@@ -49,6 +50,11 @@ where
         if let Some(answer) = answer_challenge(&live.table, &address, &request) {
             return Either::Left(ready(Err(answer)));
         }
+        if &*address.host == readiness::HOST
+            && let Some(answer) = answer_readiness(&address, &request, &exchange)
+        {
+            return Either::Left(ready(Err(answer)));
+        }
         let found = match preflight::find(&live, &address, &request) {
             Some(found) => Ok(found),
             None if live.table.releases.is_empty() => find_route(&live, &address, &request).map(|serving| (serving, None)),
@@ -57,7 +63,10 @@ where
         drop(live);
         let (Destination { route, backend }, mut choice) = match found {
             Ok(found) => found,
-            Err(Refusal::NoRoute) => return Either::Left(ready(Err(no_route(&address, &exchange)))),
+            Err(Refusal::NoRoute) => {
+                let refusal = answer_readiness(&address, &request, &exchange).unwrap_or_else(|| no_route(&address, &exchange));
+                return Either::Left(ready(Err(refusal)));
+            }
             Err(refusal) => return Either::Left(ready(Err(refusal))),
         };
         let _ = exchange.component.set(backend.component.clone());
@@ -96,6 +105,11 @@ fn answer_challenge<B>(table: &RoutingTable, address: &HostAndPath, request: &Re
     let thumbprint = table.acme_thumbprint.as_ref()?;
     let token = acme_challenge::token(request.uri().path()).filter(|_| table.acme_hosts.contains(&address.host))?;
     Some(acme_challenge::answer(token, thumbprint))
+}
+
+fn answer_readiness<B>(address: &HostAndPath, request: &Request<B>, exchange: &Exchange) -> Option<Refusal> {
+    let gateway = &exchange.connection.gateway;
+    readiness::answer(&gateway.publisher.live(), gateway.draining.load(Ordering::Relaxed), address.path(request.uri()))
 }
 
 /// The route that an open socket of `app` has now, in either revision of a release.

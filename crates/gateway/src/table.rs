@@ -268,6 +268,11 @@ impl RoutingTable {
         self.hosts(host).flat_map(HostRoutes::routes).map(|route| route.rule.path.as_str()).collect()
     }
 
+    /// The routes of the most specific host pattern that matches `host` and has any.
+    pub(crate) fn routes_of<'t>(&'t self, host: &str) -> impl Iterator<Item = &'t Arc<Route>> + use<'t> {
+        self.hosts(host).find(|routes| routes.routes().next().is_some()).into_iter().flat_map(HostRoutes::routes)
+    }
+
     /// The route of requests from other components to `component`.
     pub(crate) fn find_link(&self, component: &ComponentId) -> Option<&Arc<Route>> {
         self.links.get(component)

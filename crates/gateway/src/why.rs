@@ -10,6 +10,7 @@ use model::{
     app::Https,
     id::{ComponentId, RevisionNumber},
     path,
+    placement::RegionName,
     policy::{Jwt, RateLimit},
     release::ReleaseRule,
     rollout::Split,
@@ -123,6 +124,10 @@ fn walk(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, url: &str, 
     answer.note("revision", true, format!("`{}` serves {} here", backend.component.id, backend.revision));
     if let Some(release) = live.table.releases.get(&backend.component.id.app) {
         answer.note("release", true, describe_release(live, &release.rule, backend));
+    }
+    if let Some(regions) = backend.endpoints.cut_off_regions() {
+        answer.note("endpoints", false, format!("its instances are in regions that this node cannot reach: {}", regions.join(", ")));
+        return Err(Code::E0515);
     }
     let full = answer.step("endpoints", Code::E0503, endpoints(backend))?;
     answer.step("queue", Code::E0504, queue(backend, full))
@@ -301,12 +306,14 @@ fn describe_endpoint(endpoint: &EndpointState) -> String {
         return format!(".{} ({in_flight} of {capacity} in flight)", endpoint.target.ordinal().unwrap_or_default());
     };
     let state = match (node.is_silent(), node.is_ejected(clock::now())) {
+        _ if endpoint.is_cut_off() => ", which cannot be reached",
         (true, _) => ", silent: tried last",
         (_, true) => ", ejected after failures",
         _ => "",
     };
     let name = if let EndpointLocation::Node(node) = endpoint.target.location { node.to_string() } else { String::new() };
-    format!("{name} ({in_flight} of {capacity} in flight from here{state})")
+    let region = endpoint.region().map(|region| format!(", in region {}", RegionName(&region.name))).unwrap_or_default();
+    format!("{name} ({in_flight} of {capacity} in flight from here{region}{state})")
 }
 
 /// Whether requests without an endpoint are queued.

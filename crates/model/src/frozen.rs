@@ -52,6 +52,8 @@ struct Derived {
     acme_hosts: BTreeSet<String>,
     api_keys: BTreeSet<Name>,
     placements: BTreeMap<Name, Constraints>,
+    /// The components with a link to a Store or a Queue, a trigger for messages, or egress.
+    with_data: BTreeSet<Name>,
     /// The Store of each link that may write, by component and link.
     written_stores: BTreeMap<(Name, Name), Name>,
     /// None for the usual one.
@@ -108,6 +110,11 @@ impl Frozen {
     /// Whether instances of `component` may move to even out the nodes.
     pub fn rebalances(&self, component: &Name) -> bool {
         self.job().is_none() && self.derived().placements.get(component).and_then(|placement| placement.rebalance).unwrap_or(true)
+    }
+
+    /// Whether `component` calls a Store, a Queue or another host, which may be far from a region that it would move to.
+    pub fn has_data(&self, component: &Name) -> bool {
+        self.derived().with_data.contains(component)
     }
 
     /// How this revision takes over from the one before.
@@ -189,6 +196,7 @@ impl Frozen {
         self.derived.get_or_init(|| {
             let app = serde_json::from_str::<App>(&self.canonical).ok();
             let components = || app.iter().flat_map(|app| app.spec.components.values());
+            let named = || app.iter().flat_map(|app| &app.spec.components);
             // From the outline, which also reads an app of a newer release.
             let mut outline = serde_json::from_str::<Outline>(&self.canonical).ok();
             let rollout = outline.as_mut().and_then(|outline| outline.spec.rollout.take());
@@ -210,16 +218,22 @@ impl Frozen {
                 work: app.as_ref().and_then(work_of),
                 has_links: components().any(|component| !component.links.is_empty()),
                 has_triggers: components().any(|component| component.message_trigger().is_some()),
-                cron: (app.iter().flat_map(|app| &app.spec.components))
+                cron: named()
                     .flat_map(|(name, component)| component.cron_triggers().iter().map(|trigger| (name.clone(), trigger.clone())))
                     .collect(),
                 placements: placements.filter(|(_, placement)| !placement.is_empty()).collect(),
+                with_data: named().filter(|(_, component)| has_data(component)).map(|(name, _)| name.clone()).collect(),
                 reserves,
                 written_stores,
                 rollout,
             })
         })
     }
+}
+
+fn has_data(component: &Component) -> bool {
+    let links = &component.links;
+    !links.store.is_empty() || !links.queue.is_empty() || component.message_trigger().is_some() || !component.egress.is_empty()
 }
 
 /// The program of a Job and its inputs: not when, where and within which limits it runs, nor what it is called. Never stored, so that a release
@@ -516,82 +530,4 @@ impl RouteKeyV1 {
 }
 
 #[cfg(test)]
-mod tests {
-    use expect_test::expect;
-
-    use super::*;
-    use crate::{
-        id::Index,
-        manifest::{Document, parse},
-    };
-
-    const DIGEST: &str = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
-
-    fn app(source: &str) -> App {
-        let text = format!(
-            "apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: hello, labels: {{b: x, a: y}}}}\nspec:\n  components:\n    web:\n      \
-             source: {source}\n      env: {{ZED: 1, ALPHA: 2}}\n      routes: [{{host: Hello.localhost, methods: [post, GET]}}]\n"
-        );
-        let documents = parse(&text, "app.yaml", &BTreeMap::new()).expect("the manifest is right");
-        let Some(Document::App(app)) = documents.into_iter().next() else { panic!("there is one app") };
-        app
-    }
-
-    /// The canonical bytes are kept in the log and compared to detect changes: they must not differ between versions.
-    #[test]
-    fn canonical_form_is_stable() {
-        let frozen = freeze(&app(DIGEST)).expect("the source is a digest");
-        expect![[r#"{"metadata":{"name":"hello","namespace":"default","labels":{"a":"y","b":"x"},"annotations":{},"protected":false},"spec":{"components":{"web":{"source":{"digest":{"digest":"sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855","from":"sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"}},"env":{"ALPHA":"2","ZED":"1"},"config":{},"args":[],"routes":[{"host":"hello.localhost","path":"/","exact":false,"methods":["GET","POST"],"headers":{},"timeout":30000,"idleTimeout":300000,"maxBody":10485760}],"scale":{"replicas":1},"resources":{"memory":67108864,"instanceMemory":268435456,"cpu":100,"maxInFlight":100,"queueLength":1024,"queueWait":5000,"timeout":30000,"cpuTime":5000}}}}}"#]]
-        .assert_eq(&frozen.canonical);
-    }
-
-    /// What a log from before `cpuTime`, `reuse`, `egress` and `files` holds.
-    #[test]
-    fn reads_older_canonical_form() {
-        let older = r#"{"metadata":{"name":"hello","namespace":"default","labels":{"a":"y","b":"x"},"annotations":{},"protected":false},"spec":{"components":{"web":{"source":{"digest":{"digest":"sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855","from":"sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"}},"env":{"ALPHA":"2","ZED":"1"},"config":{},"args":[],"routes":[{"host":"hello.localhost","path":"/","exact":false,"methods":["GET","POST"],"headers":{},"timeout":30000,"idleTimeout":300000,"maxBody":10485760}],"scale":{"replicas":1},"resources":{"memory":67108864,"instanceMemory":268435456,"cpu":100,"maxInFlight":100,"queueLength":1024,"queueWait":5000,"timeout":30000}}}}}"#;
-        assert_eq!(serde_json::from_str::<App>(older).expect("the older form is read"), app(DIGEST));
-    }
-
-    #[test]
-    fn freeze_ignores_expected_version_and_scale() {
-        let mut other = app(DIGEST);
-        other.metadata.resource_version = Some(Index(41));
-        for component in other.spec.components.values_mut() {
-            component.source = Source::Digest { digest: DIGEST.parse().expect("a digest"), from: "./hello.wasm".into() };
-        }
-        assert_eq!(freeze(&app(DIGEST)), freeze(&other));
-    }
-
-    #[test]
-    fn artifacts_are_component_and_file_sources() {
-        let (one, two, three) = (Digest::of(b"one"), Digest::of(b"two"), Digest::of(b"three"));
-        let mut named = app(&format!("\"{one}\""));
-        for component in named.spec.components.values_mut() {
-            component.env.insert("X".into(), three.to_string());
-            let source = Source::Digest { digest: two, from: two.to_string() };
-            component.files.push(crate::app::FileMount { source, to: "/data/a".into() });
-        }
-        assert_eq!(named.artifacts(), BTreeSet::from([one, two]));
-        let frozen = freeze(&named).expect("sources are digests");
-        assert!(frozen.canonical.contains(&three.to_string()), "it is there, and no artifact");
-        assert_eq!(frozen.artifacts(), BTreeSet::from([one, two]));
-        let unreadable = Frozen::new("{}".into(), frozen.spec);
-        assert_eq!(unreadable.artifacts(), BTreeSet::from([one]), "of a program that is not known what runs is kept");
-    }
-
-    #[test]
-    fn derives_links_and_triggers_from_fields_not_from_text() {
-        let check = |fields: &str, expected: (bool, bool)| {
-            let frozen = freeze(&app(&format!("{DIGEST}\n      {fields}"))).expect("the source is a digest");
-            assert_eq!((frozen.has_links(), frozen.has_triggers()), expected, "{fields}");
-        };
-        check("config: {links: a, triggers: b}", (false, false));
-        check("links: {http: {api: {to: other/api}}}", (true, false));
-        check("triggers: {messages: {from: orders, topic: new}}", (false, true));
-    }
-
-    #[test]
-    fn freeze_rejects_unresolved_file_source() {
-        assert_eq!(freeze(&app("./hello.wasm")).map_err(|name| name.to_string()), Err("web".to_owned()));
-    }
-}
+mod tests;

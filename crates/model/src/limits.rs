@@ -166,3 +166,6 @@ pub const TASK_TIMEOUT_MAX: Millis = Millis(7 * 86_400_000);
 
 /// The arguments of one run, which the state keeps with it.
 pub const RUN_ARGS_BYTES_MAX: usize = 8 * 1024;
+
+/// The least `maxAge` of a link. A server learns once a second that its data is current, and not during an election.
+pub const LOCAL_AGE_MIN: crate::quantity::Millis = crate::quantity::Millis(5_000);

@@ -21,6 +21,8 @@ record! {
         "rebalance": Shape::Boolean => optional rebalance: Option<bool>,
         /// What instances are spread over, first to last, as far as there is room. `[]` packs them onto the fullest nodes.
         "spread": Shape::List(&Shape::Word(&["node", "zone", "region"])); default("[node, zone]") omit_default() => optional spread: Option<Vec<Domain>>,
+        /// Which regions have instances: those with requests (`load`), `all`, or `any` with room. Without it, an autoscaled component follows the load unless it has links to data, egress or `spread`; others stay in their region.
+        "regions": Shape::Word(&["load", "all", "any"]) => optional regions: Option<Regions>,
         /// Components whose nodes new instances prefer, after `spread`: `COMPONENT`, or `APP/COMPONENT` in the same namespace.
         "affinity": Shape::List(&Shape::Neighbor) => optional affinity: Vec<LinkTarget>,
         /// Components that never share a node with this one. Its own name allows one instance per node.
@@ -45,6 +47,28 @@ pub enum Domain {
     Zone,
     /// `--region` of the nodes.
     Region,
+}
+
+/// Which regions have instances of a component.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Regions {
+    /// Those in which its requests enter.
+    Load,
+    /// Every one, also without requests.
+    All,
+    /// Regions do not count.
+    Any,
+}
+
+/// A region in a sentence. Nodes without `--region` form one too.
+#[derive(Debug, Clone, Copy)]
+pub struct RegionName<'a>(pub &'a str);
+
+impl fmt::Display for RegionName<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(if self.0.is_empty() { "(none)" } else { self.0 })
+    }
 }
 
 /// A mark on a node that keeps away all components that do not tolerate it.

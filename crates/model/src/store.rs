@@ -64,10 +64,32 @@ record! {
         "bucket": Shape::Name; required() => bucket: Name,
         /// What the guest may do; `write` includes reading.
         "access": Shape::Word(&["read", "write"]); default("read") => access: Access,
+        /// `local` reads from a server in the region of the instance, which may lack the latest writes, also those of this link [linearizable].
+        "reads": Shape::Word(&["linearizable", "local"]) => optional reads: Option<Reads>,
+        /// With `reads: local`: how old the data of that server may be. Beyond that, reads fail [5m].
+        "maxAge": Shape::Duration => optional max_age: Option<Millis>,
     }
 }
 
+/// Which server answers the reads of a link.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Reads {
+    /// One that a majority has just confirmed to have every acknowledged write.
+    Linearizable,
+    /// One in the same region, with what it has.
+    Local,
+}
+
+/// Outlasts most faults of a network between regions.
+const LOCAL_AGE_DEFAULT: Millis = Millis(300_000);
+
 impl StoreLink {
+    /// How old the data may be that it reads; none unless it has `reads: local`.
+    pub fn local_age_max(&self) -> Option<Millis> {
+        (self.reads == Some(Reads::Local)).then(|| self.max_age.unwrap_or(LOCAL_AGE_DEFAULT))
+    }
+
     /// The bucket that a link in `namespace` leads to.
     pub fn bucket_in(&self, namespace: &Name) -> BucketId {
         BucketId { store: ObjectId { namespace: namespace.clone(), name: self.to.clone() }, bucket: self.bucket.clone() }

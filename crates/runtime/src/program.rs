@@ -86,7 +86,22 @@ impl Program {
         let ProgramConfig { component: name, revision, is_task, timeout, cpu_time, metrics, spin, .. } = config;
         let log = Arc::new(ProgramLog { component: name, revision, is_task, sink, failures: FailureLog::default() });
         let lingering = LingeringSandboxes::default();
-        Ok(Self { handler, grants, memory, shared, metrics, timeout, cpu_time, reuse, memory_budget, after_response, lingering, share, log, spin })
+        Ok(Self {
+            handler,
+            grants,
+            memory,
+            shared,
+            metrics,
+            timeout,
+            cpu_time,
+            reuse,
+            memory_budget,
+            after_response,
+            lingering,
+            share,
+            log,
+            spin,
+        })
     }
 
     /// Reserved memory of the instance `ordinal` in bytes.

@@ -114,6 +114,8 @@ pub enum ResizeReason {
     Limits { min: u32, max: u32 },
     /// The runs of a Job need this many.
     Tasks,
+    /// Each region that asks for it gets its share.
+    Regions,
 }
 
 impl fmt::Display for ResizeReason {
@@ -133,6 +135,7 @@ impl fmt::Display for ResizeReason {
             Self::LessLoad { in_flight, held } => write!(f, "less load for {held}, {in_flight} {} in flight now", requests(*in_flight)),
             Self::Idle { idle } => write!(f, "no requests for {idle}"),
             Self::Tasks => write!(f, "its runs have that many tasks at once"),
+            Self::Regions => write!(f, "its regions need that many between them"),
             Self::Limits { min, max } => write!(f, "`scale` asks for {min} to {max} instances"),
         }
     }
@@ -251,7 +254,7 @@ pub fn recommend_size(
 }
 
 /// Instances for this load, at most `max`, and the deciding figure.
-fn required_instances(scale: &AutoscalerConfig, now_size: u32, workers: u32, load: &LoadTotals) -> (u32, ResizeReason) {
+pub fn required_instances(scale: &AutoscalerConfig, now_size: u32, workers: u32, load: &LoadTotals) -> (u32, ResizeReason) {
     let planned = |capacity: u32| TARGET_CAPACITY_SHARE * f64::from(capacity.max(1));
     let capacity = load.capacity.filter(|capacity| planned(*capacity) < f64::from(scale.slots));
     let slots = capacity.map_or(f64::from(scale.slots), planned).max(1.0);

@@ -175,7 +175,7 @@ impl FreeCapacity {
     }
 
     /// What `workload` can book on `node`.
-    pub(crate) fn free_for(&self, node: NodeId, workload: &Workload<'_>) -> Amount {
+    pub fn free_for(&self, node: NodeId, workload: &Workload<'_>) -> Amount {
         self.nodes.get(&node).map_or(Amount::ZERO, |capacity| capacity.free_for(workload))
     }
 

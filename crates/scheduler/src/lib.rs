@@ -2,7 +2,7 @@
 //!
 //! Never reads a clock, does I/O or changes anything: [`state::State::apply`] applies a plan and checks every step
 //! again. Start with [`plan`]; a [`Planner`] makes the same plans and reads only what has changed.
-//! [`rollout`] plans one app, [`release`] has its stages, [`cutover`] a change of its Store, [`rules`] exclude nodes, [`placement`] selects one,
+//! [`rollout`] plans one app, [`release`] has its stages, [`cutover`] a change of its Store, [`rules`] exclude nodes, [`regions`] ranks their regions, [`placement`] selects one,
 //! [`capacity`] tracks free room, [`preemption`] makes some, [`autoscaler`] computes sizes, [`rebalance`] finds moves, [`spares`] says where code is precompiled, and
 //! [`pending`] has the reasons why an instance is pending. [`node_demand`] says how many nodes are missing or spare.
 
@@ -17,6 +17,7 @@ pub mod pending;
 pub mod placement;
 pub mod preemption;
 pub mod rebalance;
+pub mod regions;
 pub mod release;
 pub mod rollout;
 pub mod rules;
@@ -41,7 +42,7 @@ use state::{
 use crate::pending::{PendingCause, PendingReason, PriorityWait};
 pub use crate::{
     convergence::desired_instances,
-    observed_state::{NodeFault, ObservedReleases, ObservedState, ReportedPhases},
+    observed_state::{NodeFault, ObservedReleases, ObservedState, RegionDemand, RegionDemands, ReportedPhases},
     planner::Planner,
 };
 

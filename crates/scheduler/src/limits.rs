@@ -44,6 +44,12 @@ pub const MOVE_PLACED_MILLIS_MAX: u64 = 2_000;
 /// Delay before a component moves again to a node on which it failed or did not become ready.
 pub const MOVE_RETRY_MILLIS: u64 = 600_000;
 
+/// An instance leaves a region with requests only for one with this many times as much for it to do. Less would follow noise.
+pub const REGION_MOVE_FACTOR: u64 = 2;
+
+/// Nodes of each region that are scored beside the sample of a large cluster, which may miss a small region.
+pub const SAMPLED_PER_REGION: usize = 16;
+
 /// Interval between searches for moves, each of which reads all placements.
 pub const REBALANCE_EVERY_MILLIS: u64 = 1_000;
 

@@ -86,7 +86,7 @@ pub fn node_demand(state: &State, observed: &ObservedState, busy: &BTreeMap<Node
     let pools = Pool::all(state, observed, &rooms, busy);
     let (shortages, nodes_wanted) = shortage::find(state, observed, &rooms, blank.as_ref(), &pools);
     let waiting = shortages.iter().filter(|shortage| shortage.instances > 0).map(|shortage| &shortage.component).collect();
-    let cluster = Cluster { state, rooms: &rooms, pools: &pools, waiting, is_short: nodes_wanted > 0 };
+    let cluster = Cluster { state, observed, rooms: &rooms, pools: &pools, waiting, is_short: nodes_wanted > 0 };
     let autoscaled = autoscaled().map(|node| (node.id, cluster.why_needed(node))).collect();
     let (offered, booked) = (rooms.iter().map(|room| room.offered).sum(), rooms.iter().map(|room| room.booked).sum());
     NodeDemand { offered, booked, shortages, nodes_wanted, autoscaled }
@@ -99,6 +99,7 @@ fn blank_copy(node: &NodeRecord) -> NodeRecord {
 
 struct Cluster<'a> {
     state: &'a State,
+    observed: &'a ObservedState,
     rooms: &'a [Room<'a>],
     pools: &'a [Pool<'a>],
     /// Components with pending instances.
@@ -128,9 +129,13 @@ impl<'a> Cluster<'a> {
         let mut others: Vec<Room<'_>> = self.rooms.iter().filter(|room| room.node.id != node.id).cloned().collect();
         needs.sort_by_key(|need| std::cmp::Reverse(need.size));
         for need in &needs {
+            let region = &node.locality.region;
+            let may_leave = need.regions(self.observed).is_none_or(|regions| !regions.belongs_in(region));
             let has_place = match need.is_per_node() {
                 true => others.iter().any(|room| need.is_allowed_on(room.node) && room.would_keep(need)),
-                false => others.iter_mut().any(|room| room.take(need, 1) == 1),
+                false => {
+                    others.iter_mut().filter(|room| may_leave || room.node.locality.region == *region).any(|room| room.take(need, 1) == 1)
+                }
             };
             if !has_place {
                 return Some(Needed::NoRoom(need.id.clone()));

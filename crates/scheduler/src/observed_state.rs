@@ -13,6 +13,12 @@ use state::{Placement, State, command::PlacementPhase};
 
 use crate::{autoscaler::Resize, moves::Move};
 
+/// The regions that ask for one component, each with its requests a second. With 0 it had an instance, and nothing is known.
+pub type RegionDemand = BTreeMap<String, u32>;
+
+/// Shared, so that cloning is cheap.
+pub type RegionDemands = Arc<BTreeMap<ComponentId, RegionDemand>>;
+
 /// Phases that one worker reported, by placement. Shared, so that cloning is cheap.
 pub type ReportedPhases = Arc<BTreeMap<PlacementId, PlacementPhase>>;
 
@@ -51,6 +57,8 @@ pub struct ObservedState {
     pub overdue: BTreeSet<ComponentId>,
     /// Open requests, streams and messages of the instances that have any.
     pub open_requests: BTreeMap<PlacementId, u32>,
+    /// Where the requests of components enter. Empty in a cluster with one region.
+    pub regions: RegionDemands,
     /// The last plan was full. Moves can wait until the rest is placed.
     pub has_backlog: bool,
     /// Moves of the rebalancer that are under way.

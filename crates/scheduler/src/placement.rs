@@ -1,7 +1,7 @@
 //! Selects the node for the next instance of a component.
 //!
-//! Every node that reports and that the rules allow gets a [`Score`], and the lowest with capacity wins: instances follow
-//! `spread`, then `affinity`, then prefer nodes that have the compiled code, then those with the fewest instances. In a
+//! Every node that reports and that the rules allow gets a [`Score`], and the lowest with capacity wins: instances go to
+//! their best region, follow `spread`, then `affinity`, then prefer nodes that have the compiled code, then those with the fewest instances. In a
 //! large cluster the nodes with code or neighbors and a sample of the others are scored first, and all if none of them fits.
 
 use std::{
@@ -16,10 +16,11 @@ use state::{AppRecord, NodeRecord, Placement, Revision, State, command::Availabi
 use crate::{
     capacity::{CapacityError, FreeCapacity},
     faults::Usable,
-    limits::{SAMPLED_NODES_MIN, SCORE_ALL_NODES_MAX},
+    limits::{SAMPLED_NODES_MIN, SAMPLED_PER_REGION, SCORE_ALL_NODES_MAX},
     moves::tolerance,
     observed_state::ObservedState,
     pending::{Exclusion, PendingCause, PendingReason, PriorityWait},
+    regions::{RegionFit, RegionShares},
     rules::NodeFilter,
     sample::scattered,
     spares::Spares,
@@ -46,6 +47,7 @@ struct Score {
     unreachable: bool,
     /// Requests wait, and could not be answered there before a compilation. Rebalancing spreads the instances later.
     too_late: bool,
+    region: Reverse<RegionFit>,
     crowding: Crowding,
     neighbors: Reverse<u32>,
     /// Only with `spread: []`: the booked share, and the instances.
@@ -76,6 +78,7 @@ pub(crate) struct Request<'a, 'b> {
     /// Its instances that need no replacement.
     pub(crate) staying: &'b [&'a Placement],
     pub(crate) missing: u32,
+    pub(crate) size: u32,
     /// The revision has no instance of it yet.
     pub(crate) is_first: bool,
     /// Its requests wait.
@@ -93,6 +96,7 @@ pub(crate) struct Candidates<'a> {
     nodes: Vec<&'a NodeRecord>,
     filter: NodeFilter<'a>,
     usable: Usable,
+    regions: Option<RegionShares<'a>>,
     spread: Spread<'a>,
     neighbors: Neighbors,
     /// Instances of the app that this revision replaces.
@@ -121,6 +125,7 @@ impl<'a> Candidates<'a> {
             nodes: Vec::new(),
             filter: NodeFilter::new(state, &workload, &capacity.planned),
             usable: Usable::of(state, observed, &workload),
+            regions: RegionShares::of(state, observed, workload, request.size, request.staying.iter().copied()),
             spread: Spread::new(&workload, request.staying.iter().filter_map(|placement| state.node(placement.node))),
             neighbors: Neighbors::new(state, &workload, &capacity.planned),
             replaced: BTreeMap::new(),
@@ -164,6 +169,10 @@ impl<'a> Candidates<'a> {
         }
         let with_code = state.nodes_running(workload.spec.digest).take(SAMPLED_NODES_MIN / 2).chain(self.replaced.keys().copied());
         nodes.extend(with_code.chain(self.spares.keys().copied()).chain(self.neighbors.nodes()).filter_map(fitting));
+        for region in state.regions().take_while(|_| self.regions.is_some()) {
+            let workers: Vec<NodeId> = state.workers_in(region).map(|node| node.id).collect();
+            nodes.extend(scattered(&workers, seed.finish()).filter_map(fitting).take(SAMPLED_PER_REGION.max(missing as usize)));
+        }
         nodes.sort_unstable_by_key(|node| node.id);
         nodes.dedup_by_key(|node| node.id);
         Some(nodes)
@@ -192,7 +201,9 @@ impl<'a> Candidates<'a> {
         if self.is_first {
             let roomy =
                 nodes.iter().filter(|node| self.filter.allows(node) && !capacity.is_tight(node.id, self.workload.need.memory_bytes));
-            let counts: Vec<usize> = roomy.map(|node| self.instances(node.id, capacity)).collect();
+            let best = roomy.clone().map(|node| self.region_fit(node)).min();
+            let in_best = roomy.filter(|node| Some(self.region_fit(node)) == best);
+            let counts: Vec<usize> = in_best.map(|node| self.instances(node.id, capacity)).collect();
             self.crowded_from = Some(counts.iter().min().copied().unwrap_or_default() + tolerance(&counts));
         }
         self.heap = nodes.iter().enumerate().map(|(number, node)| Reverse((self.score(node, capacity), number))).collect();
@@ -212,6 +223,10 @@ impl<'a> Candidates<'a> {
         capacity.instances(node).saturating_sub(self.replaced.get(&node).copied().unwrap_or_default())
     }
 
+    fn region_fit(&self, node: &NodeRecord) -> Reverse<RegionFit> {
+        Reverse(self.regions.as_ref().map(|regions| regions.fit(&node.locality.region)).unwrap_or_default())
+    }
+
     fn score(&self, node: &NodeRecord, capacity: &FreeCapacity) -> Score {
         let has_run = self.state.runs_artifact(node.id, self.workload.spec.digest);
         let code = if has_run { Code::Compiled } else { self.spares.get(&node.id).copied().unwrap_or(Code::Missing) };
@@ -221,6 +236,7 @@ impl<'a> Candidates<'a> {
             has_fault: self.observed.faults.contains_key(&node.id),
             unreachable: self.state.worker_count() > 1 && node.addresses.mesh.is_empty(),
             too_late: self.is_urgent && code == Code::Missing,
+            region: self.region_fit(node),
             crowding: self.spread.crowding(node),
             neighbors: Reverse(self.neighbors.on(node.id)),
             fullness: Reverse(if self.workload.rules().packs() { (capacity.booked_share(node.id, 10_000), instances) } else { (0, 0) }),
@@ -245,9 +261,9 @@ impl<'a> Candidates<'a> {
         while let Some((score, number)) = self.pop(capacity) {
             let node = self.nodes[number];
             // Nothing else changes with an instance on another node.
-            let crowding = self.spread.crowding(node);
-            if crowding > score.crowding {
-                self.heap.push(Reverse((Score { crowding, ..score }, number)));
+            let (region, crowding) = (self.region_fit(node), self.spread.crowding(node));
+            if (region, crowding) > (score.region, score.crowding) {
+                self.heap.push(Reverse((Score { region, crowding, ..score }, number)));
                 continue;
             }
             // A node that is excluded or without capacity now is so for the rest of this plan, so it leaves the heap.
@@ -263,6 +279,7 @@ impl<'a> Candidates<'a> {
             match place(node.id, capacity) {
                 Ok(()) => {
                     self.spread.add(node, 1);
+                    self.regions.iter_mut().for_each(|regions| regions.add(node, 1));
                     self.filter.add(node.id);
                     self.heap.push(Reverse((self.score(node, capacity), number)));
                     return Ok(());

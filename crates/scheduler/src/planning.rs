@@ -86,8 +86,14 @@ fn may_sleep(state: &State, observed: &ObservedState, app: &AppRecord) -> bool {
         let lacks_room = placement.is_parked() && !app.is_idle(&placement.instance.component.component);
         // A healthy node may appear.
         let is_affected = crate::faults::affecting(observed, placement).is_some();
+        // It stops when its region is given up.
+        let is_kept_for_now = crate::regions::serves_cut_off_region(state, observed, placement);
         placement.should_run()
-            && (lacks_room || is_affected || state.missing_booking(placement).is_some() || is_failed(observed.phase(placement)))
+            && (lacks_room
+                || is_affected
+                || is_kept_for_now
+                || state.missing_booking(placement).is_some()
+                || is_failed(observed.phase(placement)))
     };
     is_settled(observed, app)
         && app.pending.is_empty()

@@ -20,7 +20,7 @@ use crate::{
         REBALANCE_INSTANCES_PER_INTERVAL,
     },
     moves::Move,
-    observed_state::{ObservedState, is_failed},
+    observed_state::{ObservedState, RegionDemands, is_failed},
 };
 
 #[derive(Debug, Default)]
@@ -36,6 +36,7 @@ struct LastSearch {
     at: Timestamp,
     index: Index,
     steady: BTreeSet<NodeId>,
+    regions: RegionDemands,
     has_found: bool,
 }
 
@@ -61,8 +62,13 @@ impl Rebalancer {
             && self.is_search_due(state, observed, now)
         {
             let found = search::find_moves(state, observed, &self.moves, &self.failed, now);
-            self.last_search =
-                Some(LastSearch { at: now, index: state.index(), steady: observed.steady.clone(), has_found: !found.is_empty() });
+            self.last_search = Some(LastSearch {
+                at: now,
+                index: state.index(),
+                steady: observed.steady.clone(),
+                regions: observed.regions.clone(),
+                has_found: !found.is_empty(),
+            });
             found.into_iter().for_each(|(app, one)| self.moves.entry(app).or_default().push(one));
         }
         self.moves.clone()
@@ -76,7 +82,8 @@ impl Rebalancer {
         self.last_search.as_ref().is_none_or(|last| {
             let interval = if last.has_found || !self.moves.is_empty() { REBALANCE_BUSY_EVERY_MILLIS } else { REBALANCE_EVERY_MILLIS };
             let interval = interval * (state.desired_instances() / REBALANCE_INSTANCES_PER_INTERVAL).max(1);
-            let has_news = last.has_found || last.index != state.index() || last.steady != observed.steady;
+            let has_news =
+                last.has_found || last.index != state.index() || last.steady != observed.steady || last.regions != observed.regions;
             // The clock may have been set back.
             has_news && now.0.abs_diff(last.at.0) >= interval
         })

@@ -281,7 +281,8 @@ async fn start(
     let live = Arc::new(LiveReports::new(settings.node_id, started.at));
     let apps = Arc::<AppCache>::default();
     let artifacts = Arc::new(ArtifactReplicator::new(store, replica.clone(), peers.clone()));
-    let membership = MembershipController::new(replica.clone(), live.clone(), peers.clone(), artifacts.clone(), metrics.clone());
+    let membership =
+        MembershipController::new(replica.clone(), live.clone(), peers.clone(), artifacts.clone(), metrics.clone(), settings.profile);
     let (writes, waiting) = mpsc::channel(WRITES_WAITING_MAX);
     let member = Arc::new(StorageMember::new(replica.clone(), peers.clone(), apps.clone(), Databases::new(cluster_key.clone())));
     let stores = Arc::new(StoreService { member, metrics: metrics.clone() });

@@ -345,6 +345,9 @@ pub const STORAGE_FOUNDING_CHECK_EVERY: Duration = Duration::from_millis(20);
 /// How long one attempt waits for a read barrier: an election. Its client tries again.
 pub const STORAGE_BARRIER_MAX: Duration = Duration::from_secs(1);
 
+/// How often a server asks whether its copy of the Stores is current: well below the least `maxAge`.
+pub const LOCAL_COPY_CONFIRM_EVERY: Duration = Duration::from_secs(1);
+
 /// How long a server that left the storage group is not added again: its removal from the control plane follows.
 pub const STORAGE_REMOVAL_HOLD: Duration = Duration::from_secs(30);
 

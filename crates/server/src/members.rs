@@ -1,14 +1,22 @@
 //! Keeps the members of the Raft group in line with the servers of the state. The leader takes one step at a time; `control::membership`
 //! decides which.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
 
+use bootstrap::founding::latency_check::Profile;
 use consensus::{Health, Leadership, Peer};
 use control::membership::{
     group_status::GroupStatus,
     joining::{LastSeen, LeaderTenure},
     pending_removals::PendingRemovals,
     replication_deadline::ReplicationDeadline,
+    vote_spread::{self, Reach, Seat},
     voters::{MemberGroup, MembershipStep, ReplicationStatus, next_step, record_outcome},
 };
 use control::views::live_reports::LiveReports;
@@ -39,6 +47,10 @@ pub(crate) struct MembershipController {
     replication_deadline: ReplicationDeadline,
     /// Servers that are being removed.
     pub(crate) pending_removals: PendingRemovals,
+    /// How far votes may move with the timeouts of this cluster.
+    pub(crate) reach: Reach,
+    /// The id of the newest server when an operator last moved a vote.
+    overruled_for: AtomicU64,
 }
 
 impl MembershipController {
@@ -48,6 +60,7 @@ impl MembershipController {
         peers: Arc<Peers>,
         artifacts: Arc<ArtifactReplicator>,
         metrics: Metrics,
+        profile: Profile,
     ) -> Self {
         Self {
             replica,
@@ -58,6 +71,8 @@ impl MembershipController {
             leader_tenure: LeaderTenure::default(),
             replication_deadline: ReplicationDeadline::default(),
             pending_removals: PendingRemovals::default(),
+            reach: if profile == Profile::Lan { Reach::Zones } else { Reach::Regions },
+            overruled_for: AtomicU64::default(),
         }
     }
 
@@ -71,6 +86,7 @@ impl MembershipController {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut published = PublishedMembers::default();
         let mut refused = BTreeSet::new();
+        let mut has_advised = false;
         loop {
             let change = tokio::select! {
                 biased;
@@ -93,7 +109,8 @@ impl MembershipController {
             let leads = leadership.borrow().is_leading();
             if leads {
                 let (group, state) = self.current_group(&refused);
-                if let Some(step) = next_step(&group) {
+                let spread = || if group.in_joint_consensus { None } else { self.spreading_step(&state, &mut has_advised) };
+                if let Some(step) = next_step(&group).or_else(spread) {
                     let taken = self.apply_step(&state, step).await;
                     record_outcome(&mut refused, step, taken);
                 }
@@ -103,6 +120,32 @@ impl MembershipController {
                 tokio::time::sleep(pause).await;
             }
         }
+    }
+
+    /// Votes move by themselves only for a server that has just joined. Otherwise the log names the command, once.
+    fn spreading_step(&self, state: &State, has_advised: &mut bool) -> Option<MembershipStep> {
+        let seats = self.seats(state);
+        let (wanted, _) = vote_spread::better_voters(&seats, self.reach)?;
+        if vote_spread::newcomer(state, clock::now()).is_some_and(|id| id.0 != self.overruled_for.load(Ordering::Relaxed)) {
+            let seat = vote_spread::next_move(&seats, &wanted)?;
+            return Some(if seat.votes { MembershipStep::Demote(seat.id) } else { MembershipStep::Promote(seat.id) });
+        }
+        if !std::mem::replace(has_advised, true) {
+            tracing::warn!(
+                "the cluster would survive the loss of a region or a zone with other voters; `shoal member spread` moves the votes"
+            );
+        }
+        None
+    }
+
+    /// An operator moves votes, so none moves by itself until the next server joins.
+    pub(crate) fn leave_votes_to_operator(&self) {
+        self.overruled_for.store(self.replica.state().servers().last().map_or(0, |server| server.id.0), Ordering::Relaxed);
+    }
+
+    /// The members, while this server leads.
+    pub(crate) fn seats(&self, state: &State) -> Vec<Seat> {
+        self.with_group_view(|status| status.seats(state, self.replica.node))
     }
 
     /// Notifies other modules of the members if any entry since the last time changed a node. Comparing two states is not enough: a node
@@ -184,6 +227,7 @@ impl MembershipController {
                 ("added a server without a vote", id, consensus.add_learner(Peer { id: id.0, address }).await)
             }
             MembershipStep::Promote(id) => ("gave a server a vote", id, consensus.promote(id.0).await),
+            MembershipStep::Demote(id) => ("took the vote of a server", id, consensus.demote(id.0).await),
             MembershipStep::Remove(id) => ("removed a member", id, consensus.remove(id.0).await),
         };
         match &outcome {

@@ -31,7 +31,7 @@ use crate::{
     forward,
     handlers::{
         apply, apps, artifacts, authority, capacity, cluster, events, health, jobs, join, logs, members, metrics, node, nodes, peer,
-        queues, rate, snapshot, storage_protocol, stores, tokens, top, traffic, triggers, unknown_data, values, watch, why,
+        queues, rate, snapshot, storage_protocol, stores, tokens, top, traffic, triggers, unknown_data, values, votes, watch, why,
     },
     listener::limits::ANONYMOUS_BODY_BYTES_MAX,
 };
@@ -223,7 +223,11 @@ fn member_endpoints() -> Vec<Endpoint> {
         .response(Content::Json(shape::<v1::AuthorityView>())),
         Endpoint::new(Method::POST, "/v1/authority/rotate", "Replace the authority", post(authority::rotate))
             .response(Content::Json(shape::<v1::AuthorityView>())),
-        Endpoint::new(Method::POST, "/v1/members/{name}/promote", "Give a server a vote", post(members::promote))
+        Endpoint::new(Method::POST, "/v1/members/{name}/promote", "Give a server a vote", post(votes::promote))
+            .response(Content::Json(shape::<v1::MemberAnswer>())),
+        Endpoint::new(Method::POST, "/v1/members/{name}/demote", "Take the vote of a server", post(votes::demote))
+            .response(Content::Json(shape::<v1::MemberAnswer>())),
+        Endpoint::new(Method::POST, "/v1/cluster/spread", "Spread the votes over regions and zones", post(votes::spread))
             .response(Content::Json(shape::<v1::MemberAnswer>())),
         Endpoint::new(Method::DELETE, "/v1/members/{name}", "Remove a server", delete(members::remove))
             .query(shape::<members::Removal>())
@@ -234,7 +238,7 @@ fn member_endpoints() -> Vec<Endpoint> {
         Endpoint::new(Method::PUT, "/v1/nodes/{name}/availability", "Cordon, drain or uncordon a node", put(nodes::set_availability))
             .request(Content::Json(shape::<v1::AvailabilityRequest>()))
             .response(Content::Json(shape::<v1::MemberAnswer>())),
-        Endpoint::new(Method::POST, "/v1/leader", "Transfer leadership", post(members::transfer))
+        Endpoint::new(Method::POST, "/v1/leader", "Transfer leadership", post(votes::transfer))
             .request(Content::Json(shape::<v1::TransferRequest>()))
             .response(Content::Json(shape::<v1::MemberAnswer>())),
         Endpoint::new(Method::POST, "/v1/join-tokens", "Create a join token", post(tokens::create_join_token))
@@ -372,7 +376,7 @@ fn queue_endpoints() -> Vec<Endpoint> {
 fn peer_endpoints() -> Vec<Endpoint> {
     use api::peer::{
         ARTIFACTS_PATH, CLUSTER_KEY_PATH, JOIN_PATH, LOADS_PATH, MEMBER_PATH, RENEW_PATH, REPORT_PATH, REPORTS_PATH,
-        STORAGE_CONSENSUS_PATH, STORAGE_PROPOSE_PATH, STORAGE_PULL_PATH, STORAGE_REMOVE_PATH, STORAGE_WATCH_PATH,
+        STORAGE_CONSENSUS_PATH, STORAGE_PROPOSE_PATH, STORAGE_PULL_PATH, STORAGE_REMOVE_PATH, STORAGE_TRANSFER_PATH, STORAGE_WATCH_PATH,
     };
     const ARTIFACT: &str = "/peer/v1/artifacts/{digest}";
     debug_assert!(ARTIFACT.starts_with(ARTIFACTS_PATH));
@@ -389,6 +393,7 @@ fn peer_endpoints() -> Vec<Endpoint> {
         Endpoint::new(Method::POST, STORAGE_PULL_PATH, "A forwarded pull of messages", post(storage_protocol::pull_as_leader)),
         Endpoint::new(Method::POST, STORAGE_WATCH_PATH, "A forwarded watch of idle consumers", post(storage_protocol::watch_as_leader)),
         Endpoint::new(Method::POST, STORAGE_REMOVE_PATH, "Remove a server from the storage group", post(storage_protocol::remove)),
+        Endpoint::new(Method::POST, STORAGE_TRANSFER_PATH, "Move the leader of the storage group", post(storage_protocol::transfer)),
         Endpoint::new(Method::GET, CLUSTER_KEY_PATH, "The cluster key", get(peer::cluster_key)),
         Endpoint::new(Method::POST, REPORT_PATH, "A forwarded worker report", post(peer::report)),
         Endpoint::new(Method::POST, REPORTS_PATH, "Forwarded worker reports", post(peer::reports)),
@@ -406,7 +411,8 @@ fn node_endpoints() -> Vec<Endpoint> {
         endpoints::ENDPOINTS_PATH,
         load::LOAD_PATH,
         node::{
-            ASSIGNMENTS_PATH, PULL_PATH, RENEW_PATH, REPORT_PATH, STORE_READ_PATH, STORE_WRITE_PATH, WATCH_MESSAGES_PATH, WORKERS_PATH,
+            ASSIGNMENTS_PATH, PULL_PATH, RENEW_PATH, REPORT_PATH, STORE_LOCAL_READ_PATH, STORE_READ_PATH, STORE_WRITE_PATH,
+            WATCH_MESSAGES_PATH, WORKERS_PATH,
         },
     };
     vec![
@@ -421,6 +427,7 @@ fn node_endpoints() -> Vec<Endpoint> {
         Endpoint::new(Method::POST, PULL_PATH, "A pull of messages", post(storage_protocol::pull)),
         Endpoint::new(Method::POST, WATCH_MESSAGES_PATH, "A watch of idle consumers", post(storage_protocol::watch_messages)),
         Endpoint::new(Method::POST, STORE_READ_PATH, "A batch of reads from stores", post(storage_protocol::read)),
+        Endpoint::new(Method::POST, STORE_LOCAL_READ_PATH, "A batch of local reads from stores", post(storage_protocol::read_local)),
         Endpoint::new(Method::GET, "/node/v1/artifacts/{digest}", "An artifact's bytes", get(artifacts::send_to_worker)),
     ]
 }

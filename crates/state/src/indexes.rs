@@ -38,6 +38,8 @@ pub(crate) struct Indexes {
     pub(crate) node_keys: RedBlackTreeMapSync<[u8; 32], (NodeId, NodeRole)>,
     pub(crate) servers: RedBlackTreeMapSync<NodeId, ()>,
     pub(crate) workers: usize,
+    /// Only regions with workers.
+    pub(crate) workers_by_region: RedBlackTreeMapSync<String, RedBlackTreeMapSync<NodeId, ()>>,
     pub(crate) nodes_by_schema: RedBlackTreeMapSync<(u32, NodeId), ()>,
 }
 
@@ -82,6 +84,7 @@ impl Indexes {
             node_keys: RedBlackTreeMapSync::new_sync(),
             servers: RedBlackTreeMapSync::new_sync(),
             workers: 0,
+            workers_by_region: RedBlackTreeMapSync::new_sync(),
             nodes_by_schema: RedBlackTreeMapSync::new_sync(),
         }
     }
@@ -124,6 +127,10 @@ impl Indexes {
         }
         self.nodes_by_schema.insert_mut((node.schema, node.id), ());
         self.workers += usize::from(node.is_worker());
+        if node.is_worker() {
+            let others = self.workers_by_region.get(&node.locality.region).cloned().unwrap_or_else(RedBlackTreeMapSync::new_sync);
+            self.workers_by_region.insert_mut(node.locality.region.clone(), others.insert(node.id, ()));
+        }
     }
 
     pub(crate) fn remove_node(&mut self, node: &NodeRecord) {
@@ -134,6 +141,10 @@ impl Indexes {
         self.servers.remove_mut(&node.id);
         self.nodes_by_schema.remove_mut(&(node.schema, node.id));
         self.workers -= usize::from(node.is_worker());
+        match self.workers_by_region.get(&node.locality.region).map(|workers| workers.remove(&node.id)) {
+            Some(others) if !others.is_empty() => self.workers_by_region.insert_mut(node.locality.region.clone(), others),
+            _ => _ = self.workers_by_region.remove_mut(&node.locality.region),
+        }
     }
 
     pub(crate) fn add_placement(&mut self, placement: &Placement, Footprint { artifact, cpu_millis, limit_bytes }: Footprint) {

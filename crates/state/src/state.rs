@@ -227,6 +227,21 @@ impl State {
         self.indexes.workers
     }
 
+    /// Whether there are workers in more than one region. Those without a region form one.
+    pub fn has_regions(&self) -> bool {
+        self.indexes.workers_by_region.size() > 1
+    }
+
+    /// The regions that have workers, in order.
+    pub fn regions(&self) -> impl Iterator<Item = &str> {
+        self.indexes.workers_by_region.keys().map(String::as_str)
+    }
+
+    /// The workers of `region`, ordered by id.
+    pub fn workers_in<'a>(&'a self, region: &str) -> impl Iterator<Item = &'a NodeRecord> + use<'a> {
+        self.indexes.workers_by_region.get(region).into_iter().flat_map(|workers| workers.keys()).filter_map(|id| self.nodes.get(id))
+    }
+
     /// Desired instances on each worker, of the components without a scale.
     pub fn desired_per_worker(&self) -> u64 {
         self.indexes.desired_per_worker

@@ -152,6 +152,11 @@ impl Storage {
         }
     }
 
+    /// The highest `since` that a listing accepts.
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
     pub fn usage(&self, bucket: u64) -> BucketUsage {
         self.buckets.get(&bucket).map(Bucket::usage).unwrap_or_default()
     }

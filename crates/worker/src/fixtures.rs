@@ -36,6 +36,7 @@ pub fn place(component: &str, revision: u64, placement: u64, wanted: Wanted) -> 
         egress: Default::default(),
         links: Default::default(),
         stores: Vec::new(),
+        local_stores: Vec::new(),
         queues: Vec::new(),
         trigger: None,
         has_cron: false,

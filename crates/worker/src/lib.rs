@@ -173,8 +173,7 @@ where
 
     let worker =
         Worker { settings, directories, identity, control_plane, supervisor, engine, logs, events, jobs, programs, gateway, traffic };
-    let reader = EndpointWatcher { identity: worker.identity.clone(), gateway: worker.gateway.clone(), mesh_client, endpoints };
-    let (endpoints, health) = worker.follow_endpoints(reader, &mut tasks);
+    let (endpoints, health) = worker.follow_endpoints(mesh_client, endpoints, &mut tasks);
     let agent = worker.start_agent(certificates, endpoints, health, secret_handoff, &mut tasks);
     assignment::backends::follow(&stores, agent.status.clone());
     let consumers_ended = triggers::spawn(agent.status.clone(), consumers, (worker.supervisor.clone(), stop.clone()), &mut tasks);
@@ -242,9 +241,13 @@ impl<E: Engine> Worker<E> {
     /// Follows the endpoint table, and reports the load of this node to the autoscaler and its rates to the leader.
     fn follow_endpoints(
         &self,
-        reader: EndpointWatcher,
+        mesh_client: MeshClient,
+        endpoints: watch::Sender<Endpoints>,
         tasks: &mut JoinSet<()>,
     ) -> (watch::Receiver<Endpoints>, watch::Sender<NodeHealth>) {
+        let (far_regions, regions) = watch::channel(Default::default());
+        let (client, gateway, pace) = (mesh_client.clone(), self.gateway.clone(), self.control_plane.pace());
+        let reader = EndpointWatcher { identity: self.identity.clone(), gateway: gateway.clone(), mesh_client, endpoints, far_regions };
         let path = self.directories.endpoints();
         reader.load(&path);
         let endpoints = reader.endpoints.subscribe();
@@ -256,8 +259,9 @@ impl<E: Engine> Worker<E> {
         });
         let prober = mesh::probes::Prober { client: reader.mesh_client.clone(), pace: self.control_plane.pace(), health: health.clone() };
         tasks.spawn(prober.run(node, endpoints.clone()));
+        tasks.spawn(mesh::region_probes::RegionProber { client, gateway, pace, regions: regions.clone() }.run());
         tasks.spawn(reader.follow(self.control_plane.clone()));
-        let loads = LoadReporter { node, health: health.subscribe(), gateway: self.gateway.clone(), engine: self.engine.clone() };
+        let loads = LoadReporter { node, health: health.subscribe(), regions, gateway: self.gateway.clone(), engine: self.engine.clone() };
         tasks.spawn(loads.run(self.control_plane.clone()));
         self.gateway.set_node(node);
         tasks.spawn(requests::rate_sharing::run(self.gateway.clone(), self.control_plane.clone(), endpoints.clone()));
@@ -363,6 +367,7 @@ impl<E: Engine> Worker<E> {
         let control_plane = self.control_plane.clone();
         tasks.spawn(async move { control_plane.stream_assignments(offer, connect).await });
         tasks.spawn(self.control_plane.clone().move_when_asked());
+        tasks.spawn(self.control_plane.clone().stay_near());
         let control_plane = self.control_plane.clone();
         let reports = status.clone();
         let events = self.events.clone();

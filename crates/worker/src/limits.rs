@@ -414,6 +414,21 @@ pub const PROBE_STEP: Duration = Duration::from_millis(250);
 /// Steps without an answer after which a node is reported: as long as a request waits for its connection.
 pub const PROBE_STEPS_MAX: u32 = 8;
 
+/// Steps after which one more node of a region is probed: longer than a round trip around the earth.
+pub const REGION_PROBE_STEPS: u32 = 2;
+
+/// Time for which a gateway must have had an open request without a gap to count as having streams. A request to a far region is shorter.
+pub const STREAM_OPEN_MIN: Duration = Duration::from_secs(2);
+
+/// Components in one report of where requests enter, the busiest first. Every gateway may get requests for all of a cluster.
+pub const ENTERED_REPORTED_MAX: usize = 1_000;
+
+/// Between two looks for a server in the own region, while the worker follows one in another.
+pub const NEAR_SERVER_SEARCH_EVERY: Duration = Duration::from_secs(2);
+
+/// Between two comparisons of the servers in other regions. Each costs all of them a handshake.
+pub const FAR_SERVER_SEARCH_EVERY: Duration = Duration::from_secs(60);
+
 /// A firewall may pass old connections and refuse new ones.
 pub const PROBES_PER_CONNECTION: u32 = 4;
 

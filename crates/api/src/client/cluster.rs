@@ -39,6 +39,16 @@ impl Client {
         self.call(Method::POST, &format!("/v1/members/{}/promote", query::escape(node)), None).await
     }
 
+    /// Takes the vote of `node`, which stays a member.
+    pub async fn demote_member(&self, node: &str) -> Result<MemberAnswer, ClientError> {
+        self.call(Method::POST, &format!("/v1/members/{}/demote", query::escape(node)), None).await
+    }
+
+    /// Moves votes so that the cluster survives the loss of a region or a zone. The answer names the leader.
+    pub async fn spread_votes(&self) -> Result<MemberAnswer, ClientError> {
+        self.call(Method::POST, "/v1/cluster/spread", None).await
+    }
+
     /// Removes the server `node` and its instances. `lost`: it will not return.
     pub async fn remove_member(&self, node: &str, lost: bool) -> Result<MemberAnswer, ClientError> {
         self.remove("members", node, lost).await

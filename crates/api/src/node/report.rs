@@ -147,6 +147,9 @@ pub struct ReportAnswer {
     /// The server has too many workers: this one should move to a server that has fewer than this number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub move_below: Option<u32>,
+    /// The region of the node that has reported.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub region: String,
     /// The pace that the worker should keep.
     #[serde(default, skip_serializing_if = "Pace::is_normal")]
     pub pace: Pace,
@@ -184,4 +187,7 @@ pub struct KnownServer {
     pub peer: String,
     /// SHA-256 of its public key.
     pub key: Digest,
+    /// Empty if it has none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub region: String,
 }

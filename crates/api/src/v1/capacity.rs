@@ -54,6 +54,9 @@ pub struct ShortageView {
     /// What a new node lacks, with `unfit`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub lack: String,
+    /// The region in which a new node would end the wait, if not every region would do. With `unfit` the newest autoscaled node is in another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
 }
 
 /// Whether a new node would end a wait.

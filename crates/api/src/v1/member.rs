@@ -32,6 +32,21 @@ pub struct ClusterView {
     /// Whether `shoal node autoscale` runs, so that missing machines may come.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_node_autoscaler: bool,
+    /// Absent while all servers are in one zone, or there is no leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub survival: Option<SurvivalView>,
+}
+
+/// Which losses of many servers at once would leave no majority of the votes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SurvivalView {
+    /// The regions whose loss the cluster would not survive. Servers without a region form one with the empty name.
+    pub fatal_regions: Vec<String>,
+    /// The same for zones.
+    pub fatal_zones: Vec<String>,
+    /// Whether `shoal member spread` would let it survive more.
+    pub can_spread: bool,
 }
 
 /// A member of the group.
@@ -49,6 +64,12 @@ pub struct MemberView {
     pub leader: bool,
     /// Its peer address.
     pub address: String,
+    /// Empty if it has none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub region: String,
+    /// Empty if it has none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub zone: String,
     /// Missing log entries. Only the leader knows them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub behind: Option<u64>,

@@ -45,7 +45,7 @@ pub use job::{CancelRequest, JobStatus, RunRequest, RunState, RunView, TaskFailu
 pub use log::{AccessLine, HEALTH_CHECK_REQUEST_ID, LogEntry, LogLine, LogQuery, LogStream, OTHER_NODES};
 pub use member::{
     ApiRole, ApiTokenRequest, ApiTokenView, AuditQuery, AuditView, ClusterView, JoinRole, JoinTokenRequest, JoinTokenView, MemberAnswer,
-    MemberRole, MemberView, NewApiToken, NewJoinToken, Principal, SnapshotQuery, TransferRequest,
+    MemberRole, MemberView, NewApiToken, NewJoinToken, Principal, SnapshotQuery, SurvivalView, TransferRequest,
 };
 pub use objects::{
     About, CertificateView, ConfigRequest, ConfigView, NamespaceView, PlannedValue, SecretPatch, SecretRequest, SecretVersionView,
@@ -65,7 +65,7 @@ pub use top::{
     ComponentCounts, ComponentUsage, InstanceUsage, LatencyBucket, NodeUsage, ProcessUsage, RecentCounts, TopKind, TopQuery, TopView,
     WorkerUsage,
 };
-pub use traffic::{ComponentTraffic, TrafficInterval, TrafficQuery, TrafficView};
+pub use traffic::{ComponentTraffic, RegionTraffic, TrafficInterval, TrafficQuery, TrafficView};
 pub use trigger::{CronRunState, CronRunView, TriggerRequest, TriggerView, Triggered};
 pub use wait::WaitCause;
 pub use watch::{InvalidPosition, ObjectChange, ObjectEvent, ObjectQuery, Position};

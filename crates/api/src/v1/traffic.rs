@@ -38,6 +38,28 @@ pub struct TrafficView {
     /// Present if the figures are those of some nodes only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coverage: Option<Coverage>,
+    /// For one app in a cluster with several regions: where its requests enter and are served now.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub regions: Vec<RegionTraffic>,
+}
+
+/// One component in one region that has instances of it, or requests for it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RegionTraffic {
+    /// The component.
+    #[schema(value_type = String)]
+    pub component: ComponentId,
+    /// Empty for the nodes without a region.
+    pub region: String,
+    /// Requests a second that enter at its gateways.
+    pub entered: u32,
+    /// Requests a second that its instances serve.
+    pub served: u32,
+    /// Its ready instances.
+    pub instances: u32,
+    /// Whether a worker of it reports. If not, its requests are unknown.
+    pub reports: bool,
 }
 
 /// The traffic of a component, over all its revisions.

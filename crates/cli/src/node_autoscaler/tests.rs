@@ -33,10 +33,11 @@ fn cluster(text: &str) -> Snapshot {
                 token(Purpose::Adding, machine, 1);
                 (state != "gone").then(|| token(Purpose::Join, machine, u32::from(state == "valid")));
             }
-            ["wants", count, cure] => {
+            ["wants", count, cure, ref region @ ..] => {
+                let region = region.first().map(|region| (*region).to_owned());
                 let (component, cure) = ("shop/web".parse().expect("an id"), serde_json::from_value(cure.into()).expect("a cure"));
                 let (reason, lack) = ("waits for memory".to_owned(), "it is small".to_owned());
-                capacity.shortages.push(ShortageView { component, revision: RevisionNumber(1), instances: 4, reason, cure, lack });
+                capacity.shortages.push(ShortageView { component, revision: RevisionNumber(1), instances: 4, reason, cure, lack, region });
                 capacity.nodes_wanted = count.parse().expect("a number");
             }
             ref words => {
@@ -69,6 +70,7 @@ fn decide(autoscaler: &mut NodeAutoscaler, seconds: u64, text: &str) -> Decision
 #[track_caller]
 fn expect(autoscaler: &mut NodeAutoscaler, seconds: u64, text: &str, expected: &str) {
     let brief = |action: &Action| match action {
+        Action::Add { count, region: Some(region), .. } => format!("add {count} in {region}"),
         Action::Add { count, .. } => format!("add {count}"),
         Action::Drain { name, .. } => format!("drain {name}"),
         Action::Keep { name, .. } => format!("keep {name}"),
@@ -198,7 +200,7 @@ fn finds_out_once_that_a_machine_does_not_help() {
     let mut redeployed = cluster("wants 1 unknown");
     redeployed.capacity.shortages[0].revision = RevisionNumber(2);
     let actions = [10_000, 10_010].map(|seconds| autoscaler.decide(&redeployed, &BTreeSet::new(), Duration::from_secs(seconds)).actions);
-    assert_eq!(actions, [vec![], vec![Action::Add { count: 1, why: "shop/web waits for memory".to_owned() }]]);
+    assert_eq!(actions, [vec![], vec![Action::Add { count: 1, region: None, why: "shop/web waits for memory".to_owned() }]]);
 }
 
 #[test]
@@ -212,4 +214,21 @@ fn change_begins_only_if_no_other_came_between() {
     check("a, b drained, removing c, removing a", false);
     check("a, removing c, removing a", false);
     check("a, b, d, removing c, removing a", false);
+}
+
+#[test]
+fn adds_a_machine_for_a_region_only_where_it_would_be_there() {
+    for (regions, text, expected) in [
+        ("", "wants 0 unfit ap", ""),
+        ("", "wants 1 yes ap", "add 1"),
+        ("eu ap", "wants 0 unfit ap", "add 1 in ap"),
+        ("eu ap", "wants 1 yes us", ""),
+        ("eu ap", "wants 2 yes", "add 2"),
+    ] {
+        let mut autoscaler = NodeAutoscaler::new(SETTINGS).with_regions(regions.split_whitespace().map(str::to_owned).collect());
+        expect(&mut autoscaler, 0, text, "");
+        expect(&mut autoscaler, 10, text, expected);
+        let names_flag = decide(&mut autoscaler, 10, text).notes.values().any(|note| note.contains("--regions"));
+        assert_eq!(names_flag, expected.is_empty(), "{regions}: {text}");
+    }
 }

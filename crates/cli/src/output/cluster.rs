@@ -12,7 +12,10 @@ use api::{
         SecretView,
     },
 };
-use model::id::{AppId, Name, Timestamp};
+use model::{
+    id::{AppId, Name, Timestamp},
+    placement::RegionName,
+};
 
 use super::{
     age::{age, brief, span},
@@ -25,7 +28,10 @@ const BEGUN: &str = "begun";
 
 pub fn members(members: &[MemberView], shape: TableShape) -> Table {
     let shape = TableShape { namespaces: false, ..shape };
-    let mut table = shape.table(&["name", "role", "leader", "address", "behind", "heard"], &["id"]);
+    let mut columns = vec!["name", "role", "leader", "address", "behind", "heard"];
+    let is_spread = members.windows(2).any(|pair| (&pair[0].region, &pair[0].zone) != (&pair[1].region, &pair[1].zone));
+    columns.extend(["region", "zone"].into_iter().filter(|_| is_spread));
+    let mut table = shape.table(&columns, &["id"]);
     for member in members {
         let usual = [
             member.name.clone(),
@@ -35,7 +41,8 @@ pub fn members(members: &[MemberView], shape: TableShape) -> Table {
             member.behind.map(|entries| entries.to_string()).unwrap_or_default(),
             member.heard.map(|ago| heard_text(ago.duration())).unwrap_or_default(),
         ];
-        shape.row(&mut table, None, usual, [member.id.to_string()]);
+        let place = [member.region.clone(), member.zone.clone()].into_iter().filter(|_| is_spread);
+        shape.row(&mut table, None, usual.into_iter().chain(place), [member.id.to_string()]);
     }
     table
 }
@@ -69,6 +76,20 @@ pub fn tolerance(cluster: &ClusterView) -> String {
         1 => "tolerates the loss of 1 member".to_owned(),
         more => format!("tolerates the loss of {more} members"),
     }
+}
+
+/// Which loss of many servers at once the cluster would survive. None while all of them are in one zone.
+pub fn survival(cluster: &ClusterView) -> Option<String> {
+    let view = cluster.survival.as_ref()?;
+    let has_regions = cluster.members.windows(2).any(|pair| pair[0].region != pair[1].region);
+    let (domain, fatal) = if has_regions { ("region", &view.fatal_regions) } else { ("zone", &view.fatal_zones) };
+    if fatal.is_empty() {
+        return Some(format!("survives the loss of any one {domain}"));
+    }
+    let names: Vec<String> = fatal.iter().map(|name| RegionName(name).to_string()).collect();
+    let remedy =
+        if view.can_spread { "next: shoal member spread".to_owned() } else { format!("that takes working servers in three {domain}s") };
+    Some(format!("does not survive the loss of {domain} {}; {remedy}", names.join(" or ")))
 }
 
 /// How many of `voters` may fail while a quorum remains.

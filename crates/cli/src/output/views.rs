@@ -40,7 +40,7 @@ impl TableShape {
         Table::new(first.iter().chain(usual).chain(more))
     }
 
-    pub fn row<const U: usize, const W: usize>(self, table: &mut Table, app: Option<&AppId>, usual: [String; U], wide: [String; W]) {
+    pub fn row<const W: usize>(self, table: &mut Table, app: Option<&AppId>, usual: impl IntoIterator<Item = String>, wide: [String; W]) {
         let first = self.namespaces.then(|| app.map(|app| app.namespace.to_string()).unwrap_or_default());
         let more = wide.into_iter().take(if self.wide { W } else { 0 });
         table.row(first.into_iter().chain(usual).chain(more));

@@ -115,6 +115,13 @@ pub fn unsupported_steering(state: &State) -> Option<Problem> {
     )
 }
 
+/// E0414 while a server would keep a vote among the Stores that it has lost in the control plane.
+pub fn unsupported_demotion(state: &State) -> Option<Problem> {
+    let server = version_gates::VOTES.older_node(state)?;
+    let message = format!("moving a vote needs every server to be new enough, and {} runs shoal {}", server.name, server.release);
+    Some(Problem::new(Code::E0414, message).help(concat!("upgrade every server to shoal ", env!("CARGO_PKG_VERSION"), " first")))
+}
+
 #[cfg(test)]
 mod tests {
     use state::command::{

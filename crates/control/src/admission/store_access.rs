@@ -145,6 +145,13 @@ pub fn resolve(
     }
 }
 
+/// How old the data may be that `target` reads; none unless it is a link with `reads: local`.
+pub fn local_age_max(state: &State, parsed: ParseRevision<'_>, target: &Target) -> Option<Millis> {
+    let Target::Link { component, revision, name } = target else { return None };
+    let app = state.revision(&component.app, *revision).and_then(parsed)?;
+    app.spec.components.get(&component.component)?.links.store.get(name)?.local_age_max()
+}
+
 /// The ids of the buckets and topics that `revision` of `component` links to.
 pub fn linked_parts(state: &State, parsed: ParseRevision<'_>, component: &ComponentId, revision: RevisionNumber) -> Vec<u64> {
     let app = state.revision(&component.app, revision).and_then(parsed);

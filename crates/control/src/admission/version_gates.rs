@@ -6,7 +6,8 @@ use state::{
     NodeRecord, State,
     command::{
         BOOKING_SCHEMA, CRON_SCHEMA, EDGE_SCHEMA, JOB_SCHEMA, LEDGER_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, PROVIDER_SCHEMA,
-        REBALANCE_SCHEMA, RELEASE_SCHEMA, ROUTE_OPTIONS_SCHEMA, SCALE_SCHEMA, SCHEDULING_SCHEMA, SOURCES_SCHEMA, STORE_SCHEMA,
+        REBALANCE_SCHEMA, REGIONS_SCHEMA, RELEASE_SCHEMA, ROUTE_OPTIONS_SCHEMA, SCALE_SCHEMA, SCHEDULING_SCHEMA, SOURCES_SCHEMA,
+        STORE_SCHEMA,
     },
 };
 
@@ -50,6 +51,7 @@ gates! {
     DATABASE_URL: Servers, LEDGER_SCHEMA, "several hosts, `verify-ca` and parameters beside `sslmode` in `provider.url`";
     ROUTE_OPTIONS: Nodes, ROUTE_OPTIONS_SCHEMA, "`parameters` of a route, and `cookie`, `jwksUri` and `otherAudiences` of `auth.jwt`";
     UNKNOWN_DATA: Servers, LEDGER_SCHEMA, "`shoal store discard`, and `adopt` of unknown data";
+    VOTES: Servers, REGIONS_SCHEMA, "`shoal member demote` and `spread`";
 }
 
 type IsSet = fn(&Component) -> bool;
@@ -73,6 +75,8 @@ const COMPONENT_FIELDS: &[(&str, u32, IsSet)] = &[
     ("triggers", STORE_SCHEMA, |component| component.triggers.is_some()),
     ("egress.allow", STORE_SCHEMA, |component| component.egress.allows_tcp()),
     ("resources.reserve", BOOKING_SCHEMA, |component| component.resources.reserve.is_some()),
+    ("placement.regions", REGIONS_SCHEMA, |component| component.placement.regions.is_some()),
+    ("links.store.reads", REGIONS_SCHEMA, |component| component.links.store.values().any(|link| link.reads.is_some())),
 ];
 
 impl VersionGate {

@@ -1,11 +1,11 @@
 //! The status of the Raft group for users and alerts: leader, members, replication lag, tolerated failures.
 
-use api::v1::{MemberRole, MemberView};
+use api::v1::{MemberRole, MemberView, SurvivalView};
 use consensus::{Leadership, Peer, ReplicationProgress};
 use model::{id::NodeId, quantity::Millis};
 use state::State;
 
-use crate::membership::voters::ReplicationStatus;
+use crate::membership::{vote_spread::survival_view, voters::ReplicationStatus};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupStatus {
@@ -16,6 +16,8 @@ pub struct GroupStatus {
     pub members: Vec<MemberView>,
     /// How many more members may fail without losing the quorum. 0 on followers, which do not track the others.
     pub tolerates: usize,
+    /// Only the leader knows it.
+    pub survival: Option<SurvivalView>,
 }
 
 impl GroupStatus {
@@ -35,6 +37,8 @@ impl GroupStatus {
                 role,
                 leader: leader == Some(peer.id),
                 address: node.map(|node| &node.addresses.peer).filter(|at| !at.is_empty()).unwrap_or(&peer.address).clone(),
+                region: node.map(|node| node.locality.region.clone()).unwrap_or_default(),
+                zone: node.map(|node| node.locality.zone.clone()).unwrap_or_default(),
                 behind: known.and_then(|known| known.matched).map(|matched| status.applied.saturating_sub(matched)),
                 heard: known
                     .and_then(|known| known.last_response_age)
@@ -55,7 +59,8 @@ impl GroupStatus {
         let learners = status.membership.learners.iter().map(|peer| member(peer, MemberRole::Learner));
         let mut members: Vec<_> = voters.iter().map(|peer| member(peer, MemberRole::Voter)).chain(learners).collect();
         members.sort_by_key(|member| member.id);
-        Self { leader: leader.map(NodeId), term, members, tolerates: tolerated_failures(voters.len(), answering) }
+        let survival = (leader == Some(me.0)).then(|| survival_view(&status.seats(state, me))).flatten();
+        Self { leader: leader.map(NodeId), term, members, tolerates: tolerated_failures(voters.len(), answering), survival }
     }
 
     pub fn voter_count(&self) -> usize {

@@ -26,3 +26,6 @@ pub const STORAGE_VOTERS_WAIT: std::time::Duration = std::time::Duration::from_s
 
 /// After this, a storage group that is not established is created again: its founder may be lost. It takes 0.3 s.
 pub const STORAGE_FOUNDING_MAX: std::time::Duration = std::time::Duration::from_secs(10);
+
+/// How long after the join of a server votes move by themselves: it has caught up by then, and its operator is still there.
+pub const SPREAD_AFTER_JOIN_MILLIS: u64 = 300_000;

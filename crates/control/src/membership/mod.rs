@@ -10,6 +10,7 @@ pub mod pending_removals;
 pub mod quorum_contact;
 pub mod replication_deadline;
 pub mod storage_group;
+pub mod vote_spread;
 pub mod voters;
 
 mod limits;

@@ -18,10 +18,11 @@ pub fn next_step(group: &MemberGroup, control_voters: &BTreeSet<NodeId>) -> Opti
         _ if group.in_joint_consensus => None,
         _ => {
             let ready = group.learners.iter().filter(|(_, behind)| behind.is_some_and(|behind| behind <= LEARNER_LAG_MAX));
-            ready
-                .map(|(id, _)| *id)
-                .find(|id| control_voters.contains(id) && !group.pending_removals.contains(id))
-                .map(MembershipStep::Promote)
+            let next = ready.map(|(id, _)| *id).find(|id| control_voters.contains(id) && !group.pending_removals.contains(id));
+            // Only once the successor votes, so that there are never fewer votes than in the control plane.
+            let has_all = !control_voters.is_empty() && control_voters.is_subset(&group.voters);
+            let surplus = group.voters.difference(control_voters).next().copied().filter(|_| has_all);
+            next.map(MembershipStep::Promote).or(surplus.map(MembershipStep::Demote))
         }
     }
 }
@@ -74,6 +75,8 @@ mod tests {
         assert_eq!(check(&[1], &[(2, Some(0)), (3, Some(0))], &[1]), None);
         assert_eq!(check(&[1], &[(2, None), (3, Some(0))], &[1, 2, 3]), Some(MembershipStep::Promote(NodeId(3))));
         assert_eq!(check(&[1, 3], &[(2, Some(9_999))], &[1, 2, 3]), None);
+        assert_eq!(check(&[1, 2], &[(3, None)], &[1, 3]), None);
+        assert_eq!(check(&[1, 2, 3], &[], &[1, 3]), Some(MembershipStep::Demote(NodeId(2))));
         assert_eq!(check(&[1, 2, 3, 4], &[], &[1, 2, 3]), Some(MembershipStep::Remove(NodeId(4))));
     }
 

@@ -2,20 +2,27 @@
 //!
 //! A new server is a learner until it has caught up. The number of voters stays odd, and is three unless an operator
 //! promotes more. Two voters tolerate no failure, so the second and the third are promoted together. Silence does not
-//! cost a vote.
+//! cost a vote. A free vote goes to the region and the zone that have the fewest.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use consensus::{Membership, MembershipState, Peer, ReplicationProgress};
 use model::id::NodeId;
-use state::State;
+use state::{State, command::Locality};
 
-use crate::membership::limits::{LEARNER_LAG_MAX, VOTERS_TARGET};
+use crate::membership::{
+    limits::{LEARNER_LAG_MAX, VOTERS_TARGET},
+    vote_spread::{Seat, crowding},
+};
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MemberGroup {
     /// Servers in the replicated state.
     pub servers: BTreeSet<NodeId>,
+    pub localities: BTreeMap<NodeId, Locality>,
     pub voters: BTreeSet<NodeId>,
     /// Learners with their lag. `None` for one that does not answer now.
     pub learners: Vec<(NodeId, Option<u64>)>,
@@ -40,7 +47,30 @@ pub struct ReplicationStatus<'a> {
     pub pending_removals: &'a BTreeSet<NodeId>,
 }
 
+impl ReplicationStatus<'_> {
+    /// The members as the leader `me` sees them.
+    pub fn seats(&self, state: &State, me: NodeId) -> Vec<Seat> {
+        let is_ready = |id: u64, votes: bool| {
+            let is_current =
+                |known: &ReplicationProgress| votes || known.matched.is_some_and(|matched| matched + LEARNER_LAG_MAX >= self.applied);
+            let is_heard = |known: &ReplicationProgress| known.last_response_age.is_some_and(|heard| heard <= self.silence_max);
+            self.progress.iter().any(|known| known.id == id && is_heard(known) && is_current(known))
+        };
+        let seat = |peer: &Peer| {
+            let (id, votes) = (NodeId(peer.id), self.membership.is_voter(peer.id));
+            let is_ready = (id == me || is_ready(peer.id, votes)) && !self.pending_removals.contains(&id);
+            Some(Seat { id, locality: state.node(id)?.locality.clone(), votes, leads: id == me, is_ready })
+        };
+        self.membership.voters.iter().chain(&self.membership.learners).filter_map(seat).collect()
+    }
+}
+
 impl MemberGroup {
+    fn seat(&self, id: NodeId) -> Seat {
+        let locality = self.localities.get(&id).cloned().unwrap_or_default();
+        Seat { id, locality, votes: self.voters.contains(&id), leads: false, is_ready: true }
+    }
+
     pub fn of(state: &State, status: &ReplicationStatus<'_>, refused: &BTreeSet<NodeId>) -> Self {
         let ids = |peers: &[Peer]| peers.iter().map(|peer| NodeId(peer.id)).collect::<BTreeSet<_>>();
         let behind = |id: u64| {
@@ -50,6 +80,7 @@ impl MemberGroup {
         };
         Self {
             servers: state.servers().map(|node| node.id).collect(),
+            localities: state.servers().map(|node| (node.id, node.locality.clone())).collect(),
             voters: ids(&status.membership.voters),
             learners: status.membership.learners.iter().map(|peer| (NodeId(peer.id), behind(peer.id))).collect(),
             refused: refused.clone(),
@@ -63,6 +94,7 @@ impl MemberGroup {
 pub enum MembershipStep {
     AddLearner(NodeId),
     Promote(NodeId),
+    Demote(NodeId),
     Remove(NodeId),
 }
 
@@ -81,7 +113,9 @@ pub fn next_step(group: &MemberGroup) -> Option<MembershipStep> {
     let ready: Vec<NodeId> = ready.map(|(id, _)| *id).collect();
     // An even number of voters needs one more, an odd number two.
     let needed = if group.voters.len().is_multiple_of(2) { 1 } else { 2 };
-    let next = ready.iter().find(|id| !group.refused.contains(id)).or(ready.first())?;
+    let voters: Vec<Seat> = group.voters.iter().map(|id| group.seat(*id)).collect();
+    let voters: Vec<&Seat> = voters.iter().collect();
+    let next = ready.iter().min_by_key(|id| (group.refused.contains(id), crowding(&group.seat(**id), &voters)))?;
     (group.voters.len() < VOTERS_TARGET && ready.len() >= needed).then_some(MembershipStep::Promote(*next))
 }
 

@@ -13,6 +13,8 @@ use model::{
 use scheduler::{
     ObservedState,
     autoscaler::{self, AutoscalerConfig, LoadHistory, LoadTotals, Resize, ResizeReason},
+    regions::{RegionMode, size_for_regions},
+    workload::Workload,
 };
 use state::{State, command::LINKS_SCHEMA};
 
@@ -51,22 +53,30 @@ impl Autoscaler {
             }
             for (name, scale) in &app.scale {
                 let ScaleV1::Auto { min, max, slots, down_millis, .. } = *scale else { continue };
+                let serving = || {
+                    let revision = state.revision(&app.id, app.serving.unwrap_or(app.wanted))?;
+                    Some(Workload::new(revision, revision.component(name.as_str())?))
+                };
+                let is_everywhere = || state.has_regions() && serving().is_some_and(|one| RegionMode::of(app, &one) == RegionMode::All);
                 // Skips idle components, which are the majority in a large cluster; this runs several times a second.
-                if least == 0 && app.is_idle(name) && !busy.contains(&app.id) {
+                if least == 0 && app.is_idle(name) && !busy.contains(&app.id) && !is_everywhere() {
                     continue;
                 }
                 let component = app.id.component(name.clone());
                 let mut memory = self.memory.remove(&component).unwrap_or_default();
-                let serving =
-                    state.revision(&app.id, app.serving.unwrap_or(app.wanted)).and_then(|revision| revision.component(name.as_str()));
-                let booked_cpu_millis = serving.map_or(0, |spec| spec.booked_cpu_millis());
+                let serving = serving();
+                let booked_cpu_millis = serving.map_or(0, |one| one.spec.booked_cpu_millis());
                 let auto = AutoscalerConfig { min: min.max(least), max, slots, down_millis, booked_cpu_millis };
                 let size = app.replicas.get(name).copied().unwrap_or_default();
                 let load = LoadTotals {
                     is_incomplete: incomplete.contains(&component),
                     ..load.totals.get(&component).copied().unwrap_or_default()
                 };
-                if let Some(resize) = autoscaler::recommend_size(&auto, size, workers, &load, &mut memory, now) {
+                let by_load = autoscaler::recommend_size(&auto, size, workers, &load, &mut memory, now);
+                let needed = || autoscaler::required_instances(&auto, size, workers, &load).0;
+                let by_regions =
+                    serving.filter(|_| state.has_regions()).map_or(0, |one| size_for_regions(state, observed, app, one, needed()));
+                if let Some(resize) = at_least(by_regions.min(max), size, by_load) {
                     sizes.entry(app.id.clone()).or_default().insert(name.clone(), resize);
                 }
                 held.insert(component, memory);
@@ -74,5 +84,14 @@ impl Autoscaler {
         }
         self.memory = held;
         sizes
+    }
+}
+
+/// `resize` of a component with `size` instances, unless that leaves it with fewer than its regions need.
+fn at_least(by_regions: u32, size: u32, resize: Option<Resize>) -> Option<Resize> {
+    match resize {
+        _ if by_regions <= resize.map_or(size, |resize| resize.instances) => resize,
+        _ if by_regions == size => None,
+        _ => Some(Resize { instances: by_regions, reason: ResizeReason::Regions }),
     }
 }

@@ -20,3 +20,12 @@ pub(super) const SHORT_SWEEP_MILLIS: u64 = 250;
 
 /// The part of a node's offer into which no booking grows: about what Shoal itself uses. A node could not keep such a booking.
 pub const UNMEASURED_OFFER_BYTES_MAX: u64 = 96 << 20;
+
+/// How long a region keeps asking for a component after its last request, without `stabilize.down`: the default of that.
+pub(super) const REGION_HOLD_MILLIS: u64 = 60_000;
+
+/// The least such time: the rate of a single second says too little to move an instance by.
+pub(super) const REGION_HOLD_MILLIS_MIN: u64 = 10_000;
+
+/// How long a region that does not report is taken to serve its users. Its instances keep their component from shrinking meanwhile.
+pub(super) const REGION_CUT_OFF_MILLIS_MAX: u64 = 900_000;

@@ -4,6 +4,7 @@
 mod autoscaler;
 mod bookings;
 mod limits;
+mod regions;
 mod status;
 
 use api::pace::Pace;
@@ -45,6 +46,7 @@ pub struct Reconciler {
     preview_secret: Digest,
     autoscaler: Autoscaler,
     bookings: bookings::Bookings,
+    regions: regions::RegionMemory,
     rebalancer: Rebalancer,
     pending: PendingClock,
     planner: Planner,
@@ -66,6 +68,7 @@ impl Reconciler {
             preview_secret,
             autoscaler,
             bookings: bookings::Bookings::default(),
+            regions: regions::RegionMemory::default(),
             rebalancer,
             pending,
             planner,
@@ -100,8 +103,8 @@ impl Reconciler {
     ) -> Option<Decision> {
         let needs_load = self.needs_load(state, cause, now);
         match self.load.take().filter(|_| !needs_load) {
-            Some(ObservedState { sizes, overloaded, open_requests, releases, .. }) => {
-                observed = ObservedState { sizes, overloaded, open_requests, releases, ..observed };
+            Some(ObservedState { sizes, overloaded, open_requests, regions, releases, .. }) => {
+                observed = ObservedState { sizes, overloaded, open_requests, regions, releases, ..observed };
             }
             None => self.add_load(state, &mut observed, load, now),
         }
@@ -115,8 +118,9 @@ impl Reconciler {
 
     fn add_load(&mut self, state: &State, observed: &mut ObservedState, load: &ClusterLoad, now: Timestamp) {
         self.load_at = now;
-        observed.sizes = self.autoscaler.decide(state, observed, load, now);
         load.add_to(state, observed);
+        observed.regions = self.regions.update(state, observed, now);
+        observed.sizes = self.autoscaler.decide(state, observed, load, now);
         let is_lost = |node: NodeId| observed.quiet.contains(&node) || observed.silent.contains(&node);
         let mut gateways = state.nodes().filter(|node| node.is_worker() && node.schema >= RELEASE_SCHEMA);
         observed.releases.is_complete = gateways.all(|node| load.reporting.contains(&node.id) || is_lost(node.id));

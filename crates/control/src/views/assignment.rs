@@ -234,6 +234,7 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         egress: if state.is_drill() { Default::default() } else { spec.egress.clone() },
         links: spec.links.http.iter().map(|(name, link)| (name.clone(), link.to.of(&component.app))).collect(),
         stores: spec.links.store.keys().cloned().collect(),
+        local_stores: spec.links.store.iter().filter(|(_, link)| link.local_age_max().is_some()).map(|(name, _)| name.clone()).collect(),
         queues: spec.links.queue.keys().cloned().collect(),
         provided: provided_data(state, &component.app.namespace, spec),
         trigger: spec.message_trigger().cloned(),

@@ -31,14 +31,14 @@ pub fn capacity_view(state: &State, mut observed: ObservedState, load: &ClusterL
 }
 
 fn shortage_view(shortage: &Shortage) -> ShortageView {
-    let Shortage { component, revision, instances, reason, cure } = shortage.clone();
+    let Shortage { component, revision, instances, reason, cure, region } = shortage.clone();
     let (cure, lack) = match cure {
         node_demand::Cure::Yes => (Cure::Yes, String::new()),
         node_demand::Cure::Unknown => (Cure::Unknown, String::new()),
         node_demand::Cure::Unfit(lack) => (Cure::Unfit, lack),
         node_demand::Cure::No => (Cure::No, String::new()),
     };
-    ShortageView { component, revision, instances, reason, cure, lack }
+    ShortageView { component, revision, instances, reason, cure, lack, region }
 }
 
 fn node_view(state: &State, observed: &ObservedState, demand: &NodeDemand, node: &NodeRecord) -> CapacityNode {

@@ -10,7 +10,7 @@ use model::{
 use scheduler::ObservedState;
 use state::{
     AppRecord, NodeRecord, Placement, State,
-    command::{PlacementPhase, SCALE_SCHEMA},
+    command::{PlacementPhase, REGIONS_SCHEMA, SCALE_SCHEMA},
     watch_cache::ObjectKey,
 };
 
@@ -121,7 +121,9 @@ impl EndpointTable {
     }
 
     fn update_nodes(&mut self, state: &State, observed: &ObservedState, update: &mut EndpointUpdate) {
-        let nodes: BTreeMap<_, _> = state.nodes().map(|node| (node.id, mesh_node(node, observed))).collect();
+        // An older worker would drop the field, and then never find its checksum to be right.
+        let has_regions = state.has_regions() && state.node_below(REGIONS_SCHEMA).is_none();
+        let nodes: BTreeMap<_, _> = state.nodes().map(|node| (node.id, mesh_node(node, observed, has_regions))).collect();
         update.nodes.extend(nodes.values().filter(|node| self.nodes.get(&node.node) != Some(node)).cloned());
         update.removed_nodes.extend(self.nodes.keys().filter(|node| !nodes.contains_key(node)));
         let replaced = update.nodes.iter().map(|node| &node.node).chain(&update.removed_nodes).filter_map(|node| self.nodes.get(node));
@@ -162,12 +164,13 @@ impl EndpointTable {
     }
 }
 
-fn mesh_node(node: &NodeRecord, observed: &ObservedState) -> MeshNode {
+fn mesh_node(node: &NodeRecord, observed: &ObservedState, has_regions: bool) -> MeshNode {
     let takes_requests = node.is_worker() && node.schema >= SCALE_SCHEMA;
     MeshNode {
         node: node.id,
         mesh: if takes_requests { node.addresses.mesh.clone() } else { String::new() },
         zone: node.locality.zone.clone(),
+        region: if has_regions { node.locality.region.clone() } else { String::new() },
         worker_key: node.keys.worker.map(Digest),
         server_key: node.keys.server.map(Digest),
         silent: observed.silent.contains(&node.id) || observed.faults.get(&node.id).is_some_and(|fault| fault.kind != FaultKind::DiskFull),

@@ -11,12 +11,15 @@ use model::{
     gate::{self, Evidence, Verdict},
     id::{AppId, ComponentId, Name, NodeId, PlacementId, Timestamp},
 };
-use scheduler::{ObservedState, autoscaler::LoadTotals};
+use scheduler::{ObservedState, RegionDemand, autoscaler::LoadTotals};
 use state::State;
 use tokio::sync::watch;
 
 /// Eight reports are missing: the counted requests have ended or moved. That of a slow node counts until the node is quiet.
 const LOAD_REPORT_AGE_MAX: Duration = Duration::from_secs(2);
+
+/// Requests a second above which a region asks for an instance, so that a health monitor brings none there.
+const REGION_REQUESTS_MIN: f64 = 2.0;
 
 /// The last load report of each node. Not replicated: servers forward them to each other.
 #[derive(Debug, Default)]
@@ -44,12 +47,45 @@ pub struct ClusterLoad {
     reports: Vec<Arc<LoadReport>>,
 }
 
+/// The requests of one component that enter in one region.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub struct EnteredTotals {
+    pub per_second: f64,
+    pub open: u32,
+}
+
 impl ClusterLoad {
     /// Adds what the scheduler reads of the load.
     pub fn add_to(&self, state: &State, observed: &mut ObservedState) {
         observed.overloaded = self.totals.iter().filter(|(_, load)| load.waiting > 0.0).map(|(component, _)| component.clone()).collect();
         observed.open_requests = self.open_requests(state);
         observed.releases.busy = self.totals.keys().cloned().collect();
+        observed.regions = Arc::new(self.region_demands(state));
+    }
+
+    /// By component and region. Empty in a cluster with one region.
+    pub fn entered<'a>(&'a self, state: &'a State) -> BTreeMap<&'a ComponentId, BTreeMap<&'a str, EnteredTotals>> {
+        let mut entered: BTreeMap<_, BTreeMap<_, EnteredTotals>> = BTreeMap::new();
+        for report in self.reports.iter().take_while(|_| state.has_regions()) {
+            let Some(node) = state.node(report.node) else { continue };
+            for load in &report.entered {
+                let total = entered.entry(&load.component).or_default().entry(node.locality.region.as_str()).or_default();
+                *total = EnteredTotals { per_second: total.per_second + load.per_second, open: total.open.saturating_add(load.open) };
+            }
+        }
+        entered
+    }
+
+    /// The regions that ask for each component at this moment. One that has an instance does so with any request.
+    fn region_demands(&self, state: &State) -> BTreeMap<ComponentId, RegionDemand> {
+        let of_component = |(id, regions): (&ComponentId, BTreeMap<&str, EnteredTotals>)| {
+            let has_instance = |region: &str| regions_of(state, id).any(|own| own == region);
+            let asking =
+                regions.into_iter().filter(|(region, load)| load.per_second > REGION_REQUESTS_MIN || load.open > 0 || has_instance(region));
+            let rate = |load: EnteredTotals| (load.per_second.ceil() as u32).saturating_add(load.open).max(1);
+            (id.clone(), asking.map(|(region, load)| (region.to_owned(), rate(load))).collect::<RegionDemand>())
+        };
+        self.entered(state).into_iter().map(of_component).filter(|(_, demand)| !demand.is_empty()).collect()
     }
 
     /// The busy share of each node's processors. A worker that reports no sum counts with its busiest component.
@@ -92,6 +128,14 @@ impl ClusterLoad {
     }
 }
 
+/// The region of each instance of `id` in the serving revision.
+pub(crate) fn regions_of<'a>(state: &'a State, id: &'a ComponentId) -> impl Iterator<Item = &'a str> {
+    let serving = state.app(&id.app).and_then(|app| app.serving);
+    let running =
+        state.placements_of(&id.app).filter(move |one| one.should_run() && Some(one.revision) == serving && one.instance.component == *id);
+    running.filter_map(|one| state.node(one.node)).map(|node| node.locality.region.as_str())
+}
+
 /// The components that the gateway of `report` has condemned.
 fn bad_verdicts(report: &LoadReport) -> usize {
     report.releases.iter().flat_map(|release| release.components.values()).filter(|one| one.verdict == Verdict::Bad).count()
@@ -112,7 +156,8 @@ impl LoadReports {
         if known.is_some_and(|known| known.report.sequence >= report.sequence) {
             return;
         }
-        let is_idle = report.components.is_empty() && known.is_none_or(|known| known.report.components.is_empty());
+        let is_idle =
+            report.components.is_empty() && report.entered.is_empty() && known.is_none_or(|known| known.report.components.is_empty());
         let has_counted = known.map_or(&[][..], |known| &known.report.releases) != report.releases;
         let has_verdict = bad_verdicts(&report) > known.map_or(0, |known| bad_verdicts(&known.report));
         nodes.insert(report.node, Received { at: now, report: Arc::new(report) });
@@ -211,6 +256,7 @@ mod tests {
             };
             let report = LoadReport {
                 kept: Vec::new(),
+                entered: Vec::new(),
                 health: Default::default(),
                 pace: Default::default(),
                 memory: None,

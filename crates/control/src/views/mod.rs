@@ -15,6 +15,7 @@ pub mod liveness;
 pub mod load;
 mod node_faults;
 pub mod object_views;
+pub mod regions;
 mod release;
 pub mod reports;
 pub mod revisions;

@@ -6,6 +6,7 @@ pub mod edge;
 pub mod links;
 pub mod nodes;
 pub mod recent_requests;
+pub mod regions;
 
 use std::collections::BTreeMap;
 

@@ -3,7 +3,8 @@
 //!
 //! Order of choice: the local instance at low load, which saves a hop; else the less loaded of two random endpoints;
 //! else any with room. Nodes that refused a request within the last milliseconds are chosen after the others, silent
-//! and ejected nodes last.
+//! and ejected nodes last. Each of these kinds is tried in this region first, then in the others by distance, and never in
+//! one that cannot be reached.
 
 use std::{
     sync::{
@@ -15,7 +16,7 @@ use std::{
 };
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use model::id::NodeId;
+use model::{id::NodeId, placement::RegionName};
 use tokio::sync::Notify;
 
 use crate::{
@@ -23,6 +24,7 @@ use crate::{
         affinity,
         health::{self, NodeHealth},
         in_flight::{self, InFlight},
+        region::FarRegion,
         room::Room,
     },
     clock,
@@ -57,6 +59,8 @@ pub(crate) struct EndpointState {
     aborted: AtomicBool,
     /// `None` for an instance of this process.
     node: Option<Arc<NodeHealth>>,
+    /// `None` in this region.
+    region: Option<Arc<FarRegion>>,
     /// The node is not preferred until then, because it refused a request.
     refused_until: AtomicU64,
     /// When it left the table; zero while it is in it.
@@ -101,6 +105,19 @@ impl EndpointState {
         Self::new(target, capacity, Some(node))
     }
 
+    pub(crate) fn in_region(self, region: Option<Arc<FarRegion>>) -> Self {
+        Self { region, ..self }
+    }
+
+    /// `None` in this region.
+    pub(crate) fn region(&self) -> Option<&FarRegion> {
+        self.region.as_deref()
+    }
+
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.region().is_some_and(FarRegion::is_cut_off)
+    }
+
     fn new(target: Target, capacity: u32, node: Option<Arc<NodeHealth>>) -> Self {
         Self {
             target: Arc::new(target),
@@ -110,6 +127,7 @@ impl EndpointState {
             requests_total: 0.into(),
             aborted: false.into(),
             node,
+            region: None,
             refused_until: 0.into(),
             withdrawn_at: 0.into(),
             drain_changed: Notify::new(),
@@ -239,6 +257,11 @@ impl EndpointState {
         }
     }
 
+    /// Those of this region come first, and those of each other one together.
+    pub(crate) fn order(&self) -> (Option<&str>, EndpointLocation) {
+        (self.region().map(|region| region.name.as_str()), self.target.location)
+    }
+
     /// Compares requests per unit of capacity, without division.
     fn is_less_loaded_than(&self, other: &Self) -> bool {
         u64::from(self.in_flight()) * u64::from(other.capacity()) <= u64::from(other.in_flight()) * u64::from(self.capacity())
@@ -256,6 +279,7 @@ pub(crate) struct RemoteSet {
 /// The content of a [`RemoteSet`].
 #[derive(Debug, Default)]
 pub(crate) struct RemoteNodes {
+    /// In the order of [`EndpointState::order`].
     pub(crate) endpoints: Box<[Arc<EndpointState>]>,
     /// The control plane lists the component.
     pub(crate) is_listed: bool,
@@ -337,19 +361,20 @@ impl EndpointSet {
             return self.pick_local(now);
         }
         let near = Candidates { locals: &self.locals, remotes: &[] }.pick(self.local_first, now);
-        near.or_else(|| self.with_all(|all| all.pick(u32::MAX, now)))
+        near.or_else(|| self.with_all(|all| all.pick_nearest(&[], now)))
     }
 
     /// Chooses the first endpoint with room in the order that `hash` prefers. `own` is this node.
     pub(crate) fn pick_by_hash(&self, hash: u64, own: Option<NodeId>, now: u64) -> Option<Arc<EndpointState>> {
         let remotes = self.remotes.load();
         let here = affinity::score(hash, own.unwrap_or_default().0, self.locals.iter().map(|local| u64::from(local.capacity())).sum());
-        let others = remotes.endpoints.iter().filter_map(|endpoint| match endpoint.target.location {
-            EndpointLocation::Node(node) => {
-                Some((endpoint.preference(now), affinity::score(hash, node.0, endpoint.capacity().into()), Some(endpoint)))
-            }
-            EndpointLocation::Local { .. } => None,
-        });
+        let others =
+            remotes.endpoints.iter().filter(|endpoint| !endpoint.is_cut_off()).filter_map(|endpoint| match endpoint.target.location {
+                EndpointLocation::Node(node) => {
+                    Some((endpoint.preference(now), affinity::score(hash, node.0, endpoint.capacity().into()), Some(endpoint)))
+                }
+                EndpointLocation::Local { .. } => None,
+            });
         let mut nodes: Vec<_> = others.chain([(Preference::Normal, here, None)]).collect();
         nodes.sort_by(|one, other| one.0.cmp(&other.0).then(other.1.total_cmp(&one.1)));
         nodes.into_iter().find_map(|(_, _, endpoint)| match endpoint {
@@ -390,12 +415,26 @@ impl EndpointSet {
 
     /// Chooses among the other nodes.
     pub(crate) fn pick_remote(&self, now: u64) -> Option<Arc<EndpointState>> {
-        Candidates { locals: &[], remotes: &self.remotes.load().endpoints }.pick(u32::MAX, now)
+        Candidates { locals: &[], remotes: &self.remotes.load().endpoints }.pick_nearest(&[], now)
     }
 
     /// Chooses among the endpoints that are not in `tried`.
     pub(crate) fn pick_untried(&self, tried: &[Arc<EndpointState>], now: u64) -> Option<Arc<EndpointState>> {
-        self.with_all(|all| all.first_with_room(random::below(all.len().max(1)), u32::MAX, tried, now))
+        self.with_all(|all| all.pick_nearest(tried, now))
+    }
+
+    /// The regions of the endpoints, if there are some and none of them can be reached.
+    pub(crate) fn cut_off_regions(&self) -> Option<Vec<String>> {
+        let remotes = self.remotes.load();
+        let is_cut_off = self.locals.is_empty() && !remotes.endpoints.is_empty() && remotes.endpoints.iter().all(|one| one.is_cut_off());
+        let regions = by_region(&remotes.endpoints).filter_map(|endpoints| endpoints[0].region());
+        is_cut_off.then(|| regions.map(|region| RegionName(&region.name).to_string()).collect())
+    }
+
+    /// Whether an endpoint would take a request once it has room, as far as this gateway knows.
+    pub(crate) fn can_serve(&self) -> bool {
+        let is_usable = |endpoint: &Arc<EndpointState>| !endpoint.is_cut_off() && !endpoint.node().is_some_and(NodeHealth::is_silent);
+        !self.locals.is_empty() || self.remotes.load().endpoints.iter().any(is_usable)
     }
 
     /// Whether all endpoints are in `tried`.
@@ -411,14 +450,23 @@ impl EndpointSet {
     pub(crate) fn record_failure(&self, endpoint: &EndpointState, now: u64) -> bool {
         let Some(node) = endpoint.node().filter(|node| node.record_failure(now)) else { return false };
         let remotes = self.remotes.load();
-        let ejected = remotes.endpoints.iter().filter_map(|endpoint| endpoint.node()).filter(|node| node.is_ejected(now)).count();
-        let may_eject = health::may_eject(ejected, remotes.endpoints.len() + usize::from(!self.locals.is_empty()));
+        let near = || remotes.endpoints.iter().filter(|endpoint| endpoint.region.is_none());
+        let ejected = near().filter_map(|endpoint| endpoint.node()).filter(|node| node.is_ejected(now)).count();
+        // A whole region may be lost at once.
+        let may_eject =
+            endpoint.region.is_some() || health::may_eject(ejected, remotes.endpoints.len() + usize::from(!self.locals.is_empty()));
         if may_eject {
             node.eject(now);
         }
         may_eject
     }
 }
+
+fn by_region(endpoints: &[Arc<EndpointState>]) -> impl Iterator<Item = &[Arc<EndpointState>]> {
+    endpoints.chunk_by(|one, other| one.order().0 == other.order().0)
+}
+
+const PREFERENCES: [Preference; 3] = [Preference::Normal, Preference::Refused, Preference::Last];
 
 #[derive(Clone, Copy)]
 struct Candidates<'a> {
@@ -435,37 +483,41 @@ impl<'a> Candidates<'a> {
         self.locals.get(at).unwrap_or_else(|| &self.remotes[at - self.locals.len()])
     }
 
-    /// The less loaded of two random endpoints, if it has room and fewer than `limit` requests; else any with room.
-    fn pick(self, limit: u32, now: u64) -> Option<Arc<EndpointState>> {
-        let count = self.len();
-        if count <= 1 {
-            return (count == 1).then(|| self.get(0)).filter(|endpoint| endpoint.try_enter(limit, now)).cloned();
+    /// An endpoint with room that is not in `tried`: by preference, and within that by distance.
+    fn pick_nearest(self, tried: &[Arc<EndpointState>], now: u64) -> Option<Arc<EndpointState>> {
+        let (near, far) = self.remotes.split_at(self.remotes.partition_point(|endpoint| endpoint.region.is_none()));
+        let near = Self { remotes: near, ..self };
+        if let Some(found) = near.pick_preferred(Preference::Normal, u32::MAX, tried, now) {
+            return Some(found);
         }
-        let first = random::below(count);
-        let second = (first + 1 + random::below(count - 1)) % count;
-        let one = self.get(first);
-        let two = self.get(second);
-        let of_one = one.preference(now);
-        let of_two = two.preference(now);
-        let best = if of_one < of_two || (of_one == of_two && one.is_less_loaded_than(two)) { one } else { two };
-        if of_one.min(of_two) == Preference::Normal && best.try_enter(limit, now) {
-            return Some(best.clone());
-        }
-        // Both may be full while others have room: a request is refused only when all are full.
-        self.first_with_room(first, limit, &[], now)
+        let mut regions: Vec<_> = by_region(far).filter(|endpoints| !endpoints[0].is_cut_off()).collect();
+        regions.sort_by_cached_key(|endpoints| endpoints[0].region().map(FarRegion::round_trip_micros));
+        let far = regions.into_iter().map(|remotes| Self { locals: &[], remotes });
+        let all = std::iter::once(near).chain(far);
+        let mut turns = PREFERENCES.into_iter().flat_map(|preference| all.clone().map(move |candidates| (preference, candidates))).skip(1);
+        turns.find_map(|(preference, candidates)| candidates.pick_preferred(preference, u32::MAX, tried, now))
     }
 
-    /// The first endpoint with room from `start` on that is not in `tried`, by order of preference.
-    fn first_with_room(self, start: usize, limit: u32, tried: &[Arc<EndpointState>], now: u64) -> Option<Arc<EndpointState>> {
-        let all = || (start..self.len()).chain(0..start).map(|at| self.get(at));
-        let preferences = [Preference::Normal, Preference::Refused, Preference::Last];
-        // Instances of this process all have the same preference.
-        let preferences = if self.remotes.is_empty() { &preferences[..1] } else { &preferences[..] };
-        preferences.iter().find_map(|preference| {
-            let preferred = all().filter(|endpoint| endpoint.preference(now) == *preference);
-            let mut new = preferred.filter(|endpoint| !tried.iter().any(|tried| Arc::ptr_eq(tried, endpoint)));
-            new.find(|endpoint| endpoint.try_enter(limit, now)).cloned()
-        })
+    /// Among instances of this process, which all have the same preference.
+    fn pick(self, limit: u32, now: u64) -> Option<Arc<EndpointState>> {
+        self.pick_preferred(Preference::Normal, limit, &[], now)
+    }
+
+    /// The less loaded of two random endpoints, if it has `preference`, is not in `tried`, and has room and fewer than `limit`
+    /// requests; else any such.
+    fn pick_preferred(self, preference: Preference, limit: u32, tried: &[Arc<EndpointState>], now: u64) -> Option<Arc<EndpointState>> {
+        let suits =
+            |endpoint: &Arc<EndpointState>| endpoint.preference(now) == preference && !tried.iter().any(|one| Arc::ptr_eq(one, endpoint));
+        let enters = |endpoint: &&Arc<EndpointState>| suits(endpoint) && endpoint.try_enter(limit, now);
+        let count = self.len();
+        if count <= 1 {
+            return (count == 1).then(|| self.get(0)).filter(enters).cloned();
+        }
+        let first = random::below(count);
+        let (one, two) = (self.get(first), self.get((first + 1 + random::below(count - 1)) % count));
+        let best = if suits(one) && (!suits(two) || one.is_less_loaded_than(two)) { one } else { two };
+        // Both may be full while others have room: a request is refused only when all are full.
+        std::iter::once(best).chain((first..count).chain(0..first).map(|at| self.get(at))).find(enters).cloned()
     }
 }
 

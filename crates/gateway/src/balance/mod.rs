@@ -6,6 +6,7 @@ pub(crate) mod endpoint;
 pub(crate) mod health;
 pub(crate) mod in_flight;
 pub(crate) mod queue;
+pub(crate) mod region;
 pub(crate) mod remote;
 pub(crate) mod retry;
 pub(crate) mod room;
@@ -129,9 +130,7 @@ where
         }
         let sent_at = Instant::now();
         let call = inner.clone().oneshot(AdmittedRequest { may_return, ..admit(request, &permit, sent_at - routed.waiting_since) });
-        if !endpoint.is_local() {
-            routed.backend.component.metrics.forwarded.fetch_add(1, Ordering::Relaxed);
-        }
+        routed.backend.component.metrics.count_attempt(&endpoint);
         let idle = routed.route.rule.idle_timeout;
         let error = match (BalanceFuture::Local { call, permit: Some(permit), idle }).await {
             Err(Refusal::Failed(error)) => error,
@@ -253,7 +252,9 @@ async fn wait_in_queue(routed: &mut RoutedRequest) -> Result<Permit, Refusal> {
             None => match backend.component.admit(backend.revision, scope(&routed.request), backend.queue_length(), clock::micros(since)) {
                 Admission::Granted(permit) => return Ok(permit),
                 Admission::QueueFull if backend.endpoints.is_empty() => return Err(no_endpoint(backend, since)),
-                Admission::QueueFull => return backend.permit_without_room().ok_or(Refusal::QueueFull),
+                Admission::QueueFull => {
+                    return backend.permit_without_room().ok_or_else(|| cut_off(backend, since).unwrap_or(Refusal::QueueFull));
+                }
                 Admission::Queued(ticket) => {
                     gateway.publisher.count_queued(&ticket);
                     ticket
@@ -291,7 +292,14 @@ fn scope<B>(request: &Request<B>) -> EndpointScope {
 }
 
 fn queue_timeout(backend: &Backend, since: Instant) -> Refusal {
-    if backend.endpoints.is_empty() { no_endpoint(backend, since) } else { Refusal::QueueWait { waited: since.elapsed() } }
+    if backend.endpoints.is_empty() {
+        return no_endpoint(backend, since);
+    }
+    cut_off(backend, since).unwrap_or(Refusal::QueueWait { waited: since.elapsed() })
+}
+
+fn cut_off(backend: &Backend, since: Instant) -> Option<Refusal> {
+    backend.endpoints.cut_off_regions().map(|regions| Refusal::CutOff { regions, waited: since.elapsed() })
 }
 
 fn no_endpoint(backend: &Backend, since: Instant) -> Refusal {

@@ -80,6 +80,8 @@ pub(crate) struct Permit {
     endpoint: Arc<EndpointState>,
     component: Arc<ComponentState>,
     skip_wake: bool,
+    /// The request has entered at another gateway.
+    is_forwarded: bool,
 }
 
 /// A position in the queue. Dropping it leaves the queue.
@@ -256,7 +258,14 @@ impl Queue {
 impl Permit {
     fn new(endpoint: Arc<EndpointState>, component: &Arc<ComponentState>) -> Self {
         component.metrics.in_flight_at(&endpoint).fetch_add(1, Ordering::Relaxed);
-        Self { endpoint, component: component.clone(), skip_wake: false }
+        Self { endpoint, component: component.clone(), skip_wake: false, is_forwarded: false }
+    }
+
+    /// For a request that has entered at another gateway.
+    pub(crate) fn forwarded(mut self) -> Self {
+        self.component.metrics.from_other_nodes.fetch_add(1, Ordering::Relaxed);
+        self.is_forwarded = true;
+        self
     }
 
     pub(crate) fn endpoint(&self) -> &Arc<EndpointState> {
@@ -272,6 +281,9 @@ impl Permit {
 impl Drop for Permit {
     fn drop(&mut self) {
         self.component.metrics.in_flight_at(&self.endpoint).fetch_sub(1, Ordering::Relaxed);
+        if self.is_forwarded {
+            self.component.metrics.from_other_nodes.fetch_sub(1, Ordering::Relaxed);
+        }
         self.endpoint.leave();
         if !self.skip_wake && self.component.waiting() > 0 {
             let mut queue = self.component.lock();

@@ -22,7 +22,7 @@ pub struct RemoteEndpoints {
 }
 
 /// One node with ready instances.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RemoteNode {
     /// The node.
     pub node: NodeId,
@@ -30,4 +30,6 @@ pub struct RemoteNode {
     pub instances: u32,
     /// It has not reported for too long, so it is tried last.
     pub silent: bool,
+    /// Its region, unless that is the one of this node.
+    pub far_region: Option<String>,
 }

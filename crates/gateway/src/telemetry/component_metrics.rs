@@ -62,6 +62,10 @@ pub struct LoadStats {
     pub finished: u64,
     /// Requests in the queue of this node.
     pub waiting: u32,
+    /// Requests that entered at this gateway and have ended, wherever they were served.
+    pub entered: u64,
+    /// Those that an instance has now.
+    pub entered_open: u32,
     /// The local instances with requests in flight, also those that left the table, in order.
     pub instances: Vec<OpenRequests>,
 }
@@ -93,6 +97,10 @@ pub(crate) struct ComponentMetrics {
     at_other_nodes: AtomicU64,
     /// Attempts sent to another node.
     pub(crate) forwarded: AtomicU64,
+    /// Those of them that left this region.
+    pub(crate) left_region: AtomicU64,
+    /// The part of `in_flight` that entered at other gateways.
+    pub(crate) from_other_nodes: AtomicU64,
     /// Retries.
     pub(crate) sent_again: AtomicU64,
     /// Requests that the old revision got, because the new one failed them or was late.
@@ -123,6 +131,8 @@ impl ComponentMetrics {
             in_flight: AtomicU64::new(0),
             at_other_nodes: AtomicU64::new(0),
             forwarded: AtomicU64::new(0),
+            left_region: AtomicU64::new(0),
+            from_other_nodes: AtomicU64::new(0),
             sent_again: AtomicU64::new(0),
             fallbacks: AtomicU64::new(0),
             load: Load::default(),
@@ -171,6 +181,15 @@ impl ComponentMetrics {
         any(&self.in_flight) || any(&self.forwarded) || any(&self.held) || self.buckets.iter().any(any)
     }
 
+    pub(crate) fn count_attempt(&self, endpoint: &EndpointState) {
+        if !endpoint.is_local() {
+            self.forwarded.fetch_add(1, Ordering::Relaxed);
+        }
+        if endpoint.region().is_some() {
+            self.left_region.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
     /// Counts one request that the component did not answer.
     pub(crate) fn count_refusal(&self, reason: RefusalReason) {
         self.refused[reason as usize].fetch_add(1, Ordering::Relaxed);
@@ -208,11 +227,14 @@ impl ComponentMetrics {
     /// The load of `component`, which has `waiting` requests in its queue.
     pub(crate) fn read_load(&self, component: &ComponentId, waiting: usize, mut instances: Vec<OpenRequests>) -> LoadStats {
         instances.sort_unstable();
+        let entered_open = self.open_requests().saturating_sub(self.from_other_nodes.load(Ordering::Relaxed));
         LoadStats {
             component: component.clone(),
             in_flight_seconds: self.load.request_micros.load(Ordering::Relaxed).max(0) as f64 / 1e6,
             finished: self.load.finished.load(Ordering::Relaxed),
             waiting: u32::try_from(waiting).unwrap_or(u32::MAX),
+            entered: self.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).sum(),
+            entered_open: u32::try_from(entered_open).unwrap_or(u32::MAX),
             instances,
         }
     }

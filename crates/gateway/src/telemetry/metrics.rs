@@ -223,6 +223,8 @@ impl Collector for Metrics {
         })?;
         let forwarded = |component: &ComponentState| load(&component.metrics.forwarded);
         each("gateway_requests_forwarded", "Requests sent to another node", None, counter, &forwarded)?;
+        let left_region = |component: &ComponentState| load(&component.metrics.left_region);
+        each("gateway_requests_left_region", "Requests sent to a node in another region", None, counter, &left_region)?;
         let help = "Requests retried because another node refused them or failed";
         each("gateway_requests_sent_again", help, None, counter, &|component| load(&component.metrics.sent_again))?;
         let help = "Requests that went to the old revision, because the new one of a release failed them or was late";

@@ -15,6 +15,7 @@ mod policies;
 mod protocols;
 mod queue_wait;
 mod queueing;
+mod regions;
 mod releases;
 mod responses;
 mod retries;

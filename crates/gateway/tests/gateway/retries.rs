@@ -134,7 +134,7 @@ async fn hop(mut connection: SendRequest<StubBody>, local: LocalRequest) -> Resu
 /// `hello/web` is ready on these nodes, with one instance each. A silent node is tried last, which makes the order
 /// deterministic.
 pub fn ready_on(nodes: &[(u64, bool)]) -> Vec<RemoteEndpoints> {
-    let node = |(node, silent): &(u64, bool)| RemoteNode { node: NodeId(*node), instances: 1, silent: *silent };
+    let node = |(node, silent): &(u64, bool)| RemoteNode { node: NodeId(*node), instances: 1, silent: *silent, far_region: None };
     vec![RemoteEndpoints {
         component: "hello/web".parse().expect("a valid id"),
         revision: RevisionNumber(1),

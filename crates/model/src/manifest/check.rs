@@ -178,6 +178,7 @@ impl Check {
         self.queues(name, component);
         self.schedules(name, component);
         self.placement(name, component);
+        self.local_reads(name, component);
         if component.routes.len() > limits::ROUTES_PER_COMPONENT_MAX {
             let message =
                 format!("component `{name}` has {} routes, and at most {} fit", component.routes.len(), limits::ROUTES_PER_COMPONENT_MAX);

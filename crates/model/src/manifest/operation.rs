@@ -1,4 +1,4 @@
-//! The rules for `health` and `placement` of a component.
+//! The rules for `health`, `placement` and local reads of a component.
 
 use super::{
     field_path::{component_path, join},
@@ -11,8 +11,10 @@ use crate::{
     health::HttpCheck,
     id::Name,
     limits::{
-        COUNT_MAX, HEALTH_INTERVAL_MIN, IDLE_TIMEOUT_MAX, NODE_SELECTOR_MAX, PATH_BYTES_MAX, PLACEMENT_LIST_MAX, PRIORITY_MAX, TIMEOUT_MAX,
+        COUNT_MAX, HEALTH_INTERVAL_MIN, IDLE_TIMEOUT_MAX, LOCAL_AGE_MIN, NODE_SELECTOR_MAX, PATH_BYTES_MAX, PLACEMENT_LIST_MAX,
+        PRIORITY_MAX, TIMEOUT_MAX,
     },
+    placement::{Domain, Regions},
     problem::Problem,
     quantity::Millis,
     scale::Scale,
@@ -99,13 +101,30 @@ impl Check {
             let help = "use letters, digits, `-`, `_`, `.` and `/`; for `--taint team=db` write {key: team, value: db}";
             self.add(problem.help(help), at(&format!("tolerations[{index}].key")));
         }
-        let choices = [("spread", rules.spread.is_some()), ("affinity", !rules.affinity.is_empty())];
+        let choices = [("spread", rules.spread.is_some()), ("affinity", !rules.affinity.is_empty()), ("regions", rules.regions.is_some())];
         for (field, _) in choices.into_iter().filter(|(_, is_set)| *is_set && component.scale == Scale::PerNode) {
             let message = format!("`placement.{field}` and `scale.perNode` of component `{name}` exclude each other");
             self.add(
                 Problem::new(Code::E0112, message).help("remove one: with an instance on every node there is no node to prefer"),
                 at(field),
             );
+        }
+        if matches!(rules.regions, Some(Regions::Load | Regions::All)) && domains.contains(&Domain::Region) {
+            let message = format!("`placement.regions` and `region` in `placement.spread` of component `{name}` exclude each other");
+            self.add(Problem::new(Code::E0112, message).help("remove one: both choose the regions of its instances"), at("regions"));
+        }
+    }
+
+    pub(super) fn local_reads(&mut self, name: &str, component: &Component) {
+        for (link, spec) in &component.links.store {
+            let Some(age) = spec.max_age else { continue };
+            let at = component_path(name, &format!("links.store.{link}.maxAge"));
+            if spec.local_age_max().is_none() {
+                let message = format!("`maxAge` of the link `{link}` of component `{name}` needs `reads: local`");
+                self.add(Problem::new(Code::E0112, message).help("add that, or remove it: other reads have every acknowledged write"), at);
+            } else {
+                self.outside(at, age.to_string(), age >= LOCAL_AGE_MIN, format!("{LOCAL_AGE_MIN} or more"));
+            }
         }
     }
 

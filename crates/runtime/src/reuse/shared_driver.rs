@@ -140,8 +140,14 @@ fn start_driver(
     }
     let driver_run = Arc::new(DriverRun::new(program, pool, shared_sandbox));
     let work = Box::pin(Arc::clone(&driver_run).execute(warm));
-    let work =
-        GuestDriver { work, driver_run: Arc::clone(&driver_run), idle_cpu: IdleCpuBudget::default(), abandon_timer: None, displaced: None, finished: false };
+    let work = GuestDriver {
+        work,
+        driver_run: Arc::clone(&driver_run),
+        idle_cpu: IdleCpuBudget::default(),
+        abandon_timer: None,
+        displaced: None,
+        finished: false,
+    };
     let guest = GuestTask::new(work, Arc::clone(&driver_run.shared_sandbox.meter), driver_run.program.share(), driver_run.pool.ordinal);
     Box::pin(async move {
         // The failure was logged and reported to all requests.

@@ -1,16 +1,17 @@
 //! What instances need and what nodes have left, for packing them without a plan.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
     frozen::ScaleV1,
     id::{ComponentId, NodeId, RevisionNumber},
 };
-use state::{AppRecord, NodeRecord, Revision, State, limits::PLACEMENTS_PER_NODE_MAX};
+use state::{AppRecord, NodeRecord, Placement, Revision, State, limits::PLACEMENTS_PER_NODE_MAX};
 
 use crate::{
     capacity,
     observed_state::ObservedState,
+    regions::{RegionMode, RegionShares},
     rules,
     workload::{Amount, Workload},
 };
@@ -41,6 +42,11 @@ impl<'a> Need<'a> {
         })
     }
 
+    /// As it is with load. A move needs that room also while the component is idle.
+    pub(super) fn booked(&self) -> Self {
+        Self { size: self.workload.need, ..self.clone() }
+    }
+
     pub(super) fn is_per_node(&self) -> bool {
         !self.app.scale.contains_key(&self.id.component)
     }
@@ -56,6 +62,17 @@ impl<'a> Need<'a> {
             Some(ScaleV1::Fixed { .. }) => false,
             Some(ScaleV1::PerNode) | None => true,
         }
+    }
+
+    /// Its running instances by region; none where regions do not count.
+    pub(super) fn regions<'b>(&self, observed: &'b ObservedState) -> Option<RegionShares<'b>>
+    where
+        'a: 'b,
+    {
+        let is_own = |one: &&Placement| one.should_run() && one.revision == self.revision.number && one.instance.component == self.id;
+        let running = self.state.placements_of(&self.id.app).filter(is_own);
+        let size = self.app.scaled_replicas(self.id.component.as_str())?;
+        RegionShares::of(self.state, observed, self.workload, size, running)
     }
 
     /// By what the node is, whatever runs on it.
@@ -128,12 +145,15 @@ impl<'a> Room<'a> {
     }
 }
 
-/// The nodes on which some components with requests may run. Idle nodes that are set aside for others do not help them.
+/// The nodes on which some components with requests may run. Idle nodes that are set aside for others do not help them, nor do
+/// those of another region.
 #[derive(Debug)]
 pub(super) struct Pool<'a> {
     /// Each with its busy share.
     pub(super) nodes: Vec<(&'a NodeRecord, f64)>,
     pub(super) components: Vec<Need<'a>>,
+    /// None where regions do not count.
+    pub(super) region: Option<&'a str>,
 }
 
 impl<'a> Pool<'a> {
@@ -142,14 +162,25 @@ impl<'a> Pool<'a> {
         if busy.values().all(|share| *share <= 0.0) {
             return Vec::new();
         }
-        let mut pools: BTreeMap<Vec<NodeId>, Vec<Need<'a>>> = BTreeMap::new();
+        let mut pools: BTreeMap<(Vec<NodeId>, Option<&str>), Vec<Need<'a>>> = BTreeMap::new();
         for need in observed.releases.busy.iter().filter_map(|id| Need::of(state, id, state.app(&id.app)?.serving?)) {
-            let nodes = rooms.iter().filter(|room| need.is_allowed_on(room.node)).map(|room| room.node.id).collect();
-            pools.entry(nodes).or_default().push(need);
+            let is_regional = state.has_regions() && RegionMode::of(need.app, &need.workload) != RegionMode::Any;
+            let running = state.placements_of(&need.id.app).filter(|one| one.should_run() && one.instance.component == need.id);
+            let regions: BTreeSet<Option<&str>> = match is_regional {
+                true => running.filter_map(|one| state.node(one.node)).map(|node| Some(node.locality.region.as_str())).collect(),
+                false => [None].into(),
+            };
+            for region in regions {
+                let near = rooms.iter().filter(|room| region.is_none_or(|region| room.node.locality.region == region));
+                let nodes = near.filter(|room| need.is_allowed_on(room.node)).map(|room| room.node.id).collect();
+                pools.entry((nodes, region)).or_default().push(need.clone());
+            }
         }
         let node = |id: NodeId| Some((state.node(id)?, busy.get(&id).copied().unwrap_or_default()));
-        let pools = pools.into_iter().filter(|(nodes, _)| !nodes.is_empty());
-        pools.map(|(nodes, components)| Self { nodes: nodes.into_iter().filter_map(node).collect(), components }).collect()
+        let pools = pools.into_iter().filter(|((nodes, _), _)| !nodes.is_empty());
+        pools
+            .map(|((nodes, region), components)| Self { nodes: nodes.into_iter().filter_map(node).collect(), components, region })
+            .collect()
     }
 
     /// The busy share of the other nodes with the work of `node`, if it is one of them.

@@ -2,9 +2,10 @@
 
 use model::{
     id::{ComponentId, RevisionNumber},
+    placement::RegionName,
     quantity::CpuMillis,
 };
-use state::{AppRecord, NodeRecord, State};
+use state::{AppRecord, NodeRecord, State, command::Locality};
 
 use super::room::{Need, Pool, Room};
 use crate::{
@@ -12,6 +13,7 @@ use crate::{
     observed_state::ObservedState,
     pending::{DisplayBytes, PendingCause, PendingReason},
     rollout,
+    workload::Workload,
 };
 
 /// A component that lacks something.
@@ -19,11 +21,13 @@ use crate::{
 pub struct Shortage {
     pub component: ComponentId,
     pub revision: RevisionNumber,
-    /// Its pending instances; 0 if it lacks only processor time.
+    /// Its pending instances; 0 if it lacks only processor time, or room in one region.
     pub instances: u32,
     /// Begins with `waits for`.
     pub reason: String,
     pub cure: Cure,
+    /// The region in which a new node would end the wait, if not every region would do.
+    pub region: Option<String>,
 }
 
 /// Whether a new node would end a wait.
@@ -53,6 +57,10 @@ pub(super) fn find<'a>(
     let mut packing = Packing { existing: rooms.to_vec(), blank: blank.map(|node| Room::new_node(state, node)), new: Vec::new() };
     let mut shortages: Vec<Shortage> = waits.into_iter().map(|wait| packing.pack(wait)).collect();
     shortages.extend(pools.iter().filter_map(|pool| packing.relieve(state, pool)));
+    let calm = state.apps().take_while(|_| state.has_regions()).filter(|app| app.pending.is_empty());
+    let serving = calm.filter_map(|app| state.revision(&app.id, app.settled_revision()?)).flat_map(Workload::all);
+    let needs = serving.filter_map(|one| Need::of(state, &one.id(), one.revision.number));
+    shortages.extend(needs.filter_map(|need| packing.full_region(state, observed, &need)));
     let wants_one = shortages.iter().any(|shortage| matches!(shortage.cure, Cure::Yes | Cure::Unknown));
     (shortages, (packing.new.len() as u32).max(u32::from(wants_one)))
 }
@@ -97,7 +105,7 @@ impl<'a> Packing<'a> {
         // A node that has just joined has room that the next plan uses.
         let take = |rooms: &mut [Room<'a>], count: u32| rooms.iter_mut().fold(count, |left, room| left - room.take(&need, left));
         let mut left = if is_for_room { take(&mut self.existing, instances) } else { 0 };
-        let cure = if left == 0 { Cure::No } else { self.cure(&need) };
+        let cure = if left == 0 { Cure::No } else { cure(self.blank.as_ref(), &need) };
         if let Some(blank) = self.blank.as_ref().filter(|_| cure == Cure::Yes && !need.is_per_node()) {
             left = take(&mut self.new, left);
             while left > 0 && self.new.len() < NODES_WANTED_MAX {
@@ -106,7 +114,31 @@ impl<'a> Packing<'a> {
                 self.new.push(room);
             }
         }
-        Shortage { component: need.id, revision: need.revision.number, instances, reason, cure }
+        Shortage { component: need.id, revision: need.revision.number, instances, reason, cure, region: None }
+    }
+
+    /// The shortage of `need`, if it would move to a region whose nodes have no room.
+    fn full_region(&self, state: &State, observed: &ObservedState, need: &Need<'a>) -> Option<Shortage> {
+        let is_full = |region: &&str| {
+            let rooms = self.existing.iter().filter(|room| room.node.locality.region == *region && need.is_allowed_on(room.node));
+            rooms.map(|room| room.fits(&need.booked())).max() == Some(0)
+        };
+        let region = need.regions(observed).filter(|_| !need.is_pinned())?.wanted().into_iter().find(is_full)?;
+        let reason = format!("waits for room in region {}", RegionName(region));
+        Some(self.shortage_in(state, region, &need.booked(), reason))
+    }
+
+    /// Nothing says that a new node would be in `region`, unless the last one was.
+    fn shortage_in(&self, state: &State, region: &str, need: &Need<'_>, reason: String) -> Shortage {
+        let locality = |node: &NodeRecord| Locality { region: region.to_owned(), ..node.locality.clone() };
+        let moved = self.blank.as_ref().map(|blank| NodeRecord { locality: locality(blank.node), ..blank.node.clone() });
+        let there = cure(moved.as_ref().map(|node| Room::new_node(state, node)).as_ref(), need);
+        let would_help = matches!(there, Cure::Yes | Cure::Unknown);
+        let is_elsewhere = self.blank.as_ref().is_none_or(|blank| blank.node.locality.region != region);
+        let cure =
+            if would_help && is_elsewhere { Cure::Unfit(format!("it would have to be in region {}", RegionName(region))) } else { there };
+        let region = would_help.then(|| region.to_owned());
+        Shortage { component: need.id.clone(), revision: need.revision.number, instances: 0, reason, cure, region }
     }
 
     /// The shortage of `pool`, if all its nodes are busy.
@@ -115,30 +147,35 @@ impl<'a> Packing<'a> {
             return None;
         }
         let may_move = pool.nodes.iter().any(|(node, _)| state.running_count(node.id) > 1);
-        let cure = |need: &Need<'a>| if need.can_grow() || may_move && !need.is_pinned() { self.cure(need) } else { Cure::No };
-        let cures = pool.components.iter().map(|need| (need, cure(need)));
+        let gains = |need: &Need<'a>| need.can_grow() || may_move && !need.is_pinned();
+        let cures = pool.components.iter().map(|need| (need, if gains(need) { cure(self.blank.as_ref(), need) } else { Cure::No }));
         let (need, cure) = cures.min_by_key(|(_, cure)| (*cure == Cure::No, matches!(cure, Cure::Unfit(_))))?;
-        let reason = format!("waits for processors: every node that may run it is more than {:.0} % busy", BUSY_NODE_MIN * 100.0);
-        Some(Shortage { component: need.id.clone(), revision: need.revision.number, instances: 0, reason, cure })
-    }
-
-    fn cure(&self, need: &Need<'_>) -> Cure {
-        let selector = need.revision.frozen.node_selector(&need.id.component);
-        let Some(blank) = &self.blank else {
-            let names_node = selector.is_some_and(|selector| selector.node_selector.contains_key("node"));
-            return if names_node { Cure::No } else { Cure::Unknown };
-        };
-        let free_memory = blank.offered.memory_bytes.saturating_sub(blank.booked.memory_bytes);
-        let free_cpu = blank.offered.cpu_millis.saturating_sub(blank.booked.cpu_millis);
-        Cure::Unfit(match () {
-            () if selector.is_some_and(|selector| !blank.node.matches_constraints(selector)) => "it lacks the labels".to_owned(),
-            () if !need.is_allowed_on(blank.node) => "it has a taint that is not tolerated".to_owned(),
-            () if !blank.would_keep(need) => "`antiAffinity` keeps it from an instance that every node has".to_owned(),
-            // The instance of a component that runs on every node may be booked on it already.
-            () if blank.fits(need) > 0 || need.is_per_node() && blank.offered.covers(need.size) => return Cure::Yes,
-            () if need.size.memory_bytes > free_memory => format!("it has only {} for instances", DisplayBytes(free_memory)),
-            () if need.size.cpu_millis > free_cpu => format!("it has only {} CPU for instances", CpuMillis(free_cpu as u32)),
-            () => "the instances that every node has leave no place for it".to_owned(),
+        let within = pool.region.map(|region| format!(" in region {}", RegionName(region))).unwrap_or_default();
+        let reason = format!("waits for processors: every node{within} that may run it is more than {:.0} % busy", BUSY_NODE_MIN * 100.0);
+        Some(match pool.region.filter(|_| cure != Cure::No) {
+            Some(region) => self.shortage_in(state, region, need, reason),
+            None => Shortage { component: need.id.clone(), revision: need.revision.number, instances: 0, reason, cure, region: None },
         })
     }
+}
+
+/// Whether a new node like `blank` would take `need`.
+fn cure(blank: Option<&Room<'_>>, need: &Need<'_>) -> Cure {
+    let selector = need.revision.frozen.node_selector(&need.id.component);
+    let Some(blank) = blank else {
+        let names_node = selector.is_some_and(|selector| selector.node_selector.contains_key("node"));
+        return if names_node { Cure::No } else { Cure::Unknown };
+    };
+    let free_memory = blank.offered.memory_bytes.saturating_sub(blank.booked.memory_bytes);
+    let free_cpu = blank.offered.cpu_millis.saturating_sub(blank.booked.cpu_millis);
+    Cure::Unfit(match () {
+        () if selector.is_some_and(|selector| !blank.node.matches_constraints(selector)) => "it lacks the labels".to_owned(),
+        () if !need.is_allowed_on(blank.node) => "it has a taint that is not tolerated".to_owned(),
+        () if !blank.would_keep(need) => "`antiAffinity` keeps it from an instance that every node has".to_owned(),
+        // The instance of a component that runs on every node may be booked on it already.
+        () if blank.fits(need) > 0 || need.is_per_node() && blank.offered.covers(need.size) => return Cure::Yes,
+        () if need.size.memory_bytes > free_memory => format!("it has only {} for instances", DisplayBytes(free_memory)),
+        () if need.size.cpu_millis > free_cpu => format!("it has only {} CPU for instances", CpuMillis(free_cpu as u32)),
+        () => "the instances that every node has leave no place for it".to_owned(),
+    })
 }

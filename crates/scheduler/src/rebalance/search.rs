@@ -1,9 +1,10 @@
 //! Finds moves between steady nodes.
 //!
-//! A move must lower one of these measures and raise none before it: how unevenly its component is spread over each
-//! domain of its `spread`, and how unevenly all instances are spread over nodes. So moves end and never swing back. The
-//! order is that of `placement`, so a new instance is not moved at once. Components that are packed, or tied by
-//! `affinity`, do not move for the last measure.
+//! A move must lower one of these measures and raise none before it: how badly the regions of its component fit its
+//! requests, how unevenly it is spread over each domain of its `spread`, and how unevenly all instances are spread over nodes.
+//! So moves end and never swing back. The order is that of `placement`, so a new instance is not moved at once. Components that
+//! are packed, or tied by `affinity`, do not move for the last measure. Only the first, or a `spread` over regions, takes an
+//! instance out of its region.
 
 use std::{
     cmp::Reverse,
@@ -27,6 +28,7 @@ use crate::{
     limits::{MOVES_MAX, MOVES_PER_NODE_MAX},
     moves::{Move, tolerance},
     observed_state::ObservedState,
+    regions::RegionShares,
     rules::NodeFilter,
     spread::{Difference, Neighbors, Spread},
     workload::{Planned, Workload},
@@ -39,6 +41,7 @@ struct Movable<'a> {
     filter: NodeFilter<'a>,
     /// Instances that are not chosen yet, on nodes that they may leave.
     instances: Vec<&'a Placement>,
+    regions: Option<RegionShares<'a>>,
     spread: Spread<'a>,
     /// Nodes that it moves to.
     targets: BTreeSet<NodeId>,
@@ -90,10 +93,12 @@ pub(super) fn find_moves(
             None => {}
         }
     }
+    components.iter_mut().for_each(|component| while search.follow(component) {});
+    components.retain(|component| !component.workload.rules().packs());
     components.iter_mut().for_each(|component| while search.spread(component) {});
     let tied = tied_components(state);
     components.retain(|component| !tied.contains(&component.id));
-    search.level(&mut components);
+    state.regions().for_each(|region| search.level(&mut components, region));
     search.found
 }
 
@@ -133,13 +138,15 @@ impl<'a> Search<'a> {
                 return None;
             }
             let spread = Spread::new(&workload, instances.iter().filter_map(|placement| self.state.node(placement.node)));
+            let regions = RegionShares::of(self.state, self.observed, workload, instances.len() as u32, instances.iter().copied());
             // An older worker would cut the streams of a moved instance.
             instances.retain(|placement| self.nodes.get(&placement.node).is_some_and(|node| node.schema >= REBALANCE_SCHEMA));
             let filter = NodeFilter::new(self.state, &workload, &Planned::default());
-            Some(Movable { id: workload.id(), workload, filter, instances, spread, targets: BTreeSet::new() })
+            Some(Movable { id: workload.id(), workload, filter, instances, regions, spread, targets: BTreeSet::new() })
         };
         let is_suspect = |one: &Workload<'_>| matches!(Usable::of(self.state, self.observed, one), Usable::Only(_));
-        let allows_moves = |one: &Workload<'_>| revision.frozen.rebalances(&one.spec.name) && !one.rules().packs() && !is_suspect(one);
+        let is_packed = |one: &Workload<'_>| one.rules().packs() && !self.state.has_regions();
+        let allows_moves = |one: &Workload<'_>| revision.frozen.rebalances(&one.spec.name) && !is_packed(one) && !is_suspect(one);
         Workload::all(revision).filter(|one| app.scale.contains_key(&one.spec.name)).filter(allows_moves).filter_map(movable).collect()
     }
 
@@ -162,6 +169,30 @@ impl<'a> Search<'a> {
         self.observed.open_requests.get(&placement.id).copied().unwrap_or_default()
     }
 
+    /// Begins the move of the least useful instance of `component` to the best region with room. Returns whether there was one.
+    fn follow(&mut self, component: &mut Movable<'a>) -> bool {
+        let Some(regions) = component.regions.as_ref().filter(|_| !self.is_full()) else { return false };
+        let (state, observed, spread) = (self.state, self.observed, &component.spread);
+        let sources = component.instances.iter().map(|placement| (*placement, self.nodes[&placement.node]));
+        let least_useful = sources.min_by_key(|(one, node)| {
+            (regions.loss(&node.locality.region), Reverse(spread.crowding(node)), self.open_requests(one), Reverse(one.id))
+        });
+        let Some((placement, from)) = least_useful else { return false };
+        let best = regions.better_than(&from.locality.region).into_iter().find_map(|region| {
+            let steady = state.workers_in(region).filter(|node| self.nodes.contains_key(&node.id));
+            steady.filter(|node| self.fits(component, node)).min_by_key(|node| (spread.crowding(node), self.totals[&node.id]))
+        });
+        let Some(to) = best.filter(|to| !self.is_busy(to.id) && !component.targets.contains(&to.id)) else { return false };
+        // A gateway that has just stopped reporting may have most of the requests.
+        let is_missed = |node: &NodeRecord| observed.may_be_lost(state, node.id) && !observed.silent.contains(&node.id);
+        if state.workers_in(&from.locality.region).any(is_missed) {
+            return false;
+        }
+        let why = regions.describe_move(&from.locality.region, &to.locality.region);
+        self.begin(component, placement, to, &why);
+        true
+    }
+
     /// Begins the move that spreads `component` best. Returns whether there was one.
     fn spread(&mut self, component: &mut Movable<'a>) -> bool {
         let spread = &component.spread;
@@ -178,9 +209,11 @@ impl<'a> Search<'a> {
         let mut localities = BTreeSet::new();
         sources.retain(|(_, node)| localities.insert((&node.locality.zone, &node.locality.region)));
         sources.retain(|(_, node)| spread.may_gain(node, &self.zones));
+        let crosses_regions = component.workload.rules().domains().contains(&Domain::Region);
         let best = sources.into_iter().find_map(|(placement, from)| {
             let gain = |to: &'a NodeRecord| Some((to, spread.differences(from, to).next().filter(|first| first.is_gain())?));
-            let targets = self.nodes.values().copied().filter_map(gain).filter(|(to, _)| self.fits(component, to));
+            let may_enter = |to: &&NodeRecord| crosses_regions || to.locality.region == from.locality.region;
+            let targets = self.nodes.values().copied().filter(may_enter).filter_map(gain).filter(|(to, _)| self.fits(component, to));
             Some((placement, from, targets.min_by_key(|(to, _)| (rank(to), self.totals[&to.id]))?))
         });
         let Some((placement, from, (to, Difference { domain, here, there }))) = best else { return false };
@@ -198,16 +231,17 @@ impl<'a> Search<'a> {
         true
     }
 
-    /// Moves instances from the nodes with the most to those with the fewest.
-    fn level(&mut self, components: &mut [Movable<'a>]) {
-        let tolerance = tolerance(&self.totals.values().copied().collect::<Vec<_>>());
+    /// Moves instances from the nodes of `region` with the most to those with the fewest.
+    fn level(&mut self, components: &mut [Movable<'a>], region: &str) {
+        let totals = self.state.workers_in(region).filter_map(|node| Some((*self.totals.get(&node.id)?, Reverse(node.id))));
+        let mut by_total: BTreeSet<_> = totals.collect();
+        let tolerance = tolerance(&by_total.iter().map(|(total, _)| *total).collect::<Vec<_>>());
         let mut on_node: BTreeMap<NodeId, BTreeSet<usize>> = BTreeMap::new();
         for (number, component) in components.iter().enumerate() {
             for placement in &component.instances {
                 on_node.entry(placement.node).or_default().insert(number);
             }
         }
-        let mut by_total: BTreeSet<_> = self.totals.iter().map(|(node, total)| (*total, Reverse(*node))).collect();
         while !self.is_full() {
             let mut sources = by_total.iter().rev().filter(|(_, Reverse(node))| on_node.contains_key(node));
             let Some((here, from)) = sources.next().map(|(total, Reverse(node))| (*total, self.nodes[node])) else { return };
@@ -258,6 +292,7 @@ impl<'a> Search<'a> {
         component.targets.insert(to.id);
         for (node, change) in [(from, -1_i8), (to, 1)] {
             component.spread.add(node, change.into());
+            component.regions.iter_mut().for_each(|regions| regions.add(node, change.into()));
             self.add_to_total(node.id, change.into());
         }
         self.capacity.book(to.id, &component.workload, component.workload.need);

@@ -149,7 +149,8 @@ impl<'a> AppPlanner<'a> {
             if missing == 0 {
                 continue;
             }
-            let request = Request { app: self.app, workload, staying: &staying, missing, is_first: running.is_empty(), is_overloaded };
+            let request =
+                Request { app: self.app, workload, staying: &staying, missing, size, is_first: running.is_empty(), is_overloaded };
             let mut candidates = Candidates::new(self.state, self.observed, capacity, &request);
             let mut booked = 0;
             for (placed, instance) in (0..missing).zip(self.unused_instances(revision, &component.name)) {

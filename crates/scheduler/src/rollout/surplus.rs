@@ -14,6 +14,7 @@ use state::{
 
 use super::AppPlanner;
 use crate::{
+    regions::{RegionShares, Worth, serves_cut_off_region},
     spread::{Crowding, Neighbors, Spread},
     workload::{Planned, Workload},
 };
@@ -24,6 +25,8 @@ struct StopRank {
     /// It runs the tasks of a Job.
     has_slot: bool,
     is_ready: bool,
+    /// With whether its region is home.
+    worth: Option<(Worth, bool)>,
     /// Of its zone or region.
     is_last: bool,
     /// A stream would be cut.
@@ -73,6 +76,7 @@ impl<'a> AppPlanner<'a> {
             () if observed.quiet.contains(node) && !observed.silent.contains(node) => return None,
             () if is_replaced && observed.drained.contains(node) => "is drained",
             () if is_replaced && observed.leaving.contains(node) => "stops",
+            () if is_replaced && serves_cut_off_region(self.state, observed, placement) => return None,
             () if is_replaced && observed.silent.contains(node) => "does not report",
             () if is_replaced && let Some(fault) = &fault => fault,
             () if is_replaced && books_cpu() => broken.as_deref().unwrap_or("has no room for it"),
@@ -91,6 +95,7 @@ impl<'a> AppPlanner<'a> {
         let Some(workload) = first.and_then(|first| Workload::of(self.state, first)) else { return surplus };
         let node = |placement: &Placement| self.state.node(placement.node).expect("placements leave with their node");
         let mut spread = Spread::new(&workload, staying.iter().map(|placement| node(placement)));
+        let mut regions = RegionShares::of(self.state, self.observed, workload, size as u32, staying.iter().copied());
         let neighbors = Neighbors::new(self.state, &workload, &Planned::default());
         let bindings = self.state.job(&self.app.id).into_iter().flat_map(|job| job.bindings());
         let bound: BTreeSet<PlacementId> = bindings.map(|binding| binding.placement).collect();
@@ -101,6 +106,7 @@ impl<'a> AppPlanner<'a> {
                 StopRank {
                     has_slot: bound.contains(&placement.id),
                     is_ready: *self.observed.phase(placement) == PlacementPhase::Ready,
+                    worth: regions.as_ref().map(|regions| regions.loss(&node(placement).locality.region)),
                     is_last: spread.is_last(node(placement)),
                     has_requests: open_requests > 0,
                     is_booked: !placement.is_parked(),
@@ -115,6 +121,7 @@ impl<'a> AppPlanner<'a> {
             let Some(first) = (0..staying.len()).min_by_key(|at| rank(staying[*at])) else { break };
             let placement = staying.swap_remove(first);
             spread.add(node(placement), -1);
+            regions.iter_mut().for_each(|regions| regions.add(node(placement), -1));
             surplus.push(placement);
         }
         surplus

@@ -5,9 +5,9 @@ const CHART_MS = 15 * 60_000;
 const SETTLED_AFTER_MS = 3000;
 
 // The answer of `v1/traffic`, with times as numbers and components by id.
-function parseTraffic({ at, intervalMs, components, missingNodes = [], coverage }) {
+function parseTraffic({ at, intervalMs, components, missingNodes = [], coverage, regions = [] }) {
   const entry = ({ component, intervals }) => [component, intervals.map(one => ({ latency: [], ...one, at: Date.parse(one.at) }))];
-  return { at: Date.parse(at), intervalMs, missingNodes, coverage, components: new Map(components.map(entry)) };
+  return { at: Date.parse(at), intervalMs, missingNodes, coverage, regions, components: new Map(components.map(entry)) };
 }
 
 const coverageText = ({ nodes, total }) => `${number(nodes.length)} of ${number(total)}`;
@@ -24,7 +24,14 @@ function componentView({ name, ready, wanted, tone, label, intervals: all }) {
   const intervals = all.filter(one => one.at > state.traffic.at - CHART_MS);
   return h("li", { "data-key": name },
     h("div", "row", h("h3", "", name), h("span", "muted", `${ready} of ${wanted} ready`), badge(`${tone} end`, label)),
+    (state.traffic?.regions ?? []).filter(one => one.component.split("/").at(-1) === name).map(regionView),
     intervals.length ? chartsView(intervals) : h("p", "muted", state.traffic ? "No requests in the last 15 minutes." : "Traffic is not known yet."));
+}
+
+// Where requests enter and where they are served.
+function regionView({ region, entered, served, instances, reports }) {
+  const text = reports ? `${number(entered)}/s enter, ${number(served)}/s are served by ${count(instances, "instance")}` : "does not report";
+  return h("p", { class: "row", "data-key": `region ${region}`, "data-region": region }, h("b", "", region || "no region"), h("span", "muted", text));
 }
 
 function chartsView(intervals) {

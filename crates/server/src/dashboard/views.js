@@ -114,6 +114,7 @@ function nodeView(node, instances) {
   const groups = [...Map.groupBy(sorted, instance => instance.component)];
   return h("li", { "data-key": node.id, class: `node ${nodeTone(node)}` },
     h("div", "row", h("h3", "", node.name), node.name === state.leader && h("span", "muted", "leader"), badge("end", label)),
+    node.labels?.region && h("p", "muted", `Region ${node.labels.region}`),
     node.fault && h("p", "", node.fault.message),
     bar(node.memoryBooked, node.memory),
     h("p", "muted", `${Math.ceil(100 * node.memoryBooked / (node.memory || 1))}% of ${bytes(node.memory)} booked`),

@@ -1,17 +1,17 @@
-//! Members of the group: promote, remove, transfer leadership; and the removal of nodes.
+//! The members of the group, and the removal of members and nodes.
 
 use std::sync::Arc;
 
 use api::{
     client::escape,
-    v1::{ClusterView, MemberAnswer, TransferRequest},
+    v1::{ClusterView, MemberAnswer},
 };
 use axum::{
     Extension,
     extract::{Path, State},
     http::Method,
 };
-use consensus::{MembershipError, TransferError};
+use consensus::MembershipError;
 use control::admission::{caller::Caller, proposal::ChangeRequest};
 use model::{Code, problem::chain};
 use serde::Deserialize;
@@ -25,13 +25,11 @@ use crate::{
     api_error::ApiError,
     audit, authority, clock,
     context::ServerContext,
-    extract::{Json, JsonResponse, Query},
+    extract::{JsonResponse, Query},
     forward,
-    limits::{HANDLER_MAX, TRANSFER_MAX},
+    limits::HANDLER_MAX,
     stores,
 };
-
-const WHO_COULD_LEAD: &str = "`shoal member list` shows who could lead";
 
 /// How a node is removed.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -54,26 +52,13 @@ pub(crate) async fn cluster(State(context): State<Arc<ServerContext>>) -> Result
         index: state.index(),
         members: group.members,
         tolerates: group.tolerates,
+        survival: group.survival,
         has_node_autoscaler: context
             .node_autoscaler_seen
             .load()
             .as_ref()
             .is_some_and(|at| at.elapsed() < crate::limits::NODE_AUTOSCALER_SEEN_FOR),
     }))
-}
-
-pub(crate) async fn promote(
-    State(context): State<Arc<ServerContext>>,
-    Extension(caller): Extension<Caller>,
-    Path(name): Path<String>,
-) -> Result<JsonResponse<MemberAnswer>, ApiError> {
-    let node = find_server(&context.state(), &name)?;
-    if context.replica.consensus.membership().borrow().is_voter(node.id.0) {
-        return Ok(JsonResponse(MemberAnswer { message: format!("{name} votes already"), node: name }));
-    }
-    audit::record_intent(&context.write_queue, &caller, ExternalAction::Promote, format!("member/{name}")).await?;
-    context.replica.consensus.promote(node.id.0).await.map_err(|error| membership_error(&name, "promoted", &error))?;
-    Ok(JsonResponse(MemberAnswer { message: format!("{name} votes"), node: name }))
 }
 
 pub(crate) async fn remove(
@@ -164,46 +149,12 @@ fn reject_silent_node(context: &ServerContext, node: &NodeRecord) -> Result<(), 
     Err(ApiError::new(Code::E0404, message, "start it again or, if it is lost for good, remove it with --lost"))
 }
 
-pub(crate) async fn transfer(
-    State(context): State<Arc<ServerContext>>,
-    Extension(caller): Extension<Caller>,
-    Json(request): Json<TransferRequest>,
-) -> Result<JsonResponse<MemberAnswer>, ApiError> {
-    let to = request.to.as_deref().map(|name| find_server(&context.state(), name)).transpose()?.map(|node| node.id.0);
-    if let Some(name) = request.to.as_ref().filter(|_| to == Some(context.replica.node.0)) {
-        return Ok(JsonResponse(MemberAnswer { message: format!("{name} leads already"), node: name.clone() }));
-    }
-    let object = request.to.as_ref().map_or_else(|| "leadership".to_owned(), |name| format!("member/{name}"));
-    audit::record_intent_or_log(&context.write_queue, &caller, ExternalAction::Transfer, object).await?;
-    let outcome = context.replica.consensus.transfer_leadership(to, TRANSFER_MAX).await;
-    let target = request.to.as_deref().unwrap_or("the server");
-    outcome.map_err(|error| match error {
-        TransferError::NotLeader { .. } | TransferError::Failed { .. } => ApiError::no_leader(&chain(&error)),
-        TransferError::Timeout { .. } => ApiError::in_doubt(&format!("{}; the reachable servers elect a leader", chain(&error))),
-        TransferError::NoCandidate => not_transferred(&chain(&error)),
-        TransferError::InvalidTarget { .. } => not_transferred(&format!("{target} has no vote")),
-        TransferError::Unresponsive { .. } => not_transferred(&format!("{target} does not respond")),
-    })?;
-    let state = context.state();
-    let leader = context.membership.overview(&state).leader.filter(|leader| *leader != context.replica.node);
-    let name = leader.and_then(|id| state.node(id)).map(|node| node.name.clone()).or_else(|| request.to.clone());
-    let name = name.unwrap_or_else(|| "another server".to_owned());
-    if request.to.is_some() && name != target {
-        return Err(ApiError::new(Code::E0407, format!("{target} did not take over; {name} was elected instead"), WHO_COULD_LEAD));
-    }
-    Ok(JsonResponse(MemberAnswer { message: format!("{name} leads"), node: name }))
-}
-
-fn not_transferred(reason: &str) -> ApiError {
-    ApiError::new(Code::E0407, format!("leadership was not transferred: {reason}"), WHO_COULD_LEAD)
-}
-
-fn find_server(state: &ClusterState, name: &str) -> Result<NodeRecord, ApiError> {
+pub(super) fn find_server(state: &ClusterState, name: &str) -> Result<NodeRecord, ApiError> {
     let node = state.node_named(name).filter(|node| node.is_server());
     node.cloned().ok_or_else(|| ApiError::not_found(&format!("server `{name}`")))
 }
 
-fn membership_error(name: &str, what: &str, error: &MembershipError) -> ApiError {
+pub(super) fn membership_error(name: &str, what: &str, error: &MembershipError) -> ApiError {
     let message = format!("{name} cannot be {what}: {}", chain(error));
     match error {
         MembershipError::NotLeader { .. } => ApiError::no_leader(&chain(error)),

@@ -28,5 +28,6 @@ pub(crate) mod traffic;
 pub(crate) mod triggers;
 pub(crate) mod unknown_data;
 pub(crate) mod values;
+pub(crate) mod votes;
 pub(crate) mod watch;
 pub(crate) mod why;

@@ -1,6 +1,7 @@
 //! The node protocol for workers: assignments, the endpoint table, reports. Served on the local socket and on the peer port.
 
 use std::{
+    collections::BTreeSet,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -74,8 +75,12 @@ pub(crate) async fn workers(
 fn ask_to_move(context: &ServerContext, node: NodeId) -> Option<u32> {
     context.remote_workers.ask_to_move(node, Instant::now(), || {
         let (state, silent) = (context.state(), context.live.reports().lost);
-        let workers = state.nodes().filter(|node| !node.is_server() && !silent.contains(&node.id)).count();
-        ClusterSize { servers: state.servers().count(), workers }
+        // Workers stay with the servers of their region.
+        let own = state.node(context.replica.node).map(|node| &node.locality.region);
+        let with_servers: BTreeSet<&String> = state.servers().map(|server| &server.locality.region).collect();
+        let is_near = |node: &&NodeRecord| Some(&node.locality.region) == own || !with_servers.contains(&node.locality.region);
+        let workers = state.nodes().filter(is_near).filter(|node| !node.is_server() && !silent.contains(&node.id)).count();
+        ClusterSize { servers: state.servers().filter(is_near).count(), workers }
     })
 }
 
@@ -111,7 +116,8 @@ pub(crate) async fn load(
         let figures = [load.in_flight_1s, load.in_flight_10s, load.finished, load.pressure, load.cpu];
         figures.iter().all(|figure| (0.0..=LOAD_FIGURE_MAX).contains(figure))
     };
-    if report.components.len() > REPORTED_PLACEMENTS_MAX || !report.components.iter().all(is_plausible) {
+    let has_rates = report.entered.iter().all(|load| (0.0..=LOAD_FIGURE_MAX).contains(&load.per_second));
+    if report.components.len() > REPORTED_PLACEMENTS_MAX || !report.components.iter().all(is_plausible) || !has_rates {
         return Err(ApiError::new(Code::E0405, "a load report has too many components or invalid figures", ""));
     }
     if node != context.replica.node {
@@ -156,7 +162,7 @@ pub(crate) async fn report(
     let state = context.state();
     let server = |node: &NodeRecord| {
         let key = Digest(node.keys.server?);
-        Some(KnownServer { node: node.id, peer: node.addresses.peer.clone(), key })
+        Some(KnownServer { node: node.id, peer: node.addresses.peer.clone(), key, region: node.locality.region.clone() })
     };
     let closed = warnings::server_sockets(&state);
     let authorities = news.then(|| own.authorities().to_list());
@@ -173,6 +179,7 @@ pub(crate) async fn report(
         wished,
         may_leave,
         move_below: ask_to_move(&context, node),
+        region: state.node(node).map(|node| node.locality.region.clone()).unwrap_or_default(),
         pace: pace_of(&state),
     }))
 }

@@ -37,6 +37,14 @@ pub(crate) async fn read(
     Ok(wire::encode(&context.stores.read(StoreCaller::Worker(node), &message(body).await?).await))
 }
 
+pub(crate) async fn read_local(
+    State(context): State<Arc<ServerContext>>,
+    Extension(Worker(node)): Extension<Worker>,
+    body: Body,
+) -> Result<Bytes, ApiError> {
+    Ok(wire::encode(&context.stores.read_local(StoreCaller::Worker(node), &message(body).await?).await))
+}
+
 pub(crate) async fn pull(
     State(context): State<Arc<ServerContext>>,
     Extension(Worker(node)): Extension<Worker>,
@@ -80,6 +88,10 @@ pub(crate) async fn consensus(
 
 pub(crate) async fn remove(State(context): State<Arc<ServerContext>>, Json(node): Json<NodeId>) -> Result<JsonResponse<()>, ApiError> {
     maintenance::remove_as_leader(&context.stores.member, node).await.map(JsonResponse)
+}
+
+pub(crate) async fn transfer(State(context): State<Arc<ServerContext>>, Json(node): Json<NodeId>) -> Result<JsonResponse<()>, ApiError> {
+    maintenance::transfer_as_leader(&context.stores.member, node).await.map(JsonResponse)
 }
 
 async fn message<T: DeserializeOwned>(body: Body) -> Result<T, ApiError> {

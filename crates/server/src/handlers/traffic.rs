@@ -9,7 +9,10 @@ use api::{
     v1::{ComponentTraffic, TrafficInterval, TrafficQuery, TrafficView},
 };
 use axum::{Extension, extract::State};
-use control::admission::{caller::Caller, principal};
+use control::{
+    admission::{caller::Caller, principal},
+    views::regions::region_traffic,
+};
 use model::id::{AppId, ComponentId, Timestamp};
 use tokio::time::timeout;
 
@@ -35,6 +38,9 @@ pub(crate) async fn traffic(
         state.app(app).ok_or_else(|| ApiError::not_found(&format!("app `{app}`")))?;
     }
     let selected = SelectedWorkers::new(&context, &state, query.app.as_ref().map_or(Scope::Busiest(query.namespace.as_ref()), Scope::App));
+    let regions = query.app.as_ref().map_or_else(Vec::new, |app| {
+        region_traffic(&state, &context.live.observed(&state), &context.loads.reports.current_of(|one| one == app, clock::now()), app)
+    });
     let query = client::append("", &query);
     let answers = selected.ask(TRAFFIC_ANSWER_MAX, |worker| query_worker(&context, worker, query.trim_start_matches('?'))).await;
     let answers: Vec<_> = answers.into_iter().map(Option::flatten).collect();
@@ -42,7 +48,14 @@ pub(crate) async fn traffic(
     let missing_nodes =
         selected.workers.iter().zip(&answers).filter(|(_, answer)| answer.is_none()).map(|(worker, _)| worker.name.clone()).collect();
     let components = sum(answers.into_iter().flatten().flatten(), |app| state.app(app).map(|record| record.created_at));
-    Ok(JsonResponse(TrafficView { at: clock::now().into(), interval_ms: TrafficInterval::LENGTH_MS, components, missing_nodes, coverage }))
+    Ok(JsonResponse(TrafficView {
+        at: clock::now().into(),
+        interval_ms: TrafficInterval::LENGTH_MS,
+        components,
+        missing_nodes,
+        coverage,
+        regions,
+    }))
 }
 
 /// `None` if the worker does not answer in time, or does not know the path.

@@ -18,7 +18,7 @@ enum AuditTrail {
 }
 
 /// Every endpoint that is not a plain read.
-const AUDITED: [(&str, &str, AuditTrail); 41] = [
+const AUDITED: [(&str, &str, AuditTrail); 43] = [
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/output", AuditTrail::Nothing("it is a read with a body")),
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/detach", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/runs", AuditTrail::Change),
@@ -32,6 +32,8 @@ const AUDITED: [(&str, &str, AuditTrail); 41] = [
     ("POST", "/v1/plan", AuditTrail::Nothing("it is a read with a body")),
     ("POST", "/v1/apply", AuditTrail::Change),
     ("POST", "/v1/members/{name}/promote", AuditTrail::Intent),
+    ("POST", "/v1/members/{name}/demote", AuditTrail::Intent),
+    ("POST", "/v1/cluster/spread", AuditTrail::Intent),
     ("DELETE", "/v1/members/{name}", AuditTrail::Intent),
     ("DELETE", "/v1/nodes/{name}", AuditTrail::Intent),
     ("PUT", "/v1/nodes/{name}/availability", AuditTrail::Change),

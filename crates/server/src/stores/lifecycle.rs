@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use transport::ClusterId;
 
 use super::{
-    maintenance,
+    local_reads, maintenance,
     member::{StorageConsensus, StorageMember},
 };
 use crate::{
@@ -85,6 +85,7 @@ async fn keep_open(member: &StorageMember, settings: &StorageSettings) {
                     () = member.wait_until(|state| state.storage_group().is_some_and(|now| now.generation != group.generation)) => None,
                     message = consensus.wait_failed() => Some(message),
                     () = maintenance::run(member, &consensus) => None,
+                    () = local_reads::confirm_copy(member, &consensus) => None,
                     () = disk_full::run(consensus.clone()) => None,
                 }
             }

@@ -6,8 +6,8 @@ use std::{
     time::Duration,
 };
 
-use api::peer::STORAGE_REMOVE_PATH;
-use consensus::{MembershipError, Peer};
+use api::peer::{STORAGE_REMOVE_PATH, STORAGE_TRANSFER_PATH};
+use consensus::{MembershipError, Peer, TransferError};
 use control::data::claims::part_claim;
 use control::membership::{
     storage_group::next_step,
@@ -24,7 +24,7 @@ use super::{
 use crate::{
     api_error::{ApiError, NO_LEADER},
     clock,
-    limits::{READ_BARRIER_MAX, STORAGE_FOUNDING_CHECK_EVERY, STORAGE_MAINTENANCE_EVERY, STORAGE_REOPEN_PAUSE},
+    limits::{READ_BARRIER_MAX, STORAGE_FOUNDING_CHECK_EVERY, STORAGE_MAINTENANCE_EVERY, STORAGE_REOPEN_PAUSE, TRANSFER_MAX},
 };
 
 /// Never returns.
@@ -71,6 +71,7 @@ async fn reconcile_members(member: &StorageMember, consensus: &StorageConsensus)
             consensus.add_learner(Peer { id: id.0, address }).await
         }
         MembershipStep::Promote(id) => consensus.promote(id.0).await,
+        MembershipStep::Demote(id) => consensus.demote(id.0).await,
         MembershipStep::Remove(id) => consensus.remove(id.0).await,
     };
     match outcome {
@@ -143,14 +144,48 @@ async fn remove_data(member: &StorageMember, consensus: &StorageConsensus) -> Du
 /// Takes `node` out of the storage group before the control plane removes it: afterwards no server talks to it, and its vote or the only copy of a write
 /// could be missing.
 pub(crate) async fn remove_server(member: &StorageMember, node: NodeId) -> Result<(), ApiError> {
+    at_leader(member, (STORAGE_REMOVE_PATH, node), || remove_as_leader(member, node)).await
+}
+
+/// Also true while there is no storage group.
+pub(crate) fn is_led_by(member: &StorageMember, node: NodeId) -> bool {
+    !member.is_established() || member.consensus().is_ok_and(|consensus| member.leader(&consensus) == Some(node.0))
+}
+
+pub(crate) async fn transfer_leadership(member: &StorageMember, to: NodeId) -> Result<(), ApiError> {
+    if is_led_by(member, to) {
+        return Ok(());
+    }
+    at_leader(member, (STORAGE_TRANSFER_PATH, to), || transfer_as_leader(member, to)).await
+}
+
+pub(crate) async fn transfer_as_leader(member: &StorageMember, to: NodeId) -> Result<(), ApiError> {
+    if is_led_by(member, to) {
+        return Ok(());
+    }
+    let (name, consensus) = (member.peers.name(to.0), member.consensus()?);
+    let reason = match consensus.transfer_leadership(Some(to.0), TRANSFER_MAX).await {
+        Ok(()) if member.leader(&consensus).is_none_or(|leader| leader == to.0) => return Ok(()),
+        Ok(()) => "another server was elected".to_owned(),
+        Err(TransferError::InvalidTarget { .. }) => format!("{name} has no vote among them yet"),
+        Err(error) => chain(&error),
+    };
+    Err(ApiError::new(Code::E0407, reason, "try again in a moment"))
+}
+
+/// Runs `here` if this server leads, or else posts `node` to `path` at the leader. Tries again while that may help.
+async fn at_leader<F>(member: &StorageMember, (path, node): (&str, NodeId), here: impl Fn() -> F) -> Result<(), ApiError>
+where
+    F: Future<Output = Result<(), ApiError>>,
+{
     if !member.is_established() {
         return Ok(());
     }
     let until = Instant::now() + READ_BARRIER_MAX;
     loop {
         let outcome = match member.consensus().ok().and_then(|consensus| member.leader(&consensus)) {
-            Some(leader) if leader == member.replica.node.0 => remove_as_leader(member, node).await,
-            Some(leader) => member.peers.post_json(leader, STORAGE_REMOVE_PATH, &node).await,
+            Some(leader) if leader == member.replica.node.0 => here().await,
+            Some(leader) => member.peers.post_json(leader, path, &node).await,
             None => Err(ApiError::no_leader("no server leads the stores")),
         };
         match outcome {

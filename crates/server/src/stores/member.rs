@@ -52,6 +52,8 @@ pub(crate) struct StorageMember {
     declared: Mutex<Arc<Declared>>,
     /// The open log with its generation.
     open: ArcSwapOption<(Index, StorageConsensus)>,
+    /// The open log has every write that was acknowledged before this time.
+    pub(super) confirmed_at: ArcSwapOption<Instant>,
     /// Servers that left this group ahead of their removal from the control plane, and when.
     leaving: Mutex<BTreeMap<NodeId, Instant>>,
 }
@@ -83,6 +85,7 @@ impl StorageMember {
             deleted_messages: AtomicU64::default(),
             declared: Mutex::default(),
             open: ArcSwapOption::empty(),
+            confirmed_at: ArcSwapOption::empty(),
             leaving: Mutex::default(),
         }
     }
@@ -169,6 +172,7 @@ impl StorageMember {
     }
 
     pub(crate) async fn close(&self) {
+        self.confirmed_at.store(None);
         if let Some(open) = self.open.swap(None) {
             open.1.shutdown().await;
         }

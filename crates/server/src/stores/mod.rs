@@ -12,6 +12,7 @@ pub(crate) mod dispatch;
 pub(crate) mod events;
 pub(crate) mod ledger;
 pub(crate) mod lifecycle;
+pub(crate) mod local_reads;
 pub(crate) mod maintenance;
 pub(crate) mod member;
 pub(crate) mod provided;

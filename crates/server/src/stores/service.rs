@@ -155,9 +155,19 @@ impl StoreService {
 
     pub(crate) async fn read(&self, caller: StoreCaller, batch: &ReadBatch) -> ReadAnswer {
         let resources = self.resolve(caller, &batch.requests, Access::Read).await?;
+        self.answer_reads(batch, resources, self.member.current()).await
+    }
+
+    /// `log` is awaited only if the servers hold one of `resources`.
+    pub(super) async fn answer_reads(
+        &self,
+        batch: &ReadBatch,
+        resources: Vec<Result<Resource, StoreError>>,
+        log: impl Future<Output = Result<StorageConsensus, StoreError>>,
+    ) -> ReadAnswer {
         let mut provided = ProvidedReads::new(&self.member.databases, &self.member.replica.consensus.state().0, &resources);
         let has_embedded = resources.iter().enumerate().any(|(position, resource)| resource.is_ok() && !provided.has(position));
-        let current = async { if has_embedded { self.member.current().await.map(Some) } else { Ok(None) } };
+        let current = async { if has_embedded { log.await.map(Some) } else { Ok(None) } };
         let (consensus, ()) = tokio::try_join!(current, provided.get_keys(&resources, batch))?;
         let embedded = consensus.map(|consensus| (consensus.state(), leader_time(&consensus), consensus));
         let mut results = Vec::new();

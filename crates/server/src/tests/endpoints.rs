@@ -57,6 +57,7 @@ async fn rejects_load_report_of_another_node() {
     };
     let good = LoadReport {
         kept: Vec::new(),
+        entered: Vec::new(),
         health: Default::default(),
         releases: Vec::new(),
         memory: None,

@@ -16,6 +16,7 @@ mod machines;
 mod manifests;
 mod oracle;
 mod outcome;
+mod regions;
 mod rules;
 mod traffic;
 mod worker;
@@ -26,6 +27,7 @@ pub use self::{
     faults::{instances_of_a_suspect, nodes_crashed_by_one_app, run_with_faults},
     jobs::{JobsOutcome, run_with_jobs, run_with_quota},
     machines::{MachinesOutcome, run_with_machines},
+    regions::run_with_regions,
 };
 use crate::{
     random::Random,

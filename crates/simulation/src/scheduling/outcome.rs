@@ -4,7 +4,7 @@
 use model::{
     frozen::{ComponentSpecV1, ScaleV1},
     id::{ComponentId, NodeId, RevisionNumber},
-    placement::{Constraints, Domain},
+    placement::{Constraints, Domain, Regions},
 };
 use state::{AppRecord, NodeRecord, Placement, Rollout, command::PlacementPhase};
 
@@ -191,11 +191,16 @@ impl<'a> Deployed<'a> {
                 Some(format!("a run keeps a service off its node: {id} has {running} of {size}"))
             }
             _ if running > size => Some(format!("surplus instances: {id} has {running} of {size}")),
-            Some(ScaleV1::Auto { min, .. }) if is_unused && is_heard && size > (*min).max(1) as usize => {
+            Some(ScaleV1::Auto { min, .. }) if is_unused && is_heard && size > (*min).max(self.regions_kept()) as usize => {
                 Some(format!("no scale-down without load: {id} has the size {size}"))
             }
             _ => None,
         }
+    }
+
+    /// The regions in which it has an instance without any load.
+    fn regions_kept(&self) -> u32 {
+        if self.rules().regions == Some(Regions::All) { self.cluster.state.regions().count() as u32 } else { 1 }
     }
 
     /// `get apps` must call the component ready, unless it waits for a dead node.
@@ -207,7 +212,7 @@ impl<'a> Deployed<'a> {
         (status.ready != status.wanted && !lacks_node).then(|| format!("shown as degraded: {} {}/{}", self.id, status.ready, status.wanted))
     }
 
-    /// No single move may improve the spread.
+    /// No single move may improve the spread. Only a spread over regions counts for a move between two.
     fn check_spread(&self) -> Option<String> {
         let cluster = self.cluster;
         self.scale()?;
@@ -225,14 +230,15 @@ impl<'a> Deployed<'a> {
             })
         };
         let is_tied = !self.rules().affinity.is_empty() || cluster.state.apps().any(names_it);
-        let living: Vec<usize> =
-            cluster.workers.keys().filter(|node| is_alive(cluster, **node)).map(|node| instances_on(cluster, *node)).collect();
-        let tolerance = (living.iter().sum::<usize>() / living.iter().filter(|count| **count > 0).count().max(1) / 4).max(1);
         let need = self.booking();
         for from in self.nodes.iter().filter(|node| self.count_on(node) > 0) {
+            let living = cluster.state.workers_in(&from.locality.region).filter(|node| is_alive(cluster, node.id));
+            let living: Vec<usize> = living.map(|node| instances_on(cluster, node.id)).collect();
+            let tolerance = (living.iter().sum::<usize>() / living.iter().filter(|count| **count > 0).count().max(1) / 4).max(1);
             for to in self
                 .nodes
                 .iter()
+                .filter(|node| domains.contains(&Domain::Region) || shares(Domain::Region, from, node))
                 .filter(|node| self.free_memory(node) >= need && self.free_cpu(node) >= self.cpu_need() && self.is_open(node))
             {
                 let crossed = domains.iter().filter(|domain| !shares(**domain, from, to));
@@ -240,7 +246,11 @@ impl<'a> Deployed<'a> {
                 let is_roomy = self.free_memory(to) >= need + to.memory_bytes / 4;
                 let what = match changes.find(|(_, change)| change.is_ne()) {
                     Some((domain, change)) if change.is_gt() => format!("not spread over {domain:?}"),
-                    None if !is_tied && is_roomy && instances_on(cluster, from.id) > instances_on(cluster, to.id) + tolerance => {
+                    None if !is_tied
+                        && is_roomy
+                        && shares(Domain::Region, from, to)
+                        && instances_on(cluster, from.id) > instances_on(cluster, to.id) + tolerance =>
+                    {
                         "nodes are uneven".to_owned()
                     }
                     _ => continue,

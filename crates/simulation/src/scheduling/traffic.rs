@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::{
-    load::{ComponentLoad, InstanceLoad},
+    load::{ComponentLoad, EnteredLoad, InstanceLoad},
     node::Phase,
 };
 use control::views::app_cache::AppCache;
@@ -19,7 +19,7 @@ use crate::scheduling::worker::Worker;
 const SANDBOX_BYTES: u64 = 8 << 20;
 
 /// Requests that one slot finishes in a second.
-const REQUESTS_PER_SLOT: f64 = 10.0;
+pub(super) const REQUESTS_PER_SLOT: f64 = 10.0;
 
 /// Processor time that one open request uses.
 const CORES_PER_REQUEST: f64 = 0.02;
@@ -28,6 +28,8 @@ const CORES_PER_REQUEST: f64 = 0.02;
 #[derive(Debug, Default)]
 pub(super) struct Traffic {
     pub(super) by_node: BTreeMap<NodeId, Vec<ComponentLoad>>,
+    /// By the node of the gateway.
+    pub(super) entered: BTreeMap<NodeId, Vec<EnteredLoad>>,
     /// Due messages and the slots of one instance, by consumer.
     pub(super) lag: BTreeMap<ComponentId, (u32, u32)>,
     /// Components that have ready instances, and more requests than these take.

@@ -34,6 +34,14 @@ pub(super) const STEP_MS: u64 = 125;
 /// Until the worker of a server sends its load reports to another server.
 const FALLBACK_MS: u64 = 375;
 
+fn region_of(zone: &str) -> &'static str {
+    match zone {
+        "north" => "eu",
+        "asia" => "ap",
+        _ => "us",
+    }
+}
+
 pub(super) struct World {
     pub(super) cluster: Cluster,
     pub(super) oracle: Oracle,
@@ -75,7 +83,7 @@ impl World {
             name: name.clone(),
             keys: NodeKeys { server: is_server.then(|| key("server")), worker: Some(key("worker")) },
             addresses: NodeAddresses { mesh: format!("{name}:7072"), peer: format!("{name}:7071"), ..NodeAddresses::default() },
-            locality: Locality { zone: zone.to_owned(), region: if zone == "north" { "eu" } else { "us" }.to_owned() },
+            locality: Locality { zone: zone.to_owned(), region: region_of(zone).to_owned() },
             labels: has_ssd.then(|| ("disk".to_owned(), "ssd".to_owned())).into_iter().collect(),
             memory_bytes,
             cpu_millis: 4_000,
@@ -260,6 +268,7 @@ impl World {
             let hides_waiting = self.bug == Some(SchedulingBug::HiddenWaiting);
             self.cluster.traffic =
                 Traffic::of(&self.cluster.state, &self.cluster.apps, &self.cluster.workers, &self.cluster.demand, hides_waiting);
+            self.cluster.add_entered_load();
         }
         let closed: Vec<_> =
             self.cluster.workers.values().filter(|one| one.has_fault(FaultKind::Unreachable)).map(|one| one.node).collect();
@@ -296,6 +305,7 @@ impl World {
                 let releases = if self.bug == Some(SchedulingBug::LostVerdicts) { Vec::new() } else { worker.gateway.reports() };
                 let report = LoadReport {
                     kept: Vec::new(),
+                    entered: self.cluster.traffic.entered.get(&worker.node).cloned().unwrap_or_default(),
                     health: worker.health(&closed),
                     node: worker.node,
                     memory: None,

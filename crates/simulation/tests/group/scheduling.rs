@@ -1,7 +1,8 @@
 //! Placement, scaling and failover keep their guarantees in random clusters, and each guarantee notices a planted bug.
 
 use simulation::scheduling::{
-    SchedulingBug, instances_of_a_suspect, nodes_crashed_by_one_app, run, run_with_faults, run_with_jobs, run_with_machines, run_with_quota,
+    SchedulingBug, instances_of_a_suspect, nodes_crashed_by_one_app, run, run_with_faults, run_with_jobs, run_with_machines,
+    run_with_quota, run_with_regions,
 };
 
 /// Worlds from seed 0 on. `cargo xtask simulate scheduling` runs more.
@@ -27,6 +28,14 @@ fn guarantees_hold_in_random_clusters() {
 fn work_leaves_a_node_that_cannot_serve_and_returns_after_its_cure() {
     for seed in 0..WORLDS / 2 {
         let (violations, trace) = run_with_faults(seed);
+        assert!(violations.is_empty(), "{}\nseed {seed}: {violations:#?}", trace.join("\n"));
+    }
+}
+
+#[test]
+fn instances_follow_their_users_between_regions_and_moves_end() {
+    for seed in 0..WORLDS / 4 {
+        let (violations, trace) = run_with_regions(seed);
         assert!(violations.is_empty(), "{}\nseed {seed}: {violations:#?}", trace.join("\n"));
     }
 }

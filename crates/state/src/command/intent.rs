@@ -23,6 +23,8 @@ pub enum ExternalAction {
     GiveKey,
     /// The cluster becomes the owner of its data in databases. Written from schema 15 on.
     Adopt,
+    /// A server loses its vote, and stays a member. Written from schema 16 on.
+    Demote,
 }
 
 impl ExternalAction {
@@ -34,6 +36,7 @@ impl ExternalAction {
             Self::RemoveMember => "remove",
             Self::GiveKey => "give",
             Self::Adopt => "adopt",
+            Self::Demote => "demote",
         }
     }
 }

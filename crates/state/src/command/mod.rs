@@ -119,6 +119,9 @@ pub const BOOKING_SCHEMA: u32 = 16;
 /// The first schema with events for the faults of nodes.
 pub const NODE_FAULT_SCHEMA: u32 = 16;
 
+/// The first schema whose gateways know regions, and whose servers answer local reads and give up votes.
+pub const REGIONS_SCHEMA: u32 = 16;
+
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {

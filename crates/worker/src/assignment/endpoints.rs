@@ -163,7 +163,8 @@ impl EndpointTable {
         };
         let node = |(id, instances): &(NodeId, u32)| {
             let node = self.nodes.get(id).filter(|node| *id != own && !node.mesh.is_empty())?;
-            Some(RemoteNode { node: *id, instances: *instances, silent: node.silent })
+            let far_region = (node.region != self.region_of(own)).then(|| node.region.clone());
+            Some(RemoteNode { node: *id, instances: *instances, silent: node.silent, far_region })
         };
         RemoteEndpoints {
             component,
@@ -173,6 +174,26 @@ impl EndpointTable {
             queue_wait: endpoints.queue_wait.duration(),
             nodes: endpoints.ready.iter().filter_map(node).collect(),
         }
+    }
+
+    /// Empty in a cluster with one region.
+    pub fn region_of(&self, node: NodeId) -> &str {
+        self.nodes.get(&node).map_or("", |node| &node.region)
+    }
+
+    /// The workers in other regions than that of `own`, by region. Silent ones come last, and each node has an order of its own.
+    pub fn far_regions(&self, own: NodeId) -> BTreeMap<String, Vec<NodeId>> {
+        let own_region = self.region_of(own);
+        let mut far: Vec<&MeshNode> = self.nodes.values().filter(|node| node.region != own_region && !node.mesh.is_empty()).collect();
+        far.sort_by_key(|node| (node.silent, node.node.0.wrapping_add(own.0).wrapping_mul(0x9e37_79b9_7f4a_7c15)));
+        let mut regions: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
+        far.into_iter().for_each(|node| regions.entry(node.region.clone()).or_default().push(node.node));
+        regions
+    }
+
+    /// All components, with their revisions.
+    pub fn components(&self) -> impl Iterator<Item = &ProgramKey> {
+        self.components.keys()
     }
 
     /// The mesh addresses of all nodes.

@@ -47,7 +47,7 @@ use crate::{
     control_plane::{
         connection::{ControlPlaneResponse, ControlPlaneTransport, ServerHandle},
         json_lines::JsonLines,
-        server_move::move_below,
+        server_move::{follow_nearest, move_below},
         servers::Server,
     },
     limits::{CONTROL_WAIT_MAX, DOWNLOAD_QUEUE_MAX},
@@ -183,6 +183,14 @@ impl ControlPlaneClient {
             if let (Some(limit), Some(servers)) = (asked, self.transport.servers()) {
                 move_below(limit, servers, &self.dialer()).await;
             }
+        }
+    }
+
+    /// Keeps a worker without a control plane at the nearest server, until it ends.
+    pub async fn stay_near(self) {
+        match self.transport.servers() {
+            Some(servers) => follow_nearest(servers, || self.dialer()).await,
+            None => std::future::pending().await,
         }
     }
 

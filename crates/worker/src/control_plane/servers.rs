@@ -1,8 +1,8 @@
 //! The servers of the cluster as a worker without a control plane sees them. Owns their list, their order for this
-//! worker, and the connection to the one that it follows.
+//! worker, and the connection to the one that it follows. Those of its own region come first.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     io,
     path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -13,6 +13,7 @@ use api::{
     peer::{ServerAddress, ServerList},
 };
 use model::id::NodeId;
+use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tokio_util::sync::CancellationToken;
 use transport::{Channel, ChannelConfig, Dialer, ExpectedPeer, KeyDigest, MemberList, NodeIdentity, Role};
@@ -58,9 +59,56 @@ pub struct ServerFiles {
 struct ServersState {
     /// In the order in which this worker tries them.
     listed: Vec<Server>,
+    regions: ServerRegions,
     current: Option<Arc<Connection>>,
+    /// For local reads, which go on while this server has lost the others and is not followed.
+    near: Option<(Server, Channel)>,
     /// The last heartbeat was accepted in time.
     is_answered: bool,
+}
+
+/// The regions of this worker and, by their address, of the servers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServerRegions {
+    own: String,
+    servers: BTreeMap<String, String>,
+}
+
+/// The file with the addresses.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct SavedServers {
+    #[serde(flatten)]
+    list: ServerList,
+    #[serde(default)]
+    regions: ServerRegions,
+}
+
+impl ServerRegions {
+    fn of(answer: &ReportAnswer) -> Self {
+        Self {
+            own: answer.region.clone(),
+            servers: answer.servers.iter().map(|server| (server.peer.clone(), server.region.clone())).collect(),
+        }
+    }
+
+    pub fn region(&self, server: &Server) -> &str {
+        self.servers.get(&server.address).map_or("", String::as_str)
+    }
+
+    pub fn is_near(&self, server: &Server) -> bool {
+        self.region(server) == self.own
+    }
+
+    /// Whether every server is as near as any other.
+    pub fn are_equal(&self) -> bool {
+        self.servers.values().collect::<BTreeSet<_>>().len() <= 1
+    }
+
+    fn near_first(&self, mut servers: Vec<Server>) -> Vec<Server> {
+        servers.sort_by_key(|server| !self.is_near(server));
+        servers
+    }
 }
 
 impl Servers {
@@ -69,11 +117,12 @@ impl Servers {
     pub fn new(dialer: Dialer, addresses: Vec<String>, files: ServerFiles) -> Self {
         let own = dialer.credentials.current().identity().node;
         let any = |address| Server { expected: ExpectedPeer::AnyServer, address };
-        let mut listed = ranked(own, files.read().servers.into_iter().map(|server| any(server.peer)));
+        let SavedServers { list, regions } = files.read();
+        let mut listed = regions.near_first(ranked(own, list.servers.into_iter().map(|server| any(server.peer))));
         listed.extend(ranked(own, addresses.into_iter().map(any)));
         let mut seen = BTreeSet::new();
         listed.retain(|server| seen.insert(server.address.clone()));
-        Self { dialer, files, state: Mutex::new(ServersState { listed, current: None, is_answered: false }) }
+        Self { dialer, files, state: Mutex::new(ServersState { listed, regions, current: None, near: None, is_answered: false }) }
     }
 
     fn state(&self) -> MutexGuard<'_, ServersState> {
@@ -83,6 +132,35 @@ impl Servers {
     /// All servers, in the order of this worker.
     pub fn listed(&self) -> Vec<Server> {
         self.state().listed.clone()
+    }
+
+    pub fn regions(&self) -> ServerRegions {
+        self.state().regions.clone()
+    }
+
+    /// A connection to a server in this region, if there is one.
+    pub fn near_channel(&self) -> Option<(Server, Channel)> {
+        let mut state = self.state();
+        if state.near.is_none() {
+            let first = state.listed.first().filter(|server| state.regions.is_near(server)).cloned();
+            state.near = first.map(|server| self.open(server));
+        }
+        state.near.clone()
+    }
+
+    /// Uses the next server of this region after `failed`, unless that was replaced already.
+    pub fn try_next_near(&self, failed: &Server) {
+        let mut state = self.state();
+        let near = || state.listed.iter().filter(|server| state.regions.is_near(server));
+        let next = near().skip_while(|server| *server != failed).nth(1).or(near().next()).filter(|next| *next != failed).cloned();
+        if let Some(next) = next.filter(|_| state.near.as_ref().is_some_and(|(server, _)| server == failed)) {
+            state.near = Some(self.open(next));
+        }
+    }
+
+    fn open(&self, server: Server) -> (Server, Channel) {
+        let channel = Channel::new(server.channel_config(self.dialer.clone()));
+        (server, channel)
     }
 
     pub fn connection(&self) -> io::Result<Arc<Connection>> {
@@ -155,15 +233,16 @@ impl Servers {
 
     pub fn update_addresses(&self, answer: &ReportAnswer) {
         let listed = other_servers(answer, self.dialer.credentials.current().identity());
+        let regions = ServerRegions::of(answer);
         let mut state = self.state();
-        if listed.is_empty() || state.listed == listed {
+        if listed.is_empty() || state.listed == listed && state.regions == regions {
             return;
         }
-        state.listed = listed;
+        (state.listed, state.regions, state.near) = (listed, regions.clone(), None);
         drop(state);
         let reachable = answer.servers.iter().filter(|server| !server.peer.is_empty());
         let servers = reachable.map(|server| ServerAddress { node: server.node, peer: server.peer.clone() }).collect();
-        if let Err(error) = self.files.write(&ServerList { index: answer.complete_to.0, servers }) {
+        if let Err(error) = self.files.write(&SavedServers { list: ServerList { index: answer.complete_to.0, servers }, regions }) {
             tracing::warn!(error = %error, "cannot save the addresses of the servers");
         }
     }
@@ -177,11 +256,11 @@ impl Server {
 
 impl ServerFiles {
     /// The saved servers; none when the file is missing or invalid: the addresses from the start are used then.
-    fn read(&self) -> ServerList {
+    fn read(&self) -> SavedServers {
         std::fs::read(&self.servers).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
     }
 
-    fn write(&self, list: &ServerList) -> io::Result<()> {
+    fn write(&self, list: &SavedServers) -> io::Result<()> {
         atomic_file::write(&self.servers, &serde_json::to_vec(list)?)
     }
 }
@@ -189,7 +268,8 @@ impl ServerFiles {
 /// The servers on other nodes than that of the worker `own`, in its order.
 pub fn other_servers(answer: &ReportAnswer, own: NodeIdentity) -> Vec<Server> {
     let others = answer.servers.iter().filter(|server| server.node != own.node && !server.peer.is_empty());
-    ranked(own.node, others.map(|server| Server { expected: ExpectedPeer::Node(identity_of(server, own)), address: server.peer.clone() }))
+    let others = others.map(|server| Server { expected: ExpectedPeer::Node(identity_of(server, own)), address: server.peer.clone() });
+    ServerRegions::of(answer).near_first(ranked(own.node, others))
 }
 
 fn identity_of(server: &KnownServer, own: NodeIdentity) -> NodeIdentity {
@@ -206,7 +286,7 @@ fn ranked(worker: NodeId, servers: impl Iterator<Item = Server>) -> Vec<Server> 
 
 #[cfg(test)]
 mod tests {
-    use std::{collections::BTreeMap, path::Path};
+    use std::path::Path;
 
     use transport::{
         Authority, ClusterId, Credentials, IssueParams, KeyPair, LiveCredentials, NODE_LIFETIME, SharedMemberList, SystemClock,
@@ -265,6 +345,32 @@ mod tests {
         assert!(choices.len() == 6 && choices.values().all(|workers| (70..130).contains(workers)), "{choices:?}");
     }
 
+    #[tokio::test]
+    async fn servers_of_the_own_region_come_first_and_take_local_reads_in_turn_also_after_a_restart() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let known = |(node, peer): (u64, &str)| KnownServer {
+            node: NodeId(node),
+            peer: peer.to_owned(),
+            key: model::id::Digest([7; 32]),
+            region: peer[..2].to_owned(),
+        };
+        let listed = (10..).zip(["eu1:1", "ap1:1", "us1:1", "ap2:1"]).map(known).collect();
+        servers(directory.path(), &[]).update_addresses(&ReportAnswer {
+            servers: listed,
+            region: "ap".to_owned(),
+            ..ReportAnswer::default()
+        });
+        let servers = servers(directory.path(), &["eu1:1"]);
+        let near = || servers.near_channel().expect("a server").0;
+        let first = near();
+        servers.try_next_near(&first);
+        let second = near();
+        assert_eq!(servers.listed()[..2], [first.clone(), second.clone()]);
+        assert!(first.address.starts_with("ap") && second.address.starts_with("ap"));
+        servers.try_next_near(&second);
+        assert_eq!(near(), first);
+    }
+
     #[test]
     fn restart_uses_saved_server_addresses() {
         let directory = tempfile::tempdir().expect("a directory");
@@ -272,7 +378,8 @@ mod tests {
         let addresses = |servers: &Servers| servers.listed().into_iter().map(|server| server.address).collect::<Vec<_>>();
         let servers = begin();
         assert_eq!(addresses(&servers), ["old:1"]);
-        let listed = vec![KnownServer { node: NodeId(9), peer: "new:1".to_owned(), key: model::id::Digest([7; 32]) }];
+        let listed =
+            vec![KnownServer { node: NodeId(9), peer: "new:1".to_owned(), key: model::id::Digest([7; 32]), region: String::new() }];
         let answer = ReportAnswer { servers: listed, complete_to: NodeId(12), ..ReportAnswer::default() };
         servers.update_addresses(&answer);
         assert_eq!(addresses(&begin()), ["new:1", "old:1"]);

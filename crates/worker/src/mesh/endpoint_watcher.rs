@@ -18,7 +18,7 @@ use crate::{
     backoff::Backoff,
     control_plane::{ControlPlaneClient, ControlPlaneError},
     limits::{ENDPOINTS_SAVE_EVERY, UNKNOWN_PATH_RETRY},
-    mesh::client::MeshClient,
+    mesh::{client::MeshClient, region_probes::FarRegions},
     worker_identity::WorkerIdentity,
 };
 
@@ -33,6 +33,7 @@ pub struct EndpointWatcher {
     pub mesh_client: MeshClient,
     /// The table in use, for other tasks.
     pub endpoints: watch::Sender<Endpoints>,
+    pub far_regions: watch::Sender<FarRegions>,
 }
 
 impl EndpointWatcher {
@@ -111,12 +112,20 @@ impl EndpointWatcher {
             Endpoints::Pending | Endpoints::Unsupported => EndpointTable::default(),
         };
         let checksum = update.checksum;
-        let changes = table.update(update)?;
+        let own = self.identity.identity();
+        let region_before = table.region_of(own.node).to_owned();
+        let mut changes = table.update(update)?;
         if checksum.is_some_and(|checksum| checksum != table.checksum()) {
             return Err(StreamError::Differs);
         }
-        let own = self.identity.identity();
+        if table.region_of(own.node) != region_before {
+            changes.components.extend(table.components().cloned());
+        }
         if changes.nodes {
+            self.far_regions.send_if_modified(|known| {
+                let regions = table.far_regions(own.node);
+                std::mem::replace(known, regions) != *known
+            });
             self.gateway.set_propagation_delay(table.propagation_delay());
             self.identity.set_members(table.members(own.cluster));
             self.mesh_client.set_addresses(table.addresses().filter(|(node, _)| *node != own.node));

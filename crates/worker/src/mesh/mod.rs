@@ -5,4 +5,5 @@ pub(crate) mod endpoint_watcher;
 pub(crate) mod handlers;
 pub(crate) mod pool;
 pub(crate) mod probes;
+pub(crate) mod region_probes;
 pub(crate) mod server;

@@ -19,6 +19,7 @@ use http::{
 };
 use http_body_util::{BodyExt, Empty};
 use logs::LogStore;
+use model::store::Reads;
 use model::{
     Code,
     health::HttpCheck,
@@ -135,7 +136,8 @@ impl SandboxEngine {
     fn buckets(&self, assigned: &AssignedProgram) -> BTreeMap<Name, Arc<dyn KeyValue>> {
         let bucket = |name: &Name| {
             let target = Target::Link { component: assigned.component.clone(), revision: assigned.revision, name: name.clone() };
-            Some((name.clone(), Arc::new(self.stores.get()?.target(target)) as Arc<dyn KeyValue>))
+            let reads = if assigned.local_stores.contains(name) { Reads::Local } else { Reads::Linearizable };
+            Some((name.clone(), Arc::new(self.stores.get()?.target(target).with_reads(reads)) as Arc<dyn KeyValue>))
         };
         assigned.stores.iter().filter_map(bucket).collect()
     }

@@ -2,7 +2,7 @@
 //! the number of instances.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::BTreeMap,
     sync::Arc,
     thread::available_parallelism,
     time::{Duration, Instant},
@@ -21,8 +21,9 @@ use crate::{
     clock::now,
     control_plane::{ControlPlaneClient, heartbeat},
     limits::{LOAD_INTERVAL_MIN, LOAD_LONG, LOAD_SHORT, PRESSURE_SHARE_MIN},
+    mesh::region_probes::FarRegions,
     programs::engine::Engine,
-    telemetry::sandbox_load::CapacityMeter,
+    telemetry::{counter_window::CounterWindow, entered::EnteredAverages, sandbox_load::CapacityMeter},
 };
 
 /// The counters of one component on this node.
@@ -149,67 +150,11 @@ impl ComponentMeter {
     }
 }
 
-/// Samples of a growing counter during the last [`LOAD_LONG`].
-#[derive(Debug, Default)]
-struct CounterWindow(VecDeque<(Duration, f64)>);
-
-impl CounterWindow {
-    fn push(&mut self, at: Duration, total: f64) {
-        // The counter was reset.
-        if self.0.back().is_some_and(|(_, last)| total < *last) {
-            self.0.clear();
-        }
-        self.0.push_back((at, total));
-        // One sample before the window gives the value at its start.
-        while self.0.len() > 1 && self.0[1].0 + LOAD_LONG <= at {
-            self.0.pop_front();
-        }
-        if !self.is_growing() {
-            self.0.drain(..self.0.len() - 1);
-        }
-    }
-
-    /// Adds a sample of a counter that has grown by `per_second` since the last one.
-    fn add_rate(&mut self, at: Duration, per_second: f64) {
-        let total = self.0.back().map_or(0.0, |(before, total)| total + per_second * at.saturating_sub(*before).as_secs_f64());
-        self.push(at, total);
-    }
-
-    fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    fn total(&self) -> f64 {
-        self.0.back().map_or(0.0, |(_, total)| *total)
-    }
-
-    fn is_growing(&self) -> bool {
-        self.0.front().map(|(_, total)| total) != self.0.back().map(|(_, total)| total)
-    }
-
-    /// The growth during the last `window`, per second. The counter is constant before its first sample.
-    fn per_second(&self, window: Duration) -> f64 {
-        let Some((now, total)) = self.0.back().copied() else { return 0.0 };
-        (total - self.total_at(now.saturating_sub(window))) / window.as_secs_f64()
-    }
-
-    /// The value at `at`, interpolated between two samples.
-    fn total_at(&self, at: Duration) -> f64 {
-        let next = self.0.partition_point(|(moment, _)| *moment <= at);
-        match (next.checked_sub(1).and_then(|index| self.0.get(index)), self.0.get(next)) {
-            (Some((begin, before)), Some((end, after))) => {
-                before + (after - before) * (at - *begin).as_secs_f64() / (*end - *begin).as_secs_f64()
-            }
-            (Some((_, total)), None) | (None, Some((_, total))) => *total,
-            (None, None) => 0.0,
-        }
-    }
-}
-
 /// Sends load reports.
 pub struct LoadReporter<E: Engine> {
     pub node: NodeId,
     pub health: watch::Receiver<api::load::NodeHealth>,
+    pub regions: watch::Receiver<FarRegions>,
     pub gateway: gateway::Handle,
     pub engine: Arc<E>,
 }
@@ -225,12 +170,15 @@ impl<E: Engine> LoadReporter<E> {
     async fn sample(&self, reports: watch::Sender<Bytes>, pace: watch::Receiver<Pace>) {
         let started_at = Instant::now();
         let mut averages = LoadAverages::new(available_parallelism().map_or(1, usize::from));
+        let mut entering = EnteredAverages::default();
         let mut queues = self.gateway.watch_queues();
         let mut releases = self.gateway.watch_releases();
         // Above the numbers of earlier workers.
         let mut sequence = now().0;
         loop {
-            let components = averages.update(started_at.elapsed(), procfs::cpu_idle_seconds(), self.read_totals());
+            let (at, counted) = (started_at.elapsed(), self.gateway.load_stats());
+            let entered = entering.update(at, if self.regions.borrow().is_empty() { &[] } else { &counted });
+            let components = averages.update(at, procfs::cpu_idle_seconds(), self.read_totals(counted));
             let pressure = averages.node_pressure();
             sequence += 1;
             let pace = *pace.borrow();
@@ -238,6 +186,7 @@ impl<E: Engine> LoadReporter<E> {
                 node: self.node,
                 sequence,
                 components,
+                entered,
                 releases: self.gateway.release_reports(),
                 pressure,
                 memory: self.engine.used_memory(),
@@ -257,10 +206,10 @@ impl<E: Engine> LoadReporter<E> {
         }
     }
 
-    fn read_totals(&self) -> BTreeMap<ComponentId, ComponentTotals> {
+    fn read_totals(&self, readings: Vec<gateway::LoadStats>) -> BTreeMap<ComponentId, ComponentTotals> {
         let mut counted: BTreeMap<ComponentId, ComponentTotals> = BTreeMap::new();
-        for reading in self.gateway.load_stats() {
-            let gateway::LoadStats { component, in_flight_seconds, finished, waiting, instances } = reading;
+        for reading in readings {
+            let gateway::LoadStats { component, in_flight_seconds, finished, waiting, instances, .. } = reading;
             let open = |open: gateway::OpenRequests| InstanceLoad { revision: open.revision, ordinal: open.ordinal, open: open.count };
             let instances: Vec<_> = instances.into_iter().map(open).collect();
             let is_used = finished > 0 || waiting > 0 || !instances.is_empty();

@@ -2,6 +2,8 @@
 
 pub(crate) mod access_log;
 pub(crate) mod component_metrics;
+pub(crate) mod counter_window;
+pub(crate) mod entered;
 pub(crate) mod failing_components;
 pub(crate) mod housekeeping;
 pub(crate) mod load;

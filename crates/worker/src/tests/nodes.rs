@@ -44,7 +44,15 @@ impl Cluster {
             let worker_key = Some(join(directory.path(), &authority, number));
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
             let mesh = listener.local_addr().unwrap().to_string();
-            this.mesh.push(MeshNode { node: NodeId(number), mesh, zone: String::new(), worker_key, server_key: None, silent: false });
+            this.mesh.push(MeshNode {
+                node: NodeId(number),
+                mesh,
+                zone: String::new(),
+                region: String::new(),
+                worker_key,
+                server_key: None,
+                silent: false,
+            });
             starting.push((number, directory, listener));
         }
         for (number, directory, listener) in starting {

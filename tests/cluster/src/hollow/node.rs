@@ -288,6 +288,7 @@ impl HollowNode {
             let components = self.state().load();
             let report = LoadReport {
                 kept: Vec::new(),
+                entered: Vec::new(),
                 health: Default::default(),
                 node: self.id,
                 memory: None,

@@ -60,6 +60,9 @@ pub struct AutoscaleArgs {
     /// to join in SHOAL_JOIN.
     #[arg(long, value_name = "PROGRAM")]
     add: PathBuf,
+    /// The regions in which --add can start a machine. If one of them lacks room, --add gets its name in SHOAL_REGION.
+    #[arg(long, value_name = "REGION", value_delimiter = ',', value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    regions: Vec<String>,
     /// Deletes the machine whose name is its argument. It must also succeed if there is none.
     #[arg(long, value_name = "PROGRAM")]
     remove: PathBuf,
@@ -80,7 +83,7 @@ fn parse_wait(text: &str) -> Result<Duration, String> {
 }
 
 pub async fn run(args: AutoscaleArgs, session: &Session) -> Outcome {
-    let AutoscaleArgs { min, max, add, remove, add_after, remove_after, timeout: limit } = args;
+    let AutoscaleArgs { min, max, add, regions, remove, add_after, remove_after, timeout: limit } = args;
     if min > max {
         return Err(Failure::usage(format!("--min {min} is more than --max {max}"), "both count all nodes that run instances"));
     }
@@ -88,7 +91,7 @@ pub async fn run(args: AutoscaleArgs, session: &Session) -> Outcome {
     let client = session.client().await?;
     let last = first_snapshot(client).await?;
     let settings = Settings { min, max, add_after, remove_after, timeout: limit };
-    let (autoscaler, started) = (NodeAutoscaler::new(settings), Instant::now());
+    let (autoscaler, started) = (NodeAutoscaler::new(settings).with_regions(regions.into_iter().collect()), Instant::now());
     let (commands, running, stop, notes) = Default::default();
     let mut this = Loop { session, client, settings, add, remove, autoscaler, started, last, commands, running, stop, notes };
     let mut interrupted = pin!(interrupt::requested());
@@ -186,7 +189,7 @@ impl Loop<'_> {
 
     async fn carry_out(&mut self, action: Action) -> Result<(), ClientError> {
         match action {
-            Action::Add { count, why } => self.order(count, &why).await?,
+            Action::Add { count, region, why } => self.order(count, region, &why).await?,
             Action::Drain { name, why } => {
                 if self.record(&[(Purpose::Removing, &name)]).await?.is_some() {
                     self.say(&format!("draining {name}: {why}"));
@@ -210,14 +213,15 @@ impl Loop<'_> {
         Ok(())
     }
 
-    async fn order(&mut self, count: u32, why: &str) -> Result<(), ClientError> {
+    async fn order(&mut self, count: u32, region: Option<String>, why: &str) -> Result<(), ClientError> {
         let names: Vec<String> = (0..count).map(|_| machine_name::from_random(u32::from_le_bytes(transport::random()))).collect();
         // The token comes first: a record without one is that of a machine which can no longer join.
         let wanted: Vec<_> = names.iter().flat_map(|name| [(Purpose::Join, name), (Purpose::Adding, name)]).collect();
         let Some(tokens) = self.record(&wanted).await? else { return Ok(()) };
         self.say(&format!("adding {}: {why}", names.join(", ")));
         for (name, token) in names.into_iter().zip(tokens.into_iter().step_by(2)) {
-            self.spawn(self.add.clone(), name, Some(token));
+            let invitation = Invitation { token: token.token, join: self.last.capacity.join.clone(), region: region.clone() };
+            self.spawn(self.add.clone(), name, Some((token.id, invitation)));
         }
         Ok(())
     }
@@ -240,9 +244,8 @@ impl Loop<'_> {
         }
     }
 
-    fn spawn(&mut self, command: MachineCommand, machine: String, token: Option<NewJoinToken>) {
-        let token_id = token.as_ref().map(|token| token.id.clone());
-        let invitation = token.map(|token| Invitation { token: token.token, join: self.last.capacity.join.clone() });
+    fn spawn(&mut self, command: MachineCommand, machine: String, token: Option<(String, Invitation)>) {
+        let (token_id, invitation) = token.unzip();
         let stop = self.stop.subscribe();
         self.running.insert(machine.clone());
         self.commands.spawn(async move { Ended { result: command.run(&machine, invitation, stop).await, machine, token_id } });

@@ -47,6 +47,7 @@ pub(super) struct MachineCommand {
 pub(super) struct Invitation {
     pub(super) token: String,
     pub(super) join: String,
+    pub(super) region: Option<String>,
 }
 
 impl MachineCommand {
@@ -98,11 +99,12 @@ impl MachineCommand {
         let mut command = Command::new(&self.program);
         command.arg(name).env("SHOAL_NODE_NAME", name).env_remove("SHOAL_TOKEN").env_remove("SHOAL_JOIN_TOKEN");
         command.stdin(Stdio::null()).stdout(output_writer.try_clone()?).stderr(output_writer).process_group(0);
-        if let Some(Invitation { token, join }) = invitation {
+        if let Some(Invitation { token, join, region }) = invitation {
             // A token is far smaller than the buffer of a pipe.
             let (input, mut input_writer) = io::pipe()?;
             writeln!(input_writer, "{token}")?;
             command.stdin(input).env("SHOAL_JOIN", std::env::var_os("SHOAL_JOIN").unwrap_or_else(|| join.into()));
+            command.envs(region.map(|region| ("SHOAL_REGION", region)));
         }
         let output = pipe::Receiver::from_owned_fd(output.into())?;
         Ok((command.spawn()?, output))

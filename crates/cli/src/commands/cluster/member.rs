@@ -1,4 +1,4 @@
-//! `shoal member`: lists, promotes and removes servers, and transfers leadership.
+//! `shoal member`: lists and removes servers, and moves votes and leadership.
 
 use api::v1::{ClusterView, MemberRole, TransferRequest};
 use clap::{Args, Subcommand};
@@ -33,6 +33,13 @@ enum MemberCommand {
         /// The member's node.
         name: String,
     },
+    /// Make a voter a learner; if only three vote, another server gets its vote.
+    Demote {
+        /// The member's node.
+        name: String,
+    },
+    /// Move votes so that the cluster survives the loss of a region or a zone; votes in other regions slow every write.
+    Spread,
     /// Remove a server and everything that runs on it from the cluster.
     #[command(visible_alias = "rm")]
     Remove {
@@ -45,7 +52,7 @@ enum MemberCommand {
         #[arg(short, long)]
         yes: bool,
     },
-    /// Transfer leadership to another member.
+    /// Make another member the leader, also of the Stores and Queues.
     Transfer {
         /// The new leader [default: the member with the least lag].
         name: Option<String>,
@@ -63,6 +70,12 @@ pub async fn run(args: MemberArgs, session: &Session) -> Outcome {
     let answer = match args.what {
         MemberCommand::List(args) => return list(&args, session).await,
         MemberCommand::Promote { name } => client.promote_member(strip_kind(&name)).await?,
+        MemberCommand::Demote { name } => client.demote_member(strip_kind(&name)).await?,
+        MemberCommand::Spread => {
+            session.terminal.print(client.spread_votes().await?.message);
+            session.terminal.hint("next: shoal member list");
+            return Ok(Exit::Done);
+        }
         MemberCommand::Remove { name, lost, yes } => {
             let name = strip_kind(&name);
             let question = removal_question(&client.cluster().await?, name, lost)?;
@@ -88,6 +101,9 @@ async fn list(args: &ListOutputArgs, session: &Session) -> Outcome {
             args.print(&listing(&cluster, args.shape()), "no members", session)?;
             let style = if cluster.tolerates == 0 { Style::Warning } else { Style::Success };
             session.terminal.hint(session.terminal.err(style, &views::tolerance(&cluster)));
+            if let Some(text) = views::survival(&cluster) {
+                session.terminal.hint(text);
+            }
         }
     }
     Ok(Exit::Done)
@@ -152,6 +168,22 @@ mod tests {
         let lost = removal_question(&cluster(), "two", true).expect("a member");
         assert!(lost.contains("? If it is alive, it keeps serving until it is notified. 2 voters"), "{lost}");
         assert_eq!(removal_question(&cluster(), "five", false).expect_err("no such member").exit, Exit::NotFound);
+    }
+
+    #[test]
+    fn says_which_loss_is_survived() {
+        let survival = |regions: [&str; 4], fatal_regions: &[&str], fatal_zones: &[&str], can_spread: bool| {
+            let view = json!({"fatalRegions": fatal_regions, "fatalZones": fatal_zones, "canSpread": can_spread});
+            let mut cluster = ClusterView { survival: serde_json::from_value(view).expect("valid API JSON"), ..cluster() };
+            cluster.members.iter_mut().zip(regions).for_each(|(member, region)| member.region = region.to_owned());
+            views::survival(&cluster).expect("a sentence")
+        };
+        assert_eq!(views::survival(&cluster()), None);
+        assert_eq!(survival(["eu", "us", "ap", "eu"], &[], &[], false), "survives the loss of any one region");
+        assert_eq!(survival(["eu"; 4], &["eu"], &[], false), "survives the loss of any one zone");
+        assert_eq!(survival(["eu"; 4], &["eu"], &["a"], true), "does not survive the loss of zone a; next: shoal member spread");
+        let lone = survival(["eu", "eu", "eu", "us"], &["eu"], &[""], false);
+        assert_eq!(lone, "does not survive the loss of region eu; that takes working servers in three regions");
     }
 
     #[test]

@@ -30,6 +30,17 @@ impl Bench {
         Self { set: EndpointSet::new(locals.iter().enumerate().map(local).collect(), set, local_first), nodes }
     }
 
+    /// One node with a capacity of 1 for each of `regions`, in their order; none stands for this region.
+    fn in_regions(locals: &[u32], regions: &[Option<&Arc<FarRegion>>]) -> Self {
+        let bench = Self::new(locals, &vec![1; regions.len()], 1);
+        let before = bench.set.remotes().load();
+        let placed = before.endpoints.iter().zip(&bench.nodes).zip(regions).map(|((endpoint, node), region)| {
+            Arc::new(EndpointState::remote(Target::clone(&endpoint.target), 1, node.clone()).in_region(region.cloned()))
+        });
+        bench.set.remotes().replace(RemoteNodes { endpoints: placed.collect(), ..RemoteNodes::default() });
+        bench
+    }
+
     /// The endpoints of the next `count` requests: `.1` an instance, `node-1` another node, `-` none.
     fn pick(&self, count: usize) -> Vec<String> {
         (0..count).map(|_| name(self.set.pick(NOW))).collect()
@@ -142,4 +153,36 @@ fn reports_each_load_delta_once() {
     endpoint.in_flight.leave(NOW + 1_000);
     assert_eq!(endpoint.take_load_delta(NOW + 1_000), LoadDelta { request_micros: 1_500, finished: 1 });
     assert_eq!(endpoint.take_load_delta(NOW + 2_000), LoadDelta { request_micros: 2_000, finished: 0 });
+}
+
+fn region(name: &str, millis: u64) -> Arc<FarRegion> {
+    let region = FarRegion::new(name.to_owned());
+    region.set_round_trip(Some(Duration::from_millis(millis)));
+    Arc::new(region)
+}
+
+#[test]
+fn stays_in_its_region_while_that_has_a_healthy_instance_with_room_and_then_takes_the_nearest() {
+    let (ap, us) = (region("ap", 160), region("us", 80));
+    let regions = [None, Some(&ap), Some(&us)];
+    assert_eq!(Bench::in_regions(&[1], &regions).pick(5), [".1", "node-1", "node-3", "node-2", "-"]);
+    let bench = Bench::in_regions(&[], &regions);
+    bench.nodes[0].set_silent(true);
+    assert_eq!(bench.pick(3), ["node-3", "node-2", "node-1"]);
+    let bench = Bench::in_regions(&[], &regions);
+    assert_eq!(name(bench.set.pick_untried(&bench.set.remotes().load().endpoints[..1], NOW)), "node-3");
+}
+
+#[test]
+fn sends_nothing_to_a_region_that_cannot_be_reached() {
+    let (ap, us) = (region("ap", 160), region("us", 80));
+    let bench = Bench::in_regions(&[], &[Some(&ap), Some(&us)]);
+    us.set_round_trip(None);
+    assert_eq!((bench.set.cut_off_regions(), bench.set.can_serve()), (None, true));
+    assert_eq!(bench.pick(2), ["node-1", "-"]);
+    assert_eq!(name(bench.set.pick_by_hash(7, None, NOW)), "-");
+    ap.set_round_trip(None);
+    assert_eq!((bench.set.cut_off_regions(), bench.set.can_serve()), (Some(vec!["ap".to_owned(), "us".to_owned()]), false));
+    us.set_round_trip(Some(Duration::from_millis(80)));
+    assert_eq!(bench.pick(1), ["node-2"]);
 }

@@ -42,6 +42,10 @@ fn wrong_rules_get_one_error_with_a_remedy() {
         ("placement: {tolerations: [{key: team=db}]}", "`team=db` is not the key of a taint", "{key: team, value: db}"),
         ("placement: {priority: 1001}", "it must be 0 to 1000", "help"),
         ("placement: {spread: [zone]}, scale: {perNode: true}", "exclude each other", "no node to prefer"),
+        ("placement: {regions: all}, scale: {perNode: true}", "exclude each other", "no node to prefer"),
+        ("placement: {regions: load, spread: [region]}", "exclude each other", "both choose the regions"),
+        ("links: {store: {a: {to: s, bucket: b, maxAge: 1m}}}", "needs `reads: local`", "other reads have every acknowledged write"),
+        ("links: {store: {a: {to: s, bucket: b, reads: local, maxAge: 1s}}}", "maxAge` of component `web` is 1s", "5s or more"),
         ("resources: {cpu: 0}", "`resources.cpu` of component `web` is 0", "write 1m to 1024"),
         (&many, "has 65 entries, and at most 64 fit", "one label or taint"),
     ] {

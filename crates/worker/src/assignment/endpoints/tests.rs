@@ -13,7 +13,15 @@ fn node(text: &str) -> MeshNode {
     let mesh = if state == "unreachable" { String::new() } else { format!("node-{number}:7072") };
     let key = |role: &str| Some(Digest::of(format!("{role} {number}").as_bytes()));
     let node = NodeId(number.parse().unwrap());
-    MeshNode { node, mesh, zone: String::new(), worker_key: key("worker"), server_key: None, silent: state == "silent" }
+    MeshNode {
+        node,
+        mesh,
+        zone: String::new(),
+        region: String::new(),
+        worker_key: key("worker"),
+        server_key: None,
+        silent: state == "silent",
+    }
 }
 
 /// `hello/web`, `other/web` or the like under revision 1, ready on these nodes.

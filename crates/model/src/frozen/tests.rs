@@ -1,0 +1,79 @@
+//! What is derived from a stored revision.
+
+use expect_test::expect;
+
+use super::*;
+use crate::{
+    id::Index,
+    manifest::{Document, parse},
+};
+
+const DIGEST: &str = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+
+fn app(source: &str) -> App {
+    let text = format!(
+        "apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: hello, labels: {{b: x, a: y}}}}\nspec:\n  components:\n    web:\n      \
+         source: {source}\n      env: {{ZED: 1, ALPHA: 2}}\n      routes: [{{host: Hello.localhost, methods: [post, GET]}}]\n"
+    );
+    let documents = parse(&text, "app.yaml", &BTreeMap::new()).expect("the manifest is right");
+    let Some(Document::App(app)) = documents.into_iter().next() else { panic!("there is one app") };
+    app
+}
+
+/// The canonical bytes are kept in the log and compared to detect changes: they must not differ between versions.
+#[test]
+fn canonical_form_is_stable() {
+    let frozen = freeze(&app(DIGEST)).expect("the source is a digest");
+    expect![[r#"{"metadata":{"name":"hello","namespace":"default","labels":{"a":"y","b":"x"},"annotations":{},"protected":false},"spec":{"components":{"web":{"source":{"digest":{"digest":"sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855","from":"sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"}},"env":{"ALPHA":"2","ZED":"1"},"config":{},"args":[],"routes":[{"host":"hello.localhost","path":"/","exact":false,"methods":["GET","POST"],"headers":{},"timeout":30000,"idleTimeout":300000,"maxBody":10485760}],"scale":{"replicas":1},"resources":{"memory":67108864,"instanceMemory":268435456,"cpu":100,"maxInFlight":100,"queueLength":1024,"queueWait":5000,"timeout":30000,"cpuTime":5000}}}}}"#]]
+    .assert_eq(&frozen.canonical);
+}
+
+/// What a log from before `cpuTime`, `reuse`, `egress` and `files` holds.
+#[test]
+fn reads_older_canonical_form() {
+    let older = r#"{"metadata":{"name":"hello","namespace":"default","labels":{"a":"y","b":"x"},"annotations":{},"protected":false},"spec":{"components":{"web":{"source":{"digest":{"digest":"sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855","from":"sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"}},"env":{"ALPHA":"2","ZED":"1"},"config":{},"args":[],"routes":[{"host":"hello.localhost","path":"/","exact":false,"methods":["GET","POST"],"headers":{},"timeout":30000,"idleTimeout":300000,"maxBody":10485760}],"scale":{"replicas":1},"resources":{"memory":67108864,"instanceMemory":268435456,"cpu":100,"maxInFlight":100,"queueLength":1024,"queueWait":5000,"timeout":30000}}}}}"#;
+    assert_eq!(serde_json::from_str::<App>(older).expect("the older form is read"), app(DIGEST));
+}
+
+#[test]
+fn freeze_ignores_expected_version_and_scale() {
+    let mut other = app(DIGEST);
+    other.metadata.resource_version = Some(Index(41));
+    for component in other.spec.components.values_mut() {
+        component.source = Source::Digest { digest: DIGEST.parse().expect("a digest"), from: "./hello.wasm".into() };
+    }
+    assert_eq!(freeze(&app(DIGEST)), freeze(&other));
+}
+
+#[test]
+fn artifacts_are_component_and_file_sources() {
+    let (one, two, three) = (Digest::of(b"one"), Digest::of(b"two"), Digest::of(b"three"));
+    let mut named = app(&format!("\"{one}\""));
+    for component in named.spec.components.values_mut() {
+        component.env.insert("X".into(), three.to_string());
+        let source = Source::Digest { digest: two, from: two.to_string() };
+        component.files.push(crate::app::FileMount { source, to: "/data/a".into() });
+    }
+    assert_eq!(named.artifacts(), BTreeSet::from([one, two]));
+    let frozen = freeze(&named).expect("sources are digests");
+    assert!(frozen.canonical.contains(&three.to_string()), "it is there, and no artifact");
+    assert_eq!(frozen.artifacts(), BTreeSet::from([one, two]));
+    let unreadable = Frozen::new("{}".into(), frozen.spec);
+    assert_eq!(unreadable.artifacts(), BTreeSet::from([one]), "of a program that is not known what runs is kept");
+}
+
+#[test]
+fn derives_links_and_triggers_from_fields_not_from_text() {
+    let check = |fields: &str, expected: (bool, bool)| {
+        let frozen = freeze(&app(&format!("{DIGEST}\n      {fields}"))).expect("the source is a digest");
+        assert_eq!((frozen.has_links(), frozen.has_triggers()), expected, "{fields}");
+    };
+    check("config: {links: a, triggers: b}", (false, false));
+    check("links: {http: {api: {to: other/api}}}", (true, false));
+    check("triggers: {messages: {from: orders, topic: new}}", (false, true));
+}
+
+#[test]
+fn freeze_rejects_unresolved_file_source() {
+    assert_eq!(freeze(&app("./hello.wasm")).map_err(|name| name.to_string()), Err("web".to_owned()));
+}
