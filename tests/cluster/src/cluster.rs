@@ -125,7 +125,12 @@ impl Cluster {
 
     /// Starts a server that joins.
     pub async fn join_server(&mut self, name: &str) {
-        let node = self.joining_server(name).await;
+        self.join_server_with(name, &[]).await;
+    }
+
+    /// The same with additional flags.
+    pub async fn join_server_with(&mut self, name: &str, flags: &[&str]) {
+        let node = self.joining_with(temporary_directory(), name, flags).await;
         self.nodes.push(node);
     }
 
@@ -143,9 +148,14 @@ impl Cluster {
 
     /// Starts a worker that joins.
     pub async fn join_worker(&mut self, name: &str) {
+        self.join_worker_with(name, &[]).await;
+    }
+
+    /// The same with additional flags.
+    pub async fn join_worker_with(&mut self, name: &str, flags: &[&str]) {
         let token = self.token("worker");
-        let flags = ["--name", name, "--join", &self.peer, "--token-file", token.to_str().expect("a temporary path is text")];
-        let node = Node::start_worker_in(tempfile::tempdir().expect("a temporary directory"), &flags).await;
+        let own = ["--name", name, "--join", &self.peer, "--token-file", token.to_str().expect("a temporary path is text")];
+        let node = Node::start_worker_in(temporary_directory(), &[&own, flags].concat()).await;
         self.nodes.push(node);
     }
 

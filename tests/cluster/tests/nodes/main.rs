@@ -16,4 +16,5 @@ mod members;
 mod missed_rollout;
 mod quiet;
 mod rebalancing;
+mod regions;
 mod worker_connections;
