@@ -8,6 +8,7 @@ mod network;
 mod options;
 mod previous;
 mod prometheus;
+mod regions;
 mod request;
 mod scenes;
 mod shell;
@@ -49,6 +50,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     ensure!(!plays(scenes::OUTAGES) || prometheus::is_installed(), "the scene `{}` {}", scenes::OUTAGES, prometheus::NEEDS);
     let chat = if plays(scenes::WEBSOCKETS) { guests::build_named(root, &["chat"])?.pop() } else { None };
     let task = if plays(scenes::JOB) || plays(scenes::OUTAGES) { guests::build_named(root, &["task"])?.pop() } else { None };
+    let drones = if plays(scenes::REGIONS) { guests::build_named(root, &scenes::regions::GUESTS)? } else { Vec::new() };
     let component = guests::build_language(root, "shop")?;
     let programs = programs(root, &options, plays(scenes::UPGRADE))?;
     let parent = process::target_directory(root).join("rehearsals");
@@ -67,6 +69,10 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     }
     if plays(scenes::CERTIFICATES) {
         stage.trust_pebble()?;
+    }
+    if plays(scenes::REGIONS) {
+        stage.regions = Some(regions::Regions::new(&network, &directory, &stage.programs.current)?);
+        scenes::regions::copy_drones(&stage, &root.join("sample-apps/drones"), &drones)?;
     }
     let rows = play_all(&mut stage, &scenes);
     stage.traffic.stop();

@@ -122,6 +122,10 @@ impl Link {
         self.at_machine(&format!("ip address add {new}/24 dev eth0"))
     }
 
+    pub fn set_router(&self, address: &str) -> Result<()> {
+        self.at_machine(&format!("ip route add default via {address}"))
+    }
+
     fn at_switch(&self, line: &str) -> Result<()> {
         process::output(&mut command(line)).map(drop)
     }
@@ -133,7 +137,7 @@ impl Link {
     }
 }
 
-fn command(line: &str) -> Command {
+pub fn command(line: &str) -> Command {
     let mut words = line.split(' ');
     let mut command = Command::new(words.next().unwrap_or_default());
     command.args(words);
@@ -186,6 +190,6 @@ fn unshare() -> Result<()> {
     succeeded(unsafe { libc::unshare(libc::CLONE_NEWNET) }).context("cannot make a network namespace: run the rehearsal as root")
 }
 
-fn succeeded(result: libc::c_int) -> io::Result<()> {
+pub fn succeeded(result: libc::c_int) -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

@@ -19,6 +19,7 @@ use super::{
     machine::Machine,
     network::{LAPTOP_ADDRESS, LINK_MBIT, Network},
     options::Options,
+    regions::Regions,
     request::Request,
     shell::Shell,
     traffic::Traffic,
@@ -52,6 +53,8 @@ pub struct Stage {
     pub servers: Vec<Machine>,
     /// An empty machine on the same network. It is empty again after each scene.
     pub spare: Machine,
+    /// Empty machines far from each other, if a scene needs them.
+    pub regions: Option<Regions>,
     /// Logged in with the role deployer.
     pub laptop: Shell,
     pub traffic: Arc<Traffic>,
@@ -67,7 +70,7 @@ impl Stage {
         let spare = Machine::new(network, SPARE, directory, &programs.current)?;
         let laptop = Shell { program: programs.first.clone(), directory: directory.join("laptop"), namespace: None };
         let traffic = Traffic::new(Balancer::new(servers.iter().map(Machine::gateway).collect()), options.apps);
-        Ok(Self { options, programs, servers, spare, laptop, traffic, is_shop_open: false, reported: Findings::new() })
+        Ok(Self { options, programs, servers, spare, regions: None, laptop, traffic, is_shop_open: false, reported: Findings::new() })
     }
 
     /// Puts the sample into `shop/` on the laptop.
@@ -170,6 +173,7 @@ impl Stage {
     /// The cluster is not fit for another scene.
     pub fn settle(&mut self) -> Result<()> {
         self.spare.destroy()?;
+        self.regions.iter_mut().flat_map(|regions| &mut regions.machines).try_for_each(Machine::destroy)?;
         for (position, server) in self.servers.iter_mut().enumerate() {
             server.link.set_rate(LINK_MBIT)?;
             server.start()?;

@@ -12,6 +12,7 @@ mod machines;
 mod mixed_versions;
 mod outages;
 mod placement;
+pub mod regions;
 mod registry;
 mod releases;
 mod restore;
@@ -49,6 +50,7 @@ pub const HELPDESK: &str = "helpdesk";
 pub const JOB: &str = "job";
 pub const OUTAGES: &str = "outages";
 pub const POSTGRESQL: &str = "postgresql";
+pub const REGIONS: &str = "regions";
 pub const REGISTRY: &str = "registry";
 pub const WEBSOCKETS: &str = "websockets";
 
@@ -85,6 +87,7 @@ const SCENES: &[Scene] = &[
         "a TypeScript service on PostgreSQL is migrated and deployed, and outlives a drain and a crash of its database",
         helpdesk::play,
     ),
+    script(REGIONS, "the drone tracker gets two more regions; one is cut off and returns, and the first is lost", regions::play),
     script(OUTAGES, "Prometheus watches a deploy, a drain, failing apps and a machine with one fault after the other", outages::play),
 ];
 
