@@ -73,11 +73,11 @@ async fn no_request_is_refused_for_a_lingering_sandbox() {
     for mode in [ReuseMode::Fresh, ReuseMode::Serial, ReuseMode::Concurrent] {
         let bench = TestRuntime::with_settings(Settings { slots: 128, ..settings() });
         let reuse = Reuse { sandboxes: Some(1), max_requests: 1, ..reuse_with_mode(mode) };
-        let config = ProgramConfig { instance_memory_bytes: 4 << 20, queue_wait: Duration::from_secs(4), ..config_with_reuse(reuse) };
+        let config = ProgramConfig { instance_memory_bytes: 2 << 20, queue_wait: Duration::from_secs(4), ..config_with_reuse(reuse) };
         let program = bench.sample_with("keeper", config);
         // The node learns what a sandbox needs.
         fetch_number(&program, "/count").await;
-        for _ in 0..8 {
+        for _ in 0..15 {
             assert_eq!(fetch(&program, "/timer?ms=600000").await.map(|(status, _)| status), Ok(200), "{mode:?}");
             if bench.runtime.metrics().overruns > 0 {
                 break;
