@@ -163,6 +163,11 @@ impl Handle {
         self.shared.publisher.set_round_trip(region, round_trip);
     }
 
+    /// Sets whether `node` fails its probes, for the health path. Repeat it while that lasts: a node without instances is not remembered.
+    pub fn set_unreached(&self, node: model::id::NodeId, unreached: bool) {
+        self.shared.publisher.set_unreached(node, unreached);
+    }
+
     /// Sets how much longer than in a small cluster other gateways may take to learn that an instance is withdrawn.
     pub fn set_propagation_delay(&self, delay: std::time::Duration) {
         self.shared.publisher.set_propagation_delay(delay);

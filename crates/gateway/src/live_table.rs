@@ -274,6 +274,10 @@ impl Publisher {
         }
     }
 
+    pub(crate) fn set_unreached(&self, node: NodeId, unreached: bool) {
+        self.registry().nodes.get(&node).inspect(|health| health.set_unreached(unreached));
+    }
+
     /// Whether `component` has instances, here or on other nodes.
     pub(crate) fn has_component(&self, component: &ComponentId) -> bool {
         let registry = self.registry();

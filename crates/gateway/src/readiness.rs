@@ -34,7 +34,7 @@ pub(crate) fn answer(live: &LiveTable, is_draining: bool, path: &str) -> Option<
     })
 }
 
-/// A route that has no instance anywhere counts only if no other works: it would take every gateway out, and none is better.
+/// A route that has no instance anywhere, or only in a region that the cluster has lost, counts only if no other works: it would take every gateway out, and none is better.
 fn obstacle(live: &LiveTable, asked: &str) -> Option<String> {
     let (host, path) = asked.find('/').map_or((asked, ""), |at| asked.split_at(at));
     let Some(host) = host::normalize(host) else { return Some("what follows /.shoal/ready/ is not a host".to_owned()) };
@@ -46,13 +46,17 @@ fn obstacle(live: &LiveTable, asked: &str) -> Option<String> {
     if routes.is_empty() {
         return Some("there is no such route".to_owned());
     }
-    let lacks_keys = |route: &&Arc<Route>| route.rule.policy.as_ref().is_some_and(|policy| matches!(policy.auth, Some(Auth::Unavailable)));
+    let lacks_keys = |route: &&Arc<Route>| match route.rule.policy.as_ref().and_then(|policy| policy.auth.as_ref()) {
+        Some(Auth::Unavailable) => true,
+        Some(Auth::Jwt(auth)) => auth.keys.current().is_none(),
+        Some(Auth::ApiKeys(_)) | None => false,
+    };
     if routes.iter().any(lacks_keys) {
         return Some("this node does not have the keys that it needs to check callers".to_owned());
     }
     routes.retain(|route| route.rule.policy.as_ref().is_none_or(|policy| policy.spec.redirect.is_none()));
     let endpoints = || routes.iter().map(|route| &live.backend(route).endpoints);
-    if let Some(regions) = endpoints().find_map(|endpoints| endpoints.cut_off_regions()) {
+    if let Some(regions) = endpoints().find_map(|endpoints| endpoints.cut_off_regions().filter(|_| !endpoints.are_remotes_silent())) {
         return Some(format!("instances are in regions that this node cannot reach: {}", regions.join(", ")));
     }
     (!routes.is_empty() && !endpoints().any(|endpoints| endpoints.can_serve())).then(|| "no instance is ready".to_owned())

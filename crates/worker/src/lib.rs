@@ -257,7 +257,7 @@ impl<E: Engine> Worker<E> {
             crash_loop: self.settings.crash_loop.clone(),
             ..telemetry::node_health::of_disk(&self.directories.logs())
         });
-        let prober = mesh::probes::Prober { client: reader.mesh_client.clone(), pace: self.control_plane.pace(), health: health.clone() };
+        let prober = mesh::probes::Prober { client: client.clone(), gateway: gateway.clone(), pace: pace.clone(), health: health.clone() };
         tasks.spawn(prober.run(node, endpoints.clone()));
         tasks.spawn(mesh::region_probes::RegionProber { client, gateway, pace, regions: regions.clone() }.run());
         tasks.spawn(reader.follow(self.control_plane.clone()));

@@ -414,7 +414,13 @@ pub const PROBE_STEP: Duration = Duration::from_millis(250);
 /// Steps without an answer after which a node is reported: as long as a request waits for its connection.
 pub const PROBE_STEPS_MAX: u32 = 8;
 
-/// Steps after which one more node of a region is probed: longer than a round trip around the earth.
+/// Further nodes of its own region that a worker probes. A larger region has several instances of what matters.
+pub const PROBED_NEIGHBORS_MAX: usize = 8;
+
+/// Nodes of a region that are asked together once the last one has not answered: a whole zone of it may be lost.
+pub const REGION_PROBES_AT_ONCE: usize = 4;
+
+/// Steps after which more nodes of a region are probed: longer than a round trip around the earth.
 pub const REGION_PROBE_STEPS: u32 = 2;
 
 /// Time for which a gateway must have had an open request without a gap to count as having streams. A request to a far region is shorter.

@@ -431,9 +431,14 @@ impl EndpointSet {
         is_cut_off.then(|| regions.map(|region| RegionName(&region.name).to_string()).collect())
     }
 
+    /// Whether the control plane has lost all endpoints on other nodes too.
+    pub(crate) fn are_remotes_silent(&self) -> bool {
+        self.remotes.load().endpoints.iter().all(|endpoint| endpoint.node().is_some_and(NodeHealth::is_silent))
+    }
+
     /// Whether an endpoint would take a request once it has room, as far as this gateway knows.
     pub(crate) fn can_serve(&self) -> bool {
-        let is_usable = |endpoint: &Arc<EndpointState>| !endpoint.is_cut_off() && !endpoint.node().is_some_and(NodeHealth::is_silent);
+        let is_usable = |endpoint: &Arc<EndpointState>| !endpoint.is_cut_off() && !endpoint.node().is_some_and(NodeHealth::is_gone);
         !self.locals.is_empty() || self.remotes.load().endpoints.iter().any(is_usable)
     }
 

@@ -11,6 +11,8 @@ use crate::limits::{EJECTION, EJECTION_FAILURES, EJECTION_MAX};
 pub(crate) struct NodeHealth {
     /// It has not reported to the control plane for too long.
     silent: AtomicBool,
+    /// It does not answer the probes of this node, which need no control plane.
+    unreached: AtomicBool,
     /// Consecutive failures.
     failures: AtomicU32,
     ejected_until: AtomicU64,
@@ -25,6 +27,14 @@ impl NodeHealth {
 
     pub(crate) fn is_silent(&self) -> bool {
         self.silent.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_unreached(&self, unreached: bool) {
+        self.unreached.store(unreached, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_gone(&self) -> bool {
+        self.is_silent() || self.unreached.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_ejected(&self, now: u64) -> bool {

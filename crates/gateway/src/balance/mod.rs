@@ -141,7 +141,7 @@ where
             }
         };
         // An instance worked on it, which is no waiting. A refused request may have waited on the other node.
-        if error.retry != Retry::Unread && error.kind != CallErrorKind::Overloaded {
+        if error.retry != Retry::Unread && error.kind != CallErrorKind::Overloaded && !endpoint.is_cut_off() {
             routed.waiting_since += sent_at.elapsed();
         }
         let is_client_fault = body.as_ref().is_some_and(ReplayBody::is_broken);

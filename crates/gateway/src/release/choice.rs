@@ -210,9 +210,8 @@ impl Candidates<'_> {
 
     fn is_ready(&self, destination: &Option<Destination>) -> bool {
         let is_local = self.request.extensions().get::<LocalOnly>().is_some();
-        destination
-            .as_ref()
-            .is_some_and(|one| if is_local { !one.backend.endpoints.locals().is_empty() } else { !one.backend.endpoints.is_empty() })
+        let Some(endpoints) = destination.as_ref().map(|one| &one.backend.endpoints) else { return false };
+        if is_local { !endpoints.locals().is_empty() } else { !endpoints.is_empty() && endpoints.cut_off_regions().is_none() }
     }
 
     /// From the value of `hashBy`, which either revision may have.

@@ -72,3 +72,12 @@ async fn the_health_path_hides_no_route() {
     assert_eq!(ask(&edge, "ready.invalid", "/.shoal/ready/other.localhost").await.body, "not ready: there is no such route\n");
     assert_eq!(ask(&edge, "10.0.0.1", "/.shoal/readyz").await.status, 404);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_health_path_knows_a_lost_neighbor_without_the_control_plane() {
+    let edge = with_nodes(&[1]);
+    for (is_unreached, status) in [(true, 503), (false, 200)] {
+        edge.handle.set_unreached(NodeId(1), is_unreached);
+        assert_eq!(ask(&edge, "10.0.0.1", "/.shoal/ready/hello.localhost").await.status, status);
+    }
+}

@@ -17,7 +17,7 @@ use transport::{ClusterId, KeyDigest, MemberList, NodeIdentity, Role};
 
 use crate::{
     assignment::state::ProgramKey,
-    limits::{PROBED_NODES, PROBED_NODES_MAX},
+    limits::{PROBED_NEIGHBORS_MAX, PROBED_NODES, PROBED_NODES_MAX},
 };
 
 /// What is known of the instances on other nodes.
@@ -206,7 +206,8 @@ impl EndpointTable {
         self.nodes.get(&node).map(|node| node.mesh.as_str())
     }
 
-    /// The workers that `own` probes: the next ones in the ring of all ids. A silent one may probe nobody, so it does not count.
+    /// The workers that `own` probes: the next ones in the ring of all ids. A silent one may probe nobody, so it does not count. With
+    /// several regions also some neighbors: in a cut no control plane tells which of them are lost.
     pub fn probed_by(&self, own: NodeId) -> Vec<NodeId> {
         let ring = self.nodes.range(own..).chain(self.nodes.range(..own)).map(|(_, node)| node);
         let (mut probed, mut living) = (Vec::new(), 0);
@@ -216,6 +217,12 @@ impl EndpointTable {
             if living == PROBED_NODES {
                 break;
             }
+        }
+        let region = self.region_of(own);
+        if self.nodes.values().any(|node| node.region != region) {
+            let near = self.nodes.values().filter(|node| node.region == region && node.node != own && !node.mesh.is_empty());
+            let more: Vec<NodeId> = near.map(|node| node.node).filter(|node| !probed.contains(node)).take(PROBED_NEIGHBORS_MAX).collect();
+            probed.extend(more);
         }
         probed
     }

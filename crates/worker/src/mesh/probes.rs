@@ -21,6 +21,7 @@ use crate::{
 #[derive(Clone)]
 pub struct Prober {
     pub client: MeshClient,
+    pub gateway: gateway::Handle,
     pub pace: watch::Receiver<Pace>,
     pub health: watch::Sender<NodeHealth>,
 }
@@ -28,6 +29,7 @@ pub struct Prober {
 /// The result for one node, which is withdrawn when this is dropped.
 struct Finding {
     node: NodeId,
+    gateway: gateway::Handle,
     health: watch::Sender<NodeHealth>,
 }
 
@@ -51,7 +53,7 @@ impl Prober {
     }
 
     async fn follow(self, node: NodeId) {
-        let finding = Finding { node, health: self.health.clone() };
+        let finding = Finding { node, gateway: self.gateway.clone(), health: self.health.clone() };
         loop {
             let mut channel = None;
             for _ in 0..PROBES_PER_CONNECTION {
@@ -93,6 +95,7 @@ fn root_cause(error: &dyn std::error::Error) -> String {
 
 impl Finding {
     fn set(&self, result: Option<Result<(), String>>) {
+        self.gateway.set_unreached(self.node, matches!(result, Some(Err(_))));
         self.health.send_modify(|health| {
             health.reached.retain(|node| *node != self.node);
             health.unreached.retain(|(node, _)| *node != self.node);

@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 use transport::{Channel, empty_body};
 
 use crate::{
-    limits::{HOP_CONNECT_MAX, PROBE_EVERY_HEARTBEATS, PROBE_STEP, PROBE_STEPS_MAX, REGION_PROBE_STEPS},
+    limits::{HOP_CONNECT_MAX, PROBE_EVERY_HEARTBEATS, PROBE_STEP, PROBE_STEPS_MAX, REGION_PROBE_STEPS, REGION_PROBES_AT_ONCE},
     mesh::client::MeshClient,
 };
 
@@ -75,9 +75,9 @@ impl RegionProber {
         loop {
             if steps % REGION_PROBE_STEPS == 0 && (steps > 0 || asked.is_empty()) {
                 let nodes = nodes();
-                let next = nodes.get(turn % nodes.len().max(1)).and_then(|node| Some((*node, self.client.separate_channel(*node)?)));
-                asked.extend(next.map(|(node, channel)| ask(node, channel, false)));
-                turn += 1;
+                let next = nodes.iter().cycle().skip(turn % nodes.len().max(1)).take(nodes.len().min(REGION_PROBES_AT_ONCE));
+                asked.extend(next.filter_map(|node| Some(ask(*node, self.client.separate_channel(*node)?, false))));
+                turn += REGION_PROBES_AT_ONCE;
             }
             let step_ends = Instant::now() + PROBE_STEP;
             while let Ok(Some(answer)) = timeout_at(step_ends, asked.next()).await {
