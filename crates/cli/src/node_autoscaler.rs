@@ -15,7 +15,10 @@ use std::{
 };
 
 use api::v1::{CapacityNode, CapacityView, Cure, NodeAvailability, ShortageView};
-use model::id::{ComponentId, RevisionNumber};
+use model::{
+    id::{ComponentId, RevisionNumber},
+    placement::RegionName,
+};
 
 use self::{
     record::{Change, Snapshot, Token},
@@ -72,9 +75,13 @@ pub struct NodeAutoscaler {
     settings: Settings,
     /// Those in which `--add` can start a machine.
     regions: BTreeSet<String>,
+    /// That of the machine which was ordered last.
+    ordered_in: Option<String>,
+    /// Those for which a machine has joined in another one.
+    missed: BTreeSet<String>,
     timers: Timers,
     /// Waits that a machine did not cure. The cluster forgets that together with the machine.
-    unfit: BTreeMap<ComponentId, RevisionNumber>,
+    unfit: BTreeMap<(ComponentId, Option<String>), RevisionNumber>,
     adding: Backoff,
     /// By machine.
     removing: BTreeMap<String, Backoff>,
@@ -84,12 +91,12 @@ pub struct NodeAutoscaler {
 
 impl NodeAutoscaler {
     pub fn new(settings: Settings) -> Self {
-        let (regions, timers, unfit, adding, removing, relapses) = Default::default();
-        Self { settings, regions, timers, unfit, adding, removing, relapses }
+        let (regions, ordered_in, missed, timers, unfit, adding, removing, relapses) = Default::default();
+        Self { settings, regions, ordered_in, missed, timers, unfit, adding, removing, relapses }
     }
 
     pub fn with_regions(self, regions: BTreeSet<String>) -> Self {
-        Self { regions, ..self }
+        Self { regions: regions.into_iter().map(|name| if name == RegionName::NONE { String::new() } else { name }).collect(), ..self }
     }
 
     /// `running` has the machines for which this loop runs a command. `now` is any monotonic time.
@@ -108,6 +115,9 @@ impl NodeAutoscaler {
         // What has just ended changes the figures.
         if decision.actions.iter().all(|action| matches!(action, Action::Remove { .. })) {
             let next = self.add(snapshot, &mut decision).or_else(|| self.drain(snapshot, &mut decision));
+            if let Some(Action::Add { region, .. }) = &next {
+                self.ordered_in.clone_from(region);
+            }
             decision.actions.extend(next);
         }
         decision
@@ -130,10 +140,10 @@ impl NodeAutoscaler {
 
     fn observe(&mut self, snapshot: &Snapshot, now: Duration) {
         let capacity = &snapshot.capacity;
-        for shortage in capacity.shortages.iter().filter(|shortage| shortage.region.is_none()) {
+        for shortage in &capacity.shortages {
             match shortage.cure {
-                Cure::Unfit if self.unfit.len() < UNFIT_MAX => drop(self.unfit.insert(shortage.component.clone(), shortage.revision)),
-                Cure::Yes => drop(self.unfit.remove(&shortage.component)),
+                Cure::Unfit if self.unfit.len() < UNFIT_MAX => drop(self.unfit.insert(subject(shortage), shortage.revision)),
+                Cure::Yes => drop(self.unfit.remove(&subject(shortage))),
                 _ => {}
             }
         }
@@ -156,12 +166,12 @@ impl NodeAutoscaler {
     }
 
     fn is_known_unfit(&self, shortage: &ShortageView) -> bool {
-        shortage.cure == Cure::Unknown && self.unfit.get(&shortage.component) == Some(&shortage.revision)
+        shortage.cure == Cure::Unknown && self.unfit.get(&subject(shortage)) == Some(&shortage.revision)
     }
 
     /// The region that `shortage` needs, if `--add` can be told to use it.
     fn region_for<'a>(&self, shortage: &'a ShortageView) -> Option<&'a String> {
-        shortage.region.as_ref().filter(|region| self.regions.contains(*region))
+        shortage.region.as_ref().filter(|region| self.regions.contains(*region) && !self.missed.contains(*region))
     }
 
     fn curable<'a>(&self, capacity: &'a CapacityView) -> impl Iterator<Item = &'a ShortageView> {
@@ -180,6 +190,9 @@ impl NodeAutoscaler {
             }
             (Change::Add(_), Some(_)) => {
                 self.adding = Backoff::default();
+                let lacks = |region: &String, one: &ShortageView| one.cure == Cure::Unfit && one.region.as_ref() == Some(region);
+                self.missed
+                    .extend(self.ordered_in.take().filter(|region| snapshot.capacity.shortages.iter().any(|one| lacks(region, one))));
                 return decision.actions.push(Action::Close { name: owned(), why: "has joined".to_owned() });
             }
             (Change::Add(Token::Valid), None) => return drop(decision.notes.insert(owned(), format!("waiting for {name} to join"))),
@@ -242,8 +255,12 @@ impl NodeAutoscaler {
             let why = match shortage.cure {
                 _ if !self.timers.has_lasted(&Condition::Waits(shortage.component.clone()), self.settings.add_after) => continue,
                 _ if self.region_for(shortage).is_some() => continue,
-                _ if shortage.region.is_some() && (shortage.cure == Cure::Unfit || !self.regions.is_empty()) => {
-                    "name that region in --regions if --add can start a machine there".to_owned()
+                _ if shortage.region.as_ref().is_some_and(|region| self.missed.contains(region)) => {
+                    "the last machine for that region is in another one: let --add use SHOAL_REGION, and start this command again"
+                        .to_owned()
+                }
+                _ if let Some(region) = shortage.region.as_ref().filter(|_| shortage.cure == Cure::Unfit || !self.regions.is_empty()) => {
+                    format!("add {} to --regions if --add can start a machine there", RegionName(region))
                 }
                 _ if self.is_known_unfit(shortage) => "the last machine did not help".to_owned(),
                 Cure::Unfit => format!("a new machine would not help: {}", shortage.lack),
@@ -305,6 +322,10 @@ impl NodeAutoscaler {
         let why = format!("it has not been needed for {}, and has {}", span(wait(node)), counted(node.running, "instance"));
         Some(Action::Drain { name: node.name.clone(), why })
     }
+}
+
+fn subject(shortage: &ShortageView) -> (ComponentId, Option<String>) {
+    (shortage.component.clone(), shortage.region.clone())
 }
 
 fn describe_shortage(first: &ShortageView, others: usize) -> String {

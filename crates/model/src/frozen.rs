@@ -52,8 +52,8 @@ struct Derived {
     acme_hosts: BTreeSet<String>,
     api_keys: BTreeSet<Name>,
     placements: BTreeMap<Name, Constraints>,
-    /// The components with a link to a Store or a Queue, a trigger for messages, or egress.
     with_data: BTreeSet<Name>,
+    with_hash_by: BTreeSet<Name>,
     /// The Store of each link that may write, by component and link.
     written_stores: BTreeMap<(Name, Name), Name>,
     /// None for the usual one.
@@ -112,9 +112,15 @@ impl Frozen {
         self.job().is_none() && self.derived().placements.get(component).and_then(|placement| placement.rebalance).unwrap_or(true)
     }
 
-    /// Whether `component` calls a Store, a Queue or another host, which may be far from a region that it would move to.
+    /// Whether `component` calls a Store, a Queue or another host, which may be far from a region that it would move to; also through
+    /// a component of its app that stays with those.
     pub fn has_data(&self, component: &Name) -> bool {
         self.derived().with_data.contains(component)
+    }
+
+    /// Whether a route of `component` has `hashBy`.
+    pub fn has_hash_by(&self, component: &Name) -> bool {
+        self.derived().with_hash_by.contains(component)
     }
 
     /// How this revision takes over from the one before.
@@ -222,7 +228,8 @@ impl Frozen {
                     .flat_map(|(name, component)| component.cron_triggers().iter().map(|trigger| (name.clone(), trigger.clone())))
                     .collect(),
                 placements: placements.filter(|(_, placement)| !placement.is_empty()).collect(),
-                with_data: named().filter(|(_, component)| has_data(component)).map(|(name, _)| name.clone()).collect(),
+                with_data: app.as_ref().map(components_with_data).unwrap_or_default(),
+                with_hash_by: named().filter(|(_, one)| has_hash_by(one)).map(|(name, _)| name.clone()).collect(),
                 reserves,
                 written_stores,
                 rollout,
@@ -231,9 +238,27 @@ impl Frozen {
     }
 }
 
-fn has_data(component: &Component) -> bool {
-    let links = &component.links;
-    !links.store.is_empty() || !links.queue.is_empty() || component.message_trigger().is_some() || !component.egress.is_empty()
+fn components_with_data(app: &App) -> BTreeSet<Name> {
+    let (components, mut found) = (&app.spec.components, BTreeSet::new());
+    loop {
+        let stays = |to: &LinkTarget| {
+            let is_own = to.app.as_ref().is_none_or(|name| *name == app.metadata.name);
+            is_own && found.contains(&to.component) && components.get(&to.component).is_some_and(|one| one.placement.regions.is_none())
+        };
+        let has_data = |one: &Component| {
+            let has_own = !one.links.store.is_empty() || !one.links.queue.is_empty() || one.message_trigger().is_some();
+            has_own || !one.egress.is_empty() || one.links.http.values().any(|link| stays(&link.to))
+        };
+        let next: BTreeSet<Name> = components.iter().filter(|(_, one)| has_data(one)).map(|(name, _)| name.clone()).collect();
+        if next == found {
+            return found;
+        }
+        found = next;
+    }
+}
+
+fn has_hash_by(component: &Component) -> bool {
+    component.routes.iter().any(|route| route.hash_by.is_some())
 }
 
 /// The program of a Job and its inputs: not when, where and within which limits it runs, nor what it is called. Never stored, so that a release

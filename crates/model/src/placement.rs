@@ -21,7 +21,7 @@ record! {
         "rebalance": Shape::Boolean => optional rebalance: Option<bool>,
         /// What instances are spread over, first to last, as far as there is room. `[]` packs them onto the fullest nodes.
         "spread": Shape::List(&Shape::Word(&["node", "zone", "region"])); default("[node, zone]") omit_default() => optional spread: Option<Vec<Domain>>,
-        /// Which regions have instances: those with requests (`load`), `all`, or `any` with room. Without it, an autoscaled component follows the load unless it has links to data, egress or `spread`; others stay in their region.
+        /// Which regions have instances: those with requests (`load`), `all`, or `any` with room. Without it, an autoscaled component follows the load unless it has links to data, egress, `hashBy`, `spread` or `rebalance: false`; others stay in their region.
         "regions": Shape::Word(&["load", "all", "any"]) => optional regions: Option<Regions>,
         /// Components whose nodes new instances prefer, after `spread`: `COMPONENT`, or `APP/COMPONENT` in the same namespace.
         "affinity": Shape::List(&Shape::Neighbor) => optional affinity: Vec<LinkTarget>,
@@ -65,9 +65,19 @@ pub enum Regions {
 #[derive(Debug, Clone, Copy)]
 pub struct RegionName<'a>(pub &'a str);
 
+impl RegionName<'_> {
+    /// How the region without a name is written.
+    pub const NONE: &'static str = "(none)";
+
+    /// How a node is started in it.
+    pub fn flag(self) -> String {
+        if self.0.is_empty() { "without --region".to_owned() } else { format!("with   --region {}", self.0) }
+    }
+}
+
 impl fmt::Display for RegionName<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(if self.0.is_empty() { "(none)" } else { self.0 })
+        out.write_str(if self.0.is_empty() { Self::NONE } else { self.0 })
     }
 }
 

@@ -26,7 +26,7 @@ pub enum RegionMode {
     Load,
     /// The same, with at least one instance in each.
     All,
-    /// It stays in the regions that it has. It begins at [`home`], and returns there when it is asked there.
+    /// It stays in the regions that it has. It begins at [`home`], and returns there when it is asked there or has its data there.
     Stay(StayReason),
     /// Regions do not count.
     Any,
@@ -37,6 +37,8 @@ pub enum RegionMode {
 pub enum StayReason {
     Data,
     FixedSize,
+    HashBy,
+    Pinned,
     Spread,
 }
 
@@ -45,6 +47,8 @@ impl fmt::Display for StayReason {
         out.write_str(match self {
             Self::Data => "it has links to data, or egress",
             Self::FixedSize => "its number of instances is fixed",
+            Self::HashBy => "`hashBy` sends each key to one node in all regions",
+            Self::Pinned => "it has `rebalance: false`",
             Self::Spread => "it has `placement.spread`",
         })
     }
@@ -58,10 +62,12 @@ impl RegionMode {
             Some(Regions::Load) => Self::Load,
             Some(Regions::All) => Self::All,
             Some(Regions::Any) => Self::Any,
-            None if rules.domains().contains(&Domain::Region) || !rules.affinity.is_empty() => Self::Any,
+            None if rules.domains().contains(&Domain::Region) => Self::Any,
             None if workload.revision.frozen.has_data(name) => Self::Stay(StayReason::Data),
-            None if workload.is_task() => Self::Any,
+            None if workload.is_task() || !rules.affinity.is_empty() => Self::Any,
             None if !matches!(scale, ScaleV1::Auto { .. }) => Self::Stay(StayReason::FixedSize),
+            None if workload.revision.frozen.has_hash_by(name) => Self::Stay(StayReason::HashBy),
+            None if !workload.revision.frozen.rebalances(name) => Self::Stay(StayReason::Pinned),
             None if rules.spread.is_some() => Self::Stay(StayReason::Spread),
             None => Self::Load,
         }
@@ -72,13 +78,15 @@ impl RegionMode {
     }
 }
 
-/// The region with the most servers, which has the Stores and Queues. Among equals, that of the oldest one.
+/// Of the regions with workers, the one with the most servers, which has the Stores and Queues. Among equals, that of the oldest
+/// server, or else worker.
 pub fn home(state: &State) -> &str {
     let rank = |server: &&NodeRecord| {
         let neighbors = state.servers().filter(|other| other.locality.region == server.locality.region).count();
         (std::cmp::Reverse(neighbors), server.replaces.unwrap_or(server.id))
     };
-    state.servers().min_by_key(rank).map_or("", |server| &server.locality.region)
+    let server = state.servers().filter(|server| state.workers_in(&server.locality.region).next().is_some()).min_by_key(rank);
+    server.or_else(|| state.nodes().find(|node| node.is_worker())).map_or("", |node| &node.locality.region)
 }
 
 /// The workers of `region` that may get an instance of `workload`, apart from their room.
@@ -119,6 +127,8 @@ pub(crate) enum Worth {
     Reserve,
     /// It is the only one of a region with these requests a second.
     First(u64),
+    /// It is the only one beside its data.
+    WithData,
 }
 
 impl Worth {
@@ -197,6 +207,7 @@ impl<'a> RegionShares<'a> {
     /// Of the `number`th instance in `region`, from 1. Dividing by the others rounds the share of each region up.
     fn worth(&self, region: &str, number: u32) -> Worth {
         match (self.demand.and_then(|demand| demand.get(region)).map(|rate| u64::from(*rate)), number) {
+            (_, ..=1) if self.mode == RegionMode::Stay(StayReason::Data) && region == self.home => Worth::WithData,
             (Some(rate @ 1..), ..=1) => Worth::First(rate),
             (rate, ..=1) if rate.is_some() || self.mode == RegionMode::All => Worth::Reserve,
             (_, 2..) if self.redundant_size.is_some_and(|size| number >= size) && self.lonely.contains(&region) => Worth::Harmful,
@@ -249,6 +260,7 @@ impl<'a> RegionShares<'a> {
         let [from_name, to_name] = [from, to].map(model::placement::RegionName);
         match (self.loss(from).0, rate(to)) {
             (Worth::Harmful, _) => format!("the only node of region {from_name} had all instances"),
+            _ if self.worth(to, self.count(to) + 1) == Worth::WithData => format!("its data is in region {to_name}"),
             (_, 0) => format!("region {to_name} had no instance"),
             (_, there) => format!("region {to_name} had {there} requests a second, {from_name} had {}", rate(from)),
         }

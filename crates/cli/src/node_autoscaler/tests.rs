@@ -232,3 +232,13 @@ fn adds_a_machine_for_a_region_only_where_it_would_be_there() {
         assert_eq!(names_flag, expected.is_empty(), "{regions}: {text}");
     }
 }
+
+#[test]
+fn stops_ordering_for_a_region_after_a_machine_has_joined_in_another() {
+    let mut autoscaler = NodeAutoscaler::new(SETTINGS).with_regions(["ap".to_owned()].into());
+    expect(&mut autoscaler, 0, "wants 0 unfit ap", "");
+    expect(&mut autoscaler, 10, "wants 0 unfit ap", "add 1 in ap");
+    expect(&mut autoscaler, 20, "wants 0 unfit ap, adding a used, a", "close a");
+    let decision = decide(&mut autoscaler, 60, "wants 0 unfit ap, a");
+    assert!(decision.actions.is_empty() && decision.notes.values().any(|note| note.contains("SHOAL_REGION")), "{decision:?}");
+}

@@ -76,12 +76,14 @@ impl ClusterLoad {
         entered
     }
 
-    /// The regions that ask for each component at this moment. One that has an instance does so with any request.
+    /// The regions that ask for each component at this moment. One that has an instance does so with any request, and so does
+    /// every other while no such one asks.
     fn region_demands(&self, state: &State) -> BTreeMap<ComponentId, RegionDemand> {
         let of_component = |(id, regions): (&ComponentId, BTreeMap<&str, EnteredTotals>)| {
             let has_instance = |region: &str| regions_of(state, id).any(|own| own == region);
-            let asking =
-                regions.into_iter().filter(|(region, load)| load.per_second > REGION_REQUESTS_MIN || load.open > 0 || has_instance(region));
+            let is_astray = !regions.keys().any(|region| has_instance(region));
+            let is_busy = |load: &EnteredTotals| load.per_second > REGION_REQUESTS_MIN || load.open > 0;
+            let asking = regions.into_iter().filter(|(region, load)| is_astray || is_busy(load) || has_instance(region));
             let rate = |load: EnteredTotals| (load.per_second.ceil() as u32).saturating_add(load.open).max(1);
             (id.clone(), asking.map(|(region, load)| (region.to_owned(), rate(load))).collect::<RegionDemand>())
         };

@@ -77,3 +77,18 @@ fn derives_links_and_triggers_from_fields_not_from_text() {
 fn freeze_rejects_unresolved_file_source() {
     assert_eq!(freeze(&app("./hello.wasm")).map_err(|name| name.to_string()), Err("web".to_owned()));
 }
+
+#[test]
+fn a_link_to_a_component_that_stays_with_its_data_counts_as_data() {
+    let components = [
+        ("db", "links: {store: {a: {to: s, bucket: b}}}"),
+        ("api", "links: {http: {a: {to: db}}}"),
+        ("web", "links: {http: {a: {to: api}}}"),
+        ("near", "links: {store: {a: {to: s, bucket: b}}}, placement: {regions: all}"),
+        ("free", "links: {http: {a: {to: near}}}"),
+    ];
+    let components = components.map(|(name, fields)| format!("{name}: {{source: \"{DIGEST}\", {fields}}}")).join(", ");
+    let text = format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: shop}}, spec: {{components: {{{components}}}}}}}");
+    let Some(Document::App(app)) = parse(&text, "app.yaml", &Default::default()).expect("a manifest").pop() else { panic!("no app") };
+    assert_eq!(components_with_data(&app).iter().map(Name::as_str).collect::<Vec<_>>(), ["api", "db", "near", "web"]);
+}

@@ -55,7 +55,7 @@ pub(super) fn find<'a>(
     // Large instances first, so that small ones fill the gaps.
     waits.sort_by_key(|wait| std::cmp::Reverse(wait.need.size));
     let mut packing = Packing { existing: rooms.to_vec(), blank: blank.map(|node| Room::new_node(state, node)), new: Vec::new() };
-    let mut shortages: Vec<Shortage> = waits.into_iter().map(|wait| packing.pack(wait)).collect();
+    let mut shortages: Vec<Shortage> = waits.into_iter().map(|wait| packing.pack(state, wait)).collect();
     shortages.extend(pools.iter().filter_map(|pool| packing.relieve(state, pool)));
     let calm = state.apps().take_while(|_| state.has_regions()).filter(|app| app.pending.is_empty());
     let serving = calm.filter_map(|app| state.revision(&app.id, app.settled_revision()?)).flat_map(Workload::all);
@@ -100,12 +100,14 @@ struct Packing<'a> {
 }
 
 impl<'a> Packing<'a> {
-    fn pack(&mut self, wait: Wait<'a>) -> Shortage {
+    fn pack(&mut self, state: &State, wait: Wait<'a>) -> Shortage {
         let Wait { need, instances, reason, is_for_room } = wait;
         // A node that has just joined has room that the next plan uses.
         let take = |rooms: &mut [Room<'a>], count: u32| rooms.iter_mut().fold(count, |left, room| left - room.take(&need, left));
         let mut left = if is_for_room { take(&mut self.existing, instances) } else { 0 };
         let cure = if left == 0 { Cure::No } else { cure(self.blank.as_ref(), &need) };
+        let selected = need.revision.frozen.node_selector(&need.id.component).and_then(|rules| rules.node_selector.get("region"));
+        let region = selected.filter(|_| left > 0).and_then(|region| self.shortage_in(state, region, &need, String::new()).region);
         if let Some(blank) = self.blank.as_ref().filter(|_| cure == Cure::Yes && !need.is_per_node()) {
             left = take(&mut self.new, left);
             while left > 0 && self.new.len() < NODES_WANTED_MAX {
@@ -114,7 +116,7 @@ impl<'a> Packing<'a> {
                 self.new.push(room);
             }
         }
-        Shortage { component: need.id, revision: need.revision.number, instances, reason, cure, region: None }
+        Shortage { component: need.id, revision: need.revision.number, instances, reason, cure, region }
     }
 
     /// The shortage of `need`, if it would move to a region whose nodes have no room.
@@ -128,13 +130,13 @@ impl<'a> Packing<'a> {
         Some(self.shortage_in(state, region, &need.booked(), reason))
     }
 
-    /// Nothing says that a new node would be in `region`, unless the last one was.
+    /// A new node is taken to be in the region of the last one.
     fn shortage_in(&self, state: &State, region: &str, need: &Need<'_>, reason: String) -> Shortage {
         let locality = |node: &NodeRecord| Locality { region: region.to_owned(), ..node.locality.clone() };
         let moved = self.blank.as_ref().map(|blank| NodeRecord { locality: locality(blank.node), ..blank.node.clone() });
         let there = cure(moved.as_ref().map(|node| Room::new_node(state, node)).as_ref(), need);
         let would_help = matches!(there, Cure::Yes | Cure::Unknown);
-        let is_elsewhere = self.blank.as_ref().is_none_or(|blank| blank.node.locality.region != region);
+        let is_elsewhere = self.blank.as_ref().is_some_and(|blank| blank.node.locality.region != region);
         let cure =
             if would_help && is_elsewhere { Cure::Unfit(format!("it would have to be in region {}", RegionName(region))) } else { there };
         let region = would_help.then(|| region.to_owned());

@@ -27,13 +27,14 @@ enum Expected {
 }
 
 /// The name, `scale` and further sections of each app.
-const APPS: [(&str, &str, &str, Expected); 7] = [
+const APPS: [(&str, &str, &str, Expected); 8] = [
     ("web", AUTOSCALED, "", Expected::WithUsers),
     ("rare", "scale: {min: 0, max: 6, stabilize: {down: 10s}}", "", Expected::WithUsers),
     ("asked", AUTOSCALED, ", placement: {regions: load}, links: {store: {data: {to: s, bucket: b}}}", Expected::WithUsers),
     ("all", AUTOSCALED, ", placement: {regions: all}", Expected::Everywhere),
     ("data", AUTOSCALED, ", links: {store: {data: {to: s, bucket: b}}}", Expected::Home),
     ("fixed", "scale: {replicas: 2}", "", Expected::Home),
+    ("pinned", AUTOSCALED, ", placement: {rebalance: false}", Expected::Home),
     ("selected", AUTOSCALED, ", placement: {nodeSelector: {region: us}}", Expected::Home),
 ];
 

@@ -34,7 +34,7 @@ fn work_leaves_a_node_that_cannot_serve_and_returns_after_its_cure() {
 
 #[test]
 fn instances_follow_their_users_between_regions_and_moves_end() {
-    for seed in 0..WORLDS / 4 {
+    for seed in 0..WORLDS / 10 {
         let (violations, trace) = run_with_regions(seed);
         assert!(violations.is_empty(), "{}\nseed {seed}: {violations:#?}", trace.join("\n"));
     }

@@ -94,7 +94,7 @@ impl Explained<'_> {
                 Some(format!("raise `scale.{field}` of component `{name}`")),
             ),
             () if !nodes.iter().any(|node| capacity.free_for(node.id, &self.workload).covers(self.workload.need)) => {
-                ("no node there has room for it".to_owned(), Some(format!("join a worker with   --region {}", RegionName(region))))
+                ("no node there has room for it".to_owned(), Some(format!("join a worker {}", RegionName(region).flag())))
             }
             () if !self.workload.revision.frozen.rebalances(name) => ("with `rebalance: false` none moves there".to_owned(), None),
             () => ("none has started there yet".to_owned(), Some("`shoal events` shows one that starts or fails".to_owned())),
@@ -121,10 +121,7 @@ impl Explained<'_> {
             {
                 let text =
                     format!("the link `{name}` of {id} has `reads: local`, but region {region} has no server, so its reads leave it");
-                steps.push(WhyStep {
-                    help: Some(format!("join a server with   --region {region}")),
-                    ..step("reads", WhyState::Warns, text)
-                });
+                steps.push(WhyStep { help: Some(format!("join a server {}", region.flag())), ..step("reads", WhyState::Warns, text) });
             }
         }
         steps
