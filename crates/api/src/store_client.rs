@@ -230,6 +230,11 @@ impl KeyValue for TargetClient {
         })
     }
 
+    fn get_current(&self, key: String) -> StoreFuture<'_, Option<Entry>> {
+        let current = Self { client: self.client.clone(), target: self.target.clone(), session: None, reads: Reads::Linearizable };
+        Box::pin(async move { current.get(key).await })
+    }
+
     fn list(&self, mut query: ListQuery, wait: Duration) -> StoreFuture<'_, Page> {
         Box::pin(async move {
             let until = Instant::now() + wait;

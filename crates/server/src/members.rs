@@ -1,13 +1,7 @@
 //! Keeps the members of the Raft group in line with the servers of the state. The leader takes one step at a time; `control::membership`
 //! decides which.
 
-use std::{
-    collections::BTreeSet,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use bootstrap::founding::latency_check::Profile;
 use consensus::{Health, Leadership, Peer};
@@ -49,8 +43,6 @@ pub(crate) struct MembershipController {
     pub(crate) pending_removals: PendingRemovals,
     /// How far votes may move with the timeouts of this cluster.
     pub(crate) reach: Reach,
-    /// The id of the newest server when an operator last moved a vote.
-    overruled_for: AtomicU64,
 }
 
 impl MembershipController {
@@ -72,7 +64,6 @@ impl MembershipController {
             replication_deadline: ReplicationDeadline::default(),
             pending_removals: PendingRemovals::default(),
             reach: if profile == Profile::Lan { Reach::Zones } else { Reach::Regions },
-            overruled_for: AtomicU64::default(),
         }
     }
 
@@ -125,22 +116,18 @@ impl MembershipController {
     /// Votes move by themselves only for a server that has just joined. Otherwise the log names the command, once.
     fn spreading_step(&self, state: &State, has_advised: &mut bool) -> Option<MembershipStep> {
         let seats = self.seats(state);
-        let (wanted, _) = vote_spread::better_voters(&seats, self.reach)?;
-        if vote_spread::newcomer(state, clock::now()).is_some_and(|id| id.0 != self.overruled_for.load(Ordering::Relaxed)) {
+        vote_spread::better_voters(&seats, self.reach)?;
+        if let Some(wanted) = vote_spread::newcomer(state, clock::now()).and_then(|id| vote_spread::voters_through(id, &seats, self.reach))
+        {
             let seat = vote_spread::next_move(&seats, &wanted)?;
             return Some(if seat.votes { MembershipStep::Demote(seat.id) } else { MembershipStep::Promote(seat.id) });
         }
-        if !std::mem::replace(has_advised, true) {
+        if seats.iter().all(|seat| seat.is_ready) && !std::mem::replace(has_advised, true) {
             tracing::warn!(
                 "the cluster would survive the loss of a region or a zone with other voters; `shoal member spread` moves the votes"
             );
         }
         None
-    }
-
-    /// An operator moves votes, so none moves by itself until the next server joins.
-    pub(crate) fn leave_votes_to_operator(&self) {
-        self.overruled_for.store(self.replica.state().servers().last().map_or(0, |server| server.id.0), Ordering::Relaxed);
     }
 
     /// The members, while this server leads.

@@ -18,6 +18,11 @@ pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>>
 pub trait KeyValue: Send + Sync {
     fn get(&self, key: String) -> StoreFuture<'_, Option<Entry>>;
 
+    /// With every acknowledged write, also over a link with `reads: local`.
+    fn get_current(&self, key: String) -> StoreFuture<'_, Option<Entry>> {
+        self.get(key)
+    }
+
     /// One page of keys, or of changes. Waits up to `wait` while it would be empty.
     fn list(&self, query: ListQuery, wait: Duration) -> StoreFuture<'_, Page>;
 

@@ -47,6 +47,9 @@ pub struct SurvivalView {
     pub fatal_zones: Vec<String>,
     /// Whether `shoal member spread` would let it survive more.
     pub can_spread: bool,
+    /// The votes among the Stores and Queues have not followed the others yet.
+    #[serde(default)]
+    pub stores_are_moving: bool,
 }
 
 /// A member of the group.

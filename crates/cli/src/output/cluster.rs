@@ -87,8 +87,11 @@ pub fn survival(cluster: &ClusterView) -> Option<String> {
         return Some(format!("survives the loss of any one {domain}"));
     }
     let names: Vec<String> = fatal.iter().map(|name| RegionName(name).to_string()).collect();
-    let remedy =
-        if view.can_spread { "next: shoal member spread".to_owned() } else { format!("that takes working servers in three {domain}s") };
+    let remedy = match () {
+        () if view.can_spread => "next: shoal member spread".to_owned(),
+        () if view.stores_are_moving => "the votes of the Stores and Queues are still moving".to_owned(),
+        () => format!("that takes working servers in three {domain}s"),
+    };
     Some(format!("does not survive the loss of {domain} {}; {remedy}", names.join(" or ")))
 }
 

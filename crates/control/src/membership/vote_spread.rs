@@ -8,8 +8,8 @@ use std::{cmp::Reverse, collections::BTreeSet};
 use api::v1::SurvivalView;
 use model::id::{NodeId, Timestamp};
 use state::{
-    State,
-    command::{Locality, REGIONS_SCHEMA},
+    AuditEntry, State,
+    command::{ExternalAction, Locality, REGIONS_SCHEMA},
 };
 
 use crate::membership::limits::{SPREAD_AFTER_JOIN_MILLIS, VOTERS_TARGET};
@@ -40,26 +40,32 @@ fn same_zone(one: &Seat, other: &Seat) -> bool {
     one.locality == other.locality
 }
 
-/// One of `voters` for each domain without which they have no majority. `is_up` says who counts towards it.
-fn fatal<'a>(voters: &[&'a Seat], is_up: fn(&Seat) -> bool, shares: fn(&Seat, &Seat) -> bool) -> Vec<&'a Seat> {
+/// One of `voters` for each domain without which they have no majority. Only those that answer count towards it.
+fn fatal<'a>(voters: &[&'a Seat], shares: fn(&Seat, &Seat) -> bool) -> Vec<&'a Seat> {
     let is_first = |(at, one): &(usize, &&Seat)| !voters[..*at].iter().any(|earlier| shares(earlier, one));
-    let is_fatal = |lost: &&Seat| voters.iter().filter(|one| is_up(one) && !shares(one, lost)).count() <= voters.len() / 2;
+    let is_fatal = |lost: &&Seat| voters.iter().filter(|one| one.is_ready && !shares(one, lost)).count() <= voters.len() / 2;
     voters.iter().enumerate().filter(is_first).map(|(_, one)| *one).filter(is_fatal).collect()
 }
 
-/// Whether `voters` survive the loss of any region, and of any zone, while all of them work.
+/// Whether `voters` survive the loss of any region, and of any zone.
 fn survival(voters: &[&Seat]) -> (bool, bool) {
-    (fatal(voters, |_| true, same_region).is_empty(), fatal(voters, |_| true, same_zone).is_empty())
+    (fatal(voters, same_region).is_empty(), fatal(voters, same_zone).is_empty())
 }
 
 fn voters(seats: &[Seat]) -> Vec<&Seat> {
     seats.iter().filter(|seat| seat.votes).collect()
 }
 
-/// How many of `voters` share the region and the zone of `seat`. The next vote goes to the lowest.
-pub fn crowding(seat: &Seat, voters: &[&Seat]) -> (usize, usize) {
+/// How many of `voters` share the region and the zone of `seat`.
+fn crowding(seat: &Seat, voters: &[&Seat]) -> (usize, usize) {
     let count = |shares: fn(&Seat, &Seat) -> bool| voters.iter().filter(|voter| shares(voter, seat)).count();
     (count(same_region), count(same_zone))
+}
+
+/// A free vote goes to the lowest: where it lets `voters` survive the loss of any region, or else to a region that votes already.
+pub fn candidacy(seat: &Seat, voters: &[&Seat]) -> impl Ord + use<> {
+    let crowding = crowding(seat, voters);
+    (!survival(&[voters, &[seat]].concat()).0, crowding.0 == 0, crowding)
 }
 
 /// Whether a voter may give up its vote only to another server: it would get it back otherwise.
@@ -70,7 +76,7 @@ pub fn needs_successor(seats: &[Seat]) -> bool {
 /// The ready learner that should get the vote of `leaving`.
 pub fn successor(seats: &[Seat], leaving: NodeId) -> Option<NodeId> {
     let staying: Vec<&Seat> = seats.iter().filter(|seat| seat.votes && seat.id != leaving).collect();
-    seats.iter().filter(|seat| !seat.votes && seat.is_ready).min_by_key(|seat| crowding(seat, &staying)).map(|seat| seat.id)
+    seats.iter().filter(|seat| !seat.votes && seat.is_ready).min_by_key(|seat| candidacy(seat, &staying)).map(|seat| seat.id)
 }
 
 /// An odd number of voters, as far apart as `reach` allows. The leader and other voters stay where it makes no difference.
@@ -107,23 +113,45 @@ pub fn next_move<'a>(seats: &'a [Seat], wanted: &BTreeSet<NodeId>) -> Option<&'a
 pub fn survival_view(seats: &[Seat]) -> Option<SurvivalView> {
     seats.iter().find(|seat| !same_zone(seat, &seats[0]))?;
     let names = |shares: fn(&Seat, &Seat) -> bool, name: fn(&Locality) -> &String| {
-        let names: BTreeSet<&String> =
-            fatal(&voters(seats), |seat| seat.is_ready, shares).iter().map(|seat| name(&seat.locality)).collect();
+        let names: BTreeSet<&String> = fatal(&voters(seats), shares).iter().map(|seat| name(&seat.locality)).collect();
         names.into_iter().cloned().collect()
     };
     Some(SurvivalView {
         fatal_regions: names(same_region, |locality| &locality.region),
         fatal_zones: names(same_zone, |locality| &locality.zone),
         can_spread: better_voters(seats, Reach::Regions).is_some(),
+        stores_are_moving: false,
     })
 }
 
-/// The server that has just joined, for which votes move without a command. None that joined before the last upgrade: nobody has asked for slower writes then.
+/// `view` with the losses that the Stores would not survive: their `voters` follow the others only once the data is copied.
+pub fn with_stores(mut view: SurvivalView, seats: &[Seat], voters: &BTreeSet<NodeId>) -> SurvivalView {
+    let of_stores: Vec<Seat> = seats.iter().map(|seat| Seat { votes: voters.contains(&seat.id), ..seat.clone() }).collect();
+    let Some(stores) = survival_view(&of_stores).filter(|_| of_stores != seats) else { return view };
+    for (all, more) in [(&mut view.fatal_regions, stores.fatal_regions), (&mut view.fatal_zones, stores.fatal_zones)] {
+        *all = all.drain(..).chain(more).collect::<BTreeSet<_>>().into_iter().collect();
+    }
+    SurvivalView { stores_are_moving: true, ..view }
+}
+
+/// The server that has just joined, unless an operator has moved a vote since. None that joined before the last upgrade: nobody has
+/// asked for slower writes then.
 pub fn newcomer(state: &State, now: Timestamp) -> Option<NodeId> {
     let cluster = state.cluster().filter(|cluster| cluster.schema >= REGIONS_SCHEMA)?;
     // The id of a node is the index of its join.
     let newest = state.servers().last().filter(|server| server.id.0 > cluster.version.0)?;
-    (now.millis_since(newest.joined_at) < SPREAD_AFTER_JOIN_MILLIS).then_some(newest.id)
+    let moves_vote = |entry: &AuditEntry| {
+        entry.object.starts_with("member/") && [ExternalAction::Promote, ExternalAction::Demote].iter().any(|one| one.verb() == entry.verb)
+    };
+    let is_overruled = || state.audit_after(0).any(|entry| entry.index.0 > newest.id.0 && moves_vote(entry));
+    (now.millis_since(newest.joined_at) < SPREAD_AFTER_JOIN_MILLIS && !is_overruled()).then_some(newest.id)
+}
+
+/// The voters to move to without a command: only if it is `newcomer` that makes them possible.
+pub fn voters_through(newcomer: NodeId, seats: &[Seat], reach: Reach) -> Option<BTreeSet<NodeId>> {
+    let without: Vec<Seat> = seats.iter().map(|seat| Seat { is_ready: seat.is_ready && seat.id != newcomer, ..seat.clone() }).collect();
+    let (wanted, moves) = better_voters(seats, reach)?;
+    better_voters(&without, reach).is_none_or(|(_, before)| before != moves).then_some(wanted)
 }
 
 #[cfg(test)]
@@ -155,6 +183,7 @@ mod tests {
         check("eu* eu* eu* eu* eu* us us ap", Reach::Regions, &[1, 2, 6, 7, 8]);
         check("eu-a* eu-a* eu-b* eu-c us-a", Reach::Regions, &[1, 3, 4]);
         check("eu-a* eu-a* eu-a* us-a us-b", Reach::Regions, &[]);
+        check("eu* us* ap*! ap", Reach::Regions, &[1, 2, 4]);
         check("eu* us", Reach::Regions, &[]);
         check("* * * * ", Reach::Regions, &[]);
     }
@@ -183,7 +212,23 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_goes_to_the_region_with_the_fewest() {
+    fn a_join_moves_votes_only_if_they_could_not_have_moved_before() {
+        let moves = |text: &str| voters_through(NodeId(seats(text).len() as u64), &seats(text), Reach::Regions).is_some();
+        let cases = ["eu* eu* eu* us ap", "eu* eu* eu us* ap*", "eu* eu* eu* us ap eu", "eu* eu* us ap eu*", "eu* eu* eu* us ap ap"];
+        assert_eq!(cases.map(moves), [true, true, false, false, false]);
+    }
+
+    #[test]
+    fn no_loss_is_survived_before_the_stores_survive_it() {
+        let seats = seats("eu* eu eu us* ap*");
+        let fatal =
+            |stores: [u64; 3]| with_stores(survival_view(&seats).expect("regions"), &seats, &stores.map(NodeId).into()).fatal_regions;
+        assert_eq!((fatal([1, 2, 3]), fatal([1, 4, 5])), (vec!["eu".to_owned()], Vec::new()));
+    }
+
+    #[test]
+    fn a_free_vote_enters_a_region_only_if_every_loss_is_then_survived() {
+        assert_eq!(successor(&seats("eu* eu* eu* us eu"), NodeId(3)), Some(NodeId(5)));
         assert_eq!(successor(&seats("eu* us* ap* us eu ap"), NodeId(3)), Some(NodeId(6)));
         assert_eq!(successor(&seats("eu* us* ap* eu!"), NodeId(1)), None);
     }

@@ -2,7 +2,7 @@
 //!
 //! A new server is a learner until it has caught up. The number of voters stays odd, and is three unless an operator
 //! promotes more. Two voters tolerate no failure, so the second and the third are promoted together. Silence does not
-//! cost a vote. A free vote goes to the region and the zone that have the fewest.
+//! cost a vote. `vote_spread` chooses who gets a free one.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +15,7 @@ use state::{State, command::Locality};
 
 use crate::membership::{
     limits::{LEARNER_LAG_MAX, VOTERS_TARGET},
-    vote_spread::{Seat, crowding},
+    vote_spread::{Seat, candidacy},
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -115,7 +115,7 @@ pub fn next_step(group: &MemberGroup) -> Option<MembershipStep> {
     let needed = if group.voters.len().is_multiple_of(2) { 1 } else { 2 };
     let voters: Vec<Seat> = group.voters.iter().map(|id| group.seat(*id)).collect();
     let voters: Vec<&Seat> = voters.iter().collect();
-    let next = ready.iter().min_by_key(|id| (group.refused.contains(id), crowding(&group.seat(**id), &voters)))?;
+    let next = ready.iter().min_by_key(|id| (group.refused.contains(id), candidacy(&group.seat(**id), &voters)))?;
     (group.voters.len() < VOTERS_TARGET && ready.len() >= needed).then_some(MembershipStep::Promote(*next))
 }
 

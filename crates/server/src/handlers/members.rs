@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::{
     client::escape,
-    v1::{ClusterView, MemberAnswer},
+    v1::{ClusterView, MemberAnswer, SurvivalView},
 };
 use axum::{
     Extension,
@@ -12,8 +12,11 @@ use axum::{
     http::Method,
 };
 use consensus::MembershipError;
-use control::admission::{caller::Caller, proposal::ChangeRequest};
-use model::{Code, problem::chain};
+use control::{
+    admission::{caller::Caller, proposal::ChangeRequest},
+    membership::vote_spread,
+};
+use model::{Code, id::NodeId, problem::chain};
 use serde::Deserialize;
 use state::{
     NodeRecord, State as ClusterState,
@@ -52,13 +55,18 @@ pub(crate) async fn cluster(State(context): State<Arc<ServerContext>>) -> Result
         index: state.index(),
         members: group.members,
         tolerates: group.tolerates,
-        survival: group.survival,
+        survival: group.survival.map(|view| with_stores(&context, &state, view)),
         has_node_autoscaler: context
             .node_autoscaler_seen
             .load()
             .as_ref()
             .is_some_and(|at| at.elapsed() < crate::limits::NODE_AUTOSCALER_SEEN_FOR),
     }))
+}
+
+fn with_stores(context: &ServerContext, state: &ClusterState, view: SurvivalView) -> SurvivalView {
+    let Ok(stores) = context.stores.member.consensus() else { return view };
+    vote_spread::with_stores(view, &context.membership.seats(state), &stores.committed_voters().into_iter().map(NodeId).collect())
 }
 
 pub(crate) async fn remove(

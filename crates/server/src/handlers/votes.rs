@@ -112,14 +112,12 @@ pub(crate) async fn spread(
 
 async fn give_vote(context: &ServerContext, caller: &Caller, node: NodeId) -> Result<(), ApiError> {
     let name = context.peers.name(node.0);
-    context.membership.leave_votes_to_operator();
     audit::record_intent(&context.write_queue, caller, ExternalAction::Promote, format!("member/{name}")).await?;
     context.replica.consensus.promote(node.0).await.map_err(|error| membership_error(&name, "promoted", &error))
 }
 
 async fn take_vote(context: &ServerContext, caller: &Caller, node: NodeId) -> Result<(), ApiError> {
     let name = context.peers.name(node.0);
-    context.membership.leave_votes_to_operator();
     audit::record_intent(&context.write_queue, caller, ExternalAction::Demote, format!("member/{name}")).await?;
     context.replica.consensus.demote(node.0).await.map_err(|error| membership_error(&name, "demoted", &error))
 }

@@ -38,24 +38,30 @@ impl StoreService {
     fn own_copy(&self, batch: &ReadBatch, resources: &mut [Result<Resource, StoreError>]) -> Option<StorageConsensus> {
         let (consensus, state) = (self.member.consensus().ok()?, self.member.replica.consensus.state());
         let age = self.member.confirmed_at.load().as_deref()?.elapsed();
-        // The caller may have its revision from a write, or from another server.
         let revision = consensus.state().0.revision();
-        if batch.requests.iter().any(|(_, read)| matches!(read, Read::List { query, .. } if query.since > Some(revision))) {
-            return None;
+        let mut refusals = Vec::new();
+        for (target, read) in &batch.requests {
+            let limit = local_age_max(&state.0, &|revision| self.member.apps.get(revision), target)?;
+            // The caller may have its revision from a write, or from another server.
+            let is_ahead = matches!(read, Read::List { query, .. } if query.since > Some(revision));
+            refusals.push((age > limit.duration()).then(|| too_old(age, limit)).or_else(|| is_ahead.then(behind)));
         }
-        let limits = batch.requests.iter().map(|(target, _)| local_age_max(&state.0, &|revision| self.member.apps.get(revision), target));
-        let limits: Vec<Millis> = limits.collect::<Option<_>>()?;
         let has_leader = consensus.last_quorum_contact().is_some_and(|silence| silence <= consensus.response_timeout());
-        if has_leader && limits.iter().any(|limit| age > limit.duration()) {
+        if has_leader && refusals.iter().any(Option::is_some) {
             return None;
         }
-        for (resource, limit) in resources.iter_mut().zip(limits).filter(|(_, limit)| age > limit.duration()) {
-            if matches!(resource, Ok(Resource::Bucket(bucket)) if state.0.provider_of(bucket.id).is_none()) {
-                *resource = Err(too_old(age, limit));
+        for (resource, refusal) in resources.iter_mut().zip(refusals) {
+            let is_held = matches!(resource, Ok(Resource::Bucket(bucket)) if state.0.provider_of(bucket.id).is_none());
+            if let Some(refusal) = refusal.filter(|_| is_held) {
+                *resource = Err(refusal);
             }
         }
         Some(consensus)
     }
+}
+
+fn behind() -> StoreError {
+    StoreError::Unavailable("no majority of the servers answers, and the one in this region has not reached `since`".to_owned())
 }
 
 fn too_old(age: Duration, limit: Millis) -> StoreError {

@@ -138,9 +138,12 @@ impl Servers {
         self.state().regions.clone()
     }
 
-    /// A connection to a server in this region, if there is one.
+    /// A connection to a server in this region, if there is one. None while a far one is followed and answers: the near ones have failed then.
     pub fn near_channel(&self) -> Option<(Server, Channel)> {
         let mut state = self.state();
+        if state.is_answered && state.current.as_ref().is_some_and(|current| !state.regions.is_near(&current.server)) {
+            return None;
+        }
         if state.near.is_none() {
             let first = state.listed.first().filter(|server| state.regions.is_near(server)).cloned();
             state.near = first.map(|server| self.open(server));
@@ -369,6 +372,12 @@ mod tests {
         assert!(first.address.starts_with("ap") && second.address.starts_with("ap"));
         servers.try_next_near(&second);
         assert_eq!(near(), first);
+
+        servers.replace(&servers.connection().expect("a server"), servers.listed().remove(2));
+        for is_answered in [true, false] {
+            servers.set_answered(is_answered);
+            assert_eq!(servers.near_channel().is_none(), is_answered, "a far server that answers is better than a silent near one");
+        }
     }
 
     #[test]

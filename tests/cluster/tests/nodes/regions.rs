@@ -92,6 +92,8 @@ async fn local_reads_outlast_the_majority_until_their_age_is_reached() {
     assert!(too_old.status == 503 && too_old.body.contains("`maxAge` of 5s"), "{}", too_old.body);
     assert_eq!(read("notes").await.status, 503, "other links stay linearizable");
     assert_eq!(read("local").await.body, "one");
+    let ahead = raw::get(&ap.http, "local.localhost", "/?since=999999").await.expect("an answer");
+    assert!(ahead.status == 503 && ahead.body.contains("has not reached `since`"), "{}", ahead.body);
     assert_eq!(ready(&ap, "local.localhost").await.status, 200);
 }
 

@@ -47,8 +47,9 @@ impl Bucket {
 }
 
 impl BucketHandle {
+    /// For a compare-and-swap, which would fail with an older version.
     pub(super) async fn entry(self, key: String) -> Result<Option<Entry>, StoreError> {
-        self.0.get(key).await
+        self.0.get_current(key).await
     }
 
     pub(super) async fn get<E: From<StoreError>>(self, key: String) -> Result<Option<Vec<u8>>, E> {

@@ -29,6 +29,10 @@ impl KeyValue for LoggedBucket {
         self.bucket.get(key)
     }
 
+    fn get_current(&self, key: String) -> StoreFuture<'_, Option<Entry>> {
+        self.bucket.get_current(key)
+    }
+
     fn list(&self, query: ListQuery, wait: Duration) -> StoreFuture<'_, Page> {
         self.bucket.list(query, wait)
     }
