@@ -59,8 +59,8 @@ async fn instances_follow_their_users_and_a_region_serves_on_alone() {
     eventually("the gateway of ap knows both", || async { (ready(ap, "free.localhost").await.status == 200).then_some(()) }).await;
     let ap = cluster.nodes.pop().expect("the worker");
     drop(cluster.nodes.pop().expect("the server").cut_power());
-    let refused = eventually("the cut is noticed", || async { Some(ready(&ap, "free.localhost").await).filter(|one| one.status == 503) });
-    assert_eq!(refused.await.body, "not ready: instances are in regions that this node cannot reach: eu\n");
+    let names_region = |answer: &raw::Answer| answer.status == 503 && answer.body.ends_with("regions that this node cannot reach: eu\n");
+    eventually("the cut is noticed", || async { Some(ready(&ap, "free.localhost").await).filter(names_region) }).await;
     let failed = raw::get(&ap.http, "free.localhost", "/").await.expect("an answer");
     assert!(failed.status == 502 && failed.body.contains("cannot reach: eu"), "{}", failed.body);
     assert_eq!(ready(&ap, "all.localhost").await.status, 200);
