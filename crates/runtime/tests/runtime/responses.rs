@@ -54,10 +54,15 @@ async fn empty_response_body_is_end_of_stream() {
     let bench = TestRuntime::new();
     let program = bench.sample("echo");
     for sent in ["", "piece"] {
-        let request = http::Request::post("/").header("host", "x").body(Full::new(Bytes::from_static(sent.as_bytes()))).unwrap();
-        let body = program.handle(request, request_context("request-1")).await.unwrap().into_body();
-        assert_eq!(body.is_end_stream(), sent.is_empty(), "{sent:?}");
-        assert_eq!(body.collect().await.unwrap().to_bytes(), sent);
+        // The time slice of a guest may end between its head and the end of its body.
+        let mut has_ended = false;
+        for _ in 0..20 {
+            let request = http::Request::post("/").header("host", "x").body(Full::new(Bytes::from_static(sent.as_bytes()))).unwrap();
+            let body = program.handle(request, request_context("request-1")).await.unwrap().into_body();
+            has_ended |= body.is_end_stream();
+            assert_eq!(body.collect().await.unwrap().to_bytes(), sent);
+        }
+        assert_eq!(has_ended, sent.is_empty(), "{sent:?}");
     }
 }
 

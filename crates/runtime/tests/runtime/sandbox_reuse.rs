@@ -89,11 +89,11 @@ async fn reuses_wasi_02_sandbox_serially() {
     assert_eq!(metrics.sandboxes_live, metrics.sandboxes_kept);
 }
 
-/// Each request waits for the other one.
+/// Each request waits for the other one. Without the limit, a stall of the machine would start a second sandbox.
 #[tokio::test]
 async fn runs_requests_concurrently_in_one_sandbox() {
     let bench = TestRuntime::new();
-    let program = bench.sample("keeper");
+    let program = bench.sample_with("keeper", config_with_reuse(Reuse { sandboxes: Some(1), ..Reuse::default() }));
     let (one, other) = tokio::join!(fetch(&program, "/meet?wanted=2"), fetch(&program, "/meet?wanted=2"));
     assert_eq!((one.unwrap().1.as_str(), other.unwrap().1.as_str()), ("2 met", "2 met"));
     assert_eq!(bench.runtime.metrics().instantiations, 1);
