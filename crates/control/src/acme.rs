@@ -9,7 +9,7 @@ use model::{
     id::{AppId, Digest, Name, ObjectId, Timestamp},
 };
 use state::{
-    SecretRecord, State,
+    AppFeature, SecretRecord, State,
     command::{EDGE_SCHEMA, ObjectMetadata, SecretKind},
     record::AcmeFailure,
 };
@@ -103,7 +103,7 @@ pub fn obstacle(state: &State) -> Option<&'static str> {
 /// The hosts whose challenges the gateways answer, by their Secrets.
 pub fn wanted(state: &State) -> BTreeMap<ObjectId, WantedCertificate> {
     let mut wanted = BTreeMap::new();
-    for app in state.apps() {
+    for app in state.apps_with(AppFeature::AcmeHost) {
         // Gateways have the routes of a release from its first stage on.
         let released = app.release.as_ref().filter(|release| release.is_gated() && app.is_switching()).map(|_| app.wanted);
         let revisions = app.routed_revision().into_iter().chain(released).filter_map(|number| state.revision(&app.id, number));

@@ -8,7 +8,7 @@ use model::{
     id::{NodeId, Timestamp},
 };
 use state::{
-    AppRecord, State,
+    AppFeature, AppRecord, State,
     command::{AdvanceTimer, Availability, CRON_SCHEMA, TimerStep},
     record::{CronRun, RunPhase, Timer},
 };
@@ -116,7 +116,7 @@ impl Planner {
         if state.cluster().is_none_or(|cluster| cluster.schema < CRON_SCHEMA) {
             return decision;
         }
-        let mut wanted: BTreeMap<_, _> = state.apps().flat_map(|app| triggers(state, app)).collect();
+        let mut wanted: BTreeMap<_, _> = state.apps_with(AppFeature::Cron).flat_map(|app| triggers(state, app)).collect();
         self.next_times.retain(|id| wanted.contains_key(id));
         for (id, _) in state.timers() {
             wanted.entry(id.clone()).or_default();

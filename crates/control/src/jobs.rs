@@ -13,7 +13,7 @@ use model::{
     limits::REPLICAS_MAX,
 };
 use state::{
-    AppRecord, Placement, Rollout, State,
+    AppFeature, AppRecord, Placement, Rollout, State,
     command::{JOB_SCHEMA, JobStep, PlacementPhase, RUN_NOTES_SCHEMA, RunOutcome, RunShape, StopCause},
     limits::OPEN_RUNS_MAX,
     record::{Binding, JobRecord, Run, RunCause, Slot},
@@ -112,8 +112,7 @@ impl Planner {
             return decision;
         }
         self.next_times.retain(|id| state.job(id).is_some());
-        // This runs for every entry, and few apps have a component of this name.
-        for app in state.apps().filter(|app| app.scale.contains_key(TASK_COMPONENT) && state.is_job(app)) {
+        for app in state.apps_with(AppFeature::Job) {
             let Some(job) = state.job(&app.id) else {
                 decision.steps.push((app.id.clone(), JobStep::Arm { schedule: String::new() }));
                 continue;

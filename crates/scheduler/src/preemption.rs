@@ -14,7 +14,7 @@ use model::{
     id::{ComponentId, Name, NodeId, PlacementId, Timestamp},
 };
 use state::{
-    AppRecord, NodeRecord, Placement, State,
+    AppFeature, AppRecord, NodeRecord, Placement, State,
     command::{Availability, PlacementPhase, PlanStep, StopCause},
     limits::PLACEMENTS_PER_NODE_MAX,
 };
@@ -84,7 +84,7 @@ pub struct PendingClock(BTreeMap<ComponentId, Timestamp>);
 impl PendingClock {
     /// Returns the components that have waited long enough to preempt, for [`ObservedState::overdue`].
     pub fn update(&mut self, state: &State, now: Timestamp) -> BTreeSet<ComponentId> {
-        let pending = state.apps().flat_map(|app| app.pending.keys()).map(|instance| &instance.component);
+        let pending = state.apps_with(AppFeature::Pending).flat_map(|app| app.pending.keys()).map(|instance| &instance.component);
         // The clock may have been set back.
         self.0 = pending.map(|component| (component.clone(), self.0.get(component).map_or(now, |since| now.min(*since)))).collect();
         self.0.iter().filter(|(_, since)| now.millis_since(**since) >= PREEMPT_AFTER_MILLIS).map(|(id, _)| id.clone()).collect()

@@ -13,7 +13,7 @@ use model::{
     route::certificate_secret,
 };
 use state::{
-    AppRecord, Placement, Release, State,
+    AppFeature, AppRecord, Placement, Release, State,
     command::{ComponentResult, FailedRequestV1, PlacementPhase, RELEASE_SCHEMA, ReleaseResult, ReleaseStep, Stage},
 };
 
@@ -46,7 +46,7 @@ pub(crate) struct ReleasePlanner<'a> {
 
 /// Whether a stage has ended or a gate has failed, for any app. Load reports alone can cause that.
 pub fn is_any_release_due(state: &State, observed: &ObservedState, now: Timestamp) -> bool {
-    state.apps().any(|app| is_due(state, observed, app, now))
+    state.apps_with(AppFeature::GatedRelease).any(|app| is_due(state, observed, app, now))
 }
 
 pub(crate) fn is_due(state: &State, observed: &ObservedState, app: &AppRecord, now: Timestamp) -> bool {

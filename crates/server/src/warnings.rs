@@ -15,7 +15,7 @@ use control::admission::{
 };
 use control::views::app_cache::AppCache;
 use model::{app::App, id::AppId, problem::Problem};
-use state::State;
+use state::{AppFeature, State};
 use tokio::time::timeout;
 
 use crate::{
@@ -62,7 +62,8 @@ pub(crate) async fn warnings_by_app(
 fn open_beside(cache: &AppCache, state: &State, app: &App) -> Vec<Problem> {
     let (id, has_auth) = (app.id(), app.routes().any(|(.., route)| route.auth.is_some()));
     let may_share = |host: &String| app.routes().any(|(.., own)| own.host == *host || own.host.starts_with('*') || host.starts_with('*'));
-    let neighbors = state.apps().filter(|other| other.id.namespace == id.namespace && other.id != id && !other.is_deleting);
+    let others: Vec<_> = if has_auth { state.apps().collect() } else { state.apps_with(AppFeature::Auth).collect() };
+    let neighbors = others.into_iter().filter(|other| other.id.namespace == id.namespace && other.id != id && !other.is_deleting);
     let revisions = neighbors.filter_map(|other| state.revision(&other.id, other.wanted)).filter(|revision| {
         let mut routes = revision.frozen.spec.components.iter().flat_map(|component| &component.routes);
         routes.any(|route| may_share(&route.host)) && (has_auth || revision.frozen.has_auth())

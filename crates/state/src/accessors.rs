@@ -1,7 +1,9 @@
 //! Read access to the cluster, its nodes, tokens and objects.
 
+use std::collections::BTreeSet;
+
 use model::{
-    id::{Index, Name, NodeId, ObjectId, TokenId},
+    id::{AppId, Index, Name, NodeId, ObjectId, TokenId},
     queue::TopicId,
     store::BucketId,
 };
@@ -14,7 +16,7 @@ use crate::{
         QueueRecord, SecretRecord, StorageGroup, StoreRecord, TopicRecord,
     },
     state::State,
-    watch_cache::{Compacted, ObjectChange},
+    watch_cache::{Compacted, ObjectChange, ObjectKey},
 };
 
 impl State {
@@ -160,5 +162,20 @@ impl State {
     /// Some of these changes were evicted.
     pub fn changes_after(&self, index: Index) -> Result<impl Iterator<Item = &ObjectChange>, Compacted> {
         self.watch_cache.after(index)
+    }
+
+    /// The apps whose record, revisions or placements have changed after `index`. None if that is not known, or if a node, a Namespace or
+    /// the Cluster has changed, on which any app may depend.
+    pub fn apps_changed_after(&self, index: Index) -> Option<BTreeSet<&AppId>> {
+        let mut apps = BTreeSet::new();
+        for change in self.changes_after(index).ok()? {
+            match &change.object {
+                ObjectKey::Cluster | ObjectKey::Node(..) | ObjectKey::Namespace(_) => return None,
+                ObjectKey::App(app) | ObjectKey::Revision(app, _) => apps.extend([app]),
+                ObjectKey::Placement(_, instance) => apps.extend([&instance.component.app]),
+                _ => {}
+            }
+        }
+        Some(apps)
     }
 }

@@ -2,17 +2,26 @@
 
 use std::collections::BTreeSet;
 
-use model::id::{Digest, NodeId};
+use model::id::{Digest, Index, NodeId};
 
 use crate::{
     record::{Placement, Revision},
     state::State,
+    watch_cache::{ObjectChange, ObjectKey},
 };
 
 impl State {
     /// The artifacts of all kept revisions: components and files.
     pub fn artifacts(&self) -> BTreeSet<Digest> {
         self.all_revisions().flat_map(|revision| revision.frozen.artifacts()).collect()
+    }
+
+    /// Those of the revisions that were added after `index`; all, if these are not known.
+    pub fn artifacts_added_after(&self, index: Index) -> BTreeSet<Digest> {
+        let Ok(changes) = self.changes_after(index) else { return self.artifacts() };
+        let revision =
+            |change: &ObjectChange| if let ObjectKey::Revision(app, number) = &change.object { self.revision(app, *number) } else { None };
+        changes.filter_map(revision).flat_map(|revision| revision.frozen.artifacts()).collect()
     }
 
     /// The artifact that `placement` runs.

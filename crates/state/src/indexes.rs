@@ -2,7 +2,7 @@
 //! copy.
 
 use model::id::{AppId, ComponentId, Digest, InstanceId, NodeId, PlacementId, RevisionNumber};
-use rpds::RedBlackTreeMapSync;
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use crate::{
     command::NodeRole,
@@ -29,6 +29,7 @@ pub(crate) struct Indexes {
     pub(crate) desired_per_worker: u64,
     /// Desired instances of the components with a scale.
     pub(crate) desired_scaled: u64,
+    pub(crate) features: AppFeatures,
     pub(crate) routes: RouteIndex,
     /// The kept revisions that refer to each object.
     pub(crate) references: RevisionsBy<Reference>,
@@ -42,6 +43,28 @@ pub(crate) struct Indexes {
     pub(crate) workers_by_region: RedBlackTreeMapSync<String, RedBlackTreeMapSync<NodeId, ()>>,
     pub(crate) nodes_by_schema: RedBlackTreeMapSync<(u32, NodeId), ()>,
 }
+
+/// Those of revisions count for the wanted one, the serving one and the standby.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AppFeature {
+    /// An instance has found no node.
+    Pending,
+    GatedRelease,
+    Job,
+    Cron,
+    MessageTrigger,
+    AcmeHost,
+    Auth,
+}
+
+impl AppFeature {
+    pub(crate) const ALL: [Self; 7] =
+        [Self::Pending, Self::GatedRelease, Self::Job, Self::Cron, Self::MessageTrigger, Self::AcmeHost, Self::Auth];
+}
+
+/// Only features that an app has.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct AppFeatures(pub(crate) RedBlackTreeMapSync<AppFeature, RedBlackTreeSetSync<AppId>>);
 
 type RevisionsBy<K> = RedBlackTreeMapSync<K, RedBlackTreeMapSync<(AppId, RevisionNumber), ()>>;
 
@@ -77,6 +100,7 @@ impl Indexes {
             revisions_by_avoided: RedBlackTreeMapSync::new_sync(),
             desired_per_worker: 0,
             desired_scaled: 0,
+            features: AppFeatures::default(),
             routes: RouteIndex::empty(),
             references: RedBlackTreeMapSync::new_sync(),
             value_bytes: 0,

@@ -14,6 +14,7 @@ pub mod routes;
 pub mod watch_cache;
 
 mod accessors;
+mod app_features;
 mod app_scale;
 mod applied;
 mod apply;
@@ -46,6 +47,7 @@ pub use crate::{
     command::Command,
     divergence::DivergenceCheck,
     event::{Event, EventKind},
+    indexes::AppFeature,
     record::{
         ApiTokenRecord, AppRecord, AuditEntry, AuditOutcome, Authorities, BucketRecord, ClusterRecord, ConfigRecord, FOUNDER,
         JoinTokenRecord, NamespaceRecord, NodeRecord, Placement, Provided, ProviderRecord, QueueRecord, Release, Revision, Rollout,

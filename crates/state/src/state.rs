@@ -261,6 +261,7 @@ impl State {
     pub(crate) fn build_indexes(&self) -> Indexes {
         let mut derived = Indexes::empty();
         self.apps.values().for_each(|app| derived.add_app(app));
+        self.apps.values().for_each(|app| derived.features.update(self, &app.id));
         self.revisions.values().for_each(|revision| derived.add_revision(revision));
         self.nodes.values().for_each(|node| derived.add_node(node));
         self.placements.values().for_each(|placement| derived.add_placement(placement, self.footprint_of(placement)));

@@ -7,7 +7,7 @@ use model::{
     booking::BookingRange,
     id::{AppId, ComponentId, RevisionNumber, Timestamp},
 };
-use state::{AppRecord, State, command::PlanStep};
+use state::{AppFeature, AppRecord, State, command::PlanStep};
 
 use super::limits::{BOOKING_HOLD_MILLIS, BOOKING_SWEEP_MILLIS, REBOOKS_PER_PLAN_MAX, SHORT_SWEEP_MILLIS, UNMEASURED_OFFER_BYTES_MAX};
 use crate::views::load::ClusterLoad;
@@ -29,7 +29,10 @@ struct Low {
 
 impl Bookings {
     pub(super) fn decide(&mut self, state: &State, load: &ClusterLoad, now: Timestamp) -> Vec<PlanStep> {
-        let is_short = state.apps().flat_map(|app| app.pending.values()).any(|reason| scheduler::pending::may_lack_memory(reason));
+        let is_short = state
+            .apps_with(AppFeature::Pending)
+            .flat_map(|app| app.pending.values())
+            .any(|reason| scheduler::pending::may_lack_memory(reason));
         let sweep_millis = if is_short { SHORT_SWEEP_MILLIS } else { BOOKING_SWEEP_MILLIS };
         let apps: Vec<&AppRecord> = if now.0.abs_diff(self.swept_at.0) >= sweep_millis {
             self.swept_at = now;

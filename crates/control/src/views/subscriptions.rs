@@ -6,7 +6,7 @@ use model::{
     id::{ComponentId, Name, RevisionNumber},
     queue::TopicId,
 };
-use state::{AppRecord, Rollout, State, TopicRecord};
+use state::{AppFeature, AppRecord, Rollout, State, TopicRecord};
 use storage::{DeclaredAt, command::TopicSettings};
 
 use crate::admission::parse_revision::ParseRevision;
@@ -50,7 +50,7 @@ pub fn of_all_topics(state: &State, parsed: ParseRevision<'_>) -> Vec<Subscripti
             topics.insert(topic.id, Subscriptions { settings: settings_of(topic), consumers: BTreeMap::new(), declared_at });
         }
     }
-    let apps = state.apps().filter(|app| !app.is_deleting && namespaces.contains(&app.id.namespace));
+    let apps = state.apps_with(AppFeature::MessageTrigger).filter(|app| !app.is_deleting && namespaces.contains(&app.id.namespace));
     let revisions = apps.flat_map(|app| consuming_revisions(app).into_iter().filter_map(|number| state.revision(&app.id, number?)));
     // Most apps have no triggers. Skips parsing them.
     for revision in revisions.filter(|revision| revision.frozen.has_triggers()) {

@@ -31,6 +31,7 @@ use crate::{
     record::{AppRecord, NodeRecord, Placement, Rollout},
     refused::Refused,
     state::State,
+    watch_cache::ObjectKey,
 };
 
 impl State {
@@ -91,14 +92,21 @@ impl State {
         Applied::StateHashReported { kept: known && reached && self.reported_hashes.insert(index, node, hash) }
     }
 
-    /// Appends the changed objects of this entry to the watch cache.
+    /// Appends the changed objects of this entry to the watch cache, and indexes the features of its apps.
     fn publish_changes(&mut self) {
+        let apps: Vec<_> = self.apps.take_changes().chain(self.revisions.take_changes()).collect();
+        for (object, _) in &apps {
+            if let ObjectKey::App(app) | ObjectKey::Revision(app, _) = object {
+                let mut features = self.indexes.features.clone();
+                features.update(self, app);
+                self.indexes.features = features;
+            }
+        }
         let changed = (self.cluster.take_changes())
             .chain(self.nodes.take_changes())
             .chain(self.join_tokens.take_changes())
             .chain(self.api_tokens.take_changes())
-            .chain(self.apps.take_changes())
-            .chain(self.revisions.take_changes())
+            .chain(apps)
             .chain(self.placements.take_changes())
             .chain(self.configs.take_changes())
             .chain(self.secrets.take_changes())
