@@ -3,7 +3,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    hash::{DefaultHasher, Hash, Hasher},
     sync::{Arc, Mutex},
     time::Instant,
 };
@@ -19,11 +18,10 @@ use http_body_util::BodyExt;
 use model::{
     Code,
     app::App,
-    id::{Digest, NodeId},
+    id::{Digest, Index, NodeId},
     problem::chain,
 };
 use serde_json::Value;
-use state::State;
 
 use crate::{
     api_error::ApiError,
@@ -165,41 +163,62 @@ impl ArtifactReplicator {
     /// Fetches missing artifacts after each new revision, until the process stops.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut applied = self.replica.consensus.applied_index();
-        let mut seen = None;
+        let mut search = MissingSearch::default();
         loop {
-            let revisions = revisions_hash(&self.replica.state());
-            if seen != Some(revisions) {
-                let state = self.replica.state();
-                // In a blocking task: this reads every kept revision.
-                let Ok(referenced) = tokio::task::spawn_blocking(move || state.artifacts()).await else { return };
-                let mut missing = false;
-                for digest in referenced.iter().filter(|digest| self.local.size(digest).is_none()) {
-                    missing |= !self.fetch(digest).await;
+            let state = self.replica.state();
+            let (after, mut wanted) = search.begin(state.index(), Instant::now());
+            // In a blocking task, since it may read every kept revision.
+            let Ok(added) = tokio::task::spawn_blocking(move || state.artifacts_added_after(after)).await else { return };
+            wanted.extend(added);
+            for digest in wanted.into_iter().filter(|digest| self.local.size(digest).is_none()) {
+                if !self.fetch(&digest).await {
+                    search.missing.insert(digest);
                 }
-                // Searches again while artifacts are missing: a server that was down may return with them.
-                seen = (!missing).then_some(revisions);
             }
             tokio::select! {
                 () = self.replica.stop.cancelled() => return,
                 changed = applied.changed() => if changed.is_err() { return },
-                // The return of a server causes no entry.
-                () = tokio::time::sleep(MISSING_ARTIFACTS_RETRY), if seen.is_none() => {}
+                // Neither the return of a server nor the loss of a file causes an entry.
+                () = tokio::time::sleep(MISSING_ARTIFACTS_RETRY) => {}
             }
             tokio::time::sleep(MISSING_ARTIFACTS_PAUSE).await;
         }
     }
 }
 
-/// A hash that changes with every new revision.
-fn revisions_hash(state: &State) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    state.apps().for_each(|app| (&app.id, app.newest, app.created_at).hash(&mut hasher));
-    hasher.finish()
+/// Which artifacts a round looks for: the new ones and those that no server gave, and from time to time all.
+#[derive(Default)]
+struct MissingSearch {
+    searched_to: Index,
+    missing: BTreeSet<Digest>,
+    next_whole: Option<Instant>,
+}
+
+impl MissingSearch {
+    /// Begins a round at `index`. Returns the index after which revisions are read, and the artifacts to look for besides theirs.
+    fn begin(&mut self, index: Index, now: Instant) -> (Index, BTreeSet<Digest>) {
+        let round = (std::mem::replace(&mut self.searched_to, index), std::mem::take(&mut self.missing));
+        if self.next_whole.is_some_and(|at| now < at) {
+            return round;
+        }
+        self.next_whole = Some(now + MISSING_ARTIFACTS_RETRY);
+        (Index(0), BTreeSet::new())
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lost_artifact_of_an_old_revision_is_looked_for_again() {
+        let (mut search, begin, digest) = (MissingSearch::default(), Instant::now(), Digest([1; 32]));
+        assert_eq!(search.begin(Index(5), begin), (Index(0), BTreeSet::new()));
+        search.missing.insert(digest);
+        assert_eq!(search.begin(Index(7), begin), (Index(5), BTreeSet::from([digest])));
+        assert_eq!(search.begin(Index(8), begin), (Index(7), BTreeSet::new()));
+        assert_eq!(search.begin(Index(8), begin + MISSING_ARTIFACTS_RETRY), (Index(0), BTreeSet::new()));
+    }
 
     #[test]
     fn replicated_artifacts_expire_from_cache() {

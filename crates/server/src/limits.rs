@@ -186,7 +186,7 @@ pub const ARTIFACT_FETCH_MAX: Duration = Duration::from_secs(20);
 /// Bytes of the name of an API token: a line of a table.
 pub const TOKEN_NAME_BYTES_MAX: usize = 128;
 
-/// Interval between searches for missing artifacts without a new entry: a server that returns with them is found within a minute.
+/// Interval between searches of all revisions for missing artifacts: a lost file, or a server that returns with one, is found that soon.
 pub const MISSING_ARTIFACTS_RETRY: Duration = Duration::from_secs(60);
 
 /// Pause between searches for missing artifacts. No deployment waits for them.
