@@ -50,7 +50,7 @@ pub const REGION_MOVE_FACTOR: u64 = 2;
 /// Nodes of each region that are scored beside the sample of a large cluster, which may miss a small region.
 pub const SAMPLED_PER_REGION: usize = 16;
 
-/// Interval between searches for moves, each of which reads all placements.
+/// Interval between searches for moves, which read all placements while the nodes are uneven.
 pub const REBALANCE_EVERY_MILLIS: u64 = 1_000;
 
 /// The same after a search that found some.

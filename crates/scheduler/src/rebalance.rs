@@ -5,6 +5,7 @@
 //! surplus, and searches again.
 
 mod search;
+mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +15,7 @@ use state::{
     command::{Availability, PlacementPhase, REBALANCE_SCHEMA},
 };
 
+use self::survey::Survey;
 use crate::{
     limits::{
         MOVE_MILLIS_MAX, MOVE_PLACED_MILLIS_MAX, MOVE_RETRY_MILLIS, REBALANCE_BUSY_EVERY_MILLIS, REBALANCE_EVERY_MILLIS,
@@ -29,6 +31,8 @@ pub struct Rebalancer {
     /// When a component failed to move to a node.
     failed: BTreeMap<(ComponentId, NodeId), Timestamp>,
     last_search: Option<LastSearch>,
+    survey: Survey,
+    checks_searches: bool,
 }
 
 #[derive(Debug)]
@@ -41,6 +45,11 @@ struct LastSearch {
 }
 
 impl Rebalancer {
+    /// For tests and simulations: panics if a search differs from one that reads all apps.
+    pub fn checking() -> Self {
+        Self { checks_searches: true, ..Self::default() }
+    }
+
     /// Drops the moves that have ended, and begins new ones. Returns all that are under way, for
     /// [`ObservedState::moves`].
     pub fn update(&mut self, state: &State, observed: &ObservedState, now: Timestamp) -> BTreeMap<AppId, Vec<Move>> {
@@ -61,7 +70,9 @@ impl Rebalancer {
             && observed.steady.len() > 1
             && self.is_search_due(state, observed, now)
         {
-            let found = search::find_moves(state, observed, &self.moves, &self.failed, now);
+            let search = |survey: &mut Survey| search::find_moves(state, observed, &self.moves, &self.failed, survey, now);
+            let found = search(&mut self.survey);
+            assert!(!self.checks_searches || found == search(&mut Survey::default()), "the search has left out an app that can move");
             self.last_search = Some(LastSearch {
                 at: now,
                 index: state.index(),

@@ -29,3 +29,6 @@ pub(super) const REGION_HOLD_MILLIS_MIN: u64 = 10_000;
 
 /// How long a region that does not report is taken to serve its users. Its instances keep their component from shrinking meanwhile.
 pub(super) const REGION_CUT_OFF_MILLIS_MAX: u64 = 900_000;
+
+/// The autoscaler reads all apps at every tick that takes the load, and after this long without one.
+pub(super) const AUTOSCALER_SWEEP_MILLIS_MAX: u64 = 1_500;

@@ -81,9 +81,9 @@ impl Reconciler {
         }
     }
 
-    /// For simulations: panics if a plan differs from one that reads all apps.
+    /// For simulations: panics if a plan or a search for moves differs from one that reads all apps.
     pub fn checking_plans(self) -> Self {
-        Self { checks_plans: true, ..self }
+        Self { checks_plans: true, rebalancer: Rebalancer::checking(), ..self }
     }
 
     /// Whether a decision needs the current load. Summing it up takes far longer than a change in a large cluster, where the last one does.
@@ -106,7 +106,7 @@ impl Reconciler {
             Some(ObservedState { sizes, overloaded, open_requests, regions, releases, .. }) => {
                 observed = ObservedState { sizes, overloaded, open_requests, regions, releases, ..observed };
             }
-            None => self.add_load(state, &mut observed, load, now),
+            None => self.add_load(state, &mut observed, load, cause, now),
         }
         observed.releases.evidence = load.release_evidence(state);
         let rebooks = if needs_load { self.bookings.decide(state, load, now) } else { Vec::new() };
@@ -116,11 +116,11 @@ impl Reconciler {
         decision
     }
 
-    fn add_load(&mut self, state: &State, observed: &mut ObservedState, load: &ClusterLoad, now: Timestamp) {
+    fn add_load(&mut self, state: &State, observed: &mut ObservedState, load: &ClusterLoad, cause: Cause, now: Timestamp) {
         self.load_at = now;
         load.add_to(state, observed);
         observed.regions = self.regions.update(state, observed, now);
-        observed.sizes = self.autoscaler.decide(state, observed, load, now);
+        observed.sizes = self.autoscaler.decide(state, observed, load, cause == Cause::Tick, now);
         let is_lost = |node: NodeId| observed.quiet.contains(&node) || observed.silent.contains(&node);
         let mut gateways = state.nodes().filter(|node| node.is_worker() && node.schema >= RELEASE_SCHEMA);
         observed.releases.is_complete = gateways.all(|node| load.reporting.contains(&node.id) || is_lost(node.id));

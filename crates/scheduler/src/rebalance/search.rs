@@ -21,6 +21,7 @@ use state::{
     limits::PLACEMENTS_PER_NODE_MAX,
 };
 
+use super::survey::{Survey, serving_placements};
 use crate::{
     capacity::FreeCapacity,
     convergence::{desired_instances, is_settled},
@@ -70,6 +71,7 @@ pub(super) fn find_moves(
     observed: &ObservedState,
     under_way: &BTreeMap<AppId, Vec<Move>>,
     failed: &BTreeMap<(ComponentId, NodeId), Timestamp>,
+    survey: &mut Survey,
     now: Timestamp,
 ) -> Vec<(AppId, Move)> {
     let takes = |node: &&NodeRecord| {
@@ -77,28 +79,29 @@ pub(super) fn find_moves(
     };
     let nodes: BTreeMap<_, _> =
         observed.steady.iter().filter_map(|node| state.node(*node)).filter(takes).map(|node| (node.id, node)).collect();
-    let totals = nodes.keys().map(|node| (*node, 0)).collect();
     let capacity = FreeCapacity::of(state, observed);
     let zones: BTreeMap<_, _> = nodes.values().map(|node| ((&node.locality.zone, &node.locality.region), *node)).collect();
-    let zones = zones.into_values().collect();
+    let zones: Vec<_> = zones.into_values().collect();
+    let candidates = survey.update(state, observed, nodes.keys().copied().collect(), &zones);
+    let totals = nodes.keys().map(|node| (*node, survey.total(*node))).collect();
     let mut search = Search { state, observed, failed, now, capacity, nodes, zones, totals, incoming: BTreeMap::new(), found: Vec::new() };
-    let mut components = Vec::new();
-    for app in state.apps() {
-        let serving: Vec<&Placement> =
-            state.placements_of(&app.id).filter(|one| one.should_run() && Some(one.revision) == app.serving).collect();
-        serving.iter().for_each(|placement| search.add_to_total(placement.node, 1));
-        match under_way.get(&app.id) {
-            Some(moves) => moves.iter().for_each(|one| search.count_under_way(one, &serving)),
-            None if is_settled(observed, app) => components.extend(search.movable_components(app, &serving)),
-            None => {}
-        }
+    for (app, moves) in under_way.iter().filter_map(|(app, moves)| Some((state.app(app)?, moves))) {
+        let serving = serving_placements(state, app);
+        moves.iter().for_each(|one| search.count_under_way(one, &serving));
     }
+    let may_move = |app: &&AppRecord| !under_way.contains_key(&app.id) && is_settled(observed, app);
+    let apps = candidates.iter().filter_map(|app| state.app(app));
+    let mut components: Vec<_> = apps.filter(may_move).flat_map(|app| search.movable_components(app)).collect();
     components.iter_mut().for_each(|component| while search.follow(component) {});
     components.retain(|component| !component.workload.rules().packs());
     components.iter_mut().for_each(|component| while search.spread(component) {});
-    let tied = tied_components(state);
-    components.retain(|component| !tied.contains(&component.id));
-    state.regions().for_each(|region| search.level(&mut components, region));
+    if state.regions().any(|region| search.is_uneven(region)) {
+        let others = state.apps().filter(|app| !candidates.contains(&app.id));
+        components.extend(others.filter(may_move).flat_map(|app| search.movable_components(app)));
+        let tied = tied_components(state);
+        components.retain(|component| !component.workload.rules().packs() && !tied.contains(&component.id));
+        state.regions().for_each(|region| search.level(&mut components, region));
+    }
     search.found
 }
 
@@ -122,7 +125,8 @@ impl<'a> Search<'a> {
     }
 
     /// The components of `app` that have a scale, allow moves, and have all their instances ready.
-    fn movable_components(&self, app: &'a AppRecord, serving: &[&'a Placement]) -> Vec<Movable<'a>> {
+    fn movable_components(&self, app: &'a AppRecord) -> Vec<Movable<'a>> {
+        let serving = serving_placements(self.state, app);
         let Some(revision) = self.state.revision(&app.id, app.target_revision()) else { return Vec::new() };
         let movable = |workload: Workload<'a>| {
             let spec = workload.spec;
@@ -148,6 +152,11 @@ impl<'a> Search<'a> {
         let is_packed = |one: &Workload<'_>| one.rules().packs() && !self.state.has_regions();
         let allows_moves = |one: &Workload<'_>| revision.frozen.rebalances(&one.spec.name) && !is_packed(one) && !is_suspect(one);
         Workload::all(revision).filter(|one| app.scale.contains_key(&one.spec.name)).filter(allows_moves).filter_map(movable).collect()
+    }
+
+    fn is_uneven(&self, region: &str) -> bool {
+        let totals: Vec<usize> = self.state.workers_in(region).filter_map(|node| self.totals.get(&node.id).copied()).collect();
+        totals.iter().min().zip(totals.iter().max()).is_some_and(|(least, most)| least + tolerance(&totals) < *most)
     }
 
     fn is_full(&self) -> bool {

@@ -192,3 +192,10 @@ fn bookings_taints_and_anti_affinity_count_as_in_placement() {
         assert_eq!((demand(&cluster, &[]).nodes_wanted, needed(&cluster, &[])), expected, "{field}, {instances} instances, {labels:?}");
     }
 }
+
+#[test]
+fn names_the_full_region_that_a_component_selects() {
+    let cluster = cluster(&[("server", 512, &["region=eu"]), ("far", 128, &["region=ap"])], &[("shop", 2, 100, "region=ap")]);
+    let regions: Vec<_> = demand(&cluster, &[]).shortages.into_iter().map(|shortage| shortage.region).collect();
+    assert_eq!(regions, [Some("ap".to_owned())]);
+}

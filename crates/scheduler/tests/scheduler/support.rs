@@ -79,7 +79,7 @@ impl TestCluster {
             now: Timestamp(1_000_000),
             schema: SCHEMA,
             rules: Rules::new(),
-            rebalancer: Rebalancer::default(),
+            rebalancer: Rebalancer::checking(),
             pending: PendingClock::default(),
             planner: scheduler::Planner::default(),
         }
