@@ -27,7 +27,7 @@ use crate::{
     },
     https_redirect::Ports,
     limits::{ENCODERS_MAX, Limits},
-    live_table::Publisher,
+    publisher::Publisher,
     state::GatewayState,
     table::RoutingTable,
     target::Target,
@@ -143,13 +143,13 @@ impl Handle {
     /// The same for instances that may have room for fewer requests than their capacity. `room_of` must not call the
     /// gateway.
     pub fn publish_with_rooms(&self, table: Arc<RoutingTable>, room_of: impl Fn(&Target) -> Option<Box<dyn Room>>) {
-        if table.requires_tls && self.shared.ports.is_none() && !self.shared.warned_no_tls.swap(true, Ordering::Relaxed) {
+        let requires_tls = self.shared.publisher.publish(table, &room_of);
+        if requires_tls && self.shared.ports.is_none() && !self.shared.warned_no_tls.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 help = "start the node with --https",
                 "routes redirect to HTTPS, but this node has no TLS listener: it serves them over HTTP"
             );
         }
-        self.shared.publisher.publish(table, &room_of);
     }
 
     /// Replaces the ready instances on other nodes for the given components. Takes effect at once, without a new
@@ -209,7 +209,7 @@ impl Handle {
         self.shared.sockets.broadcast(broadcast);
     }
 
-    /// The load of every component on this node since it was first routed.
+    /// The load of the components whose app has instances on this node, or has had requests at this gateway lately.
     pub fn load_stats(&self) -> Vec<LoadStats> {
         self.shared.publisher.load_stats()
     }

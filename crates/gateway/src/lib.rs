@@ -7,6 +7,7 @@
 //! [`table`] is the pure core.
 
 mod acme_challenge;
+mod app_state;
 mod backend;
 mod balance;
 pub mod body;
@@ -33,6 +34,7 @@ pub mod mesh;
 mod normalize;
 mod policy;
 mod preflight;
+mod publisher;
 mod random;
 mod readiness;
 mod readmission;

@@ -295,3 +295,9 @@ impl Limits {
         self.buffer_bytes_max / 4
     }
 }
+
+/// Interval at which a new table also removes what earlier ones have left: a rollout of a thousand apps does not read them all each time.
+pub const LEFTOVER_SWEEP_EVERY: Duration = Duration::from_secs(1);
+
+/// How long after its last request an app without local instances is still in the load statistics: longer than any average of them.
+pub const LOAD_REPORTED_FOR: Duration = Duration::from_secs(15);

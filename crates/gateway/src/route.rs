@@ -70,6 +70,7 @@ where
             Err(refusal) => return Either::Left(ready(Err(refusal))),
         };
         let _ = exchange.component.set(backend.component.clone());
+        exchange.connection.gateway.publisher.report_load_of(&backend.component);
         // A socket is checked by its session.
         if request.extensions().get::<Link>().is_none() && !address.is_socket && exchange.method != http::Method::CONNECT {
             let _ = exchange.route.set(route.clone());
@@ -103,7 +104,7 @@ where
 
 fn answer_challenge<B>(table: &RoutingTable, address: &HostAndPath, request: &Request<B>) -> Option<Refusal> {
     let thumbprint = table.acme_thumbprint.as_ref()?;
-    let token = acme_challenge::token(request.uri().path()).filter(|_| table.acme_hosts.contains(&address.host))?;
+    let token = acme_challenge::token(request.uri().path()).filter(|_| table.acme_hosts.contains_key(&address.host))?;
     Some(acme_challenge::answer(token, thumbprint))
 }
 

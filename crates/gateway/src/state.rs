@@ -18,8 +18,8 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use crate::{
     https_redirect::Ports,
     limits::Limits,
-    live_table::Publisher,
     policy::rate_limit::RateLimiter,
+    publisher::Publisher,
     telemetry::{access::AccessLog, metrics::Metrics, trace::Sampling},
     websocket::channels::Sockets,
 };

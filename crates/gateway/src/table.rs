@@ -6,10 +6,11 @@
 //! routes match the headers but not the method ends the search with 405.
 
 pub(crate) mod builder;
+mod update;
 
 use std::{
-    collections::{BTreeSet, HashMap, HashSet},
-    sync::Arc,
+    collections::BTreeSet,
+    sync::{Arc, Weak},
     time::Duration,
 };
 
@@ -21,6 +22,7 @@ use model::{
     release::ReleaseRule,
     rollout::Split,
 };
+use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 
 use crate::{
     host,
@@ -126,28 +128,46 @@ pub enum TableError {
     },
 }
 
-/// All routes of a gateway. Immutable; a change is a new table.
-#[derive(Debug, Default)]
+/// All routes of a gateway. Immutable; a change is a new table, which shares the routes of all other apps with this one.
+#[derive(Debug, Clone, Default)]
 pub struct RoutingTable {
-    exact: HashMap<Box<str>, HostRoutes>,
+    exact: HashTrieMapSync<Box<str>, HostRoutes>,
     /// By suffix without the `*.`.
-    wildcard: HashMap<Box<str>, HostRoutes>,
+    wildcard: HashTrieMapSync<Box<str>, HostRoutes>,
     any: HostRoutes,
-    pub(crate) instances: Vec<Instances>,
+    pub(crate) apps: HashTrieMapSync<AppId, Arc<AppTable>>,
     /// Components that others on this node may call.
-    links: HashMap<ComponentId, Arc<Route>>,
-    /// Some route redirects to HTTPS.
-    pub(crate) requires_tls: bool,
-    pub(crate) releases: HashMap<AppId, TableRelease>,
+    links: HashTrieMapSync<ComponentId, Arc<Route>>,
+    pub(crate) releases: RedBlackTreeMapSync<AppId, TableRelease>,
     /// The apps by their preview tokens.
-    pub(crate) previews: HashMap<String, AppId>,
-    /// The hosts whose challenges are answered, with the thumbprint of the account.
-    pub(crate) acme_hosts: HashSet<String>,
+    pub(crate) previews: HashTrieMapSync<String, AppId>,
+    /// The hosts whose challenges are answered, each with the number of its routes, and the thumbprint of the account.
+    pub(crate) acme_hosts: HashTrieMapSync<String, u32>,
     pub(crate) acme_thumbprint: Option<String>,
+    /// The table that it was made from, and the apps in which it may differ from that.
+    origin: (Weak<RoutingTable>, Arc<[AppId]>),
+}
+
+/// All that one app adds to a table.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct AppTable {
+    pub(crate) instances: Vec<Instances>,
+    /// Of both revisions of a release, as are the links.
+    routes: Vec<Arc<Route>>,
+    links: Vec<Arc<Route>>,
+    release: Option<ReleaseRule>,
+    acme_hosts: Vec<String>,
+}
+
+impl AppTable {
+    /// Whether a route redirects to HTTPS.
+    pub(crate) fn requires_tls(&self) -> bool {
+        self.routes.iter().any(|route| route.rule.https == Https::Redirect)
+    }
 }
 
 /// The release of an app.
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub(crate) struct TableRelease {
     pub(crate) rule: ReleaseRule,
     /// The routes and links of the revision that does not serve. Their instances are in the outer table.
@@ -175,24 +195,25 @@ fn issuer_of(rule: &RouteRule) -> Option<&JwtAuth> {
 }
 
 /// A rule in the form that requests are matched against.
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub struct Route {
     /// The rule.
     pub rule: RouteRule,
-    /// Index of its [`Instances`] in the table.
+    /// Index of its [`Instances`] among those of its app.
     pub(crate) target: usize,
     methods: Vec<Method>,
     pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
 }
 
-#[derive(Debug, Default)]
+/// The routes of one path are in the order of their apps, and those of one app in the order in which they were added.
+#[derive(Debug, Clone, Default)]
 struct HostRoutes {
-    exact: HashMap<Box<str>, Vec<Arc<Route>>>,
+    exact: RedBlackTreeMapSync<Box<str>, Vec<Arc<Route>>>,
     /// By prefix without a final `/`, so the root is the empty string.
-    prefix: HashMap<Box<str>, Vec<Arc<Route>>>,
+    prefix: RedBlackTreeMapSync<Box<str>, Vec<Arc<Route>>>,
     /// The routes with `parameters` by their path, the most specific first.
     patterns: Vec<Vec<Arc<Route>>>,
-    /// Path elements of the longest prefix: no lookup goes deeper.
+    /// Path elements of the longest prefix that it has had: no lookup goes deeper.
     depth_max: usize,
 }
 
@@ -250,11 +271,11 @@ impl RoutingTable {
 
     /// Whether any route has `host`, exactly or by a wildcard.
     pub fn has_host(&self, host: &str) -> bool {
-        self.hosts(host).any(|routes| routes.routes().next().is_some())
+        self.hosts(host).any(|routes| !routes.is_empty())
     }
 
     pub(crate) fn has_several_hosts(&self) -> bool {
-        self.exact.len() > 1 || !self.wildcard.is_empty()
+        self.exact.size() > 1 || !self.wildcard.is_empty()
     }
 
     /// The hosts of all routes, as written in them.
@@ -270,7 +291,7 @@ impl RoutingTable {
 
     /// The routes of the most specific host pattern that matches `host` and has any.
     pub(crate) fn routes_of<'t>(&'t self, host: &str) -> impl Iterator<Item = &'t Arc<Route>> + use<'t> {
-        self.hosts(host).find(|routes| routes.routes().next().is_some()).into_iter().flat_map(HostRoutes::routes)
+        self.hosts(host).find(|routes| !routes.is_empty()).into_iter().flat_map(HostRoutes::routes)
     }
 
     /// The route of requests from other components to `component`.
@@ -278,9 +299,18 @@ impl RoutingTable {
         self.links.get(component)
     }
 
-    /// The instances of the table, in the order they were added.
-    pub fn instances(&self) -> &[Instances] {
-        &self.instances
+    /// The instances of `app`, in the order they were added.
+    pub fn instances(&self, app: &AppId) -> &[Instances] {
+        self.apps.get(app).map_or(&[], |part| &part.instances)
+    }
+
+    /// The apps in which it may differ from `earlier`: all, unless it was made from that.
+    pub(crate) fn apps_changed_since(&self, earlier: &Self) -> BTreeSet<AppId> {
+        let (base, changed) = &self.origin;
+        if std::ptr::eq(base.as_ptr(), earlier) {
+            return changed.iter().cloned().collect();
+        }
+        self.apps.keys().chain(earlier.apps.keys()).cloned().collect()
     }
 
     /// The routes of all host patterns that match `host`, most specific first.
@@ -291,7 +321,27 @@ impl RoutingTable {
     }
 }
 
+/// Equal tables give equal answers, however they were made.
+impl PartialEq for RoutingTable {
+    fn eq(&self, other: &Self) -> bool {
+        let Self { exact, wildcard, any, apps, links, releases, previews, acme_hosts, acme_thumbprint, origin: _ } = self;
+        (exact, wildcard, any, apps, links) == (&other.exact, &other.wildcard, &other.any, &other.apps, &other.links)
+            && (releases, previews, acme_hosts, acme_thumbprint)
+                == (&other.releases, &other.previews, &other.acme_hosts, &other.acme_thumbprint)
+    }
+}
+
+impl PartialEq for HostRoutes {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.exact, &self.prefix, &self.patterns) == (&other.exact, &other.prefix, &other.patterns)
+    }
+}
+
 impl HostRoutes {
+    fn is_empty(&self) -> bool {
+        self.exact.is_empty() && self.prefix.is_empty() && self.patterns.is_empty()
+    }
+
     fn routes(&self) -> impl Iterator<Item = &Arc<Route>> {
         self.exact.values().chain(self.prefix.values()).chain(&self.patterns).flatten()
     }
@@ -331,33 +381,6 @@ impl HostRoutes {
             }
         }
         RouteMatch::NotFound
-    }
-
-    fn of<'t>(by_host: &'t mut HashMap<Box<str>, HostRoutes>, host: &str) -> &'t mut HostRoutes {
-        by_host.entry(host.into()).or_default()
-    }
-
-    fn add(&mut self, route: Route) {
-        let path = route.rule.path.clone();
-        if route.rule.parameters {
-            match self
-                .patterns
-                .iter_mut()
-                .find(|known| pattern::shape(&known[0].rule.path) == pattern::shape(&path) && known[0].rule.exact == route.rule.exact)
-            {
-                Some(known) => known.push(Arc::new(route)),
-                None => {
-                    let place = self.patterns.partition_point(|known| known[0].path_rank() >= route.path_rank());
-                    self.patterns.insert(place, vec![Arc::new(route)]);
-                }
-            }
-        } else if route.rule.exact {
-            self.exact.entry(path.into()).or_default().push(Arc::new(route));
-        } else {
-            let prefix = path.trim_end_matches('/');
-            self.depth_max = self.depth_max.max(prefix.matches('/').count());
-            self.prefix.entry(prefix.into()).or_default().push(Arc::new(route));
-        }
     }
 }
 

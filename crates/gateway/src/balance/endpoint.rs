@@ -28,7 +28,7 @@ use crate::{
         room::Room,
     },
     clock,
-    limits::REFUSED_BACKOFF,
+    limits::{REFUSED_BACKOFF, WITHDRAWN_GRACE},
     random,
     target::{EndpointLocation, Target},
 };
@@ -200,6 +200,12 @@ impl EndpointState {
     /// When it left the table; zero while it is in it.
     pub(crate) fn withdrawn_at(&self) -> u64 {
         self.withdrawn_at.load(Ordering::SeqCst)
+    }
+
+    /// Whether it has left the table so recently that it still takes the requests of other gateways.
+    pub(crate) fn is_in_grace(&self, now: u64) -> bool {
+        let withdrawn_at = self.withdrawn_at();
+        withdrawn_at > 0 && now < withdrawn_at + WITHDRAWN_GRACE.as_micros() as u64 && !self.is_aborted()
     }
 
     /// Admits one request, unless it is full or has `limit` requests.

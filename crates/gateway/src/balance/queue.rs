@@ -6,7 +6,7 @@ use std::{
     collections::VecDeque,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError, Weak,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     task::{Wake, Waker},
 };
@@ -35,6 +35,8 @@ pub(crate) struct ComponentState {
     pub(crate) id: ComponentId,
     pub(crate) metrics: ComponentMetrics,
     pub(crate) baseline: Baseline,
+    /// A request has made it a part of the load statistics.
+    pub(crate) is_reported: AtomicBool,
     /// Length of the queue, read without the lock at the start and end of every request.
     waiting: AtomicUsize,
     queue: Mutex<Queue>,
@@ -105,7 +107,14 @@ pub(crate) enum Admission {
 
 impl ComponentState {
     pub(crate) fn new(id: ComponentId) -> Self {
-        Self { id, metrics: ComponentMetrics::new(), baseline: Baseline::default(), waiting: AtomicUsize::new(0), queue: Mutex::default() }
+        Self {
+            id,
+            metrics: ComponentMetrics::new(),
+            baseline: Baseline::default(),
+            is_reported: AtomicBool::new(false),
+            waiting: AtomicUsize::new(0),
+            queue: Mutex::default(),
+        }
     }
 
     /// A permit without queueing, if the queue is empty and an endpoint has room. Nearly all requests take this path,
@@ -170,6 +179,11 @@ impl ComponentState {
     /// The length of the queue.
     pub(crate) fn waiting(&self) -> usize {
         self.waiting.load(Ordering::SeqCst)
+    }
+
+    /// Whether a request waits, or is at an instance on any node.
+    pub(crate) fn has_requests(&self) -> bool {
+        self.waiting() > 0 || self.metrics.open_requests() > 0
     }
 
     /// Gives free slots to queued requests, longest waiter first.

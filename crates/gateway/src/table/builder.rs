@@ -1,6 +1,6 @@
 //! Builds a routing table, and refuses rules that no request can match.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use http::{HeaderName, HeaderValue, Method, uri::PathAndQuery};
 use model::{
@@ -10,17 +10,18 @@ use model::{
     release::ReleaseRule,
 };
 
-use super::{HostRoutes, Instances, Route, RouteRule, RoutingTable, TableError, TableRelease, issuer_of};
+use super::{AppTable, Instances, Route, RouteRule, RoutingTable, TableError};
 use crate::{
     host,
     limits::{LINK_TIMEOUT, UNLISTED_QUEUE_LENGTH, UNLISTED_QUEUE_WAIT},
 };
 
-/// Builds a [`RoutingTable`].
+/// Builds a [`RoutingTable`]. An app that it is given anything of has only that in the new table.
 #[derive(Debug, Default)]
 pub struct TableBuilder {
-    table: RoutingTable,
-    targets: HashMap<(ComponentId, RevisionNumber), usize>,
+    base: Arc<RoutingTable>,
+    apps: BTreeMap<AppId, AppTable>,
+    acme_thumbprint: Option<String>,
 }
 
 impl TableBuilder {
@@ -29,10 +30,21 @@ impl TableBuilder {
         Self::default()
     }
 
+    /// A table that keeps the other apps of `base`. Building it, and publishing it after `base`, reads none of them.
+    pub fn changing(base: Arc<RoutingTable>) -> Self {
+        Self { acme_thumbprint: base.acme_thumbprint.clone(), base, apps: BTreeMap::new() }
+    }
+
+    /// Removes all of `app`.
+    pub fn clear(&mut self, app: &AppId) {
+        *self.part(app) = AppTable::default();
+    }
+
     /// Adds or replaces the instances of a component at a revision.
     pub fn instances(&mut self, instances: Instances) {
         let target = self.target(&instances.component, instances.revision);
-        self.table.instances[target] = instances;
+        let part = self.part(&instances.component.app);
+        part.instances[target] = instances;
     }
 
     /// Adds a route. A component without [`Instances`] is served by other nodes, with the queue settings of
@@ -66,19 +78,7 @@ impl TableBuilder {
             return Err(TableError::Host { component: rule.component, host: rule.host });
         }
         let target = self.target(&rule.component, rule.revision);
-        if let Some(release) = issuer_of(&rule).and_then(|_| self.table.releases.get_mut(&rule.component.app)) {
-            release.with_tokens.push(rule.clone());
-        }
-        self.table.requires_tls |= rule.https == Https::Redirect;
-        let table = self.table_of(&rule.component, rule.revision);
-        let routes = match rule.host.as_str() {
-            "*" => &mut table.any,
-            host => match host.strip_prefix("*.") {
-                Some(suffix) => HostRoutes::of(&mut table.wildcard, suffix),
-                None => HostRoutes::of(&mut table.exact, host),
-            },
-        };
-        routes.add(Route { rule, target, methods, headers });
+        self.part(&rule.component.app).routes.push(Arc::new(Route { rule, target, methods, headers }));
         Ok(())
     }
 
@@ -103,38 +103,44 @@ impl TableBuilder {
         };
         let target = self.target(component, revision);
         let route = Route { rule, target, methods: Vec::new(), headers: Vec::new() };
-        self.table_of(component, revision).links.insert(component.clone(), Arc::new(route));
+        self.part(&component.app).links.push(Arc::new(route));
     }
 
-    /// Answers the challenges of an issuer for `hosts`, as the account with `thumbprint`.
-    pub fn acme(&mut self, thumbprint: &str, hosts: impl Iterator<Item = String>) {
-        self.table.acme_hosts.extend(hosts);
-        self.table.acme_thumbprint = (!self.table.acme_hosts.is_empty()).then(|| thumbprint.to_owned());
+    /// Answers the challenges of an issuer for `host`, which `app` has a route of.
+    pub fn acme_host(&mut self, app: &AppId, host: String) {
+        self.part(app).acme_hosts.push(host);
     }
 
-    /// Adds the release of `app`. Routes and links of both its revisions must follow.
+    /// Sets the account as which challenges are answered; without one none is.
+    pub fn acme_account(&mut self, thumbprint: Option<String>) {
+        self.acme_thumbprint = thumbprint;
+    }
+
+    /// Adds the release of `app`, which needs the routes and links of both its revisions.
     pub fn release(&mut self, app: &AppId, rule: ReleaseRule) {
-        self.table.previews.extend(rule.preview.clone().map(|token| (token, app.clone())));
-        self.table.releases.insert(app.clone(), TableRelease { rule, second: RoutingTable::default(), with_tokens: Vec::new() });
-    }
-
-    fn table_of(&mut self, component: &ComponentId, revision: RevisionNumber) -> &mut RoutingTable {
-        if self.table.releases.get(&component.app).is_none_or(|release| release.second_revision() != revision) {
-            return &mut self.table;
-        }
-        &mut self.table.releases.get_mut(&component.app).expect("it was just found").second
+        self.part(app).release = Some(rule);
     }
 
     /// The table.
     pub fn build(self) -> Arc<RoutingTable> {
-        Arc::new(self.table)
+        let origin = (Arc::downgrade(&self.base), self.apps.keys().cloned().collect());
+        let mut table = RoutingTable { origin, acme_thumbprint: self.acme_thumbprint, ..RoutingTable::clone(&self.base) };
+        for (app, part) in self.apps {
+            table.replace_app(&app, part);
+        }
+        Arc::new(table)
+    }
+
+    fn part(&mut self, app: &AppId) -> &mut AppTable {
+        self.apps.entry(app.clone()).or_default()
     }
 
     fn target(&mut self, component: &ComponentId, revision: RevisionNumber) -> usize {
-        let instances = &mut self.table.instances;
-        *self.targets.entry((component.clone(), revision)).or_insert_with(|| {
+        let instances = &mut self.part(&component.app).instances;
+        instances.iter().position(|known| known.component == *component && known.revision == revision).unwrap_or_else(|| {
             let component = component.clone();
             let (queue_length, queue_wait) = (UNLISTED_QUEUE_LENGTH, UNLISTED_QUEUE_WAIT);
+            instances.reserve_exact(1);
             instances.push(Instances { component, revision, queue_length, queue_wait, endpoints: Vec::new() });
             instances.len() - 1
         })

@@ -62,7 +62,8 @@ pub struct LoadStats {
     pub finished: u64,
     /// Requests in the queue of this node.
     pub waiting: u32,
-    /// Requests that entered at this gateway and have ended, wherever they were served.
+    /// Requests that entered at this gateway and have ended, wherever they were served. It starts at zero whenever the component returns
+    /// to these statistics.
     pub entered: u64,
     /// Those that an instance has now.
     pub entered_open: u32,
@@ -115,6 +116,8 @@ pub(crate) struct ComponentMetrics {
 struct Load {
     request_micros: AtomicI64,
     finished: AtomicU64,
+    /// The requests that had ended when it last left the statistics.
+    entered_before: AtomicU64,
 }
 
 impl ComponentMetrics {
@@ -209,10 +212,6 @@ impl ComponentMetrics {
         if endpoint.is_local() { &self.in_flight } else { &self.at_other_nodes }
     }
 
-    pub(crate) fn is_busy(&self) -> bool {
-        self.open_requests() > 0
-    }
-
     /// At local instances and at other nodes.
     pub(crate) fn open_requests(&self) -> u64 {
         self.in_flight.load(Ordering::Relaxed) + self.at_other_nodes.load(Ordering::Relaxed)
@@ -233,10 +232,18 @@ impl ComponentMetrics {
             in_flight_seconds: self.load.request_micros.load(Ordering::Relaxed).max(0) as f64 / 1e6,
             finished: self.load.finished.load(Ordering::Relaxed),
             waiting: u32::try_from(waiting).unwrap_or(u32::MAX),
-            entered: self.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).sum(),
+            entered: self.ended().saturating_sub(self.load.entered_before.load(Ordering::Relaxed)),
             entered_open: u32::try_from(entered_open).unwrap_or(u32::MAX),
             instances,
         }
+    }
+
+    pub(crate) fn restart_entered(&self) {
+        self.load.entered_before.store(self.ended(), Ordering::Relaxed);
+    }
+
+    fn ended(&self) -> u64 {
+        self.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).sum()
     }
 
     /// The number of requests by status code or class.

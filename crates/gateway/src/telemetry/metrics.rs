@@ -2,14 +2,14 @@
 //! values are components of the current table or from a closed list.
 
 use std::{
+    collections::BTreeMap,
     fmt,
     sync::{
-        Arc, OnceLock, PoisonError,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
 };
 
-use arc_swap::ArcSwap;
 use certificates::CertificateSet;
 use model::{Code, id::ComponentId};
 use prometheus_client::{
@@ -76,7 +76,7 @@ pub struct Metrics {
 
 #[derive(Default)]
 struct Inner {
-    components: ArcSwap<Vec<Arc<ComponentState>>>,
+    components: Mutex<BTreeMap<ComponentId, Arc<ComponentState>>>,
     refused: [AtomicU64; REFUSAL_CODES.len()],
     connections: [AtomicU64; ListenerKind::LABELS.len()],
     connections_open: [AtomicU64; ListenerKind::LABELS.len()],
@@ -98,19 +98,27 @@ impl Metrics {
 
     /// The counters of all components, ordered by id, and of connections.
     pub fn stats(&self) -> GatewayStats {
-        let components = self.inner.components.load();
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         GatewayStats {
-            components: components.iter().map(|component| component.metrics.stats(&component.id, component.waiting())).collect(),
+            components: self.components().values().map(|component| component.metrics.stats(&component.id, component.waiting())).collect(),
             connections: self.inner.connections.iter().map(load).sum(),
             connections_open: self.inner.connections_open.iter().map(load).sum(),
         }
     }
 
-    /// Replaces the exported components.
-    pub(crate) fn set_components(&self, mut components: Vec<Arc<ComponentState>>) {
-        components.sort_by(|one, two| one.id.cmp(&two.id));
-        self.inner.components.store(Arc::new(components));
+    /// A new component, which is exported until it is removed.
+    pub(crate) fn add_component(&self, id: &ComponentId) -> Arc<ComponentState> {
+        let component = Arc::new(ComponentState::new(id.clone()));
+        self.components().insert(id.clone(), component.clone());
+        component
+    }
+
+    pub(crate) fn remove_component(&self, id: &ComponentId) {
+        self.components().remove(id);
+    }
+
+    fn components(&self) -> MutexGuard<'_, BTreeMap<ComponentId, Arc<ComponentState>>> {
+        self.inner.components.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Counts a response that the gateway made itself.
@@ -194,7 +202,7 @@ impl Collector for Metrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         // Idle components would add megabytes to each scrape.
         let is_used = |component: &&Arc<ComponentState>| component.waiting() > 0 || component.metrics.is_used();
-        let components: Vec<_> = self.inner.components.load().iter().filter(is_used).cloned().collect();
+        let components: Vec<_> = self.components().values().filter(is_used).cloned().collect();
         encode_by_code(&components, &mut encoder)?;
         encode_durations(&components, &mut encoder)?;
         encode_refused(&components, &mut encoder)?;

@@ -264,7 +264,8 @@ async fn answers_challenges_before_routes_and_only_for_hosts_that_order() {
             .route(RouteRule { host: host.to_owned(), policy: with_keys(json!({}), &["ada"]), ..rule("hello/web", 1) })
             .expect("a route");
     }
-    builder.acme("print", ["hello.localhost".to_owned()].into_iter());
+    builder.acme_account(Some("print".to_owned()));
+    builder.acme_host(&"hello".parse().expect("an app"), "hello.localhost".to_owned());
     let bench = Bench::with(BenchOptions { table: builder.build(), ..BenchOptions::default() });
     let challenge = |token: &str| get(&format!("/.well-known/acme-challenge/{token}"));
     let token = "LoqXcYV8q5ONbJQxbmR7SCTNo3tiAXDfowyjxAjEuX0";

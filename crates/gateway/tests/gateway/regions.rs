@@ -1,15 +1,20 @@
 //! Requests stay in their region, else go to the nearest, and the health path shows a cut. In virtual time.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use gateway::{RemoteEndpoints, RemoteNode};
-use model::id::NodeId;
+use gateway::{Instances, IssuerKeys, RemoteEndpoints, RemoteNode, RouteRule, TableBuilder};
+use model::{
+    id::{Index, NodeId, RevisionNumber},
+    release::ReleaseRule,
+    rollout::{RolloutSpec, Split},
+};
 
 use crate::{
     memory::{MemoryBench, after},
     queue_wait::{WAIT, without_instance},
     retries::{FakeNode, ready_on},
-    support::Reply,
+    support::{Reply, one_endpoint, rule, table},
+    tokens::{fetched_keys, with_issuer},
 };
 
 /// Node 1 is in this region, 2 in the far one `ap`, and 3 in the near one `us`.
@@ -79,5 +84,66 @@ async fn the_health_path_knows_a_lost_neighbor_without_the_control_plane() {
     for (is_unreached, status) in [(true, 503), (false, 200)] {
         edge.handle.set_unreached(NodeId(1), is_unreached);
         assert_eq!(ask(&edge, "10.0.0.1", "/.shoal/ready/hello.localhost").await.status, status);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_health_path_waits_for_the_keys_of_an_issuer() {
+    let edge = with_nodes(&[1]);
+    for (keys, status) in [(Arc::<IssuerKeys>::default(), 503), (fetched_keys(), 200)] {
+        edge.handle.publish(table(&[], |rule| rule.policy = with_issuer(&keys)));
+        assert_eq!(ask(&edge, "10.0.0.1", "/.shoal/ready/hello.localhost").await.status, status);
+    }
+}
+
+/// Every gateway would fail it. While the cluster hears that region, another gateway is better.
+#[tokio::test(start_paused = true)]
+async fn a_route_in_a_region_that_the_cluster_has_lost_does_not_take_its_host_out() {
+    let edge = with_nodes(&[1]);
+    let mut builder = TableBuilder::new();
+    builder.route(rule("hello/web", 1)).expect("a valid route");
+    builder.route(RouteRule { path: "/far".to_owned(), ..rule("hello/far", 1) }).expect("a valid route");
+    edge.handle.publish(builder.build());
+    edge.handle.set_round_trip("ap", None);
+    for (silent, status) in [(false, 503), (true, 200)] {
+        let nodes = vec![RemoteNode { node: NodeId(2), instances: 1, silent, far_region: Some("ap".into()) }];
+        let component = "hello/far".parse().expect("an id");
+        edge.handle.set_remote_endpoints(vec![RemoteEndpoints { component, nodes, ..ready_on(&[]).remove(0) }]);
+        assert_eq!(ask(&edge, "10.0.0.1", "/.shoal/ready/hello.localhost").await.status, status);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_canary_that_is_cut_off_gets_no_request() {
+    let edge = with_nodes(&[]);
+    let (old, new, gate) = (RevisionNumber(1), RevisionNumber(2), RolloutSpec::usual().gate);
+    let split = Split::Weight(100);
+    let mut builder = TableBuilder::new();
+    builder.release(
+        &"hello".parse().expect("an app"),
+        ReleaseRule { id: Index(1), new, old, split, gate, falls_back: false, preview: None, same_triggers: Vec::new() },
+    );
+    let component = rule("hello/web", 1).component;
+    builder.instances(Instances { component, revision: old, queue_length: 9, queue_wait: WAIT, endpoints: one_endpoint(9) });
+    [1, 2].into_iter().for_each(|revision| builder.route(rule("hello/web", revision)).expect("a valid route"));
+    edge.handle.publish(builder.build());
+    let nodes = vec![RemoteNode { node: NodeId(2), instances: 1, silent: false, far_region: Some("ap".into()) }];
+    edge.handle.set_remote_endpoints(vec![RemoteEndpoints { revision: new, nodes, ..ready_on(&[]).remove(0) }]);
+    assert_all_reach(&edge, "node-2").await;
+    edge.handle.set_round_trip("ap", None);
+    let reply = after(Duration::ZERO, edge.get("/")).await;
+    assert!(reply.status == 200 && !reply.body.starts_with("node-2"), "{reply:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_load_of_an_app_elsewhere_is_read_only_while_it_is_asked_here() {
+    let edge = with_nodes(&[1]);
+    let entered = || edge.handle.load_stats().iter().map(|load| load.entered).collect::<Vec<_>>();
+    assert_eq!(entered(), [0; 0]);
+    for _ in 0..2 {
+        edge.get("/").await;
+        assert_eq!(entered(), [1]);
+        tokio::time::sleep(2 * gateway::limits::LOAD_REPORTED_FOR).await;
+        assert_eq!(entered(), [0; 0]);
     }
 }

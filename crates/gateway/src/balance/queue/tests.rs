@@ -109,7 +109,7 @@ fn a_dropped_ticket_frees_its_slot() {
     assert!(last.turn().now_or_never().is_none());
     drop(given);
     drop(last.turn().now_or_never().expect("the unused permit goes to the last waiter"));
-    assert!(!bench.component.metrics.is_busy());
+    assert!(!bench.component.has_requests());
     drop(bench.now(R1));
 }
 

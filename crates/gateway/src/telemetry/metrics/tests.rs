@@ -10,8 +10,7 @@ use super::*;
 fn encodes_metrics_as_text() {
     let mut registry = Registry::with_prefix("shoal");
     let metrics = Metrics::register(&mut registry);
-    let component = Arc::new(ComponentState::new("hello/web".parse().expect("a valid id")));
-    metrics.set_components(vec![component.clone()]);
+    let component = metrics.add_component(&"hello/web".parse().expect("a valid id"));
     component.metrics.record_request(StatusCode::OK, Duration::from_micros(80), 3, 5);
     component.metrics.record_request(StatusCode::OK, Duration::from_secs(60), 0, 5);
     component.metrics.record_request(StatusCode::from_u16(299).expect("a status"), Duration::from_millis(2), 0, 0);
