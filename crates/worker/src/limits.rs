@@ -109,9 +109,14 @@ pub const IDLE_CHECKS_PER_PERIOD: u32 = 4;
 /// Shortest interval between idle checks.
 pub const IDLE_CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// A routing table stays in use for at least this multiple of the time to build it: a node with 10,000 routes spends a
-/// fifth of a core.
-pub const TABLE_INTERVAL_FACTOR: u32 = 4;
+/// Changes after which a reader that has not kept up reads all apps, which then costs about as much.
+pub const CHANGES_KEPT: u64 = 1_024;
+
+/// Bytes of changes that a saved file takes before it is written anew, or as many as it had then if that is more.
+pub const JOURNAL_CHANGE_BYTES_MIN: u64 = 64 << 10;
+
+/// While instances start, the longest pause between two reports for each placement. A report names all of them, and costs a tenth of this.
+pub const REPORT_PAUSE_PER_PLACEMENT: Duration = Duration::from_micros(10);
 
 /// How long an instance stays callable after it left the routing table: a request may have chosen it just before.
 pub const INSTANCE_DRAIN_MIN: Duration = Duration::from_millis(50);
@@ -398,6 +403,9 @@ pub const TASK_LAST_LINES: (usize, usize) = (20, 2_000);
 
 /// Time between two readings of the node's free memory. Buffers and a compiler grow by less than the margin in it.
 pub const MEMORY_READING_EVERY: Duration = Duration::from_millis(200);
+
+/// Readings of the worker's own memory after which it counts as its need: two seconds, far longer than a sandbox takes to end.
+pub const QUIET_READINGS_MIN: u32 = 20;
 
 /// Living nodes that each worker probes: in a cluster of four, all others.
 pub const PROBED_NODES: usize = 3;

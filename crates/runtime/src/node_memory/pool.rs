@@ -114,7 +114,12 @@ impl NodeMemory {
     pub(super) fn try_take(&self, account: &Account, bytes: u64, urgency: Urgency) -> bool {
         let headroom = self.headroom.load(Relaxed);
         let beyond = match urgency {
-            Urgency::Owed if account.is_guaranteed.load(Relaxed) => headroom,
+            Urgency::Owed if account.is_guaranteed.load(Relaxed) => {
+                // Little is left beyond it, so borrowers are ended before the second half is taken.
+                let waits =
+                    self.held.load(Relaxed) + bytes > self.limit(urgency).saturating_add(headroom / 2) && self.has_running_borrower();
+                if waits { headroom / 2 } else { headroom }
+            }
             Urgency::Owed | Urgency::Booked if account.held.load(Relaxed) + bytes <= headroom / 8 => headroom / 2,
             _ => 0,
         };
@@ -170,6 +175,10 @@ impl NodeMemory {
 
     pub(super) fn borrowers(&self) -> MutexGuard<'_, BTreeMap<usize, Borrower>> {
         self.borrowers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn has_running_borrower(&self) -> bool {
+        self.borrowers().values().any(|one| one.holding.account.borrowed() > 0 && !one.holding.is_revoked.load(SeqCst))
     }
 
     /// Without what more urgent ones wait for.

@@ -127,6 +127,24 @@ async fn a_guarantee_holds_after_a_larger_request_and_beside_bookings_that_fill_
 }
 
 #[tokio::test(start_paused = true)]
+async fn borrowers_are_ended_before_a_guarantee_takes_the_last_of_the_headroom() {
+    let node = node();
+    let (owner, borrower) = (tenant(&node, 2 * LIMIT), tenant(&node, 0));
+    owner.account.is_guaranteed.store(true, Relaxed);
+    node.headroom.store(LIMIT, Relaxed);
+    let guaranteed = async {
+        sleep(Duration::from_secs(10)).await;
+        node.set_capacity(node.read().held_bytes);
+        let lease = owner.start(1, WAIT).await.expect("its booking covers it");
+        lease.grow(lease.try_grow(LIMIT - 1)).await.expect("its booking covers it");
+        node.read()
+    };
+    let (fates, after) = tokio::join!(join_all((0..4).map(|_| request(&borrower, 0, LIMIT, 60_000))), guaranteed);
+    assert!(after.held_bytes <= after.capacity_bytes + LIMIT / 2, "{} of {}", after.held_bytes, after.capacity_bytes);
+    assert_eq!(fates.iter().filter(|fate| **fate == Fate::Ended).count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_lasting_overload_refuses_requests_and_ends_none_while_bookings_shift() {
     let node = node();
     let (hungry, steady) = ([2; 16].map(|booked| tenant(&node, booked)), tenant(&node, 24));
