@@ -57,7 +57,7 @@ impl Pace {
         self.millis(3_000, 20_000)
     }
 
-    /// How long a worker may keep changes of other nodes' apps from its disk: it writes the routes of all apps each time.
+    /// How long a worker may keep changes of other nodes' apps from its disk: each write is flushed.
     pub const fn save_delay(self) -> Duration {
         self.millis(0, 5_000)
     }

@@ -118,7 +118,7 @@ impl Inner {
     /// Records an event for every component whose code was compiled.
     fn record_compiled(&mut self, state: &AssignmentState) {
         for (digest, took) in std::mem::take(&mut self.compiled) {
-            let of_it = state.placements().values().filter(|local| local.digest == digest);
+            let of_it = state.placements_of_digest(digest).into_iter().filter_map(|id| state.placements().get(&id));
             let components: BTreeSet<&ComponentId> = of_it.map(|local| &local.key.component).collect();
             for component in components {
                 let message = format!("compiled {} in {:.1} s", component.component, took.as_secs_f64());

@@ -316,7 +316,7 @@ impl<E: Engine> Worker<E> {
         let engine = self.engine.clone();
         let filter = move |socket| if engine.is_blocked(socket) { Err("a socket of the cluster itself") } else { Ok(()) };
         let issuers = Issuers::new(self.directories.issuers(), Arc::new(filter));
-        GatewayFeed { issuers, has_own_proxies: !self.settings.trusted_proxies.is_empty() }
+        GatewayFeed::new(issuers, !self.settings.trusted_proxies.is_empty())
     }
 
     /// Starts the agent and the tasks around it.

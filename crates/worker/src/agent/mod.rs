@@ -14,7 +14,7 @@ use std::{
 use api::node::{AssignedFile, AssignedProgram, AssignmentPart};
 use model::{
     Code,
-    id::{Digest, PlacementId},
+    id::{AppId, Digest, PlacementId},
 };
 use tokio::{
     sync::{mpsc, oneshot, watch},
@@ -33,7 +33,7 @@ use crate::{
     },
     backoff::Backoff,
     control_plane::AssignmentOffer,
-    limits::{INSTANCE_DRAIN_MIN, INSTANCE_DRAIN_REMOTE_MIN, STEP_TRIES_MAX, TABLE_INTERVAL_FACTOR},
+    limits::{INSTANCE_DRAIN_MIN, INSTANCE_DRAIN_REMOTE_MIN, STEP_TRIES_MAX},
     programs::{
         ProgramSlot, Programs,
         engine::{Engine, JobError, RetryPolicy},
@@ -58,7 +58,7 @@ enum Wake<E: Engine> {
     HealthChanged(ProgramKey, PlacementState),
     /// A draining instance has no requests any more.
     Drained(PlacementId),
-    /// A table or a precompilation is due.
+    /// A precompilation is due.
     Timer,
     /// The worker stops; the gateway drains the requests.
     Stop,
@@ -100,12 +100,6 @@ struct RunningAgent<E: Engine> {
     checks: HealthChecks<Programs<E>>,
     /// Artifacts whose code file cannot be opened; their code is compiled again.
     unusable_code: HashSet<Digest>,
-    /// The gateway's table is older than the state.
-    table_changed: bool,
-    /// The gateway keeps its table until then, unless `publish_now` is set.
-    table_due: Instant,
-    /// An instance leaves the table, which must not wait.
-    publish_now: bool,
     /// Guest files of every program that has some, until it is removed.
     files: BTreeMap<ProgramKey, Vec<AssignedFile>>,
     /// Removes unused guest files.
@@ -132,9 +126,6 @@ impl<E: Engine> Agent<E> {
             active_jobs: HashSet::new(),
             failures: BTreeMap::new(),
             unusable_code: HashSet::new(),
-            table_changed: true,
-            table_due: Instant::now(),
-            publish_now: false,
             files: BTreeMap::new(),
             file_removal: None,
             precompile: PrecompileQueue::default(),
@@ -170,10 +161,7 @@ impl<E: Engine> Agent<E> {
 
 impl<E: Engine> RunningAgent<E> {
     async fn wait(&mut self, offers: &mut mpsc::Receiver<AssignmentOffer>, stop: &CancellationToken) -> Wake<E> {
-        let mut look = if self.table_changed { self.table_due.saturating_duration_since(Instant::now()) } else { Duration::MAX };
-        if self.state.is_settled() {
-            look = look.min(self.precompile.time_until_next(Instant::now()));
-        }
+        let look = if self.state.is_settled() { self.precompile.time_until_next(Instant::now()) } else { Duration::MAX };
         tokio::select! {
             biased;
             () = stop.cancelled() => Wake::Stop,
@@ -214,29 +202,25 @@ impl<E: Engine> RunningAgent<E> {
                 self.agent.jobs.engine.set_bookings(&self.state, &apps);
                 self.track_files(files, more);
                 self.drains.update(&self.state);
-                self.apply_secrets(new_secrets);
+                self.apply_secrets(new_secrets, &apps);
                 checked.iter().for_each(|key| self.update_health_check(key));
                 self.precompile.add(prepare, Instant::now());
                 self.agent.saved_assignment.send_replace(Some(self.state.clone()));
-                self.table_changed = true;
             }
         }
     }
 
-    /// Applies new secret values, and starts the programs that waited for them or have other values now.
-    fn apply_secrets(&mut self, new_secrets: SecretUpdate) {
-        if self.secrets.apply(new_secrets) {
+    /// Applies the secret values that came with `apps`, and starts the programs that waited for them or have other values now.
+    fn apply_secrets(&mut self, new_secrets: SecretUpdate, apps: &[AppId]) {
+        let are_changed = self.secrets.apply(new_secrets);
+        if are_changed {
             self.agent.saved_secrets.send_replace(Arc::new(self.secrets.clone()));
             self.state.retry_waiting_for_secrets();
         }
-        let certificates = self.secrets.certificates(&self.state);
-        self.agent.certificates.send_if_modified(|known| {
-            let differs = **known != certificates;
-            if differs {
-                *known = Arc::new(certificates);
-            }
-            differs
-        });
+        if are_changed || apps.iter().any(|app| self.secrets.has_app(app)) {
+            let certificates = Arc::new(self.secrets.certificates(&self.state));
+            self.agent.certificates.send_if_modified(|known| std::mem::replace(known, certificates) != *known);
+        }
         let mut sites = self.state.take_changed_sites();
         sites.retain(|key| self.state.program(key).is_some_and(|program| self.agent.jobs.sites.has(program.digest)));
         for key in self.state.take_changed_programs().into_iter().chain(sites) {
@@ -349,7 +333,6 @@ impl<E: Engine> RunningAgent<E> {
             PlacementStep::Compile => self.spawn_job(Job::Compile(digest), PlacementState::Compiling),
             PlacementStep::Start => self.start_program(Job::Start(key.clone())),
             PlacementStep::Publish => {
-                self.table_changed = true;
                 self.state.program(&key).map_or(PlacementState::Ready, |program| self.checks.track(program, Health::Unknown))
             }
             PlacementStep::Withdraw => {
@@ -360,8 +343,6 @@ impl<E: Engine> RunningAgent<E> {
                     INSTANCE_DRAIN_MIN
                 };
                 self.drains.begin(placement, local.target(), local.is_moved, callable_for);
-                self.table_changed = true;
-                self.publish_now = true;
                 PlacementState::Draining
             }
             PlacementStep::Drop => {
@@ -393,8 +374,6 @@ impl<E: Engine> RunningAgent<E> {
             let before = self.state.placements().get(&placement).map(|local| &local.state);
             let is_checked = matches!(before, Some(PlacementState::Checking | PlacementState::Unhealthy { .. } | PlacementState::Ready));
             if is_checked && before != Some(state) {
-                self.publish_now |= before == Some(&PlacementState::Ready);
-                self.table_changed = true;
                 self.state.set_state(placement, state.clone());
             }
         }
@@ -406,9 +385,8 @@ impl<E: Engine> RunningAgent<E> {
         if !self.state.is_settled() || !self.precompile.time_until_next(now).is_zero() {
             return;
         }
-        let named: HashSet<Digest> = self.state.digests_to_precompile().collect();
         let jobs = &self.agent.jobs;
-        if let Some(digest) = self.precompile.start_next(now, |digest| named.contains(&digest) && !jobs.has_code(digest)) {
+        if let Some(digest) = self.precompile.start_next(now, |digest| self.state.precompiles(digest) && !jobs.has_code(digest)) {
             self.spawn_job(Job::Fetch(digest), PlacementState::Fetching);
         }
     }
@@ -514,16 +492,9 @@ impl<E: Engine> RunningAgent<E> {
 
     /// Publishes the routing table before the status, so that an instance that is reported as ready can be reached.
     fn publish(&mut self) {
-        if self.table_changed {
-            let begin = Instant::now();
-            if begin < self.table_due && !self.publish_now {
-                return;
-            }
-            let table = self.agent.feed.table(&self.agent.gateway, &self.state, &self.secrets);
+        if let Some(table) = self.agent.feed.next_table(&self.state, &self.secrets) {
+            self.agent.feed.set_trusted_proxies(&self.agent.gateway, &self.state);
             self.agent.gateway.publish_with_rooms(table, |target| self.agent.jobs.engine.room(target));
-            self.table_changed = false;
-            self.publish_now = false;
-            self.table_due = Instant::now() + begin.elapsed() * TABLE_INTERVAL_FACTOR;
         }
         self.agent.status.send_if_modified(|seat| {
             let modified = seat.assignment.version() != self.state.version();

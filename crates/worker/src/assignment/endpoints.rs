@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    path::Path,
     sync::Arc,
     time::Duration,
 };
@@ -11,12 +12,17 @@ use api::{
     pace::{broadcast_pause_max, broadcast_window},
 };
 use gateway::{RemoteEndpoints, RemoteNode};
-use model::id::{AppId, Index, Name, NodeId, RevisionNumber};
+use model::id::{AppId, Index, Name, NodeId};
 use rpds::RedBlackTreeMapSync;
+use serde::Serialize;
 use transport::{ClusterId, KeyDigest, MemberList, NodeIdentity, Role};
 
 use crate::{
-    assignment::state::ProgramKey,
+    assignment::{
+        change_log::ChangeLog,
+        journal::{self, Journaled, PersistError},
+        state::ProgramKey,
+    },
     limits::{PROBED_NEIGHBORS_MAX, PROBED_NODES, PROBED_NODES_MAX},
 };
 
@@ -50,6 +56,7 @@ pub struct EndpointTable {
     index: Index,
     nodes: RedBlackTreeMapSync<NodeId, MeshNode>,
     components: RedBlackTreeMapSync<ProgramKey, Arc<ComponentEndpoints>>,
+    changed: ChangeLog<ProgramKey>,
 }
 
 /// The result of an update.
@@ -108,6 +115,7 @@ impl EndpointTable {
         }
         named_nodes.retain(|node| before.nodes.get(node) != self.nodes.get(node));
         named.retain(|key| before.components.get(key) != self.components.get(key));
+        named.iter().for_each(|key| self.changed.push(key.clone()));
         let is_there =
             |(_, endpoints): &(&ProgramKey, &Arc<ComponentEndpoints>)| endpoints.ready.iter().any(|(node, _)| named_nodes.contains(node));
         if !named_nodes.is_empty() {
@@ -134,10 +142,8 @@ impl EndpointTable {
 
     /// The ready instances of each component of `app`, without those on silent nodes.
     pub fn instances_of(&self, app: &AppId) -> BTreeMap<Name, u32> {
-        // The first name in order.
-        let first = ProgramKey { component: app.component("0".parse().expect("a digit is a name")), revision: RevisionNumber(0) };
         let mut instances = BTreeMap::new();
-        for (key, endpoints) in self.components.range(first..).take_while(|(key, _)| key.component.app == *app) {
+        for (key, endpoints) in self.components.range(ProgramKey::first_of(app)..).take_while(|(key, _)| key.component.app == *app) {
             let heard = endpoints.ready.iter().filter(|(node, _)| self.nodes.get(node).is_some_and(|node| !node.silent));
             // The revisions of a release do the same work.
             let known: &mut u32 = instances.entry(key.component.component.clone()).or_default();
@@ -243,6 +249,15 @@ impl EndpointTable {
         members
     }
 
+    /// The table that a worker has saved in `path`, as an update.
+    pub fn load(path: &Path) -> Result<Option<EndpointUpdate>, PersistError> {
+        let Some((whole, changes)) = journal::read(path)? else { return Ok(None) };
+        let mut table = Self::default();
+        // Each was applied to the one before, so none is stale.
+        std::iter::once(whole).chain(changes).for_each(|update| drop(table.update(update)));
+        Ok(Some(table.snapshot()))
+    }
+
     /// The whole table, as an update.
     pub fn snapshot(&self) -> EndpointUpdate {
         EndpointUpdate {
@@ -252,6 +267,27 @@ impl EndpointTable {
             components: self.components.values().map(|endpoints| (**endpoints).clone()).collect(),
             ..EndpointUpdate::default()
         }
+    }
+}
+
+impl Journaled for EndpointTable {
+    fn whole(&self) -> impl Serialize {
+        self.snapshot()
+    }
+
+    fn change_since(&self, earlier: &Self) -> Option<impl Serialize> {
+        let mut change = EndpointUpdate { index: self.index, ..EndpointUpdate::default() };
+        for key in self.changed.since(&earlier.changed)? {
+            match self.components.get(&key) {
+                Some(endpoints) => change.components.push(ComponentEndpoints::clone(endpoints)),
+                None => change.removed_components.push((key.component, key.revision)),
+            }
+        }
+        if !self.nodes.ptr_eq(&earlier.nodes) {
+            change.nodes.extend(self.nodes.values().filter(|node| earlier.nodes.get(&node.node) != Some(node)).cloned());
+            change.removed_nodes.extend(earlier.nodes.keys().filter(|node| !self.nodes.contains_key(node)));
+        }
+        Some(change)
     }
 }
 

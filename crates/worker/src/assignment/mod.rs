@@ -2,7 +2,10 @@
 
 pub(crate) mod backends;
 pub(crate) mod busy_instances;
+pub(crate) mod change_log;
+pub(crate) mod counts;
 pub(crate) mod endpoints;
+pub(crate) mod journal;
 pub(crate) mod next_step;
 pub(crate) mod persistence;
 pub mod secret_handoff;

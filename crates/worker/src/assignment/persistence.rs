@@ -1,10 +1,7 @@
-//! The last assignment on disk, from which a restarted worker serves before it reaches a server. Owns reading and
-//! writing JSON files. Secrets are removed before.
+//! The last assignment on disk, from which a restarted worker serves before it reaches a server. Secrets are removed before.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs,
-    io::{self, BufWriter},
     path::{Path, PathBuf},
 };
 
@@ -12,46 +9,39 @@ use api::node::{
     AssignedApp, AssignedCluster, AssignedProgram, AssignedRelease, AssignedRoute, Assignment, AssignmentPart, GuardedRoutes, has_auth,
 };
 use api::pace::Pace;
-use atomic_file::AtomicFile;
 use model::{
     id::{AppId, Digest, Generation, NodeId, RevisionNumber},
     problem::chain,
 };
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 use tokio::{
     sync::watch,
     time::{Instant, timeout, timeout_at},
 };
 
-use crate::{assignment::state::AssignmentState, backoff::Backoff};
-
-/// Size of one write.
-const WRITE_BUFFER_BYTES: usize = 64 << 10;
-
-/// A file cannot be read or written.
-#[derive(Debug, thiserror::Error)]
-pub enum PersistError {
-    /// Reading or writing failed.
-    #[error("cannot use {path}")]
-    Io { path: PathBuf, source: io::Error },
-    /// The file is no valid JSON of this type.
-    #[error("{path} has invalid content")]
-    Format { path: PathBuf, source: serde_json::Error },
-}
+use crate::{
+    assignment::{
+        journal::{self, Journal, Journaled, PersistError},
+        state::{AppAssignment, AssignmentState},
+    },
+    backoff::Backoff,
+};
 
 /// Reads the last assignment; none when the file is missing.
 pub fn load(path: &Path) -> Result<Option<AssignmentPart>, PersistError> {
-    Ok(read_json::<SavedAssignment>(path)?.map(AssignmentPart::from))
-}
-
-/// Reads a file of [`write_json`]; none when it is missing.
-pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, PersistError> {
-    let bytes = match fs::read(path) {
-        Ok(bytes) => bytes,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(source) => return Err(PersistError::Io { path: path.to_owned(), source }),
-    };
-    serde_json::from_slice(&bytes).map(Some).map_err(|source| PersistError::Format { path: path.to_owned(), source })
+    let Some((saved, changes)) = journal::read::<SavedAssignment, AssignmentPart>(path)? else { return Ok(None) };
+    let mut whole = AssignmentPart::from(saved);
+    let mut apps: BTreeMap<AppId, AssignedApp> = whole.apps.into_iter().map(|app| (app.app.clone(), app)).collect();
+    for change in changes {
+        if change.since != Some(whole.generation) {
+            return Err(PersistError::Gap { path: path.to_owned() });
+        }
+        change.gone.iter().for_each(|app| drop(apps.remove(app)));
+        apps.extend(change.apps.into_iter().map(|app| (app.app.clone(), app)));
+        whole.generation = change.generation;
+        whole.cluster = change.cluster.or(whole.cluster);
+    }
+    Ok(Some(AssignmentPart { apps: apps.into_values().collect(), ..whole }))
 }
 
 /// Reads the last assignment; logs an error and returns none when it cannot be used.
@@ -62,7 +52,7 @@ pub fn load_or_log(path: &Path) -> Option<AssignmentPart> {
     })
 }
 
-/// The content of the file.
+/// The first line of the file. Each further one is an [`AssignmentPart`].
 #[derive(Debug, Deserialize)]
 struct SavedAssignment {
     #[serde(flatten)]
@@ -102,7 +92,7 @@ impl From<SavedAssignment> for AssignmentPart {
 #[serde(rename_all = "camelCase")]
 struct SavedAssignmentRef<'a> {
     generation: Generation,
-    node: NodeId,
+    node: Option<NodeId>,
     programs: Vec<&'a AssignedProgram>,
     routes: Vec<&'a AssignedRoute>,
     prepare: BTreeMap<&'a AppId, &'a [Digest]>,
@@ -112,36 +102,47 @@ struct SavedAssignmentRef<'a> {
     cluster: &'a AssignedCluster,
 }
 
-/// Writes the assignment of `state` to `path`, if it has one.
-pub fn save(path: &Path, state: &AssignmentState) -> Result<(), PersistError> {
-    let Some(node) = state.node() else { return Ok(()) };
-    let (guarded, open): (Vec<_>, Vec<_>) = state.apps().iter().partition(|(_, part)| has_auth(&part.routes, part.release.as_ref()));
-    let whole = SavedAssignmentRef {
-        generation: state.generation(),
-        node,
-        programs: state.apps().values().flat_map(|part| &part.programs).map(|program| &**program).collect(),
-        routes: open.iter().flat_map(|(_, part)| &part.routes).collect(),
-        prepare: state.apps().iter().filter(|(_, part)| !part.prepare.is_empty()).map(|(app, part)| (app, &*part.prepare)).collect(),
-        serving: state.apps().iter().filter_map(|(app, part)| Some((app, part.serving?))).collect(),
-        releases: open.iter().filter_map(|(app, part)| Some((*app, part.release.as_ref()?))).collect(),
-        guarded: guarded
-            .iter()
-            .map(|(app, part)| (*app, GuardedRoutes { routes: part.routes.clone(), release: part.release.clone() }))
-            .collect(),
-        cluster: state.cluster(),
-    };
-    write_json(path, &whole)
+impl Journaled for AssignmentState {
+    fn whole(&self) -> impl Serialize {
+        let (guarded, open): (Vec<_>, Vec<_>) = self.apps().iter().partition(|(_, part)| has_auth(&part.routes, part.release.as_ref()));
+        SavedAssignmentRef {
+            generation: self.generation(),
+            node: self.node(),
+            programs: self.apps().values().flat_map(|part| &part.programs).map(|program| &**program).collect(),
+            routes: open.iter().flat_map(|(_, part)| &part.routes).collect(),
+            prepare: self.apps().iter().filter(|(_, part)| !part.prepare.is_empty()).map(|(app, part)| (app, &*part.prepare)).collect(),
+            serving: self.apps().iter().filter_map(|(app, part)| Some((app, part.serving?))).collect(),
+            releases: open.iter().filter_map(|(app, part)| Some((*app, part.release.as_ref()?))).collect(),
+            guarded: guarded
+                .iter()
+                .map(|(app, part)| (*app, GuardedRoutes { routes: part.routes.clone(), release: part.release.clone() }))
+                .collect(),
+            cluster: self.cluster(),
+        }
+    }
+
+    fn change_since(&self, earlier: &Self) -> Option<impl Serialize> {
+        let changed = self.logged_changes(earlier)?.into_iter().filter(|app| self.apps().get(app) != earlier.apps().get(app));
+        let (kept, gone): (Vec<_>, Vec<_>) = changed.partition(|app| self.apps().contains_key(app));
+        Some(AssignmentPart {
+            generation: self.generation(),
+            node: self.node()?,
+            since: Some(earlier.generation()),
+            apps: kept.iter().map(|app| assigned(app, &self.apps()[app])).collect(),
+            gone,
+            more: false,
+            cluster: (self.cluster() != earlier.cluster()).then(|| self.cluster().clone()),
+            checked: None,
+        })
+    }
 }
 
-/// Writes `value` to a temporary file and renames it to `path`: a crash leaves the old file or the new one.
-pub fn write_json(path: &Path, value: &impl Serialize) -> Result<(), PersistError> {
-    let write = || {
-        // Serialized while it is written: a full node would need several megabytes of memory for the text.
-        let mut out = BufWriter::with_capacity(WRITE_BUFFER_BYTES, AtomicFile::create(path)?);
-        serde_json::to_writer(&mut out, value)?;
-        out.into_inner()?.commit()
-    };
-    write().map_err(|source| PersistError::Io { path: path.to_owned(), source })
+fn assigned(app: &AppId, part: &AppAssignment) -> AssignedApp {
+    let AppAssignment { programs, routes, prepare, serving, release } = part.clone();
+    let programs = programs.iter().map(|program| AssignedProgram::clone(program)).collect();
+    let mut assigned = AssignedApp { programs, routes, prepare, serving, release, ..AssignedApp::empty(app.clone()) };
+    assigned.guard();
+    assigned
 }
 
 /// Writes every new assignment to disk and shows its generation in `kept`; ends with the sender. Reports wait for the
@@ -152,6 +153,7 @@ pub async fn persist(
     kept: watch::Sender<Generation>,
     pace: watch::Receiver<Pace>,
 ) {
+    let mut journal = Journal::new(path);
     let mut saved_at = Instant::now();
     // Present while the newest assignment is not on disk.
     let mut failing: Option<Backoff> = None;
@@ -171,10 +173,10 @@ pub async fn persist(
             let _ = timeout_at(due, states.wait_for(is_own)).await;
         }
         let Some(newest) = states.borrow_and_update().clone() else { continue };
-        let path = path.clone();
         let generation = newest.generation();
-        let saved = tokio::task::spawn_blocking(move || save(&path, &newest)).await;
-        let saved = saved.map_err(|error| error.to_string()).and_then(|saved| saved.map_err(|error| chain(&error)));
+        let save = move || (journal.save(newest).map_err(|error| chain(&error)), journal);
+        let Ok((saved, returned)) = tokio::task::spawn_blocking(save).await else { return };
+        journal = returned;
         match saved {
             Ok(()) => {
                 if failing.take().is_some() {
@@ -194,7 +196,7 @@ pub async fn persist(
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use std::{fs, time::Duration};
 
     use super::*;
     use crate::fixtures::{assignment, place, route};
@@ -213,9 +215,47 @@ mod tests {
         wanted.apps.push(AssignedApp { prepare: vec![Digest([2; 32])], serving: Some(RevisionNumber(4)), ..AssignedApp::empty(app) });
         let mut state = AssignmentState::default();
         state.accept(wanted.clone()).unwrap();
-        save(&path, &state).unwrap();
+        Journal::new(path.clone()).save(state).unwrap();
         fs::write(path.with_extension("json.new"), b"{\"gener").unwrap();
         assert_eq!(load(&path).unwrap(), Some(wanted));
+    }
+
+    proptest::proptest! {
+        #![proptest_config(proptest::prelude::ProptestConfig::with_cases(32))]
+        #[test]
+        fn saved_changes_give_the_assignment(history in crate::fixtures::history()) {
+            let directory = tempfile::tempdir().unwrap();
+            let path = directory.path().join("assignment.json");
+            let (mut journal, mut state) = (Journal::new(path.clone()), AssignmentState::default());
+            for step in history {
+                step.apply(&mut state);
+                if step.is_seen {
+                    journal.save(state.clone()).unwrap();
+                    let mut loaded = AssignmentState::default();
+                    loaded.accept(load(&path).unwrap().unwrap()).unwrap();
+                    assert_eq!((loaded.generation(), loaded.cluster(), loaded.apps()), (state.generation(), state.cluster(), state.apps()));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_change_writes_only_its_app() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("assignment.json");
+        let (mut journal, mut state) = (Journal::new(path.clone()), AssignmentState::default());
+        for (generation, placement) in [(1, 2), (2, 3)] {
+            let programs = vec![place("still/web", 1, 1, Wanted::Run), place("moved/web", 1, placement, Wanted::Run)];
+            state.accept(assignment(generation, programs).into()).unwrap();
+            journal.save(state.clone()).unwrap();
+        }
+        let text = fs::read_to_string(&path).unwrap();
+        assert_eq!(
+            text.lines().map(|line| (line.contains("still"), line.contains("moved"))).collect::<Vec<_>>(),
+            [(true, true), (false, true)]
+        );
+        fs::write(&path, text.replace(r#""since":1"#, r#""since":0"#)).unwrap();
+        assert!(matches!(load(&path), Err(PersistError::Gap { .. })));
     }
 
     #[test]

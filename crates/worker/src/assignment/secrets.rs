@@ -71,19 +71,25 @@ pub fn take_secrets(part: &mut AssignmentPart) -> SecretUpdate {
 impl SecretStore {
     /// Applies the secret values of an accepted assignment. Returns whether anything has changed.
     pub fn apply(&mut self, update: SecretUpdate) -> bool {
-        let before = self.clone();
+        let mut gone = update.gone;
         if update.whole {
-            self.apps.clear();
+            let named: BTreeSet<&AppId> = update.apps.iter().map(|(app, _)| app).collect();
+            gone = self.apps.keys().filter(|app| !named.contains(app)).cloned().collect();
         }
-        update.gone.iter().for_each(|app| drop(self.apps.remove(app)));
-        for (app, secrets) in update.apps {
+        let mut is_changed = false;
+        for (app, secrets) in gone.into_iter().map(|app| (app, Vec::new())).chain(update.apps) {
+            is_changed |= self.apps.get(&app).map_or(&[][..], |known| known) != secrets;
             if secrets.is_empty() {
                 self.apps.remove(&app);
             } else {
                 self.apps.insert(app, Arc::new(secrets));
             }
         }
-        *self != before
+        is_changed
+    }
+
+    pub fn has_app(&self, app: &AppId) -> bool {
+        self.apps.contains_key(app)
     }
 
     /// Adds the known values to the apps of `part`, which was read from disk.
@@ -115,7 +121,7 @@ impl SecretStore {
 
     /// The certificates of all routes whose Secrets are here.
     pub fn certificates(&self, state: &AssignmentState) -> RouteCertificates {
-        let apps = state.apps().iter().filter(|(app, _)| self.apps.contains_key(app));
+        let apps = self.apps.keys().filter_map(|app| state.apps().get_key_value(app));
         let routes = apps.flat_map(|(app, part)| part.all_routes().map(move |route| (app, route)));
         let pair =
             |(app, route): (&AppId, &api::node::AssignedRoute)| Some((route.host.clone(), self.pair(app, route.certificate.as_ref()?)?));

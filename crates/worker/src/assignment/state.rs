@@ -10,7 +10,11 @@ use api::node::{
 use model::id::{AppId, ComponentId, Digest, Generation, NodeId, PlacementId, RevisionNumber};
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
-use crate::assignment::next_step::{PlacementState, PlacementStep, next_step};
+use crate::assignment::{
+    change_log::ChangeLog,
+    counts::Counts,
+    next_step::{PlacementState, PlacementStep, next_step},
+};
 
 /// A component at a revision: the unit that shares code, configuration and counters on a node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -68,6 +72,10 @@ impl AppAssignment {
     pub fn all_routes(&self) -> impl Iterator<Item = &AssignedRoute> {
         self.routes.iter().chain(self.release.iter().flat_map(|release| &release.routes))
     }
+
+    fn artifacts(&self) -> impl Iterator<Item = Digest> {
+        self.programs.iter().map(|program| program.digest).chain(self.prepare.iter().copied())
+    }
 }
 
 /// The current assignment and the state of its placements, and of removed ones that are still being stopped.
@@ -82,6 +90,11 @@ pub struct AssignmentState {
     placements: RedBlackTreeMapSync<PlacementId, LocalPlacement>,
     by_program: RedBlackTreeMapSync<(ProgramKey, PlacementId), ()>,
     by_digest: RedBlackTreeMapSync<(Digest, PlacementId), ()>,
+    /// The artifacts of programs, of placements, and to precompile.
+    needed: Counts<Digest>,
+    precompiled: Counts<Digest>,
+    /// Apps that an assignment has named, or whose ready instances have changed.
+    changed_apps: ChangeLog<AppId>,
     /// Placements that the assignment does not name any more.
     unassigned: RedBlackTreeSetSync<PlacementId>,
     /// Wanted placements that are still being prepared.
@@ -144,6 +157,16 @@ impl AssignmentState {
         self.version
     }
 
+    /// The apps whose assignment, secrets or ready instances may differ from those in `earlier`, a clone of this state.
+    pub fn apps_changed_since(&self, earlier: &Self) -> BTreeSet<AppId> {
+        self.logged_changes(earlier).unwrap_or_else(|| self.apps.keys().chain(earlier.apps.keys()).cloned().collect())
+    }
+
+    /// The same; none if any may.
+    pub fn logged_changes(&self, earlier: &Self) -> Option<BTreeSet<AppId>> {
+        self.changed_apps.since(&earlier.changed_apps)
+    }
+
     /// Applies a complete assignment, or a change of the current one. Placements that it no longer names are stopped;
     /// stopped ones are removed.
     pub fn accept(&mut self, offered: AssignmentPart) -> Result<(), AssignmentError> {
@@ -189,11 +212,14 @@ impl AssignmentState {
 
     /// Replaces the part of the assignment for `app`.
     fn replace_app(&mut self, app: &AppId, part: AppAssignment) {
+        self.changed_apps.push(app.clone());
         let before = self.apps.get(app).cloned().unwrap_or_default();
         if part == *before {
             return;
         }
         let after = Arc::new(part);
+        self.needed.replace(before.artifacts(), after.artifacts());
+        self.precompiled.replace(before.prepare.iter().copied(), after.prepare.iter().copied());
         if !before.programs.is_empty() || !after.programs.is_empty() {
             self.own_generation = self.generation;
         }
@@ -219,7 +245,7 @@ impl AssignmentState {
                 self.add(program, placement);
             }
         }
-        if named.is_empty() && after.routes.is_empty() && after.prepare.is_empty() && after.serving.is_none() {
+        if *after == AppAssignment::default() {
             self.apps.remove_mut(app);
         } else {
             self.apps.insert_mut(app.clone(), after);
@@ -233,6 +259,7 @@ impl AssignmentState {
         let wanted = placement.wanted;
         self.by_program.insert_mut((key.clone(), id), ());
         self.by_digest.insert_mut((program.digest, id), ());
+        self.needed.replace([], [program.digest]);
         let local =
             LocalPlacement { key, digest: program.digest, ordinal, wanted, is_moved: placement.moved, state: PlacementState::Absent };
         self.unsettled += usize::from(!local.is_settled());
@@ -249,6 +276,7 @@ impl AssignmentState {
             if let Some(local) = self.placements.get(&id).cloned() {
                 self.placements.remove_mut(&id);
                 self.by_digest.remove_mut(&(local.digest, id));
+                self.needed.replace([local.digest], []);
                 self.by_program.remove_mut(&(local.key, id));
             }
         }
@@ -298,7 +326,11 @@ impl AssignmentState {
     fn update(&mut self, placement: PlacementId, change: impl FnOnce(&mut LocalPlacement)) {
         let Some(local) = self.placements.get_mut(&placement) else { return };
         let before = local.is_settled();
+        let was_ready = local.state == PlacementState::Ready;
         change(local);
+        if was_ready != (local.state == PlacementState::Ready) {
+            self.changed_apps.push(local.key.component.app.clone());
+        }
         let after = local.is_settled();
         self.unsettled = self.unsettled + usize::from(!after) - usize::from(!before);
         self.changed.push(placement);
@@ -319,9 +351,14 @@ impl AssignmentState {
         part.programs.iter().find(|program| program.component == key.component && program.revision == key.revision)
     }
 
-    /// Artifacts to precompile, of which no instance runs here yet.
-    pub fn digests_to_precompile(&self) -> impl Iterator<Item = Digest> {
-        self.apps.values().flat_map(|part| &part.prepare).copied()
+    /// Whether `digest` is to be compiled for later instances.
+    pub fn precompiles(&self, digest: Digest) -> bool {
+        self.precompiled.contains(&digest)
+    }
+
+    /// All that is assigned, and all that still drains.
+    pub fn needed_artifacts(&self) -> &Counts<Digest> {
+        &self.needed
     }
 
     /// Whether a placement needs the program `key` in memory.
@@ -404,6 +441,11 @@ impl LocalPlacement {
 }
 
 impl ProgramKey {
+    /// No key of `app` is lower.
+    pub fn first_of(app: &AppId) -> Self {
+        Self { component: app.component("0".parse().expect("a digit is a name")), revision: RevisionNumber(0) }
+    }
+
     pub fn of(program: &AssignedProgram) -> Self {
         Self { component: program.component.clone(), revision: program.revision }
     }
@@ -437,6 +479,22 @@ mod tests {
         state.set_state(PlacementId(7), PlacementState::Stopped);
         state.accept(assignment(3, vec![]).into()).unwrap();
         assert!(state.placements().is_empty() && state.placements_of_digest(Digest::of(b"hello/web")).is_empty());
+    }
+
+    #[test]
+    fn needs_code_of_assigned_and_draining_placements() {
+        let mut state = AssignmentState::default();
+        state.accept(assignment(1, vec![place("hello/web", 1, 1, Wanted::Run), place("other/web", 1, 2, Wanted::Stop)]).into()).unwrap();
+        let version = state.needed_artifacts().version();
+        state.accept(assignment(2, vec![]).into()).unwrap();
+        assert_eq!(
+            (state.needed_artifacts().keys().count(), state.needed_artifacts().version()),
+            (2, version),
+            "they have not stopped yet"
+        );
+        [1, 2].into_iter().for_each(|id| state.set_state(PlacementId(id), PlacementState::Stopped));
+        state.accept(assignment(3, vec![]).into()).unwrap();
+        assert!(state.needed_artifacts().keys().next().is_none() && state.needed_artifacts().version() > version);
     }
 
     #[test]

@@ -18,6 +18,7 @@ use crate::{
     clock::now,
     control_plane::servers::other_servers,
     event_buffer::EventBuffer,
+    limits::REPORT_PAUSE_PER_PLACEMENT,
 };
 
 /// Whether `report` can wait for the next regular one. A route of any app is a new generation on all nodes, and thousands of them must
@@ -57,6 +58,7 @@ impl ControlPlaneClient {
                 report
             });
             let own = current.assignment.own_generation();
+            let placements = u32::try_from(current.assignment.placements().size()).unwrap_or(u32::MAX);
             drop(current);
             match report {
                 None => due = Instant::now() + pace.report_every(),
@@ -91,8 +93,9 @@ impl ControlPlaneClient {
                 Ok(()) = introduction.changed() => {}
                 () = sleep_until(due) => continue,
             }
+            let while_starting = pace.report_delay_while_starting().max(REPORT_PAUSE_PER_PLACEMENT * placements);
+            let _ = timeout(while_starting, status.wait_for(|status| status.settled)).await;
             if !pace.report_delay().is_zero() {
-                let _ = timeout(pace.report_delay_while_starting(), status.wait_for(|status| status.settled)).await;
                 sleep(pace.report_delay()).await;
             }
         }

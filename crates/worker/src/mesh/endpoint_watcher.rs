@@ -13,7 +13,7 @@ use tokio::{sync::watch, time::sleep};
 use crate::{
     assignment::{
         endpoints::{EndpointTable, Endpoints, StaleTable},
-        persistence,
+        journal::Journal,
     },
     backoff::Backoff,
     control_plane::{ControlPlaneClient, ControlPlaneError},
@@ -39,7 +39,7 @@ pub struct EndpointWatcher {
 impl EndpointWatcher {
     /// Loads the table that an earlier worker saved in `path`.
     pub fn load(&self, path: &Path) {
-        match persistence::read_json::<EndpointUpdate>(path) {
+        match EndpointTable::load(path) {
             Ok(Some(saved)) => {
                 // No table is in use yet, so this one cannot be stale.
                 let _ = self.apply(saved);
@@ -152,22 +152,23 @@ enum StreamError {
 /// Writes the newest table to `path`, and the known nodes to their file, once per [`ENDPOINTS_SAVE_EVERY`] at most;
 /// ends with the sender.
 pub async fn persist(path: PathBuf, mut endpoints: watch::Receiver<Endpoints>, identity: WorkerIdentity) {
+    let mut journal = Journal::new(path);
     let mut written = identity.known().current();
     while endpoints.changed().await.is_ok() {
         let Endpoints::Known(table) = endpoints.borrow_and_update().clone() else { continue };
-        let path = path.clone();
         let known = identity.known().current();
         let changed = (!Arc::ptr_eq(&known, &written)).then(|| identity.clone());
         written = known;
-        let saved = tokio::task::spawn_blocking(move || {
+        let save = move || {
             changed.inspect(WorkerIdentity::save_members);
-            persistence::write_json(&path, &table.snapshot())
-        });
-        match saved.await.map_err(|error| error.to_string()).and_then(|saved| saved.map_err(|error| chain(&error))) {
-            Ok(()) => {}
             // The next change retries.
-            Err(error) => tracing::warn!(error, "cannot save the endpoint table"),
-        }
+            if let Err(error) = journal.save(table) {
+                tracing::warn!(error = %chain(&error), "cannot save the endpoint table");
+            }
+            journal
+        };
+        let Ok(returned) = tokio::task::spawn_blocking(save).await else { return };
+        journal = returned;
         sleep(ENDPOINTS_SAVE_EVERY).await;
     }
 }

@@ -22,7 +22,7 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
-    assignment::persistence,
+    assignment::journal,
     limits::{ISSUER_FETCH_EVERY, ISSUER_FETCH_PAUSE, ISSUER_REDIRECTS_MAX, ISSUER_RETRY_MAX, ISSUER_RETRY_MIN},
 };
 
@@ -93,7 +93,7 @@ async fn follow(source: KeySource, keys: Arc<IssuerKeys>, path: PathBuf, filter:
 
 fn save(path: &std::path::Path, set: &[u8]) {
     let _ = path.parent().map(fs::create_dir_all);
-    if let Ok(Err(error)) = serde_json::from_slice::<serde_json::Value>(set).map(|set| persistence::write_json(path, &set)) {
+    if let Ok(Err(error)) = serde_json::from_slice::<serde_json::Value>(set).map(|set| journal::write_json(path, &set)) {
         tracing::warn!(error = %chain(&error), "cannot keep the keys of an issuer for a restart");
     }
 }

@@ -1,78 +1,121 @@
-//! Builds the routing table of this node's gateway: the assigned routes and the instances that are ready here. The
-//! gateway adds the instances of other nodes (`assignment/endpoints.rs`).
+//! Keeps the routing table of this node's gateway: the assigned routes and the instances that are ready here. It replaces the apps that
+//! have changed, and reads no other. The gateway adds the instances of other nodes (`assignment/endpoints.rs`).
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use api::node::{AssignedProgram, AssignedRoute};
-use gateway::{Credentials, Endpoint, Instances, Policy, RouteRule, RoutingTable, TableBuilder, TableError};
-use model::{id::ComponentId, policy::KeySource};
+use gateway::{Credentials, Endpoint, Instances, Policy, RouteRule, RoutingTable, TableBuilder};
+use model::{
+    id::{AppId, ComponentId},
+    policy::KeySource,
+};
 
 use crate::{
     assignment::{
+        counts::Counts,
         next_step::PlacementState,
         secrets::SecretStore,
-        state::{AssignmentState, ProgramKey},
+        state::{AppAssignment, AssignmentState, ProgramKey},
     },
     requests::issuers::Issuers,
 };
 
-/// What the gateway needs beside the assignment.
+/// Makes each table from the one before.
 pub struct GatewayFeed {
-    pub issuers: Issuers,
+    issuers: Issuers,
     /// `--trusted-proxies` replaces the list of the Cluster.
-    pub has_own_proxies: bool,
+    has_own_proxies: bool,
+    table: Arc<RoutingTable>,
+    /// What `table` was made of.
+    state: AssignmentState,
+    key_sources: Counts<KeySource>,
+    /// The components that programs of this node call. Their app may have no program here.
+    linked: Counts<ComponentId>,
 }
 
 impl GatewayFeed {
-    /// Gives `gateway` the trusted proxies of `state`, and returns its table.
-    pub fn table(&mut self, gateway: &gateway::Handle, state: &AssignmentState, secrets: &SecretStore) -> Arc<RoutingTable> {
+    pub fn new(issuers: Issuers, has_own_proxies: bool) -> Self {
+        Self {
+            issuers,
+            has_own_proxies,
+            table: Arc::default(),
+            state: AssignmentState::default(),
+            key_sources: Counts::default(),
+            linked: Counts::default(),
+        }
+    }
+
+    pub fn set_trusted_proxies(&self, gateway: &gateway::Handle, state: &AssignmentState) {
         if !self.has_own_proxies {
             gateway.set_trusted_proxies(state.cluster().trusted_proxies.iter().filter_map(|text| model::cluster::network(text)).collect());
         }
-        self.issuers.set(&state.apps().values().flat_map(|part| part.all_routes()).filter_map(issuer).collect());
+    }
+
+    /// The table for `state`, unless the last one still holds.
+    pub fn next_table(&mut self, state: &AssignmentState, secrets: &SecretStore) -> Option<Arc<RoutingTable>> {
+        let mut changed = state.apps_changed_since(&self.state);
+        if changed.is_empty() && state.cluster() == self.state.cluster() {
+            return None;
+        }
+        let earlier = std::mem::replace(&mut self.state, state.clone());
+        self.follow_issuers(&changed, &earlier);
+        let relinked = self.linked.replace(parts(&earlier, &changed).flat_map(callees), parts(state, &changed).flat_map(callees));
+        changed.extend(relinked.into_iter().map(|component| component.app));
+        let mut builder = TableBuilder::changing(self.table.clone());
+        builder.acme_account(state.cluster().acme_thumbprint.clone());
+        for app in &changed {
+            builder.clear(app);
+            state.apps().get(app).inspect(|part| self.add_app(&mut builder, app, part, secrets));
+        }
+        self.table = builder.build();
+        Some(self.table.clone())
+    }
+
+    fn follow_issuers(&mut self, changed: &BTreeSet<AppId>, earlier: &AssignmentState) {
+        let [before, now] =
+            [earlier, &self.state].map(|state| parts(state, changed).flat_map(AppAssignment::all_routes).filter_map(issuer));
+        if !self.key_sources.replace(before, now).is_empty() {
+            self.issuers.set(&self.key_sources.keys().cloned().collect());
+        }
+    }
+
+    /// Routes without a ready instance here are in the table too: their requests go to other nodes or wait.
+    fn add_app(&self, builder: &mut TableBuilder, app: &AppId, part: &AppAssignment, secrets: &SecretStore) {
+        part.release.iter().for_each(|release| builder.release(app, release.rule.clone()));
+        part.programs.iter().for_each(|program| builder.instances(instances(&self.state, program)));
         let credentials = |route: &AssignedRoute| match (issuer(route), &route.api_keys) {
             (Some(issuer), _) => self.issuers.keys(&issuer).map(Credentials::Issuer),
-            (None, keys) => secrets.api_keys(&route.component.app, keys.as_ref()?).map(Credentials::ApiKeys),
+            (None, keys) => secrets.api_keys(app, keys.as_ref()?).map(Credentials::ApiKeys),
         };
-        let (table, rejected) = build_table(state, |route| credentials(route).unwrap_or_default());
-        for error in rejected {
-            tracing::error!(error = %error, "cannot publish a route");
+        for route in part.all_routes() {
+            if let Err(error) = builder.route(rule(route, |route| credentials(route).unwrap_or_default())) {
+                tracing::error!(error = %error, "cannot publish a route");
+            }
+            if route.acme {
+                builder.acme_host(app, route.host.clone());
+            }
         }
-        table
+        for component in self.linked.keys_from(&ProgramKey::first_of(app).component).take_while(|component| component.app == *app) {
+            match &part.release {
+                Some(release) => [release.rule.old, release.rule.new].into_iter().for_each(|revision| builder.link(component, revision)),
+                None => part.serving.into_iter().for_each(|revision| builder.link(component, revision)),
+            }
+        }
     }
+}
+
+fn parts<'a>(state: &'a AssignmentState, apps: &'a BTreeSet<AppId>) -> impl Iterator<Item = &'a AppAssignment> {
+    apps.iter().filter_map(|app| state.apps().get(app)).map(Arc::as_ref)
+}
+
+/// Messages and cron triggers reach their components like calls over a link.
+fn callees(part: &AppAssignment) -> impl Iterator<Item = ComponentId> {
+    let triggered = part.programs.iter().filter(|program| program.trigger.is_some() || program.has_cron).map(|program| &program.component);
+    part.programs.iter().flat_map(|program| program.links.values()).chain(triggered).cloned()
 }
 
 fn issuer(route: &AssignedRoute) -> Option<KeySource> {
     Some(route.policy.auth.as_ref()?.jwt.as_ref()?.key_source())
-}
-
-/// The table for `state`, and the invalid routes. Routes without a ready instance here stay in it: their requests go to
-/// other nodes or wait.
-fn build_table(state: &AssignmentState, credentials: impl Fn(&AssignedRoute) -> Credentials) -> (Arc<RoutingTable>, Vec<TableError>) {
-    let mut builder = TableBuilder::new();
-    let mut rejected = Vec::new();
-    for (app, part) in state.apps() {
-        part.release.iter().for_each(|release| builder.release(app, release.rule.clone()));
-        part.programs.iter().for_each(|program| builder.instances(instances(state, program)));
-        rejected.extend(part.all_routes().filter_map(|route| builder.route(rule(route, &credentials)).err()));
-    }
-    if let Some(thumbprint) = &state.cluster().acme_thumbprint {
-        let routes = state.apps().values().flat_map(|part| part.all_routes());
-        builder.acme(thumbprint, routes.filter(|route| route.acme).map(|route| route.host.clone()));
-    }
-    // The app behind a link may have no program on this node.
-    let programs = || state.apps().values().flat_map(|part| &part.programs);
-    // Messages and cron triggers reach their components like calls over a link.
-    let consumers = programs().filter(|program| program.trigger.is_some() || program.has_cron).map(|program| &program.component);
-    let linked: BTreeSet<&ComponentId> = programs().flat_map(|program| program.links.values()).chain(consumers).collect();
-    for component in linked {
-        let Some(part) = state.apps().get(&component.app) else { continue };
-        match &part.release {
-            Some(release) => [release.rule.old, release.rule.new].into_iter().for_each(|revision| builder.link(component, revision)),
-            None => part.serving.into_iter().for_each(|revision| builder.link(component, revision)),
-        }
-    }
-    (builder.build(), rejected)
 }
 
 fn instances(state: &AssignmentState, program: &AssignedProgram) -> Instances {
@@ -118,17 +161,46 @@ mod tests {
     use model::id::PlacementId;
 
     use super::*;
-    use crate::fixtures::{assignment, place, route};
+    use crate::fixtures::{assignment, history, place, route};
 
-    fn endpoints(table: &RoutingTable) -> Vec<String> {
-        let each = |instances: &Instances| {
-            instances
-                .endpoints
-                .iter()
-                .map(|endpoint| format!("{}.{}@{}", instances.component, endpoint.ordinal, instances.revision))
-                .collect()
-        };
-        table.instances().iter().flat_map(|instances| -> Vec<String> { each(instances) }).collect()
+    fn feed() -> GatewayFeed {
+        GatewayFeed::new(Issuers::new("no issuers".into(), Arc::new(|_| Ok(()))), false)
+    }
+
+    fn whole_table(state: &AssignmentState) -> Arc<RoutingTable> {
+        feed().next_table(state, &SecretStore::default()).unwrap_or_default()
+    }
+
+    fn endpoints(table: &RoutingTable, apps: &[&str]) -> Vec<String> {
+        let instances = apps.iter().flat_map(|app| table.instances(&app.parse().unwrap()));
+        instances.flat_map(|of| of.endpoints.iter().map(move |one| format!("{}.{}@{}", of.component, one.ordinal, of.revision))).collect()
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn an_updated_table_equals_one_that_is_built_whole(history in history()) {
+            let (mut feed, mut state) = (feed(), AssignmentState::default());
+            for step in history {
+                step.apply(&mut state);
+                if step.is_seen {
+                    feed.next_table(&state, &SecretStore::default());
+                    assert_eq!(feed.table, whole_table(&state));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_change_leaves_other_apps_as_they_are() {
+        let (mut feed, mut state) = (feed(), AssignmentState::default());
+        state.accept(assignment(1, vec![place("hello/web", 1, 1, Wanted::Run), place("other/web", 1, 2, Wanted::Run)]).into()).unwrap();
+        let first = feed.next_table(&state, &SecretStore::default()).unwrap();
+        state.set_state(PlacementId(1), PlacementState::Starting);
+        assert_eq!(feed.next_table(&state, &SecretStore::default()), None);
+        state.set_state(PlacementId(1), PlacementState::Ready);
+        let second = feed.next_table(&state, &SecretStore::default()).unwrap();
+        let is_shared = |app: &str| std::ptr::eq(first.instances(&app.parse().unwrap()), second.instances(&app.parse().unwrap()));
+        assert!(is_shared("other") && !is_shared("hello"));
     }
 
     #[test]
@@ -152,9 +224,8 @@ mod tests {
         state.set_state(PlacementId(3), PlacementState::Started);
         state.set_state(PlacementId(4), PlacementState::Draining);
         state.set_state(PlacementId(5), PlacementState::Unhealthy { message: "waits".into() });
-        let (table, rejected) = build_table(&state, |_| Credentials::Missing);
-        assert_eq!(rejected, []);
-        assert_eq!(endpoints(&table), ["hello/web.1@r1", "hello/web.2@r2"]);
+        let table = whole_table(&state);
+        assert_eq!(endpoints(&table, &["hello", "other", "gone", "ill"]), ["hello/web.1@r1", "hello/web.2@r2"]);
         let knows = |app: &str| table.has_host(&format!("{app}.localhost"));
         assert!(knows("hello") && knows("other") && knows("elsewhere") && !knows("gone"));
     }
@@ -164,13 +235,6 @@ mod tests {
         let mut state = AssignmentState::default();
         let routes = vec![route("not a host", "hello/web", 1), route("hello.localhost", "hello/web", 1)];
         state.accept(Assignment { routes, ..assignment(1, vec![]) }.into()).unwrap();
-        let (table, rejected) = build_table(&state, |_| Credentials::Missing);
-        assert_eq!(rejected.len(), 1);
-        assert!(table.has_host("hello.localhost"));
-    }
-
-    #[test]
-    fn table_is_empty_before_first_assignment() {
-        assert_eq!(build_table(&AssignmentState::default(), |_| Credentials::Missing).0.instances().len(), 0);
+        assert!(whole_table(&state).has_host("hello.localhost"));
     }
 }

@@ -177,7 +177,12 @@ impl<E: Engine> LoadReporter<E> {
         let mut sequence = now().0;
         loop {
             let (at, counted) = (started_at.elapsed(), self.gateway.load_stats());
-            let entered = entering.update(at, if self.regions.borrow().is_empty() { &[] } else { &counted });
+            let entered = if self.regions.borrow().is_empty() {
+                entering = EnteredAverages::default();
+                Vec::new()
+            } else {
+                entering.update(at, &counted)
+            };
             let components = averages.update(at, procfs::cpu_idle_seconds(), self.read_totals(counted));
             let pressure = averages.node_pressure();
             sequence += 1;

@@ -6,10 +6,14 @@ pub(crate) mod consumer;
 pub(crate) mod cron_calls;
 pub(crate) mod tasks;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use api::node::AssignedProgram;
 use gateway::BackendService;
+use model::id::AppId;
 use tokio::{sync::watch, task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -67,10 +71,14 @@ async fn follow<S: BackendService, P: HealthProber>(
 ) {
     // A consumer finishes its messages and ends when its sender is dropped.
     let mut capacities: BTreeMap<ProgramKey, watch::Sender<Capacity>> = BTreeMap::new();
+    let mut assignment = AssignmentState::default();
     while status.changed().await.is_ok() {
-        let assignment = status.borrow_and_update().assignment.clone();
-        let wanted = consuming_programs(&assignment);
-        capacities.retain(|key, _| wanted.contains_key(key));
+        let earlier = std::mem::replace(&mut assignment, status.borrow_and_update().assignment.clone());
+        let changed = assignment.apps_changed_since(&earlier);
+        let wanted = consuming_programs(&assignment, &changed);
+        for key in consuming_programs(&earlier, &changed).keys().filter(|key| !wanted.contains_key(key)) {
+            capacities.remove(key);
+        }
         for (key, (program, mut capacity)) in wanted {
             let sender = capacities.entry(key).or_insert_with(|| {
                 let (sender, receiver) = watch::channel(capacity.clone());
@@ -87,9 +95,13 @@ async fn follow<S: BackendService, P: HealthProber>(
     }
 }
 
-/// The programs of serving revisions that take messages here.
-fn consuming_programs(state: &AssignmentState) -> BTreeMap<ProgramKey, (&Arc<AssignedProgram>, Capacity)> {
-    let serving = state.apps().values().flat_map(|app| app.programs.iter().filter(|program| app.serving == Some(program.revision)));
+/// The programs of serving revisions of `apps` that take messages here.
+fn consuming_programs<'a>(
+    state: &'a AssignmentState,
+    apps: &BTreeSet<AppId>,
+) -> BTreeMap<ProgramKey, (&'a Arc<AssignedProgram>, Capacity)> {
+    let parts = apps.iter().filter_map(|app| state.apps().get(app));
+    let serving = parts.flat_map(|app| app.programs.iter().filter(|program| app.serving == Some(program.revision)));
     let with_capacity = serving.filter_map(|program| {
         let slots = program.trigger.as_ref()?.max_in_flight.min(program.resources.max_in_flight) as usize;
         let key = ProgramKey::of(program);

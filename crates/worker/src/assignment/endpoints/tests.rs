@@ -3,7 +3,6 @@
 use model::{id::Digest, quantity::Millis};
 
 use super::*;
-use crate::assignment::persistence;
 
 const OWN: NodeId = NodeId(1);
 
@@ -107,9 +106,15 @@ fn restores_saved_table() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("endpoints.json");
     let mut table = EndpointTable::default();
-    table.update(whole(5, &["1", "2 silent"], &[ready("hello/web", &[(2, 1)])])).unwrap();
-    persistence::write_json(&path, &table.snapshot()).unwrap();
-    let mut found = EndpointTable::default();
-    found.update(persistence::read_json(&path).unwrap().expect("it was written")).unwrap();
-    assert_eq!(found.snapshot(), table.snapshot());
+    let mut journal = journal::Journal::new(path.clone());
+    for update in [
+        whole(5, &["1", "2 silent"], &[ready("hello/web", &[(2, 1)]), ready("gone/web", &[(1, 1)])]),
+        whole(6, &["2", "3"], &[ready("hello/web", &[(2, 1)]), ready("new/web", &[(3, 1)])]),
+        EndpointUpdate { whole: false, ..whole(7, &[], &[ready("hello/web", &[(3, 2)])]) },
+    ] {
+        table.update(update).unwrap();
+        journal.save(table.clone()).unwrap();
+        assert_eq!(EndpointTable::load(&path).unwrap(), Some(table.snapshot()));
+    }
+    assert_eq!(std::fs::read_to_string(&path).unwrap().lines().count(), 3);
 }
