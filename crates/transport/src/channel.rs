@@ -2,6 +2,7 @@
 //! been processed; never repeats such a request.
 
 mod config;
+mod connection_task;
 mod connector;
 mod request_body;
 

@@ -9,17 +9,20 @@ use std::{
 };
 
 use arc_swap::ArcSwapOption;
-use hyper::client::conn::http2::{self, SendRequest};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper::{
+    client::conn::http2::{self, SendRequest},
+    rt::Executor as _,
+};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{
     io::AsyncBufReadExt,
     sync::{mpsc, oneshot},
-    task::JoinSet,
     time::{Instant, Interval, MissedTickBehavior, sleep_until, timeout},
 };
 
 use super::{
     config::{ChannelConfig, FlowControl},
+    connection_task::ConnectionTask,
     request_body::Body,
 };
 use crate::{
@@ -47,8 +50,6 @@ impl ActiveConnection {
 
 /// Runs until the channel is dropped.
 pub(super) async fn run_connector(config: ChannelConfig, active: Arc<ActiveConnection>, mut requests: mpsc::Receiver<ConnectionRequest>) {
-    // Replaced connections end after their last response.
-    let mut connections = JoinSet::new();
     let mut backoff = Backoff::new(Instant::now());
     let mut idle_check = config.idle_max.map(|length| {
         let mut idle_check = tokio::time::interval(length);
@@ -57,7 +58,6 @@ pub(super) async fn run_connector(config: ChannelConfig, active: Arc<ActiveConne
     });
     loop {
         let request = tokio::select! {
-            Some(_) = connections.join_next() => continue,
             () = next_tick(&mut idle_check) => {
                 if !active.is_used.swap(false, Ordering::Relaxed) {
                     // The connection closes after its last request and response.
@@ -78,7 +78,7 @@ pub(super) async fn run_connector(config: ChannelConfig, active: Arc<ActiveConne
             continue;
         }
         backoff.begin(Instant::now());
-        match connect(&config, &mut connections).await {
+        match connect(&config).await {
             Ok(connection) => {
                 backoff.reset();
                 active.connection.store(Some(Arc::new(connection.clone())));
@@ -104,11 +104,13 @@ async fn next_tick(idle_check: &mut Option<Interval>) {
     }
 }
 
-async fn connect(config: &ChannelConfig, connections: &mut JoinSet<()>) -> Result<SendRequest<Body>, DialError> {
+/// The connection ends when its senders are dropped, after its last response.
+async fn connect(config: &ChannelConfig) -> Result<SendRequest<Body>, DialError> {
     let within = config.dialer.connect_max;
     let late = |_| DialError::Timeout { to: config.to.clone(), within };
     let stream = timeout(within, dial(config)).await.map_err(late)??;
-    let mut builder = http2::Builder::new(TokioExecutor::new());
+    let task = ConnectionTask::spawn();
+    let mut builder = http2::Builder::new(task.clone());
     builder.timer(TokioTimer::new()).keep_alive_interval(config.ping_every).keep_alive_timeout(config.ping_max);
     builder.keep_alive_while_idle(config.ping_while_idle).max_header_list_size(RESPONSE_HEAD_BYTES_MAX);
     if let Some(FlowControl { stream_window, connection_window, frame_max }) = config.flow_control {
@@ -117,7 +119,7 @@ async fn connect(config: &ChannelConfig, connections: &mut JoinSet<()>) -> Resul
     let left = |error| DialError::Disconnected { to: config.to.clone(), source: std::io::Error::other(error) };
     let (sender, connection) = builder.handshake::<_, Body>(TokioIo::new(stream)).await.map_err(left)?;
     let to = config.to.clone();
-    connections.spawn(async move {
+    task.execute(async move {
         if let Err(error) = connection.await {
             tracing::debug!(to, error = &error as &dyn std::error::Error, "a connection ended with an error");
         }
