@@ -115,6 +115,11 @@ impl EpochTicker {
     }
 }
 
+/// Whether this thread runs a guest, or a host call of one.
+pub(crate) fn is_in_guest_turn() -> bool {
+    ACTIVITIES.with_borrow(|activities| activities.iter().any(|(_, activity)| activity.0.load(Relaxed) % 2 == 1))
+}
+
 impl Drop for EpochTicker {
     fn drop(&mut self) {
         self.state.ended.store(true, SeqCst);

@@ -27,6 +27,8 @@ struct RequestBodyState {
     /// The first frame, when it was read before a connection existed.
     peeked: Option<Option<Result<Frame<Bytes>, Error>>>,
     last_progress_at: Instant,
+    /// Whether it was complete, once it has given its end or an error. It must not be read again.
+    was_complete: Option<bool>,
 }
 
 /// The reading half for a connection.
@@ -43,7 +45,7 @@ pub(super) struct Download<B> {
 
 impl RequestBody {
     pub(super) fn new(body: WasiBody) -> Self {
-        Self(Arc::new(Mutex::new(RequestBodyState { body, peeked: None, last_progress_at: Instant::now() })))
+        Self(Arc::new(Mutex::new(RequestBodyState { body, peeked: None, last_progress_at: Instant::now(), was_complete: None })))
     }
 
     pub(super) fn upload(&self) -> Upload {
@@ -86,11 +88,13 @@ impl Body for Upload {
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
         let mut state = self.0.lock();
-        let frame = match state.peeked.take() {
-            Some(frame) => frame,
-            None => ready!(Pin::new(&mut state.body).poll_frame(context)),
+        let frame = match (state.peeked.take(), state.was_complete) {
+            (Some(frame), _) => frame,
+            (None, Some(was_complete)) => (!was_complete).then_some(Err(Error::ConnectionTerminated)),
+            (None, None) => ready!(Pin::new(&mut state.body).poll_frame(context)),
         };
         state.last_progress_at = Instant::now();
+        state.was_complete = (!matches!(frame, Some(Ok(_)))).then_some(frame.is_none());
         Poll::Ready(frame)
     }
 

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt as _;
 use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -74,6 +75,10 @@ struct DrainOnDrop {
 
 impl Drop for DrainOnDrop {
     fn drop(&mut self) {
+        // Most have been read to their end, or are empty.
+        if std::thread::panicking() || matches!(self.body.upload().frame().now_or_never(), Some(None | Some(Err(_)))) {
+            return;
+        }
         let request_body = self.body.clone();
         let rest = async move { tokio::time::timeout(limits::DENIED_REQUEST_DRAIN, request_body.drain()).await };
         self.http_context.tasks.spawn_on(rest, &self.executor);

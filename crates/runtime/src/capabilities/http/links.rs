@@ -3,26 +3,31 @@
 
 use std::{
     collections::BTreeMap,
+    panic::AssertUnwindSafe,
     pin::Pin,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 use bytes::Bytes;
+use futures_util::{FutureExt as _, future::poll_immediate};
 use http::Response;
 use http_body::{Body, Frame};
-use http_body_util::{BodyExt, channel::Channel};
+use http_body_util::{BodyExt, combinators::UnsyncBoxBody};
 use model::{
     egress::Scheme,
     id::{ComponentId, Name},
     links::LINK_DOMAIN,
     manifest::near,
 };
-use tokio::{runtime::Handle, sync::oneshot};
+use tokio::{runtime::Handle, sync::mpsc};
 use tokio_util::task::AbortOnDropHandle;
 use wasmtime_wasi_http::Error;
 
 use super::destination::Destination;
-use crate::links::{BoxError, ResponseFuture};
+use crate::{
+    epoch_ticker,
+    links::{BoxError, ResponseFuture},
+};
 
 /// The links of a component by name.
 pub(super) struct LinkTable(pub(super) BTreeMap<Name, ComponentId>);
@@ -94,35 +99,50 @@ fn link_name(destination: &Destination) -> Option<&str> {
     Some(name.strip_suffix(".spin").unwrap_or(name)).filter(|name| !name.contains('.') && !name.is_empty())
 }
 
+type CalleeBody = UnsyncBoxBody<Bytes, BoxError>;
+
+/// A frame, an error, or the end.
+type Piece = Option<Result<Frame<Bytes>, BoxError>>;
+
 /// A response body from another component. Dropping it cancels the call.
 pub(super) struct RelayedBody {
-    body: Channel<Bytes, BoxError>,
-    _task: AbortOnDropHandle<()>,
+    /// What was there with the head.
+    first: Piece,
+    /// None if that was all.
+    rest: Option<(mpsc::Receiver<Piece>, AbortOnDropHandle<()>)>,
 }
 
-/// Runs the call in its own task, so that its processor time is not charged to the calling guest. Returns at the
-/// response head.
+/// Runs the call outside of the turns of the calling guest, which must not be charged for its processor time. Returns at the response head.
 pub(super) async fn relay(answering: ResponseFuture, executor: Handle) -> Result<Response<RelayedBody>, Error> {
-    let (head, answered) = oneshot::channel();
-    let task = AbortOnDropHandle::new(executor.spawn(async move {
-        let (parts, mut body) = answering.await.into_parts();
-        let (mut sender, channel) = Channel::new(1);
-        if head.send(Response::from_parts(parts, channel)).is_err() {
+    // A request of WASI 0.2 has a task already.
+    if !epoch_ticker::is_in_guest_turn() {
+        return AssertUnwindSafe(with_relayed_body(answering, executor)).catch_unwind().await.map_err(|_| Error::ConnectionTerminated);
+    }
+    AbortOnDropHandle::new(executor.spawn(with_relayed_body(answering, executor.clone()))).await.map_err(|_| Error::ConnectionTerminated)
+}
+
+/// Reading the body runs the callee. Most bodies are complete with their head, and any other gets a task.
+async fn with_relayed_body(answering: ResponseFuture, executor: Handle) -> Response<RelayedBody> {
+    let (parts, mut body) = answering.await.into_parts();
+    let first = poll_immediate(body.frame()).await;
+    let second = if matches!(first, Some(Some(Ok(_)))) { poll_immediate(body.frame()).await } else { None };
+    let has_ended = matches!(first, Some(None | Some(Err(_)))) || matches!(second, Some(None));
+    let rest = (!has_ended).then(|| {
+        let (sender, channel) = mpsc::channel(1);
+        (channel, AbortOnDropHandle::new(executor.spawn(forward(second.flatten(), body, sender))))
+    });
+    Response::from_parts(parts, RelayedBody { first: first.flatten(), rest })
+}
+
+/// Sends `next` if it was read already, and all further pieces. The end is a piece too, so that a task that dies cannot be taken for it.
+async fn forward(mut next: Piece, mut body: CalleeBody, sender: mpsc::Sender<Piece>) {
+    loop {
+        let piece = if next.is_some() { next.take() } else { body.frame().await };
+        let is_last = !matches!(piece, Some(Ok(_)));
+        if sender.send(piece).await.is_err() || is_last {
             return;
         }
-        while let Some(frame) = body.frame().await {
-            match frame {
-                Ok(frame) => {
-                    if sender.send(frame).await.is_err() {
-                        return;
-                    }
-                }
-                Err(error) => return sender.abort(error),
-            }
-        }
-    }));
-    let response = answered.await.map_err(|_| Error::ConnectionTerminated)?;
-    Ok(response.map(|body| RelayedBody { body, _task: task }))
+    }
 }
 
 impl Body for RelayedBody {
@@ -130,16 +150,58 @@ impl Body for RelayedBody {
     type Error = Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
-        Pin::new(&mut self.body).poll_frame(context).map_err(|_| Error::HttpResponseIncomplete)
+        let piece = match (self.first.take(), &mut self.rest) {
+            (None, Some((rest, _))) => {
+                let Some(piece) = ready!(rest.poll_recv(context)) else { return Poll::Ready(Some(Err(Error::HttpResponseIncomplete))) };
+                if piece.is_none() {
+                    self.rest = None;
+                }
+                piece
+            }
+            (first, _) => first,
+        };
+        Poll::Ready(piece.map(|frame| frame.map_err(|_| Error::HttpResponseIncomplete)))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures_util::StreamExt as _;
+
     use super::*;
 
     fn destination(url: &str) -> Destination {
         Destination::from_uri(&url.parse().expect("a URL")).expect("a destination")
+    }
+
+    /// The body has `frames`, where `!` is an error, and waits at each `.`.
+    async fn check_relay(frames: &'static str, tasks: usize, expected: &str) {
+        let frames = futures_util::stream::iter(frames.chars()).filter_map(async |one| match one {
+            '.' => {
+                tokio::task::yield_now().await;
+                None
+            }
+            '!' => Some(Err(BoxError::from("a trap"))),
+            't' => Some(Ok(Frame::trailers(http::HeaderMap::new()))),
+            data => Some(Ok(Frame::data(Bytes::from(data.to_string())))),
+        });
+        let answer = Response::new(http_body_util::StreamBody::new(frames).boxed_unsync());
+        let mut body = relay(Box::pin(async { answer }), Handle::current()).await.expect("a head").into_body();
+        assert_eq!(usize::from(body.rest.is_some()), tasks, "{expected}");
+        let mut read = String::new();
+        while !read.ends_with('!')
+            && let Some(frame) = body.frame().await
+        {
+            read.push(frame.map_or('!', |frame| frame.data_ref().map_or('t', |data| char::from(data[0]))));
+        }
+        assert_eq!(read, expected);
+    }
+
+    #[tokio::test]
+    async fn relays_every_body_whole_and_a_short_one_without_a_task() {
+        for (frames, tasks) in [("", 0), ("a", 0), ("!", 0), ("a!", 1), ("at", 1), ("abc", 1), (".a", 1), ("a.b.t", 1), ("a.!", 1)] {
+            check_relay(frames, tasks, &frames.replace('.', "")).await;
+        }
     }
 
     #[test]
