@@ -399,6 +399,11 @@ mod tests {
             let Read::Get { key } = batch.requests[0].1.clone() else { panic!("only keys are read") };
             Box::pin(std::future::ready(Ok(vec![Ok(ReadResult::Entry(Some(Entry { value: key.into(), version: 1, expires_at: None })))])))
         }
+
+        /// A copy that has nothing yet.
+        fn read_local<'a>(&'a self, _: &'a ReadBatch) -> StoreFuture<'a, Vec<Result<ReadResult, StoreError>>> {
+            Box::pin(std::future::ready(Ok(vec![Ok(ReadResult::Entry(None))])))
+        }
     }
 
     /// `errors` are in the order of their attempts.
@@ -453,6 +458,13 @@ mod tests {
         assert_eq!(near.client.outage_since(&"other/web".parse().unwrap(), begin), None);
         sleep(Duration::from_secs(1)).await;
         assert_eq!(near.client.outage_since(&component, Instant::now()), None);
+    }
+
+    #[tokio::test]
+    async fn a_compare_and_swap_on_a_local_link_starts_from_the_current_version() {
+        let local = bucket(Vec::new()).0.with_reads(Reads::Local);
+        assert_eq!(local.get("a".to_owned()).await, Ok(None));
+        assert_eq!(local.get_current("a".to_owned()).await.unwrap().map(|entry| entry.version), Some(1));
     }
 
     #[tokio::test]

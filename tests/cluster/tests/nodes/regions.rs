@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use cluster_tests::{cluster::Cluster, eventually, guest, load::Load, node::Node, raw, store};
+use rustix::process::{Signal, kill_process};
 
 fn app(name: &str, fields: &str) -> String {
     let web = format!("source: {}, routes: [{{host: {name}.localhost}}], {fields}", guest("hello").display());
@@ -65,6 +66,52 @@ async fn instances_follow_their_users_and_a_region_serves_on_alone() {
     assert!(failed.status == 502 && failed.body.contains("cannot reach: eu"), "{}", failed.body);
     assert_eq!(ready(&ap, "all.localhost").await.status, 200);
     assert_eq!(raw::get(&ap.http, "all.localhost", "/").await.expect("an answer").status, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn apps_return_to_their_users_and_their_data_and_hash_by_stays() {
+    let mut cluster = Cluster::start_with(1, &["--region", "eu"]).await;
+    let autoscaled = "scale: {min: 1, max: 4, stabilize: {down: 10s}}";
+    let data = format!("{autoscaled}, links: {{store: {{notes: {{to: data, bucket: notes}}}}}}");
+    let hashed = app("hashed", autoscaled).replace("hashed.localhost", "hashed.localhost, hashBy: ip");
+    cluster.nodes[0].apply_with_permissions(&[store::STORE, &app("quiet", autoscaled), &app("data", &data), &hashed].concat()).expect(0);
+    cluster.join_worker_with("ap1", &["--region", "ap"]).await;
+    let (eu, ap) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let abroad = Load::paced(&ap.http, "hashed.localhost", 2, Duration::from_millis(20));
+    eu.until_says("why hashed", "`hashBy` sends each key to one node").await;
+    until_on(eu, "hashed", &["node-a"]).await;
+    assert_eq!(abroad.finish().await.failed(), 0);
+
+    eu.run("node drain node-a").expect(0);
+    for app in ["quiet", "data"] {
+        until_on(eu, app, &["ap1"]).await;
+    }
+    eu.run("node uncordon node-a").expect(0);
+    // Too few to bring an instance to a region that is not the only one that asks.
+    let at_home = Load::paced(&eu.http, "quiet.localhost", 1, Duration::from_secs(1));
+    for app in ["quiet", "data"] {
+        until_on(eu, app, &["node-a"]).await;
+    }
+    assert_eq!(at_home.finish().await.failed(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn local_reads_pass_a_server_of_their_region_that_does_not_answer() {
+    let mut cluster = Cluster::start_with(3, &["--region", "eu", "--no-worker"]).await;
+    cluster.join_worker_with("eu1", &["--region", "eu"]).await;
+    let notes = store::app("notes", "links: {store: {notes: {to: data, bucket: notes, access: write, reads: local}}}");
+    cluster.nodes[0].apply(&format!("{}---\n{notes}", store::STORE)).expect(0);
+    store::until_voters(&cluster, 3).await;
+    let worker = &cluster.nodes[3];
+    assert!(store::request(&worker.http, "PUT", "/a", &[], "one").await.expect("an answer").status < 300);
+    let read = async || raw::get(&worker.http, "notes.localhost", "/a").await.expect("an answer");
+    for server in &cluster.nodes[..3] {
+        let control_plane = server.child("control-plane").expect("a control plane");
+        kill_process(control_plane, Signal::STOP).expect("it runs");
+        eventually("a read at another server", || async { (read().await.body == "one").then_some(()) }).await;
+        assert!(server.child("control-plane") == Some(control_plane), "the read has waited for a restart");
+        kill_process(control_plane, Signal::CONT).expect("it runs");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

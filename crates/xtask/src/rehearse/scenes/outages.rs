@@ -99,7 +99,9 @@ fn fail_machine(stage: &mut Stage, prometheus: &Prometheus) -> Result<()> {
         })?;
         prometheus.until_firing(NODE_DOWN, state != "ready")
     };
-    wait::until(PATIENCE, || stage.instances("small-")?.get(name).copied().context("no small app has moved to the new machine"))?;
+    wait::until(PATIENCE, || {
+        stage.instances("")?.get(name).copied().filter(|instances| *instances > 1).context("nothing has moved to the new machine")
+    })?;
     stage.spare.link.with_closed_port(MESH_PORT, || {
         let start = Instant::now();
         stage.servers.iter().try_for_each(|server| machines::serves_everything(server, stage.options.apps))?;
