@@ -32,6 +32,11 @@ impl BackgroundLoad {
     }
 }
 
+/// Whether `text` is a result of [`BackgroundLoad::finish`] that leaves the figures valid.
+pub fn is_quiet(text: &str) -> bool {
+    text.starts_with("other processes used ") && text.ends_with(" cores")
+}
+
 /// User, nice, system and interrupt time of the machine in microseconds.
 fn machine_micros() -> Result<f64> {
     let text = fs::read_to_string("/proc/stat")?;

@@ -27,10 +27,3 @@ pub fn measure(bench: &Bench, size: Size, only: &[String]) -> Result<Section> {
     let counts = [size.nodes, size.apps, size.instances].map(|count| count.to_string());
     cluster::figure_with(bench, "hollow", &[&counts, only].concat())
 }
-
-/// Runs all scenarios, and compares the servers' time with that for the same apps and instances on a tenth of the nodes.
-pub fn measure_growth(bench: &Bench, size: Size) -> Result<Section> {
-    let tenth = Size { nodes: size.nodes / 10, ..size };
-    let head = format!("× server CPU s at {} nodes", tenth.nodes);
-    Ok(measure(bench, size, &[])?.with_ratios(&head, "server CPU s", &measure(bench, tenth, &[])?))
-}

@@ -3,14 +3,16 @@
 
 mod background_load;
 pub mod calls;
+mod change;
+mod chart;
 mod client;
 mod cluster;
 mod cold;
 pub mod drones;
 mod edge;
 mod endpoints;
+mod headline;
 mod hollow;
-mod hop;
 mod hostile;
 mod idle;
 mod javascript;
@@ -25,6 +27,7 @@ mod nginx;
 mod nodes;
 mod processes;
 mod programs;
+mod proxy;
 mod pull;
 mod python;
 mod recovery;
@@ -42,14 +45,16 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 
 use Measure::{Several, Single, Whole};
-use report::{Dated, Section};
+use report::Section;
 use server::Bench;
 
 /// Usage of `bench`.
 const USAGE: &str =
-    "usage: cargo xtask bench [requests|rollout|releases|recovery|neighbors|jobs|cold|idle|many|density|overload|javascript|python|hop|endpoints|step|lost|nodes|machines|hollow|pull|cluster|store|hostile|edge|calls|drones|all|page] [--rounds N] [--seconds N]
+    "usage: cargo xtask bench [headline|requests|change|rollout|releases|recovery|neighbors|jobs|cold|idle|many|density|overload|javascript|python|endpoints|step|lost|nodes|machines|hollow|pull|cluster|store|hostile|edge|calls|drones] [--rounds N] [--seconds N]
                          [--workers N] [--nodes N] [--apps N] [--instances N] [--only PART] [--sockets N]
                          [--binary BINARY] [--against BINARY] [--write]
+  headline   the ten figures that docs/benchmarks.md opens with, and their chart; the default (needs wrk, nginx and openssl)
+  change     what one more `apply` costs a worker and the leader, beside 100 and 2,000 apps on --workers (30)
   requests   CPU per request of `hello` against `wasmtime serve` 48, interleaved (needs wrk)
   rollout    from `shoal apply` of compiled code to its first 200
   releases   what a release that fails or hangs costs at 1,000 requests a second
@@ -57,40 +62,37 @@ const USAGE: &str =
   neighbors  what `hello` notices of guests that burn processor time and take memory, and how a busy node divides its
              processors by `resources.cpu` between services and Jobs (needs wrk)
   jobs       tasks per second, the first line of a run, lateness of schedules, 100,000 tasks through a killed worker and leader
-  hostile    whether anything is left of attacking guests after --rounds rounds (10000 are meant); not part of `all`
+  hostile    whether anything is left of attacking guests after --rounds rounds (10000 are meant)
   cold       the first request after code was unloaded
   idle       what 1,000 deployed apps of different artifacts cost while nobody asks for them
-  cluster    three servers: beginning, idle, writes, transfers, killed leaders (needs perf; 200 kills with --rounds 5); not part of `all`
+  cluster    three servers: beginning, idle, writes, transfers, killed leaders (needs perf; 200 kills with --rounds 5)
   store      writes, reads and killed leaders of a Store, beside etcd (needs etcd), messages through a Queue, and a Store in PostgreSQL
-             beside pgbench (needs postgresql and 7 GiB of disk); not part of `all`
+             beside pgbench (needs postgresql and 7 GiB of disk)
   many       10,000 apps over 100 artifacts: deploy, list, route
   density    busy apps with default settings on nodes of 1 and 4 GiB (needs root)
   javascript a service in TypeScript beside Node.js: an edit, a request, the memory of 100, or of fewer --apps (needs wrk)
   python     a service with Flask beside gunicorn: an edit and a request (needs wrk)
   overload   guests that ask for three times the memory of their node, beside one with a booking (needs root)
-  hop        what a node spends on a request that another one answers, beside nginx (needs wrk, nginx and openssl)
   endpoints  from the first answer of a new instance until all gateways use it
   step       3,000 requests a second all at once, on a component that grows with load (needs wrk)
   lost       from the loss of a machine until its instances run elsewhere
-  nodes      three servers, --workers (40) and --apps (1000) under traffic: machines are killed and return; not part of `all`
-  machines   `shoal node autoscale` from 3 to --workers (40) machines and back, under rising and falling load; not part of `all`
-  hollow     three servers, three workers and --nodes (5000) that run no guests, with --apps (10000) and --instances (150000); not part of
-             `all`. They join and deploy; --only, which can be repeated, selects among idle, apply, rollout, commands, node, quarter and
+  nodes      three servers, --workers (40) and --apps (1000) under traffic: machines are killed and return
+  machines   `shoal node autoscale` from 3 to --workers (40) machines and back, under rising and falling load
+  hollow     three servers, three workers and --nodes (5000) that run no guests, with --apps (10000) and --instances (150000).
+             They join and deploy; --only, which can be repeated, selects among idle, apply, rollout, commands, node, quarter and
              leader. SHOAL_SCENARIO_SECONDS (600) limits each
-  pull       50 MiB from a registry, beside skopeo (needs it and docker-registry); not part of `all`
+  pull       50 MiB from a registry, beside skopeo (needs it and docker-registry)
   edge       files beside nginx, route policies, --sockets (10000) WebSockets and certificates, each beside its goal (needs wrk and
-             openssl; nginx, pebble and curl for their parts); not part of `all`. --only, which can be repeated, selects among files,
+             openssl; nginx, pebble and curl for their parts). --only, which can be repeated, selects among files,
              policies, limit, idle, chat, broadcast and certificate
   calls      CPU per request on three nodes with a hop, a link, a Store or a Queue, from Rust and JavaScript, each beside its goal (needs
-             wrk; npm, wasmtime, nginx and etcd for their rows); not part of `all`. --only, which can be repeated, selects rows: hello, hop,
-             link-local, link-remote, read, read-keyvalue, write, write-keyvalue and message, each also with -js; hello-wasmtime,
-             hello-js-wasmtime, link-remote-wasmtime, link-remote-js-wasmtime, hop-nginx, read-etcd, write-etcd and idle
-  drones     reports a second through the drone tracker on three nodes; not part of `all`
-  page       every benchmark, for docs/benchmarks.md (80 minutes on two cores with --rounds 3 --seconds 3); one that fails does not
-             end the run. --against applies to requests, calls, drones and edge only
+             wrk; npm, wasmtime, nginx and etcd for their rows). --only, which can be repeated, selects rows: hello, hop,
+             link-local, link-remote, read, read-keyvalue, write, write-keyvalue and message, each also with -js; hello-reused, read-spread,
+             hello-wasmtime, hello-reused-wasmtime, hello-js-wasmtime, link-remote-wasmtime, link-remote-js-wasmtime, hop-nginx, read-etcd, write-etcd and idle
+  drones     reports a second through the drone tracker on three nodes
   --binary   measure the program BINARY instead of building one, as SHOAL_BINARY does
   --against  measure the program BINARY in the same run, such as an older one or one without a profile, and show the ratios
-  --write    put the figures into docs/benchmarks.md";
+  --write    replace the tables that docs/benchmarks.md has of these figures, with their date";
 
 /// What a benchmark works with.
 struct Context<'a> {
@@ -110,10 +112,12 @@ enum Measure {
     Whole(fn(&Context<'_>) -> Result<Vec<Section>>),
 }
 
-/// The rounds of `hostile` in `page`, for each of `--rounds`.
-const HOSTILE_ROUNDS: usize = 40;
+/// Of `nodes` and `machines`.
+const WORKERS: usize = 40;
 
-const BENCHMARKS: [(&str, Measure); 28] = [
+const BENCHMARKS: [(&str, Measure); 29] = [
+    ("headline", Single(|bench, options| headline::measure(bench, options.rounds, options.seconds))),
+    ("change", Single(|bench, options| change::measure(bench, options.workers.unwrap_or(change::WORKERS), options.rounds))),
     ("requests", Whole(|run| Ok(vec![requests::measure(run.bench, run.old, run.options.rounds, run.options.seconds)?]))),
     (
         "calls",
@@ -136,21 +140,14 @@ const BENCHMARKS: [(&str, Measure); 28] = [
     ("overload", Single(|bench, options| memory::overload(bench, options.seconds))),
     ("javascript", Single(|bench, options| javascript::measure(bench, options.rounds, options.seconds, options.apps))),
     ("python", Single(|bench, options| python::measure(bench, options.rounds, options.seconds))),
-    ("hop", Single(|bench, options| hop::measure(bench, options.rounds, options.seconds))),
     ("endpoints", Single(|bench, options| endpoints::measure(bench, options.rounds * 20))),
     ("step", Single(|bench, options| step::measure(bench, options.rounds, options.seconds))),
     ("lost", Single(|bench, options| lost::measure(bench, options.rounds * 2))),
-    ("nodes", Single(|bench, options| nodes::measure(bench, options.workers, options.apps))),
-    ("machines", Single(|bench, options| machines::measure(bench, options.workers))),
-    (
-        "hollow",
-        Single(|bench, options| match options.is_page() {
-            true => hollow::measure_growth(bench, options.hollow),
-            false => hollow::measure(bench, options.hollow, &options.only),
-        }),
-    ),
+    ("nodes", Single(|bench, options| nodes::measure(bench, options.workers.unwrap_or(WORKERS), options.apps))),
+    ("machines", Single(|bench, options| machines::measure(bench, options.workers.unwrap_or(WORKERS)))),
+    ("hollow", Single(|bench, options| hollow::measure(bench, options.hollow, &options.only))),
     ("pull", Single(|bench, options| pull::measure(bench, options.rounds * 3))),
-    ("hostile", Single(|bench, options| hostile::measure(bench, options.rounds * if options.is_page() { HOSTILE_ROUNDS } else { 1 }))),
+    ("hostile", Single(|bench, options| hostile::measure(bench, options.rounds))),
     ("cluster", Several(|bench, options| cluster::measure(bench, options.rounds))),
     ("store", Several(|bench, options| cluster::measure_stores(bench, options.rounds))),
     (
@@ -162,24 +159,6 @@ const BENCHMARKS: [(&str, Measure); 28] = [
     ),
 ];
 
-/// Benchmarks that `all` does not include, because they take long or need root.
-const NAMED_ONLY: [&str; 14] = [
-    "javascript",
-    "python",
-    "density",
-    "overload",
-    "pull",
-    "nodes",
-    "machines",
-    "hollow",
-    "cluster",
-    "store",
-    "hostile",
-    "edge",
-    "calls",
-    "drones",
-];
-
 /// Options of a run.
 #[derive(Default)]
 struct Options {
@@ -188,7 +167,7 @@ struct Options {
     seconds: u64,
     /// `edge` has many subjects, and short rounds keep those that it compares close in time.
     edge_seconds: u64,
-    workers: usize,
+    workers: Option<usize>,
     apps: usize,
     hollow: hollow::Size,
     /// The parts of `edge`, the rows of `calls` or the scenarios of `hollow`; empty for all.
@@ -215,28 +194,12 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let old = options.against.clone().map(|shoal| Bench { shoal, guests: guests.clone() });
     let bench = Bench { shoal, guests };
     let context = Context { root, bench: &bench, old: old.as_ref(), options: &options };
-    let page = root.join("docs/benchmarks.md");
-    let (mut measured, mut failures) = (Vec::new(), Vec::new());
-    for (name, measure) in BENCHMARKS.iter().filter(|(name, _)| options.selects(name)) {
-        eprintln!("bench: {name}");
-        match measure.run(&context) {
-            Ok(sections) => {
-                sections.iter().for_each(Section::print);
-                if options.write {
-                    report::write(&page, &sections, Dated::Section)?;
-                }
-                measured.extend(sections);
-            }
-            Err(error) => {
-                eprintln!("bench: {name} failed: {error:#}");
-                failures.push(*name);
-            }
+    for (_, measure) in BENCHMARKS.iter().filter(|(name, _)| options.selection == *name) {
+        let sections = measure.run(&context)?;
+        sections.iter().for_each(Section::print);
+        if options.write {
+            report::write(&root.join("docs/benchmarks.md"), &sections)?;
         }
-    }
-    ensure!(failures.is_empty(), "these have no new figures: {}", failures.join(", "));
-    // After a failure, one date for the page would also stand for old figures.
-    if options.write && options.is_page() {
-        report::write(&page, &measured, Dated::Page)?;
     }
     Ok(())
 }
@@ -249,35 +212,24 @@ impl Measure {
             Whole(measure) => measure(context),
         };
         let new = of(context.bench)?;
-        match context.old.filter(|_| !matches!(self, Whole(_)) && !context.options.is_page()) {
+        match context.old.filter(|_| !matches!(self, Whole(_))) {
             Some(old) => Ok(new.into_iter().zip(of(old)?).map(|(new, old)| new.compare_with(&old)).collect()),
             None => Ok(new),
         }
     }
 }
 
-impl Options {
-    fn is_page(&self) -> bool {
-        self.selection == "page"
-    }
-
-    fn selects(&self, name: &str) -> bool {
-        self.is_page() || self.selection == name || (self.selection == "all" && !NAMED_ONLY.contains(&name))
-    }
-}
-
 fn parse(arguments: &[String]) -> Result<Options> {
-    let mut options = Options { selection: "all".into(), rounds: 5, workers: 40, apps: 1_000, sockets: 10_000, ..Options::default() };
+    let mut options = Options { selection: "headline".into(), rounds: 5, apps: 1_000, sockets: 10_000, ..Options::default() };
     let mut seconds = None;
     let mut rest = arguments.iter();
     while let Some(argument) = rest.next() {
         let mut value = || rest.next().context(USAGE);
         match argument.as_str() {
-            "all" | "page" => options.selection.clone_from(argument),
             name if BENCHMARKS.iter().any(|(known, _)| *known == name) => options.selection.clone_from(argument),
             "--rounds" => options.rounds = value()?.parse::<usize>().context(USAGE)?.clamp(1, 100_000),
             "--seconds" => seconds = Some(value()?.parse::<u64>().context(USAGE)?.clamp(1, 600)),
-            "--workers" => options.workers = value()?.parse::<usize>().context(USAGE)?.clamp(4, 500),
+            "--workers" => options.workers = Some(value()?.parse::<usize>().context(USAGE)?.clamp(4, 500)),
             "--apps" => {
                 options.hollow.apps = value()?.parse().context(USAGE)?;
                 options.apps = options.hollow.apps.clamp(1, 9_000);
@@ -297,6 +249,7 @@ fn parse(arguments: &[String]) -> Result<Options> {
     let is_scenario = |only: &str| options.selection == "hollow" && hollow::SCENARIOS.contains(&only);
     let is_row = |only: &str| options.selection == "calls" && calls::has_row(only);
     ensure!(options.only.iter().all(|only| is_part(only) || is_scenario(only) || is_row(only)), USAGE);
+    ensure!(!options.write || options.against.is_none(), "the page has the figures of one program: leave out --write or --against");
     (options.seconds, options.edge_seconds) = (seconds.unwrap_or(5), seconds.unwrap_or(2));
     Ok(options)
 }

@@ -4,22 +4,36 @@ use std::{fs, path::Path, process::Command};
 
 use anyhow::{Context, Result};
 
+use super::background_load;
+
 /// A table.
 pub struct Section {
     title: String,
     how: String,
     head: Vec<String>,
     rows: Vec<Vec<String>>,
+    /// The SVG image of the page.
+    chart: Option<String>,
 }
 
 impl Section {
     pub fn new(title: &str, how: &str, head: &[&str]) -> Self {
-        Self { title: title.into(), how: how.into(), head: head.iter().map(|&word| word.into()).collect(), rows: Vec::new() }
+        Self { title: title.into(), how: how.into(), head: head.iter().map(|&word| word.into()).collect(), rows: Vec::new(), chart: None }
     }
 
     pub fn row(&mut self, cells: Vec<String>) {
         assert_eq!(cells.len(), self.head.len(), "a row has one cell per column");
         self.rows.push(cells);
+    }
+
+    pub fn with_chart(self, chart: String) -> Self {
+        Self { chart: Some(chart), ..self }
+    }
+
+    /// The number that the cell of `column` in the row `row`, from 0, begins with.
+    pub fn number(&self, row: usize, column: &str) -> Result<f64> {
+        let cell = self.head.iter().position(|name| name == column).and_then(|at| self.rows.get(row)?.get(at));
+        cell.and_then(|cell| cell.split(' ').next()?.parse().ok()).with_context(|| format!("`{}` has no figure in `{column}`", self.title))
     }
 
     pub fn print(&self) {
@@ -40,16 +54,12 @@ impl Section {
         self
     }
 
-    /// Adds the column `head` with the ratios of `column` to that of `base`, for the rows that both have.
-    pub fn with_ratios(mut self, head: &str, column: &str, base: &Self) -> Self {
-        let at = self.head.iter().position(|name| name == column).expect("the table has the column");
-        self.head.push(head.to_owned());
-        for row in &mut self.rows {
-            let other = base.rows.iter().find(|other| other[0] == row[0]);
-            let cell = other.and_then(|other| Some(format!("{} {}", ratio(&row[at], &other[at])?, other[at])));
-            row.push(cell.unwrap_or_default());
-        }
-        self
+    /// Without goals and empty columns, which say nothing about the program.
+    fn for_page(&self) -> Self {
+        let is_kept = |at: &usize| !["goal", "met"].contains(&&*self.head[*at]) && self.rows.iter().any(|row| !row[*at].is_empty());
+        let kept = |cells: &Vec<String>| (0..cells.len()).filter(is_kept).map(|at| cells[at].clone()).collect();
+        let how = self.how.split("; ").filter(|part| !background_load::is_quiet(part)).collect::<Vec<_>>().join("; ");
+        Self { title: self.title.clone(), how, head: kept(&self.head), rows: self.rows.iter().map(kept).collect(), chart: None }
     }
 
     fn markdown(&self) -> String {
@@ -70,40 +80,28 @@ fn ratio(new: &str, old: &str) -> Option<String> {
 /// The first word of the line that says when and where figures were measured.
 const MEASURED: &str = "Measured ";
 
-/// Where `write` says when and where figures were measured.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Dated {
-    /// Below each section that it writes.
-    Section,
-    /// Once, in the introduction.
-    Page,
-}
-
-/// Puts `sections` into the page `path`.
-pub fn write(path: &Path, sections: &[Section], dated: Dated) -> Result<()> {
-    let old = fs::read_to_string(path).unwrap_or_else(|_| "# Benchmarks\n".into());
-    let text = merge(&old, sections, dated, &format!("{MEASURED}{} on {}.", today()?, machine()));
-    fs::write(path, text).with_context(|| format!("writing {}", path.display()))
-}
-
-/// Replaces the method and the table of the sections with the same titles, and appends the others. What people wrote below a table stays.
-fn merge(page: &str, sections: &[Section], dated: Dated, stamp: &str) -> String {
-    let mut parts: Vec<String> = page.split("\n## ").map(|part| part.trim_end().to_owned()).collect();
-    let undated = |text: &str| text.split("\n\n").filter(|text| !text.starts_with(MEASURED)).map(str::to_owned).collect::<Vec<_>>();
-    if dated == Dated::Page {
-        parts[0] = format!("{}\n\n{stamp}", undated(&parts[0]).join("\n\n"));
-    }
+/// Replaces the sections that the page `path` has. It has one figure for each subject, so it gets no other.
+pub fn write(path: &Path, sections: &[Section]) -> Result<()> {
+    let mut page = fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
+    let stamp = format!("{MEASURED}{} on {}.", today()?, machine());
     for section in sections {
-        let at = parts.iter().position(|part| part.lines().next() == Some(&section.title)).unwrap_or_else(|| {
-            parts.push(String::new());
-            parts.len() - 1
-        });
-        let mut paragraphs = vec![section.markdown().trim_start_matches("## ").trim_end().to_owned()];
-        paragraphs.extend(undated(&parts[at]).into_iter().skip_while(|paragraph| !paragraph.starts_with('|')).skip(1));
-        paragraphs.extend((dated == Dated::Section).then(|| stamp.to_owned()));
-        parts[at] = paragraphs.join("\n\n");
+        match merge(&page, &section.for_page(), &stamp) {
+            Some(merged) => page = merged,
+            None => eprintln!("bench: the page has no table `{}`; its last one may have a figure to correct by hand", section.title),
+        }
+        section.chart.iter().try_for_each(|chart| fs::write(path.with_extension("svg"), chart)).context("writing the chart")?;
     }
-    parts.join("\n\n## ") + "\n"
+    fs::write(path, page).with_context(|| format!("writing {}", path.display()))
+}
+
+/// Replaces the method, the table and the date of the section with the same title. What people wrote below the table stays.
+fn merge(page: &str, section: &Section, stamp: &str) -> Option<String> {
+    let mut parts: Vec<String> = page.split("\n## ").map(|part| part.trim_end().to_owned()).collect();
+    let part = parts.iter_mut().find(|part| part.lines().next() == Some(&section.title))?;
+    let notes = part.split("\n\n").skip_while(|paragraph| !paragraph.starts_with('|')).skip(1).filter(|note| !note.starts_with(MEASURED));
+    let table = section.markdown();
+    *part = [table.trim_start_matches("## ").trim_end()].into_iter().chain(notes).chain([stamp]).collect::<Vec<_>>().join("\n\n");
+    Some(parts.join("\n\n## ") + "\n")
 }
 
 fn today() -> Result<String> {
@@ -153,15 +151,18 @@ mod tests {
     }
 
     #[test]
-    fn a_new_table_keeps_its_place_and_its_notes() {
-        let page = "# Page\n\nMeasured first.\n\n## A\n\nOld.\n\n| a |\n|---|\n| 1 |\n\nMeasured then.\n\nA note.\n\n## B\n\nText.\n";
-        let sections = ["A", "C"].map(|title| Section::new(title, "new", &["n"]));
-        let table = "New.\n\n| n |\n|---|";
-        let each = format!(
-            "# Page\n\nMeasured first.\n\n## A\n\n{table}\n\nA note.\n\nMeasured now.\n\n## B\n\nText.\n\n## C\n\n{table}\n\nMeasured now.\n"
-        );
-        assert_eq!(merge(page, &sections, Dated::Section, "Measured now."), each);
-        let once = format!("# Page\n\nMeasured now.\n\n## A\n\n{table}\n\nA note.\n\n## B\n\nText.\n\n## C\n\n{table}\n");
-        assert_eq!(merge(&each, &sections, Dated::Page, "Measured now."), once);
+    fn a_new_table_keeps_its_place_and_its_notes_and_has_no_goals() {
+        let page = "# Page\n\n## A\n\nOld.\n\n| a |\n|---|\n| 1 |\n\nMeasured then.\n\nA note.\n\n## B\n\nText.\n";
+        let mut section = Section::new("A", "new; other processes used 0.01 cores", &["n", "× other program", "goal", "met"]);
+        section.row(["2", "", "≤ 1", "no"].map(str::to_owned).to_vec());
+        let merged = "# Page\n\n## A\n\nNew.\n\n| n |\n|---|\n| 2 |\n\nA note.\n\nMeasured now.\n\n## B\n\nText.\n";
+        assert_eq!(merge(page, &section.for_page(), "Measured now.").as_deref(), Some(merged));
+        assert_eq!(merge(page, &Section::new("C", "new", &["n"]), "Measured now."), None);
+    }
+
+    #[test]
+    fn the_page_stays_short() {
+        let words = fs::read_to_string(crate::process::root().join("docs/benchmarks.md")).unwrap().split_whitespace().count();
+        assert!(words <= 3_500, "{words} words");
     }
 }

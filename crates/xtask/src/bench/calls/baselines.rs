@@ -7,8 +7,8 @@ use super::{
     row::{Guests, Row, Work},
 };
 use crate::bench::{
-    hop::{ANSWER, Proxy},
-    requests::{Baseline, find_wasmtime},
+    proxy::{ANSWER, Proxy},
+    requests::{Baseline, REUSE, find_wasmtime},
 };
 
 /// With its defaults. It has no links, so a call is a request to a second server, whose time counts too.
@@ -17,8 +17,8 @@ pub fn wasmtime(row: Row, guests: &Guests, seconds: u64) -> Result<Sample> {
     let program = find_wasmtime()?;
     // The guest that calls imports `wasi:keyvalue`.
     let serve = |guest| Baseline::wasmtime(&program, guest, if guest == calls { &["-S", "keyvalue"] } else { &[] });
-    let callee = serve(hello)?;
-    if row.work == Work::Hello {
+    let callee = if row.work == Work::ReusedHello { Baseline::wasmtime(&program, hello, &REUSE)? } else { serve(hello)? };
+    if row.work != Work::RemoteLink {
         return load::get(&[callee.process.id()], &callee.address, "localhost", "/", HELLO, seconds);
     }
     let caller = serve(calls)?;

@@ -46,6 +46,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Deployment {
     /// Its first node runs the guests. The second forwards a hop and answers a remote link. The third leads the Store.
     cluster: Cluster,
+    founder: String,
     directory: tempfile::TempDir,
 }
 
@@ -59,7 +60,8 @@ impl Deployment {
     /// Deploys what `rows` need.
     pub fn start(bench: &Bench, guests: &Guests, rows: &[Row]) -> Result<Self> {
         let directory = tempfile::tempdir()?;
-        let mut deployment = Self { cluster: Cluster::start(&bench.shoal, directory.path(), true)?, directory };
+        let cluster = Cluster::start(&bench.shoal, directory.path(), true)?;
+        let mut deployment = Self { founder: cluster.nodes[0].name.clone(), cluster, directory };
         deployment.apply(DATA)?;
         deployment.cluster.wait_for_storage_votes(STORE)?;
         let leader = deployment.cluster.storage_leader(STORE)?;
@@ -70,7 +72,7 @@ impl Deployment {
                 deployment.apply(&deployment.manifest(guests, language, &works))?;
             }
         }
-        if rows.iter().any(|row| matches!(row.work, Work::Read(_))) {
+        if rows.iter().any(|row| matches!(row.work, Work::Read(_) | Work::SpreadRead)) {
             deployment.fill_store()?;
         }
         for (node, role) in deployment.cluster.nodes.iter().zip(["runs the guests", "is the other node", "leads the Store"]) {
@@ -94,6 +96,11 @@ impl Deployment {
         let (hello, web) = (format!("hello.{app}.localhost"), format!("{app}.localhost"));
         let sample = match row.work {
             Work::Hello => self.get(0, &hello, "/", HELLO, seconds),
+            Work::ReusedHello => self.get(0, &format!("reused.{web}"), "/", HELLO, seconds),
+            Work::SpreadRead => {
+                let founder = self.cluster.nodes.iter().position(|node| node.name == self.founder).context("the founder is gone")?;
+                self.get(founder, &format!("notes.{web}"), "/read-%d", &load::value(), seconds)
+            }
             Work::Hop => self.get(1, &hello, "/", HELLO, seconds),
             Work::LocalLink => self.get(0, &web, "/call/near.internal", HELLO, seconds),
             Work::RemoteLink => self.get(0, &web, "/call/far.internal", HELLO, seconds),
@@ -134,6 +141,16 @@ impl Deployment {
         if works.contains(&Work::RemoteLink) {
             components += &component("far", hello, 1, "");
             http += ", far: {to: far}";
+        }
+        if works.contains(&Work::ReusedHello) {
+            components += &component("reused", hello, 0, &format!("reuse: {{mode: serial}}, routes: [{{host: reused.{app}.localhost}}]"));
+        }
+        if works.contains(&Work::SpreadRead) {
+            components += &format!(
+                "    notes: {{source: \"{}\", scale: {{perNode: true}}, routes: [{{host: notes.{app}.localhost}}], \
+                 links: {{store: {{notes: {{to: {STORE}, bucket: values}}}}}}}}\n",
+                guests.notes.display()
+            );
         }
         if works.contains(&Work::Message) {
             let trigger = format!("triggers: {{messages: {{from: calls, topic: {app}, maxInFlight: {CONNECTIONS}}}}}");
@@ -235,7 +252,7 @@ impl Deployment {
 pub fn request(work: Work) -> Option<Request> {
     let app = app(Language::Rust);
     let (method, path, body) = match work {
-        Work::Hello | Work::Hop | Work::Idle => return None,
+        Work::Hello | Work::ReusedHello | Work::Hop | Work::SpreadRead | Work::Idle => return None,
         Work::LocalLink => ("GET", "/call/near.internal".to_owned(), String::new()),
         Work::RemoteLink => ("GET", "/call/far.internal".to_owned(), String::new()),
         Work::Read(interface) => ("GET", format!("/{}/read-0", segment(interface)), String::new()),

@@ -41,6 +41,18 @@ pub fn has_row(name: &str) -> bool {
 
 /// Measures the rows `only`, or all. A row that fails does not keep the others from running.
 pub fn measure(run: &Run<'_>, only: &[String]) -> Result<Section> {
+    measure_rows(run, only).map(|(_, section)| section)
+}
+
+/// The medians of the rows `names`.
+pub fn medians<const N: usize>(run: &Run<'_>, names: [&str; N]) -> Result<[Sample; N]> {
+    let (outcomes, _) = measure_rows(run, &names.map(str::to_owned))?;
+    let of = |name: &str| outcomes.iter().find(|outcome| outcome.row.name() == name).context("no such row")?.medians();
+    let samples = names.into_iter().map(of).collect::<Result<Vec<_>>>()?;
+    Ok(std::array::from_fn(|at| samples[at]))
+}
+
+fn measure_rows(run: &Run<'_>, only: &[String]) -> Result<(Vec<Outcome>, Section)> {
     let rows: Vec<Row> = row::all().into_iter().filter(|row| only.is_empty() || only.contains(&row.name())).collect();
     let guests = build_guests(run.root, &rows)?;
     let mut outcomes: Vec<Outcome> = rows.into_iter().map(|row| Outcome::new(row, missing_tool(row, &guests))).collect();
@@ -58,7 +70,7 @@ pub fn measure(run: &Run<'_>, only: &[String]) -> Result<Section> {
         section.print();
         bail!("{}", failures.join("\n"));
     }
-    Ok(section)
+    Ok((outcomes, section))
 }
 
 /// Deploys the guests in Rust and hands `send` each kind of call, with the gateway beside the guests. Returns the directory of the stopped nodes.
@@ -72,10 +84,11 @@ pub fn with_each_call(root: &Path, bench: &Bench, send: impl Fn(Request, &[&str]
 }
 
 fn build_guests(root: &Path, rows: &[Row]) -> Result<Guests> {
-    let [hello, calls] = guests::build_named(root, &["hello", "calls"])?.try_into().ok().context("a component for each guest")?;
+    let [hello, calls, notes] =
+        guests::build_named(root, &["hello", "calls", "notes"])?.try_into().ok().context("a component for each guest")?;
     let needs_javascript = rows.iter().any(|row| row.language == Language::JavaScript);
     let javascript = if needs_javascript { guests::try_build_language(root, "calls-js")? } else { None };
-    Ok(Guests { hello, calls, javascript })
+    Ok(Guests { hello, calls, notes, javascript })
 }
 
 /// Why `row` cannot run on this machine.

@@ -13,10 +13,13 @@ pub struct Row {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Work {
     Hello,
+    ReusedHello,
     Hop,
     LocalLink,
     RemoteLink,
     Read(Interface),
+    /// By an app that runs on every node, so that requests and reads take several ways.
+    SpreadRead,
     Write(Interface),
     Message,
     Idle,
@@ -47,6 +50,7 @@ pub enum Program {
 pub struct Guests {
     pub hello: PathBuf,
     pub calls: PathBuf,
+    pub notes: PathBuf,
     /// `calls-js`, which also stands for `hello`.
     pub javascript: Option<PathBuf>,
 }
@@ -56,7 +60,9 @@ pub fn all() -> Vec<Row> {
     use {Interface::*, Work::*};
     let mut rows = Vec::new();
     for language in [Language::Rust, Language::JavaScript] {
-        for work in [Hello, Hop, LocalLink, RemoteLink, Read(Http), Read(KeyValue), Write(Http), Write(KeyValue), Message] {
+        let works =
+            [Hello, ReusedHello, Hop, LocalLink, RemoteLink, Read(Http), Read(KeyValue), SpreadRead, Write(Http), Write(KeyValue), Message];
+        for work in works.into_iter().filter(|work| language == Language::Rust || !matches!(work, ReusedHello | SpreadRead)) {
             let row = Row { work, language, program: Program::Shoal };
             rows.push(row);
             rows.extend(row.baseline().filter(|baseline| !rows.contains(baseline)));
@@ -71,6 +77,8 @@ impl Row {
     pub fn name(&self) -> String {
         let work = match self.work {
             Work::Hello => "hello",
+            Work::ReusedHello => "hello-reused",
+            Work::SpreadRead => "read-spread",
             Work::Hop => "hop",
             Work::LocalLink => "link-local",
             Work::RemoteLink => "link-remote",
@@ -97,8 +105,11 @@ impl Row {
             (_, Program::Etcd) => return "etcd, a linearizable read by gRPC, without a guest".to_owned(),
             (Work::Idle, _) => return "an idle node: one server with its worker, no app".to_owned(),
             (Work::Hello, Program::Wasmtime) => "`hello` on `wasmtime serve`",
+            (Work::ReusedHello, Program::Wasmtime) => "`hello` on `wasmtime serve`, each sandbox for 1,000 requests",
             (_, Program::Wasmtime) => "a call from one `wasmtime serve` to `hello` on another",
             (Work::Hello, _) => "`hello`",
+            (Work::ReusedHello, _) => "`hello` in reused sandboxes",
+            (Work::SpreadRead, _) => "a read by `notes` on every node, asked at the founder",
             (Work::Hop, _) => "`hello` through another node",
             (Work::LocalLink, _) => "a call over a link to `hello` on the same node",
             (Work::RemoteLink, _) => "a call over a link to `hello` on another node",
@@ -116,11 +127,11 @@ impl Row {
         let without_guest = |work, program| Some(Self { work, language: Language::Rust, program });
         match self.work {
             _ if self.program != Program::Shoal => None,
-            Work::Hello | Work::RemoteLink => Some(Self { program: Program::Wasmtime, ..*self }),
+            Work::Hello | Work::ReusedHello | Work::RemoteLink => Some(Self { program: Program::Wasmtime, ..*self }),
             Work::Hop => without_guest(Work::Hop, Program::Nginx),
             Work::Read(_) => without_guest(Work::Read(Interface::Http), Program::Etcd),
             Work::Write(_) => without_guest(Work::Write(Interface::Http), Program::Etcd),
-            Work::LocalLink | Work::Message | Work::Idle => None,
+            Work::LocalLink | Work::SpreadRead | Work::Message | Work::Idle => None,
         }
     }
 

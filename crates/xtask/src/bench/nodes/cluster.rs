@@ -96,6 +96,15 @@ impl<'a> Cluster<'a> {
         Ok(())
     }
 
+    /// Applies one more app with the code of the last ones, and waits until it is ready.
+    pub fn apply_and_wait(&mut self, name: &str) -> Result<()> {
+        let path = self.directory.path().join("apps.yaml");
+        fs::write(&path, manifest(name, 1))?;
+        process::output(self.command().args(["apply", "-f"]).arg(&path))?;
+        self.apps.insert(name.to_owned(), 1);
+        Ok(())
+    }
+
     /// The command line, for this cluster.
     pub fn command(&self) -> Command {
         let mut command = Command::new(&self.bench.shoal);

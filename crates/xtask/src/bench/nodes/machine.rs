@@ -94,8 +94,17 @@ impl Machine {
 
     /// The supervisor starts another one.
     pub fn kill_control_plane(&self) -> Result<()> {
-        let supervisor = self.supervisor.as_ref().context("a running server")?;
-        process::child(supervisor.id(), "control-plane").map(signals::kill)
+        self.control_plane().map(signals::kill)
+    }
+
+    /// Its process id.
+    pub fn supervisor(&self) -> Result<u32> {
+        Ok(self.supervisor.as_ref().context("a running node")?.id())
+    }
+
+    /// Its process id.
+    pub fn control_plane(&self) -> Result<u32> {
+        process::child(self.supervisor()?, "control-plane")
     }
 
     /// Whether it has compiled the artifact with the hexadecimal `digest`.
