@@ -57,13 +57,12 @@ pub struct DiskLatency {
 }
 
 impl Profile {
-    /// The budget for one round trip and one write: a tenth of the shortest election timeout. For `Wan`, which has no slower
-    /// profile, a distance between continents that leaves each heartbeat time for its answer.
+    /// The budget for one round trip and one write: a tenth of the shortest election timeout.
     pub fn budget(self) -> Duration {
         match self {
             Self::Lan => Duration::from_millis(25),
             Self::Cloud => Duration::from_millis(50),
-            Self::Wan => Duration::from_millis(350),
+            Self::Wan => Duration::from_millis(150),
         }
     }
 
@@ -198,6 +197,6 @@ mod tests {
                         server with   --profile cloud";
         assert_eq!(problem, expected);
         assert_eq!(profile_problem(Profile::Cloud, long, Some(&distance)), None);
-        assert!(profile_problem(Profile::Wan, Duration::from_secs(1), None).is_some_and(|problem| problem.ends_with("350 ms together")));
+        assert!(profile_problem(Profile::Wan, Duration::from_secs(1), None).is_some_and(|problem| problem.ends_with("150 ms together")));
     }
 }
