@@ -96,6 +96,9 @@ pub struct AssignedCluster {
     pub trusted_proxies: Vec<String>,
     /// Of the account at the issuer of certificates.
     pub acme_thumbprint: Option<String>,
+    /// The cluster cannot return to release 0.2 any more, so a node may write files that 0.2 refuses.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allows_journals: bool,
 }
 
 /// The part of an app that one worker needs.

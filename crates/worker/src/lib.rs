@@ -173,8 +173,9 @@ where
 
     let worker =
         Worker { settings, directories, identity, control_plane, supervisor, engine, logs, events, jobs, programs, gateway, traffic };
-    let (endpoints, health) = worker.follow_endpoints(mesh_client, endpoints, &mut tasks);
-    let agent = worker.start_agent(certificates, endpoints, health, secret_handoff, &mut tasks);
+    let saved_assignment = watch::Sender::new(None);
+    let (endpoints, health) = worker.follow_endpoints(mesh_client, endpoints, saved_assignment.subscribe(), &mut tasks);
+    let agent = worker.start_agent(saved_assignment, certificates, endpoints, health, secret_handoff, &mut tasks);
     assignment::backends::follow(&stores, agent.status.clone());
     let consumers_ended = triggers::spawn(agent.status.clone(), consumers, (worker.supervisor.clone(), stop.clone()), &mut tasks);
     let opened = watch::Sender::new(false);
@@ -243,6 +244,7 @@ impl<E: Engine> Worker<E> {
         &self,
         mesh_client: MeshClient,
         endpoints: watch::Sender<Endpoints>,
+        assignment: watch::Receiver<Option<assignment::state::AssignmentState>>,
         tasks: &mut JoinSet<()>,
     ) -> (watch::Receiver<Endpoints>, watch::Sender<NodeHealth>) {
         let (far_regions, regions) = watch::channel(Default::default());
@@ -251,7 +253,7 @@ impl<E: Engine> Worker<E> {
         let path = self.directories.endpoints();
         reader.load(&path);
         let endpoints = reader.endpoints.subscribe();
-        tasks.spawn(mesh::endpoint_watcher::persist(path, endpoints.clone(), self.identity.clone()));
+        tasks.spawn(mesh::endpoint_watcher::persist(path, endpoints.clone(), assignment, self.identity.clone()));
         let node = self.identity.identity().node;
         let health = watch::Sender::new(NodeHealth {
             crash_loop: self.settings.crash_loop.clone(),
@@ -322,6 +324,7 @@ impl<E: Engine> Worker<E> {
     /// Starts the agent and the tasks around it.
     fn start_agent(
         &self,
+        saved_assignment: watch::Sender<Option<assignment::state::AssignmentState>>,
         certificates: watch::Sender<Arc<RouteCertificates>>,
         endpoints: watch::Receiver<Endpoints>,
         health: watch::Sender<NodeHealth>,
@@ -330,7 +333,6 @@ impl<E: Engine> Worker<E> {
     ) -> AgentHandle {
         let status_sender = watch::Sender::new(AgentStatus::default());
         let status = status_sender.subscribe();
-        let saved_assignment = watch::Sender::new(None);
         let saved_generation = watch::Sender::new(Generation::default());
         let saved_secrets = watch::Sender::new(Arc::default());
         let reported = saved_generation.subscribe();

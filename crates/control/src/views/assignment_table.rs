@@ -18,7 +18,7 @@ use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 use state::{
     AppRecord, Placement, State,
-    command::StopCause,
+    command::{JOURNAL_SCHEMA, StopCause},
     limits::RECOVERY_STEP,
     watch_cache::{ObjectKey, Op},
 };
@@ -161,8 +161,11 @@ impl AssignmentTable {
             self.workers = workers;
         }
         self.add_dependents(state, &mut changes);
-        let acme_thumbprint = state.acme_account().map(|account| account.thumbprint.clone());
-        let cluster = Arc::new(AssignedCluster { trusted_proxies: state.cluster_spec().trusted_proxies, acme_thumbprint });
+        let cluster = Arc::new(AssignedCluster {
+            trusted_proxies: state.cluster_spec().trusted_proxies,
+            acme_thumbprint: state.acme_account().map(|account| account.thumbprint.clone()),
+            allows_journals: state.has_schema(JOURNAL_SCHEMA),
+        });
         let mut is_shared = std::mem::replace(&mut self.snapshot.cluster, cluster.clone()) != cluster;
         let earlier = std::mem::replace(&mut self.snapshot.state, state.clone());
         let mut nodes = changes.nodes;

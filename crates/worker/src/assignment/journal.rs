@@ -1,5 +1,6 @@
 //! A value on disk whose change costs what it changes: a line of JSON with all of it, and then a line for each change. The file is written
-//! anew when the changes outgrow the first line, and when the worker stops, because release 0.2 refuses a file of several lines.
+//! anew when the changes outgrow the first line. Release 0.2 refuses a file of several lines, so there is only one while the cluster can
+//! return to it, and after the worker has stopped.
 
 use std::{
     fs::{self, OpenOptions},
@@ -7,6 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use api::node::AssignedCluster;
 use atomic_file::AtomicFile;
 use model::problem::chain;
 use serde::{Serialize, de::DeserializeOwned};
@@ -38,6 +40,19 @@ pub trait Journaled {
     fn change_since(&self, earlier: &Self) -> Option<impl Serialize>;
 }
 
+/// How a change reaches the file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WriteMode {
+    Rewrite,
+    Append,
+}
+
+impl WriteMode {
+    pub fn of(cluster: &AssignedCluster) -> Self {
+        if cluster.allows_journals { Self::Append } else { Self::Rewrite }
+    }
+}
+
 /// The only writer of its file.
 #[derive(Debug)]
 pub struct Journal<T: Journaled> {
@@ -54,9 +69,9 @@ impl<T: Journaled> Journal<T> {
     }
 
     /// Returns once `value` is flushed. A crash leaves that or the one before.
-    pub fn save(&mut self, value: T) -> Result<(), PersistError> {
+    pub fn save(&mut self, value: T, mode: WriteMode) -> Result<(), PersistError> {
         let has_room = self.change_bytes < self.whole_bytes.max(JOURNAL_CHANGE_BYTES_MIN);
-        let earlier = self.saved.take().filter(|_| has_room);
+        let earlier = self.saved.take().filter(|_| mode == WriteMode::Append && has_room);
         let appended =
             earlier.and_then(|earlier| append(&self.path, self.whole_bytes + self.change_bytes, &value.change_since(&earlier)?).ok());
         match appended {
@@ -164,7 +179,7 @@ mod tests {
         let mut journal = Journal::new(path.clone());
         let long = "b".repeat(JOURNAL_CHANGE_BYTES_MIN as usize);
         let mut check = |text: &str, expected: &[&str]| {
-            journal.save(Text(text.to_owned())).unwrap();
+            journal.save(Text(text.to_owned()), WriteMode::Append).unwrap();
             assert_eq!(lines(&path), expected);
         };
         check("a", &["a"]);

@@ -21,7 +21,7 @@ use tokio::{
 
 use crate::{
     assignment::{
-        journal::{self, Journal, Journaled, PersistError},
+        journal::{self, Journal, Journaled, PersistError, WriteMode},
         state::{AppAssignment, AssignmentState},
     },
     backoff::Backoff,
@@ -174,7 +174,8 @@ pub async fn persist(
         }
         let Some(newest) = states.borrow_and_update().clone() else { continue };
         let generation = newest.generation();
-        let save = move || (journal.save(newest).map_err(|error| chain(&error)), journal);
+        let mode = WriteMode::of(newest.cluster());
+        let save = move || (journal.save(newest, mode).map_err(|error| chain(&error)), journal);
         let Ok((saved, returned)) = tokio::task::spawn_blocking(save).await else { return };
         journal = returned;
         match saved {
@@ -215,7 +216,7 @@ mod tests {
         wanted.apps.push(AssignedApp { prepare: vec![Digest([2; 32])], serving: Some(RevisionNumber(4)), ..AssignedApp::empty(app) });
         let mut state = AssignmentState::default();
         state.accept(wanted.clone()).unwrap();
-        Journal::new(path.clone()).save(state).unwrap();
+        Journal::new(path.clone()).save(state, WriteMode::Append).unwrap();
         fs::write(path.with_extension("json.new"), b"{\"gener").unwrap();
         assert_eq!(load(&path).unwrap(), Some(wanted));
     }
@@ -230,7 +231,7 @@ mod tests {
             for step in history {
                 step.apply(&mut state);
                 if step.is_seen {
-                    journal.save(state.clone()).unwrap();
+                    journal.save(state.clone(), WriteMode::Append).unwrap();
                     let mut loaded = AssignmentState::default();
                     loaded.accept(load(&path).unwrap().unwrap()).unwrap();
                     assert_eq!((loaded.generation(), loaded.cluster(), loaded.apps()), (state.generation(), state.cluster(), state.apps()));
@@ -247,7 +248,7 @@ mod tests {
         for (generation, placement) in [(1, 2), (2, 3)] {
             let programs = vec![place("still/web", 1, 1, Wanted::Run), place("moved/web", 1, placement, Wanted::Run)];
             state.accept(assignment(generation, programs).into()).unwrap();
-            journal.save(state.clone()).unwrap();
+            journal.save(state.clone(), WriteMode::Append).unwrap();
         }
         let text = fs::read_to_string(&path).unwrap();
         assert_eq!(
@@ -256,6 +257,27 @@ mod tests {
         );
         fs::write(&path, text.replace(r#""since":1"#, r#""since":0"#)).unwrap();
         assert!(matches!(load(&path), Err(PersistError::Gap { .. })));
+    }
+
+    #[tokio::test]
+    async fn the_file_has_one_line_while_the_cluster_can_be_downgraded() {
+        for (allows_journals, lines) in [(false, 1), (true, 2)] {
+            let directory = tempfile::tempdir().unwrap();
+            let path = directory.path().join("assignment.json");
+            let (sender, states) = watch::channel(None);
+            let (keeping, mut kept) = watch::channel(Generation::default());
+            let keeper = persist(path.clone(), states, keeping, watch::channel(Pace::Normal).1);
+            let _keeper = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(keeper));
+            let mut state = AssignmentState::default();
+            for generation in [1, 2] {
+                let part = assignment(generation, vec![place("hello/web", 1, generation, Wanted::Run)]).into();
+                let cluster = Some(AssignedCluster { allows_journals, ..AssignedCluster::default() });
+                state.accept(AssignmentPart { cluster, ..part }).unwrap();
+                sender.send_replace(Some(state.clone()));
+                kept.wait_for(|kept| kept.0 == generation).await.unwrap();
+            }
+            assert_eq!(fs::read_to_string(&path).unwrap().lines().count(), lines);
+        }
     }
 
     #[test]

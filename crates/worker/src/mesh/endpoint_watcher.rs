@@ -13,7 +13,8 @@ use tokio::{sync::watch, time::sleep};
 use crate::{
     assignment::{
         endpoints::{EndpointTable, Endpoints, StaleTable},
-        journal::Journal,
+        journal::{Journal, WriteMode},
+        state::AssignmentState,
     },
     backoff::Backoff,
     control_plane::{ControlPlaneClient, ControlPlaneError},
@@ -151,7 +152,12 @@ enum StreamError {
 
 /// Writes the newest table to `path`, and the known nodes to their file, once per [`ENDPOINTS_SAVE_EVERY`] at most;
 /// ends with the sender.
-pub async fn persist(path: PathBuf, mut endpoints: watch::Receiver<Endpoints>, identity: WorkerIdentity) {
+pub async fn persist(
+    path: PathBuf,
+    mut endpoints: watch::Receiver<Endpoints>,
+    assignment: watch::Receiver<Option<AssignmentState>>,
+    identity: WorkerIdentity,
+) {
     let mut journal = Journal::new(path);
     let mut written = identity.known().current();
     while endpoints.changed().await.is_ok() {
@@ -159,10 +165,11 @@ pub async fn persist(path: PathBuf, mut endpoints: watch::Receiver<Endpoints>, i
         let known = identity.known().current();
         let changed = (!Arc::ptr_eq(&known, &written)).then(|| identity.clone());
         written = known;
+        let mode = assignment.borrow().as_ref().map_or(WriteMode::Rewrite, |state| WriteMode::of(state.cluster()));
         let save = move || {
             changed.inspect(WorkerIdentity::save_members);
             // The next change retries.
-            if let Err(error) = journal.save(table) {
+            if let Err(error) = journal.save(table, mode) {
                 tracing::warn!(error = %chain(&error), "cannot save the endpoint table");
             }
             journal
