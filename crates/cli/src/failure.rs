@@ -9,7 +9,7 @@ use model::{
 
 use crate::output::style::{Style, paint};
 
-/// Documented in docs/operate/exit-codes.md. Derived from the cluster state, never from a log stream.
+/// Documented in docs/reference/exit-codes.md. Derived from the cluster state, never from a log stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Exit {

@@ -55,7 +55,7 @@ record! {
         "retries": Shape::Integer { min: 0, max: MESSAGE_RETRIES_MAX as u64 }; default("3"),
         /// How long one attempt of a task may take; at most 7d.
         "timeout": Shape::Duration; default("1h"),
-        /// When it runs. Without a schedule each new revision runs once.
+        /// When it runs. Without a schedule it runs once, and again when its work has changed.
         "schedule": record_of!(SCHEDULE),
         /// No run starts by itself; `shoal job run` still starts one.
         "suspend": Shape::Boolean; default("false"),

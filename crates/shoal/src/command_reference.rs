@@ -8,7 +8,7 @@ use crate::dispatch::Cli;
 
 const HEAD: &str = "# Command reference\n\n\
     Every command with its arguments, as `shoal COMMAND --help` shows them. A flag overrides its environment variable.\n\
-    Exit codes are in [exit-codes.md](../operate/exit-codes.md).\n\n## Options of every command\n";
+    Exit codes are in [exit-codes.md](exit-codes.md).\n\n## Options of every command\n";
 
 #[test]
 fn command_reference_is_current() {

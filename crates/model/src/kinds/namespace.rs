@@ -26,7 +26,7 @@ record! {
 record! {
     /// The most all apps of a namespace use together.
     pub QUOTA "Quota" {
-        /// Booked memory.
+        /// Memory: every instance counts with its `instanceMemory`, whatever it uses.
         "memory": Shape::Size,
         /// Processor: every instance counts with its `resources.cpu`, whatever it uses.
         "cpu": Shape::Cpu,

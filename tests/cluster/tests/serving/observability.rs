@@ -156,7 +156,7 @@ async fn documents_every_metric_and_drops_series_of_deleted_apps() {
     assert!(page.contains(series), "{page}");
 
     assert!(page.contains("shoal_instances_ready{namespace=\"default\",app=\"hello\",component=\"web\"} 1"), "{page}");
-    let document = include_str!("../../../../docs/operate/observability.md");
+    let document = include_str!("../../../../docs/reference/metrics.md");
     let rows = document.lines().filter_map(|line| line.strip_prefix("| `shoal_")?.split_once("` | "));
     let (always, sometimes): (Vec<_>, Vec<_>) = rows.partition(|(_, what)| !what.contains("--https"));
     let names = |rows: &[(&str, &str)]| rows.iter().map(|(name, _)| format!("shoal_{name}")).collect::<BTreeSet<_>>();
@@ -165,7 +165,7 @@ async fn documents_every_metric_and_drops_series_of_deleted_apps() {
     let shown = names_on(&page);
     let undocumented: Vec<_> = shown.iter().filter(|name| !always.contains(*name) && !sometimes.contains(*name)).collect();
     let gone: Vec<_> = always.difference(&shown).collect();
-    assert!(undocumented.is_empty() && gone.is_empty(), "not in docs/operate/observability.md: {undocumented:?}; in it and gone: {gone:?}");
+    assert!(undocumented.is_empty() && gone.is_empty(), "not in docs/reference/metrics.md: {undocumented:?}; in it and gone: {gone:?}");
 
     node.shoal(&["delete", "app", "hello", "--yes"]).expect(0);
     eventually("the end of the series", || async {
