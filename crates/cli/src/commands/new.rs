@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use clap::{Args, ValueEnum};
 use model::id::Name;
 
+use super::schema;
 use crate::{
     failure::{Exit, Failure, Outcome},
     session::Session,
@@ -108,7 +109,11 @@ impl Language {
             Self::Python => PYTHON,
             Self::Go => GO,
         };
-        files.iter().map(|&(path, text)| (path, text.replace(PLACEHOLDER, name))).collect()
+        let fill = |&(path, text): &(&'static str, &str)| {
+            let text = text.replace(PLACEHOLDER, name);
+            (path, if path == "app.yaml" { schema::with_editor_comment(&text) } else { text })
+        };
+        files.iter().map(fill).collect()
     }
 
     fn tools(self) -> &'static [Tool] {
@@ -148,7 +153,8 @@ pub fn run(args: &NewArgs, session: &Session) -> Outcome {
 
 /// Writes all files of the project, or none when one of them exists.
 fn write(directory: &Path, name: &str, language: Language) -> Result<(), Failure> {
-    let files = language.files(name);
+    let mut files = language.files(name);
+    files.push((schema::PROJECT_FILE, schema::text()));
     if let Some(taken) = files.iter().map(|(path, _)| directory.join(path)).find(|path| path.symlink_metadata().is_ok()) {
         let message = format!("{} exists, so nothing was written", taken.display());
         return Err(Failure::new(Exit::Error, message, "choose another name, or move the file away"));
@@ -186,6 +192,16 @@ mod tests {
                 assert!(!text.contains(PLACEHOLDER), "{path}");
             }
         }
+    }
+
+    #[test]
+    fn manifest_points_editors_to_the_schema() {
+        let project = tempfile::tempdir().expect("a temporary directory");
+        write(project.path(), "shop", Language::Typescript).expect("written");
+        let read = |path: &str| fs::read_to_string(project.path().join(path)).expect("written");
+        let manifest = read("app.yaml");
+        let path = manifest.lines().next().and_then(|line| line.strip_prefix("# yaml-language-server: $schema=")).expect("the comment");
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&read(path)).expect("JSON"), model::schema::json_schema());
     }
 
     #[test]

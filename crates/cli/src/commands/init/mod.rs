@@ -11,6 +11,7 @@ use anyhow::Context as _;
 use clap::Args;
 use model::id::Name;
 
+use super::schema;
 use crate::{
     failure::{Exit, Failure, Outcome},
     session::Session,
@@ -34,13 +35,19 @@ pub fn run(args: &InitArgs, session: &Session) -> Outcome {
     if Path::new(MANIFEST).symlink_metadata().is_ok() {
         return Err(Failure::new(Exit::Error, format!("{MANIFEST} exists, so nothing was written"), "move it away to get a new one"));
     }
-    let text = manifest(&directory, args)?;
-    fs::File::create_new(MANIFEST).and_then(|mut file| file.write_all(text.as_bytes())).with_context(|| format!("writing {MANIFEST}"))?;
+    create(MANIFEST, &schema::with_editor_comment(&manifest(&directory, args)?))?;
+    if Path::new(schema::PROJECT_FILE).symlink_metadata().is_err() {
+        create(schema::PROJECT_FILE, &schema::text())?;
+    }
     session
         .terminal
         .hint(format!("wrote {MANIFEST}; add the settings of the app as `env` and `secrets`, and the hosts that it calls as `egress`"));
     session.terminal.hint("next: shoal dev");
     Ok(Exit::Done)
+}
+
+fn create(path: &str, text: &str) -> anyhow::Result<()> {
+    fs::File::create_new(path).and_then(|mut file| file.write_all(text.as_bytes())).with_context(|| format!("writing {path}"))
 }
 
 fn manifest(directory: &Path, args: &InitArgs) -> Result<String, Failure> {

@@ -9,6 +9,7 @@ use std::{
 use model::{Code, problem::Problem};
 
 use crate::{
+    commands::schema,
     failure::{Failure, io_error_text},
     spin,
 };
@@ -106,7 +107,7 @@ impl ManifestFiles {
         let is_manifest = |text: String| {
             text.contains("shoal.dev/v") && !text.lines().any(|line| line.starts_with("jobs:") || line.trim().starts_with("script:"))
         };
-        let is_own = has_extension(path) && path.is_file() && is_manifest(text_of(path)?);
+        let is_own = has_extension(path) && !path.ends_with(schema::PROJECT_FILE) && path.is_file() && is_manifest(text_of(path)?);
         (is_own || path.ends_with(spin::MANIFEST)).then(|| path.to_owned())
     }
 }
