@@ -1,8 +1,8 @@
 //! The command line: parses it, runs the command and returns the exit code. Rules of the cluster belong to the server.
 
-use std::{io::Write as _, process::ExitCode};
+use std::{ffi::OsString, io::Write as _, process::ExitCode};
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches as _, Parser, Subcommand};
 use cli::{
     commands::{
         apply, build, cluster, completions, componentize, convert, data, delete, describe, diff, events, explain, get, http, init, inspect,
@@ -15,7 +15,10 @@ use cli::{
     terminal::Terminal,
 };
 
-use crate::command_aliases::{self, AliasMatch};
+use crate::{
+    command_aliases::{self, AliasMatch},
+    help,
+};
 #[cfg(feature = "node")]
 use crate::{dev, doctor, recover, server, snapshot};
 
@@ -72,11 +75,11 @@ enum Command {
     Lint(lint::LintArgs),
     /// Show only the changed fields; exit code 2 when there are any.
     Diff(diff::DiffArgs),
-    /// List apps, components, instances, revisions, nodes, events, routes, configs, secrets, stores, queues, namespaces or members.
+    /// List apps, jobs, instances, nodes, routes or the objects of another kind.
     Get(get::GetArgs),
     /// Show everything about one object.
     Describe(describe::DescribeArgs),
-    /// Delete apps, configs, secrets, stores, queues and namespaces.
+    /// Delete apps, jobs, configs, secrets, stores, queues and namespaces.
     Delete(delete::DeleteArgs),
     /// Set the number of instances of a component.
     Scale(scale::ScaleArgs),
@@ -128,7 +131,7 @@ enum Command {
     /// Save the state of the cluster to a file, or restore it.
     #[cfg(feature = "node")]
     Snapshot(snapshot::SnapshotArgs),
-    /// Restart the cluster from the server on this machine after most servers are lost for good.
+    /// Restart the cluster from this machine after most servers are lost for good.
     #[cfg(feature = "node")]
     Recover(recover::RecoverArgs),
     /// Check whether this machine and its network are fit for a cluster.
@@ -242,13 +245,12 @@ pub fn run() -> ExitCode {
         };
     }
     let typed: Vec<_> = std::env::args_os().collect();
-    let parsed = Cli::try_parse_from(&typed).or_else(|error| {
-        match command_aliases::find(&error, &typed, |word| Cli::command().find_subcommand(word).is_some()) {
-            Some(AliasMatch::Replacement(words)) => Cli::try_parse_from(words).map_err(|error| print_clap_error(&error)),
+    let parsed =
+        parse(&typed).or_else(|error| match command_aliases::find(&error, &typed, |word| Cli::command().find_subcommand(word).is_some()) {
+            Some(AliasMatch::Replacement(words)) => parse(&words).map_err(|error| print_clap_error(&error)),
             Some(AliasMatch::Suggestion(failure)) => Err(report_end(&Terminal::detect(false), Err(failure))),
             None => Err(print_clap_error(&error)),
-        }
-    });
+        });
     let cli = match parsed {
         Ok(cli) => cli,
         Err(ended) => return ended,
@@ -271,6 +273,10 @@ pub fn run() -> ExitCode {
             }
         }
     }
+}
+
+fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {
+    Cli::from_arg_matches(&help::with_groups(Cli::command()).try_get_matches_from(words)?)
 }
 
 fn run_async(command: Command, mut session: Session) -> ExitCode {
@@ -344,7 +350,7 @@ async fn dispatch(command: Command, session: &Session) -> Outcome {
         Command::Explain(args) => explain::run(&args, session),
         Command::Schema(args) => schema::run(&args, session),
         Command::Completions(args) => completions::run(&args, &mut Cli::command(), session),
-        Command::Version(args) => version::run(args, session).await,
+        Command::Version(args) => version::run(args, option_env!("SHOAL_COMMIT"), session).await,
         #[cfg(feature = "node")]
         Command::Server(_) | Command::Worker(_) => unreachable!("nodes are started by `run_node`"),
     }

@@ -9,6 +9,7 @@ mod dev;
 mod dispatch;
 #[cfg(feature = "node")]
 mod doctor;
+mod help;
 #[cfg(feature = "node")]
 mod recover;
 #[cfg(feature = "node")]

@@ -62,11 +62,14 @@ fn prints_completions_for_every_shell() {
 
 #[test]
 fn prints_the_version_with_and_without_a_server() {
-    let output = TestDirectory::new().shoal(&["version", "--client"]);
-    assert_eq!((output.code, output.out.trim()), (0, concat!("shoal ", env!("CARGO_PKG_VERSION"))));
     let output = TestDirectory::new().shoal(&["version", "-o", "json", "--server", "unix:none.sock"]);
     let version: serde_json::Value = serde_json::from_str(&output.out).expect("JSON");
     assert_eq!((output.code, &version["server"]), (0, &serde_json::Value::Null));
+    let is_repository = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../.git")).exists();
+    let commit = version["client"]["commit"].as_str().map(|commit| format!(" (commit {})", &commit[..12]));
+    assert_eq!(commit.is_some(), is_repository);
+    let output = TestDirectory::new().shoal(&["version", "--client"]);
+    assert_eq!((output.code, output.out), (0, format!("shoal {}{}\n", env!("CARGO_PKG_VERSION"), commit.unwrap_or_default())));
 }
 
 #[test]

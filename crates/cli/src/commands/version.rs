@@ -26,8 +26,8 @@ pub struct VersionArgs {
     output: Option<String>,
 }
 
-/// A server that does not answer is no failure.
-pub async fn run(args: VersionArgs, session: &Session) -> Outcome {
+/// A server that does not answer is no failure. A program that was built outside a repository has no `commit`.
+pub async fn run(args: VersionArgs, commit: Option<&str>, session: &Session) -> Outcome {
     let own = env!("CARGO_PKG_VERSION");
     let client = if args.client { None } else { session.client().await.ok() };
     let (mut server, mut releases) = (None, Releases::new());
@@ -38,10 +38,11 @@ pub async fn run(args: VersionArgs, session: &Session) -> Outcome {
         }
     }
     if args.output.is_some() {
-        session.terminal.print(format!("{:#}", serde_json::json!({"client": {"version": own}, "server": server, "nodes": releases})));
+        let client = serde_json::json!({"version": own, "commit": commit});
+        session.terminal.print(format!("{:#}", serde_json::json!({"client": client, "server": server, "nodes": releases})));
         return Ok(Exit::Done);
     }
-    session.terminal.print(format!("shoal {own}"));
+    session.terminal.print(commit.map_or_else(|| format!("shoal {own}"), |commit| format!("shoal {own} (commit {commit:.12})")));
     match server {
         Some(server) => session.terminal.print(format!("server {} on {} (API {})", server.version, server.node, server.api.join(", "))),
         None if !args.client => session.terminal.hint("no server answers"),
