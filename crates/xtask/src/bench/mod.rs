@@ -25,7 +25,7 @@ mod memory;
 mod neighbors;
 mod nginx;
 mod nodes;
-mod processes;
+pub mod processes;
 mod programs;
 mod proxy;
 mod pull;

@@ -4,7 +4,8 @@ use std::{
     fs,
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
-    process::Child,
+    process::{Child, ExitStatus},
+    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -29,12 +30,17 @@ pub struct Machine {
     pub address: &'static str,
     pub link: Link,
     pub shell: Shell,
-    /// The command line of the service.
-    service: String,
     /// The `SSL_CERT_FILE` of the service.
     pub authorities: Option<PathBuf>,
+    service: Mutex<Service>,
+}
+
+#[derive(Default)]
+struct Service {
+    command_line: String,
     /// The `SHOAL_LOG` of the next start only.
-    pub log_filter: Option<String>,
+    log_filter: Option<String>,
+    /// It ends with the thread that has started it.
     supervisor: Option<Child>,
 }
 
@@ -43,7 +49,7 @@ impl Machine {
         let link = network.connect(name, address)?;
         let shell = Shell { program: program.to_owned(), directory: parent.join(name), namespace: Some(link.namespace.clone()) };
         fs::create_dir_all(&shell.directory).with_context(|| format!("making {}", shell.directory.display()))?;
-        Ok(Self { name, address, link, shell, service: String::new(), authorities: None, log_filter: None, supervisor: None })
+        Ok(Self { name, address, link, shell, authorities: None, service: Mutex::default() })
     }
 
     pub fn gateway(&self) -> String {
@@ -51,15 +57,15 @@ impl Machine {
     }
 
     /// Makes `shoal LINE` the service, with the name of the machine and the ports of an installation, and starts it without waiting.
-    pub fn enable(&mut self, line: &str) -> Result<()> {
-        self.service =
+    pub fn enable(&self, line: &str) -> Result<()> {
+        self.service().command_line =
             format!("{line} --name {} --http 0.0.0.0:80 --https 0.0.0.0:443 --metrics 0.0.0.0:9090 --ready-file {READY_FILE}", self.name);
         self.spawn()
     }
 
     /// Starts the service unless it runs, and waits until it is ready.
-    pub fn start(&mut self) -> Result<()> {
-        if self.supervisor.is_none() {
+    pub fn start(&self) -> Result<()> {
+        if self.service().supervisor.is_none() {
             self.spawn()?;
         }
         let start = Instant::now();
@@ -71,23 +77,22 @@ impl Machine {
     }
 
     /// Fails if the node has ended by itself.
-    pub fn is_ready(&mut self) -> Result<bool> {
-        if let Some(status) = self.supervisor.as_mut().context("the service is stopped")?.try_wait()? {
-            self.supervisor = None;
+    pub fn is_ready(&self) -> Result<bool> {
+        if let Some(status) = self.exit_status()? {
+            self.service().supervisor = None;
             bail!("{} ended with {status}: {}", self.name, self.last_log_line());
         }
         Ok(self.shell.directory.join(READY_FILE).is_file())
     }
 
     /// As `systemctl stop`.
-    pub fn stop(&mut self) -> Result<()> {
-        let supervisor = self.supervisor.as_mut().context("the service is stopped")?;
-        signals::terminate(supervisor.id());
+    pub fn stop(&self) -> Result<()> {
+        signals::terminate(self.supervisor()?);
         let start = Instant::now();
-        while supervisor.try_wait()?.is_none() && start.elapsed() < STOP_TIMEOUT {
+        while self.exit_status()?.is_none() && start.elapsed() < STOP_TIMEOUT {
             std::thread::sleep(POLL_INTERVAL);
         }
-        let status = supervisor.try_wait()?;
+        let status = self.exit_status()?;
         self.kill()?;
         let status = status.with_context(|| format!("{} still ran {STOP_TIMEOUT:?} after SIGTERM: {}", self.name, self.last_log_line()))?;
         ensure!(status.success(), "{} stopped with {status}: {}", self.name, self.last_log_line());
@@ -96,17 +101,35 @@ impl Machine {
 
     /// The process of its worker.
     pub fn worker(&self) -> Result<u32> {
-        crate::process::child(self.supervisor.as_ref().context("the service is stopped")?.id(), "worker")
+        crate::process::child(self.supervisor()?, "worker")
+    }
+
+    /// The process of which all others descend.
+    pub fn supervisor(&self) -> Result<u32> {
+        Ok(self.service().supervisor.as_ref().context("the service is stopped")?.id())
+    }
+
+    /// Sets `SHOAL_LOG` for the next start only.
+    pub fn set_log_filter(&self, filter: String) {
+        self.service().log_filter = Some(filter);
+    }
+
+    fn exit_status(&self) -> Result<Option<ExitStatus>> {
+        Ok(self.service().supervisor.as_mut().context("the service is stopped")?.try_wait()?)
+    }
+
+    fn service(&self) -> MutexGuard<'_, Service> {
+        self.service.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The cable goes first, so that no peer learns of it from a closed connection.
-    pub fn crash(&mut self) -> Result<()> {
+    pub fn crash(&self) -> Result<()> {
         self.link.set_plugged(false)?;
         self.kill()
     }
 
     /// The machine and its disk are gone.
-    pub fn destroy(&mut self) -> Result<()> {
+    pub fn destroy(&self) -> Result<()> {
         self.crash()?;
         let data = self.shell.directory.join(DATA_DIRECTORY);
         if data.exists() {
@@ -115,21 +138,22 @@ impl Machine {
         Ok(())
     }
 
-    fn kill(&mut self) -> Result<()> {
+    fn kill(&self) -> Result<()> {
         self.link.namespace.kill_processes();
-        self.supervisor.take().map(|mut supervisor| supervisor.wait()).transpose()?;
+        self.service().supervisor.take().map(|mut supervisor| supervisor.wait()).transpose()?;
         Ok(())
     }
 
-    fn spawn(&mut self) -> Result<()> {
+    fn spawn(&self) -> Result<()> {
         self.link.set_plugged(true)?;
         let _ = fs::remove_file(self.shell.directory.join(READY_FILE));
         let log = fs::File::options().create(true).append(true).open(self.shell.directory.join(LOG_FILE))?;
-        let mut command = self.shell.command(&self.service);
+        let mut service = self.service();
+        let mut command = self.shell.command(&service.command_line);
         command.envs(self.authorities.iter().map(|file| ("SSL_CERT_FILE", file)));
-        command.envs(self.log_filter.take().map(|filter| ("SHOAL_LOG", filter)));
+        command.envs(service.log_filter.take().map(|filter| ("SHOAL_LOG", filter)));
         command.stdout(log.try_clone()?).stderr(log).process_group(0);
-        self.supervisor = Some(command.spawn().with_context(|| format!("starting {}", self.shell.program.display()))?);
+        service.supervisor = Some(command.spawn().with_context(|| format!("starting {}", self.shell.program.display()))?);
         Ok(())
     }
 

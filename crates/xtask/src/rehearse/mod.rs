@@ -6,12 +6,14 @@ mod ledger;
 mod machine;
 mod network;
 mod options;
+mod play;
 mod previous;
 mod prometheus;
 mod regions;
 mod request;
 mod scenes;
 mod shell;
+mod soak;
 mod stage;
 mod traffic;
 mod verdict;
@@ -21,7 +23,6 @@ mod why;
 use std::{
     fs,
     path::{Path, PathBuf},
-    time::Instant,
 };
 
 use anyhow::{Context, Result, bail, ensure};
@@ -29,9 +30,9 @@ use anyhow::{Context, Result, bail, ensure};
 use crate::{docker_registry, guests, pebble, postgres, process};
 use network::Network;
 use options::Options;
-use scenes::{Play, Scene};
+use play::play_all;
 use stage::{CHAT_COMPONENT, Programs, Stage, TASK_COMPONENT};
-use verdict::{Outcome, Row};
+use verdict::Outcome;
 
 /// Plays the scenes and prints their table.
 ///
@@ -39,7 +40,10 @@ use verdict::{Outcome, Row};
 /// A program cannot be built, the network cannot be made, or a scene fails.
 pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let options = Options::parse(arguments)?;
-    let scenes = scenes::select(&options.only)?;
+    let mut scenes = scenes::select(&options.only)?;
+    if options.soak.is_some() {
+        scenes = soak::select(scenes, &options.only)?;
+    }
     network::check()?;
     let plays = |name: &str| scenes.iter().any(|scene| scene.name == name);
     ensure!(!plays(scenes::CERTIFICATES) || pebble::is_installed(), "the scene `{}` {}", scenes::CERTIFICATES, pebble::NEEDS);
@@ -74,7 +78,10 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
         stage.regions = Some(regions::Regions::new(&network, &directory, &stage.programs.current)?);
         scenes::regions::copy_drones(&stage, &root.join("sample-apps/drones"), &drones)?;
     }
-    let rows = play_all(&mut stage, &scenes);
+    let rows = match stage.options.soak {
+        Some(duration) => soak::play(&mut stage, &scenes, duration),
+        None => play_all(&mut stage, &scenes),
+    };
     stage.traffic.stop();
     drop(network);
 
@@ -100,30 +107,4 @@ fn programs(root: &Path, options: &Options, needs_previous: bool) -> Result<Prog
         }
     };
     Ok(Programs { first: previous.unwrap_or_else(|| current.clone()), current })
-}
-
-/// A scene that fails does not end the week, unless it leaves no healthy cluster for the next one.
-fn play_all(stage: &mut Stage, scenes: &[&Scene]) -> Vec<Row> {
-    let mut rows = Vec::new();
-    let mut can_go_on = true;
-    for scene in scenes {
-        let row = match scene.play {
-            _ if !can_go_on => Row::skipped(scene.name),
-            Play::Setup(script) | Play::Script(script) => {
-                println!("{}: {}", scene.name, scene.story);
-                let start = Instant::now();
-                let played = script(stage);
-                can_go_on = played.is_ok() || matches!(scene.play, Play::Script(_));
-                let settled = if can_go_on { stage.settle() } else { Ok(()) };
-                can_go_on &= settled.is_ok();
-                let mut seen = stage.take_observations();
-                seen.faults.extend([played, settled].into_iter().filter_map(Result::err).map(|error| format!("{error:#}")));
-                let row = verdict::judge(scene.name, start.elapsed(), seen);
-                println!("{}", row.progress());
-                row
-            }
-        };
-        rows.push(row);
-    }
-    rows
 }

@@ -72,8 +72,10 @@ impl Shell {
 
     /// Applies `manifest`, whose paths are relative to the working directory.
     pub fn apply(&self, manifest: &str) -> Result<()> {
-        self.write("next.yaml", manifest)?;
-        self.run("apply -f next.yaml --accept-permissions").map(drop)
+        // Another scene may apply at the same time.
+        let mut file = tempfile::Builder::new().prefix("manifest").suffix(".yaml").tempfile_in(&self.directory)?;
+        file.write_all(manifest.as_bytes())?;
+        process::output(self.command("apply --accept-permissions -f").arg(file.path())).map(drop)
     }
 
     pub fn write(&self, name: &str, contents: impl AsRef<[u8]>) -> Result<()> {

@@ -6,7 +6,10 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::Command,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -50,6 +53,7 @@ pub struct Programs {
 pub struct Stage {
     pub options: Options,
     pub programs: Programs,
+    /// No scene that can be repeated stops the first.
     pub servers: Vec<Machine>,
     /// An empty machine on the same network. It is empty again after each scene.
     pub spare: Machine,
@@ -59,6 +63,7 @@ pub struct Stage {
     pub laptop: Shell,
     pub traffic: Arc<Traffic>,
     is_shop_open: bool,
+    serial: AtomicU64,
     /// The findings of earlier scenes.
     reported: Findings,
 }
@@ -70,7 +75,18 @@ impl Stage {
         let spare = Machine::new(network, SPARE, directory, &programs.current)?;
         let laptop = Shell { program: programs.first.clone(), directory: directory.join("laptop"), namespace: None };
         let traffic = Traffic::new(Balancer::new(servers.iter().map(Machine::gateway).collect()), options.apps);
-        Ok(Self { options, programs, servers, spare, regions: None, laptop, traffic, is_shop_open: false, reported: Findings::new() })
+        Ok(Self {
+            options,
+            programs,
+            servers,
+            spare,
+            regions: None,
+            laptop,
+            traffic,
+            is_shop_open: false,
+            serial: AtomicU64::new(1),
+            reported: Findings::new(),
+        })
     }
 
     /// Puts the sample into `shop/` on the laptop.
@@ -107,9 +123,33 @@ impl Stage {
         self.traffic.seen().misleading_why.extend(verdict);
     }
 
-    /// Fails unless every gateway answers `request` rightly at once.
+    /// Fails unless every gateway answers `request` rightly at once, except that of a machine which a scene has taken out.
     pub fn ask_all_gateways(&self, request: &Request) -> Result<()> {
-        self.servers.iter().try_for_each(|server| ask(server, request))
+        self.at_every_gateway(|server| ask(server, request))
+    }
+
+    /// Fails if `check` does, for a machine that is meant to serve.
+    pub fn at_every_gateway(&self, check: impl Fn(&Machine) -> Result<()>) -> Result<()> {
+        let serves = |server: &Machine| self.traffic.balancer.serves(&server.gateway());
+        let check = |server| check(server).or_else(|error| if serves(server) { Err(error) } else { Ok(()) });
+        self.servers.iter().filter(|server| serves(server)).try_for_each(check)
+    }
+
+    /// `stem` with a number that no scene has had, so that a repeated scene changes something.
+    pub fn unique(&self, stem: &str) -> String {
+        format!("{stem}-{}", self.serial.fetch_add(1, Relaxed))
+    }
+
+    /// Makes the server at `position` the leader of both groups.
+    pub fn hand_leadership_to(&self, position: usize) -> Result<()> {
+        let name = self.servers[position].name;
+        wait::until(PATIENCE, || {
+            if self.leader()? != position || self.storage_leader()? != position {
+                self.servers[position].shell.run(&format!("member transfer {name}"))?;
+            }
+            ensure!(self.storage_leader()? == position, "{name} does not lead the Stores");
+            Ok(())
+        })
     }
 
     /// The position of the server that leads the control plane.
@@ -173,8 +213,8 @@ impl Stage {
     /// The cluster is not fit for another scene.
     pub fn settle(&mut self) -> Result<()> {
         self.spare.destroy()?;
-        self.regions.iter_mut().flat_map(|regions| &mut regions.machines).try_for_each(Machine::destroy)?;
-        for (position, server) in self.servers.iter_mut().enumerate() {
+        self.regions.iter().flat_map(|regions| &regions.machines).try_for_each(Machine::destroy)?;
+        for (position, server) in self.servers.iter().enumerate() {
             server.link.set_rate(LINK_MBIT)?;
             server.start()?;
             self.traffic.balancer.set(position, Service::In);

@@ -48,7 +48,7 @@ impl Outcome {
 const COLUMNS: [&str; 8] = ["SECONDS", " GETS", "FAILED", "WRITES", "FAILED", "LOST", "DOUBLED", "WRONG WHY"];
 
 pub struct Row {
-    name: &'static str,
+    name: String,
     pub outcome: Outcome,
     /// By [`COLUMNS`]; `None` if the scene was not played.
     figures: Option<[u64; 8]>,
@@ -56,8 +56,8 @@ pub struct Row {
 }
 
 impl Row {
-    pub fn skipped(name: &'static str) -> Self {
-        Self { name, outcome: Outcome::Skipped, figures: None, remarks: Vec::new() }
+    pub fn skipped(name: &str) -> Self {
+        Self { name: name.to_owned(), outcome: Outcome::Skipped, figures: None, remarks: Vec::new() }
     }
 
     /// What is printed when the scene ends.
@@ -67,7 +67,7 @@ impl Row {
     }
 }
 
-pub fn judge(name: &'static str, duration: Duration, seen: Observations) -> Row {
+pub fn judge(name: &str, duration: Duration, seen: Observations) -> Row {
     let mut remarks = Vec::new();
     for (outcome, texts) in [(Outcome::Failed, &seen.faults), (Outcome::Ok, &seen.notes)] {
         remarks.extend(texts.iter().map(|text| (outcome, text.clone())));
@@ -86,7 +86,7 @@ pub fn judge(name: &'static str, duration: Duration, seen: Observations) -> Row 
     let outcome = remarks.iter().map(|(outcome, _)| *outcome).find(|outcome| *outcome == Outcome::Failed);
     let (failed_gets, failed_writes) = (seen.failed_gets.values().sum(), seen.failed_writes.values().sum());
     let figures = [duration.as_secs(), seen.gets, failed_gets, seen.writes, failed_writes, lost, doubled, seen.misleading_why.len() as u64];
-    Row { name, outcome: outcome.unwrap_or(Outcome::Ok), figures: Some(figures), remarks }
+    Row { name: name.to_owned(), outcome: outcome.unwrap_or(Outcome::Ok), figures: Some(figures), remarks }
 }
 
 fn traffic_remarks(seen: &Observations) -> Vec<(Outcome, String)> {
@@ -113,7 +113,7 @@ pub fn table(rows: &[Row]) -> String {
         let _ = writeln!(text, "{}", line.trim_end());
     }
     for (kind, title) in [(Outcome::Ok, "Notes"), (Outcome::Failed, "Failed")] {
-        let remarks = rows.iter().flat_map(|row| row.remarks.iter().map(move |remark| (row.name, remark)));
+        let remarks = rows.iter().flat_map(|row| row.remarks.iter().map(move |remark| (&row.name, remark)));
         let lines: Vec<_> =
             remarks.filter(|(_, remark)| remark.0 == kind).map(|(name, remark)| format!("  {name:width$}  {}", remark.1)).collect();
         if !lines.is_empty() {

@@ -7,7 +7,7 @@ use crate::rehearse::{
     wait::{self, PATIENCE},
 };
 
-pub fn play(stage: &mut Stage) -> Result<()> {
+pub fn play(stage: &Stage) -> Result<()> {
     let laptop = &stage.laptop;
     laptop.apply(&format!(
         "apiVersion: shoal.dev/v1

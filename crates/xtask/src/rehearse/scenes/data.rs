@@ -31,7 +31,7 @@ const SLOW_MBIT: u32 = 20;
 /// More than one message between servers holds.
 const MISSED_VALUES: usize = 4;
 
-pub fn bad_message(stage: &mut Stage) -> Result<()> {
+pub fn bad_message(stage: &Stage) -> Result<()> {
     let laptop = &stage.laptop;
     laptop.apply(INVOICE_DATA)?;
     // The messages wait for their first consumer, which then gets all of them at once.
@@ -52,7 +52,8 @@ pub fn bad_message(stage: &mut Stage) -> Result<()> {
     let dead = laptop.list("queue peek invoices/dead")?;
     let is_bad_one_alone = matches!(dead.as_slice(), [letter] if letter["body"] == BAD_MESSAGE);
     stage.check(is_bad_one_alone, format!("there are {} dead letters in place of the bad message alone", dead.len()));
-    laptop.run("delete app invoices --yes").map(drop)
+    let objects = ["app invoices", "queue invoices --with-data", "store invoices --with-data"];
+    objects.iter().try_for_each(|object| laptop.run(&format!("delete {object} --yes")).map(drop))
 }
 
 fn invoice_consumer() -> String {
@@ -72,7 +73,7 @@ spec:
 }
 
 /// The shop's orders are the small writes that must go on.
-pub fn slow_link(stage: &mut Stage) -> Result<()> {
+pub fn slow_link(stage: &Stage) -> Result<()> {
     for server in &stage.servers {
         server.link.set_rate(SLOW_MBIT)?;
     }
@@ -82,7 +83,7 @@ pub fn slow_link(stage: &mut Stage) -> Result<()> {
         ensure!(server.shell.run("store get shop/files catalog")? == large_value(0), "{} reads another value", server.name);
     }
 
-    let follower = (leader + 1) % stage.servers.len();
+    let follower = if leader == 1 { 2 } else { 1 };
     stage.traffic.balancer.set(follower, Service::Out);
     stage.servers[follower].stop()?;
     for version in 1..=MISSED_VALUES {

@@ -18,7 +18,7 @@ const HOST: &str = "depot.localhost";
 /// Through each gateway, in each part of the scene.
 const ORDERS: usize = 10;
 
-pub fn play(stage: &mut Stage) -> Result<()> {
+pub fn play(stage: &Stage) -> Result<()> {
     let mut postgres = Postgres::create(LAPTOP_ADDRESS)?;
     postgres.start()?;
     let provider = postgres.provider();

@@ -54,7 +54,7 @@ pub fn certificates(stage: &mut Stage) -> Result<()> {
 }
 
 /// A tab that was opened before a deploy goes on loading its chunk, also after the old revision has stopped.
-pub fn open_tabs(stage: &mut Stage) -> Result<()> {
+pub fn open_tabs(stage: &Stage) -> Result<()> {
     const HOST: &str = "tabs.localhost";
     let [old, new] = ["/assets/cart-BxK3a9_f.js", "/assets/cart-D7qZw0Lp.js"];
     let script = |path: &str| format!("console.log('{path}');\n").repeat(200);
@@ -79,7 +79,7 @@ pub fn open_tabs(stage: &mut Stage) -> Result<()> {
 }
 
 /// A stranger asks every gateway from before the app exists until it is gone, and never gets an answer of it.
-pub fn route_policies(stage: &mut Stage) -> Result<()> {
+pub fn route_policies(stage: &Stage) -> Result<()> {
     const HOST: &str = "partners.localhost";
     const PER_SECOND: u32 = 20;
     let [first, second] = ["first-key-of-ana", "second-key-of-ana"];
@@ -117,7 +117,7 @@ pub fn route_policies(stage: &mut Stage) -> Result<()> {
 }
 
 /// Rooms whose members are on all gateways chat through a release and its undoing.
-pub fn websockets(stage: &mut Stage) -> Result<()> {
+pub fn websockets(stage: &Stage) -> Result<()> {
     const HOST: &str = "chat.localhost";
     let deploy = |release: &str| {
         let fields = format!("env: {{RELEASE: {release}}}, scale: {{replicas: 2}}, routes: [{{host: {HOST}, path: /ws, websocket: true}}]");

@@ -16,7 +16,7 @@ const LINES: usize = 100_000;
 
 const STORE: &str = "apiVersion: shoal.dev/v1\nkind: Store\nmetadata: {name: thumbnails}\nspec: {buckets: {done: {}}}\n---\n";
 
-pub fn play(stage: &mut Stage) -> Result<()> {
+pub fn play(stage: &Stage) -> Result<()> {
     migrate(stage)?;
     work_through_drain(stage)?;
     for object in ["job migrate", "job resize", "store thumbnails --with-data"] {

@@ -22,7 +22,7 @@ const STREAM_INTERVAL: Duration = Duration::from_millis(200);
 
 const SALE_HOST: &str = "sale.localhost";
 
-pub fn peak(stage: &mut Stage) -> Result<()> {
+pub fn peak(stage: &Stage) -> Result<()> {
     let instances = || stage.instances("shop/api.").map(|nodes| nodes.values().sum::<usize>());
     let quiet = instances()?;
     let gateways: Vec<_> = stage.servers.iter().map(Machine::gateway).collect();
@@ -90,7 +90,7 @@ spec:
 }
 
 /// Not on the shop, whose instances have memory for many more streams.
-pub fn many_streams(stage: &mut Stage) -> Result<()> {
+pub fn many_streams(stage: &Stage) -> Result<()> {
     stage.laptop.apply(&feeds())?;
     let request = Request::get(Target::Feed, "feeds.localhost", "/api/feed", "");
     let subscribe = || stage.traffic.balancer.send(true, |gateway| request.subscribe(gateway)).1;

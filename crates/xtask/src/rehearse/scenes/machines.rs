@@ -12,7 +12,7 @@ use crate::rehearse::{
     wait::{self, PATIENCE},
 };
 
-pub fn drain(stage: &mut Stage) -> Result<()> {
+pub fn drain(stage: &Stage) -> Result<()> {
     let (busiest, instances) = stage.instances("")?.into_iter().max_by_key(|(_, count)| *count).context("no instance is ready")?;
     let server = &stage.servers[0].shell;
     let start = Instant::now();
@@ -25,13 +25,13 @@ pub fn drain(stage: &mut Stage) -> Result<()> {
 }
 
 /// The spare machine joins as a worker.
-pub fn add_spare(stage: &mut Stage) -> Result<()> {
+pub fn add_spare(stage: &Stage) -> Result<()> {
     stage.spare.shell.write("join.token", stage.servers[0].shell.run("join-token create worker")?)?;
     stage.spare.enable(&format!("worker --join {} --token-file join.token", stage.servers[0].address))?;
     stage.spare.start()
 }
 
-pub fn join(stage: &mut Stage) -> Result<()> {
+pub fn join(stage: &Stage) -> Result<()> {
     add_spare(stage)?;
     for request in [Request::page(), Request::api("/api/release", ""), Request::small_app(0)] {
         stage::ask(&stage.spare, &request)?;
@@ -55,14 +55,12 @@ pub fn join(stage: &mut Stage) -> Result<()> {
     server.run(&format!("node remove {} --yes", stage.spare.name)).map(drop)
 }
 
-pub fn lose(stage: &mut Stage) -> Result<()> {
+pub fn lose(stage: &Stage) -> Result<()> {
     stage.traffic.seen().may_interrupt = true;
     // The worst machine to lose leads both groups.
-    let lost = stage.storage_leader()?;
+    let lost = stage.storage_leader()?.max(1);
+    stage.hand_leadership_to(lost)?;
     let name = stage.servers[lost].name;
-    if stage.leader()? != lost {
-        stage.servers[lost].shell.run(&format!("member transfer {name}"))?;
-    }
     let instances = stage.instances("")?.get(name).copied().unwrap_or(0);
     stage.traffic.balancer.set(lost, Service::Out);
     stage.servers[lost].destroy()?;
@@ -82,11 +80,25 @@ pub fn lose(stage: &mut Stage) -> Result<()> {
 
     let token = stage.servers[survivor].shell.run("join-token create server")?;
     let service = format!("server --join {} --token-file join.token --replace {name} --api 0.0.0.0:7070", stage.servers[survivor].address);
-    let replacement = &mut stage.servers[lost];
+    let replacement = &stage.servers[lost];
     replacement.shell.write("join.token", token)?;
     replacement.enable(&service)?;
     replacement.start()?;
     serves_everything(replacement, stage.options.apps)
+}
+
+/// The leader of both groups loses its power, and returns with its disk.
+pub fn cut_power(stage: &Stage) -> Result<()> {
+    stage.traffic.seen().may_interrupt = true;
+    let crashed = if stage.storage_leader()? == 1 { 1 } else { 2 };
+    stage.hand_leadership_to(crashed)?;
+    stage.traffic.balancer.set(crashed, Service::Out);
+    stage.servers[crashed].crash()?;
+    // Requests that were under way there end by their timeout, and belong to this scene.
+    std::thread::sleep(request::TIMEOUT);
+    wait::until(PATIENCE, || serves_everything(&stage.servers[0], stage.options.apps))?;
+    stage.servers[crashed].start()?;
+    serves_everything(&stage.servers[crashed], stage.options.apps)
 }
 
 /// Fails unless the gateway of `machine` answers for the site, the API and every small app.

@@ -96,7 +96,7 @@ fn catch_up_by_snapshots(stage: &mut Stage, minority: usize, program: &Path) -> 
 
     let server = &mut stage.servers[minority];
     let filter = std::env::var("SHOAL_LOG").unwrap_or_else(|_| "info,openraft=error,raft_log=warn,chunked_wal=error".to_owned());
-    server.log_filter = Some(format!("{filter},{INSTALLED_FILTER}"));
+    server.set_log_filter(format!("{filter},{INSTALLED_FILTER}"));
     program.clone_into(&mut server.shell.program);
     // Reads of a Store fail through a server that lags.
     stage.traffic.balancer.set(minority, Service::Out);

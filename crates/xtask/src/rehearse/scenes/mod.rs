@@ -23,6 +23,7 @@ mod upgrade;
 use anyhow::{Result, bail};
 
 use super::stage::Stage;
+use Claim::{Gateways, Key, Machine, Shop};
 
 pub struct Scene {
     pub name: &'static str,
@@ -36,6 +37,21 @@ pub enum Play {
     /// Played in every rehearsal; the other scenes need it.
     Setup(Script),
     Script(Script),
+    /// Leaves nothing that a repetition would meet, and can be played beside a scene that claims other things.
+    Repeatable(fn(&Stage) -> Result<()>, &'static [Claim]),
+}
+
+/// What only one scene at a time can have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Claim {
+    /// It changes the revision or the number of instances of the shop, or counts them.
+    Shop,
+    /// It changes the API key, or hands it to clients of its own.
+    Key,
+    /// It empties, stops or starts a machine. The cluster promises to survive the loss of one.
+    Machine,
+    /// It stops a gateway, or has clients of its own at every one.
+    Gateways,
 }
 
 /// With this scene the week starts on the previous release. It comes early, so that the others test the current one.
@@ -59,29 +75,35 @@ const SCENES: &[Scene] = &[
     Scene { name: "deploy", story: "the shop and the small apps go live", play: Play::Setup(setup::deploy) },
     script(MIXED_VERSIONS, "old and new servers send each other snapshots, and elect each other", mixed_versions::play),
     script(UPGRADE, "one machine after the other gets the new program", upgrade::play),
-    script("release", "a new revision of the API and the site", releases::good),
-    script("bad-release", "a revision that starts and fails every request", releases::bad),
-    script("canary", "a revision is previewed, gets half of the traffic, and is aborted or promoted", releases::canary),
-    script("peak", "many users search at once", load::peak),
-    script("many-streams", "more event streams than two instances have memory for", load::many_streams),
+    repeatable("release", "a new revision of the API and the site", releases::good, &[Shop]),
+    repeatable("bad-release", "a revision that starts and fails every request", releases::bad, &[Shop]),
+    repeatable("canary", "a revision is previewed, gets half of the traffic, and is aborted or promoted", releases::canary, &[Shop]),
+    repeatable("peak", "many users search at once", load::peak, &[Shop, Gateways]),
+    repeatable("many-streams", "more event streams than two instances have memory for", load::many_streams, &[]),
     script("release-at-peak", "a new revision while the load has taken all memory", load::release_at_peak),
-    script("secret", "the API key is rotated", secret::rotate),
+    repeatable("secret", "the API key is rotated", secret::rotate, &[Shop, Key]),
     script(CERTIFICATES, "one host gets a certificate by ACME, and the name of another leads nowhere", edge::certificates),
-    script("open-tabs", "a site is deployed while a tab loads a chunk of the old one", edge::open_tabs),
-    script("route-policies", "a stranger and a greedy partner call a route with API keys and a rate limit", edge::route_policies),
-    script(WEBSOCKETS, "users chat through a release and its undoing", edge::websockets),
-    script("cron", "an idle component in JavaScript is called on the minute, and by hand", cron::play),
-    script(JOB, "a migration fails and is mended, and 600 tasks run through a drain", job::play),
+    repeatable("open-tabs", "a site is deployed while a tab loads a chunk of the old one", edge::open_tabs, &[Gateways]),
+    repeatable(
+        "route-policies",
+        "a stranger and a greedy partner call a route with API keys and a rate limit",
+        edge::route_policies,
+        &[Gateways],
+    ),
+    repeatable(WEBSOCKETS, "users chat through a release and its undoing", edge::websockets, &[Gateways]),
+    repeatable("cron", "an idle component in JavaScript is called on the minute, and by hand", cron::play, &[]),
+    repeatable(JOB, "a migration fails and is mended, and 600 tasks run through a drain", job::play, &[Machine]),
     script(REGISTRY, "a Spin app is deployed from a registry, then undone and scaled without it", registry::play),
     script("fair-shares", "components keep apart, and a higher priority gets room on full machines", placement::play),
-    script("bad-message", "a message that crashes its handler, among good ones", data::bad_message),
-    script("slow-link", "a 1 MiB value and a follower that catches up, at 20 Mbit/s", data::slow_link),
-    script("drain", "the busiest machine is emptied for maintenance", machines::drain),
-    script("join", "a fourth machine joins as a worker, and is removed again", machines::join),
+    repeatable("bad-message", "a message that crashes its handler, among good ones", data::bad_message, &[]),
+    repeatable("slow-link", "a 1 MiB value and a follower that catches up, at 20 Mbit/s", data::slow_link, &[Machine, Gateways]),
+    repeatable("drain", "the busiest machine is emptied for maintenance", machines::drain, &[Machine]),
+    repeatable("join", "a fourth machine joins as a worker, and is removed again", machines::join, &[Machine]),
     script("node-autoscaling", "a sale needs two more machines, the first order fails, and both go when it is over", autoscale::play),
-    script("lost-machine", "the leader of the Stores is lost with its disk, and replaced", machines::lose),
-    script("restore", "a backup is restored beside the live cluster", restore::drill),
-    script(POSTGRESQL, "a second shop moves its orders into PostgreSQL, which then crashes", database::play),
+    repeatable("power-cut", "the leader loses its power, and returns", machines::cut_power, &[Machine, Gateways]),
+    repeatable("lost-machine", "the leader of the Stores is lost with its disk, and replaced", machines::lose, &[Machine, Gateways]),
+    repeatable("restore", "a backup is restored beside the live cluster", restore::drill, &[Machine, Key]),
+    repeatable(POSTGRESQL, "a second shop moves its orders into PostgreSQL, which then crashes", database::play, &[Key, Gateways]),
     script(
         HELPDESK,
         "a TypeScript service on PostgreSQL is migrated and deployed, and outlives a drain and a crash of its database",
@@ -93,6 +115,10 @@ const SCENES: &[Scene] = &[
 
 const fn script(name: &'static str, story: &'static str, script: Script) -> Scene {
     Scene { name, story, play: Play::Script(script) }
+}
+
+const fn repeatable(name: &'static str, story: &'static str, script: fn(&Stage) -> Result<()>, claims: &'static [Claim]) -> Scene {
+    Scene { name, story, play: Play::Repeatable(script, claims) }
 }
 
 /// The setup and the scenes of `only`, or all.

@@ -12,15 +12,16 @@ use crate::rehearse::{
 /// The exit code of `apply` after a rollback.
 const ROLLED_BACK: i32 = 3;
 
-pub fn good(stage: &mut Stage) -> Result<()> {
-    stage.laptop.write("shop/site/news.html", "<h1>News</h1>")?;
-    stage.laptop.run("apply -f shop/app.yaml --var release=second")?;
-    stage.ask_all_gateways(&Request::api("/api/release", "second"))?;
-    stage.ask_all_gateways(&Request::get(Target::Site, SHOP_HOST, "/news", "News"))
+pub fn good(stage: &Stage) -> Result<()> {
+    let release = stage.unique("release");
+    stage.laptop.write("shop/site/news.html", format!("<h1>News of {release}</h1>"))?;
+    stage.laptop.run(&format!("apply -f shop/app.yaml --var release={release}"))?;
+    stage.ask_all_gateways(&Request::api("/api/release", &release))?;
+    stage.ask_all_gateways(&Request::get(Target::Site, SHOP_HOST, "/news", &release))
 }
 
 /// The users of the shop go on, and none of their requests may fail.
-pub fn bad(stage: &mut Stage) -> Result<()> {
+pub fn bad(stage: &Stage) -> Result<()> {
     let before = serving_release(stage)?;
     let output = stage.laptop.command("apply -f shop/app.yaml --var release=broken").output()?;
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
@@ -33,11 +34,12 @@ pub fn bad(stage: &mut Stage) -> Result<()> {
 }
 
 /// One canary is aborted at half of the traffic, and the next one is promoted to the end.
-pub fn canary(stage: &mut Stage) -> Result<()> {
+pub fn canary(stage: &Stage) -> Result<()> {
     let before = serving_release(stage)?;
     let manifest = std::fs::read_to_string(stage.laptop.directory.join("shop/app.yaml"))?;
     stage.laptop.write("shop/canary.yaml", manifest.replacen("spec:\n", "spec:\n  rollout: {steps: [{weight: 0}, {weight: 50}]}\n", 1))?;
-    for (release, last) in [("aborted", "abort"), ("promoted", "promote")] {
+    for last in ["abort", "promote"] {
+        let release = &stage.unique(last);
         stage.laptop.run(&format!("apply -f shop/canary.yaml --var release={release}"))?;
         let token = status(stage)?["release"]["previewToken"].as_str().context("the release has no preview token")?.to_owned();
         until(PATIENCE, || stage.ask_all_gateways(&Request::api(&format!("/api/release?shoal-preview={token}"), release)))?;

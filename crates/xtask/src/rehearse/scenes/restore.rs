@@ -13,7 +13,7 @@ use crate::rehearse::{
 const DRILL_ORDERS: usize = 10;
 const DRILL_PREFIX: &str = "drill-";
 
-pub fn drill(stage: &mut Stage) -> Result<()> {
+pub fn drill(stage: &Stage) -> Result<()> {
     let saved = stage.traffic.acknowledged();
     let server = &stage.servers[0].shell;
     server.run("snapshot save all.backup --with-artifacts --with-keys")?;

@@ -8,15 +8,14 @@ use crate::rehearse::{
     wait::{self, PATIENCE},
 };
 
-const NEXT_KEY: &str = "second-key";
-
-pub fn rotate(stage: &mut Stage) -> Result<()> {
+pub fn rotate(stage: &Stage) -> Result<()> {
     let old_key = stage.traffic.key();
+    let next_key = &stage.unique("key");
     // Each command names one value; the other one must stay.
-    stage.laptop.pipe(NEXT_KEY, "secret set shop next-key")?;
-    wait::until(PATIENCE, || stage.ask_all_gateways(&Request::login(NEXT_KEY)))?;
+    stage.laptop.pipe(next_key, "secret set shop next-key")?;
+    wait::until(PATIENCE, || stage.ask_all_gateways(&Request::login(next_key)))?;
     stage.ask_all_gateways(&Request::login(&old_key))?;
-    stage.traffic.use_key(NEXT_KEY);
+    stage.traffic.use_key(next_key);
 
     // Orders with the old key that are under way end before it does.
     let placed = stage.traffic.acknowledged().len();
@@ -24,12 +23,12 @@ pub fn rotate(stage: &mut Stage) -> Result<()> {
         ensure!(stage.traffic.acknowledged().len() > placed + 10, "orders with the new key are not accepted");
         Ok(())
     })?;
-    stage.laptop.pipe(NEXT_KEY, "secret set shop key")?;
+    stage.laptop.pipe(next_key, "secret set shop key")?;
     wait::until(PATIENCE, || {
-        for server in &stage.servers {
+        stage.at_every_gateway(|server| {
             let answer = Request::login(&old_key).send(&server.gateway());
             ensure!(matches!(answer, Err(Failure::Status(401, _))), "{} does not refuse the old key", server.name);
-        }
-        Ok(())
+            Ok(())
+        })
     })
 }

@@ -1,0 +1,97 @@
+//! The memory, open files and disk of the first server. No scene of a soak restarts it, so what leaks there adds up.
+
+use std::{fs, io, path::Path, thread, time::Duration};
+
+use anyhow::Result;
+
+use crate::{
+    bench::processes,
+    rehearse::{shell::DATA_DIRECTORY, stage::Stage},
+};
+
+/// The lowest of so many samples counts: requests are under way in most.
+const SAMPLES: u32 = 30;
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+
+const GROWTH_PERCENT_MAX: u64 = 10;
+
+const MEBIBYTE: u64 = 1 << 20;
+
+/// Directories that are meant to grow up to a limit, with that limit for this cluster. docs/contributing/rehearsal.md gives the reasons.
+const GROWING: [(&str, u64); 4] =
+    [("control/log", 256 * MEBIBYTE), ("control/storage", 256 * MEBIBYTE), ("worker/logs", 256 * MEBIBYTE), ("code", 256 * MEBIBYTE)];
+
+pub struct Footprint(Vec<Figure>);
+
+struct Figure {
+    name: String,
+    value: u64,
+    limit: Option<u64>,
+}
+
+impl Footprint {
+    /// Measures while the server leads and only the shop's users are at work.
+    pub fn at_rest(stage: &Stage) -> Result<Self> {
+        stage.hand_leadership_to(0)?;
+        let server = &stage.servers[0];
+        let supervisor = server.supervisor()?;
+        let (mut memory, mut files) = (u64::MAX, u64::MAX);
+        for _ in 0..SAMPLES {
+            thread::sleep(SAMPLE_INTERVAL);
+            memory = memory.min(processes::anonymous_bytes(supervisor)?);
+            files = files.min(open_files(supervisor)?);
+        }
+        let mut figures = vec![
+            Figure { name: "KiB of memory".to_owned(), value: memory >> 10, limit: None },
+            Figure { name: "open files".to_owned(), value: files, limit: None },
+        ];
+        let data = server.shell.directory.join(DATA_DIRECTORY);
+        let growing = GROWING.map(|(directory, _)| data.join(directory));
+        for (directory, limit) in GROWING {
+            let value = bytes_below(&data.join(directory), &[])? >> 10;
+            figures.push(Figure { name: format!("KiB in {directory}"), value, limit: Some(limit >> 10) });
+        }
+        figures.push(Figure { name: "KiB in other files".to_owned(), value: bytes_below(&data, &growing)? >> 10, limit: None });
+        println!("at rest: {}", figures.iter().map(|figure| format!("{} {}", figure.value, figure.name)).collect::<Vec<_>>().join(", "));
+        Ok(Self(figures))
+    }
+
+    /// For each figure, whether it is close to that of `baseline` or within its limit, and a line that says so.
+    pub fn compare(&self, baseline: &Self) -> Vec<(bool, String)> {
+        let compare = |(Figure { name, value, limit }, before): (&Figure, &Figure)| {
+            let allowed = (before.value + before.value * GROWTH_PERCENT_MAX / 100).max(limit.unwrap_or(0));
+            (*value <= allowed, format!("{name}: from {} to {value}, of {allowed} allowed", before.value))
+        };
+        self.0.iter().zip(&baseline.0).map(compare).collect()
+    }
+}
+
+fn open_files(supervisor: u32) -> Result<u64> {
+    let count = |process| fs::read_dir(format!("/proc/{process}/fd")).map_or(0, Iterator::count) as u64;
+    Ok(processes::descendants(supervisor)?.into_iter().map(count).sum())
+}
+
+/// A file that is removed meanwhile has no size.
+fn bytes_below(path: &Path, except: &[std::path::PathBuf]) -> io::Result<u64> {
+    let size = || match path.symlink_metadata()? {
+        _ if except.iter().any(|other| other == path) => Ok(0),
+        found if found.is_dir() => fs::read_dir(path)?.map(|entry| bytes_below(&entry?.path(), except)).sum(),
+        found => Ok(found.len()),
+    };
+    size().or_else(|error: io::Error| if error.kind() == io::ErrorKind::NotFound { Ok(0) } else { Err(error) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_figure_may_grow_by_a_tenth_or_up_to_its_limit() {
+        for (value, limit, is_within) in
+            [(40, None, true), (110, None, true), (111, None, false), (500, Some(500), true), (501, Some(500), false)]
+        {
+            let footprint = |value| Footprint(vec![Figure { name: "files".to_owned(), value, limit }]);
+            assert_eq!(footprint(value).compare(&footprint(100))[0].0, is_within, "{value} of {limit:?}");
+        }
+    }
+}

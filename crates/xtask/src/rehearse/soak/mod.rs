@@ -1,0 +1,78 @@
+//! `rehearse --soak`: the repeatable scenes in random order, two at a time, and a search for what they leave behind.
+
+mod footprint;
+mod pairs;
+
+use std::{
+    thread,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, bail, ensure};
+
+use super::{
+    play::{conclude, play_all},
+    scenes::{Claim, Play, Scene},
+    stage::Stage,
+    verdict::{Outcome, Row},
+};
+use footprint::Footprint;
+use pairs::{Pairs, Repeatable};
+
+/// Keeps the setup and the repeatable scenes.
+pub fn select(mut scenes: Vec<&'static Scene>, only: &[String]) -> Result<Vec<&'static Scene>> {
+    scenes.retain(|scene| !matches!(scene.play, Play::Script(_)));
+    if let Some(name) = only.iter().find(|name| scenes.iter().all(|scene| scene.name != *name)) {
+        bail!("the scene `{name}` cannot be repeated, so `--soak` does not play it");
+    }
+    ensure!(scenes.iter().any(|scene| Repeatable::of(scene).is_some()), "`--soak` needs a scene besides the setup");
+    Ok(scenes)
+}
+
+/// The last row compares the footprint at the end with that after a quarter of `duration`.
+pub fn play(stage: &mut Stage, scenes: &[&Scene], duration: Duration) -> Vec<Row> {
+    let setup: Vec<&Scene> = scenes.iter().copied().filter(|scene| matches!(scene.play, Play::Setup(_))).collect();
+    let mut rows = play_all(stage, &setup);
+    if rows.iter().any(|row| row.outcome != Outcome::Ok) {
+        return rows;
+    }
+    let mut pairs = Pairs::new(scenes.iter().filter_map(|scene| Repeatable::of(scene)).collect(), stage.options.seed.unwrap_or(1));
+    let begin = Instant::now();
+    let mut baseline = None;
+    while begin.elapsed() < duration {
+        let pair = pairs.draw();
+        let name = pair.iter().map(|scene| scene.name).collect::<Vec<_>>().join(" + ");
+        println!("minute {}: {name}", begin.elapsed().as_secs() / 60);
+        let start = Instant::now();
+        let played = play_together(stage, &pair);
+        let settled = stage.settle();
+        let can_go_on = settled.is_ok();
+        rows.push(conclude(stage, &name, start, played.into_iter().chain([settled])));
+        if !can_go_on {
+            rows.push(Row::skipped("footprint"));
+            return rows;
+        }
+        if baseline.is_none() && begin.elapsed() >= duration / 4 {
+            baseline = Some(Footprint::at_rest(stage));
+        }
+    }
+    let start = Instant::now();
+    let compared = baseline.context("no scene was played").flatten().and_then(|baseline| {
+        for (is_within, line) in Footprint::at_rest(stage)?.compare(&baseline) {
+            if is_within { stage.note(line) } else { stage.check(false, line) }
+        }
+        Ok(())
+    });
+    rows.push(conclude(stage, "footprint", start, [compared]));
+    rows
+}
+
+fn play_together(stage: &Stage, pair: &[Repeatable]) -> Vec<Result<()>> {
+    let play = |scene: &Repeatable| (scene.script)(stage).context(scene.name);
+    // A node ends with the thread that has started it.
+    let (here, elsewhere): (Vec<_>, Vec<_>) = pair.iter().partition(|scene| scene.claims.contains(&Claim::Machine));
+    thread::scope(|scope| {
+        let threads: Vec<_> = elsewhere.into_iter().map(|scene| scope.spawn(move || play(scene))).collect();
+        here.into_iter().map(play).chain(threads.into_iter().map(|thread| thread.join().expect("a scene does not panic"))).collect()
+    })
+}
