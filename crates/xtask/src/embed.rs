@@ -23,7 +23,7 @@ struct Embedded {
     build: fn(&Path) -> Result<Vec<u8>>,
 }
 
-const ENGINE_SOURCES: &str = "crates/cli/toolchains/engine";
+pub const ENGINE_SOURCES: &str = "crates/cli/toolchains/engine";
 const PYTHON_SOURCES: &str = "crates/cli/toolchains/python/native";
 
 /// The extensions of the files that a digest covers.

@@ -18,6 +18,7 @@ mod pebble;
 mod postgres;
 mod process;
 mod rehearse;
+mod release;
 mod signals;
 mod simulate;
 mod test;
@@ -37,6 +38,7 @@ const HELP: &str = "usage: cargo xtask COMMAND
                    `test --test PROGRAM [FILTER]` builds and runs one test program, `test --lib CRATE [FILTER]` the unit tests of one crate
   guests [NAME…]   build sample-apps/ for wasm32-wasip2, also where rustup cannot install the target
   package          build an archive that runs a node on a machine without Rust; `package --help` says more
+  release          that archive with its checksum, and the record of the formats; `release --help` says more
   embed            build again the components that the program carries: sample-apps/static and the JavaScript engine
   tidy             hold the rules of the repository: layers, sizes, documents
   simulate         whole clusters from seeds, in virtual time, under faults; `simulate --help` says more
@@ -70,6 +72,7 @@ fn dispatch(root: &Path, name: &str, rest: &[String]) -> Result<()> {
         "test" => test::run(root, rest),
         "guests" => guests::command(root, rest),
         "package" => package::run(root, rest),
+        "release" => release::run(root, rest),
         "embed" => embed::run(root),
         "tidy" => tidy::run(root),
         "conformance" => conformance::run(root, rest),

@@ -22,7 +22,7 @@ pub fn build(directory: &Path) -> Result<Vec<u8>> {
     let toolchain = Toolchain::find(Some(Origin::Debian))?;
     let Toolchain::Debian { unpacked, .. } = &toolchain else { unreachable!("it was asked for") };
     let target = directory.join("target");
-    patch_quickjs(&target, &directory.join("quickjs.patch"))?;
+    patch_quickjs(directory)?;
     let mut cargo = process::cargo();
     cargo.current_dir(directory).args(["build", "--release", "--locked", "--target", TARGET, "--target-dir"]).arg(&target);
     let flags = format!(
@@ -44,8 +44,10 @@ pub fn build(directory: &Path) -> Result<Vec<u8>> {
     Ok(packed.stdout)
 }
 
-/// Puts the published source, with `patch`, where the engine's Cargo.toml expects it.
-fn patch_quickjs(target: &Path, patch: &Path) -> Result<()> {
+/// Puts the published source, with our patch, where the Cargo.toml of the engine in `directory` expects it.
+pub fn patch_quickjs(directory: &Path) -> Result<()> {
+    let target = directory.join("target");
+    let patch = &directory.join("quickjs.patch");
     let (patched, download) = (target.join("rquickjs-sys"), target.join("download"));
     let (stamp, wanted) = (patched.join("applied"), QUICKJS_VERSION.to_owned() + &fs::read_to_string(patch)?);
     if fs::read_to_string(&stamp).is_ok_and(|applied| applied == wanted) {

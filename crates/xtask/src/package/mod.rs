@@ -1,6 +1,8 @@
 //! `cargo xtask package`: an archive that runs a node on a machine without Rust. Owns the contents of the archive; `deploy/package/install.sh` owns
 //! the installed paths.
 
+mod licenses;
+mod manual;
 mod profiled;
 mod training;
 
@@ -10,19 +12,51 @@ use std::{
     process::Command,
 };
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 
 use crate::process;
 
-const USAGE: &str = "usage: cargo xtask package [--binary FILE]
-  builds the program (40 to 90 minutes on two cores) and packs it with its service, completions, manual and an installer
-  --binary   pack this program instead of building one";
+const USAGE: &str = "usage: cargo xtask package [--no-profile | --binary FILE]
+  builds the program (40 to 90 minutes on two cores) and packs it with its service, completions, manual, licenses and an installer
+  --no-profile   pack the release build, which takes less than half of the time and is slower
+  --binary       pack this program instead of building one";
+
+/// Where the program of an archive comes from.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Program {
+    ProfileGuided,
+    ReleaseBuild,
+    Given(PathBuf),
+}
+
+impl Program {
+    /// None if `arguments` are not those of `package`.
+    pub fn parse(arguments: &[&str]) -> Option<Self> {
+        match arguments {
+            [] => Some(Self::ProfileGuided),
+            ["--no-profile"] => Some(Self::ReleaseBuild),
+            ["--binary", binary] => Some(Self::Given(binary.into())),
+            _ => None,
+        }
+    }
+
+    /// Returns its path.
+    pub fn build(&self, root: &Path) -> Result<PathBuf> {
+        match self {
+            Self::ProfileGuided => profiled::build(root),
+            Self::ReleaseBuild => {
+                process::run(process::cargo().args(["build", "--locked", "--release", "--package", "shoal"]).current_dir(root))?;
+                Ok(process::target_directory(root).join("release/shoal"))
+            }
+            Self::Given(path) => path.canonicalize().with_context(|| format!("there is no program {}", path.display())),
+        }
+    }
+}
 
 /// Files of the archive besides the program and its completions, as paths in the repository.
-const FILES: [&str; 15] = [
+const FILES: [&str; 14] = [
     "deploy/package/install.sh",
     "deploy/package/uninstall.sh",
-    "deploy/package/README.md",
     "deploy/systemd/shoal.service",
     "deploy/systemd/shoal-backup",
     "deploy/systemd/shoal-backup.service",
@@ -37,36 +71,35 @@ const FILES: [&str; 15] = [
     "LICENSE",
 ];
 
-/// The manual, at the same paths as in the repository, so that its links work.
-const MANUAL: [&str; 5] = ["docs", "deploy/prometheus", "deploy/autoscale", "deploy/systemd", "deploy/package/README.md"];
-
 /// Builds the archive and prints its path.
 ///
 /// # Errors
 /// The program does not build or does not run here, or a file cannot be written.
 pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
-    let binary = match arguments {
-        [] => profiled::build(root)?,
-        [flag, binary] if flag == "--binary" => PathBuf::from(binary),
-        _ => bail!(USAGE),
-    };
-    let version = process::output(Command::new(&binary).arg("--version"))?;
+    let program = Program::parse(&arguments.iter().map(String::as_str).collect::<Vec<_>>()).context(USAGE)?;
+    println!("{}", pack(root, &program.build(root)?)?.display());
+    Ok(())
+}
+
+/// Returns the path of the archive.
+pub fn pack(root: &Path, binary: &Path) -> Result<PathBuf> {
+    let version = process::output(Command::new(binary).arg("--version"))?;
     let version = version.trim().strip_prefix("shoal ").with_context(|| format!("{} is not shoal", binary.display()))?;
     let name = format!("shoal-{version}-{}-linux", std::env::consts::ARCH);
     let directory = root.join(process::target_directory(root)).join("package");
-    stage(root, &binary, &directory.join(&name))?;
+    stage(root, binary, &directory.join(&name))?;
+    licenses::write(root, &directory.join(&name).join("licenses"))?;
     let archive = directory.join(format!("{name}.tar.gz"));
     let mut tar = Command::new("tar");
     tar.args(["--create", "--gzip", "--owner=0", "--group=0", "--sort=name", "--file"]).arg(&archive);
     process::run(tar.arg("--directory").arg(&directory).arg(&name))?;
-    if let Some(minor) = glibc_minor(&fs::read(&binary)?) {
+    if let Some(minor) = glibc_minor(&fs::read(binary)?) {
         eprintln!("package: it runs where glibc is 2.{minor} or later");
     }
-    println!("{}", archive.display());
-    Ok(())
+    Ok(archive)
 }
 
-/// Copies the contents of the archive to `directory`.
+/// Copies the contents of the archive, except the licenses of others, to `directory`.
 fn stage(root: &Path, binary: &Path, directory: &Path) -> Result<()> {
     if directory.exists() {
         fs::remove_dir_all(directory).with_context(|| format!("emptying {}", directory.display()))?;
@@ -78,12 +111,23 @@ fn stage(root: &Path, binary: &Path, directory: &Path) -> Result<()> {
     for file in FILES.map(Path::new) {
         copy(&root.join(file), Path::new(file.file_name().unwrap_or_default()))?;
     }
-    process::run(Command::new("cp").args(["--recursive", "--parents"]).args(MANUAL).arg(directory).current_dir(root))?;
+    fs::write(directory.join("shoal.schema.json"), process::output(Command::new(binary).args(["--quiet", "schema"]))?)?;
     for shell in ["bash", "zsh", "fish"] {
         let text = process::output(Command::new(binary).args(["--quiet", "completions", shell]))?;
         fs::write(directory.join(format!("completions/shoal.{shell}")), text)?;
     }
-    Ok(())
+    manual::copy(root, directory)
+}
+
+/// In the order of their paths.
+fn files_below(directory: &Path) -> Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(directory).with_context(|| format!("listing {}", directory.display()))? {
+        let path = entry?.path();
+        found.extend(if path.is_dir() { files_below(&path)? } else { vec![path] });
+    }
+    found.sort();
+    Ok(found)
 }
 
 /// Minor version of the newest glibc that `program` refers to: 36 for 2.36.
@@ -105,19 +149,6 @@ mod tests {
     /// A program that responds to the commands of packaging and installing.
     const PROGRAM: &str = "#!/bin/sh\necho \"shoal 1.2.3 $*\"\n";
 
-    fn files_below(directory: &Path) -> Vec<String> {
-        let mut found = Vec::new();
-        for entry in fs::read_dir(directory).unwrap() {
-            let path = entry.unwrap().path();
-            if path.is_dir() {
-                found.extend(files_below(&path));
-            } else {
-                found.push(path.display().to_string());
-            }
-        }
-        found
-    }
-
     #[test]
     fn uninstall_removes_all_installed_files() {
         let directory = tempfile::tempdir().unwrap();
@@ -127,9 +158,13 @@ mod tests {
         fs::write(&binary, PROGRAM).unwrap();
         fs::set_permissions(&binary, fs::Permissions::from_mode(0o755)).unwrap();
         stage(&process::root(), &binary, &staged).unwrap();
-        assert!(["docs/operate/forming.md", "deploy/systemd/README.md"].iter().all(|page| staged.join(page).is_file()));
+        assert!(
+            ["docs/operate/forming.md", "deploy/systemd/README.md", "CHANGELOG.md", "shoal.schema.json"]
+                .iter()
+                .all(|page| staged.join(page).is_file())
+        );
         process::run(Command::new(staged.join("install.sh")).arg("--no-start").env("DESTDIR", &system)).unwrap();
-        let installed = files_below(&system);
+        let installed = files_below(&system).unwrap();
         assert_eq!(installed.len(), 12, "{installed:?}");
         let unit = fs::read_to_string(system.join("etc/systemd/system/shoal.service")).unwrap();
         let program = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/")?.split(' ').next()).unwrap();
@@ -143,7 +178,7 @@ mod tests {
         fs::create_dir_all(system.join("var/lib/shoal")).unwrap();
         fs::write(system.join("var/lib/shoal/format"), "1").unwrap();
         process::run(Command::new(system.join("usr/local/sbin/shoal-uninstall")).arg("--data").env("DESTDIR", &system)).unwrap();
-        assert_eq!(files_below(&system), Vec::<String>::new());
+        assert_eq!(files_below(&system).unwrap(), Vec::<PathBuf>::new());
     }
 
     #[test]

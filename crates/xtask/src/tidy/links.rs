@@ -6,7 +6,7 @@ use super::offence::{File, Offence};
 pub fn check(files: &[File], exists: impl Fn(&str) -> bool) -> Vec<Offence> {
     let mut offences = Vec::new();
     for file in files.iter().filter(|file| file.path.ends_with(".md")) {
-        for (line, target) in links(&file.text) {
+        for (line, target) in find(&file.text) {
             if let Some(message) = check_target(file, &target, files, &exists) {
                 offences.push(Offence { path: file.path.clone(), line, rule: "link", message });
             }
@@ -30,7 +30,7 @@ fn check_target(file: &File, target: &str, files: &[File], exists: impl Fn(&str)
 }
 
 /// Resolves `target` relative to the file `from`; `None` if it leaves the repository.
-fn resolve(from: &str, target: &str) -> Option<String> {
+pub fn resolve(from: &str, target: &str) -> Option<String> {
     let mut parts: Vec<&str> = from.split('/').collect();
     parts.pop();
     for part in target.split('/') {
@@ -54,7 +54,7 @@ fn prose(text: &str) -> impl Iterator<Item = (usize, &str)> {
 }
 
 /// Targets of `[text](target)` and `[name]: target` with their lines.
-fn links(text: &str) -> Vec<(usize, String)> {
+pub fn find(text: &str) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     for (number, line) in prose(text) {
         // Every second part is a code span.

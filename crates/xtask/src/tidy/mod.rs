@@ -4,9 +4,9 @@
 mod code;
 mod cycles;
 mod layers;
-mod links;
+pub mod links;
 mod mask;
-mod offence;
+pub mod offence;
 mod sizes;
 mod words;
 

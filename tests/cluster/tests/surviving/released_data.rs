@@ -42,7 +42,7 @@ async fn a_database_of_0_2_still_belongs_to_its_cluster() {
     let Some(postgres) = Postgres::start().await else { return };
     postgres.sql(&fs::read_to_string(fixture("cac12f50/postgres.sql")).expect("a dump"));
     let node = Node::start_in(unpack("cac12f50/data.tar.gz", "data"), &["--name", "node-a"]).await;
-    let manifest = fs::read_to_string(fixture("cac12f50/recording/data.yaml")).expect("a manifest");
+    let manifest = fs::read_to_string(fixture("recording/data.yaml")).expect("a manifest");
     let moved = manifest.replace("$name", "external").replace("$provider", &postgres.provider());
     node.write("moved.yaml", &format!("{SECRET}---\n{moved}"));
     shoal(&node, "apply -f moved.yaml --yes").await;

@@ -68,6 +68,8 @@ def before_the_snapshots() -> None:
         stop_consumer(name)
         shoal(f"queue publish {name}/orders early")
     apply("cluster.yaml")
+    apply("options.yaml")
+    shoal("job run report", code=8)
     apply("settings.yaml", edition="first")
     shoal("trigger settings")
 
