@@ -23,6 +23,7 @@ mod languages;
 mod limits;
 mod links;
 mod logs;
+mod manual;
 mod moved_routes;
 mod node_memory;
 mod observability;
