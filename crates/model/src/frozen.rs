@@ -10,7 +10,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    app::{App, Component, Source},
+    app::{App, Component, Route, Source},
     booking::BookingRange,
     cron::CronTrigger,
     egress::EgressRule,
@@ -157,6 +157,21 @@ impl Frozen {
     pub fn loses_auth_in(&self, other: &Self) -> bool {
         let app = |frozen: &Self| serde_json::from_str::<App>(&frozen.canonical).ok();
         self.derived().has_auth && app(self).zip(app(other)).is_none_or(|(own, other)| other.routes_opened_since(&own).next().is_some())
+    }
+
+    /// Whether the revision `other` may serve the files that `component` has in this one: none of them is easier to get there.
+    pub fn may_lend_files(&self, other: &Self, component: &Name) -> bool {
+        if !self.has_auth() {
+            return true;
+        }
+        let routes = |frozen: &Self| Some(serde_json::from_str::<App>(&frozen.canonical).ok()?.spec.components.remove(component)?.routes);
+        let Some((own, others)) = routes(self).zip(routes(other)) else { return false };
+        let is_known = |route: &Route| {
+            own.iter().any(|known| {
+                (&known.host, &known.path, &known.rewrite, &known.auth) == (&route.host, &route.path, &route.rewrite, &route.auth)
+            })
+        };
+        !self.loses_auth_in(other) && (own.iter().all(|route| route.auth.is_none()) || others.iter().all(is_known))
     }
 
     /// Whether one of its routes has `auth`.

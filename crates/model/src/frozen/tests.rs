@@ -92,3 +92,22 @@ fn a_link_to_a_component_that_stays_with_its_data_counts_as_data() {
     let Some(Document::App(app)) = parse(&text, "app.yaml", &Default::default()).expect("a manifest").pop() else { panic!("no app") };
     assert_eq!(components_with_data(&app).iter().map(Name::as_str).collect::<Vec<_>>(), ["api", "db", "near", "web"]);
 }
+
+#[test]
+fn lends_no_file_that_needed_auth_to_another_route() {
+    let frozen = |routes: &str| {
+        let routes = routes.replace("AUTH", "auth: {apiKeys: {secret: keys}}");
+        freeze(&app(&format!("{DIGEST}\n      routes: [{routes}]"))).expect("the source is a digest")
+    };
+    for (own, other, lends) in [
+        ("{host: a.test}", "{host: b.test}", true),
+        ("{host: a.test}", "{host: a.test, AUTH}", true),
+        ("{host: a.test, AUTH}", "{host: a.test, AUTH, timeout: 5s}", true),
+        ("{host: a.test, AUTH}", "{host: a.test}", false),
+        ("{host: a.test, AUTH}", "{host: b.test}", false),
+        ("{host: a.test, path: /in, AUTH}", "{host: a.test, path: /out}", false),
+        ("{host: a.test}, {host: a.test, path: /in, AUTH}", "{host: a.test}", false),
+    ] {
+        assert_eq!(frozen(own).may_lend_files(&frozen(other), &"web".parse().expect("a name")), lends, "{own} to {other}");
+    }
+}
