@@ -45,6 +45,8 @@ pub struct Evidence {
     pub is_stalled: bool,
     /// One path has failed or hung, and too few have asked for it since to tell a bad revision from a bad client.
     pub is_untested: bool,
+    /// Lately the old revision has answered a request that the new one had no room for. Without it that would have failed.
+    pub is_overloaded: bool,
     /// Recent answers of the old revision, also from before the release.
     pub old: Tally,
     /// Answers of the old revision since the release began or became suspect.
@@ -319,6 +321,7 @@ impl Evidence {
         self.fault = self.fault.take().or_else(|| other.fault.clone());
         self.is_stalled |= other.is_stalled;
         self.is_untested |= other.is_untested;
+        self.is_overloaded |= other.is_overloaded;
         self.failure = self.failure.take().or_else(|| other.failure.clone());
     }
 }

@@ -176,7 +176,7 @@ impl<'a> ReleasePlanner<'a> {
     }
 
     fn needs_standby(&self) -> bool {
-        self.app.standby().is_some() && self.can_wait() && self.evidence.values().any(|one| one.is_untested)
+        self.app.standby().is_some() && self.can_wait() && self.evidence.values().any(|one| one.is_untested || one.is_overloaded)
     }
 
     /// Then no request can decide a suspicion of `component`.
@@ -305,7 +305,7 @@ impl<'a> ReleasePlanner<'a> {
     fn fail(&self, message: String) -> Action {
         let obstacle = match self.state.refuse_rollback(self.app) {
             Ok(()) if self.spec.auto_rollback && self.would_lose_auth() => {
-                "the standby would serve a route without `auth`, so the rollback waits for   shoal rollout abort".to_owned()
+                "the old revision would serve a route without `auth`, so the rollback waits for   shoal rollout abort".to_owned()
             }
             Ok(()) if self.spec.auto_rollback => {
                 return Action::Step(ReleaseStep::RollBack { result: self.result(), code: Code::E0435.into(), message });
@@ -316,10 +316,12 @@ impl<'a> ReleasePlanner<'a> {
         Action::Step(ReleaseStep::Alarm { message: format!("{} failed its gate: {message}; {obstacle}", self.app.wanted) })
     }
 
-    /// Before the switch a rollback only keeps what serves.
+    /// During the trial `apply` still waits, and reports the rollback. After that, only a person opens a route again.
     fn would_lose_auth(&self) -> bool {
         let frozen = |number| self.state.revision(&self.app.id, number).map(|revision| &revision.frozen);
-        frozen(self.app.wanted).zip(self.app.standby().and_then(frozen)).is_some_and(|(wanted, standby)| wanted.loses_auth_in(standby))
+        let is_trial = self.app.release.as_ref().is_some_and(|release| release.stage == Stage::Trial);
+        let fallback = self.app.fallback().filter(|_| !is_trial).and_then(frozen);
+        frozen(self.app.wanted).zip(fallback).is_some_and(|(wanted, fallback)| wanted.loses_auth_in(fallback))
     }
 
     fn result(&self) -> ReleaseResult {

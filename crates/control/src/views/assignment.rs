@@ -102,6 +102,9 @@ fn release(state: &State, record: &AppRecord, serving: &[AssignedRoute], sources
         Stage::Trial => (Split::Trial, new.number),
         Stage::Step(number) => (Split::Weight(spec.effective_steps().get(number as usize)?.weight), new.number),
         Stage::Watch { standby } => (Split::Watch, standby),
+        Stage::Preparing | Stage::Ungated if is_needed_early(new, state.revision(&record.id, old)?, sources) => {
+            (Split::Weight(0), new.number)
+        }
         Stage::Preparing | Stage::Ungated | Stage::Ended(_) => return None,
     };
     let (new_app, old_app) = (sources.app(new)?, sources.app(state.revision(&record.id, old)?)?);
@@ -125,6 +128,13 @@ fn release(state: &State, record: &AppRecord, serving: &[AssignedRoute], sources
         route.certificate = None;
     }
     Some(AssignedRelease { rule, routes })
+}
+
+/// Whether gateways must know `new` before it is ready: its `auth` holds from the start, and its health checks may call its own components.
+fn is_needed_early(new: &Revision, old: &Revision, sources: &impl AssignmentSources) -> bool {
+    let checks_over_link = |component: &Component| component.health.is_some() && !component.links.http.is_empty();
+    new.frozen.loses_auth_in(&old.frozen)
+        || new.frozen.has_links() && sources.app(new).is_some_and(|app| app.spec.components.values().any(checks_over_link))
 }
 
 /// Whether `node` is a spare for a component with the artifact `digest`.
@@ -274,7 +284,7 @@ fn earlier_artifacts(state: &State, revision: &Revision, component: &Name) -> Ve
     others
         .take(EARLIER_SITES_MAX)
         .chain(unproven.filter(|(_, other)| Some(*other) != digest(revision)))
-        .filter(|(earlier, _)| !earlier.frozen.loses_auth_in(&revision.frozen))
+        .filter(|(earlier, _)| earlier.frozen.may_lend_files(&revision.frozen, component))
         .map(|(_, digest)| digest)
         .collect()
 }

@@ -183,6 +183,7 @@ impl Drop for Attempt {
         let (Some(counter), Some(outcome)) = (self.counter.take(), self.outcome.take()) else { return };
         let (is_safe, has_hung) = (self.is_safe, outcome == Outcome::TimedOut);
         let failure = match outcome {
+            Outcome::Unserved if self.control == Control::Answered => return counter.note_overload(),
             Outcome::Abandoned | Outcome::Unserved => return,
             _ if !self.is_new => return counter.record(self.path, Answer::Old { failed: outcome != Outcome::Answered, is_safe }),
             Outcome::Answered => return counter.record(self.path, Answer::New { is_safe }),

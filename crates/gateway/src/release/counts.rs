@@ -21,7 +21,7 @@ use tokio::{
 };
 
 use crate::{
-    limits::{ABANDONED_AFTER, TIMEOUT_CONTROLS_MAX, TRIAL_SAFE_ANSWERS, TRIAL_SAFE_ONLY},
+    limits::{ABANDONED_AFTER, OVERLOAD_REMEMBERED, TIMEOUT_CONTROLS_MAX, TRIAL_SAFE_ANSWERS, TRIAL_SAFE_ONLY},
     policy::issuer_keys::IssuerKeys,
     random,
     release::stall::{Drawn, PROBE_ONE_IN, PathKeys, Stalls},
@@ -64,6 +64,8 @@ struct Counted {
     /// Requests to leave to the old revision before the next one is tried.
     trial_gap: usize,
     stalls: Stalls,
+    /// When the old revision last answered a request that the new one had no room for.
+    overloaded_at: Option<Instant>,
     /// The issuers that only the new revision has.
     issuers: NewIssuers,
 }
@@ -112,6 +114,7 @@ impl ReleaseCounts {
             let mut evidence = counted.evidence.clone();
             evidence.is_stalled = counted.stalls.is_undecided(Instant::now());
             evidence.is_untested |= evidence.verdict == Verdict::Passing && counted.stalls.relies_on_old();
+            evidence.is_overloaded = counted.overloaded_at.is_some_and(|at| at.elapsed() < OVERLOAD_REMEMBERED);
             for (issuer, keys) in counted.issuers.iter().filter(|(_, keys)| keys.is_empty()) {
                 evidence.is_stalled = true;
                 evidence.fault =
@@ -122,6 +125,7 @@ impl ReleaseCounts {
         let used = all.filter(|(_, one)| {
             one.is_stalled
                 || one.is_untested
+                || one.is_overloaded
                 || [one.new_total.answered, one.old_total.answered, one.refused.answered, one.outstanding] != [0; 4]
         });
         let components: BTreeMap<_, _> = used.collect();
@@ -152,6 +156,10 @@ impl Counter {
         let evidence = &mut self.lock().evidence;
         let tally = if is_new { &mut evidence.refused } else { &mut evidence.old_refused };
         *tally = tally.with(is_refused);
+    }
+
+    pub(crate) fn note_overload(&self) {
+        self.lock().overloaded_at = Some(Instant::now());
     }
 
     /// `None` unless requests for `path` hang.

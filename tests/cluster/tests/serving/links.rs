@@ -54,3 +54,18 @@ async fn rejects_links_to_missing_components() {
     let output = node.apply(&shop().replace("to: api", "to: users/api")).expect(6);
     assert!(output.err.contains("E0402") && output.err.contains("`users/api`, which does not exist"), "{output:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_health_check_calls_the_components_of_its_own_revision() {
+    let node = cluster_tests::node::Node::start().await;
+    let versioned = guest("versioned");
+    let app = |web: &str, api: &str| {
+        let components = format!("web: {{source: {0}, routes: [{{host: {HOST}}}], {web}}}, {api}: {{source: {0}}}", versioned.display());
+        format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: shop}}, spec: {{components: {{{components}}}}}}}")
+    };
+    let checked = |api: &str| app(&format!("health: {{http: {{path: /call}}}}, links: {{http: {{next: {{to: {api}}}}}}}"), api);
+    node.apply(&app("", "first")).expect(0);
+    node.apply_with_permissions(&checked("second")).expect(0);
+    node.write("next.yaml", &checked("third"));
+    node.run("apply -f next.yaml --no-gate --accept-permissions").expect(0);
+}

@@ -315,6 +315,28 @@ async fn auth_holds_while_either_revision_of_a_release_has_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_route_that_a_canary_has_closed_does_not_open_by_itself() {
+    let node = Node::start().await;
+    set_key(&node, "ada", KEY);
+    node.apply(&app("versioned", "", "env: {VERSION: open}", "")).expect(0);
+    node.apply(&app("versioned", BY_KEYS, "env: {FAULT: always}", "steps: [{weight: 50}]")).expect(0);
+    eventually("the gate to fail", || async {
+        send(&node, "GET", "/", &[("x-api-key", KEY)]).await;
+        (node.json("get app api")["status"]["release"]["gateFailed"] == true).then_some(())
+    })
+    .await;
+    check_guarded(&node, "open").await;
+
+    // This one never becomes ready.
+    node.write("next.yaml", &app("versioned", BY_KEYS, "placement: {nodeSelector: {node: none}}", ""));
+    run(&node, "rollout abort app/api").expect(0);
+    until_answered(&node, &[], 200).await;
+    run(&node, "apply --detach -f next.yaml").expect(0);
+    until_answered(&node, &[], 401).await;
+    check_guarded(&node, "open").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_flood_of_unknown_keys_causes_few_fetches_of_a_named_key_set() {
     let (node, issuer, begin) = (Node::start().await, Issuer::start().await, Instant::now());
     issuer.publish(Some(1));
