@@ -23,7 +23,7 @@ use crate::{
     https_redirect::Ports,
     limits::KNOWN_ROUTES_LISTED_MAX,
     live_table::{Backend, LiveTable},
-    policy::{Policy, auth::Auth},
+    policy::{Policy, auth::Auth, enforce},
     refusal::RefusalReason,
     table::{Route, RouteMatch, RouteQuery},
     target::EndpointLocation,
@@ -92,7 +92,8 @@ fn walk(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, url: &str, 
     };
     answer.step("host", Code::E0501, known)?;
     let headers = HeaderMap::new();
-    let found = match live.table.find(RouteQuery { host: &host, path: &path, method, headers: &headers }) {
+    let query = RouteQuery { host: &host, path: &path, method, headers: &headers };
+    let found = match live.table.find(query) {
         RouteMatch::Route(route) => Ok((describe(route), route)),
         RouteMatch::MethodNotAllowed(methods) => {
             answer.note("route", false, format!("`{path}` is routed, but not for {method}: {methods:?} only"));
@@ -107,13 +108,16 @@ fn walk(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, url: &str, 
     if !is_https && route.rule.https == Https::Redirect {
         check_tls(tls, (&uri, &host), answer)?;
     }
-    if let Some(policy) = &route.rule.policy {
-        if let Some(target) = &policy.spec.redirect {
-            answer.note("redirect", true, format!("the gateway redirects it to {} (308)", route.redirected(target, &uri)));
-            return Ok(());
-        }
-        explain_policy(policy, answer)?;
+    if let Some(target) = route.rule.policy.as_ref().and_then(|policy| policy.spec.redirect.as_ref()) {
+        answer.note("redirect", true, format!("the gateway redirects it to {} (308)", route.redirected(target, &uri)));
+        return Ok(());
     }
+    if let Some(guard) = enforce::client_guard(live, route, query)
+        && let Some(auth) = &guard.auth
+    {
+        answer.step("auth", Code::E0519, describe_auth(auth, &guard).map(|text| (text, ())))?;
+    }
+    route.rule.policy.iter().for_each(|policy| explain_policy(policy, answer));
     if (url.starts_with("ws://") || url.starts_with("wss://")) && !route.takes_sockets() {
         answer.note("policies", false, "it takes no WebSockets: the route needs `websocket: true`".to_owned());
         return Err(Code::E0508);
@@ -133,11 +137,8 @@ fn walk(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, url: &str, 
     answer.step("queue", Code::E0504, queue(backend, full))
 }
 
-fn explain_policy(policy: &Policy, answer: &mut WhyAnswer) -> Result<(), Code> {
+fn explain_policy(policy: &Policy, answer: &mut WhyAnswer) {
     let spec = &policy.spec;
-    if let Some(auth) = &policy.auth {
-        answer.step("auth", Code::E0519, describe_auth(auth, policy).map(|text| (text, ())))?;
-    }
     if let Some(RateLimit { requests, every, by, .. }) = &spec.rate_limit {
         answer.note("rate-limit", true, format!("{requests} requests every {every} by `{by}`, at all gateways together; more get 429"));
     }
@@ -153,7 +154,6 @@ fn explain_policy(policy: &Policy, answer: &mut WhyAnswer) -> Result<(), Code> {
     if !others.is_empty() {
         answer.note("policies", true, others.join("; "));
     }
-    Ok(())
 }
 
 fn describe_auth(auth: &Auth, policy: &Policy) -> Result<String, String> {

@@ -154,10 +154,14 @@ fn limit_rate(routed: &RoutedRequest, policy: &Policy, knows_caller: bool) -> Re
 
 /// The policy whose `auth` a request for `route` must pass: that of the route, or during a release that of the other revision.
 pub(crate) fn guard<B>(live: &LiveTable, route: &Route, address: &HostAndPath, request: &Request<B>) -> Option<Arc<Policy>> {
+    if request.extensions().get::<Link>().is_some() { with_auth(route) } else { client_guard(live, route, address.query(request)) }
+}
+
+/// [`guard`] for a request that is no call over a link.
+pub(crate) fn client_guard(live: &LiveTable, route: &Route, query: RouteQuery<'_>) -> Option<Arc<Policy>> {
     with_auth(route).or_else(|| {
         let app = &route.rule.component.app;
-        let release = live.table.releases.get(app).filter(|_| request.extensions().get::<Link>().is_none())?;
-        guard_in(&release.second, app, address.query(request)).or_else(|| guard_in(&live.table, app, address.query(request)))
+        guard_in(&live.table.releases.get(app)?.second, app, query).or_else(|| guard_in(&live.table, app, query))
     })
 }
 

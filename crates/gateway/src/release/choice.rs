@@ -21,7 +21,7 @@ use crate::{
         stall::PathKeys,
     },
     request::{Choice, DeliveryAttempt, Destination, HostAndPath, Link, LocalOnly, MessageBody, SocketDraw},
-    table::{RouteMatch, TableRelease},
+    table::{RouteMatch, RouteQuery, TableRelease},
 };
 
 type Chosen = (Destination, Option<Box<Choice>>);
@@ -59,7 +59,9 @@ pub(crate) fn choose(
         Err(refusal) => {
             // A page or a redirect of the new revision may lead to a route that only that has, on a host without the cookie.
             let is_public = |release: &&TableRelease| is_client && matches!(release.rule.split, Split::Trial | Split::Weight(1..));
-            let found = live.table.releases.values().filter(is_public).find_map(second).ok_or(refusal)?;
+            let refusing = refusing_route(live, address, request, &refusal);
+            let mut found = live.table.releases.values().filter(is_public).filter_map(second);
+            let found = found.find(|found| outranks(found, refusing.as_ref())).ok_or(refusal)?;
             let (counter, mark) = (found.backend.counter.clone(), ReleaseMark { is_new: true, ..ReleaseMark::default() });
             return Ok((found, Some(Box::new(Choice { is_new: true, counter, mark, ..Choice::default() }))));
         }
@@ -74,6 +76,13 @@ pub(crate) fn choose(
         choice.mark.cookie = cookies::preview_cookie(None);
     }
     Ok((destination, Some(Box::new(choice))))
+}
+
+/// The route that has the path of `request`, but not its method.
+fn refusing_route<B>(live: &LiveTable, address: &HostAndPath, request: &Request<B>, refusal: &Refusal) -> Option<Destination> {
+    let Refusal::MethodNotAllowed(methods) = refusal else { return None };
+    let RouteMatch::Route(route) = live.table.find(RouteQuery { method: methods.first()?, ..address.query(request) }) else { return None };
+    Some(Destination { route: route.clone(), backend: live.backend(route).clone() })
 }
 
 /// For a request that only the new revision can answer.
@@ -157,7 +166,9 @@ impl Candidates<'_> {
                 number.is_some_and(|number| number < weight) || !is_old_ready
             }
             // The next request of this client would go to the old revision.
-            Split::Trial => redirects_alike() && !cookies::is_page(self.request) && self.hashed_number().is_none(),
+            Split::Trial => {
+                redirects_alike() && self.takes_sockets_alike() && !cookies::is_page(self.request) && self.hashed_number().is_none()
+            }
         };
         if !is_candidate {
             return false;
@@ -194,10 +205,15 @@ impl Candidates<'_> {
         matches!(self.policies(|policy| policy.auth.as_ref()), [Some(old), Some(new)] if old != new)
     }
 
+    fn takes_sockets_alike(&self) -> bool {
+        self.old.as_ref().zip(self.new.as_ref()).is_none_or(|(old, new)| old.route.takes_sockets() == new.route.takes_sockets())
+    }
+
     /// Whether both revisions take the same requests, of the same callers.
     fn is_same_route(&self) -> bool {
         let routes = self.old.as_ref().zip(self.new.as_ref()).map(|(old, new)| (&old.route, &new.route));
-        routes.is_some_and(|(old, new)| old.is_same_as(new) && old.takes_sockets() == new.takes_sockets())
+        routes.is_some_and(|(old, new)| old.is_same_as(new))
+            && self.takes_sockets_alike()
             && !self.replaces_auth()
             && self.is_alike(|policy| policy.redirect.as_ref())
     }

@@ -119,6 +119,7 @@ async fn auth_of_either_revision_holds_for_both() {
                 assert_eq!(send(&bench, head).await.status, 401, "{split:?} {head}");
             }
             assert_eq!((send(&bench, "GET /\nX-Api-Key: ada-key").await.status, bench.calls()), (200, 1));
+            assert!(bench.handle.why(&Method::GET, "hello.localhost").steps.iter().any(|step| step.step == "auth"), "{split:?}");
         }
     }
     // The standby would answer a GET that the new revision fails, but wants other keys.

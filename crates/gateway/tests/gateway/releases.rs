@@ -314,3 +314,32 @@ async fn a_path_that_only_the_old_revision_answers_stays_in_doubt() {
     release.count("GET /", 200).await;
     assert!(!release.evidence().is_untested);
 }
+
+#[tokio::test(start_paused = true)]
+async fn reports_overload_while_the_standby_hides_it() {
+    for (behaviors, is_overloaded) in [(["/who", "/busy"], true), (["/busy", "/busy"], false), (["/who", "/who"], false)] {
+        let release = Release::start(Split::Watch, behaviors);
+        release.send("GET /").await;
+        assert_eq!(release.evidence().is_overloaded, is_overloaded, "{behaviors:?}");
+        sleep(gateway::limits::OVERLOAD_REMEMBERED).await;
+        assert!(!release.evidence().is_overloaded);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_canary_takes_no_request_that_the_route_of_another_app_refuses() {
+    let release = Release::start(Split::Weight(1), ["/who", "/who"]);
+    let mut builder = TableBuilder::changing(release_table(Split::Weight(1), [rule("hello/web", 1), rule("hello/web", 2)]));
+    builder.route(RouteRule { path: "/admin".to_owned(), methods: vec!["GET".to_owned()], ..rule("admin/web", 1) }).expect("a valid route");
+    release.edge.handle.publish(builder.build());
+    release.check("POST /admin", 5, "{405: 5}").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_trial_leaves_out_a_route_that_begins_to_take_sockets() {
+    let release = Release::start(Split::Trial, ["/who", "/who"]);
+    let sockets =
+        RouteRule { policy: crate::policies::policy(serde_json::json!({"websocket": true}), Default::default()), ..rule("hello/web", 2) };
+    release.edge.handle.publish(release_table(Split::Trial, [rule("hello/web", 1), sockets]));
+    release.check("GET /who", 20, "{r1: 20}").await;
+}
