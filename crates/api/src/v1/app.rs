@@ -103,6 +103,10 @@ pub struct AppStatus {
     pub waits: Vec<Waiting>,
     /// The URLs of the app.
     pub urls: Vec<String>,
+    /// The other apps that it links to in a revision before `wanted` that serves or is the standby.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub still_calls: Vec<AppId>,
     /// The app is deleted, and its last instances are stopping.
     pub deleting: bool,
     /// The schedule and the runs of a Job.

@@ -90,7 +90,7 @@ pub async fn run(args: ApplyArgs, session: &Session) -> Outcome {
     let mut leftovers = args.prune.find(&desired.documents, session).await?;
     prune::confirm(&leftovers, args.yes, session)?;
     let (answer, exits) = write_and_wait(&args, &desired, session).await?;
-    let exit = prune::carry_out(&mut leftovers, worst(&exits), !args.detach, session).await?;
+    let exit = prune::carry_out(&mut leftovers, (&args.prune, &desired.documents), worst(&exits), !args.detach, session).await?;
     session.terminal.divert(false);
     if args.output.is_some() {
         let mut printed = serde_json::json!(answer);

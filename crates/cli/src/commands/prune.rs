@@ -56,6 +56,11 @@ impl PruneArgs {
 
     /// Nothing without `--prune`. Says which ones stay.
     pub(super) async fn find(&self, documents: &Documents, session: &Session) -> Result<Vec<Leftover>, Failure> {
+        self.find_among(None, documents, session).await
+    }
+
+    /// After the apply, which may take an hour, only what was `confirmed` before it goes, and only if every condition still holds.
+    async fn find_among(&self, confirmed: Option<&[Leftover]>, documents: &Documents, session: &Session) -> Result<Vec<Leftover>, Failure> {
         let Some(text) = &self.selector else { return Ok(Vec::new()) };
         let selector = if text.trim().is_empty() { Err("it names no label".to_owned()) } else { text.parse::<Selector>() };
         let selector = selector.map_err(|why| Failure::usage(format!("-l cannot be used: {why}"), "write it like repo=shop"))?;
@@ -70,8 +75,12 @@ impl PruneArgs {
         }
         for namespace in namespaces(documents) {
             let mut all = session.client().await?.workloads(Some(namespace)).await?;
+            let applied = all.iter().filter(|app| confirmed.is_some() && declared.contains(&app.id()));
+            callers.extend(applied.map(|app| (app.id(), deployed_callees(app))));
             all.retain(|app| !declared.contains(&app.id()));
-            let (selected, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|app| selector.matches(&app.metadata.labels));
+            let is_listed = |app: &AppView| confirmed.is_none_or(|confirmed| confirmed.iter().any(|one| one.app == app.id()));
+            let (selected, others): (Vec<_>, Vec<_>) =
+                all.into_iter().partition(|app| selector.matches(&app.metadata.labels) && is_listed(app));
             callers.extend(others.iter().map(|app| (app.id(), deployed_callees(app))));
             for app in selected {
                 let hosts = views::routes_of(std::slice::from_ref(&app)).into_iter().map(|view| view.route.host).collect();
@@ -131,19 +140,20 @@ pub(super) fn confirm(leftovers: &[Leftover], yes: bool, session: &Session) -> R
     )
 }
 
-/// Deletes them after an apply that has ended with `applied`, and leaves in `leftovers` those that it has asked to go.
-pub(super) async fn carry_out(leftovers: &mut Vec<Leftover>, applied: Exit, waits: bool, session: &Session) -> Outcome {
-    let mut callers = Vec::new();
-    for leftover in std::mem::take(leftovers) {
-        if applied != Exit::Done {
-            leftover.stays("the apply has not succeeded", session);
-        } else if leftover.drops_nothing(session).await? {
-            leftovers.push(leftover);
-        } else {
-            callers.push((leftover.app, leftover.callees));
-        }
+/// Deletes those that may still go after an apply that has ended with `applied`, and leaves them in `leftovers`.
+pub(super) async fn carry_out(
+    leftovers: &mut Vec<Leftover>,
+    (args, documents): (&PruneArgs, &Documents),
+    applied: Exit,
+    waits: bool,
+    session: &Session,
+) -> Outcome {
+    let confirmed = std::mem::take(leftovers);
+    if applied != Exit::Done {
+        confirmed.iter().for_each(|leftover| leftover.stays("the apply has not succeeded", session));
+    } else if !confirmed.is_empty() {
+        *leftovers = args.find_among(Some(&confirmed), documents, session).await?;
     }
-    spare_callees(leftovers, callers, session);
     let apps: Vec<AppId> = leftovers.iter().map(|leftover| leftover.app.clone()).collect();
     if apps.is_empty() { Ok(applied) } else { delete::delete_apps(&apps, waits.then_some(GONE_WAIT_MAX), session).await }
 }
@@ -161,7 +171,8 @@ fn spare_callees(leftovers: &mut Vec<Leftover>, mut callers: Vec<(AppId, BTreeSe
 fn deployed_callees(app: &AppView) -> BTreeSet<AppId> {
     let components = app.spec["components"].as_object().into_iter().flat_map(|components| components.values());
     // A Job has its links at the top.
-    callees(&app.id(), components.chain([&app.spec]).filter_map(|component| Links::deserialize(&component["links"]).ok()))
+    let wanted = callees(&app.id(), components.chain([&app.spec]).filter_map(|component| Links::deserialize(&component["links"]).ok()));
+    wanted.into_iter().chain(app.status.still_calls.iter().cloned()).collect()
 }
 
 fn callees(caller: &AppId, links: impl Iterator<Item = Links>) -> BTreeSet<AppId> {

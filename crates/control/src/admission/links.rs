@@ -53,7 +53,7 @@ pub fn removed_components(before: &State, apps: &[ValidatedApp]) -> BTreeSet<Com
 /// The components of other apps that link to `app`, each with its link targets.
 pub fn incoming_links(state: &State, parsed: ParseRevision<'_>, app: &AppId) -> BTreeMap<ComponentId, BTreeSet<ComponentId>> {
     let others = state.apps().filter(|record| record.id.namespace == app.namespace && record.id != *app && !record.is_deleting);
-    let revisions = others.filter_map(|record| state.revision(&record.id, record.wanted));
+    let revisions = others.flat_map(|record| record.reachable_revisions().filter_map(|number| state.revision(&record.id, number)));
     // Most apps have no links. Skips parsing them.
     let linking = revisions.filter(|revision| revision.frozen.has_links());
     let mut found: BTreeMap<ComponentId, BTreeSet<ComponentId>> = BTreeMap::new();

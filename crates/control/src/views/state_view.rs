@@ -2,7 +2,10 @@
 
 pub mod instances;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use api::{
     node::{Phase, Wanted},
@@ -116,8 +119,20 @@ impl StateView {
             omitted_instances: None,
             waits,
             urls,
+            still_calls: self.earlier_callees(record),
             deleting: record.is_deleting,
         }
+    }
+
+    fn earlier_callees(&self, record: &AppRecord) -> Vec<AppId> {
+        let earlier = record.reachable_revisions().filter(|number| *number != record.wanted);
+        let revisions = earlier.filter_map(|number| self.state.revision(&record.id, number));
+        let mut callees = BTreeSet::new();
+        for app in revisions.filter(|revision| revision.frozen.has_links()).filter_map(|revision| self.apps.get(revision)) {
+            let links = app.spec.components.values().flat_map(|component| component.links.http.values());
+            callees.extend(links.map(|link| link.to.of(&record.id).app).filter(|to| *to != record.id));
+        }
+        callees.into_iter().collect()
     }
 
     fn desired_instances(&self, record: &AppRecord, component: &Name) -> usize {

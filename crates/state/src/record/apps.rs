@@ -124,6 +124,11 @@ impl AppRecord {
         self.rollout == Rollout::Progressing && self.serving != Some(self.wanted) && !self.is_deleting
     }
 
+    /// The revisions that get requests, or may get them without another deploy.
+    pub fn reachable_revisions(&self) -> impl Iterator<Item = RevisionNumber> + use<> {
+        self.active_revisions().chain(self.standby())
+    }
+
     /// The wanted and the serving revision. They hold their routes and are never pruned.
     pub fn active_revisions(&self) -> impl Iterator<Item = RevisionNumber> + use<> {
         std::iter::once(self.wanted).chain(self.serving.filter(|serving| *serving != self.wanted))

@@ -89,3 +89,16 @@ async fn prune_keeps_all_that_an_open_run_may_call() {
     }
     assert_eq!(pruned.out.lines().filter(|line| line.contains("deleted")).collect::<Vec<_>>(), ["app/gone deleted"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn prune_keeps_what_the_standby_calls() {
+    let node = Node::start().await;
+    let own = |name: &str, fields: &str| app(&format!("labels: {{repo: shop}}, name: {name}"), fields);
+    node.apply(&[own("api", ""), own("top", "links: {http: {next: {to: api/web}}}")].join("---\n")).expect(0);
+    node.write("top.yaml", &own("top", "").replacen("components:", "rollout: {watch: 1h}, components:", 1));
+    let pruned = node.run("apply top.yaml --prune -l repo=shop --yes").expect(0);
+    assert!(pruned.err.contains("api is not pruned: top links"), "{pruned:?}");
+    node.run("rollout promote app/top").expect(0);
+    node.run("wait app/top --for stable").expect(0);
+    assert!(node.run("apply top.yaml --prune -l repo=shop --yes").expect(0).out.contains("app/api deleted"));
+}
