@@ -110,8 +110,8 @@ enum Next {
 }
 
 impl Planner {
-    /// One step at most for each timer. Calls avoid the nodes in `quiet`.
-    pub fn decide(&mut self, state: &State, quiet: &BTreeSet<NodeId>, now: Timestamp) -> Decision {
+    /// One step at most for each timer. Calls avoid the nodes in `unfit`.
+    pub fn decide(&mut self, state: &State, unfit: &BTreeSet<NodeId>, now: Timestamp) -> Decision {
         let mut decision = Decision::default();
         if state.cluster().is_none_or(|cluster| cluster.schema < CRON_SCHEMA) {
             return decision;
@@ -127,7 +127,7 @@ impl Planner {
                 None => [Some(Next::Step(TimerStep::Arm { schedules })), None],
                 Some(timer) if triggers.is_empty() => [wind_up(timer, now), None],
                 Some(timer) => {
-                    [attempt(state, &id, timer, quiet, now), self.fire(&id, timer, &triggers, now).filter(|_| !state.is_drill())]
+                    [attempt(state, &id, timer, unfit, now), self.fire(&id, timer, &triggers, now).filter(|_| !state.is_drill())]
                 }
             };
             for next in candidates.into_iter().flatten() {
@@ -157,7 +157,7 @@ impl Planner {
 }
 
 /// The next attempt of an open run. It goes to a node with an instance, which alone can make the call, and to another one than the last.
-fn attempt(state: &State, id: &TimerId, timer: &Timer, quiet: &BTreeSet<NodeId>, now: Timestamp) -> Option<Next> {
+fn attempt(state: &State, id: &TimerId, timer: &Timer, unfit: &BTreeSet<NodeId>, now: Timestamp) -> Option<Next> {
     let run = timer.open_run()?;
     let RunPhase::Due(due) = run.phase else { return None };
     if due > now {
@@ -165,7 +165,7 @@ fn attempt(state: &State, id: &TimerId, timer: &Timer, quiet: &BTreeSet<NodeId>,
     }
     let placed = state.placements_of(&id.component.app).filter(|one| one.instance.component == id.component && one.stopping.is_none());
     let hosts: BTreeSet<NodeId> = placed.map(|placement| placement.node).collect();
-    let rank = |node: &state::NodeRecord| (quiet.contains(&node.id), !hosts.contains(&node.id), node.availability == Availability::Drained);
+    let rank = |node: &state::NodeRecord| (unfit.contains(&node.id), !hosts.contains(&node.id), node.availability == Availability::Drained);
     let workers = || state.nodes().filter(|node| node.is_worker() && node.schema >= CRON_SCHEMA);
     let best = workers().map(rank).min()?;
     let nodes: Vec<NodeId> = workers().filter(|node| rank(node) == best).map(|node| node.id).collect();

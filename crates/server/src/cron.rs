@@ -42,7 +42,7 @@ async fn lead(context: &Arc<ServerContext>) {
     loop {
         applied.mark_unchanged();
         let begin = Instant::now();
-        let mut decision = planner.decide(&context.state(), &context.live.quiet_nodes(), clock::now());
+        let mut decision = planner.decide(&context.state(), &context.live.unfit_nodes(), clock::now());
         let pause = CRON_PAUSE.max(app_scan_pause(begin.elapsed()));
         decision.steps.truncate(CRON_BATCH_MAX);
         let done = write(context, decision.steps).await;

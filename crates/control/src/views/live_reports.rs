@@ -247,6 +247,13 @@ impl LiveReports {
         self.checked.lock().expect("the lock is not poisoned").0.quiet.clone()
     }
 
+    /// The nodes that a call should avoid: the quiet ones, and those with a fault.
+    pub fn unfit_nodes(&self) -> BTreeSet<NodeId> {
+        let mut observed = ObservedState::default();
+        self.faults().add_to(&mut observed);
+        self.quiet_nodes().into_iter().chain(observed.faults.into_keys()).collect()
+    }
+
     /// The nodes that were quiet, silent or not known to follow a server at the last check.
     pub fn absent_nodes(&self) -> BTreeSet<NodeId> {
         let checked = self.checked.lock().expect("the lock is not poisoned");
