@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use super::{data::announce, prune::PruneArgs};
 use crate::{
     failure::{Exit, Failure, Outcome},
+    globals::Globals,
     input::{
         artifact::Artifact,
         desired_objects::DesiredObjects,
@@ -100,13 +101,13 @@ pub async fn run(args: PlanArgs, session: &Session) -> Outcome {
             return Err(Failure::new(Exit::Error, message, "apply the Secrets by themselves first, and plan the rest"));
         }
         PlanFile::new(&desired, &answer).write(path)?;
-        terminal.hint(format!("next: shoal apply --plan {}{}{}", shell_quoted(path), accept_flag(&answer), context_flag(session)));
+        terminal.hint(format!("next: shoal apply --plan {}{}{}", shell_quoted(path), accept_flag(&answer), cluster_flags(session)));
     } else if let (Some(typed), true) = (manifests::command_arguments(&files), does_something) {
         let expect = match answer.objects.as_slice() {
             [object] if wide => format!(" --check-index {}", object.version),
             _ => String::new(),
         };
-        let within = session.namespace_flag(&session.namespace()) + &context_flag(session);
+        let within = session.namespace_flag(&session.namespace()) + &cluster_flags(session);
         terminal.hint(format!("next: shoal apply{typed}{expect}{}{}{within}", args.prune.flags(), accept_flag(&answer)));
     }
     Ok(if does_something { Exit::Changes } else { Exit::Done })
@@ -127,9 +128,12 @@ async fn hint_interrupted_releases(answer: &PlanAnswer, session: &Session) -> Re
     Ok(())
 }
 
-/// Without it the next command would write to the current context.
-fn context_flag(session: &Session) -> String {
-    session.globals.context.iter().map(|name| format!(" --context {}", shell_quoted(Path::new(name)))).collect()
+/// Without them the next command would write to the current context.
+fn cluster_flags(session: &Session) -> String {
+    let Globals { server, data_dir, context, .. } = &session.globals;
+    let flags =
+        [("server", server.as_deref().map(Path::new)), ("data-dir", data_dir.as_deref()), ("context", context.as_deref().map(Path::new))];
+    flags.into_iter().filter_map(|(flag, value)| Some(format!(" --{flag} {}", shell_quoted(value?)))).collect()
 }
 
 /// The flag for an apply in which an existing app gains permissions. The first apply of an app needs none.
