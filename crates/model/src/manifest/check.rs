@@ -401,10 +401,11 @@ impl Check {
         let mut owners: HashMap<RouteKeyV1, String> = HashMap::new();
         for (name, component) in &app.spec.components {
             for (index, route) in component.routes.iter().enumerate() {
-                // An open route with a word in the place of the parameter would win, and so would any wider one on an older node.
-                if route.parameters && route.auth.is_some() && component.routes.iter().any(Route::is_open) {
+                // A route with a word in the place of the parameter would win, and so would any wider one on an older node.
+                let admits_others = |other: &Route| other.redirect.is_none() && other.auth != route.auth;
+                if route.parameters && route.auth.is_some() && component.routes.iter().any(admits_others) {
                     let message =
-                        format!("`{}` of component `{name}` has `auth` and `parameters` beside a route without `auth`", route.path);
+                        format!("`{}` of component `{name}` has `auth` and `parameters` beside a route without that `auth`", route.path);
                     let problem = Problem::new(Code::E0106, message).help("put `auth` on the path before the first parameter");
                     self.add(problem, component_path(name.as_str(), &format!("routes[{index}].auth")));
                 }
