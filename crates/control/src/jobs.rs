@@ -186,8 +186,7 @@ fn start_or_pass_revision(state: &State, app: &AppRecord, job: &JobRecord, steps
             steps.push(JobStep::RunRevision { shape: shape(revision, spec) });
         }
         _ if has_notes => steps.push(JobStep::PassRevision { revision, is_done: false }),
-        // A leader of 0.2 would run every revision that has had no run.
-        _ => steps.push(JobStep::RunRevision { shape: RunShape { revision, completions: 0, parallelism: 0 } }),
+        _ => steps.push(JobStep::RunRevision { shape: shape(revision, spec) }),
     }
 }
 
@@ -245,7 +244,6 @@ impl RunPlanner<'_> {
         match &app.rollout {
             _ if app.is_deleting && !is_cancelled(self.run) => Some(RunOutcome::Cancelled("because the Job is deleted".to_owned())),
             _ if self.run.outcome.is_some() => None,
-            _ if self.run.completions == 0 => Some(RunOutcome::Cancelled(format!("because {revision} has no new work"))),
             Rollout::Failed { code, message } if app.wanted == revision => {
                 Some(RunOutcome::Failed(format!("{revision} cannot run: {code} {message}")))
             }

@@ -353,7 +353,7 @@ fn only_new_work_starts_a_run() {
         (SCHEMA, &["", "suspend: true, args: [new]", ""], 1),
         (SCHEMA, &["", "suspend: true, args: [new]", "args: [new]"], 2),
         (SCHEMA, &["", "env: {A: b}", ""], 3),
-        (15, &["", "timeout: 2h", MONTHLY, ""], 1),
+        (15, &["", "timeout: 2h", MONTHLY, ""], 3),
     ] {
         let mut world = World::with_schema(schema, revisions[0]);
         for fields in revisions {
@@ -371,8 +371,8 @@ proptest! {
 
     /// Also while runs are under way, or have failed.
     #[test]
-    fn a_change_starts_the_run_that_its_effects_name(edits in prop::collection::vec((0..5_usize, 1..3_u8, 0..4_usize, any::<bool>()), 1..12)) {
-        let mut world = World::new("suspend: true");
+    fn a_change_starts_the_run_that_its_effects_name(edits in prop::collection::vec((0..5_usize, 1..3_u8, 0..4_usize, any::<bool>()), 1..12), schema in 15..=SCHEMA) {
+        let mut world = World::with_schema(schema, "suspend: true");
         for (kind, hours, rounds, fails) in edits {
             let fields = ["", "", "args: [b]", "suspend: true", "schedule: {cron: '@yearly'}"][kind];
             let before = world.state.clone();

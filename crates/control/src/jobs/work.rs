@@ -1,6 +1,6 @@
 //! Whether a Job still has to do the work of its wanted revision. The one rule for the runs that a change starts: the leader and `plan` both ask it.
 
-use state::{AppRecord, State, command::RunOutcome, record::Run};
+use state::{AppRecord, State, command::RUN_NOTES_SCHEMA, command::RunOutcome, record::Run};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Work<'a> {
@@ -12,18 +12,19 @@ pub enum Work<'a> {
 }
 
 impl<'a> Work<'a> {
-    /// Goes back through the revisions, up to one that has done other work.
+    /// Goes back through the revisions, up to one that has done other work. While a server of 0.2 may lead, each revision is new work, as it is there.
     pub fn of(state: &'a State, app: &AppRecord) -> Self {
         let (job, wanted) = (state.job(&app.id), state.revision(&app.id, app.wanted));
         let (mut runs, mut is_done, mut follows_same_work) = (Vec::new(), false, false);
-        for revision in state.revisions(&app.id).rev() {
+        let is_compared = state.has_schema(RUN_NOTES_SCHEMA);
+        for revision in state.revisions(&app.id).rev().filter(|revision| is_compared || revision.number == app.wanted) {
             let Some(spec) = revision.frozen.job() else { break };
             if spec.schedule.is_some() {
                 is_done |= follows_same_work;
                 break;
             }
-            // A run with other arguments does other work, and one without tasks none.
-            let counts = |run: &&Run| run.revision == revision.number && run.args.is_none() && run.completions > 0;
+            // A run with other arguments does other work.
+            let counts = |run: &&Run| run.revision == revision.number && run.args.is_none();
             let mut own = job.into_iter().flat_map(|job| job.runs.iter().rev()).filter(counts);
             let is_recorded = job.is_some_and(|job| job.done_revision == Some(revision.number));
             follows_same_work = wanted.is_some_and(|wanted| wanted.frozen.has_work_of(&revision.frozen));

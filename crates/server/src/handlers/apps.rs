@@ -6,7 +6,7 @@ use api::v1::{
     AppView, DataCheck, DeleteAnswer, ErrorDetail, List, ObjectAnswer, RevisionView, RolloutAction, ScaleRequest, SteerRequest, Steered,
     UndoRequest, WatchEvent,
 };
-use axum::{Extension, extract::State, response::Response};
+use axum::{Extension, extract::State, http::HeaderMap, response::Response};
 use control::admission::{
     caller::Caller,
     compatibility, links, plan_preview, principal,
@@ -33,6 +33,7 @@ use crate::{
     clock,
     context::ServerContext,
     extract::{AppPath, Json, JsonResponse, Query},
+    handlers::jobs,
     limits::{APPS_PER_PAGE_MAX, PAGE_BYTES, PAGE_INSTANCES, SUMMARIES_PER_PAGE_MAX},
     stores::subscribing,
     streams::{self, NextLines},
@@ -125,7 +126,11 @@ pub(crate) async fn read(State(context): State<Arc<ServerContext>>, AppPath(id):
     context.state_view().app(&id).map(JsonResponse).ok_or_else(|| unknown_app(&id))
 }
 
-pub(crate) async fn watch(State(context): State<Arc<ServerContext>>, AppPath(id): AppPath) -> Result<Response, ApiError> {
+pub(crate) async fn watch(
+    State(context): State<Arc<ServerContext>>,
+    AppPath(id): AppPath,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
     if context.state().app(&id).is_none() {
         return Err(unknown_app(&id));
     }
@@ -137,6 +142,9 @@ pub(crate) async fn watch(State(context): State<Arc<ServerContext>>, AppPath(id)
         // Messages are traffic too: whoever waits for this app must not publish before its topics know it.
         let awaits_topics = app.status.routed && !subscribing::is_subscribed(&context.stores.member, &state_view.state, &id);
         app.status.routed &= !awaits_topics;
+        if jobs::is_client_of_0_2(&headers) {
+            jobs::adapt_for_client_of_0_2(&mut app);
+        }
         let mut lines = Vec::new();
         if last.as_ref() != Some(&app) {
             last = Some(app.clone());

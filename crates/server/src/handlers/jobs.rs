@@ -35,12 +35,24 @@ pub(crate) async fn read(
     headers: HeaderMap,
 ) -> Result<JsonResponse<AppView>, ApiError> {
     let mut app = view(&context, &job)?;
-    // The command line of 0.2 sends neither header. Its `apply` waits without end for a run of the revision, unless it reads that none starts.
-    let is_older = !headers.contains_key(header::USER_AGENT) && !headers.contains_key(header::ACCEPT);
-    if let Some(status) = app.status.job.as_mut().filter(|status| is_older && status.is_done) {
-        status.suspended |= !status.runs.iter().any(|run| Some(run.number) == status.deciding_run && run.revision == app.status.wanted);
+    if is_client_of_0_2(&headers) {
+        adapt_for_client_of_0_2(&mut app);
     }
     Ok(JsonResponse(app))
+}
+
+/// Its command line sends neither header.
+pub(crate) fn is_client_of_0_2(headers: &HeaderMap) -> bool {
+    !headers.contains_key(header::USER_AGENT) && !headers.contains_key(header::ACCEPT)
+}
+
+/// Its `apply` waits without end for a run of the wanted revision, unless it reads that none starts. So it is shown the run that does that work.
+pub(crate) fn adapt_for_client_of_0_2(app: &mut AppView) {
+    let Some(status) = &mut app.status.job else { return };
+    match status.runs.iter_mut().find(|run| Some(run.number) == status.deciding_run) {
+        Some(run) => run.revision = app.status.wanted,
+        None => status.suspended |= status.is_done,
+    }
 }
 
 pub(crate) async fn run(
