@@ -127,6 +127,7 @@ pub fn build(key: &ClusterKey, state: &State, request: &ValidatedRequest) -> Res
     problems.extend(scaled.filter_map(|(number, scale)| Some((number, scaling::unsupported_scale(state, &scale)?))));
     problems.extend(request.apps.iter().filter_map(|one| Some((one.document, compatibility::unsupported_field(state, &one.app)?))));
     problems.extend(request.apps.iter().filter_map(|one| Some((one.document, compatibility::unsupported_site(state, one)?))));
+    problems.extend(request.apps.iter().filter_map(|one| Some((one.document, compatibility::unsupported_serial_javascript(state, one)?))));
     problems.extend(request.apps.iter().filter_map(|one| Some((one.document, jobs::other_kind(state, &one.app)?))));
     problems.extend(unresolved_links(state, request));
     problems.extend(providers::problems(state, request));

@@ -1,6 +1,6 @@
 //! Checks that every node supports the fields that an app sets.
 
-use inspect::Inspection;
+use inspect::{Handler, Inspection};
 use model::{
     Code,
     app::{App, RouteTls},
@@ -10,6 +10,7 @@ use model::{
     object::Namespace,
     problem::Problem,
     provider::DatabaseUrl,
+    reuse::ReuseMode,
 };
 use state::State;
 
@@ -71,6 +72,17 @@ pub fn unsupported_site(state: &State, checked: &ValidatedApp) -> Option<Problem
     let is_site = |facts: &Option<ArtifactInspection>| facts.as_deref().is_some_and(|facts| facts.as_ref().is_ok_and(Inspection::is_site));
     let (name, _) = checked.inspections.iter().find(|(_, facts)| is_site(facts))?;
     schema_problem(state, name, "source", version_gates::SITE)
+}
+
+/// E0414 for JavaScript of WASI 0.3 in serial sandboxes, while a node would keep each sandbox busy after its response.
+pub fn unsupported_serial_javascript(state: &State, checked: &ValidatedApp) -> Option<Problem> {
+    let is_affected = |facts: &Inspection| facts.handler == Handler::Http03 && facts.language.as_deref() == Some("JavaScript");
+    let is_serial = |name| {
+        checked.app.spec.components.get(name).and_then(|one| one.reuse.as_ref()).is_some_and(|reuse| reuse.mode == Some(ReuseMode::Serial))
+    };
+    let mut serial = checked.inspections.iter().filter(|(name, _)| is_serial(name));
+    let (name, _) = serial.find(|(_, facts)| facts.as_deref().is_some_and(|facts| facts.as_ref().is_ok_and(is_affected)))?;
+    schema_problem(state, name, "reuse", version_gates::SERIAL_JAVASCRIPT)
 }
 
 /// Whether every node can serve a site by itself.

@@ -50,6 +50,7 @@ gates! {
     PROVIDER: Nodes, PROVIDER_SCHEMA, "`provider` of a Store or a Queue";
     DATABASE_URL: Servers, LEDGER_SCHEMA, "several hosts, `verify-ca` and parameters beside `sslmode` in `provider.url`";
     ROUTE_OPTIONS: Nodes, ROUTE_OPTIONS_SCHEMA, "`parameters` of a route, and `cookie`, `jwksUri` and `otherAudiences` of `auth.jwt`";
+    SERIAL_JAVASCRIPT: Nodes, BOOKING_SCHEMA, "`reuse` with the mode `serial` for JavaScript of WASI 0.3";
     UNKNOWN_DATA: Servers, LEDGER_SCHEMA, "`shoal store discard`, and `adopt` of unknown data";
     VOTES: Servers, REGIONS_SCHEMA, "`shoal member demote` and `spread`";
 }
