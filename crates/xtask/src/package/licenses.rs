@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
-use super::files_below;
+use super::files::files_below;
 use crate::{embed::ENGINE_SOURCES, guests::javascript_engine, process};
 
 /// How the names of such files begin, in upper case.

@@ -4,7 +4,7 @@ use std::{fs, path::Path, process::Command};
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::files_below;
+use super::files::files_below;
 use crate::{
     process,
     tidy::{links, offence::File},

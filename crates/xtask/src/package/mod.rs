@@ -1,6 +1,7 @@
 //! `cargo xtask package`: an archive that runs a node on a machine without Rust. Owns the contents of the archive; `deploy/package/install.sh` owns
 //! the installed paths.
 
+mod files;
 mod licenses;
 mod manual;
 mod profiled;
@@ -119,17 +120,6 @@ fn stage(root: &Path, binary: &Path, directory: &Path) -> Result<()> {
     manual::copy(root, directory)
 }
 
-/// In the order of their paths.
-fn files_below(directory: &Path) -> Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(directory).with_context(|| format!("listing {}", directory.display()))? {
-        let path = entry?.path();
-        found.extend(if path.is_dir() { files_below(&path)? } else { vec![path] });
-    }
-    found.sort();
-    Ok(found)
-}
-
 /// Minor version of the newest glibc that `program` refers to: 36 for 2.36.
 fn glibc_minor(program: &[u8]) -> Option<u32> {
     let marker = b"GLIBC_2.";
@@ -144,7 +134,7 @@ fn glibc_minor(program: &[u8]) -> Option<u32> {
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
-    use super::*;
+    use super::{files::files_below, *};
 
     /// A program that responds to the commands of packaging and installing.
     const PROGRAM: &str = "#!/bin/sh\necho \"shoal 1.2.3 $*\"\n";

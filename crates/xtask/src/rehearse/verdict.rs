@@ -25,6 +25,8 @@ pub struct Observations {
     pub notes: Vec<String>,
     /// A node goes away under its requests: a write may fail, as long as its client knows.
     pub may_interrupt: bool,
+    /// A broken revision is tried, and may fail so many writes with 500.
+    pub writes_at_risk: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,7 +97,10 @@ fn traffic_remarks(seen: &Observations) -> Vec<(Outcome, String)> {
         remarks.push((Outcome::Failed, format!("failed GETs of {target}: {count} with {failure}")));
     }
     let interrupted = if seen.may_interrupt { Outcome::Ok } else { Outcome::Failed };
-    remarks.extend(seen.failed_writes.iter().map(|(failure, count)| (interrupted, format!("failed writes: {count} with {failure}"))));
+    for (failure, count) in &seen.failed_writes {
+        let was_risked = matches!(failure, Failure::Status(500, None)) && *count <= seen.writes_at_risk;
+        remarks.push((if was_risked { Outcome::Ok } else { interrupted }, format!("failed writes: {count} with {failure}")));
+    }
     if seen.cut_streams > 0 {
         remarks.push((interrupted, format!("event streams that were cut: {}", seen.cut_streams)));
     }
@@ -170,6 +175,21 @@ mod tests {
     fn writes_and_streams_fail_only_where_a_node_goes() {
         assert_eq!(row("scene", |seen| seen.failed_writes.extend([(unavailable(), 1)])).outcome, Outcome::Failed);
         assert_eq!(row("scene", |seen| seen.cut_streams = 1).outcome, Outcome::Failed);
+    }
+
+    #[test]
+    fn a_broken_revision_fails_no_more_writes_than_are_at_risk() {
+        for (failure, count, expected) in [
+            (Failure::Status(500, None), 3, Outcome::Ok),
+            (Failure::Status(500, None), 4, Outcome::Failed),
+            (unavailable(), 1, Outcome::Failed),
+        ] {
+            let row = row("scene", |seen| {
+                seen.writes_at_risk = 3;
+                seen.failed_writes.insert(failure, count);
+            });
+            assert_eq!(row.outcome, expected);
+        }
     }
 
     #[test]

@@ -12,6 +12,9 @@ use crate::rehearse::{
 /// The exit code of `apply` after a rollback.
 const ROLLED_BACK: i32 = 3;
 
+/// By docs/operate/releases.md: where no GET reaches the trial in time, it tries writes.
+const WRITES_AT_RISK: u64 = 3;
+
 pub fn good(stage: &Stage) -> Result<()> {
     let release = stage.unique("release");
     stage.laptop.write("shop/site/news.html", format!("<h1>News of {release}</h1>"))?;
@@ -20,8 +23,9 @@ pub fn good(stage: &Stage) -> Result<()> {
     stage.ask_all_gateways(&Request::get(Target::Site, SHOP_HOST, "/news", &release))
 }
 
-/// The users of the shop go on, and none of their requests may fail.
+/// The users of the shop go on, and none of their GETs may fail.
 pub fn bad(stage: &Stage) -> Result<()> {
+    stage.traffic.seen().writes_at_risk = WRITES_AT_RISK;
     let before = serving_release(stage)?;
     let output = stage.laptop.command("apply -f shop/app.yaml --var release=broken").output()?;
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();

@@ -16,7 +16,7 @@ const DRILL_PREFIX: &str = "drill-";
 pub fn drill(stage: &Stage) -> Result<()> {
     let saved = stage.traffic.acknowledged();
     let server = &stage.servers[0].shell;
-    server.run("snapshot save all.backup --with-artifacts --with-keys")?;
+    server.run("snapshot save all.backup --with-artifacts --with-keys --yes")?;
     server.copy_to("all.backup", &stage.spare.shell)?;
     let before_start = stage::books(&stage.laptop, "shop")?;
     stage.spare.shell.run("snapshot restore all.backup --data-dir data --with-artifacts --drill")?;
