@@ -12,7 +12,7 @@ use crate::rehearse::{
 /// The exit code of `apply` after a rollback.
 const ROLLED_BACK: i32 = 3;
 
-/// By docs/operate/releases.md: where no GET reaches the trial in time, it tries writes.
+/// At each gateway, by docs/operate/releases.md. Beside another scene no GET may reach the trial in time, and then it tries writes.
 const WRITES_AT_RISK: u64 = 3;
 
 pub fn good(stage: &Stage) -> Result<()> {
@@ -25,7 +25,9 @@ pub fn good(stage: &Stage) -> Result<()> {
 
 /// The users of the shop go on, and none of their GETs may fail.
 pub fn bad(stage: &Stage) -> Result<()> {
-    stage.traffic.seen().writes_at_risk = WRITES_AT_RISK;
+    if stage.options.soak.is_some() {
+        stage.traffic.seen().writes_at_risk = WRITES_AT_RISK * stage.servers.len() as u64;
+    }
     let before = serving_release(stage)?;
     let output = stage.laptop.command("apply -f shop/app.yaml --var release=broken").output()?;
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
