@@ -11,9 +11,13 @@ use crate::{
 const DIGEST: &str = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
 fn app(source: &str) -> App {
+    routed_app(source, "{host: Hello.localhost, methods: [post, GET]}")
+}
+
+fn routed_app(source: &str, routes: &str) -> App {
     let text = format!(
         "apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: hello, labels: {{b: x, a: y}}}}\nspec:\n  components:\n    web:\n      \
-         source: {source}\n      env: {{ZED: 1, ALPHA: 2}}\n      routes: [{{host: Hello.localhost, methods: [post, GET]}}]\n"
+         source: {source}\n      env: {{ZED: 1, ALPHA: 2}}\n      routes: [{routes}]\n"
     );
     let documents = parse(&text, "app.yaml", &BTreeMap::new()).expect("the manifest is right");
     let Some(Document::App(app)) = documents.into_iter().next() else { panic!("there is one app") };
@@ -97,7 +101,7 @@ fn a_link_to_a_component_that_stays_with_its_data_counts_as_data() {
 fn lends_no_file_that_needed_auth_to_another_route() {
     let frozen = |routes: &str| {
         let routes = routes.replace("AUTH", "auth: {apiKeys: {secret: keys}}");
-        freeze(&app(&format!("{DIGEST}\n      routes: [{routes}]"))).expect("the source is a digest")
+        freeze(&routed_app(DIGEST, &routes)).expect("the source is a digest")
     };
     for (own, other, lends) in [
         ("{host: a.test}", "{host: b.test}", true),

@@ -67,7 +67,7 @@ pub static KUBERNETES: &[(&str, &str)] = &[
     ("DaemonSet", "an App whose component has `scale: {perNode: true}`"),
     ("ReplicaSet", "an App; its revisions are kept by the cluster"),
     ("Pod", "an App with one component"),
-    ("Service", "nothing: the components of an App are reached through their `routes`"),
+    ("Service", "nothing: the components of an App are reached through their `routes`, and by other components through `links.http`"),
     ("Ingress", "`routes` of a component: {host, path}"),
     ("HTTPRoute", "`routes` of a component: {host, path, methods, headers}"),
     ("Gateway", "nothing: every node has a gateway; hosts and paths are `routes` of a component"),

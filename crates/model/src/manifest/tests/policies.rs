@@ -39,7 +39,7 @@ fn policies_are_normalized_printed_and_read_again() {
 fn a_route_with_parameters_has_no_neighbor_that_admits_others() {
     let guarded = "{host: a.example, path: '/:id/admin', parameters: true, auth: {apiKeys: {secret: admins}}}";
     for (neighbor, refused) in
-        [("", 1), ("auth: {apiKeys: {secret: users}}", 1), ("auth: {apiKeys: {secret: admins}}", 0), ("redirect: /in", 0)]
+        [("", 1), ("auth: {apiKeys: {secret: users}}", 1), ("auth: {apiKeys: {secret: admins}}", 0), ("redirect: 'https://b.example'", 0)]
     {
         assert_eq!(refused_fields(&routed(&format!("[{guarded}, {{host: a.example, {neighbor}}}]")), "").len(), refused, "{neighbor}");
     }
