@@ -96,9 +96,10 @@ pub(super) fn assigned(
 }
 
 fn release(state: &State, record: &AppRecord, serving: &[AssignedRoute], sources: &impl AssignmentSources) -> Option<AssignedRelease> {
-    let (release, new, old) = (record.release.as_ref()?, state.revision(&record.id, record.wanted)?, record.fallback()?);
+    let (release, new, old) = (record.release.as_deref(), state.revision(&record.id, record.wanted)?, record.fallback()?);
     let spec = new.frozen.rollout();
-    let (split, second) = match release.stage {
+    // An ordinary apply has no release until its revision is ready.
+    let (split, second) = match *release.map_or(&Stage::Preparing, |release| &release.stage) {
         Stage::Trial => (Split::Trial, new.number),
         Stage::Step(number) => (Split::Weight(spec.effective_steps().get(number as usize)?.weight), new.number),
         Stage::Watch { standby } => (Split::Watch, standby),
@@ -113,13 +114,13 @@ fn release(state: &State, record: &AppRecord, serving: &[AssignedRoute], sources
         new.message_trigger().is_some() && messages(new) == old_app.spec.components.get(*name).and_then(messages)
     };
     let rule = ReleaseRule {
-        id: release.id,
+        id: release.map_or(record.version, |release| release.id),
         new: new.number,
         old,
         split,
         gate: spec.gate,
         falls_back: spec.auto_rollback,
-        preview: Some(release.preview.clone()).filter(|token| !token.is_empty() && split != Split::Watch),
+        preview: release.map(|release| release.preview.clone()).filter(|token| !token.is_empty() && split != Split::Watch),
         same_triggers: new_app.spec.components.iter().filter(is_same).map(|(name, _)| name.clone()).collect(),
     };
     // The serving revision decides the certificate of its hosts. A new host needs one for the preview.

@@ -99,6 +99,9 @@ impl StateView {
         let urls = self.urls(app);
         let release = release::view(&self.state, &self.observed, record, urls.first().map(String::as_str));
         let mut rollout = rollout(record, &components, &waits);
+        if self.has_reopened_routes(record) {
+            rollout.message.push_str("; the routes to which it added `auth` are open again");
+        }
         if let Some(release) = release.as_ref().filter(|release| record.is_switching() && (waits.is_empty() || release.paused)) {
             rollout.message.clone_from(&release.message);
         }
@@ -122,6 +125,12 @@ impl StateView {
             still_calls: self.earlier_callees(record),
             deleting: record.is_deleting,
         }
+    }
+
+    fn has_reopened_routes(&self, record: &AppRecord) -> bool {
+        let frozen = |number| self.state.revision(&record.id, number).map(|revision| &revision.frozen);
+        matches!(record.rollout, Rollout::Failed { .. })
+            && frozen(record.wanted).zip(record.serving.and_then(frozen)).is_some_and(|(failed, serving)| failed.loses_auth_in(serving))
     }
 
     fn earlier_callees(&self, record: &AppRecord) -> Vec<AppId> {

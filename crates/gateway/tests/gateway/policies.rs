@@ -110,6 +110,13 @@ pub fn release_table(split: Split, rules: [RouteRule; 2]) -> Arc<RoutingTable> {
 }
 
 #[tokio::test]
+async fn a_hidden_revision_that_adds_auth_answers_the_preflights() {
+    let guarded = with_keys(json!({"cors": {"origins": ["*"], "credentials": false, "maxAge": 0}}), &["ada"]);
+    let bench = release(Split::Weight(0), [(None, "/who"), (guarded, "/who")]);
+    assert_eq!(send(&bench, "OPTIONS /\nOrigin: https://a.test\nAccess-Control-Request-Method: GET").await.status, 204);
+}
+
+#[tokio::test]
 async fn auth_of_either_revision_holds_for_both() {
     let keys = |names| with_keys(json!({}), names);
     for split in [Split::Trial, Split::Weight(0), Split::Weight(50), Split::Watch] {

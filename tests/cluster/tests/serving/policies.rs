@@ -329,11 +329,12 @@ async fn a_route_that_a_canary_has_closed_does_not_open_by_itself() {
 
     // This one never becomes ready.
     node.write("next.yaml", &app("versioned", BY_KEYS, "placement: {nodeSelector: {node: none}}", ""));
+    run(&node, "apply --detach -f next.yaml").expect(0);
+    node.until_says("why api", "r3").await;
+    check_guarded(&node, "open").await;
     run(&node, "rollout abort app/api").expect(0);
     until_answered(&node, &[], 200).await;
-    run(&node, "apply --detach -f next.yaml").expect(0);
-    until_answered(&node, &[], 401).await;
-    check_guarded(&node, "open").await;
+    assert!(node.json("get app api")["status"]["rollout"]["message"].to_string().contains("are open again"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
