@@ -199,7 +199,7 @@ pub const TIMEOUT_CONTROLS_MAX: usize = 3;
 /// The least time that a new revision has for a request that it has failed, once the old one has answered it.
 pub const RECHECK_WAIT_MIN: Duration = Duration::from_secs(1);
 
-/// How long a standby stays after it has answered a request that the new revision had no room for: longer than the default wait in a queue.
+/// How long a gateway reports that a new revision has had no room for a request: longer than the default wait in a queue.
 pub const OVERLOAD_REMEMBERED: Duration = Duration::from_secs(15);
 
 /// A client that leaves before this time says nothing about a revision. Services give each other a few hundred milliseconds.

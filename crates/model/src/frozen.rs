@@ -164,14 +164,25 @@ impl Frozen {
         if !self.has_auth() {
             return true;
         }
-        let routes = |frozen: &Self| Some(serde_json::from_str::<App>(&frozen.canonical).ok()?.spec.components.remove(component)?.routes);
+        let routes = |frozen: &Self| Some(frozen.parsed_component(component)?.routes);
         let Some((own, others)) = routes(self).zip(routes(other)) else { return false };
-        let is_known = |route: &Route| {
-            own.iter().any(|known| {
-                (&known.host, &known.path, &known.rewrite, &known.auth) == (&route.host, &route.path, &route.rewrite, &route.auth)
-            })
+        let access = |route: &Route| {
+            let Route { host, path, exact, parameters, methods, headers, rewrite, auth, .. } = route.clone();
+            (host, path, exact, parameters, methods, headers, rewrite, auth)
         };
+        let is_known =
+            |route: &Route| route.redirect.is_some() || own.iter().any(|known| known.redirect.is_none() && access(known) == access(route));
         !self.loses_auth_in(other) && (own.iter().all(|route| route.auth.is_none()) || others.iter().all(is_known))
+    }
+
+    /// Whether `component` has other `resources` in `earlier`.
+    pub fn has_other_resources_than(&self, earlier: &Self, component: &Name) -> bool {
+        let resources = |frozen: &Self| Some(frozen.parsed_component(component)?.resources);
+        resources(self).zip(resources(earlier)).is_some_and(|(own, earlier)| own != earlier)
+    }
+
+    fn parsed_component(&self, name: &Name) -> Option<Component> {
+        serde_json::from_str::<App>(&self.canonical).ok()?.spec.components.remove(name)
     }
 
     /// Whether one of its routes has `auth`.

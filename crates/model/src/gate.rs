@@ -45,7 +45,7 @@ pub struct Evidence {
     pub is_stalled: bool,
     /// One path has failed or hung, and too few have asked for it since to tell a bad revision from a bad client.
     pub is_untested: bool,
-    /// Lately the old revision has answered a request that the new one had no room for. Without it that would have failed.
+    /// Lately the new revision has had no room for a write, or for a read that the old one then answered.
     pub is_overloaded: bool,
     /// Recent answers of the old revision, also from before the release.
     pub old: Tally,

@@ -176,7 +176,8 @@ impl<'a> ReleasePlanner<'a> {
     }
 
     fn needs_standby(&self) -> bool {
-        self.app.standby().is_some() && self.can_wait() && self.evidence.values().any(|one| one.is_untested || one.is_overloaded)
+        let is_in_doubt = |(name, one): (&Name, &Evidence)| one.is_untested || is_starved(self.state, self.app, name, one);
+        self.app.standby().is_some() && self.can_wait() && self.evidence.iter().any(is_in_doubt)
     }
 
     /// Then no request can decide a suspicion of `component`.
@@ -327,6 +328,13 @@ impl<'a> ReleasePlanner<'a> {
     fn result(&self) -> ReleaseResult {
         result_of(self.app.fallback().unwrap_or(self.app.wanted), self.evidence)
     }
+}
+
+/// Whether `component` lacks room that it may have had before. With the same `resources`, an overload says nothing about a revision.
+pub fn is_starved(state: &State, app: &AppRecord, component: &Name, evidence: &Evidence) -> bool {
+    let frozen = |number| state.revision(&app.id, number).map(|revision| &revision.frozen);
+    evidence.is_overloaded
+        && frozen(app.wanted).zip(app.fallback().and_then(frozen)).is_some_and(|(new, old)| new.has_other_resources_than(old, component))
 }
 
 /// Also names the other components that fail: the fault of a caller is often that of its callee.

@@ -43,8 +43,8 @@ pub(crate) fn view(state: &State, observed: &ObservedState, app: &AppRecord, url
         () if one.is_untested => {
             Some(format!("; one path of {name} is in doubt, until its next requests, `rollout promote` or `rollout abort`"))
         }
-        () if one.is_overloaded => {
-            Some(format!("; {name} has too little room, and the old revision answers for it: check `scale` and `resources`"))
+        () if scheduler::release::is_starved(state, app, name, one) => {
+            Some(format!("; {name} turns requests away with its new `resources`: raise `scale`, or `rollout abort`"))
         }
         () => one.is_stalled.then(|| format!("; {name} does not answer")),
     });

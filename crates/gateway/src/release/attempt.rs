@@ -184,6 +184,7 @@ impl Drop for Attempt {
         let (is_safe, has_hung) = (self.is_safe, outcome == Outcome::TimedOut);
         let failure = match outcome {
             Outcome::Unserved if self.control == Control::Answered => return counter.note_overload(),
+            Outcome::Unserved if self.is_new && !is_safe && self.exchange.endpoint().is_none() => return counter.note_overload(),
             Outcome::Abandoned | Outcome::Unserved => return,
             _ if !self.is_new => return counter.record(self.path, Answer::Old { failed: outcome != Outcome::Answered, is_safe }),
             Outcome::Answered => return counter.record(self.path, Answer::New { is_safe }),

@@ -64,7 +64,7 @@ struct Counted {
     /// Requests to leave to the old revision before the next one is tried.
     trial_gap: usize,
     stalls: Stalls,
-    /// When the old revision last answered a request that the new one had no room for.
+    /// When the new revision last had no room for a request.
     overloaded_at: Option<Instant>,
     /// The issuers that only the new revision has.
     issuers: NewIssuers,

@@ -316,6 +316,17 @@ async fn a_path_that_only_the_old_revision_answers_stays_in_doubt() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn reports_a_write_that_the_new_revision_has_no_room_for() {
+    let release = Release { capacity: 1, ..Release::start(Split::Watch, ["/who", "/wait"]) };
+    release.publish(Split::Watch, |_| {});
+    let _held = futures_util::future::join_all((0..3).map(|_| release.edge.begin("/"))).await;
+    sleep(Duration::from_millis(1)).await;
+    assert!(!release.evidence().is_overloaded);
+    release.check("POST /", 1, "{503: 1}").await;
+    assert!(release.evidence().is_overloaded);
+}
+
+#[tokio::test(start_paused = true)]
 async fn reports_overload_while_the_standby_hides_it() {
     for (behaviors, is_overloaded) in [(["/who", "/busy"], true), (["/busy", "/busy"], false), (["/who", "/who"], false)] {
         let release = Release::start(Split::Watch, behaviors);

@@ -107,11 +107,21 @@ fn lends_no_file_that_needed_auth_to_another_route() {
         ("{host: a.test}", "{host: b.test}", true),
         ("{host: a.test}", "{host: a.test, AUTH}", true),
         ("{host: a.test, AUTH}", "{host: a.test, AUTH, timeout: 5s}", true),
+        ("{host: a.test, AUTH}", "{host: a.test, AUTH}, {host: b.test, redirect: 'https://a.test'}", true),
+        ("{host: a.test, exact: true}, {host: b.test, AUTH}", "{host: a.test}", false),
         ("{host: a.test, AUTH}", "{host: a.test}", false),
         ("{host: a.test, AUTH}", "{host: b.test}", false),
         ("{host: a.test, path: /in, AUTH}", "{host: a.test, path: /out}", false),
         ("{host: a.test}, {host: a.test, path: /in, AUTH}", "{host: a.test}", false),
     ] {
         assert_eq!(frozen(own).may_lend_files(&frozen(other), &"web".parse().expect("a name")), lends, "{own} to {other}");
+    }
+}
+
+#[test]
+fn compares_the_resources_of_a_component() {
+    let frozen = |fields: &str| freeze(&app(&format!("{DIGEST}\n      {fields}"))).expect("the source is a digest");
+    for (fields, differ) in [("config: {a: b}", false), ("resources: {queue: {wait: 1s}}", true), ("resources: {memory: 8Mi}", true)] {
+        assert_eq!(frozen(fields).has_other_resources_than(&frozen(""), &"web".parse().expect("a name")), differ, "{fields}");
     }
 }
