@@ -20,7 +20,7 @@ impl<'a> Work<'a> {
         for revision in state.revisions(&app.id).rev().filter(|revision| is_compared || revision.number == app.wanted) {
             let Some(spec) = revision.frozen.job() else { break };
             if spec.schedule.is_some() {
-                is_done |= follows_same_work;
+                is_done |= follows_same_work && runs.is_empty();
                 break;
             }
             // A run with other arguments does other work.
