@@ -147,8 +147,8 @@ async fn read(app: &str, session: &Session) -> Result<AppView, Failure> {
 async fn send(app: &AppView, action: RolloutAction, session: &Session) -> Result<Steered, Failure> {
     let (id, client) = (app.id(), session.client().await?);
     match client.steer(&id, &SteerRequest { action, revision: Some(app.status.wanted) }).await {
-        // The app is there, so the endpoint is not.
-        Err(error) if error.code() == Code::E0402 && client.app(&id).await.is_ok() => {
+        // It lacks the endpoint.
+        Err(error) if error.code() == Code::E0402 && client.version().await.is_ok_and(|server| server.version.starts_with("0.1.")) => {
             let undo = format!("shoal rollout undo app/{}{}", id.name, session.namespace_flag(&id.namespace));
             let problem =
                 Problem::new(Code::E0414, format!("cannot steer the release of app `{id}`: the server is older than this command"));

@@ -73,7 +73,9 @@ fn define(record: &'static Record, definitions: &mut BTreeMap<String, Value>) {
         }
         properties.insert(field.name.to_owned(), property(field));
     }
-    let required: Vec<&str> = record.fields.iter().filter(|field| field.required).map(|field| field.name).collect();
+    // What `defaults` may give, a component need not have.
+    let has_defaults = record.name == "Component";
+    let required: Vec<&str> = record.fields.iter().filter(|field| field.required && !has_defaults).map(|field| field.name).collect();
     let mut definition = json!({"type": "object", "description": record.text(), "additionalProperties": false, "properties": properties});
     if !required.is_empty() {
         definition["required"] = json!(required);
@@ -158,7 +160,7 @@ mod tests {
             assert!(defined.get(name).is_some_and(Value::is_object), "{name} is not defined");
         }
         let component = &schema["$defs"]["Component"];
-        assert_eq!(component["required"], json!(["source"]));
+        assert!(component.get("required").is_none(), "`defaults` may have the source");
         assert_eq!(component["additionalProperties"], json!(false));
         assert_eq!(component["properties"]["routes"]["items"]["$ref"], "#/$defs/Route");
         assert!(schema["$defs"]["ComponentDefaults"].get("required").is_none());

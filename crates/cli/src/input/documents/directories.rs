@@ -37,7 +37,7 @@ impl ManifestFiles {
                 found.paths.push(path.clone());
                 continue;
             }
-            for directory in found.add_directory(path, |_| true)? {
+            for directory in found.add_directory(path, |path| !is_project_file(path))? {
                 if is_recursive {
                     found.add_tree(&directory, &mut seen)?;
                     continue;
@@ -117,6 +117,11 @@ fn may_be_manifest(path: &Path) -> bool {
     let has_marks =
         |text: String| text.contains("apiVersion") || text.contains("shoal.dev/v") || text.lines().any(|line| line.starts_with("kind:"));
     spin::is_manifest(path) || text_of(path).is_none_or(has_marks)
+}
+
+/// Like the package.json beside an app.yaml.
+fn is_project_file(path: &Path) -> bool {
+    path.extension().is_some_and(|ending| ending.eq_ignore_ascii_case("json")) && !may_be_manifest(path)
 }
 
 fn has_extension(path: &Path) -> bool {
