@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
     Code,
+    app::App,
     id::{AppId, ComponentId},
     job::TASK_COMPONENT,
     problem::Problem,
@@ -36,6 +37,16 @@ pub fn unresolved_links(state: &State, request: &ValidatedRequest) -> Vec<(usize
         }
     }
     problems
+}
+
+/// E0402 if `earlier`, a revision that is to return, links to a component that has been deleted since.
+pub fn deleted_target_problem(state: &State, earlier: &App) -> Option<Problem> {
+    earlier.spec.components.iter().find_map(|(name, component)| {
+        let mut targets = component.links.http.values().map(|link| link.to.of(&earlier.id()));
+        let gone = targets.find(|to| to.app != earlier.id() && !exists(state, to))?;
+        let message = format!("in that revision component `{name}` links to `{gone}`, which no longer exists");
+        Some(Problem::new(Code::E0402, message).help("apply that app again, or the earlier code with the current links"))
+    })
 }
 
 /// The components that `apps` have in `before` and lose with this request.

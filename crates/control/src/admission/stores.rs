@@ -6,7 +6,7 @@ use model::{
     Code,
     app::App,
     data_parts::{DataKind, Part, declared, used_parts},
-    id::{AppId, ComponentId, Name, ObjectId},
+    id::{ComponentId, Name, ObjectId},
     manifest::near,
     problem::Problem,
     quantity::Bytes,
@@ -19,11 +19,7 @@ use state::{
 };
 use storage::Contents;
 
-use crate::admission::{
-    documents::{ValidatedApp, ValidatedRequest},
-    objects,
-    parse_revision::ParseRevision,
-};
+use crate::admission::{documents::ValidatedRequest, objects, parse_revision::ParseRevision};
 
 /// The parts of the object `id` with their `maxBytes`, if it exists.
 pub fn parts(kind: DataKind, state: &State, id: &ObjectId) -> Option<BTreeMap<Name, Bytes>> {
@@ -157,12 +153,11 @@ pub fn reduced_parts(state: &State, request: &ValidatedRequest) -> Vec<(usize, P
     reduced
 }
 
-/// E0417 if a component uses `part` in its wanted or its serving revision. Skips the apps in `replaced`.
-pub fn use_problem(state: &State, parsed: ParseRevision<'_>, part: &Part, replaced: &[ValidatedApp]) -> Option<Problem> {
+/// E0417 if a component uses `part` in a revision that gets requests or may get them again.
+pub fn use_problem(state: &State, parsed: ParseRevision<'_>, part: &Part) -> Option<Problem> {
     let namespace = &part.object.namespace;
-    let is_replaced = |id: &AppId| replaced.iter().any(|one| one.app.id() == *id);
-    let apps = state.apps().filter(|app| app.id.namespace == *namespace && !app.is_deleting && !is_replaced(&app.id));
-    let revisions = apps.flat_map(|app| [Some(app.wanted), app.serving].into_iter().filter_map(|number| state.revision(&app.id, number?)));
+    let apps = state.apps().filter(|app| app.id.namespace == *namespace && !app.is_deleting);
+    let revisions = apps.flat_map(|app| app.reachable_revisions().filter_map(|number| state.revision(&app.id, number)));
     // Most apps have neither. Skips parsing them.
     let revisions = revisions.filter(|revision| revision.frozen.has_links() || revision.frozen.has_triggers());
     let component: ComponentId = revisions.filter_map(parsed).find_map(|app| {
@@ -171,11 +166,10 @@ pub fn use_problem(state: &State, parsed: ParseRevision<'_>, part: &Part, replac
         found.map(|(name, _)| app.id().component(name.clone()))
     })?;
     let problem = Problem::new(Code::E0417, format!("the {part} is still in use by component `{component}`"));
-    Some(
-        problem
-            .at(part.list_path())
-            .help(format!("apply the app `{}` without its link or trigger first, or delete it", component.app.name)),
-    )
+    Some(problem.at(part.list_path()).help(format!(
+        "first apply the app `{}` without its link or trigger and let that release end, or delete the app",
+        component.app.name
+    )))
 }
 
 /// E0417 if an apply would delete what `part` holds, or set a `max_bytes` below it: the memory stays taken, and must stay booked.

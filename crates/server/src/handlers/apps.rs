@@ -245,7 +245,7 @@ pub(crate) async fn scale(
     answer.map(JsonResponse).ok_or_else(|| unknown_app(&app))
 }
 
-/// The Stores, Queues, certificates and API keys of the earlier revision may have changed since.
+/// The Stores, Queues, callees, certificates and API keys of the earlier revision may have changed since.
 fn check_references_for_undo(context: &ServerContext, app: &AppId, change_request: &ChangeRequest, now: Timestamp) -> Result<(), ApiError> {
     let state = context.state();
     // The write reports this refusal.
@@ -255,6 +255,7 @@ fn check_references_for_undo(context: &ServerContext, app: &AppId, change_reques
     let Some(earlier) = state.revision(app, *restored).and_then(parsed) else { return Ok(()) };
     let mut problems = control::admission::route_policies::app_problems(&state, &Default::default(), &earlier);
     problems.extend(stores::deleted_part_problem(&state, &earlier));
+    problems.extend(links::deleted_target_problem(&state, &earlier));
     if !problems.is_empty() {
         return Err(ApiError::problems(problems.into_iter().map(|problem| (0, problem)).collect()));
     }

@@ -11,7 +11,7 @@ use model::{
 use super::apps::refuse_above;
 use crate::{
     applied::{Applied, PutOutcome},
-    command::{DeleteNamespace, DeleteObject, ObjectMetadata, PutConfig, PutNamespace, PutSecret, UserCommand},
+    command::{DeleteNamespace, DeleteObject, ObjectMetadata, PutConfig, PutNamespace, PutSecret, STANDBY_KEYS_SCHEMA, UserCommand},
     event::EventKind,
     limits::{
         CONFIGS_MAX, NAMESPACES_MAX, NODE_TEXT_BYTES_MAX, SEALED_BYTES_MAX, SECRET_BYTES_MAX, SECRET_VERSIONS_KEPT, SECRETS_MAX,
@@ -197,7 +197,7 @@ impl State {
         self.describe_first_referent(of).map_or(Ok(()), |by| Err(Refused::InUse { object, by }))
     }
 
-    /// Refuses a version without a key that a provider, or a wanted or serving revision, reads from the newest version.
+    /// Refuses a version without a key that a provider, or a wanted, serving or standby revision, reads from the newest version.
     fn refuse_key_in_use(&self, object: &str, put: &PutSecret) -> Result<(), Refused> {
         if let Some(key) = [USERNAME, PASSWORD].into_iter().find(|key| !put.keys.contains(*key))
             && let Some(by) = self.describe_provider_with(&put.id)
@@ -205,7 +205,11 @@ impl State {
             return Err(Refused::InUse { object: format!("the key `{key}` of {object}"), by });
         }
         for revision in self.revisions_referring_to(&Reference::Secret(put.id.clone())) {
-            let held = self.app(&revision.app).is_some_and(|app| app.active_revisions().any(|number| number == revision.number));
+            let held = self.app(&revision.app).is_some_and(|app| {
+                app.active_revisions()
+                    .chain(app.standby().filter(|_| self.has_schema(STANDBY_KEYS_SCHEMA)))
+                    .any(|number| number == revision.number)
+            });
             let uses = revision.frozen.spec.components.iter().flat_map(|component| &component.secrets);
             let mut lost =
                 uses.filter(|wanted| wanted.secret == put.id.name && wanted.version.is_none() && !put.keys.contains(&wanted.key));

@@ -122,6 +122,9 @@ pub const NODE_FAULT_SCHEMA: u32 = 16;
 /// The first schema whose gateways know regions, and whose servers answer local reads and give up votes.
 pub const REGIONS_SCHEMA: u32 = 16;
 
+/// A key of a Secret stays while a standby reads it.
+pub const STANDBY_KEYS_SCHEMA: u32 = 16;
+
 /// Workers append changes to their files. Below it they write them whole, as release 0.2 reads them.
 pub const JOURNAL_SCHEMA: u32 = 16;
 

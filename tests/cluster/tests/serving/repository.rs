@@ -24,6 +24,7 @@ async fn prune_deletes_only_listed_apps_of_a_whole_input() {
     node.run("queue publish shop/orders waits").expect(0);
     fs::create_dir_all(node.data().with_file_name("repo").join("team/deep")).expect("directories");
     node.write("repo/top.yaml", &own("top", ""));
+    node.write("repo/package.json", "{}");
     node.write("repo/team/package.json", "{}");
     node.write("repo/team/deep/below.YML", &own("below", ""));
     assert!(node.run("apply repo").expect(0).err.contains("repo/team is skipped"));
@@ -101,4 +102,27 @@ async fn prune_keeps_what_the_standby_calls() {
     node.run("rollout promote app/top").expect(0);
     node.run("wait app/top --for stable").expect(0);
     assert!(node.run("apply top.yaml --prune -l repo=shop --yes").expect(0).out.contains("app/api deleted"));
+    assert!(node.run("rollout undo app/top").err.contains("links to `api/web`, which no longer exists"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_the_old_revision_uses_stays_until_the_release_has_ended() {
+    let node = Node::start().await;
+    let store =
+        |buckets: &str| format!("apiVersion: shoal.dev/v1\nkind: Store\nmetadata: {{name: data}}\nspec: {{buckets: {{{buckets}}}}}\n---\n");
+    let secret = "apiVersion: shoal.dev/v1\nkind: Secret\nmetadata: {name: db}\nspec: {data: {old: a, new: b}}\n---\n";
+    let uses = "links: {store: {old: {to: data, bucket: old}}}, secrets: {KEY: {secret: db, key: old}}";
+    node.apply(&[secret, &store("old: {}, new: {}"), &app("name: top", uses)].concat()).expect(0);
+    let next = app("name: top", "").replacen("components:", "rollout: {watch: 1h}, components:", 1);
+    assert!(node.apply(&(store("new: {}") + &next)).err.contains("E0417"));
+    node.apply(&next).expect(0);
+    let removals = ["delete store data --yes", "secret unset db old"];
+    for removal in removals {
+        assert!(node.run(removal).err.contains("E0417"), "{removal}");
+    }
+    node.run("rollout promote app/top").expect(0);
+    node.run("wait app/top --for stable").expect(0);
+    for removal in removals {
+        node.run(removal).expect(0);
+    }
 }

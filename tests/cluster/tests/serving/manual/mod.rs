@@ -76,8 +76,9 @@ const LEFT_OUT: [&str; 15] = [
     "rollout promote",
 ];
 
-/// What the reader fills in.
-const PLACEHOLDERS: [(&str, &str); 5] = [
+/// What the reader fills in or confirms.
+const PLACEHOLDERS: [(&str, &str); 6] = [
+    ("shoal ca rotate", "shoal ca rotate --yes"),
     ("join-token revoke ID", "join-token revoke $(shoal join-token list -o name | sed -n 1p)"),
     ("shoal token revoke ID", "shoal token revoke $(shoal token list -o name | sed -n 1p)"),
     ("pass show db", "echo secret"),
