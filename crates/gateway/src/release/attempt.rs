@@ -62,6 +62,8 @@ pub(super) struct Attempt {
     is_new: bool,
     is_safe: bool,
     is_detour: bool,
+    /// The instance took the request, and had no room for it.
+    lacks_room: bool,
     has_counterpart: bool,
     outcome: Option<Outcome>,
     drawn: Option<Drawn>,
@@ -80,6 +82,7 @@ impl Attempt {
             is_safe: choice.is_safe,
             is_message: routed.request.extensions().get::<MessageBody>().is_some(),
             has_counterpart: choice.has_counterpart,
+            lacks_room: false,
             outcome: None,
             control: Control::NotAsked,
             is_detour: choice.is_stalled && !choice.is_new,
@@ -91,6 +94,7 @@ impl Attempt {
     /// Takes the reply of the chosen revision.
     pub(super) fn take_reply<B>(&mut self, reply: &Reply<B>) -> Outcome {
         let outcome = self.judge(reply);
+        self.lacks_room = matches!(reply, Err(Refusal::Failed(error)) if error.kind == CallErrorKind::Overloaded);
         if self.is_detour && reply.as_ref().is_ok_and(|response| matches!(response.status().as_u16(), 404 | 405)) {
             self.counter.iter().for_each(|counter| counter.end_detours(self.path));
         } else if self.is_detour && outcome == Outcome::Answered {
@@ -184,7 +188,9 @@ impl Drop for Attempt {
         let (is_safe, has_hung) = (self.is_safe, outcome == Outcome::TimedOut);
         let failure = match outcome {
             Outcome::Unserved if self.control == Control::Answered => return counter.note_overload(),
-            Outcome::Unserved if self.is_new && !is_safe && self.exchange.endpoint().is_none() => return counter.note_overload(),
+            Outcome::Unserved if self.is_new && !is_safe && (self.lacks_room || self.exchange.endpoint().is_none()) => {
+                return counter.note_overload();
+            }
             Outcome::Abandoned | Outcome::Unserved => return,
             _ if !self.is_new => return counter.record(self.path, Answer::Old { failed: outcome != Outcome::Answered, is_safe }),
             Outcome::Answered => return counter.record(self.path, Answer::New { is_safe }),

@@ -126,7 +126,7 @@ impl Candidates<'_> {
         let is_hidden = self.rule.split == Split::Weight(0);
         let mut choice = Choice { is_safe, has_counterpart: self.old.is_some() && !is_foreign, ..Choice::default() };
         let is_new = match pinned {
-            Some(revision) if revision == self.rule.new => is_new_ready || !is_old_ready,
+            Some(revision) if revision == self.rule.new => is_hidden || is_new_ready || !is_old_ready,
             Some(_) => !is_old_ready && is_new_ready && is_watched,
             None if is_foreign || !is_old_ready && is_watched => is_watched,
             // After the switch, the old revision is no way around a new `auth`.

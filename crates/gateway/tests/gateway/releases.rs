@@ -324,6 +324,9 @@ async fn reports_a_write_that_the_new_revision_has_no_room_for() {
     assert!(!release.evidence().is_overloaded);
     release.check("POST /", 1, "{503: 1}").await;
     assert!(release.evidence().is_overloaded);
+    let release = Release::start(Split::Watch, ["/who", "/busy"]);
+    release.send("POST /").await;
+    assert!(release.evidence().is_overloaded, "the instance has refused it");
 }
 
 #[tokio::test(start_paused = true)]
