@@ -136,7 +136,7 @@ impl Target {
         let Some(component) = component else { return Ok(app) };
         // `deployment/hello` of another orchestrator is the app `hello`.
         let is_kind = |(kind, names): &(Kind, &[&str])| *kind == Kind::App && names.contains(&app.name.as_str());
-        let name = if FOREIGN_NAMES.iter().any(is_kind) { &component } else { &app.name };
+        let name = if app.name.as_str() == "job" || FOREIGN_NAMES.iter().any(is_kind) { &component } else { &app.name };
         Err(Failure::usage(format!("`{text}` is not an app"), format!("write it as app/{name}")))
     }
 

@@ -43,7 +43,7 @@ pub fn unresolved_links(state: &State, request: &ValidatedRequest) -> Vec<(usize
 pub fn deleted_target_problem(state: &State, earlier: &App) -> Option<Problem> {
     earlier.spec.components.iter().find_map(|(name, component)| {
         let mut targets = component.links.http.values().map(|link| link.to.of(&earlier.id()));
-        let gone = targets.find(|to| to.app != earlier.id() && !exists(state, to))?;
+        let gone = targets.find(|to| to.app != earlier.id() && !exists(state, to) && !serves(state, to))?;
         let message = format!("in that revision component `{name}` links to `{gone}`, which no longer exists");
         Some(Problem::new(Code::E0402, message).help("apply that app again, or the earlier code with the current links"))
     })
@@ -100,6 +100,11 @@ fn is_requested(request: &ValidatedRequest, component: &ComponentId) -> bool {
     request.apps.iter().any(|one| {
         one.app.id() == component.app && one.app.spec.job.is_none() && one.app.spec.components.contains_key(&component.component)
     })
+}
+
+fn serves(state: &State, component: &ComponentId) -> bool {
+    let revision = state.app(&component.app).and_then(|record| state.revision(&record.id, record.routed_revision()?));
+    revision.is_some_and(|revision| revision.component(component.component.as_str()).is_some())
 }
 
 fn exists(state: &State, component: &ComponentId) -> bool {

@@ -65,7 +65,9 @@ impl<'a> CertificateChecker<'a> {
             if let Document::Secret(secret) = document {
                 let chain = secret.spec.data.get(TLS_CERTIFICATE).and_then(|value| value.text());
                 let requested = self.requested_secret(&secret.id(), secret.spec.kind.into(), chain.map(str::to_owned));
-                let is_asked = |app: &AppRecord| request.apps.iter().any(|one| one.app.id() == app.id);
+                // With steps the old revision goes on serving.
+                let replaces = |app: &App| app.spec.rollout.effective_steps().is_empty();
+                let is_asked = |app: &AppRecord| request.apps.iter().any(|one| one.app.id() == app.id && replaces(&one.app));
                 problems.extend(self.secret_problem(&secret.id(), &requested, is_asked).map(|problem| (*number, problem)));
             }
         }
@@ -112,7 +114,7 @@ impl<'a> CertificateChecker<'a> {
         decode_chain(&secret_values::open(self.key, record, record.versions.last()?.number)?.0)
     }
 
-    /// The problem of `requested` with the routes of all apps except those in the same request, which are checked on
+    /// The problem of `requested` with the routes of all apps except those that the same request replaces, which are checked on
     /// their own.
     fn secret_problem(&self, id: &ObjectId, requested: &RequestedSecret, is_asked: impl Fn(&AppRecord) -> bool) -> Option<Problem> {
         if let Some(CertificateProblem::Expired(at)) =
@@ -126,8 +128,7 @@ impl<'a> CertificateChecker<'a> {
         let names = |revision: &&Revision| {
             revision.frozen.spec.components.iter().any(|component| component.certificates.iter().any(|used| used.secret == id.name))
         };
-        // The desired revision and the one that serves.
-        let held = |app: &'a AppRecord| app.active_revisions().filter_map(|number| self.state.revision(&app.id, number));
+        let held = |app: &'a AppRecord| app.reachable_revisions().filter_map(|number| self.state.revision(&app.id, number));
         let revisions = apps.flat_map(held).filter(names);
         for app in revisions.filter_map(self.parsed) {
             let broken = routes(&app).into_iter().find(|(_, _, route)| uses_secret(route, id) && !facts.covers(&route.host));

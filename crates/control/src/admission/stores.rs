@@ -19,7 +19,11 @@ use state::{
 };
 use storage::Contents;
 
-use crate::admission::{documents::ValidatedRequest, objects, parse_revision::ParseRevision};
+use crate::admission::{
+    documents::{ValidatedApp, ValidatedRequest},
+    objects,
+    parse_revision::ParseRevision,
+};
 
 /// The parts of the object `id` with their `maxBytes`, if it exists.
 pub fn parts(kind: DataKind, state: &State, id: &ObjectId) -> Option<BTreeMap<Name, Bytes>> {
@@ -153,10 +157,11 @@ pub fn reduced_parts(state: &State, request: &ValidatedRequest) -> Vec<(usize, P
     reduced
 }
 
-/// E0417 if a component uses `part` in a revision that gets requests or may get them again.
-pub fn use_problem(state: &State, parsed: ParseRevision<'_>, part: &Part) -> Option<Problem> {
+/// E0417 if a component uses `part` in a revision that gets requests or may get them again. `applied` replaces those that never served.
+pub fn use_problem(state: &State, parsed: ParseRevision<'_>, part: &Part, applied: &[ValidatedApp]) -> Option<Problem> {
     let namespace = &part.object.namespace;
     let apps = state.apps().filter(|app| app.id.namespace == *namespace && !app.is_deleting);
+    let apps = apps.filter(|app| app.serving.is_some() || applied.iter().all(|one| one.app.id() != app.id));
     let revisions = apps.flat_map(|app| app.reachable_revisions().filter_map(|number| state.revision(&app.id, number)));
     // Most apps have neither. Skips parsing them.
     let revisions = revisions.filter(|revision| revision.frozen.has_links() || revision.frozen.has_triggers());
@@ -167,7 +172,8 @@ pub fn use_problem(state: &State, parsed: ParseRevision<'_>, part: &Part) -> Opt
     })?;
     let problem = Problem::new(Code::E0417, format!("the {part} is still in use by component `{component}`"));
     Some(problem.at(part.list_path()).help(format!(
-        "first apply the app `{}` without its link or trigger and let that release end, or delete the app",
+        "keep the {} until the app `{}` is applied without its link or trigger and that release has ended, or delete the app",
+        part.kind.words()[1],
         component.app.name
     )))
 }

@@ -125,7 +125,7 @@ pub(super) async fn delete_object(
     let state = context.state();
     for name in control::admission::stores::parts(kind, &state, &id).unwrap_or_default().into_keys() {
         let part = Part { kind, object: id.clone(), name };
-        if let Some(problem) = stores::use_problem(&state, &|revision| context.apps.get(revision), &part) {
+        if let Some(problem) = stores::use_problem(&state, &|revision| context.apps.get(revision), &part, &[]) {
             return Err(ApiError::of_problem(problem));
         }
         if !query.with_data
@@ -148,7 +148,8 @@ pub(super) async fn delete_object(
 pub(crate) async fn check_reduced_parts(context: &ServerContext, state: &state::State, request: &ValidatedRequest) -> Result<(), ApiError> {
     let mut problems = Vec::new();
     for (document, part, max_bytes) in stores::reduced_parts(state, request) {
-        let in_use = stores::use_problem(state, &|revision| context.apps.get(revision), &part).filter(|_| max_bytes.is_none());
+        let in_use =
+            stores::use_problem(state, &|revision| context.apps.get(revision), &part, &request.apps).filter(|_| max_bytes.is_none());
         let problem = match in_use {
             Some(problem) => Some(problem),
             None => stores::data_problem(&part, usage(context, state, &part).await?, max_bytes),
@@ -158,7 +159,7 @@ pub(crate) async fn check_reduced_parts(context: &ServerContext, state: &state::
     for (document, part) in providers::moved_parts(state, request) {
         let obstacle = match usage(context, state, &part).await? {
             // What a component wrote after this look would be lost.
-            (0, _) => stores::use_problem(state, &|revision| context.apps.get(revision), &part).map(|problem| problem.message),
+            (0, _) => stores::use_problem(state, &|revision| context.apps.get(revision), &part, &[]).map(|problem| problem.message),
             (count, _) => Some(format!("the {part} holds {count}")),
         };
         problems.extend(obstacle.map(|obstacle| (document, providers::move_problem(&part, &obstacle))));

@@ -183,6 +183,8 @@ fn refuses_secret_that_breaks_existing_routes() {
     assert_eq!(world.problems(&[&secret("web", &["b.test"])]), [broken]);
     let other = [secret("web", &["b.test"]), app("{host: b.test, tls: {secret: web}}")];
     assert_eq!(world.problems(&[&other[0], &other[1]]), [""; 0], "the app changes in the same request");
+    let held = other[1].replacen("spec: {", "spec: {rollout: {steps: [{weight: 0}]}, ", 1);
+    assert_eq!(world.problems(&[&other[0], &held]), [broken]);
 
     let (chain, _) = pair(&["b.test"]);
     let data = EncodedValues::from([("tls.crt".to_owned(), BASE64.encode(chain.as_bytes()))]);
