@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    os::unix::process::ExitStatusExt as _,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
 };
@@ -50,7 +51,7 @@ impl Terminal {
         while let Some((child, log)) = self.running.last_mut() {
             kill_process(Pid::from_child(child), Signal::INT).unwrap();
             let status = eventually("a command to end at Ctrl-C", || std::future::ready(child.try_wait().unwrap())).await;
-            assert!(status.success(), "{status}: {}", fs::read_to_string(log).unwrap());
+            assert!(status.success() || status.signal() == Some(Signal::INT.as_raw()), "{status}: {}", fs::read_to_string(log).unwrap());
             self.running.pop();
         }
     }
@@ -80,6 +81,10 @@ impl Terminal {
     fn shell(&self, line: &str) -> Command {
         let mut command = Command::new("bash");
         command.args(["-o", "pipefail", "-c", line]).current_dir(&self.directory).stdin(Stdio::null());
+        // `SHOAL_SERVER` of the developer would send the commands to a real cluster.
+        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("SHOAL_")) {
+            command.env_remove(name);
+        }
         let programs = binary().parent().map(Path::to_owned).into_iter();
         let path = std::env::join_paths(programs.chain(std::env::split_paths(&std::env::var_os("PATH").unwrap()))).unwrap();
         command.env("PATH", path).env("XDG_CONFIG_HOME", self.home.path()).env("no_proxy", "localhost,.localhost,127.0.0.1");
