@@ -153,7 +153,7 @@ def server(directory: str) -> Iterator[None]:
     file = OUT / "ready.json"
     file.unlink(missing_ok=True)
     calls = "trace=read,write,writev,recvfrom,sendto,sendmsg"
-    command = ["strace", "-ff", "--seccomp-bpf", "-ttt", "-y", "-xx", "-s", "100000", "-e", calls, "-o", "trace/thread"]
+    command = ["strace", "-ff", "--seccomp-bpf", "-ttt", "-y", "-xx", "-s", "2000000", "-e", calls, "-o", "trace/thread"]
     command += [str(SHOAL), "server", "--data-dir", directory, "--name", "node-a", "--ready-file", str(file)]
     command += [f"--{port}=127.0.0.1:0" for port in ["api", "peer", "mesh", "http"]]
     with open("server.log", "a") as log:
