@@ -15,20 +15,7 @@ use test_support::{
 use crate::{plausible_commands::Generator, support};
 
 /// Variants that no release has written yet, in alphabetical order.
-const UNRELEASED: &[&str] = &[
-    "Change::AdoptPart",
-    "Change::DetachRun",
-    "Change::DiscardData",
-    "Change::StartAttachedRun",
-    "CommandV1::DataEvent",
-    "CommandV1::UpdateLedger",
-    "JobStep::KeepLines",
-    "JobStep::LoseOutput",
-    "JobStep::PassRevision",
-    "PlanStep::Rebook",
-    "PlanStep::StopFor",
-    "PlanStep::TopUp",
-];
+const UNRELEASED: &[&str] = &[];
 
 /// Commands between two restarts from a snapshot.
 const SNAPSHOT_INTERVAL: usize = 30;
@@ -124,8 +111,17 @@ fn decode(bytes: &[u8]) -> Command {
 
 #[test]
 fn every_command_does_at_schema_15_what_release_0_2_did() {
+    check(include_str!("past/schema-15.hex"), 15);
+}
+
+#[test]
+fn every_command_does_at_schema_16_what_release_0_3_did() {
+    assert_eq!(check(include_str!("past/schema-16.hex"), 16).missing(), UNRELEASED);
+}
+
+fn check(log: &'static str, schema: u32) -> Coverage {
     let mut replay = Replay::new();
-    for line in recorded_log::lines(include_str!("past/schema-15.hex")) {
+    for line in recorded_log::lines(log) {
         let command = decode(&line.command);
         assert_eq!(encode(&command), line.command, "line {}: {command:?}", line.number);
         assert_eq!(replay.apply(&command), line.result, "line {}: {command:?}", line.number);
@@ -134,8 +130,8 @@ fn every_command_does_at_schema_15_what_release_0_2_did() {
             replay.state = restored;
         }
     }
-    assert_eq!(replay.state.cluster().map(|cluster| cluster.schema), Some(15));
-    assert_eq!(replay.coverage.missing(), UNRELEASED);
+    assert_eq!(replay.state.cluster().map(|cluster| cluster.schema), Some(schema));
+    replay.coverage
 }
 
 #[test]

@@ -153,8 +153,17 @@ fn command(storage: &Storage, number: u64) -> impl Strategy<Value = Command> + u
 
 #[test]
 fn every_command_does_what_release_0_2_did() {
+    check(include_str!("past/schema-15.hex"));
+}
+
+#[test]
+fn every_command_does_what_release_0_3_did() {
+    assert_eq!(check(include_str!("past/schema-16.hex")).missing(), UNRELEASED);
+}
+
+fn check(log: &'static str) -> Coverage {
     let mut replay = Replay::default();
-    for line in recorded_log::lines(include_str!("past/schema-15.hex")) {
+    for line in recorded_log::lines(log) {
         let command: Command = wire::decode(&line.command).expect("old commands stay readable");
         assert_eq!(wire::encode(&command), line.command, "line {}: {command:?}", line.number);
         assert_eq!(replay.apply(&command), line.result, "line {}: {command:?}", line.number);
@@ -163,7 +172,7 @@ fn every_command_does_what_release_0_2_did() {
             replay.storage = restored;
         }
     }
-    assert_eq!(replay.coverage.missing(), UNRELEASED);
+    replay.coverage
 }
 
 #[test]

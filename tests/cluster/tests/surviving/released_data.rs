@@ -18,11 +18,37 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 /// When the recorded keys with a ttl have expired. The clock of a machine may be behind that of the recording.
-const EXPIRED_AT_SECONDS: u64 = 1_798_525_440;
+const EXPIRED_AT_SECONDS: u64 = 1_798_718_400;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_data_directory_of_0_2_goes_on_where_it_stopped() {
-    let node = Node::start_in(unpack("cac12f50/data.tar.gz", "data"), &["--name", "node-a"]).await;
+/// The same tests for the directory of each release.
+macro_rules! releases {
+    ($($name:ident: $directory:literal,)+) => {$(
+        mod $name {
+            #[tokio::test(flavor = "multi_thread")]
+            async fn its_data_directory_goes_on_where_it_stopped() {
+                super::check_data_directory($directory).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread")]
+            async fn its_backup_is_restored() {
+                super::check_backup($directory).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread")]
+            async fn its_database_still_belongs_to_its_cluster() {
+                super::check_database($directory).await;
+            }
+        }
+    )+};
+}
+
+releases! {
+    release_0_2: "cac12f50",
+    release_0_3: "0.3.0",
+}
+
+async fn check_data_directory(release: &str) {
+    let node = Node::start_in(unpack(&format!("{release}/data.tar.gz"), "data"), &["--name", "node-a"]).await;
     until_printed(&node, "job logs migrate --run 2", "migrated").await;
     check_cluster(&node).await;
 
@@ -32,16 +58,14 @@ async fn a_data_directory_of_0_2_goes_on_where_it_stopped() {
     assert_eq!(shoal(&node, "store get embedded/notes changed").await, "today");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_backup_of_0_2_is_restored() {
-    check_cluster(&Node::start_in(restore("cac12f50/all.backup.gz"), &[]).await).await;
+async fn check_backup(release: &str) {
+    check_cluster(&Node::start_in(restore(&format!("{release}/all.backup.gz")), &[]).await).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_database_of_0_2_still_belongs_to_its_cluster() {
+async fn check_database(release: &str) {
     let Some(postgres) = Postgres::start().await else { return };
-    postgres.sql(&fs::read_to_string(fixture("cac12f50/postgres.sql")).expect("a dump"));
-    let node = Node::start_in(unpack("cac12f50/data.tar.gz", "data"), &["--name", "node-a"]).await;
+    postgres.sql(&fs::read_to_string(fixture(&format!("{release}/postgres.sql"))).expect("a dump"));
+    let node = Node::start_in(unpack(&format!("{release}/data.tar.gz"), "data"), &["--name", "node-a"]).await;
     let manifest = fs::read_to_string(fixture("recording/data.yaml")).expect("a manifest");
     let moved = manifest.replace("$name", "external").replace("$provider", &postgres.provider());
     node.write("moved.yaml", &format!("{SECRET}---\n{moved}"));
@@ -51,6 +75,18 @@ async fn a_database_of_0_2_still_belongs_to_its_cluster() {
     check_queue(&node, "external").await;
     let cleared = "SELECT count(*) FROM shoal.entries WHERE key = 'cleared'";
     eventually("the rows of an emptied bucket to be removed", || async { (postgres.sql(cleared) == "0").then_some(()) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_0_3_has_its_new_fields_and_the_last_lines_of_a_run() {
+    let node = Node::start_in(restore("0.3.0/all.backup.gz"), &[]).await;
+    let web = view(&node, "get app options").await["spec"]["components"]["web"].take();
+    let fields = ["/routes/0/parameters", "/placement/regions", "/links/store/notes/reads"].map(|path| web.pointer(path).cloned());
+    assert_eq!(json!(fields), json!([true, "all", "local"]));
+    let read = || async { raw::get(&node.http, "options.localhost", "/changed").await.ok().filter(|answer| answer.status == 200) };
+    assert_eq!(eventually("a local read", read).await.body, "late");
+    let run = view(&node, "get job report").await["status"]["job"]["runs"][0].take();
+    assert!(run["state"] == "failed" && run["failure"].to_string().contains("last-words"), "{run}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -85,7 +121,7 @@ async fn check_cluster(node: &Node) {
 }
 
 async fn check_site_and_api_keys(node: &Node) {
-    const PAGE: &str = "<h1>A site of release 0.2</h1>";
+    const PAGE: &str = "<h1>A site of ";
     let key = |owner: &str| format!("{owner}-0123456789abcdef0123456789abcdef");
     assert_eq!(until_served(node, "site", &[], PAGE).await.header("content-type"), "text/html; charset=utf-8");
     assert_eq!(raw::get(&node.http, "site.localhost", "/style.css").await.expect("an answer").body, "h1 { color: teal }\n");
