@@ -1,6 +1,11 @@
 //! The memory, open files and disk of the first server. No scene of a soak restarts it, so what leaks there adds up.
 
-use std::{fs, io, path::Path, thread, time::Duration};
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    thread,
+    time::Duration,
+};
 
 use anyhow::Result;
 
@@ -15,6 +20,9 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 const GROWTH_PERCENT_MAX: u64 = 10;
 
+/// The Store keeps every order in memory: two keys of 400 bytes, and up to four entries of its log, of 350 bytes each until that is cut.
+const KIB_PER_ORDER: u64 = 2;
+
 const MEBIBYTE: u64 = 1 << 20;
 
 /// Directories that are meant to grow up to a limit, with that limit for this cluster. docs/contributing/rehearsal.md gives the reasons.
@@ -27,6 +35,14 @@ struct Figure {
     name: String,
     value: u64,
     limit: Option<u64>,
+    /// The part of `value` that the orders may take.
+    for_orders: u64,
+}
+
+impl Figure {
+    fn new(name: &str, value: u64) -> Self {
+        Self { name: name.to_owned(), value, limit: None, for_orders: 0 }
+    }
 }
 
 impl Footprint {
@@ -41,25 +57,24 @@ impl Footprint {
             memory = memory.min(processes::anonymous_bytes(supervisor)?);
             files = files.min(open_files(supervisor)?);
         }
-        let mut figures = vec![
-            Figure { name: "KiB of memory".to_owned(), value: memory >> 10, limit: None },
-            Figure { name: "open files".to_owned(), value: files, limit: None },
-        ];
+        let for_orders = stage.traffic.acknowledged().len() as u64 * KIB_PER_ORDER;
+        let mut figures = vec![Figure { for_orders, ..Figure::new("KiB of memory", memory >> 10) }, Figure::new("open files", files)];
         let data = server.shell.directory.join(DATA_DIRECTORY);
         let growing = GROWING.map(|(directory, _)| data.join(directory));
         for (directory, limit) in GROWING {
             let value = bytes_below(&data.join(directory), &[])? >> 10;
-            figures.push(Figure { name: format!("KiB in {directory}"), value, limit: Some(limit >> 10) });
+            figures.push(Figure { limit: Some(limit >> 10), ..Figure::new(&format!("KiB in {directory}"), value) });
         }
-        figures.push(Figure { name: "KiB in other files".to_owned(), value: bytes_below(&data, &growing)? >> 10, limit: None });
+        figures.push(Figure::new("KiB in other files", bytes_below(&data, &growing)? >> 10));
         println!("at rest: {}", figures.iter().map(|figure| format!("{} {}", figure.value, figure.name)).collect::<Vec<_>>().join(", "));
         Ok(Self(figures))
     }
 
     /// For each figure, whether it is close to that of `baseline` or within its limit, and a line that says so.
     pub fn compare(&self, baseline: &Self) -> Vec<(bool, String)> {
-        let compare = |(Figure { name, value, limit }, before): (&Figure, &Figure)| {
-            let allowed = (before.value + before.value * GROWTH_PERCENT_MAX / 100).max(limit.unwrap_or(0));
+        let compare = |(Figure { name, value, limit, for_orders }, before): (&Figure, &Figure)| {
+            let growth = (before.value * GROWTH_PERCENT_MAX / 100).max(for_orders - before.for_orders);
+            let allowed = (before.value + growth).max(limit.unwrap_or(0));
             (*value <= allowed, format!("{name}: from {} to {value}, of {allowed} allowed", before.value))
         };
         self.0.iter().zip(&baseline.0).map(compare).collect()
@@ -72,7 +87,7 @@ fn open_files(supervisor: u32) -> Result<u64> {
 }
 
 /// A file that is removed meanwhile has no size.
-fn bytes_below(path: &Path, except: &[std::path::PathBuf]) -> io::Result<u64> {
+fn bytes_below(path: &Path, except: &[PathBuf]) -> io::Result<u64> {
     let size = || match path.symlink_metadata()? {
         _ if except.iter().any(|other| other == path) => Ok(0),
         found if found.is_dir() => fs::read_dir(path)?.map(|entry| bytes_below(&entry?.path(), except)).sum(),
@@ -90,8 +105,14 @@ mod tests {
         for (value, limit, is_within) in
             [(40, None, true), (110, None, true), (111, None, false), (500, Some(500), true), (501, Some(500), false)]
         {
-            let footprint = |value| Footprint(vec![Figure { name: "files".to_owned(), value, limit }]);
+            let footprint = |value| Footprint(vec![Figure { limit, ..Figure::new("files", value) }]);
             assert_eq!(footprint(value).compare(&footprint(100))[0].0, is_within, "{value} of {limit:?}");
         }
+    }
+
+    #[test]
+    fn memory_may_grow_by_what_the_new_orders_take() {
+        let footprint = |value, for_orders| Footprint(vec![Figure { for_orders, ..Figure::new("memory", value) }]);
+        assert_eq!([130, 131].map(|value| footprint(value, 50).compare(&footprint(100, 20))[0].0), [true, false]);
     }
 }

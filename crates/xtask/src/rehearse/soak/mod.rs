@@ -39,15 +39,16 @@ pub fn play(stage: &mut Stage, scenes: &[&Scene], duration: Duration) -> Vec<Row
     let mut pairs = Pairs::new(scenes.iter().filter_map(|scene| Repeatable::of(scene)).collect(), stage.options.seed.unwrap_or(1));
     let begin = Instant::now();
     let mut baseline = None;
-    while begin.elapsed() < duration {
-        let pair = pairs.draw();
+    while let Some(pair) = pairs.draw().filter(|_| begin.elapsed() < duration) {
         let name = pair.iter().map(|scene| scene.name).collect::<Vec<_>>().join(" + ");
         println!("minute {}: {name}", begin.elapsed().as_secs() / 60);
         let start = Instant::now();
         let played = play_together(stage, &pair);
+        // A scene that has broken off has left its objects, and would fail again because of them.
+        played.iter().filter(|(_, result)| result.is_err()).for_each(|(name, _)| pairs.retire(name));
         let settled = stage.settle();
         let can_go_on = settled.is_ok();
-        rows.push(conclude(stage, &name, start, played.into_iter().chain([settled])));
+        rows.push(conclude(stage, &name, start, played.into_iter().map(|(_, result)| result).chain([settled])));
         if !can_go_on {
             rows.push(Row::skipped("footprint"));
             return rows;
@@ -57,7 +58,7 @@ pub fn play(stage: &mut Stage, scenes: &[&Scene], duration: Duration) -> Vec<Row
         }
     }
     let start = Instant::now();
-    let compared = baseline.context("no scene was played").flatten().and_then(|baseline| {
+    let compared = baseline.context("the soak has ended early").flatten().and_then(|baseline| {
         for (is_within, line) in Footprint::at_rest(stage)?.compare(&baseline) {
             if is_within { stage.note(line) } else { stage.check(false, line) }
         }
@@ -67,8 +68,8 @@ pub fn play(stage: &mut Stage, scenes: &[&Scene], duration: Duration) -> Vec<Row
     rows
 }
 
-fn play_together(stage: &Stage, pair: &[Repeatable]) -> Vec<Result<()>> {
-    let play = |scene: &Repeatable| (scene.script)(stage).context(scene.name);
+fn play_together(stage: &Stage, pair: &[Repeatable]) -> Vec<(&'static str, Result<()>)> {
+    let play = |scene: &Repeatable| (scene.name, (scene.script)(stage).context(scene.name));
     // A node ends with the thread that has started it.
     let (here, elsewhere): (Vec<_>, Vec<_>) = pair.iter().partition(|scene| scene.claims.contains(&Claim::Machine));
     thread::scope(|scope| {

@@ -33,22 +33,27 @@ pub struct Pairs {
 }
 
 impl Pairs {
-    /// `all` is not empty.
     pub fn new(all: Vec<Repeatable>, seed: u64) -> Self {
         Self { all, deck: Vec::new(), random: seed }
     }
 
-    /// Two scenes, or one that no other fits.
-    pub fn draw(&mut self) -> Vec<Repeatable> {
+    /// Draws the scene no more.
+    pub fn retire(&mut self, name: &str) {
+        self.all.retain(|scene| scene.name != name);
+        self.deck.retain(|scene| scene.name != name);
+    }
+
+    /// Two scenes, or one that no other fits. None when all are retired.
+    pub fn draw(&mut self) -> Option<Vec<Repeatable>> {
         if self.deck.is_empty() {
             self.deck.clone_from(&self.all);
         }
-        let first = self.choose(self.deck.clone()).expect("there is a scene");
+        let first = self.choose(self.deck.clone())?;
         let fitting = |scenes: &[Repeatable]| scenes.iter().copied().filter(|scene| scene.fits(&first)).collect();
         let second = self.choose(fitting(&self.deck)).or_else(|| self.choose(fitting(&self.all)));
         let pair: Vec<_> = [first].into_iter().chain(second).collect();
         self.deck.retain(|scene| pair.iter().all(|drawn| drawn.name != scene.name));
-        pair
+        Some(pair)
     }
 
     fn choose(&mut self, scenes: Vec<Repeatable>) -> Option<Repeatable> {
@@ -70,7 +75,7 @@ mod tests {
         let all: Vec<_> = scenes::select(&[]).unwrap().into_iter().filter_map(Repeatable::of).collect();
         let order = |seed| {
             let mut pairs = Pairs::new(all.clone(), seed);
-            let drawn: Vec<_> = all.iter().map(|_| pairs.draw()).collect();
+            let drawn: Vec<_> = all.iter().map(|_| pairs.draw().unwrap()).collect();
             assert!(drawn.iter().all(|pair| matches!(pair[..], [first, second] if first.fits(&second))));
             drawn.concat().iter().map(|scene| scene.name).collect::<Vec<_>>()
         };
@@ -79,5 +84,8 @@ mod tests {
             assert_eq!(order(seed), order(seed));
             assert_ne!(order(seed), order(seed + 1));
         }
+        let mut pairs = Pairs::new(all.clone(), 1);
+        all.iter().for_each(|scene| pairs.retire(scene.name));
+        assert!(pairs.draw().is_none());
     }
 }
