@@ -86,7 +86,7 @@ async fn a_backup_of_0_3_has_its_new_fields_and_the_last_lines_of_a_run() {
     let read = || async { raw::get(&node.http, "options.localhost", "/changed").await.ok().filter(|answer| answer.status == 200) };
     assert_eq!(eventually("a local read", read).await.body, "late");
     let run = view(&node, "get job report").await["status"]["job"]["runs"][0].take();
-    assert!(run["state"] == "failed" && run["failure"].to_string().contains("last-words"), "{run}");
+    assert!(run["state"] == "failed" && run["lastLines"].to_string().contains("last-words"), "{run}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
