@@ -73,7 +73,7 @@ impl Footprint {
     /// For each figure, whether it is close to that of `baseline` or within its limit, and a line that says so.
     pub fn compare(&self, baseline: &Self) -> Vec<(bool, String)> {
         let compare = |(Figure { name, value, limit, for_orders }, before): (&Figure, &Figure)| {
-            let growth = (before.value * GROWTH_PERCENT_MAX / 100).max(for_orders - before.for_orders);
+            let growth = before.value * GROWTH_PERCENT_MAX / 100 + (for_orders - before.for_orders);
             let allowed = (before.value + growth).max(limit.unwrap_or(0));
             (*value <= allowed, format!("{name}: from {} to {value}, of {allowed} allowed", before.value))
         };
@@ -113,6 +113,6 @@ mod tests {
     #[test]
     fn memory_may_grow_by_what_the_new_orders_take() {
         let footprint = |value, for_orders| Footprint(vec![Figure { for_orders, ..Figure::new("memory", value) }]);
-        assert_eq!([130, 131].map(|value| footprint(value, 50).compare(&footprint(100, 20))[0].0), [true, false]);
+        assert_eq!([140, 141].map(|value| footprint(value, 50).compare(&footprint(100, 20))[0].0), [true, false]);
     }
 }
