@@ -7,7 +7,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
     sync::{
-        Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc, Condvar, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU8, Ordering::SeqCst},
     },
     task::{Context, Wake, Waker},
@@ -27,8 +27,6 @@ use crate::{
 pub(crate) struct BackgroundPool {
     shared: Arc<Shared>,
     threads: usize,
-    /// Whether the booked lane runs. Started for the first program with a booking.
-    has_booked_lane: OnceLock<bool>,
 }
 
 /// A future in the pool.
@@ -69,18 +67,13 @@ const WOKEN: u8 = 3;
 const ENDED: u8 = 4;
 
 impl BackgroundPool {
-    /// Starts the threads of idle priority. None when the system has no more.
+    /// Starts the threads. Those for bookings inherit the caller's priority. None when the system has no more.
     pub(crate) fn start(threads: usize) -> Option<Self> {
-        let (queue, aborted) = (FairQueue::new(), VecDeque::new());
+        let (queue, aborted) = (FairQueue::new(threads), VecDeque::new());
         let state = State { queue, aborted, spare_sleepers: 0, booked_sleepers: 0, booked_alarm_nanos: None, is_closed: false };
         let shared = Arc::new(Shared { state: Mutex::new(state), spare_work: Condvar::new(), booked_work: Condvar::new() });
-        let pool = Self { shared, threads, has_booked_lane: OnceLock::new() };
-        pool.start_lane(Lane::Spare, "background").then_some(pool)
-    }
-
-    /// Starts the threads for bookings, which inherit the caller's priority. False when the system has no more.
-    pub(crate) fn start_booked_lane(&self) -> bool {
-        *self.has_booked_lane.get_or_init(|| self.start_lane(Lane::Booked, "booked"))
+        let pool = Self { shared, threads };
+        (pool.start_lane(Lane::Spare, "background") && pool.start_lane(Lane::Booked, "booked")).then_some(pool)
     }
 
     /// Number of threads of a lane on this machine.
@@ -88,7 +81,7 @@ impl BackgroundPool {
         thread::available_parallelism().map_or(1, NonZeroUsize::get)
     }
 
-    /// Each poll of `future` is a turn. A booked `claim` needs [`Self::start_booked_lane`].
+    /// Each poll of `future` is a turn.
     pub(crate) fn spawn(&self, claim: Claim, future: impl Future<Output = ()> + Send + 'static) -> PoolHandle {
         let (phase, is_aborted, pool) = (AtomicU8::new(WAITING), AtomicBool::new(false), Arc::clone(&self.shared));
         let task = Arc::new(PoolTask { future: Mutex::new(Some(Box::pin(future))), phase, is_aborted, claim, pool });
@@ -106,7 +99,7 @@ impl BackgroundPool {
             let (shared, is_first) = (Arc::clone(&self.shared), *index == 0);
             let run = move || {
                 match lane {
-                    // Idle threads get almost no time on a busy machine, but every guest must end eventually. So one thread
+                    // Idle threads get almost no time on a busy machine, but aborted guests hold memory. So one thread
                     // has the lowest normal priority: it takes 1.5 % of a processor.
                     Lane::Spare if is_first => set_lowest_nice(),
                     Lane::Spare => set_idle_scheduling(),
@@ -163,7 +156,7 @@ impl Shared {
             again.into_iter().for_each(|task| state.push(task));
         }
         // Entries of ended tasks refer to the pool.
-        state.queue = FairQueue::new();
+        state.queue.clear();
         state.aborted.clear();
     }
 
@@ -319,6 +312,9 @@ mod tests {
     fn occupy(pool: &BackgroundPool) -> mpsc::Sender<()> {
         let ((release, released), (began, has_begun)) = (mpsc::channel(), mpsc::channel());
         pool.spawn(claim(0, false), async move {
+            while thread::current().name() != Some("background") {
+                tokio::task::yield_now().await;
+            }
             began.send(()).unwrap();
             let _ = released.recv();
         });
@@ -326,21 +322,22 @@ mod tests {
         release
     }
 
-    /// It needs more than its booking can save.
+    /// Each needs more than its booking has saved.
     #[test]
-    fn booked_guest_needs_no_spare_thread() {
-        let pool = BackgroundPool::start(1).unwrap();
-        assert!(pool.start_booked_lane());
-        let _occupied = occupy(&pool);
-        let (ended, has_ended) = mpsc::channel();
-        pool.spawn(claim(1, true), async move {
-            let begin = read_clock(ClockId::ThreadCPUTime);
-            while read_clock(ClockId::ThreadCPUTime) - begin < limits::BOOKING_SAVED_NANOS_MAX / 8 {
-                tokio::task::yield_now().await;
-            }
-            ended.send(thread::current().name().map(str::to_owned)).unwrap();
-        });
-        assert_eq!(has_ended.recv_timeout(DEADLINE).unwrap().as_deref(), Some("booked"));
+    fn no_guest_needs_a_spare_thread() {
+        for (is_booked, cpu_nanos) in [(true, limits::BOOKING_SAVED_NANOS_MAX / 8), (false, limits::BOOKING_SAVED_NANOS_MAX / 80)] {
+            let pool = BackgroundPool::start(1).unwrap();
+            let _occupied = occupy(&pool);
+            let (ended, has_ended) = mpsc::channel();
+            pool.spawn(claim(1, is_booked), async move {
+                let begin = read_clock(ClockId::ThreadCPUTime);
+                while read_clock(ClockId::ThreadCPUTime) - begin < cpu_nanos {
+                    tokio::task::yield_now().await;
+                }
+                ended.send(thread::current().name().map(str::to_owned)).unwrap();
+            });
+            assert_eq!(has_ended.recv_timeout(DEADLINE).unwrap().as_deref(), Some("booked"));
+        }
     }
 
     #[test]
@@ -349,6 +346,8 @@ mod tests {
         let occupied = occupy(&pool);
         let (memory, (seen, has_seen)) = (Arc::new(()), mpsc::channel());
         let holders = Arc::downgrade(&memory);
+        // No turn is left for the booked lane.
+        pool.shared.state().queue.charge(claim(0, false).instance, Lane::Booked, u64::MAX, 0);
         pool.spawn(claim(1, false), async { panic!("a host call") });
         pool.spawn(claim(1, false), async move { seen.send(holders.strong_count()).unwrap() });
         let hold = async move {

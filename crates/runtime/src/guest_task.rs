@@ -101,14 +101,13 @@ impl GuestShare {
     /// The share of a program whose instances have `cpu` each.
     pub(crate) fn new(executors: &Arc<GuestExecutors>, cpu: CpuMillis, is_task: bool) -> Arc<Self> {
         static PROGRAMS: AtomicU64 = AtomicU64::new(0);
-        let books = cpu > CPU_UNBOOKED_MAX;
-        let is_booked = books && executors.background().is_some_and(BackgroundPool::start_booked_lane);
+        let is_booked = cpu > CPU_UNBOOKED_MAX;
         let instance = InstanceKey { program: PROGRAMS.fetch_add(1, Relaxed), ordinal: 0 };
         Arc::new(Self {
             executors: Arc::clone(executors),
             claim: Claim { instance, cpu_millis: cpu.0.max(1), is_booked },
             // Otherwise `parallelism` would multiply a share that costs nothing.
-            is_pooled: is_task && !books,
+            is_pooled: is_task && !is_booked,
             io: IoBudget::new(BackgroundPool::threads()),
         })
     }

@@ -122,6 +122,9 @@ pub(crate) const CPU_REPORT_NANOS: u64 = 1_000_000;
 /// Nice value of the one background thread that always gets some processor time: the lowest priority.
 pub(crate) const BACKGROUND_NICE: i32 = 19;
 
+/// What the instances without a booking have booked together, in thousandths of each processor. Short requests keep 95 %.
+pub(crate) const COMMON_BOOKING_MILLIS: u32 = 50;
+
 /// Time of its share that an instance saves while it does not compute. A request after a pause then goes first, and at
 /// the default share delays others by 10 ms at most.
 pub(crate) const SHARE_SAVED_NANOS_MAX: u64 = 100_000_000;

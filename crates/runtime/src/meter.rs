@@ -465,6 +465,10 @@ mod tests {
         assert!(metrics.is_cpu_heavy());
     }
 
+    fn is_in_pool() -> bool {
+        matches!(std::thread::current().name(), Some("background" | "booked"))
+    }
+
     /// Every request must start in the background pool.
     #[tokio::test]
     async fn cpu_heavy_component_stays_in_background() {
@@ -475,7 +479,7 @@ mod tests {
             let meter = CpuMeter::new(Duration::from_secs(1), Arc::clone(&metrics), meter(Duration::ZERO).0.log().clone());
             let of = Arc::clone(&meter);
             let work = async move {
-                assert_eq!(std::thread::current().name(), Some("background"), "request {number}");
+                assert!(is_in_pool(), "request {number}");
                 use_heavy_cpu(&of);
                 GuestExit::from(Ok(()))
             };
@@ -506,7 +510,7 @@ mod tests {
         let (meter, metrics) = heavy_meter();
         let of = Arc::clone(&meter);
         let work = async move {
-            while std::thread::current().name() == Some("background") {
+            while is_in_pool() {
                 of.count_body_frame(&megabyte());
                 tokio::task::yield_now().await;
             }
