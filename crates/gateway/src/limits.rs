@@ -202,6 +202,9 @@ pub const RECHECK_WAIT_MIN: Duration = Duration::from_secs(1);
 /// How long a gateway reports that a new revision has had no room for a request: longer than the default wait in a queue.
 pub const OVERLOAD_REMEMBERED: Duration = Duration::from_secs(15);
 
+/// From when an overload of a new revision may fail its gate. The autoscaler has had its chance by then.
+pub const OVERLOAD_LASTING: Duration = Duration::from_secs(30);
+
 /// A client that leaves before this time says nothing about a revision. Services give each other a few hundred milliseconds.
 pub const ABANDONED_AFTER: Duration = Duration::from_millis(100);
 

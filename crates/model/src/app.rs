@@ -241,6 +241,18 @@ pub struct Resources {
     pub cpu_time: Millis,
 }
 
+impl Resources {
+    /// Whether an instance may have to turn away requests that it would answer with `other`.
+    pub fn has_less_room_than(&self, other: &Self) -> bool {
+        self.instance_memory < other.instance_memory
+            || self.reserve < other.reserve
+            || self.cpu < other.cpu
+            || self.max_in_flight < other.max_in_flight
+            || self.queue_length < other.queue_length
+            || self.queue_wait < other.queue_wait
+    }
+}
+
 /// What an app that was written down before the field existed has.
 fn default_cpu_time() -> Millis {
     Resources::default().cpu_time

@@ -10,7 +10,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    app::{App, Component, Route, Source},
+    app::{App, Component, Resources, Route, Source},
     booking::BookingRange,
     cron::CronTrigger,
     egress::EgressRule,
@@ -175,10 +175,9 @@ impl Frozen {
         !self.loses_auth_in(other) && (own.iter().all(|route| route.auth.is_none()) || others.iter().all(is_known))
     }
 
-    /// Whether `component` has other `resources` in `earlier`.
-    pub fn has_other_resources_than(&self, earlier: &Self, component: &Name) -> bool {
-        let resources = |frozen: &Self| Some(frozen.parsed_component(component)?.resources);
-        resources(self).zip(resources(earlier)).is_some_and(|(own, earlier)| own != earlier)
+    /// The `resources` of `component`.
+    pub fn resources(&self, component: &Name) -> Option<Resources> {
+        Some(self.parsed_component(component)?.resources)
     }
 
     fn parsed_component(&self, name: &Name) -> Option<Component> {

@@ -47,6 +47,9 @@ pub struct Evidence {
     pub is_untested: bool,
     /// Lately the new revision has had no room for a write, or for a read that the old one then answered.
     pub is_overloaded: bool,
+    /// That has gone on for long, and for more requests than the gate tolerates.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stays_overloaded: bool,
     /// Recent answers of the old revision, also from before the release.
     pub old: Tally,
     /// Answers of the old revision since the release began or became suspect.
@@ -322,6 +325,7 @@ impl Evidence {
         self.is_stalled |= other.is_stalled;
         self.is_untested |= other.is_untested;
         self.is_overloaded |= other.is_overloaded;
+        self.stays_overloaded |= other.stays_overloaded;
         self.failure = self.failure.take().or_else(|| other.failure.clone());
     }
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use model::{
     Code,
+    app::Resources,
     gate::{Evidence, Tally, Verdict},
     id::{Digest, Name, RevisionNumber, Timestamp},
     rollout::RolloutSpec,
@@ -155,6 +156,9 @@ impl<'a> ReleasePlanner<'a> {
                 let cause = self.state.acme_failure(host).map(|failure| format!(": {}", failure.message)).unwrap_or_default();
                 return Some(self.fail(format!("it redirects to {host}, which has got no certificate{cause}")));
             }
+            if let Some(name) = self.shrunk_component() {
+                return Some(self.fail(format!("{name} keeps turning requests away with its smaller `resources`")));
+            }
             if let Some(name) = self.unready_component() {
                 return Some(self.fail(format!("{name} had no ready instance for {}s", UNREADY_MILLIS / 1_000)));
             }
@@ -274,6 +278,12 @@ impl<'a> ReleasePlanner<'a> {
         Some(digest[digest.len() - PREVIEW_DIGITS..].to_owned())
     }
 
+    /// A component that has lost room which it needs.
+    fn shrunk_component(&self) -> Option<&'a Name> {
+        let has_shrunk = |name: &Name| resources(self.state, self.app, name).is_some_and(|(new, old)| new.has_less_room_than(&old));
+        self.evidence.iter().filter(|(_, one)| one.stays_overloaded).map(|(name, _)| name).find(|name| has_shrunk(name))
+    }
+
     /// A component that has been without a ready instance for long during the watch, while the standby has one. Only
     /// instances from before the switch and failed ones count: a replacement for a lost node may still compile.
     fn unready_component(&self) -> Option<&'a Name> {
@@ -332,9 +342,13 @@ impl<'a> ReleasePlanner<'a> {
 
 /// Whether `component` lacks room that it may have had before. With the same `resources`, an overload says nothing about a revision.
 pub fn is_starved(state: &State, app: &AppRecord, component: &Name, evidence: &Evidence) -> bool {
-    let frozen = |number| state.revision(&app.id, number).map(|revision| &revision.frozen);
-    evidence.is_overloaded
-        && frozen(app.wanted).zip(app.fallback().and_then(frozen)).is_some_and(|(new, old)| new.has_other_resources_than(old, component))
+    evidence.is_overloaded && resources(state, app, component).is_some_and(|(new, old)| new != old)
+}
+
+/// The `resources` of `component` in the wanted revision, and in the one to which a rollback returns.
+fn resources(state: &State, app: &AppRecord, component: &Name) -> Option<(Resources, Resources)> {
+    let of = |number| state.revision(&app.id, number)?.frozen.resources(component);
+    of(app.wanted).zip(of(app.fallback()?))
 }
 
 /// Also names the other components that fail: the fault of a caller is often that of its callee.

@@ -21,10 +21,13 @@ use tokio::{
 };
 
 use crate::{
-    limits::{ABANDONED_AFTER, OVERLOAD_REMEMBERED, TIMEOUT_CONTROLS_MAX, TRIAL_SAFE_ANSWERS, TRIAL_SAFE_ONLY},
+    limits::{ABANDONED_AFTER, TIMEOUT_CONTROLS_MAX, TRIAL_SAFE_ANSWERS, TRIAL_SAFE_ONLY},
     policy::issuer_keys::IssuerKeys,
     random,
-    release::stall::{Drawn, PROBE_ONE_IN, PathKeys, Stalls},
+    release::{
+        overload::Overload,
+        stall::{Drawn, PROBE_ONE_IN, PathKeys, Stalls},
+    },
 };
 
 /// Each with its URL.
@@ -64,8 +67,7 @@ struct Counted {
     /// Requests to leave to the old revision before the next one is tried.
     trial_gap: usize,
     stalls: Stalls,
-    /// When the new revision last had no room for a request.
-    overloaded_at: Option<Instant>,
+    overload: Option<Overload>,
     /// The issuers that only the new revision has.
     issuers: NewIssuers,
 }
@@ -114,7 +116,9 @@ impl ReleaseCounts {
             let mut evidence = counted.evidence.clone();
             evidence.is_stalled = counted.stalls.is_undecided(Instant::now());
             evidence.is_untested |= evidence.verdict == Verdict::Passing && counted.stalls.relies_on_old();
-            evidence.is_overloaded = counted.overloaded_at.is_some_and(|at| at.elapsed() < OVERLOAD_REMEMBERED);
+            let overload = counted.overload.filter(|overload| overload.is_recent(Instant::now()));
+            evidence.is_overloaded = overload.is_some();
+            evidence.stays_overloaded = overload.is_some_and(|one| one.is_lasting(&self.shared.gate, evidence.new_total.answered));
             for (issuer, keys) in counted.issuers.iter().filter(|(_, keys)| keys.is_empty()) {
                 evidence.is_stalled = true;
                 evidence.fault =
@@ -159,7 +163,8 @@ impl Counter {
     }
 
     pub(crate) fn note_overload(&self) {
-        self.lock().overloaded_at = Some(Instant::now());
+        let mut counted = self.lock();
+        counted.overload = Some(Overload::with_request(counted.overload, counted.evidence.new_total.answered, Instant::now()));
     }
 
     /// `None` unless requests for `path` hang.

@@ -6,6 +6,7 @@ pub(crate) mod choice;
 pub(crate) mod cookies;
 pub(crate) mod counts;
 pub(crate) mod mark;
+mod overload;
 pub(crate) mod stall;
 
 use std::{

@@ -121,7 +121,13 @@ fn lends_no_file_that_needed_auth_to_another_route() {
 #[test]
 fn compares_the_resources_of_a_component() {
     let frozen = |fields: &str| freeze(&app(&format!("{DIGEST}\n      {fields}"))).expect("the source is a digest");
-    for (fields, differ) in [("config: {a: b}", false), ("resources: {queue: {wait: 1s}}", true), ("resources: {memory: 8Mi}", true)] {
-        assert_eq!(frozen(fields).has_other_resources_than(&frozen(""), &"web".parse().expect("a name")), differ, "{fields}");
+    let resources =
+        |fields: &str| frozen(&format!("resources: {{{fields}}}")).resources(&"web".parse().expect("a name")).expect("it exists");
+    for less in ["instanceMemory: 128Mi", "cpu: 50m", "maxInFlight: 10", "queue: {length: 10}", "queue: {wait: 1s}"] {
+        assert!(resources(less).has_less_room_than(&resources("")), "{less}");
+        assert!(!resources("").has_less_room_than(&resources(less)), "{less}");
+    }
+    for same in ["", "memory: 8Mi", "memory: 128Mi", "timeout: 10s"] {
+        assert!(!resources(same).has_less_room_than(&resources("")), "{same}");
     }
 }

@@ -1,12 +1,13 @@
-//! The commands of scripts that concern releases.
+//! The commands of scripts that concern releases, and the rules of a release that need a whole manifest.
 
 use model::{
-    gate::{Answer, FailedRequest},
-    id::ComponentId,
+    gate::{Answer, Evidence, FailedRequest},
+    id::{ComponentId, Digest, RevisionNumber},
+    manifest::{self, Document},
     quantity::Millis,
     rollout::{RolloutSpec, Step, Strategy},
 };
-use state::command::{Change, SteerAction, SteerRollout};
+use state::command::{Change, Deploy, SteerAction, SteerRollout};
 
 use crate::support::TestCluster;
 
@@ -56,4 +57,41 @@ pub fn steer(verb: &str, app: &str, flags: &[&str]) -> Change {
         _ => SteerAction::Abort,
     };
     Change::SteerRollout(SteerRollout { app: app.parse().expect("an app"), revision: None, action })
+}
+
+/// Deploys the app `web`, and plans until nothing is left to do.
+fn deploy_with_resources(cluster: &mut TestCluster, version: u8, resources: &str) {
+    let component = format!("{{source: '{}', resources: {{{resources}}}}}", Digest([version; 32]));
+    let text = format!("apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: web}}\nspec: {{components: {{web: {component}}}}}\n");
+    let documents = manifest::parse(&text, "app.yaml", &Default::default()).expect("a manifest");
+    let [Document::App(app)] = documents.as_slice() else { panic!("one app") };
+    cluster.request(Change::Deploy(Deploy::of(app).expect("the source is a digest"))).expect("the app is accepted");
+    settle(cluster);
+}
+
+fn settle(cluster: &mut TestCluster) {
+    for _ in 0..5 {
+        let plan = cluster.plan();
+        cluster.apply_plan(plan);
+        cluster.run_workers(|_| false);
+    }
+}
+
+#[test]
+fn a_lasting_overload_rolls_back_only_a_revision_with_less_room() {
+    for (resources, stays_overloaded, serving, is_watched) in
+        [("maxInFlight: 2", true, 1, false), ("maxInFlight: 2", false, 2, true), ("maxInFlight: 200", true, 2, true), ("", true, 2, false)]
+    {
+        let (mut cluster, web) = (TestCluster::new(), "default/web/web".parse::<ComponentId>().expect("a component"));
+        cluster.join("one", 1 << 30);
+        deploy_with_resources(&mut cluster, 1, "");
+        deploy_with_resources(&mut cluster, 2, resources);
+        let mut evidence = Evidence::default();
+        (evidence.is_overloaded, evidence.stays_overloaded) = (true, stays_overloaded);
+        cluster.observed.releases.evidence.insert(web.app.clone(), [(web.component, evidence)].into());
+        cluster.now.0 += RolloutSpec::usual().watch.0;
+        settle(&mut cluster);
+        let app = cluster.state.app(&web.app).expect("the app exists");
+        assert_eq!((app.serving, app.standby().is_some()), (Some(RevisionNumber(serving)), is_watched), "{resources} {stays_overloaded}");
+    }
 }
