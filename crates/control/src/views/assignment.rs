@@ -23,7 +23,10 @@ use state::{
     record::Unserved,
 };
 
-use crate::{acme, views::limits::EARLIER_SITES_MAX};
+use crate::{
+    acme,
+    views::{failed_auth::FailedAuth, limits::EARLIER_SITES_MAX},
+};
 
 /// Parsed apps and opened Secrets.
 pub trait AssignmentSources {
@@ -96,7 +99,12 @@ pub(super) fn assigned(
 }
 
 fn release(state: &State, record: &AppRecord, serving: &[AssignedRoute], sources: &impl AssignmentSources) -> Option<AssignedRelease> {
-    let (release, new, old) = (record.release.as_deref(), state.revision(&record.id, record.wanted)?, record.fallback()?);
+    let (release, old) = match FailedAuth::of(state, record, |revision| sources.app(revision)) {
+        // Gateways then treat the failed revision like one that is not ready yet.
+        Some(FailedAuth::Holds) => (None, record.serving?),
+        Some(FailedAuth::Lifted) | None => (record.release.as_deref(), record.fallback()?),
+    };
+    let new = state.revision(&record.id, record.wanted)?;
     let spec = new.frozen.rollout();
     // An ordinary apply has no release until its revision is ready.
     let (split, second) = match *release.map_or(&Stage::Preparing, |release| &release.stage) {

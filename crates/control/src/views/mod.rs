@@ -8,6 +8,7 @@ pub mod assignment_table;
 pub mod capacity;
 mod change_order;
 pub mod endpoints;
+mod failed_auth;
 pub mod gauges;
 pub mod jobs;
 pub mod live_reports;

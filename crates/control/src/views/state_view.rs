@@ -27,7 +27,7 @@ use scheduler::{
 };
 use state::{AppRecord, Event, EventKind, NodeRecord, Placement, Rollout, SecretRecord, State, command::Availability};
 
-use crate::views::{app_cache::AppCache, deletion, jobs, release, reports::WorkerReports};
+use crate::views::{app_cache::AppCache, deletion, failed_auth::FailedAuth, jobs, release, reports::WorkerReports};
 
 /// The nodes where every recent request to a component failed.
 type FailingNodes<'a> = BTreeMap<&'a ComponentId, Vec<String>>;
@@ -99,9 +99,7 @@ impl StateView {
         let urls = self.urls(app);
         let release = release::view(&self.state, &self.observed, record, urls.first().map(String::as_str));
         let mut rollout = rollout(record, &components, &waits);
-        if self.has_reopened_routes(record) {
-            rollout.message.push_str("; the routes to which it added `auth` are open again");
-        }
+        rollout.message.extend(FailedAuth::of(&self.state, record, |revision| self.apps.get(revision)).map(FailedAuth::describe));
         if let Some(release) = release.as_ref().filter(|release| record.is_switching() && (waits.is_empty() || release.paused)) {
             rollout.message.clone_from(&release.message);
         }
@@ -125,12 +123,6 @@ impl StateView {
             still_calls: self.earlier_callees(record),
             deleting: record.is_deleting,
         }
-    }
-
-    fn has_reopened_routes(&self, record: &AppRecord) -> bool {
-        let frozen = |number| self.state.revision(&record.id, number).map(|revision| &revision.frozen);
-        matches!(record.rollout, Rollout::Failed { .. })
-            && frozen(record.wanted).zip(record.serving.and_then(frozen)).is_some_and(|(failed, serving)| failed.loses_auth_in(serving))
     }
 
     fn earlier_callees(&self, record: &AppRecord) -> Vec<AppId> {

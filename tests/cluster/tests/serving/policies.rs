@@ -338,6 +338,29 @@ async fn a_route_that_a_canary_has_closed_does_not_open_by_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_failed_apply_opens_only_what_it_has_closed() {
+    let node = Node::start().await;
+    set_key(&node, "ada", KEY);
+    node.apply(&app("versioned", "", "env: {VERSION: open}", "")).expect(0);
+    node.write("broken.yaml", &app("versioned", BY_KEYS, "resources: {memory: 64Ki}", ""));
+    let fail = |saying: &str| {
+        let failed = run(&node, "apply -f broken.yaml");
+        assert!(failed.code != 0 && format!("{}{}", failed.out, failed.err).contains(saying), "{failed:#?}");
+    };
+    fail("are open again");
+    until_answered(&node, &[], 200).await;
+
+    node.apply(&app("versioned", BY_KEYS, "env: {VERSION: canary}", "steps: [{weight: 50}]")).expect(0);
+    check_guarded(&node, "canary").await;
+    fail("its `auth` still holds");
+    eventually("the canary to end", || async { (node.json("get app api")["status"]["instances"].as_array()?.len() == 1).then_some(()) })
+        .await;
+    check_guarded(&node, "open").await;
+    run(&node, "rollout undo app/api").expect(0);
+    assert_eq!(until_answered(&node, &[], 200).await.body, "open");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_flood_of_unknown_keys_causes_few_fetches_of_a_named_key_set() {
     let (node, issuer, begin) = (Node::start().await, Issuer::start().await, Instant::now());
     issuer.publish(Some(1));
