@@ -137,7 +137,8 @@ pub fn unsupported_demotion(state: &State) -> Option<Problem> {
 #[cfg(test)]
 mod tests {
     use state::command::{
-        CRON_SCHEMA, EDGE_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, PROVIDER_SCHEMA, REBALANCE_SCHEMA, SCHEDULING_SCHEMA, STORE_SCHEMA,
+        BOOKING_SCHEMA, CRON_SCHEMA, EDGE_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, PROVIDER_SCHEMA, REBALANCE_SCHEMA, SCHEDULING_SCHEMA,
+        STORE_SCHEMA,
     };
 
     use super::*;
@@ -147,6 +148,25 @@ mod tests {
     fn refuses_a_provider_beside_an_old_node() {
         assert_eq!(unsupported_provider(&cluster(PROVIDER_SCHEMA - 1)).map(|problem| problem.code).as_deref(), Some("E0414"));
         assert!(unsupported_provider(&cluster(PROVIDER_SCHEMA)).is_none());
+    }
+
+    #[test]
+    fn refuses_serial_javascript_of_wasi_03_beside_an_old_node() {
+        let (new, old) = ("wasi:http/handler@0.3.0", "wasi:http/incoming-handler@0.2.0");
+        for (schema, mode, language, export, is_refused) in [
+            (BOOKING_SCHEMA - 1, "serial", "JavaScript", new, true),
+            (BOOKING_SCHEMA, "serial", "JavaScript", new, false),
+            (BOOKING_SCHEMA - 1, "concurrent", "JavaScript", new, false),
+            (BOOKING_SCHEMA - 1, "serial", "Rust", new, false),
+            (BOOKING_SCHEMA - 1, "serial", "JavaScript", old, false),
+        ] {
+            let app = app("shop", &format!("web: {{source: \"SOURCE\", reuse: {{mode: {mode}}}}}"));
+            let facts = Inspection::from_names(1, model::id::Digest::of(b""), Some(language.to_owned()), &[], &[export.to_owned()]);
+            let inspections = vec![("web".parse().expect("a name"), Some(std::sync::Arc::new(Ok(facts))))];
+            let checked = ValidatedApp { document: 0, app, inspections, declared_sizes: Vec::new() };
+            let code = unsupported_serial_javascript(&cluster(schema), &checked).map(|problem| problem.code);
+            assert_eq!(code.as_deref(), is_refused.then_some("E0414"), "{schema} {mode} {language} {export}");
+        }
     }
 
     #[test]

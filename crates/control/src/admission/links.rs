@@ -121,11 +121,14 @@ pub(crate) mod tests {
     };
     use state::{
         FOUNDER,
-        command::{Change, Command, CommandV1, Deploy, FoundCluster, Locality, NodeAddresses, NodeFacts, NodeKeys, SCHEMA, SealedBytes},
+        command::{
+            Change, Command, CommandV1, Deploy, FoundCluster, Locality, NodeAddresses, NodeFacts, NodeKeys, Plan, PlanStep, SCHEMA,
+            SealedBytes,
+        },
     };
 
     use super::*;
-    use crate::admission::documents::ValidatedApp;
+    use crate::{admission::documents::ValidatedApp, views::fixture};
 
     pub(crate) fn app(name: &str, components: &str) -> App {
         let text = format!("apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: {name}}}\nspec: {{components: {{{components}}}}}\n");
@@ -174,6 +177,22 @@ pub(crate) mod tests {
         assert_eq!(codes(vec![web("own"), web("users/api"), web("mail/api")]), ["2 E0402"]);
         assert_eq!(codes(vec![web("mail/api"), app("mail", "api: {source: \"SOURCE\"}")]), Vec::<String>::new());
         assert_eq!(codes(vec![web("users/other")]), ["0 E0402"]);
+    }
+
+    #[test]
+    fn an_undo_may_link_to_a_removed_component_while_that_serves() {
+        let earlier = app("shop", "web: {source: \"SOURCE\", links: {http: {api: {to: users/api}}}}");
+        let users = app("users", "other: {source: \"SOURCE\"}");
+        let serve = |state: &mut State| {
+            let steps = vec![PlanStep::Serve { app: users.id(), revision: state.app(&users.id()).expect("deployed").wanted }];
+            fixture::apply(state, CommandV1::ApplyPlan(Plan { at: model::id::Timestamp(3), based_on: state.index(), steps }));
+        };
+        let mut state = cluster(SCHEMA);
+        serve(&mut state);
+        fixture::apply(&mut state, fixture::user_command(Change::Deploy(Deploy::of(&users).expect("its source is a digest"))));
+        assert_eq!(deleted_target_problem(&state, &earlier), None);
+        serve(&mut state);
+        assert_eq!(deleted_target_problem(&state, &earlier).map(|problem| problem.code).as_deref(), Some("E0402"));
     }
 
     #[test]

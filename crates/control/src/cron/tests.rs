@@ -8,7 +8,7 @@ use state::{
 };
 
 use super::*;
-use crate::views::fixture::{apply, deploy, founded_with, user_command, worker};
+use crate::views::fixture::{apply, deploy, founded_with, join, user_command, worker};
 
 const MINUTE: u64 = 60_000;
 
@@ -101,6 +101,21 @@ fn fires_retries_and_skips_while_a_run_is_open() {
         at 180 s: next Some(240)
     "#]]
     .assert_eq(&world.log);
+}
+
+#[test]
+fn calls_avoid_an_unfit_node() {
+    for (unfit, other) in [(0, 1), (1, 0)] {
+        let mut world = World::new("{schedule: '* * * * *'}");
+        join(&mut world.state, worker("two", 3, SCHEMA));
+        let nodes: Vec<NodeId> = world.state.nodes().map(|node| node.id).collect();
+        for _ in 0..2 {
+            let Decision { steps, .. } = world.planner.decide(&world.state, &[nodes[unfit]].into(), Timestamp(MINUTE));
+            steps.into_iter().for_each(|step| world.write(step));
+        }
+        let run = world.state.timer(&timer()).and_then(Timer::open_run).expect("an open run");
+        assert_eq!(run.phase, RunPhase::Running(nodes[other]), "{}", world.log);
+    }
 }
 
 #[test]

@@ -366,6 +366,19 @@ fn only_new_work_starts_a_run() {
     }
 }
 
+#[test]
+fn work_that_has_failed_since_its_schedule_was_removed_is_run_again() {
+    let mut world = World::new("retries: 0, schedule: {cron: '0 0 1 * *'}");
+    world.deploy("retries: 0");
+    world.failing = Some(0);
+    world.start();
+    world.work(5);
+    world.failing = None;
+    world.deploy("retries: 0, timeout: 2h");
+    world.work(5);
+    assert_eq!(world.attempts.len(), 2, "{:?}", world.runs());
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
 

@@ -3,9 +3,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use gateway::{
-    Instances, RouteRule, TableBuilder,
+    Instances, Link, RouteRule, TableBuilder,
     limits::{STALL_AFTER, TRIAL_SAFE_ONLY},
 };
+use http_body_util::{BodyExt as _, Empty};
 use model::{
     gate::{Evidence, Verdict},
     id::{Index, RevisionNumber},
@@ -252,6 +253,32 @@ async fn only_the_token_shows_a_hidden_revision_and_its_failures_are_not_counted
     let left = release.send("GET /?shoal-preview=\nCookie: shoal-preview=secret").await;
     assert!(left.body.ends_with("r1") && left.header("set-cookie").is_some_and(|cookie| cookie.contains("Max-Age=0")), "{left:?}");
     assert_eq!(release.edge.handle.release_reports(), []);
+}
+
+/// Its health checks would pass or fail by the code of the old revision.
+#[tokio::test(start_paused = true)]
+async fn a_hidden_revision_waits_for_its_own_callee() {
+    let edge = MemoryBench::with(patient(|_| {}));
+    let (callee, old, new) = (rule("hello/web", 1).component, RevisionNumber(1), RevisionNumber(2));
+    let publish = |is_new_ready: bool| {
+        let (split, gate, mut builder) = (Split::Weight(0), RolloutSpec::usual().gate, TableBuilder::new());
+        let same_triggers = Vec::new();
+        builder.release(&callee.app, ReleaseRule { id: Index(1), new, old, split, gate, falls_back: true, preview: None, same_triggers });
+        for revision in [old, new] {
+            let endpoints = if revision == old || is_new_ready { one_endpoint(1) } else { Vec::new() };
+            builder.instances(Instances { component: callee.clone(), revision, queue_length: 2, queue_wait: DEADLINE, endpoints });
+            builder.link(&callee, revision);
+        }
+        edge.handle.publish(builder.build());
+    };
+    publish(false);
+    let body = Empty::<bytes::Bytes>::new().map_err(|never| match never {}).boxed();
+    let request = http::Request::get("http://web.internal/who").body(body).expect("a request");
+    let call = tokio::spawn(edge.links.call(Link { to: callee.clone(), depth: 0, from: Some((callee.app.clone(), new)) }, request));
+    sleep(Duration::from_millis(100)).await;
+    publish(true);
+    let answer = call.await.expect("no panic").into_body().collect().await.expect("a body").to_bytes();
+    assert_eq!(answer, "hello/web.1 r2");
 }
 
 #[tokio::test(start_paused = true)]
