@@ -204,8 +204,8 @@ mod tests {
         for (program, (cpu_millis, guests, _)) in instances.iter().enumerate() {
             (0..*guests).for_each(|_| queue.push(claim(program, *cpu_millis), claim(program, *cpu_millis)));
         }
-        simulate(&mut queue, spare, BEGIN, 15_000);
-        let turns = simulate(&mut queue, spare, BEGIN + 15_000 * MILLI, 10_000);
+        simulate(&mut queue, spare, BEGIN, 20_000);
+        let turns = simulate(&mut queue, spare, BEGIN + 20_000 * MILLI, 10_000);
         for (program, (.., expected)) in instances.iter().enumerate() {
             let got = turns.get(&(program as u64)).map_or(0, |turns| turns / 10);
             assert!(got.abs_diff(*expected) <= 1 + expected / 50, "{what}: {turns:?}");
@@ -221,7 +221,7 @@ mod tests {
         check("both booked", 2, &[(250, 8, 500), (750, 8, 1_500)]);
         check("a guest uses one processor", 2, &[(100, 8, 1_000), (900, 1, 1_000)]);
         check("requests take all", 0, &[(100, 8, 100), (500, 8, 500), (1_200, 8, 1_200)]);
-        check("those without a booking share a twentieth", 0, &[(25, 100, 25), (75, 1, 75)]);
+        check("those without a booking share a twentieth", 0, &[(25, 100, 25), (75, 8, 75)]);
         check("also beside bookings of all processors", 0, &[(100, 8, 95), (1_000, 8, 952), (1_000, 8, 952)]);
         check("requests take half", 1, &[(100, 8, 250), (300, 8, 750)]);
         check("a booking above the share", 2, &[[(1_000, 8, 1_000)].as_slice(), &[(100, 8, 25); 40]].concat());

@@ -367,12 +367,15 @@ fn only_new_work_starts_a_run() {
 }
 
 #[test]
-fn work_that_has_failed_since_its_schedule_was_removed_is_run_again() {
-    let mut world = World::new("retries: 0, schedule: {cron: '0 0 1 * *'}");
-    world.deploy("retries: 0");
+fn a_failed_run_after_a_removed_schedule_is_still_open_after_the_upgrade() {
+    let mut world = World::with_schema(15, "retries: 0, schedule: {cron: '0 0 1 * *'}");
     world.failing = Some(0);
-    world.start();
+    world.deploy("retries: 0");
     world.work(5);
+    let facts = state::command::NodeFacts { schema: SCHEMA, ..world.state.node(state::FOUNDER).expect("the founder").facts() };
+    apply(&mut world.state, CommandV1::UpdateNode(state::command::UpdateNode { at: Timestamp(0), node: state::FOUNDER, facts }));
+    assert!(world.state.has_schema(SCHEMA));
+    world.settle();
     world.failing = None;
     world.deploy("retries: 0, timeout: 2h");
     world.work(5);

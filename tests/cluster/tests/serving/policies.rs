@@ -342,7 +342,7 @@ async fn a_failed_apply_opens_only_what_it_has_closed() {
     let node = Node::start().await;
     set_key(&node, "ada", KEY);
     node.apply(&app("versioned", "", "env: {VERSION: open}", "")).expect(0);
-    node.write("broken.yaml", &app("versioned", BY_KEYS, "resources: {memory: 64Ki}", ""));
+    node.write("broken.yaml", &app("hostile_start", BY_KEYS, "", ""));
     let fail = |saying: &str| {
         let failed = run(&node, "apply -f broken.yaml");
         assert!(failed.code != 0 && format!("{}{}", failed.out, failed.err).contains(saying), "{failed:#?}");
