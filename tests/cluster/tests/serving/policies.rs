@@ -342,7 +342,10 @@ async fn a_failed_apply_opens_only_what_it_has_closed() {
     let node = Node::start().await;
     set_key(&node, "ada", KEY);
     node.apply(&app("versioned", "", "env: {VERSION: open}", "")).expect(0);
-    node.write("broken.yaml", &app("hostile_start", BY_KEYS, "", ""));
+    // It fails its trial without any request, because the issuer of its second route is down.
+    let issuer = Issuer::start().await;
+    let routes = format!("{BY_KEYS}}}, {{host: {HOST}, path: /in, auth: {{jwt: {{issuer: '{}', audience: api}}}}", issuer.url);
+    node.write("broken.yaml", &app("versioned", &routes, "", ""));
     let fail = |saying: &str| {
         let failed = run(&node, "apply -f broken.yaml");
         assert!(failed.code != 0 && format!("{}{}", failed.out, failed.err).contains(saying), "{failed:#?}");
