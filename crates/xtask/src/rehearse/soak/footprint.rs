@@ -20,10 +20,14 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 const GROWTH_PERCENT_MAX: u64 = 10;
 
-/// The Store keeps every order in memory: two keys of 400 bytes, and up to four entries of its log, of 350 bytes each until that is cut.
+/// The Store keeps every order in memory: two keys, and five entries in the index of its log until that is cut.
 const KIB_PER_ORDER: u64 = 2;
 
 const MEBIBYTE: u64 = 1 << 20;
+
+/// The entries of the newest file of the Stores' log stay in memory, in buffers of up to twice their size. The file has up to 8 MiB,
+/// and may be empty at one measurement and full at the other.
+const NEWEST_LOG_FILE_KIB: u64 = (16 * MEBIBYTE) >> 10;
 
 /// Directories that are meant to grow up to a limit, with that limit for this cluster. docs/contributing/rehearsal.md gives the reasons.
 const GROWING: [(&str, u64); 4] =
@@ -37,11 +41,13 @@ struct Figure {
     limit: Option<u64>,
     /// The part of `value` that the orders may take.
     for_orders: u64,
+    /// By how much `value` rises and falls without any leak.
+    swing: u64,
 }
 
 impl Figure {
     fn new(name: &str, value: u64) -> Self {
-        Self { name: name.to_owned(), value, limit: None, for_orders: 0 }
+        Self { name: name.to_owned(), value, limit: None, for_orders: 0, swing: 0 }
     }
 }
 
@@ -58,7 +64,8 @@ impl Footprint {
             files = files.min(open_files(supervisor)?);
         }
         let for_orders = stage.traffic.acknowledged().len() as u64 * KIB_PER_ORDER;
-        let mut figures = vec![Figure { for_orders, ..Figure::new("KiB of memory", memory >> 10) }, Figure::new("open files", files)];
+        let memory = Figure { for_orders, swing: NEWEST_LOG_FILE_KIB, ..Figure::new("KiB of memory", memory >> 10) };
+        let mut figures = vec![memory, Figure::new("open files", files)];
         let data = server.shell.directory.join(DATA_DIRECTORY);
         let growing = GROWING.map(|(directory, _)| data.join(directory));
         for (directory, limit) in GROWING {
@@ -72,8 +79,8 @@ impl Footprint {
 
     /// For each figure, whether it is close to that of `baseline` or within its limit, and a line that says so.
     pub fn compare(&self, baseline: &Self) -> Vec<(bool, String)> {
-        let compare = |(Figure { name, value, limit, for_orders }, before): (&Figure, &Figure)| {
-            let growth = before.value * GROWTH_PERCENT_MAX / 100 + (for_orders - before.for_orders);
+        let compare = |(Figure { name, value, limit, for_orders, swing }, before): (&Figure, &Figure)| {
+            let growth = before.value * GROWTH_PERCENT_MAX / 100 + (for_orders - before.for_orders) + swing;
             let allowed = (before.value + growth).max(limit.unwrap_or(0));
             (*value <= allowed, format!("{name}: from {} to {value}, of {allowed} allowed", before.value))
         };
@@ -82,8 +89,15 @@ impl Footprint {
 }
 
 fn open_files(supervisor: u32) -> Result<u64> {
-    let count = |process| fs::read_dir(format!("/proc/{process}/fd")).map_or(0, Iterator::count) as u64;
-    Ok(processes::descendants(supervisor)?.into_iter().map(count).sum())
+    let descriptors =
+        processes::descendants(supervisor)?.into_iter().filter_map(|process| fs::read_dir(format!("/proc/{process}/fd")).ok());
+    let targets = descriptors.flatten().flatten().filter_map(|descriptor| fs::read_link(descriptor.path()).ok());
+    Ok(targets.filter(|target| !is_kept_log_file(target)).count() as u64)
+}
+
+/// A Raft log keeps all its files open, and the limit of its directory bounds their number. The name of a removed one ends otherwise.
+fn is_kept_log_file(target: &Path) -> bool {
+    target.extension().is_some_and(|extension| extension == "wal")
 }
 
 /// A file that is removed meanwhile has no size.
@@ -111,8 +125,14 @@ mod tests {
     }
 
     #[test]
-    fn memory_may_grow_by_what_the_new_orders_take() {
-        let footprint = |value, for_orders| Footprint(vec![Figure { for_orders, ..Figure::new("memory", value) }]);
-        assert_eq!([140, 141].map(|value| footprint(value, 50).compare(&footprint(100, 20))[0].0), [true, false]);
+    fn memory_may_grow_by_what_the_new_orders_take_and_by_its_swing() {
+        let footprint = |value, for_orders| Footprint(vec![Figure { for_orders, swing: 5, ..Figure::new("memory", value) }]);
+        assert_eq!([145, 146].map(|value| footprint(value, 50).compare(&footprint(100, 20))[0].0), [true, false]);
+    }
+
+    #[test]
+    fn a_removed_log_file_that_is_still_open_counts() {
+        let targets = ["/data/r-1.wal", "/data/r-1.wal (deleted)", "socket:[7]"];
+        assert_eq!(targets.map(|target| is_kept_log_file(Path::new(target))), [true, false, false]);
     }
 }
