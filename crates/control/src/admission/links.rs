@@ -192,7 +192,7 @@ pub(crate) mod tests {
         fixture::apply(&mut state, fixture::user_command(Change::Deploy(Deploy::of(&users).expect("its source is a digest"))));
         assert_eq!(deleted_target_problem(&state, &earlier), None);
         serve(&mut state);
-        assert_eq!(deleted_target_problem(&state, &earlier).map(|problem| problem.code).as_deref(), Some("E0402"));
+        assert_eq!(deleted_target_problem(&state, &earlier).map(|problem| problem.code).as_deref(), Some(Code::E0402.as_str()));
     }
 
     #[test]
