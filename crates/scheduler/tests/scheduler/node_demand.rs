@@ -32,15 +32,7 @@ fn deploy(cluster: &mut TestCluster, (name, instances, mebibytes, label): App<'_
         let scale = [("web".parse().expect("a name"), ScaleV1::Fixed { instances })].into();
         cluster.request(Change::SetScale(SetScale { app, scale })).expect("it is scaled");
     }
-    settle(cluster);
-}
-
-fn settle(cluster: &mut TestCluster) {
-    for _ in 0..6 {
-        let plan = cluster.plan();
-        cluster.apply_plan(plan);
-        cluster.run_workers(|_| false);
-    }
+    cluster.settle();
 }
 
 fn id(cluster: &TestCluster, name: &str) -> NodeId {
@@ -65,7 +57,7 @@ fn set_availability(cluster: &mut TestCluster, name: &str, availability: Availab
         cluster.observed.drained.insert(node);
         cluster.observed.leaving.insert(node);
     }
-    settle(cluster);
+    cluster.settle();
 }
 
 #[test]
@@ -104,12 +96,12 @@ fn wants_no_node_for_room_that_has_just_come_or_may_return() {
     assert_eq!((demand(&cluster, &[]).nodes_wanted, needed(&cluster, &[])), (1, Some(Needed::Shortage)));
     cluster.join(B, 1_000 << 20);
     assert_eq!(demand(&cluster, &[]).nodes_wanted, 0, "before the next plan");
-    settle(&mut cluster);
+    cluster.settle();
     cluster.observed.quiet.insert(id(&cluster, B));
-    settle(&mut cluster);
+    cluster.settle();
     assert_eq!(demand(&cluster, &[]).nodes_wanted, 0, "a quiet node");
     cluster.observed.silent.insert(id(&cluster, B));
-    settle(&mut cluster);
+    cluster.settle();
     let demand = demand(&cluster, &[]);
     assert_eq!((demand.nodes_wanted, demand.offered.memory_bytes, demand.booked.memory_bytes), (1, 2_000 << 20, 1_200 << 20));
 }

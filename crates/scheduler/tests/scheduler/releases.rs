@@ -66,15 +66,7 @@ fn deploy_with_resources(cluster: &mut TestCluster, version: u8, resources: &str
     let documents = manifest::parse(&text, "app.yaml", &Default::default()).expect("a manifest");
     let [Document::App(app)] = documents.as_slice() else { panic!("one app") };
     cluster.request(Change::Deploy(Deploy::of(app).expect("the source is a digest"))).expect("the app is accepted");
-    settle(cluster);
-}
-
-fn settle(cluster: &mut TestCluster) {
-    for _ in 0..5 {
-        let plan = cluster.plan();
-        cluster.apply_plan(plan);
-        cluster.run_workers(|_| false);
-    }
+    cluster.settle();
 }
 
 #[test]
@@ -90,7 +82,7 @@ fn a_lasting_overload_rolls_back_only_a_revision_with_less_room() {
         (evidence.is_overloaded, evidence.stays_overloaded) = (true, stays_overloaded);
         cluster.observed.releases.evidence.insert(web.app.clone(), [(web.component, evidence)].into());
         cluster.now.0 += RolloutSpec::usual().watch.0;
-        settle(&mut cluster);
+        cluster.settle();
         let app = cluster.state.app(&web.app).expect("the app exists");
         assert_eq!((app.serving, app.standby().is_some()), (Some(RevisionNumber(serving)), is_watched), "{resources} {stays_overloaded}");
     }

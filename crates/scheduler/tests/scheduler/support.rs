@@ -249,6 +249,15 @@ impl TestCluster {
         }
     }
 
+    /// Plans for as many rounds as a rollout needs, with workers that obey.
+    pub fn settle(&mut self) {
+        for _ in 0..6 {
+            let plan = self.plan();
+            self.apply_plan(plan);
+            self.run_workers(|_| false);
+        }
+    }
+
     pub fn node_name(&self, node: NodeId) -> String {
         self.state.node(node).map_or_else(|| node.to_string(), |node| node.name.clone())
     }
