@@ -1,5 +1,5 @@
 # One Shoal node in a container, with the program of `cargo xtask package`. Build it in the directory that makes:
-#   docker build -t shoal target/package/shoal-0.3.0-x86_64-linux
+#   docker build -t shoal target/package/shoal-0.4.0-x86_64-linux
 
 # The program needs glibc and nothing else, and none older than that of the machine on which it was built.
 FROM debian:trixie-slim

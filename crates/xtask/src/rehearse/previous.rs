@@ -11,8 +11,8 @@ use anyhow::{Context, Result};
 
 use crate::process;
 
-/// Release 0.2.0.
-pub const COMMIT: &str = "cac12f50501cf6fd824f2a35c780ecc336051a35";
+/// Release 0.3.0.
+pub const COMMIT: &str = "eb666c077836ffb2fb84a6d32894b4d2e133f49a";
 
 /// The release build of `commit` of the clone at `root`.
 ///
