@@ -2,16 +2,21 @@
 
 mod addresses;
 mod autoscaling;
+mod clocks;
+mod clones;
 mod deletion;
 mod draining;
+mod failing_disks;
 mod failover;
 mod faults;
 mod formation;
+mod history;
 mod hollow;
 mod installation;
 mod join_commands;
 mod joining;
 mod lost_machine;
+mod machine_changes;
 mod members;
 mod missed_rollout;
 mod quiet;

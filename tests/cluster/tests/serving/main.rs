@@ -2,6 +2,7 @@
 
 mod acme;
 mod bad_input;
+mod busy_machine;
 mod caches;
 mod certificates;
 mod chat;
@@ -12,6 +13,7 @@ mod databases;
 mod drones;
 mod effects;
 mod egress;
+mod exchanges;
 mod full_instances;
 mod go;
 mod health;
@@ -42,8 +44,10 @@ mod replicas;
 mod repository;
 mod sick_database;
 mod sources;
+mod spellings;
 mod stores;
 mod templates;
+mod timers;
 mod tls;
 mod values;
 mod walk;
