@@ -477,6 +477,9 @@ pub struct AssignedRoute {
     /// The Secret of `auth.apiKeys`, if it exists. Its values are named by [`API_KEY_PREFIX`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api_keys: Option<SecretVersionUse>,
+    /// Set if the component may be a site, and its app has `auth`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<model::route::SiteFacts>,
 }
 
 /// Stands before the name of an API key in an [`AssignedSecret`], whose value is then the key's [`Digest`]. No key of a Secret has a colon.
@@ -503,6 +506,7 @@ impl AssignedRoute {
             acme: route.orders_certificate(),
             policy: route.policy(),
             api_keys: None,
+            site: None,
         }
     }
 }

@@ -65,6 +65,8 @@ pub(crate) struct Exchange {
     pub(crate) response_policy: OnceLock<Box<ResponsePolicy>>,
     /// Set where its app has a release.
     pub(crate) release: OnceLock<Box<ReleaseMark>>,
+    /// The request headers on which the choice of its route depends.
+    pub(crate) vary: OnceLock<HeaderValue>,
     /// It had to pass `auth`.
     pub(crate) is_guarded: AtomicBool,
     /// The number of the last table that let it go on.
@@ -120,6 +122,7 @@ impl Exchange {
             component: OnceLock::new(),
             response_policy: OnceLock::new(),
             release: OnceLock::new(),
+            vary: OnceLock::new(),
             is_guarded: AtomicBool::new(false),
             admitted_by: AtomicU64::new(0),
             key: OnceLock::new(),
@@ -181,7 +184,7 @@ impl Exchange {
         }
         let host = host::normalize(self.host_text()).unwrap_or_default();
         let path = model::path::normal(self.uri.path()).unwrap_or_default();
-        let running = Running { host: &host, path: &path, method: &self.method, route, key: self.key.get() };
+        let running = Running { host: &host, path: &path, sent_path: self.uri.path(), method: &self.method, route, key: self.key.get() };
         let goes_on = readmission::goes_on(&live.table, running);
         // The keys of an issuer change without a new table.
         if goes_on && self.key.get().is_none() {

@@ -5,7 +5,7 @@ use model::rollout::Split;
 
 use crate::{
     live_table::LiveTable,
-    policy::{cors, enforce},
+    policy::{cors, guard},
     release::{choice, cookies::PREVIEW, mark::ReleaseMark},
     request::{Choice, Destination, HostAndPath, Link},
     table::{RouteMatch, RouteQuery, RoutingTable, TableRelease},
@@ -21,7 +21,7 @@ pub(crate) fn find<B>(live: &LiveTable, address: &HostAndPath, request: &Request
     let (serving, allows) = (find_in(&live.table), |found: &Destination| found.route.allows_origin(request.headers()));
     // A serving route without `cors` may leave preflights to its component, and a hidden revision must not change that.
     // Behind `auth` the component gets none.
-    let is_guarded = |serving: &Destination| enforce::client_guard(live, &serving.route, address.query(request)).is_some();
+    let is_guarded = |serving: &Destination| !matches!(guard::required(&live.table, &serving.route, address.access(request)), Ok(None));
     let is_harmless = serving.as_ref().is_none_or(|serving| serving.route.cors().is_some() || is_guarded(serving))
         || cors::may_send(request.headers(), &HeaderName::from_static(PREVIEW));
     let may_answer = |release: &&TableRelease| match release.rule.split {

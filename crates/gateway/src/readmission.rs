@@ -3,12 +3,16 @@
 use http::Method;
 use model::rollout::Split;
 
-use crate::table::{Route, RouteMatch, RouteQuery, RoutingTable};
+use crate::{
+    policy::guard::{self, Access},
+    table::{Route, RouteMatch, RouteQuery, RoutingTable},
+};
 
 /// A request under way.
 pub(crate) struct Running<'a> {
     pub(crate) host: &'a str,
     pub(crate) path: &'a str,
+    pub(crate) sent_path: &'a str,
     pub(crate) method: &'a Method,
     /// The one that it has taken. Its headers stand for those of the request, which the component has by now.
     pub(crate) route: &'a Route,
@@ -16,7 +20,7 @@ pub(crate) struct Running<'a> {
     pub(crate) key: Option<&'a [u8; 32]>,
 }
 
-pub(crate) fn goes_on(table: &RoutingTable, Running { host, path, method, route, key }: Running<'_>) -> bool {
+pub(crate) fn goes_on(table: &RoutingTable, Running { host, path, sent_path, method, route, key }: Running<'_>) -> bool {
     let headers = route.headers.iter().cloned().collect();
     let (app, query) = (&route.rule.component.app, RouteQuery { host, path, method, headers: &headers });
     let release = table.releases.get(app);
@@ -24,8 +28,10 @@ pub(crate) fn goes_on(table: &RoutingTable, Running { host, path, method, route,
     let found = tables.filter_map(|table| if let RouteMatch::Route(route) = table.find(query) { Some(route) } else { None });
     // Another app may have taken the route with the same keys. Otherwise its routes say nothing about this request.
     let (own, foreign): (Vec<_>, Vec<_>) = found.partition(|route| route.rule.component.app == *app);
-    let has_key =
-        |route: &&std::sync::Arc<Route>| route.rule.policy.as_ref()?.auth.as_ref().map(|auth| key.is_some_and(|key| !auth.lacks(key)));
+    let has_key = |route: &&std::sync::Arc<Route>| match guard::in_revision(table, route, Access { query, sent_path, is_socket: false }) {
+        Ok(guard) => guard?.auth.as_ref().map(|auth| key.is_some_and(|key| !auth.lacks(key))),
+        Err(_) => Some(false),
+    };
     let verdicts: Vec<bool> = own.iter().filter_map(has_key).collect();
     match verdicts.first() {
         // Without a route no revocation would reach it.

@@ -151,7 +151,7 @@ pub(crate) enum BadRequest {
     Unescaped(char),
     #[error("{0}")]
     Path(#[from] PathError),
-    #[error("with its escapes decoded the path is that of a route with `auth`; send it without them")]
+    #[error("the request can be read as a request for another route with `auth`; spell its method and path as that route does")]
     AmbiguousPath,
     #[error("a chunk of the body is malformed")]
     Chunk,

@@ -12,6 +12,7 @@ use crate::{
     connection::head_scan::HeadFacts,
     exchange::Exchange,
     live_table::Backend,
+    policy::guard::Access,
     release::counts::{Counter, Outstanding},
     release::mark::ReleaseMark,
     release::stall::Drawn,
@@ -53,6 +54,11 @@ impl HostAndPath {
     /// The normalized path; `uri` is that of the request.
     pub(crate) fn path<'a>(&'a self, uri: &'a Uri) -> &'a str {
         self.path.as_deref().unwrap_or_else(|| uri.path())
+    }
+
+    /// What decides the guard of `request`.
+    pub(crate) fn access<'a, B>(&'a self, request: &'a Request<B>) -> Access<'a> {
+        Access { query: self.query(request), sent_path: request.uri().path(), is_socket: self.is_socket }
     }
 
     /// What routes match of `request`.

@@ -191,6 +191,9 @@ where
     if let Some(release) = exchange.release.get() {
         audience = audience.min(release.apply(status, response.headers_mut()));
     }
+    if let Some(vary) = exchange.vary.get() {
+        caching::add_vary(response.headers_mut(), vary);
+    }
     if !exchange.connection.is_from_component {
         caching::restrict(response.headers_mut(), audience);
     }

@@ -60,6 +60,12 @@ where
             None if live.table.releases.is_empty() => find_route(&live, &address, &request).map(|serving| (serving, None)),
             None => choice::choose(&live, &address, &request, exchange.client, find_route(&live, &address, &request)),
         };
+        if let Ok((destination, _)) = &found
+            && let Some(vary) = live.table.vary(&destination.route, address.query(&request))
+            && request.extensions().get::<Link>().is_none()
+        {
+            let _ = exchange.vary.set(vary);
+        }
         drop(live);
         let (Destination { route, backend }, mut choice) = match found {
             Ok(found) => found,

@@ -7,6 +7,7 @@
 
 pub(crate) mod builder;
 mod update;
+mod vary;
 
 use std::{
     collections::BTreeSet,
@@ -21,6 +22,7 @@ use model::{
     path_pattern as pattern,
     release::ReleaseRule,
     rollout::Split,
+    route::SiteFacts,
 };
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 
@@ -65,6 +67,8 @@ pub struct RouteRule {
     pub https: Https,
     /// What the gateway does beside routing.
     pub policy: Option<Arc<Policy>>,
+    /// Set if the component may be a site, and its app has `auth`.
+    pub site: Option<SiteFacts>,
 }
 
 /// The local instances of one component at one revision, and its queue settings.
@@ -144,6 +148,8 @@ pub struct RoutingTable {
     /// The hosts whose challenges are answered, each with the number of its routes, and the thumbprint of the account.
     pub(crate) acme_hosts: HashTrieMapSync<String, u32>,
     pub(crate) acme_thumbprint: Option<String>,
+    /// How many routes match on headers, in all revisions.
+    routes_with_headers: usize,
     /// The table that it was made from, and the apps in which it may differ from that.
     origin: (Weak<RoutingTable>, Arc<[AppId]>),
 }
@@ -153,7 +159,9 @@ pub struct RoutingTable {
 pub(crate) struct AppTable {
     pub(crate) instances: Vec<Instances>,
     /// Of both revisions of a release, as are the links.
-    routes: Vec<Arc<Route>>,
+    pub(crate) routes: Vec<Arc<Route>>,
+    /// The routes with `auth`.
+    pub(crate) guarded: Vec<Arc<Route>>,
     links: Vec<Arc<Route>>,
     release: Option<ReleaseRule>,
     acme_hosts: Vec<String>,
@@ -213,6 +221,8 @@ struct HostRoutes {
     prefix: RedBlackTreeMapSync<Box<str>, Vec<Arc<Route>>>,
     /// The routes with `parameters` by their path, the most specific first.
     patterns: Vec<Vec<Arc<Route>>>,
+    /// The routes that match on headers.
+    with_headers: Vec<Arc<Route>>,
     /// Path elements of the longest prefix that it has had: no lookup goes deeper.
     depth_max: usize,
 }
@@ -324,7 +334,8 @@ impl RoutingTable {
 /// Equal tables give equal answers, however they were made.
 impl PartialEq for RoutingTable {
     fn eq(&self, other: &Self) -> bool {
-        let Self { exact, wildcard, any, apps, links, releases, previews, acme_hosts, acme_thumbprint, origin: _ } = self;
+        let Self { exact, wildcard, any, apps, links, releases, previews, acme_hosts, acme_thumbprint, routes_with_headers: _, origin: _ } =
+            self;
         (exact, wildcard, any, apps, links) == (&other.exact, &other.wildcard, &other.any, &other.apps, &other.links)
             && (releases, previews, acme_hosts, acme_thumbprint)
                 == (&other.releases, &other.previews, &other.acme_hosts, &other.acme_thumbprint)
@@ -407,21 +418,39 @@ fn best_route<'t>(routes: &'t [Arc<Route>], query: RouteQuery<'_>, has_headers: 
 }
 
 impl Route {
-    fn matches_method(&self, method: &Method) -> bool {
+    /// Its policy, if that has `auth`.
+    pub(crate) fn guard(&self) -> Option<&Arc<Policy>> {
+        self.rule.policy.as_ref().filter(|policy| policy.auth.is_some())
+    }
+
+    /// Its path as the component receives it.
+    pub(crate) fn program_path(&self) -> &str {
+        self.rule.rewrite.as_ref().unwrap_or(&self.rule.path)
+    }
+
+    pub(crate) fn matches_host(&self, host: &str) -> bool {
+        self.rule.host == host || self.rule.host.strip_prefix('*').is_some_and(|suffix| host.ends_with(suffix))
+    }
+
+    pub(crate) fn host_rank(&self) -> (bool, usize) {
+        (!self.rule.host.starts_with('*'), self.rule.host.len())
+    }
+
+    pub(crate) fn matches_method(&self, method: &Method) -> bool {
         self.methods.is_empty() || self.methods.contains(method)
     }
 
-    fn matches_headers(&self, headers: &HeaderMap) -> bool {
+    pub(crate) fn matches_headers(&self, headers: &HeaderMap) -> bool {
         self.headers.iter().all(|(name, value)| headers.get_all(name).iter().any(|given| given == value))
     }
 
     /// Compared from left to right, the highest wins. Equal ranks on one path are a conflict that apply refuses; here
     /// the first route wins. One route may have `GET` and another `HEAD`.
-    fn rank(&self, method: &Method) -> (bool, usize, bool) {
+    pub(crate) fn rank(&self, method: &Method) -> (bool, usize, bool) {
         (!self.methods.is_empty(), self.headers.len(), self.rule.methods.iter().any(|name| name == method.as_str()))
     }
 
-    fn path_rank(&self) -> pattern::Rank {
+    pub(crate) fn path_rank(&self) -> pattern::Rank {
         pattern::rank(&self.rule.path, self.rule.exact)
     }
 
@@ -432,9 +461,8 @@ impl Route {
     }
 
     /// Orders routes of different tables that match one request, by host and path.
-    pub(crate) fn specificity(&self) -> (bool, usize, bool, usize) {
-        let RouteRule { host, path, exact, .. } = &self.rule;
-        (!host.starts_with('*'), host.len(), *exact, path.trim_end_matches('/').len())
+    pub(crate) fn specificity(&self) -> ((bool, usize), bool, usize) {
+        (self.host_rank(), self.rule.exact, self.rule.path.trim_end_matches('/').len())
     }
 
     /// The path for the component, when the rule rewrites it. `path` is as sent: the part after the match stays
@@ -498,4 +526,4 @@ fn prefixes(path: &str, depth_max: usize) -> impl Iterator<Item = &str> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -23,7 +23,7 @@ use crate::{
     https_redirect::Ports,
     limits::KNOWN_ROUTES_LISTED_MAX,
     live_table::{Backend, LiveTable},
-    policy::{Policy, auth::Auth, enforce},
+    policy::{Policy, auth::Auth, guard},
     refusal::RefusalReason,
     table::{Route, RouteMatch, RouteQuery},
     target::EndpointLocation,
@@ -112,13 +112,15 @@ fn walk(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, url: &str, 
         answer.note("redirect", true, format!("the gateway redirects it to {} (308)", route.redirected(target, &uri)));
         return Ok(());
     }
-    if let Some(guard) = enforce::client_guard(live, route, query)
+    let is_socket = url.starts_with("ws://") || url.starts_with("wss://");
+    let guard = guard::required(&live.table, route, guard::Access { query, sent_path: uri.path(), is_socket });
+    if let Some(guard) = guard.or_else(|error| answer.step("auth", Code::E0507, Err(format!("refused: {error}"))))?
         && let Some(auth) = &guard.auth
     {
-        answer.step("auth", Code::E0519, describe_auth(auth, &guard).map(|text| (text, ())))?;
+        answer.step("auth", Code::E0519, describe_auth(auth, guard).map(|text| (text, ())))?;
     }
     route.rule.policy.iter().for_each(|policy| explain_policy(policy, answer));
-    if (url.starts_with("ws://") || url.starts_with("wss://")) && !route.takes_sockets() {
+    if is_socket && !route.takes_sockets() {
         answer.note("policies", false, "it takes no WebSockets: the route needs `websocket: true`".to_owned());
         return Err(Code::E0508);
     }

@@ -20,6 +20,7 @@ pub fn shape(pattern: &str) -> String {
     elements(pattern).flat_map(|element| ["/", if element.starts_with(':') { ":" } else { element }]).collect()
 }
 
-pub(crate) fn elements(path: &str) -> impl Iterator<Item = &str> {
+/// The parts of `path` between its slashes.
+pub fn elements(path: &str) -> impl Iterator<Item = &str> {
     path.split('/').filter(|element| !element.is_empty())
 }

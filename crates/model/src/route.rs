@@ -98,6 +98,19 @@ pub enum RouteTls {
     Secret(TlsSecret),
 }
 
+/// What a gateway must know of a site to find the guard of the file that a request would get.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SiteFacts {
+    /// Equal for components that serve the same files.
+    pub digest: crate::id::Digest,
+    /// False if the component may also be a program, such as the file server in Wasm.
+    pub is_packed: bool,
+    /// The value of `FALLBACK`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fallback: Option<String>,
+}
+
 impl Route {
     /// What a request without TLS gets once the route has its certificate.
     pub fn https(&self) -> Https {

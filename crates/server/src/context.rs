@@ -128,6 +128,7 @@ impl ServerContext {
 pub(crate) struct Sources {
     pub(crate) apps: Arc<AppCache>,
     pub(crate) cluster_key: ClusterKey,
+    pub(crate) artifacts: Arc<ArtifactReplicator>,
 }
 
 impl AssignmentSources for Sources {
@@ -137,5 +138,13 @@ impl AssignmentSources for Sources {
 
     fn values(&self, secret: &SecretRecord, number: u64) -> BTreeMap<String, SecretText> {
         secret_values::text_values(&self.cluster_key, secret, number)
+    }
+
+    /// Reads four bytes, and only when the routes of an app with `auth` are derived.
+    fn is_site(&self, artifact: &model::id::Digest) -> Option<bool> {
+        let mut magic = [0; 4];
+        let read =
+            std::fs::File::open(self.artifacts.local.path(artifact)).and_then(|mut file| std::io::Read::read_exact(&mut file, &mut magic));
+        read.ok().map(|()| magic != *b"\0asm")
     }
 }

@@ -287,7 +287,10 @@ async fn start(
     let member = Arc::new(StorageMember::new(replica.clone(), peers.clone(), apps.clone(), Databases::new(cluster_key.clone())));
     let stores = Arc::new(StoreService { member, metrics: metrics.clone() });
     let store_client = stores.client();
-    let assignments = Arc::new(AssignmentStreams::new(replica.clone(), Sources { apps: apps.clone(), cluster_key: cluster_key.clone() }));
+    let assignments = Arc::new(AssignmentStreams::new(
+        replica.clone(),
+        Sources { apps: apps.clone(), cluster_key: cluster_key.clone(), artifacts: artifacts.clone() },
+    ));
     let context = Arc::new(ServerContext {
         started,
         identity,

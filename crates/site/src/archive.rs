@@ -95,6 +95,12 @@ impl Site {
         self.find(path).is_some()
     }
 
+    pub(crate) fn has_directory(&self, path: &str) -> bool {
+        let (entries, prefix) = (entries(&self.bytes, self.files), format!("{path}/"));
+        let first = entries.partition_point(|fields| self.bytes[range(fields, 0)] < *prefix.as_bytes());
+        entries.get(first).is_some_and(|fields| self.bytes[range(fields, 0)].starts_with(prefix.as_bytes()))
+    }
+
     pub(crate) fn find(&self, path: &str) -> Option<Entry<'_>> {
         Some(Entry { site: &self.bytes, fields: find_fields(&self.bytes, self.files, path)? })
     }
@@ -105,8 +111,13 @@ pub fn has_index(bytes: &[u8]) -> bool {
     check_index(bytes).is_ok_and(|files| find_fields(bytes, files, "index.html").is_some())
 }
 
+/// Sorted by path.
+fn entries(bytes: &[u8], files: usize) -> &[[u8; ENTRY_BYTES]] {
+    bytes[HEADER_BYTES..][..files * ENTRY_BYTES].as_chunks().0
+}
+
 fn find_fields<'a>(bytes: &'a [u8], files: usize, path: &str) -> Option<&'a [u8]> {
-    let (entries, _) = bytes[HEADER_BYTES..][..files * ENTRY_BYTES].as_chunks::<ENTRY_BYTES>();
+    let entries = entries(bytes, files);
     let at = entries.binary_search_by(|fields| bytes[range(fields, 0)].cmp(path.as_bytes())).ok()?;
     Some(&entries[at])
 }

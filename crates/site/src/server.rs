@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Uri, header};
-use percent_encoding::percent_decode_str;
+use percent_encoding::{percent_decode, percent_decode_str};
 
 use crate::{
     archive::{Encoding, Entry, Site, TAG_BYTES},
@@ -27,6 +27,48 @@ pub struct SiteRequest<'a> {
     pub headers: &'a HeaderMap,
     /// The last element of the path that the client has asked for, if a rewrite has added the `/` behind it.
     pub unslashed: Option<&'a str>,
+}
+
+/// A page that answers in place of a missing file. The gateway withholds it from a request that has not passed the page's `auth`.
+#[derive(Debug, Clone, Copy)]
+pub enum Substitute {
+    Fallback,
+    NotFound,
+}
+
+const NOT_FOUND_PAGE: &str = "404.html";
+
+impl Substitute {
+    pub const ALL: [Self; 2] = [Self::Fallback, Self::NotFound];
+
+    /// The path of the page, with a leading slash, in a site that has the setting `fallback`.
+    pub fn path(self, fallback: Option<&str>) -> String {
+        match self {
+            Self::Fallback => format!("/{}", Server::fallback_path(fallback)),
+            Self::NotFound => format!("/{NOT_FOUND_PAGE}"),
+        }
+    }
+
+    /// Makes the site answer the request with these `headers` as if it did not have the page, provided that it has files at the path `scope`.
+    /// So an open route `/assets` is for its files only, while `/login` of a single-page app can only be meant for this page.
+    pub fn withhold(self, scope: &str, headers: &mut HeaderMap) {
+        headers.append(self.header(), HeaderValue::from_str(scope).unwrap_or(HeaderValue::from_static("/")));
+    }
+
+    fn is_allowed(self, site: &Site, headers: &HeaderMap) -> bool {
+        !headers.get_all(self.header()).iter().any(|scope| {
+            let decoded = percent_decode(scope.as_bytes()).decode_utf8_lossy();
+            let path = normalized(decoded.trim_matches('/'));
+            path.is_empty() || site.has_file(&path) || site.has_file(&format!("{path}.html")) || site.has_directory(&path)
+        })
+    }
+
+    fn header(self) -> &'static str {
+        match self {
+            Self::Fallback => "x-shoal-no-fallback",
+            Self::NotFound => "x-shoal-no-404-page",
+        }
+    }
 }
 
 enum Found<'a> {
@@ -65,7 +107,8 @@ impl Server {
                 let location = HeaderValue::try_from(path + &query).unwrap_or(HeaderValue::from_static("./"));
                 with(text(status, ""), header::LOCATION, location)
             }
-            Found::Nothing => match self.site.find("404.html") {
+            Found::Nothing => match self.site.find(NOT_FOUND_PAGE).filter(|_| Substitute::NotFound.is_allowed(&self.site, request.headers))
+            {
                 Some(page) => file_response(StatusCode::NOT_FOUND, page, conditions::encoding(page, request.headers)),
                 None => text(StatusCode::NOT_FOUND, "404: there is no such page\n"),
             },
@@ -100,7 +143,10 @@ impl Server {
         }
         // A missing script or image is missing. What has no ending, or is opened as a page, may be drawn by a single-page app.
         let may_be_page = raw.ends_with('/') || !last.contains('.') || conditions::wants_page(request.headers);
-        self.site.find(&self.fallback).filter(|_| may_be_page).map_or(Found::Nothing, Found::Fallback)
+        self.site
+            .find(&self.fallback)
+            .filter(|_| may_be_page && Substitute::Fallback.is_allowed(&self.site, request.headers))
+            .map_or(Found::Nothing, Found::Fallback)
     }
 
     fn find_earlier(&self, path: &str) -> Option<Entry<'_>> {

@@ -211,3 +211,13 @@ fn a_file_that_exists_compressed_has_its_coding_unless_it_is_a_download() {
         assert_eq!([header(&response, "content-type"), header(&response, "content-encoding")], [kind, coding], "{path}");
     }
 }
+
+#[test]
+fn a_withheld_page_answers_only_for_a_scope_without_files() {
+    let server = Server::new(site(&["200.html", "about.html", "assets/a.js", "logins/a.js", "robots.txt"]), Vec::new(), None);
+    for (scope, status) in [("/", 404), ("/assets", 404), ("/about", 404), ("/robots.txt", 404), ("/login", 200)] {
+        assert_eq!(ask(&server, &format!("GET /missing\nx-shoal-no-fallback: {scope}")).status(), status, "{scope}");
+    }
+    let server = Server::new(site(&["404.html"]), Vec::new(), None);
+    assert_eq!(ask(&server, "GET /missing\nx-shoal-no-404-page: /").body(), "404: there is no such page\n");
+}

@@ -176,5 +176,6 @@ pub fn route(host: &str, component: &str, revision: u64) -> AssignedRoute {
         acme: false,
         policy: Default::default(),
         api_keys: None,
+        site: None,
     }
 }

@@ -84,6 +84,9 @@ pub fn expand(
     }
     // `files` below /www are a part of the site that only the guest sees.
     if form == SiteForm::Guest || !component.files.is_empty() {
+        if let Some(leak) = guarded_substitute(component, name, has_file) {
+            return Err(vec![leak]);
+        }
         let mut reading = FileCollector::default();
         let mut each = files.into_iter();
         each.try_for_each(|(to, path)| reading.read_file(&path, format!("{MOUNT_PATH}/{to}"), &root)).map_err(|error| {
@@ -102,7 +105,8 @@ pub fn expand(
     Ok(())
 }
 
-/// A page has two paths, with and without `.html`. Refuses the route `index` if it has `auth` for only one of them.
+/// A page has two paths, with and without `.html`. Refuses the route `index` if it has `auth` for only one of them: a gateway
+/// of release 0.3 would serve the other path to anybody.
 fn open_alias(component: &Component, name: &Name, index: usize, has_file: impl Fn(&str) -> bool) -> Option<Problem> {
     let route = Some(&component.routes[index]).filter(|route| route.auth.is_some())?;
     let alias = match route.path.strip_suffix(".html") {
@@ -116,6 +120,23 @@ fn open_alias(component: &Component, name: &Name, index: usize, has_file: impl F
         let help = format!("add a route with the same `auth` for   path: {}", probe.path);
         Problem::new(Code::E0213, message).at(format!("spec.components.{name}.routes[{index}]")).help(help)
     })
+}
+
+/// The file server in Wasm cannot withhold a page. Refuses a guarded page that would answer for the missing files of a wider open route.
+fn guarded_substitute(component: &Component, name: &Name, has_file: impl Fn(&str) -> bool) -> Option<Problem> {
+    let pages = site::Substitute::ALL.map(|page| page.path(component.env.get(FALLBACK).map(String::as_str)));
+    let is_leaked = |page: &&String| {
+        component.routes.iter().filter(|open| open.is_open()).any(|open| {
+            let probe = Route { path: (*page).clone(), exact: true, ..open.clone() };
+            model::route_overlap::answering(component.routes.iter(), &probe)
+                .is_some_and(|guard| guard.auth.is_some() && !guard.covers(open))
+        })
+    };
+    let page = pages.iter().filter(|page| has_file(page)).find(is_leaked)?;
+    let message =
+        format!("the page `{page}` of component `{name}` needs `auth`, and would be served without it in place of a missing file");
+    let help = "move the `files` of the component into its directory, or give the page a route without `auth`";
+    Some(Problem::new(Code::E0213, message).at(format!("spec.components.{name}.routes")).help(help))
 }
 
 /// The warning about a `FALLBACK` that names no file of the site `component`.
@@ -253,6 +274,20 @@ mod tests {
             component.routes.extend(guarded.iter().map(|path| Route { path: (*path).to_owned(), ..like.clone() }));
             let problems = expand(&mut component, &name, root.path(), SiteForm::Packed, &mut Artifacts::new()).err().unwrap_or_default();
             assert_eq!(problems.first().and_then(|problem| problem.message.split("without it ").nth(1)), expected, "{guarded:?}");
+        }
+    }
+
+    #[test]
+    fn refuses_a_guarded_fallback_that_the_file_server_would_serve_to_anybody() {
+        let root = tree(&["site/index.html", "site/app/index.html"]);
+        for (fallback, form, is_refused) in
+            [("app/index.html", SiteForm::Guest, true), ("app/index.html", SiteForm::Packed, false), ("index.html", SiteForm::Guest, false)]
+        {
+            let (name, mut component) = component("./site");
+            let auth = serde_json::from_str(r#"{"apiKeys": {"secret": "keys"}}"#).expect("an auth");
+            component.routes.push(Route { path: "/app".to_owned(), auth, ..component.routes[0].clone() });
+            component.env.insert(FALLBACK.to_owned(), fallback.to_owned());
+            assert_eq!(expand(&mut component, &name, root.path(), form, &mut Artifacts::new()).is_err(), is_refused, "{fallback} {form:?}");
         }
     }
 

@@ -15,6 +15,7 @@ use model::{
     object::{TLS_CERTIFICATE, TLS_KEY},
     release::ReleaseRule,
     rollout::Split,
+    route::SiteFacts,
 };
 use scheduler::spares::Spares;
 use state::{
@@ -35,6 +36,11 @@ pub trait AssignmentSources {
 
     /// The text values of the version `number`, by key.
     fn values(&self, secret: &SecretRecord, number: u64) -> BTreeMap<String, SecretText>;
+
+    /// Whether the artifact is a packed site. With `None`, gateways apply the rules for sites and for programs.
+    fn is_site(&self, _artifact: &Digest) -> Option<bool> {
+        None
+    }
 }
 
 /// Versions of referenced Configs and Secrets, which change independently of the app.
@@ -374,9 +380,14 @@ fn routes_of(state: &State, record: &AppRecord, number: RevisionNumber, sources:
         RouteTls::Auto => newest(&acme::serving_secret(state, &record.id, &route.host)?.name, SecretKind::Tls),
         RouteTls::Secret(tls) => newest(&tls.secret, SecretKind::Tls),
     };
+    // The guards of a release apply to the other revision too.
+    let mut revisions = [Some(number), Some(record.wanted), record.serving, record.fallback()].into_iter().flatten();
+    let has_auth = revisions.any(|number| state.revision(&record.id, number).is_some_and(|revision| revision.frozen.has_auth()));
     let routes = app.spec.components.iter().flat_map(|(name, component)| {
         let id = record.id.component(name.clone());
+        let site = has_auth.then(|| site_facts(component, sources)).flatten();
         component.routes.iter().map(move |from| AssignedRoute {
+            site: site.clone(),
             certificate: certificate(from),
             https: if acme::serves_plain(state, &record.id, from) { Https::Both } else { from.https() },
             api_keys: from.api_keys().and_then(|secret| newest(secret, SecretKind::ApiKeys)),
@@ -385,6 +396,19 @@ fn routes_of(state: &State, record: &AppRecord, number: RevisionNumber, sources:
         })
     });
     routes.collect()
+}
+
+/// A site that runs as a guest has the digest of the file server, and its content in `files`.
+fn site_facts(component: &Component, sources: &impl AssignmentSources) -> Option<SiteFacts> {
+    let has_web_root = component.files.iter().any(|file| file.to.starts_with("/www/"));
+    let source = component.source.digest()?;
+    let is_site = sources.is_site(&source);
+    if is_site == Some(false) && !has_web_root {
+        return None;
+    }
+    let files = component.files.iter().filter_map(|file| file.source.digest());
+    let content: Vec<u8> = [source].into_iter().chain(files).flat_map(|digest| digest.0).collect();
+    Some(SiteFacts { digest: Digest::of(&content), is_packed: is_site == Some(true), fallback: component.env.get("FALLBACK").cloned() })
 }
 
 #[cfg(test)]

@@ -76,6 +76,7 @@ fn table(revision: u64, ready: Option<u32>) -> Arc<RoutingTable> {
         max_body_bytes: 0,
         https: Https::Both,
         policy: None,
+        site: None,
     };
     builder.route(rule).expect("a valid route");
     builder.build()

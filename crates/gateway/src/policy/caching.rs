@@ -45,6 +45,14 @@ pub(crate) fn restrict(headers: &mut HeaderMap, audience: Audience) {
     headers.insert(header::CACHE_CONTROL, value.unwrap_or(HeaderValue::from_static("no-store")));
 }
 
+/// Adds `names` to `Vary`, and leaves a single field: nginx before 1.23 reads only the last field.
+pub(crate) fn add_vary(headers: &mut HeaderMap, names: &HeaderValue) {
+    let all: Vec<&[u8]> = headers.get_all(header::VARY).iter().chain([names]).map(HeaderValue::as_bytes).collect();
+    if let Ok(joined) = HeaderValue::from_bytes(&all.join(&b", "[..])) {
+        headers.insert(header::VARY, joined);
+    }
+}
+
 pub(crate) fn is_about_caching(name: &HeaderName) -> bool {
     name == header::CACHE_CONTROL || name == header::EXPIRES || is_for_shared_caches(name.as_str())
 }

@@ -1,5 +1,5 @@
 //! The layer that applies the policies of a route. Owns their order: redirect, preflight, limit by address or header, `auth`, limit by
-//! caller. A route without policies passes without an allocation, and links have none. It waits only for a token whose key is not known yet.
+//! caller. A request for an app without policies passes without an allocation, and links have none. It waits only for a token whose key is not known yet.
 
 use std::{
     future::Future,
@@ -9,8 +9,8 @@ use std::{
 };
 
 use futures_util::future::{Either, Ready, ready};
-use http::{HeaderMap, HeaderValue, Request, StatusCode, header};
-use model::id::AppId;
+use http::{HeaderMap, HeaderValue, StatusCode, header};
+use site::Substitute;
 use tower::{Service, ServiceExt as _};
 
 use crate::{
@@ -18,10 +18,11 @@ use crate::{
     limits::KEYS_WAIT,
     live_table::LiveTable,
     mesh::AFFINITY_HEADER,
-    policy::{Policy, ResponsePolicy, auth::Caller, client_value, compress, cors, decoded_path},
+    normalize,
+    policy::{Policy, ResponsePolicy, auth::Caller, client_value, compress, cors, guard},
     refusal::{BadRequest, Refusal, Unauthorized},
-    request::{HostAndPath, Link, RoutedRequest},
-    table::{Route, RouteMatch, RouteQuery, RoutingTable},
+    request::{Link, RoutedRequest},
+    table::{Route, RoutingTable},
 };
 
 #[derive(Debug, Clone)]
@@ -45,12 +46,6 @@ where
     }
 
     fn call(&mut self, mut routed: RoutedRequest) -> Self::Future {
-        // The other revision of a release may have `auth`, and so may another reading of the path.
-        let is_plain =
-            routed.route.rule.policy.is_none() && routed.choice.is_none() && !routed.request.headers().contains_key(header::IF_MATCH);
-        if is_plain && !decoded_path::is_ambiguous(routed.address.path(routed.request.uri())) {
-            return Either::Left(self.inner.call(routed));
-        }
         let refuse = |refusal| Either::Right(Either::Left(ready(Err(refusal))));
         let guard = match before_auth(&mut routed) {
             Ok(guard) => guard,
@@ -83,17 +78,18 @@ where
 
 /// Returns the policy whose `auth` the request must pass.
 fn before_auth(routed: &mut RoutedRequest) -> Result<Option<Arc<Policy>>, Refusal> {
-    let guard = unambiguous_guard(&routed.exchange.connection.gateway.publisher.live(), routed)?;
     let policy = routed.route.rule.policy.clone();
     // The other revision of a release, or the route for reads, may have compressed what the client has.
-    let may_be_marked =
-        routed.choice.is_some() || !routed.request.method().is_safe() || policy.as_ref().is_some_and(|policy| policy.spec.compress);
+    let is_conditional_write =
+        !routed.request.method().is_safe() && (policy.is_some() || routed.request.headers().contains_key(header::IF_MATCH));
+    let may_be_marked = routed.choice.is_some() || is_conditional_write || policy.as_ref().is_some_and(|policy| policy.spec.compress);
     let has_gzip_tag = may_be_marked && compress::unmark_tags(routed.request.headers_mut());
     if let Some(policy) = &policy {
         answer_without_component(routed, policy, has_gzip_tag)?;
         limit_rate(routed, policy, false)?;
     }
-    Ok(guard)
+    let live = routed.exchange.connection.gateway.publisher.live();
+    find_guard(&live.table, routed)
 }
 
 fn authenticate(routed: &mut RoutedRequest, guard: &Policy) -> Result<(), Refusal> {
@@ -108,12 +104,6 @@ fn from_auth_on(routed: &mut RoutedRequest, guard: Option<&Policy>) -> Result<()
     let policy = routed.route.rule.policy.clone();
     if let Some(guard) = guard {
         authenticate(routed, guard)?;
-    }
-    if let Some(choice) = &mut routed.choice {
-        // The other revision gets the request only if it needs no other check, and would serve it at all.
-        let checked = guard.and_then(|guard| guard.spec.auth.as_ref());
-        let is_alike = |other: &Policy| other.spec.auth.as_ref().is_none_or(|auth| Some(auth) == checked) && other.spec.redirect.is_none();
-        choice.other.take_if(|other| !other.route.rule.policy.as_deref().is_none_or(is_alike));
     }
     let Some(policy) = &policy else { return Ok(()) };
     limit_rate(routed, policy, true)?;
@@ -152,43 +142,33 @@ fn limit_rate(routed: &RoutedRequest, policy: &Policy, knows_caller: bool) -> Re
     admitted.map_err(|wait| Refusal::RateLimited { wait })
 }
 
-/// The policy whose `auth` a request for `route` must pass: that of the route, or during a release that of the other revision.
-pub(crate) fn guard<B>(live: &LiveTable, route: &Route, address: &HostAndPath, request: &Request<B>) -> Option<Arc<Policy>> {
-    if request.extensions().get::<Link>().is_some() { with_auth(route) } else { client_guard(live, route, address.query(request)) }
-}
-
-/// [`guard`] for a request that is no call over a link.
-pub(crate) fn client_guard(live: &LiveTable, route: &Route, query: RouteQuery<'_>) -> Option<Arc<Policy>> {
-    with_auth(route).or_else(|| {
-        let app = &route.rule.component.app;
-        guard_in(&live.table.releases.get(app)?.second, app, query).or_else(|| guard_in(&live.table, app, query))
-    })
-}
-
-/// As [`guard`], but refuses a path that would need another `auth` if the component decoded it.
-fn unambiguous_guard(live: &LiveTable, routed: &RoutedRequest) -> Result<Option<Arc<Policy>>, Refusal> {
-    let RoutedRequest { route, address, request, .. } = routed;
-    let (guard, query, app) = (guard(live, route, address, request), address.query(request), &route.rule.component.app);
-    if decoded_path::is_ambiguous(query.path) && request.extensions().get::<Link>().is_none() {
-        let path = decoded_path::decoded(query.path);
-        let tables = [Some(&*live.table), live.table.releases.get(app).map(|release| &release.second)];
-        let others: Vec<_> = tables.into_iter().filter_map(|table| guard_in(table?, app, RouteQuery { path: &path, ..query })).collect();
-        if !others.is_empty() && !others.iter().any(|other| guard.as_ref().is_some_and(|guard| guard.spec.auth == other.spec.auth)) {
-            return Err(BadRequest::AmbiguousPath.into());
-        }
+/// Returns the guard of the request, and keeps the request away from revisions and files that have another guard.
+fn find_guard(table: &RoutingTable, routed: &mut RoutedRequest) -> Result<Option<Arc<Policy>>, Refusal> {
+    let RoutedRequest { route, address, request, choice, .. } = routed;
+    if request.extensions().get::<Link>().is_some() {
+        return Ok(None);
     }
-    Ok(guard)
-}
-
-fn guard_in(table: &RoutingTable, app: &AppId, query: RouteQuery<'_>) -> Option<Arc<Policy>> {
-    match table.find(query) {
-        RouteMatch::Route(found) if found.rule.component.app == *app => with_auth(found),
-        _ => None,
+    let is_socket = address.is_socket || route.takes_sockets() && normalize::is_websocket(request);
+    let access = guard::Access { is_socket, ..address.access(request) };
+    let required = guard::required(table, route, access)?.cloned();
+    let other = choice.as_mut().and_then(|choice| {
+        // The other revision gets the request only if it needs no other check, and would serve it at all.
+        let is_alike = |other: &Route| {
+            guard::in_revision(table, other, access).is_ok_and(|own| own.is_none() || guard::is_same(own, required.as_ref()))
+                && other.rule.policy.as_ref().is_none_or(|policy| policy.spec.redirect.is_none())
+        };
+        choice.other.take_if(|other| !is_alike(&other.route));
+        choice.other.as_ref().map(|other| &other.route)
+    });
+    let mut withheld = Vec::new();
+    for route in [&*route].into_iter().chain(other) {
+        let Some(facts) = &route.rule.site else { continue };
+        let scope =
+            |page: Substitute| guard::withheld_scope(table, route, access, required.as_ref(), &page.path(facts.fallback.as_deref()));
+        withheld.extend(Substitute::ALL.into_iter().filter_map(|page| Some((page, scope(page)?))));
     }
-}
-
-fn with_auth(route: &Route) -> Option<Arc<Policy>> {
-    route.rule.policy.clone().filter(|policy| policy.auth.is_some())
+    withheld.into_iter().for_each(|(page, scope)| page.withhold(scope, request.headers_mut()));
+    Ok(required)
 }
 
 /// Checks a queued request again, whose route is that of a newer table.
@@ -202,5 +182,5 @@ pub(crate) fn recheck(live: &LiveTable, routed: &mut RoutedRequest, before: &Rou
         answer_without_component(routed, policy, false)?;
     }
     Caller::default().set_headers(routed.request.headers_mut());
-    unambiguous_guard(live, routed)?.map_or(Ok(()), |guard| authenticate(routed, &guard))
+    find_guard(&live.table, routed)?.map_or(Ok(()), |guard| authenticate(routed, &guard))
 }

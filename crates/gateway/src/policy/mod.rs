@@ -6,11 +6,12 @@ pub(crate) mod caching;
 pub(crate) mod client_value;
 pub(crate) mod compress;
 pub(crate) mod cors;
-pub(crate) mod decoded_path;
 pub(crate) mod enforce;
+pub(crate) mod guard;
 pub(crate) mod issuer_keys;
 pub(crate) mod jwt;
 pub(crate) mod rate_limit;
+mod readings;
 mod token;
 
 use std::{net::IpAddr, sync::Arc};

@@ -78,7 +78,10 @@ impl TableBuilder {
             return Err(TableError::Host { component: rule.component, host: rule.host });
         }
         let target = self.target(&rule.component, rule.revision);
-        self.part(&rule.component.app).routes.push(Arc::new(Route { rule, target, methods, headers }));
+        let route = Arc::new(Route { rule, target, methods, headers });
+        let part = self.part(&route.rule.component.app);
+        part.guarded.extend(route.guard().map(|_| route.clone()));
+        part.routes.push(route);
         Ok(())
     }
 
@@ -100,6 +103,7 @@ impl TableBuilder {
             max_body_bytes: u64::MAX,
             https: Https::Both,
             policy: None,
+            site: None,
         };
         let target = self.target(component, revision);
         let route = Route { rule, target, methods: Vec::new(), headers: Vec::new() };

@@ -6,12 +6,13 @@ use proptest::prelude::*;
 
 use super::{builder::TableBuilder, *};
 
-fn rule(component: &str, route: &str) -> RouteRule {
+pub(crate) fn rule(component: &str, route: &str) -> RouteRule {
     let mut words = route.split_whitespace();
     let (host, path) = words.next().and_then(|target| target.split_once('/')).expect("a test route starts with host/path");
     let mut rule = RouteRule {
         https: model::app::Https::Both,
         policy: None,
+        site: None,
         component: component.parse().expect("a valid id"),
         revision: RevisionNumber(1),
         host: host.to_owned(),
@@ -316,4 +317,16 @@ proptest! {
 fn a_parameter_takes_no_request_that_a_more_specific_path_refuses() {
     let routes = [("a/admin", "a.test/admin methods=PUT"), ("a/page", "a.test/:page"), ("a/rest", "a.test/ methods=PUT")];
     check(&routes, &[("POST a.test/admin", "405 [PUT]"), ("POST a.test/other", "a/page")]);
+}
+
+#[test]
+fn a_response_varies_by_the_headers_of_the_routes_that_compete_for_its_request() {
+    let table = table(&[("a/b", "h/"), ("c/d", "h/api v=2"), ("a/b", "h/api/x t=1"), ("a/b", "h/api/own"), ("a/b", "h/ methods=PUT w=1")]);
+    for (path, expected) in [("/", None), ("/api", Some("v")), ("/api/x", Some("t, v")), ("/api/own", None)] {
+        for headers in [HeaderMap::new(), HeaderMap::from_iter([(HeaderName::from_static("v"), HeaderValue::from(2))])] {
+            let query = RouteQuery { host: "h", path, method: &Method::GET, headers: &headers };
+            let RouteMatch::Route(route) = table.find(query) else { panic!("{path} has a route") };
+            assert_eq!(table.vary(route, query), expected.map(HeaderValue::from_static), "{path} {headers:?}");
+        }
+    }
 }

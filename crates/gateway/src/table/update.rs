@@ -23,6 +23,7 @@ impl RoutingTable {
         let mut release = part.release.clone().map(|rule| TableRelease { rule, second: Self::default(), with_tokens: with_tokens() });
         for route in &part.routes {
             self.table_of(route, &mut release).change_host(&route.rule.host, |routes| routes.add(route));
+            self.routes_with_headers += usize::from(!route.headers.is_empty());
         }
         for link in &part.links {
             self.table_of(link, &mut release).links.insert_mut(link.rule.component.clone(), link.clone());
@@ -40,6 +41,7 @@ impl RoutingTable {
     fn remove_app(&mut self, app: &AppId, part: &AppTable) {
         for route in &part.routes {
             self.change_host(&route.rule.host, |routes| routes.remove(route));
+            self.routes_with_headers -= usize::from(!route.headers.is_empty());
         }
         for link in &part.links {
             self.links.remove_mut(&link.rule.component);
@@ -83,6 +85,7 @@ impl RoutingTable {
 
 impl HostRoutes {
     fn add(&mut self, route: &Arc<Route>) {
+        self.with_headers.extend((!route.headers.is_empty()).then(|| route.clone()));
         self.change_path(route, |routes| {
             let place = routes.partition_point(|known| known.rule.component.app <= route.rule.component.app);
             routes.insert(place, route.clone());
@@ -90,6 +93,7 @@ impl HostRoutes {
     }
 
     fn remove(&mut self, route: &Arc<Route>) {
+        self.with_headers.retain(|known| !Arc::ptr_eq(known, route));
         self.change_path(route, |routes| routes.retain(|known| !Arc::ptr_eq(known, route)));
     }
 

@@ -37,7 +37,7 @@ use crate::{
     limits::{
         SOCKET_CLOSE_WAIT, SOCKET_DRAIN_SPREAD, SOCKET_MESSAGE_BYTES_MAX, SOCKET_PING_EVERY, SOCKET_READ_AHEAD_AFTER, SOCKET_RECHECK_AFTER,
     },
-    policy::{enforce, issuer_keys::KeySet},
+    policy::{guard, issuer_keys::KeySet},
     random,
     refusal::Refusal,
     request::{ReceivedRequest, SocketDraw, SocketPhase},
@@ -180,7 +180,8 @@ impl<T: Stack> Session<T> {
         if !is_origin_allowed(&route, address, head.headers()) {
             return Err(close_for(Code::E0520, StatusCode::FORBIDDEN));
         }
-        let guard = enforce::guard(&live, &route, address, head);
+        let access = guard::Access { is_socket: true, ..address.access(head) };
+        let guard = guard::required(&live.table, &route, access).map_err(|_| close_for(Code::E0507, StatusCode::BAD_REQUEST))?;
         self.key_changes = guard.as_ref().and_then(|guard| Some(guard.auth.as_ref()?.jwt()?.keys.changes()));
         let expires = match guard.map(|guard| guard.caller(head)) {
             Some(Ok(caller)) => caller.expires,

@@ -352,6 +352,7 @@ pub fn rule(component: &str, revision: u64) -> RouteRule {
         max_body_bytes: 1024 * 1024,
         https: Https::Both,
         policy: None,
+        site: None,
     }
 }
 

@@ -77,3 +77,15 @@ async fn only_the_route_of_a_request_keeps_it_going() {
         check(before, "X-Api-Key: ada-key", change, goes_on).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_guard_of_another_spelling_keeps_or_ends_a_request() {
+    for (caller, goes_on) in [("ada", true), ("bob", false)] {
+        let mut builder = TableBuilder::new();
+        builder.route(rule("hello/web", 1)).expect("a route");
+        for path in ["/WAIT", "/READ", "/SCRIPT"] {
+            builder.route(RouteRule { path: path.to_owned(), policy: partners(&[caller]), ..rule("hello/web", 1) }).expect("a route");
+        }
+        check(partners(&["ada"]), "X-Api-Key: ada-key", |edge| edge.handle.publish(builder.build()), goes_on).await;
+    }
+}

@@ -2,7 +2,8 @@
 
 use crate::{
     Code,
-    app::{App, Component},
+    app::{App, Component, Source},
+    path_pattern,
     policy::{RequestValue, Url},
     problem::Problem,
     route::Route,
@@ -23,7 +24,7 @@ pub(super) fn of(app: &App) -> Vec<Problem> {
     let guarded: Vec<&Route> = routes(app).filter(|route| route.auth.is_some()).collect();
     for_routes(app, |component, route| {
         let opened = open_below(&[app], &guarded, route).or_else(|| open_by_alias(app, component, route));
-        let found = [opened, public_cache(route), dropped_header(route), redirect_loop(app, route)];
+        let found = [opened, literal_parameter(route), public_cache(route), dropped_header(route), redirect_loop(app, route)];
         found.into_iter().flatten().chain(exposed_triggers(app, component, route)).collect()
     })
 }
@@ -71,7 +72,34 @@ fn open_by_alias(app: &App, component: &Component, route: &Route) -> Option<Warn
         let renamed = Route { path, host: if guarded.path == "/" { &guarded.host } else { &route.host }.clone(), ..(*guarded).clone() };
         shared_requests(route, &renamed).iter().any(|probe| app.route_for(probe) == Some(route))
     };
-    component.routes.iter().filter(|other| route.is_open() && other.auth.is_some()).find(is_reached).map(opened)
+    let same_source = app.spec.components.values().filter(|other| std::ptr::eq(*other, component) || is_same_site(other, component));
+    let guarded = same_source
+        .flat_map(|other| &other.routes)
+        .filter(|other| route.redirect.is_none() && other.auth.is_some() && other.auth != route.auth);
+    let reached = guarded.filter(is_reached);
+    // On one host, the gateway applies the route that is more specific for the path that the component receives.
+    let rank = |route: &Route| path_pattern::rank(route.rewrite.as_ref().unwrap_or(&route.path), route.exact);
+    let (bypassed, applied): (Vec<&Route>, Vec<&Route>) =
+        reached.partition(|guarded| guarded.host != route.host || rank(guarded) <= rank(route));
+    bypassed.first().filter(|_| route.is_open()).map(|guarded| opened(guarded)).or_else(|| {
+        let guarded = applied.iter().find(|guarded| guarded.rewrite.is_some() || route.rewrite.is_some())?;
+        let effect = if route.is_open() { "needs that route's `auth` for them" } else { "refuses them because their `auth` differs" };
+        let text = format!("leads to the same paths as `{}{}`, and {effect}", guarded.host, guarded.path);
+        Some(Warning { code: Code::E0438, text, help: "give these paths a route of their own, with or without `auth`" })
+    })
+}
+
+fn is_same_site(one: &Component, other: &Component) -> bool {
+    let (Source::File(from) | Source::Remote(from) | Source::Digest { from, .. }) = &one.source;
+    one.source == other.source && !from.ends_with(".wasm")
+}
+
+/// A guard for `/users/:id` or `/admin/*` that matches only this very text.
+fn literal_parameter(route: &Route) -> Option<Warning> {
+    let is_placeholder = |element: &&str| element.starts_with(':') && !route.parameters || element.starts_with(['*', '{', '[']);
+    let element = path_pattern::elements(&route.path).find(is_placeholder).filter(|_| route.auth.is_some())?;
+    let text = format!("needs `auth` only for the literal text `{element}`");
+    Some(Warning { code: Code::E0438, text, help: "end the path before that element: a route also matches everything below its path" })
 }
 
 fn opened(guarded: &Route) -> Warning {
@@ -145,7 +173,10 @@ mod tests {
             ("AUTH, methods: [POST, PUT]|path: /admin, methods: [GET, POST]", "", "is open to anybody"),
             ("AUTH, methods: [GET]|methods: [HEAD]", "", "is open to anybody"),
             ("AUTH, headers: {a: b}|path: /assets", "", "is open to anybody"),
-            ("AUTH, path: /admin|path: /v1, rewrite: /", "", "is open to anybody"),
+            ("AUTH, path: /admin|path: /v1, rewrite: /", "", "needs that route's `auth`"),
+            ("AUTH, path: /admin|auth: {apiKeys: {secret: users}}, path: /v1, rewrite: /", "", "their `auth` differs"),
+            ("AUTH, path: '/users/:id'|", "", "only for the literal text `:id`"),
+            ("AUTH, path: '/users/:id', parameters: true", "", ""),
             ("AUTH, path: /admin|path: /v1, rewrite: /admin/keys", "", "is open to anybody"),
             ("AUTH, path: /admin|path: /v1, rewrite: /|AUTH, path: /v1/admin, rewrite: /admin", "", ""),
             ("AUTH, path: /admin|path: '/:any/keys', parameters: true", "", ""),

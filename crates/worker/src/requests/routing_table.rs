@@ -152,6 +152,7 @@ fn rule(route: &AssignedRoute, credentials: impl Fn(&AssignedRoute) -> Credentia
         max_body_bytes: route.max_body.0,
         https: route.https,
         policy: if route.policy.is_empty() { None } else { policy() },
+        site: route.site.clone(),
     }
 }
 

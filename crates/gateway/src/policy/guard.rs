@@ -1,0 +1,262 @@
+//! Decides which `auth` a request must pass. Pure.
+//!
+//! The rule: a request that the program would hand to a guarded handler is authenticated or refused. The routes of the app compete
+//! for each reading of the method and the path. If a guarded route wins a reading, its `auth` applies, and a request whose readings
+//! reach different guards is refused. Readings never change which route serves the request.
+
+use std::{borrow::Cow, ptr, sync::Arc};
+
+use http::Method;
+use model::{id::RevisionNumber, path_pattern};
+
+use crate::{
+    policy::{
+        Policy,
+        readings::{self, Comparison, Pattern},
+    },
+    refusal::BadRequest,
+    table::{AppTable, Route, RouteMatch, RouteQuery, RoutingTable},
+};
+
+/// The policy whose `auth` a request must pass, if there is one.
+pub(crate) type Verdict<'a> = Result<Option<&'a Arc<Policy>>, BadRequest>;
+
+/// A request of a client. Calls over links have no guards.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Access<'a> {
+    pub(crate) query: RouteQuery<'a>,
+    /// The path as the client sent it.
+    pub(crate) sent_path: &'a str,
+    /// An event of a WebSocket is routed as a GET, and the program receives it as a POST.
+    pub(crate) is_socket: bool,
+}
+
+/// The routes of one revision, competing for a request that has taken the route `taken`.
+struct Contest<'a> {
+    app: &'a AppTable,
+    revision: RevisionNumber,
+    taken: &'a Route,
+    access: Access<'a>,
+}
+
+/// The paths that a route stands for, as the program of the request sees them.
+struct Claim<'a> {
+    route: &'a Route,
+    path: Cow<'a, str>,
+    /// A guard also covers the methods for which its path answers 405.
+    covers_all_methods: bool,
+}
+
+#[derive(Clone, Copy)]
+struct Reading<'a> {
+    path: &'a str,
+    method: &'a Method,
+    comparison: Comparison,
+    /// The path is a [`readings::page`] of a site.
+    is_page: bool,
+}
+
+/// The guard of a request that has taken `route`. During a release the other revision's guard applies if this revision has none.
+pub(crate) fn required<'a>(table: &'a RoutingTable, route: &'a Route, access: Access<'a>) -> Verdict<'a> {
+    let found = contests(table, route, access).find_map(|contest| contest.verdict().transpose());
+    Ok(found.transpose()?.or(route.guard()))
+}
+
+/// The guard in the revision of `route` alone.
+pub(crate) fn in_revision<'a>(table: &'a RoutingTable, route: &'a Route, access: Access<'a>) -> Verdict<'a> {
+    contests(table, route, access).next().map_or(Ok(route.guard()), |contest| contest.verdict())
+}
+
+/// Decides whether a site may answer with `file` in place of a missing file. If the request has not `passed` the guard of `file`, returns
+/// the scope for [`site::Substitute::withhold`]: the path of `route` if the route is an exception to that guard, and otherwise `/`.
+pub(crate) fn withheld_scope<'a>(
+    table: &RoutingTable,
+    route: &'a Route,
+    access: Access<'_>,
+    passed: Option<&Arc<Policy>>,
+    file: &str,
+) -> Option<&'a str> {
+    let page = Reading { path: readings::page(file), method: access.query.method, comparison: Comparison::STRICT, is_page: true };
+    let (guard, contest) = contests(table, route, access).find_map(|contest| Some((contest.guards(page).pop()?, contest)))?;
+    if is_same(Some(guard), passed) {
+        return None;
+    }
+    let enclosing = contest.claims_on(Reading { path: route.program_path(), ..page });
+    let is_exception = enclosing.iter().filter_map(|claim| claim.route.guard()).any(|outer| Arc::ptr_eq(outer, guard));
+    Some(if is_exception { route.program_path() } else { "/" })
+}
+
+/// Whether two guards admit the same callers.
+pub(crate) fn is_same(one: Option<&Arc<Policy>>, other: Option<&Arc<Policy>>) -> bool {
+    one.map(|policy| &policy.spec.auth) == other.map(|policy| &policy.spec.auth)
+}
+
+/// First the revision of `route`, then each other revision that has guards. Empty for an app without guards.
+fn contests<'a>(table: &'a RoutingTable, route: &'a Route, access: Access<'a>) -> impl Iterator<Item = Contest<'a>> {
+    let (id, own) = (&route.rule.component.app, route.rule.revision);
+    table.apps.get(id).filter(|app| !app.guarded.is_empty()).into_iter().flat_map(move |app| {
+        let revisions = app.guarded.chunk_by(|one, next| one.rule.revision == next.rule.revision).map(|routes| routes[0].rule.revision);
+        let others = revisions.filter(move |revision| *revision != own).map(move |revision| {
+            let second = table.releases.get(id).filter(|release| release.second_revision() == revision);
+            let taken = match second.map_or(table, |release| &release.second).find(access.query) {
+                RouteMatch::Route(found) if found.rule.component.app == *id => found,
+                _ => route,
+            };
+            Contest { app, revision, taken, access }
+        });
+        std::iter::once(Contest { app, revision: own, taken: route, access }).chain(others)
+    })
+}
+
+impl<'a> Contest<'a> {
+    fn verdict(&self) -> Verdict<'a> {
+        let mut verdict = self.taken.guard();
+        let rivals = self.app.guarded.iter().filter(|route| !is_same(route.guard(), verdict));
+        let rivals: Vec<Claim<'a>> = rivals.flat_map(|route| self.claims(route)).flatten().collect();
+        if rivals.is_empty() {
+            return Ok(verdict);
+        }
+        let Access { sent_path, query: RouteQuery { method, .. }, .. } = self.access;
+        let path = self.taken.rewritten(sent_path).map_or(Cow::Borrowed(sent_path), Cow::Owned);
+        let forms = if self.is_packed_site() { Some(vec![readings::unescaped(&path)]) } else { readings::forms(&path) };
+        for form in forms.ok_or(BadRequest::AmbiguousPath)? {
+            let as_path = Reading { path: &form, method, comparison: Comparison::LENIENT, is_page: false };
+            let as_page = self.taken.rule.site.as_ref().map(|_| Reading { path: readings::page(&form), is_page: true, ..as_path });
+            for lenient in [as_path].into_iter().chain(as_page).filter(|reading| rivals.iter().any(|rival| rival.has_path(*reading))) {
+                for guard in self.guards_of_variants(lenient) {
+                    if !is_same(Some(*verdict.get_or_insert(guard)), Some(guard)) {
+                        return Err(BadRequest::AmbiguousPath);
+                    }
+                }
+            }
+        }
+        if verdict.is_some() && self.taken.guard().is_none() && self.hides_guard_by_escapes(&path) {
+            return Err(BadRequest::AmbiguousPath);
+        }
+        Ok(verdict)
+    }
+
+    /// Such as `/admin%2Fkeys`, which no ordinary client sends for a guarded handler. It is refused even with a key.
+    fn hides_guard_by_escapes(&self, path: &str) -> bool {
+        let sent = Reading { path, method: self.access.query.method, comparison: Comparison::STRICT, is_page: false };
+        let is_guarded = |path: &str| !self.guards(Reading { path, ..sent }).is_empty();
+        readings::is_escaped(path) && is_guarded(&readings::unescaped(path)) && !(path.is_ascii() && is_guarded(path))
+    }
+
+    /// The guards that win the path of `reading` with any method and comparison.
+    fn guards_of_variants(&self, reading: Reading<'_>) -> Vec<&'a Arc<Policy>> {
+        let other_method = match self.access.is_socket {
+            true => Some(Method::POST),
+            false => reading.method.as_str().to_ascii_uppercase().parse().ok().filter(|upper: &Method| upper != reading.method),
+        };
+        let mut claims = self.claims_on(reading);
+        // The events of a socket do not reach the component that takes the POST requests of clients.
+        claims.retain(|claim| !self.access.is_socket || self.is_same_program(claim.route) || claim.route.matches_method(&Method::GET));
+        let methods = [reading.method].into_iter().chain(&other_method);
+        let comparisons: &[Comparison] = if self.is_packed_site() { &[Comparison::STRICT] } else { &Comparison::ALL };
+        let variants = methods.flat_map(|method| comparisons.iter().map(move |&comparison| Reading { method, comparison, ..reading }));
+        variants.flat_map(|reading| self.winning_guards(&claims, reading)).collect()
+    }
+
+    fn guards(&self, reading: Reading<'_>) -> Vec<&'a Arc<Policy>> {
+        self.winning_guards(&self.claims_on(reading), reading)
+    }
+
+    /// An open route that only ties with a guard exempts nothing, unless the request has taken it and both name the same path.
+    fn winning_guards(&self, claims: &[Claim<'a>], reading: Reading<'_>) -> Vec<&'a Arc<Policy>> {
+        let mut ranked: Vec<_> = claims.iter().filter_map(|claim| Some((self.rank(claim, reading)?, claim))).collect();
+        let highest = ranked.iter().map(|(rank, _)| rank).max().cloned();
+        ranked.retain(|(rank, _)| Some(rank) == highest.as_ref());
+        let own = ranked.iter().find(|(_, claim)| ptr::eq(claim.route, self.taken)).map(|(_, claim)| claim.path.trim_end_matches('/'));
+        let is_own = |claim: &Claim<'_>| match self.taken.rule.exact {
+            true => own.is_some() && claim.path == self.taken.program_path(),
+            false => own == Some(claim.path.trim_end_matches('/')),
+        };
+        ranked.iter().filter_map(|(_, claim)| if is_own(claim) { self.taken.guard() } else { claim.route.guard() }).collect()
+    }
+
+    /// The precedence of the routing table, or `None` if the claim does not match.
+    fn rank(&self, claim: &Claim<'_>, reading: Reading<'_>) -> Option<Rank> {
+        let (route, pattern) = (claim.route, claim.pattern(reading));
+        let has_method = route.matches_method(reading.method) || ptr::eq(route, self.taken);
+        ((has_method || claim.covers_all_methods) && claim.has_path(reading))
+            .then(|| (route.host_rank(), path_pattern::rank(pattern.path, pattern.exact), has_method, route.rank(reading.method)))
+    }
+
+    fn claims_on(&self, reading: Reading<'_>) -> Vec<Claim<'a>> {
+        let own = Claim { route: self.taken, path: self.taken.program_path().into(), covers_all_methods: false };
+        let others = self.app.routes.iter().filter(|route| !reading.is_page || self.is_same_program(route));
+        others.flat_map(|route| self.claims(route)).flatten().chain([own]).filter(|claim| claim.has_path(reading)).collect()
+    }
+
+    /// A guard claims the path that clients request. A route to the same program claims the path that the program receives.
+    fn claims(&self, route: &'a Route) -> [Option<Claim<'a>>; 2] {
+        let RouteQuery { host, headers, .. } = self.access.query;
+        if route.rule.revision != self.revision
+            || ptr::eq(route, self.taken)
+            || !route.matches_host(host)
+            || !route.matches_headers(headers)
+        {
+            return [None, None];
+        }
+        let claims_program_path = match route.guard() {
+            Some(_) => self.is_guard_of_alias(route),
+            None => route.rule.policy.as_ref().is_none_or(|policy| policy.spec.redirect.is_none()),
+        };
+        let requested = route.guard().and_then(|_| self.rewritten_path(route)).map(|path| Claim { route, path, covers_all_methods: true });
+        let received = Claim { route, path: route.program_path().into(), covers_all_methods: false };
+        [requested, (claims_program_path && self.is_same_program(route)).then_some(received)]
+    }
+
+    /// Whether the guarded `route` also applies where a rewrite makes the taken route lead to the same handlers.
+    fn is_guard_of_alias(&self, route: &Route) -> bool {
+        let (taken, rule) = (&self.taken.rule, &route.rule);
+        // Two routes for the very same handlers are deliberate, unless one of them is the guard for all writes.
+        let is_twin =
+            route.program_path().trim_end_matches('/') == self.taken.program_path().trim_end_matches('/') && rule.exact == taken.exact;
+        let guards_writes = rule.rewrite.is_none() && !route.matches_method(&Method::GET);
+        (taken.rewrite.is_some() || rule.rewrite.is_some()) && (!is_twin || guards_writes)
+    }
+
+    /// A packed site has only one reading: the file that it would serve.
+    fn is_packed_site(&self) -> bool {
+        self.taken.rule.site.as_ref().is_some_and(|site| site.is_packed)
+    }
+
+    /// The path of `route` after the rewrite of the taken route. `None` if that rewrite does not apply to it.
+    fn rewritten_path(&self, route: &'a Route) -> Option<Cow<'a, str>> {
+        let (taken, rule) = (&self.taken.rule, &route.rule);
+        if taken.rewrite.is_none() {
+            return Some(Cow::Borrowed(&rule.path));
+        }
+        let mut own = path_pattern::elements(&rule.path);
+        let mut replaced = path_pattern::elements(self.access.query.path).take(path_pattern::elements(&taken.path).count());
+        let is_below = replaced.all(|given| own.next().is_some_and(|own| own == given || rule.parameters && own.starts_with(':')));
+        let may_win = route.path_rank() >= self.taken.path_rank() && (!taken.exact || own.next().is_none());
+        self.taken.rewritten(&rule.path).filter(|_| is_below && may_win).map(Cow::Owned)
+    }
+
+    /// Components with the same site serve the same files.
+    fn is_same_program(&self, route: &Route) -> bool {
+        let (taken, rule) = (&self.taken.rule, &route.rule);
+        taken.component == rule.component
+            || taken.site.as_ref().zip(rule.site.as_ref()).is_some_and(|(one, other)| one.digest == other.digest)
+    }
+}
+
+/// Host, path, whether the method matches, and then methods and headers.
+type Rank = ((bool, usize), path_pattern::Rank, bool, (bool, usize, bool));
+
+impl Claim<'_> {
+    fn pattern(&self, reading: Reading<'_>) -> Pattern<'_> {
+        let pattern = Pattern { path: &self.path, exact: self.route.rule.exact, parameters: self.route.rule.parameters };
+        if reading.is_page { pattern.for_pages() } else { pattern }
+    }
+
+    fn has_path(&self, reading: Reading<'_>) -> bool {
+        self.pattern(reading).matches(reading.path, reading.comparison)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,179 @@
+//! Routes, and the guard that each request gets: `open`, the name of a Secret, or `400`.
+
+use http::HeaderMap;
+use model::{
+    id::{Digest, Index},
+    release::ReleaseRule,
+    rollout::{RolloutSpec, Split},
+    route::SiteFacts,
+};
+
+use super::*;
+use crate::{Credentials, TableBuilder, table::tests::rule};
+
+/// Beside the words of the table tests, a route has `auth=SECRET`, `redirect=PATH`, `to=COMPONENT`, `site=NAME` and `revision=2`.
+fn table(routes: &[&str]) -> Arc<RoutingTable> {
+    let mut builder = TableBuilder::new();
+    for route in routes {
+        let mut rule = rule("a/web", &if route.starts_with('/') { format!("h.test{route}") } else { (*route).to_owned() });
+        let policy = |spec| Policy::new(&serde_json::from_value(spec).unwrap(), route, Credentials::Missing);
+        for (name, value) in std::mem::take(&mut rule.headers) {
+            match name.as_str() {
+                "auth" => rule.policy = policy(serde_json::json!({"auth": {"apiKeys": {"secret": value}}})),
+                "redirect" => rule.policy = policy(serde_json::json!({"redirect": value})),
+                "to" => rule.component = value.parse().unwrap(),
+                "site" => rule.site = Some(SiteFacts { digest: Digest::of(value.as_bytes()), is_packed: true, fallback: None }),
+                "revision" => {
+                    let (old, new, gate, split) = (RevisionNumber(1), RevisionNumber(2), RolloutSpec::usual().gate, Split::Trial);
+                    let release =
+                        ReleaseRule { id: Index(1), new, old, split, gate, falls_back: true, preview: None, same_triggers: Vec::new() };
+                    builder.release(&rule.component.app, release);
+                    rule.revision = new;
+                }
+                _ => rule.headers.push((name, value)),
+            }
+        }
+        builder.route(rule).unwrap();
+    }
+    builder.build()
+}
+
+/// A request is a path, or `METHOD:PATH`. The method `SOCKET` is an event of a WebSocket.
+fn judge<T>(table: &RoutingTable, request: &str, decide: impl FnOnce(&Route, Access<'_>) -> T) -> T {
+    let (method, sent_path) = if request.starts_with('/') { ("GET", request) } else { request.split_once(':').unwrap() };
+    let (is_socket, path, headers) = (method == "SOCKET", model::path::normal(sent_path).unwrap(), HeaderMap::new());
+    let method = if is_socket { Method::GET } else { method.parse().unwrap() };
+    let query = RouteQuery { host: "h.test", path: &path, method: &method, headers: &headers };
+    let RouteMatch::Route(route) = table.find(query) else { panic!("{request} has no route") };
+    decide(route, Access { query, sent_path, is_socket })
+}
+
+#[track_caller]
+fn check(routes: &[&str], expected: &[(&str, &str)]) {
+    let table = table(routes);
+    for (verdict, requests) in expected {
+        for request in requests.split(' ') {
+            let found = judge(&table, request, |route, access| match required(&table, route, access) {
+                Ok(Some(guard)) => guard.spec.auth.clone().unwrap().api_keys.unwrap().secret.to_string(),
+                Ok(None) => "open".to_owned(),
+                Err(_) => "400".to_owned(),
+            });
+            assert_eq!(found, *verdict, "{request} with {routes:?}");
+        }
+    }
+}
+
+#[test]
+fn a_guard_applies_to_every_reading_of_its_path_and_to_no_other_path() {
+    check(
+        &["/", "/admin auth=staff", "/me exact auth=staff", "/Keys auth=staff", "/users/:id/edit auth=staff"],
+        &[
+            ("staff", "/admin /ADMIN/keys /%41dmin //x/admin /\\x\\admin /admin;x /admin%0A /me/ /ME// /keys /USERS/7/edit"),
+            ("open", "/ /Administrators /admin.html /x/admin /me/x /users/7 /admin%252Fx /proxy/https://a.test/%2F%2Fb;c%20d"),
+            ("400", "/admin%2Fkeys /admin\\keys"),
+        ],
+    );
+}
+
+#[test]
+fn an_open_route_exempts_only_the_readings_that_it_wins() {
+    check(
+        &["/", "/admin auth=staff", "/admin/public", "/admin/old redirect=/new", "/admin/docs rewrite=/docs", "/admin/ui to=a/ui"],
+        &[
+            ("open", "/admin/public /admin/public//A%2Fb;c /ADMIN/public /admin/docs/x /admin/ui/x"),
+            ("staff", "/admin/PUBLIC /admin/%70ublic /admin//public //admin//public /ADMIN/old /ADMIN/docs /ADMIN/ui"),
+        ],
+    );
+    check(&["/admin auth=staff", "/Admin"], &[("staff", "/Admin")]);
+    check(&["/ auth=staff", "/caf%C3%A9", "/health exact"], &[("open", "/caf%C3%A9/x /health"), ("staff", "/health/ //health")]);
+}
+
+#[test]
+fn readings_that_reach_different_guards_are_refused() {
+    check(
+        &["/ auth=users", "/admin auth=staff", "/shop auth=users"],
+        &[("400", "/ADMIN /%61dmin //x/admin"), ("staff", "/admin/A//b%2Fc"), ("users", "/SHOP /Administrators")],
+    );
+}
+
+#[test]
+fn a_guard_applies_to_every_reading_of_its_methods() {
+    check(
+        &["/", "/ methods=POST auth=staff", "/report methods=GET auth=staff", "/chat methods=GET"],
+        &[("staff", "post:/notes PoSt:/a%20b head:/REPORT DELETE:/REPORT SOCKET:/notes"), ("open", "/notes get:/notes SOCKET:/chat")],
+    );
+    check(&["/feed methods=GET", "/feed methods=POST to=a/ingest auth=staff"], &[("open", "SOCKET:/feed")]);
+    check(&["/ auth=users", "/ methods=POST auth=staff"], &[("400", "post:/ SOCKET:/"), ("users", "PUT:/")]);
+}
+
+#[test]
+fn a_rewritten_path_is_read_as_the_program_receives_it() {
+    check(
+        &["/api rewrite=/", "/api/admin rewrite=/admin auth=staff", "/keys auth=staff", "/key rewrite=/keys/public exact"],
+        &[("staff", "/api/ADMIN /api//x/admin /%61pi/Admin /api/keys"), ("open", "/api/x /api/api/admin /key")],
+    );
+    check(&["/public rewrite=/", "/private rewrite=/ auth=users"], &[("open", "/public/x"), ("users", "/private/x")]);
+    check(&["/ auth=users", "/partner rewrite=/orders auth=staff"], &[("400", "/orders"), ("staff", "/partner")]);
+    check(&["/orders auth=users", "/partner rewrite=/orders auth=staff"], &[("users", "/orders"), ("staff", "/partner")]);
+    check(&["/", "/hook rewrite=/notes methods=POST auth=staff"], &[("open", "/notes"), ("staff", "POST:/notes")]);
+    check(&["/v1 rewrite=/ auth=users", "/admin auth=staff"], &[("400", "/v1/admin"), ("users", "/v1/x")]);
+    check(&["/", "/partner rewrite=/ methods=GET,POST auth=staff"], &[("open", "/x POST:/x")]);
+    check(&["/v1 rewrite=/", "/ methods=POST auth=staff"], &[("open", "/v1/x"), ("staff", "POST:/v1/x")]);
+    check(&["/docs rewrite=/ to=a/docs", "/admin auth=staff"], &[("open", "/docs/admin")]);
+}
+
+#[test]
+fn guards_of_other_hosts_apps_and_headers_do_not_apply() {
+    for guard in ["other.test/admin auth=staff", "*.test/admin auth=staff", "/admin to=b/web auth=staff", "/admin v=2 auth=staff"] {
+        check(&["/", guard], &[("open", "/ADMIN /admin%2Fkeys")]);
+    }
+    check(&["*.test/", "/admin auth=staff"], &[("staff", "/ADMIN")]);
+}
+
+#[test]
+fn a_guard_of_a_release_applies_to_the_readings_in_the_other_revision() {
+    check(&["/", "/ revision=2", "/admin revision=2 auth=staff"], &[("staff", "/admin /ADMIN"), ("open", "/x")]);
+    check(&["/", "/admin revision=2 auth=staff"], &[("staff", "/admin /ADMIN"), ("open", "/x")]);
+    check(&["/ auth=users", "/ revision=2 auth=staff"], &[("users", "/X")]);
+}
+
+#[test]
+fn a_path_with_too_many_readings_is_refused_only_beside_a_guard() {
+    let path = "//a//b\\c//d//e%2Ff%5Cg//h%20;i";
+    check(&["/", "/admin auth=staff"], &[("400", path)]);
+    check(&["/", "other.test/ auth=staff"], &[("open", path)]);
+}
+
+#[test]
+fn a_file_of_a_site_has_one_guard_under_all_of_its_paths() {
+    for guard in ["/team/ exact", "/team/index.html", "/team/index", "/team"] {
+        check(
+            &[
+                "/ site=one",
+                &format!("{guard} site=one auth=staff"),
+                "/copy rewrite=/ to=a/copy site=one",
+                "/two rewrite=/ to=a/two site=two",
+            ],
+            &[("staff", "/team/ /team/index /team/index.html /copy/team/index"), ("open", "/ /teams /two/team/")],
+        );
+    }
+    check(&["/ site=one", "/team/index.html site=one auth=staff"], &[("open", "/team/logo.png /team/reindex")]);
+    check(&["/ site=one", "/api to=a/api auth=staff"], &[("open", "/api.html /API/")]);
+    check(&["/ site=one auth=staff", "/login site=one", "/caf%C3%A9 site=one"], &[("open", "/login /caf%c3%a9")]);
+}
+
+#[test]
+fn a_guarded_file_does_not_answer_for_a_missing_file() {
+    let table = table(&["/ site=one", "/docs site=one", "/app site=one auth=staff", "/app/login site=one"]);
+    for (request, file, expected) in [
+        ("/x", "/app/index.html", Some("/")),
+        ("/docs/x", "/app/index.html", Some("/")),
+        ("/app/login/x", "/app/index.html", Some("/app/login")),
+        ("/app/x", "/app/index.html", None),
+        ("/x", "/index.html", None),
+    ] {
+        judge(&table, request, |route, access| {
+            assert_eq!(withheld_scope(&table, route, access, route.guard(), file), expected, "{request}")
+        });
+    }
+}
