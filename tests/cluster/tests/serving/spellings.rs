@@ -1,1 +1,168 @@
-//! Tests.
+//! A request that the program would hand to a guarded handler is authenticated or refused. Real routers run natively with the handlers
+//! of `tests/parity/spellings`, a node has a route for each handler, and both get the same generated spellings.
+
+use std::{
+    collections::BTreeSet,
+    process::{Command, Stdio},
+};
+
+use cluster_tests::{cluster::Cluster, eventually, guest, node::Node, raw};
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+
+use crate::{parity, web_site};
+
+const HOST: &str = "guarded.localhost";
+const GUARDS: [&str; 2] = ["staff", "root"];
+
+fn key(guard: &str) -> String {
+    format!("{guard}-0123456789abcdef0123456789")
+}
+
+fn route(mut fields: Value, guard: &str) -> Value {
+    fields["host"] = json!(HOST);
+    if guard != "open" {
+        fields["auth"] = json!({"apiKeys": {"secret": guard}});
+    }
+    fields
+}
+
+fn deploy(node: &Node, components: &Value) {
+    for guard in GUARDS {
+        node.write("key", &key(guard));
+        node.run(&format!("secret set {guard} --type apiKeys --from-file ada=key")).expect(0);
+    }
+    node.apply(&format!("apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: guarded}}\nspec: {{components: {components}}}\n"))
+        .expect(0);
+}
+
+/// The response in lower case, without its HTTP version. `line` is sent as it is, with the key of `guard`.
+async fn ask(address: &str, line: &str, guard: &str) -> String {
+    let request = format!("{line} HTTP/1.1\r\nHost: {HOST}\r\nX-Api-Key: {}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n", key(guard));
+    let response = raw::exchange(address, request.as_bytes(), 1 << 16).await.unwrap();
+    response.split_once(' ').unwrap_or_default().1.to_lowercase()
+}
+
+/// `path` with one change each.
+fn mutations(path: &str) -> Vec<String> {
+    let mut all = vec![path.to_uppercase(), path.to_lowercase(), path.replace('K', "%E2%84%AA"), path.replace('i', "%C4%B1")];
+    all.extend(["//x", "/\\x", "/x/..", "/x/%2e%2e"].map(|before| format!("{before}{path}")));
+    all.extend(
+        ["/", ";x", ".", ".json", "%20", "%0A", "%2F", "%3Fx", "?/public", "#/public", "\u{a0}"].map(|after| format!("{path}{after}")),
+    );
+    for (at, _) in path.match_indices('/') {
+        let (before, after) = (&path[..at], &path[at + 1..]);
+        all.extend(["//", "\\", "%2F", "%5c", "/%2f", "%252F", ";x/", "/./"].map(|slash| format!("{before}{slash}{after}")));
+        if let Some(first) = after.bytes().next().filter(u8::is_ascii_alphabetic) {
+            all.extend([format!("%{first:x}"), char::from(first ^ 0x20).to_string()].map(|new| format!("{before}/{new}{}", &after[1..])));
+        }
+    }
+    all.retain(|path| path.starts_with('/'));
+    all
+}
+
+/// Request lines: every single change, and a fixed third of the pairs of changes.
+fn spellings() -> BTreeSet<String> {
+    let paths = ["/admin", "/admin/x", "/admin/public", "/admin/root", "/Keys", "/me", "/users/7/edit"];
+    let once: Vec<String> = paths.into_iter().flat_map(mutations).collect();
+    let twice = once.iter().flat_map(|path| mutations(path)).step_by(3);
+    let reads = twice.chain(once.iter().cloned()).map(|path| format!("GET {path}"));
+    let writes =
+        mutations("/notes/1").into_iter().flat_map(|path| ["POST", "post", "Post", "HEAD"].map(|method| format!("{method} {path}")));
+    reads.chain(writes).collect()
+}
+
+async fn node_with_a_route_for_each_handler() -> Node {
+    let handlers: Vec<Value> = serde_json::from_str(include_str!("../../../parity/spellings/handlers.json")).unwrap();
+    let routes = handlers.iter().map(|handler| {
+        let (path, methods) = (handler["path"].as_str().unwrap(), Vec::from_iter(handler.get("method")));
+        let fields = json!({"path": path, "exact": handler["exact"] == true, "methods": methods});
+        route(fields, handler["guard"].as_str().unwrap())
+    });
+    let routes: Vec<Value> = routes.chain([route(json!({}), "open"), route(json!({"path": "/v1", "rewrite": "/"}), "open")]).collect();
+    let node = Node::start().await;
+    deploy(&node, &json!({"web": {"source": guest("hello"), "routes": routes}}));
+    node
+}
+
+/// `install` prepares the directory, and `serve` starts as many `routers`.
+async fn check(install: &str, serve: &str, routers: usize) {
+    let (project, _turn) = parity::copy_of("tests/parity/spellings");
+    let installed = parity::run(Command::new("sh").args(["-ec", install]).current_dir(&project));
+    if installed.code != 0 {
+        return test_support::skip(format!("needs `{install}`: {}", installed.err.lines().last().unwrap_or_default()));
+    }
+    let mut command = tokio::process::Command::new("sh");
+    let mut servers = command.args(["-c", serve]).current_dir(&project).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+    let (node, mut lines) = (node_with_a_route_for_each_handler().await, BufReader::new(servers.stdout.take().unwrap()).lines());
+    let (mut checked, mut leaks) = (BTreeSet::new(), Vec::new());
+    for _ in 0..routers {
+        let started = lines.next_line().await.unwrap().expect("the router starts");
+        let ((router, port), mut reached) = (started.split_once(' ').unwrap(), 0);
+        for line in spellings() {
+            let native = ask(&format!("127.0.0.1:{port}"), &line, "open").await;
+            let Some(guard) = GUARDS.iter().position(|guard| native.contains(&format!("x-guard: {guard}"))) else { continue };
+            reached += 1;
+            // With the key of the other guard, which also passes an open route.
+            for line in [line.replacen(' ', " /v1", 1), line].into_iter().filter(|line| checked.insert((line.clone(), guard))) {
+                let answer = ask(&node.http, &line, GUARDS[1 - guard]).await;
+                leaks.extend((!answer.starts_with("400") && !answer.starts_with("401")).then(|| format!("{router}: {line}")));
+            }
+        }
+        assert!(reached > 100, "only {reached} spellings reach a guarded handler of {router}");
+    }
+    assert_eq!(leaks, Vec::<String>::new());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_spelling_passes_a_guard_in_express_fastify_hono_or_url() {
+    check("npm install --silent --ignore-scripts --no-audit --no-fund", "exec node --import tsx servers.ts", 5).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_spelling_passes_a_guard_in_flask_or_django() {
+    let install = "test -x .venv/bin/pip || python3 -m venv .venv; .venv/bin/pip install --quiet --no-compile -r requirements.txt";
+    check(install, "exec .venv/bin/python servers.py", 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_spelling_passes_a_guard_in_serve_mux() {
+    check("printf 'module spellings\\ngo 1.24\\n' > go.mod; go build server.go", "exec ./server", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn public_paths_stay_public_and_a_key_opens_other_spellings() {
+    let node = node_with_a_route_for_each_handler().await;
+    for path in ["/Administrators", "/admin.html", "/admin/public/A%2Fb", "/me/too", "/NOTES", "/v1/notes"] {
+        assert!(ask(&node.http, &format!("GET {path}"), "open").await.starts_with("200"), "{path}");
+    }
+    for line in ["GET /ADMIN/keys", "GET /me/", "post /notes"] {
+        let answer = ask(&node.http, line, "staff").await;
+        assert!(answer.starts_with("200") && answer.contains("cache-control: private"), "{line}: {answer}");
+    }
+    assert!(node.run(&format!("why http://{HOST}/ADMIN")).out.contains("of the Secret `staff` get 401"));
+    assert_ne!(node.run(&format!("why http://{HOST}/admin/ROOT")).code, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_guarded_file_needs_its_key_under_every_path_and_on_every_node() {
+    let cluster = Cluster::start(1, 1).await;
+    let node = &cluster.nodes[0];
+    web_site::write(&node.data().with_file_name("site"), &[("index.html", "home"), ("team/index.html", "salaries"), ("team/a.css", "red")]);
+    let site =
+        |routes: Value| json!({"source": "./site", "env": {"FALLBACK": "team/index.html"}, "scale": {"replicas": 1}, "routes": routes});
+    let web = json!([route(json!({}), "open"), route(json!({"path": "/team/", "exact": true}), "staff")]);
+    let copy = json!([route(json!({"path": "/copy", "rewrite": "/"}), "open"), route(json!({"headers": {"x-version": "2"}}), "open")]);
+    deploy(node, &json!({"web": site(web), "copy": site(copy)}));
+    for Node { http, .. } in &cluster.nodes {
+        let home =
+            eventually("the site", || async { Some(ask(http, "GET /", "open").await).filter(|answer| answer.ends_with("home")) }).await;
+        assert!(home.contains("vary: x-version"), "{home}");
+        for line in ["GET /team/", "GET /team/index", "GET /team/index.html", "GET /copy/team/"] {
+            assert!(ask(http, line, "open").await.starts_with("401"), "{line}");
+            assert!(ask(http, line, "staff").await.ends_with("salaries"), "{line}");
+        }
+        assert!(ask(http, "GET /missing", "open").await.starts_with("404"));
+        assert!(ask(http, "GET /team/a.css", "open").await.ends_with("red"));
+    }
+}
