@@ -17,7 +17,7 @@ use hyper_util::{
 use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
+    net::{TcpStream, lookup_host},
     task::spawn_blocking,
     time::timeout,
 };
@@ -140,8 +140,18 @@ async fn tunnel(proxy: &Intercept, host: &str, port: u16) -> Result<TcpStream, B
     if proxy.uri().scheme() != Some(&Scheme::HTTP) {
         return Err("only an http:// proxy is supported".into());
     }
-    let address = (proxy.uri().host().unwrap_or_default().trim_matches(['[', ']']), proxy.uri().port_u16().unwrap_or(80));
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(TcpStream::connect(address).await?)).await?;
+    // Divides the timeout among the addresses of the proxy.
+    let addresses = (proxy.uri().host().unwrap_or_default().trim_matches(['[', ']']), proxy.uri().port_u16().unwrap_or(80));
+    let addresses: Vec<SocketAddr> = lookup_host(addresses).await?.collect();
+    let mut stream = Err(io::Error::from(io::ErrorKind::NotFound));
+    for address in &addresses {
+        let share = CONNECT_MAX / u32::try_from(addresses.len()).unwrap_or(u32::MAX);
+        stream = timeout(share, TcpStream::connect(address)).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        if stream.is_ok() {
+            break;
+        }
+    }
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream?)).await?;
     let target = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
     let mut request = Request::connect(&target).header(header::HOST, &target).body(Full::<Bytes>::default())?;
     request.headers_mut().extend(proxy.basic_auth().map(|login| (header::PROXY_AUTHORIZATION, login.clone())));

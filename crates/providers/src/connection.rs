@@ -2,7 +2,12 @@
 
 use std::{
     future::poll_fn,
-    sync::atomic::{AtomicUsize, Ordering},
+    net::IpAddr,
+    sync::{
+        Mutex,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
 };
 
 use model::{
@@ -10,6 +15,7 @@ use model::{
     provider::{ChannelBinding, DatabaseUrl, SslMode},
 };
 use tokio::{
+    net::lookup_host,
     sync::{OnceCell, mpsc},
     task::{AbortHandle, spawn_blocking},
     time::timeout,
@@ -21,7 +27,7 @@ use tokio_postgres::{
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use crate::{tls, watermarks::Watermarks};
+use crate::{lock::locked, tls, watermarks::Watermarks};
 
 /// How a cluster reaches a database. Has no `Debug`, because of the password.
 #[derive(Clone)]
@@ -40,7 +46,15 @@ pub(crate) struct Dialer {
     pub(crate) settings: Settings,
     /// The position of the host that took writes last.
     primary: AtomicUsize,
+    addresses: AddressChoice,
     tls: OnceCell<Result<MakeRustlsConnect, String>>,
+}
+
+/// Chooses among the addresses of a host.
+#[derive(Default)]
+struct AddressChoice {
+    /// Tried first while the name still has it, so that not every new connection waits for an unreachable address.
+    last_connected: Mutex<Option<IpAddr>>,
 }
 
 /// Dropping it closes the socket, which ends an open transaction.
@@ -57,7 +71,7 @@ impl Drop for Connection {
 
 impl Dialer {
     pub(crate) fn new(settings: Settings) -> Self {
-        Self { settings, primary: AtomicUsize::new(0), tls: OnceCell::new() }
+        Self { settings, primary: AtomicUsize::new(0), addresses: AddressChoice::default(), tls: OnceCell::new() }
     }
 
     /// Connects to the first host that takes writes. `notifications` is closed when the connection ends.
@@ -94,9 +108,14 @@ impl Dialer {
         // A standby would answer with old data.
         config.target_session_attrs(TargetSessionAttrs::ReadWrite);
         config.ssl_mode(if url.ssl_mode == SslMode::Disable { config::SslMode::Disable } else { config::SslMode::Require });
-        let connected = timeout(url.connect_timeout, config.connect(self.tls().await?)).await;
-        let (client, mut connection) =
-            connected.map_err(|_| format!("no answer in {:?}", url.connect_timeout))?.map_err(|error| reason(&error))?;
+        let tls = self.tls().await?;
+        let connect = |address: IpAddr| {
+            // The certificate is still checked against `host`.
+            let (mut config, tls) = (config.clone(), tls.clone());
+            async move { config.hostaddr(address).connect(tls).await.map_err(|error| reason(&error)) }
+        };
+        let addresses = resolve(host, url.connect_timeout).await?;
+        let (client, mut connection) = self.addresses.connect(addresses, url.connect_timeout, connect).await?;
         let task = tokio::spawn(async move {
             // After an error every call of the client fails.
             while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {
@@ -118,6 +137,36 @@ impl Dialer {
     }
 }
 
+impl AddressChoice {
+    /// As in libpq, `limit` applies to each address, and includes TLS and the login.
+    async fn connect<T, F>(&self, mut addresses: Vec<IpAddr>, limit: Duration, connect: impl Fn(IpAddr) -> F) -> Result<T, String>
+    where
+        F: Future<Output = Result<T, String>>,
+    {
+        let preferred = *locked(&self.last_connected);
+        addresses.sort_by_key(|address| Some(*address) != preferred);
+        let mut reasons = Vec::new();
+        for &address in &addresses {
+            match timeout(limit, connect(address)).await.unwrap_or_else(|_| Err(format!("no answer in {limit:?}"))) {
+                Ok(connected) => {
+                    *locked(&self.last_connected) = Some(address);
+                    return Ok(connected);
+                }
+                Err(reason) if addresses.len() == 1 => return Err(reason),
+                Err(reason) => reasons.push(format!("{address}: {reason}")),
+            }
+        }
+        // DNS may rotate the addresses, and each change of the message is logged.
+        reasons.sort();
+        Err(reasons.join("; "))
+    }
+}
+
+async fn resolve(host: &str, limit: Duration) -> Result<Vec<IpAddr>, String> {
+    let found = timeout(limit, lookup_host((host, 0))).await.map_err(|_| format!("cannot resolve {host} in {limit:?}"))?;
+    Ok(found.map_err(|error| format!("cannot resolve {host}: {error}"))?.map(|address| address.ip()).collect())
+}
+
 /// Without the details of the database, which may quote a key.
 pub(crate) fn reason(error: &Error) -> String {
     error.as_db_error().map_or_else(|| chain(error), |error| error.message().to_owned())
@@ -128,4 +177,42 @@ pub(crate) fn is_refusal(error: &Error) -> bool {
     // The classes of lost connections, of conflicts between transactions, and of timeouts and shutdowns; and a lock that was not free.
     let is_passing = |code: &str| ["08", "40", "57", "55P03"].iter().any(|class| code.starts_with(class));
     error.as_db_error().is_some_and(|error| error.parsed_severity() == Some(Severity::Error) && !is_passing(error.code().code()))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    /// The last byte of an address is the number of seconds after which it answers; 0 refuses.
+    async fn check(choice: &AddressChoice, addresses: &[u8], expected: Result<u8, &str>, expected_seconds: u64) {
+        let connect = |address: IpAddr| async move {
+            let IpAddr::V4(address) = address else { unreachable!("the test uses IPv4") };
+            let seconds = address.octets()[3];
+            sleep(Duration::from_secs(seconds.into())).await;
+            if seconds == 0 { Err("refused".to_owned()) } else { Ok(seconds) }
+        };
+        let start = Instant::now();
+        let addresses = addresses.iter().map(|last| IpAddr::from([192, 0, 2, *last])).collect();
+        let connected = choice.connect(addresses, Duration::from_secs(5), connect).await;
+        assert_eq!((connected, start.elapsed().as_secs()), (expected.map_err(str::to_owned), expected_seconds));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_address_has_the_whole_timeout() {
+        let choice = AddressChoice::default();
+        check(&choice, &[4, 1], Ok(4), 4).await;
+        check(&choice, &[99, 0, 98, 3], Ok(3), 13).await;
+        check(&choice, &[99], Err("no answer in 5s"), 5).await;
+        check(&choice, &[99, 0], Err("192.0.2.0: refused; 192.0.2.99: no answer in 5s"), 5).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn further_connections_start_at_the_address_that_answered() {
+        let choice = AddressChoice::default();
+        check(&choice, &[99, 1], Ok(1), 6).await;
+        check(&choice, &[99, 1], Ok(1), 1).await;
+        check(&choice, &[99, 2], Ok(2), 7).await;
+    }
 }

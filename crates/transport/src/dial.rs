@@ -1,11 +1,7 @@
 //! The client side of TLS connections between nodes: connects once with a timeout and verifies the peer.
 //! [`crate::Channel`] retries.
 
-use std::{
-    fmt, io,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{fmt, io, sync::Arc, time::Duration};
 
 use rustls::{
     ClientConfig,
@@ -16,7 +12,7 @@ use rustls::{
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpStream, lookup_host},
-    time::timeout,
+    time::{Instant, timeout},
 };
 use tokio_rustls::TlsConnector;
 
@@ -27,6 +23,7 @@ use crate::{
     identity::{ClusterId, DOMAIN, NodeIdentity, Role, any_server_name},
     members::SharedMemberList,
     refusal::CertificateRefusal,
+    tcp::connect_any,
     tls::{self, Protocol, RustlsClock, Stream, VerifiedPeer, Verifier},
     verify::{self, PresentedChain},
 };
@@ -168,25 +165,9 @@ pub(crate) struct ClientSettings {
 
 /// Connects to the first reachable address of `to`.
 pub(crate) async fn connect(to: &str, within: Duration) -> Result<TcpStream, DialError> {
-    let started = Instant::now();
+    let deadline = Instant::now() + within;
     let addresses = lookup_host(to).await.map_err(|source| DialError::Resolve { to: to.to_owned(), source })?;
-    let addresses: Vec<_> = addresses.collect();
-    let mut last = io::Error::other("the name has no address");
-    for (at, address) in addresses.iter().enumerate() {
-        // Splits the remaining time, so that an unresponsive address does not use it up.
-        let left = u32::try_from(addresses.len() - at).unwrap_or(u32::MAX);
-        let share = within.saturating_sub(started.elapsed()) / left;
-        match timeout(share, TcpStream::connect(address)).await {
-            Ok(Ok(stream)) => {
-                // Requests are small and wait for their response.
-                stream.set_nodelay(true).map_err(|source| DialError::Connect { to: to.to_owned(), source })?;
-                return Ok(stream);
-            }
-            Ok(Err(error)) => last = error,
-            Err(_) => last = io::ErrorKind::TimedOut.into(),
-        }
-    }
-    Err(DialError::Connect { to: to.to_owned(), source: last })
+    connect_any(addresses.collect(), deadline).await.map_err(|source| DialError::Connect { to: to.to_owned(), source })
 }
 
 /// Returns the stream and the verifier's result.

@@ -29,6 +29,7 @@ mod request;
 #[cfg(test)]
 mod rotation_tests;
 mod seal;
+mod tcp;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -55,6 +56,7 @@ pub use pinned::{AuthorityPin, PinnedConnection, dial_pinned, dial_unverified, f
 pub use refusal::CertificateRefusal;
 pub use request::RequestError;
 pub use seal::{ClusterKey, KeyId, SealContext, SealError, Sealed};
+pub use tcp::connect_tcp;
 pub use text::{InvalidText, random};
 pub use tls::{Caller, Protocol, Stream, VerifiedPeer};
 pub use token::{ApiToken, JoinToken, TokenError, TokenHash, TokenId};

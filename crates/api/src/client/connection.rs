@@ -11,7 +11,7 @@ use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::{TcpStream, UnixStream},
+    net::UnixStream,
     task::JoinHandle,
     time::timeout,
 };
@@ -140,8 +140,7 @@ impl Server {
                 self.start(timeout(CONNECT_MAX, UnixStream::connect(short.path())).await.map_err(late)?.map_err(unreachable)?).await
             }
             Self::Http(authority) => {
-                let stream = timeout(CONNECT_MAX, TcpStream::connect(authority)).await.map_err(late)?.map_err(unreachable)?;
-                stream.set_nodelay(true).map_err(unreachable)?;
+                let stream = transport::connect_tcp(authority, CONNECT_MAX).await.map_err(unreachable)?;
                 self.start(stream).await
             }
             Self::Local(LocalServer::Socket(path)) => {
@@ -151,9 +150,8 @@ impl Server {
                 self.start(stream).await
             }
             Self::Local(LocalServer::Http(authority)) => {
-                let stream = timeout(CONNECT_MAX, TcpStream::connect(authority)).await.map_err(late)?.map_err(unreachable)?;
+                let stream = transport::connect_tcp(authority, CONNECT_MAX).await.map_err(unreachable)?;
                 stream.peer_addr().and_then(local_server::check_listener).map_err(unreachable)?;
-                stream.set_nodelay(true).map_err(unreachable)?;
                 self.start(stream).await
             }
             Self::Https(authority, pinned) => {

@@ -125,6 +125,8 @@ fn summary(mut times: Vec<Duration>) -> DiskLatency {
 /// # Errors
 /// The connection fails or times out.
 pub async fn measure_round_trip(address: &str) -> io::Result<Duration> {
+    // The lookup and unreachable addresses of the name are not part of a round trip.
+    let address = transport::connect_tcp(address, CONNECT_MAX).await?.peer_addr()?;
     let mut best = Duration::MAX;
     for _ in 0..ROUND_TRIPS {
         let before = Instant::now();

@@ -15,7 +15,6 @@ use model::{
     id::{ComponentId, Name},
     problem::Problem,
 };
-use tokio::net::TcpStream;
 
 use crate::{
     failure::{Exit, Failure, Outcome},
@@ -145,8 +144,7 @@ async fn send(request: Request<Full<Bytes>>, host: &str, port: u16) -> Result<Re
         let help = "`shoal get nodes` shows whether the worker runs; is the gateway on another machine?";
         Failure::new(Exit::Unreachable, format!("the gateway at {address} does not answer: {what}"), help)
     };
-    let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await;
-    let stream = connected.map_err(|_| unreachable("no connection in time".to_owned()))?.map_err(|error| unreachable(error.to_string()))?;
+    let stream = transport::connect_tcp(&address, CONNECT_TIMEOUT).await.map_err(|error| unreachable(error.to_string()))?;
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|error| unreachable(error.to_string()))?;
     // The connection ends with the response body.

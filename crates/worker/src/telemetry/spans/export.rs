@@ -14,7 +14,6 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::SendRequest;
 use hyper_util::rt::TokioIo;
 use tokio::{
-    net::TcpStream,
     sync::mpsc,
     time::{Instant, timeout},
 };
@@ -200,7 +199,8 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
 
 impl Connection {
     async fn open(collector: &Collector) -> Result<Self, SendError> {
-        let stream = TcpStream::connect(&collector.authority).await?;
+        // The other half of the timeout is for sending the batch.
+        let stream = transport::connect_tcp(&collector.authority, SPAN_SEND_MAX / 2).await?;
         let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         let driver = tokio::spawn(async move {
             // The sender gets the same error.

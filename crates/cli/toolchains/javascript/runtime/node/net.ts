@@ -10,6 +10,9 @@ import { addressesOf } from "./dns.ts";
 export type Address = { host?: string; port?: number | string; family?: number; timeout?: number };
 type Ends = [Handle<"reader">, Handle<"writer">];
 
+/** Connect timeout for each address of a name but the last. Allows for one lost SYN, which is repeated after a second. */
+const ADDRESS_TIMEOUT_MS = 1500;
+
 /** From `port, host, options` or `options`. */
 export function addressOf<Options extends Address>(values: unknown[]): Options {
   const [port, name] = values.filter((value) => typeof value !== "object");
@@ -126,7 +129,9 @@ export class Socket extends Duplex {
   }
 
   #dial([address, ...others]: string[], port: number): void {
+    if (this.destroyed) return;
     const done = (error: Failure | undefined, ends: Ends): void => {
+      clearTimeout(timer);
       this.#attempt = undefined;
       if (error && others.length > 0) this.#dial(others, port);
       else if (error)
@@ -135,7 +140,9 @@ export class Socket extends Duplex {
         );
       else if (!this.destroyed) this.#open(ends, address, port);
     };
-    if (!this.destroyed) this.#attempt = operate((id) => host.connect(id, address, port), done);
+    const attempt = operate((id) => host.connect(id, address, port), done);
+    const timer = others.length > 0 ? setTimeout(() => host.cancel(attempt), ADDRESS_TIMEOUT_MS) : undefined;
+    this.#attempt = attempt;
   }
 
   #open([reader, writer]: Ends, remoteAddress: string, remotePort: number): void {
