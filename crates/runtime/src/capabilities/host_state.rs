@@ -35,6 +35,7 @@ pub(crate) struct Grants {
 pub(crate) struct HostState {
     pub(crate) memory: MemoryLimit,
     pub(crate) response: http::response_progress::ResponseProgress,
+    pub(super) uploads: http::response_progress::OpenUploads,
     pub(super) log: SandboxLog,
     pub(super) table: State<io::Io>,
     pub(super) cli: State<cli::Cli>,
@@ -86,6 +87,7 @@ impl HostState {
             sockets: sockets::Sockets::new(&grants.sockets),
             retained: RetainedMemory::default(),
             response: Default::default(),
+            uploads: Default::default(),
             memory,
             log,
         }
@@ -109,6 +111,7 @@ impl HostState {
         if !self.memory.charge_retained(bytes) {
             // Frees the memory at once instead of at the end of the guest. The guest traps at its next use of a
             // resource.
+            self.uploads.abort(&mut self.table);
             self.table = ResourceTable::new();
             self.table.set_max_capacity(0);
         }
@@ -146,5 +149,11 @@ impl HostState {
 
     pub(super) fn table(&mut self) -> &mut ResourceTable {
         &mut self.table
+    }
+}
+
+impl Drop for HostState {
+    fn drop(&mut self) {
+        self.uploads.abort(&mut self.table);
     }
 }

@@ -1,16 +1,19 @@
 //! Follows how far a guest has come with its response, which decides whether its sandbox gets another request. The reader of the body
-//! cannot tell: it may be behind the guest, and a body that the guest has forgotten ends only with the sandbox.
+//! cannot tell: it may be behind the guest, and a body that the guest has forgotten ends only with the sandbox. Also follows which
+//! bodies of outgoing requests are unfinished.
+
+use std::collections::BTreeSet;
 
 use wasmtime::{
     StoreContextMut,
-    component::{LinkerInstance, Resource, ResourceType},
+    component::{LinkerInstance, Resource, ResourceTable, ResourceType},
 };
 use wasmtime_wasi_http::{
     FieldMap,
     p2::{
         bindings::http::types::{self as wasi02, ErrorCode},
-        body::HostOutgoingBody,
-        types::{HostOutgoingResponse, HostResponseOutparam},
+        body::{HostOutgoingBody, StreamContext},
+        types::{HostOutgoingRequest, HostOutgoingResponse, HostResponseOutparam},
     },
 };
 
@@ -34,6 +37,22 @@ enum BodyProgress {
     /// The guest writes the resource with this number.
     Open(u32),
     Broken,
+}
+
+/// The resource numbers of the WASI 0.2 request bodies that the guest has neither finished nor dropped.
+#[derive(Debug, Default)]
+pub(crate) struct OpenUploads(BTreeSet<u32>);
+
+impl OpenUploads {
+    /// Must be called before `table` is dropped: wasmtime would end these bodies as if they were complete.
+    pub(crate) fn abort(&mut self, table: &mut ResourceTable) {
+        while let Some(resource) = self.0.pop_first() {
+            // Replaced, because a body cannot be deleted while its stream exists.
+            if let Ok(body) = table.get_mut(&Resource::<HostOutgoingBody>::new_borrow(resource)) {
+                std::mem::replace(body, HostOutgoingBody::new(StreamContext::Request, None, 1, 1).0).abort();
+            }
+        }
+    }
 }
 
 impl ResponseProgress {
@@ -60,6 +79,7 @@ pub(super) fn link_wasi_02(types: &mut LinkerInstance<'_, HostState>) -> wasmtim
     types.resource("outgoing-body", ResourceType::host::<HostOutgoingBody>(), drop_body)?;
     types.func_wrap("[static]response-outparam.set", set_response)?;
     types.func_wrap("[method]outgoing-response.body", open_body)?;
+    types.func_wrap("[method]outgoing-request.body", open_upload)?;
     types.func_wrap("[static]outgoing-body.finish", finish_body)
 }
 
@@ -86,18 +106,31 @@ fn open_body(mut store: StoreContextMut<'_, HostState>, (response,): (Resource<H
     Ok((body,))
 }
 
+fn open_upload(mut store: StoreContextMut<'_, HostState>, (request,): (Resource<HostOutgoingRequest>,)) -> wasmtime::Result<OpenResult> {
+    let host = store.data_mut();
+    let body = wasi02::HostOutgoingRequest::body(&mut host.http_for_guest(), request)?;
+    if let Ok(body) = &body {
+        host.uploads.0.insert(body.rep());
+    }
+    Ok((body,))
+}
+
 fn finish_body(mut store: StoreContextMut<'_, HostState>, (body, trailers): FinishParams) -> wasmtime::Result<(Result<(), ErrorCode>,)> {
     let (host, resource) = (store.data_mut(), body.rep());
     let finished = wasi02::HostOutgoingBody::finish(&mut host.http_for_guest(), body, trailers);
     host.response.end_body(resource, if finished.is_ok() { BodyProgress::Whole } else { BodyProgress::Broken });
-    match finished {
-        Ok(()) => Ok((Ok(()),)),
-        Err(error) => Ok((Err(wasi02::Host::convert_error_code(&mut host.http(), error)?),)),
-    }
+    let finished = match finished {
+        Ok(()) => Ok(()),
+        Err(error) => Err(wasi02::Host::convert_error_code(&mut host.http(), error)?),
+    };
+    host.uploads.0.remove(&resource);
+    Ok((finished,))
 }
 
 fn drop_body(mut store: StoreContextMut<'_, HostState>, resource: u32) -> wasmtime::Result<()> {
     let host = store.data_mut();
     host.response.end_body(resource, BodyProgress::Broken);
-    wasi02::HostOutgoingBody::drop(&mut host.http_for_guest(), Resource::new_own(resource))
+    wasi02::HostOutgoingBody::drop(&mut host.http_for_guest(), Resource::new_own(resource))?;
+    host.uploads.0.remove(&resource);
+    Ok(())
 }
