@@ -1,6 +1,8 @@
 //! Request bodies. Owns byte counts, size limits, idle timeouts, draining of unread bodies, and the buffer from which a
 //! body is sent again after another node refused it; must never interpret a body or decide whether a request is retried.
 
+pub(crate) mod forwarded;
+
 use std::{
     collections::VecDeque,
     pin::Pin,
@@ -16,6 +18,7 @@ use http_body_util::{BodyExt as _, Limited, combinators::BoxBody};
 use hyper::body::Incoming;
 
 use crate::{
+    body::forwarded::UploadReader,
     error::BoxError,
     exchange::{BodyFault, Exchange},
     expect_continue::ExpectContinueBody,
@@ -46,6 +49,9 @@ pub enum BodyError {
     /// The client disconnected or sent malformed data.
     #[error("reading the request body")]
     Read(#[source] hyper::Error),
+    /// The client reset its stream, or the upload failed on the way from another node.
+    #[error("the request body is incomplete")]
+    Incomplete,
     /// The client has lost its permission.
     #[error("the key of the request was withdrawn")]
     KeyWithdrawn,
@@ -63,6 +69,8 @@ enum BodySource {
     Client(Option<Incoming>),
     /// Sent by the client after `100 Continue`.
     ExpectContinue(ExpectContinueBody),
+    /// Forwarded by another gateway.
+    Node(UploadReader),
     /// Sent by another component.
     Component(BoxBody<Bytes, BoxError>),
     /// Another request body, which applies the limits and can be replayed.
@@ -96,6 +104,11 @@ impl RequestBody {
     /// The body of a request from another component.
     pub(crate) fn from_component(body: BoxBody<Bytes, BoxError>, exchange: Arc<Exchange>) -> Self {
         Self::from_source(BodySource::Component(body), exchange)
+    }
+
+    /// The body of a request from another gateway, if it has a body.
+    pub(crate) fn from_node(upload: Option<UploadReader>, exchange: Arc<Exchange>) -> Self {
+        Self::from_source(upload.map_or(BodySource::Client(None), BodySource::Node), exchange)
     }
 
     /// An empty body.
@@ -140,6 +153,11 @@ impl RequestBody {
         is_paused && self.pause.insert(Box::pin(tokio::time::sleep(UPLOAD_PAUSE))).as_mut().poll(cx).is_pending()
     }
 
+    /// Whether a body without further frames was cut: hyper reports an HTTP/2 reset with `NO_ERROR` as its end.
+    fn was_reset(&self) -> bool {
+        matches!(self.inner, BodySource::Client(_) | BodySource::Node(_)) && !self.exchange.connection.is_h1() && !self.is_end_stream()
+    }
+
     fn accept_frame(&mut self, frame: Frame<Bytes>) -> Result<Frame<Bytes>, BodyError> {
         let Some(data) = frame.data_ref() else {
             return Ok(match frame.into_trailers() {
@@ -175,11 +193,16 @@ impl Body for RequestBody {
             BodySource::Client(Some(body)) => Pin::new(body).poll_frame(cx).map_err(BodyError::Read),
             BodySource::Client(None) => Poll::Ready(None),
             BodySource::ExpectContinue(body) => body.poll_frame(cx).map_err(BodyError::Read),
+            BodySource::Node(upload) => upload.poll_frame(cx).map_err(|_| BodyError::Incomplete),
             BodySource::Component(body) => Pin::new(body).poll_frame(cx).map_err(BodyError::Component),
             BodySource::Replay(attempt) => return attempt.poll_frame(cx),
         };
         self.exchange.awaits_body.store(polled.is_pending(), Ordering::Relaxed);
         match polled {
+            Poll::Ready(None) if self.was_reset() => {
+                self.exchange.fail_body(BodyFault::Broken);
+                Poll::Ready(Some(Err(BodyError::Incomplete)))
+            }
             Poll::Ready(None) => {
                 self.inner = BodySource::Client(None);
                 Poll::Ready(None)
@@ -210,6 +233,7 @@ impl Body for RequestBody {
         match &self.inner {
             BodySource::Client(body) => body.as_ref().is_none_or(Body::is_end_stream),
             BodySource::ExpectContinue(body) => body.is_end_stream(),
+            BodySource::Node(upload) => upload.is_end_stream(),
             BodySource::Component(body) => body.is_end_stream(),
             BodySource::Replay(attempt) => attempt.is_end_stream(),
         }
@@ -219,6 +243,7 @@ impl Body for RequestBody {
         match &self.inner {
             BodySource::Client(body) => body.as_ref().map_or(SizeHint::with_exact(0), Body::size_hint),
             BodySource::ExpectContinue(body) => body.size_hint(),
+            BodySource::Node(upload) => upload.size_hint(),
             BodySource::Component(body) => body.size_hint(),
             BodySource::Replay(attempt) => attempt.size_hint(),
         }
@@ -227,11 +252,9 @@ impl Body for RequestBody {
 
 impl Drop for RequestBody {
     /// Drains what the client is still sending. hyper would reset the HTTP/2 stream after the response, and many
-    /// clients that are still sending then lose the response; an HTTP/1 connection would close without notice. Not done
-    /// for other gateways, which can retry an unread request only while they have all of it.
+    /// clients that are still sending then lose the response; an HTTP/1 connection would close without notice.
     fn drop(&mut self) {
         if let BodySource::Client(body) = &mut self.inner
-            && !self.exchange.connection.is_from_node
             && let Some(body) = body.take_if(|body| !body.is_end_stream())
             && tokio::runtime::Handle::try_current().is_ok()
         {

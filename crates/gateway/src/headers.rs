@@ -81,7 +81,9 @@ pub(crate) fn strip_request_trailers(trailers: &mut HeaderMap) {
 
 /// Removes response trailers that are hop-by-hop, describe the length, or belong to the gateway.
 pub(crate) fn strip_response_trailers(trailers: &mut HeaderMap) {
-    remove_headers(trailers, |name| is_hop_by_hop(name) || matches!(name, "content-length" | "x-request-id" | "proxy-status"));
+    remove_headers(trailers, |name| {
+        is_hop_by_hop(name) || is_internal_header(name) || matches!(name, "content-length" | "x-request-id" | "proxy-status")
+    });
 }
 
 /// Drops a `Proxy-Status: shoal; …` of a component, which only the gateway may set. Those of other proxies pass.

@@ -15,7 +15,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri, Version};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri, Version, header};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
@@ -31,13 +31,17 @@ use tokio::{
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use tower::ServiceExt as _;
 
+pub use crate::body::forwarded::{CallId, UploadSignal};
 use crate::{
     backend::BackendService,
     balance::{
         endpoint::EndpointState,
         queue::{Admission, EndpointScope, Permit, QueueTicket},
     },
-    body::RequestBody,
+    body::{
+        RequestBody,
+        forwarded::{Upload, UploadReader, Uploads},
+    },
     clock,
     connection::Connection,
     error::{BoxError, CallError, CallErrorKind, Retry},
@@ -56,16 +60,26 @@ use crate::{
     websocket::channels::decode_broadcasts,
 };
 
-/// Request header with component, revision, remaining time, depth of component calls, the time waited so far, and whether
-/// the request may be returned: `COMPONENT REVISION MILLISECONDS [DEPTH [MILLISECONDS [r]]]`. Built by [`call_header`].
+/// Request header with component, revision, remaining time, depth of component calls, the time waited so far, whether the
+/// request may be returned, and its [`CallId`]: `COMPONENT REVISION MILLISECONDS [DEPTH [MILLISECONDS [r|- [ID]]]]`. Built by
+/// [`call_header`].
 pub const CALL_HEADER: HeaderName = HeaderName::from_static("x-shoal-call");
 
 /// Response header of a 503 with the error code of a refusal: the request was not read. With 429 the request is
 /// returned after it has waited.
 pub const REFUSED_HEADER: HeaderName = HeaderName::from_static("x-shoal-refused");
 
-/// Response header with the error code of a request that failed after an instance had accepted it.
+/// Response header or trailer with the error code of a request that failed after an instance had accepted it.
 pub const FAILED_HEADER: HeaderName = HeaderName::from_static("x-shoal-failed");
+
+/// Response header in place of `Content-Length`, with which HTTP/2 allows no [`FAILED_HEADER`] trailer before the last byte.
+pub const LENGTH_HEADER: HeaderName = HeaderName::from_static("x-shoal-length");
+
+/// Response header: the component reads no more of the request body.
+pub const UPLOAD_CLOSED_HEADER: HeaderName = HeaderName::from_static("x-shoal-upload-closed");
+
+/// Request header in place of [`CALL_HEADER`], with an [`UploadSignal`].
+pub const SIGNAL_HEADER: HeaderName = HeaderName::from_static("x-shoal-signal");
 
 /// Request header: refuse the request instead of queueing it, because another node may have room.
 pub(crate) const NO_WAIT_HEADER: HeaderName = HeaderName::from_static("x-shoal-no-wait");
@@ -88,11 +102,13 @@ pub const STREAMS_MAX: u32 = limits::MESH_STREAMS_MAX;
 /// Longest accepted timeout: a larger one would overflow the clock.
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
 
-/// The value of [`CALL_HEADER`] for `request` to another node.
-pub fn call_header(request: &LocalRequest) -> HeaderValue {
+/// The value of [`CALL_HEADER`] for `request` to another node. A sender that gives an `id` must handle
+/// [`LENGTH_HEADER`], [`UPLOAD_CLOSED_HEADER`] and [`error_from_trailers`]; 0.3 and earlier give none.
+pub fn call_header(request: &LocalRequest, id: Option<CallId>) -> HeaderValue {
     let Target { component, revision, .. } = Target::clone(&request.target);
     let timeout = request.deadline.saturating_duration_since(Instant::now());
-    let call = CallHeader { component, revision, timeout, depth: request.depth, waited: request.waited, may_return: request.may_return };
+    let call =
+        CallHeader { component, revision, timeout, depth: request.depth, waited: request.waited, may_return: request.may_return, id };
     HeaderValue::from_str(&call.to_string()).expect("ids and numbers are visible ASCII")
 }
 
@@ -115,6 +131,12 @@ pub fn error_from_response(status: StatusCode, headers: &HeaderMap) -> Option<Ca
     Some(CallError { kind, code, message: message.to_owned(), retry })
 }
 
+/// The error with which another gateway has ended a response body; `None` for trailers of the component.
+pub fn error_from_trailers(trailers: &HeaderMap) -> Option<CallError> {
+    let code = trailers.get(FAILED_HEADER)?.to_str().ok().and_then(Code::parse).unwrap_or(Code::E0510);
+    Some(call_error(CallErrorKind::Failed, code, "the response body failed on its node"))
+}
+
 /// The parsed value of [`CALL_HEADER`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct CallHeader {
@@ -124,11 +146,15 @@ struct CallHeader {
     depth: u8,
     waited: Duration,
     may_return: bool,
+    id: Option<CallId>,
 }
 
 impl fmt::Display for CallHeader {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{} {} {}", self.component, self.revision, self.timeout.as_millis())?;
+        if let Some(id) = self.id {
+            return write!(out, " {} {} {} {id}", self.depth, self.waited.as_millis(), if self.may_return { 'r' } else { '-' });
+        }
         match (self.depth, self.waited.as_millis()) {
             (depth, waited_ms) if self.may_return => write!(out, " {depth} {waited_ms} r"),
             (0, 0) => Ok(()),
@@ -150,7 +176,8 @@ impl FromStr for CallHeader {
         // Later versions may append fields.
         let depth = words.next().and_then(|depth| depth.parse().ok()).unwrap_or(0);
         let waited = Duration::from_millis(words.next().and_then(|waited| waited.parse().ok()).unwrap_or(0)).min(TIMEOUT_MAX);
-        Ok(Self { component, revision, timeout, depth, waited, may_return: words.next() == Some("r") })
+        let may_return = words.next() == Some("r");
+        Ok(Self { component, revision, timeout, depth, waited, may_return, id: words.next().and_then(|id| id.parse().ok()) })
     }
 }
 
@@ -199,6 +226,14 @@ impl MeshError {
 pub struct MeshService<S> {
     backend: S,
     connection: Arc<Connection>,
+    uploads: Uploads,
+}
+
+/// A request of another gateway.
+enum Received {
+    Call(CallHeader, Request<Option<UploadReader>>),
+    /// A signal or broadcasts.
+    Message(Uploads, Request<Incoming>),
 }
 
 impl<S> fmt::Debug for MeshService<S> {
@@ -209,43 +244,77 @@ impl<S> fmt::Debug for MeshService<S> {
 
 impl<S: BackendService> MeshService<S> {
     pub(crate) fn new(backend: S, gateway: Arc<GatewayState>) -> Self {
-        Self { backend, connection: Arc::new(Connection::for_nodes(gateway)) }
+        Self { backend, connection: Arc::new(Connection::for_nodes(gateway)), uploads: Uploads::default() }
     }
 
     /// Serves an HTTP/2 request from another gateway; the caller has authenticated the sender. Dropping the future or
-    /// the body cancels the request.
+    /// the body cancels the request. Must be called in the order of arrival, so that a signal finds its upload.
     pub fn call(&self, request: Request<Incoming>) -> impl Future<Output = Response<MeshBody<S::Out>>> + Send + 'static + use<S> {
         let backend = self.backend.clone();
         let connection = self.connection.clone();
         let token = connection.gateway.mesh_calls.token();
+        let received = match parse_header::<CallHeader>(request.headers(), CALL_HEADER) {
+            Some(call) => {
+                let id = call.id.unwrap_or_else(CallId::random);
+                Received::Call(call, request.map(|body| self.uploads.register(id, body)))
+            }
+            None => Received::Message(self.uploads.clone(), request),
+        };
         async move {
             let aborts = connection.gateway.aborts.clone();
             let next_abort = aborts.clone().notified_owned();
-            let response = handle(backend, &connection, request).await.unwrap_or_else(|error| {
+            let (mut upload, mut has_id) = (None, false);
+            let answered = match received {
+                Received::Call(call, request) => {
+                    upload = request.body().as_ref().map(|reader| reader.0.clone());
+                    has_id = call.id.is_some();
+                    handle(backend, &connection, call, request).await
+                }
+                Received::Message(uploads, request) => Box::pin(handle_message(&connection.gateway, uploads, request)).await,
+            };
+            // A refused upload stays unread: the sender can retry it only while it has all of it.
+            let upload = upload.filter(|_| answered.is_ok()).inspect(|upload| upload.set_answered());
+            let mut response = answered.unwrap_or_else(|error| {
                 tracing::debug!(?error, "forwarded request failed");
                 error.into_response()
             });
-            response.map(|body| MeshBody { body, next_abort, aborts, token })
+            if has_id {
+                describe_bodies(&mut response, upload.as_deref());
+            }
+            response.map(|body| MeshBody { body, next_abort, aborts, token, upload, fails_by_trailer: has_id })
         }
+    }
+}
+
+fn parse_header<T: FromStr>(headers: &HeaderMap, name: HeaderName) -> Option<T> {
+    headers.get(name)?.to_str().ok()?.parse().ok()
+}
+
+/// Sets [`LENGTH_HEADER`] and [`UPLOAD_CLOSED_HEADER`].
+fn describe_bodies(response: &mut Response<impl Body>, upload: Option<&Upload>) {
+    if !response.body().is_end_stream() {
+        let declared = response.headers_mut().remove(header::CONTENT_LENGTH);
+        if let Some(length) = declared.or_else(|| response.body().size_hint().exact().map(HeaderValue::from)) {
+            response.headers_mut().insert(LENGTH_HEADER, length);
+        }
+    }
+    if upload.is_some_and(Upload::is_closed) {
+        response.headers_mut().insert(UPLOAD_CLOSED_HEADER, HeaderValue::from_static("1"));
     }
 }
 
 async fn handle<S: BackendService>(
     backend: S,
     connection: &Arc<Connection>,
-    request: Request<Incoming>,
+    call: CallHeader,
+    request: Request<Option<UploadReader>>,
 ) -> Result<ClientResponse<S::Out>, MeshError> {
     let gateway = &connection.gateway;
     let method = request.method().clone();
-    let call = request.headers().get(CALL_HEADER).and_then(|value| value.to_str().ok()).and_then(|text| text.parse::<CallHeader>().ok());
-    if call.is_none() && request.headers().contains_key(BROADCAST_HEADER) {
-        return Box::pin(deliver_broadcasts(gateway, request.into_body())).await;
-    }
-    let call = call.ok_or_else(|| call_error(CallErrorKind::Failed, Code::E0507, "the call header is missing or invalid"))?;
     let arrived = Instant::now();
     let deadline = arrived + call.timeout;
     let may_wait = !request.headers().contains_key(NO_WAIT_HEADER);
-    let affinity = request.headers().get(AFFINITY_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
+    let affinity = parse_header(request.headers(), AFFINITY_HEADER);
     let permit = acquire_permit(gateway, &call, affinity, may_wait.then_some(deadline)).await?.forwarded();
     let endpoint = permit.endpoint().clone();
     let (request, exchange) = prepare(request, connection, endpoint.target.clone(), &call, arrived);
@@ -279,10 +348,17 @@ async fn handle<S: BackendService>(
     Ok(response)
 }
 
-async fn deliver_broadcasts<B>(gateway: &GatewayState, body: Incoming) -> Result<ClientResponse<B>, MeshError> {
-    let body = Limited::new(body, limits::BROADCASTS_BYTES_MAX).collect().await.ok();
-    let broadcasts = body.and_then(|body| decode_broadcasts(&body.to_bytes())).ok_or(MeshError::Refused(Code::E0507))?;
-    broadcasts.iter().for_each(|broadcast| gateway.sockets.broadcast(broadcast));
+async fn handle_message<B>(gateway: &GatewayState, uploads: Uploads, request: Request<Incoming>) -> Result<ClientResponse<B>, MeshError> {
+    let (head, body) = request.into_parts();
+    if let Some(signal) = parse_header(&head.headers, SIGNAL_HEADER) {
+        uploads.handle(signal).await;
+    } else if head.headers.contains_key(BROADCAST_HEADER) {
+        let body = Limited::new(body, limits::BROADCASTS_BYTES_MAX).collect().await.ok();
+        let broadcasts = body.and_then(|body| decode_broadcasts(&body.to_bytes())).ok_or(MeshError::Refused(Code::E0507))?;
+        broadcasts.iter().for_each(|broadcast| gateway.sockets.broadcast(broadcast));
+    } else {
+        return Err(call_error(CallErrorKind::Failed, Code::E0507, "the call header is missing or invalid").into());
+    }
     Ok(Response::new(ResponseBody::Own { inner: Full::default() }))
 }
 
@@ -359,7 +435,7 @@ async fn wait_in_queue(gateway: &GatewayState, call: &CallHeader, deadline: Inst
 
 /// The request as the component sees it, without the headers between gateways.
 fn prepare(
-    request: Request<Incoming>,
+    request: Request<Option<UploadReader>>,
     connection: &Arc<Connection>,
     target: Arc<Target>,
     call: &CallHeader,
@@ -379,7 +455,7 @@ fn prepare(
     // The parent span is the client's or the other gateway's.
     let trace = trace::from_headers(&parts.headers, &request_id, None);
     let exchange = Arc::new(Exchange::new(request_id.clone(), time, connection.clone(), &parts));
-    let mut body = RequestBody::new(body, false, exchange.clone());
+    let mut body = RequestBody::from_node(body, exchange.clone());
     // The other gateway applies the limits of the route.
     body.set_limits(u64::MAX, Duration::MAX);
     if !http_body::Body::is_end_stream(&body)
@@ -414,6 +490,9 @@ pin_project! {
         next_abort: OwnedNotified,
         aborts: Arc<Notify>,
         token: TaskTrackerToken,
+        upload: Option<Arc<Upload>>,
+        // A reset would lose the error code, and all of the response that is still queued.
+        fails_by_trailer: bool,
     }
 }
 
@@ -435,7 +514,12 @@ where
         let mut this = self.project();
         loop {
             if let Poll::Ready(frame) = this.body.as_mut().poll_frame(cx) {
-                return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
+                return Poll::Ready(frame.map(|frame| match frame {
+                    Err(error) if *this.fails_by_trailer => {
+                        Ok(Frame::trailers(HeaderMap::from_iter([(FAILED_HEADER, HeaderValue::from_static(error.code().as_str()))])))
+                    }
+                    frame => frame.map_err(Into::into),
+                }));
             }
             if this.next_abort.as_mut().poll(cx).is_pending() {
                 return Poll::Pending;
@@ -450,45 +534,10 @@ where
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+        // hyper would turn an exact size into `Content-Length`.
+        if self.fails_by_trailer { SizeHint::default() } else { self.body.size_hint() }
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parses_its_own_call_header() {
-        let check = |text: &str, depth: u8, waited_ms: u64| {
-            let call: CallHeader = text.parse().expect("a call");
-            assert_eq!((call.revision, call.timeout), (RevisionNumber(7), Duration::from_secs(30)), "{text}");
-            assert_eq!((call.depth, call.waited, call.to_string().as_str()), (depth, Duration::from_millis(waited_ms), text));
-        };
-        check("team/shop/web r7 30000", 0, 0);
-        check("team/shop/web r7 30000 2", 2, 0);
-        check("team/shop/web r7 30000 0 1500", 0, 1_500);
-        check("team/shop/web r7 30000 0 0 r", 0, 0);
-        assert_eq!("hello/web r3 5 later".parse::<CallHeader>().map(|call| call.to_string()).as_deref(), Ok("hello/web r3 5"));
-        for wrong in ["", "hello/web", "hello/web r3", "hello/web r3 x", "hello/web 5 r3", " hello/web r3 5"] {
-            assert!(wrong.parse::<CallHeader>().is_err(), "{wrong:?}");
-        }
-    }
-
-    #[test]
-    fn restores_errors_from_responses() {
-        let check = |failure_there: MeshError, kind: CallErrorKind, code: &str, retry: Retry| {
-            let response = failure_there.into_response::<Full<Bytes>>();
-            let here = error_from_response(response.status(), response.headers()).expect("a failure");
-            assert_eq!((here.kind, here.code.as_str(), here.retry), (kind, code, retry));
-        };
-        check(MeshError::Refused(Code::E0503), CallErrorKind::Gone, "E0503", Retry::Unread);
-        check(MeshError::Refused(Code::E0504), CallErrorKind::Overloaded, "E0504", Retry::Unread);
-        check(MeshError::Refused(Code::E0308), CallErrorKind::Overloaded, "E0308", Retry::Unread);
-        check(MeshError::Returned, CallErrorKind::Returned, "E0504", Retry::Unread);
-        check(CallError::instance_stopped().into(), CallErrorKind::Timeout, "E0512", Retry::No);
-        check(call_error(CallErrorKind::Failed, Code::E0304, "trap").into(), CallErrorKind::Failed, "E0304", Retry::No);
-        check(call_error(CallErrorKind::Overloaded, Code::E0311, "memory").into(), CallErrorKind::Overloaded, "E0311", Retry::No);
-        assert!(error_from_response(StatusCode::SERVICE_UNAVAILABLE, &HeaderMap::new()).is_none(), "the component's own answer");
-    }
-}
+mod tests;

@@ -35,6 +35,7 @@ use crate::{
     body::{ReplayBody, RequestBody},
     clock,
     error::{BoxError, CallError, CallErrorKind, Retry},
+    headers::{is_internal_header, remove_headers},
     limits::REFUSED_BACKOFF,
     live_table::{Backend, LiveTable},
     mesh::NO_WAIT_HEADER,
@@ -334,7 +335,9 @@ where
                 Poll::Ready(Err(Refusal::Failed(CallError::instance_stopped())))
             }
             BalanceProjection::Local { call, permit, idle } => {
-                let response = ready!(call.poll(cx))?;
+                let mut response = ready!(call.poll(cx))?;
+                // Reserved headers cannot pass a hop, so a local instance must not send them either.
+                remove_headers(response.headers_mut(), is_internal_header);
                 let permit = permit.take().expect("polled after completion");
                 Poll::Ready(Ok(response.map(|body| GuestBody::new(body, permit, *idle))))
             }

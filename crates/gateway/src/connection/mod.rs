@@ -34,8 +34,6 @@ pub(crate) struct Connection {
     pub(crate) peer_text: HeaderValue,
     /// The peer is a proxy whose forwarding headers and request ids are accepted.
     pub(crate) peer_trusted: bool,
-    /// Stands for all connections from gateways of other nodes.
-    pub(crate) is_from_node: bool,
     /// Stands for all components of this node that call others.
     pub(crate) is_from_component: bool,
     /// The TLS version, `None` without TLS.
@@ -75,7 +73,6 @@ impl Connection {
             peer,
             peer_text,
             peer_trusted,
-            is_from_node: false,
             is_from_component: false,
             tls: None,
             is_h1: OnceLock::new(),
@@ -91,7 +88,7 @@ impl Connection {
     /// The connection that all requests from other nodes share.
     pub(crate) fn for_nodes(gateway: Arc<GatewayState>) -> Self {
         let no_client = SocketAddr::from(([0, 0, 0, 0], 0));
-        Self { is_from_node: true, is_h1: false.into(), ..Self::new(gateway, no_client) }
+        Self { is_h1: false.into(), ..Self::new(gateway, no_client) }
     }
 
     /// The connection that all requests from components share.

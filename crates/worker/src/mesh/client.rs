@@ -3,27 +3,26 @@
 
 use std::{
     collections::HashMap,
-    convert::Infallible,
-    fmt,
-    pin::Pin,
     sync::{Arc, OnceLock},
-    task::{Context, Poll},
 };
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use gateway::{CallError, CallErrorKind, LocalRequest, RequestBody, Retry, mesh};
-use http::{HeaderMap, Request, Response};
-use http_body::{Body, Frame, SizeHint};
-use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
+use gateway::{CallError, CallErrorKind, LocalRequest, Retry, mesh};
+use http::{HeaderMap, Request, Response, header};
+use http_body::Body as _;
+use http_body_util::{BodyExt, Empty, Full};
 use model::{Code, id::NodeId, problem::chain};
-use tokio::{sync::oneshot, time::Instant};
-use transport::{Channel, ChannelConfig, ChannelError, Delivery, Dialer, ExpectedPeer, FlowControl, NodeIdentity, Role, empty_body};
+use tokio::time::Instant;
+use transport::{Channel, ChannelConfig, ChannelError, Delivery, Dialer, ExpectedPeer, FlowControl, NodeIdentity, Role};
 
 use crate::{
     limits::{BROADCAST_SENT_MAX, HOP_FRAME_BYTES, HOP_IDLE_MAX, HOP_PING_EVERY, HOP_PING_MAX},
-    mesh::pool::{NodePool, Stream, WindowBudget},
+    mesh::{
+        pool::{NodePool, WindowBudget},
+        remote_body::RemoteBody,
+        upload::UploadBody,
+    },
 };
 
 /// The connections to all other nodes. Cheap to clone.
@@ -100,7 +99,7 @@ impl MeshClient {
     }
 
     /// Takes a stream to `node`. The future sends `request` to an instance there and waits for the response head;
-    /// dropping it or the response body cancels the request. No `async fn`: that would store the request three times.
+    /// dropping it or an incomplete response cancels the request. No `async fn`: that would store the request three times.
     ///
     /// # Errors
     /// The node is unreachable, refuses the request or breaks off; [`CallError::retry`] shows whether it may have read
@@ -110,7 +109,8 @@ impl MeshClient {
         node: NodeId,
         request: LocalRequest,
     ) -> Result<impl Future<Output = Result<Response<RemoteBody>, CallError>> + Send + use<>, CallError> {
-        let call = mesh::call_header(&request);
+        let id = mesh::CallId::random();
+        let call = mesh::call_header(&request, Some(id));
         let LocalRequest { mut request, target, deadline, .. } = request;
         let Some(hop) = self.0.nodes.load().get(&node).cloned() else {
             return Err(unreachable(format!("{node} left the cluster"), Retry::Unread));
@@ -120,14 +120,16 @@ impl MeshClient {
         let stream = Arc::new(stream.ok_or_else(|| all_connections_full(node))?);
         request.headers_mut().insert(mesh::CALL_HEADER, call);
         exclude_from_hpack(request.headers_mut());
-        let mut is_wanted = None;
+        let await_read = request.headers().contains_key(header::EXPECT).then(|| deadline.saturating_duration_since(Instant::now()));
+        let mut upload = None;
         let request = request.map(|body| {
             if body.is_end_stream() {
-                return empty_body();
+                // Hides the size, from which hyper would add a `Content-Length` that the client did not send.
+                return Empty::<Bytes>::new().map_frame(|frame| frame).map_err(|never| match never {}).boxed_unsync();
             }
-            let (sender, response) = oneshot::channel();
-            is_wanted = Some(sender);
-            UploadBody { body, response, _stream: stream.clone() }.boxed_unsync()
+            let (body, handle) = UploadBody::new(id, body, stream.clone(), await_read);
+            upload = Some(handle);
+            body.boxed_unsync()
         });
         Ok(async move {
             let left = deadline.saturating_duration_since(Instant::now());
@@ -135,7 +137,7 @@ impl MeshClient {
             if let Some(failure) = mesh::error_from_response(response.status(), response.headers()) {
                 return Err(failure);
             }
-            Ok(response.map(|inner| RemoteBody { inner, _stream: stream, _is_wanted: is_wanted }))
+            Ok(RemoteBody::wrap(response, stream, upload))
         })
     }
 }
@@ -177,68 +179,4 @@ fn call_error(error: &ChannelError) -> CallError {
 
 fn unreachable(message: String, retry: Retry) -> CallError {
     CallError { kind: CallErrorKind::Unreachable, code: Code::E0515, message, retry }
-}
-
-/// An upload to another node. Fails when the caller drops the request, which cancels it there.
-struct UploadBody {
-    body: RequestBody,
-    response: oneshot::Receiver<Infallible>,
-    /// A stream is open until both its bodies have ended.
-    _stream: Arc<Stream<Channel>>,
-}
-
-/// The caller dropped the response of an upload.
-#[derive(Debug, thiserror::Error)]
-#[error("the request was canceled")]
-struct Canceled;
-
-impl Body for UploadBody {
-    type Data = Bytes;
-    type Error = Box<dyn std::error::Error + Send + Sync>;
-
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        if Pin::new(&mut self.response).poll(cx).is_ready() {
-            return Poll::Ready(Some(Err(Canceled.into())));
-        }
-        Pin::new(&mut self.body).poll_frame(cx).map_err(Into::into)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
-    }
-}
-
-/// The body of a response from another node.
-pub struct RemoteBody {
-    inner: Incoming,
-    _stream: Arc<Stream<Channel>>,
-    /// Dropping it cancels the upload, if there is one.
-    _is_wanted: Option<oneshot::Sender<Infallible>>,
-}
-
-impl Body for RemoteBody {
-    type Data = Bytes;
-    type Error = CallError;
-
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, CallError>>> {
-        Pin::new(&mut self.inner).poll_frame(cx).map_err(|error| unreachable(chain(&error), Retry::No))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.inner.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.inner.size_hint()
-    }
-}
-
-impl fmt::Debug for RemoteBody {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("HopBody").finish_non_exhaustive()
-    }
 }

@@ -6,4 +6,6 @@ pub(crate) mod handlers;
 pub(crate) mod pool;
 pub(crate) mod probes;
 pub(crate) mod region_probes;
+pub(crate) mod remote_body;
 pub(crate) mod server;
+mod upload;

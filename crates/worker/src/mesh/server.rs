@@ -8,6 +8,7 @@ use axum::{
     http::{Request, StatusCode},
     response::IntoResponse,
 };
+use futures_util::{FutureExt as _, future::ready};
 use gateway::{BackendService, MeshService, mesh};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -200,19 +201,20 @@ impl<S: BackendService> MeshServer<S> {
             .timer(TokioTimer::new())
             .keep_alive_interval(MESH_KEEP_ALIVE_EVERY)
             .keep_alive_timeout(MESH_KEEP_ALIVE_MAX)
-            .max_concurrent_streams(mesh::STREAMS_MAX)
+            // The first gateway adds the date for its clients, and a link has none.
+            .auto_date_header(false)
+            // Each request may have one signal in flight.
+            .max_concurrent_streams(2 * mesh::STREAMS_MAX)
             .initial_stream_window_size(mesh::STREAM_WINDOW_BYTES)
             .initial_connection_window_size(mesh::CONNECTION_WINDOW_BYTES)
             .max_header_list_size(GATEWAY_HEAD_BYTES_MAX)
             // A gateway resets the streams of clients that disconnected, possibly all at once. Its nodes are members of
             // the cluster, and each reset ends its request.
-            .max_pending_accept_reset_streams(mesh::STREAMS_MAX as usize)
+            .max_pending_accept_reset_streams(2 * mesh::STREAMS_MAX as usize)
             .max_local_error_reset_streams(None);
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
             // The node may have been removed since it connected.
-            let is_known = known.admits(&worker);
-            let gateway = gateway.clone();
-            async move { if is_known { Ok(gateway.call(request).await) } else { Err(NodeRemoved) } }
+            if known.admits(&worker) { gateway.call(request).map(Ok).left_future() } else { ready(Err(NodeRemoved)).right_future() }
         });
         let mut connection = pin!(builder.serve_connection(TokioIo::new(accepted.stream), service));
         tokio::select! {

@@ -24,7 +24,7 @@ use tower::Service;
 use crate::{
     assignment::state::ProgramKey,
     limits,
-    mesh::client::{MeshClient, RemoteBody},
+    mesh::{client::MeshClient, remote_body::RemoteBody},
     programs::{
         ProgramLookup, Programs,
         engine::{Engine, JobError, RetryPolicy},
