@@ -218,6 +218,9 @@ impl Body for RequestBody {
             }
             Poll::Ready(Some(Err(error))) => {
                 let is_malformed = matches!(&error, BodyError::Read(cause) if is_malformed(cause));
+                if matches!(error, BodyError::Read(_)) && !is_malformed {
+                    self.exchange.connection.upload_abandoned.notify_one();
+                }
                 self.exchange.fail_body(if is_malformed { BodyFault::Malformed } else { BodyFault::Broken });
                 Poll::Ready(Some(Err(error)))
             }
@@ -258,6 +261,13 @@ impl Drop for RequestBody {
             && let Some(body) = body.take_if(|body| !body.is_end_stream())
             && tokio::runtime::Handle::try_current().is_ok()
         {
+            let connection = self.exchange.connection.clone();
+            let body = body.map_err(move |error| {
+                if !is_malformed(&error) {
+                    connection.upload_abandoned.notify_one();
+                }
+                error
+            });
             let mut body = Limited::new(body, LINGER_BYTES_MAX);
             let rest = async move { while let Some(Ok(_)) = body.frame().await {} };
             self.exchange.connection.gateway.tasks.spawn(tokio::time::timeout(LINGER, rest));

@@ -51,6 +51,8 @@ pub(crate) struct Connection {
     pub(crate) opened: Instant,
     /// Notified when the connection is to be evicted.
     pub(crate) eviction: Notify,
+    /// Notified when the client has left in the middle of a request body.
+    pub(crate) upload_abandoned: Notify,
 }
 
 /// The result of scanning the one head that was released to hyper and not yet taken by the service, and the task that
@@ -82,6 +84,7 @@ impl Connection {
             idle_since_ms: 0.into(),
             opened: Instant::now(),
             eviction: Notify::new(),
+            upload_abandoned: Notify::new(),
         }
     }
 

@@ -265,9 +265,17 @@ async fn evicted(connection: &Connection) {
     }
 }
 
-/// Ready when the request of an HTTP/1 connection was aborted and does not end. HTTP/2 streams end separately.
+/// Ready when the request of an HTTP/1 connection was aborted or abandoned and does not end. HTTP/2 streams end separately.
 async fn h1_request_aborted(connection: &Connection, newest: &NewestExchange) {
-    if connection.is_h1() { stalled_after_abort(&connection.gateway, || weak_exchange(newest)).await } else { std::future::pending().await }
+    if !connection.is_h1() {
+        return std::future::pending().await;
+    }
+    tokio::select! {
+        biased;
+        () = stalled_after_abort(&connection.gateway, || weak_exchange(newest)) => {}
+        // hyper reports this disconnect only to the request body, and would keep a silent response open.
+        () = connection.upload_abandoned.notified() => tokio::time::sleep(limits::ABORT_WAIT).await,
+    }
 }
 
 /// Ready when the instance of `exchange` is stopped and the response does not end because its client reads nothing.
