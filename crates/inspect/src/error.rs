@@ -24,6 +24,14 @@ pub enum InspectError {
         /// Where the validator stopped.
         offset: u64,
     },
+    /// The file uses a feature that the engine does not run.
+    #[error("uses the WebAssembly feature `{feature}`, which Shoal does not support (at byte {offset})")]
+    Unsupported {
+        /// The name that `wasm-tools` uses for it.
+        feature: String,
+        /// Its first use.
+        offset: u64,
+    },
     /// A core module instead of a component.
     #[error("is a core module, not a component")]
     CoreModule(CoreModule),
@@ -119,6 +127,10 @@ impl CoreModule {
 }
 
 impl InspectError {
+    pub(crate) fn unsupported(feature: &str, offset: u64) -> Self {
+        Self::Unsupported { feature: feature.to_lowercase().replace('_', "-"), offset }
+    }
+
     /// The error as a problem of the source of `component`.
     pub fn problem(&self, component: &Name) -> Problem {
         let problem = |code, label: &str, help: String| {
@@ -134,6 +146,7 @@ impl InspectError {
             Self::Invalid { .. } => {
                 problem(Code::E0201, "not valid", "build it again; `wasm-tools validate x.wasm` shows the details".to_owned())
             }
+            Self::Unsupported { feature, .. } => problem(Code::E0201, "unsupported feature", format!("build it without `{feature}`")),
             Self::CoreModule(kind) => problem(Code::E0202, kind.label(), kind.help()),
             Self::TooLarge { .. } => {
                 problem(Code::E0208, "too large", "leave out debug information: `wasm-tools strip x.wasm -o y.wasm`".to_owned())

@@ -8,6 +8,7 @@
 mod concurrency;
 mod error;
 pub mod estimate;
+mod features;
 pub mod host_interfaces;
 mod inspection;
 mod interface;
@@ -24,6 +25,7 @@ use std::{collections::BTreeSet, thread};
 use model::id::Digest;
 
 pub use error::{CoreModule, InspectError, NotWasm};
+pub use features::WASM_FEATURES;
 pub use inspection::{Export, ExternKind, Handler, Import, Inspection};
 pub use interface::{Interface, Version};
 pub use language::uses_fetch_event;
@@ -111,7 +113,7 @@ impl Handler {
 /// [`host_interfaces::incompatibilities`] rejects it by version.
 ///
 /// # Errors
-/// The file has another format, is truncated, invalid, a core module, or exceeds a limit.
+/// The file has another format, is truncated, invalid, a core module, uses a feature outside [`WASM_FEATURES`], or exceeds a limit.
 pub fn inspect(bytes: &[u8]) -> Result<Inspection, InspectError> {
     let size = u64::try_from(bytes.len()).expect("a length fits into 64 bits");
     if size > limits::COMPONENT_BYTES_MAX {

@@ -2,12 +2,13 @@
 
 use wasmparser::{
     BinaryReader, ComponentAlias, ComponentExternName, ComponentExternalKind, ComponentOuterAliasKind, ComponentType, ComponentTypeRef,
-    CustomSectionReader, Encoding, InstanceTypeDeclaration, Parser, Payload, ProducersSectionReader, TypeBounds, Validator, WasmFeatures,
+    CustomSectionReader, Encoding, InstanceTypeDeclaration, Parser, Payload, ProducersSectionReader, TypeBounds, ValidPayload, Validator,
 };
 
 use crate::{
     concurrency,
     error::{CoreModule, InspectError, NotWasm, check_limit},
+    features::{WASM_FEATURES, check_instructions},
     inspection::{Export, ExternKind, Import},
     language,
     limits::{EXTERNS_MAX, NAME_BYTES_MAX, NESTED_TYPES_MAX, NESTING_MAX, PRODUCERS_MAX},
@@ -65,16 +66,18 @@ pub(crate) fn scan(bytes: &[u8]) -> Result<ScanResult, InspectError> {
     })
 }
 
-/// Validates everything except function bodies: the compiler validates those anyway, and they would take longer than
-/// all other steps between `apply` and the first request.
+/// Validates everything except function bodies, of which only the features are checked.
 ///
 /// # Errors
-/// The file violates the format.
+/// The file violates the format, or uses a feature that the engine does not run.
 pub(crate) fn validate(bytes: &[u8]) -> Result<(), InspectError> {
-    // All proposals: the compiler reports those that the engine does not support.
-    let mut validator = Validator::new_with_features(WasmFeatures::all());
-    for payload in Parser::new(0).parse_all(bytes) {
-        validator.payload(&payload?)?;
+    let mut validator = Validator::new_with_features(WASM_FEATURES);
+    let mut parser = Parser::new(0);
+    parser.set_features(WASM_FEATURES);
+    for payload in parser.parse_all(bytes) {
+        if let ValidPayload::Func(_, body) = validator.payload(&payload?)? {
+            check_instructions(&body)?;
+        }
     }
     Ok(())
 }
@@ -249,7 +252,12 @@ fn kind_of_export(kind: ComponentExternalKind) -> ExternKind {
 impl From<wasmparser::Error> for InspectError {
     fn from(error: wasmparser::Error) -> Self {
         let offset = u64::try_from(error.offset()).expect("an offset fits into 64 bits");
-        if error.message().contains("unexpected end") {
+        let flagged = error.missing_wasm_feature().and_then(|features| features.iter_names().next()).map(|(name, _)| name);
+        // The reader of import names reports its feature only as text.
+        let named = error.message().strip_prefix("the `").and_then(|rest| rest.strip_suffix("` feature is not active"));
+        if let Some(feature) = flagged.or(named) {
+            Self::unsupported(feature, offset)
+        } else if error.message().contains("unexpected end") {
             Self::Truncated { offset }
         } else {
             Self::Invalid { message: error.message().to_owned(), offset }

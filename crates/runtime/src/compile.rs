@@ -125,6 +125,36 @@ mod tests {
     }
 
     #[test]
+    fn admission_accepts_exactly_the_features_that_compile() {
+        for (inside, missing_feature) in [
+            ("(core module (func (drop (v128.const i64x2 0 0))))", None),
+            ("(core module (func return_call 0))", None),
+            ("(core module (memory 1) (memory 1))", None),
+            ("(core module (type (struct)) (func (drop (struct.new 0))))", None),
+            ("(core module (tag) (func (try_table (throw 0))))", None),
+            ("(type (stream u8))", None),
+            ("(type (map string u8))", Some("map")),
+            (r#"(import "a" (implements "b:c/d") (instance))"#, Some("implements")),
+            ("(type (list u8 4))", Some("fixed-length")),
+            ("(type (list error-context))", Some("error-context")),
+            ("(core module (memory i64 1))", Some("memory64")),
+            ("(core module (memory 1 1 shared))", Some("threads")),
+            ("(core module (memory 1 (pagesize 1)))", Some("custom-page-sizes")),
+            ("(core module (func atomic.fence))", Some("threads")),
+            ("(core module (func try catch_all end))", Some("legacy-exceptions")),
+            ("(core module (func i64.const 1 i64.const 1 i64.mul_wide_u drop drop))", Some("wide-arithmetic")),
+        ] {
+            let wasm = wat::parse_str(format!("(component {inside})")).unwrap();
+            let compiled = compile(&wasm, Threads::One, &CodeStore::new("")).map(drop);
+            match (missing_feature, inspect::inspect(&wasm), compiled) {
+                (None, Ok(_), Ok(())) => {}
+                (Some(expected), Err(inspect::InspectError::Unsupported { feature, .. }), Err(_)) if feature.contains(expected) => {}
+                other => panic!("{inside}: {other:?}"),
+            }
+        }
+    }
+
+    #[test]
     fn compiles_component() {
         let component = wat::parse_str("(component (core module (func (export \"f\"))))").unwrap();
         for threads in [Threads::One, Threads::EveryCore] {

@@ -8,7 +8,7 @@ use std::{
 };
 
 use sha2::{Digest, Sha256};
-use wasmtime::{Config, Enabled, Engine, InstanceAllocationStrategy, PoolingAllocationConfig, WasmBacktraceDetails};
+use wasmtime::{Config, Enabled, Engine, InstanceAllocationStrategy, PoolingAllocationConfig, WasmBacktraceDetails, WasmFeatures};
 
 use crate::{
     error::StartError,
@@ -28,6 +28,13 @@ pub enum EngineKind {
 impl EngineKind {
     pub(crate) const ALL: [Self; 2] = [Self::Wasi02, Self::Wasi03];
 
+    fn features(self) -> WasmFeatures {
+        match self {
+            Self::Wasi02 => inspect::WASM_FEATURES.difference(WasmFeatures::CM_ASYNC),
+            Self::Wasi03 => inspect::WASM_FEATURES,
+        }
+    }
+
     pub(crate) fn extra_stack_bytes(self) -> usize {
         if self == Self::Wasi03 { limits::DEEP_STACK_BYTES } else { 0 }
     }
@@ -46,13 +53,12 @@ pub enum Threads {
 fn codegen_config(kind: EngineKind) -> Config {
     let mut config = Config::new();
     config
-        .wasm_component_model(true)
+        .wasm_features(WasmFeatures::all(), false)
+        .wasm_features(kind.features(), true)
         // Interrupts guests that compute; no measurable cost in code that calls the host.
         .epoch_interruption(true)
         // Without it a WASI 0.2 request costs a third less.
         .concurrency_support(kind == EngineKind::Wasi03)
-        // WASI guests do not need it, and it requires bounds checks. Threads are not compiled in.
-        .wasm_memory64(false)
         // Function names come from the name section. File and line numbers would require parsing debug information of
         // hostile guests in this process.
         .wasm_backtrace_details(WasmBacktraceDetails::Disable)

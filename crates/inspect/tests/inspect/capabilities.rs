@@ -108,7 +108,6 @@ fn detects_async_features() {
         "(import \"wasi:clocks/types@0.3.0\" (instance))",
         "(type (stream u8))",
         "(type (future))",
-        "(type (list error-context))",
         "(import \"f\" (func async (param \"a\" string)))",
         "(import \"acme:a/b\" (instance (type (future string))))",
         "(component (type (component (type (instance (type (stream)))))))",
