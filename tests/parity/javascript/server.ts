@@ -76,6 +76,15 @@ app.get("/who", (request, response) => {
   });
 });
 
+let oneTimeCode = "none";
+app.get("/expiring", async (request, response) => {
+  const lifetime = sleep(Number(request.query.ms), undefined, { ref: false });
+  response.send(oneTimeCode);
+  oneTimeCode = "valid";
+  await lifetime;
+  oneTimeCode = "expired";
+});
+
 app.get("/deep", async (_, response) => response.json(await deepComponents()));
 app.get("/stack", (_, response) => response.send(stackInPackage()));
 app.get("/trace", (request, response) => response.send(request.headers.traceparent ?? ""));

@@ -4,6 +4,7 @@ use std::{
     fs,
     path::Path,
     process::{Child, Command, Stdio},
+    time::Duration,
 };
 
 use cluster_tests::{binary, eventually, free_address, node::Node, postgres::Postgres, raw};
@@ -11,6 +12,7 @@ use cluster_tests::{binary, eventually, free_address, node::Node, postgres::Post
 use super::{
     databases::port,
     parity::{self, BUILD_SECRET, run, shoal},
+    timers::check_overdue_timer,
 };
 
 /// Where Debian installs packages of Go. The suite builds from there, without modules or a network.
@@ -84,7 +86,8 @@ async fn the_same_sources_answer_alike_natively_and_on_shoal() {
     assert_eq!(compared.code, 0, "{}{}{}", compared.out, compared.err, node.run("logs parity").out);
     let connections = postgres.sql("SELECT count(*) FROM pg_stat_activity WHERE usename = 'shoal' AND query <> ''");
     assert!((4..=9).contains(&connections.parse::<u32>().unwrap()), "{connections} connections for three pools of three");
-    check_jobs(&node, &closed);
+    // A sandbox stays awake for timers that are due within 25 s.
+    check_overdue_timer(&node, "localhost", Duration::from_secs(26), || check_jobs(&node, &closed)).await;
 }
 
 /// The same component ends as a process would, and within its limits.

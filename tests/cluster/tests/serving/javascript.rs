@@ -4,6 +4,7 @@ use std::{
     fs,
     path::PathBuf,
     process::{Command, Stdio},
+    time::Duration,
 };
 
 use cluster_tests::{
@@ -17,6 +18,7 @@ use cluster_tests::{
 use super::{
     databases::{Server, port},
     parity::{self, BUILD_SECRET, run, shoal},
+    timers::check_overdue_timer,
 };
 
 const PARITY: &str = "tests/parity/javascript";
@@ -72,6 +74,8 @@ async fn the_same_sources_answer_alike_on_node_js_and_on_shoal() {
         [("peer", port(&peer)), ("postgres", port(&postgres.address)), ("redis", port(&cache)), ("authority", &postgres.certificate)];
     let variables = variables.map(|(name, value)| format!("--var={name}={value}"));
     run(node.command(&["apply", "--accept-permissions", "-f"]).arg(project.join("app.yaml")).args(variables)).expect(0);
+    // First, while the program has no open socket.
+    check_overdue_timer(&node, "localhost", Duration::from_millis(500), || ()).await;
     let compared = run(script("compare.ts").args([format!("http://{peer}"), format!("http://localhost:{}", port(&node.http))]));
     assert_eq!(compared.code, 0, "{}{}{}", compared.out, compared.err, node.run("logs parity").out);
     let connections = postgres.sql("SELECT count(*) FROM pg_stat_activity WHERE usename = 'shoal' AND query <> ''");

@@ -2,7 +2,7 @@
 import "./globals.ts";
 import { Exchange } from "./core/exchange.ts";
 import { host } from "./core/host.ts";
-import { drain, hold, isEmpty, loop, nextTick, turn, within } from "./core/loop.ts";
+import { drain, fireTimers, hold, isEmpty, loop, nextTick, turn, within } from "./core/loop.ts";
 import { define, tag } from "./core/support.ts";
 import { webcrypto } from "./node/crypto/index.ts";
 import { KeyObject } from "./node/crypto/keys.ts";
@@ -97,7 +97,10 @@ host.serve = (handle, method, isSecure, authority, target, headers) => {
   headers.unshift(["host", authority]);
   const exchange = new Exchange(handle, { method, isSecure, authority, target, headers });
   turn({ cause: exchange.cause }, () => {
-    if (hold()) catchingUp = catchUp();
+    const hasRestedSockets = hold();
+    // A request must not find what an overdue timer removes.
+    within(undefined, fireTimers);
+    if (hasRestedSockets) catchingUp = catchUp();
     if (!hasStarted) within(undefined, startService);
     if (handler && !catchingUp) handler(exchange);
     else (catchingUp ?? ready.promise).then((found) => nextTick(found, exchange));

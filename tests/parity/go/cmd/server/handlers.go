@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"compress/gzip"
 	"crypto/sha256"
 	"fmt"
@@ -10,8 +11,11 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
+	"runtime"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"time"
 )
 
 func addHandlers(mux *http.ServeMux) {
@@ -29,6 +33,7 @@ func addHandlers(mux *http.ServeMux) {
 	mux.HandleFunc("POST /upload", upload)
 	mux.HandleFunc("POST /dialog", dialog)
 	mux.HandleFunc("GET /meet/{name}", meet)
+	mux.HandleFunc("GET /expiring", expiring)
 	mux.HandleFunc("GET /empty", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
 	mux.HandleFunc("GET /large", func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, strings.Repeat("<p>", 300_000)) })
 	mux.HandleFunc("GET /never", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
@@ -93,4 +98,20 @@ func meet(w http.ResponseWriter, r *http.Request) {
 	case <-r.Context().Done():
 	}
 	io.WriteString(w, "met")
+}
+
+var oneTimeCode atomic.Value
+
+// expiring returns the state of the last code, and issues a code that a timer expires.
+func expiring(w http.ResponseWriter, r *http.Request) {
+	state, _ := oneTimeCode.Swap("valid").(string)
+	lifetime, _ := time.ParseDuration(r.FormValue("ms") + "ms")
+	time.AfterFunc(lifetime, func() {
+		// Like a cleanup that passes each entry through a channel.
+		for range 1000 {
+			runtime.Gosched()
+		}
+		oneTimeCode.Store("expired")
+	})
+	io.WriteString(w, cmp.Or(state, "none"))
 }

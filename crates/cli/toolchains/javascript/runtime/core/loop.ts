@@ -171,7 +171,9 @@ export function drain(): void {
   }
 }
 
-function fireTimers(): void {
+/** Fires the timers that are due, each followed by its ticks and promise reactions. */
+export function fireTimers(): void {
+  if (timers.length === 0) return;
   const now = host.now();
   while (timers.length > 0 && timers[timers.length - 1].dueAt < now) {
     const timer = timers.pop() as Timer;

@@ -24,6 +24,8 @@ func handle(request uint32) uint32 {
 		if Handler == nil {
 			Fail("the program does not import net/http, so it can only be the source of a Job")
 		}
+		// Overdue timers, and the goroutines that they wake, run first: a request must not find what they remove.
+		Settle()
 		Handler(exchange)
 		exchange.task.finish()
 	}()
