@@ -18,8 +18,8 @@ const RUSH_RATE: f64 = 100.0;
 /// The drones pause at this lag, which a slow machine works off in a few seconds.
 const LAG_MAX: u64 = 300;
 
-/// Timeout of a scene on a slow, busy machine.
-const SCENE_TIMEOUT: Duration = Duration::from_secs(90);
+/// A scene fails after this time without progress. Its total time depends on the machine, and has no limit.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(90);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const LINE_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,25 +36,27 @@ const ROLLED_BACK: i32 = 3;
 /// `broken_release` has the arguments of `shoal` that release a broken `api`.
 ///
 /// # Errors
-/// A scene does not reach its state in time, the release stays or fails too many requests, or a report is lost.
+/// A scene stops making progress, the release stays or fails too many requests, or a report is lost.
 pub fn play(cluster: &mut Cluster, options: Options, broken_release: &[&str]) -> Result<()> {
     let fleet = Fleet::launch(Options { drones: DRONES, rate: 1.0, ..options })?;
     fleet.set_load(CALM_DRONES, 1.0);
     let mut stage = Stage { fleet, start: Instant::now(), printed: Instant::now() };
     println!("\n{:>6} {:>10} {:>6} {:>5}  {:<10} processor", "time", "reports/s", "lag", "lost", "api");
-    stage.until("the first drones appear on the page", |_, view| view.reported_at.len() >= CALM_DRONES)?;
+    stage.until("the first drones appear on the page", |_, view| Progress::toward(CALM_DRONES as u64, view.reported_at.len() as u64))?;
 
     stage.until("rush hour: api and processor scale up", |fleet, view| {
         fleet.set_load(if view.lag < LAG_MAX { DRONES } else { 0 }, RUSH_RATE);
-        view.reported_at.len() == DRONES && SCALED.iter().all(|(name, min)| view.instances.get(*name).is_some_and(|count| count > min))
+        let scaled = SCALED.iter().filter(|(name, min)| view.instances.get(*name).is_some_and(|count| count > min)).count();
+        Progress::toward((DRONES + SCALED.len()) as u64, (view.reported_at.len() + scaled) as u64)
     })?;
 
     stage.fleet.set_load(CALM_DRONES, 1.0);
-    let mut peak = 0;
+    let (mut peak, mut peak_lag) = (0, 0);
     stage.until("calm: instances scale down", |_, view| {
         let instances = SCALED.iter().filter_map(|(name, _)| view.instances.get(*name)).sum();
         peak = peak.max(instances);
-        instances < peak
+        peak_lag = view.lag.max(peak_lag);
+        Progress { is_done: instances < peak, steps: peak_lag - view.lag }
     })?;
 
     stage.fleet.set_load(DRONES, 1.0);
@@ -63,7 +65,7 @@ pub fn play(cluster: &mut Cluster, options: Options, broken_release: &[&str]) ->
     let killed = cluster.kill_storage_leader("fleet")?;
     let killed_at = now_ms();
     let title = format!("{killed}, the leader of store and queue, is killed: every drone moves on");
-    stage.until(&title, |_, view| view.reported_at.values().all(|time| *time > killed_at + 2_000))?;
+    stage.until(&title, |_, view| Progress::of_reports_after(killed_at + 2_000, view))?;
 
     let lost = stage.fleet.view().lost;
     println!();
@@ -76,7 +78,8 @@ fn release_broken_api(stage: &mut Stage, cluster: &Cluster, arguments: &[&str]) 
     let faults_before = stage.fleet.faults();
     let mut apply = cluster.nodes[0].shoal(arguments);
     let applying = std::thread::spawn(move || apply.output());
-    stage.until("a broken api is released", |_, _| applying.is_finished())?;
+    // `apply` has its own timeout.
+    stage.until("a broken api is released", |fleet, _| Progress { is_done: applying.is_finished(), steps: fleet.accepted() })?;
     let output = applying.join().expect("the thread only waits for a process").context("starting `shoal apply`")?;
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     ensure!(output.status.code() == Some(ROLLED_BACK), "the broken release ended with {}:\n{err}{out}", output.status);
@@ -84,11 +87,45 @@ fn release_broken_api(stage: &mut Stage, cluster: &Cluster, arguments: &[&str]) 
     print!("{logged}\n{out}");
 
     let rolled_back_at = now_ms();
-    stage.until("the old api serves: every drone moves on", |_, view| view.reported_at.values().all(|time| *time > rolled_back_at))?;
+    stage.until("the old api serves: every drone moves on", |_, view| Progress::of_reports_after(rolled_back_at, view))?;
     let (faults, faults_max) = (stage.fleet.faults() - faults_before, FAULTS_PER_GATEWAY_MAX * cluster.nodes.len() as u64);
     println!("the release failed {faults} requests, and their drones sent them again");
     ensure!((1..=faults_max).contains(&faults), "a broken release may fail 1 to {faults_max} requests, and failed {faults}");
     Ok(())
+}
+
+/// How far a scene has come.
+struct Progress {
+    is_done: bool,
+    /// In a unit of the scene. Only a new maximum is progress, so a scene that goes back and forth ends.
+    steps: u64,
+}
+
+impl Progress {
+    fn toward(goal: u64, steps: u64) -> Self {
+        Self { is_done: steps >= goal, steps }
+    }
+
+    /// Done when the page shows every drone at a position that was reported after `time_ms`.
+    fn of_reports_after(time_ms: u64, view: &View) -> Self {
+        let goal = time_ms + 1;
+        Self::toward(goal * view.reported_at.len() as u64, view.reported_at.values().map(|time| goal.min(*time)).sum())
+    }
+}
+
+#[derive(Default)]
+struct StallDetector {
+    most_steps: u64,
+    progress_at: Duration,
+}
+
+impl StallDetector {
+    fn is_stalled(&mut self, steps: u64, elapsed: Duration) -> bool {
+        if steps > self.most_steps {
+            *self = Self { most_steps: steps, progress_at: elapsed };
+        }
+        elapsed - self.progress_at >= PROGRESS_TIMEOUT
+    }
 }
 
 struct Stage {
@@ -98,13 +135,15 @@ struct Stage {
 }
 
 impl Stage {
-    /// Prints a line each second until `is_shown` holds. Also ends when the fleet has failed, whose error the ledger reports.
-    fn until(&mut self, title: &str, mut is_shown: impl FnMut(&Fleet, &View) -> bool) -> Result<()> {
+    /// Prints a line each second until the scene is done. Also ends when the fleet has failed, whose error the ledger reports.
+    fn until(&mut self, title: &str, mut observe: impl FnMut(&Fleet, &View) -> Progress) -> Result<()> {
         println!("{title}");
         let start = Instant::now();
+        let mut detector = StallDetector::default();
         loop {
             let view = self.fleet.view();
-            let is_over = is_shown(&self.fleet, &view) || !self.fleet.is_flying();
+            let progress = observe(&self.fleet, &view);
+            let is_over = progress.is_done || !self.fleet.is_flying();
             if is_over || self.printed.elapsed() >= LINE_INTERVAL {
                 self.printed = Instant::now();
                 let [api, processor] = SCALED.map(|(name, _)| "■".repeat(view.instances.get(name).map_or(0, |count| *count as usize)));
@@ -119,8 +158,24 @@ impl Stage {
             if is_over {
                 return Ok(());
             }
-            ensure!(start.elapsed() < SCENE_TIMEOUT, "not reached after {SCENE_TIMEOUT:?}: {title}");
+            ensure!(!detector.is_stalled(progress.steps, start.elapsed()), "no progress for {PROGRESS_TIMEOUT:?}: {title}");
             std::thread::sleep(POLL_INTERVAL);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scene_times_out_only_without_progress() {
+        let stalled_in_minute = |steps: [u64; 5]| {
+            let mut detector = StallDetector::default();
+            (0..5_usize).find(|minute| detector.is_stalled(steps[*minute], Duration::from_secs(*minute as u64 * 60)))
+        };
+        assert_eq!(stalled_in_minute([0, 1, 2, 2, 3]), None);
+        assert_eq!(stalled_in_minute([0, 0, 0, 0, 0]), Some(2));
+        assert_eq!(stalled_in_minute([0, 2, 1, 2, 1]), Some(3));
     }
 }
