@@ -41,6 +41,7 @@ pub mod render;
 pub mod reuse;
 pub mod rollout;
 pub mod route;
+pub mod route_collision;
 pub mod route_overlap;
 pub mod scale;
 pub mod schema;

@@ -86,8 +86,8 @@ type Exits = BTreeMap<AppId, Exit>;
 
 pub async fn run(args: ApplyArgs, session: &Session) -> Outcome {
     session.terminal.divert(args.output.is_some());
-    let desired = load(&args, session).await?;
-    let mut leftovers = args.prune.find(&desired.documents, session).await?;
+    let mut desired = load(&args, session).await?;
+    let mut leftovers = args.prune.prepare(&mut desired, session).await?;
     prune::confirm(&leftovers, args.yes, session)?;
     let (answer, exits) = write_and_wait(&args, &desired, session).await?;
     let exit = prune::carry_out(&mut leftovers, (&args.prune, &desired.documents), worst(&exits), !args.detach, session).await?;
@@ -213,6 +213,7 @@ pub async fn write(desired: &DesiredObjects, session: &Session) -> Result<ApplyA
             ));
         }
     }
+    answer.objects.retain(|object| !desired.replaced.contains(&object.app));
     report(&answer, session);
     Ok(answer)
 }

@@ -19,10 +19,10 @@ pub struct DiffArgs {
 }
 
 pub async fn run(args: DiffArgs, session: &Session) -> Outcome {
-    let desired = DesiredObjects::load(&args.manifests.files()?, session).await?;
+    let mut desired = DesiredObjects::load(&args.manifests.files()?, session).await?;
+    let leftovers = args.prune.prepare(&mut desired, session).await?;
     let answer = plan::request_plan(&desired, session).await?;
     answer.effects.iter().for_each(|effect| session.terminal.eprint(plan_text::effect(effect, session.terminal.err_color)));
-    let leftovers = args.prune.find(&desired.documents, session).await?;
     if answer.has_changes() {
         session.terminal.print(plan_text::diff(&answer, session.terminal.out_color));
     }

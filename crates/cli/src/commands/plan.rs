@@ -68,10 +68,10 @@ pub struct PlanFile {
 
 pub async fn run(args: PlanArgs, session: &Session) -> Outcome {
     let files = args.manifests.files()?;
-    let desired = DesiredObjects::load(&files, session).await?;
+    let mut desired = DesiredObjects::load(&files, session).await?;
+    let leftovers = args.prune.prepare(&mut desired, session).await?;
     let answer = request_plan(&desired, session).await?;
     let terminal = &session.terminal;
-    let leftovers = args.prune.find(&desired.documents, session).await?;
     let does_something = answer.does_something() || !leftovers.is_empty();
     let wide = args.output.as_deref() == Some("wide");
     if args.output.as_deref() == Some("json") {
@@ -154,6 +154,7 @@ pub async fn request_plan(desired: &DesiredObjects, session: &Session) -> Result
         defaults: desired.defaults(session).await?,
     };
     let mut answer = session.client().await?.plan(&request).await.map_err(|error| desired.failure(error))?;
+    answer.objects.retain(|object| !desired.replaced.contains(&object.app));
     desired.refuse_partial_defaults(&answer.effects)?;
     desired.add_origins(&mut answer.effects);
     Ok(answer)

@@ -1,10 +1,13 @@
 //! `--prune`: the Apps and Jobs that have left the manifests. Never deletes another kind, and no message.
 
+mod route_handover;
+
 use std::{collections::BTreeSet, path::Path, time::Duration};
 
 use api::v1::AppView;
 use clap::Args;
 use model::{
+    app::App,
     id::{AppId, Name},
     links::Links,
     manifest::Document,
@@ -15,7 +18,7 @@ use serde::{Deserialize as _, Serialize};
 use super::delete;
 use crate::{
     failure::{Exit, Failure, Outcome},
-    input::{confirm::require_confirmation, documents::Documents, manifests::shell_quoted},
+    input::{confirm::require_confirmation, desired_objects::DesiredObjects, documents::Documents, manifests::shell_quoted},
     output::{
         sanitize::sanitize_line,
         style::{Style, paint},
@@ -46,6 +49,9 @@ pub(super) struct Leftover {
     /// The apps that it links to.
     #[serde(skip)]
     callees: BTreeSet<AppId>,
+    /// Set if an app of the manifests takes over one of its routes.
+    #[serde(skip)]
+    last_revision: Option<App>,
 }
 
 impl PruneArgs {
@@ -54,9 +60,14 @@ impl PruneArgs {
         self.selector.iter().map(|text| format!(" --prune -l {}", shell_quoted(Path::new(text)))).collect()
     }
 
-    /// Nothing without `--prune`. Says which ones stay.
-    pub(super) async fn find(&self, documents: &Documents, session: &Session) -> Result<Vec<Leftover>, Failure> {
-        self.find_among(None, documents, session).await
+    /// Nothing without `--prune`. Says which apps stay, and adds to `desired` the revisions that free the routes of the others.
+    pub(super) async fn prepare(&self, desired: &mut DesiredObjects, session: &Session) -> Result<Vec<Leftover>, Failure> {
+        let leftovers = self.find_among(None, &desired.documents, session).await?;
+        for app in leftovers.iter().filter_map(|leftover| leftover.last_revision.clone()) {
+            desired.replaced.insert(app.id());
+            desired.canonical.push(Document::App(app).to_canonical());
+        }
+        Ok(leftovers)
     }
 
     /// After the apply, which may take an hour, only what was `confirmed` before it goes, and only if every condition still holds.
@@ -84,9 +95,13 @@ impl PruneArgs {
             callers.extend(others.iter().map(|app| (app.id(), deployed_callees(app))));
             for app in selected {
                 let hosts = views::routes_of(std::slice::from_ref(&app)).into_iter().map(|view| view.route.host).collect();
-                let leftover = Leftover { kind: app.kind.to_lowercase(), app: app.id(), hosts, callees: deployed_callees(&app) };
+                let last_revision = route_handover::last_revision(&app, documents);
+                let leftover =
+                    Leftover { kind: app.kind.to_lowercase(), app: app.id(), hosts, callees: deployed_callees(&app), last_revision };
                 if app.metadata.protected {
                     leftover.stays("it is protected", session);
+                } else if confirmed.is_some() && route_handover::is_pending(&app) {
+                    leftover.stays("its routes have not moved yet; it keeps running, with its triggers, until the next --prune", session);
                 } else if let Some(run) = app.status.job.iter().flat_map(|job| &job.runs).find(|run| !run.has_ended()) {
                     leftover.stays(&format!("its run {} has not ended", run.number), session);
                 } else if leftover.drops_nothing(session).await? {
@@ -105,7 +120,8 @@ impl Leftover {
     pub(super) fn line(&self, color: bool) -> String {
         let hosts = self.hosts.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
         let routes = if hosts.is_empty() { hosts } else { format!(", with its routes on {hosts}") };
-        paint(color, Style::Error, &sanitize_line(&format!("- {} {} would be deleted{routes}", self.kind, self.app)))
+        let when = if self.last_revision.is_some() { ", once the app that replaces it is ready" } else { "" };
+        paint(color, Style::Error, &sanitize_line(&format!("- {} {} would be deleted{routes}{when}", self.kind, self.app)))
     }
 
     async fn drops_nothing(&self, session: &Session) -> Result<bool, Failure> {

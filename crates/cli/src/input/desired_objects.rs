@@ -39,6 +39,8 @@ const NAMESPACE_REQUESTS_MAX: usize = 16;
 pub struct DesiredObjects {
     /// One per object. Secrets contain their values.
     pub canonical: Vec<serde_json::Value>,
+    /// The apps at the end of `canonical` that only give up their routes before they are pruned. Results leave them out.
+    pub replaced: BTreeSet<AppId>,
     /// The files of the components by digest.
     pub artifacts: Artifacts,
     /// The remote sources as they are written, by the digest of their component.
@@ -126,6 +128,7 @@ impl DesiredObjects {
         }
         Ok(Self {
             canonical: documents.canonical(),
+            replaced: BTreeSet::new(),
             artifacts,
             remote,
             signatures,

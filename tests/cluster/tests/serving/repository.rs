@@ -4,6 +4,7 @@ use std::fs;
 
 use cluster_tests::{
     guest,
+    load::Load,
     node::{CommandOutput, Node},
     queue::{self, QUEUE},
 };
@@ -125,4 +126,75 @@ async fn what_the_old_revision_uses_stays_until_the_release_has_ended() {
     for removal in removals {
         node.run(removal).expect(0);
     }
+}
+
+const PRUNE_SHOP: &str = "shop.yaml --prune -l repo=shop";
+
+const TRAPS_AT_START: &str = r#"(component
+    (import "wasi:http/types@0.2.0" (instance $types
+        (export "incoming-request" (type (sub resource)))
+        (export "response-outparam" (type (sub resource)))))
+    (alias export $types "incoming-request" (type $request))
+    (alias export $types "response-outparam" (type $outparam))
+    (core module $module (func $start unreachable) (start $start) (func (export "handle") (param i32 i32)))
+    (core instance $instance (instantiate $module))
+    (func $handle (param "request" (own $request)) (param "response-out" (own $outparam))
+        (canon lift (core func $instance "handle")))
+    (instance $handler (export "handle" (func $handle)))
+    (export "wasi:http/incoming-handler@0.2.0" (instance $handler)))"#;
+
+/// An app of the repository with the host `shop.localhost`.
+fn shop(name: &str, fields: &str) -> String {
+    app(&format!("labels: {{repo: shop}}, name: {name}"), &format!("routes: [{{host: shop.localhost}}], {fields}"))
+}
+
+fn prune_to(node: &Node, manifest: &str, flags: &str) -> CommandOutput {
+    node.write("shop.yaml", manifest);
+    node.run(format!("apply {PRUNE_SHOP} --yes {flags}").trim_end())
+}
+
+fn app_names(node: &Node) -> String {
+    node.run("get apps -o name").expect(0).out.replace("app/", "").lines().collect::<Vec<_>>().join(" ")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn prune_renames_an_app_without_failed_requests() {
+    let node = Node::start().await;
+    node.apply(&shop("shop", "")).expect(0);
+    let load = Load::start(&node.http, "shop.localhost", 2);
+    load.answered(20).await;
+    node.write("shop.yaml", &shop("store", ""));
+    for command in ["plan", "diff"] {
+        let planned = node.run(&format!("{command} {PRUNE_SHOP}")).expect(2).out;
+        assert!(planned.contains("app shop would be deleted") && planned.contains("store"), "{planned}");
+    }
+    let refused = node.run("apply shop.yaml --prune -l repo=other --yes").expect(1);
+    assert!(refused.err.contains("E0401"), "an app that stays keeps its routes: {refused:?}");
+    prune_to(&node, &shop("store", ""), "").expect(0);
+    assert_eq!(app_names(&node), "store");
+    load.answered(20).await;
+    let counts = load.finish().await;
+    assert_eq!(counts.failed(), 0, "{counts:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_old_app_serves_until_a_failed_rename_is_reverted_or_fixed() {
+    let node = Node::start().await;
+    node.apply(&shop("shop", "")).expect(0);
+    let load = Load::start(&node.http, "shop.localhost", 2);
+    prune_to(&node, &shop("store", "placement: {nodeSelector: {disk: ssd}}"), "--detach").expect(0);
+    assert_eq!(app_names(&node), "shop store");
+    fs::write(node.data().with_file_name("traps.wasm"), wat::parse_str(TRAPS_AT_START).expect("valid WAT")).expect("a file");
+    let broken = shop("store", "").replace(&guest("lean").display().to_string(), "./traps.wasm");
+    for name in ["shop", "store"] {
+        let failed = prune_to(&node, &broken, "");
+        assert!(failed.code != 0 && failed.err.contains("shop is not pruned"), "{failed:?}");
+        assert_eq!(app_names(&node), "shop store");
+        load.answered(20).await;
+        prune_to(&node, &shop(name, ""), "").expect(0);
+        assert_eq!(app_names(&node), name);
+    }
+    load.answered(20).await;
+    let counts = load.finish().await;
+    assert_eq!(counts.failed(), 0, "{counts:?}");
 }
