@@ -55,13 +55,25 @@ pub struct DeleteArgs {
     timeout: Duration,
 }
 
+/// Which targets of a deletion must exist.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MustExist {
+    /// They were given by name.
+    All,
+    /// They are from a manifest, and a second run completes the first.
+    Any,
+    /// They are pruned, and another prune may delete them first.
+    None,
+}
+
 pub async fn run(args: DeleteArgs, session: &Session) -> Outcome {
-    delete(delete_targets(&args, session)?, args, session).await
+    let required = if args.kind.is_some() { MustExist::All } else { MustExist::Any };
+    delete(delete_targets(&args, session)?, required, args, session).await
 }
 
 /// Deletes apps first, because the other objects may be in use by them. A missing object does not keep the others from
 /// being deleted.
-async fn delete(targets: Vec<DeleteTarget>, args: DeleteArgs, session: &Session) -> Outcome {
+async fn delete(targets: Vec<DeleteTarget>, required: MustExist, args: DeleteArgs, session: &Session) -> Outcome {
     let terminal = &session.terminal;
     let list = targets.iter().map(DeleteTarget::display_name).collect::<Vec<_>>().join(", ");
     let everything = if targets.iter().all(|one| matches!(one, DeleteTarget::App(_))) {
@@ -80,7 +92,7 @@ async fn delete(targets: Vec<DeleteTarget>, args: DeleteArgs, session: &Session)
     let is_announced = announce_data_loss(&targets, &args, session).await?;
     require_confirmation(terminal, args.yes, &format!("{list} {are} not deleted"), &format!("Delete {list} with all {everything}?"))?;
     let (apps, objects): (Vec<_>, Vec<_>) = targets.iter().partition(|one| matches!(one, DeleteTarget::App(_)));
-    let mut results = DeleteResults { total: targets.len(), by_manifest: args.kind.is_none(), not_found: Vec::new(), exit: Exit::Done };
+    let mut results = DeleteResults { total: targets.len(), required, not_found: Vec::new(), exit: Exit::Done };
     let mut leaving = Vec::new();
     let mut linked_from = BTreeMap::new();
     for one in &apps {
@@ -210,8 +222,7 @@ fn wait_command(app: &AppId, session: &Session) -> String {
 struct DeleteResults {
     /// How many objects to delete.
     total: usize,
-    /// Objects from a manifest may be gone already, so that a second run completes the first.
-    by_manifest: bool,
+    required: MustExist,
     not_found: Vec<(String, Failure)>,
     exit: Exit,
 }
@@ -221,7 +232,9 @@ impl DeleteResults {
     fn record<T>(&mut self, one: &DeleteTarget, ended: Result<T, Failure>, terminal: &Terminal) -> Result<Option<T>, Failure> {
         match ended {
             Ok(done) => return Ok(Some(done)),
-            Err(failure) if self.by_manifest && failure.exit == Exit::NotFound => self.not_found.push((one.display_name(), failure)),
+            Err(failure) if self.required != MustExist::All && failure.exit == Exit::NotFound => {
+                self.not_found.push((one.display_name(), failure))
+            }
             Err(failure) if self.total > 1 && failure.exit != Exit::Unreachable => {
                 terminal.eprint(failure.render(terminal.err_color));
                 self.exit = self.exit.worse(failure.exit);
@@ -233,7 +246,7 @@ impl DeleteResults {
 
     /// When no object of a manifest exists, it is probably the wrong manifest or the wrong cluster.
     fn finish(mut self, terminal: &Terminal) -> Outcome {
-        if self.not_found.len() == self.total && !self.not_found.is_empty() {
+        if self.required == MustExist::Any && self.not_found.len() == self.total && !self.not_found.is_empty() {
             return Err(self.not_found.swap_remove(0).1);
         }
         self.not_found.iter().for_each(|(name, _)| terminal.hint(format!("{name} did not exist")));
@@ -324,7 +337,7 @@ impl DeleteTarget {
 pub(super) async fn delete_apps(apps: &[AppId], timeout: Option<Duration>, session: &Session) -> Outcome {
     let (detach, timeout) = (timeout.is_none(), timeout.unwrap_or_default());
     let args = DeleteArgs { kind: None, names: Vec::new(), files: FileArgs::default(), yes: true, detach, with_data: false, timeout };
-    delete(apps.iter().cloned().map(DeleteTarget::App).collect(), args, session).await
+    delete(apps.iter().cloned().map(DeleteTarget::App).collect(), MustExist::None, args, session).await
 }
 
 fn delete_targets(args: &DeleteArgs, session: &Session) -> Result<Vec<DeleteTarget>, Failure> {
@@ -375,6 +388,17 @@ fn delete_targets(args: &DeleteArgs, session: &Session) -> Result<Vec<DeleteTarg
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_prune_succeeds_when_all_targets_are_gone() {
+        let terminal = Terminal::detect(true);
+        let target = DeleteTarget::App("shop".parse().expect("an id"));
+        for (required, expected) in [(MustExist::All, Exit::NotFound), (MustExist::Any, Exit::NotFound), (MustExist::None, Exit::Done)] {
+            let mut results = DeleteResults { total: 1, required, not_found: Vec::new(), exit: Exit::Done };
+            let recorded = results.record::<()>(&target, Err(Failure::new(Exit::NotFound, "it does not exist", "")), &terminal);
+            assert_eq!(recorded.and_then(|_| results.finish(&terminal)).unwrap_or_else(|failure| failure.exit), expected);
+        }
+    }
 
     #[test]
     fn warns_about_links_to_deleted_apps() {
