@@ -38,6 +38,8 @@ async fn prune_deletes_only_listed_apps_of_a_whole_input() {
     assert!(node.run("apply repo --prune -l repo=shop --yes").err.contains("were not read"));
     let broken = node.write("repo/team/broken.yaml", "kind: [");
     node.run("apply -R repo --prune -l repo=shop --yes").expect(1);
+    node.write("repo/team/broken.yaml", "---\n");
+    assert!(node.run("apply -R repo --prune -l repo=shop --yes").err.contains("it has no document"));
     assert_eq!(apps(), 6);
     fs::remove_file(broken).expect("it is removed");
     fs::create_dir(node.data().with_file_name("repo").join(".deploy")).expect("a directory");

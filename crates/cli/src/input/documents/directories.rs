@@ -32,17 +32,19 @@ impl ManifestFiles {
         // What the command names is not found a second time, and links lead in no circle.
         let mut seen: BTreeSet<PathBuf> = named.iter().chain(overlays).filter_map(|path| path.canonicalize().ok()).collect();
         let mut found = Self { named: seen.clone(), ..Self::default() };
+        let overlays: BTreeSet<PathBuf> = overlays.iter().filter_map(|path| path.canonicalize().ok()).collect();
+        let is_overlay = |path: &Path| path.canonicalize().is_ok_and(|path| overlays.contains(&path));
         for path in named {
             if !path.is_dir() {
                 found.paths.push(path.clone());
                 continue;
             }
-            for directory in found.add_directory(path, |path| !is_project_file(path))? {
+            for directory in found.add_directory(path, |path| !is_project_file(path) && !is_overlay(path))? {
                 if is_recursive {
                     found.add_tree(&directory, &mut seen)?;
                     continue;
                 }
-                let mut below = Self::default();
+                let mut below = Self { named: found.named.clone(), ..Self::default() };
                 if below.add_tree(&directory, &mut seen).is_err() || !below.paths.is_empty() || !below.skipped.is_empty() {
                     found.skipped.push(format!("{} is skipped; -R reads subdirectories", directory.display()));
                 }
@@ -76,8 +78,8 @@ impl ManifestFiles {
                 self.skipped.push(format!("{} is skipped: it is a link to nothing", path.display()));
             } else if has_extension && path.is_file() && is_wanted(&path) {
                 self.paths.push(path);
-            } else if has_extension && path.is_file() && text_of(&path).is_some_and(|text| text.trim().is_empty()) {
-                self.skipped.push(format!("{} is skipped: it is empty", path.display()));
+            } else if has_extension && path.is_file() && !path.canonicalize().is_ok_and(|path| self.named.contains(&path)) {
+                self.skipped.extend(missing_document(&path).map(|why| format!("{} is skipped: {why}", path.display())));
             }
         }
         let (spin, own) = (directory.join(spin::MANIFEST), &self.paths[before..]);
@@ -119,9 +121,45 @@ fn may_be_manifest(path: &Path) -> bool {
     spin::is_manifest(path) || text_of(path).is_none_or(has_marks)
 }
 
+/// Why `path` holds neither a manifest nor the data of another tool. A generator that fails leaves such a file in place of a manifest.
+fn missing_document(path: &Path) -> Option<&'static str> {
+    let text = text_of(path).filter(|_| !may_be_manifest(path))?;
+    let is_blank = |line: &str| matches!(line, "" | "..." | "null" | "~") || line.starts_with("---") || line.starts_with('%');
+    let lines: Vec<&str> = text.lines().map(str::trim).filter(|line| !is_blank(line)).collect();
+    let Some(first) = lines.iter().find(|line| !line.starts_with('#')) else { return Some("it has no document") };
+    if is_json(path) {
+        // Files such as tsconfig.json have comments.
+        let is_data =
+            ["{", "//", "/*"].iter().any(|start| first.starts_with(start)) || first.starts_with('[') && text.trim_end().ends_with(']');
+        return (!is_data).then_some("it has text instead of a document");
+    }
+    let is_structure = |line: &&str| line.starts_with('#') || begins_yaml_data(line) && !is_message(line);
+    let is_data = begins_yaml_data(first) && lines.iter().any(is_structure);
+    (!is_data).then_some("it looks like an error message; if it is data, add a comment and quote its first key")
+}
+
+/// `sh: helm not found` and `403: Forbidden` are valid YAML too.
+fn is_message(line: &str) -> bool {
+    let Some((key, value)) = line.split_once(": ") else { return false };
+    let value = value.split(" #").next().unwrap_or_default().trim();
+    key.parse::<u16>().is_ok() || value.contains(' ') && !value.starts_with(['"', '\'', '[', '{'])
+}
+
+fn begins_yaml_data(line: &str) -> bool {
+    let is_entry = |(key, value): (&str, &str)| {
+        let is_severity = ["error", "fatal", "panic", "warning", "usage"].iter().any(|word| key.to_lowercase().ends_with(word));
+        !key.contains(' ') && (value.is_empty() || value.starts_with(' ') && !is_severity)
+    };
+    matches!(line, "[" | "[]") || line.starts_with(['-', '{', '"', '\'']) || line.split_once(':').is_some_and(is_entry)
+}
+
 /// Like the package.json beside an app.yaml.
 fn is_project_file(path: &Path) -> bool {
-    path.extension().is_some_and(|ending| ending.eq_ignore_ascii_case("json")) && !may_be_manifest(path)
+    is_json(path) && !may_be_manifest(path)
+}
+
+fn is_json(path: &Path) -> bool {
+    path.extension().is_some_and(|ending| ending.eq_ignore_ascii_case("json"))
 }
 
 fn has_extension(path: &Path) -> bool {
@@ -144,6 +182,62 @@ pub(super) fn unreadable(path: &Path, error: &io::Error) -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_without_a_document_is_noticed_at_any_depth() {
+        let is_noticed = |name: &str, text: &str| {
+            let root = tempfile::tempdir().expect("a directory");
+            std::fs::create_dir_all(root.path().join("a/b")).expect("directories");
+            std::fs::write(root.path().join(name), text).expect("a file");
+            let found = ManifestFiles::find(&[root.path().to_owned()], &[], true).expect("a listing");
+            !found.paths.is_empty() || !found.skipped.is_empty()
+        };
+        for text in [
+            "",
+            "---\n",
+            "---\n# Source: shop\n...\n",
+            "null\n",
+            "rendering failed\n",
+            "403: Forbidden",
+            "sh: helm not found",
+            "Error: EOF",
+            "sh: 1: helm: not found\nmake: *** Error 127\n",
+            "[ERROR] no input\n",
+            "Error: no chart\nHint: add it\n",
+            "Traceback (most recent call last):\n  File a.py\n",
+            "<html>\n</html>\n",
+        ] {
+            for name in ["app.yaml", "app.json", "a/app.yml", "a/b/app.yaml", "a/b/app.json"] {
+                assert!(is_noticed(name, text), "{name}: {text}");
+            }
+        }
+        for (name, text) in [
+            ("package.json", "{}"),
+            ("a/values.yaml", "{}"),
+            ("a/values.yaml", "replicas: 3 # at least"),
+            ("a/workspace.yaml", "packages: [a, b]"),
+            ("a/tsconfig.json", "// strict\n{}"),
+            ("a/list.json", "[1, 2]\n"),
+            ("a/compose.yaml", "---\nservices:\n  db: {}\n"),
+            ("a/en.yml", "error:\n  missing: Not found\n"),
+            ("a/menu.yml", "- home\n- shop\n"),
+            ("a/site.yml", "# data\n\"site name\": Shop\n"),
+        ] {
+            assert!(!is_noticed(name, text), "{name}");
+        }
+    }
+
+    #[test]
+    fn an_overlay_is_not_a_manifest_at_any_depth() {
+        let root = tempfile::tempdir().expect("a directory");
+        std::fs::create_dir(root.path().join("a")).expect("a directory");
+        let files = ["app.yaml", "a/../production.yaml", "a/production.yaml"].map(|name| root.path().join(name));
+        files.iter().for_each(|path| std::fs::write(path, "kind: App").expect("a file"));
+        for is_recursive in [false, true] {
+            let found = ManifestFiles::find(&[root.path().to_owned()], &files[1..], is_recursive).expect("a listing");
+            assert_eq!((found.paths.as_slice(), found.skipped.len()), (&files[..1], 0));
+        }
+    }
 
     #[test]
     fn what_may_hold_an_app_is_read_or_named_as_skipped() {
