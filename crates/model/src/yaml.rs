@@ -30,6 +30,7 @@ pub(crate) fn read(text: &str, file: &str) -> Read {
             .push(Problem::new(Code::E0108, message).help("split it into several files; data belongs into files beside the manifest"));
     } else {
         reader.run();
+        reader.report_foreign_syntax();
     }
     Read { documents: reader.documents, problems: reader.problems }
 }
@@ -129,6 +130,32 @@ impl<'a> Reader<'a> {
             if outcome.is_err() && (too_large || !self.next_document()) {
                 return;
             }
+        }
+    }
+
+    /// Replaces syntax errors by their cause if that is a Markdown code fence or a comment in JSON.
+    fn report_foreign_syntax(&mut self) {
+        if !self.problems.iter().any(|problem| problem.code == Code::E0101) && !self.documents.iter().any(has_comment_in_key) {
+            return;
+        }
+        let is_json = self.text.trim_start().starts_with(['{', '/']);
+        let is_fenced = self.text.trim_start().starts_with("```");
+        let found = self.text.lines().zip(1..).find_map(|(text, line)| {
+            // Elsewhere an indented fence may be part of a block scalar.
+            let (column, what, help) = if text.starts_with("```") || text.starts_with("~~~") || is_fenced && text.contains("```") {
+                (1, "a Markdown code fence", "remove the fence lines and any text outside them")
+            } else if is_json || text.starts_with("//") {
+                (comment_column(text)?, "a JavaScript comment", "remove the comment: JSON has no comments, and YAML comments start with #")
+            } else {
+                return None;
+            };
+            let place = Place { file: self.file.clone(), line, column, width: 1 };
+            let problem = Problem::new(Code::E0101, format!("{} is not YAML or JSON: it contains {what}", self.file));
+            Some(problem.label("it starts here").help(help).span(Some(place.span())))
+        });
+        if let Some(problem) = found {
+            self.documents.clear();
+            self.problems = vec![problem];
         }
     }
 
@@ -326,6 +353,28 @@ impl<'a> Reader<'a> {
         let message = format!("{} is not YAML: {}", self.file, error.info());
         Problem::new(Code::E0101, message).label("reading stopped here").help(help).span(Some(place.span()))
     }
+}
+
+/// Between braces, YAML reads a `//` comment and the quoted key after it as one key.
+fn has_comment_in_key(node: &Node) -> bool {
+    match &node.value {
+        Value::List(items) => items.iter().any(has_comment_in_key),
+        _ => node.entries().iter().any(|entry| entry.key.starts_with('/') && entry.key.contains('"') || has_comment_in_key(&entry.node)),
+    }
+}
+
+/// The column of a `//` or `/*` comment in a line of JSON.
+fn comment_column(line: &str) -> Option<u32> {
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    for ((offset, character), column) in line.char_indices().zip(1..) {
+        let (before, rest) = line.split_at(offset);
+        if !is_quoted && !before.ends_with(':') && (rest.starts_with("//") || rest.starts_with("/*")) {
+            return Some(column);
+        }
+        is_quoted ^= character == '"' && !is_escaped;
+        is_escaped = character == '\\' && !is_escaped;
+    }
+    None
 }
 
 fn column(marker: &Marker) -> u32 {

@@ -107,6 +107,34 @@ fn rejects_yaml_merge_keys() {
 }
 
 #[test]
+fn names_code_fences_and_comments_in_json() {
+    let yaml = "apiVersion: shoal.dev/v1\nkind: Config\nmetadata: {name: a}\nspec:\n  data:\n    k: |\n      ```\n      // text\n";
+    let json = r#"{
+  "apiVersion": "shoal.dev/v1",
+  "kind": "Config", "metadata": {"name": "a"},
+  "spec": {"data": {"k": "\" // text"}}
+}"#;
+    for (text, cause, place) in [
+        (format!("```yaml\n{yaml}```\n"), "code fence", "1:1"),
+        (format!("Use this:\n\n```json\n{json}\n```\n"), "code fence", "3:1"),
+        (format!("// note\n{json}"), "comment", "1:1"),
+        (json.replace("{\n", "{\n  // note\n"), "comment", "2:3"),
+        (json.replace("{\n", "{ /* note */\n"), "comment", "1:3"),
+        (json.replace("v1\",", "v1\", // note: this"), "comment", "2:33"),
+        (json.replace("}}", "}} // note"), "comment", "4:41"),
+    ] {
+        let refused = outcome(&text, None, &[]);
+        assert!(refused.contains(cause) && refused.contains(&format!("app.yaml:{place}")), "{text}: {refused}");
+        assert_eq!(refused.matches("error[").count(), 1, "{refused}");
+    }
+    for text in [yaml, json] {
+        assert!(!outcome(text, None, &[]).contains("error["), "values may contain both");
+        let refused = outcome(&format!("{text}\n]"), None, &[]);
+        assert!(refused.contains("E0101") && !refused.contains("it contains"), "{refused}");
+    }
+}
+
+#[test]
 fn reports_non_ascii_spaces() {
     let app = hello("{source: ./a.wasm}");
     let config = "apiVersion: shoal.dev/v1\nkind: Config\nmetadata: {name: a}\nspec:\n  data:\n    k: v\n";
