@@ -31,7 +31,8 @@ groups:
           summary: "{{ $labels.node }} cannot serve: shoal get nodes"
 
       - alert: ShoalNodesUnsteady
-        expr: max(avg_over_time(shoal_nodes{state=~"silent|unreachable"}[15m])) > 0.4
+        # Only the leader exports shoal_nodes, so the series of all servers are combined before they are averaged.
+        expr: avg_over_time((max(shoal_nodes{state=~"silent|unreachable"}) > bool 0)[15m:15s]) > 0.4
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -58,10 +59,22 @@ groups:
         annotations:
           summary: "{{ $labels.app }}/{{ $labels.component }} lacks instances: shoal why {{ $labels.app }} -n {{ $labels.namespace }}"
 
+      # A series appears with its first requests, which increase() does not count. So a series that is new in the window
+      # counts in full, unless it was absent only because its node was not scraped, or is new to Prometheus.
+      - record: code:shoal_gateway_requests:increase15m
+        expr: >-
+          sum by (namespace, app, component, code) (
+            max_over_time(shoal_gateway_requests_total[15m])
+              unless shoal_gateway_requests_total offset 15m
+              unless (last_over_time(shoal_gateway_requests_total[1h] offset 15m) unless on (job, instance) up offset 15m == 1)
+              unless on (job, instance) (up unless last_over_time(up[1h] offset 15m))
+            or increase(shoal_gateway_requests_total[15m])
+          )
+
       - alert: ShoalRequestsFail
         expr: >-
-          sum by (namespace, app, component) (increase(shoal_gateway_requests_total{code=~"5.."}[15m]))
-          > clamp_min(0.05 * sum by (namespace, app, component) (increase(shoal_gateway_requests_total[15m])), 2.5)
+          sum by (namespace, app, component) (code:shoal_gateway_requests:increase15m{code=~"5.."})
+          > clamp_min(0.05 * sum by (namespace, app, component) (code:shoal_gateway_requests:increase15m), 2.5)
         for: 1m
         labels: {severity: critical}
         annotations:

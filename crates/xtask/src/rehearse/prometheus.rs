@@ -34,10 +34,10 @@ impl Prometheus {
     pub fn start(directory: &Path, targets: &[String]) -> Result<Self> {
         let mut rules =
             fs::read_to_string(process::root().join("deploy/prometheus/alerts.yml"))?.replace("[1h])) > 25 * 3600", "[5s])) > 60");
-        for (minutes, before) in (1..=15).flat_map(|minutes| [(minutes, "for: "), (minutes, "[")]) {
+        for (minutes, before) in (1..=15).flat_map(|minutes| [(minutes, "for: "), (minutes, "["), (minutes, "offset ")]) {
             rules = rules.replace(&format!("{before}{minutes}m"), &format!("{before}{}s", 5 * minutes));
         }
-        fs::write(directory.join("alerts.yml"), rules)?;
+        fs::write(directory.join("alerts.yml"), rules.replace(":15s]", ":1s]"))?;
         let config = json!({
             "global": {"scrape_interval": "2s", "evaluation_interval": "1s"},
             "rule_files": ["alerts.yml"],

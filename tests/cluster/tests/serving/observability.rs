@@ -195,3 +195,12 @@ async fn only_a_backup_that_succeeds_deletes_old_ones_and_resets_the_age() {
         assert_eq!(age < 86_400, succeeds);
     }
 }
+
+#[test]
+fn alerts_fire_for_faults_only() {
+    let cases = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/serving/alert_cases.yml");
+    match std::process::Command::new("promtool").args(["test", "rules", cases]).output() {
+        Ok(output) => assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat())),
+        Err(error) => test_support::skip(format!("promtool of the package prometheus cannot be run: {error}")),
+    }
+}
