@@ -27,6 +27,7 @@ pub mod plan;
 mod prune;
 pub mod push;
 pub mod rollout;
+mod route_handover;
 pub mod run;
 pub mod scale;
 pub mod schema;

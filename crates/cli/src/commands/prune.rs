@@ -1,7 +1,5 @@
 //! `--prune`: the Apps and Jobs that have left the manifests. Never deletes another kind, and no message.
 
-mod route_handover;
-
 use std::{collections::BTreeSet, path::Path, time::Duration};
 
 use api::v1::AppView;
@@ -15,7 +13,7 @@ use model::{
 };
 use serde::{Deserialize as _, Serialize};
 
-use super::delete;
+use super::{delete, route_handover};
 use crate::{
     failure::{Exit, Failure, Outcome},
     input::{confirm::require_confirmation, desired_objects::DesiredObjects, documents::Documents, manifests::shell_quoted},
@@ -105,6 +103,9 @@ impl PruneArgs {
                 } else if let Some(run) = app.status.job.iter().flat_map(|job| &job.runs).find(|run| !run.has_ended()) {
                     leftover.stays(&format!("its run {} has not ended", run.number), session);
                 } else if leftover.drops_nothing(session).await? {
+                    if confirmed.is_none() {
+                        route_handover::warn_of_changes(&app, documents, &session.terminal);
+                    }
                     leftovers.push(leftover);
                     continue;
                 }

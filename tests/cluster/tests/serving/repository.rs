@@ -185,6 +185,9 @@ async fn the_old_app_serves_until_a_failed_rename_is_reverted_or_fixed() {
     node.apply(&shop("shop", "")).expect(0);
     let load = Load::start(&node.http, "shop.localhost", 2);
     prune_to(&node, &shop("store", "placement: {nodeSelector: {disk: ssd}}"), "--detach").expect(0);
+    assert!(node.run("delete app store --yes").expect(1).err.contains("to cancel the rename"));
+    node.apply(&app("name: other", "")).expect(0);
+    node.run("delete app other --yes").expect(0);
     assert_eq!(app_names(&node), "shop store");
     fs::write(node.data().with_file_name("traps.wasm"), wat::parse_str(TRAPS_AT_START).expect("valid WAT")).expect("a file");
     let broken = shop("store", "").replace(&guest("lean").display().to_string(), "./traps.wasm");
@@ -199,4 +202,19 @@ async fn the_old_app_serves_until_a_failed_rename_is_reverted_or_fixed() {
     load.answered(20).await;
     let counts = load.finish().await;
     assert_eq!(counts.failed(), 0, "{counts:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rename_warns_of_removed_auth_and_changed_code() {
+    let node = Node::start().await;
+    node.write("key", "key-of-ada-0123456789-0123456789");
+    node.run("secret set keys --type apiKeys --from-file ada=key").expect(0);
+    let guarded = |name: &str| shop(name, "").replace("shop.localhost", "shop.localhost, auth: {apiKeys: {secret: keys}}");
+    prune_to(&node, &guarded("shop"), "--detach").expect(0);
+    let other_code = guarded("store").replace(&guest("lean").display().to_string(), &guest("hello").display().to_string());
+    for (manifest, expected) in [(guarded("store"), [false, false]), (shop("store", ""), [true, false]), (other_code, [false, true])] {
+        node.write("shop.yaml", &manifest);
+        let warnings = node.run(&format!("plan {PRUNE_SHOP}")).expect(2).err;
+        assert_eq!(["need `auth` now", "no rollback"].map(|text| warnings.contains(text)), expected, "{warnings}");
+    }
 }

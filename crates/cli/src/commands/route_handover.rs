@@ -1,0 +1,102 @@
+//! Frees the routes of an app that `--prune` deletes, when an app of the manifests takes one of them.
+//!
+//! The apply includes a last revision of the old app without routes. For the server this is an ordinary route move: both
+//! apps switch in one step, or the old revision keeps serving.
+
+use std::collections::BTreeSet;
+
+use api::v1::{AppView, RolloutPhase};
+use model::{
+    Code,
+    app::{App, AppSpec},
+    frozen::RouteKeyV1,
+    id::AppId,
+    problem::Problem,
+    rollout::RolloutSpec,
+    route_collision::collide,
+    scale::Scale,
+};
+use serde::Deserialize as _;
+
+use crate::{
+    failure::{Exit, Failure},
+    input::documents::Documents,
+    output::plan_text,
+    session::Session,
+    terminal::Terminal,
+};
+
+/// Marks the last revision, so that a later apply can resume a handover that failed or was interrupted.
+const ANNOTATION: &str = "shoal.dev/route-handover";
+
+/// The last revision of `old`, or `None` if `documents` need none of its routes.
+pub(super) fn last_revision(old: &AppView, documents: &Documents) -> Option<App> {
+    // The metadata has the current version, so the write cannot undo a concurrent change or deletion.
+    let mut app = wanted_revision(old)?;
+    let is_needed = is_pending(old) || documents.apps.iter().any(|loaded| have_colliding_routes(&app, &loaded.app));
+    if old.status.deleting || !is_needed {
+        return None;
+    }
+    app.metadata.annotations.insert(ANNOTATION.to_owned(), "true".to_owned());
+    app.spec.rollout = RolloutSpec::default();
+    for component in app.spec.components.values_mut() {
+        // All routes go: an open route that stayed could receive the requests of a removed route with `auth`.
+        component.routes.clear();
+        component.scale = Scale::Unset;
+    }
+    Some(app)
+}
+
+/// Whether `app` still serves the routes that it is handing over.
+pub(super) fn is_pending(app: &AppView) -> bool {
+    app.metadata.annotations.contains_key(ANNOTATION) && app.status.serving.is_some_and(|serving| serving != app.status.wanted)
+}
+
+/// The server compares a revision only with earlier revisions of the same app, so it misses what changes along with the name.
+pub(super) fn warn_of_changes(old: &AppView, documents: &Documents, terminal: &Terminal) {
+    let Some(old) = wanted_revision(old) else { return };
+    for new in documents.apps.iter().map(|loaded| &loaded.app).filter(|new| have_colliding_routes(&old, new)) {
+        if !new.artifacts().is_subset(&old.artifacts()) {
+            let help = "rename the app first, and change its code in a second apply";
+            terminal.eprint(format!(
+                "warning: {} has other code than {}, and a rename has no rollback\n  = help: {help}",
+                new.id(),
+                old.id()
+            ));
+        }
+        for (name, _, route) in new.routes_opened_since(&old) {
+            let message = format!("`{}{}` of component `{name}` will answer requests that need `auth` now", route.host, route.path);
+            let problem = Problem::new(Code::E0438, message).help("add `auth` to it, unless anybody may call it");
+            terminal.eprint(plan_text::warning(&new.id(), &problem, terminal.err_color));
+        }
+    }
+}
+
+/// Refuses to delete an app that a handover may be waiting for: the old app would switch to its revision without routes.
+pub(super) async fn check_deletion(deleted: &[&AppId], session: &Session) -> Result<(), Failure> {
+    for namespace in deleted.iter().map(|app| &app.namespace).collect::<BTreeSet<_>>() {
+        // Without a server the deletion itself fails, after the confirmation.
+        let Ok(client) = session.client().await else { break };
+        let Ok(apps) = client.apps(Some(namespace)).await else { break };
+        let switching = apps.items.iter().filter(|app| {
+            !app.status.deleting && app.status.rollout.phase == RolloutPhase::Progressing && app.status.serving != Some(app.status.wanted)
+        });
+        let (leaving, staying): (Vec<&AppView>, Vec<&AppView>) = switching.partition(|app| deleted.contains(&&app.id()));
+        let new = leaving.into_iter().filter_map(wanted_revision).find(|app| app.routes().next().is_some());
+        if let (Some(new), Some(old)) = (new, staying.into_iter().find(|app| is_pending(app))) {
+            let message = format!("nothing was deleted: {} is handing over its routes, and may lose them without {}", old.id(), new.id());
+            return Err(Failure::new(Exit::Error, message, "to cancel the rename, apply the earlier manifests with --prune"));
+        }
+    }
+    Ok(())
+}
+
+fn wanted_revision(app: &AppView) -> Option<App> {
+    Some(App { metadata: app.metadata.clone(), spec: AppSpec::deserialize(&app.spec).ok()? })
+}
+
+fn have_colliding_routes(old: &App, new: &App) -> bool {
+    old.routes().any(|(_, _, held)| {
+        new.routes().any(|(_, _, wanted)| held.host == wanted.host && collide(&RouteKeyV1::of(held), &RouteKeyV1::of(wanted)))
+    })
+}
