@@ -1,25 +1,22 @@
 //! `shoal snapshot`: saves the cluster state to a file, and restores a data directory from it.
 
-use std::{
-    fs,
-    io::{self, Write as _},
-    path::{Path, PathBuf},
-};
+mod destination;
 
-use api::{client::Download, v1::SnapshotQuery};
-use atomic_file::AtomicFile;
-use bootstrap::backup::{BackupError, BackupInfo, BackupReader};
+use std::path::{Path, PathBuf};
+
+use api::v1::SnapshotQuery;
 use clap::{Args, Subcommand};
 use cli::{
-    failure::{Exit, Failure, Outcome, io_error_text},
+    failure::{Exit, Failure, Outcome},
     input::{confirm::require_confirmation, manifests::shell_quoted},
     output::views::bytes,
     reconnect,
     session::{self, Session},
-    terminal::Terminal,
 };
-use model::{Code, problem::Problem};
 use supervisor::{RestoreOptions, Restored};
+use tokio::{runtime::Handle, task::block_in_place};
+
+use self::destination::{Destination, SavedSnapshot};
 
 /// A drill may run beside a node, which has the default ports.
 const DRILL_ADDRESSES: &str = " --http 127.0.0.1:8180 --api 127.0.0.1:0 --peer 127.0.0.1:0 --mesh 127.0.0.1:0 --metrics 127.0.0.1:0";
@@ -34,7 +31,7 @@ pub struct SnapshotArgs {
 enum SnapshotCommand {
     /// Save the state of the cluster to a file. Protect the file like the cluster.
     Save {
-        /// The file to write.
+        /// The file or named pipe to write, or `-` for standard output.
         file: PathBuf,
         /// Include the artifacts, so that an empty cluster can run the restored apps.
         #[arg(long)]
@@ -75,7 +72,11 @@ pub async fn run(args: SnapshotArgs, session: &Session) -> Outcome {
 }
 
 async fn save_command(file: &Path, query: SnapshotQuery, yes: bool, session: &Session) -> Outcome {
-    if file.exists() {
+    // Before the download begins, because a named pipe waits for its reader.
+    let destination = block_in_place(|| Destination::open(file))?;
+    let is_stdout = matches!(destination, Destination::Stdout(_));
+    session.terminal.divert(is_stdout);
+    if matches!(&destination, Destination::File(path) if path.exists()) {
         require_confirmation(
             &session.terminal,
             yes,
@@ -84,13 +85,25 @@ async fn save_command(file: &Path, query: SnapshotQuery, yes: bool, session: &Se
         )?;
     }
     let mut download = reconnect::open_stream(session, async |client| client.snapshot(&query).await).await?;
-    let SavedSnapshot { size, about } = save(&mut download, file, &session.terminal).await?;
-    // Older servers lack the path. After any other failure the metric is too old, which is the safe side.
-    let _ = session.client().await?.note_snapshot_saved().await;
+    let next_piece = |size: u64| -> Result<_, Failure> {
+        session.terminal.live(&format!("saving … {}", bytes(size)));
+        Ok(Handle::current().block_on(download.next())?.map(Vec::from))
+    };
+    let SavedSnapshot { size, about } = block_in_place(|| destination.save(file, next_piece))?;
+    if let Some(stale) = download.stale() {
+        session.terminal.eprint(format!(
+            "warning: no leader confirmed this snapshot, so it may lack recent changes: it comes from {}, which last heard from a leader {} s ago",
+            stale.node,
+            stale.silence.as_secs()
+        ));
+    } else {
+        // Older servers lack the path. After any other failure the metric is too old, which is the safe side.
+        let _ = session.client().await?.note_snapshot_saved().await;
+    }
     let artifacts = about.artifacts.map(|count| format!(", {count} artifacts")).unwrap_or_default();
     session.terminal.print(format!(
         "{} saved: {}{artifacts}, entry {}, state {}",
-        file.display(),
+        if is_stdout { "snapshot".to_owned() } else { file.display().to_string() },
         bytes(size),
         about.index,
         about.state_hash
@@ -119,7 +132,7 @@ fn restore(file: &Path, terms: &RestoreOptions<'_>, session: &Session) -> Outcom
         return Err(Failure::usage("no data directory is named", "name an empty one:   --data-dir DIR"));
     };
     session.terminal.live("restoring …");
-    let restored = tokio::task::block_in_place(|| supervisor::restore(file, &data, terms))?;
+    let restored = block_in_place(|| supervisor::restore(file, &data, terms))?;
     let Restored { info: about, state_hash, artifacts, missing, nodes, messages, provided, autoscaled, authority, .. } = restored;
     session.terminal.print(format!("{} restored: entry {}, state {state_hash}, {artifacts} artifacts", data.display(), about.index));
     if !missing.is_empty() {
@@ -162,101 +175,5 @@ fn first_start_notice(messages: u64, is_drill: bool) -> Option<String> {
         (true, _) => Some(format!("it is a drill: components have no egress; {repeated}")),
         (false, 0) => None,
         (false, _) => Some(format!("warning: {repeated}; to test the file without egress, restore it with --drill")),
-    }
-}
-
-#[derive(Debug, PartialEq, Eq)]
-struct SavedSnapshot {
-    size: u64,
-    about: BackupInfo,
-}
-
-async fn save(download: &mut Download, file: &Path, terminal: &Terminal) -> Result<SavedSnapshot, Failure> {
-    let mut partial = PartialFile::create(file)?;
-    while let Some(piece) = download.next().await? {
-        partial.write(&piece)?;
-        let of = download.size().map(|size| format!(" of {}", bytes(size))).unwrap_or_default();
-        terminal.live(&format!("saving … {}{of}", bytes(partial.size)));
-    }
-    partial.finish()
-}
-
-/// A temporary file next to the target; removed unless it is complete.
-struct PartialFile {
-    file: AtomicFile,
-    size: u64,
-}
-
-impl PartialFile {
-    fn create(target: &Path) -> Result<Self, Failure> {
-        let file = AtomicFile::with_suffix(target, &format!(".{}.part", std::process::id()));
-        Ok(Self { file: file.map_err(|error| write_failure(target, &error))?, size: 0 })
-    }
-
-    fn write(&mut self, piece: &[u8]) -> Result<(), Failure> {
-        self.file.write_all(piece).map_err(|error| write_failure(self.file.target(), &error))?;
-        self.size += piece.len() as u64;
-        Ok(())
-    }
-
-    /// Verifies the file, flushes it and renames it to the target.
-    fn finish(self) -> Result<SavedSnapshot, Failure> {
-        let about = verify(self.file.temporary_path()).map_err(|error| {
-            let problem = Problem::new(Code::E0612, format!("the snapshot is incomplete: {error}"));
-            Failure::from_problem(problem.help("try again; nothing was saved"))
-        })?;
-        let target = self.file.target().to_owned();
-        self.file.commit().map_err(|error| write_failure(&target, &error))?;
-        Ok(SavedSnapshot { size: self.size, about })
-    }
-}
-
-/// Reads the whole file and verifies its checksums.
-fn verify(path: &Path) -> Result<BackupInfo, BackupError> {
-    let mut reader = BackupReader::open(fs::File::open(path)?)?;
-    while reader.next_part()?.is_some() {}
-    Ok(reader.about().clone())
-}
-
-fn write_failure(path: &Path, error: &io::Error) -> Failure {
-    Failure::new(Exit::Error, format!("cannot write {}: {}", path.display(), io_error_text(error)), "")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn saves_complete_snapshot_or_none() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let names = || fs::read_dir(directory.path()).expect("readable").count();
-        let target = directory.path().join("state.snapshot");
-        let about = BackupInfo {
-            format: bootstrap::backup::FORMAT,
-            cluster: "c".into(),
-            index: 7,
-            state_hash: model::id::Digest::of(b"state"),
-            saved_at: 1,
-            release: "0.1.0".into(),
-            artifacts: None,
-            missing: Vec::new(),
-            with_keys: false,
-        };
-        let mut writer = bootstrap::backup::BackupWriter::begin(Vec::new(), &about).expect("written to memory");
-        writer.part(&bootstrap::backup::PartKind::State, b"state".as_slice()).expect("written to memory");
-        let file = writer.finish().expect("written to memory");
-        let written = |bytes: &[u8]| {
-            let mut partial = PartialFile::create(&target).expect("created");
-            partial.write(&bytes[..9]).and_then(|()| partial.write(&bytes[9..])).expect("written");
-            partial
-        };
-        drop(written(&file));
-        assert_eq!(names(), 0, "an interrupted download leaves no file");
-        let torn = written(&file[..file.len() - 1]).finish().expect_err("incomplete");
-        assert!(torn.render(false).starts_with("error[E0612]") && names() == 0, "{}", torn.render(false));
-        assert_eq!(written(&file).finish().expect("complete"), SavedSnapshot { size: file.len() as u64, about });
-        assert_eq!((fs::read(&target).expect("there"), names()), (file, 1));
-        let mode = std::os::unix::fs::MetadataExt::mode(&fs::metadata(&target).expect("there"));
-        assert_eq!(mode & 0o777, 0o600);
     }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, header};
 use http_body_util::BodyExt;
-use model::id::Digest;
+use model::{Code, id::Digest};
 use tokio::time::timeout;
 
 use super::{
@@ -12,6 +12,7 @@ use super::{
     public_api::Client,
     query,
     server_address::Server,
+    stale_reads::StaleAnswer,
 };
 use crate::limits::{CALL_MAX, JSON_BYTES_MAX, STREAM_SILENCE_MAX};
 use crate::v1::SnapshotQuery;
@@ -25,9 +26,15 @@ pub struct Download {
     body: ResponseBody,
     size: Option<u64>,
     digest: Option<Digest>,
+    stale: Option<StaleAnswer>,
 }
 
 impl Download {
+    /// Present if no leader has confirmed that the content is current.
+    pub fn stale(&self) -> Option<&StaleAnswer> {
+        self.stale.as_ref()
+    }
+
     /// The size in bytes, if the server sent it.
     pub fn size(&self) -> Option<u64> {
         self.size
@@ -64,12 +71,20 @@ impl Download {
 }
 
 impl Client {
-    /// A backup of the cluster as a file. `query` adds artifacts or keys.
+    /// A backup of the cluster as a file. `query` adds artifacts or keys. If no server has a leader, a backup without keys is
+    /// [`Download::stale`].
     ///
     /// # Errors
     /// Those of a call.
     pub async fn snapshot(&self, query: &SnapshotQuery) -> Result<Download, ClientError> {
         let path = query::append("/v1/snapshot", query);
+        for _ in 0..self.servers.all().len() {
+            match self.servers.first_reachable(|server| self.download(server, &path)).await {
+                Err(error) if error.code() == Code::E0422.as_str() && !query.keys => self.servers.skip_server(),
+                ended => return ended,
+            }
+        }
+        let path = format!("{path}{}consistency=known", if path.contains('?') { '&' } else { '?' });
         self.servers.first_reachable(|server| self.download(server, &path)).await
     }
 
@@ -92,7 +107,7 @@ impl Client {
             return Err(ClientError::refused(&server, head.status, &whole));
         }
         let size = head.headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
-        Ok(Download { server, body, size, digest: digest_in_headers(&head.headers) })
+        Ok(Download { server, body, size, digest: digest_in_headers(&head.headers), stale: StaleAnswer::of(&head.headers) })
     }
 }
 
