@@ -284,7 +284,12 @@ async fn write_batch(transport: &dyn StoreTransport, batch: &WriteBatch, deadlin
         if let (Some(doubt), Err(error)) = (&doubt, &result)
             && matches!(
                 error,
-                StoreError::Denied(_) | StoreError::NotFound(_) | StoreError::DiskFull | StoreError::Provider(_) | StoreError::NotOwner(_)
+                StoreError::Denied(_)
+                    | StoreError::NotFound(_)
+                    | StoreError::DiskFull
+                    | StoreError::NotWritable(_)
+                    | StoreError::Provider(_)
+                    | StoreError::NotOwner(_)
             )
         {
             *result = Err(doubt.clone());

@@ -38,7 +38,9 @@ pub(crate) trait AnyMember: Send + Sync {
     fn demote(&self, id: u64) -> BoxFuture<'_, Result<(), MembershipError>>;
     fn remove(&self, id: u64) -> BoxFuture<'_, Result<(), MembershipError>>;
     fn transfer_leadership(&self, to: Option<u64>, within: Duration) -> BoxFuture<'_, Result<(), TransferError>>;
-    fn transfer_if_disk_full(&self, within: Duration) -> BoxFuture<'_, Result<bool, TransferError>>;
+    fn transfer_to_writable(&self, candidates: Vec<u64>, within: Duration) -> BoxFuture<'_, Result<(), TransferError>>;
+    fn monitor_disk(&self) -> BoxFuture<'_, ()>;
+    fn check_stall(&self) -> io::Result<()>;
     fn snapshot(&self) -> BoxFuture<'_, Option<u64>>;
     fn shutdown(&self) -> BoxFuture<'_, ()>;
 }
@@ -120,8 +122,16 @@ impl<R: AsyncRuntime> AnyMember for Member<R> {
         Box::pin(Member::transfer_leadership(self, to, within))
     }
 
-    fn transfer_if_disk_full(&self, within: Duration) -> BoxFuture<'_, Result<bool, TransferError>> {
-        Box::pin(Member::transfer_if_disk_full(self, within))
+    fn transfer_to_writable(&self, candidates: Vec<u64>, within: Duration) -> BoxFuture<'_, Result<(), TransferError>> {
+        Box::pin(Member::transfer_to_writable(self, candidates, within))
+    }
+
+    fn monitor_disk(&self) -> BoxFuture<'_, ()> {
+        Box::pin(Member::monitor_disk(self))
+    }
+
+    fn check_stall(&self) -> io::Result<()> {
+        self.log.flushes.check()
     }
 
     fn snapshot(&self) -> BoxFuture<'_, Option<u64>> {

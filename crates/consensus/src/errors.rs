@@ -64,7 +64,7 @@ pub enum ProposeError {
     /// Leadership was lost, or no majority answered, after the write. The command may still be applied.
     #[error("it is not known whether the command was accepted")]
     Unknown,
-    /// No disk space. The command was not written; a later proposal may succeed.
+    /// The disk is full, read-only or stalled (`TimedOut`). The command was not written; a later proposal may succeed.
     #[error("writing to the log")]
     Storage { source: Arc<io::Error> },
     /// The log failed and needs a restart. Only then it is known whether the command survives.
@@ -156,7 +156,7 @@ pub enum TransferError {
         /// The leader, if known.
         leader: Option<Peer>,
     },
-    /// This member is the only voter, no other voter responds, or too few have disk space.
+    /// This member is the only voter, no other voter responds, or too few can write.
     #[error("no other member can take over leadership")]
     NoCandidate,
     /// The target is no voter, or is this member.

@@ -231,10 +231,33 @@ impl<M: StateMachine> Consensus<M> {
         self.member.transfer_leadership(to, within).await
     }
 
-    /// Transfers leadership if this member has no disk space and another voter has. Returns whether it did. Does
-    /// nothing while too few voters have space: a new leader could not write its first entry, and reads would stop too.
-    pub async fn transfer_if_disk_full(&self, within: Duration) -> Result<bool, TransferError> {
-        self.member.transfer_if_disk_full(within).await
+    /// Transfers leadership to one of `candidates`, provided that those of them that can write their log are a majority without this
+    /// member. Otherwise a new leader could not write its first entry, and reads would stop too.
+    pub async fn transfer_to_writable(&self, candidates: Vec<u64>, within: Duration) -> Result<(), TransferError> {
+        self.member.transfer_to_writable(candidates, within).await
+    }
+
+    /// Detects a stalled disk, and transfers leadership while the log is not writable. Never returns. Runs in one task of the caller,
+    /// because a stalled disk can block the consensus thread.
+    pub async fn monitor_disk(self) {
+        self.member.monitor_disk().await;
+    }
+
+    /// An error of kind `TimedOut` while [`Self::monitor_disk`] finds the disk stalled.
+    pub fn check_stall(&self) -> io::Result<()> {
+        self.member.check_stall()
+    }
+
+    /// Waits until [`Self::check_stall`] fails, and returns its error.
+    pub async fn wait_stalled(&self) -> io::Error {
+        let mut health = self.health();
+        loop {
+            if let Err(error) = self.check_stall() {
+                return error;
+            }
+            // The sender is in the member, so this does not fail.
+            let _ = health.changed().await;
+        }
     }
 
     /// Takes a snapshot and returns the index of its last entry once it is on disk. `None` on failure; the log has the

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Health {
     Working,
-    /// The last proposals were rejected, usually for lack of disk space. The next one is tried.
+    /// Entries are rejected: the disk is full, read-only or stalled. The next one is tried.
     Refusing {
         message: String,
     },

@@ -12,7 +12,7 @@ use crate::{
 };
 
 pub(crate) struct MetricsPublisher {
-    pub(crate) leadership: watch::Sender<Leadership>,
+    pub(crate) leadership: Arc<watch::Sender<Leadership>>,
     pub(crate) membership: watch::Sender<Membership>,
 }
 

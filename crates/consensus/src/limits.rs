@@ -136,3 +136,19 @@ pub const REFUSED_SNAPSHOT_PAUSE_FACTOR: u32 = 4;
 
 /// Milliseconds between two looks at the free space while the log grows: by less than [`SNAPSHOT_BYTES`] in this time.
 pub const SPACE_CHECK_PAUSE_MS: u64 = 250;
+
+/// Milliseconds without a completed flush after which a disk counts as stalled: over 30 times what the slowest profile allows for one.
+pub const STALL_MS: u64 = 5_000;
+
+/// The same for a single voter. No member can take over, so it waits almost until a request times out, and then names the cause.
+pub const SINGLE_VOTER_STALL_MS: u64 = 20_000;
+
+/// Milliseconds between two checks for a stall. Well below [`DISK_FAULT_GRACE_MS`].
+pub const STALL_CHECK_MS: u64 = 250;
+
+/// Milliseconds for which a leader rejects writes before it transfers leadership. The fault may pass, and members with the same fault
+/// detect it meanwhile.
+pub const DISK_FAULT_GRACE_MS: u64 = 1_000;
+
+/// Milliseconds for that transfer, and until the next attempt: an election, with a margin for a busy machine.
+pub const DISK_FAULT_TRANSFER_MS: u64 = 5_000;

@@ -204,7 +204,7 @@ impl<R: AsyncRuntime> Member<R> {
             Health::Stopped => return Err(MembershipError::Stopped),
             Health::Working | Health::Refusing { .. } => {}
         }
-        let has_space = self.log.check_space(0).is_ok();
+        let has_space = self.log.check_writable(0).is_ok();
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         if metrics.state != ServerState::Leader {

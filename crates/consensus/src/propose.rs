@@ -71,7 +71,7 @@ impl<R: AsyncRuntime> Member<R> {
             Health::Stopped => return Err(ProposeError::Stopped),
             Health::Working | Health::Refusing { .. } => {}
         }
-        let space = self.log.check_space(bytes);
+        let space = self.log.check_writable(bytes);
         self.status.report_space(&space);
         space.map_err(|source| ProposeError::Storage { source: Arc::new(source) })
     }

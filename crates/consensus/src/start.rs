@@ -148,7 +148,8 @@ impl<R: AsyncRuntime> Member<R> {
         let known = raft.with_raft_state(|state| membership_of(state.membership_state.effective())).await;
         let known = known.map_err(|error| replay_error(&status, &error.to_string()))?;
         let (membership_out, membership) = watch::channel(known);
-        let published = MetricsPublisher { leadership: leadership_out, membership: membership_out };
+        let published = MetricsPublisher { leadership: Arc::new(leadership_out), membership: membership_out };
+        let leadership_out = Arc::downgrade(&published.leadership);
         // Stops with openraft.
         drop(R::spawn(publish_metrics::<R>(raft.metrics(), shared.clone(), published, status.clone())));
         drop(R::spawn(compact_log::<R>(raft.clone(), shared.clone(), snapshots.clone(), status.clone(), tuning, blocking)));
@@ -166,6 +167,7 @@ impl<R: AsyncRuntime> Member<R> {
             incoming_parts: Mutex::default(),
             incoming_snapshot: Mutex::default(),
             last_leader_contact: Mutex::default(),
+            leadership: leadership_out,
         };
         let member = Self {
             identity,

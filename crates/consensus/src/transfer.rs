@@ -1,6 +1,6 @@
 //! Leadership transfer.
 
-use std::time::Duration;
+use std::{cmp::Reverse, time::Duration};
 
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use openraft::{AsyncRuntime, Instant, async_runtime::watch::WatchReceiver};
@@ -39,31 +39,26 @@ impl<R: AsyncRuntime> Member<R> {
         R::timeout(within, over).await.unwrap_or(Err(TransferError::Timeout { to, within }))
     }
 
-    pub(crate) async fn transfer_if_disk_full(&self, within: Duration) -> Result<bool, TransferError> {
+    pub(crate) async fn transfer_to_writable(&self, candidates: Vec<u64>, within: Duration) -> Result<(), TransferError> {
         if !self.leadership.borrow().is_leading() {
             return Err(TransferError::NotLeader { leader: self.known_leader() });
         }
-        let space = self.log.check_space(0);
-        self.status.report_space(&space);
-        if space.is_ok() {
-            return Ok(false);
-        }
-        let own = self.identity.node_id;
         let voters = self.membership.borrow().voters.clone();
         let count = voters.len();
-        let asked = voters.into_iter().filter(|peer| peer.id != own).map(|peer| self.peer_with_space(peer));
-        let with_space: Vec<u64> = join_all(asked).await.into_iter().flatten().collect();
-        let to = transfer_target_with_space(own, &self.progress(), count, &with_space).ok_or(TransferError::NoCandidate)?;
-        self.transfer_leadership(Some(to), within).await.map(|()| true)
+        let others = voters.into_iter().filter(|peer| peer.id != self.identity.node_id && candidates.contains(&peer.id));
+        let asked: Vec<_> = others.map(|peer| self.peer_with_space(peer)).collect();
+        let writable: Vec<u64> = join_all(asked).await.into_iter().flatten().collect();
+        let to = writable_successor(&self.progress(), count, &writable).ok_or(TransferError::NoCandidate)?;
+        self.transfer_leadership(Some(to), within).await
     }
 
-    /// The id of `peer`, if it reports disk space in time.
+    /// The id of `peer`, if it reports in time that it can write.
     async fn peer_with_space(&self, peer: Peer) -> Option<u64> {
         let id = peer.id;
         (self.ask_for_space(peer, self.response_timeout()).await == Some(true)).then_some(id)
     }
 
-    /// Whether `peer` has disk space; `None` if it does not answer.
+    /// Whether `peer` can write its log; `None` if it does not answer.
     async fn ask_for_space(&self, peer: Peer, within: Duration) -> Option<bool> {
         let rpc = PeerRpc { group: self.identity.group, network: self.network.clone(), to: peer };
         match rpc.call::<R>(TrafficClass::Urgent, Message::RoomV1, within).await {
@@ -123,12 +118,11 @@ fn successor(voters: usize, answered: &[Candidate], waiting: &[Candidate]) -> Op
     (answered.len() >= voters / 2 && waiting.iter().all(|(other, _)| *other <= matched)).then_some(id)
 }
 
-/// The member to replace the leader `own`, which has no disk space: one of `with_space` with all entries, because only
-/// such a member can be elected. `None` unless `with_space` are a majority of `voters`.
-fn transfer_target_with_space(own: u64, progress: &[ReplicationProgress], voters: usize, with_space: &[u64]) -> Option<u64> {
-    let last = progress.iter().find(|one| one.id == own).and_then(|one| one.matched);
-    let mut whole = progress.iter().filter(|one| with_space.contains(&one.id) && one.matched >= last);
-    whole.next().filter(|_| with_space.len() > voters / 2).map(|one| one.id)
+/// The member of `writable` with the most entries. `None` unless `writable` are a majority of `voters`, which can elect that member
+/// without the leader.
+fn writable_successor(progress: &[ReplicationProgress], voters: usize, writable: &[u64]) -> Option<u64> {
+    let best = progress.iter().filter(|one| writable.contains(&one.id)).max_by_key(|one| (one.matched, Reverse(one.id)));
+    best.filter(|_| writable.len() > voters / 2).map(|one| one.id)
 }
 
 #[cfg(test)]
@@ -152,11 +146,12 @@ mod tests {
             let of =
                 |(id, matched): (u64, &u64)| ReplicationProgress { id, matched: Some(*matched), last_response_age: Some(Duration::ZERO) };
             let progress: Vec<_> = (1..).zip(matched).map(of).collect();
-            assert_eq!(transfer_target_with_space(1, &progress, matched.len(), with_space), expected, "{matched:?} {with_space:?}");
+            assert_eq!(writable_successor(&progress, matched.len(), with_space), expected, "{matched:?} {with_space:?}");
         };
         check(&[9, 9, 9], &[2, 3], Some(2));
         check(&[9, 8, 9], &[2, 3], Some(3));
-        check(&[9, 8, 8], &[2, 3], None);
+        check(&[9, 8, 8], &[2, 3], Some(2));
+        check(&[4, 8, 9], &[2, 3], Some(3));
         check(&[9, 9, 9], &[3], None);
         check(&[9, 9], &[2], None);
         check(&[9], &[], None);

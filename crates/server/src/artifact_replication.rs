@@ -8,25 +8,31 @@ use std::{
 };
 
 use api::{peer::ARTIFACTS_PATH, v1::Principal};
-use axum::{body::Body, http::Request};
+use axum::{
+    body::Body,
+    http::{HeaderMap, Request, Response, header},
+};
+use bytes::Bytes;
+use consensus::TransferError;
 use control::admission::{
     documents::{self, ValidatedApp},
     principal,
 };
-use futures_util::{StreamExt, stream::FuturesUnordered};
-use http_body_util::BodyExt;
+use futures_util::{Stream, StreamExt, stream::FuturesUnordered};
 use model::{
     Code,
     app::App,
-    id::{Digest, Index, NodeId},
+    id::{Digest, Index},
     problem::chain,
 };
 use serde_json::Value;
 
 use crate::{
     api_error::ApiError,
-    artifacts::ArtifactStore,
-    limits::{ARTIFACT_FETCH_MAX, MISSING_ARTIFACTS_PAUSE, MISSING_ARTIFACTS_RETRY, REPLICATED_CACHED_FOR, REPLICATED_CACHED_MAX},
+    artifacts::{ArtifactStore, UploadError, limits::WRITE_FAULT_KEPT_FOR},
+    limits::{
+        ARTIFACT_FETCH_MAX, MISSING_ARTIFACTS_PAUSE, MISSING_ARTIFACTS_RETRY, REPLICATED_CACHED_FOR, REPLICATED_CACHED_MAX, TRANSFER_MAX,
+    },
     peers::{Lane, Peers},
     replica::Replica,
     retention,
@@ -62,11 +68,13 @@ pub(crate) struct ArtifactReplicator {
     replica: Replica,
     peers: Arc<Peers>,
     replicated: ReplicatedArtifacts,
+    /// The time and the cause of the last failed write.
+    write_fault: Mutex<Option<(Instant, String)>>,
 }
 
 impl ArtifactReplicator {
     pub(crate) fn new(local: ArtifactStore, replica: Replica, peers: Arc<Peers>) -> Self {
-        Self { local: Arc::new(local), replica, peers, replicated: ReplicatedArtifacts::default() }
+        Self { local: Arc::new(local), replica, peers, replicated: ReplicatedArtifacts::default(), write_fault: Mutex::default() }
     }
 
     /// After a change of members the majority is another one: the next deployment checks its artifacts again.
@@ -76,12 +84,55 @@ impl ArtifactReplicator {
 
     /// Fetches artifacts that `documents` name and this server lacks: they may have been uploaded to another one. Skips apps that
     /// `principal` may not change.
-    pub(crate) async fn fetch_missing(&self, principal: &Principal, documents: &documents::ParsedRequest) {
+    ///
+    /// # Errors
+    /// This server cannot store an artifact. After E0422 it has transferred leadership to a server that can.
+    pub(crate) async fn fetch_missing(&self, principal: &Principal, documents: &documents::ParsedRequest) -> Result<(), ApiError> {
         let own = documents.apps().filter(|app| principal::check_namespace(principal, &app.metadata.namespace).is_ok());
-        for digest in own.flat_map(App::artifacts).filter(|digest| self.local.size(digest).is_none()).collect::<BTreeSet<_>>() {
+        let digests: BTreeSet<Digest> = own.flat_map(App::artifacts).collect();
+        for digest in &digests {
             // The check of the documents reports artifacts that no server has.
-            self.fetch(&digest).await;
+            match self.fetch(digest).await {
+                Ok(_) => {}
+                Err(error) if error.is_storage_fault() => return Err(self.hand_over(&digests, error).await),
+                Err(error) => return Err(error.into()),
+            }
         }
+        Ok(())
+    }
+
+    /// Transfers leadership once a majority has stored all of `digests`, which proves that the successor does not have the same
+    /// `fault`. Returns the error for the client.
+    async fn hand_over(&self, digests: &BTreeSet<Digest>, fault: UploadError) -> ApiError {
+        let voters: Vec<u64> = self.replica.consensus.membership().borrow().voters.iter().map(|peer| peer.id).collect();
+        let others = voters.iter().filter(|id| **id != self.replica.node.0);
+        let mut copies: FuturesUnordered<_> = others.map(|other| self.ask_to_fetch_all(*other, digests)).collect();
+        let (mut holders, mut reasons) = (Vec::new(), vec![chain(&fault)]);
+        while let Some(copy) = copies.next().await {
+            match copy {
+                Ok(holder) => holders.push(holder),
+                Err(why) => reasons.push(why),
+            }
+            if holders.len() <= voters.len() / 2 {
+                continue;
+            }
+            match self.replica.consensus.transfer_to_writable(holders.clone(), TRANSFER_MAX).await {
+                Err(TransferError::NoCandidate) => {}
+                outcome => {
+                    tracing::warn!(cause = %chain(&fault), ?outcome, "cannot store an artifact: asked another server to take over leadership");
+                    return self.replica.retry_after_fault(chain(&fault));
+                }
+            }
+        }
+        ApiError::new(fault.code(), self.replica.disk_fault(reasons.join("; ")), fault.help())
+    }
+
+    /// Returns `other` once it has all of `digests`.
+    async fn ask_to_fetch_all(&self, other: u64, digests: &BTreeSet<Digest>) -> Result<u64, String> {
+        for digest in digests {
+            self.ask_to_fetch(other, *digest).await.1?;
+        }
+        Ok(other)
     }
 
     /// Copies all artifacts of `checked` to a majority of the voters.
@@ -111,7 +162,7 @@ impl ArtifactReplicator {
         while let Some((other, outcome)) = copies.next().await {
             match outcome {
                 Ok(()) => replicated += 1,
-                Err(why) => reasons.push(format!("{}: {why}", NodeId(other))),
+                Err(why) => reasons.push(format!("{}: {why}", self.peers.name(other))),
             }
             if replicated >= needed {
                 return Ok(());
@@ -129,35 +180,88 @@ impl ArtifactReplicator {
     }
 
     /// Fetches `digest` from any server that has it. Returns whether it is stored here now.
-    pub(crate) async fn fetch(&self, digest: &Digest) -> bool {
-        if self.local.touch(digest) {
-            return true;
-        }
-        let servers: Vec<u64> = self.replica.state().servers().map(|node| node.id.0).filter(|id| *id != self.replica.node.0).collect();
-        for server in servers {
-            match self.fetch_from(server, digest).await {
-                Ok(()) => return true,
-                Err(why) => tracing::debug!(node.id = server, artifact = %digest, error = why, "cannot fetch an artifact from a server"),
-            }
-        }
-        false
-    }
-
-    /// Fetches `digest` from `server`.
     ///
     /// # Errors
-    /// The reason as text.
-    pub(crate) async fn fetch_from(&self, server: u64, digest: &Digest) -> Result<(), String> {
-        if self.local.touch(digest) {
-            return Ok(());
+    /// A server has it, and this server cannot store it.
+    pub(crate) async fn fetch(&self, digest: &Digest) -> Result<bool, UploadError> {
+        self.fetch_preferring(None, digest).await
+    }
+
+    /// As [`Self::fetch`], beginning with the server `first`.
+    pub(crate) async fn fetch_preferring(&self, first: Option<u64>, digest: &Digest) -> Result<bool, UploadError> {
+        if self.local.touch(digest).await {
+            return Ok(true);
         }
-        retention::sweep(&self.replica, &self.local).await;
+        for server in self.other_servers(first) {
+            let Some(response) = self.download_from(server, digest).await else { continue };
+            let size = content_length(response.headers());
+            match self.store(digest, size, response.into_body().into_data_stream()).await {
+                Ok(()) => return Ok(true),
+                Err(error) if error.is_storage_fault() || matches!(error, UploadError::Busy) => return Err(error),
+                Err(error) => {
+                    tracing::warn!(node.id = server, artifact = %digest, error = %chain(&error), "the copy of an artifact failed")
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// The response of any other server that has `digest`.
+    pub(crate) async fn download(&self, digest: &Digest) -> Option<Response<Body>> {
+        for server in self.other_servers(None) {
+            if let Some(response) = self.download_from(server, digest).await {
+                return Some(response);
+            }
+        }
+        None
+    }
+
+    async fn download_from(&self, server: u64, digest: &Digest) -> Option<Response<Body>> {
         let request = Request::get(format!("{ARTIFACTS_PATH}/{digest}")).body(Body::empty()).expect("a digest is a path");
-        let answer = self.peers.request(server, Lane::Bytes, request, ARTIFACT_FETCH_MAX).await.map_err(|error| chain(&error))?;
-        if !answer.status().is_success() {
-            return Err(format!("status {}", answer.status()));
+        match self.peers.request(server, Lane::Bytes, request, ARTIFACT_FETCH_MAX).await {
+            Ok(response) => response.status().is_success().then(|| response.map(Body::new)),
+            Err(error) => {
+                tracing::debug!(node.id = server, artifact = %digest, error = %chain(&error), "cannot fetch an artifact from a server");
+                None
+            }
         }
-        self.local.store(digest, answer.into_body().into_data_stream()).await.map_err(|error| chain(&error))
+    }
+
+    fn other_servers(&self, first: Option<u64>) -> Vec<u64> {
+        let state = self.replica.state();
+        let rest = state.servers().map(|node| node.id.0).filter(|id| *id != self.replica.node.0 && Some(*id) != first);
+        first.into_iter().chain(rest).collect()
+    }
+
+    /// Stores an artifact on this server. A fault that is known beforehand leaves `pieces` unread.
+    pub(crate) async fn store(
+        &self,
+        digest: &Digest,
+        size: Option<u64>,
+        pieces: impl Stream<Item = Result<Bytes, axum::Error>>,
+    ) -> Result<(), UploadError> {
+        self.replica.consensus.check_stall()?;
+        retention::sweep(&self.replica, &self.local).await;
+        self.local.check_space(size.unwrap_or(0))?;
+        let write_fault = || self.write_fault.lock().expect("nothing panics while holding this");
+        let recent = write_fault().clone().filter(|(at, _)| at.elapsed() < WRITE_FAULT_KEPT_FOR);
+        if let Some((_, cause)) = recent.filter(|_| !self.other_servers(None).is_empty()) {
+            return Err(std::io::Error::other(cause).into());
+        }
+        let stored = self.local.store(digest, pieces).await;
+        if let Err(UploadError::Storage(cause)) = &stored {
+            *write_fault() = Some((Instant::now(), cause.to_string()));
+        }
+        stored
+    }
+
+    /// `error` with the name of this server, if its storage is at fault.
+    pub(crate) fn api_error(&self, error: UploadError) -> ApiError {
+        if error.is_storage_fault() {
+            ApiError::new(error.code(), self.replica.disk_fault(chain(&error)), error.help())
+        } else {
+            error.into()
+        }
     }
 
     /// Fetches missing artifacts after each new revision, until the process stops.
@@ -171,7 +275,7 @@ impl ArtifactReplicator {
             let Ok(added) = tokio::task::spawn_blocking(move || state.artifacts_added_after(after)).await else { return };
             wanted.extend(added);
             for digest in wanted.into_iter().filter(|digest| self.local.size(digest).is_none()) {
-                if !self.fetch(&digest).await {
+                if !matches!(self.fetch(&digest).await, Ok(true)) {
                     search.missing.insert(digest);
                 }
             }
@@ -184,6 +288,10 @@ impl ArtifactReplicator {
             tokio::time::sleep(MISSING_ARTIFACTS_PAUSE).await;
         }
     }
+}
+
+pub(crate) fn content_length(headers: &HeaderMap) -> Option<u64> {
+    headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
 /// Which artifacts a round looks for: the new ones and those that no server gave, and from time to time all.

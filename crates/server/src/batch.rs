@@ -130,7 +130,7 @@ impl BatchWriter {
         let written = self.replica.consensus.propose_batch(entries).await;
         for (number, answer) in waiting.into_iter().enumerate() {
             // The client may have disconnected; the node has joined.
-            let _ = answer.send(written.as_ref().map(|answers| answers[number].1.clone()).map_err(|error| error.clone().into()));
+            let _ = answer.send(written.as_ref().map(|answers| answers[number].1.clone()).map_err(|error| self.replica.write_error(error)));
         }
     }
 
@@ -163,7 +163,7 @@ impl BatchWriter {
         for (answer, reply, first) in waiting {
             let outcome = match &written {
                 Ok(answers) => resolve(&reply, first, answers).map_err(ApiError::from),
-                Err(error) => Err(ApiError::from(error.clone())),
+                Err(error) => Err(self.replica.write_error(error)),
             };
             // The client may have disconnected; the change is written.
             let _ = answer.send(outcome);

@@ -13,7 +13,7 @@ use axum::{
     http::{HeaderValue, Method, StatusCode, Uri, header},
     response::{IntoResponse, Response},
 };
-use consensus::Leadership;
+use consensus::{Health, Leadership};
 use control::admission::{
     caller::Caller,
     request_target::{Consistency, RequestTarget, is_write, request_target, strip_consistency},
@@ -94,11 +94,24 @@ async fn serve_as_leader(context: &ServerContext, path: &str, request: Request, 
     // Decisions about members need the acknowledged state.
     let known = if needs_current_members(path) { wait_for_current_state(&context.replica, Some(caller.clone())).await } else { Ok(()) };
     let answer = match known {
+        Ok(()) if is_write(request.method(), path) => write_unless_stalled(&context.replica, request, next).await,
         Ok(()) => next.run(request).await,
         Err(error) => return error.into_response(),
     };
     audit::count_rejected_write(&context.metrics, &context.rejected_writes, &caller, &answer);
     answer
+}
+
+/// Ends a write when the disk stalls, so that the client learns the cause and can retry at the next leader.
+async fn write_unless_stalled(replica: &Replica, request: Request, next: Handler) -> Response {
+    if let Err(cause) = replica.consensus.check_stall() {
+        return replica.retry_after_fault(cause).into_response();
+    }
+    tokio::select! {
+        biased;
+        response = next.run(request) => response,
+        cause = replica.consensus.wait_stalled() => ApiError::in_doubt(&replica.disk_fault(cause)).into_response(),
+    }
 }
 
 /// Answers with current data if a leader responds in time, else with local data.
@@ -165,7 +178,13 @@ pub(crate) async fn wait_for_current_state(replica: &Replica, caller: Option<Cal
 }
 
 async fn wait_for_current_state_within(replica: &Replica, caller: Option<Caller>, within: Duration) -> Result<(), ApiError> {
-    replica.consensus.read_barrier(within).await.map_err(|error| ApiError::no_leader(&chain(&error)))?;
+    replica.consensus.read_barrier(within).await.map_err(|error| {
+        let health = replica.consensus.health().borrow().clone();
+        match health {
+            Health::Refusing { message } => ApiError::no_leader(&format!("{}; {}", chain(&error), replica.disk_fault(message))),
+            _ => ApiError::no_leader(&chain(&error)),
+        }
+    })?;
     match caller {
         Some(caller) if !caller.has_valid_token(&replica.state(), clock::now()) => Err(authentication::token_revoked()),
         _ => Ok(()),
@@ -183,8 +202,8 @@ pub(crate) fn request_on_behalf_of(caller: &Caller, method: Method, path: &str) 
     request.body(Body::empty()).map_err(|_| wrong(()))
 }
 
-/// The request for the leader, with `left` as its remaining time.
-fn forwarded_request(request: Request, left: Duration) -> Result<Request, ApiError> {
+/// The request for another server, with `left` as its remaining time.
+pub(crate) fn forwarded_request(request: Request, left: Duration) -> Result<Request, ApiError> {
     let (mut parts, body) = request.into_parts();
     let target = format!("{FORWARD_PATH}{}", parts.uri.path_and_query().map_or("/", |text| text.as_str()));
     parts.uri = Uri::try_from(target).map_err(|error| ApiError::new(Code::E0408, format!("cannot forward the request: {error}"), ""))?;

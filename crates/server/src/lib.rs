@@ -23,7 +23,6 @@ mod credentials;
 mod cron;
 mod dashboard;
 mod deadline;
-mod disk_full;
 mod divergence;
 mod downloads;
 mod endpoints;
@@ -230,7 +229,7 @@ async fn run_tasks(context: &Arc<ServerContext>, writes: mpsc::Receiver<batch::Q
     tasks.spawn(context.endpoints.clone().run());
     tasks.spawn(context.loads.clone().run());
     tasks.spawn(context.membership.clone().run());
-    tasks.spawn(disk_full::run(replica.consensus.clone()));
+    tasks.spawn(replica.consensus.clone().monitor_disk());
     tasks.spawn(audit::run(replica.clone(), data.clone()));
     tasks.spawn(retention::run(replica.clone(), context.artifacts.local.clone()));
     tasks.spawn(context.artifacts.clone().run());

@@ -195,13 +195,6 @@ pub const MISSING_ARTIFACTS_PAUSE: Duration = Duration::from_millis(250);
 /// Until another member leads: an election, with a margin for a busy machine.
 pub const TRANSFER_MAX: Duration = Duration::from_secs(5);
 
-/// How long a leader rejects writes for lack of disk space before it transfers leadership. Clients retry for longer, and a deleted file may
-/// be enough.
-pub const DISK_FULL_GRACE: Duration = Duration::from_secs(1);
-
-/// Until the next attempt: all other servers may be full as well.
-pub const DISK_FULL_TRANSFER_RETRY: Duration = Duration::from_secs(5);
-
 /// Until another server has accepted a forwarded report; the next one follows in a few seconds.
 pub const REPORT_SENT_MAX: Duration = Duration::from_secs(3);
 

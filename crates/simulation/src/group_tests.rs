@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use consensus::{Leadership, MembershipError, ProposeError, ReadError, TransferError};
+use consensus::{Consensus, Health, Leadership, MembershipError, ProposeError, ReadError, TransferError};
 
 use crate::{
     Ledger, NoBugs, Scenario, Subject, Write,
@@ -35,6 +35,12 @@ impl World<Ledger> {
 
     fn set_low_space(&self, id: u64, crowded: bool) {
         self.member_storage.get(&id).expect("it has a disk").disk.set_low_space(crowded);
+    }
+
+    fn monitor_disks(&self) {
+        for (_, member) in self.network.running() {
+            drop(SimRuntime::spawn(member.process().run(Consensus::clone(&member).monitor_disk())));
+        }
     }
 
     fn isolate_member(&self, id: u64) {
@@ -169,22 +175,87 @@ fn transfers_to_the_voter_that_still_answers() {
 #[test]
 fn leader_without_disk_space_transfers_leadership() {
     group(3, async |world| {
+        world.monitor_disks();
         let (from, leader) = world.expect_leader();
         let (other, _) = world.expect_follower();
-        assert!(matches!(leader.transfer_if_disk_full(SOON).await, Ok(false)), "it has room");
+        let term = leader.term();
         world.set_low_space(from, true);
+        world.set_low_space(other, true);
         let refused = write(&leader, 1).await.expect_err("there is no room");
         assert!(matches!(refused, ProposeError::Storage { .. }), "{refused:?}");
-        world.set_low_space(other, true);
-        let stays = leader.transfer_if_disk_full(SOON).await.expect_err("the third one alone could write nothing");
-        assert!(matches!(stays, TransferError::NoCandidate), "{stays:?}");
-        leader.read_barrier(SOON).await.expect("it leads still");
+        SimRuntime::sleep(4 * SOON).await;
+        assert_eq!((world.expect_leader().0, leader.term()), (from, term), "the third member alone could write nothing");
+        leader.read_barrier(SOON).await.expect("it still leads");
         world.set_low_space(other, false);
-        assert!(matches!(leader.transfer_if_disk_full(SOON).await, Ok(true)), "two have room");
-        assert!(world.wait_for_write(SOON).await, "another one writes");
+        assert!(world.wait_for_write(2 * SOON).await, "another member writes");
         assert_ne!(world.expect_leader().0, from);
-        world.set_low_space(from, false);
-        assert!(matches!(leader.transfer_if_disk_full(SOON).await, Err(TransferError::NotLeader { .. })));
+    });
+}
+
+#[test]
+fn leader_with_stalled_disk_follows_its_successor_and_recovers() {
+    for members in [3, 5] {
+        group(members, async |world| {
+            world.monitor_disks();
+            let (from, stalled) = world.expect_leader();
+            world.member_storage[&from].disk.hold_flushes();
+            assert!(world.wait_for_write(SOON).await, "the other members are a majority");
+            SimRuntime::sleep(2 * SOON).await;
+            let known = stalled.leadership().borrow().clone();
+            assert!(matches!(&known, Leadership::Following { leader, .. } if leader.id == world.expect_leader().0), "{known:?}");
+            assert_eq!(*stalled.health().borrow(), Health::Refusing { message: "fsync has not returned for over 5 s".to_owned() });
+            assert!(world.wait_for_write(SOON).await, "the successor writes");
+            world.member_storage[&from].disk.release_flushes();
+            stalled.read_barrier(SOON).await.expect("it catches up");
+            assert_eq!((stalled.health().borrow().clone(), stalled.leadership().borrow().clone()), (Health::Working, known));
+        });
+    }
+}
+
+#[test]
+fn leadership_stays_while_all_disks_are_stalled() {
+    group(3, async |world| {
+        world.monitor_disks();
+        let (from, leader) = world.expect_leader();
+        let term = leader.term();
+        world.member_storage.values().for_each(|storage| storage.disk.hold_flushes());
+        assert!(!world.wait_for_write(6 * SOON).await);
+        assert!(leader.check_stall().is_err());
+        assert_eq!((world.expect_leader().0, leader.term()), (from, term));
+        world.member_storage.values().for_each(|storage| storage.disk.release_flushes());
+        assert!(world.wait_for_write(SOON).await);
+    });
+}
+
+#[test]
+fn single_voter_waits_longer_for_its_disk() {
+    group(1, async |world| {
+        world.monitor_disks();
+        let (id, leader) = world.expect_leader();
+        world.member_storage[&id].disk.hold_flushes();
+        assert!(!world.wait_for_write(2 * SOON).await && leader.check_stall().is_ok());
+        SimRuntime::sleep(3 * SOON).await;
+        assert!(leader.check_stall().is_err());
+        world.member_storage[&id].disk.release_flushes();
+        assert!(world.wait_for_write(SOON).await);
+    });
+}
+
+#[test]
+fn leader_with_slow_or_idle_disk_keeps_leading() {
+    group(3, async |world| {
+        world.monitor_disks();
+        let (from, leader) = world.expect_leader();
+        let (term, mut health) = (leader.term(), leader.health());
+        health.mark_unchanged();
+        world.member_storage[&from].disk.hold_flushes();
+        for _ in 0..10 {
+            assert!(world.wait_for_write(SOON).await);
+            SimRuntime::sleep(Duration::from_secs(4)).await;
+            world.member_storage[&from].disk.flush();
+        }
+        SimRuntime::sleep(4 * SOON).await;
+        assert_eq!((world.expect_leader().0, leader.term(), health.has_changed().ok()), (from, term, Some(false)));
     });
 }
 

@@ -84,11 +84,6 @@ impl<S: Subject> Member<S> {
         self.process.run(self.consensus.transfer_leadership(to, within)).await
     }
 
-    #[cfg(test)]
-    pub(crate) async fn transfer_if_disk_full(&self, within: Duration) -> Result<bool, TransferError> {
-        self.process.run(self.consensus.transfer_if_disk_full(within)).await
-    }
-
     pub(crate) async fn add_learner(&self, peer: Peer) -> Result<(), MembershipError> {
         self.process.run(self.consensus.add_learner(peer)).await
     }

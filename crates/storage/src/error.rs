@@ -39,6 +39,9 @@ pub enum StoreError {
     /// The database has another cluster as the owner of the data.
     #[error("{0}")]
     NotOwner(String),
+    /// [`Self::DiskFull`] with the server and the cause. Sent once all nodes have [`Self::NOT_WRITABLE_SCHEMA`].
+    #[error("{0}")]
+    NotWritable(String),
 }
 
 impl Outcome {
@@ -53,6 +56,9 @@ impl Outcome {
 }
 
 impl StoreError {
+    /// The first schema whose nodes read [`Self::NotWritable`].
+    pub const NOT_WRITABLE_SCHEMA: u32 = 17;
+
     pub fn code(&self) -> Code {
         match self {
             Self::NotFound(_) | Self::Refused(Refusal::Deleted) => Code::E0402,
@@ -62,7 +68,7 @@ impl StoreError {
             Self::Refused(Refusal::ConditionFailed { .. }) => Code::E0403,
             Self::Refused(Refusal::BucketFull { .. } | Refusal::TopicFull { .. }) => Code::E0432,
             Self::Compacted(_) => Code::E0428,
-            Self::DiskFull => Code::E0406,
+            Self::DiskFull | Self::NotWritable(_) => Code::E0406,
             Self::Unavailable(_) => Code::E0422,
             Self::InDoubt(_) => Code::E0431,
             Self::Provider(_) => Code::E0441,
@@ -78,7 +84,9 @@ impl StoreError {
             Self::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
             Self::Refused(Refusal::NotANumber | Refusal::Overflow) => StatusCode::CONFLICT,
             Self::Refused(Refusal::ConditionFailed { .. }) => StatusCode::PRECONDITION_FAILED,
-            Self::Refused(Refusal::BucketFull { .. } | Refusal::TopicFull { .. }) | Self::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
+            Self::Refused(Refusal::BucketFull { .. } | Refusal::TopicFull { .. }) | Self::DiskFull | Self::NotWritable(_) => {
+                StatusCode::INSUFFICIENT_STORAGE
+            }
             Self::Compacted(_) => StatusCode::GONE,
             Self::Unavailable(_) | Self::InDoubt(_) | Self::Provider(_) | Self::NotOwner(_) => StatusCode::SERVICE_UNAVAILABLE,
         }
@@ -100,7 +108,9 @@ impl StoreError {
                 );
             }
             Self::Compacted(_) => "list the keys again without `since`, and watch from the `revision` of the first page",
-            Self::DiskFull => "free disk space under the data directory; nothing was changed",
+            Self::DiskFull | Self::NotWritable(_) => {
+                "free space under the data directory of that server, or repair its disk; nothing was changed"
+            }
             Self::Unavailable(_) => "try again in a moment; stores and queues need a majority of the servers: `shoal member list`",
             Self::InDoubt(_) => "read the key to see whether it was; publish a message again with the same Idempotency-Key",
             Self::Provider(_) => "check the database, and the URL and the Secret in `provider`; nothing was changed",

@@ -168,7 +168,11 @@ impl Client {
             let progress = progress.clone();
             async move { upload::put_artifact(&server, token, digest, path, progress).await }
         };
-        self.servers.first_reachable(put).await
+        match self.servers.first_reachable(&put).await {
+            // The disk of the server failed during the upload. It forwards the next attempt to another server.
+            Err(error) if error.code() == model::Code::E0422.as_str() => self.servers.first_reachable(&put).await,
+            ended => ended,
+        }
     }
 
     /// Previews an apply.

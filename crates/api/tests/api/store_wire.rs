@@ -190,6 +190,7 @@ fn errors_keep_their_bytes() {
         StoreError::InDoubt("e".into()),
         StoreError::Provider("e".into()),
         StoreError::NotOwner("e".into()),
+        StoreError::NotWritable("e".into()),
     ];
     check(
         &errors,
@@ -210,6 +211,7 @@ fn errors_keep_their_bytes() {
         080165
         090165
         0a0165
+        0b0165
     "#]],
     );
 }

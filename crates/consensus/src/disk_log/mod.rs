@@ -158,6 +158,9 @@ impl LogBackend for DiskLog {
 
     fn check_space(&mut self, bytes: usize) -> io::Result<()> {
         let disk = rustix::fs::statvfs(&self.directory)?;
+        if disk.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY) {
+            return Err(io::ErrorKind::ReadOnlyFilesystem.into());
+        }
         let needed = bytes as u64 + self.free_bytes_min;
         if disk.f_bavail.saturating_mul(disk.f_frsize) < needed { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }

@@ -6,7 +6,7 @@ use std::{
     io,
     marker::PhantomData,
     ops::{Bound, RangeBounds},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError},
 };
 
 use openraft::{
@@ -20,6 +20,7 @@ use super::types::{
     RaftLogId, RaftVote, Types, from_raft_entry, from_raft_log_id, from_raft_vote, to_raft_entry, to_raft_log_id, to_raft_vote,
 };
 use crate::{
+    flushes::FlushMonitor,
     health::HealthStatus,
     limits::{MESSAGE_ENTRIES_BYTES_MAX, REPLAY_BYTES_MAX},
     log::{FlushCallback, LogBackend},
@@ -30,18 +31,33 @@ pub(crate) struct LogStore<R> {
     /// `None` after shutdown, which releases the directory.
     log: Arc<Mutex<Option<Box<dyn LogBackend>>>>,
     status: HealthStatus,
+    pub(crate) flushes: FlushMonitor,
+    /// Why the last check for space failed.
+    space_error: Arc<Mutex<Option<io::ErrorKind>>>,
     types: PhantomData<fn() -> R>,
 }
 
 impl<R> Clone for LogStore<R> {
     fn clone(&self) -> Self {
-        Self { log: self.log.clone(), status: self.status.clone(), types: PhantomData }
+        Self {
+            log: self.log.clone(),
+            status: self.status.clone(),
+            flushes: self.flushes.clone(),
+            space_error: self.space_error.clone(),
+            types: PhantomData,
+        }
     }
 }
 
 impl<R: AsyncRuntime> LogStore<R> {
     pub(crate) fn new(log: Box<dyn LogBackend>, status: HealthStatus) -> Self {
-        Self { log: Arc::new(Mutex::new(Some(log))), status, types: PhantomData }
+        Self {
+            log: Arc::new(Mutex::new(Some(log))),
+            status,
+            flushes: FlushMonitor::default(),
+            space_error: Arc::default(),
+            types: PhantomData,
+        }
     }
 
     /// Closes the log. After an error, truncates it to the flushed part: the rest was never acknowledged, and may be
@@ -55,9 +71,20 @@ impl<R: AsyncRuntime> LogStore<R> {
         }
     }
 
-    /// Checks for space for `bytes`. An error if the log is closed.
-    pub(crate) fn check_space(&self, bytes: usize) -> io::Result<()> {
-        self.locked().as_mut().ok_or_else(closed)?.check_space(bytes)
+    /// An error if the log is closed, or its disk is stalled, read-only or lacks space for `bytes`.
+    ///
+    /// Never waits for the log, because a write to a stalled disk may hold it indefinitely. The last result applies meanwhile.
+    pub(crate) fn check_writable(&self, bytes: usize) -> io::Result<()> {
+        self.flushes.check()?;
+        let last_error = || self.space_error.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut log = match self.log.try_lock() {
+            Ok(log) => log,
+            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
+            Err(TryLockError::WouldBlock) => return last_error().map_or(Ok(()), |kind| Err(kind.into())),
+        };
+        let space = log.as_mut().ok_or_else(closed)?.check_space(bytes);
+        *last_error() = space.as_ref().err().map(io::Error::kind);
+        space
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -80,7 +107,10 @@ impl<R: AsyncRuntime> LogStore<R> {
     /// A callback that marks the member as failed on error, then calls `notify`.
     fn flush_callback(&self, notify: impl FnOnce(io::Result<()>) + Send + 'static) -> FlushCallback {
         let status = self.status.clone();
+        let flushes = self.flushes.clone();
+        flushes.begin();
         FlushCallback::new(move |result| {
+            flushes.complete();
             if let Err(error) = &result {
                 status.fail(format!("writing to the log failed: {error}"));
             }

@@ -3,16 +3,18 @@
 
 use std::{
     io,
-    sync::{Mutex, PoisonError},
+    sync::{Mutex, PoisonError, Weak},
 };
 
 use bytes::Bytes;
 use openraft::{
     AsyncRuntime, Instant, ReadPolicy,
     alias::SnapshotOf,
+    async_runtime::watch::WatchReceiver,
     errors::{LinearizableReadError, RaftError},
     raft::{AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse},
 };
+use tokio::sync::watch;
 
 use super::{
     applier::{RaftOf, SnapshotContent, to_raft_snapshot_meta},
@@ -22,6 +24,7 @@ use super::{
 use crate::{
     any_machine::Restore,
     blocking::BlockingExecutor,
+    group::Leadership,
     health::HealthStatus,
     log::{Entry, LogId, Vote},
     message::{self, AppendReply, Message, MessageReply, ReadIndexReply, SnapshotChunk, SnapshotReply, TransferReply},
@@ -42,6 +45,8 @@ pub(crate) struct MessageHandler<R: AsyncRuntime> {
     pub(crate) incoming_snapshot: Mutex<Option<IncomingSnapshot>>,
     /// When the current leader last sent a message.
     pub(crate) last_leader_contact: Mutex<Option<R::Instant>>,
+    /// Weak, because the channel closes when openraft stops.
+    pub(crate) leadership: Weak<watch::Sender<Leadership>>,
 }
 
 /// A snapshot of which some chunks have arrived.
@@ -107,7 +112,7 @@ impl<R: AsyncRuntime> MessageHandler<R> {
                 self.receive_snapshot_chunk(from, chunk).await.map(MessageReply::SnapshotV1)
             }
             Message::ReadIndexV1 => self.read_index().await.map(MessageReply::ReadIndexV1),
-            Message::RoomV1 => Ok(MessageReply::RoomV1(self.log.check_space(0).is_ok())),
+            Message::RoomV1 => Ok(MessageReply::RoomV1(self.log.check_writable(0).is_ok())),
             Message::PartV1(_) => Err(invalid("the parts of a message contain a part")),
         }
     }
@@ -120,9 +125,29 @@ impl<R: AsyncRuntime> MessageHandler<R> {
         Ok((own.committed && own.term + 1 == term).then_some(own))
     }
 
+    /// Publishes the sender of `vote` as the leader. openraft does so only after it has flushed the vote, so a replaced leader with a
+    /// stalled disk would continue to act as the leader.
+    fn follow(&self, vote: Vote) {
+        let metrics = self.raft.metrics().borrow_watched().clone();
+        let (Some(address), Some(leadership)) = (metrics.membership_config.get_node(&vote.node), self.leadership.upgrade()) else { return };
+        leadership.send_if_modified(|known| {
+            let is_newer = match known {
+                Leadership::Leading { term, .. } | Leadership::Following { term, .. } => vote.term > *term,
+                Leadership::Unknown => vote.term >= metrics.current_term,
+            };
+            if is_newer {
+                *known = Leadership::Following { leader: address.peer(vote.node), term: vote.term };
+            }
+            is_newer
+        });
+    }
+
     async fn append(&self, vote: Vote, previous: Option<LogId>, entries: Vec<Entry>, committed: Option<LogId>) -> io::Result<AppendReply> {
+        if self.log.flushes.check().is_err() {
+            self.follow(vote);
+        }
         if !entries.is_empty() {
-            let space = self.log.check_space(entries.iter().map(|entry| entry.payload.len()).sum());
+            let space = self.log.check_writable(entries.iter().map(|entry| entry.payload.len()).sum());
             // Heartbeats carry no entries, so a member without disk space keeps following.
             self.status.report_space(&space);
             space?;

@@ -21,3 +21,15 @@ pub const ARTIFACT_GRACE: Duration = Duration::from_secs(3600);
 
 /// Cached inspections; reading an artifact again takes 15 µs.
 pub const INSPECTIONS_CACHED_MAX: usize = 128;
+
+/// Bytes of an upload between two flushes, so that a slow disk shows progress and the log never waits behind a whole artifact.
+pub const FLUSH_EVERY_BYTES: usize = 2 << 20;
+
+/// One write or flush: [`FLUSH_EVERY_BYTES`] at 200 KiB/s, which is slower than the slowest upload.
+pub const DISK_OPERATION_MAX: Duration = Duration::from_secs(10);
+
+/// Wait for a file to be touched or deleted. Neither needs a flush, so only a frozen file system takes longer.
+pub const METADATA_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// How long a server leaves artifacts to the other servers after a failed write: enough for the client to upload again and apply.
+pub const WRITE_FAULT_KEPT_FOR: Duration = Duration::from_secs(30);

@@ -23,10 +23,10 @@ use inspect::{InspectError, Inspection};
 use model::id::Digest;
 use tokio::{sync::Semaphore, time::timeout};
 
-pub use crate::artifacts::upload::UploadError;
+pub use crate::artifacts::upload::{DISK_HELP, UploadError};
 use crate::artifacts::{
-    limits::{ARTIFACT_GRACE, ARTIFACTS_MAX, INSPECTIONS_CACHED_MAX, UPLOAD_MAX, UPLOADS_MAX},
-    upload::{TemporaryFile, receive},
+    limits::{ARTIFACT_GRACE, ARTIFACTS_MAX, INSPECTIONS_CACHED_MAX, METADATA_WAIT_MAX, UPLOAD_MAX, UPLOADS_MAX},
+    upload::{TemporaryFile, receive, unless_stalled},
 };
 
 #[derive(Debug)]
@@ -36,7 +36,9 @@ pub struct ArtifactStore {
     bytes: AtomicU64,
     count: AtomicUsize,
     /// Held while an artifact is deleted or touched, so that one that was just touched is not deleted.
-    removing: Mutex<()>,
+    removing: Arc<Mutex<()>>,
+    /// One permit, so that a frozen file system blocks one thread only.
+    touching: Arc<Semaphore>,
     uploads: Semaphore,
     next_upload: AtomicU64,
     inspections: Mutex<HashMap<Digest, Arc<Result<Inspection, InspectError>>>>,
@@ -76,7 +78,8 @@ impl ArtifactStore {
             limits,
             bytes: AtomicU64::new(stored.iter().map(|artifact| artifact.bytes).sum()),
             count: AtomicUsize::new(stored.len()),
-            removing: Mutex::default(),
+            removing: Arc::default(),
+            touching: Arc::new(Semaphore::new(1)),
             uploads: Semaphore::new(UPLOADS_MAX),
             next_upload: AtomicU64::new(1),
             inspections: Mutex::default(),
@@ -93,11 +96,34 @@ impl ArtifactStore {
     }
 
     /// Marks `digest` as used and returns whether it is stored. It is then kept for the grace period, so that an apply finds it.
-    pub fn touch(&self, digest: &Digest) -> bool {
-        let _removing = self.removing.lock().expect("nothing panics while holding this");
-        let file = fs::File::options().append(true).open(self.path(digest));
+    pub async fn touch(&self, digest: &Digest) -> bool {
+        if self.size(digest).is_none() {
+            return false;
+        }
+        let (path, removing) = (self.path(digest), self.removing.clone());
+        let touch = async {
+            let permit = self.touching.clone().acquire_owned().await;
+            let set_time = move || {
+                let _permit = permit;
+                let _removing = removing.lock().expect("nothing panics while holding this");
+                fs::File::open(path)?.set_modified(SystemTime::now())
+            };
+            tokio::task::spawn_blocking(set_time).await
+        };
         // If the time cannot be set, the remaining grace period applies.
-        file.inspect(|file| drop(file.set_modified(SystemTime::now()))).is_ok()
+        let _ = timeout(METADATA_WAIT_MAX, touch).await;
+        self.size(digest).is_some()
+    }
+
+    /// Checks that an artifact of `bytes` leaves the reserve of the log free: a log that runs out of space stops the control plane.
+    ///
+    /// # Errors
+    /// It does not.
+    pub fn check_space(&self, bytes: u64) -> io::Result<()> {
+        let needed = bytes.saturating_add(consensus::limits::FREE_BYTES_MIN);
+        let Some(free) = procfs::free_disk_bytes(&self.directory).filter(|free| *free < needed) else { return Ok(()) };
+        let message = format!("it needs {} MiB of free space and has {} MiB", needed.div_ceil(1 << 20), free >> 20);
+        Err(io::Error::new(io::ErrorKind::StorageFull, message))
     }
 
     /// Deletes unreferenced artifacts whose grace period is over, the oldest first, until the store is below its limits. Returns how many
@@ -147,7 +173,7 @@ impl ArtifactStore {
     /// # Errors
     /// The file cannot be read.
     pub async fn inspection(&self, digest: &Digest) -> io::Result<Option<Arc<Result<Inspection, InspectError>>>> {
-        if !self.touch(digest) {
+        if !self.touch(digest).await {
             return Ok(None);
         }
         if let Some(known) = self.inspections.lock().expect("nothing panics while holding the inspections").get(digest) {
@@ -182,18 +208,27 @@ impl ArtifactStore {
         }
         let number = self.next_upload.fetch_add(1, Ordering::Relaxed);
         let temporary = TemporaryFile(self.directory.join("tmp").join(format!("{}.{number}", digest.hex())));
-        let mut file = tokio::fs::File::create(&temporary.0).await?;
-        let late = |_| UploadError::Interrupted { message: format!("it is not complete after {} s", UPLOAD_MAX.as_secs()) };
-        let size = timeout(UPLOAD_MAX, receive(pieces, digest, &mut file)).await.map_err(late)??;
-        file.sync_all().await?;
-        drop(file);
-        let replaced = self.size(digest);
-        tokio::fs::rename(&temporary.0, self.path(digest)).await?;
-        std::mem::forget(temporary);
+        let written = async {
+            let mut file = unless_stalled(tokio::fs::File::create(&temporary.0)).await?;
+            let late = |_| UploadError::Interrupted { message: format!("it is not complete after {} s", UPLOAD_MAX.as_secs()) };
+            let size = timeout(UPLOAD_MAX, receive(pieces, digest, &mut file)).await.map_err(late)??;
+            unless_stalled(file.sync_all()).await?;
+            let replaced = self.size(digest);
+            unless_stalled(tokio::fs::rename(&temporary.0, self.path(digest))).await?;
+            Ok::<_, UploadError>((size, replaced))
+        }
+        .await;
+        let (size, replaced) = match written {
+            Ok(sizes) => sizes,
+            Err(error) => {
+                let _ = timeout(METADATA_WAIT_MAX, temporary.remove()).await;
+                return Err(error);
+            }
+        };
         self.bytes.fetch_add(size.saturating_sub(replaced.unwrap_or(0)), Ordering::Relaxed);
         self.count.fetch_add(usize::from(replaced.is_none()), Ordering::Relaxed);
         // Flushes the directory entry as well, so that the file survives a crash.
-        tokio::fs::File::open(&self.directory).await?.sync_all().await?;
+        unless_stalled(async { tokio::fs::File::open(&self.directory).await?.sync_all().await }).await?;
         Ok(())
     }
 }
@@ -261,6 +296,16 @@ mod tests {
         assert_eq!(error.code(), "E0406");
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn stalled_operation_fails_and_slow_operation_succeeds() {
+        let operation = async |seconds| {
+            tokio::time::sleep(Duration::from_secs(seconds)).await;
+            io::Result::Ok(())
+        };
+        assert!(unless_stalled(operation(9)).await.is_ok());
+        assert_eq!(unless_stalled(operation(3_600)).await.map_err(|error| error.kind()), Err(io::ErrorKind::TimedOut));
+    }
+
     #[test]
     fn open_removes_partial_uploads() {
         let directory = tempfile::tempdir().expect("a directory");
@@ -302,7 +347,7 @@ mod tests {
     async fn sweep_keeps_recently_used_artifacts() {
         let directory = tempfile::tempdir().expect("a directory");
         let artifacts = store_with_three(directory.path(), 1).await;
-        assert!(artifacts.touch(&Digest::of(b"a")) && !artifacts.touch(&Digest::of(b"never stored")));
+        assert!(artifacts.touch(&Digest::of(b"a")).await && !artifacts.touch(&Digest::of(b"never stored")).await);
         artifacts.sweep(|_| false, SystemTime::now()).expect("a directory of ours");
         assert_eq!(stored_names(&artifacts), ["a"]);
         assert!(

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use model::{Code, id::Digest};
 use sha2::Digest as _;
-use tokio::{
-    io::{AsyncWrite, AsyncWriteExt},
-    time::timeout,
-};
+use tokio::{io::AsyncWriteExt, runtime::Handle, task::JoinHandle, time::timeout};
 
-use crate::artifacts::limits::{BODY_IDLE_MAX, UPLOADS_MAX};
+use crate::artifacts::limits::{BODY_IDLE_MAX, DISK_OPERATION_MAX, FLUSH_EVERY_BYTES, UPLOADS_MAX};
+
+/// The remedy for a write that a disk has refused.
+pub const DISK_HELP: &str = "free space under the data directory of that server, or repair its disk; nothing was changed";
 
 /// An upload that failed. Nothing of it is stored.
 #[derive(Debug, thiserror::Error)]
@@ -41,6 +41,11 @@ pub enum UploadError {
 }
 
 impl UploadError {
+    /// Whether the storage of this server is at fault, so that another server may succeed.
+    pub fn is_storage_fault(&self) -> bool {
+        matches!(self, Self::Storage(_) | Self::Full { .. })
+    }
+
     pub fn code(&self) -> Code {
         match self {
             Self::TooLarge => Code::E0409,
@@ -58,7 +63,7 @@ impl UploadError {
             Self::TooLarge => "strip debug information: `wasm-tools strip x.wasm -o y.wasm`",
             Self::Mismatch { .. } => "the file changed during the upload: upload it again",
             Self::Interrupted { .. } => "upload it again",
-            Self::Storage(_) => "free disk space under the data directory; nothing was changed",
+            Self::Storage(_) => DISK_HELP,
             Self::Full { .. } => "delete apps that are not needed any more, or start the server with a larger `--artifact-bytes`",
             Self::Busy => "try again in a moment",
         }
@@ -68,13 +73,26 @@ impl UploadError {
 /// Deleted when dropped, unless it was renamed.
 pub(crate) struct TemporaryFile(pub(crate) PathBuf);
 
+impl TemporaryFile {
+    /// In a blocking task, because the disk may be stalled.
+    pub(crate) fn remove(&self) -> JoinHandle<()> {
+        let path = self.0.clone();
+        tokio::task::spawn_blocking(move || {
+            // It may have been renamed, or never created.
+            if let Err(error) = fs::remove_file(&path)
+                && error.kind() != io::ErrorKind::NotFound
+            {
+                tracing::warn!(path = %path.display(), error = %error, "cannot delete a partial upload");
+            }
+        })
+    }
+}
+
 impl Drop for TemporaryFile {
     fn drop(&mut self) {
-        // An upload that is cancelled while its file is created or renamed leaves none.
-        if let Err(error) = fs::remove_file(&self.0)
-            && error.kind() != std::io::ErrorKind::NotFound
-        {
-            tracing::warn!(path = %self.0.display(), error = %error, "cannot delete a partial upload");
+        // Without a runtime the process is ending, and the next start deletes the file.
+        if Handle::try_current().is_ok() {
+            drop(self.remove());
         }
     }
 }
@@ -83,10 +101,11 @@ impl Drop for TemporaryFile {
 pub(crate) async fn receive<E: std::fmt::Display>(
     pieces: impl Stream<Item = Result<Bytes, E>>,
     digest: &Digest,
-    sink: &mut (impl AsyncWrite + Unpin),
+    sink: &mut tokio::fs::File,
 ) -> Result<u64, UploadError> {
     let mut pieces = std::pin::pin!(pieces);
     let mut size = 0u64;
+    let mut unflushed = 0;
     let mut hash = sha2::Sha256::new();
     let silent = |_| UploadError::Interrupted { message: format!("no data for {} s", BODY_IDLE_MAX.as_secs()) };
     while let Some(piece) = timeout(BODY_IDLE_MAX, pieces.next()).await.map_err(silent)? {
@@ -96,9 +115,21 @@ pub(crate) async fn receive<E: std::fmt::Display>(
             return Err(UploadError::TooLarge);
         }
         hash.update(&piece);
-        sink.write_all(&piece).await?;
+        unless_stalled(sink.write_all(&piece)).await?;
+        unflushed += piece.len();
+        if unflushed >= FLUSH_EVERY_BYTES {
+            unless_stalled(sink.sync_data()).await?;
+            unflushed = 0;
+        }
     }
-    sink.flush().await?;
+    unless_stalled(sink.flush()).await?;
     let found = Digest(hash.finalize().into());
     if found == *digest { Ok(size) } else { Err(UploadError::Mismatch { wanted: *digest, found }) }
+}
+
+/// Limits the time of one disk operation.
+pub(crate) async fn unless_stalled<T>(operation: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let stalled =
+        |_| io::Error::new(io::ErrorKind::TimedOut, format!("a write or fsync has not returned for {} s", DISK_OPERATION_MAX.as_secs()));
+    timeout(DISK_OPERATION_MAX, operation).await.map_err(stalled)?
 }

@@ -57,7 +57,7 @@ pub(crate) async fn apply(
 ) -> Result<JsonResponse<ApplyAnswer>, ApiError> {
     let ApplyRequest { documents, expect, by, accept_permissions, signatures, defaults } = request;
     let documents = documents::parse_documents(documents)?;
-    context.artifacts.fetch_missing(&caller.principal, &documents).await;
+    context.artifacts.fetch_missing(&caller.principal, &documents).await?;
     let mut stored = load_artifacts(&context, &documents).await?;
     let mut validated = documents.validate(expect, ArtifactSources { stored: &stored, declared: None })?;
     change_set::authorize(&caller.principal, &validated)?;
@@ -254,7 +254,7 @@ async fn load_artifacts(context: &ServerContext, documents: &documents::ParsedRe
         stored.sizes.extend(context.artifacts.local.size(&digest).map(|size| (digest, size)));
     }
     for digest in documents.file_artifacts().collect::<BTreeSet<_>>() {
-        context.artifacts.local.touch(&digest);
+        context.artifacts.local.touch(&digest).await;
         stored.sizes.extend(context.artifacts.local.size(&digest).map(|size| (digest, size)));
     }
     Ok(stored)

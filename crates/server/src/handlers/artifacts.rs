@@ -1,6 +1,6 @@
 //! Upload and download of artifacts.
 
-use std::{io, sync::Arc};
+use std::{cmp::Reverse, io, sync::Arc};
 
 use api::limits::ARTIFACT_BYTES_MAX;
 use axum::{
@@ -13,18 +13,27 @@ use axum::{
 use control::admission::caller::Caller;
 use control::views::assignment;
 use futures_util::StreamExt;
-use model::{Code, id::Digest};
+use model::{Code, id::Digest, problem::chain};
 use tokio_util::io::ReaderStream;
 
 use super::{node::Worker, peer::PeerCaller};
 use crate::{
-    api_error::ApiError, artifacts::UploadError, context::ServerContext, downloads::PIECE_BYTES, extract::IdPath,
-    limits::REJECTED_UPLOAD_DRAIN_MAX, retention,
+    api_error::ApiError,
+    artifact_replication::content_length,
+    artifacts::{UploadError, limits::UPLOAD_MAX},
+    context::ServerContext,
+    downloads::PIECE_BYTES,
+    extract::IdPath,
+    forward::forwarded_request,
+    limits::REJECTED_UPLOAD_DRAIN_MAX,
+    listener::request_source::RequestSource,
+    peers::Lane,
+    replica::Replica,
 };
 
 pub(crate) async fn head(State(context): State<Arc<ServerContext>>, IdPath(digest): IdPath<Digest>) -> Result<Response, ApiError> {
     // The client is about to apply it.
-    context.artifacts.local.touch(&digest);
+    context.artifacts.local.touch(&digest).await;
     let size = context.artifacts.local.size(&digest).ok_or_else(|| unknown_artifact(&digest))?;
     Ok([(header::CONTENT_LENGTH, size.to_string()), (header::CONTENT_TYPE, "application/wasm".to_owned())].into_response())
 }
@@ -33,23 +42,46 @@ pub(crate) async fn put(
     State(context): State<Arc<ServerContext>>,
     IdPath(digest): IdPath<Digest>,
     request: Request,
-) -> Result<StatusCode, ApiError> {
-    let length = request.headers().get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<u64>().ok());
+) -> Result<Response, ApiError> {
+    let (parts, body) = request.into_parts();
+    let length = content_length(&parts.headers);
     if length.is_some_and(|length| length > ARTIFACT_BYTES_MAX) {
         return Err(UploadError::TooLarge.into());
     }
-    let token = request.extensions().get::<Caller>().and_then(|caller| caller.token.clone());
-    let mut pieces = request.into_body().into_data_stream();
-    retention::sweep(&context.replica, &context.artifacts.local).await;
-    let stored = match context.upload_slots.try_acquire(token) {
-        Some(_slot) => context.artifacts.local.store(&digest, &mut pieces).await,
+    let token = parts.extensions.get::<Caller>().and_then(|caller| caller.token.clone());
+    let mut pieces = body.into_data_stream();
+    let mut is_unread = true;
+    let slot = context.upload_slots.try_acquire(token);
+    let stored = match &slot {
+        Some(_) => context.artifacts.store(&digest, length, pieces.by_ref().inspect(|_| is_unread = false)).await,
         None => Err(UploadError::Busy),
     };
-    if stored.is_err() {
+    let Err(error) = stored else { return Ok(StatusCode::CREATED.into_response()) };
+    let may_forward = error.is_storage_fault() && parts.extensions.get::<RequestSource>() != Some(&RequestSource::Server);
+    let server = substitute(&context.replica).filter(|_| may_forward);
+    // The body is lost once it was read. The fault is known now, so the next attempt is forwarded.
+    let error =
+        if server.is_some() && !is_unread { context.replica.retry_after_fault(chain(&error)) } else { context.artifacts.api_error(error) };
+    let Some(server) = server.filter(|_| is_unread) else {
+        drop(slot);
         drain_body(&mut pieces).await;
-    }
-    stored?;
-    Ok(StatusCode::CREATED)
+        return Err(error);
+    };
+    tracing::warn!(server = context.peers.name(server), cause = error.message(), "an upload is forwarded to another server");
+    let request = forwarded_request(Request::from_parts(parts, Body::from_stream(pieces)), UPLOAD_MAX)?;
+    let response = context.peers.request(server, Lane::Bytes, request, UPLOAD_MAX).await;
+    response.map(|response| response.map(Body::new)).map_err(|failure| {
+        tracing::warn!(error = %chain(&failure), "cannot forward an upload");
+        error
+    })
+}
+
+/// The server that receives the uploads that this server cannot store: the leader, or the most up-to-date follower.
+fn substitute(replica: &Replica) -> Option<u64> {
+    replica.other_leader().ok()?.or_else(|| {
+        let followers = replica.consensus.progress().into_iter().filter(|one| one.id != replica.node.0 && one.last_response_age.is_some());
+        followers.max_by_key(|one| (one.matched, Reverse(one.last_response_age))).map(|one| one.id)
+    })
 }
 
 /// Reads the rest of a rejected upload. If the connection closed at once, the client would see a broken pipe instead of the error.
@@ -87,7 +119,13 @@ pub(crate) async fn send_to_worker(
         let message = format!("artifact {digest} is not assigned to {node} in the state of this server");
         return Err(ApiError::new(Code::E0407, message, "the worker retries automatically"));
     }
-    context.artifacts.fetch(&digest).await;
+    match context.artifacts.fetch(&digest).await {
+        Ok(_) => {}
+        Err(error) if error.is_storage_fault() => {
+            return context.artifacts.download(&digest).await.ok_or_else(|| context.artifacts.api_error(error));
+        }
+        Err(error) => return Err(error.into()),
+    }
     let path = context.artifacts.local.path(&digest);
     let size = tokio::fs::metadata(&path).await.map_err(|error| unreadable(&digest, &error))?.len();
     Ok(artifact_response(size, context.downloads.body(path)))
@@ -106,15 +144,17 @@ pub(crate) async fn send_to_server(
     Ok(artifact_response(size, Body::from_stream(ReaderStream::with_capacity(file, PIECE_BYTES))))
 }
 
-/// Fetches an artifact from the server that sends the request.
+/// Fetches an artifact from the server that sends the request, or else from any other server.
 pub(crate) async fn fetch(
     State(context): State<Arc<ServerContext>>,
     Extension(from): Extension<PeerCaller>,
     IdPath(digest): IdPath<Digest>,
 ) -> Result<StatusCode, ApiError> {
     let server = from.server()?;
-    let failed = |why| ApiError::new(Code::E0407, format!("artifact {digest} cannot be fetched from {}: {why}", server.node), "");
-    context.artifacts.fetch_from(server.node.0, &digest).await.map_err(failed)?;
+    if !context.artifacts.fetch_preferring(Some(server.node.0), &digest).await.map_err(|error| context.artifacts.api_error(error))? {
+        let message = format!("server {} cannot fetch artifact {digest} from any server", context.settings.node);
+        return Err(ApiError::new(Code::E0407, message, ""));
+    }
     Ok(StatusCode::CREATED)
 }
 

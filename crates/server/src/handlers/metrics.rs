@@ -7,7 +7,7 @@ use axum::{
     http::HeaderMap,
     response::{IntoResponse, Response},
 };
-use consensus::ReplicationProgress;
+use consensus::{Health, ReplicationProgress};
 use control::views::gauges::{NODE_STATES, failed_runs, instance_counts, node_state};
 use storage::{Contents as _, Summary};
 
@@ -44,6 +44,8 @@ fn gauges(context: &ServerContext, page: &mut String) {
     let now = clock::now();
     let connected = context.live.node_state(context.replica.node, now) == api::v1::NodeState::Ready;
     gauge(page, "log_index", "Index of the last applied entry", state.index().0);
+    let is_writable = *context.replica.consensus.health().borrow() == Health::Working;
+    gauge(page, "log_writable", "Whether the disk accepts entries of the log", u64::from(is_writable));
     let unsaved = u64::from(context.replica.consensus.snapshot_error().is_some());
     gauge(page, "log_snapshot_failing", "Whether the last snapshot of the log could not be written", unsaved);
     gauge(page, "apps", "Apps, including those being deleted", state.apps().count() as u64);
@@ -192,6 +194,12 @@ fn store_gauges(context: &ServerContext, page: &mut String) {
         "store_snapshot_failing",
         "Whether the last snapshot of the Stores could not be written",
         u64::from(log.snapshot_error().is_some()),
+    );
+    gauge(
+        page,
+        "store_log_writable",
+        "Whether the disk accepts writes to the Stores",
+        u64::from(*log.health().borrow() == Health::Working),
     );
     store_lag_gauges(context, &log.progress(), page);
     let buckets = state.stores().filter(|store| store.provider.is_none()).flat_map(|store| store.buckets.values().map(|bucket| bucket.id));

@@ -30,10 +30,11 @@ use tokio::{
 };
 
 use crate::{
-    api_error::ApiError,
+    api_error::{ApiError, NO_LEADER},
     clock,
     context::ServerContext,
     extract::Query,
+    forward::wait_for_current_state,
     handlers::peer,
     limits::{READ_BARRIER_MAX, SNAPSHOT_MISSING_MAX, SNAPSHOT_PIECE_BYTES, SNAPSHOT_PIECES_MAX, SNAPSHOT_STALL_MAX, SNAPSHOTS_SENT_MAX},
     listener::request_source::RequestSource,
@@ -59,6 +60,14 @@ pub(crate) async fn save(
     if query.keys {
         peer::record_key_export(&context).await?;
     }
+    if context.state().has_stores_or_queues() {
+        // Also if the caller accepts a stale state, which could lack a bucket that holds data.
+        wait_for_current_state(&context.replica, None).await.map_err(|error| {
+            let help =
+                "a snapshot with Stores or Queues needs a majority of the servers; without one, stop a server and copy its data directory";
+            ApiError::new(NO_LEADER, error.message(), help).status(StatusCode::SERVICE_UNAVAILABLE)
+        })?;
+    }
     let permit =
         SENDING.try_acquire().map_err(|_| ApiError::new(Code::E0407, "other snapshots are being sent", "try again in a moment"))?;
     let export =
@@ -66,7 +75,7 @@ pub(crate) async fn save(
     // A backup without the data of its Stores would look complete, so it is refused.
     let has_data = export.machine().0.has_stores_or_queues();
     let stored = if has_data { context.stores.member.current_within(READ_BARRIER_MAX).await?.export_state() } else { None };
-    let artifacts = if query.artifacts { collect_artifacts(&context, &export).await } else { SnapshotArtifacts::default() };
+    let artifacts = if query.artifacts { collect_artifacts(&context, &export).await? } else { SnapshotArtifacts::default() };
     let (pieces, sent) = mpsc::channel(SNAPSHOT_PIECES_MAX);
     let runtime = Handle::current();
     tokio::task::spawn_blocking(move || {
@@ -112,18 +121,22 @@ struct SnapshotArtifacts {
     missing: Vec<Digest>,
 }
 
-async fn collect_artifacts(context: &Arc<ServerContext>, export: &consensus::StateExport<ReplicatedState>) -> SnapshotArtifacts {
+async fn collect_artifacts(
+    context: &Arc<ServerContext>,
+    export: &consensus::StateExport<ReplicatedState>,
+) -> Result<SnapshotArtifacts, ApiError> {
     let mut found = SnapshotArtifacts::default();
     let state = export.machine().0.clone();
     // In a blocking task: this reads every kept revision.
     let named = tokio::task::spawn_blocking(move || state.artifacts()).await.unwrap_or_default();
     for digest in named {
-        if context.artifacts.fetch(&digest).await { found.stored.push(digest) } else { found.missing.push(digest) }
+        let is_stored = context.artifacts.fetch(&digest).await.map_err(|error| context.artifacts.api_error(error))?;
+        if is_stored { found.stored.push(digest) } else { found.missing.push(digest) }
     }
     if !found.missing.is_empty() {
         tracing::warn!(artifacts.missing = found.missing.len(), "a snapshot is missing artifacts that no server has");
     }
-    found
+    Ok(found)
 }
 
 fn write_snapshot(

@@ -19,7 +19,6 @@ use super::{
 };
 use crate::{
     consensus_network::{Group, PeerNetwork},
-    disk_full,
     limits::{STORAGE_FOUNDING_CHECK_EVERY, STORAGE_FREE_BYTES_MIN, STORAGE_REOPEN_PAUSE, STORAGE_SNAPSHOT_ENTRIES},
 };
 
@@ -86,7 +85,7 @@ async fn keep_open(member: &StorageMember, settings: &StorageSettings) {
                     message = consensus.wait_failed() => Some(message),
                     () = maintenance::run(member, &consensus) => None,
                     () = local_reads::confirm_copy(member, &consensus) => None,
-                    () = disk_full::run(consensus.clone()) => None,
+                    () = consensus.clone().monitor_disk() => None,
                 }
             }
             Err(message) => Some(message),

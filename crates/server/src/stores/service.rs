@@ -266,8 +266,16 @@ pub(crate) async fn propose_as_leader(member: &StorageMember, batch: Batch) -> R
     let proposed = member.consensus()?.propose(Command::Batch { at: clock::now(), batch }.for_schema(member.schema())).await;
     proposed.map(|(_, outcomes)| outcomes).map_err(|error| match error {
         ProposeError::NotLeader { .. } | ProposeError::Stopped => StoreError::Unavailable(chain(&error)),
-        ProposeError::Unknown | ProposeError::Failed { .. } => StoreError::InDoubt(chain(&error)),
-        ProposeError::Storage { .. } => StoreError::DiskFull,
+        ProposeError::Unknown => StoreError::InDoubt(chain(&error)),
+        ProposeError::Failed { message } => StoreError::InDoubt(member.replica.disk_fault(message)),
+        // The caller retries: the stall may end, or another server takes over.
+        ProposeError::Storage { source } if source.kind() == std::io::ErrorKind::TimedOut => {
+            StoreError::Unavailable(member.replica.disk_fault(source))
+        }
+        ProposeError::Storage { .. } if member.replica.state().node_below(StoreError::NOT_WRITABLE_SCHEMA).is_some() => {
+            StoreError::DiskFull
+        }
+        ProposeError::Storage { source } => StoreError::NotWritable(member.replica.disk_fault(source)),
         ProposeError::TooLarge { .. } | ProposeError::Encode { .. } => StoreError::TooLarge(chain(&error)),
     })
 }
