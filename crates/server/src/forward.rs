@@ -181,7 +181,7 @@ async fn wait_for_current_state_within(replica: &Replica, caller: Option<Caller>
     replica.consensus.read_barrier(within).await.map_err(|error| {
         let health = replica.consensus.health().borrow().clone();
         match health {
-            Health::Refusing { message } => ApiError::no_leader(&format!("{}; {}", chain(&error), replica.disk_fault(message))),
+            Health::Refusing { message } => replica.retry_after_fault(format!("{message}; {}", chain(&error))),
             _ => ApiError::no_leader(&chain(&error)),
         }
     })?;
