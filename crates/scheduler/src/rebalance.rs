@@ -95,8 +95,7 @@ impl Rebalancer {
             let interval = interval * (state.desired_instances() / REBALANCE_INSTANCES_PER_INTERVAL).max(1);
             let has_news =
                 last.has_found || last.index != state.index() || last.steady != observed.steady || last.regions != observed.regions;
-            // The clock may have been set back.
-            has_news && now.0.abs_diff(last.at.0) >= interval
+            has_news && now.millis_since(last.at) >= interval
         })
     }
 

@@ -61,7 +61,7 @@ pub(crate) async fn run(context: Arc<ServerContext>) {
         }
         adopt_authorities(&context, &mut refused);
         let leader = leadership.borrow_and_update().clone();
-        leading = if leader.is_leading() { leading.or_else(|| Some((Instant::now(), clock::now()))) } else { None };
+        leading = if leader.is_leading() { leading.or_else(|| Some(Instant::now())) } else { None };
         if context.state().pending_confirmation().is_none() {
             continue;
         }
@@ -95,11 +95,7 @@ fn adopt_authorities(context: &ServerContext, refused: &mut u64) {
 }
 
 /// Confirms the current rotation step for this server; the leader confirms it for all nodes.
-async fn confirm_progress(
-    context: &Arc<ServerContext>,
-    leader: &Leadership,
-    leading: Option<(Instant, Timestamp)>,
-) -> Result<(), ApiError> {
+async fn confirm_progress(context: &Arc<ServerContext>, leader: &Leadership, leading: Option<Instant>) -> Result<(), ApiError> {
     let state = context.state();
     match (leader, leading) {
         (Leadership::Leading { .. }, Some(since)) => match rotation_progress(context, since).confirmation(&state) {
@@ -126,16 +122,17 @@ fn held_authorities(context: &ServerContext) -> HeldAuthorities {
 }
 
 /// The rotation progress of all nodes; this server leads since `since`.
-fn rotation_progress(context: &ServerContext, (since, leading_at): (Instant, Timestamp)) -> RotationProgress {
+fn rotation_progress(context: &ServerContext, since: Instant) -> RotationProgress {
     let seen = context.live.reports().last;
     let progress = context.replica.consensus.progress();
+    let (leading_for, now) = (since.elapsed(), clock::now());
     RotationProgress {
         own: (context.replica.node, held_authorities(context)),
         workers: seen.iter().map(|(node, seen)| (*node, (seen.at, seen.authorities.clone()))).collect(),
         servers: progress.iter().map(|known| (NodeId(known.id), known.last_response_age)).collect(),
-        leading_for: Instant::now().saturating_duration_since(since),
-        leading_since: leading_at,
-        now: clock::now(),
+        leading_for,
+        leading_since: Timestamp(now.0.saturating_sub(leading_for.as_millis() as u64)),
+        now,
     }
 }
 

@@ -10,7 +10,7 @@ use control::{
 use model::{id::Digest, problem::chain};
 use state::{
     Applied, Command,
-    command::{CommandV1, LINKS_SCHEMA, RecordEvents},
+    command::{CLOCK_STEP_SCHEMA, ClockStep, CommandV1, LINKS_SCHEMA, RecordEvents},
 };
 use tokio::{
     sync::watch,
@@ -18,7 +18,7 @@ use tokio::{
 };
 
 use crate::{
-    clock,
+    clock::{self, ClockWatch},
     limits::{LOAD_DECISION_EVERY, LOAD_DECISION_PAUSE_FACTOR, STATUS_BATCH_WAIT, TICK},
     load::LoadForwarder,
     metrics::Metrics,
@@ -61,6 +61,9 @@ struct LoopState {
     write_failed: bool,
     /// The term that this belongs to; another leader may have recorded more since.
     term: u64,
+    clock: ClockWatch,
+    /// The durations in the state may have been started by another clock than the current one.
+    has_foreign_times: bool,
 }
 
 impl LoopState {
@@ -71,6 +74,8 @@ impl LoopState {
             status_due: None,
             write_failed: false,
             term,
+            clock: ClockWatch::start(),
+            has_foreign_times: true,
         }
     }
 }
@@ -111,6 +116,7 @@ impl LeaderLoop {
                 changed = reported.changed() => match changed { Ok(()) => Wake::Reported, Err(_) => return },
                 Ok(()) = async { sleep_until(load_due).await; loaded.changed().await } => Wake::LoadChanged,
             };
+            self.follow_clock(&mut loop_state, wake).await;
             // The decision sees all of these.
             if wake != Wake::LoadChanged {
                 applied.mark_unchanged();
@@ -134,13 +140,32 @@ impl LeaderLoop {
         }
     }
 
+    /// Reads the clock for the next decision. If it was set, corrects the running durations first.
+    async fn follow_clock(&self, loop_state: &mut LoopState, wake: Wake) {
+        let step = match loop_state.clock.check() {
+            Some(step) => step,
+            None if loop_state.has_foreign_times && wake == Wake::Tick => ClockStep::unknown(loop_state.clock.checked_at),
+            None => return,
+        };
+        loop_state.reconciler.follow_clock(&step);
+        let state = self.replica.state();
+        if !state.has_schema(CLOCK_STEP_SCHEMA) {
+            return;
+        }
+        let command = Command::V1(CommandV1::ClockStep(step));
+        let is_needed =
+            computing(&state, || state.dry_run().apply(state.index().next(), &command)) == Ok(Applied::ClockFollowed { changed: true });
+        // A failed write may still be applied, so the same step is never written twice.
+        loop_state.has_foreign_times = is_needed && self.replica.consensus.propose(command).await.is_err();
+    }
+
     fn decide(
         &self,
-        LoopState { reconciler, load, .. }: &mut LoopState,
+        LoopState { reconciler, load, clock, .. }: &mut LoopState,
         wake: Wake,
         loaded: &mut watch::Receiver<u64>,
     ) -> Option<Decision> {
-        let (state, now) = (self.replica.state(), clock::now());
+        let (state, now) = (self.replica.state(), clock.checked_at);
         if wake == Wake::Tick && state.cluster().is_some_and(|cluster| cluster.schema >= LINKS_SCHEMA) {
             self.live.record_silence_events(&state, now);
         }

@@ -8,15 +8,20 @@ use control::views::{live_reports::LiveReports, liveness::Role};
 use tokio::time::sleep;
 
 use crate::{
-    clock,
+    clock::ClockWatch,
     limits::{LEADER_HEARD_MAX, LIVENESS_CHECK_EVERY},
     replica::Replica,
 };
 
 /// Runs until the process stops.
 pub(crate) async fn run(replica: Replica, live: Arc<LiveReports>) {
+    let mut clock = ClockWatch::start();
     while replica.stop.run_until_cancelled(sleep(LIVENESS_CHECK_EVERY)).await.is_some() {
-        live.check_liveness(&replica.state(), role(&replica), clock::now());
+        if let Some(step) = clock.check() {
+            tracing::warn!(step.ms = step.millis, "the clock of this machine was set");
+            live.follow_clock(&step);
+        }
+        live.check_liveness(&replica.state(), role(&replica), clock.checked_at);
     }
 }
 

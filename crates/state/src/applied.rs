@@ -146,6 +146,9 @@ pub enum Applied {
     LedgerUpdated {
         changed: bool,
     },
+    ClockFollowed {
+        changed: bool,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

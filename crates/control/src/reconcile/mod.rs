@@ -15,7 +15,7 @@ use scheduler::{
 };
 use state::{
     State,
-    command::{Plan, PlanStep, RELEASE_SCHEMA, UpdateStatus},
+    command::{ClockStep, Plan, PlanStep, RELEASE_SCHEMA, UpdateStatus},
 };
 
 pub use self::status::status_commands;
@@ -58,6 +58,8 @@ pub struct Reconciler {
     ineffective_steps: Vec<PlanStep>,
     has_backlog: bool,
     checks_plans: bool,
+    /// The sum of the steps of the wall clock in this term.
+    stepped_millis: i64,
 }
 
 impl Reconciler {
@@ -78,6 +80,7 @@ impl Reconciler {
             ineffective_steps,
             has_backlog: false,
             checks_plans: false,
+            stepped_millis: 0,
         }
     }
 
@@ -86,9 +89,19 @@ impl Reconciler {
         Self { checks_plans: true, rebalancer: Rebalancer::checking(), ..self }
     }
 
+    /// Must be called before the first decision after `step`.
+    pub fn follow_clock(&mut self, step: &ClockStep) {
+        self.stepped_millis = self.stepped_millis.saturating_add(step.millis);
+    }
+
+    /// `now` without the steps of the wall clock. Every window and delay in the memory of the leader uses this time.
+    fn monotonic(&self, now: Timestamp) -> Timestamp {
+        Timestamp(now.0.saturating_add_signed(self.stepped_millis.saturating_neg()))
+    }
+
     /// Whether a decision needs the current load. Summing it up takes far longer than a change in a large cluster, where the last one does.
     pub fn needs_load(&self, state: &State, cause: Cause, now: Timestamp) -> bool {
-        let is_old = u128::from(now.0.abs_diff(self.load_at.0)) >= Pace::Slow.heartbeat_every().as_millis();
+        let is_old = u128::from(self.monotonic(now).0.abs_diff(self.load_at.0)) >= Pace::Slow.heartbeat_every().as_millis();
         cause == Cause::Load || cause == Cause::Tick && is_old || self.load.is_none() || pace_of(state) == Pace::Normal
     }
 
@@ -102,14 +115,15 @@ impl Reconciler {
         now: Timestamp,
     ) -> Option<Decision> {
         let needs_load = self.needs_load(state, cause, now);
+        let monotonic = self.monotonic(now);
         match self.load.take().filter(|_| !needs_load) {
             Some(ObservedState { sizes, overloaded, open_requests, regions, releases, .. }) => {
                 observed = ObservedState { sizes, overloaded, open_requests, regions, releases, ..observed };
             }
-            None => self.add_load(state, &mut observed, load, cause, now),
+            None => self.add_load(state, &mut observed, load, cause, monotonic),
         }
         observed.releases.evidence = load.release_evidence(state);
-        let rebooks = if needs_load { self.bookings.decide(state, load, now) } else { Vec::new() };
+        let rebooks = if needs_load { self.bookings.decide(state, load, monotonic) } else { Vec::new() };
         let is_due = cause != Cause::Load || !rebooks.is_empty() || !observed.sizes.is_empty() || is_any_release_due(state, &observed, now);
         let decision = is_due.then(|| self.plan(state, &mut observed, rebooks, cause, now));
         self.load = Some(observed);
@@ -132,9 +146,10 @@ impl Reconciler {
             self.ineffective_steps.clear();
             self.planner.sweep(state);
         }
-        observed.overdue = self.pending.update(state, now);
+        let monotonic = self.monotonic(now);
+        observed.overdue = self.pending.update(state, monotonic);
         observed.has_backlog = self.has_backlog;
-        observed.moves = self.rebalancer.update(state, observed, now);
+        observed.moves = self.rebalancer.update(state, observed, monotonic);
         let mut plan = self.planner.plan(state, observed, now);
         self.has_backlog = plan.steps.len() >= STEPS_PER_PLAN_MAX;
         if self.checks_plans {

@@ -12,7 +12,7 @@ use model::{
     id::{AppId, ComponentId, Name, NodeId, PlacementId, Timestamp},
 };
 use scheduler::{ObservedState, RegionDemand, autoscaler::LoadTotals};
-use state::State;
+use state::{State, command::ClockStep};
 use tokio::sync::watch;
 
 /// Eight reports are missing: the counted requests have ended or moved. That of a slow node counts until the node is quiet.
@@ -150,6 +150,12 @@ impl Received {
 }
 
 impl LoadReports {
+    /// Keeps the age of the reports across a step of the clock.
+    pub fn follow_clock(&self, step: &ClockStep) {
+        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        nodes.values_mut().for_each(|received| received.at = step.correct(received.at));
+    }
+
     /// Takes a report, unless a newer one of the same node has arrived.
     pub fn report(&self, report: LoadReport, now: Timestamp) {
         let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);

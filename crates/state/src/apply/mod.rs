@@ -3,6 +3,7 @@
 mod apps;
 mod authority;
 mod bookings;
+mod clock;
 mod cluster;
 mod cron;
 mod jobs;
@@ -77,6 +78,7 @@ impl State {
             CommandV1::AdvanceJobs(advance) => Ok(self.advance_jobs(advance)),
             CommandV1::UpdateLedger(update) => Ok(self.update_ledger(update)),
             CommandV1::DataEvent(event) => Ok(self.record_data_event(event)),
+            CommandV1::ClockStep(step) => Ok(self.follow_clock(step)),
             CommandV1::Acme(step) => Ok(self.record_acme(step)),
             CommandV1::StorageGroup(step) => Ok(self.advance_storage_group(*step)),
         };

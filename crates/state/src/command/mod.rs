@@ -6,6 +6,7 @@
 
 mod apps;
 mod authority;
+mod clock;
 mod cluster;
 mod cron;
 mod intent;
@@ -29,6 +30,7 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     apps::{DeleteApp, Deploy, DeployScaled, SetScale, Undo, UndoScaled},
     authority::{ConfirmAuthority, RotateAuthority, RotationPhase},
+    clock::ClockStep,
     cluster::{AcmeAccount, AcmeStep, PutCluster},
     cron::{AdvanceTimer, TimerStep},
     intent::{ExternalAction, RecordIntent},
@@ -128,6 +130,9 @@ pub const STANDBY_KEYS_SCHEMA: u32 = 16;
 /// Workers append changes to their files. Below it they write them whole, as release 0.2 reads them.
 pub const JOURNAL_SCHEMA: u32 = 16;
 
+/// The first schema in which the leader corrects running durations after a step of its clock.
+pub const CLOCK_STEP_SCHEMA: u32 = 17;
+
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
@@ -178,6 +183,8 @@ pub enum CommandV1 {
     UpdateLedger(UpdateLedger),
     /// Written by the leader from schema 16 on.
     DataEvent(DataEvent),
+    /// Written by the leader from schema 17 on.
+    ClockStep(ClockStep),
 }
 
 /// A request of a user.

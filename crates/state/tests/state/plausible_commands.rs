@@ -38,6 +38,7 @@ impl Generator<'_> {
             83..88 => self.data_change()?,
             88..93 => self.cluster_change()?,
             93..95 => return self.ledger_command(),
+            95 => return Some(CommandV1::ClockStep(ClockStep { at, millis: self.pick([-60_000, 60_000])?, unnoticed_millis: 500 })),
             _ => self.sample(random_commands::change()),
         };
         Some(self.request(change))

@@ -7,7 +7,8 @@ use model::{
 };
 use state::{
     FOUNDER, State,
-    command::{AdvanceTimer, CRON_SCHEMA, Change, CommandV1, TimerStep},
+    command::{AdvanceTimer, CRON_SCHEMA, Change, ClockStep, CommandV1, TimerStep},
+    record::RunPhase,
 };
 
 use crate::{
@@ -36,6 +37,24 @@ fn a_snapshot_keeps_a_timer_with_its_open_run() {
     assert_eq!((restored.timer(&timer()), restored.hash()), (cluster.state.timer(&timer()), cluster.state.hash()));
     let hash: String = restored.hash()[..8].iter().map(|byte| format!("{byte:02x}")).collect();
     expect!["cb0c0bf58b416583"].assert_eq(&hash);
+}
+
+#[test]
+fn a_clock_step_moves_the_retry_and_not_the_schedule() {
+    for (millis, at, due) in [(-60_000, 40_000, 45_000), (60_000, 160_000, 165_000), (0, 100_000, 105_000)] {
+        let mut cluster = Cluster::with_schema(state::command::CLOCK_STEP_SCHEMA);
+        for step in [TimerStep::Arm { schedules: "@daily UTC".into() }, TimerStep::Fire { time: Timestamp(99_000) }] {
+            cluster.apply(advance(step)).expect("is never refused");
+        }
+        let run = cluster.state.index();
+        let end = TimerStep::End { run, attempt: 1, failure: Some("503".into()), retry_at: Some(Timestamp(105_000)) };
+        let step = CommandV1::ClockStep(ClockStep { at: Timestamp(at), millis, unnoticed_millis: 0 });
+        for command in [advance(TimerStep::Begin { run, attempt: 1, node: FOUNDER }), advance(end), step] {
+            cluster.apply(command).expect("is never refused");
+        }
+        let timer = cluster.state.timer(&timer()).expect("it is armed");
+        assert_eq!((timer.passed, timer.open_run().map(|run| run.phase)), (Timestamp(99_000), Some(RunPhase::Due(Timestamp(due)))));
+    }
 }
 
 #[test]
