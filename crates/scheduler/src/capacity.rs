@@ -4,11 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::id::{ComponentId, NodeId, RevisionNumber};
+use model::id::{ComponentId, NodeId, PlacementId, RevisionNumber};
 use state::{NodeRecord, Placement, State, limits::PLACEMENTS_PER_NODE_MAX};
 
 use crate::{
     observed_state::ObservedState,
+    overbooking,
     pending::{PendingReason, PriorityWait},
     workload::{Amount, Planned, Workload},
 };
@@ -24,6 +25,8 @@ pub struct FreeCapacity {
     pub(crate) shortages: Vec<Shortage>,
     /// Free room that this plan keeps for the switch of a rollout. No step books it.
     pub(crate) pledged: Vec<(NodeId, Amount)>,
+    /// Placements that no longer fit on their node.
+    pub(crate) excess: BTreeSet<PlacementId>,
     /// Components with room that is held for them and not free yet.
     awaiting: BTreeSet<ComponentId>,
 }
@@ -119,7 +122,10 @@ impl FreeCapacity {
             running: state.running_count(node.id),
         };
         let workers = state.nodes().filter(|node| node.is_worker()).map(|node| node.id).collect();
-        Self { nodes: reporting.map(|node| (node.id, capacity(node))).collect(), workers, ..Self::default() }
+        let nodes: BTreeMap<NodeId, NodeCapacity> = reporting.map(|node| (node.id, capacity(node))).collect();
+        let full = nodes.iter().filter(|(_, node)| !node.total.covers(node.booked)).filter_map(|(id, _)| state.node(*id));
+        let excess = full.flat_map(|node| overbooking::excess(state, node)).collect();
+        Self { nodes, workers, excess, ..Self::default() }
     }
 
     /// Returns what a placement has booked that this plan removes.

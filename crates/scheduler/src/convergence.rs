@@ -8,6 +8,7 @@ use state::{AppRecord, Placement, Revision, State};
 
 use crate::{
     observed_state::{ObservedState, is_failed},
+    overbooking::is_overbooked,
     release,
     rules::NodeFilter,
     workload::{Planned, Workload},
@@ -35,7 +36,9 @@ pub(crate) fn is_converged(state: &State, observed: &ObservedState, app: &AppRec
         } else {
             observed.keeps_per_node(placement.node)
         };
-        let is_booked = placement.is_parked() == app.is_idle(component) && state.missing_booking(placement).is_none();
+        let is_booked = placement.is_parked() == app.is_idle(component)
+            && state.missing_booking(placement).is_none()
+            && !is_overbooked(state, placement.node);
         placement.should_run() && placement.revision == revision.number && is_kept && is_booked && !is_failed(observed.phase(placement))
     };
     let has_size = |component: &ComponentSpecV1| {

@@ -13,6 +13,7 @@ pub mod faults;
 pub mod limits;
 pub mod moves;
 pub mod node_demand;
+pub mod overbooking;
 pub mod pending;
 pub mod placement;
 pub mod preemption;

@@ -13,6 +13,7 @@ use crate::{
     convergence::{is_converged, is_settled},
     limits::{SCORE_ALL_NODES_MAX, STEPS_PER_LARGE_PLAN_MAX, STEPS_PER_PLAN_MAX},
     observed_state::{ObservedState, is_failed},
+    overbooking::is_overbooked,
     preemption, rollout, rules,
     workload::Workload,
 };
@@ -93,6 +94,7 @@ fn may_sleep(state: &State, observed: &ObservedState, app: &AppRecord) -> bool {
                 || is_affected
                 || is_kept_for_now
                 || state.missing_booking(placement).is_some()
+                || is_overbooked(state, placement.node)
                 || is_failed(observed.phase(placement)))
     };
     is_settled(observed, app)

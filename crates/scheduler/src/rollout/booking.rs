@@ -7,6 +7,7 @@
 //!   an old instance there at the switch.
 //!
 //! An instance that needs memory, or more than it has booked, and gets none is replaced on another node, and serves until then.
+//! So is an instance whose node has shrunk (see [`crate::overbooking`]).
 
 use model::id::{InstanceId, NodeId, PlacementId, RevisionNumber};
 use state::{
@@ -73,12 +74,16 @@ impl<'a> AppPlanner<'a> {
     /// Raises the bookings that their component has outgrown. A rollout goes first, as the revision that it replaces gives its memory back.
     fn top_up(&mut self, capacity: &mut FreeCapacity) {
         for placement in self.running.values().filter(|placement| Some(placement.revision) == self.app.settled_revision()) {
+            if self.sizes.get(&placement.instance.component.component) == Some(&0) {
+                continue;
+            }
+            if capacity.excess.contains(&placement.id) {
+                self.unbooked.insert(placement.id);
+                continue;
+            }
             let Some((memory_bytes, workload)) = self.state.missing_booking(placement).zip(Workload::of(self.state, placement)) else {
                 continue;
             };
-            if self.sizes.get(&workload.spec.name) == Some(&0) {
-                continue;
-            }
             if capacity.book(placement.node, &workload, Amount { memory_bytes, cpu_millis: 0 }) {
                 self.steps.push(PlanStep::TopUp { placement: placement.id });
             } else {

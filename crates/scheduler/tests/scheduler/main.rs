@@ -2,6 +2,7 @@
 
 mod convergence;
 mod large;
+mod machine_changes;
 mod node_demand;
 mod releases;
 mod scripts;

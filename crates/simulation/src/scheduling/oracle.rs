@@ -45,6 +45,8 @@ pub(super) struct Oracle {
     desired: BTreeMap<(ComponentId, RevisionNumber, bool), u64>,
     /// Placements that may be replaced, and were counted as asked for.
     lost: BTreeSet<PlacementId>,
+    /// Booked memory after the last write. A node that has shrunk may be overbooked, but must not book more.
+    booked: BTreeMap<NodeId, u64>,
     /// Since when the requests of a component are refused at one size.
     refused: BTreeMap<ComponentId, (Timestamp, Option<u32>)>,
 }
@@ -134,7 +136,9 @@ impl Oracle {
         }
         let state = &cluster.state;
         let lacks_cpu = |node: &NodeRecord| rules::booked_cpu(state, state.placements_on(node.id)) > node.cpu_millis.into();
-        for node in state.nodes().filter(|node| state.booked_memory(node.id) > node.memory_bytes || lacks_cpu(node)) {
+        let booked = std::mem::replace(&mut self.booked, state.nodes().map(|node| (node.id, state.booked_memory(node.id))).collect());
+        let allowed = |node: &NodeRecord| node.memory_bytes.max(booked.get(&node.id).copied().unwrap_or(0));
+        for node in state.nodes().filter(|node| state.booked_memory(node.id) > allowed(node) || lacks_cpu(node)) {
             self.violate(format!("{} is overbooked", node.name));
         }
         let avoids =

@@ -23,7 +23,7 @@ struct Deployed<'a> {
 }
 
 pub(super) fn check(cluster: &Cluster) -> Vec<String> {
-    let mut violations = Vec::new();
+    let mut violations = check_overbooking(cluster);
     violations.extend(cluster.state.check().err());
     for app in cluster.state.apps() {
         let mut running = cluster.state.placements_of(&app.id).filter(|one| one.should_run());
@@ -60,6 +60,22 @@ pub(super) fn check(cluster: &Cluster) -> Vec<String> {
         }
     }
     violations
+}
+
+/// No instance stays in excess of an overbooked node while another node could take it.
+pub(super) fn check_overbooking(cluster: &Cluster) -> Vec<String> {
+    let state = &cluster.state;
+    let could_move = |placement: &Placement| {
+        let id = &placement.instance.component;
+        let app = state.app(&id.app).filter(|app| app.settled_revision() == Some(placement.revision))?;
+        let spec = state.revision(&app.id, placement.revision)?.component(id.component.as_str())?;
+        let deployed = Deployed::new(cluster, app, placement.revision, spec);
+        deployed.scale()?;
+        let other = deployed.nodes.iter().find(|node| deployed.has_room(node) && deployed.is_open(node))?;
+        Some(format!("{} stays overbooked: {} could move to {}", cluster.name(placement.node), placement.instance, other.name))
+    };
+    let excess = state.nodes().filter(|node| is_alive(cluster, node.id)).flat_map(|node| scheduler::overbooking::excess(state, node));
+    excess.filter_map(|id| could_move(state.placement(id)?)).collect()
 }
 
 fn is_alive(cluster: &Cluster, node: NodeId) -> bool {

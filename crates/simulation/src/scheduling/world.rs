@@ -105,9 +105,13 @@ impl World {
     /// Replaces the taints of `node`.
     pub(super) fn set_taint(&mut self, node: NodeId, taint: Option<&str>) {
         let Some(mut facts) = self.cluster.state.node(node).map(|node| node.facts()) else { return };
-        self.note(format!("{} has the taint {taint:?}", facts.name));
         facts.labels.retain(|key, _| !key.starts_with(TAINT_PREFIX));
         facts.labels.extend(taint.map(|text| Taint::parse(text).expect("a taint").label()));
+        self.update_node(node, facts, &format!("has the taint {taint:?}"));
+    }
+
+    pub(super) fn update_node(&mut self, node: NodeId, facts: NodeFacts, change: &str) {
+        self.note(format!("{} {change}", facts.name));
         self.write(CommandV1::UpdateNode(UpdateNode { at: self.cluster.now, node, facts }));
     }
 

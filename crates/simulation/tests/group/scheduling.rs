@@ -2,7 +2,7 @@
 
 use simulation::scheduling::{
     SchedulingBug, instances_of_a_suspect, nodes_crashed_by_one_app, run, run_with_faults, run_with_jobs, run_with_machines,
-    run_with_quota, run_with_regions,
+    run_with_quota, run_with_regions, run_with_resized_nodes,
 };
 
 /// Worlds from seed 0 on. `cargo xtask simulate scheduling` runs more.
@@ -36,6 +36,14 @@ fn work_leaves_a_node_that_cannot_serve_and_returns_after_its_cure() {
 fn instances_follow_their_users_between_regions_and_moves_end() {
     for seed in 0..WORLDS / 10 {
         let (violations, trace) = run_with_regions(seed);
+        assert!(violations.is_empty(), "{}\nseed {seed}: {violations:#?}", trace.join("\n"));
+    }
+}
+
+#[test]
+fn instances_leave_a_node_that_shrinks() {
+    for seed in 0..WORLDS / 3 {
+        let (violations, trace) = run_with_resized_nodes(seed);
         assert!(violations.is_empty(), "{}\nseed {seed}: {violations:#?}", trace.join("\n"));
     }
 }
