@@ -91,7 +91,7 @@ impl<S: BackendService> Config<S> {
             listeners.push(Listener { socket, tls: Some(Arc::new(acceptor)) });
         }
         let connection_slots = Arc::new(ConnectionSlots::new(&self.limits));
-        let _ = self.metrics.sockets().unsent_bytes_max.set(self.limits.buffer_bytes_max);
+        self.metrics.sockets().set_buffer_bytes_max(self.limits.buffer_bytes_max);
         let shared = Arc::new(GatewayState {
             publisher: Publisher::new(self.metrics.clone()),
             ports,
@@ -181,6 +181,11 @@ impl Handle {
     /// Names this node, so that `hashBy` finds the same node at every gateway. Only the first call has an effect.
     pub fn set_node(&self, node: NodeId) {
         let _ = self.shared.node.set(node);
+    }
+
+    /// Sizes the buffers of WebSockets for a node with `bytes` of memory, as [`Limits::for_memory`] does at the start.
+    pub fn set_node_memory(&self, bytes: u64) {
+        self.shared.sockets.set_buffer_bytes_max(Limits::for_memory(bytes).buffer_bytes_max);
     }
 
     /// Stops or resumes the reading of large request bodies. The idle timeout of their routes goes on.

@@ -1,7 +1,8 @@
 //! Memory available to this process: that of the machine or the limit of its control group, version 1 or 2.
 //!
 //! A limit applies to everything below it, so the lowest one from the process's own group up to the root counts: that
-//! of a container, a systemd unit or a slice.
+//! of a container, a systemd unit or a slice. `memory.high` counts like `memory.max`: above it the kernel throttles the node
+//! almost to a halt.
 
 use std::{
     fs,
@@ -23,30 +24,41 @@ pub(crate) fn kibibytes_field(text: &str, name: &str) -> u64 {
 
 /// The lowest limit of the control groups that contain this process.
 fn cgroup_memory_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
-    limited_groups(read).into_iter().map(|(_, limit)| limit).min()
+    let groups = own_groups(&read);
+    groups.iter().flat_map(|group| &group.limits).filter_map(|file| parse_limit(&read(file)?)).min()
 }
 
-/// The directories of the control groups that contain this process, each with its limit.
-pub(crate) fn limited_groups(read: impl Fn(&Path) -> Option<String>) -> Vec<(PathBuf, u64)> {
+/// The files of one control group.
+pub(crate) struct GroupFiles {
+    pub(crate) stat: PathBuf,
+    /// For [`parse_limit`]. The root group of version 2 does not have them.
+    pub(crate) limits: Vec<PathBuf>,
+}
+
+/// The control groups that contain this process, whether or not they have a limit at the moment.
+pub(crate) fn own_groups(read: impl Fn(&Path) -> Option<String>) -> Vec<GroupFiles> {
     let [groups, mounts] = ["/proc/self/cgroup", "/proc/self/mountinfo"].map(|path| read(Path::new(path)).unwrap_or_default());
-    let mut limited = Vec::new();
+    let mut found = Vec::new();
     for mount in mounts.lines().filter_map(CgroupMount::parse) {
         let Some(own) = own_cgroup(&groups, mount.version).map(|group| mount.directory_of(group)) else { continue };
-        let limit = |directory: &Path| match mount.version {
-            CgroupVersion::One => hierarchical_limit(directory, &read),
-            // The root group has no such file, and `max` is no number.
-            CgroupVersion::Two => read(&directory.join("memory.max"))?.trim().parse().ok(),
-        };
-        let up = own.ancestors().take_while(|directory| directory.starts_with(&mount.mount_point));
-        limited.extend(up.filter_map(|directory| Some((directory.to_owned(), limit(directory)?))));
+        for directory in own.ancestors().take_while(|directory| directory.starts_with(&mount.mount_point)) {
+            let stat = directory.join("memory.stat");
+            let limits = match mount.version {
+                // Only the root group has this file. It cannot have a limit, and its statistics are slow to read.
+                CgroupVersion::One if read(&directory.join("release_agent")).is_some() => continue,
+                CgroupVersion::One => vec![stat.clone()],
+                CgroupVersion::Two => vec![directory.join("memory.max"), directory.join("memory.high")],
+            };
+            found.push(GroupFiles { stat, limits });
+        }
     }
-    limited
+    found
 }
 
-/// Version 1 reports the lowest limit of the group and all its parents, those outside of a container included.
-fn hierarchical_limit(group: &Path, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
-    let stat = read(&group.join("memory.stat"))?;
-    stat.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit "))?.trim().parse().ok()
+/// Version 2 has a number or `max`. Version 1 reports the lowest limit of the group and all its parents in `memory.stat`, those outside of a
+/// container included.
+pub(crate) fn parse_limit(text: &str) -> Option<u64> {
+    text.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit ")).unwrap_or(text).trim().parse().ok()
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -126,6 +138,9 @@ mod tests {
         let of_slice = "/sys/fs/cgroup/shop.slice/memory.max";
         assert_eq!(limit(&[mounts, unit, (of_unit, "536870912\n"), (of_slice, "max\n")]), Some(512 * MIB), "of the unit");
         assert_eq!(limit(&[mounts, unit, (of_unit, "536870912\n"), (of_slice, "268435456\n")]), Some(256 * MIB), "of its slice");
+        let high = "/sys/fs/cgroup/shop.slice/shoal.service/memory.high";
+        assert_eq!(limit(&[mounts, unit, (of_unit, "536870912\n"), (high, "268435456\n")]), Some(256 * MIB), "MemoryHigh=");
+        assert_eq!(limit(&[mounts, unit, (of_unit, "536870912\n"), (high, "max\n")]), Some(512 * MIB));
         assert_eq!(limit(&[mounts, unit, (of_unit, "max\n"), (of_slice, "max\n")]), None);
         assert_eq!(limit(&[mounts, unit, ("/sys/fs/cgroup/other.slice/memory.max", "1\n")]), None, "limits of other groups do not apply");
     }

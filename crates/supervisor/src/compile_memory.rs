@@ -17,6 +17,7 @@ pub async fn until_starved(process: Pid) -> u64 {
     let (gauge, mut paused_at) = (MemoryGauge::open(), None::<Instant>);
     loop {
         sleep(COMPILE_MEMORY_EVERY).await;
+        gauge.read_limits();
         let own = procfs::process_usage(process.as_raw_pid().cast_unsigned()).map_or(0, |usage| usage.anonymous_bytes);
         let must_pause = own > COMPILE_BYTES_FREE && gauge.spare_bytes().is_some_and(|spare| spare < COMPILE_BYTES_FREE.cast_signed());
         if must_pause != paused_at.is_some() {

@@ -13,10 +13,12 @@ use crate::{
 
 /// Sets the capacity of `runtime` now, and at intervals for as long as the future runs.
 pub fn follow(gauge: Arc<MemoryGauge>, runtime: Arc<Runtime>) -> impl Future<Output = ()> {
-    // A node books nine tenths of its memory, and Shoal itself needs a part of the last.
-    runtime.set_memory_headroom(gauge.margin_bytes() / 4 * 3);
     let mut estimate = Estimate::new(gauge.total_bytes());
     let mut measure = move || {
+        gauge.read_limits();
+        estimate.total = gauge.total_bytes();
+        // A node books nine tenths of its memory, and Shoal itself needs a part of the last.
+        runtime.set_memory_headroom(gauge.margin_bytes() / 4 * 3);
         let mut resident = || estimate.resident(runtime.memory().held_bytes, gauge.own_bytes());
         let (before, spare, after) = (resident(), gauge.spare_bytes(), resident());
         if gauge.total_bytes() > 0 {
@@ -37,6 +39,7 @@ pub async fn pause_uploads(gauge: Arc<MemoryGauge>, engine: Arc<impl Engine>, ga
     loop {
         let (spare, eighth) = (gauge.spare_bytes().unwrap_or(i64::MAX), gauge.total_bytes() / 8);
         let uncharged = || gauge.own_bytes().unwrap_or(0).saturating_sub(engine.used_memory().unwrap_or(0));
+        gateway.set_node_memory(gauge.total_bytes());
         gateway.pause_uploads(spare < 0 && uncharged() > eighth);
         tokio::time::sleep(if spare < eighth.cast_signed() { MEMORY_READING_EVERY / 8 } else { MEMORY_READING_EVERY }).await;
     }

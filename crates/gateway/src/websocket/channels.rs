@@ -43,7 +43,8 @@ pub(crate) struct Sockets {
     registry: Mutex<Registry>,
     /// Of all messages that wait; one for many sockets counts once.
     unsent_bytes: Arc<AtomicUsize>,
-    pub(crate) unsent_bytes_max: std::sync::OnceLock<usize>,
+    /// The limit for each direction; 0 until it is set.
+    buffer_bytes_max: AtomicUsize,
     /// Of the large messages of all clients.
     pub(crate) received_bytes: Arc<AtomicUsize>,
     pub(crate) counts: SocketCounts,
@@ -140,10 +141,21 @@ impl Sockets {
         subscribers.values().for_each(|outbox| outbox.push(payload.clone()));
     }
 
+    pub(crate) fn set_buffer_bytes_max(&self, bytes: usize) {
+        self.buffer_bytes_max.store(bytes, Relaxed);
+    }
+
+    pub(crate) fn buffer_bytes_max(&self) -> usize {
+        match self.buffer_bytes_max.load(Relaxed) {
+            0 => Limits::standard().buffer_bytes_max,
+            bytes => bytes,
+        }
+    }
+
     /// `payload`, counted as unsent. Beyond the limit of the node the slowest sockets make room.
     fn counted(&self, registry: &Registry, payload: &Payload) -> Payload {
         let bytes = payload.bytes.len();
-        let bytes_max = *self.unsent_bytes_max.get_or_init(|| Limits::standard().buffer_bytes_max);
+        let bytes_max = self.buffer_bytes_max();
         if self.unsent_bytes.fetch_add(bytes, Relaxed) + bytes > bytes_max {
             let mut slowest: Vec<_> =
                 registry.sockets.values().map(|outbox| (outbox.bytes(), outbox)).filter(|(bytes, _)| *bytes > 0).collect();

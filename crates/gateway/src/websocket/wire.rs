@@ -81,7 +81,7 @@ impl Wire {
             if let Some(io) = (is_idle && is_flushed && next.is_pending()).then(|| self.stream.get_mut().take_io()).flatten() {
                 self.stream = frames(io, *self.stream.limits(), &self.gateway);
             }
-            if self.stream.get_ref().is_over_limit(self.gateway.limits.buffer_bytes_max) {
+            if self.stream.get_ref().is_over_limit(self.gateway.sockets.buffer_bytes_max()) {
                 return Poll::Ready(Err(Close::new(CloseCode::SERVICE_OVERLOAD, "this node receives too many large messages")));
             }
             let message = ready!(next).unwrap_or(Err(Error::AlreadyClosed)).map_err(broken)?;
