@@ -15,36 +15,53 @@ use tokio::time::{MissedTickBehavior, interval};
 use transport::MemberList;
 
 use crate::{
-    api_error::ApiError,
-    certificates, clock,
+    api_error::{ApiError, NO_LEADER},
+    certificates,
+    clock::{self, ClockWatch},
     context::ServerContext,
-    limits::{INTRODUCTION_RETRY, MEMBERS_FILE, RENEWAL_CHECK_EVERY},
+    limits::{INTRODUCTION_RETRY, MEMBERS_FILE, RENEWAL_CHECK_EVERY, TICK},
     replica::Replica,
+    settings::Settings,
 };
 
-/// Runs until the process stops: after a change of leader, and periodically.
+/// Runs until the process stops: after a change of the leader, of the resources or of the clock, and periodically.
 pub(crate) async fn run(context: Arc<ServerContext>) {
     let mut leadership = context.replica.consensus.leadership();
     let mut authorities = context.identity.changes();
     let mut ticks = interval(RENEWAL_CHECK_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut machine = Machine { introduction: context.settings.introduction.clone(), measured: None, clock: ClockWatch::start() };
+    let mut machine_checks = interval(TICK);
+    machine_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut saved = None;
+    let mut last_refusal = None;
     loop {
+        let mut may_renew = true;
         tokio::select! {
             () = context.replica.stop.cancelled() => return,
             changed = leadership.changed() => if changed.is_err() { return },
-            changed = authorities.changed() => if changed.is_err() { return },
+            changed = authorities.changed() => match changed {
+                // With a wrong clock every new certificate is due at once.
+                Ok(()) => may_renew = !context.identity.current().is_signed_by_current_authority(),
+                Err(_) => return,
+            },
+            _ = machine_checks.tick(), if context.settings.watches_machine => if !machine.has_changed() { continue },
             _ = ticks.tick() => {}
         }
-        match introduce_node(&context).await {
-            Ok(()) => {}
+        match introduce_node(&context, &machine.introduction).await {
+            Ok(()) => last_refusal = None,
             Err(error) => {
-                tracing::debug!(error = error.message(), "cannot update the facts of this node yet");
+                let is_transient = matches!(Code::parse(error.code()), Some(NO_LEADER | Code::E0407 | Code::E0431));
+                if is_transient || last_refusal.replace(error.message().to_owned()).as_deref() == Some(error.message()) {
+                    tracing::debug!(error = error.message(), "cannot update the facts of this node yet");
+                } else {
+                    tracing::warn!(error.code = error.code(), reason = error.message(), "the update of this node was refused");
+                }
                 // The leader cannot reach this server until the state has its address.
                 ticks.reset_after(INTRODUCTION_RETRY);
             }
         }
-        if let Err(error) = renew_certificate(&context).await {
+        if may_renew && let Err(error) = renew_certificate(&context).await {
             tracing::warn!(error = error.message(), "cannot renew the certificate of this server yet");
             if !context.identity.current().is_signed_by_current_authority() {
                 // A rotation of the authority waits for this certificate.
@@ -55,9 +72,32 @@ pub(crate) async fn run(context: Arc<ServerContext>) {
     }
 }
 
+/// What can change under a running control plane. For a new address the supervisor restarts it.
+struct Machine {
+    introduction: Introduction,
+    /// The last measurement of the resources. A new value counts when two measurements in a row show it.
+    measured: Option<(u64, u32)>,
+    clock: ClockWatch,
+}
+
+impl Machine {
+    fn has_changed(&mut self) -> bool {
+        let own = &mut self.introduction;
+        let (memory_bytes, cpu_millis) = Settings::machine_resources();
+        // A server without a worker offers no CPU time.
+        let resources = (memory_bytes, if own.cpu_millis == 0 { 0 } else { cpu_millis });
+        let is_confirmed = self.measured.replace(resources) == Some(resources) && memory_bytes > 0;
+        let is_resized = is_confirmed && resources != (own.memory_bytes, own.cpu_millis);
+        if is_resized {
+            (own.memory_bytes, own.cpu_millis) = resources;
+            tracing::info!(memory.bytes = own.memory_bytes, cpu.millis = own.cpu_millis, "the resources of this node have changed");
+        }
+        self.clock.check().is_some() || is_resized
+    }
+}
+
 /// Sends changed facts of this node to the leader.
-async fn introduce_node(context: &ServerContext) -> Result<(), ApiError> {
-    let own = &context.settings.introduction;
+async fn introduce_node(context: &ServerContext, own: &Introduction) -> Result<(), ApiError> {
     if node_facts::is_up_to_date(&context.state(), context.replica.node, own) {
         return Ok(());
     }
@@ -95,7 +135,7 @@ pub(crate) async fn introduce(replica: &Replica, node: NodeId, introduction: &In
     }
 }
 
-/// Renews the certificate after half of its lifetime, or when another authority signs.
+/// Renews the certificate if it is due.
 async fn renew_certificate(context: &ServerContext) -> Result<(), ApiError> {
     let current = context.identity.current();
     if !current.needs_renewal(clock::now()) {
@@ -115,6 +155,10 @@ async fn renew_certificate(context: &ServerContext) -> Result<(), ApiError> {
     let renewed = context.identity.renew(&certified.certificate, certified.authorities.as_ref(), &context.settings.identity_directory());
     renewed.map_err(|error| unusable(&error))?;
     tracing::info!("renewed the certificate of this server");
+    let renewed = context.identity.current();
+    if renewed.is_signed_by_current_authority() && renewed.needs_renewal(clock::now()) {
+        tracing::warn!("the clocks of this machine and of the leader differ by hours");
+    }
     Ok(())
 }
 

@@ -29,6 +29,8 @@ pub struct Settings {
     pub worker_key: Option<model::id::Digest>,
     /// The facts that this node reports to others.
     pub introduction: Introduction,
+    /// Whether the resources in `introduction` are those of this machine, and follow its changes.
+    pub watches_machine: bool,
     /// The election timeouts.
     pub profile: Profile,
     /// The data directory as this process sees it.

@@ -44,23 +44,32 @@ pub fn introduction(node: &Node, sources: &[IpAddr]) -> Introduction {
     }
 }
 
-/// Returns once the node would advertise other addresses than at this call.
+/// Returns once the node would advertise other addresses than at this call. For a node without a control plane other resources count
+/// too; a control plane measures them itself.
 pub fn next_change(node: &Node) -> impl Future<Output = Introduction> {
     let current = || introduction(node, &of_member(node.enrollment()));
     let dialed = |of: &Introduction| of.peer.iter().chain(&of.mesh).cloned().collect::<Vec<String>>();
-    let advertised = dialed(&current());
+    let resources = |of: &Introduction| (of.memory_bytes, of.cpu_millis);
+    let mut last = current();
+    let (advertised, offered) = (dialed(&last), resources(&last));
     async move {
-        let mut last = advertised.clone();
         loop {
             tokio::time::sleep(ADDRESS_CHECK_EVERY).await;
             let introduction = current();
+            // The memory is 0 while /proc cannot be read, and a node must not offer that.
+            let introduction =
+                if introduction.memory_bytes == 0 { Introduction { memory_bytes: offered.0, ..introduction } } else { introduction };
             let now = dialed(&introduction);
             // Without a network there is nothing to tell.
-            if now == last && now.iter().any(|address| !advertised.contains(address)) {
+            if now == dialed(&last) && now.iter().any(|address| !advertised.contains(address)) {
                 tracing::warn!(before = advertised.join(" "), now = now.join(" "), "the address of this node has changed");
                 return introduction;
             }
-            last = now;
+            if introduction == last && resources(&last) != offered && !node.options.kind.has_control_plane() {
+                tracing::info!(memory.bytes = last.memory_bytes, cpu.millis = last.cpu_millis, "the resources of this node have changed");
+                return introduction;
+            }
+            last = introduction;
         }
     }
 }

@@ -24,6 +24,7 @@ impl ControlPlaneConfig {
             group: enrollment.group(),
             worker_key: enrollment.worker_key,
             introduction: addresses::introduction(node, &addresses::of_member(enrollment)),
+            watches_machine: true,
             profile: node.options.profile,
             data: Node::child_data_directory().to_owned(),
             gateway_port: node.sockets.gateway_port().unwrap_or(node.options.http.port()),

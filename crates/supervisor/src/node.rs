@@ -118,6 +118,20 @@ impl Node {
         }
     }
 
+    /// Makes the node a member. It keeps the name with which it joined, whatever the host name or `--name` is now.
+    pub fn set_enrollment(&mut self, enrollment: Enrollment) {
+        if self.options.name != enrollment.name {
+            tracing::warn!(
+                name = enrollment.name,
+                requested = self.options.name,
+                help = "to rename a node, remove it from the cluster and join again with an empty data directory",
+                "this node keeps the name with which it joined"
+            );
+            self.options.name.clone_from(&enrollment.name);
+        }
+        self.enrolled.set(enrollment).expect("a node enrolls once");
+    }
+
     /// The membership of the node.
     ///
     /// # Panics

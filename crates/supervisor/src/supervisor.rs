@@ -33,12 +33,13 @@ use super::{
 /// # Errors
 /// The node was ready, and was removed from the cluster.
 pub async fn supervise(
-    node: Node,
+    mut node: Node,
     ready: oneshot::Sender<Result<ReadyInfo, StartError>>,
     stop: CancellationToken,
 ) -> Result<(), StartError> {
-    match stop.run_until_cancelled(enroll::enroll(&node)).await {
-        Some(Ok(enrollment)) => node.enrolled.set(enrollment).expect("a node enrolls once"),
+    let enrolled = stop.run_until_cancelled(enroll::enroll(&node)).await;
+    match enrolled {
+        Some(Ok(enrollment)) => node.set_enrollment(enrollment),
         // The caller may have stopped waiting.
         Some(Err(error)) => {
             let _ = ready.send(Err(error));

@@ -179,9 +179,9 @@ impl Credentials {
         &self.0.authorities
     }
 
-    /// Whether half of the lifetime is over, or another authority signs now.
+    /// Whether the certificate is not valid yet, half of its lifetime is over, or another authority signs now.
     pub fn needs_renewal(&self, now: Timestamp) -> bool {
-        now >= self.0.validity.renew_at() || !self.is_signed_by_current_authority()
+        !(self.0.validity.not_before..self.0.validity.renew_at()).contains(&now) || !self.is_signed_by_current_authority()
     }
 
     pub fn is_signed_by_current_authority(&self) -> bool {

@@ -25,6 +25,12 @@ impl ControlGroup {
         Some(group)
     }
 
+    /// Changes the limit under the running processes.
+    pub fn set_memory(&self, mebibytes: u64) {
+        let file = ["memory.limit_in_bytes", "memory.max"].into_iter().map(|name| self.0.join(name)).find(|file| file.exists());
+        fs::write(file.expect("the group has a limit"), format!("{mebibytes}M")).expect("the kernel accepts the limit");
+    }
+
     /// Runs `program` in it.
     pub fn command(&self, program: &OsStr) -> Command {
         let mut command = Command::new("sh");

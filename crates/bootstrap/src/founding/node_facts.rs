@@ -1,9 +1,14 @@
 //! Converts the facts about a node between the API ([`Introduction`]) and the log ([`NodeFacts`]).
 
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, PoisonError},
+};
+
 use api::peer::{Introduction, ServerAddress};
 use model::id::{NodeId, Timestamp};
 use state::{
-    Command, NodeRecord, State,
+    Command, NodeRecord, Refused, State,
     command::{CommandV1, Locality, NodeAddresses, NodeFacts, NodeKeys, UpdateNode},
 };
 
@@ -52,9 +57,9 @@ pub fn introduction_of(state: &State, node: NodeId) -> Option<Introduction> {
     })
 }
 
-/// The facts after a new introduction. Keeps known addresses that the node does not report.
+/// The facts after a new introduction. Keeps the name with which the node joined, and known addresses that the node does not report.
 pub fn updated_facts(record: &NodeRecord, introduction: &Introduction) -> NodeFacts {
-    let mut fresh = facts(introduction, record.keys);
+    let mut fresh = NodeFacts { name: record.name.clone(), ..facts(introduction, record.keys) };
     let known = &record.addresses;
     let addresses = &mut fresh.addresses;
     for (now, before) in [(&mut addresses.peer, &known.peer), (&mut addresses.mesh, &known.mesh), (&mut addresses.api, &known.api)] {
@@ -66,7 +71,7 @@ pub fn updated_facts(record: &NodeRecord, introduction: &Introduction) -> NodeFa
 }
 
 /// The command that updates the record of `node` to the facts in its worker's report. None when the record is up to date, when the state would refuse the
-/// change, which every report would request again, and when the node has a control plane, which updates it.
+/// change, which is logged, and when the node has a control plane, which updates it.
 pub fn update_from_worker(state: &State, now: Timestamp, node: NodeId, introduction: &Introduction) -> Option<Command> {
     let record = state.node(node).filter(|record| !record.is_server())?;
     let facts = updated_facts(record, introduction);
@@ -75,7 +80,19 @@ pub fn update_from_worker(state: &State, now: Timestamp, node: NodeId, introduct
     }
     let command = Command::V1(CommandV1::UpdateNode(UpdateNode { at: now, node, facts }));
     let mut trial = state.dry_run();
-    trial.apply(trial.index().next(), &command).is_ok().then_some(command)
+    trial.apply(trial.index().next(), &command).inspect_err(|refused| warn_once(state, record, refused)).is_ok().then_some(command)
+}
+
+/// Every report of a worker repeats its facts, so a refusal is logged only when its reason is new.
+fn warn_once(state: &State, node: &NodeRecord, refused: &Refused) {
+    static LOGGED: Mutex<BTreeMap<NodeId, String>> = Mutex::new(BTreeMap::new());
+    let reason = refused.problem().message;
+    let mut logged = LOGGED.lock().unwrap_or_else(PoisonError::into_inner);
+    if logged.get(&node.id) != Some(&reason) {
+        tracing::warn!(node.name = node.name, error.code = refused.code().as_str(), reason, "the update of a node was refused");
+        logged.retain(|id, _| state.node(*id).is_some());
+        logged.insert(node.id, reason);
+    }
 }
 
 pub fn is_up_to_date(state: &State, node: NodeId, introduction: &Introduction) -> bool {
@@ -136,14 +153,15 @@ mod tests {
         let now = Timestamp(2);
         let current = introduction_of(&state, worker).expect("it is there");
         assert_eq!(update_from_worker(&state, now, worker, &current), None);
-        let newer = Introduction { schema: SCHEMA, mesh: Some("10.0.0.2:9999".into()), ..current.clone() };
+        let newer = Introduction { name: "new-host-name".into(), schema: SCHEMA, mesh: Some("10.0.0.2:9999".into()), ..current.clone() };
         let update = update_from_worker(&state, now, worker, &newer).expect("the facts have changed");
         state.apply(state.index().next(), &update).expect("the dry run succeeded");
         let record = state.node(worker).expect("it is there");
+        assert_eq!(record.name, "two");
         assert_eq!((record.schema, record.addresses.mesh.as_str()), (SCHEMA, "10.0.0.2:9999"));
         assert_eq!(update_from_worker(&state, now, worker, &newer), None, "it is written once");
         assert_eq!(
-            update_from_worker(&state, now, worker, &Introduction { name: "one".into(), ..current }),
+            update_from_worker(&state, now, worker, &Introduction { zone: Some("z".repeat(10_000)), ..current }),
             None,
             "the state would refuse it"
         );

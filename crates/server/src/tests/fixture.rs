@@ -264,6 +264,7 @@ pub(super) fn settings(data: &Path) -> Settings {
         allowed_hosts: Vec::new(),
         artifact_bytes_max: 1 << 30,
         orders_certificates: false,
+        watches_machine: false,
         supervisor_pid: std::process::id(),
     }
 }

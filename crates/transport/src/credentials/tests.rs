@@ -31,6 +31,16 @@ fn credentials_survive_files() {
 }
 
 #[test]
+fn a_certificate_from_the_future_is_renewed() {
+    let cluster = TestCluster::new();
+    let node = cluster.node(7, Role::Server);
+    let issued_at_hour_24 = cluster.renewed(node.identity(), node.key(), after(NOW, HOUR * 24));
+    for (hour, expected) in [(0, true), (21, true), (23, false), (24, false), (35, false), (37, true), (50, true)] {
+        assert_eq!(issued_at_hour_24.needs_renewal(after(NOW, HOUR * hour)), expected, "at hour {hour}");
+    }
+}
+
+#[test]
 fn rejects_mismatched_credentials() {
     let cluster = TestCluster::new();
     let other = TestCluster::new();

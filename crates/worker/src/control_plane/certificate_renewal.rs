@@ -14,7 +14,7 @@ use crate::{
 };
 
 impl WorkerIdentity {
-    /// Renews the certificate after half of its lifetime, or when another authority signs; ends with the worker.
+    /// Renews the certificate when [`Credentials::needs_renewal`] says so; ends with the worker.
     pub async fn renew_periodically(self, control: ControlPlaneClient) {
         let mut changes = self.subscribe();
         let mut ticks = interval(RENEWAL_CHECK_EVERY);
@@ -22,7 +22,12 @@ impl WorkerIdentity {
         let mut failures = 0;
         loop {
             tokio::select! {
-                changed = changes.changed() => if changed.is_err() { return },
+                changed = changes.changed() => match changed {
+                    Err(_) => return,
+                    // With a wrong clock every new certificate is due at once.
+                    Ok(()) if self.identity.current().is_signed_by_current_authority() => continue,
+                    Ok(()) => {}
+                },
                 _ = ticks.tick() => {}
             }
             let current = self.identity.current();
@@ -37,6 +42,10 @@ impl WorkerIdentity {
                 Ok(()) => {
                     failures = 0;
                     tracing::info!("the certificate of this worker is renewed");
+                    let renewed = self.identity.current();
+                    if renewed.is_signed_by_current_authority() && renewed.needs_renewal(self.clock.now()) {
+                        tracing::warn!("the clocks of this machine and of the leader differ by hours");
+                    }
                 }
                 Err(why) => {
                     tracing::warn!(error = why, "the certificate of this worker cannot be renewed yet");
