@@ -1,5 +1,8 @@
 //! The executor for guests that compute: threads of idle priority, and threads of normal priority for booked processor
 //! time. [`FairQueue`] orders the turns. Metrics and user documentation call it the slow lane.
+//!
+//! An unprivileged thread cannot regain its priority. So while other programs keep the machine busy, the threads of idle
+//! priority end and the booked threads take their turns ([`SpareTurns`]).
 
 use std::{
     collections::VecDeque,
@@ -19,6 +22,7 @@ use rustix::time::ClockId;
 
 use crate::{
     clock::read_clock,
+    contention::{Monitor, SpareTurns},
     fair_queue::{Claim, FairQueue, Lane},
     limits,
 };
@@ -26,7 +30,6 @@ use crate::{
 /// One thread per processor and lane. Dropping it does not wait for running guests.
 pub(crate) struct BackgroundPool {
     shared: Arc<Shared>,
-    threads: usize,
 }
 
 /// A future in the pool.
@@ -47,6 +50,12 @@ struct State {
     booked_sleepers: usize,
     /// When a thread of the booked lane wakes by itself.
     booked_alarm_nanos: Option<u64>,
+    spare_turns: SpareTurns,
+    /// Indexes of the threads of the spare lane that do not run.
+    missing_spare_threads: Vec<usize>,
+    /// None while a thread calls it.
+    monitor: Option<Monitor>,
+    next_check_nanos: u64,
     is_closed: bool,
 }
 
@@ -67,13 +76,23 @@ const WOKEN: u8 = 3;
 const ENDED: u8 = 4;
 
 impl BackgroundPool {
-    /// Starts the threads. Those for bookings inherit the caller's priority. None when the system has no more.
-    pub(crate) fn start(threads: usize) -> Option<Self> {
-        let (queue, aborted) = (FairQueue::new(threads), VecDeque::new());
-        let state = State { queue, aborted, spare_sleepers: 0, booked_sleepers: 0, booked_alarm_nanos: None, is_closed: false };
+    /// Starts the booked threads, which inherit the caller's priority. None when the system has no more threads.
+    pub(crate) fn start(threads: usize, monitor: Monitor) -> Option<Self> {
+        let state = State {
+            queue: FairQueue::new(threads),
+            aborted: VecDeque::new(),
+            spare_sleepers: 0,
+            booked_sleepers: 0,
+            booked_alarm_nanos: None,
+            spare_turns: SpareTurns::NormalPriority,
+            missing_spare_threads: (0..threads).collect(),
+            monitor: Some(monitor),
+            next_check_nanos: 0,
+            is_closed: false,
+        };
         let shared = Arc::new(Shared { state: Mutex::new(state), spare_work: Condvar::new(), booked_work: Condvar::new() });
-        let pool = Self { shared, threads };
-        (pool.start_lane(Lane::Spare, "background") && pool.start_lane(Lane::Booked, "booked")).then_some(pool)
+        let started = (0..threads).take_while(|index| shared.start_thread(Lane::Booked, *index)).count();
+        (started > 0).then_some(Self { shared })
     }
 
     /// Number of threads of a lane on this machine.
@@ -92,24 +111,6 @@ impl BackgroundPool {
     /// Forgets what a program has used, when it has no more guests.
     pub(crate) fn forget(&self, program: u64) {
         self.shared.state().queue.forget(program);
-    }
-
-    fn start_lane(&self, lane: Lane, name: &str) -> bool {
-        let start = |index: &usize| {
-            let (shared, is_first) = (Arc::clone(&self.shared), *index == 0);
-            let run = move || {
-                match lane {
-                    // Idle threads get almost no time on a busy machine, but aborted guests hold memory. So one thread
-                    // has the lowest normal priority: it takes 1.5 % of a processor.
-                    Lane::Spare if is_first => set_lowest_nice(),
-                    Lane::Spare => set_idle_scheduling(),
-                    Lane::Booked => {}
-                }
-                shared.work(lane);
-            };
-            thread::Builder::new().name(name.to_owned()).spawn(run).is_ok()
-        };
-        (0..self.threads).take_while(start).count() > 0
     }
 }
 
@@ -134,14 +135,42 @@ impl PoolHandle {
 }
 
 impl Shared {
+    /// False when the system has no more threads.
+    fn start_thread(self: &Arc<Self>, lane: Lane, index: usize) -> bool {
+        let shared = Arc::clone(self);
+        let run = move || {
+            match lane {
+                // Idle threads get almost no time on a busy node, but aborted guests hold memory. So one thread
+                // has the lowest normal priority: it takes 1.5 % of a processor.
+                Lane::Spare if index == 0 => set_lowest_nice(),
+                Lane::Spare => set_idle_scheduling(),
+                Lane::Booked => {}
+            }
+            shared.work(lane, index);
+        };
+        let name = if lane == Lane::Spare { "background" } else { "booked" };
+        thread::Builder::new().name(name.to_owned()).spawn(run).is_ok()
+    }
+
     /// The loop of a thread.
-    fn work(&self, lane: Lane) {
+    fn work(self: &Arc<Self>, lane: Lane, index: usize) {
         let mut state = self.state();
         while !state.is_closed {
             let now = read_clock(ClockId::Monotonic);
-            let aborted = if lane == Lane::Spare { state.aborted.pop_front() } else { None };
-            let next = aborted.or_else(|| state.queue.pop(lane, now));
-            let Some(task) = next else {
+            if lane == Lane::Spare && !state.uses_spare_threads() {
+                state.missing_spare_threads.push(index);
+                return self.unlock_and_notify(state, now);
+            }
+            if lane == Lane::Booked
+                && state.next_check_nanos <= now
+                && let Some(monitor) = state.monitor.take()
+            {
+                self.unlock_and_notify(state, now);
+                self.check_contention(monitor);
+                state = self.state();
+                continue;
+            }
+            let Some((charged_lane, task)) = state.pop(lane, now) else {
                 state = self.sleep(state, lane, now);
                 continue;
             };
@@ -152,7 +181,7 @@ impl Shared {
             // Its last reference may hold a future, which must not be dropped under the lock.
             let (instance, again) = (task.claim.instance, is_woken.then_some(task));
             state = self.state();
-            state.queue.charge(instance, lane, cpu_nanos, read_clock(ClockId::Monotonic));
+            state.queue.charge(instance, charged_lane, cpu_nanos, read_clock(ClockId::Monotonic));
             again.into_iter().for_each(|task| state.push(task));
         }
         // Entries of ended tasks refer to the pool.
@@ -160,11 +189,39 @@ impl Shared {
         state.aborted.clear();
     }
 
+    /// Starts or ends the spare threads as `monitor` decides.
+    fn check_contention(self: &Arc<Self>, mut monitor: Monitor) {
+        let current = self.state().spare_turns;
+        let next = monitor(current);
+        let mut state = self.state();
+        state.spare_turns = next;
+        let mut missing = if state.uses_spare_threads() { std::mem::take(&mut state.missing_spare_threads) } else { Vec::new() };
+        drop(state);
+        if next != current {
+            tracing::debug!(spare_turns = ?next, "changed the priority of the background pool");
+            self.spare_work.notify_all();
+        }
+        missing.retain(|index| !self.start_thread(Lane::Spare, *index));
+        let mut state = self.state();
+        if !missing.is_empty() {
+            state.spare_turns = SpareTurns::NormalPriority;
+            state.missing_spare_threads.append(&mut missing);
+        }
+        state.monitor = Some(monitor);
+        state.next_check_nanos = read_clock(ClockId::Monotonic) + limits::CONTENTION_CHECK_NANOS;
+    }
+
     /// Waits for work of `lane`. The guest that this thread has just queued may belong in the other one.
-    fn sleep<'a>(&self, mut state: MutexGuard<'a, State>, lane: Lane, now: u64) -> MutexGuard<'a, State> {
+    fn sleep<'a>(&'a self, mut state: MutexGuard<'a, State>, lane: Lane, now: u64) -> MutexGuard<'a, State> {
         if lane == Lane::Spare {
             if state.needs_booked_thread(now) {
+                // The woken thread preempts this thread, which may then wait for seconds. Requests need the lock meanwhile.
+                drop(state);
                 self.booked_work.notify_one();
+                state = self.state();
+                if state.is_closed || !state.uses_spare_threads() || state.has_spare_work(now) {
+                    return state;
+                }
             }
             state.spare_sleepers += 1;
             state = self.spare_work.wait(state).unwrap_or_else(PoisonError::into_inner);
@@ -214,12 +271,32 @@ impl State {
         }
     }
 
+    /// The next task for a thread of `lane`, and the lane to which its turn is charged.
+    fn pop(&mut self, lane: Lane, now: u64) -> Option<(Lane, Arc<PoolTask>)> {
+        if (lane == Lane::Spare || !self.uses_spare_threads())
+            && let Some(task) = self.aborted.pop_front()
+        {
+            return Some((Lane::Spare, task));
+        }
+        let second_lane = (self.spare_turns == SpareTurns::NormalPriority).then_some(Lane::Spare);
+        [lane].into_iter().chain(second_lane).find_map(|lane| Some((lane, self.queue.pop(lane, now)?)))
+    }
+
+    fn uses_spare_threads(&self) -> bool {
+        self.spare_turns == SpareTurns::IdlePriority
+    }
+
+    fn has_spare_work(&self, now: u64) -> bool {
+        !self.aborted.is_empty() || (self.spare_turns != SpareTurns::Suspended && self.queue.has_guest(Lane::Spare, now))
+    }
+
     fn needs_spare_thread(&self, now: u64) -> bool {
-        self.spare_sleepers > 0 && (!self.aborted.is_empty() || self.queue.has_guest(Lane::Spare, now))
+        self.spare_sleepers > 0 && self.uses_spare_threads() && self.has_spare_work(now)
     }
 
     fn needs_booked_thread(&self, now: u64) -> bool {
-        self.booked_sleepers > 0 && (self.queue.has_guest(Lane::Booked, now) || self.missing_alarm().is_some())
+        let takes_spare_work = || !self.uses_spare_threads() && self.has_spare_work(now);
+        self.booked_sleepers > 0 && (self.queue.has_guest(Lane::Booked, now) || self.missing_alarm().is_some() || takes_spare_work())
     }
 
     /// When a booking has saved a turn, unless a thread wakes by then.
@@ -308,6 +385,10 @@ mod tests {
         Claim { instance: InstanceKey { program, ordinal: 0 }, cpu_millis: 101, is_booked }
     }
 
+    fn pool_with(spare_turns: SpareTurns) -> BackgroundPool {
+        BackgroundPool::start(1, Box::new(move |_| spare_turns)).unwrap()
+    }
+
     /// Holds the only spare thread until the result is dropped, as a busy node does.
     fn occupy(pool: &BackgroundPool) -> mpsc::Sender<()> {
         let ((release, released), (began, has_begun)) = (mpsc::channel(), mpsc::channel());
@@ -326,7 +407,7 @@ mod tests {
     #[test]
     fn no_guest_needs_a_spare_thread() {
         for (is_booked, cpu_nanos) in [(true, limits::BOOKING_SAVED_NANOS_MAX / 8), (false, limits::BOOKING_SAVED_NANOS_MAX / 80)] {
-            let pool = BackgroundPool::start(1).unwrap();
+            let pool = pool_with(SpareTurns::IdlePriority);
             let _occupied = occupy(&pool);
             let (ended, has_ended) = mpsc::channel();
             pool.spawn(claim(1, is_booked), async move {
@@ -340,9 +421,49 @@ mod tests {
         }
     }
 
+    /// Uses up the common booking for good.
+    fn exhaust_common_booking(pool: &BackgroundPool) {
+        pool.spawn(claim(0, false), async {});
+        pool.shared.state().queue.charge(claim(0, false).instance, Lane::Booked, u64::MAX, 0);
+    }
+
+    #[test]
+    fn spare_turns_move_to_normal_priority_and_back() {
+        let setting = Arc::new(Mutex::new(SpareTurns::IdlePriority));
+        let monitored = Arc::clone(&setting);
+        let pool = BackgroundPool::start(1, Box::new(move |_| *monitored.lock().unwrap())).unwrap();
+        exhaust_common_booking(&pool);
+        let (idle, normal) = ((SpareTurns::IdlePriority, "background"), (SpareTurns::NormalPriority, "booked"));
+        for (spare_turns, name) in [idle, normal, idle] {
+            *setting.lock().unwrap() = spare_turns;
+            // Without a booking, nothing else wakes the thread that checks.
+            while pool.shared.state().spare_turns != spare_turns {
+                pool.shared.state().next_check_nanos = 0;
+                pool.shared.booked_work.notify_one();
+                thread::yield_now();
+            }
+            let (ran, has_run) = mpsc::channel();
+            pool.spawn(claim(1, false), async move { ran.send(thread::current().name().map(str::to_owned)).unwrap() });
+            assert_eq!(has_run.recv_timeout(DEADLINE).unwrap().as_deref(), Some(name));
+        }
+    }
+
+    #[test]
+    fn bookings_and_aborts_continue_while_spare_turns_are_suspended() {
+        let pool = pool_with(SpareTurns::Suspended);
+        exhaust_common_booking(&pool);
+        let (unbooked_ran, has_run) = mpsc::channel();
+        let booked_ran = unbooked_ran.clone();
+        let unbooked = pool.spawn(claim(1, false), async move { unbooked_ran.send("unbooked").unwrap() });
+        pool.spawn(claim(2, true), async move { booked_ran.send("booked").unwrap() });
+        assert_eq!(has_run.recv_timeout(DEADLINE), Ok("booked"));
+        unbooked.abort();
+        assert_eq!(has_run.recv_timeout(DEADLINE), Err(mpsc::RecvTimeoutError::Disconnected));
+    }
+
     #[test]
     fn aborted_guest_goes_first_and_panic_spares_the_thread() {
-        let pool = BackgroundPool::start(1).unwrap();
+        let pool = pool_with(SpareTurns::IdlePriority);
         let occupied = occupy(&pool);
         let (memory, (seen, has_seen)) = (Arc::new(()), mpsc::channel());
         let holders = Arc::downgrade(&memory);

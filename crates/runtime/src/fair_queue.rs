@@ -27,7 +27,7 @@ pub(crate) struct InstanceKey {
 pub(crate) enum Lane {
     /// Of normal priority, for instances that have used less than they booked.
     Booked,
-    /// Of idle priority, for all others.
+    /// For all others. Of idle priority, unless other programs keep the machine busy.
     Spare,
 }
 
@@ -39,7 +39,7 @@ pub(crate) struct FairQueue<T> {
     waiting: Vec<InstanceKey>,
     /// The highest virtual time at which a spare turn began.
     virtual_now: u128,
-    /// Of all instances without a booking. Threads of idle priority get nothing on a host that other programs keep busy.
+    /// Of all instances without a booking. Threads of idle priority get nothing while short requests fill the node.
     common: Booking,
 }
 

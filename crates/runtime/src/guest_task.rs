@@ -15,6 +15,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::{
     background_pool::{BackgroundPool, PoolHandle},
+    contention,
     epoch_ticker::EpochTicker,
     error::SandboxError,
     fair_queue::{Claim, InstanceKey},
@@ -93,7 +94,11 @@ impl GuestExecutors {
     }
 
     fn background(&self) -> Option<&BackgroundPool> {
-        self.background.get_or_init(|| BackgroundPool::start(BackgroundPool::threads())).as_ref()
+        let start = || {
+            let threads = BackgroundPool::threads();
+            BackgroundPool::start(threads, contention::monitor(threads))
+        };
+        self.background.get_or_init(start).as_ref()
     }
 }
 

@@ -12,6 +12,7 @@ mod body;
 mod capabilities;
 mod clock;
 mod component_metrics;
+mod contention;
 mod dispatch;
 mod engine;
 mod epoch_ticker;

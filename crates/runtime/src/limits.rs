@@ -122,6 +122,21 @@ pub(crate) const CPU_REPORT_NANOS: u64 = 1_000_000;
 /// Nice value of the one background thread that always gets some processor time: the lowest priority.
 pub(crate) const BACKGROUND_NICE: i32 = 19;
 
+/// Time between two checks for other busy programs: 20 ticks of `/proc/stat`. On a contended machine the savings of the common
+/// booking last longer, so a guest that starts there does not reach a thread of idle priority before the check.
+pub(crate) const CONTENTION_CHECK_NANOS: u64 = 200_000_000;
+
+/// The machine is contended when other programs leave the worker less than this fraction of its processors. One busy thread on
+/// two processors, such as a proxy in front of the node, leaves more.
+pub(crate) const CONTENDED_BELOW: f64 = 0.4;
+
+/// Contention ends at this fraction. It is above the two thirds that the worker gets at normal priority beside one busy thread per processor.
+pub(crate) const UNCONTENDED_FROM: f64 = 0.75;
+
+/// On a contended machine, guests compute only within bookings while request threads have work for this fraction of the time. With
+/// less, requests keep their throughput at half the speed.
+pub(crate) const REQUESTS_BUSY_FROM: f64 = 0.5;
+
 /// What the instances without a booking have booked together, in thousandths of each processor. Short requests keep 95 %.
 pub(crate) const COMMON_BOOKING_MILLIS: u32 = 50;
 

@@ -42,6 +42,8 @@ pub struct CompileConfig {
     pub module: Option<ModuleSource>,
     /// Use every core, because no other compilation runs.
     pub every_core: bool,
+    /// The process id of the worker whose requests have priority. Without it the compiler runs at normal priority.
+    pub yields_to: Option<u32>,
     /// The process id of the supervisor; the compile process exits with it.
     pub parent: u32,
     pub log: LogOptions,
@@ -65,12 +67,13 @@ enum EngineName {
 }
 
 impl CompileConfig {
-    pub fn of(node: &Node, artifact: Digest, module: Option<ModuleSource>) -> Self {
+    pub fn of(node: &Node, artifact: Digest, module: Option<ModuleSource>, yields_to: Option<u32>) -> Self {
         Self {
             artifact,
             module,
             // Without another compilation, a deployment waits for this one.
             every_core: node.compiles.available_permits() + 1 == crate::compile_memory::compilers_max(),
+            yields_to,
             parent: std::process::id(),
             log: node.options.log.clone(),
         }
@@ -105,6 +108,9 @@ pub enum CompileOutput {
 pub fn run(config: &CompileConfig, mut inherited: InheritedDescriptors) -> anyhow::Result<ExitCode> {
     let code_file = File::from(inherited.fd(CODE_DESCRIPTOR)?);
     set_resource_limits()?;
+    if config.yields_to.is_some() {
+        rustix::process::nice(COMPILE_NICE)?;
+    }
     // If the kernel must kill a process of the node, then this one.
     let _ = fs::write("/proc/self/oom_score_adj", "1000");
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
@@ -175,8 +181,7 @@ fn set_resource_limits() -> rustix::io::Result<()> {
     let most = COMPILE_CPU_SECONDS_MAX;
     rustix::process::setrlimit(Resource::Cpu, Rlimit { current: Some(most), maximum: Some(most + COMPILE_CPU_GRACE_SECONDS) })?;
     set(Resource::Fsize, CODE_BYTES_MAX)?;
-    set(Resource::Core, 0)?;
-    rustix::process::nice(COMPILE_NICE).map(drop)
+    set(Resource::Core, 0)
 }
 
 #[cfg(test)]
@@ -186,7 +191,7 @@ mod tests {
     const MODULE: &[u8] = b"\0asm\x01\0\0\0";
 
     fn config(artifact: Digest) -> CompileConfig {
-        CompileConfig { artifact, module: None, every_core: false, parent: 1, log: LogOptions::default() }
+        CompileConfig { artifact, module: None, every_core: false, yields_to: None, parent: 1, log: LogOptions::default() }
     }
 
     fn compile_artifact(config: &CompileConfig, data: &Path) -> CompileOutput {

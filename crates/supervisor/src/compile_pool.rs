@@ -1,6 +1,8 @@
 //! The supervisor's end of the link to a worker. Sends the certificates first and after every change, and runs one
 //! compile process per core for the worker's requests.
 
+mod priority;
+
 use std::{io, process::Stdio, sync::Arc, time::Instant};
 
 use certificates::CertificateBundle;
@@ -39,13 +41,21 @@ struct WrittenCode {
     missing: Vec<ModuleSource>,
 }
 
+/// How a compile process ended.
+enum CompilerExit {
+    Output(CompileOutput),
+    Failed(ToWorker),
+    /// It was killed, because other programs left it almost no CPU time.
+    Starved,
+}
+
 /// Serves a worker until it closes its link. Dropping the future kills the compile processes.
-pub async fn serve(node: Arc<Node>, link: UnixStream, events: mpsc::Sender<ChildEvent>) -> io::Result<()> {
+pub async fn serve(node: Arc<Node>, worker_id: Option<u32>, link: UnixStream, events: mpsc::Sender<ChildEvent>) -> io::Result<()> {
     let (reader, writer) = link.into_split();
     let (out, outgoing) = mpsc::channel(LINES_WAITING_MAX);
     // A worker reads at all times, so the queue of outgoing lines always empties.
     tokio::select! {
-        ended = handle_messages(node, reader, &out, events) => ended,
+        ended = handle_messages(node, worker_id, reader, &out, events) => ended,
         written = write_lines(writer, outgoing) => written,
     }
 }
@@ -53,6 +63,7 @@ pub async fn serve(node: Arc<Node>, link: UnixStream, events: mpsc::Sender<Child
 /// Handles the worker's messages while the outgoing queue has room.
 async fn handle_messages(
     node: Arc<Node>,
+    worker_id: Option<u32>,
     reader: OwnedReadHalf,
     out: &mpsc::Sender<Vec<u8>>,
     events: mpsc::Sender<ChildEvent>,
@@ -101,7 +112,7 @@ async fn handle_messages(
                     }
                     ToSupervisor::Compile { digest } => {
                         let node = node.clone();
-                        compiles.spawn(async move { compile(&node, digest).await });
+                        compiles.spawn(async move { compile(&node, digest, worker_id).await });
                         continue;
                     }
                 }
@@ -130,7 +141,7 @@ async fn next_certificates(certificates: &mut Option<watch::Receiver<Arc<Certifi
     std::future::pending().await
 }
 
-async fn compile(node: &Node, digest: Digest) -> ToWorker {
+async fn compile(node: &Node, digest: Digest, worker_id: Option<u32>) -> ToWorker {
     let Ok(_permit) = node.compiles.acquire().await else {
         return failed(digest, Code::E0301, "the supervisor is stopping".into(), true);
     };
@@ -140,7 +151,7 @@ async fn compile(node: &Node, digest: Digest) -> ToWorker {
     }
     let start = Instant::now();
     let mut has_progress = false;
-    let compiled = tokio::time::timeout(COMPILE_WAIT_MAX, compile_parts(node, digest, &mut has_progress)).await;
+    let compiled = tokio::time::timeout(COMPILE_WAIT_MAX, compile_parts(node, digest, worker_id, &mut has_progress)).await;
     match compiled {
         Ok(Ok(())) => {
             let millis = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -155,17 +166,17 @@ async fn compile(node: &Node, digest: Digest) -> ToWorker {
 
 /// Compiles the component, and each of its missing modules in a process of its own. The component is stored last: the worker opens it
 /// as soon as it finds it.
-async fn compile_parts(node: &Node, artifact: Digest, has_progress: &mut bool) -> Result<(), ToWorker> {
-    let mut component = write_code(node, CompileConfig::of(node, artifact, None)).await?;
+async fn compile_parts(node: &Node, artifact: Digest, worker_id: Option<u32>, has_progress: &mut bool) -> Result<(), ToWorker> {
+    let mut component = write_code(node, CompileConfig::of(node, artifact, None, worker_id)).await?;
     for module in std::mem::take(&mut component.missing) {
-        compile_module(node, artifact, module).await?;
+        compile_module(node, artifact, module, component.config.yields_to).await?;
         *has_progress = true;
     }
     store_code(node, component).await
 }
 
 /// One compiler at a time for a module: an App and its Job arrive together, and lack the same ones.
-async fn compile_module(node: &Node, artifact: Digest, module: ModuleSource) -> Result<(), ToWorker> {
+async fn compile_module(node: &Node, artifact: Digest, module: ModuleSource, yields_to: Option<u32>) -> Result<(), ToWorker> {
     /// By the first byte of the digest.
     static TURNS: [Mutex<()>; 256] = [const { Mutex::const_new(()) }; 256];
     let ModuleSource { digest, kind, .. } = module;
@@ -174,7 +185,7 @@ async fn compile_module(node: &Node, artifact: Digest, module: ModuleSource) -> 
     if tokio::task::spawn_blocking(move || store.has_intact(&digest, kind)).await.expect("reading code does not panic") {
         return Ok(());
     }
-    store_code(node, write_code(node, CompileConfig::of(node, artifact, Some(module))).await?).await
+    store_code(node, write_code(node, CompileConfig::of(node, artifact, Some(module), yields_to)).await?).await
 }
 
 fn code_store_of(node: &Node) -> CodeStore {
@@ -182,16 +193,24 @@ fn code_store_of(node: &Node) -> CodeStore {
 }
 
 /// Runs one compile process. This is where its file gets the digest of its input, on which the process has no influence.
-async fn write_code(node: &Node, config: CompileConfig) -> Result<WrittenCode, ToWorker> {
+async fn write_code(node: &Node, mut config: CompileConfig) -> Result<WrittenCode, ToWorker> {
     let artifact = config.artifact;
-    let pending = code_store_of(node).begin(&config.digest()).map_err(|error| not_stored(artifact, error))?;
-    match run_child(node, &config, &pending).await {
-        Ok(Ok(CompileOutput::Compiled { kind, missing })) => Ok(WrittenCode { config, pending, kind, missing }),
-        Ok(Ok(CompileOutput::Failed { code, message, passing })) => {
-            Err(failed(artifact, Code::parse(&code).unwrap_or(Code::E0301), message, passing))
+    loop {
+        let pending = code_store_of(node).begin(&config.digest()).map_err(|error| not_stored(artifact, error))?;
+        match run_child(node, &config, &pending).await {
+            Ok(CompilerExit::Output(CompileOutput::Compiled { kind, missing })) => {
+                return Ok(WrittenCode { config, pending, kind, missing });
+            }
+            Ok(CompilerExit::Output(CompileOutput::Failed { code, message, passing })) => {
+                return Err(failed(artifact, Code::parse(&code).unwrap_or(Code::E0301), message, passing));
+            }
+            Ok(CompilerExit::Failed(failure)) => return Err(failure),
+            Ok(CompilerExit::Starved) => {
+                tracing::info!(artifact = %artifact.short(), "other programs keep the machine busy; restarting the compiler at normal priority");
+                config.yields_to = None;
+            }
+            Err(error) => return Err(failed(artifact, Code::E0301, format!("starting the compiler: {error}"), true)),
         }
-        Ok(Err(failure)) => Err(failure),
-        Err(error) => Err(failed(artifact, Code::E0301, format!("starting the compiler: {error}"), true)),
     }
 }
 
@@ -211,7 +230,7 @@ fn not_stored(artifact: Digest, error: CodeStoreError) -> ToWorker {
 }
 
 /// The output of a compile process, or why it has none.
-async fn run_child(node: &Node, config: &CompileConfig, pending: &PendingCode) -> io::Result<Result<CompileOutput, ToWorker>> {
+async fn run_child(node: &Node, config: &CompileConfig, pending: &PendingCode) -> io::Result<CompilerExit> {
     let digest = config.artifact;
     let mut lent = PassedDescriptors::default();
     lent.add(CODE_DESCRIPTOR, pending.file())?;
@@ -225,13 +244,14 @@ async fn run_child(node: &Node, config: &CompileConfig, pending: &PendingCode) -
         said = async { tokio::join!(read_output(out), read_output(err)) } => said,
         bytes = crate::compile_memory::until_starved(process) => {
             let message = format!("the node has no memory left for the compiler, which had {} MiB and needs more", bytes >> 20);
-            return Ok(Err(failed(digest, Code::E0315, message, true)));
+            return Ok(CompilerExit::Failed(failed(digest, Code::E0315, message, true)));
         }
+        () = priority::until_starved_of_cpu(process.as_raw_pid().cast_unsigned(), config.yields_to) => return Ok(CompilerExit::Starved),
     };
     let status = child.wait().await?;
-    Ok(serde_json::from_str(output.trim()).map_err(|_| {
+    Ok(serde_json::from_str(output.trim()).map(CompilerExit::Output).unwrap_or_else(|_| {
         tracing::warn!(artifact = %digest, status = %status, words = errors, "a compile process exited without a result");
-        explain_exit(digest, status)
+        CompilerExit::Failed(explain_exit(digest, status))
     }))
 }
 

@@ -227,7 +227,7 @@ async fn run_once(
         ChildRole::Worker => {
             let _priority = AbortOnDropHandle::new(tokio::spawn(exit_watch::raise_priority_on_exit(exit_notice, process.id())));
             let _files = AbortOnDropHandle::new(tokio::spawn(files.stop_worker_on_change(stop.clone(), life_min)));
-            let serve = compile_pool::serve(node.clone(), link, events.clone());
+            let serve = compile_pool::serve(node.clone(), process.id(), link, events.clone());
             let end = child::wait(&mut process, role, &watchdog, stop);
             let secrets = node.secrets.receive_all(&secrets_socket);
             let serve = async {
