@@ -1,5 +1,6 @@
 //! Messages between control plane and worker, over `control.sock` on one node and over the network between nodes.
 
+mod query;
 mod report;
 
 use std::{collections::BTreeMap, fmt};
@@ -8,6 +9,7 @@ use model::{
     app::{Https, Resources, Reuse},
     egress::Egress,
     health::Health,
+    history::TimelineId,
     id::{AppId, ComponentId, Digest, Generation, Index, Name, NodeId, PlacementId, RevisionNumber},
     policy::RoutePolicy,
     quantity::{Bytes, Millis},
@@ -16,7 +18,7 @@ use model::{
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-pub use self::report::*;
+pub use self::{query::*, report::*};
 
 /// `GET`, NDJSON of [`AssignmentPart`]: the complete assignment, or the changes since an [`AssignmentPosition`]; then changes.
 pub const ASSIGNMENTS_PATH: &str = "/node/v1/assignments";
@@ -44,7 +46,7 @@ pub const ARTIFACTS_PATH: &str = "/node/v1/artifacts";
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AssignmentPart<App = AssignedApp> {
-    /// The log index of the state it was derived from. Only increases.
+    /// The log index of the state it was derived from. Only increases within one history.
     pub generation: Generation,
     /// The node.
     pub node: NodeId,
@@ -99,6 +101,9 @@ pub struct AssignedCluster {
     /// The cluster cannot return to release 0.2 any more, so a node may write files that 0.2 refuses.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allows_journals: bool,
+    /// The timeline that the generation of the assignment belongs to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeline: Option<TimelineId>,
 }
 
 /// The part of an app that one worker needs.
@@ -278,7 +283,7 @@ impl From<Assignment> for AssignmentPart {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Assignment {
-    /// The log index of the state it was derived from. Only increases.
+    /// The log index of the state it was derived from. Only increases within one history.
     pub generation: Generation,
     /// The node.
     pub node: NodeId,

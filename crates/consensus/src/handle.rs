@@ -1,6 +1,6 @@
 //! [`Consensus`]: the handle to one member of a Raft group.
 
-use std::{io, marker::PhantomData, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -23,8 +23,11 @@ use crate::{
 #[derive(Clone)]
 pub struct Consensus<M: StateMachine> {
     pub(crate) member: Arc<dyn AnyMember>,
-    machine: PhantomData<fn() -> M>,
+    rewrite: Option<Rewrite<M>>,
 }
+
+/// See [`Consensus::with_rewrite`].
+type Rewrite<M> = Arc<dyn Fn(&M, <M as StateMachine>::Command) -> <M as StateMachine>::Command + Send + Sync>;
 
 impl<M: StateMachine> Consensus<M> {
     /// Opens the log on disk, restores the state from `machine` (the empty state), and joins the group on a dedicated
@@ -43,7 +46,7 @@ impl<M: StateMachine> Consensus<M> {
         network: Arc<dyn Network>,
     ) -> Result<Self, OpenError> {
         let member = start_on_thread(MemberParts { identity, tuning, storage, machine: Box::new(machine), network })?;
-        Ok(Self { member, machine: PhantomData })
+        Ok(Self { member, rewrite: None })
     }
 
     /// Like [`Self::open_with`], in the caller's tokio runtime.
@@ -67,7 +70,14 @@ impl<M: StateMachine> Consensus<M> {
         network: Arc<dyn Network>,
     ) -> Result<Self, OpenError> {
         let member = runtime.start(MemberParts { identity, tuning, storage, machine: Box::new(machine), network }).await?;
-        Ok(Self { member, machine: PhantomData })
+        Ok(Self { member, rewrite: None })
+    }
+
+    /// This handle and its clones pass each proposed command through `rewrite`, with the current state.
+    #[must_use]
+    pub fn with_rewrite(mut self, rewrite: impl Fn(&M, M::Command) -> M::Command + Send + Sync + 'static) -> Self {
+        self.rewrite = Some(Arc::new(rewrite));
+        self
     }
 
     /// Replicates and applies `command`. On return a majority has it on disk, and [`Self::state`] shows it at the
@@ -91,7 +101,11 @@ impl<M: StateMachine> Consensus<M> {
 
     /// Encodes in the caller's task, so that the consensus thread only writes.
     async fn write(&self, commands: Vec<M::Command>, under: Option<Leadership>) -> Result<Vec<(u64, M::Response)>, ProposeError> {
-        let commands = commands.into_iter().map(|command| encode(&command)).collect::<Result<_, _>>()?;
+        let encoded = |command: M::Command| match &self.rewrite {
+            Some(rewrite) => encode(&rewrite(&self.state(), command)),
+            None => encode(&command),
+        };
+        let commands = commands.into_iter().map(encoded).collect::<Result<_, _>>()?;
         let responses = self.member.write(commands, under).await?;
         Ok(responses.into_iter().map(|(index, response)| (index, downcast_response::<M>(response))).collect())
     }

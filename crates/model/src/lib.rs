@@ -17,6 +17,7 @@ pub mod egress;
 pub mod frozen;
 pub mod gate;
 pub mod health;
+pub mod history;
 pub mod id;
 pub mod job;
 pub mod kinds;

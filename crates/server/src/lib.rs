@@ -286,10 +286,7 @@ async fn start(
     let member = Arc::new(StorageMember::new(replica.clone(), peers.clone(), apps.clone(), Databases::new(cluster_key.clone())));
     let stores = Arc::new(StoreService { member, metrics: metrics.clone() });
     let store_client = stores.client();
-    let assignments = Arc::new(AssignmentStreams::new(
-        replica.clone(),
-        Sources { apps: apps.clone(), cluster_key: cluster_key.clone(), artifacts: artifacts.clone() },
-    ));
+    let sources = Sources { apps: apps.clone(), cluster_key: cluster_key.clone(), artifacts: artifacts.clone() };
     let context = Arc::new(ServerContext {
         started,
         identity,
@@ -302,7 +299,7 @@ async fn start(
         loads: Arc::new(LoadForwarder::new(replica.clone(), live.clone(), peers.clone(), metrics.clone())),
         report_fanout: Arc::new(ReportFanout::new(replica.clone(), peers.clone())),
         remote_workers: remote_workers::RemoteWorkerCount::default(),
-        assignments,
+        assignments: Arc::new(AssignmentStreams::new(replica.clone(), sources)),
         downloads: downloads::Downloads::default(),
         upload_slots: TokenSlots::new(artifacts::limits::UPLOADS_MAX),
         stream_slots: TokenSlots::new(listener::limits::STREAMS_MAX),
@@ -341,7 +338,9 @@ async fn open_log(settings: &Settings, peers: Arc<Peers>) -> Result<(Option<Inde
     let opened = tokio::task::spawn_blocking(move || {
         let unreadable = |source| RunError::Io { attempt: "check for a diverged state".to_owned(), source };
         let diverged_at = divergence::rewind_diverged_log(&settings).map_err(unreadable)?;
-        Ok::<_, RunError>((diverged_at, Consensus::open(config, ReplicatedState::default(), network)?))
+        let consensus = Consensus::open(config, ReplicatedState::default(), network)?;
+        let timeline = model::history::TimelineId(u64::from_le_bytes(transport::random()));
+        Ok::<_, RunError>((diverged_at, consensus.with_rewrite(move |state, command| state.0.on_timeline(timeline, command))))
     });
     opened.await.expect("opening the log does not panic")
 }

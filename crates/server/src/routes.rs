@@ -30,8 +30,8 @@ use crate::{
     extract::JsonResponse,
     forward,
     handlers::{
-        apply, apps, artifacts, authority, capacity, cluster, events, health, jobs, join, logs, members, metrics, node, nodes, peer,
-        queues, rate, snapshot, storage_protocol, stores, tokens, top, traffic, triggers, unknown_data, values, votes, watch, why,
+        apply, apps, artifacts, authority, capacity, cluster, events, health, history, jobs, join, logs, members, metrics, node, nodes,
+        peer, queues, rate, snapshot, storage_protocol, stores, tokens, top, traffic, triggers, unknown_data, values, votes, watch, why,
     },
     listener::limits::ANONYMOUS_BODY_BYTES_MAX,
 };
@@ -400,6 +400,7 @@ fn peer_endpoints() -> Vec<Endpoint> {
         Endpoint::new(Method::POST, LOADS_PATH, "Forwarded load reports", post(peer::loads)),
         Endpoint::new(Method::POST, MEMBER_PATH, "Changed facts of a node", post(peer::member)),
         Endpoint::new(Method::POST, bootstrap::founding::discovery::PATH, "The addresses of the servers", post(peer::addresses)),
+        Endpoint::new(Method::POST, history::PATH, "Whether the leader's log has a position", post(history::contains)),
         Endpoint::new(Method::POST, ATTEST_PATH, "The state hash of a member", post(peer::report_state_hash)),
         Endpoint::new(Method::GET, ARTIFACT, "An artifact's bytes", get(artifacts::send_to_server)),
         Endpoint::new(Method::POST, ARTIFACT, "Fetch an artifact from the caller", post(artifacts::fetch)),

@@ -147,3 +147,6 @@ pub const RECENT_RUN_MILLIS: u64 = 60_000;
 
 /// Kept runs of one Job that are recent.
 pub const RECENT_RUNS_KEPT: usize = 64;
+
+/// Kept timelines, 16 KB. A worker that has missed more changes of the leader discards its assignment and receives a new one.
+pub const TIMELINES_MAX: usize = 1_000;

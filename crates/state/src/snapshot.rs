@@ -109,6 +109,7 @@ impl State {
                     .filter(|row| !row.bookings.is_empty())
                     .map(|row| RecordV1::Bookings(row.app.clone(), row.number, row.bookings.clone())),
             )
+            .chain((!self.timelines.is_empty()).then(|| RecordV1::Timelines(self.timelines.to_vec())))
     }
 
     fn job_notes(&self) -> impl Iterator<Item = RecordV1<'_>> + Send {

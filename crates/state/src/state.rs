@@ -17,7 +17,7 @@ use crate::{
     record::{
         AcmeFailure, ApiTokenRecord, AppRecord, AuditEntry, Authorities, ClusterRecord, ClusterSettings, ConfigRecord, JobRecord,
         JoinTokenRecord, Ledger, NamespaceRecord, NodeRecord, Placement, QueueRecord, Revision, SecretRecord, StorageGroup, StoreRecord,
-        Timer,
+        Timeline, Timer,
     },
     reported_hashes::ReportedHashes,
     ring_buffer::RingBuffer,
@@ -57,6 +57,8 @@ pub struct State {
     pub(crate) acme_failures: RedBlackTreeMapSync<String, AcmeFailure>,
     pub(crate) timers: RedBlackTreeMapSync<TimerId, Timer>,
     pub(crate) jobs: RedBlackTreeMapSync<AppId, JobRecord>,
+    /// Oldest first.
+    pub(crate) timelines: Arc<Vec<Timeline>>,
     pub(crate) indexes: Indexes,
     pub(crate) watch_cache: WatchCache,
     /// Set by [`State::dry_run`]. Neither hashed nor part of a snapshot.
@@ -100,6 +102,7 @@ impl State {
             acme_failures: RedBlackTreeMapSync::new_sync(),
             timers: RedBlackTreeMapSync::new_sync(),
             jobs: RedBlackTreeMapSync::new_sync(),
+            timelines: Arc::default(),
             indexes: Indexes::empty(),
             watch_cache: WatchCache::since(Index(0)),
             is_dry_run: false,

@@ -194,7 +194,7 @@ where
     tokio::join!(gateway_connections.wait_until_closed(), consumers_ended.cancelled(), cron.finish(), job_tasks.finish());
     tasks.shutdown().await;
     Tracing::end(tracing).await;
-    result
+    worker.finish(result)
 }
 
 fn register_programs<E: Engine<Program: RequestHandler>>(registry: &mut Registry, programs: Programs<E>) -> Arc<Programs<E>> {
@@ -268,6 +268,15 @@ impl<E: Engine> Worker<E> {
         self.gateway.set_node(node);
         tasks.spawn(requests::rate_sharing::run(self.gateway.clone(), self.control_plane.clone(), endpoints.clone()));
         (endpoints, health)
+    }
+
+    /// The result of the worker after its tasks have ended with `result`. Leaves nothing of a lost history to the next worker.
+    fn finish(&self, result: Result<(), RunError>) -> Result<(), RunError> {
+        if !self.control_plane.history_lost().is_cancelled() {
+            return result;
+        }
+        self.identity.rewind_members();
+        assignment::history::delete_saved_state(&self.directories)
     }
 
     fn mesh_api(
@@ -345,6 +354,7 @@ impl<E: Engine> Worker<E> {
         let previous_secrets = start_secret_handoff(handoff, saved_secrets.subscribe(), tasks);
         let saved = assignment::persistence::load_or_log(&self.directories.assignment());
         let is_resuming = saved.is_some();
+        let held = assignment::history::HeldPosition::new(saved.as_ref(), saved_assignment.subscribe());
 
         let busy = BusyInstances::default();
         let agent = Agent {
@@ -367,7 +377,9 @@ impl<E: Engine> Worker<E> {
         let connect = watch::Sender::new(false);
         let connected = connect.subscribe();
         let control_plane = self.control_plane.clone();
-        tasks.spawn(async move { control_plane.stream_assignments(offer, connect).await });
+        tasks.spawn(async move { control_plane.stream_assignments(offer, connect, held).await });
+        // The end of a task drains and ends the worker.
+        tasks.spawn(self.control_plane.history_lost().cancelled_owned());
         tasks.spawn(self.control_plane.clone().move_when_asked());
         tasks.spawn(self.control_plane.clone().stay_near());
         let control_plane = self.control_plane.clone();

@@ -77,8 +77,17 @@ impl WorkerIdentity {
 
     /// Writes the known nodes to disk for the next start. Blocks.
     pub fn save_members(&self) {
+        self.write_members(&self.known.current());
+    }
+
+    /// Saves the known nodes without the index of a lost history, below which new nodes would count as removed. Blocks.
+    pub fn rewind_members(&self) {
+        self.write_members(&MemberList { complete_to: self.identity().node, keys: self.known.current().keys.clone() });
+    }
+
+    fn write_members(&self, members: &MemberList) {
         let path = self.directories.identity().join(MEMBERS_FILE);
-        if let Err(error) = self.known.current().write(&path) {
+        if let Err(error) = members.write(&path) {
             tracing::warn!(error = chain(&error), "cannot save the list of nodes");
         }
     }

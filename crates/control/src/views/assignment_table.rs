@@ -165,6 +165,7 @@ impl AssignmentTable {
             trusted_proxies: state.cluster_spec().trusted_proxies,
             acme_thumbprint: state.acme_account().map(|account| account.thumbprint.clone()),
             allows_journals: state.has_schema(JOURNAL_SCHEMA),
+            timeline: state.position().timeline,
         });
         let mut is_shared = std::mem::replace(&mut self.snapshot.cluster, cluster.clone()) != cluster;
         let earlier = std::mem::replace(&mut self.snapshot.state, state.clone());

@@ -10,6 +10,7 @@ mod change_order;
 pub mod endpoints;
 mod failed_auth;
 pub mod gauges;
+pub mod history;
 pub mod jobs;
 pub mod live_reports;
 pub mod liveness;

@@ -9,6 +9,7 @@ pub(crate) mod cluster;
 mod data_warnings;
 pub(crate) mod events;
 pub(crate) mod health;
+pub(crate) mod history;
 pub(crate) mod jobs;
 pub(crate) mod join;
 pub(crate) mod logs;

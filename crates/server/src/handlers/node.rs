@@ -9,7 +9,7 @@ use std::{
 use api::{
     endpoints::EndpointsQuery,
     load::{ComponentLoad, LoadReport},
-    node::{AssignmentPosition, KnownServer, RemoteWorkers, Report, ReportAnswer},
+    node::{AssignmentPosition, KnownServer, RemoteWorkers, Report, ReportAnswer, WorkerQuery},
     peer::{Certified, NodeRole, RenewRequest},
 };
 use axum::{Extension, body::Body, extract::State, http::StatusCode, response::Response};
@@ -17,7 +17,8 @@ use control::views::liveness::{Role, Via, pace_of};
 use futures_util::StreamExt;
 use model::{
     Code,
-    id::{Digest, NodeId},
+    history::LogPosition,
+    id::{Digest, Index, NodeId},
 };
 use scheduler::ObservedState;
 use state::{NodeRecord, Placement};
@@ -27,7 +28,7 @@ use crate::{
     certificates, clock,
     context::ServerContext,
     extract::{Json, JsonResponse, Query},
-    handlers::peer,
+    handlers::{history, peer},
     limits::{LOAD_FIGURE_MAX, REPORTED_PLACEMENTS_MAX, TAKES_WORKERS_AFTER},
     liveness, quorum_contact,
     remote_workers::ClusterSize,
@@ -42,7 +43,11 @@ pub(crate) async fn assignments(
     State(context): State<Arc<ServerContext>>,
     Extension(Worker(node)): Extension<Worker>,
     Query(position): Query<AssignmentPosition>,
+    Query(worker): Query<WorkerQuery>,
 ) -> Result<Response, ApiError> {
+    let resumed = position.since.map(|since| LogPosition { timeline: None, index: Index(since.0) });
+    // First, because the node itself may have joined in a lost history.
+    history::check(&context, node, worker.position().or(resumed)).await?;
     check_stream(&context, node)?;
     let counted = (node != context.replica.node).then(|| context.remote_workers.count(node));
     let response = context.assignments.stream(node, position, counted);
@@ -55,6 +60,10 @@ pub(crate) async fn endpoints(
     Query(EndpointsQuery { since }): Query<EndpointsQuery>,
 ) -> Result<Response, ApiError> {
     check_stream(&context, node)?;
+    if let Some(index) = since {
+        // The table can be ahead of the assignment. It needs no timeline, because a checksum covers resumed changes.
+        history::check(&context, node, Some(LogPosition { timeline: None, index })).await?;
+    }
     let response = context.endpoints.stream(node, since);
     Ok(while_in_contact(context, node, response))
 }
@@ -136,6 +145,7 @@ pub(crate) async fn load(
 pub(crate) async fn report(
     State(context): State<Arc<ServerContext>>,
     Extension(Worker(node)): Extension<Worker>,
+    Query(worker): Query<WorkerQuery>,
     Json(report): Json<Report>,
 ) -> Result<JsonResponse<ReportAnswer>, ApiError> {
     if report.node != node {
@@ -144,6 +154,10 @@ pub(crate) async fn report(
     }
     if report.placements.len() > REPORTED_PLACEMENTS_MAX {
         return Err(ApiError::new(Code::E0405, format!("a report has more than {REPORTED_PLACEMENTS_MAX} placements"), ""));
+    }
+    if let Some(held) = worker.position() {
+        // In another history the same ids stand for other placements.
+        history::check(&context, node, Some(held)).await?;
     }
     let leaves = report.leaving;
     let contact = quorum_contact::require_contact(&context);

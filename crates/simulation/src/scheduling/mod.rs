@@ -11,6 +11,7 @@ mod control_plane;
 mod events;
 mod faults;
 mod gateway;
+mod history;
 mod jobs;
 mod machines;
 mod manifests;
@@ -25,6 +26,7 @@ mod world;
 pub use self::{
     bug::SchedulingBug,
     faults::{instances_of_a_suspect, nodes_crashed_by_one_app, run_with_faults},
+    history::{HistoryBug, HistoryOutcome, run_with_lost_history},
     jobs::{JobsOutcome, run_with_jobs, run_with_quota},
     machines::{MachinesOutcome, run_with_machines},
     regions::run_with_regions,

@@ -1,6 +1,7 @@
 //! Groups of three and five members under all faults lose no acknowledged write and converge. Each seed can be rerun
 //! alone.
 
+mod history;
 mod injected_bugs;
 mod scheduling;
 mod watch_bugs;

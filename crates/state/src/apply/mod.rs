@@ -16,6 +16,7 @@ mod recovery;
 mod release;
 mod scale;
 mod stores;
+mod timelines;
 mod tokens;
 mod user_command;
 mod worker_reports;
@@ -36,15 +37,26 @@ use crate::{
 };
 
 impl State {
-    /// Applies the entry at `index`. A refused command changes only the index and, for a user request, the audit log.
+    /// Applies the entry at `index`. A refused command changes only the index, the timeline and, for a user request, the audit log.
     ///
     /// # Panics
     /// If `index` does not grow: the log was replayed wrongly, and this server would diverge from the others.
     pub fn apply(&mut self, index: Index, command: &Command) -> Result<Applied, Refused> {
         assert!(index > self.index, "entry {index} comes after entry {}", self.index);
-        self.index = index;
+        let previous = std::mem::replace(&mut self.index, index);
         let Command::V1(command) = command;
-        let applied = match command {
+        let applied = self.apply_command(previous, command);
+        self.publish_changes();
+        applied
+    }
+
+    /// `previous` is the index of the command before this one.
+    fn apply_command(&mut self, previous: Index, command: &CommandV1) -> Result<Applied, Refused> {
+        match command {
+            CommandV1::OnTimeline(timeline, command) => {
+                self.begin_timeline(*timeline, previous);
+                self.apply_command(previous, command)
+            }
             CommandV1::FoundCluster(found) => self.found_cluster(found),
             CommandV1::Join(join) => {
                 let applied = self.join(join);
@@ -81,9 +93,7 @@ impl State {
             CommandV1::ClockStep(step) => Ok(self.follow_clock(step)),
             CommandV1::Acme(step) => Ok(self.record_acme(step)),
             CommandV1::StorageGroup(step) => Ok(self.advance_storage_group(*step)),
-        };
-        self.publish_changes();
-        applied
+        }
     }
 
     /// Keeps the state hash of a server at a past checkpoint.

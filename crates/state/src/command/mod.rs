@@ -23,6 +23,7 @@ mod values;
 
 use model::{
     cron::TimerId,
+    history::TimelineId,
     id::{AppId, Timestamp, TokenId},
 };
 use serde::{Deserialize, Serialize};
@@ -130,6 +131,9 @@ pub const STANDBY_KEYS_SCHEMA: u32 = 16;
 /// Workers append changes to their files. Below it they write them whole, as release 0.2 reads them.
 pub const JOURNAL_SCHEMA: u32 = 16;
 
+/// The first schema in which leaders record their timelines.
+pub const TIMELINE_SCHEMA: u32 = 17;
+
 /// The first schema in which the leader corrects running durations after a step of its clock.
 pub const CLOCK_STEP_SCHEMA: u32 = 17;
 
@@ -183,6 +187,8 @@ pub enum CommandV1 {
     UpdateLedger(UpdateLedger),
     /// Written by the leader from schema 16 on.
     DataEvent(DataEvent),
+    /// The first command of a leader, which begins its timeline. Written from schema 17 on.
+    OnTimeline(TimelineId, Box<CommandV1>),
     /// Written by the leader from schema 17 on.
     ClockStep(ClockStep),
 }

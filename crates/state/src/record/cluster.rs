@@ -1,7 +1,8 @@
-//! Records of the Cluster object and of failed orders of certificates.
+//! Records of the Cluster object, of timelines and of failed orders of certificates.
 
 use model::{
     cluster::ClusterSpec,
+    history::TimelineId,
     id::{Index, Timestamp},
 };
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,14 @@ pub struct AcmeFailure {
     pub count: u32,
     /// What the issuer said.
     pub message: String,
+}
+
+/// Consecutive log entries that one server process has written. They end where the next timeline begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Timeline {
+    pub id: TimelineId,
+    /// The index of the last command before this timeline.
+    pub after: Index,
 }
 
 impl ClusterSettings {

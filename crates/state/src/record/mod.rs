@@ -17,7 +17,7 @@ pub use self::{
     apps::{AppRecord, Placement, Revision, Rollout, Unserved},
     audit::{AuditEntry, AuditOutcome, IdempotencyRecord},
     authority::{Authorities, AuthorityRotation, RetiredAuthority},
-    cluster::{AcmeFailure, ClusterSettings},
+    cluster::{AcmeFailure, ClusterSettings, Timeline},
     cron::{CronRun, RunPhase, Timer},
     jobs::{Binding, JobRecord, OutputRecord, Run, RunCause, Slot},
     nodes::{ClusterRecord, FOUNDER, NodeRecord},

@@ -15,7 +15,7 @@ use crate::{
     record::{
         AcmeFailure, ApiTokenRecord, AppRecord, AuditEntry, Authorities, ClusterRecord, ClusterSettings, ConfigRecord, IdempotencyRecord,
         JobRecord, JoinTokenRecord, Ledger, NamespaceRecord, NodeRecord, OutputRecord, Placement, ProviderRecord, QueueRecord, Release,
-        Revision, SecretRecord, StorageGroup, StoreRecord, Timer, Unserved,
+        Revision, SecretRecord, StorageGroup, StoreRecord, Timeline, Timer, Unserved,
     },
 };
 
@@ -78,6 +78,8 @@ pub(super) enum RecordV1<'a> {
     JobNotes(AppId, Option<RevisionNumber>, BTreeMap<u64, OutputRecord>),
     /// Only of revisions that have some.
     Bookings(AppId, RevisionNumber, BTreeMap<Name, u64>),
+    /// Only from schema 17 on.
+    Timelines(Vec<Timeline>),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -126,6 +128,7 @@ pub(super) fn rank(record: &RecordV1<'_>) -> u8 {
         RecordV1::Ledger(_) => 33,
         RecordV1::JobNotes(..) => 34,
         RecordV1::Bookings(..) => 35,
+        RecordV1::Timelines(_) => 36,
         RecordV1::End(_) => u8::MAX,
     }
 }

@@ -102,6 +102,7 @@ impl SnapshotRestore {
             RecordV1::Store(row) => load(&mut state.stores, row),
             RecordV1::Queue(row) => load(&mut state.queues, row),
             RecordV1::StorageGroup(group) => state.storage_group.replace(group).is_some(),
+            RecordV1::Timelines(timelines) => !std::mem::replace(&mut state.timelines, Arc::new(timelines)).is_empty(),
             RecordV1::Drill => std::mem::replace(&mut state.is_drill, true),
             RecordV1::Settings(settings) => state.settings.replace(Arc::new(settings.into_owned())).is_some(),
             RecordV1::AcmeAccount(account) => state.acme_account.replace(Arc::new(account.into_owned())).is_some(),

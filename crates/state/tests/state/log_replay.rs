@@ -15,7 +15,7 @@ use test_support::{
 use crate::{plausible_commands::Generator, support};
 
 /// Variants that no release has written yet, in alphabetical order.
-const UNRELEASED: &[&str] = &["CommandV1::ClockStep"];
+const UNRELEASED: &[&str] = &["CommandV1::ClockStep", "CommandV1::OnTimeline"];
 
 /// Commands between two restarts from a snapshot.
 const SNAPSHOT_INTERVAL: usize = 30;
@@ -70,7 +70,7 @@ fn had_effect(applied: &Applied) -> bool {
 
 fn count(coverage: &mut Coverage, command: &CommandV1) {
     cover!(coverage, command, CommandV1: FoundCluster Join Replace UpdateNode User ApplyPlan UpdateStatus RecordEvents ReportStateHash
-        Recover ConfirmAuthority StorageGroup Restore Acme AdvanceTimer AdvanceJobs UpdateStatuses UpdateLedger DataEvent ClockStep);
+        Recover ConfirmAuthority StorageGroup Restore Acme AdvanceTimer AdvanceJobs UpdateStatuses UpdateLedger DataEvent OnTimeline ClockStep);
     match command {
         CommandV1::User(user) => {
             cover!(coverage, user.change, Change: Deploy Undo DeleteApp CreateJoinToken RevokeJoinToken CreateApiToken RevokeApiToken

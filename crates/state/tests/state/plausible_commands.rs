@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, fmt::Debug};
 use model::{
     cron::TimerId,
     frozen::ScaleV1,
+    history::TimelineId,
     id::{Index, InstanceId, Name, NodeId, Timestamp},
     job::TaskFailure,
 };
@@ -39,6 +40,7 @@ impl Generator<'_> {
             88..93 => self.cluster_change()?,
             93..95 => return self.ledger_command(),
             95 => return Some(CommandV1::ClockStep(ClockStep { at, millis: self.pick([-60_000, 60_000])?, unnoticed_millis: 500 })),
+            96 => return Some(CommandV1::OnTimeline(TimelineId(self.sample(0..3_u64)), Box::new(self.leader_command()?))),
             _ => self.sample(random_commands::change()),
         };
         Some(self.request(change))

@@ -5,6 +5,7 @@ pub(crate) mod busy_instances;
 pub(crate) mod change_log;
 pub(crate) mod counts;
 pub(crate) mod endpoints;
+pub(crate) mod history;
 pub(crate) mod journal;
 pub(crate) mod next_step;
 pub(crate) mod persistence;

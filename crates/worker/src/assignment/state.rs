@@ -7,7 +7,10 @@ use api::node::{
     AssignedApp, AssignedCluster, AssignedPlacement, AssignedProgram, AssignedRelease, AssignedRoute, AssignmentPart, Report,
     ReportedPlacement, Wanted,
 };
-use model::id::{AppId, ComponentId, Digest, Generation, NodeId, PlacementId, RevisionNumber};
+use model::{
+    history::LogPosition,
+    id::{AppId, ComponentId, Digest, Generation, Index, NodeId, PlacementId, RevisionNumber},
+};
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use crate::assignment::{
@@ -132,6 +135,11 @@ impl AssignmentState {
     /// The current generation; 0 before the first assignment.
     pub fn generation(&self) -> Generation {
         self.generation
+    }
+
+    /// The log entry that the assignment was derived from.
+    pub fn position(&self) -> LogPosition {
+        LogPosition { timeline: self.cluster.timeline, index: Index(self.generation.0) }
     }
 
     /// The last generation that has changed an app with programs on this node.

@@ -22,7 +22,7 @@ use std::{
 
 use api::{
     limits::{ARTIFACT_BYTES_MAX, JSON_BYTES_MAX},
-    node::{AssignmentPart, AssignmentParts, AssignmentPosition, RENEW_PATH},
+    node::{AssignmentPart, AssignmentParts, AssignmentPosition, HISTORY_LOST, RENEW_PATH, WorkerQuery},
     pace::Pace,
     peer::{Certified, RenewRequest},
     rate::{RATE_PATH, RateLevels, RateReport},
@@ -39,10 +39,11 @@ use tokio::{
     sync::{mpsc, oneshot, watch},
     time::timeout,
 };
+use tokio_util::sync::CancellationToken;
 use transport::Dialer;
 
 use crate::{
-    assignment::endpoints::Endpoints,
+    assignment::{endpoints::Endpoints, history::HeldPosition},
     backoff::Backoff,
     control_plane::{
         connection::{ControlPlaneResponse, ControlPlaneTransport, ServerHandle},
@@ -119,6 +120,7 @@ pub struct ControlPlaneClient {
     peers: watch::Sender<Vec<Server>>,
     /// The last request to move: the number of workers that the next server must be below.
     moves: watch::Sender<Option<u32>>,
+    history_lost: CancellationToken,
 }
 
 /// Whether the node is about to stop, and waits until other nodes have replaced its instances.
@@ -154,11 +156,17 @@ impl ControlPlaneClient {
             endpoints,
             peers: watch::Sender::default(),
             moves: watch::Sender::default(),
+            history_lost: CancellationToken::new(),
         }
     }
 
     pub fn transport(&self) -> &ControlPlaneTransport {
         &self.transport
+    }
+
+    /// Cancelled when the leader has confirmed that the cluster has lost log entries that this worker has followed.
+    pub fn history_lost(&self) -> CancellationToken {
+        self.history_lost.clone()
     }
 
     /// Connects to servers.
@@ -224,12 +232,12 @@ impl ControlPlaneClient {
 
     /// Forwards every assignment to `offers` and reconnects for ever; ends when the receiver is gone. `connected` shows
     /// whether a stream is open.
-    pub async fn stream_assignments(&self, offers: mpsc::Sender<AssignmentOffer>, connected: watch::Sender<bool>) {
+    pub async fn stream_assignments(&self, offers: mpsc::Sender<AssignmentOffer>, connected: watch::Sender<bool>, held: HeldPosition) {
         let mut backoff = Backoff::default();
         // Not from the disk: a new process needs the secrets of a complete assignment.
         let mut position = AssignmentPosition::default();
         while !offers.is_closed() {
-            let ended = self.stream_once(&offers, &connected, &mut position, &mut backoff).await;
+            let ended = self.stream_once(&offers, &connected, &held, &mut position, &mut backoff).await;
             if !matches!(ended, Ok(StreamEnd::Moved)) && connected.send_replace(false) {
                 tracing::warn!(
                     error = ended.err().map(tracing::field::display),
@@ -246,10 +254,12 @@ impl ControlPlaneClient {
         &self,
         offers: &mpsc::Sender<AssignmentOffer>,
         connected: &watch::Sender<bool>,
+        held: &HeldPosition,
         position: &mut AssignmentPosition,
         backoff: &mut Backoff,
     ) -> Result<StreamEnd, ControlPlaneError> {
-        let (lines, server) = self.open_stream(STREAM, &position.path()).await?;
+        let path = WorkerQuery::new(held.resuming_at(position)).append_to(&position.path());
+        let (lines, server) = self.open_stream(STREAM, &path).await?;
         connected.send_replace(true);
         let mut progress = StreamProgress::Nothing;
         let Some(ended) = server.while_followed(forward_parts(lines, offers, &mut progress, position, backoff)).await else {
@@ -264,6 +274,10 @@ impl ControlPlaneClient {
     /// Opens a stream of JSON lines, named `what` in errors; also returns the server that sends it.
     pub async fn open_stream(&self, what: &str, path: &str) -> Result<(JsonLines<Incoming>, ServerHandle), ControlPlaneError> {
         let answer = self.request(Method::GET, path, Bytes::new()).await?;
+        if answer.response.status() == HISTORY_LOST && !self.history_lost.is_cancelled() {
+            tracing::warn!("the cluster has returned to an older state; the worker restarts with a new assignment");
+            self.history_lost.cancel();
+        }
         let body = expect_success(what, answer.response).await?.into_body();
         Ok((JsonLines::new(body), answer.server))
     }

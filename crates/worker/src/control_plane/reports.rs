@@ -1,7 +1,7 @@
 //! Sends the reports of the worker, and takes what their answers say about the cluster.
 
 use api::{
-    node::{REPORT_PATH, Report, ReportAnswer},
+    node::{REPORT_PATH, Report, ReportAnswer, WorkerQuery},
     pace::Pace,
     peer::Introduction,
 };
@@ -59,6 +59,7 @@ impl ControlPlaneClient {
             });
             let own = current.assignment.own_generation();
             let placements = u32::try_from(current.assignment.placements().size()).unwrap_or(u32::MAX);
+            let query = WorkerQuery::new(Some(current.assignment.position()));
             drop(current);
             match report {
                 None => due = Instant::now() + pace.report_every(),
@@ -67,7 +68,7 @@ impl ControlPlaneClient {
                     if kept.wait_for(|kept| *kept >= report.generation).await.is_err() {
                         return;
                     }
-                    if let Err(error) = self.report(&report).await {
+                    if let Err(error) = self.report(&report, query).await {
                         if leaves {
                             self.drain_state.send_replace(DrainState::Drained);
                         }
@@ -101,8 +102,8 @@ impl ControlPlaneClient {
         }
     }
 
-    async fn report(&self, report: &Report) -> Result<(), ControlPlaneError> {
-        let answer: ReportAnswer = self.exchange("a report", REPORT_PATH, report).await?;
+    async fn report(&self, report: &Report, query: WorkerQuery) -> Result<(), ControlPlaneError> {
+        let answer: ReportAnswer = self.exchange("a report", &query.append_to(REPORT_PATH), report).await?;
         answer.authorities.iter().for_each(|authorities| self.identity.update_authorities(authorities));
         self.egress_deny_list.send_if_modified(|closed| {
             let news = *closed != answer.closed;
