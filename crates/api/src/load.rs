@@ -1,7 +1,7 @@
 //! The load of components, from workers to the leader. The autoscaler sizes components by it.
 
 use model::{
-    id::{ComponentId, NodeId, PlacementId, RevisionNumber},
+    id::{ComponentId, NodeId, PlacementId, RevisionNumber, Timestamp},
     release::ReleaseReport,
 };
 use serde::{Deserialize, Serialize};
@@ -78,6 +78,24 @@ pub struct NodeHealth {
     /// How the last workers have ended, if they keep dying.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub crash_loop: Option<String>,
+    /// The process that reports.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub process: Option<ProcessId>,
+    /// The mesh address of that process at its start, on a node without a control plane.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+}
+
+/// Distinguishes the worker processes of one node, also on different machines. Ordered by their start times.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct ProcessId(pub u64);
+
+impl ProcessId {
+    /// `random` separates processes that start in the same millisecond.
+    pub fn new(started_at: Timestamp, random: u16) -> Self {
+        Self((started_at.0 << u16::BITS) | u64::from(random))
+    }
 }
 
 /// The load of one component on one node, over all revisions. The figures can be summed over nodes.

@@ -9,6 +9,10 @@ pub enum FaultKind {
     Unreachable,
     /// It cannot store more code.
     DiskFull,
+    /// Several machines run with its identity.
+    Duplicated,
+    /// Its gateway reaches no other node.
+    Isolated,
 }
 
 impl FaultKind {
@@ -18,7 +22,14 @@ impl FaultKind {
             Self::Crashing => "crashing",
             Self::Unreachable => "unreachable",
             Self::DiskFull => "disk-full",
+            Self::Duplicated => "duplicated",
+            Self::Isolated => "isolated",
         }
+    }
+
+    /// Whether the ready instances of the node are of no use to other gateways.
+    pub const fn disables_instances(self) -> bool {
+        matches!(self, Self::Crashing | Self::Unreachable)
     }
 
     /// What the operator can do.
@@ -29,6 +40,8 @@ impl FaultKind {
             }
             Self::Unreachable => "open its mesh port to the other nodes; behind NAT forward the port and set --advertise",
             Self::DiskFull => "free some space in its data directory",
+            Self::Duplicated => "stop the copy, empty its data directory, and join it under another name",
+            Self::Isolated => "allow its outgoing connections to the mesh ports of the other nodes",
         }
     }
 }

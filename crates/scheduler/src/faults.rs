@@ -56,7 +56,7 @@ impl Usable {
             Self::Healthy => observed.faults.get(&node.id)?,
         };
         let mut blocked = fault.blocked.iter().filter_map(|id| state.placement(*id));
-        let is_useless = fault.kind != FaultKind::DiskFull || blocked.any(|one| workload.is(&one.instance.component));
+        let is_useless = fault.kind.disables_instances() || blocked.any(|one| workload.is(&one.instance.component));
         is_useless.then(|| Exclusion::Fault(node.name.clone(), fault.kind))
     }
 }
@@ -64,7 +64,7 @@ impl Usable {
 /// The fault that keeps `placement` from serving.
 pub fn affecting(observed: &ObservedState, placement: &Placement) -> Option<FaultKind> {
     let fault = observed.faults.get(&placement.node).filter(|fault| !fault.is_ending)?;
-    Some(fault.kind).filter(|kind| *kind != FaultKind::DiskFull || fault.blocked.contains(&placement.id))
+    Some(fault.kind).filter(|kind| kind.disables_instances() || fault.blocked.contains(&placement.id))
 }
 
 /// The fault for which `placement` is replaced, unless its component runs on every node.

@@ -6,7 +6,10 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use api::{load::LoadReport, peer::LOADS_PATH};
+use api::{
+    load::{LoadReport, ProcessId},
+    peer::LOADS_PATH,
+};
 use axum::{body::Body, http::Request};
 use consensus::Leadership;
 use control::views::{live_reports::LiveReports, liveness::Via, load::LoadReports};
@@ -36,10 +39,13 @@ pub(crate) struct LoadForwarder {
     outboxes: Mutex<BTreeMap<NodeId, Arc<Outbox>>>,
 }
 
+/// Every server must see all processes that report for a node.
+type Reporter = (NodeId, Option<ProcessId>);
+
 #[derive(Debug, Default)]
 struct Outbox {
-    /// The newest report of each node that was not sent yet.
-    unsent: Mutex<BTreeMap<NodeId, Arc<LoadReport>>>,
+    /// The newest report of each worker that was not sent yet.
+    unsent: Mutex<BTreeMap<Reporter, Arc<LoadReport>>>,
     news: Notify,
 }
 
@@ -53,7 +59,7 @@ impl LoadForwarder {
         self.metrics.load_reports.inc();
         let shared = Arc::new(report.clone());
         for outbox in locked(&self.outboxes).values() {
-            locked(&outbox.unsent).insert(report.node, shared.clone());
+            locked(&outbox.unsent).insert((report.node, report.health.process), shared.clone());
             outbox.news.notify_one();
         }
         self.receive(Via::Direct, vec![report]);
@@ -62,7 +68,8 @@ impl LoadForwarder {
     pub(crate) fn receive(&self, via: Via, reports: Vec<LoadReport>) {
         let now = clock::now();
         self.live.record_load_reports(via, &reports, now);
-        reports.into_iter().for_each(|report| self.reports.report(report, now));
+        let counted = reports.into_iter().filter(|report| !self.live.is_duplicate(report.node, report.health.process));
+        counted.for_each(|report| self.reports.report(report, now));
     }
 
     /// Keeps a sender for every other server until the process stops.

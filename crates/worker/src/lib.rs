@@ -257,6 +257,8 @@ impl<E: Engine> Worker<E> {
         let node = self.identity.identity().node;
         let health = watch::Sender::new(NodeHealth {
             crash_loop: self.settings.crash_loop.clone(),
+            process: Some(self.control_plane.process()),
+            address: self.settings.introduction.as_ref().and_then(|introduction| introduction.mesh.clone()),
             ..telemetry::node_health::of_disk(&self.directories.logs())
         });
         let prober = mesh::probes::Prober { client: client.clone(), gateway: gateway.clone(), pace: pace.clone(), health: health.clone() };
@@ -294,6 +296,7 @@ impl<E: Engine> Worker<E> {
             connected: agent.connected.clone(),
             transport: self.control_plane.transport().clone(),
             is_open,
+            is_duplicate: self.control_plane.is_duplicate(),
             gateway: self.gateway.clone(),
             usage,
             history: agent.history.clone(),

@@ -7,8 +7,13 @@ use model::{
 };
 use serde::Deserialize;
 
+use crate::load::ProcessId;
+
 /// The response to a worker whose position is not in the history of the cluster, as the leader has confirmed.
 pub const HISTORY_LOST: StatusCode = StatusCode::GONE;
+
+/// The response to a report while an older process reports for the same node.
+pub const DUPLICATE_WORKER: StatusCode = StatusCode::LOCKED;
 
 /// Query parameters. Workers of release 0.3 omit them, and its servers ignore them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
@@ -16,12 +21,14 @@ pub const HISTORY_LOST: StatusCode = StatusCode::GONE;
 pub struct WorkerQuery {
     timeline: Option<TimelineId>,
     index: Option<Index>,
+/// The process that calls.
+pub process: Option<ProcessId>,
 }
 
 impl WorkerQuery {
     /// For a worker whose assignment is at `position`.
-    pub fn new(position: Option<LogPosition>) -> Self {
-        Self { timeline: position.and_then(|position| position.timeline), index: position.map(|position| position.index) }
+    pub fn new(process: ProcessId, position: Option<LogPosition>) -> Self {
+        Self { process: Some(process), timeline: position.and_then(|position| position.timeline), index: position.map(|position| position.index) }
     }
 
     /// The position of the worker's assignment.
@@ -31,7 +38,7 @@ impl WorkerQuery {
 
     /// `path` with these parameters added to its query.
     pub fn append_to(&self, path: &str) -> String {
-        let parameters = [("timeline", self.timeline.map(|id| id.0)), ("index", self.index.map(|index| index.0))];
+        let parameters = [("timeline", self.timeline.map(|id| id.0)), ("index", self.index.map(|index| index.0)), ("process", self.process.map(|id| id.0))];
         parameters.into_iter().fold(path.to_owned(), |path, (name, value)| match value {
             Some(value) => format!("{path}{}{name}={value}", if path.contains('?') { '&' } else { '?' }),
             None => path,

@@ -3,10 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use api::endpoints::{ComponentEndpoints, EndpointUpdate, MeshNode, TableChecksum};
-use model::{
-    id::{AppId, ComponentId, Digest, Index, Name, NodeId, RevisionNumber},
-    node_fault::FaultKind,
-};
+use model::id::{AppId, ComponentId, Digest, Index, Name, NodeId, RevisionNumber};
 use scheduler::ObservedState;
 use state::{
     AppRecord, NodeRecord, Placement, State,
@@ -173,7 +170,7 @@ fn mesh_node(node: &NodeRecord, observed: &ObservedState, has_regions: bool) -> 
         region: if has_regions { node.locality.region.clone() } else { String::new() },
         worker_key: node.keys.worker.map(Digest),
         server_key: node.keys.server.map(Digest),
-        silent: observed.silent.contains(&node.id) || observed.faults.get(&node.id).is_some_and(|fault| fault.kind != FaultKind::DiskFull),
+        silent: observed.silent.contains(&node.id) || observed.faults.get(&node.id).is_some_and(|fault| fault.kind.disables_instances()),
     }
 }
 

@@ -17,8 +17,17 @@ use state::{
 use crate::views::state_view::StateView;
 
 /// All results of [`node_state`].
-pub const NODE_STATES: [&str; 7] =
-    ["ready", "drained", "unknown", "silent", FaultKind::Unreachable.word(), FaultKind::Crashing.word(), FaultKind::DiskFull.word()];
+pub const NODE_STATES: [&str; 9] = [
+    "ready",
+    "drained",
+    "unknown",
+    "silent",
+    FaultKind::Unreachable.word(),
+    FaultKind::Crashing.word(),
+    FaultKind::DiskFull.word(),
+    FaultKind::Duplicated.word(),
+    FaultKind::Isolated.word(),
+];
 
 /// Of the serving revision of one component.
 #[derive(Debug)]

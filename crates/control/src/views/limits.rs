@@ -90,3 +90,16 @@ pub const CURED_AFTER_MILLIS: u64 = 20_000;
 
 /// How long the work of a node whose worker kept dying is remembered: longer than three crashes may take on the next one.
 pub const SUSPICION_MILLIS: u64 = 1_800_000;
+
+/// Two processes of one node run at once when each has reported this often directly after the other. Late heartbeats of a process that has
+/// ended arrive in one burst from each server that had stalled.
+pub const DUPLICATE_TURNS: u32 = 5;
+
+/// Turns within this time count once.
+pub const DUPLICATE_TURN_MILLIS: u64 = 400;
+
+/// A process without a heartbeat for this long has ended: more than two heartbeats of the slow pace, less than [`SILENT_AFTER`].
+pub const PROCESS_ENDED_MILLIS: u64 = 7_000;
+
+/// Tracked processes of one node. Further copies of a machine image are refused without being named.
+pub const PROCESSES_MAX: usize = 8;

@@ -7,7 +7,7 @@ use std::{
 };
 
 use api::{
-    load::LoadReport,
+    load::{LoadReport, ProcessId},
     node::{Report, ReportedEvent},
     pace::Pace,
     v1::NodeState,
@@ -148,11 +148,13 @@ impl LiveReports {
         drop(liveness);
         let phases: BTreeMap<_, _> = report.placements.into_iter().map(|placement| (placement.placement, placement.phase)).collect();
         let has_events = self.take_events((node, pid), report.events, now);
+        // The last report may be of a copy of the machine, with the same process id and higher numbers.
+        let is_ordered = self.faults().original(node).is_none();
         let mut reports = self.last_reports();
         let known = reports.last.get(&node);
         // After a clock step backwards the sequence restarts lower. If no newer report arrives, the lower one is the latest.
         let is_overtaken =
-            known.is_some_and(|known| known.pid == pid && known.sequence > sequence && !is_silent(known.at, known.pace, now));
+            is_ordered && known.is_some_and(|known| known.pid == pid && known.sequence > sequence && !is_silent(known.at, known.pace, now));
         // Readers find what has not changed by its address.
         let (phases, recorded) = match known.filter(|known| *known.phases == phases) {
             Some(known) => (known.phases.clone(), known.recorded.clone()),
@@ -182,7 +184,12 @@ impl LiveReports {
         reports.iter().for_each(|report| liveness.set_pace(report.node, report.pace));
         drop(liveness);
         let mut faults = self.faults();
-        reports.iter().for_each(|report| faults.record(report.node, &report.health));
+        reports.iter().for_each(|report| faults.record(report.node, &report.health, now));
+    }
+
+    /// Whether an older process than `process` reports for `node` at the same time.
+    pub fn is_duplicate(&self, node: NodeId, process: Option<ProcessId>) -> bool {
+        self.faults().original(node).is_some_and(|original| Some(original) != process)
     }
 
     /// Drops nodes that `state` no longer has.

@@ -27,6 +27,7 @@ pub mod subscriptions;
 pub mod triggers;
 pub mod watch_events;
 pub mod why;
+mod worker_processes;
 
 mod deletion;
 mod limits;

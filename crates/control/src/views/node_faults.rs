@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::load::NodeHealth;
+use api::load::{NodeHealth, ProcessId};
 use model::{
     id::{ComponentId, NodeId, RevisionNumber, Timestamp},
     node_fault::FaultKind,
@@ -13,6 +13,7 @@ use state::{Placement, State, limits::truncated};
 use crate::views::{
     limits::{CURED_AFTER_MILLIS, MASS_SILENCE_MAX, PROBE_GRACE_MILLIS, SUSPICION_MILLIS, UNREACHABLE_HOLD_MILLIS},
     liveness::{NodeStates, is_mass_silence},
+    worker_processes::WorkerProcesses,
 };
 
 pub(super) const SUSPECT_MESSAGE: &str = "may be what crashes workers: they kept dying on two nodes that ran it, so it is not moved again";
@@ -34,6 +35,9 @@ struct Watched {
     absent_at: Option<Timestamp>,
     /// When no probe reached it last, and what one said.
     unreached: Option<(Timestamp, String)>,
+    /// When its own probes all failed last, and what one said.
+    isolated: Option<(Timestamp, String)>,
+    processes: WorkerProcesses,
     /// The begin and the last moment of its last fault.
     faulty: Option<(Timestamp, Timestamp)>,
 }
@@ -47,8 +51,19 @@ struct Verdict {
 }
 
 impl NodeFaults {
-    pub(super) fn record(&mut self, node: NodeId, health: &NodeHealth) {
-        self.nodes.entry(node).or_default().health.clone_from(health);
+    pub(super) fn record(&mut self, node: NodeId, health: &NodeHealth, now: Timestamp) {
+        let watched = self.nodes.entry(node).or_default();
+        if let Some(process) = health.process {
+            watched.processes.record(process, health.address.as_deref(), now);
+        }
+        if watched.processes.original().is_none_or(|original| Some(original) == health.process) {
+            watched.health.clone_from(health);
+        }
+    }
+
+    /// The process that counts, while several report for `node`.
+    pub(super) fn original(&self, node: NodeId) -> Option<ProcessId> {
+        self.nodes.get(&node)?.processes.original()
     }
 
     pub(super) fn forget(&mut self, is_gone: impl Fn(&NodeId) -> bool) {
@@ -63,7 +78,8 @@ impl NodeFaults {
 
     /// Returns whether anything has changed. A node that `is_stopping` closes its port before its last report.
     pub(super) fn check(&mut self, state: &State, live: &NodeStates, is_stopping: impl Fn(&NodeId) -> bool, now: Timestamp) -> bool {
-        self.note_unreached(state, live, is_stopping, now);
+        self.note_unreached(state, live, &is_stopping, now);
+        self.note_isolated(state, &is_stopping, now);
         self.suspects.retain(|_, (_, at)| now.millis_since(*at) < SUSPICION_MILLIS);
         let (mut verdict, mut lately) = (Verdict::default(), BTreeSet::new());
         for (node, watched) in self.nodes.iter_mut().filter(|(node, _)| !live.silent.contains(node)) {
@@ -72,7 +88,7 @@ impl NodeFaults {
                 let since = watched.faulty.map_or(now, |(since, _)| since);
                 watched.faulty = Some((since, now));
                 let is_new = u128::from(now.millis_since(since)) <= MASS_SILENCE_MAX.as_millis();
-                lately.extend((is_new && fault.kind != FaultKind::DiskFull).then_some(*node));
+                lately.extend((is_new && fault.kind.disables_instances()).then_some(*node));
                 if fault.kind == FaultKind::Crashing {
                     let known = self.verdict.faults.get(node).filter(|known| known.kind == FaultKind::Crashing);
                     fault.suspects = known.map_or_else(|| accuse(&mut self.suspects, state, *node, now), |known| known.suspects.clone());
@@ -109,6 +125,28 @@ impl NodeFaults {
             }
         }
     }
+
+    /// A node is isolated if all its probes fail, although another node reaches one of their targets.
+    fn note_isolated(&mut self, state: &State, is_stopping: impl Fn(&NodeId) -> bool, now: Timestamp) {
+        let witnesses = || self.nodes.iter().filter(|(node, watched)| watched.is_present(now) && !is_stopping(node));
+        let reached = std::cell::LazyCell::new(|| {
+            let named: BTreeSet<NodeId> = witnesses().flat_map(|(_, witness)| witness.health.reached.iter().copied()).collect();
+            witnesses().map(|(node, _)| *node).filter(|node| named.contains(node)).collect::<BTreeSet<NodeId>>()
+        });
+        let mut found = BTreeMap::new();
+        for (node, watched) in witnesses().filter(|(_, watched)| watched.health.reached.is_empty()) {
+            if let Some((target, error)) = watched.health.unreached.iter().find(|(target, _)| reached.contains(target))
+                && let Some(target) = state.node(*target)
+            {
+                found.insert(*node, format!("its gateway reaches no other node ({} at {}: {error})", target.name, target.addresses.mesh));
+            }
+        }
+        drop(reached);
+        for (node, watched) in &mut self.nodes {
+            let held = watched.isolated.take().filter(|(at, _)| now.millis_since(*at) < UNREACHABLE_HOLD_MILLIS);
+            watched.isolated = found.remove(node).map(|message| (now, message)).or(held);
+        }
+    }
 }
 
 impl Watched {
@@ -117,10 +155,13 @@ impl Watched {
     }
 
     fn fault(&self, now: Timestamp) -> Option<NodeFault> {
+        let duplicated = self.processes.describe();
         let all = [
             (FaultKind::Crashing, self.health.crash_loop.as_deref()),
             (FaultKind::Unreachable, self.unreached.as_ref().map(|(_, message)| message.as_str())),
             (FaultKind::DiskFull, self.health.disk_fault.as_deref()),
+            (FaultKind::Duplicated, duplicated.as_deref()),
+            (FaultKind::Isolated, self.isolated.as_ref().map(|(_, message)| message.as_str())),
         ];
         let (kind, _) = all.iter().find(|(_, message)| message.is_some())?;
         let message = truncated(&all.iter().filter_map(|(_, message)| *message).collect::<Vec<_>>().join("; "));
@@ -163,7 +204,7 @@ mod tests {
             for from in 0..4 {
                 let others = |is_cut| (0..4).filter(move |to| *to != from && cut.contains(&(from, *to)) == is_cut).map(|to| ids[to]);
                 let (reached, unreached) = (others(false).collect(), others(true).map(|node| (node, "no answer".to_owned())).collect());
-                faults.record(ids[from], &NodeHealth { reached, unreached, ..NodeHealth::default() });
+                faults.record(ids[from], &NodeHealth { reached, unreached, ..NodeHealth::default() }, Timestamp(*now));
             }
             faults.check(&state, &std::mem::take(&mut live), |_| false, Timestamp(*now));
         }
@@ -172,9 +213,21 @@ mod tests {
     }
 
     #[test]
+    fn a_node_is_isolated_while_all_its_probes_fail_and_those_of_others_succeed() {
+        let (one, two) = (&[(0, 1), (0, 2), (0, 3)], &[(0, 1), (0, 2), (0, 3), (1, 0), (1, 2), (1, 3)]);
+        assert_eq!(judge(&[(0, one)], &[]), (vec![0], false));
+        assert_eq!(judge(&[(0, two)], &[]), (vec![0, 1], false), "no instance is lost");
+        assert_eq!(judge(&[(0, &[(0, 1), (0, 2)])], &[]), (vec![], false), "it reaches one node");
+        assert_eq!(judge(&[(0, one), (2_000, one)], &[0]), (vec![], false), "it has only stalled");
+        assert_eq!(judge(&[(0, one)], &[1, 2, 3]), (vec![], false), "the others are lost");
+        assert_eq!(judge(&[(0, one), (4_000, &[])], &[]), (vec![0], false));
+        assert_eq!(judge(&[(0, one), (5_000, &[])], &[]), (vec![], false));
+    }
+
+    #[test]
     fn a_node_is_unreachable_while_it_reports_and_no_gateway_reaches_it() {
         let (one, two) = (&[(0, 3), (1, 3), (2, 3)], &[(0, 3), (1, 3), (2, 3), (0, 2), (1, 2), (3, 2)]);
-        assert_eq!(judge(&[(0, &[(0, 1), (0, 2), (0, 3), (1, 3)])], &[]), (vec![], false));
+        assert_eq!(judge(&[(0, &[(0, 2), (0, 3), (1, 3)])], &[]), (vec![], false));
         assert_eq!(judge(&[(0, one)], &[]), (vec![3], false));
         assert_eq!(judge(&[(0, one), (2_000, one)], &[3]), (vec![], false), "it has only stalled");
         assert_eq!(judge(&[(0, one), (4_000, &[])], &[]), (vec![3], false));

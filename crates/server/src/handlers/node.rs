@@ -9,7 +9,7 @@ use std::{
 use api::{
     endpoints::EndpointsQuery,
     load::{ComponentLoad, LoadReport},
-    node::{AssignmentPosition, KnownServer, RemoteWorkers, Report, ReportAnswer, WorkerQuery},
+    node::{AssignmentPosition, DUPLICATE_WORKER, KnownServer, RemoteWorkers, Report, ReportAnswer, WorkerQuery},
     peer::{Certified, NodeRole, RenewRequest},
 };
 use axum::{Extension, body::Body, extract::State, http::StatusCode, response::Response};
@@ -19,6 +19,7 @@ use model::{
     Code,
     history::LogPosition,
     id::{Digest, Index, NodeId},
+    node_fault::FaultKind,
 };
 use scheduler::ObservedState;
 use state::{NodeRecord, Placement};
@@ -154,6 +155,10 @@ pub(crate) async fn report(
     }
     if report.placements.len() > REPORTED_PLACEMENTS_MAX {
         return Err(ApiError::new(Code::E0405, format!("a report has more than {REPORTED_PLACEMENTS_MAX} placements"), ""));
+    }
+    if context.live.is_duplicate(node, worker.process) {
+        let message = format!("another machine runs as {node}");
+        return Err(ApiError::new(Code::E0421, message, FaultKind::Duplicated.remedy()).status(DUPLICATE_WORKER));
     }
     if let Some(held) = worker.position() {
         // In another history the same ids stand for other placements.

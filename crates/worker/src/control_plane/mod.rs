@@ -22,6 +22,7 @@ use std::{
 
 use api::{
     limits::{ARTIFACT_BYTES_MAX, JSON_BYTES_MAX},
+    load::ProcessId,
     node::{AssignmentPart, AssignmentParts, AssignmentPosition, HISTORY_LOST, RENEW_PATH, WorkerQuery},
     pace::Pace,
     peer::{Certified, RenewRequest},
@@ -121,6 +122,9 @@ pub struct ControlPlaneClient {
     /// The last request to move: the number of workers that the next server must be below.
     moves: watch::Sender<Option<u32>>,
     history_lost: CancellationToken,
+    process: ProcessId,
+    /// The servers refuse its reports, because another machine has the identity of this node.
+    is_duplicate: watch::Sender<bool>,
 }
 
 /// Whether the node is about to stop, and waits until other nodes have replaced its instances.
@@ -157,6 +161,8 @@ impl ControlPlaneClient {
             peers: watch::Sender::default(),
             moves: watch::Sender::default(),
             history_lost: CancellationToken::new(),
+            process: ProcessId::new(crate::clock::now(), u16::from_le_bytes(transport::random())),
+            is_duplicate: watch::Sender::default(),
         }
     }
 
@@ -167,6 +173,14 @@ impl ControlPlaneClient {
     /// Cancelled when the leader has confirmed that the cluster has lost log entries that this worker has followed.
     pub fn history_lost(&self) -> CancellationToken {
         self.history_lost.clone()
+    }
+
+    pub fn process(&self) -> ProcessId {
+        self.process
+    }
+
+    pub fn is_duplicate(&self) -> watch::Receiver<bool> {
+        self.is_duplicate.subscribe()
     }
 
     /// Connects to servers.
@@ -258,7 +272,7 @@ impl ControlPlaneClient {
         position: &mut AssignmentPosition,
         backoff: &mut Backoff,
     ) -> Result<StreamEnd, ControlPlaneError> {
-        let path = WorkerQuery::new(held.resuming_at(position)).append_to(&position.path());
+        let path = WorkerQuery::new(self.process, held.resuming_at(position)).append_to(&position.path());
         let (lines, server) = self.open_stream(STREAM, &path).await?;
         connected.send_replace(true);
         let mut progress = StreamProgress::Nothing;

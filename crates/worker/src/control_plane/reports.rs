@@ -1,11 +1,11 @@
 //! Sends the reports of the worker, and takes what their answers say about the cluster.
 
 use api::{
-    node::{REPORT_PATH, Report, ReportAnswer, WorkerQuery},
+    node::{DUPLICATE_WORKER, REPORT_PATH, Report, ReportAnswer, WorkerQuery},
     pace::Pace,
     peer::Introduction,
 };
-use model::id::Generation;
+use model::{id::Generation, node_fault::FaultKind};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, sleep_until, timeout},
@@ -59,7 +59,7 @@ impl ControlPlaneClient {
             });
             let own = current.assignment.own_generation();
             let placements = u32::try_from(current.assignment.placements().size()).unwrap_or(u32::MAX);
-            let query = WorkerQuery::new(Some(current.assignment.position()));
+            let query = WorkerQuery::new(self.process, Some(current.assignment.position()));
             drop(current);
             match report {
                 None => due = Instant::now() + pace.report_every(),
@@ -103,7 +103,15 @@ impl ControlPlaneClient {
     }
 
     async fn report(&self, report: &Report, query: WorkerQuery) -> Result<(), ControlPlaneError> {
-        let answer: ReportAnswer = self.exchange("a report", &query.append_to(REPORT_PATH), report).await?;
+        let answer = self.exchange("a report", &query.append_to(REPORT_PATH), report).await;
+        if matches!(&answer, Err(ControlPlaneError::Refused { status, .. }) if *status == DUPLICATE_WORKER)
+            && !self.is_duplicate.send_replace(true)
+        {
+            let help = FaultKind::Duplicated.remedy();
+            tracing::warn!(help, "another machine runs with the identity of this node; the servers refuse this worker's reports");
+        }
+        let answer: ReportAnswer = answer?;
+        self.is_duplicate.send_replace(false);
         answer.authorities.iter().for_each(|authorities| self.identity.update_authorities(authorities));
         self.egress_deny_list.send_if_modified(|closed| {
             let news = *closed != answer.closed;

@@ -43,6 +43,8 @@ pub struct MeshApi {
     pub transport: ControlPlaneTransport,
     /// Whether the gateway accepts connections.
     pub is_open: watch::Receiver<bool>,
+    /// Whether the servers refuse this worker as a copy of another machine.
+    pub is_duplicate: watch::Receiver<bool>,
     pub gateway: gateway::Handle,
     pub usage: UsageReader,
     pub history: watch::Receiver<TrafficHistory>,
@@ -133,10 +135,15 @@ async fn status(State(mesh): State<MeshApi>) -> Json<WorkerStatus> {
     let unreachable =
         (*mesh.connected.borrow() && assignment.node().is_some_and(is_avoided)).then(|| "other gateways do not reach it".to_owned());
     let health = mesh.health.borrow().clone();
+    // With a single target, the fault may be the target's.
+    let is_isolated =
+        *mesh.connected.borrow() && health.reached.is_empty() && health.unreached.iter().filter(|(node, _)| !is_avoided(*node)).count() > 1;
     let faults = [
         (FaultKind::Unreachable, unreachable.filter(|_| health.crash_loop.is_none())),
         (FaultKind::Crashing, health.crash_loop),
         (FaultKind::DiskFull, health.disk_fault),
+        (FaultKind::Duplicated, mesh.is_duplicate.borrow().then(|| "another machine runs with its identity".to_owned())),
+        (FaultKind::Isolated, is_isolated.then(|| "its gateway reaches no other node".to_owned())),
     ];
     Json(WorkerStatus {
         faults: faults.into_iter().filter_map(|(kind, message)| Some(api::v1::NodeFaultView::new(kind, message?))).collect(),

@@ -1,8 +1,9 @@
-//! The faults of the nodes on which a subject runs.
+//! The faults of the nodes on which a subject runs, or at which its requests enter.
 
 use std::collections::BTreeSet;
 
 use api::v1::{WhyAnswer, WhyState, WhyStep};
+use model::node_fault::FaultKind;
 use state::{Placement, command::PlacementPhase};
 
 use super::{WhySubject, step};
@@ -24,11 +25,27 @@ pub fn add_faults(answer: &mut WhyAnswer, view: &StateView, subject: &WhySubject
             help = "scale the suspects in `shoal events` to 0, one at a time; a new revision or `shoal node drain` moves it";
         }
         let state = if served.contains(component) { WhyState::Warns } else { WhyState::Blocks };
-        if state == WhyState::Blocks && answer.works {
-            (answer.works, answer.verdict) = (false, text.clone());
-        }
-        if answer.steps.iter().all(|known| known.text != text) {
-            answer.steps.push(WhyStep { help: Some(help.to_owned()), ..step("node", state, text) });
-        }
+        add_step(answer, state, text, help);
+    }
+    let serving = app.serving.and_then(|serving| view.state.revision(&app.id, serving));
+    let components = || serving.into_iter().flat_map(|revision| &revision.frozen.spec.components);
+    let routed = || components().filter(|spec| !spec.routes.is_empty() && subject.component.as_ref().is_none_or(|name| *name == spec.name));
+    for (node, fault) in view.observed.faults.iter().filter_map(|(node, fault)| Some((view.state.node(*node)?, fault))) {
+        let local: BTreeSet<_> = running().filter(|one| one.node == node.id).map(|one| &one.instance.component.component).collect();
+        let (state, effect) = match fault.kind {
+            FaultKind::Isolated if routed().any(|spec| !local.contains(&spec.name)) => (WhyState::Blocks, "requests fail if they enter at"),
+            FaultKind::Isolated | FaultKind::Duplicated if !local.is_empty() => (WhyState::Warns, "it runs on"),
+            _ => continue,
+        };
+        add_step(answer, state, format!("{effect} {}: {}", node.name, fault.message), fault.kind.remedy());
+    }
+}
+
+fn add_step(answer: &mut WhyAnswer, state: WhyState, text: String, help: &str) {
+    if state == WhyState::Blocks && answer.works {
+        (answer.works, answer.verdict) = (false, text.clone());
+    }
+    if answer.steps.iter().all(|known| known.text != text) {
+        answer.steps.push(WhyStep { help: Some(help.to_owned()), ..step("node", state, text) });
     }
 }

@@ -1,0 +1,93 @@
+//! The processes that report for one node. One identity has one live process: if several report at once, only the oldest counts.
+//! After a restart the heartbeats of the old process end; those of a copied machine alternate with those of the original.
+
+use std::collections::BTreeMap;
+
+use api::load::ProcessId;
+use model::id::Timestamp;
+
+use crate::views::limits::{DUPLICATE_TURN_MILLIS, DUPLICATE_TURNS, PROCESS_ENDED_MILLIS, PROCESSES_MAX};
+
+#[derive(Debug, Default)]
+pub(super) struct WorkerProcesses {
+    live: BTreeMap<ProcessId, Process>,
+    last: Option<ProcessId>,
+}
+
+#[derive(Debug, Default)]
+struct Process {
+    address: Option<String>,
+    heard_at: Timestamp,
+    /// How often it has reported directly after another process.
+    turns: u32,
+    turn_at: Timestamp,
+}
+
+impl WorkerProcesses {
+    pub(super) fn record(&mut self, id: ProcessId, address: Option<&str>, now: Timestamp) {
+        self.live.retain(|_, process| now.0.abs_diff(process.heard_at.0) < PROCESS_ENDED_MILLIS);
+        let is_alone = self.live.keys().all(|other| *other == id);
+        let is_turn = self.last.replace(id) != Some(id);
+        let process = self.live.entry(id).or_insert_with(|| Process { address: address.map(str::to_owned), ..Process::default() });
+        process.heard_at = now;
+        if is_alone {
+            process.turns = 0;
+        } else if is_turn && now.0.abs_diff(process.turn_at.0) >= DUPLICATE_TURN_MILLIS {
+            process.turns = process.turns.saturating_add(1);
+            process.turn_at = now;
+        }
+        if self.live.len() > PROCESSES_MAX {
+            self.live.pop_last();
+        }
+    }
+
+    /// The process that counts, while several run.
+    pub(super) fn original(&self) -> Option<ProcessId> {
+        let mut concurrent = self.concurrent().map(|(id, _)| *id);
+        concurrent.next().filter(|_| concurrent.next().is_some())
+    }
+
+    /// The message of the fault, while several run.
+    pub(super) fn describe(&self) -> Option<String> {
+        self.original()?;
+        let addresses: Vec<&str> = self.concurrent().filter_map(|(_, process)| process.address.as_deref()).collect();
+        let places = if addresses.is_empty() { String::new() } else { format!(" ({})", addresses.join(", ")) };
+        Some(format!("several machines run with its identity{places}; only the first to start is used"))
+    }
+
+    fn concurrent(&self) -> impl Iterator<Item = (&ProcessId, &Process)> {
+        self.live.iter().filter(|(_, process)| process.turns >= DUPLICATE_TURNS)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each digit is a heartbeat of that process, and each space lets a second pass.
+    fn original(heartbeats: &str) -> Option<u64> {
+        let mut processes = WorkerProcesses::default();
+        for (second, ids) in (1..).zip(heartbeats.split(' ')) {
+            ids.bytes().for_each(|id| processes.record(ProcessId(u64::from(id - b'0')), None, Timestamp(second * 1_000)));
+        }
+        processes.original().map(|id| id.0)
+    }
+
+    #[test]
+    fn only_processes_that_keep_alternating_are_duplicates() {
+        let table = [
+            ("a copy", "1 21 21 21 21 21", Some(1)),
+            ("this server hears the copy first", "2 12 12 12 12 12", Some(1)),
+            ("the slow pace", "1   21   21   21   21   21", Some(1)),
+            ("more copies than are tracked", "1 9876543210 9876543210 9876543210 9876543210 9876543210 9876543210", Some(0)),
+            ("the original has stopped", "1 21 21 21 21 21 2 2 2 2 2 2 2", None),
+            ("a restart", "1 1 1 1 1 1 2 2 2 2 2 2", None),
+            ("a restart after the clock was set back", "2 2 2 2 2 2 1 1 1 1 1 1", None),
+            ("a crash loop", "1 2 3 4 5 6 7 8", None),
+            ("late heartbeats from stalled servers", "1 2 121212121212 2 1212 2", None),
+        ];
+        for (case, heartbeats, expected) in table {
+            assert_eq!(original(heartbeats), expected, "{case}");
+        }
+    }
+}
