@@ -75,7 +75,11 @@ impl LoadForwarder {
     /// Keeps a sender for every other server until the process stops.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut senders = JoinSet::new();
+        let mut clock = clock::ClockWatch::start();
         loop {
+            if let Some(step) = clock.check() {
+                self.reports.follow_clock(&step);
+            }
             let state = self.replica.state();
             for server in state.servers().map(|server| server.id).filter(|server| *server != self.replica.node) {
                 locked(&self.outboxes).entry(server).or_insert_with(|| {

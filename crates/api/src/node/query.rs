@@ -21,14 +21,18 @@ pub const DUPLICATE_WORKER: StatusCode = StatusCode::LOCKED;
 pub struct WorkerQuery {
     timeline: Option<TimelineId>,
     index: Option<Index>,
-/// The process that calls.
-pub process: Option<ProcessId>,
+    /// The process that calls.
+    pub process: Option<ProcessId>,
 }
 
 impl WorkerQuery {
     /// For a worker whose assignment is at `position`.
     pub fn new(process: ProcessId, position: Option<LogPosition>) -> Self {
-        Self { process: Some(process), timeline: position.and_then(|position| position.timeline), index: position.map(|position| position.index) }
+        Self {
+            process: Some(process),
+            timeline: position.and_then(|position| position.timeline),
+            index: position.map(|position| position.index),
+        }
     }
 
     /// The position of the worker's assignment.
@@ -38,7 +42,11 @@ impl WorkerQuery {
 
     /// `path` with these parameters added to its query.
     pub fn append_to(&self, path: &str) -> String {
-        let parameters = [("timeline", self.timeline.map(|id| id.0)), ("index", self.index.map(|index| index.0)), ("process", self.process.map(|id| id.0))];
+        let parameters = [
+            ("timeline", self.timeline.map(|id| id.0)),
+            ("index", self.index.map(|index| index.0)),
+            ("process", self.process.map(|id| id.0)),
+        ];
         parameters.into_iter().fold(path.to_owned(), |path, (name, value)| match value {
             Some(value) => format!("{path}{}{name}={value}", if path.contains('?') { '&' } else { '?' }),
             None => path,

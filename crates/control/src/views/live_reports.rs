@@ -16,7 +16,7 @@ use model::id::{NodeId, Timestamp};
 use scheduler::ObservedState;
 use state::{
     EventKind, State,
-    command::{NodeEvent, NodeEventKind, RecordEvents},
+    command::{ClockStep, NodeEvent, NodeEventKind, RecordEvents},
 };
 use tokio::sync::watch;
 
@@ -190,6 +190,15 @@ impl LiveReports {
     /// Whether an older process than `process` reports for `node` at the same time.
     pub fn is_duplicate(&self, node: NodeId, process: Option<ProcessId>) -> bool {
         self.faults().original(node).is_some_and(|original| Some(original) != process)
+    }
+
+    /// Keeps all ages across a step of the clock.
+    pub fn follow_clock(&self, step: &ClockStep) {
+        self.faults().follow_clock(step);
+        self.events.lock().expect("the lock is not poisoned").pending.iter_mut().for_each(|(at, ..)| *at = step.correct(*at));
+        let mut reports = self.last_reports();
+        reports.listening_since = step.correct(reports.listening_since);
+        Arc::make_mut(&mut reports.last).values_mut().for_each(|seen| seen.at = step.correct(seen.at));
     }
 
     /// Drops nodes that `state` no longer has.

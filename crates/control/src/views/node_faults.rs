@@ -8,7 +8,7 @@ use model::{
     node_fault::FaultKind,
 };
 use scheduler::{NodeFault, ObservedState};
-use state::{Placement, State, limits::truncated};
+use state::{Placement, State, command::ClockStep, limits::truncated};
 
 use crate::views::{
     limits::{CURED_AFTER_MILLIS, MASS_SILENCE_MAX, PROBE_GRACE_MILLIS, SUSPICION_MILLIS, UNREACHABLE_HOLD_MILLIS},
@@ -64,6 +64,16 @@ impl NodeFaults {
     /// The process that counts, while several report for `node`.
     pub(super) fn original(&self, node: NodeId) -> Option<ProcessId> {
         self.nodes.get(&node)?.processes.original()
+    }
+
+    pub(super) fn follow_clock(&mut self, step: &ClockStep) {
+        let correct = |at: &mut Timestamp| *at = step.correct(*at);
+        self.suspects.values_mut().map(|(_, at)| at).for_each(correct);
+        for watched in self.nodes.values_mut() {
+            watched.unreached.iter_mut().chain(&mut watched.isolated).map(|(at, _)| at).for_each(correct);
+            watched.faulty.iter_mut().flat_map(|(since, last)| [since, last]).for_each(correct);
+            watched.absent_at.iter_mut().chain(watched.processes.times()).for_each(correct);
+        }
     }
 
     pub(super) fn forget(&mut self, is_gone: impl Fn(&NodeId) -> bool) {

@@ -55,6 +55,10 @@ impl WorkerProcesses {
         Some(format!("several machines run with its identity{places}; only the first to start is used"))
     }
 
+    pub(super) fn times(&mut self) -> impl Iterator<Item = &mut Timestamp> {
+        self.live.values_mut().flat_map(|process| [&mut process.heard_at, &mut process.turn_at])
+    }
+
     fn concurrent(&self) -> impl Iterator<Item = (&ProcessId, &Process)> {
         self.live.iter().filter(|(_, process)| process.turns >= DUPLICATE_TURNS)
     }

@@ -18,6 +18,7 @@ mod manifests;
 mod oracle;
 mod outcome;
 mod regions;
+mod resizing;
 mod rules;
 mod traffic;
 mod worker;
@@ -30,6 +31,7 @@ pub use self::{
     jobs::{JobsOutcome, run_with_jobs, run_with_quota},
     machines::{MachinesOutcome, run_with_machines},
     regions::run_with_regions,
+    resizing::run_with_resized_nodes,
 };
 use crate::{
     random::Random,
