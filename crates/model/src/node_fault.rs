@@ -40,7 +40,7 @@ impl FaultKind {
             }
             Self::Unreachable => "open its mesh port to the other nodes; behind NAT forward the port and set --advertise",
             Self::DiskFull => "free some space in its data directory",
-            Self::Duplicated => "stop the copy, empty its data directory, and join it under another name",
+            Self::Duplicated => "keep one of the machines; stop the others, and join them under new names with empty data directories",
             Self::Isolated => "allow its outgoing connections to the mesh ports of the other nodes",
         }
     }

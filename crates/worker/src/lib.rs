@@ -184,14 +184,14 @@ where
     let router = api.clone().router().merge(cron.router()).merge(job_tasks.router());
     tasks.spawn(mesh::server::serve_socket(mesh_socket, router.clone()));
     let port = MeshServer::new(&worker.identity, router, server.mesh(), stop.clone());
-    let gateway_connections = port.gateway_connections();
+    let hops = port.gateway_connections();
     listen_for_nodes(&mut tasks, (mesh, port), (metrics, api)).map_err(io("listen for other machines"))?;
 
     tasks.spawn(agent::readiness::report_when_ready(worker.supervisor.clone(), agent.status.clone(), opened.subscribe(), started_at));
     let before = worker.start_condition(&agent);
     let opening = GatewayOpening { status: agent.status, gate, opened, events: worker.events.clone(), started_at };
-    let result = run_gateway(server, opening.open_when_ready(before), &mut tasks, stop).await;
-    tokio::join!(gateway_connections.wait_until_closed(), consumers_ended.cancelled(), cron.finish(), job_tasks.finish());
+    let rest = async { tokio::join!(hops.wait_until_closed(), consumers_ended.cancelled(), cron.finish(), job_tasks.finish()) };
+    let result = worker.until_drained(run_gateway(server, opening.open_when_ready(before), &mut tasks, stop), rest).await;
     tasks.shutdown().await;
     Tracing::end(tracing).await;
     worker.finish(result)
@@ -272,13 +272,31 @@ impl<E: Engine> Worker<E> {
         (endpoints, health)
     }
 
+    /// Waits for the end of `gateway`, and then for the `rest` of the work. A lost history shortens the wait.
+    async fn until_drained(&self, gateway: impl Future<Output = Result<(), RunError>>, rest: impl Future) -> Result<(), RunError> {
+        let drained = async {
+            let result = gateway.await;
+            rest.await;
+            result
+        };
+        let given_up = async {
+            self.control_plane.history_lost().cancelled_owned().await;
+            tokio::time::sleep(assignment::history::DRAIN_MAX).await;
+        };
+        tokio::select! {
+            result = drained => result,
+            () = given_up => Err(RunError::HistoryLost),
+        }
+    }
+
     /// The result of the worker after its tasks have ended with `result`. Leaves nothing of a lost history to the next worker.
     fn finish(&self, result: Result<(), RunError>) -> Result<(), RunError> {
         if !self.control_plane.history_lost().is_cancelled() {
             return result;
         }
         self.identity.rewind_members();
-        assignment::history::delete_saved_state(&self.directories)
+        assignment::history::delete_saved_state(&self.directories)?;
+        Err(RunError::HistoryLost)
     }
 
     fn mesh_api(

@@ -39,6 +39,9 @@ pub enum RunError {
     /// The supervisor passed an HTTPS socket but no certificates.
     #[error("the supervisor sent no certificates within {} s", CERTIFICATES_WAIT_MAX.as_secs())]
     Certificates,
+    /// The next worker starts without the saved assignment.
+    #[error("the cluster has lost log entries that this worker has followed")]
+    HistoryLost,
     /// The gateway does not start.
     #[error("cannot start the gateway")]
     Gateway(#[from] gateway::BindError),

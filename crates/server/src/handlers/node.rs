@@ -102,7 +102,9 @@ fn check_stream(context: &ServerContext, node: NodeId) -> Result<(), ApiError> {
     quorum_contact::require_contact(context)?;
     match context.state().node(node) {
         Some(_) => Ok(()),
-        None => Err(ApiError::no_leader(&format!("the server that was asked does not know {node} yet"))),
+        None => Err(ApiError::no_leader(&format!(
+            "the server that was asked does not know {node} yet; if the servers were started from data older than this node, it must join again"
+        ))),
     }
 }
 
@@ -160,10 +162,9 @@ pub(crate) async fn report(
         let message = format!("another machine runs as {node}");
         return Err(ApiError::new(Code::E0421, message, FaultKind::Duplicated.remedy()).status(DUPLICATE_WORKER));
     }
-    if let Some(held) = worker.position() {
-        // In another history the same ids stand for other placements.
-        history::check(&context, node, Some(held)).await?;
-    }
+    // In another history the same ids stand for other placements.
+    let held = worker.position().unwrap_or(LogPosition { timeline: None, index: Index(report.generation.0) });
+    history::check(&context, node, Some(held)).await?;
     let leaves = report.leaving;
     let contact = quorum_contact::require_contact(&context);
     let has_contact = contact.is_ok();

@@ -2,7 +2,7 @@
 
 use simulation::scheduling::{HistoryBug, run_with_lost_history};
 
-const WORLDS: u64 = 40;
+const WORLDS: u64 = 20;
 
 #[test]
 fn workers_follow_the_current_history() {

@@ -3,13 +3,16 @@
 //! Another history uses the same generations, placement ids, revisions, Secret versions and run numbers for other things. So nothing is
 //! carried over: the worker drains, deletes what it has saved and exits, and the supervisor starts a new one.
 
-use std::{fs, io};
+use std::{fs, io, time::Duration};
 
 use api::node::{AssignmentPart, AssignmentPosition};
 use model::{history::LogPosition, id::Index};
 use tokio::sync::watch;
 
 use crate::{assignment::state::AssignmentState, directories::Directories, run_error::RunError};
+
+/// How long requests and tasks of a lost history may go on. All workers may restart at once, and accept no connections meanwhile.
+pub const DRAIN_MAX: Duration = Duration::from_secs(2);
 
 /// The position of the assignment in use.
 #[derive(Debug)]

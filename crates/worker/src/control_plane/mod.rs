@@ -250,8 +250,16 @@ impl ControlPlaneClient {
         let mut backoff = Backoff::default();
         // Not from the disk: a new process needs the secrets of a complete assignment.
         let mut position = AssignmentPosition::default();
+        let mut last_refusal = String::new();
         while !offers.is_closed() {
             let ended = self.stream_once(&offers, &connected, &held, &mut position, &mut backoff).await;
+            if let Err(ControlPlaneError::Refused { text, .. }) = &ended
+                && held.resuming_at(&position).is_none()
+                && *text != last_refusal
+            {
+                tracing::warn!(reason = %text, "this worker has no assignment, and the server refuses to send it");
+                last_refusal.clone_from(text);
+            }
             if !matches!(ended, Ok(StreamEnd::Moved)) && connected.send_replace(false) {
                 tracing::warn!(
                     error = ended.err().map(tracing::field::display),
