@@ -11,6 +11,7 @@ from django.conf import settings
 from django.core.wsgi import get_wsgi_application
 from django.http import HttpRequest, HttpResponse
 from django.urls import path
+from werkzeug.routing import PathConverter
 
 HANDLERS = json.loads(Path("handlers.json").read_text())
 
@@ -18,6 +19,13 @@ HANDLERS = json.loads(Path("handlers.json").read_text())
 class QuietHandler(WSGIRequestHandler):
     def log_message(self, *_: object) -> None:
         pass
+
+
+class AnyPath(PathConverter):
+    """Matches everything below a prefix, as a route does. The standard converter skips a rest that starts with a slash."""
+
+    regex = ".+?"
+    part_isolating = False
 
 
 def guard_of(route: str, method: str) -> dict[str, str]:
@@ -35,6 +43,7 @@ def django_view(request: HttpRequest, **values: str) -> HttpResponse:
 logging.disable()
 settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=["*"])
 app = flask.Flask(__name__)
+app.url_map.converters["path"] = AnyPath
 urlpatterns = []
 for handler in HANDLERS:
     for ending in [""] if handler.get("exact") else ["", "/", "/<path:rest>"]:

@@ -100,7 +100,8 @@ async fn check(install: &str, serve: &str, routers: usize) {
         let started = lines.next_line().await.unwrap().expect("the router starts");
         let ((router, port), mut reached) = (started.split_once(' ').unwrap(), 0);
         for line in spellings() {
-            let native = ask(&format!("127.0.0.1:{port}"), &line, "open").await;
+            // The gateway drops a fragment, and passes the rest unchanged.
+            let native = ask(&format!("127.0.0.1:{port}"), line.split('#').next().unwrap(), "open").await;
             let Some(guard) = GUARDS.iter().position(|guard| native.contains(&format!("x-guard: {guard}"))) else { continue };
             reached += 1;
             // With the key of the other guard, which also passes an open route.
