@@ -49,7 +49,7 @@ pub enum BodyError {
     /// The client disconnected or sent malformed data.
     #[error("reading the request body")]
     Read(#[source] hyper::Error),
-    /// The client reset its stream, or the upload failed on the way from another node.
+    /// The client reset its stream or closed its connection, or the upload failed on the way from another node.
     #[error("the request body is incomplete")]
     Incomplete,
     /// The client has lost its permission.
@@ -85,6 +85,8 @@ pub struct RequestBody {
     max_bytes: u64,
     taken_bytes: u64,
     idle: IdleTimeout,
+    /// Its HTTP/1 connection has closed, so the body is complete only if trailers follow.
+    needs_trailers: bool,
     may_pause: bool,
     pause: Option<Pin<Box<tokio::time::Sleep>>>,
 }
@@ -122,7 +124,16 @@ impl RequestBody {
     }
 
     fn from_source(inner: BodySource, exchange: Arc<Exchange>) -> Self {
-        Self { inner, exchange, max_bytes: 0, taken_bytes: 0, may_pause: true, pause: None, idle: IdleTimeout::new(Duration::ZERO) }
+        Self {
+            inner,
+            exchange,
+            max_bytes: 0,
+            taken_bytes: 0,
+            needs_trailers: false,
+            may_pause: true,
+            pause: None,
+            idle: IdleTimeout::new(Duration::ZERO),
+        }
     }
 
     fn gateway(&self) -> &GatewayState {
@@ -199,7 +210,13 @@ impl Body for RequestBody {
         };
         self.exchange.awaits_body.store(polled.is_pending(), Ordering::Relaxed);
         match polled {
-            Poll::Ready(None) if self.was_reset() => {
+            // hyper holds back trailers that arrive after the response, and reports the closed connection before them.
+            Poll::Ready(Some(Err(BodyError::Read(cause)))) if cause.is_incomplete_message() && !self.needs_trailers => {
+                self.needs_trailers = true;
+                cx.waker().wake_by_ref();
+                Poll::Pending
+            }
+            Poll::Ready(None) if self.needs_trailers || self.was_reset() => {
                 self.exchange.fail_body(BodyFault::Broken);
                 Poll::Ready(Some(Err(BodyError::Incomplete)))
             }
@@ -209,6 +226,7 @@ impl Body for RequestBody {
             }
             Poll::Ready(Some(Ok(frame))) => {
                 self.idle.reset();
+                self.needs_trailers &= frame.is_data();
                 // After its response an HTTP/1 connection parses the next request first, and reports the end of this
                 // body only when that arrives.
                 if self.is_end_stream() {
