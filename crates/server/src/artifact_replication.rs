@@ -192,6 +192,10 @@ impl ArtifactReplicator {
         if self.local.touch(digest).await {
             return Ok(true);
         }
+        if first.is_some() {
+            // The leader needs this copy for a majority, and the disk may have been repaired.
+            *self.write_fault.lock().expect("nothing panics while holding this") = None;
+        }
         for server in self.other_servers(first) {
             let Some(response) = self.download_from(server, digest).await else { continue };
             let size = content_length(response.headers());
