@@ -245,7 +245,7 @@ impl<M: StateMachine> Consensus<M> {
         self.member.transfer_leadership(to, within).await
     }
 
-    /// Transfers leadership to one of `candidates`, provided that those of them that can write their log are a majority without this
+    /// Transfers leadership to one of `candidates`, provided that the candidates that can write their log are a majority without this
     /// member. Otherwise a new leader could not write its first entry, and reads would stop too.
     pub async fn transfer_to_writable(&self, candidates: Vec<u64>, within: Duration) -> Result<(), TransferError> {
         self.member.transfer_to_writable(candidates, within).await

@@ -29,7 +29,7 @@ pub struct Settings {
     pub worker_key: Option<model::id::Digest>,
     /// The facts that this node reports to others.
     pub introduction: Introduction,
-    /// Whether the resources in `introduction` are those of this machine, and follow its changes.
+    /// Whether the resources in `introduction` describe this machine, and follow its changes.
     pub watches_machine: bool,
     /// The election timeouts.
     pub profile: Profile,

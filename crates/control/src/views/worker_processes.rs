@@ -1,5 +1,5 @@
 //! The processes that report for one node. One identity has one live process: if several report at once, only the oldest counts.
-//! After a restart the heartbeats of the old process end; those of a copied machine alternate with those of the original.
+//! After a restart the heartbeats of the old process end; a copied machine and its original send heartbeats alternately.
 
 use std::collections::BTreeMap;
 

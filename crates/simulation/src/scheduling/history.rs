@@ -1,4 +1,4 @@
-//! Worlds in which servers go back in time. States, assignment streams and the checks of history are those of the product. The true history
+//! Worlds in which servers go back in time. States, assignment streams and the checks of history come from the product. The true history
 //! of each state is kept beside it, as a list of unique entry numbers.
 
 use std::collections::BTreeMap;
