@@ -169,6 +169,16 @@ impl From<anyhow::Error> for Failure {
     }
 }
 
+impl From<toolchains::Error> for Failure {
+    fn from(error: toolchains::Error) -> Self {
+        match error {
+            toolchains::Error::Usage { message, help } => Self::usage(message, help),
+            toolchains::Error::Build { message, help } => Self::new(Exit::Error, message, help),
+            toolchains::Error::Other(error) => error.into(),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -20,5 +20,4 @@ pub mod run_watch;
 pub mod session;
 pub mod spin;
 pub mod terminal;
-mod toolchain;
 mod verdict;

@@ -23,8 +23,8 @@ struct Embedded {
     build: fn(&Path) -> Result<Vec<u8>>,
 }
 
-pub const ENGINE_SOURCES: &str = "crates/cli/toolchains/engine";
-const PYTHON_SOURCES: &str = "crates/cli/toolchains/python/native";
+pub const ENGINE_SOURCES: &str = "crates/toolchains/engine";
+const PYTHON_SOURCES: &str = "crates/toolchains/python/native";
 
 /// The extensions of the files that a digest covers.
 const EXTENSIONS: [&str; 7] = ["rs", "toml", "lock", "patch", "c", "h", "py"];

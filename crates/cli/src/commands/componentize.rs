@@ -10,11 +10,11 @@ use anyhow::Context as _;
 use clap::Args;
 use serde::Serialize;
 use tokio::process::Command;
+use toolchains::Language;
 
 use crate::{
     failure::{Exit, Failure, Outcome},
     session::Session,
-    toolchain::{self, Language},
 };
 
 #[derive(Debug, Args, Serialize)]
@@ -39,10 +39,13 @@ pub async fn run(args: ComponentizeArgs, session: &Session) -> Outcome {
         let message = format!("--run and --locales are for JavaScript, and {} is {language:?}", args.entry.display());
         return Err(Failure::usage(message, "leave them out; put another step before this command with `&&`"));
     }
+    let progress = |line: &str| session.terminal.hint(line);
     let mut builder = Command::from(match language {
-        Language::Go => return toolchain::go::componentize(&args.entry, &args.to, &session.terminal).await.map(|()| Exit::Done),
-        Language::Javascript => toolchain::javascript::builder(&session.terminal)?,
-        Language::Python => toolchain::python::builder(&session.terminal)?,
+        Language::Go => {
+            return toolchains::go::componentize(&args.entry, &args.to, &progress).await.map(|()| Exit::Done).map_err(Failure::from);
+        }
+        Language::Javascript => toolchains::javascript::builder(&progress)?,
+        Language::Python => toolchains::python::builder(&progress)?,
     });
     builder.arg(serde_json::to_string(&args).context("reading the arguments")?);
     let status = builder.stdin(Stdio::null()).stdout(io::stderr()).kill_on_drop(true).status().await.context("starting the toolchain")?;

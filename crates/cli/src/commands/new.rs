@@ -5,12 +5,12 @@ use std::{fs, io::Write as _, path::Path};
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
 use model::id::Name;
+use toolchains::is_installed;
 
 use super::schema;
 use crate::{
     failure::{Exit, Failure, Outcome},
     session::Session,
-    toolchain::{self, is_installed},
 };
 
 /// The placeholder for the project name in the templates.
@@ -76,9 +76,9 @@ struct Tool {
 }
 
 const CARGO: Tool = Tool { program: "cargo", advice: "Rust is needed: `curl -sSf https://sh.rustup.rs | sh`, or see https://rustup.rs" };
-const NPM: Tool = Tool { program: "npm", advice: toolchain::javascript::ADVICE };
-const PYTHON3: Tool = Tool { program: "python3", advice: toolchain::python::ADVICE };
-const GO_COMPILER: Tool = Tool { program: "go", advice: toolchain::go::ADVICE };
+const NPM: Tool = Tool { program: "npm", advice: toolchains::javascript::ADVICE };
+const PYTHON3: Tool = Tool { program: "python3", advice: toolchains::python::ADVICE };
+const GO_COMPILER: Tool = Tool { program: "go", advice: toolchains::go::ADVICE };
 
 #[derive(Debug, Args)]
 pub struct NewArgs {

@@ -12,7 +12,7 @@ const LAYERS: [(&str, &[&str]); 7] = [
     ("domain", &["model", "atomic_file", "site"]),
     ("foundation", &["state", "storage", "inspect", "certificates", "transport", "procfs", "outbound"]),
     ("engines", &["scheduler", "consensus", "runtime", "gateway", "api", "registry", "providers"]),
-    ("control", &["bootstrap", "control", "logs"]),
+    ("control", &["bootstrap", "control", "logs", "toolchains"]),
     ("services", &["server", "worker", "cli"]),
     ("node", &["supervisor"]),
     ("binaries", &["shoal", "simulation"]),
@@ -40,7 +40,7 @@ const OWNERS: [(&str, &[&str]); 18] = [
     ("serde-saphyr", &["model"]),
     ("clap*", &["cli", "shoal", "supervisor"]),
     ("landlock", &["supervisor"]),
-    ("anyhow", &["cli", "shoal", "supervisor", "xtask"]),
+    ("anyhow", &["cli", "shoal", "supervisor", "toolchains", "xtask"]),
 ];
 
 /// Crates that decide, and libraries that must not come along with them by any way.

@@ -10,12 +10,12 @@ use std::{fs, io::Write as _, path::Path};
 use anyhow::Context as _;
 use clap::Args;
 use model::id::Name;
+use toolchains::Language;
 
 use super::schema;
 use crate::{
     failure::{Exit, Failure, Outcome},
     session::Session,
-    toolchain::Language,
 };
 
 const MANIFEST: &str = "app.yaml";

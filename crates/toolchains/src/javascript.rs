@@ -3,10 +3,7 @@
 use std::{path::Path, process::Command};
 
 use super::cache::{Carried, cache_of, is_installed, prepare, run};
-use crate::{
-    failure::{Exit, Failure},
-    terminal::Terminal,
-};
+use crate::{error::Error, progress::Progress};
 
 pub const ADVICE: &str =
     "Node.js 20 or later with npm is needed: `brew install node`, `sudo apt install nodejs npm`, or see https://nodejs.org";
@@ -14,19 +11,19 @@ pub const ADVICE: &str =
 const NODE_VERSION_MIN: u32 = 20;
 
 const SOURCES: &[Carried] = include!(concat!(env!("OUT_DIR"), "/javascript.rs"));
-const ENGINE: Carried = ("engine.wasm.gz", include_bytes!("../../embedded/javascript.wasm.gz"));
+const ENGINE: Carried = ("engine.wasm.gz", include_bytes!("../../cli/embedded/javascript.wasm.gz"));
 
 /// The command that builds a component. It takes the arguments of `shoal componentize` as JSON.
-pub fn builder(terminal: &Terminal) -> Result<Command, Failure> {
+pub fn builder(progress: Progress<'_>) -> Result<Command, Error> {
     let said = Command::new("node").arg("--version").output().map(|output| output.stdout).unwrap_or_default();
     let version = String::from_utf8_lossy(&said).split(['v', '.']).nth(1).and_then(|major| major.parse().ok());
     if version < Some(NODE_VERSION_MIN) || !is_installed("npm") {
-        return Err(Failure::new(Exit::Error, "JavaScript cannot be built on this machine", ADVICE));
+        return Err(Error::new("JavaScript cannot be built on this machine", ADVICE));
     }
     // The packages change less often than the sources, which find them in their parent directory.
     let lists: Vec<Carried> = SOURCES.iter().copied().filter(|(name, _)| name.starts_with("package")).collect();
     let packages = prepare(&cache_of("javascript")?, &lists, |directory| {
-        terminal.hint("installing the tools for JavaScript from npm, once");
+        progress("installing the tools for JavaScript from npm, once");
         npm(directory, &["ci", "--omit=dev", "--ignore-scripts", "--no-audit", "--no-fund"])
     })?;
     let tools = prepare(&packages, &[SOURCES, &[ENGINE]].concat(), |directory| npm(directory, &["run", "--silent", "setup"]))?;

@@ -15,16 +15,13 @@ use anyhow::Context as _;
 
 pub use self::installation::ADVICE;
 use self::{installation::Installation, overlay::Overlay};
-use crate::{
-    failure::{Exit, Failure},
-    terminal::Terminal,
-};
+use crate::{error::Error, progress::Progress};
 
 /// Package os brings the exports of the component, so a program that does not use it gets this file.
 const IMPORTS_OF_MAIN: (&str, &str) = ("shoal_imports.go", "package main\n\nimport _ \"os\"\n");
 
 /// Builds the main package `entry` into the component `to`.
-pub async fn componentize(entry: &Path, to: &Path, terminal: &Terminal) -> Result<(), Failure> {
+pub async fn componentize(entry: &Path, to: &Path, progress: Progress<'_>) -> Result<(), Error> {
     let is_file = entry.is_file();
     let (directory, target) = match (entry.parent(), entry.file_name()) {
         (Some(parent), Some(name)) if is_file => (Path::new(".").join(parent), PathBuf::from(name)),
@@ -34,7 +31,7 @@ pub async fn componentize(entry: &Path, to: &Path, terminal: &Terminal) -> Resul
     let directory = directory.canonicalize().with_context(|| format!("reading {}", entry.display()))?;
     let go = Installation::for_package(&directory)?;
     let uses_os = packages::check(&go, &target, entry)?;
-    let mut overlay = Overlay::prepare(&go, terminal)?;
+    let mut overlay = Overlay::prepare(&go, progress)?;
 
     let scratch = tempfile::tempdir().context("making a temporary directory")?;
     let (list, module) = (scratch.path().join("overlay.json"), scratch.path().join("module.wasm"));
@@ -50,7 +47,7 @@ pub async fn componentize(entry: &Path, to: &Path, terminal: &Terminal) -> Resul
     build.env("GOROOT", overlay.root()).stdin(Stdio::null()).stdout(io::stderr());
     if !tokio::process::Command::from(build).kill_on_drop(true).status().await.context("starting Go")?.success() {
         let remedy = "see its errors above; a package that needs Linux or Unix does not compile for GOOS=wasip1";
-        return Err(Failure::new(Exit::Error, format!("Go cannot build {}", entry.display()), remedy));
+        return Err(Error::new(format!("Go cannot build {}", entry.display()), remedy));
     }
     let component = component::encode(fs::read(&module).context("reading the output of Go")?)?;
     replace(to, &component).with_context(|| format!("writing {}", to.display()))?;

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use serde::Deserialize;
 
 use super::installation::Installation;
-use crate::failure::{Exit, Failure};
+use crate::error::Error;
 
 /// What `go list` says.
 #[derive(Default, Deserialize)]
@@ -20,30 +20,30 @@ struct Package {
 }
 
 /// Returns whether the program uses package os.
-pub fn check(go: &Installation, target: &Path, entry: &Path) -> Result<bool, Failure> {
+pub fn check(go: &Installation, target: &Path, entry: &Path) -> Result<bool, Error> {
     let with_cgo = list(go, target, "1")?;
     if let Some(Package { name, .. }) = with_cgo.last().filter(|last| !["main", ""].contains(&last.name.as_str())) {
         let message = format!("{} is the package `{name}`, not a program", entry.display());
-        return Err(Failure::usage(message, "name the directory of a main package: shoal componentize ./cmd/api"));
+        return Err(Error::usage(message, "name the directory of a main package: shoal componentize ./cmd/api"));
     }
     // Without cgo Go leaves out the files that use it, in silence. That is right only if others take their place.
     for package in with_cgo.iter().filter(|package| !package.standard && !package.cgo_files.is_empty()) {
         let without = list(go, Path::new(if package.name == "main" { "." } else { &package.import_path }), "0")?;
         if without.last().is_none_or(|pure| pure.go_files.iter().all(|file| package.go_files.contains(file))) {
             let message = format!("the package {} uses cgo, which no sandbox can run", package.import_path);
-            return Err(Failure::new(Exit::Error, message, "replace it by a package of pure Go"));
+            return Err(Error::new(message, "replace it by a package of pure Go"));
         }
     }
     Ok(with_cgo.iter().any(|package| package.import_path == "os"))
 }
 
 /// The package comes after its dependencies. The build reports their errors.
-fn list(go: &Installation, target: &Path, cgo: &str) -> Result<Vec<Package>, Failure> {
+fn list(go: &Installation, target: &Path, cgo: &str) -> Result<Vec<Package>, Error> {
     let mut command = go.command();
     command.args(["list", "-e", "-deps", "-json=ImportPath,Name,Standard,GoFiles,CgoFiles"]).arg(target).env("CGO_ENABLED", cgo);
     let output = command.stderr(Stdio::inherit()).output().context("starting Go")?;
     if !output.status.success() {
-        return Err(Failure::new(Exit::Error, "Go cannot list the packages of the program", "see its errors above"));
+        return Err(Error::new("Go cannot list the packages of the program", "see its errors above"));
     }
     let packages = serde_json::Deserializer::from_slice(&output.stdout).into_iter().collect::<Result<_, _>>();
     Ok(packages.context("reading the list of packages")?)

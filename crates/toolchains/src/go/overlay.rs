@@ -14,13 +14,13 @@ use serde::Deserialize;
 
 use super::installation::Installation;
 use crate::{
-    failure::{Exit, Failure},
-    terminal::Terminal,
-    toolchain::cache::{Carried, cache_of, prepare},
+    cache::{Carried, cache_of, prepare},
+    error::Error,
+    progress::Progress,
 };
 
 const SOURCES: &[Carried] = include!(concat!(env!("OUT_DIR"), "/go.rs"));
-const PATCHES: &str = include_str!("../../../toolchains/go/glue/patches.toml");
+const PATCHES: &str = include_str!("../../go/glue/patches.toml");
 
 const AUTHORITIES_FILE: &str = "crypto/x509/shoal_authorities.go";
 
@@ -42,12 +42,12 @@ struct Patch {
 }
 
 impl Overlay {
-    pub fn prepare(go: &Installation, terminal: &Terminal) -> Result<Self, Failure> {
+    pub fn prepare(go: &Installation, progress: Progress<'_>) -> Result<Self, Error> {
         let mut made = patched_files(go)?;
         made.insert(AUTHORITIES_FILE.to_owned(), authorities());
         let key = Digest::of(format!("{}{made:?}", go.root.display()).as_bytes());
         let directory = prepare(&cache_of("go")?.join(key.short()), SOURCES, |directory| {
-            terminal.hint(format!("compiling the standard library of {} for Shoal, once", go.version));
+            progress(&format!("compiling the standard library of {} for Shoal, once", go.version));
             for (path, text) in made.iter().map(|(name, text)| (directory.join("glue/src").join(name), text)) {
                 fs::create_dir_all(path.parent().unwrap_or(directory))?;
                 fs::write(path, text)?;
@@ -88,13 +88,13 @@ fn mirror(original: &Path, copy: &Path, added: &[&str]) -> io::Result<()> {
     mirror(&original.join(next), &copy.join(next), rest)
 }
 
-fn patched_files(go: &Installation) -> Result<BTreeMap<String, String>, Failure> {
+fn patched_files(go: &Installation) -> Result<BTreeMap<String, String>, Error> {
     let patches: BTreeMap<String, Patch> = toml::from_str(PATCHES).expect("the carried patches are valid");
     let patched = |(name, patch): (String, Patch)| {
         let original = fs::read_to_string(go.root.join("src").join(&name)).context("it cannot be read");
         let text = original.and_then(|text| patch.apply(text)).map_err(|error| {
             let message = format!("Shoal does not know the standard library of {}: {name}: {error}", go.version);
-            Failure::new(Exit::Error, message, "update Shoal, or build with Go 1.24 to 1.26: GOTOOLCHAIN=go1.26.3")
+            Error::new(message, "update Shoal, or build with Go 1.24 to 1.26: GOTOOLCHAIN=go1.26.3")
         })?;
         Ok((name, text))
     };

@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context as _, ensure};
 use model::id::Digest;
 
-use crate::failure::{Exit, Failure};
+use crate::error::Error;
 
 /// A path and its content.
 pub type Carried = (&'static str, &'static [u8]);
@@ -20,9 +20,9 @@ pub fn is_installed(program: &str) -> bool {
 }
 
 /// Where the tools of `language` are kept.
-pub fn cache_of(language: &str) -> Result<PathBuf, Failure> {
+pub fn cache_of(language: &str) -> Result<PathBuf, Error> {
     let cache = registry::cache_directory();
-    let cache = cache.ok_or_else(|| Failure::new(Exit::Error, "there is no cache directory", "set HOME or XDG_CACHE_HOME"))?;
+    let cache = cache.ok_or_else(|| Error::new("there is no cache directory", "set HOME or XDG_CACHE_HOME"))?;
     Ok(cache.join("toolchains").join(language))
 }
 

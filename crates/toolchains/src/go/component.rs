@@ -5,16 +5,16 @@ use wasi_preview1_component_adapter_provider::{WASI_SNAPSHOT_PREVIEW1_ADAPTER_NA
 use wit_component::{ComponentEncoder, StringEncoding, embed_component_metadata};
 use wit_parser::Resolve;
 
-const WORLD: &str = include_str!("../../../toolchains/go/glue/world.wit");
+const WORLD: &str = include_str!("../../go/glue/world.wit");
 
 /// Each comes after those that it uses.
 const PACKAGES: [(&str, &str); 6] = [
-    ("clocks.wit", include_str!("../../../../../wit/0.3/deps/clocks.wit")),
-    ("random.wit", include_str!("../../../../../wit/0.3/deps/random.wit")),
-    ("filesystem.wit", include_str!("../../../../../wit/0.3/deps/filesystem.wit")),
-    ("sockets.wit", include_str!("../../../../../wit/0.3/deps/sockets.wit")),
-    ("cli.wit", include_str!("../../../../../wit/0.3/deps/cli.wit")),
-    ("http.wit", include_str!("../../../../../wit/0.3/deps/http.wit")),
+    ("clocks.wit", include_str!("../../../../wit/0.3/deps/clocks.wit")),
+    ("random.wit", include_str!("../../../../wit/0.3/deps/random.wit")),
+    ("filesystem.wit", include_str!("../../../../wit/0.3/deps/filesystem.wit")),
+    ("sockets.wit", include_str!("../../../../wit/0.3/deps/sockets.wit")),
+    ("cli.wit", include_str!("../../../../wit/0.3/deps/cli.wit")),
+    ("http.wit", include_str!("../../../../wit/0.3/deps/http.wit")),
 ];
 
 pub fn encode(mut module: Vec<u8>) -> anyhow::Result<Vec<u8>> {

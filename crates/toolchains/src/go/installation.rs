@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::Context as _;
 
-use crate::failure::{Exit, Failure};
+use crate::error::Error;
 
 pub const ADVICE: &str = "Go 1.24 or later is needed: `brew install go`, `sudo snap install go --classic`, or see https://go.dev/dl";
 
@@ -24,19 +24,19 @@ pub struct Installation {
 
 impl Installation {
     /// Go reads go.mod for this, and may download a newer toolchain.
-    pub fn for_package(package: &Path) -> Result<Self, Failure> {
+    pub fn for_package(package: &Path) -> Result<Self, Error> {
         let output = match Command::new("go").args(["env", "GOVERSION", "GOROOT"]).current_dir(package).output() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Err(Failure::new(Exit::Error, "Go cannot be built on this machine", ADVICE));
+                return Err(Error::new("Go cannot be built on this machine", ADVICE));
             }
             output => output.context("starting Go")?,
         };
         let said = String::from_utf8_lossy(&output.stdout);
         let Some((version, root)) = said.trim_end().split_once('\n').filter(|_| output.status.success()) else {
-            return Err(Failure::new(Exit::Error, format!("`go env` failed: {}", String::from_utf8_lossy(&output.stderr).trim()), ""));
+            return Err(Error::new(format!("`go env` failed: {}", String::from_utf8_lossy(&output.stderr).trim()), ""));
         };
         if minor_version(version) < Some(MINOR_VERSION_MIN) {
-            return Err(Failure::new(Exit::Error, format!("{version} cannot build a component"), ADVICE));
+            return Err(Error::new(format!("{version} cannot build a component"), ADVICE));
         }
         Ok(Self { version: version.to_owned(), root: root.into(), package: package.to_owned() })
     }

@@ -1,0 +1,16 @@
+//! Turns programs in JavaScript, Python and Go into components, on the user's machine. Nodes do not use this crate.
+//!
+//! The runtimes of the languages are in the directories beside `src/`. The `shoal` binary carries their sources, and unpacks them into the user's cache.
+
+mod cache;
+mod error;
+pub mod go;
+pub mod javascript;
+mod language;
+mod progress;
+pub mod python;
+
+pub use cache::is_installed;
+pub use error::Error;
+pub use language::Language;
+pub use progress::Progress;

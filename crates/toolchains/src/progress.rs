@@ -1,0 +1,4 @@
+//! How a toolchain reports progress to its caller.
+
+/// Receives a line for the user before each slow step.
+pub type Progress<'a> = &'a (dyn Fn(&str) + Sync);
