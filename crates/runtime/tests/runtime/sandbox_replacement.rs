@@ -13,6 +13,11 @@ use crate::{
     support::{TestRuntime, config, fetch, get, next, read, request_context},
 };
 
+/// For requests that must share a sandbox. By default, a sandbox that stalls for a few milliseconds causes the start of a second sandbox.
+fn single_sandbox() -> ProgramConfig {
+    config_with_reuse(Reuse { sandboxes: Some(1), ..Reuse::default() })
+}
+
 #[tokio::test]
 async fn replaces_sandbox_after_max_requests() {
     let bench = TestRuntime::new();
@@ -93,7 +98,7 @@ async fn queued_requests_move_to_next_sandbox() {
 #[tokio::test]
 async fn trap_fails_every_request_in_sandbox() {
     let bench = TestRuntime::new();
-    let program = bench.sample("keeper");
+    let program = bench.sample_with("keeper", single_sandbox());
     let mut waiting = Box::pin(fetch(&program, "/sleep?ms=60000"));
     assert!(futures_util::poll!(&mut waiting).is_pending());
     let response = program.handle(get("/drip?ms=5"), request_context("request-3")).await.unwrap();
@@ -152,13 +157,12 @@ async fn reports_guest_errors_and_exits() {
 #[tokio::test]
 async fn disconnect_ends_only_its_request() {
     let bench = TestRuntime::new();
-    let program = bench.sample("keeper");
+    let program = bench.sample_with("keeper", single_sandbox());
     let mut body = program.handle(get("/drip?ms=1"), request_context("request-1")).await.unwrap().into_body();
     assert_eq!(next(&mut body).await.unwrap().unwrap(), "drip\n");
     assert_eq!(fetch_number(&program, "/abandoned").await, 0);
     drop(body);
     wait_for_number(&program, "/abandoned", 1).await;
-    // A second sandbox may have started on a busy machine.
     let metrics = bench.runtime.metrics();
     assert_eq!(u64::from(metrics.sandboxes_live), metrics.instantiations, "the sandbox continues");
 }
@@ -237,7 +241,7 @@ async fn burst_waits_for_serial_sandboxes() {
 #[tokio::test]
 async fn timeout_drains_sandbox() {
     let bench = TestRuntime::new();
-    let program = bench.sample("keeper");
+    let program = bench.sample_with("keeper", single_sandbox());
     let mut meeting = Box::pin(fetch(&program, "/meet?wanted=2"));
     assert!(futures_util::poll!(&mut meeting).is_pending());
     let call = runtime::RequestContext { timeout: Some(Duration::from_millis(20)), ..request_context("request-2") };
@@ -257,7 +261,7 @@ async fn timeout_drains_sandbox() {
 #[tokio::test]
 async fn limits_work_after_disconnect() {
     let bench = TestRuntime::with_after_response_limit();
-    let program = bench.sample("keeper");
+    let program = bench.sample_with("keeper", single_sandbox());
     let mut left = Box::pin(fetch(&program, "/sleep?ms=60000"));
     assert!(futures_util::poll!(&mut left).is_pending());
     assert_eq!(fetch_number(&program, "/count").await, 1);
