@@ -96,7 +96,7 @@ fn a_run_leaves_the_quota_to_a_service() {
 
 #[test]
 fn planted_bugs_are_found() {
-    for (bug, expected) in [
+    let cases = [
         (SchedulingBug::ForgetsDeadNodes, "placed on a dead node"),
         (SchedulingBug::NoGrace, "a living node counts as quiet"),
         (SchedulingBug::HiddenWaiting, "requests are refused, nothing grows"),
@@ -111,9 +111,16 @@ fn planted_bugs_are_found() {
         (SchedulingBug::Preempts, "preemption goes in a circle"),
         (SchedulingBug::Restless, "needless placements"),
         (SchedulingBug::Restless, "the cluster still changes"),
-    ] {
-        let is_found = |seed| run(seed, Some(bug)).violations.iter().any(|violation| violation.starts_with(expected));
-        let seed = (0..PLANTED_WORLDS_MAX).position(is_found).unwrap_or_else(|| panic!("no world notices {bug:?}"));
+    ];
+    // Each world runs once for all violations that its bug must cause.
+    for cases in cases.chunk_by(|first, second| first.0 == second.0) {
+        let (bug, mut missing) = (cases[0].0, cases.to_vec());
+        let seed = (0..PLANTED_WORLDS_MAX).find(|seed| {
+            let violations = run(*seed, Some(bug)).violations;
+            missing.retain(|(_, expected)| !violations.iter().any(|violation| violation.starts_with(expected)));
+            missing.is_empty()
+        });
+        let seed = seed.unwrap_or_else(|| panic!("no world notices {missing:?}"));
         println!("{bug:?} is noticed with seed {seed}");
     }
 }
