@@ -8,12 +8,15 @@ pub mod call_recorder;
 pub mod clients;
 pub mod cluster;
 pub mod disk;
+pub mod engines;
 pub mod history;
 pub mod hollow;
 pub mod linearizable;
 pub mod load;
 pub mod node;
+mod polling;
 pub mod postgres;
+mod programs;
 pub mod proxy;
 pub mod queue;
 pub mod queued_requests;
@@ -21,34 +24,21 @@ pub mod raw;
 pub mod registry;
 pub mod seeded;
 pub mod session;
+pub mod shared_code;
 pub mod store;
 pub mod tls;
 
 use std::{
-    future::Future,
     net::TcpListener,
     os::{linux::net::SocketAddrExt as _, unix::net as unix},
     path::PathBuf,
     sync::atomic::{AtomicU16, Ordering},
-    time::{Duration, Instant},
 };
 
-/// Deadline of every wait, long enough for a slow, busy machine.
-pub const DEADLINE: Duration = Duration::from_secs(60);
-
-/// Polls `probe` until it returns a value. Panics with `what` after [`DEADLINE`].
-pub async fn eventually<T, F: Future<Output = Option<T>>>(what: &str, mut probe: impl FnMut() -> F) -> T {
-    let start = Instant::now();
-    let mut interval = tokio::time::interval(Duration::from_millis(10));
-    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        interval.tick().await;
-        if let Some(value) = probe().await {
-            return value;
-        }
-        assert!(start.elapsed() < DEADLINE, "timed out after {DEADLINE:?} waiting for: {what}");
-    }
-}
+pub use crate::{
+    polling::{DEADLINE, eventually},
+    programs::binary,
+};
 
 /// An unused address. Ports below 32768 are outside the kernel's ephemeral range, so no other program gets one by chance.
 pub fn free_address() -> String {
@@ -66,25 +56,11 @@ pub fn free_address() -> String {
     }
 }
 
-/// Path of a built sample guest. Panics with the command that builds it.
+/// Path of a built sample guest, whose code the nodes of this test then [share](shared_code). Panics with the command that builds it.
 pub fn guest(name: &str) -> PathBuf {
     let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..");
     let path = root.join(format!("sample-apps/target/wasm32-wasip2/release/{name}.wasm"));
     assert!(path.is_file(), "{} is missing: run `cargo xtask guests`", path.display());
+    shared_code::add_guest(&path);
     path.canonicalize().expect("the file exists")
-}
-
-/// `SHOAL_BINARY`, or the `shoal` binary next to the test's executable. Panics with the command that builds it.
-pub fn binary() -> PathBuf {
-    if let Some(named) = std::env::var_os("SHOAL_BINARY") {
-        return named.into();
-    }
-    let mut path = std::env::current_exe().expect("a test knows its own path");
-    path.pop();
-    if path.ends_with("deps") {
-        path.pop();
-    }
-    path.push("shoal");
-    assert!(path.is_file(), "{} is missing: run the test through `cargo xtask test --test PROGRAM`", path.display());
-    path
 }

@@ -5,16 +5,19 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::{Child, Command, Output, Stdio},
+    sync::Arc,
 };
 
 use rustix::process::{Pid, Signal};
 use serde_json::Value;
 
-use crate::{binary, eventually};
+use crate::{binary, eventually, polling, shared_code::SharedCode};
 
 /// A running node on ports that the kernel chose. Killed when dropped.
 pub struct Node {
     supervisor: Child,
+    /// Must be dropped before the directory.
+    _shared_code: Option<Arc<SharedCode>>,
     directory: tempfile::TempDir,
     /// `127.0.0.1:PORT` of the gateway.
     pub http: String,
@@ -69,7 +72,7 @@ impl Node {
         if !flags.contains(&"--peer") {
             command.args(["--peer", "127.0.0.1:0"]);
         }
-        let mut node = Self::spawn(directory, command).await;
+        let mut node = Self::spawn_with_shared_code(directory, command).await;
         node.flags = flags.iter().map(|&flag| flag.to_owned()).collect();
         node
     }
@@ -83,11 +86,22 @@ impl Node {
     pub async fn start_worker_in(directory: tempfile::TempDir, flags: &[&str]) -> Self {
         let mut command = node_command("worker", &directory.path().join("data"), &directory.path().join("ready.json"));
         command.args(["--mesh", "127.0.0.1:0"]).args(flags);
-        Self::spawn(directory, command).await
+        Self::spawn_with_shared_code(directory, command).await
     }
 
     /// Starts the node of `command`, with its data and its ready file (`data`, `ready.json`) in `directory`, and waits until it is ready.
-    pub async fn spawn(directory: tempfile::TempDir, mut command: Command) -> Self {
+    /// The node compiles all its guests.
+    pub async fn spawn(directory: tempfile::TempDir, command: Command) -> Self {
+        Self::launch(directory, command, None).await
+    }
+
+    /// As [`Self::spawn`], with [shared code](crate::shared_code). `command` must run [`binary`] as the user of the test.
+    pub async fn spawn_with_shared_code(directory: tempfile::TempDir, command: Command) -> Self {
+        let shared_code = SharedCode::for_node(&directory.path().join("data"));
+        Self::launch(directory, command, shared_code).await
+    }
+
+    async fn launch(directory: tempfile::TempDir, mut command: Command, shared_code: Option<Arc<SharedCode>>) -> Self {
         let ready_file = directory.path().join("ready.json");
         let _ = fs::remove_file(&ready_file);
         let log = fs::OpenOptions::new().create(true).append(true).open(directory.path().join("stderr.log")).expect("a log file");
@@ -98,6 +112,10 @@ impl Node {
                 panic!("the node ended with {status}:\n{log}");
             }
             let text = fs::read_to_string(&ready_file).ok();
+            // A node that joins starts instances before it is ready.
+            if let Some(shared_code) = &shared_code {
+                shared_code.supply();
+            }
             async move { serde_json::from_str(&text?).ok() }
         })
         .await;
@@ -111,6 +129,7 @@ impl Node {
             api: address("api"),
             metrics: address("metrics"),
             supervisor,
+            _shared_code: shared_code,
             directory,
             ready,
             flags: Vec::new(),
@@ -130,6 +149,7 @@ impl Node {
 
     /// The command `shoal ARGS` against this server.
     pub fn command(&self, args: &[&str]) -> Command {
+        polling::count_command();
         let mut command = Command::new(binary());
         command
             .args(args)

@@ -55,6 +55,7 @@ async fn servers_with_swapped_addresses_find_each_other() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_finds_its_only_server_at_a_new_address() {
+    cluster_tests::shared_code::disable();
     let mut nodes = Cluster::start(1, 1).await.nodes;
     let (old, worker) = (nodes.remove(0), nodes.remove(0));
     let (name, peer) = (old.ready()["node"].as_str().expect("a name").to_owned(), free_address());

@@ -106,6 +106,7 @@ async fn drain_names_the_open_requests_that_it_waits_for() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stopping_node_hands_over_its_instances_first() {
+    cluster_tests::shared_code::disable();
     let (cluster, stops, loads) = cluster_with_one_instance().await;
     let before = name(&stops);
     assert_eq!(stops.stop().await, 0);

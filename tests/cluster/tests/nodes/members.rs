@@ -16,6 +16,7 @@ use std::{
 
 #[tokio::test(flavor = "multi_thread")]
 async fn apply_through_any_server_is_served_by_every_node() {
+    cluster_tests::shared_code::disable();
     let mut cluster = Cluster::start(3, 1).await;
     for (turn, server) in cluster.nodes.iter().take(3).enumerate() {
         let output = server.apply(&hello(&guest("hello"), &format!("      env: {{TURN: \"{turn}\"}}\n"))).expect(0);
@@ -54,6 +55,7 @@ async fn apply_through_any_server_is_served_by_every_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deploys_only_after_artifacts_are_on_a_majority() {
+    cluster_tests::shared_code::disable();
     let cluster = Cluster::start(3, 0).await;
     let leader = cluster.leader().await;
     let artifacts = |offset: usize| cluster.nodes[(leader + offset) % 3].data().join("control/artifacts");
@@ -228,6 +230,7 @@ async fn server_without_a_worker_is_not_silent() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn worker_finds_the_servers_that_replaced_its_first_one() {
+    cluster_tests::shared_code::disable();
     let mut cluster = Cluster::start(1, 1).await;
     let worker = cluster.nodes.pop().expect("two nodes");
     let name = worker.ready()["node"].as_str().expect("a name").to_owned();

@@ -55,6 +55,7 @@ impl Stream {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn small_apps_with_one_artifact_spread_from_the_start() {
+    cluster_tests::shared_code::disable();
     let cluster = Cluster::start(1, 2).await;
     let server = &cluster.nodes[0];
     let apps: Vec<String> = (0..12).map(|number| keeper(&format!("app{number}"), "scale: {min: 0, max: 5}")).collect();
@@ -86,6 +87,7 @@ async fn scaling_down_by_hand_keeps_the_instance_with_a_stream() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn joining_node_gets_its_share_without_a_failed_request_or_a_cut_stream() {
+    cluster_tests::shared_code::disable();
     let mut cluster = Cluster::start(1, 0).await;
     let pinned = keeper("pinned", "scale: {replicas: 2}, placement: {rebalance: false}");
     cluster.nodes[0].apply(&format!("{}---\n{pinned}", keeper("feed", "scale: {replicas: 2}"))).expect(0);

@@ -47,7 +47,7 @@ fn auto(name: &str) -> String {
 async fn server(pebble: &Pebble, directory: TempDir, flags: &[&str]) -> Node {
     let mut command = server_command(&directory.path().join("data"), &directory.path().join("ready.json"));
     command.args(["--https", "127.0.0.1:0", "--profile", "wan"]).args(flags).env("SSL_CERT_FILE", pebble.trust_file());
-    Node::spawn(directory, command).await
+    Node::spawn_with_shared_code(directory, command).await
 }
 
 /// One server whose Cluster names `directory`, and to which the hosts lead.

@@ -38,6 +38,7 @@ fn worker_has_thread(node: &Node, name: &str) -> bool {
 
 #[tokio::test]
 async fn deploys_and_consumes_beside_busy_loops() {
+    cluster_tests::shared_code::disable();
     use_one_cpu();
     let node = Node::start().await;
     let _loops = start_busy_loops();

@@ -185,16 +185,22 @@ async fn start() -> Node {
     node
 }
 
+/// Lets the nodes share the code of the manifest's guests. Panics with the command that builds them.
+fn require_guests() {
+    for name in ["drones_web", "drones_cache", "drones_api", "drones_processor"] {
+        guest(name);
+    }
+}
+
 fn apply(node: &Node) {
-    // Panics with the command that builds the guests.
-    guest("drones_web");
+    require_guests();
     node.shoal(&["apply", "-f", directory().join("app.yaml").to_str().expect("the path is text")]).expect(0);
 }
 
 /// The manifest of the sample, with one more line for its Store and its Queue if they are in a database.
 fn apply_in(node: &Node, backend: &Backend) {
     let Some(postgres) = &backend.0 else { return apply(node) };
-    guest("drones_web");
+    require_guests();
     let manifest = std::fs::read_to_string(directory().join("app.yaml")).expect("the manifest of the sample");
     let manifest = manifest
         .replace(" ../target/", &format!(" {}/../target/", directory().display()))

@@ -18,6 +18,7 @@ async fn until_idle(node: &Node) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn idle_component_answers_through_every_gateway() {
+    cluster_tests::shared_code::disable();
     let cluster = Cluster::start(2, 0).await;
     cluster.nodes[0].apply(&hello()).expect(0);
     for node in &cluster.nodes {

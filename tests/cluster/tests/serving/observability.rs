@@ -108,6 +108,7 @@ async fn metrics_report_leadership_quorum_and_certificate_expiry() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reports_requests_spans_and_resource_usage() {
+    cluster_tests::shared_code::disable();
     let (url, mut spans) = collector().await;
     let node = Node::start_in(tempfile::tempdir().unwrap(), &["--otlp", &url]).await;
     node.apply(&hello()).expect(0);
@@ -147,6 +148,7 @@ async fn reports_requests_spans_and_resource_usage() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn documents_every_metric_and_drops_series_of_deleted_apps() {
+    cluster_tests::shared_code::disable();
     let (url, _spans) = collector().await;
     let node = Node::start_in(tempfile::tempdir().unwrap(), &["--otlp", &url]).await;
     node.apply(&hello()).expect(0);

@@ -117,6 +117,7 @@ async fn apply_builds_or_warns_and_prints_json() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pushes_and_pulls_and_undoes_without_the_registry() {
+    cluster_tests::shared_code::disable();
     let Some(registry) = Registry::start().await.filter(|_| registry::is_installed("skopeo")) else { return };
     let (mut user, host) = (User::with_logins(&registry.login("wrong")).await, registry.host.clone());
     let tag = format!("oci://{host}/shop/web:1");

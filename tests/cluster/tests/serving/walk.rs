@@ -13,6 +13,7 @@ fn hello(extra: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deploys_an_app_and_serves_requests() {
+    cluster_tests::shared_code::disable();
     let node = Node::start().await;
     let output = node.apply(&hello("")).expect(0);
     assert!(output.out.contains("hello"), "{output:?}");
@@ -20,6 +21,7 @@ async fn deploys_an_app_and_serves_requests() {
     assert_eq!(answer.status, 200, "{answer:?}");
     let request = answer.header("x-request-id").to_owned();
     assert!(!request.is_empty());
+    assert!(node.log().contains("compiled an artifact"));
 
     assert!(node.shoal(&["get", "apps"]).expect(0).out.contains("hello"));
     assert!(node.shoal(&["get", "instances"]).expect(0).out.contains("hello/web.1"));
@@ -100,4 +102,13 @@ async fn plan_shows_changes_without_applying_them() {
     let path = node.write("plan.yaml", &hello("      env: {A: b}\n"));
     let output = node.shoal(&["diff", "-f", path.to_str().unwrap()]).expect(2);
     assert!(output.out.contains("env"), "{output:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_shared_code_serves_without_compiling() {
+    Node::start().await.apply(&hello("")).expect(0);
+    let node = Node::start().await;
+    node.apply(&hello("")).expect(0);
+    assert_eq!(raw::get(&node.http, "hello.localhost", "/").await.unwrap().status, 200);
+    assert!(!node.log().contains("compiled an artifact"));
 }

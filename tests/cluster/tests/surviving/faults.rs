@@ -121,6 +121,7 @@ async fn serves_while_one_process_cannot_start() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn acknowledged_apply_survives_a_power_loss() {
+    cluster_tests::shared_code::disable();
     let mut node = start_serving_node().await;
     for round in 0..3 {
         node.apply(
