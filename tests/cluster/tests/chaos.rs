@@ -241,7 +241,7 @@ async fn reports_full_disks_and_loses_no_writes() {
     disks[follower].fill(before);
     clients.acknowledged(30).await;
     until_full_disk_reported(&cluster, follower, before).await;
-    // The worker on this node gets no new revision, and the rollout does not wait for it.
+    // The rollout does not wait for this node.
     cluster.nodes[(follower + 1) % 3].apply(&hello(&guest("hello"), "      env: {TURN: \"2\"}\n")).expect(0);
     assert_eq!(
         raw::get(&cluster.nodes[follower].http, "hello.localhost", "/").await.expect("an answer of the worker's gateway").status,

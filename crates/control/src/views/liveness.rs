@@ -250,7 +250,7 @@ impl Liveness {
         heard.was_quiet || missing > heard.pace.quiet_after_lost_server() || was_missed || has_no_grace
     }
 
-    /// Whether `node` would get a new assignment. The worker of a server follows only its own control plane, and sends
+    /// Whether `node` would confirm a new assignment. The worker of a server reports only to its own control plane, and sends
     /// heartbeats to another one while that does not answer.
     fn follows_server(&self, node: &NodeRecord, heard: &LastHeard) -> bool {
         let own_way = if node.id == self.node { Via::Direct } else { Via::Server(node.id) };

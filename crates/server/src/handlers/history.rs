@@ -31,7 +31,7 @@ pub(super) async fn check(context: &ServerContext, node: NodeId, held: Option<Lo
             let mut applied = context.replica.consensus.applied_index();
             let _ = timeout(LAG_WAIT_MAX, applied.wait_for(|applied| *applied >= held.index.0)).await;
         }
-        // The local worker has no other server, and must start without a majority too.
+        // A new local worker knows no other server, and must start without a majority too.
         None if node == context.replica.node => return Ok(()),
         None => {}
     }

@@ -94,7 +94,7 @@ fn ask_to_move(context: &ServerContext, node: NodeId) -> Option<u32> {
     })
 }
 
-/// Checks that the worker of `node` may follow this server. The local worker always may: it has no other connection.
+/// Checks that the worker of `node` may follow this server. The local worker always may: it leaves only for a server that accepts its heartbeats.
 fn check_stream(context: &ServerContext, node: NodeId) -> Result<(), ApiError> {
     if node == context.replica.node {
         return Ok(());
@@ -138,9 +138,12 @@ pub(crate) async fn load(
         return Ok(StatusCode::NO_CONTENT);
     }
     context.loads.accept(report);
-    // This server may be cut off. Its worker then tries another one.
-    if liveness::role(&context.replica) == Role::Leaderless && context.state().servers().nth(1).is_some() {
-        return Err(ApiError::no_leader("the server that was asked has no leader"));
+    // This server may be cut off, or unable to store entries. Its worker then tries another server.
+    if context.state().servers().nth(1).is_some() {
+        quorum_contact::require_contact(&context)?;
+        if liveness::role(&context.replica) == Role::Leaderless {
+            return Err(ApiError::no_leader("the server that was asked has no leader"));
+        }
     }
     Ok(StatusCode::NO_CONTENT)
 }
@@ -164,21 +167,25 @@ pub(crate) async fn report(
     }
     // In another history the same ids stand for other placements.
     let held = worker.position().unwrap_or(LogPosition { timeline: None, index: Index(report.generation.0) });
-    history::check(&context, node, Some(held)).await?;
     let leaves = report.leaving;
+    let own = context.identity.current();
+    let news = report.authorities.as_ref().is_some_and(|held| held.version < own.authorities().version());
     let contact = quorum_contact::require_contact(&context);
     let has_contact = contact.is_ok();
     match contact {
-        Ok(()) => context.report_fanout.send(&report),
-        // The local worker has no other connection. Its report stays here, so that other servers treat the node as silent and no rollout
-        // waits for it.
+        Ok(()) => {
+            history::check(&context, node, Some(held)).await?;
+            context.report_fanout.send(&report);
+        }
+        // The report of the local worker stays here, so that other servers treat the node as silent and no rollout waits for it. The worker
+        // may be ahead of this server, and needs the response to find the other servers.
         Err(_) if node == context.replica.node => {}
         Err(refused) => return Err(refused),
     }
-    let own = context.identity.current();
-    let news = report.authorities.as_ref().is_some_and(|held| held.version < own.authorities().version());
-    peer::introduce_worker(&context.replica, &report);
-    context.live.report(Via::Direct, report, clock::now());
+    if context.state().contains(held) {
+        peer::introduce_worker(&context.replica, &report);
+        context.live.report(Via::Direct, report, clock::now());
+    }
     let state = context.state();
     let server = |node: &NodeRecord| {
         let key = Digest(node.keys.server?);

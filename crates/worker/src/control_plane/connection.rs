@@ -12,6 +12,7 @@ use transport::Channel;
 
 use crate::{
     control_plane::{
+        fallback::StreamSource,
         servers::{Connection, Servers},
         socket::ControlSocket,
     },
@@ -37,16 +38,17 @@ pub struct ControlPlaneResponse {
 
 /// The server and connection of a response.
 #[derive(Debug)]
-pub struct ServerHandle {
-    server: Option<(Arc<Servers>, Arc<Connection>)>,
+pub enum ServerHandle {
+    Local,
+    Remote(Arc<Servers>, Arc<Connection>),
+    /// For a stream on a node with a control plane.
+    Stream(Arc<StreamSource>),
 }
 
 impl ControlPlaneTransport {
     pub async fn send(&self, request: Request<Full<Bytes>>) -> io::Result<ControlPlaneResponse> {
         match self {
-            Self::Socket(socket) => {
-                Ok(ControlPlaneResponse { response: socket.send(request).await?, server: ServerHandle { server: None } })
-            }
+            Self::Socket(socket) => Ok(ControlPlaneResponse { response: socket.send(request).await?, server: ServerHandle::Local }),
             Self::Servers(servers) => {
                 let connection = servers.connection()?;
                 // Pulls wait at the server, and must not take the streams of reports and Store calls.
@@ -58,9 +60,20 @@ impl ControlPlaneTransport {
                 if answer.as_ref().map_or(true, |response| response.status().is_server_error()) {
                     servers.try_next_server(&connection);
                 }
-                Ok(ControlPlaneResponse { response: answer?, server: ServerHandle { server: Some((servers.clone(), connection)) } })
+                Ok(ControlPlaneResponse { response: answer?, server: ServerHandle::Remote(servers.clone(), connection) })
             }
         }
+    }
+
+    /// As [`Self::send`], for a stream. A node with a control plane opens it at `source`.
+    pub async fn open_stream(&self, source: Arc<StreamSource>, request: Request<Full<Bytes>>) -> io::Result<ControlPlaneResponse> {
+        let Self::Socket(socket) = self else { return self.send(request).await };
+        let response = match &source.fallback {
+            Some((_, channel)) => source.replaced.run_until_cancelled(send_over(channel, request)).await,
+            None => source.replaced.run_until_cancelled(socket.send(request)).await,
+        };
+        let response = response.ok_or_else(|| io::Error::other("the worker has moved to another server"))??;
+        Ok(ControlPlaneResponse { response, server: ServerHandle::Stream(source) })
     }
 
     /// None on a node with a control plane.
@@ -81,16 +94,17 @@ pub async fn send_over(channel: &Channel, request: Request<Full<Bytes>>) -> io::
 impl ServerHandle {
     /// The response is of no use: the next request uses the next server, if there are several.
     pub fn try_next_server(&self) {
-        if let Some((servers, connection)) = &self.server {
+        if let Self::Remote(servers, connection) = self {
             servers.try_next_server(connection);
         }
     }
 
     /// Runs `read` as long as the worker follows this server; none if it has moved on.
     pub async fn while_followed<T>(&self, read: impl Future<Output = T>) -> Option<T> {
-        match &self.server {
-            Some((_, connection)) => connection.replaced.run_until_cancelled(read).await,
-            None => Some(read.await),
+        match self {
+            Self::Remote(_, connection) => connection.replaced.run_until_cancelled(read).await,
+            Self::Stream(source) => source.replaced.run_until_cancelled(read).await,
+            Self::Local => Some(read.await),
         }
     }
 }

@@ -107,6 +107,7 @@ async fn send_to_own(control: &ControlPlaneClient, mut reports: watch::Receiver<
         match status.ok().flatten() {
             Some(status) if status.is_success() => {
                 note(true);
+                control.fallback.end();
                 own.send_modify(|own| own.standing = Standing::after_acceptance(begin.elapsed(), pace));
             }
             Some(StatusCode::NOT_FOUND) => {
@@ -143,12 +144,15 @@ async fn send_to_others(control: &ControlPlaneClient, mut reports: watch::Receiv
         });
         last_accepted = first_success(attempts, pace).await;
         let OwnServer { connection, standing } = own.borrow().clone();
-        if let (Some(servers), Some(old), Some(server)) = (control.transport().servers(), connection, &last_accepted)
-            && standing.is_lost(Instant::now(), pace)
-            && servers.replace(&old, server.clone())
-        {
-            tracing::warn!(from = old.server.address, to = server.address, "the server does not answer; moved to another one");
-            old.lost.cancel();
+        if let Some(server) = last_accepted.as_ref().filter(|_| standing.is_lost(Instant::now(), pace)) {
+            match (control.transport().servers(), connection) {
+                (None, _) => control.fallback.follow(server, control.dialer()),
+                (Some(servers), Some(old)) if servers.replace(&old, server.clone()) => {
+                    tracing::warn!(from = old.server.address, to = server.address, "the server does not answer; moved to another one");
+                    old.lost.cancel();
+                }
+                (Some(_), _) => {}
+            }
         }
         // At the slow pace the next heartbeat may follow seconds after the own server is lost.
         let wait = standing.lost_at(pace).filter(|_| pace == Pace::Slow).and_then(|at| at.checked_duration_since(Instant::now()));

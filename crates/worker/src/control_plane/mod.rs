@@ -3,6 +3,7 @@
 
 pub(crate) mod certificate_renewal;
 pub(crate) mod connection;
+mod fallback;
 pub(crate) mod heartbeat;
 pub(crate) mod json_lines;
 mod reports;
@@ -48,6 +49,7 @@ use crate::{
     backoff::Backoff,
     control_plane::{
         connection::{ControlPlaneResponse, ControlPlaneTransport, ServerHandle},
+        fallback::Fallback,
         json_lines::JsonLines,
         server_move::{follow_nearest, move_below},
         servers::Server,
@@ -119,6 +121,7 @@ pub struct ControlPlaneClient {
     endpoints: watch::Receiver<Endpoints>,
     /// On a node with a control plane: the other servers, from the answer to the last report.
     peers: watch::Sender<Vec<Server>>,
+    fallback: Fallback,
     /// The last request to move: the number of workers that the next server must be below.
     moves: watch::Sender<Option<u32>>,
     history_lost: CancellationToken,
@@ -159,6 +162,7 @@ impl ControlPlaneClient {
             drain_state: watch::Sender::default(),
             endpoints,
             peers: watch::Sender::default(),
+            fallback: Fallback::default(),
             moves: watch::Sender::default(),
             history_lost: CancellationToken::new(),
             process: ProcessId::new(crate::clock::now(), u16::from_le_bytes(transport::random())),
@@ -295,7 +299,9 @@ impl ControlPlaneClient {
 
     /// Opens a stream of JSON lines, named `what` in errors; also returns the server that sends it.
     pub async fn open_stream(&self, what: &str, path: &str) -> Result<(JsonLines<Incoming>, ServerHandle), ControlPlaneError> {
-        let answer = self.request(Method::GET, path, Bytes::new()).await?;
+        let answer = self
+            .request_with(Method::GET, path, Bytes::new(), |request| self.transport.open_stream(self.fallback.source(), request))
+            .await?;
         if answer.response.status() == HISTORY_LOST && !self.history_lost.is_cancelled() {
             tracing::warn!("the cluster has returned to an older state; the worker restarts with a new assignment");
             self.history_lost.cancel();
@@ -365,6 +371,16 @@ impl ControlPlaneClient {
     }
 
     async fn request(&self, method: Method, path: &str, body: Bytes) -> Result<ControlPlaneResponse, ControlPlaneError> {
+        self.request_with(method, path, body, |request| self.transport.send(request)).await
+    }
+
+    async fn request_with<F: Future<Output = io::Result<ControlPlaneResponse>>>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+        send: impl FnOnce(Request<Full<Bytes>>) -> F,
+    ) -> Result<ControlPlaneResponse, ControlPlaneError> {
         let unreachable = |source: io::Error| ControlPlaneError::Unreachable { at: self.transport.to_string(), source };
         let request = Request::builder()
             .method(method)
@@ -373,7 +389,7 @@ impl ControlPlaneClient {
             .header(http::header::CONTENT_TYPE, "application/json")
             .body(Full::new(body))
             .map_err(|error| unreachable(io::Error::other(error)))?;
-        let answer = timeout(CONTROL_WAIT_MAX, self.transport.send(request)).await;
+        let answer = timeout(CONTROL_WAIT_MAX, send(request)).await;
         answer.map_err(|_| unreachable(io::ErrorKind::TimedOut.into()))?.map_err(unreachable)
     }
 }

@@ -9,9 +9,15 @@ use cluster_tests::{
     cluster::Cluster,
     disk::Disk,
     eventually,
-    node::{CommandOutput, Node},
+    node::{CommandOutput, Node, kill},
     store::{self, STORE},
 };
+use rustix::process::{Signal, kill_process};
+
+use crate::history::{AUTH, deploy, until_status};
+
+const FALLBACK: &str = "taking routes from another server";
+const RETURNED: &str = "following the local control plane again";
 
 const CONFIG: &str = "{apiVersion: shoal.dev/v1, kind: Config, metadata: {name: c}, spec: {data: {a: b}}}";
 
@@ -140,6 +146,43 @@ async fn leader_with_hanging_fsync_hands_over_both_groups_and_recovers() {
     drop(fault);
     store::until_metric(stalled, "shoal_log_writable 1").await;
     stalled.until_says("store get data/notes a", "forwarded").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn gateway_of_a_server_with_hanging_fsync_gets_new_auth_also_after_a_restart() {
+    let cluster = Cluster::start(3, 0).await;
+    let leader = cluster.leader().await;
+    let healthy = &cluster.nodes[leader];
+    let stalled = &cluster.nodes[(leader + 1) % 3];
+    deploy(healthy, "shop", "");
+    until_status(stalled, "shop", 200).await;
+    let Some(_fault) = FsyncFault::inject(stalled, "delay_enter=600s").await else { return };
+    healthy.apply(CONFIG).expect(0);
+    store::until_metric(stalled, "shoal_log_writable 0").await;
+    deploy(healthy, "shop", AUTH);
+    until_status(stalled, "shop", 401).await;
+    kill(stalled.child("worker").expect("the worker runs"));
+    deploy(healthy, "new", "");
+    until_status(stalled, "new", 200).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn gateway_of_a_server_follows_another_server_only_while_its_control_plane_hangs() {
+    let cluster = Cluster::start(3, 0).await;
+    let leader = cluster.leader().await;
+    let healthy = &cluster.nodes[leader];
+    let hanging = &cluster.nodes[(leader + 1) % 3];
+    deploy(healthy, "shop", "");
+    let process = hanging.child("control-plane").expect("the control plane runs");
+    kill_process(process, Signal::STOP).expect("the process exists");
+    healthy.run("delete app shop --yes --detach").expect(0);
+    until_status(hanging, "shop", 404).await;
+    assert!(hanging.log().contains(FALLBACK));
+    kill_process(process, Signal::CONT).expect("the process exists");
+    let is_local = |log: String| log.rfind(RETURNED) >= log.rfind(FALLBACK);
+    eventually("local streams", || async { cluster.nodes.iter().map(Node::log).all(is_local).then_some(()) }).await;
+    deploy(healthy, "new", "");
+    until_status(hanging, "new", 200).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

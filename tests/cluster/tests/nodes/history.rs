@@ -11,7 +11,7 @@ const RESET: &str = "the cluster has returned to an older state";
 const KEYS: &str = "{apiVersion: shoal.dev/v1, kind: Secret, metadata: {name: keys}, \
                     spec: {type: apiKeys, data: {one: k123456789abcdef0123456789abcdef}}}";
 
-const AUTH: &str = "auth: {apiKeys: {secret: keys}}";
+pub const AUTH: &str = "auth: {apiKeys: {secret: keys}}";
 
 /// A directory for a node, with a copy of the data directory in `directory`.
 pub fn copy_of(directory: &Path) -> TempDir {
@@ -20,13 +20,13 @@ pub fn copy_of(directory: &Path) -> TempDir {
     copy
 }
 
-fn deploy(server: &Node, name: &str, policy: &str) {
+pub fn deploy(server: &Node, name: &str, policy: &str) {
     let web = format!("{{source: {}, scale: {{perNode: true}}, routes: [{{host: {name}.localhost, {policy}}}]}}", guest("hello").display());
     let app = format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: {name}}}, spec: {{components: {{web: {web}}}}}}}");
     server.apply(&format!("{KEYS}\n---\n{app}")).expect(0);
 }
 
-async fn until_status(node: &Node, app: &str, status: u16) {
+pub async fn until_status(node: &Node, app: &str, status: u16) {
     let host = format!("{app}.localhost");
     let what = format!("{status} from {host}");
     eventually(&what, || async { raw::get(&node.http, &host, "/").await.ok().filter(|answer| answer.status == status) }).await;
