@@ -85,6 +85,14 @@ async fn save_command(file: &Path, query: SnapshotQuery, yes: bool, session: &Se
         )?;
     }
     let mut download = reconnect::open_stream(session, async |client| client.snapshot(&query).await).await?;
+    if let Some(stale) = download.stale().filter(|_| destination.has_contents()) {
+        let message = format!(
+            "{} is not overwritten: it may be newer than the state of {}, which no leader has confirmed",
+            file.display(),
+            stale.node
+        );
+        return Err(Failure::new(Exit::Error, message, "save to a new file, or from a server that has a leader"));
+    }
     let next_piece = |size: u64| -> Result<_, Failure> {
         session.terminal.live(&format!("saving … {}", bytes(size)));
         Ok(Handle::current().block_on(download.next())?.map(Vec::from))

@@ -67,6 +67,11 @@ impl Destination {
         }
     }
 
+    /// Whether saving would replace data. An empty file, as from `mktemp`, has none.
+    pub(super) fn has_contents(&self) -> bool {
+        matches!(self, Self::File(path) if fs::metadata(path).is_ok_and(|file| file.len() > 0))
+    }
+
     /// Writes the pieces of `next`, which receives the size so far. `name` is for errors. A file is complete or unchanged.
     pub(super) fn save(self, name: &Path, mut next: impl FnMut(u64) -> Piece) -> Result<SavedSnapshot, Failure> {
         let failed = |error: io::Error| write_failure(name, &error);

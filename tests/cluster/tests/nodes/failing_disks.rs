@@ -203,16 +203,23 @@ async fn writes_continue_after_io_errors_on_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn snapshot_without_a_leader_is_saved_with_a_warning() {
+async fn snapshot_without_a_leader_is_saved_with_a_warning_and_replaces_no_backup() {
     let mut cluster = Cluster::start(3, 0).await;
     cluster.nodes[0].apply(CONFIG).expect(0);
     assert!(!cluster.nodes[0].run("snapshot save current.backup").expect(0).err.contains("warning"));
+    cluster.nodes[0].run("snapshot save current.backup --yes").expect(0);
     cluster.nodes.truncate(1);
     let node = &cluster.nodes[0];
     let noted = node.data().join("control/backed-up");
     fs::remove_file(&noted).expect("the current snapshot counts as a backup");
     let saved = node.run("snapshot save last.backup").expect(0);
     assert!(saved.err.contains("may lack recent changes: it comes from node-a") && !noted.exists(), "{saved:?}");
+    let backup = || fs::read(node.data().with_file_name("current.backup")).expect("the backup exists");
+    let before = backup();
+    let refused = node.run("snapshot save current.backup --yes").expect(1);
+    assert!(refused.err.contains("save to a new file") && backup() == before, "{refused:?}");
+    node.write("empty.backup", "");
+    node.run("snapshot save empty.backup --yes").expect(0);
     node.run("snapshot restore last.backup --key-file data/control/cluster.key --data-dir restored").expect(0);
 }
 
