@@ -84,6 +84,9 @@ pub struct NodeHealth {
     /// The mesh address of that process at its start, on a node without a control plane.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
+    /// The first process that ran with this data directory at that address.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_process: Option<ProcessId>,
 }
 
 /// Distinguishes the worker processes of one node, also on different machines. Ordered by their start times.

@@ -33,7 +33,7 @@ mod worker_metrics;
 use std::{io, net::TcpListener, sync::Arc, time::Instant};
 
 use api::{load::NodeHealth, store_client::StoreClient};
-use control_plane::{ControlPlaneClient, connection::ControlPlaneTransport};
+use control_plane::{ControlPlaneClient, address_record, connection::ControlPlaneTransport};
 use futures_util::future::LocalBoxFuture;
 use model::id::Generation;
 use prometheus_client::registry::Registry;
@@ -177,7 +177,9 @@ where
     let (endpoints, health) = worker.follow_endpoints(mesh_client, endpoints, saved_assignment.subscribe(), &mut tasks);
     let agent = worker.start_agent(saved_assignment, certificates, endpoints, health, secret_handoff, &mut tasks);
     assignment::backends::follow(&stores, agent.status.clone());
-    let consumers_ended = triggers::spawn(agent.status.clone(), consumers, (worker.supervisor.clone(), stop.clone()), &mut tasks);
+    let is_duplicate = worker.control_plane.is_duplicate();
+    let consumers_ended =
+        triggers::spawn(agent.status.clone(), is_duplicate, consumers, (worker.supervisor.clone(), stop.clone()), &mut tasks);
     let opened = watch::Sender::new(false);
     let api = worker.mesh_api(&agent, registry, usage.start(agent.status.clone(), &mut tasks), opened.subscribe(), started_at);
     let (cron, job_tasks) = (triggers::cron_calls::CronCalls::new(server.links()), worker.start_job_tasks(&agent, stores, &mut tasks));
@@ -255,10 +257,13 @@ impl<E: Engine> Worker<E> {
         let endpoints = reader.endpoints.subscribe();
         tasks.spawn(mesh::endpoint_watcher::persist(path, endpoints.clone(), assignment, self.identity.clone()));
         let node = self.identity.identity().node;
+        let process = self.control_plane.process();
+        let address = self.settings.introduction.as_ref().and_then(|introduction| introduction.mesh.clone());
         let health = watch::Sender::new(NodeHealth {
             crash_loop: self.settings.crash_loop.clone(),
-            process: Some(self.control_plane.process()),
-            address: self.settings.introduction.as_ref().and_then(|introduction| introduction.mesh.clone()),
+            process: Some(process),
+            first_process: address.as_ref().map(|address| address_record::first_process(&self.directories.worker(), address, process)),
+            address,
             ..telemetry::node_health::of_disk(&self.directories.logs())
         });
         let prober = mesh::probes::Prober { client: client.clone(), gateway: gateway.clone(), pace: pace.clone(), health: health.clone() };

@@ -12,7 +12,7 @@ use crate::load::ProcessId;
 /// The response to a worker whose position is not in the history of the cluster, as the leader has confirmed.
 pub const HISTORY_LOST: StatusCode = StatusCode::GONE;
 
-/// The response to a report while an older process reports for the same node.
+/// The response to a report while another process counts for the same node.
 pub const DUPLICATE_WORKER: StatusCode = StatusCode::LOCKED;
 
 /// Query parameters. Workers of release 0.3 omit them, and its servers ignore them.

@@ -187,7 +187,7 @@ impl LiveReports {
         reports.iter().for_each(|report| faults.record(report.node, &report.health, now));
     }
 
-    /// Whether an older process than `process` reports for `node` at the same time.
+    /// Whether several processes report for `node`, and `process` is not the one that counts.
     pub fn is_duplicate(&self, node: NodeId, process: Option<ProcessId>) -> bool {
         self.faults().original(node).is_some_and(|original| Some(original) != process)
     }

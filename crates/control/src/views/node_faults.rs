@@ -13,7 +13,7 @@ use state::{Placement, State, command::ClockStep, limits::truncated};
 use crate::views::{
     limits::{CURED_AFTER_MILLIS, MASS_SILENCE_MAX, PROBE_GRACE_MILLIS, SUSPICION_MILLIS, UNREACHABLE_HOLD_MILLIS},
     liveness::{NodeStates, is_mass_silence},
-    worker_processes::WorkerProcesses,
+    worker_processes::{Rank, WorkerProcesses},
 };
 
 pub(super) const SUSPECT_MESSAGE: &str = "may be what crashes workers: they kept dying on two nodes that ran it, so it is not moved again";
@@ -54,7 +54,8 @@ impl NodeFaults {
     pub(super) fn record(&mut self, node: NodeId, health: &NodeHealth, now: Timestamp) {
         let watched = self.nodes.entry(node).or_default();
         if let Some(process) = health.process {
-            watched.processes.record(process, health.address.as_deref(), now);
+            let rank = Rank { first_process: health.first_process.unwrap_or(process), process };
+            watched.processes.record(rank, health.address.as_deref(), now);
         }
         if watched.processes.original().is_none_or(|original| Some(original) == health.process) {
             watched.health.clone_from(health);

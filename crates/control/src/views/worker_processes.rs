@@ -1,4 +1,6 @@
-//! The processes that report for one node. One identity has one live process: if several report at once, only the oldest counts.
+//! The processes that report for one node. One identity has one live process: if several report at once, only the machine that has had
+//! its address longest counts.
+//!
 //! After a restart the heartbeats of the old process end; a copied machine and its original send heartbeats alternately.
 
 use std::collections::BTreeMap;
@@ -10,8 +12,16 @@ use crate::views::limits::{DUPLICATE_TURN_MILLIS, DUPLICATE_TURNS, PROCESS_ENDED
 
 #[derive(Debug, Default)]
 pub(super) struct WorkerProcesses {
-    live: BTreeMap<ProcessId, Process>,
-    last: Option<ProcessId>,
+    live: BTreeMap<Rank, Process>,
+    last: Option<Rank>,
+}
+
+/// The lowest counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Rank {
+    /// The same after a restart at the same address.
+    pub(super) first_process: ProcessId,
+    pub(super) process: ProcessId,
 }
 
 #[derive(Debug, Default)]
@@ -24,11 +34,12 @@ struct Process {
 }
 
 impl WorkerProcesses {
-    pub(super) fn record(&mut self, id: ProcessId, address: Option<&str>, now: Timestamp) {
+    pub(super) fn record(&mut self, id: Rank, address: Option<&str>, now: Timestamp) {
         self.live.retain(|_, process| now.0.abs_diff(process.heard_at.0) < PROCESS_ENDED_MILLIS);
         let is_alone = self.live.keys().all(|other| *other == id);
         let is_turn = self.last.replace(id) != Some(id);
-        let process = self.live.entry(id).or_insert_with(|| Process { address: address.map(str::to_owned), ..Process::default() });
+        let turns = self.take_turns_of_predecessor(id);
+        let process = self.live.entry(id).or_insert_with(|| Process { address: address.map(str::to_owned), turns, ..Process::default() });
         process.heard_at = now;
         if is_alone {
             process.turns = 0;
@@ -41,9 +52,18 @@ impl WorkerProcesses {
         }
     }
 
+    /// A restarted worker takes the place of its predecessor at once. In a full list, `id` may be an evicted process instead.
+    fn take_turns_of_predecessor(&mut self, id: Rank) -> u32 {
+        if self.live.contains_key(&id) || self.live.len() >= PROCESSES_MAX {
+            return 0;
+        }
+        let predecessors = self.live.iter_mut().filter(|(other, _)| other.first_process == id.first_process);
+        predecessors.map(|(_, process)| std::mem::take(&mut process.turns)).max().unwrap_or(0)
+    }
+
     /// The process that counts, while several run.
     pub(super) fn original(&self) -> Option<ProcessId> {
-        let mut concurrent = self.concurrent().map(|(id, _)| *id);
+        let mut concurrent = self.concurrent().map(|(id, _)| id.process);
         concurrent.next().filter(|_| concurrent.next().is_some())
     }
 
@@ -52,14 +72,14 @@ impl WorkerProcesses {
         self.original()?;
         let addresses: Vec<&str> = self.concurrent().filter_map(|(_, process)| process.address.as_deref()).collect();
         let places = if addresses.is_empty() { String::new() } else { format!(" ({})", addresses.join(", ")) };
-        Some(format!("several machines run with its identity{places}; only the first to start is used"))
+        Some(format!("several machines run with its identity{places}; only the first is used"))
     }
 
     pub(super) fn times(&mut self) -> impl Iterator<Item = &mut Timestamp> {
         self.live.values_mut().flat_map(|process| [&mut process.heard_at, &mut process.turn_at])
     }
 
-    fn concurrent(&self) -> impl Iterator<Item = (&ProcessId, &Process)> {
+    fn concurrent(&self) -> impl Iterator<Item = (&Rank, &Process)> {
         self.live.iter().filter(|(_, process)| process.turns >= DUPLICATE_TURNS)
     }
 }
@@ -68,11 +88,14 @@ impl WorkerProcesses {
 mod tests {
     use super::*;
 
-    /// Each digit is a heartbeat of that process, and each space lets a second pass.
+    /// Each digit is a heartbeat of that process, and each space lets a second pass. Processes 1 and 9 have the same address.
     fn original(heartbeats: &str) -> Option<u64> {
         let mut processes = WorkerProcesses::default();
         for (second, ids) in (1..).zip(heartbeats.split(' ')) {
-            ids.bytes().for_each(|id| processes.record(ProcessId(u64::from(id - b'0')), None, Timestamp(second * 1_000)));
+            for id in ids.bytes().map(|digit| u64::from(digit - b'0')) {
+                let rank = Rank { first_process: ProcessId(if id == 9 { 1 } else { id }), process: ProcessId(id) };
+                processes.record(rank, None, Timestamp(second * 1_000));
+            }
         }
         processes.original().map(|id| id.0)
     }
@@ -85,6 +108,10 @@ mod tests {
             ("the slow pace", "1   21   21   21   21   21", Some(1)),
             ("more copies than are tracked", "1 9876543210 9876543210 9876543210 9876543210 9876543210 9876543210", Some(0)),
             ("the original has stopped", "1 21 21 21 21 21 2 2 2 2 2 2 2", None),
+            ("the original restarts", "1 21 21 21 21 21 2 9", Some(9)),
+            ("the original returns later", "1 21 21 2 2 2 2 2 2 2 2 92 92 92 92 92", Some(9)),
+            ("a copy with the same address", "1 91 91 91 91 91", Some(1)),
+            ("a restart at the same address", "1 1 1 1 1 1 9 19 9 9 9 9", None),
             ("a restart", "1 1 1 1 1 1 2 2 2 2 2 2", None),
             ("a restart after the clock was set back", "2 2 2 2 2 2 1 1 1 1 1 1", None),
             ("a crash loop", "1 2 3 4 5 6 7 8", None),

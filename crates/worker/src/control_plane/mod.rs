@@ -1,6 +1,7 @@
 //! Client of the control plane: receives assignments, sends reports, fetches artifacts. Owns the requests and their
 //! retries. Without a control plane assignments stop changing, and traffic goes on.
 
+pub(crate) mod address_record;
 pub(crate) mod certificate_renewal;
 pub(crate) mod connection;
 mod fallback;

@@ -32,6 +32,7 @@ use crate::{
 /// is cancelled after that.
 pub fn spawn<S: BackendService, P: HealthProber>(
     status: watch::Receiver<AgentStatus>,
+    is_duplicate: watch::Receiver<bool>,
     context: Arc<ConsumerContext<S, P>>,
     (supervisor, stop): (SupervisorLink, CancellationToken),
     tasks: &mut JoinSet<()>,
@@ -41,7 +42,7 @@ pub fn spawn<S: BackendService, P: HealthProber>(
     tasks.spawn(async move {
         let mut consumers = JoinSet::new();
         tokio::select! {
-            () = follow(status, &context, &mut consumers) => {}
+            () = follow_unless_duplicate(status, is_duplicate, &context, &mut consumers) => {}
             () = context.pulls.watch() => {}
             () = supervisor.wait_for_stop() => {}
             () = stop.cancelled() => {}
@@ -63,6 +64,21 @@ pub fn spawn<S: BackendService, P: HealthProber>(
     ended
 }
 
+/// As [`follow`], but takes no messages while the servers refuse this worker as a copy of another machine.
+async fn follow_unless_duplicate<S: BackendService, P: HealthProber>(
+    status: watch::Receiver<AgentStatus>,
+    mut is_duplicate: watch::Receiver<bool>,
+    context: &Arc<ConsumerContext<S, P>>,
+    consumers: &mut JoinSet<()>,
+) {
+    while is_duplicate.wait_for(|is_duplicate| !is_duplicate).await.is_ok() {
+        tokio::select! {
+            () = follow(status.clone(), context, consumers) => return,
+            true = async { is_duplicate.wait_for(|is_duplicate| *is_duplicate).await.is_ok() } => {}
+        }
+    }
+}
+
 /// Ends with the agent. When it ends or is dropped, the consumers take no more messages.
 async fn follow<S: BackendService, P: HealthProber>(
     mut status: watch::Receiver<AgentStatus>,
@@ -72,6 +88,7 @@ async fn follow<S: BackendService, P: HealthProber>(
     // A consumer finishes its messages and ends when its sender is dropped.
     let mut capacities: BTreeMap<ProgramKey, watch::Sender<Capacity>> = BTreeMap::new();
     let mut assignment = AssignmentState::default();
+    status.mark_changed();
     while status.changed().await.is_ok() {
         let earlier = std::mem::replace(&mut assignment, status.borrow_and_update().assignment.clone());
         let changed = assignment.apps_changed_since(&earlier);
