@@ -24,7 +24,7 @@ groups:
           summary: "Calls to Stores and Queues fail: shoal member list"
 
       - alert: ShoalNodeDown
-        expr: max by (node) (shoal_node_state{state=~"silent|unreachable|crashing|disk-full|duplicated|isolated"})
+        expr: max by (node) (shoal_node_state{state=~"silent|unreachable|crashing|disk-full|duplicated|isolated|stale"})
         for: 2m
         labels: {severity: critical}
         annotations:

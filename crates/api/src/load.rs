@@ -87,6 +87,18 @@ pub struct NodeHealth {
     /// The first process that ran with this data directory at that address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_process: Option<ProcessId>,
+    /// Set by the server that receives the heartbeat, so that all servers know it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stale: Option<StaleWorker>,
+}
+
+/// The last report of a worker that has followed a lost history, and is of a release that cannot discard it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StaleWorker {
+    /// The process id in the report.
+    pub pid: u32,
+    /// The number of the report.
+    pub sequence: u64,
 }
 
 /// Distinguishes the worker processes of one node, also on different machines. Ordered by their start times.

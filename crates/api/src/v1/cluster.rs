@@ -92,7 +92,7 @@ pub struct NodeView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeFaultView {
-    /// `unreachable`, `crashing`, `disk-full`, `duplicated` or `isolated`. Later releases may add more.
+    /// `unreachable`, `crashing`, `disk-full`, `duplicated`, `isolated` or `stale`. Later releases may add more.
     pub kind: String,
     /// What was found.
     pub message: String,

@@ -225,7 +225,7 @@ pub fn nodes(nodes: &[NodeView], shape: TableShape) -> Table {
     for node in nodes {
         let state = match node.state {
             NodeState::Ready => node.fault.as_ref().map_or("ready", |fault| &fault.kind),
-            NodeState::Silent => "silent",
+            NodeState::Silent => node.fault.as_ref().map_or("silent", |fault| &fault.kind),
             NodeState::Unknown => "unknown",
             NodeState::Absent => "no worker",
         };

@@ -1,8 +1,11 @@
 //! Whether a worker may follow a server. A server serves only workers whose position its state contains, so both compare indexes within
 //! one history. Only a leader that a majority has confirmed can declare a position lost: any other server may be stale itself.
 
+use api::load::StaleWorker;
 use model::history::LogPosition;
 use state::State;
+
+use crate::views::limits::REPORT_SEQUENCE_GAP_MAX;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
@@ -30,6 +33,12 @@ pub fn verdict(held: Option<LogPosition>, leader_contains: Option<bool>) -> Verd
         (Some(_), Some(false)) => Verdict::Lost,
         _ => Verdict::Refuse,
     }
+}
+
+/// Whether two reports are of one process. A worker of release 0.3 sends no timeline, so its lost position looks valid once the log has
+/// passed it. It stays stale until it restarts.
+pub fn is_same_process(known: StaleWorker, next: StaleWorker) -> bool {
+    known.pid == next.pid && known.sequence.abs_diff(next.sequence) <= REPORT_SEQUENCE_GAP_MAX
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::{
 };
 
 use api::{
-    load::{LoadReport, ProcessId},
+    load::{LoadReport, ProcessId, StaleWorker},
     node::{Report, ReportedEvent},
     pace::Pace,
     v1::NodeState,
@@ -190,6 +190,15 @@ impl LiveReports {
     /// Whether several processes report for `node`, and `process` is not the one that counts.
     pub fn is_duplicate(&self, node: NodeId, process: Option<ProcessId>) -> bool {
         self.faults().original(node).is_some_and(|original| Some(original) != process)
+    }
+
+    /// The worker of `node`, if it keeps a lost history.
+    pub fn stale_worker(&self, node: NodeId) -> Option<StaleWorker> {
+        self.faults().stale(node)
+    }
+
+    pub fn set_stale_worker(&self, node: NodeId, stale: Option<StaleWorker>) {
+        self.faults().set_stale(node, stale);
     }
 
     /// Keeps all ages across a step of the clock.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::load::{NodeHealth, ProcessId};
+use api::load::{NodeHealth, ProcessId, StaleWorker};
 use model::{
     id::{ComponentId, NodeId, RevisionNumber, Timestamp},
     node_fault::FaultKind,
@@ -17,6 +17,8 @@ use crate::views::{
 };
 
 pub(super) const SUSPECT_MESSAGE: &str = "may be what crashes workers: they kept dying on two nodes that ran it, so it is not moved again";
+
+const STALE_MESSAGE: &str = "its worker, of a release before 0.4, keeps state that the cluster has lost";
 
 type Work = (ComponentId, RevisionNumber);
 
@@ -67,6 +69,14 @@ impl NodeFaults {
         self.nodes.get(&node)?.processes.original()
     }
 
+    pub(super) fn stale(&self, node: NodeId) -> Option<StaleWorker> {
+        self.nodes.get(&node)?.health.stale
+    }
+
+    pub(super) fn set_stale(&mut self, node: NodeId, stale: Option<StaleWorker>) {
+        self.nodes.entry(node).or_default().health.stale = stale;
+    }
+
     pub(super) fn follow_clock(&mut self, step: &ClockStep) {
         let correct = |at: &mut Timestamp| *at = step.correct(*at);
         self.suspects.values_mut().map(|(_, at)| at).for_each(correct);
@@ -93,7 +103,10 @@ impl NodeFaults {
         self.note_isolated(state, &is_stopping, now);
         self.suspects.retain(|_, (_, at)| now.millis_since(*at) < SUSPICION_MILLIS);
         let (mut verdict, mut lately) = (Verdict::default(), BTreeSet::new());
-        for (node, watched) in self.nodes.iter_mut().filter(|(node, _)| !live.silent.contains(node)) {
+        // A stale worker is silent because its reports are refused, but it sends heartbeats.
+        let is_running =
+            |node: &NodeId, watched: &Watched| !live.silent.contains(node) || watched.health.stale.is_some() && !live.quiet.contains(node);
+        for (node, watched) in self.nodes.iter_mut().filter(|(node, watched)| is_running(node, watched)) {
             watched.faulty.take_if(|(_, last)| now.millis_since(*last) >= CURED_AFTER_MILLIS);
             if let Some(mut fault) = watched.fault(now) {
                 let since = watched.faulty.map_or(now, |(since, _)| since);
@@ -168,6 +181,7 @@ impl Watched {
     fn fault(&self, now: Timestamp) -> Option<NodeFault> {
         let duplicated = self.processes.describe();
         let all = [
+            (FaultKind::Stale, self.health.stale.map(|_| STALE_MESSAGE)),
             (FaultKind::Crashing, self.health.crash_loop.as_deref()),
             (FaultKind::Unreachable, self.unreached.as_ref().map(|(_, message)| message.as_str())),
             (FaultKind::DiskFull, self.health.disk_fault.as_deref()),
@@ -221,6 +235,20 @@ mod tests {
         }
         faults.add_to(&mut observed);
         ((0..4).filter(|number| observed.faults.contains_key(&ids[*number])).collect(), observed.mass_silence)
+    }
+
+    #[test]
+    fn a_stale_worker_has_a_fault_while_it_sends_heartbeats() {
+        let state = fixture::founded_with(SCHEMA);
+        let node = NodeId(1);
+        for (is_stale, is_quiet, expected) in [(true, false, Some(FaultKind::Stale)), (true, true, None), (false, false, None)] {
+            let mut faults = NodeFaults::default();
+            let stale = is_stale.then_some(StaleWorker { pid: 1, sequence: 1 });
+            faults.record(node, &NodeHealth { stale, ..NodeHealth::default() }, Timestamp(0));
+            let live = NodeStates { silent: [node].into(), quiet: is_quiet.then_some(node).into_iter().collect(), ..NodeStates::default() };
+            faults.check(&state, &live, |_| false, Timestamp(0));
+            assert_eq!(faults.verdict.faults.get(&node).map(|fault| fault.kind), expected);
+        }
     }
 
     #[test]

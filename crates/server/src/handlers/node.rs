@@ -51,6 +51,8 @@ pub(crate) async fn assignments(
     history::check(&context, node, worker.position().or(resumed)).await?;
     check_stream(&context, node)?;
     let counted = (node != context.replica.node).then(|| context.remote_workers.count(node));
+    // A worker of release 0.3 cannot say which history it has followed, so it gets the complete assignment.
+    let position = AssignmentPosition { since: position.since.filter(|_| worker.process.is_some()), ..position };
     let response = context.assignments.stream(node, position, counted);
     Ok(while_in_contact(context, node, response))
 }
@@ -119,7 +121,7 @@ fn while_in_contact(context: Arc<ServerContext>, node: NodeId, response: Respons
 pub(crate) async fn load(
     State(context): State<Arc<ServerContext>>,
     Extension(Worker(node)): Extension<Worker>,
-    Json(report): Json<LoadReport>,
+    Json(mut report): Json<LoadReport>,
 ) -> Result<StatusCode, ApiError> {
     if report.node != node {
         return Err(ApiError::new(Code::E0403, format!("the load report of {} came from {node}", report.node), ""));
@@ -132,6 +134,7 @@ pub(crate) async fn load(
     if report.components.len() > REPORTED_PLACEMENTS_MAX || !report.components.iter().all(is_plausible) || !has_rates {
         return Err(ApiError::new(Code::E0405, "a load report has too many components or invalid figures", ""));
     }
+    report.health.stale = context.live.stale_worker(node);
     if node != context.replica.node {
         quorum_contact::require_contact(&context)?;
         context.loads.accept(report);
@@ -174,7 +177,7 @@ pub(crate) async fn report(
     let has_contact = contact.is_ok();
     match contact {
         Ok(()) => {
-            history::check(&context, node, Some(held)).await?;
+            history::check_report(&context, worker, &report, held).await?;
             context.report_fanout.send(&report);
         }
         // The report of the local worker stays here, so that other servers treat the node as silent and no rollout waits for it. The worker

@@ -40,7 +40,7 @@ use crate::{
     sockets::{ListenerRoutes, Sockets},
 };
 
-const ANSWER_MAX: Duration = Duration::from_secs(20);
+pub(super) const ANSWER_MAX: Duration = Duration::from_secs(20);
 
 /// Sends `request` without a certificate and reads until the connection ends.
 async fn send_anonymously(plane: &ControlPlane, data: &Path, request: &[u8]) -> String {
@@ -76,7 +76,7 @@ async fn role_is_checked_before_body_is_read() {
 }
 
 /// A connection with the certificate of `role` in `data`.
-fn dial(address: SocketAddr, data: &Path, role: Role) -> Channel {
+pub(super) fn dial(address: SocketAddr, data: &Path, role: Role) -> Channel {
     let credentials = Credentials::read(&bootstrap::founding::cluster::identity_dir(data, role)).expect("it was founded");
     let identity = LiveCredentials::new(credentials);
     let known = SharedMemberList::new(MemberList::default());
@@ -85,7 +85,7 @@ fn dial(address: SocketAddr, data: &Path, role: Role) -> Channel {
 }
 
 /// The error code is empty for other responses.
-async fn status_and_code(channel: &Channel, method: Method, path: &str, body: Vec<u8>) -> (u16, String) {
+pub(super) async fn status_and_code(channel: &Channel, method: Method, path: &str, body: Vec<u8>) -> (u16, String) {
     let request = Request::builder().method(method).uri(path).header("content-type", "application/json");
     let answer = channel.request(request.body(transport::body(body)).expect("a request"), ANSWER_MAX).await.expect("an answer");
     let status = answer.status().as_u16();

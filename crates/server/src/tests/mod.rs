@@ -4,6 +4,7 @@ mod bad_input;
 mod divergence;
 mod endpoints;
 pub(crate) mod fixture;
+mod history;
 mod idempotency;
 mod listeners;
 mod members;

@@ -310,7 +310,7 @@ fn check_member(name: &str, time: &Result<Duration, String>, fsync: Duration, pr
 /// `None` for a node that is well, or drained and switched off.
 fn check_node(node: &NodeView) -> Option<CheckResult> {
     let check = format!("node {}", node.name);
-    if node.state == NodeState::Silent && node.availability != NodeAvailability::Drained {
+    if node.state == NodeState::Silent && node.fault.is_none() && node.availability != NodeAvailability::Drained {
         return Some(CheckResult::new(Status::Warning, check, "its worker does not report", "on that machine:   shoal doctor"));
     }
     node.fault.as_ref().map(|fault| check_fault(&check, fault))

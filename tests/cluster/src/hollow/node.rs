@@ -11,8 +11,10 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use api::{
     endpoints::{ENDPOINTS_PATH, EndpointUpdate, resume_path},
-    load::{LOAD_PATH, LoadReport},
-    node::{ARTIFACTS_PATH, ASSIGNMENTS_PATH, AssignmentPart, AssignmentParts, HeldAuthorities, REPORT_PATH, Report, ReportAnswer},
+    load::{LOAD_PATH, LoadReport, ProcessId},
+    node::{
+        ARTIFACTS_PATH, ASSIGNMENTS_PATH, AssignmentPart, AssignmentParts, HeldAuthorities, REPORT_PATH, Report, ReportAnswer, WorkerQuery,
+    },
     pace::{Pace, SERVER_PING_AFTER},
 };
 use bytes::Bytes;
@@ -148,7 +150,8 @@ impl HollowNode {
     }
 
     async fn follow_assignments(&self, channel: &Channel) -> Result<Infallible> {
-        let path = self.state().position.path();
+        // Servers resume no stream without a process.
+        let path = WorkerQuery::new(ProcessId(self.id.0), None).append_to(&self.state().position.path());
         let body = request(channel, &path, None).await?;
         let mut parts = AssignmentParts::default();
         let take = |line: &[u8]| {

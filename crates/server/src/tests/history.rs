@@ -1,0 +1,50 @@
+//! Workers of release 0.3, which send no timeline and do not discard a lost history.
+
+use api::node::{ASSIGNMENTS_PATH, AssignmentPart, REPORT_PATH};
+use axum::http::{Method, Request};
+use http_body_util::BodyExt;
+use serde_json::json;
+use transport::Role;
+
+use super::{
+    fixture::{ControlPlane, within},
+    listeners::{ANSWER_MAX, dial, status_and_code},
+};
+use crate::FOUNDER;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn older_worker_with_a_lost_history_is_refused_until_it_restarts() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let plane = ControlPlane::start(directory.path()).await;
+    let worker = dial(plane.peer, directory.path(), Role::Worker);
+    for (case, pid, sequence, generation, expected) in [
+        ("healthy", 7, 1, 1, 200),
+        ("ahead of the cluster", 7, 2, 9_000, 410),
+        ("overtaken", 7, 3, 1, 410),
+        ("restarted with the lost assignment", 8, 5_000, 9_000, 410),
+        ("overtaken again", 8, 5_001, 1, 410),
+        ("restarted in a container", 8, 10_000, 1, 200),
+    ] {
+        let report = json!({"node": FOUNDER, "pid": pid, "sequence": sequence, "generation": generation, "placements": []});
+        assert_eq!(status_and_code(&worker, Method::POST, REPORT_PATH, report.to_string().into_bytes()).await.0, expected, "{case}");
+    }
+    plane.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_current_worker_resumes_its_stream() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let plane = ControlPlane::start(directory.path()).await;
+    let worker = dial(plane.peer, directory.path(), Role::Worker);
+    let first_part = async |query: String| -> AssignmentPart {
+        let request = Request::get(format!("{ASSIGNMENTS_PATH}?{query}")).body(transport::body(Vec::new())).expect("a request");
+        let mut body = worker.request(request, ANSWER_MAX).await.expect("a stream").into_body();
+        let line = within(body.frame()).await.expect("a frame").expect("no error").into_data().expect("data");
+        serde_json::from_slice(&line).expect("an assignment")
+    };
+    let generation = first_part("checked=0".to_owned()).await.generation;
+    let position = format!("since={0}&checked={0}", generation.0);
+    assert_eq!(first_part(format!("{position}&process=1")).await.since, Some(generation));
+    assert_eq!(first_part(position).await.since, None);
+    plane.stop().await;
+}
