@@ -139,6 +139,8 @@ pub fn start(node: &Node, role: ChildRole) -> io::Result<StartedChild> {
     let (secrets, left) = std::os::unix::net::UnixDatagram::pair()?;
     let (exit_notice, announced) = UnixStream::pair()?;
     if role == ChildRole::Worker {
+        // The last assignment may have been archived with a former membership, or deleted with a lost history.
+        node.block_new_gateway();
         lent.add("handover", &left)?;
         lent.add("ending", &announced)?;
     }

@@ -105,7 +105,7 @@ impl Node {
         Ok(node)
     }
 
-    /// Drops connections to the gateway of a node that has never served: a load balancer that probes its port would
+    /// Drops connections to the gateway of a node without an assignment: a load balancer that probes its port would
     /// send traffic. The worker opens the gateway.
     pub fn block_new_gateway(&self) {
         if worker::Directories::new(&self.directory.path).assignment().exists() {

@@ -47,8 +47,6 @@ pub async fn supervise(
         }
         None => return Ok(()),
     }
-    // The last assignment may have been archived with a former membership.
-    node.block_new_gateway();
     let node = Arc::new(node);
     let (events, mut received) = mpsc::channel(16);
     let stop_worker = CancellationToken::new();

@@ -191,7 +191,8 @@ where
 
     tasks.spawn(agent::readiness::report_when_ready(worker.supervisor.clone(), agent.status.clone(), opened.subscribe(), started_at));
     let before = worker.start_condition(&agent);
-    let opening = GatewayOpening { status: agent.status, gate, opened, events: worker.events.clone(), started_at };
+    let refusal = worker.control_plane.refusal();
+    let opening = GatewayOpening { status: agent.status, refusal, gate, opened, events: worker.events.clone(), started_at };
     let rest = async { tokio::join!(hops.wait_until_closed(), consumers_ended.cancelled(), cron.finish(), job_tasks.finish()) };
     let result = worker.until_drained(run_gateway(server, opening.open_when_ready(before), &mut tasks, stop), rest).await;
     tasks.shutdown().await;
@@ -320,6 +321,7 @@ impl<E: Engine> Worker<E> {
             transport: self.control_plane.transport().clone(),
             is_open,
             is_duplicate: self.control_plane.is_duplicate(),
+            refusal: self.control_plane.refusal(),
             gateway: self.gateway.clone(),
             usage,
             history: agent.history.clone(),

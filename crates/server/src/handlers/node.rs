@@ -25,7 +25,7 @@ use scheduler::ObservedState;
 use state::{NodeRecord, Placement};
 
 use crate::{
-    api_error::ApiError,
+    api_error::{ApiError, NO_LEADER},
     certificates, clock,
     context::ServerContext,
     extract::{Json, JsonResponse, Query},
@@ -104,9 +104,11 @@ fn check_stream(context: &ServerContext, node: NodeId) -> Result<(), ApiError> {
     quorum_contact::require_contact(context)?;
     match context.state().node(node) {
         Some(_) => Ok(()),
-        None => Err(ApiError::no_leader(&format!(
-            "the server that was asked does not know {node} yet; if the servers were started from data older than this node, it must join again"
-        ))),
+        None => {
+            let help = "if the servers were started from data older than this node, join it again with a token and an empty data directory";
+            Err(ApiError::new(NO_LEADER, format!("the server that was asked does not know {node}"), help)
+                .status(StatusCode::SERVICE_UNAVAILABLE))
+        }
     }
 }
 

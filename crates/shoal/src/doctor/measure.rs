@@ -116,7 +116,9 @@ pub async fn nodes(resolved: &ResolvedCluster) -> Vec<api::v1::NodeView> {
 
 /// `None` unless `directory` is that of a node without a control plane.
 pub async fn worker(directory: &Path) -> Option<Result<api::mesh::WorkerStatus, String>> {
-    if !directory.join("worker/assignment.json").exists() || directory.join("control/cluster.key").exists() {
+    // A worker deletes the assignment of a lost history.
+    let has_worked = ["worker/assignment.json", "worker/identity/servers.json"].iter().any(|file| directory.join(file).exists());
+    if !has_worked || directory.join("control/cluster.key").exists() {
         return None;
     }
     Some(Client::new(Server::Socket(directory.join("worker/mesh.sock"))).worker_status().await.map_err(|error| error_chain(&error)))

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use api::node::ReportedEventKind;
+use api::{node::ReportedEventKind, v1::ErrorDetail};
 use tokio::{sync::watch, time::timeout};
 
 use crate::{
@@ -36,6 +36,8 @@ pub struct FirstStart {
 /// Opens the gateway of a starting worker.
 pub struct GatewayOpening {
     pub status: watch::Receiver<AgentStatus>,
+    /// Why the servers send no first assignment.
+    pub refusal: watch::Receiver<Option<ErrorDetail>>,
     /// Keeps clients away until it is opened.
     pub gate: ListenerGate,
     /// Set when the gateway is open.
@@ -46,10 +48,18 @@ pub struct GatewayOpening {
 }
 
 impl GatewayOpening {
-    /// Opens the gateway once the worker has something to serve.
-    pub async fn open_when_ready(self, before: StartCondition) {
+    /// Opens the gateway once the worker has something to serve. No timeout opens it while the servers refuse the worker.
+    pub async fn open_when_ready(mut self, before: StartCondition) {
         let resuming = matches!(before, StartCondition::Resumed);
-        wait_until_ready(&self.status, before, self.started_at).await;
+        let mut ready = std::pin::pin!(wait_until_ready(&self.status, before, self.started_at));
+        tokio::select! {
+            () = &mut ready => {}
+            true = async { self.refusal.wait_for(Option::is_some).await.is_ok() } => {
+                // The channel closes when the worker stops.
+                let _ = self.status.clone().wait_for(|status| status.assignment.is_assigned()).await;
+                ready.await;
+            }
+        }
         self.gate.open();
         self.opened.send_replace(true);
         record_start(&self.events, &self.status, resuming);

@@ -29,6 +29,7 @@ use api::{
     pace::Pace,
     peer::{Certified, RenewRequest},
     rate::{RATE_PATH, RateLevels, RateReport},
+    v1::{ErrorBody, ErrorDetail},
 };
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
@@ -129,6 +130,7 @@ pub struct ControlPlaneClient {
     process: ProcessId,
     /// The servers refuse its reports, because another machine has the identity of this node.
     is_duplicate: watch::Sender<bool>,
+    refusal: watch::Sender<Option<ErrorDetail>>,
 }
 
 /// Whether the node is about to stop, and waits until other nodes have replaced its instances.
@@ -168,6 +170,7 @@ impl ControlPlaneClient {
             history_lost: CancellationToken::new(),
             process: ProcessId::new(crate::clock::now(), u16::from_le_bytes(transport::random())),
             is_duplicate: watch::Sender::default(),
+            refusal: watch::Sender::default(),
         }
     }
 
@@ -186,6 +189,11 @@ impl ControlPlaneClient {
 
     pub fn is_duplicate(&self) -> watch::Receiver<bool> {
         self.is_duplicate.subscribe()
+    }
+
+    /// Why the servers refuse to send this worker its first assignment.
+    pub fn refusal(&self) -> watch::Receiver<Option<ErrorDetail>> {
+        self.refusal.subscribe()
     }
 
     /// Connects to servers.
@@ -255,15 +263,16 @@ impl ControlPlaneClient {
         let mut backoff = Backoff::default();
         // Not from the disk: a new process needs the secrets of a complete assignment.
         let mut position = AssignmentPosition::default();
-        let mut last_refusal = String::new();
         while !offers.is_closed() {
             let ended = self.stream_once(&offers, &connected, &held, &mut position, &mut backoff).await;
             if let Err(ControlPlaneError::Refused { text, .. }) = &ended
                 && held.resuming_at(&position).is_none()
-                && *text != last_refusal
+                // The local control plane refuses during every start.
+                && self.transport.servers().is_some()
+                && let Ok(ErrorBody { error }) = serde_json::from_str(text)
+                && self.refusal.send_replace(Some(error.clone())).as_ref() != Some(&error)
             {
-                tracing::warn!(reason = %text, "this worker has no assignment, and the server refuses to send it");
-                last_refusal.clone_from(text);
+                tracing::warn!(reason = error.message, help = error.help, "this worker gets no assignment; its gateway is closed");
             }
             if !matches!(ended, Ok(StreamEnd::Moved)) && connected.send_replace(false) {
                 tracing::warn!(
@@ -288,6 +297,7 @@ impl ControlPlaneClient {
         let path = WorkerQuery::new(self.process, held.resuming_at(position)).append_to(&position.path());
         let (lines, server) = self.open_stream(STREAM, &path).await?;
         connected.send_replace(true);
+        self.refusal.send_replace(None);
         let mut progress = StreamProgress::Nothing;
         let Some(ended) = server.while_followed(forward_parts(lines, offers, &mut progress, position, backoff)).await else {
             return Ok(StreamEnd::Moved);

@@ -45,6 +45,8 @@ pub struct MeshApi {
     pub is_open: watch::Receiver<bool>,
     /// Whether the servers refuse this worker as a copy of another machine.
     pub is_duplicate: watch::Receiver<bool>,
+    /// Why the servers send no first assignment.
+    pub refusal: watch::Receiver<Option<ErrorDetail>>,
     pub gateway: gateway::Handle,
     pub usage: UsageReader,
     pub history: watch::Receiver<TrafficHistory>,
@@ -145,8 +147,13 @@ async fn status(State(mesh): State<MeshApi>) -> Json<WorkerStatus> {
         (FaultKind::Duplicated, mesh.is_duplicate.borrow().then(|| "another machine runs with its identity".to_owned())),
         (FaultKind::Isolated, is_isolated.then(|| "its gateway reaches no other node".to_owned())),
     ];
+    let refused = mesh.refusal.borrow().clone().map(|error| api::v1::NodeFaultView {
+        kind: "refused".to_owned(),
+        message: format!("it gets no assignment: {}", error.message),
+        help: error.help,
+    });
     Json(WorkerStatus {
-        faults: faults.into_iter().filter_map(|(kind, message)| Some(api::v1::NodeFaultView::new(kind, message?))).collect(),
+        faults: faults.into_iter().filter_map(|(kind, message)| Some(api::v1::NodeFaultView::new(kind, message?))).chain(refused).collect(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         pid: process::id(),
         uptime: Millis(u64::try_from(mesh.started_at.elapsed().as_millis()).unwrap_or(u64::MAX)),

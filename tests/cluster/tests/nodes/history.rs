@@ -1,6 +1,6 @@
 //! Workers follow the current history of the cluster when its servers start from older data.
 
-use std::{path::Path, process::Command};
+use std::{net::TcpStream, path::Path, process::Command, time::Duration};
 
 use cluster_tests::{cluster::Cluster, eventually, free_address, guest, node::Node, raw};
 use rustix::process::{Signal, kill_process};
@@ -30,6 +30,11 @@ pub async fn until_status(node: &Node, app: &str, status: u16) {
     let host = format!("{app}.localhost");
     let what = format!("{status} from {host}");
     eventually(&what, || async { raw::get(&node.http, &host, "/").await.ok().filter(|answer| answer.status == status) }).await;
+}
+
+fn extend_log(server: &Node) {
+    let config = |number| format!("{{apiVersion: shoal.dev/v1, kind: Config, metadata: {{name: c{number}}}, spec: {{data: {{a: b}}}}}}");
+    server.apply(&(0..60).map(config).collect::<Vec<_>>().join("\n---\n")).expect(0);
 }
 
 async fn start_server(directory: TempDir, peer: &str) -> Node {
@@ -83,12 +88,38 @@ async fn a_worker_notices_another_history_that_has_overtaken_it() {
     kill_process(process, Signal::STOP).unwrap();
     let server = start_server(copy, &peer).await;
     deploy(&server, "shop", AUTH);
-    let config = |number| format!("{{apiVersion: shoal.dev/v1, kind: Config, metadata: {{name: c{number}}}, spec: {{data: {{a: b}}}}}}");
-    server.apply(&(0..60).map(config).collect::<Vec<_>>().join("\n---\n")).expect(0);
+    extend_log(&server);
     // On a slow machine the supervisor has replaced the process by now.
     let _ = kill_process(process, Signal::CONT);
     until_status(&worker, "shop", 401).await;
     until_status(&worker, "lost", 404).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_that_joined_after_the_copy_closes_its_gateway_and_names_the_remedy() {
+    let peer = free_address();
+    let mut cluster = Cluster::start_with(1, &["--peer", &peer]).await;
+    let directory = cluster.nodes.remove(0).cut_power();
+    let copy = copy_of(directory.path());
+    cluster.nodes.push(start_server(directory, &peer).await);
+    // A node counts as removed once the log has passed its id.
+    extend_log(&cluster.nodes[0]);
+    cluster.join_worker("late").await;
+    deploy(&cluster.nodes[0], "shop", "");
+    let worker = cluster.nodes.remove(1);
+    until_status(&worker, "shop", 200).await;
+    let current = cluster.nodes.remove(0).cut_power();
+
+    let server = start_server(copy, &peer).await;
+    worker.until_says("doctor --data-dir data", "join it again").await;
+    assert!(worker.log().contains("join it again"));
+    let is_closed = || TcpStream::connect_timeout(&worker.http.parse().unwrap(), Duration::from_millis(200)).is_err();
+    eventually("a closed gateway", || async { is_closed().then_some(()) }).await;
+
+    drop(server.cut_power());
+    let _server = start_server(current, &peer).await;
+    until_status(&worker, "shop", 200).await;
+    assert!(!worker.run("doctor --data-dir data").out.contains("join it again"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
