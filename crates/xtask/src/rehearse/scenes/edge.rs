@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    process::{Command, Stdio},
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     thread,
     time::{Duration, Instant},
@@ -114,6 +115,50 @@ pub fn route_policies(stage: &Stage) -> Result<()> {
         until(PATIENCE, || expect_status(stage, HOST, &[("X-Api-Key", second)], 200))?;
         delete(stage, "partners")
     })
+}
+
+/// A key is revoked while no fsync of a follower returns. Its gateway must refuse the key like the others.
+pub fn stalled_disk(stage: &mut Stage) -> Result<()> {
+    const HOST: &str = "suppliers.localhost";
+    let [first, second] = ["first-key-of-bob", "second-key-of-bob"];
+    stage.laptop.pipe(first, "secret set suppliers bob --type apiKeys")?;
+    stage.laptop.write("suppliers/index.html", "<h1>Orders</h1>")?;
+    stage.laptop.apply(&app(
+        "suppliers",
+        "./suppliers",
+        &format!("routes: [{{host: {HOST}, auth: {{apiKeys: {{secret: suppliers}}}}}}]"),
+    ))?;
+    until(PATIENCE, || expect_status(stage, HOST, &[("X-Api-Key", first)], 200))?;
+    stage.hand_leadership_to(0)?;
+    let admin = &stage.servers[0].shell;
+    let stalled = &stage.servers[2];
+    // Instances on that machine could not read their Stores until it is silent. Its gateway keeps its share of the traffic.
+    admin.run(&format!("node drain {}", stalled.name))?;
+    let revoked = with_stalled_disk(stalled, || {
+        until(PATIENCE, || {
+            // Only a write reveals the stall.
+            admin.pipe(&stage.unique("value"), "secret set disk-probe value")?;
+            ensure!(admin.list("get nodes")?.iter().any(|node| node["state"] == "silent"), "no machine is silent; can strace attach?");
+            Ok(())
+        })?;
+        admin.pipe(second, "secret set suppliers bob")?;
+        until(PATIENCE, || expect_status(stage, HOST, &[("X-Api-Key", first)], 401))?;
+        until(PATIENCE, || expect_status(stage, HOST, &[("X-Api-Key", second)], 200))
+    });
+    admin.run(&format!("node uncordon {}", stalled.name))?;
+    revoked?;
+    stage.wait_until_healthy()?;
+    delete(stage, "suppliers")
+}
+
+/// Runs `work` while every fsync of the control plane of `machine` hangs.
+fn with_stalled_disk(machine: &Machine, work: impl FnOnce() -> Result<()>) -> Result<()> {
+    let process = crate::process::child(machine.supervisor()?, "control-plane")?.to_string();
+    let arguments = ["-f", "-p", &process, "--trace=fsync,fdatasync", "--inject=fsync,fdatasync:delay_enter=600s"];
+    let mut tracer = Command::new("strace").args(arguments).stderr(Stdio::null()).spawn().context("starting strace")?;
+    let result = work();
+    tracer.kill().and(tracer.wait())?;
+    result
 }
 
 /// Rooms whose members are on all gateways chat through a release and its undoing.

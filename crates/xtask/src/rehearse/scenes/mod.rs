@@ -100,6 +100,7 @@ const SCENES: &[Scene] = &[
     repeatable("drain", "the busiest machine is emptied for maintenance", machines::drain, &[Machine]),
     repeatable("join", "a fourth machine joins as a worker, and is removed again", machines::join, &[Machine]),
     script("node-autoscaling", "a sale needs two more machines, the first order fails, and both go when it is over", autoscale::play),
+    script("stalled-disk", "an API key is revoked while the disk of a server hangs", edge::stalled_disk),
     repeatable("power-cut", "the leader loses its power, and returns", machines::cut_power, &[Machine, Gateways]),
     repeatable("lost-machine", "the leader of the Stores is lost with its disk, and replaced", machines::lose, &[Machine, Gateways]),
     repeatable("restore", "a backup is restored beside the live cluster", restore::drill, &[Machine, Key]),
