@@ -1,0 +1,1 @@
+"""Tests of the recipes. They are quick and need no network."""
