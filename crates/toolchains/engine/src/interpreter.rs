@@ -10,7 +10,7 @@ use crate::{
 };
 
 unsafe extern "C" {
-    /// From quickjs.patch: each job runs with the value that this had when the job was asked for.
+    /// Added by recipes/javascript/quickjs.py: each job runs with the value that this had when the job was requested.
     static mut js_async_context: qjs::JSValue;
 }
 

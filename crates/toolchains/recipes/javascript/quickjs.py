@@ -1,0 +1,51 @@
+"""The source of QuickJS, from the crate rquickjs-sys, and Shoal's changes to it."""
+
+from pathlib import Path
+
+from recipes.workshop import Rust, edit, emptied, synchronize
+
+# The version of rquickjs in the engine's Cargo.toml.
+VERSION = "0.15.0"
+CHECKSUM = "a0204d8d85764c3e52c58764a91cfcd962d4f3eeb7cba6f37f570e86d4c3a940"
+
+# A job runs in the async context of the `then` or `await` that requested it.
+ASYNC_CONTEXT = {
+    "typedef struct JSJobEntry {": "JSValue js_async_context = JS_UNDEFINED; {anchor} JSValue async_context;",
+    "e->job_func = job_func;": "{anchor} e->async_context = js_dup(js_async_context);",
+    "res = e->job_func(": "JSValue earlier = js_async_context; js_async_context = e->async_context; JS_FreeValue(ctx, earlier); {anchor}",
+    "} JSPromiseReactionData;": "JSValue async_context; {anchor}",
+    "rd->handler = js_dup(handler);": "{anchor} rd->async_context = js_dup(js_async_context);",
+    "JS_FreeValueRT(rt, rd->handler);": "{anchor} JS_FreeValueRT(rt, rd->async_context);",
+    "JS_MarkValue(rt, rd->handler, mark_func);": "{anchor} JS_MarkValue(rt, rd->async_context, mark_func);",
+    "args[4] = value;\n        JS_EnqueueJob(ctx, promise_reaction_job, 5, args);": (
+        "JSValue outer = js_async_context; js_async_context = rd->async_context; {anchor} js_async_context = outer;"
+    ),
+}
+
+# The overflow check sees only the stack in linear memory, which some recursions, such as JSON.parse, hardly use.
+# Padding makes them reach the limit before the host's native stack is full.
+STACK_PADDING = {
+    "bool js_check_stack_overflow(JSRuntime *rt, size_t alloca_size)\n{": (
+        '__attribute__((always_inline)) {anchor} char padding[192]; __asm__ volatile("" : : "r"(padding));'
+    ),
+}
+
+# Bytecode keeps only the start of a long function's text. Each function has a copy of the text of its inner functions,
+# and these copies would be most of a program's memory.
+SHORT_SOURCES = {
+    "bc_put_leb128(s, b->source_len);": "int kept = b->source_len > 1024 ? 256 : b->source_len; bc_put_leb128(s, kept);",
+    "&s->dbuf, b->source, b->source_len": "&s->dbuf, b->source, kept",
+}
+
+EDITS = {"quickjs/quickjs.c": ASYNC_CONTEXT | STACK_PADDING | SHORT_SOURCES}
+
+
+def prepare(rust: Rust, directory: Path) -> None:
+    source = rust.crate("rquickjs-sys", VERSION, CHECKSUM)
+
+    def copy_and_edit() -> None:
+        # Cargo does not watch the C files. It compiles them again because the copy of build.rs is new.
+        synchronize(source, emptied(directory))
+        edit(directory, EDITS)
+
+    rust.shop.step("quickjs-edits", [CHECKSUM, repr(EDITS)], copy_and_edit)
