@@ -17,6 +17,7 @@ use crate::binding::{Bytes, Fallible, Handle, Input, Object, export};
 const UNSUPPORTED: &str = "ERR_OSSL_UNSUPPORTED: Shoal reads unencrypted keys of RSA, P-256, P-384 and Ed25519, and this is none";
 
 /// The public key, and the private one if it is known.
+#[allow(clippy::large_enum_variant, reason = "a program has few keys")]
 pub enum Key {
     Rsa(RsaPublicKey, Option<RsaPrivateKey>),
     P256(p256::PublicKey, Option<p256::SecretKey>),
