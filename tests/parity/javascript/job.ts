@@ -1,8 +1,20 @@
 // Runs as a Job, with what it should do as its argument.
-import { pbkdf2Sync } from "node:crypto";
+import { createHash, pbkdf2Sync } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Worker } from "node:worker_threads";
 import { failure } from "./probes/failure.ts";
+
+declare const __host: { chainLength(table: object | null, bucket: number): number };
+
+/** Checks that no insertion searches a long chain, and returns a digest of the distribution over the buckets. */
+function layout(table: object | null, entries: number): string {
+  const lengths: number[] = [];
+  while (__host.chainLength(table, lengths.length) >= 0) lengths.push(__host.chainLength(table, lengths.length));
+  const total = lengths.reduce((sum, length) => sum + length);
+  const longest = lengths.reduce((most, length) => Math.max(most, length));
+  if (total < entries || longest > 40) throw new Error(`the longest chain has ${longest} of ${total} entries`);
+  return createHash("sha1").update(Uint8Array.from(lengths)).digest("hex");
+}
 
 const TASKS: Record<string, () => unknown> = {
   async exit() {
@@ -14,6 +26,12 @@ const TASKS: Record<string, () => unknown> = {
   reject: () => void Promise.reject(new Error("nobody catches this")),
   hash: () => pbkdf2Sync("password", "salt", 2 ** 31 - 1, 32, "sha256"),
   draw: () => console.log(Math.random()),
+  tables() {
+    const numbers = Array.from({ length: 8000 }, (_, index) => index);
+    const names = numbers.map((number) => number.toString(36));
+    const object = Object.fromEntries(names.map((name) => [name, true]));
+    for (const table of [new Map(numbers.entries()), new Set(names), object, null]) console.log(`layout:${layout(table, numbers.length)}`);
+  },
   async refusals() {
     const swedish = ["sv", "SE"].join("-").toUpperCase();
     console.log(await failure(() => new Worker("./other.js")), await failure(() => (1).toLocaleString(swedish)));

@@ -1,6 +1,6 @@
 //! The one context of QuickJS, and the calls into the runtime.
 
-use std::ffi::CStr;
+use std::{ffi::CStr, sync::Once};
 
 use rquickjs::{CatchResultExt, Context, Ctx, Function, Runtime, Value, function::IntoArgs, qjs};
 
@@ -12,6 +12,10 @@ use crate::{
 unsafe extern "C" {
     /// Added by recipes/javascript/quickjs.py: each job runs with the value that this had when the job was requested.
     static mut js_async_context: qjs::JSValue;
+
+    // From recipes/javascript/hashing.c.
+    fn shoal_draw_hash_keys(context: *mut qjs::JSContext);
+    fn shoal_chain_length(context: *mut qjs::JSContext, table: qjs::JSValue, bucket: u32) -> i32;
 }
 
 thread_local! {
@@ -47,8 +51,11 @@ fn hook(name: &str) -> Function<'static> {
     HOST.with(|host| host.get(name)).expect("the runtime has set its hooks")
 }
 
-/// The runtime catches all errors of the program.
+/// Only sandboxes call this, never the build. The runtime catches all errors of the program.
 pub fn call(name: &str, arguments: impl IntoArgs<'static>) {
+    static HASH_KEYS: Once = Once::new();
+    // SAFETY: the context is alive, and no JavaScript is running before the first call.
+    HASH_KEYS.call_once(|| unsafe { shoal_draw_hash_keys(context().as_raw().as_ptr()) });
     if let Err(error) = hook(name).call::<_, ()>(arguments).catch(&context()) {
         panic!("the runtime has failed in `{name}`: {error}");
     }
@@ -98,6 +105,10 @@ pub fn install(host: &Object) {
     export!(host, evaluate(bytecode: Input) { evaluate(&bytecode)? });
     // SAFETY: the context is alive.
     export!(host, limitStack(bytes: u32) { unsafe { qjs::JS_SetMaxStackSize(qjs::JS_GetRuntime(context().as_raw().as_ptr()), bytes) } });
+    export!(host, chainLength(table: Value<'static>, bucket: u32) {
+        // SAFETY: the context and the value are alive.
+        unsafe { shoal_chain_length(context().as_raw().as_ptr(), table.as_raw(), bucket) }
+    });
     export!(host, runJobs() { run_jobs()? });
     // SAFETY: there is one thread, and the variable owns one reference.
     export!(host, scope() { retain(unsafe { js_async_context }) });

@@ -1,4 +1,5 @@
 /** Runs the engine in Node.js, to prepare the memory from which sandboxes start. It gets no setting, time or random number. */
+import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -78,12 +79,12 @@ export class Engine {
     return bytes;
   }
 
-  /** All times are zero. So is the seed that Rust wants at the start, for a table of its own types. */
+  /** All times are zero. QuickJS gets constant hash keys, which each sandbox replaces. Keys of zero would make short strings collide. */
   #answer(from: string, name: string, [first, second]: number[]): unknown {
     if (name === "now") return from.includes("monotonic") ? 0n : this.memory.fill(0, first, first + 12);
     if (name !== "get-random-bytes" || this.#hasStarted) throw new Error(`the engine has called ${name} of ${from} during the build`);
     const start = this.#exports.cabi_realloc(0, 0, 1, Number(first));
-    this.memory.fill(0, start, start + Number(first));
+    this.memory.set(createHash("shake128", { outputLength: Number(first) }).digest(), start);
     return new Uint32Array(this.memory.buffer, second, 2).set([start, Number(first)]);
   }
 }

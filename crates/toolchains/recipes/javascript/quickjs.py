@@ -37,7 +37,17 @@ SHORT_SOURCES = {
     "&s->dbuf, b->source, b->source_len": "&s->dbuf, b->source, kept",
 }
 
-EDITS = {"quickjs/quickjs.c": ASYNC_CONTEXT | STACK_PADDING | SHORT_SOURCES}
+# Each sandbox draws its own hash keys.
+SECRET_HASH_KEYS = {
+    "static JSMapRecord *map_add_record(": Path(__file__).with_name("hashing.c").read_text("utf-8") + "{anchor}",
+    "uint64_t shape_hash_mul[2];": "bool has_secret_keys; {anchor}",
+    # Until then, a string that is not an atom must not cache its hash.
+    "== 0)\n        p->hash = h;": "== 0 && rt->has_secret_keys) p->hash = h;",
+    # A property table from the image takes the new seed when it grows.
+    "sh->prop_hash_mask = new_hash_mask;\n        memcpy(": "sh->prop_hash_seed = ctx->rt->prop_hash_seed; {anchor}",
+}
+
+EDITS = {"quickjs/quickjs.c": ASYNC_CONTEXT | STACK_PADDING | SHORT_SOURCES | SECRET_HASH_KEYS}
 
 
 def prepare(rust: Rust, directory: Path) -> None:

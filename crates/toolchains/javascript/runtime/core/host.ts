@@ -38,6 +38,8 @@ interface Interpreter {
   evaluate(bytecode: Uint8Array): unknown;
   runJobs(): void;
   limitStack(bytes: number): void;
+  /** For tests: the entries in a hash bucket of a collection, of an object or (null) of the interned strings. -1 after the last bucket. */
+  chainLength(table: object | null, bucket: number): number;
   scope(): Scope | undefined;
   /** Returns the earlier one. */
   swapScope(next: Scope | undefined): Scope | undefined;
