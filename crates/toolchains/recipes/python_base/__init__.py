@@ -1,0 +1,1 @@
+"""The extension modules that every Python component has."""
