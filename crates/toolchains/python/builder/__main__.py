@@ -10,6 +10,7 @@ import component
 import dependencies
 import engine
 import imports
+import native
 import project
 import requirements
 from errors import BuildError
@@ -25,13 +26,17 @@ def componentize(entry_text: str, target: Path) -> None:
     for line in project.summary(left_out):
         print(line, file=sys.stderr)
     packages = dependencies.installed(Path.cwd(), Path(entry["file"].removeprefix("/app/")).parent)
-    own = archive.pack("app", requirements.own_metadata(Path.cwd()) | files, {"entry": entry, "leftOut": left_out})
+    versions, reasons = dependencies.native_support(packages)
+    own = archive.pack("app", requirements.own_metadata(Path.cwd()) | files, {"entry": entry, "leftOut": left_out, "native": reasons})
     standard = archive.Layer.load(engine.STANDARD_LIBRARY)
-    imports.Program(entry["path"], [own, standard, packages], packages.notes["native"], left_out).check(entry["module"])
+    imports.Program(entry["path"], [own, standard, packages], reasons, left_out).check(entry["module"])
     if len(own.data) > PROJECT_BYTES_USUAL:
         largest = ", ".join(sorted(files, key=lambda name: len(files[name]), reverse=True)[:3])
         print(f"warning: the project adds {len(own.data) >> 20} MiB to each sandbox; most of all {largest}", file=sys.stderr)
-    built = component.with_archive(engine.COMPONENT.read_bytes(), engine.facts()["archivePlace"], standard.data + packages.data + own.data)
+    # After the checks, because a first build of a native package takes minutes.
+    linked = engine.linked(native.build(versions))
+    layers = standard.data + packages.data + own.data
+    built = component.with_archive((linked / "engine.wasm").read_bytes(), engine.facts(linked)["archivePlace"], layers)
     # `shoal dev` must not see half of the file.
     aside = target.with_name(f".{target.name}.{os.getpid()}")
     aside.write_bytes(built)
@@ -41,13 +46,14 @@ def componentize(entry_text: str, target: Path) -> None:
 def main() -> None:
     try:
         if sys.argv[1] == "--set-up":
-            engine.build()
             archive.pack("python", engine.standard_library(), {}, keeps_sources=False).save(engine.STANDARD_LIBRARY)
         else:
             order = json.loads(sys.argv[1])
             componentize(order["entry"], Path(order["to"]))
     except (BuildError, OSError) as error:
         sys.exit(f"error: {error}")
+    except KeyboardInterrupt:
+        sys.exit(130)
 
 
 main()

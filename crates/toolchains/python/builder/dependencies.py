@@ -5,6 +5,7 @@ import hashlib
 import importlib.metadata
 import os
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -12,6 +13,7 @@ from pathlib import Path
 
 import archive
 import engine
+import native
 import requirements
 from errors import BuildError
 
@@ -62,14 +64,30 @@ def installed(project: Path, entry_directory: Path) -> archive.Layer:
         directory.mkdir()
         if wanted.file:
             print(f"installing the packages of {wanted.file.name}", file=sys.stderr)
-            install([wanted.with_hashes(line) for line in resolve(wanted, excluded, Path(scratch))], directory)
+            install_first(resolutions(wanted, excluded, Path(scratch)), wanted, directory)
         names = [str(path.relative_to(directory)) for path in directory.rglob("*") if path.is_file()]
         files = {name: (directory / name).read_bytes() for name in names if not UNUSED.search(name)}
-        native = {WITHOUT_WHEELS[name]: why_native(name) for name in excluded} | native_modules(directory)
-        layer = archive.pack("packages", files, {"native": native})
+        compiled = {WITHOUT_WHEELS[name]: (name, "") for name in excluded} | compiled_modules(directory)
+        layer = archive.pack("packages", files, {"compiled": compiled})
     if fingerprint is not None:
         layer.save(kept)
     return layer
+
+
+def native_support(packages: archive.Layer) -> tuple[native.Versions, dict[str, str | None]]:
+    """The native packages to link, and for each compiled module the reason why a sandbox cannot load it, or None."""
+    versions: native.Versions = {}
+    reasons: dict[str, str | None] = {}
+    for module, (name, version) in packages.notes["compiled"].items():
+        if not native.is_supported(name, module):
+            reasons[module] = why_native(name)
+        elif reason := native.why_unavailable(name, version):
+            print(f"warning: importing {name} will fail: {reason}", file=sys.stderr)
+            reasons[module] = reason
+        else:
+            versions[name] = version
+            reasons[module] = None
+    return versions, reasons
 
 
 def why_native(package: str) -> str:
@@ -91,13 +109,8 @@ def uv(*arguments: object) -> subprocess.CompletedProcess[str]:
     return subprocess.run([*command, "--python", sys.executable], env=environment(), capture_output=True, text=True, check=False)
 
 
-def carried_versions() -> dict[str, str]:
-    """The packages whose compiled modules the engine has."""
-    return dict(re.findall(r"^([\w-]+)==(\S+)", (engine.NATIVE / "versions.txt").read_text().replace("_", "-"), re.MULTILINE))
-
-
-def resolve(wanted: requirements.Requirements, excluded: list[str], scratch: Path) -> list[str]:
-    """The lines of a requirements file with every package. It has the versions of the engine where the project allows them."""
+def resolutions(wanted: requirements.Requirements, excluded: list[str], scratch: Path) -> list[list[str]]:
+    """The lines of a requirements file with every package: first with the preferred native packages, then without that preference."""
     assert wanted.file
     source = wanted.file if wanted.lines is None else scratch / "requirements.txt"
     (scratch / "requirements.txt").write_text("\n".join(wanted.lines or []), "utf-8")
@@ -108,16 +121,34 @@ def resolve(wanted: requirements.Requirements, excluded: list[str], scratch: Pat
         options = ["--no-header", "--no-annotate", "--emit-index-url", "--emit-find-links", "--constraint", scratch / "constraints.txt"]
         return uv("compile", source, *TARGET, *options, "--excludes", scratch / "excluded.txt")
 
-    preferred = [f"{name}=={version}" for name, version in carried_versions().items()]
-    if (resolved := attempt(preferred)).returncode:
-        if (resolved := attempt([])).returncode:
-            advice = "\nexact versions are those of the lock file; if it is out of date, lock the project again" if wanted.pins else ""
-            raise BuildError(f"the packages of {wanted.file.name} cannot be resolved for Python 3.14:\n{resolved.stderr.rstrip()}{advice}")
-        fitting = attempt([pin for pin in preferred if not attempt([pin]).returncode])
-        resolved = resolved if fitting.returncode else fitting
-    # The project's own files are in the component anyway.
-    lines = [line.removeprefix("-e ") for line in resolved.stdout.splitlines() if line]
+    def constrained(versions: native.Versions) -> list[str] | None:
+        resolved = attempt([f"{name}=={version}" for name, version in versions.items()])
+        return None if resolved.returncode else lines_of(resolved.stdout)
+
+    if (resolved := attempt([])).returncode:
+        advice = "\nexact versions are those of the lock file; if it is out of date, lock the project again" if wanted.pins else ""
+        raise BuildError(f"the packages of {wanted.file.name} cannot be resolved for Python 3.14:\n{resolved.stderr.rstrip()}{advice}")
+    newest = lines_of(resolved.stdout)
+    preferred = native.preferred(newest, constrained)
+    return [newest] if preferred == newest else [preferred, newest]
+
+
+def lines_of(resolution: str) -> list[str]:
+    """Omits the project itself, whose files are in the component anyway."""
+    lines = [line.removeprefix("-e ") for line in resolution.splitlines() if line]
     return [line for line in lines if line not in (".", Path.cwd().as_uri())]
+
+
+def install_first(choices: list[list[str]], wanted: requirements.Requirements, directory: Path) -> None:
+    """Installs the first resolution that can be installed."""
+    for lines in choices:
+        try:
+            return install([wanted.with_hashes(line) for line in lines], directory)
+        except BuildError:
+            if lines is choices[-1]:
+                raise
+            shutil.rmtree(directory)
+            directory.mkdir()
 
 
 def install(lines: list[str], directory: Path) -> None:
@@ -144,21 +175,12 @@ def install(lines: list[str], directory: Path) -> None:
             raise BuildError(f"{built.stderr.rstrip()}\n{package.partition(' --hash')[0]} cannot be installed: {advice}")
 
 
-def native_modules(directory: Path) -> dict[str, str | None]:
-    """For each compiled module the reason why a sandbox cannot load it, or None."""
-    carried, reasons = carried_versions(), {}
+def compiled_modules(directory: Path) -> dict[str, tuple[str, str]]:
+    """The name and the version of the package of each compiled module."""
+    owners = {}
     for package in sorted(importlib.metadata.distributions(path=[str(directory)]), key=lambda package: package.name):
         name = re.sub("[-_.]+", "-", package.name).lower()
         for file in (file for file in package.files or [] if file.suffix == ".so"):
             module = ".".join([*file.parts[:-1], file.name.partition(".")[0]])
-            reason: str | None = why_native(name)
-            if module in engine.facts()["linked"]:
-                is_carried = carried.get(name) == package.version
-                above = ", and the pydantic that needs it" if name == "pydantic-core" else ""
-                reason = (
-                    None
-                    if is_carried
-                    else f"{name} {package.version} has native code; Shoal has that of {carried.get(name)}: use this version{above}"
-                )
-            reasons[module] = reason
-    return reasons
+            owners[module] = (name, package.version)
+    return owners

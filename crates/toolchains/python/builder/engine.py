@@ -1,6 +1,8 @@
-"""Builds the engine, CPython with the glue and the compiled modules, and runs it to compile sources."""
+"""Links engines, which are CPython with the glue and the compiled modules, and runs the base engine to compile sources."""
 
+import fcntl
 import functools
+import hashlib
 import io
 import json
 import os
@@ -8,9 +10,9 @@ import shutil
 import subprocess
 import sys
 import sysconfig
-import tarfile
 import tempfile
 import zipfile
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -19,8 +21,7 @@ from errors import BuildError
 
 TOOLS = Path(__file__).parent.parent
 PROGRAMS = Path(sys.executable).parent
-NATIVE = TOOLS / "native"
-COMPONENT = TOOLS / "engine.wasm"
+ENGINES = TOOLS / "engines"
 MACHINE_CODE = TOOLS / "engine.cwasm"
 STANDARD_LIBRARY = TOOLS / "python.layer"
 
@@ -29,33 +30,80 @@ UNUSED = ("config-3", "curses/", "ensurepip/", "idlelib/", "pydoc_data/", "site-
 
 
 @functools.cache
-def facts() -> dict[str, Any]:
-    """What the engine has reported about itself."""
-    found: dict[str, Any] = json.loads((TOOLS / "report/engine.json").read_text())
+def base() -> Path:
+    """The engine without native packages. All engines share its standard library and its bytecode."""
+    return linked([])
+
+
+@functools.cache
+def facts(engine: Path | None = None) -> dict[str, Any]:
+    """What an engine has reported about itself. The default is the base engine."""
+    found: dict[str, Any] = json.loads(((engine or base()) / "report/engine.json").read_text())
     return found
 
 
-def build() -> None:
-    with tarfile.open(TOOLS / "modules.tar.gz") as modules:
-        for member in modules:
-            if content := modules.extractfile(member):
-                (NATIVE / member.name).parent.mkdir(parents=True, exist_ok=True)
-                (NATIVE / member.name).write_bytes(content.read())
-    (TOOLS / "report").mkdir(exist_ok=True)
-    paths = [word for name in ("sandbox", "native", "report") for word in ("--python-path", name)]
-    command = [str(PROGRAMS / "componentize-py"), "--quiet", "--wit-path", "wit", "--world", "engine", "componentize", "shoal_engine"]
+def modules_of(packages: Sequence[Path]) -> dict[str, bytes]:
+    """The shared libraries, by their path among the inputs of the linker."""
+    results = [("base", Path(os.environ["SHOAL_PYTHON_BASE"])), *(("packages", package) for package in packages)]
+    return {
+        f"{group}/{path.relative_to(result / 'modules')}": path.read_bytes()
+        for group, result in results
+        for path in sorted(result.glob("modules/**/*.so"))
+    }
+
+
+def linked(packages: Sequence[Path]) -> Path:
+    """Returns a directory whose `engine.wasm` has exactly these native packages. It is linked once, and appears by a rename."""
+    modules = modules_of(packages)
+    digests = sorted((name, hashlib.sha256(content).hexdigest()) for name, content in modules.items())
+    engine = ENGINES / hashlib.sha256(repr(digests).encode()).hexdigest()[:16]
+    if engine.is_dir():
+        return engine
+    ENGINES.mkdir(exist_ok=True)
+    with engine.with_suffix(".lock").open("w") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            print("waiting for another build that links the same engine", file=sys.stderr)
+            fcntl.flock(lock, fcntl.LOCK_EX)
+        if not engine.is_dir():
+            if packages:
+                names = ", ".join(package.name for package in packages)
+                print(f"linking the engine with {names}, once; it takes about a minute", file=sys.stderr)
+            partial = engine.with_suffix(".partial")
+            shutil.rmtree(partial, ignore_errors=True)
+            (partial / "report").mkdir(parents=True)
+            link(modules, partial, lock.fileno())
+            if packages:
+                (partial / "report/python.zip").unlink(missing_ok=True)
+            partial.rename(engine)
+    return engine
+
+
+def link(modules: dict[str, bytes], engine: Path, lock: int) -> None:
+    """The linker inherits `lock`, so it excludes the next build even if it outlives this process."""
+    inputs = engine / "inputs"
+    # A copy, because the engine writes bytecode beside its sources.
+    shutil.copytree(TOOLS / "sandbox", inputs / "sandbox")
+    (inputs / "packages").mkdir()
+    for name, content in modules.items():
+        (inputs / name).parent.mkdir(parents=True, exist_ok=True)
+        (inputs / name).write_bytes(content)
     # componentize-py would add the packages of whichever environment is active.
-    with tempfile.TemporaryDirectory() as empty:
-        Path(empty, "lib/python3.14/site-packages").mkdir(parents=True)
-        environment = os.environ | {"VIRTUAL_ENV": empty}
-        if subprocess.run([*command, *paths, "--output", str(COMPONENT)], cwd=TOOLS, env=environment, check=False).returncode:
-            raise BuildError("the engine for Python cannot be built")
-    MACHINE_CODE.unlink(missing_ok=True)
+    (inputs / "empty/lib/python3.14/site-packages").mkdir(parents=True)
+    environment = os.environ | {"VIRTUAL_ENV": str(inputs / "empty")}
+    # The base precedes the packages, so that it has the same addresses in all engines and a node compiles it once.
+    paths = [word for name in ("inputs/sandbox", "inputs/base", "inputs/packages", "report") for word in ("--python-path", name)]
+    world = ["--wit-path", str(TOOLS / "wit"), "--world", "engine"]
+    command = [str(PROGRAMS / "componentize-py"), "--quiet", *world, "componentize", "shoal_engine", *paths, "--output", "engine.wasm"]
+    if subprocess.run(command, cwd=engine, env=environment, pass_fds=[lock], check=False).returncode:
+        raise BuildError("the engine for Python cannot be linked")
+    shutil.rmtree(inputs)
 
 
 def standard_library() -> dict[str, bytes]:
     """With the time zones and the authorities, which CPython takes from the operating system."""
-    with zipfile.ZipFile(TOOLS / "report/python.zip") as sources:
+    with zipfile.ZipFile(base() / "report/python.zip") as sources:
         files = {name: sources.read(name) for name in sources.namelist() if not name.startswith(UNUSED)}
     installed = Path(sysconfig.get_path("purelib"))
     zones = installed / "tzdata/zoneinfo"
@@ -85,8 +133,8 @@ def run(directory: str) -> None:
         component = Component.deserialize_file(machine, str(MACHINE_CODE))
     except wasmtime.WasmtimeError:
         # It is missing, or was compiled for another processor.
-        unused = [path.read_bytes() for path in NATIVE.rglob("*.so") if not path.name.startswith("_shoal.")]
-        component = Component(machine, without_code(COMPONENT.read_bytes(), unused))
+        unused = [content for name, content in modules_of([]).items() if not name.startswith("base/_shoal.")]
+        component = Component(machine, without_code((base() / "engine.wasm").read_bytes(), unused))
         with tempfile.NamedTemporaryFile(dir=TOOLS, delete=False) as aside:
             aside.write(component.serialize())
         shutil.move(aside.name, MACHINE_CODE)

@@ -10,6 +10,9 @@ from errors import BuildError
 # CPython has loaded them before a script starts, so no module of the program hides them.
 LOADED_FIRST = frozenset(["abc", "builtins", "codecs", "encodings", "io", "os", "posixpath", "site", "stat", "sys", "time"])
 
+# Packages that import a module lazily, but do nothing useful without it.
+IMPLIED = {"pydantic": "pydantic_core"}
+
 
 class Program:
     def __init__(self, own_path: list[str], layers: list[Layer], native: dict[str, str | None], left_out: dict[str, str]) -> None:
@@ -48,6 +51,8 @@ class Program:
                 raise BuildError(f"{(own or chain)[-1]}: {reason}{through}")
             return
         self.seen.add(name)
+        if name in IMPLIED:
+            self.load(IMPLIED[name], chain, is_required=False)
         self.follow(name if file.endswith("/__init__.py") else package, file, chain)
 
     def follow(self, package: str, file: str, chain: list[str]) -> None:

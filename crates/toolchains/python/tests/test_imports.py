@@ -21,6 +21,7 @@ MODULES = {
     "/app/vendor/space/part.py": "",
     "/packages/fast/__init__.py": "from . import _core",
     "/packages/google/api.py": "",
+    "/packages/pydantic/__init__.py": "",
     "/packages/six.py": "",
 }
 
@@ -44,7 +45,7 @@ def check(source: str) -> None:
 
 class Imports(unittest.TestCase):
     def test_these_may_work(self) -> None:
-        for name in ["math", "os", "carried", "shop.db", "six.moves", "google.api", "space.part"]:
+        for name in ["math", "os", "carried", "shop.db", "six.moves", "google.api", "space.part", "pydantic"]:
             with self.subTest(name):
                 check(f"import {name}\nfrom {name} import attribute")
 
@@ -60,6 +61,10 @@ class Imports(unittest.TestCase):
         ]:
             with self.subTest(source):
                 self.assertRaisesRegex(BuildError, said, check, source)
+
+    def test_pydantic_needs_its_core_although_it_imports_it_lazily(self) -> None:
+        with mock.patch.dict(NATIVE, pydantic_core="it is too old"):
+            self.assertRaisesRegex(BuildError, "app.py:1: it is too old", check, "from pydantic import BaseModel")
 
     def test_the_compiler_gets_utf8(self) -> None:
         for source, expected in [

@@ -11,8 +11,9 @@ from .files import descriptors, modules, paths
 from .files.tree import Directory, add_host_files, disk, host_open
 from .net import channels, sockets
 
-# The directories that componentize-py gives the engine: the second and third of `--python-path`.
-NATIVE, REPORT = "/1", "/2"
+# The directories that componentize-py gives the engine: they are named by their position in `--python-path`.
+NATIVE = ("/1", "/2")
+REPORT = "/3"
 NATIVE_SUFFIX = ".cpython-314-wasm32-wasi.so"
 
 # What most programs import, and each sandbox would load again.
@@ -34,8 +35,9 @@ def prepare() -> None:
     standard_library = files_below("/python")
     for directory in filter(os.path.isdir, sys.path):
         disk.top.setdefault(directory.split("/")[1], host_directory(directory))
-    linked = {path[len(NATIVE) + 1 : -len(NATIVE_SUFFIX)].replace("/", "."): path for path in files_below(NATIVE) if path.endswith(".so")}
-    modules.linked.update(linked)
+    for directory in NATIVE:
+        for path in files_below(directory):
+            modules.linked[path.removeprefix(f"{directory}/").removesuffix(NATIVE_SUFFIX).replace("/", ".")] = path
     for part in (descriptors, paths, modules, channels, sockets, patching):
         part.install()
     for name in ("net.tls", "threads"):
@@ -65,7 +67,6 @@ def report(standard_library: list[str]) -> None:
         "archivePlace": id(ARCHIVE_PLACE) + sys.getsizeof(b"") - 1,
         "builtIn": sorted({*sys.builtin_module_names, *(name for name in sys.modules if "." not in name)}),
         "standard": sorted(sys.stdlib_module_names),
-        "linked": sorted(modules.linked),
     }
     with host_open(f"{REPORT}/engine.json", "w") as text:
         json.dump(facts, text)
