@@ -1,4 +1,4 @@
-"""Usage: compare.py wsgi|asgi URL-OF-CPYTHON URL-OF-SHOAL. Fails if any answer differs."""
+"""Usage: compare.py wsgi|asgi|fastapi URL-OF-CPYTHON URL-OF-SHOAL. Fails if any answer differs."""
 
 import socket
 import sys
@@ -38,10 +38,14 @@ WSGI: list[Case] = [
     ("GET", "/empty", 204, {}),
     ("GET", "/gzip", 200, {}),
 ]
-ASGI: list[Case] = [
+FASTAPI: list[Case] = [
     ("POST", "/orders", 200, {"json": {"product": "Größe", "price": "1.10", "due": "2026-04-01"}}),
     ("POST", "/orders", 422, {"json": {"product": "a b", "price": "x"}}),
     ("GET", "/openapi.json", 200, {}),
+    ("GET", "/ciphers", 200, {}),
+    ("GET", "/tokens", 200, {}),
+]
+ASGI: list[Case] = [
     ("GET", "/gather", 200, {}),
     ("GET", "/from-thread", 200, {}),
     ("GET", "/files/page.html", 200, {}),
@@ -83,7 +87,7 @@ def finds_expired(server: str) -> bool:
     return ask(server, "GET", "/expiring", {})[3] != b"[]"
 
 
-cases = BOTH + ASGI
+cases = BOTH + ASGI + (FASTAPI if interface == "fastapi" else [])
 if interface == "wsgi":
     cases = BOTH + WSGI + [("GET", f"/probes/{name}", 200, {}) for name in requests.get(f"{native}/probes", timeout=240).json()]
     assert not looks_complete(shoal), "a broken response looks complete"

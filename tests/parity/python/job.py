@@ -1,13 +1,17 @@
 """The program of a Job. Its argument says what it does."""
 
 import atexit
+import contextlib
+import gc
 import hashlib
 import random
 import ssl
 import subprocess
 import sys
 import threading
+import weakref
 from collections.abc import Callable
+from typing import Any
 from urllib.request import urlopen
 
 
@@ -27,6 +31,27 @@ def refusals() -> None:
             print(error)
 
 
+def tls() -> None:
+    """Exercises the fixes that the recipe adds to `_ssl`."""
+    context: Any = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.set_psk_client_callback(lambda hint, cycle=context: (None, b""))
+    reference = weakref.ref(context)
+    del context
+    gc.collect()
+    print("collected:", reference() is None)
+
+    hello = ssl.MemoryBIO()
+    with contextlib.suppress(ssl.SSLWantReadError):
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(ssl.MemoryBIO(), hello, server_hostname="localhost").do_handshake()
+    server: Any = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server.sni_callback = print
+    without_owner = server.wrap_bio(hello, ssl.MemoryBIO(), server_side=True)._sslobj
+    try:
+        without_owner.do_handshake()
+    except ssl.SSLError as error:
+        print("reason:", error.library, error.reason)
+
+
 def leave() -> None:
     atexit.register(print, "last words")
     sys.exit(3)
@@ -36,6 +61,7 @@ TASKS: dict[str, Callable[[], object]] = {
     "exit": leave,
     "raise": lambda: {}[0],
     "refusals": refusals,
+    "tls": tls,
     "hash": lambda: hashlib.pbkdf2_hmac("sha256", b"", b"", 2_000_000_000),
     "draw": lambda: print("drawn", random.random(), ssl.RAND_bytes(8).hex()),
 }

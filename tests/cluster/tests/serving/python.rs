@@ -7,7 +7,7 @@ use std::{
 };
 
 use cluster_tests::{
-    eventually, free_address,
+    engines, eventually, free_address,
     node::Node,
     postgres::{PASSWORD, Postgres, find_program},
     raw,
@@ -18,9 +18,12 @@ use super::{
     parity::{self, BUILD_SECRET, run, shoal},
 };
 
-const PARITY: &str = "tests/parity/python";
+pub const PARITY: &str = "tests/parity/python";
 
-fn has_tools() -> bool {
+pub fn has_tools() -> bool {
+    if !engines::available(&["python"]) {
+        return false;
+    }
     let built = shoal(parity::directory_with(&[("empty.py", "")]).path(), "componentize empty.py");
     if built.err.contains(" is needed: ") || built.err.contains("pip install") {
         test_support::skip("needs Python 3.10 and the index of pip");
@@ -46,11 +49,11 @@ async fn programs_run_as_on_cpython() {
     an_existing_project_needs_one_command_and_keeps_its_globals_and_tasks(&node).await;
     parity::keep_code(&node, "python");
     a_job_ends_as_a_process_would_and_within_its_limits(&node);
-    the_same_sources_answer_alike(&node).await;
+    let (project, _turn) = parity::copy_of(PARITY);
+    the_same_sources_answer_alike(&node, &project, &["wsgi", "asgi"]).await;
 }
 
-async fn the_same_sources_answer_alike(node: &Node) {
-    let (project, _turn) = parity::copy_of(PARITY);
+pub async fn the_same_sources_answer_alike(node: &Node, project: &Path, interfaces: &[&str]) {
     let (Some(postgres), Some(redis)) = (Postgres::start().await, find_program("redis-server", "redis-server")) else { return };
     let cache = free_address();
     let flags = "--bind 127.0.0.1 --port 0 --tls-cert-file server.crt --tls-key-file server.key --tls-auth-clients no".split(' ');
@@ -58,10 +61,10 @@ async fn the_same_sources_answer_alike(node: &Node) {
     redis.args(flags).args(["--tls-port", port(&cache), "--requirepass", PASSWORD, "--save", ""]).current_dir(postgres.directory());
     let _redis = Server(redis.stdout(Stdio::null()).spawn().unwrap());
     let install = "test -x .venv/bin/pip || python3 -m venv .venv; .venv/bin/pip install --quiet --no-compile -r requirements.txt";
-    run(Command::new("sh").args(["-c", install]).current_dir(&project)).expect(0);
-    shoal(&project, "componentize server:app").expect(0);
+    run(Command::new("sh").args(["-c", install]).current_dir(project)).expect(0);
+    shoal(project, "componentize server:app").expect(0);
 
-    for interface in ["wsgi", "asgi"] {
+    for &interface in interfaces {
         let peer = free_address();
         let settings = [
             ("INTERFACE", interface),
@@ -75,7 +78,7 @@ async fn the_same_sources_answer_alike(node: &Node) {
             "wsgi" => ("gunicorn", format!("--bind {peer} --threads 4 --timeout 0 --graceful-timeout 0")),
             _ => ("uvicorn", format!("--port {} --no-access-log", port(&peer))),
         };
-        let _native = Server(tool(&project, server).args(options.split(' ')).arg("server:app").envs(settings).spawn().unwrap());
+        let _native = Server(tool(project, server).args(options.split(' ')).arg("server:app").envs(settings).spawn().unwrap());
         eventually("CPython to listen", || async { raw::get(&peer, "localhost", "/settings").await.ok() }).await;
 
         let ports = [("peer", port(&peer)), ("postgres", port(&postgres.address)), ("redis", port(&cache))];
@@ -83,7 +86,7 @@ async fn the_same_sources_answer_alike(node: &Node) {
         let mut apply = node.command(&["apply", "--accept-permissions", "--no-gate", "-f"]);
         run(apply.arg(project.join("app.yaml")).args(variables.map(|(name, value)| format!("--var={name}={value}")))).expect(0);
         let servers = [format!("http://{peer}"), format!("http://localhost:{}", port(&node.http))];
-        let compared = run(tool(&project, "python").args(["compare.py", interface]).args(servers));
+        let compared = run(tool(project, "python").args(["compare.py", interface]).args(servers));
         assert_eq!(compared.code, 0, "{}{}{}", compared.out, compared.err, node.run("logs parity").out);
         assert!(node.run("logs parity --tail 5000").out.contains("are in UTC, and not in Europe/Berlin"));
         let connections = postgres.sql("SELECT count(*) FROM pg_stat_activity WHERE usename = 'shoal' AND query <> ''");
@@ -110,6 +113,7 @@ fn a_job_ends_as_a_process_would_and_within_its_limits(node: &Node) {
         ("exit", false, &["last words"][..]),
         ("raise", false, &["File \"/app/job.py\", line", "KeyError: 0"]),
         ("refusals", true, &refusals),
+        ("tls", true, &["collected: True", "reason: SSL CALLBACK_FAILED"]),
         ("hash", false, &["processor time"]),
     ] {
         let ran = node.run(&format!("job run tasks -- {task}"));
@@ -141,7 +145,8 @@ async def api(scope, receive, send):
 
 #[test]
 fn a_module_that_cannot_load_fails_the_build_unless_it_is_optional() {
-    let files = [("requirements.txt", "greenlet\r\n"), ("helper.py", "import greenlet"), (".gitignore", "local.py"), ("local.py", "")];
+    let files =
+        [("requirements.txt", "greenlet\r\nbcrypt==4.0.1"), ("helper.py", "import greenlet"), (".gitignore", "local.py"), ("local.py", "")];
     if !has_tools() {
         return;
     }
@@ -149,6 +154,8 @@ fn a_module_that_cannot_load_fails_the_build_unless_it_is_optional() {
     for (source, code, said) in [
         ("import helper", 1, "helper.py:1: greenlet has native code, which no sandbox can load: use the interface without `async`"),
         ("import os\nfrom gone import it", 1, "app.py:2: `gone` is not installed"),
+        ("import bcrypt", 1, "app.py:1: bcrypt 4.0.1 is too old for CPython 3.14 on WebAssembly; the nearest version"),
+        ("def later(): import bcrypt", 0, "warning: importing bcrypt will fail"),
         ("import ctypes", 1, "app.py:1: `_ctypes` of the standard library needs an operating system"),
         ("import local", 1, "the build leaves out local.py, which .gitignore names"),
         ("\nprint(", 1, "app.py:2: '(' was never closed"),
