@@ -92,7 +92,6 @@ def link(modules: dict[str, bytes], engine: Path, lock: int) -> None:
     # componentize-py would add the packages of whichever environment is active.
     (inputs / "empty/lib/python3.14/site-packages").mkdir(parents=True)
     environment = os.environ | {"VIRTUAL_ENV": str(inputs / "empty")}
-    # The base precedes the packages, so that it has the same addresses in all engines and a node compiles it once.
     paths = [word for name in ("inputs/sandbox", "inputs/base", "inputs/packages", "report") for word in ("--python-path", name)]
     world = ["--wit-path", str(TOOLS / "wit"), "--world", "engine"]
     command = [str(PROGRAMS / "componentize-py"), "--quiet", *world, "componentize", "shoal_engine", *paths, "--output", "engine.wasm"]
