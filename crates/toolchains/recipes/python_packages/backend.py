@@ -1,115 +1,103 @@
-"""The extension modules of packages that are written in Rust, as static libraries of position-independent code."""
+"""Runs the build backend of a package in an environment that cross-compiles for the CPython of componentize-py."""
 
-import json
 import os
-from dataclasses import dataclass
+import shlex
+import sys
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
 
-import openssl
-from workshop import ARCHIVER, C_FLAGS, CLANG, HERE, TOOLS, WORK, emptied, output, run, step, unpack
+from ..python_base.libraries import C_FLAGS, SUFFIX
+from ..workshop import TARGET, Argument, Rust, Workshop, Zig, write_if_changed
 
+HERE = Path(__file__).parent
+BACKENDS = HERE / "backends.txt"
+LINKER = HERE / "linker.py"
+MEGABYTES = 24 if sys.platform == "darwin" else 15
 
-@dataclass(frozen=True)
-class Package:
-    name: str
-    version: str
-    module: str
-    # The name of the crate's library.
-    library: str
-    manifest: str = "Cargo.toml"
-
-    @property
-    def directory(self) -> Path:
-        return WORK / "packages" / self.name
-
-    @property
-    def archive(self) -> Path:
-        return WORK / "cargo" / TARGET / "release" / f"lib{self.library}.a"
-
-
-ALL = [
-    # The version that pydantic 2.14.4 requires.
-    Package("pydantic-core", "2.50.5", "pydantic_core._pydantic_core", "_pydantic_core"),
-    Package("cryptography", "51.0.1", "cryptography.hazmat.bindings._rust", "cryptography_rust", "src/rust/Cargo.toml"),
-    Package("bcrypt", "5.1.0", "bcrypt._bcrypt", "bcrypt_rust", "src/_bcrypt/Cargo.toml"),
-    Package("jiter", "0.21.0", "jiter.jiter", "jiter_python", "crates/jiter-python/Cargo.toml"),
-    Package("rpds-py", "2026.9.1", "rpds.rpds", "rpds"),
-]
-
-# Its standard library needs only the C library and the adapter of componentize-py, so no module adds an import to the world.
-TARGET = "wasm32-wasip1"
-
-CARGO = TOOLS / "bin/cargo"
-PYO3_CONFIGURATION = """\
+PYO3_CONFIGURATION = f"""\
 implementation=CPython
 version=3.14
 shared=true
 abi3=false
 pointer_width=32
 suppress_build_script_link_lines=true
+ext_suffix={SUFFIX}
 """
 
+RUST_FLAGS = ["-Crelocation-model=pic"]
 
-def build(package: Package) -> None:
-    patches = sorted(HERE.glob(f"patches/{package.name}.patch"))
-    downloads = WORK / "downloads" / package.name
-    step(f"{package.name}-download", [package.version], lambda: download(package, downloads))
-    step(f"{package.name}-source", [package.version, *patches], lambda: unpack(next(downloads.iterdir()), package.directory, patches))
-    step("pyo3", [PYO3_CONFIGURATION], lambda: (WORK / "pyo3.txt").write_text(PYO3_CONFIGURATION))
-    options = ["--release", "--locked", "--lib", "--crate-type=staticlib", f"--target={TARGET}", "-Zbuild-std=std,panic_abort"]
-    run(CARGO, "rustc", "--manifest-path", package.manifest, *options, directory=package.directory, variables=variables(package))
-
-
-def download(package: Package, directory: Path) -> None:
-    requirement = f"{package.name}=={package.version}"
-    options = ["--quiet", "--no-deps", "--no-binary", package.name]
-    run(TOOLS / "bin/python", "-m", "pip", "download", *options, requirement, directory=emptied(directory))
-
-
-def licenses(package: Package) -> str:
-    """The license texts of the package and of the crates that it depends on, each text once."""
-    manifest = package.directory / package.manifest
-    metadata = output(CARGO, "metadata", "--locked", "--format-version=1", f"--filter-platform={TARGET}", "--manifest-path", manifest)
-    owners = {package.name: package.directory}
-    for crate in json.loads(metadata)["packages"]:
-        if crate["source"]:
-            owners[f"{crate['name']} {crate['version']} ({crate['license']})"] = Path(crate["manifest_path"]).parent
-    texts: dict[str, list[str]] = {}
-    for owner, directory in owners.items():
-        files = [path for path in sorted(directory.glob("LICEN[CS]E*")) if path.is_file()]
-        for text in [path.read_text(encoding="utf-8") for path in files] or ["The crate has no license file.\n"]:
-            texts.setdefault(text, []).append(owner)
-    return "\n".join("".join(f"== {owner}\n" for owner in names) + "\n" + text for text, names in texts.items())
+# All packages get the same settings, so that the crates that they share are compiled once.
+SETTINGS = {
+    "CARGO_BUILD_TARGET": TARGET,
+    # Nodes compile the module again, which takes time in proportion to its size.
+    "CARGO_PROFILE_RELEASE_OPT_LEVEL": "s",
+    "CARGO_PROFILE_RELEASE_CODEGEN_UNITS": "1",
+    "CARGO_PROFILE_RELEASE_DEBUG": "false",
+    "CARGO_PROFILE_RELEASE_LTO": "off",
+    "CARGO_PROFILE_RELEASE_PANIC": "abort",
+    "CARGO_PROFILE_RELEASE_STRIP": "true",
+    # A package often declares a newer Rust than it needs.
+    "MATURIN_PEP517_ARGS": "--ignore-rust-version",
+    "PYO3_BUILD_EXTENSION_MODULE": "1",
+    "SETUPTOOLS_RUST_CARGO_PROFILE": "release",
+}
 
 
-def variables(package: Package) -> dict[str, str]:
-    """The compiler gets the same flags for all packages, so that what they share is compiled once."""
-    registry = Path(os.environ.get("CARGO_HOME", Path.home() / ".cargo")) / "registry/src"
-    prefixes = [WORK, TOOLS / "lib/rustlib/src", *sorted(registry.iterdir())]
-    flags = ["-Crelocation-model=pic", *(f"--remap-path-prefix={prefix}/=" for prefix in prefixes)]
-    return {
-        "RUSTC": str(TOOLS / "bin/rustc"),
-        # The standard library is built from its source, which is an unstable feature.
-        "RUSTC_BOOTSTRAP": "1",
-        "CARGO_ENCODED_RUSTFLAGS": "\x1f".join(flags),
-        "CARGO_TARGET_DIR": str(WORK / "cargo"),
-        "CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_LINKER": "cc",
-        "CARGO_PROFILE_RELEASE_CODEGEN_UNITS": "1",
-        "CARGO_PROFILE_RELEASE_DEBUG": "false",
-        "CARGO_PROFILE_RELEASE_LTO": "off",
-        "CARGO_PROFILE_RELEASE_OPT_LEVEL": "s",
-        "CARGO_PROFILE_RELEASE_PANIC": "abort",
-        "CARGO_PROFILE_RELEASE_STRIP": "true",
-        "PYO3_BUILD_EXTENSION_MODULE": "1",
-        "PYO3_CONFIG_FILE": str(WORK / "pyo3.txt"),
-        "AR_wasm32_wasip1": str(ARCHIVER),
-        "CC_wasm32_wasip1": str(CLANG),
-        "CFLAGS_wasm32_wasip1": " ".join(C_FLAGS),
-        "OPENSSL_INCLUDE_DIR": str(openssl.DIRECTORY / "include"),
-        "OPENSSL_LIB_DIR": str(openssl.DIRECTORY),
-        # Nothing is linked here: OpenSSL is a shared library of its own.
-        "OPENSSL_LIBS": "",
-        "OPENSSL_STATIC": "0",
-        "CRYPTOGRAPHY_BUILD_OPENSSL_NO_LEGACY": "1",
-        "CRYPTOGRAPHY_PACKAGE_VERSION": package.version,
-    }
+@dataclass(frozen=True)
+class Libraries:
+    """The C libraries that a package links. Paths in `variables` must be named after their content, as `Workshop.directory` does."""
+
+    compiler: Zig | None = None
+    variables: Mapping[str, str] = field(default_factory=dict)
+    licenses: Mapping[str, Path] = field(default_factory=dict)
+
+
+class Backends:
+    """A virtual environment with the pinned backends. Use it only under the lock of the recipe."""
+
+    def __init__(self, shop: Workshop, rust: Rust) -> None:
+        self.shop = shop
+        self.rust = rust
+        self.directory = shop.work / "python-packages"
+        inputs: list[Argument] = [BACKENDS, os.path.realpath(sys.executable), sys.version]
+        home = shop.directory("build-backends", inputs, lambda to: install(shop, to))
+        self.python = home / "bin/python"
+        self._programs = site_packages(home) / "bin"
+        # Cargo compiles everything again if one of these paths changes.
+        self._pyo3 = self.directory / "pyo3.txt"
+        self._linker = self.directory / "linker"
+        write_if_changed(self._pyo3, PYO3_CONFIGURATION)
+        write_if_changed(self._linker, f'#!/bin/sh\nexec {shlex.join([str(self.python), "-I", str(LINKER)])} "$@"\n')
+        self._linker.chmod(0o755)
+
+    def variables(self, libraries: Libraries) -> dict[str, str]:
+        return {
+            **self.rust.variables(libraries.compiler, self.directory / "target", RUST_FLAGS, C_FLAGS),
+            **SETTINGS,
+            **libraries.variables,
+            "CARGO_TARGET_WASM32_WASIP2_LINKER": str(self._linker),
+            "PATH": os.pathsep.join([str(self._programs), *os.get_exec_path()]),
+            "PYO3_CONFIG_FILE": str(self._pyo3),
+        }
+
+    def wheel(self, source: Path, libraries: Libraries) -> Path:
+        """Builds the wheel of a freshly unpacked source tree, unless the same tree has been built with the same tools and settings."""
+
+        def build(directory: Path) -> None:
+            self.shop.run(self.python, "-I", HERE / "hook.py", directory, directory=source, variables=self.variables(libraries))
+
+        settings = [f"{name}={value}" for name, value in sorted({**SETTINGS, **libraries.variables}.items())]
+        c_compiler = [libraries.compiler.identity, *C_FLAGS] if libraries.compiler else []
+        inputs: list[Argument] = [source, BACKENDS, LINKER, PYO3_CONFIGURATION, self.rust.version, *RUST_FLAGS, *settings, *c_compiler]
+        return next(self.shop.directory(f"{source.name}-wheel", inputs, build).glob("*.whl"))
+
+
+def install(shop: Workshop, home: Path) -> None:
+    shop.run(os.path.realpath(sys.executable), "-I", "-m", "venv", "--without-pip", home)
+    options = ["--quiet", "--no-compile", "--no-deps", "--no-user", "--only-binary=:all:", "--require-hashes"]
+    shop.pip("install", *options, "--requirement", BACKENDS, "--target", site_packages(home))
+
+
+def site_packages(home: Path) -> Path:
+    return next(home.glob("lib/*/site-packages"))

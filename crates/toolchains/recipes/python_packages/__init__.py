@@ -1,0 +1,1 @@
+"""Builds the extension modules of Python packages from their source distributions."""
