@@ -1,7 +1,7 @@
 //! Requests to a worker on its mesh port.
 //!
 //! Logs are [`crate::v1::LogEntry`] lines selected by [`crate::v1::LogQuery`], `why` answers a [`crate::v1::WhyQuery`]
-//! with a [`crate::v1::WhyAnswer`], metrics are Prometheus text. The control plane forwards them without parsing.
+//! with a [`GatewayWhy`], metrics are Prometheus text. The control plane forwards them without parsing.
 
 use model::{
     id::{ComponentId, Generation, Index, Name, PlacementId, RevisionNumber},
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     node::Phase,
     time::Time,
-    v1::{ComponentUsage, InstanceUsage, ProcessUsage, WorkerUsage},
+    v1::{ComponentUsage, InstanceUsage, ProcessUsage, WhyAnswer, WorkerUsage},
 };
 
 /// `GET`, NDJSON of log entries.
@@ -35,6 +35,18 @@ pub const RECALL_PATH: &str = "/mesh/v1/recall";
 
 /// `POST` with a [`CronCall`] as its query; JSON of [`CronProgress`], when the call has ended or after two seconds.
 pub const CRON_PATH: &str = "/mesh/v1/cron";
+
+/// A gateway's explanation of a URL.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct GatewayWhy {
+    /// The steps that the gateway can check.
+    #[serde(flatten)]
+    pub answer: WhyAnswer,
+    /// Whether this changes the response depends on the files of the site, which the control plane checks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub withheld_fallback: Option<model::route::WithheldFallback>,
+}
 
 /// One attempt of a run of a cron trigger.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -14,6 +14,7 @@ use model::{
     policy::{Jwt, RateLimit},
     release::ReleaseRule,
     rollout::Split,
+    route::WithheldFallback,
 };
 use serde::{Deserialize, Serialize};
 
@@ -46,6 +47,9 @@ pub struct WhyAnswer {
     /// Its revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<RevisionNumber>,
+    /// Set if the component may be a site whose fallback page needs different `auth`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub withheld_fallback: Option<WithheldFallback>,
 }
 
 /// One routing step.
@@ -71,7 +75,7 @@ pub(crate) struct TlsInfo<'a> {
 
 /// Explains the routing of `method url` in `live`.
 pub(crate) fn why(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, url: &str) -> WhyAnswer {
-    let mut answer = WhyAnswer { steps: Vec::new(), ok: false, code: None, component: None, revision: None };
+    let mut answer = WhyAnswer { steps: Vec::new(), ok: false, code: None, component: None, revision: None, withheld_fallback: None };
     match walk(live, tls, method, url, &mut answer) {
         Ok(()) => answer.ok = true,
         Err(code) => answer.code = Some(code.into()),
@@ -113,12 +117,7 @@ fn walk(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, url: &str, 
         return Ok(());
     }
     let is_socket = url.starts_with("ws://") || url.starts_with("wss://");
-    let guard = guard::required(&live.table, route, guard::Access { query, sent_path: uri.path(), is_socket });
-    if let Some(guard) = guard.or_else(|error| answer.step("auth", Code::E0507, Err(format!("refused: {error}"))))?
-        && let Some(auth) = &guard.auth
-    {
-        answer.step("auth", Code::E0519, describe_auth(auth, guard).map(|text| (text, ())))?;
-    }
+    check_auth(live, route, guard::Access { query, sent_path: uri.path(), is_socket }, answer)?;
     route.rule.policy.iter().for_each(|policy| explain_policy(policy, answer));
     if is_socket && !route.takes_sockets() {
         answer.note("policies", false, "it takes no WebSockets: the route needs `websocket: true`".to_owned());
@@ -137,6 +136,24 @@ fn walk(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, url: &str, 
     }
     let full = answer.step("endpoints", Code::E0503, endpoints(backend))?;
     answer.step("queue", Code::E0504, queue(backend, full))
+}
+
+fn check_auth(live: &LiveTable, route: &Route, access: guard::Access<'_>, answer: &mut WhyAnswer) -> Result<(), Code> {
+    let required =
+        guard::required(&live.table, route, access).or_else(|error| answer.step("auth", Code::E0507, Err(format!("refused: {error}"))))?;
+    if let Some(guard) = required
+        && let Some(auth) = &guard.auth
+    {
+        answer.step("auth", Code::E0519, describe_auth(auth, guard).map(|text| (text, ())))?;
+    }
+    let is_read = matches!(*access.query.method, Method::GET | Method::HEAD);
+    answer.withheld_fallback = route.rule.site.as_ref().filter(|_| is_read).and_then(|facts| {
+        let page = site::Substitute::Fallback.path(facts.fallback.as_deref());
+        let scope = guard::withheld_scope(&live.table, route, access, required, &page)?.to_owned();
+        let path = route.rewritten(access.sent_path).unwrap_or_else(|| access.sent_path.to_owned());
+        Some(WithheldFallback { revision: route.rule.revision, path, scope })
+    });
+    Ok(())
 }
 
 fn explain_policy(policy: &Policy, answer: &mut WhyAnswer) {

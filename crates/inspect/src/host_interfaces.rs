@@ -351,9 +351,12 @@ fn handler_problem(inspection: &Inspection, name: &Name, field: &str) -> Problem
 
 /// A site has no guest that could read files or take messages.
 fn site_problem(component: &Component, name: &Name) -> Option<Problem> {
-    let (field, _) =
-        [("files", !component.files.is_empty()), ("triggers", component.triggers.is_some())].into_iter().find(|(_, is_set)| *is_set)?;
-    let problem = Problem::new(Code::E0213, format!("component `{name}` is a site, which has no use for `{field}`"));
+    let (field, what) = if component.files.iter().any(|file| !file.to.starts_with(crate::sites::WEB_ROOT)) {
+        ("files", "`files` outside /www")
+    } else {
+        component.triggers.as_ref().map(|_| ("triggers", "`triggers`"))?
+    };
+    let problem = Problem::new(Code::E0213, format!("component `{name}` is a site, which has no use for {what}"));
     Some(problem.at(format!("spec.components.{name}.{field}")).help("remove it"))
 }
 

@@ -18,6 +18,7 @@ pub mod permission;
 mod requirements;
 mod scan;
 pub mod shared_modules;
+pub mod sites;
 pub mod warnings;
 
 use std::{collections::BTreeSet, thread};

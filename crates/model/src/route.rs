@@ -111,6 +111,18 @@ pub struct SiteFacts {
     pub fallback: Option<String>,
 }
 
+/// A request for a site that has not passed the `auth` of the site's fallback page.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct WithheldFallback {
+    /// The revision of the route.
+    pub revision: crate::id::RevisionNumber,
+    /// The path that the site receives.
+    pub path: String,
+    /// The page is withheld if the site has files at this path.
+    pub scope: String,
+}
+
 impl Route {
     /// What a request without TLS gets once the route has its certificate.
     pub fn https(&self) -> Https {

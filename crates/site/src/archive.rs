@@ -9,9 +9,10 @@
 //!
 //! Numbers are little-endian. A path has no first `/` and is in Unicode's form NFC. A compressed form of length 0 is absent.
 
-use std::{fs::File, io, ops::Range};
+use std::{borrow::Cow, collections::BTreeMap, fs::File, io, ops::Range, path::PathBuf, sync::Arc};
 
 use bytes::Bytes;
+use icu_normalizer::ComposingNormalizerBorrowed;
 use sha2::{Digest as _, Sha256};
 
 use crate::limits::{FILES_MAX, PATH_BYTES_MAX};
@@ -27,6 +28,14 @@ pub(crate) const CHECKSUM_BYTES: usize = 32;
 pub struct Site {
     bytes: Bytes,
     files: usize,
+    mounted: Arc<BTreeMap<String, MountedFile>>,
+}
+
+/// A file of a site that is stored outside the site's artifact. The file must never change.
+#[derive(Debug, Clone)]
+pub struct MountedFile {
+    pub location: PathBuf,
+    pub sha256: [u8; 32],
 }
 
 /// Why bytes are not a site.
@@ -50,9 +59,9 @@ pub(crate) enum Encoding {
 
 /// One file.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Entry<'a> {
-    site: &'a Bytes,
-    fields: &'a [u8],
+pub(crate) enum Entry<'a> {
+    Packed { site: &'a Bytes, fields: &'a [u8] },
+    Mounted { path: &'a str, file: &'a MountedFile },
 }
 
 /// Whether `bytes` are meant to be a site, by their beginning.
@@ -78,7 +87,18 @@ impl Site {
     /// # Errors
     /// It points outside of them.
     pub fn open(bytes: Bytes) -> Result<Self, SiteError> {
-        Ok(Self { files: check_index(&bytes)?, bytes })
+        Ok(Self { files: check_index(&bytes)?, bytes, mounted: Arc::default() })
+    }
+
+    /// A site without files.
+    pub fn empty() -> Self {
+        Self { bytes: Bytes::from_static(&[0; HEADER_BYTES]), files: 0, mounted: Arc::default() }
+    }
+
+    /// The packed files together with `files`, whose paths have no leading `/`. A mounted file replaces a packed file with the same path.
+    #[must_use]
+    pub fn with_mounted<'a>(self, files: impl IntoIterator<Item = (&'a str, MountedFile)>) -> Self {
+        Self { mounted: Arc::new(files.into_iter().map(|(path, file)| (normalized(path).into_owned(), file)).collect()), ..self }
     }
 
     /// Maps `file`, which nobody may change, so that responses are slices of the page cache.
@@ -95,15 +115,31 @@ impl Site {
         self.find(path).is_some()
     }
 
-    pub(crate) fn has_directory(&self, path: &str) -> bool {
+    /// Whether the percent-encoded `url_path` names a file, a page or a directory of the site.
+    pub fn has_files_at(&self, url_path: &[u8]) -> bool {
+        let decoded = percent_encoding::percent_decode(url_path).decode_utf8_lossy();
+        let path = normalized(decoded.trim_matches('/'));
+        path.is_empty() || self.has_file(&path) || self.has_file(&format!("{path}.html")) || self.has_directory(&path)
+    }
+
+    fn has_directory(&self, path: &str) -> bool {
         let (entries, prefix) = (entries(&self.bytes, self.files), format!("{path}/"));
         let first = entries.partition_point(|fields| self.bytes[range(fields, 0)] < *prefix.as_bytes());
         entries.get(first).is_some_and(|fields| self.bytes[range(fields, 0)].starts_with(prefix.as_bytes()))
+            || self.mounted.range(prefix.clone()..).next().is_some_and(|(path, _)| path.starts_with(&prefix))
     }
 
     pub(crate) fn find(&self, path: &str) -> Option<Entry<'_>> {
-        Some(Entry { site: &self.bytes, fields: find_fields(&self.bytes, self.files, path)? })
+        match self.mounted.get_key_value(path) {
+            Some((path, file)) => Some(Entry::Mounted { path, file }),
+            None => Some(Entry::Packed { site: &self.bytes, fields: find_fields(&self.bytes, self.files, path)? }),
+        }
     }
+}
+
+/// `path` in the form NFC. Macs store `é` as two characters, and pages write it as one.
+pub(crate) fn normalized(path: &str) -> Cow<'_, str> {
+    if path.is_ascii() { path.into() } else { ComposingNormalizerBorrowed::new_nfc().normalize(path) }
 }
 
 /// Whether `bytes` are a site with a home page.
@@ -124,20 +160,30 @@ fn find_fields<'a>(bytes: &'a [u8], files: usize, path: &str) -> Option<&'a [u8]
 
 impl<'a> Entry<'a> {
     pub(crate) fn path(self) -> &'a str {
-        std::str::from_utf8(&self.site[range(self.fields, 0)]).unwrap_or_default()
+        match self {
+            Self::Packed { site, fields } => std::str::from_utf8(&site[range(fields, 0)]).unwrap_or_default(),
+            Self::Mounted { path, .. } => path,
+        }
     }
 
     pub(crate) fn has(self, encoding: Encoding) -> bool {
-        encoding == Encoding::Identity || !range(self.fields, encoding as usize).is_empty()
+        encoding == Encoding::Identity || matches!(self, Self::Packed { fields, .. } if !range(fields, encoding as usize).is_empty())
     }
 
-    pub(crate) fn content(self, encoding: Encoding) -> Bytes {
-        self.site.slice(range(self.fields, encoding as usize))
+    pub(crate) fn content(self, encoding: Encoding) -> io::Result<Bytes> {
+        match self {
+            Self::Packed { site, fields } => Ok(site.slice(range(fields, encoding as usize))),
+            // Mapped for each response: the kernel limits the mappings of a process, and a component may have 1,000 files.
+            Self::Mounted { file, .. } => Site::map(&File::open(&file.location)?),
+        }
     }
 
     /// The beginning of the SHA-256 of its content.
     pub(crate) fn tag(self) -> &'a [u8] {
-        &self.fields[ENTRY_BYTES - TAG_BYTES..]
+        match self {
+            Self::Packed { fields, .. } => &fields[ENTRY_BYTES - TAG_BYTES..],
+            Self::Mounted { file, .. } => &file.sha256[..TAG_BYTES],
+        }
     }
 }
 

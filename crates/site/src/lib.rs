@@ -11,7 +11,7 @@ mod media_type;
 mod pack;
 mod server;
 
-pub use archive::{Site, SiteError, has_index, is_site};
+pub use archive::{MountedFile, Site, SiteError, has_index, is_site};
 pub use limits::{BYTES_MAX, FILES_MAX};
 pub use pack::{PackError, pack};
 pub use server::{Server, SiteRequest, Substitute};

@@ -9,11 +9,10 @@ use std::{
 };
 
 use flate2::{Compression, read::MultiGzDecoder, write::GzEncoder};
-use icu_normalizer::ComposingNormalizerBorrowed;
 use sha2::{Digest as _, Sha256};
 
 use crate::{
-    archive::{CHECKSUM_BYTES, ENTRY_BYTES, HEADER_BYTES, MAGIC, TAG_BYTES},
+    archive::{CHECKSUM_BYTES, ENTRY_BYTES, HEADER_BYTES, MAGIC, TAG_BYTES, normalized},
     limits::{BYTES_MAX, FILES_MAX, PATH_BYTES_MAX},
     media_type,
 };
@@ -90,11 +89,6 @@ pub fn pack(files: &[(String, Vec<u8>)]) -> Result<Vec<u8>, PackError> {
     let checksum = Sha256::digest(&out);
     out.extend_from_slice(&checksum);
     Ok(out)
-}
-
-/// `path` in the form NFC. Macs store `é` as two characters, and pages write it as one.
-pub(crate) fn normalized(path: &str) -> Cow<'_, str> {
-    if path.is_ascii() { path.into() } else { ComposingNormalizerBorrowed::new_nfc().normalize(path) }
 }
 
 /// Returns the offset and the length of `bytes`.

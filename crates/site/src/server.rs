@@ -2,13 +2,12 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Uri, header};
-use percent_encoding::{percent_decode, percent_decode_str};
+use percent_encoding::percent_decode_str;
 
 use crate::{
-    archive::{Encoding, Entry, Site, TAG_BYTES},
+    archive::{Encoding, Entry, Site, TAG_BYTES, normalized},
     conditions::{self, Part},
     fingerprint, media_type,
-    pack::normalized,
 };
 
 /// A site with its settings.
@@ -56,11 +55,7 @@ impl Substitute {
     }
 
     fn is_allowed(self, site: &Site, headers: &HeaderMap) -> bool {
-        !headers.get_all(self.header()).iter().any(|scope| {
-            let decoded = percent_decode(scope.as_bytes()).decode_utf8_lossy();
-            let path = normalized(decoded.trim_matches('/'));
-            path.is_empty() || site.has_file(&path) || site.has_file(&format!("{path}.html")) || site.has_directory(&path)
-        })
+        !headers.get_all(self.header()).iter().any(|scope| site.has_files_at(scope.as_bytes()))
     }
 
     fn header(self) -> &'static str {
@@ -89,7 +84,23 @@ impl Server {
 
     /// The path in the site that `fallback` means.
     pub fn fallback_path(fallback: Option<&str>) -> String {
-        normalized(fallback.unwrap_or("200.html").trim_start_matches("./").trim_start_matches('/')).into_owned()
+        let mut elements: Vec<&str> = Vec::new();
+        for element in fallback.unwrap_or("200.html").split('/') {
+            match element {
+                "" | "." => {}
+                ".." if elements.last().is_some_and(|last| *last != "..") => elements.truncate(elements.len() - 1),
+                _ => elements.push(element),
+            }
+        }
+        normalized(&elements.join("/")).into_owned()
+    }
+
+    /// Whether a request for `path` gets 404 only because the fallback page is [withheld](Substitute::withhold) with `scope`.
+    pub fn withholds_fallback(&self, path: &str, scope: &str) -> bool {
+        let Ok(uri) = path.parse::<Uri>() else { return false };
+        let headers = HeaderMap::from_iter([(header::ACCEPT, HeaderValue::from_static("text/html"))]);
+        let request = SiteRequest { method: &Method::GET, uri: &uri, headers: &headers, unslashed: None };
+        matches!(self.find(request), Found::Fallback(_)) && self.site.has_files_at(scope.as_bytes())
     }
 
     /// The response to `request`. That to a `HEAD` has the body too, which the gateway drops.
@@ -164,6 +175,9 @@ fn conditional(file: Entry<'_>, SiteRequest { method, headers, .. }: SiteRequest
         return text(StatusCode::PRECONDITION_FAILED, "");
     }
     let mut response = file_response(StatusCode::OK, file, encoding);
+    if response.status().is_server_error() {
+        return response;
+    }
     let size = response.body().len();
     let content_range = |range: &str| HeaderValue::try_from(format!("bytes {range}/{size}")).expect("numbers are ASCII");
     if conditions::is_cached(headers, &tag) {
@@ -184,13 +198,17 @@ fn conditional(file: Entry<'_>, SiteRequest { method, headers, .. }: SiteRequest
 }
 
 fn file_response(status: StatusCode, file: Entry<'_>, encoding: Encoding) -> Response<Bytes> {
-    let mut response = Response::new(file.content(encoding));
+    let mut response = match file.content(encoding) {
+        Ok(content) => Response::new(content),
+        Err(_) => return text(StatusCode::INTERNAL_SERVER_ERROR, "500: the node cannot read this file\n"),
+    };
     *response.status_mut() = status;
     let (headers, path) = (response.headers_mut(), file.path());
     // With those that the gateway adds.
     headers.reserve(10);
     headers.insert(header::CONTENT_TYPE, media_type::of(path));
-    let caching = if fingerprint::is_fingerprinted(path) { "max-age=31536000, immutable" } else { "no-cache" };
+    let is_immutable = matches!(file, Entry::Packed { .. }) && fingerprint::is_fingerprinted(path);
+    let caching = if is_immutable { "max-age=31536000, immutable" } else { "no-cache" };
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static(caching));
     if file.has(Encoding::Gzip) || file.has(Encoding::Brotli) {
         headers.insert(header::VARY, HeaderValue::from_static("accept-encoding"));

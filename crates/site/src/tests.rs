@@ -221,3 +221,23 @@ fn a_withheld_page_answers_only_for_a_scope_without_files() {
     let server = Server::new(site(&["404.html"]), Vec::new(), None);
     assert_eq!(ask(&server, "GET /missing\nx-shoal-no-404-page: /").body(), "404: there is no such page\n");
 }
+
+#[test]
+fn serves_mounted_files_beside_packed_files() {
+    let file = |name: &str| MountedFile { location: std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(name), sha256: [7; 32] };
+    for (packed, home) in [(site(&["index.html"]), 200), (Site::empty(), 404)] {
+        let mounted = [("team/index.html", file("Cargo.toml")), ("a-D8b4DHJx.js", file("Cargo.toml")), ("lost.txt", file("lost"))];
+        let server = Server::new(packed.with_mounted(mounted), Vec::new(), Some("./x/..//team/index.html"));
+        assert_eq!(ask(&server, "GET /team/\nrange: bytes=0-8").body(), "[package]");
+        assert_eq!(header(&ask(&server, "GET /a-D8b4DHJx.js"), "cache-control"), "no-cache");
+        for (head, status) in [
+            ("GET /index.html", home),
+            ("GET /team", 301),
+            ("GET /team/7", 200),
+            ("GET /team/7\nx-shoal-no-fallback: /team", 404),
+            ("GET /lost.txt\nrange: bytes=0-1", 500),
+        ] {
+            assert_eq!(ask(&server, head).status(), status, "{head}");
+        }
+    }
+}

@@ -7,11 +7,10 @@ use model::{data_parts::mistyped_links, dead_letter_rings, manifest};
 
 use crate::{
     failure::{Exit, Outcome},
-    input::static_site::SiteForm,
     input::{
         documents::Documents,
         manifests::{self, ManifestArgs},
-        sources,
+        sources, static_site,
     },
     output::plan_text,
     session::Session,
@@ -28,7 +27,8 @@ pub fn run(args: &LintArgs, session: &Session) -> Outcome {
     let mut documents = Documents::load(&files, session.globals.namespace.as_ref())?;
     documents.warn_of_skipped(&session.terminal);
     documents.apply_limits(BTreeMap::new())?;
-    let artifacts = sources::resolve(&mut documents, SiteForm::Packed, &BTreeMap::new())?;
+    let unused = static_site::unused_fields(&documents);
+    let artifacts = sources::resolve(&mut documents, &BTreeMap::new())?;
     let sources = documents.apps.iter().flat_map(|loaded| loaded.app.spec.components.values());
     if sources.into_iter().any(|component| component.source.digest().is_none()) {
         session.terminal.hint("sources in registries and on web servers are not fetched; `shoal plan` checks them");
@@ -41,6 +41,7 @@ pub fn run(args: &LintArgs, session: &Session) -> Outcome {
     let apps = format!("{apps}{objects}");
     let mut warnings = documents.plaintext_secrets();
     warnings.extend(documents.written_without_effect());
+    warnings.extend(unused);
     warnings.extend(sources::warnings(&documents, &artifacts));
     for app in documents.apps.iter().map(|loaded| &loaded.app) {
         let mistyped = mistyped_links(app, documents.objects.iter().map(|object| &object.document));

@@ -23,7 +23,7 @@ use crate::{
     failure::{Exit, Failure, Outcome},
     globals::Globals,
     input::{
-        artifact::Artifact,
+        artifact::{AddedFiles, Artifact},
         desired_objects::DesiredObjects,
         manifests::{self, ManifestArgs, shell_quoted},
         remote, sources, static_site,
@@ -64,6 +64,9 @@ pub struct PlanFile {
     /// Sources in registries and on web servers, as they are written.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     remote: BTreeMap<Digest, String>,
+    /// The `files` that were packed into each site of `sources`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    site_files: BTreeMap<Digest, AddedFiles>,
 }
 
 pub async fn run(args: PlanArgs, session: &Session) -> Outcome {
@@ -170,7 +173,9 @@ impl PlanFile {
         let absolute = |artifact: &Artifact| std::path::absolute(&artifact.path).unwrap_or_else(|_| artifact.path.clone());
         let local = desired.artifacts.iter().filter(|(digest, _)| !desired.remote.contains_key(digest));
         let sources = local.map(|(digest, artifact)| (*digest, absolute(artifact))).collect();
-        Self { version: PLAN_FILE_VERSION, index: answer.index, documents, sources, remote: desired.remote.clone() }
+        let extended = desired.artifacts.iter().filter(|(_, artifact)| !artifact.added.is_empty());
+        let site_files = extended.map(|(digest, artifact)| (*digest, artifact.added.clone())).collect();
+        Self { version: PLAN_FILE_VERSION, index: answer.index, documents, sources, remote: desired.remote.clone(), site_files }
     }
 
     fn write(&self, path: &Path) -> Result<(), Failure> {
@@ -204,11 +209,12 @@ impl PlanFile {
             }
             let facts =
                 api::v1::ArtifactFacts { digest, size: bytes.len() as u64, language: None, imports: Vec::new(), exports: Vec::new() };
-            desired.artifacts.insert(digest, Artifact { path, facts, packed });
+            desired.artifacts.insert(digest, Artifact { path, facts, packed, added: AddedFiles::new() });
             Ok(())
         };
         for (digest, path) in self.sources {
-            let packed = path.is_dir().then(|| static_site::repack(&path, digest).unwrap_or_default());
+            let added = self.site_files.get(&digest).cloned().unwrap_or_default();
+            let packed = path.is_dir().then(|| static_site::repack(&path, added).unwrap_or_default());
             let bytes = packed.clone().map_or_else(|| std::fs::read(&path).map(Bytes::from), Ok).map_err(|error| {
                 let message = format!("cannot read `{}`, a component of the plan: {error}", path.display());
                 Failure::from_problem(Problem::new(Code::E0207, message).help("plan again"))
@@ -263,7 +269,9 @@ mod tests {
         let plan = directory.path().join("p.json");
         std::fs::write(&wasm, b"one").expect("written");
         let sources = BTreeMap::from([(Digest::of(b"one"), wasm.clone())]);
-        PlanFile { version: 1, index: Index(3), documents: Vec::new(), sources, remote: BTreeMap::new() }.write(&plan).expect("written");
+        PlanFile { version: 1, index: Index(3), documents: Vec::new(), sources, remote: BTreeMap::new(), site_files: BTreeMap::new() }
+            .write(&plan)
+            .expect("written");
         let session = Session::with_server(
             Default::default(),
             crate::terminal::Terminal::detect(true).into(),

@@ -13,7 +13,12 @@ pub struct Artifact {
     pub facts: ArtifactFacts,
     /// Its bytes, where `path` is the directory of a site, or a remote source.
     pub packed: Option<Bytes>,
+    /// For a site, the files from outside its directory.
+    pub added: AddedFiles,
 }
+
+/// Local files by their path in a site.
+pub type AddedFiles = BTreeMap<String, PathBuf>;
 
 /// By digest.
 pub type Artifacts = BTreeMap<Digest, Artifact>;

@@ -11,6 +11,7 @@ use api::{
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
 use model::{
+    Code,
     app::Source,
     id::{AppId, Digest, Index, Name},
     object::Limits,
@@ -21,8 +22,7 @@ use super::{
     artifact::Artifacts,
     builds,
     documents::{Documents, FileArgs, LoadedApp},
-    read_values, remote, sources,
-    static_site::{self, SiteForm},
+    read_values, remote, sources, static_site,
 };
 use crate::{
     failure::{Exit, Failure},
@@ -107,14 +107,14 @@ impl DesiredObjects {
         read_values::read(&mut documents)?;
         let limits = namespace_limits(documents.namespaces_without_limits(), session).await?;
         documents.apply_limits(limits)?;
-        for (app, warning) in documents.written_without_effect() {
+        for (app, warning) in documents.written_without_effect().into_iter().chain(static_site::unused_fields(&documents)) {
             session.terminal.hint(plan_text::warning(&app, &warning, session.terminal.err_color));
         }
-        let form = site_form(&documents, session).await?;
+        check_server_knows_sites(&documents, session).await?;
         documents.notes.iter().for_each(|note| session.terminal.hint(format!("note: {note}")));
         let mut downloads = remote::fetch_all(&mut documents, &session.terminal).await?;
         let signatures = remote::signatures(&mut downloads, session).await?;
-        let artifacts = sources::resolve(&mut documents, form, &downloads)?;
+        let artifacts = sources::resolve(&mut documents, &downloads)?;
         let written =
             |from: &String| downloads.iter().find(|(_, fetched)| fetched.pinned.to_string() == *from).map(|(text, _)| text.clone());
         let components = documents.apps.iter().flat_map(|loaded| loaded.app.spec.components.values());
@@ -200,13 +200,18 @@ impl DesiredObjects {
     }
 }
 
-/// The form of sites that all nodes can serve. Without a site nobody is asked.
-async fn site_form(documents: &Documents, session: &Session) -> Result<SiteForm, Failure> {
+/// A server of release 0.1 would report a site as invalid Wasm. Later servers check the release of every node themselves.
+async fn check_server_knows_sites(documents: &Documents, session: &Session) -> Result<(), Failure> {
     let has_site =
         |loaded: &LoadedApp| loaded.app.spec.components.values().any(|one| static_site::directory_of(one, &loaded.directory).is_some());
-    let is_packed =
-        !documents.apps.iter().any(has_site) || session.client().await?.settings().await?.is_some_and(|settings| settings.serves_sites);
-    Ok(if is_packed { SiteForm::Packed } else { SiteForm::Guest })
+    if !documents.apps.iter().any(has_site) || session.client().await?.settings().await?.is_some() {
+        return Ok(());
+    }
+    let nodes = session.client().await?.nodes().await?.items;
+    let older = nodes.iter().find(|node| node.version.is_empty() || node.version.starts_with("0.1."));
+    let name = older.map_or("the server", |node| node.name.as_str());
+    let problem = Problem::new(Code::E0414, format!("a site needs every node to be new enough, and {name} runs shoal 0.1"));
+    Err(Failure::from_problem(problem.help("upgrade every node, one after the other, then apply it again")))
 }
 
 /// The default limits that the server reports for these namespaces.

@@ -85,10 +85,10 @@ pub(super) struct FileError {
 
 /// The files of one component that were read so far.
 #[derive(Default)]
-pub(super) struct FileCollector {
+struct FileCollector {
     /// By the path in the guest.
-    pub(super) entries: BTreeMap<String, Source>,
-    pub(super) artifacts: Vec<Artifact>,
+    entries: BTreeMap<String, Source>,
+    artifacts: Vec<Artifact>,
     total: u64,
 }
 
@@ -134,7 +134,7 @@ impl FileCollector {
         Ok(())
     }
 
-    pub(super) fn read_file(&mut self, path: &Path, to: String, root: &Path) -> Result<(), FileError> {
+    fn read_file(&mut self, path: &Path, to: String, root: &Path) -> Result<(), FileError> {
         check_inside(path, root)?;
         let metadata = fs::metadata(path).map_err(|error| unreadable(path, &error))?;
         if !metadata.is_file() {
@@ -153,7 +153,7 @@ impl FileCollector {
         let digest = Digest::of(&content);
         let facts = ArtifactFacts { digest, size: metadata.len(), language: None, imports: Vec::new(), exports: Vec::new() };
         self.insert(to, Source::Digest { digest, from: path.display().to_string() })?;
-        self.artifacts.push(Artifact { path: path.to_owned(), facts, packed: None });
+        self.artifacts.push(Artifact { path: path.to_owned(), facts, packed: None, added: BTreeMap::new() });
         Ok(())
     }
 

@@ -15,11 +15,11 @@ use model::{
 use registry::Fetched;
 
 use super::{
-    artifact::{Artifact, Artifacts},
+    artifact::{AddedFiles, Artifact, Artifacts},
     documents::Documents,
     files,
     remote::Downloads,
-    static_site::{self, SiteForm},
+    static_site,
 };
 use crate::{
     failure::{Failure, io_error_text},
@@ -32,7 +32,7 @@ use crate::{
 ///
 /// # Errors
 /// E0201 to E0212 for all components together, located in the manifest.
-pub fn resolve(documents: &mut Documents, form: SiteForm, downloads: &Downloads) -> Result<Artifacts, Failure> {
+pub fn resolve(documents: &mut Documents, downloads: &Downloads) -> Result<Artifacts, Failure> {
     let mut artifacts = Artifacts::new();
     let mut problems = Vec::new();
     for index in 0..documents.apps.len() {
@@ -40,11 +40,11 @@ pub fn resolve(documents: &mut Documents, form: SiteForm, downloads: &Downloads)
         let loaded = &mut documents.apps[index];
         let (is_job, first) = (loaded.app.spec.job.is_some(), problems.len());
         for (name, component) in &mut loaded.app.spec.components {
-            let site = static_site::expand(component, name, &loaded.directory, form, &mut artifacts);
-            let files = files::expand(component, name, &loaded.directory, &mut artifacts);
-            for wrong in [site, files].into_iter().filter_map(Result::err) {
-                problems.extend(wrong.into_iter().map(|problem| (number, problem)));
-            }
+            let expanded = match static_site::directory_of(component, &loaded.directory) {
+                Some(_) => static_site::expand(component, name, &loaded.directory, &mut artifacts),
+                None => files::expand(component, name, &loaded.directory, &mut artifacts),
+            };
+            problems.extend(expanded.err().into_iter().flatten().map(|problem| (number, problem)));
             let (file, read) = match &component.source {
                 // Removes the `./` that joining leaves in the middle.
                 Source::File(file) => (file.clone(), read(&loaded.directory.join(file).components().collect::<PathBuf>(), file, name)),
@@ -85,7 +85,8 @@ pub fn warnings(documents: &Documents, artifacts: &Artifacts) -> Vec<(AppId, Pro
     for (app, (name, component)) in components {
         let own = static_site::missing_fallback(component, name, artifacts)
             .into_iter()
-            .chain(static_site::foreign_settings(component, name, artifacts));
+            .chain(static_site::foreign_settings(component, name, artifacts))
+            .chain(static_site::withheld_fallback(component, name, artifacts));
         warnings.extend(own.map(|warning| (app.clone(), warning)));
     }
     warnings
@@ -144,5 +145,5 @@ fn as_reference(text: &str) -> Option<Remote> {
 
 fn inspected(path: PathBuf, bytes: &[u8], name: &Name, packed: Option<Bytes>) -> Result<(Artifact, Inspection), Box<Problem>> {
     let inspection = ::inspect::inspect(bytes).map_err(|error| Box::new(error.problem(name)))?;
-    Ok((Artifact { path, facts: static_site::facts(&inspection), packed }, inspection))
+    Ok((Artifact { path, facts: static_site::facts(&inspection), packed, added: AddedFiles::new() }, inspection))
 }

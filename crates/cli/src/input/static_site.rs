@@ -1,49 +1,34 @@
-//! A directory as the source of a component: packs it into one artifact, which nodes serve themselves. For a cluster with
-//! older nodes it becomes the embedded file server and one entry of `files` per file.
+//! A directory as the source of a component: packs it into one artifact, which nodes serve themselves.
 
 use std::{
+    collections::BTreeSet,
     fs,
     ops::Deref,
     path::{Path, PathBuf},
 };
 
-use ::inspect::Inspection;
+use ::inspect::{
+    Inspection,
+    sites::{FALLBACK, SiteIndex, WEB_ROOT},
+};
 use anyhow::Context as _;
 use api::v1::ArtifactFacts;
 use bytes::Bytes;
 use model::{
     Code,
-    app::{Component, FileMount, Source},
-    id::{Digest, Name},
+    app::{Component, Source},
+    id::{AppId, Digest, Name},
     problem::Problem,
     route::Route,
 };
 
 use super::{
-    artifact::{Artifact, Artifacts},
+    artifact::{AddedFiles, Artifact, Artifacts},
     documents::Documents,
-    files::{FileCollector, FileError, unreadable},
+    files::{self, FileError, unreadable},
     site_directory, temporary_app,
 };
 use crate::failure::Failure;
-
-/// `sample-apps/static`, built by `cargo xtask embed`.
-const FILE_SERVER: &[u8] = include_bytes!("../../embedded/static.wasm");
-
-/// The file server reads the site from here.
-const MOUNT_PATH: &str = "/www";
-
-/// The variable that names the page of a single-page app.
-const FALLBACK: &str = "FALLBACK";
-
-/// What a directory becomes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SiteForm {
-    /// One artifact.
-    Packed,
-    /// A guest with files, which nodes of every release can run.
-    Guest,
-}
 
 /// The directory that is the source of `component`, if it is one.
 pub fn directory_of(component: &Component, directory: &Path) -> Option<PathBuf> {
@@ -51,28 +36,21 @@ pub fn directory_of(component: &Component, directory: &Path) -> Option<PathBuf> 
     Some(directory.join(from).components().collect::<PathBuf>()).filter(|path| path.is_dir())
 }
 
-/// Replaces a directory as the source of `component` by its artifacts.
+/// Replaces a directory as the source of `component` by a site, which includes the local `files` below `/www`.
 ///
 /// # Errors
 /// E0212 for a directory that cannot be served, E0213 for a page that would be served without its `auth`.
-pub fn expand(
-    component: &mut Component,
-    name: &Name,
-    directory: &Path,
-    form: SiteForm,
-    artifacts: &mut Artifacts,
-) -> Result<(), Vec<Problem>> {
+pub fn expand(component: &mut Component, name: &Name, directory: &Path, artifacts: &mut Artifacts) -> Result<(), Vec<Problem>> {
     let (Some(path), Source::File(from)) = (directory_of(component, directory), component.source.clone()) else { return Ok(()) };
     let refusal = |FileError { message, help }| {
         let problem =
             Problem::new(Code::E0212, format!("cannot serve the directory `{from}`, the source of component `{name}`: {message}"));
         vec![problem.at(format!("spec.components.{name}.source")).label("cannot be served").help(help)]
     };
-    let server = ::inspect::inspect(FILE_SERVER).map_err(|error| vec![error.problem(name)])?;
     // Also after an error, which would otherwise be followed by one about a source that is no file.
-    component.source = Source::Digest { digest: server.digest, from: from.clone() };
+    component.source = Source::Digest { digest: Digest::of(&[]), from: from.clone() };
     let root = fs::canonicalize(directory).map_err(|error| refusal(unreadable(directory, &error)))?;
-    let files = site_directory::list(&path, &root).map_err(refusal)?;
+    let mut files = site_directory::list(&path, &root).map_err(refusal)?;
     if files.is_empty() {
         let help = "name the directory in which the site's index.html is";
         return Err(refusal(FileError { message: "it has no files".to_owned(), help }));
@@ -82,27 +60,77 @@ pub fn expand(
     if !leaks.is_empty() {
         return Err(leaks);
     }
-    // `files` below /www are a part of the site that only the guest sees.
-    if form == SiteForm::Guest || !component.files.is_empty() {
-        if let Some(leak) = guarded_substitute(component, name, has_file) {
-            return Err(vec![leak]);
-        }
-        let mut reading = FileCollector::default();
-        let mut each = files.into_iter();
-        each.try_for_each(|(to, path)| reading.read_file(&path, format!("{MOUNT_PATH}/{to}"), &root)).map_err(|error| {
-            refusal(FileError { help: "larger sites need every node upgraded, and a component without `files`", ..error })
-        })?;
-        artifacts.insert(server.digest, Artifact { path, facts: facts(&server), packed: Some(Bytes::from_static(FILE_SERVER)) });
-        artifacts.extend(reading.artifacts.into_iter().map(|artifact| (artifact.facts.digest, artifact)));
-        component.files.extend(reading.entries.into_iter().map(|(to, source)| FileMount { source, to }));
-        return Ok(());
+    // Release 0.3 read this secret only in a site with `files`. Without `files`, the warning of `unused_fields` is enough.
+    if let Some(problem) = secret_fallback(component, name).filter(|_| !component.files.is_empty()) {
+        return Err(vec![problem]);
+    }
+    let added = take_local_files(component, name, directory)?;
+    let stored = component.files.iter().filter_map(|file| file.to.strip_prefix(WEB_ROOT));
+    files.extend(added.clone());
+    if let Some(taken) = first_conflict(files.iter().map(|(path, _)| path.as_str()).chain(stored)) {
+        let message = format!("{WEB_ROOT}{taken} is both in the directory and in `files`");
+        return Err(refusal(FileError { message, help: "give the entry of `files` another `to`" }));
     }
     let files = site_directory::read(files).map_err(refusal)?;
     let packed = Bytes::from(site::pack(&files).map_err(|error| refusal(site_directory::too_much(&error)))?);
     let facts = facts(&Inspection::of_site(packed.len() as u64, Digest::of(&packed), site::has_index(&packed)));
     component.source = Source::Digest { digest: facts.digest, from };
-    artifacts.insert(facts.digest, Artifact { path, facts, packed: Some(packed) });
+    artifacts.insert(facts.digest, Artifact { path, facts, packed: Some(packed), added });
     Ok(())
+}
+
+/// Returns the local `files` below `/www`, and leaves only those in `component` that the cluster stores already: the API does not
+/// return their content, so nodes add them to the site. Files outside `/www` are private, and are neither packed nor uploaded.
+fn take_local_files(component: &mut Component, name: &Name, directory: &Path) -> Result<AddedFiles, Vec<Problem>> {
+    let mut local = Artifacts::new();
+    files::expand(component, name, directory, &mut local)?;
+    let mut added = AddedFiles::new();
+    for file in std::mem::take(&mut component.files) {
+        let Some(path) = file.to.strip_prefix(WEB_ROOT) else { continue };
+        if let Some(artifact) = file.source.digest().and_then(|digest| local.get(&digest)) {
+            // Absolute, because a plan may be applied from another directory.
+            added.insert(path.to_owned(), std::path::absolute(&artifact.path).unwrap_or_else(|_| artifact.path.clone()));
+        } else {
+            component.files.push(file);
+        }
+    }
+    Ok(added)
+}
+
+/// A path that occurs twice, or is both a file and a directory.
+fn first_conflict<'a>(mut paths: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    let mut seen = BTreeSet::new();
+    let repeated = paths.find(|path| !seen.insert(*path));
+    let mut directories = seen.iter().copied().flat_map(|path: &'a str| path.match_indices('/').map(move |(end, _)| &path[..end]));
+    repeated.or_else(|| directories.find(|directory| seen.contains(directory)))
+}
+
+/// Gateways must know the fallback page to apply its `auth`, and they do not receive the secrets of components.
+fn secret_fallback(component: &Component, name: &Name) -> Option<Problem> {
+    component.secrets.contains_key(FALLBACK).then(|| {
+        let problem = Problem::new(Code::E0213, format!("component `{name}` is a site, which has no use for `{FALLBACK}` in `secrets`"));
+        problem.at(format!("spec.components.{name}.secrets.{FALLBACK}")).help("move it to `env`")
+    })
+}
+
+/// The warnings about fields that a site does not use. Call it before [`expand`], which removes such `files`.
+pub fn unused_fields(documents: &Documents) -> Vec<(AppId, Problem)> {
+    let mut warnings = Vec::new();
+    for loaded in &documents.apps {
+        for (name, component) in
+            loaded.app.spec.components.iter().filter(|(_, component)| directory_of(component, &loaded.directory).is_some())
+        {
+            let outside = component.files.iter().enumerate().filter(|(_, file)| !format!("{}/", file.to).starts_with(WEB_ROOT));
+            let problems = outside.map(|(index, _)| {
+                let message = format!("`files[{index}]` of component `{name}` has no effect outside /www, because the component is a site");
+                let help = "remove it, or publish it with a `to` below /www";
+                Problem::new(Code::E0213, message).at(format!("spec.components.{name}.files[{index}].to")).help(help)
+            });
+            let secret = secret_fallback(component, name).filter(|_| component.files.is_empty());
+            warnings.extend(problems.chain(secret).map(|problem| (loaded.app.id(), problem)));
+        }
+    }
+    warnings
 }
 
 /// A page has two paths, with and without `.html`. Refuses the route `index` if it has `auth` for only one of them: a gateway
@@ -122,21 +150,9 @@ fn open_alias(component: &Component, name: &Name, index: usize, has_file: impl F
     })
 }
 
-/// The file server in Wasm cannot withhold a page. Refuses a guarded page that would answer for the missing files of a wider open route.
-fn guarded_substitute(component: &Component, name: &Name, has_file: impl Fn(&str) -> bool) -> Option<Problem> {
-    let pages = site::Substitute::ALL.map(|page| page.path(component.env.get(FALLBACK).map(String::as_str)));
-    let is_leaked = |page: &&String| {
-        component.routes.iter().filter(|open| open.is_open()).any(|open| {
-            let probe = Route { path: (*page).clone(), exact: true, ..open.clone() };
-            model::route_overlap::answering(component.routes.iter(), &probe)
-                .is_some_and(|guard| guard.auth.is_some() && !guard.covers(open))
-        })
-    };
-    let page = pages.iter().filter(|page| has_file(page)).find(is_leaked)?;
-    let message =
-        format!("the page `{page}` of component `{name}` needs `auth`, and would be served without it in place of a missing file");
-    let help = "move the `files` of the component into its directory, or give the page a route without `auth`";
-    Some(Problem::new(Code::E0213, message).at(format!("spec.components.{name}.routes")).help(help))
+/// The warnings about routes of the site `component` that do not get its fallback page.
+pub fn withheld_fallback(component: &Component, name: &Name, artifacts: &Artifacts) -> Vec<Problem> {
+    opened(component, artifacts).map(|site| site.withheld_fallback_warnings(name)).unwrap_or_default()
 }
 
 /// The warning about a `FALLBACK` that names no file of the site `component`.
@@ -161,8 +177,9 @@ pub fn foreign_settings(component: &Component, name: &Name, artifacts: &Artifact
     known.into_iter().filter(|(file, _)| site.has_file(file)).map(warning).collect()
 }
 
-fn opened(component: &Component, artifacts: &Artifacts) -> Option<site::Site> {
-    site::Site::open(artifacts.get(&component.source.digest()?)?.packed.clone()?).ok()
+fn opened<'a>(component: &'a Component, artifacts: &Artifacts) -> Option<SiteIndex<'a>> {
+    let packed = artifacts.get(&component.source.digest()?)?.packed.clone()?;
+    Some(SiteIndex::new(component, site::Site::open(packed).ok()?))
 }
 
 /// The app of `shoal dev DIR`, which needs no manifest.
@@ -212,14 +229,12 @@ fn temporary_file(bytes: &[u8]) -> std::io::Result<ReadableFile> {
     Ok(ReadableFile { path: file.path().to_owned(), _file: Some(Box::new(file)) })
 }
 
-/// The artifact that the directory `site` stands for in a plan: the file server if that has `digest`, or its files as they are now.
-pub fn repack(site: &Path, digest: Digest) -> Option<Bytes> {
-    if Digest::of(FILE_SERVER) == digest {
-        return Some(Bytes::from_static(FILE_SERVER));
-    }
+/// Packs the directory `site` of a plan and the `added` files as they are now.
+pub fn repack(site: &Path, added: AddedFiles) -> Option<Bytes> {
     // The plan has checked where links lead, and the digest shows any change.
-    let files = site_directory::list(site, Path::new("/")).and_then(site_directory::read).ok()?;
-    site::pack(&files).ok().map(Bytes::from)
+    let mut files = site_directory::list(site, Path::new("/")).ok()?;
+    files.extend(added);
+    site::pack(&site_directory::read(files).ok()?).ok().map(Bytes::from)
 }
 
 /// What a plan needs to know of an artifact.
@@ -237,7 +252,10 @@ pub(super) fn facts(inspection: &Inspection) -> ArtifactFacts {
 mod tests {
     use std::collections::BTreeMap;
 
-    use model::manifest::{Document, parse};
+    use model::{
+        app::FileMount,
+        manifest::{Document, parse},
+    };
 
     use super::*;
 
@@ -272,41 +290,77 @@ mod tests {
             let auth = serde_json::from_str(r#"{"apiKeys": {"secret": "keys"}}"#).expect("an auth");
             let like = Route { auth, ..component.routes[0].clone() };
             component.routes.extend(guarded.iter().map(|path| Route { path: (*path).to_owned(), ..like.clone() }));
-            let problems = expand(&mut component, &name, root.path(), SiteForm::Packed, &mut Artifacts::new()).err().unwrap_or_default();
+            let problems = expand(&mut component, &name, root.path(), &mut Artifacts::new()).err().unwrap_or_default();
             assert_eq!(problems.first().and_then(|problem| problem.message.split("without it ").nth(1)), expected, "{guarded:?}");
         }
     }
 
     #[test]
-    fn refuses_a_guarded_fallback_that_the_file_server_would_serve_to_anybody() {
+    fn warns_of_routes_that_do_not_get_a_guarded_fallback() {
         let root = tree(&["site/index.html", "site/app/index.html"]);
-        for (fallback, form, is_refused) in
-            [("app/index.html", SiteForm::Guest, true), ("app/index.html", SiteForm::Packed, false), ("index.html", SiteForm::Guest, false)]
-        {
+        for (fallback, routes, expected) in [
+            ("app/index.html", &[("/", ""), ("/app", "staff")][..], &[0][..]),
+            ("index.html", &[("/", ""), ("/app", "staff")], &[]),
+            ("missing.html", &[("/", "staff"), ("/app", "root")], &[]),
+            ("index.html", &[("/", "staff"), ("/app", "root"), ("/reports", "root")], &[1]),
+            ("index.html", &[("/", "staff"), ("/app", "root"), ("/index.html", "")], &[]),
+            ("index.html", &[("/", "staff"), ("/app", "staff")], &[]),
+            ("index.html", &[("/", "staff"), ("/app", ""), ("/login", "")], &[]),
+        ] {
             let (name, mut component) = component("./site");
-            let auth = serde_json::from_str(r#"{"apiKeys": {"secret": "keys"}}"#).expect("an auth");
-            component.routes.push(Route { path: "/app".to_owned(), auth, ..component.routes[0].clone() });
+            let template = component.routes.remove(0);
+            for (path, secret) in routes {
+                let auth = (!secret.is_empty())
+                    .then(|| serde_json::from_value(serde_json::json!({"apiKeys": {"secret": secret}})).expect("an auth"));
+                component.routes.push(Route { path: (*path).to_owned(), auth, ..template.clone() });
+            }
             component.env.insert(FALLBACK.to_owned(), fallback.to_owned());
-            assert_eq!(expand(&mut component, &name, root.path(), form, &mut Artifacts::new()).is_err(), is_refused, "{fallback} {form:?}");
+            let mut artifacts = Artifacts::new();
+            expand(&mut component, &name, root.path(), &mut artifacts).expect("it can be served");
+            let warned: Vec<String> = withheld_fallback(&component, &name, &artifacts).into_iter().map(|warning| warning.path).collect();
+            let expected: Vec<String> = expected.iter().map(|index| format!("spec.components.web.routes[{index}]")).collect();
+            assert_eq!(warned, expected, "{fallback} {routes:?}");
         }
     }
 
+    fn mount(from: &str, to: &str) -> FileMount {
+        FileMount { source: Source::File(from.to_owned()), to: to.to_owned() }
+    }
+
     #[test]
-    fn serves_directory_with_file_server() {
-        let root = tree(&["site/index.html", "site/css/main.css", "site/.env", "site/.git/config", "site/.well-known/security.txt"]);
+    fn packs_only_the_local_files_below_the_web_root() {
+        let root = tree(&["site/index.html", "site/.env", "site/.git/config", "css/main.css", "a.txt", "password"]);
         let (name, mut component) = component("./site");
+        let stored =
+            FileMount { source: Source::Digest { digest: Digest::of(b"stored"), from: String::new() }, to: "/www/b.txt".to_owned() };
+        component.files = vec![mount("css", "/www/css"), mount("a.txt", "/www/"), mount("password", "/www-private"), stored.clone()];
         let mut artifacts = Artifacts::new();
-        expand(&mut component, &name, root.path(), SiteForm::Guest, &mut artifacts).expect("it can be served");
-        let files: Vec<&str> = component.files.iter().map(|file| file.to.as_str()).collect();
-        assert_eq!(files, ["/www/.well-known/security.txt", "/www/css/main.css", "/www/index.html"]);
-        assert_eq!(artifacts.len(), 4);
-        let server = &artifacts[&component.source.digest().expect("resolved")];
-        assert_eq!(fs::read(&*readable(server).expect("a file in memory")).expect("readable"), FILE_SERVER);
-        let inspection = ::inspect::inspect(FILE_SERVER).expect("a component");
-        assert!(
-            ::inspect::host_interfaces::incompatibilities(&inspection, &component, &name).is_empty(),
-            "a node offers all that it imports"
-        );
+        expand(&mut component, &name, root.path(), &mut artifacts).expect("it can be served");
+        assert_eq!(component.files, [stored]);
+        assert_eq!(artifacts.len(), 1);
+        let files = [("index.html", "site/index.html"), ("css/main.css", "css/main.css"), ("a.txt", "a.txt")];
+        let expected = site::pack(&files.map(|(path, content)| (path.to_owned(), content.as_bytes().to_vec()))).expect("a site");
+        let artifact = &artifacts[&component.source.digest().expect("resolved")];
+        assert_eq!(fs::read(&*readable(artifact).expect("a file in memory")).expect("readable"), expected);
+        let inspection = ::inspect::inspect(&expected).expect("a site");
+        assert!(::inspect::host_interfaces::incompatibilities(&inspection, &component, &name).is_empty());
+    }
+
+    #[test]
+    fn rejects_conflicting_files_and_a_secret_fallback() {
+        let root = tree(&["site/css/main.css", "a.txt"]);
+        for (to, secret, expected) in [
+            ("/www/css/main.css", "KEY", "/www/css/main.css is both"),
+            ("/www/css", "KEY", "/www/css is both"),
+            ("/www/css/main.css/a", "KEY", "/www/css/main.css is both"),
+            ("/www/a.txt", FALLBACK, "`FALLBACK` in `secrets`"),
+        ] {
+            let (name, mut component) = component("./site");
+            component.files.push(mount("a.txt", to));
+            component.secrets.insert(secret.to_owned(), serde_json::from_str(r#"{"secret": "a", "key": "b"}"#).expect("a reference"));
+            let problems = expand(&mut component, &name, root.path(), &mut Artifacts::new()).expect_err("refused");
+            assert!(problems[0].message.contains(expected), "{problems:?}");
+        }
     }
 
     #[test]
@@ -315,7 +369,7 @@ mod tests {
         std::os::unix::fs::symlink("1.4", root.path().join("site/latest")).expect("linked");
         let (name, mut site) = component("./site");
         let mut artifacts = Artifacts::new();
-        expand(&mut site, &name, root.path(), SiteForm::Packed, &mut artifacts).expect("it can be served");
+        expand(&mut site, &name, root.path(), &mut artifacts).expect("it can be served");
         let packed = artifacts.values().next().and_then(|artifact| artifact.packed.clone()).expect("one artifact");
         assert!(site.files.is_empty() && ::inspect::inspect(&packed).is_ok_and(|facts| Some(facts.digest) == site.source.digest()));
         let opened = site::Site::open(packed).expect("a site");
@@ -325,7 +379,7 @@ mod tests {
             assert_eq!(missing_fallback(&site, &name, &artifacts).is_some(), is_missing, "{fallback}");
         }
         std::os::unix::fs::symlink("..", root.path().join("site/1.4/up")).expect("linked");
-        let problems = expand(&mut component("./site").1, &name, root.path(), SiteForm::Packed, &mut artifacts).expect_err("a loop");
+        let problems = expand(&mut component("./site").1, &name, root.path(), &mut artifacts).expect_err("a loop");
         assert!(problems[0].message.ends_with("up is a link to a directory above it"), "{problems:?}");
     }
 
@@ -337,7 +391,7 @@ mod tests {
         let refusal = |source: &str| {
             let (name, mut component) = component(source);
             let mut artifacts = Artifacts::new();
-            let problems = expand(&mut component, &name, &app, SiteForm::Packed, &mut artifacts).expect_err("refused");
+            let problems = expand(&mut component, &name, &app, &mut artifacts).expect_err("refused");
             assert!(artifacts.is_empty() && problems[0].path == "spec.components.web.source", "{problems:?}");
             problems[0].message.clone()
         };
@@ -346,10 +400,7 @@ mod tests {
         assert!(refusal("./empty").ends_with("has no files"));
         assert!(refusal("..").contains("leads out of the manifest's directory"));
         let (name, mut component) = component("./a.wasm");
-        assert!(
-            expand(&mut component, &name, &app, SiteForm::Packed, &mut Artifacts::new()).is_ok()
-                && component.source == Source::File("./a.wasm".into())
-        );
+        assert!(expand(&mut component, &name, &app, &mut Artifacts::new()).is_ok() && component.source == Source::File("./a.wasm".into()));
     }
 
     #[test]

@@ -67,11 +67,16 @@ pub fn unsupported_url(state: &State, url: &str) -> Option<Problem> {
     (!DatabaseUrl::is_basic(url)).then(|| problem.at("spec.provider.url"))
 }
 
-/// E0414 for a site in `checked` while a node would try to compile it.
+/// E0414 for a site in `checked` while a node would try to compile it, or would ignore its `files`.
 pub fn unsupported_site(state: &State, checked: &ValidatedApp) -> Option<Problem> {
     let is_site = |facts: &Option<ArtifactInspection>| facts.as_deref().is_some_and(|facts| facts.as_ref().is_ok_and(Inspection::is_site));
-    let (name, _) = checked.inspections.iter().find(|(_, facts)| is_site(facts))?;
-    schema_problem(state, name, "source", version_gates::SITE)
+    checked.inspections.iter().filter(|(_, facts)| is_site(facts)).find_map(|(name, _)| {
+        if checked.app.spec.components[name].files.is_empty() {
+            schema_problem(state, name, "source", version_gates::SITE)
+        } else {
+            schema_problem(state, name, "files", version_gates::SITE_FILES)
+        }
+    })
 }
 
 /// E0414 for JavaScript of WASI 0.3 in serial sandboxes, while a node would keep each sandbox busy after its response.
@@ -148,6 +153,22 @@ mod tests {
     fn refuses_a_provider_beside_an_old_node() {
         assert_eq!(unsupported_provider(&cluster(PROVIDER_SCHEMA - 1)).map(|problem| problem.code).as_deref(), Some("E0414"));
         assert!(unsupported_provider(&cluster(PROVIDER_SCHEMA)).is_none());
+    }
+
+    #[test]
+    fn refuses_a_site_and_names_the_node_that_cannot_serve_it() {
+        let digest = model::id::Digest::of(b"");
+        let files = format!(", files: [{{from: \"{digest}\", to: /www/a.txt}}]");
+        for (fields, schema) in [("", EDGE_SCHEMA), (files.as_str(), version_gates::SITE_FILES_SCHEMA)] {
+            let app = app("shop", &format!("web: {{source: \"SOURCE\"{fields}}}"));
+            let inspections = vec![("web".parse().expect("a name"), Some(std::sync::Arc::new(Ok(Inspection::of_site(1, digest, true)))))];
+            let checked = ValidatedApp { document: 0, app, inspections, declared_sizes: Vec::new() };
+            assert!(unsupported_site(&cluster(schema), &checked).is_none());
+            let older = cluster(schema - 1);
+            let problem = unsupported_site(&older, &checked).expect("refused");
+            let node = older.node_below(schema).expect("an older node");
+            assert!(problem.code == Code::E0414 && problem.message.contains(&format!("{} runs shoal", node.name)), "{problem:?}");
+        }
     }
 
     #[test]

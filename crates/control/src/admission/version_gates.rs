@@ -13,6 +13,9 @@ use state::{
 
 use crate::admission::objects::LIMITS_SCHEMA;
 
+/// Workers serve the `files` of a packed site.
+pub(super) const SITE_FILES_SCHEMA: u32 = 17;
+
 /// Which programs must read which schema.
 #[derive(Debug, Clone, Copy)]
 pub struct VersionGate {
@@ -42,7 +45,8 @@ gates! {
     SCALE: Nodes, SCALE_SCHEMA, "`scale` and `shoal scale`";
     ROLLOUT: Nodes, RELEASE_SCHEMA, "`rollout` of an app";
     ROUTE_POLICY: Nodes, EDGE_SCHEMA, "policies, `websocket` and `tls: auto` of a route";
-    SITE: Nodes, EDGE_SCHEMA, "a packed site";
+    SITE: Nodes, EDGE_SCHEMA, "a site";
+    SITE_FILES: Nodes, SITE_FILES_SCHEMA, "`files` of a site that are given by digest";
     CLUSTER: Nodes, EDGE_SCHEMA, "the Cluster";
     SIGNATURES: Nodes, SOURCES_SCHEMA, "`signatures` of the Cluster";
     NAMESPACE_CPU: Nodes, SCHEDULING_SCHEMA, "`limits.cpu` of a Namespace";

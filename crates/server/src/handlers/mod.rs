@@ -32,3 +32,4 @@ pub(crate) mod values;
 pub(crate) mod votes;
 pub(crate) mod watch;
 pub(crate) mod why;
+mod why_site;

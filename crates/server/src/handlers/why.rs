@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use api::{
-    mesh::{LOGS_PATH, WHY_PATH},
+    mesh::{GatewayWhy, LOGS_PATH, WHY_PATH},
     v1::{Coverage, LogEntry, WhyAnswer, WhyQuery, WhyState, WhyStep},
 };
 use axum::{
@@ -23,6 +23,7 @@ use model::{
 };
 use tokio::time::timeout;
 
+use super::why_site;
 use crate::{
     api_error::ApiError,
     clock,
@@ -49,13 +50,16 @@ pub(crate) async fn why(
             let worker = gateway_worker(&context)?;
             let answer = context.worker_client.read(&worker, WHY_PATH, query.as_deref().unwrap_or_default()).await?;
             let unread = |error| ApiError::new(Code::E0407, format!("the worker's answer cannot be read: {error}"), "");
-            let mut answer: WhyAnswer = serde_json::from_slice(&answer).map_err(unread)?;
+            let GatewayWhy { mut answer, withheld_fallback } = serde_json::from_slice(&answer).map_err(unread)?;
             for step in answer.steps.iter_mut().filter(|step| step.name == "endpoints") {
                 step.text = with_node_names(&step.text, |node| context.peers.name(node.0));
             }
             let state_view = context.state_view();
             if let Some(component) = answer.component.clone() {
                 edge::add_older_nodes(&mut answer, &state_view, &component.app);
+                if let Some(request) = withheld_fallback {
+                    why_site::add_for_url(&context, &state_view, &mut answer, &component, request).await;
+                }
                 add_observations(&context, &state_view, &mut answer, &component.into()).await;
             }
             add_issuer(&context, &state_view, &mut answer, url).await;
@@ -72,6 +76,7 @@ pub(crate) async fn why(
             let state_view = context.state_view();
             let (mut answer, subject) = why::of_app(&state_view, subject, may)?;
             edge::add_older_nodes(&mut answer, &state_view, &subject.app);
+            why_site::add_for_app(&context, &state_view, &mut answer, &subject).await;
             triggers::explain(&mut answer, &context.state(), &subject, clock::now());
             add_observations(&context, &state_view, &mut answer, &subject).await;
             Ok(JsonResponse(answer))

@@ -4,8 +4,8 @@ use std::{convert::Infallible, process, sync::Arc, time::Instant};
 
 use api::{
     mesh::{
-        FIGURES_PATH, FiguresQuery, InstanceLoad, LOGS_PATH, METRICS_PATH, RECALL_PATH, STATUS_PATH, TRAFFIC_PATH, WHY_PATH, WorkerFigures,
-        WorkerStatus,
+        FIGURES_PATH, FiguresQuery, GatewayWhy, InstanceLoad, LOGS_PATH, METRICS_PATH, RECALL_PATH, STATUS_PATH, TRAFFIC_PATH, WHY_PATH,
+        WorkerFigures, WorkerStatus,
     },
     peer::ServerAddress,
     v1::{ComponentTraffic, Details, ErrorBody, ErrorDetail, LogQuery, TrafficQuery, WhyAnswer, WhyQuery, WhyState, WhyStep},
@@ -165,8 +165,8 @@ async fn status(State(mesh): State<MeshApi>) -> Json<WorkerStatus> {
 }
 
 /// Converts the gateway's explanation to the API type.
-fn explain(subject: String, walk: gateway::WhyAnswer) -> WhyAnswer {
-    let gateway::WhyAnswer { steps, ok: works, mut code, component, revision } = walk;
+fn explain(subject: String, walk: gateway::WhyAnswer) -> GatewayWhy {
+    let gateway::WhyAnswer { steps, ok: works, mut code, component, revision, withheld_fallback } = walk;
     let verdict = match (works, &component, revision, steps.last()) {
         (true, Some(component), Some(revision), _) => format!("{component} answers it, {revision}"),
         (_, _, _, Some(last)) => last.message.clone(),
@@ -179,7 +179,7 @@ fn explain(subject: String, walk: gateway::WhyAnswer) -> WhyAnswer {
         code: if step.ok { None } else { code.take() },
         help: None,
     });
-    WhyAnswer { subject, verdict, works, steps: steps.collect(), component }
+    GatewayWhy { answer: WhyAnswer { subject, verdict, works, steps: steps.collect(), component }, withheld_fallback }
 }
 
 fn refusal(status: StatusCode, code: Code, message: String) -> Response {

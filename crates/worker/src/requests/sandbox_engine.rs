@@ -18,6 +18,7 @@ use http::{
     header::{HOST, USER_AGENT},
 };
 use http_body_util::{BodyExt, Empty};
+use inspect::sites;
 use logs::LogStore;
 use model::store::Reads;
 use model::{
@@ -152,6 +153,14 @@ impl SandboxEngine {
         assigned.queues.iter().filter_map(queue).collect()
     }
 
+    fn site_program(&self, packed: site::Site, assigned: &AssignedProgram, fallback: Option<&str>) -> Arc<AnyProgram> {
+        let files = assigned.files.iter().map(|file| (file.to.as_str(), file.digest));
+        let site = sites::mount(packed, files, &self.files.directory(&assigned.files).unwrap_or_default());
+        // They were checked when they arrived.
+        let earlier = assigned.earlier.iter().filter_map(|digest| self.sites.open(*digest, true).ok()).collect();
+        Arc::new(AnyProgram::Site(site::Server::new(site, earlier, fallback)))
+    }
+
     fn components(&self) -> MutexGuard<'_, BTreeMap<ComponentId, ComponentShared>> {
         // Every change of the map is a single call, so a panic leaves it valid.
         self.components.lock().unwrap_or_else(PoisonError::into_inner)
@@ -211,14 +220,14 @@ impl Engine for SandboxEngine {
     }
 
     fn program(&self, code: &AnyCode, assigned: &AssignedProgram, secrets: &SecretValues) -> Result<Arc<AnyProgram>, JobError> {
+        let fallback = assigned.env.get(sites::FALLBACK).map(String::as_str);
         let code = match code {
-            AnyCode::Guest(code) => code,
-            AnyCode::Site(site) => {
-                // They were checked when they arrived.
-                let earlier = assigned.earlier.iter().filter_map(|digest| self.sites.open(*digest, true).ok()).collect();
-                let fallback = assigned.env.get("FALLBACK").map(String::as_str);
-                return Ok(Arc::new(AnyProgram::Site(site::Server::new(site.clone(), earlier, fallback))));
+            AnyCode::Guest(_) if sites::is_legacy_file_server(assigned.digest) => {
+                let from_secret = secrets.get(sites::FALLBACK).map(|value| value.reveal());
+                return Ok(self.site_program(site::Site::empty(), assigned, from_secret.or(fallback)));
             }
+            AnyCode::Guest(code) => code,
+            AnyCode::Site(site) => return Ok(self.site_program(site.clone(), assigned, fallback)),
         };
         let with = |own: &BTreeMap<String, String>| {
             let secrets = secrets.iter().map(|(name, value)| (name.clone(), value.reveal().to_owned()));

@@ -32,8 +32,10 @@ fn deploy(node: &Node, components: &Value) {
         node.write("key", &key(guard));
         node.run(&format!("secret set {guard} --type apiKeys --from-file ada=key")).expect(0);
     }
-    node.apply(&format!("apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: guarded}}\nspec: {{components: {components}}}\n"))
-        .expect(0);
+    node.apply(&format!(
+        "apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: guarded}}\nspec: {{rollout: {{watch: 0s}}, components: {components}}}\n"
+    ))
+    .expect(0);
 }
 
 /// The response in lower case, without its HTTP version. `line` is sent as it is, with the key of `guard`.
@@ -165,5 +167,62 @@ async fn a_guarded_file_needs_its_key_under_every_path_and_on_every_node() {
         }
         assert!(ask(http, "GET /missing", "open").await.starts_with("404"));
         assert!(ask(http, "GET /team/a.css", "open").await.ends_with("red"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_site_with_the_file_server_of_an_earlier_release_withholds_guarded_pages() {
+    let mut git = Command::new("git");
+    git.args(["cat-file", "blob", "eb666c07:crates/cli/embedded/static.wasm"]).current_dir(env!("CARGO_MANIFEST_DIR"));
+    let Some(file_server) = git.output().ok().filter(|output| output.status.success()) else {
+        return test_support::skip("the Git history of release 0.3 is not available");
+    };
+    let node = Node::start().await;
+    std::fs::write(node.data().with_file_name("static.wasm"), file_server.stdout).unwrap();
+    let files = [("index.html", "salaries"), ("404.html", "staff list"), ("assets/a.css", "red"), ("assets/empty.css", "")];
+    web_site::write(&node.data().with_file_name("site"), &files);
+    let routes = json!([route(json!({}), "staff"), route(json!({"path": "/assets"}), "open"), route(json!({"path": "/login"}), "open")]);
+    let mounts = json!([{"from": "./site", "to": "/www"}, {"from": "./key", "to": "/assets/key"}]);
+    let check = async || {
+        for (line, guard, status, body) in [
+            ("GET /assets/a.css", "open", "200", "red"),
+            ("GET /assets/empty.css", "open", "200", "\r\n\r\n"),
+            ("GET /assets/key", "open", "404", "no such page\n"),
+            ("GET /assets/missing.css", "open", "404", "no such page\n"),
+            ("GET /login", "open", "200", "salaries"),
+            ("GET /deep/link", "staff", "200", "salaries"),
+            ("GET /missing.css", "staff", "404", "staff list"),
+        ] {
+            let answer = ask(&node.http, line, guard).await;
+            assert!(answer.starts_with(status) && answer.ends_with(body), "{line}: {answer}");
+        }
+        assert!(node.run(&format!("why http://{HOST}/assets/key")).out.contains("needs different `auth`"));
+    };
+    deploy(&node, &json!({"web": {"source": "./static.wasm", "files": mounts, "env": {"FALLBACK": "index.html"}, "routes": routes}}));
+    check().await;
+    deploy(&node, &json!({"web": {"source": "./site", "routes": routes}}));
+    node.run("rollout undo app/guarded").expect(0);
+    check().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn why_reports_a_withheld_fallback_until_the_remedy_is_applied() {
+    let node = Node::start().await;
+    web_site::write(&node.data().with_file_name("site"), &[("index.html", "home"), ("admin/a.css", "red")]);
+    let mut routes = vec![route(json!({}), "staff"), route(json!({"path": "/admin"}), "root"), route(json!({"path": "/reports"}), "root")];
+    for is_fixed in [false, true] {
+        routes.extend(is_fixed.then(|| route(json!({"path": "/index.html"}), "open")));
+        deploy(&node, &json!({"web": {"source": "./site", "env": {"FALLBACK": "index.html"}, "routes": routes}}));
+        node.run("wait app/guarded --for stable").expect(0);
+        for (path, guard, works) in
+            [("/admin/7", "root", is_fixed), ("/admin/a.css", "root", true), ("/reports/7", "root", true), ("/7", "staff", true)]
+        {
+            let answer = ask(&node.http, &format!("GET {path}"), guard).await;
+            assert!(answer.starts_with(if works { "200" } else { "404" }), "{path}: {answer}");
+            let why = node.run(&format!("why http://{HOST}{path}"));
+            assert_eq!((why.code == 0, why.out.contains("give the page a route")), (works, !works), "{why:?}");
+        }
+        let why = node.run("why guarded").expect(0).out;
+        assert_eq!(why.contains("deep links below `guarded.localhost/admin`"), !is_fixed, "{why}");
     }
 }

@@ -31,6 +31,13 @@ async fn ask(node: &Node, method: &str, path: &str, header: (&str, &str)) -> Ans
     raw::send(&node.http, request.body(Full::new(Bytes::new())).unwrap()).await.unwrap()
 }
 
+async fn upload(node: &Node, bytes: Vec<u8>) -> Digest {
+    let digest = Digest::of(&bytes);
+    let request = Request::put(format!("/v1/artifacts/{digest}")).header("host", "localhost").body(Full::new(bytes.into())).unwrap();
+    assert_eq!(raw::send(&node.api, request).await.unwrap().status, 201);
+    digest
+}
+
 /// [`MANIFEST`] with more `fields` of its component.
 fn manifest(fields: &[&str]) -> String {
     fields.iter().fold(MANIFEST.to_owned(), |manifest, field| format!("{manifest}      {field}\n"))
@@ -160,9 +167,7 @@ async fn a_site_idles_is_refused_when_damaged_keeps_guarded_files_and_takes_furt
 
     let mut damaged = site::pack(&[("index.html".to_owned(), b"other".to_vec())]).unwrap();
     damaged[20] ^= 1;
-    let digest = Digest::of(&damaged);
-    let upload = Request::put(format!("/v1/artifacts/{digest}")).header("host", "localhost").body(Full::new(damaged.into())).unwrap();
-    assert_eq!(raw::send(&node.api, upload).await.unwrap().status, 201);
+    let digest = upload(&node, damaged).await;
     let refused = node.apply(&MANIFEST.replace("./site", &format!("\"{digest}\"")));
     assert!(refused.code != 0 && refused.err.contains("E0213"), "{refused:?}");
 
@@ -180,9 +185,15 @@ async fn a_site_idles_is_refused_when_damaged_keeps_guarded_files_and_takes_furt
     until_home(&node, "home").await;
     assert_eq!(ask(&node, "GET", "/admin-a0b12cfe.js", ("accept", "*/*")).await.status, 404);
 
-    // With `files` it is the guest that the command line embeds.
-    node.apply(&manifest(&["files: [{from: ./extra.txt, to: /www/extra.txt}]"])).expect(0);
-    check(&node, &[("/", 200, "home"), ("/extra.txt", 200, "extra")]).await;
+    let stored = upload(&node, b"stored".to_vec()).await;
+    node.write("private.txt", "private");
+    let local = "{from: ./extra.txt, to: /www/extra.txt}, {from: ./private.txt, to: /private.txt}";
+    node.write("app.yaml", &manifest(&[&format!("files: [{local}, {{from: \"{stored}\", to: /www/stored.txt}}]")]));
+    let warnings = node.run("plan -f app.yaml --out plan.json").expect(2).err;
+    assert!(warnings.contains("`files[1]` of component `web` has no effect") && !warnings.contains("files[0]"), "{warnings}");
+    node.run("apply --plan plan.json").expect(0);
+    check(&node, &[("/", 200, "home"), ("/extra.txt", 200, "extra"), ("/stored.txt", 200, "stored")]).await;
+    assert_eq!(ask(&node, "GET", "/private.txt", ("accept", "*/*")).await.status, 404);
     assert_eq!(node.stop().await, 0);
 }
 
