@@ -20,7 +20,7 @@ use super::{
     job,
     plan::PlanFile,
     prune::{self, PruneArgs},
-    steer,
+    rename_gate, steer,
 };
 use crate::{
     failure::{Exit, Failure, Outcome},
@@ -88,6 +88,9 @@ pub async fn run(args: ApplyArgs, session: &Session) -> Outcome {
     session.terminal.divert(args.output.is_some());
     let mut desired = load(&args, session).await?;
     let mut leftovers = args.prune.prepare(&mut desired, session).await?;
+    if !args.no_gate {
+        rename_gate::check(&desired, session).await?;
+    }
     prune::confirm(&leftovers, args.yes, session)?;
     let (answer, exits) = write_and_wait(&args, &desired, session).await?;
     let exit = prune::carry_out(&mut leftovers, (&args.prune, &desired.documents), worst(&exits), !args.detach, session).await?;

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::{plan, prune::PruneArgs};
+use super::{plan, prune::PruneArgs, rename_gate};
 use crate::{
     failure::{Exit, Outcome},
     input::{desired_objects::DesiredObjects, manifests::ManifestArgs},
@@ -21,6 +21,7 @@ pub struct DiffArgs {
 pub async fn run(args: DiffArgs, session: &Session) -> Outcome {
     let mut desired = DesiredObjects::load(&args.manifests.files()?, session).await?;
     let leftovers = args.prune.prepare(&mut desired, session).await?;
+    rename_gate::warn(&desired, session).await?;
     let answer = plan::request_plan(&desired, session).await?;
     answer.effects.iter().for_each(|effect| session.terminal.eprint(plan_text::effect(effect, session.terminal.err_color)));
     if answer.has_changes() {

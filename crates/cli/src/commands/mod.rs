@@ -26,6 +26,7 @@ mod output_args;
 pub mod plan;
 mod prune;
 pub mod push;
+mod rename_gate;
 pub mod rollout;
 mod route_handover;
 pub mod run;

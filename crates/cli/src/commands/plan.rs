@@ -18,7 +18,7 @@ use model::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{data::announce, prune::PruneArgs};
+use super::{data::announce, prune::PruneArgs, rename_gate};
 use crate::{
     failure::{Exit, Failure, Outcome},
     globals::Globals,
@@ -73,6 +73,7 @@ pub async fn run(args: PlanArgs, session: &Session) -> Outcome {
     let files = args.manifests.files()?;
     let mut desired = DesiredObjects::load(&files, session).await?;
     let leftovers = args.prune.prepare(&mut desired, session).await?;
+    rename_gate::warn(&desired, session).await?;
     let answer = request_plan(&desired, session).await?;
     let terminal = &session.terminal;
     let does_something = answer.does_something() || !leftovers.is_empty();

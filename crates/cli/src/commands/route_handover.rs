@@ -53,17 +53,9 @@ pub(super) fn is_pending(app: &AppView) -> bool {
 }
 
 /// The server compares a revision only with earlier revisions of the same app, so it misses what changes along with the name.
-pub(super) fn warn_of_changes(old: &AppView, documents: &Documents, terminal: &Terminal) {
+pub(super) fn warn_of_removed_auth(old: &AppView, documents: &Documents, terminal: &Terminal) {
     let Some(old) = wanted_revision(old) else { return };
     for new in documents.apps.iter().map(|loaded| &loaded.app).filter(|new| have_colliding_routes(&old, new)) {
-        if !new.artifacts().is_subset(&old.artifacts()) {
-            let help = "rename the app first, and change its code in a second apply";
-            terminal.eprint(format!(
-                "warning: {} has other code than {}, and a rename has no rollback\n  = help: {help}",
-                new.id(),
-                old.id()
-            ));
-        }
         for (name, _, route) in new.routes_opened_since(&old) {
             let message = format!("`{}{}` of component `{name}` will answer requests that need `auth` now", route.host, route.path);
             let problem = Problem::new(Code::E0438, message).help("add `auth` to it, unless anybody may call it");
@@ -91,11 +83,11 @@ pub(super) async fn check_deletion(deleted: &[&AppId], session: &Session) -> Res
     Ok(())
 }
 
-fn wanted_revision(app: &AppView) -> Option<App> {
+pub(super) fn wanted_revision(app: &AppView) -> Option<App> {
     Some(App { metadata: app.metadata.clone(), spec: AppSpec::deserialize(&app.spec).ok()? })
 }
 
-fn have_colliding_routes(old: &App, new: &App) -> bool {
+pub(super) fn have_colliding_routes(old: &App, new: &App) -> bool {
     old.routes().any(|(_, _, held)| {
         new.routes().any(|(_, _, wanted)| held.host == wanted.host && collide(&RouteKeyV1::of(held), &RouteKeyV1::of(wanted)))
     })

@@ -192,7 +192,8 @@ async fn the_old_app_serves_until_a_failed_rename_is_reverted_or_fixed() {
     fs::write(node.data().with_file_name("traps.wasm"), wat::parse_str(TRAPS_AT_START).expect("valid WAT")).expect("a file");
     let broken = shop("store", "").replace(&guest("lean").display().to_string(), "./traps.wasm");
     for name in ["shop", "store"] {
-        let failed = prune_to(&node, &broken, "");
+        assert!(prune_to(&node, &broken, "").expect(1).err.contains("also changes `source`"));
+        let failed = prune_to(&node, &broken, "--no-gate");
         assert!(failed.code != 0 && failed.err.contains("shop is not pruned"), "{failed:?}");
         assert_eq!(app_names(&node), "shop store");
         load.answered(20).await;
@@ -210,11 +211,37 @@ async fn a_rename_warns_of_removed_auth_and_changed_code() {
     node.write("key", "key-of-ada-0123456789-0123456789");
     node.run("secret set keys --type apiKeys --from-file ada=key").expect(0);
     let guarded = |name: &str| shop(name, "").replace("shop.localhost", "shop.localhost, auth: {apiKeys: {secret: keys}}");
-    prune_to(&node, &guarded("shop"), "--detach").expect(0);
+    prune_to(&node, &guarded("shop"), "").expect(0);
     let other_code = guarded("store").replace(&guest("lean").display().to_string(), &guest("hello").display().to_string());
     for (manifest, expected) in [(guarded("store"), [false, false]), (shop("store", ""), [true, false]), (other_code, [false, true])] {
         node.write("shop.yaml", &manifest);
         let warnings = node.run(&format!("plan {PRUNE_SHOP}")).expect(2).err;
         assert_eq!(["need `auth` now", "no rollback"].map(|text| warnings.contains(text)), expected, "{warnings}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rename_with_a_change_is_refused_and_works_in_two_applies() {
+    let node = Node::start().await;
+    let manifest = |name: &str, value: &str, fields: &str| {
+        let config =
+            format!("apiVersion: shoal.dev/v1\nkind: Config\nmetadata: {{name: settings}}\nspec: {{data: {{mode: {value}}}}}\n---\n");
+        config + &shop(name, &format!("config: {{config: settings}}, {fields}"))
+    };
+    let refused = |manifest: &str, reason: &str| {
+        let error = prune_to(&node, manifest, "").expect(1).err;
+        assert!(error.contains(reason) && error.contains("use two applies"), "{error}");
+        assert_eq!(app_names(&node), "shop");
+    };
+    node.apply(&manifest("shop", "a", "")).expect(0);
+    refused(&manifest("store", "a", "env: {A: b}"), "also changes `env`");
+    refused(&manifest("store", "b", ""), "also changes the Config");
+    prune_to(&node, &manifest("shop", "a", "env: {A: b}, placement: {nodeSelector: {disk: ssd}}"), "--detach").expect(0);
+    refused(&manifest("store", "a", "env: {A: b}"), "latest revision of shop does not serve");
+    node.apply(&manifest("shop", "a", "")).expect(0);
+    prune_to(&node, &manifest("store", "a", ""), "").expect(0);
+    prune_to(&node, &manifest("store", "b", "env: {A: b}"), "").expect(0);
+    node.run("rollout undo app/store").expect(0);
+    prune_to(&node, &manifest("market", "c", ""), "--no-gate").expect(0);
+    assert_eq!(app_names(&node), "market");
 }
