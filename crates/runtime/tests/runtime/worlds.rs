@@ -1,10 +1,9 @@
 //! Holds the worlds of wit/ against the linker: a component that imports every function of a world must start.
 
-use std::path::Path;
-
 use runtime::ProgramConfig;
 use wit_component::{ComponentEncoder, StringEncoding, dummy_module, embed_component_metadata};
 use wit_parser::{ManglingAndAbi, Resolve};
+use worlds::Worlds;
 
 use crate::{
     support::{TestRuntime, config},
@@ -12,9 +11,12 @@ use crate::{
 };
 
 /// A component of `world` whose exports trap.
-fn component_of(version: &str, world: &str) -> Vec<u8> {
+fn component_of(worlds: Worlds, world: &str) -> Vec<u8> {
     let mut resolve = Resolve::default();
-    let (package, _) = resolve.push_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../wit").join(version)).unwrap();
+    for (name, text) in worlds.wasi {
+        resolve.push_str(name, text).unwrap();
+    }
+    let package = resolve.push_str("shoal.wit", worlds.shoal).unwrap();
     let world = resolve.select_world(&[package], Some(world)).unwrap();
     let mut module = dummy_module(&resolve, world, ManglingAndAbi::Standard32);
     embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8).unwrap();
@@ -23,8 +25,9 @@ fn component_of(version: &str, world: &str) -> Vec<u8> {
 
 async fn check(world: &str, config: fn() -> ProgramConfig) {
     let bench = TestRuntime::new();
-    for version in ["0.2", "0.3"] {
-        let code = bench.open(&component_of(version, world));
+    for worlds in worlds::ALL {
+        let version = worlds.version;
+        let code = bench.open(&component_of(worlds, world));
         let program = bench.runtime.program(&code, config()).unwrap_or_else(|error| panic!("{world} of {version}: {error}"));
         assert_eq!(program.probe().await, Ok(()), "{world} of {version}");
     }

@@ -9,7 +9,7 @@ use super::offence::Offence;
 
 /// From the bottom up; a crate may know only crates of layers below its own.
 const LAYERS: [(&str, &[&str]); 7] = [
-    ("domain", &["model", "atomic_file", "site"]),
+    ("domain", &["model", "atomic_file", "site", "worlds"]),
     ("foundation", &["state", "storage", "inspect", "certificates", "transport", "procfs", "outbound"]),
     ("engines", &["scheduler", "consensus", "runtime", "gateway", "api", "registry", "providers"]),
     ("control", &["bootstrap", "control", "logs", "toolchains"]),
@@ -212,7 +212,7 @@ mod tests {
             &[("runtime", &["wasmtime", "wasmtime-wasi"]), ("worker", &["wasmtime-wasi"]), ("gateway", &["axum", "anyhow"])],
             &[],
             expect![[r#"
-                crates/gateway/Cargo.toml: owner: `anyhow` is used only in cli, shoal, supervisor, xtask
+                crates/gateway/Cargo.toml: owner: `anyhow` is used only in cli, shoal, supervisor, toolchains, xtask
                 crates/gateway/Cargo.toml: owner: `axum` is used only in server, worker
                 crates/worker/Cargo.toml: owner: `wasmtime-wasi` is used only in runtime
             "#]],
