@@ -5,8 +5,8 @@ use std::{ffi::OsString, io::Write as _, process::ExitCode};
 use clap::{CommandFactory, FromArgMatches as _, Parser, Subcommand};
 use cli::{
     commands::{
-        apply, build, cluster, completions, componentize, convert, data, delete, describe, diff, events, explain, get, http, init, inspect,
-        job, lint, logs, new, plan, push, rollout, run, scale, schema, top, trigger, version, wait, why,
+        apply, build, cluster, completions, componentize, convert, data, delete, describe, diff, engines, events, explain, get, http, init,
+        inspect, job, lint, logs, new, plan, push, rollout, run, scale, schema, top, trigger, version, wait, why, wit,
     },
     context,
     failure::{Exit, Outcome},
@@ -55,6 +55,10 @@ enum Command {
     Build(build::BuildArgs),
     /// Turn a program for Node.js, Python or Go into a component.
     Componentize(componentize::ComponentizeArgs),
+    /// List, install or build the engines for JavaScript and Python.
+    Engines(engines::EnginesArgs),
+    /// Write the WIT files of Shoal's worlds and of WASI, for bindings generators.
+    Wit(wit::WitArgs),
     /// Publish a component in an OCI registry, and print its reference with the digest.
     Push(push::PushArgs),
     /// Print the manifest of a Spin app.
@@ -200,7 +204,7 @@ impl Command {
         match self {
             #[cfg(feature = "node")]
             Self::Dev(_) | Self::Recover(_) => false,
-            Self::New(_) | Self::Init(_) | Self::Build(_) | Self::Componentize(_) => false,
+            Self::New(_) | Self::Init(_) | Self::Build(_) | Self::Componentize(_) | Self::Engines(_) | Self::Wit(_) => false,
             Self::Push(_) | Self::Convert(_) | Self::Lint(_) | Self::Inspect(_) => false,
             Self::Login(_) | Self::Context(_) | Self::FormationToken(_) | Self::Explain(_) | Self::Schema(_) | Self::Completions(_) => {
                 false
@@ -307,6 +311,8 @@ async fn dispatch(command: Command, session: &Session) -> Outcome {
         Command::Build(args) => build::run(args, session).await,
         Command::Init(args) => init::run(&args, session),
         Command::Componentize(args) => componentize::run(args, session).await,
+        Command::Engines(args) => engines::run(args, session).await,
+        Command::Wit(args) => wit::run(&args, session),
         Command::Push(args) => push::run(args, session).await,
         Command::Convert(args) => convert::run(args, session).await,
         Command::Run(args) => run::run(args, session).await,

@@ -3,7 +3,7 @@
 use clap::Command;
 
 const GROUPS: [(&str, &[&str]); 7] = [
-    ("Develop", &["new", "init", "dev", "build", "componentize", "run", "push", "convert"]),
+    ("Develop", &["new", "init", "dev", "build", "componentize", "engines", "wit", "run", "push", "convert"]),
     ("Deploy", &["apply", "plan", "diff", "lint", "rollout", "scale", "wait", "delete", "job", "trigger"]),
     ("Observe", &["get", "describe", "why", "logs", "events", "top", "http"]),
     ("Data", &["secret", "store", "queue"]),

@@ -18,6 +18,11 @@ fn inspect_describes_a_component() {
 }
 
 #[test]
+fn wit_writes_the_worlds() {
+    check_transcript("wit");
+}
+
+#[test]
 fn usage_errors_suggest_the_right_command() {
     check_transcript("usage");
 }
