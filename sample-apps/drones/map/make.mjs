@@ -1,14 +1,37 @@
-// Makes europe.path.gz, one SVG path of all countries around Europe, from the npm package world-atlas:
-//   npm pack world-atlas@2.0.2 && tar xf world-atlas-2.0.2.tgz && node make.mjs package/countries-50m.json
+// `node make.mjs DIRECTORY` writes DIRECTORY/europe.path.gz, one SVG path of all countries around Europe. web/build.rs runs it.
+import { execFileSync } from "node:child_process";
+import { createHash } from "node:crypto";
 import { readFileSync, writeFileSync } from "node:fs";
 import { gzipSync } from "node:zlib";
-import { project } from "../web/assets/map.js";
+
+const VERSION = "2.0.2";
+const INTEGRITY = "sha512-IXfV0qwlKXpckz1FhwXVwKRjiIhOnWttOskm5CtxMsjgE/MXAYRHWJqgXOpM8IkcPBoXnyTU5lFHcYa5ChG0LQ==";
+
+// The download runs while Cargo compiles other crates. The demo does not wait longer than this for a stalled network.
+const DOWNLOAD_TIMEOUT_MS = 20_000;
 
 // Half the width and height in km, beyond what the page shows; and the size of one unit of the path.
 const EXTENT = [4200, 3000];
 const UNIT_KM = 3;
 
-const { arcs, objects, transform } = JSON.parse(readFileSync(process.argv[2], "utf8"));
+// Node.js 18 would load a .js file as CommonJS.
+const { project } = await import(`data:text/javascript;base64,${readFileSync(new URL("../web/assets/map.js", import.meta.url), "base64")}`);
+
+process.chdir(process.argv[2]);
+const { arcs, objects, transform } = downloadCountries();
+
+function downloadCountries() {
+  const flags = ["--prefer-offline", "--fetch-retries=0", "--ignore-scripts", "--no-update-notifier"];
+  try {
+    execFileSync("npm", ["pack", `world-atlas@${VERSION}`, ...flags], { stdio: "ignore", timeout: DOWNLOAD_TIMEOUT_MS, killSignal: "SIGKILL" });
+    const archive = `world-atlas-${VERSION}.tgz`;
+    if (`sha512-${createHash("sha512").update(readFileSync(archive)).digest("base64")}` !== INTEGRITY) throw new Error("wrong checksum");
+    return JSON.parse(execFileSync("tar", ["-xzOf", archive, "package/countries-50m.json"], { encoding: "utf8" }));
+  } catch (error) {
+    console.error(`cannot download world-atlas: ${error.message}`);
+    process.exit(1);
+  }
+}
 
 // TopoJSON stores an arc as differences on a grid; a negative index is the arc ~index backwards.
 function points(index) {
@@ -29,4 +52,4 @@ function outline(ring) {
 }
 
 const rings = objects.countries.geometries.flatMap((country) => (country.type === "Polygon" ? country.arcs : country.arcs.flat()));
-writeFileSync(new URL("europe.path.gz", import.meta.url), gzipSync(rings.map(outline).join(""), { level: 9 }));
+writeFileSync("europe.path.gz", gzipSync(rings.map(outline).join(""), { level: 9 }));

@@ -28,7 +28,7 @@ const COMPONENTIZE_PY: &str = "componentize-py==0.25.1";
 /// How a guest is built.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Engine {
-    /// JavaScript on StarlingMonkey, WASI 0.2. It exports only `wasi:http` 0.2.10, so `hello-js` has the interfaces of that release.
+    /// JavaScript on StarlingMonkey, WASI 0.2.
     StarlingMonkey,
     /// JavaScript on QuickJS, WASI 0.3.
     QuickJs,
@@ -142,7 +142,8 @@ fn componentize(apps: &Path, name: &str, engine: Engine, tool: &Path, output: &P
     let wit = apps.join("target/languages").join(format!("{name}-wit"));
     match engine {
         Engine::StarlingMonkey => {
-            collect_wit(&apps.join(name).join("wit"), &apps.join("hello-js/wit"), &wit)?;
+            collect_wit(&apps.join(name).join("wit"), &wit_of(apps, "wasip2")?, &wit)?;
+            adapt_for_starling_monkey(&wit.join("deps"))?;
             jco(&mut command, &wit, output);
         }
         Engine::QuickJs => {
@@ -187,9 +188,35 @@ fn collect_wit(world: &Path, interfaces: &Path, into: &Path) -> Result<()> {
     Ok(())
 }
 
+/// StarlingMonkey exports `wasi:http` only as 0.2.10, whose interfaces are those of 0.2.12 in `wasip2`. It fails on the unstable items
+/// of `wasi:sockets`, so only the interfaces that the HTTP handler needs are kept.
+fn adapt_for_starling_monkey(interfaces: &Path) -> Result<()> {
+    for entry in fs::read_dir(interfaces)? {
+        let path = entry?.path();
+        if ["io.wit", "clocks.wit", "http.wit"].iter().any(|name| path.ends_with(name)) {
+            fs::write(&path, without_worlds(&fs::read_to_string(&path)?).replace("0.2.12", "0.2.10"))?;
+        } else {
+            fs::remove_file(&path)?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes the worlds of a formatted WIT package, with their comments and attributes.
+fn without_worlds(package: &str) -> String {
+    package.split_inclusive("\n}\n").filter(|item| !item.contains("\nworld ")).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn removes_worlds_and_keeps_interfaces() {
+        let interfaces = "package a:b;\n\ninterface types {\n  resource body {\n  }\n}\n";
+        let package = format!("{interfaces}\n/// A proxy.\n@since(version = 0.2.0)\nworld proxy {{\n  import types;\n}}\n");
+        assert_eq!(without_worlds(&package), interfaces);
+    }
 
     #[test]
     fn every_guest_has_sources_and_a_manifest() {

@@ -167,7 +167,7 @@ async function flyMore() {
 async function load(path, form) {
   for (;;) {
     const content = await fetch(path).then((response) => (response.ok ? response[form]() : null)).catch(() => null);
-    if (content) return content;
+    if (content !== null) return content;
     await new Promise((resolve) => setTimeout(resolve, 2000));
   }
 }

@@ -28,7 +28,8 @@ const ASSETS: [(&str, &str, &[u8]); 7] = [
     ("/icon.svg", "image/svg+xml", include_bytes!("../assets/icon.svg")),
 ];
 
-const MAP: &[u8] = include_bytes!("../../map/europe.path.gz");
+/// Empty if the build could not generate it.
+const MAP: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/europe.path.gz"));
 
 struct Web;
 
@@ -46,6 +47,7 @@ async fn route(request: Request) -> Result<Response, Failure> {
         (Method::Get, "/events") => Ok(http::stream(200, &[("content-type", "text/event-stream"), ("cache-control", "no-store")], events)),
         (Method::Get, "/me") => read_visitor(&request).await,
         (Method::Put, "/me") => write_visitor(&request).await,
+        (Method::Get | Method::Head, "/europe.path") if MAP.is_empty() => Ok(http::no_content(&[])),
         (Method::Get | Method::Head, "/europe.path") => {
             let headers = [("content-type", "text/plain"), ("content-encoding", "gzip"), ("cache-control", "max-age=3600")];
             Ok(http::respond(200, &headers, MAP.to_vec()))
