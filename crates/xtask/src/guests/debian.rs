@@ -39,11 +39,6 @@ impl Unpacked {
         self.root.join("usr/bin/rustc")
     }
 
-    /// The headers of the C library.
-    pub fn c_headers(&self) -> PathBuf {
-        self.root.join("usr/include").join(TARGET)
-    }
-
     /// The source of the standard library.
     pub fn library_source(&self) -> PathBuf {
         self.root.join(format!("usr/src/rustc-{}/library", self.version))

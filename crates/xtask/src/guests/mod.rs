@@ -2,9 +2,7 @@
 
 mod apt_sources;
 mod debian;
-pub mod javascript_engine;
 mod languages;
-pub mod python_modules;
 mod target;
 mod toolchain;
 
@@ -26,7 +24,7 @@ const HOST_ONLY: [&str; 5] =
     ["RUSTFLAGS", "CARGO_ENCODED_RUSTFLAGS", "CARGO_BUILD_TARGET", "CARGO_BUILD_RUSTFLAGS", "RUSTC_WORKSPACE_WRAPPER"];
 
 /// Extensions of the files that go into a guest: code, and what it embeds.
-const SOURCES: [&str; 9] = ["rs", "toml", "lock", "html", "css", "js", "json", "svg", "gz"];
+const SOURCES: [&str; 9] = ["rs", "toml", "lock", "html", "css", "js", "mjs", "json", "svg"];
 
 /// Guests that no test uses, which are built only by name.
 const NAMED_ONLY: [&str; 1] = ["calls"];

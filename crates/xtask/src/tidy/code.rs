@@ -13,6 +13,9 @@ const LEFT_OVERS: [(&str, &str); 4] = [
     ("#[ignore", "a test that does not run proves nothing"),
 ];
 
+/// The only tests that may be ignored: they are slow, and `cargo xtask test --native-packages` runs them.
+const NATIVE_PACKAGE_TESTS: &str = "tests/cluster/tests/serving/native_packages";
+
 /// Pure crates: the time and all other input from outside are arguments.
 const PURE: [&str; 5] = ["crates/model/src/", "crates/state/src/", "crates/storage/src/", "crates/inspect/src/", "crates/scheduler/src/"];
 
@@ -43,6 +46,9 @@ fn check_file(file: &File) -> Vec<Offence> {
     }
     let code = mask(&file.text);
     for (word, why) in LEFT_OVERS {
+        if word == "#[ignore" && file.path.starts_with(NATIVE_PACKAGE_TESTS) {
+            continue;
+        }
         for (at, _) in code.match_indices(word) {
             offences.push(offence(line_at(&code, at), "left-over", format!("`{word}`: {why}")));
         }
@@ -82,6 +88,13 @@ mod tests {
 
     fn check_text(path: &str, text: &str, expected: Expect) {
         expected.assert_eq(&render(&check(&[File { path: path.into(), text: text.into() }])));
+    }
+
+    #[test]
+    fn only_tests_of_native_packages_may_be_ignored() {
+        let count = |path: &str| super::check(&[File { path: path.into(), text: "//! Tests.\n#[ignore]\nfn slow() {}\n".into() }]).len();
+        assert_eq!(count("tests/cluster/tests/serving/native_packages.rs"), 0);
+        assert_eq!(count("tests/cluster/tests/serving/walk.rs"), 1);
     }
 
     #[test]

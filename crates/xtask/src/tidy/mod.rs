@@ -1,6 +1,7 @@
 //! `cargo xtask tidy`: lints for the rules of the repository. Owns reading the files and printing offences. Each rule is a pure function of the
 //! files, and must never change one.
 
+mod binaries;
 mod code;
 mod cycles;
 mod layers;
@@ -13,12 +14,13 @@ mod words;
 use std::{
     fs,
     path::{Path, PathBuf},
+    process::Command,
 };
 
 use anyhow::{Context, Result, ensure};
 
-use self::offence::{File, Offence};
-use crate::{embed, process};
+use self::offence::File;
+use crate::process;
 
 /// Prints all offences.
 ///
@@ -33,9 +35,10 @@ pub fn run(root: &Path) -> Result<()> {
     offences.extend(sizes::check(&files));
     offences.extend(cycles::check(&files));
     offences.extend(words::check(&files));
-    for sources in embed::outdated(root)? {
-        let message = "its sources have changed since the program's copy was built: cargo xtask embed".to_owned();
-        offences.push(Offence { path: sources.to_owned(), line: 0, rule: "embedded", message });
+    if root.join(".git").exists() {
+        offences.extend(binaries::check(&tracked_binaries(root)?));
+    } else {
+        eprintln!("tidy: binary files are not checked, because this is not a Git checkout");
     }
     offences.extend(links::check(&files, |path| root.join(path).exists()));
     offences.sort();
@@ -45,6 +48,18 @@ pub fn run(root: &Path) -> Result<()> {
     ensure!(offences.is_empty(), "{} rules broken in {} files", offences.len(), files.len());
     println!("tidy: {} files keep the rules", files.len());
     Ok(())
+}
+
+/// The binary files that are committed or staged. Only Git can tell them from build outputs.
+fn tracked_binaries(root: &Path) -> Result<Vec<String>> {
+    let tracked = process::output(Command::new("git").args(["ls-files", "-z"]).current_dir(root))?;
+    let mut found = Vec::new();
+    for path in tracked.split_terminator('\0').filter(|path| root.join(path).is_file()) {
+        if binaries::is_binary(&fs::read(root.join(path)).with_context(|| format!("reading {path}"))?) {
+            found.push(path.to_owned());
+        }
+    }
+    Ok(found)
 }
 
 /// Every text file that belongs to the repository.
@@ -57,7 +72,7 @@ fn read_tree(root: &Path) -> Result<Vec<File>> {
             if kind.is_dir() && !is_foreign(&path) {
                 directories.push(path);
             } else if kind.is_file() && !is_foreign(&path) {
-                // Files that are not UTF-8 are no text; no rule applies.
+                // Files that are not UTF-8 are left to the rule for binary files.
                 let Ok(text) = fs::read_to_string(&path) else { continue };
                 files.push(File { path: relative(root, &path), text });
             }
