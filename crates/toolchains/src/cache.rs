@@ -21,15 +21,21 @@ pub fn is_installed(program: &str) -> bool {
 
 /// Where the tools of `language` are kept.
 pub fn cache_of(language: &str) -> Result<PathBuf, Error> {
-    let cache = registry::cache_directory();
-    let cache = cache.ok_or_else(|| Error::new("there is no cache directory", "set HOME or XDG_CACHE_HOME"))?;
-    Ok(cache.join("toolchains").join(language))
+    Ok(user_cache()?.join("toolchains").join(language))
+}
+
+pub fn user_cache() -> Result<PathBuf, Error> {
+    registry::cache_directory().ok_or_else(|| Error::new("there is no cache directory", "set HOME or XDG_CACHE_HOME"))
+}
+
+pub fn digest_of(files: &[Carried]) -> Digest {
+    let parts: Vec<&[u8]> = files.iter().flat_map(|(name, content)| [name.as_bytes(), content]).collect();
+    Digest::of(&parts.concat())
 }
 
 /// A directory below `parent` with `files`, in which `set_up` has succeeded. It is named by their content.
 pub fn prepare(parent: &Path, files: &[Carried], set_up: impl FnOnce(&Path) -> anyhow::Result<()>) -> anyhow::Result<PathBuf> {
-    let parts: Vec<&[u8]> = files.iter().flat_map(|(name, content)| [name.as_bytes(), content]).collect();
-    let directory = parent.join(Digest::of(&parts.concat()).short());
+    let directory = parent.join(digest_of(files).short());
     let done = directory.join("ready");
     let fill = || {
         fs::create_dir_all(&directory)?;

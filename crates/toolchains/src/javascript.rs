@@ -1,9 +1,15 @@
 //! The toolchain for JavaScript and TypeScript, which Node.js runs.
 
-use std::{path::Path, process::Command};
+use std::{fs, path::Path, process::Command};
+
+use anyhow::Context as _;
 
 use super::cache::{Carried, cache_of, is_installed, prepare, run};
-use crate::{error::Error, progress::Progress};
+use crate::{
+    engines::{self, Engine, Recipe},
+    error::Error,
+    progress::Progress,
+};
 
 pub const ADVICE: &str =
     "Node.js 20 or later with npm is needed: `brew install node`, `sudo apt install nodejs npm`, or see https://nodejs.org";
@@ -11,10 +17,10 @@ pub const ADVICE: &str =
 const NODE_VERSION_MIN: u32 = 20;
 
 const SOURCES: &[Carried] = include!(concat!(env!("OUT_DIR"), "/javascript.rs"));
-const ENGINE: Carried = ("engine.wasm.gz", include_bytes!("../../cli/embedded/javascript.wasm.gz"));
+const ENGINE_FILE: &str = "engine.wasm.gz";
 
 /// The command that builds a component. It takes the arguments of `shoal componentize` as JSON.
-pub fn builder(progress: Progress<'_>) -> Result<Command, Error> {
+pub async fn builder(progress: Progress<'_>) -> Result<Command, Error> {
     let said = Command::new("node").arg("--version").output().map(|output| output.stdout).unwrap_or_default();
     let version = String::from_utf8_lossy(&said).split(['v', '.']).nth(1).and_then(|major| major.parse().ok());
     if version < Some(NODE_VERSION_MIN) || !is_installed("npm") {
@@ -26,7 +32,12 @@ pub fn builder(progress: Progress<'_>) -> Result<Command, Error> {
         progress("installing the tools for JavaScript from npm, once");
         npm(directory, &["ci", "--omit=dev", "--ignore-scripts", "--no-audit", "--no-fund"])
     })?;
-    let tools = prepare(&packages, &[SOURCES, &[ENGINE]].concat(), |directory| npm(directory, &["run", "--silent", "setup"]))?;
+    let engine = engines::require(&Engine::Javascript, progress).await?.directory(&Engine::Javascript).join(ENGINE_FILE);
+    let engine_name: Carried = ("engine.txt", Recipe::Javascript.directory().as_bytes());
+    let tools = prepare(&packages, &[SOURCES, &[engine_name]].concat(), |directory| {
+        fs::copy(&engine, directory.join(ENGINE_FILE)).with_context(|| format!("copying {}", engine.display()))?;
+        npm(directory, &["run", "--silent", "setup"])
+    })?;
     let mut node = Command::new("node");
     node.arg(tools.join("dist/componentize.js"));
     Ok(node)

@@ -1,8 +1,10 @@
 //! Turns programs in JavaScript, Python and Go into components, on the user's machine. Nodes do not use this crate.
 //!
 //! The runtimes of the languages are in the directories beside `src/`. The `shoal` binary carries their sources, and unpacks them into the user's cache.
+//! Their compiled parts are the [`engines`], which the binary does not contain.
 
 mod cache;
+pub mod engines;
 mod error;
 pub mod go;
 pub mod javascript;

@@ -1,32 +1,25 @@
 //! The toolchain for Python: a virtual environment with the tools, and the engine that they build once.
 
 use std::{
+    fs,
     path::Path,
     process::{Command, Stdio},
 };
 
 use super::cache::{Carried, cache_of, prepare, run};
-use crate::{error::Error, progress::Progress};
+use crate::{
+    engines::{self, Engine, Recipe},
+    error::Error,
+    progress::Progress,
+};
 
 pub const ADVICE: &str =
     "Python 3.10 or later with venv is needed: `brew install python`, `sudo apt install python3-venv`, or see https://www.python.org";
 
 const SOURCES: &[Carried] = include!(concat!(env!("OUT_DIR"), "/python.rs"));
-const MODULES: Carried = ("modules.tar.gz", include_bytes!("../../cli/embedded/python-modules.tar.gz"));
-
-/// What the world of the engine includes.
-const WASI: &[Carried] = &[
-    ("wit/deps/cli.wit", include_bytes!("../../../wit/0.2/deps/cli.wit")),
-    ("wit/deps/clocks.wit", include_bytes!("../../../wit/0.2/deps/clocks.wit")),
-    ("wit/deps/filesystem.wit", include_bytes!("../../../wit/0.2/deps/filesystem.wit")),
-    ("wit/deps/http.wit", include_bytes!("../../../wit/0.2/deps/http.wit")),
-    ("wit/deps/io.wit", include_bytes!("../../../wit/0.2/deps/io.wit")),
-    ("wit/deps/random.wit", include_bytes!("../../../wit/0.2/deps/random.wit")),
-    ("wit/deps/sockets.wit", include_bytes!("../../../wit/0.2/deps/sockets.wit")),
-];
 
 /// The command that builds a component. It takes the arguments of `shoal componentize` as JSON.
-pub fn builder(progress: Progress<'_>) -> Result<Command, Error> {
+pub async fn builder(progress: Progress<'_>) -> Result<Command, Error> {
     // The packages change less often than the sources.
     let list: Vec<Carried> = SOURCES.iter().copied().filter(|(name, _)| *name == "requirements.txt").collect();
     let mut is_usable = true;
@@ -43,12 +36,19 @@ pub fn builder(progress: Progress<'_>) -> Result<Command, Error> {
         return Err(Error::new("Python cannot be built on this machine", ADVICE));
     }
     let packages = packages?;
-    let tools = prepare(&packages, &[SOURCES, WASI, &[MODULES]].concat(), |directory| {
+    let variables = engines::python_variables(&engines::require(&Engine::Python, progress).await?)?;
+    // The digest of this recipe also covers the base modules.
+    let engine_name: Carried = ("engine.txt", Recipe::PythonPackages.directory().as_bytes());
+    let wasi: Vec<Carried> = worlds::WASI_0_2.iter().map(|(name, text)| (*name, text.as_bytes())).collect();
+    let tools = prepare(&packages, &[SOURCES, &wasi, &[engine_name]].concat(), |directory| {
         progress("preparing the engine for Python, once; it takes a minute or two");
-        run(python(&packages).arg(directory.join("builder")).arg("--set-up"))
+        let dependencies = directory.join("wit/deps");
+        fs::create_dir_all(&dependencies)?;
+        wasi.iter().try_for_each(|(name, _)| fs::rename(directory.join(name), dependencies.join(name)))?;
+        run(python(&packages).arg(directory.join("builder")).arg("--set-up").envs(variables.clone()))
     })?;
     let mut builder = python(&packages);
-    builder.arg(tools.join("builder"));
+    builder.arg(tools.join("builder")).envs(variables);
     Ok(builder)
 }
 

@@ -44,8 +44,8 @@ pub async fn run(args: ComponentizeArgs, session: &Session) -> Outcome {
         Language::Go => {
             return toolchains::go::componentize(&args.entry, &args.to, &progress).await.map(|()| Exit::Done).map_err(Failure::from);
         }
-        Language::Javascript => toolchains::javascript::builder(&progress)?,
-        Language::Python => toolchains::python::builder(&progress)?,
+        Language::Javascript => toolchains::javascript::builder(&progress).await?,
+        Language::Python => toolchains::python::builder(&progress).await?,
     });
     builder.arg(serde_json::to_string(&args).context("reading the arguments")?);
     let status = builder.stdin(Stdio::null()).stdout(io::stderr()).kill_on_drop(true).status().await.context("starting the toolchain")?;

@@ -7,19 +7,9 @@ use wit_parser::Resolve;
 
 const WORLD: &str = include_str!("../../go/glue/world.wit");
 
-/// Each comes after those that it uses.
-const PACKAGES: [(&str, &str); 6] = [
-    ("clocks.wit", include_str!("../../../../wit/0.3/deps/clocks.wit")),
-    ("random.wit", include_str!("../../../../wit/0.3/deps/random.wit")),
-    ("filesystem.wit", include_str!("../../../../wit/0.3/deps/filesystem.wit")),
-    ("sockets.wit", include_str!("../../../../wit/0.3/deps/sockets.wit")),
-    ("cli.wit", include_str!("../../../../wit/0.3/deps/cli.wit")),
-    ("http.wit", include_str!("../../../../wit/0.3/deps/http.wit")),
-];
-
 pub fn encode(mut module: Vec<u8>) -> anyhow::Result<Vec<u8>> {
     let mut resolve = Resolve::default();
-    for (name, text) in PACKAGES {
+    for (name, text) in worlds::WASI_0_3 {
         resolve.push_str(name, text)?;
     }
     let package = resolve.push_str("world.wit", WORLD)?;

@@ -25,6 +25,9 @@ const PARITY: &str = "tests/parity/javascript";
 
 /// None without the tools.
 fn project_with(files: &[(&str, &str)]) -> Option<tempfile::TempDir> {
+    if !cluster_tests::engines::available(&["javascript"]) {
+        return None;
+    }
     let project = parity::directory_with(&[files, &[("empty.js", "")]].concat());
     let built = shoal(project.path(), "componentize empty.js");
     if built.err.contains(" is needed: ") || built.err.contains("`npm ci") {

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use cluster_tests::{
-    binary,
+    binary, engines,
     node::{CommandOutput, Node},
     raw,
 };
@@ -36,18 +36,24 @@ async fn rust_project_serves() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn javascript_project_serves() {
-    check("javascript", "npm test").await;
+    if engines::available(&["javascript"]) {
+        check("javascript", "npm test").await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn typescript_project_serves() {
-    check("typescript", "npm test").await;
+    if engines::available(&["javascript"]) {
+        check("typescript", "npm test").await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn python_project_serves() {
     let install = "python3 -m venv .venv && .venv/bin/pip install --quiet -r requirements.txt";
-    check("python", &format!("{install} && .venv/bin/python -m unittest discover tests")).await;
+    if engines::available(&["python"]) {
+        check("python", &format!("{install} && .venv/bin/python -m unittest discover tests")).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

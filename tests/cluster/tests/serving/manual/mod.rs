@@ -39,9 +39,10 @@ const ONE_NODE: [&str; 18] = [
 ];
 
 /// Pages whose commands need more than a node, and what that is.
-const OTHER_PAGES: [(&str, &str); 14] = [
+const OTHER_PAGES: [(&str, &str); 15] = [
     ("docs/benchmarks.md", "a quiet machine"),
     ("docs/compatibility.md", "the programs of others"),
+    ("docs/languages/engines.md", "the archive of a release"),
     ("docs/languages/go.md", "a project of the reader"),
     ("docs/languages/javascript.md", "a project of the reader"),
     ("docs/languages/python.md", "a project of the reader"),
