@@ -29,7 +29,9 @@ rm -f "$root/usr/local/bin/shoal" \
     "$root/usr/local/share/bash-completion/completions/shoal" \
     "$root/usr/local/share/zsh/site-functions/_shoal" \
     "$root/usr/local/share/fish/vendor_completions.d/shoal.fish" \
+    "$root/usr/local/share/shoal/engines.tar.gz" \
     "$root/usr/local/sbin/shoal-uninstall"
+rmdir "$root/usr/local/share/shoal" 2> /dev/null || true
 # It stays with the data, because install.sh writes it for a new node only.
 if [ "${1:-}" = --data ]; then
     rm -f "$root/etc/systemd/system/shoal.service.d/https.conf"

@@ -7,7 +7,7 @@ mod cluster;
 mod conformance;
 mod demo;
 mod docker_registry;
-mod embed;
+mod engines;
 mod fleet;
 mod fuzz;
 mod guests;
@@ -36,10 +36,11 @@ const HELP: &str = "usage: cargo xtask COMMAND
   fleet --url URL  fly drones against the tracker and check that no report is lost; `fleet --help` says more
   test [ARGS]      check the toolchain, build guests and binary, run every test; ARGS go to cargo-nextest, or to cargo test without it
                    `test --test PROGRAM [FILTER]` builds and runs one test program, `test --lib CRATE [FILTER]` the unit tests of one crate
+                   `test --native-packages` builds and tests native Python packages, which takes long the first time
   guests [NAME…]   build sample-apps/ for wasm32-wasip2, also where rustup cannot install the target
   package          build an archive that runs a node on a machine without Rust; `package --help` says more
   release          that archive with its checksum, and the record of the formats; `release --help` says more
-  embed            build again the components that the program carries: sample-apps/static and the JavaScript engine
+  engines [NAME…]  build the engines of JavaScript and Python into your cache; `engines --help` says more
   tidy             hold the rules of the repository: layers, sizes, documents
   simulate         whole clusters from seeds, in virtual time, under faults; `simulate --help` says more
   rehearse         an operator's week on three machines under traffic, as root; `rehearse --help` says more
@@ -73,7 +74,7 @@ fn dispatch(root: &Path, name: &str, rest: &[String]) -> Result<()> {
         "guests" => guests::command(root, rest),
         "package" => package::run(root, rest),
         "release" => release::run(root, rest),
-        "embed" => embed::run(root),
+        "engines" => engines::run(root, rest),
         "tidy" => tidy::run(root),
         "conformance" => conformance::run(root, rest),
         "simulate" => simulate::run(root, rest),

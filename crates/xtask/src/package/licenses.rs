@@ -1,4 +1,4 @@
-//! The licenses and notices of all that the program contains: its crates, those of the components that it carries, and the standard libraries.
+//! The licenses and notices of everything in a release: the program's crates, the standard library and the engines.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,33 +12,22 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use super::files::files_below;
-use crate::{embed::ENGINE_SOURCES, guests::javascript_engine, process};
+use crate::process;
 
 /// How the names of such files begin, in upper case.
 const NOTICE_NAMES: [&str; 6] = ["LICENSE", "LICENCE", "UNLICENSE", "COPYING", "COPYRIGHT", "NOTICE"];
 
-const COMPONENT_TARGET: &str = "wasm32-wasip2";
-
-/// Fills the new `directory`.
-pub fn write(root: &Path, directory: &Path) -> Result<()> {
-    fs::create_dir_all(directory.join("python"))?;
-    let engine = root.join(ENGINE_SOURCES);
-    javascript_engine::patch_quickjs(&engine)?;
+/// Fills the new `directory`. `engines` is the engine archive, which has the licenses of its contents.
+pub fn write(root: &Path, engines: &Path, directory: &Path) -> Result<()> {
+    fs::create_dir_all(directory.join("engines"))?;
     let host = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
-    for (file, workspace, package, target) in [
-        ("shoal.txt", root, "shoal", host.as_str()),
-        ("javascript-engine.txt", &engine, "javascript-engine", COMPONENT_TARGET),
-        ("static-site.txt", &root.join("sample-apps"), "static", COMPONENT_TARGET),
-    ] {
-        fs::write(directory.join(file), notices(&linked_crates(workspace, package, target)?)?)?;
-    }
+    fs::write(directory.join("shoal.txt"), notices(&linked_crates(root, "shoal", &host)?)?)?;
     let sysroot = process::output(Command::new(process::rustc()).args(["--print", "sysroot"]))?;
     let library = Path::new(sysroot.trim()).join("share/doc/rust/COPYRIGHT-library.html");
     fs::copy(&library, directory.join("rust-standard-library.html")).with_context(|| format!("copying {}", library.display()))?;
-    fs::copy(root.join("deploy/package/wasi-libc.txt"), directory.join("wasi-libc.txt"))?;
     let mut tar = Command::new("tar");
-    tar.args(["--extract", "--strip-components=1", "--file"]).arg(root.join("crates/cli/embedded/python-modules.tar.gz"));
-    process::run(tar.arg("--directory").arg(directory.join("python")).arg("licenses"))
+    tar.args(["--extract", "--touch", "--file"]).arg(engines).arg("--directory").arg(directory.join("engines"));
+    process::run(tar.args(["--wildcards", "*/licenses/*"]))
 }
 
 /// What `cargo metadata` says of the crates of others that `package` links.

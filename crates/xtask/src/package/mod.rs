@@ -15,10 +15,10 @@ use std::{
 
 use anyhow::{Context, Result};
 
-use crate::process;
+use crate::{engines, process};
 
 const USAGE: &str = "usage: cargo xtask package [--no-profile | --binary FILE]
-  builds the program (40 to 90 minutes on two cores) and packs it with its service, completions, manual, licenses and an installer
+  builds the program (40 to 90 minutes on two cores) and packs it with the engines, its service, completions, manual, licenses and an installer
   --no-profile   pack the release build, which takes less than half of the time and is slower
   --binary       pack this program instead of building one";
 
@@ -72,24 +72,30 @@ const FILES: [&str; 14] = [
     "LICENSE",
 ];
 
-/// Builds the archive and prints its path.
+/// Builds the archives and prints their paths.
 ///
 /// # Errors
 /// The program does not build or does not run here, or a file cannot be written.
 pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let program = Program::parse(&arguments.iter().map(String::as_str).collect::<Vec<_>>()).context(USAGE)?;
-    println!("{}", pack(root, &program.build(root)?)?.display());
+    for archive in pack(root, &program.build(root)?)? {
+        println!("{}", archive.display());
+    }
     Ok(())
 }
 
-/// Returns the path of the archive.
-pub fn pack(root: &Path, binary: &Path) -> Result<PathBuf> {
+/// Returns the paths of the archive for this platform and of the engine archive.
+pub fn pack(root: &Path, binary: &Path) -> Result<[PathBuf; 2]> {
     let version = process::output(Command::new(binary).arg("--version"))?;
     let version = version.trim().strip_prefix("shoal ").with_context(|| format!("{} is not shoal", binary.display()))?;
     let name = format!("shoal-{version}-{}-linux", std::env::consts::ARCH);
     let directory = root.join(process::target_directory(root)).join("package");
-    stage(root, binary, &directory.join(&name))?;
-    licenses::write(root, &directory.join(&name).join("licenses"))?;
+    let engine_archive = directory.join(format!("shoal-engines-{version}.tar.gz"));
+    fs::create_dir_all(&directory).with_context(|| format!("making {}", directory.display()))?;
+    process::run(Command::new(binary).args(["engines", "build"]).args(engines::SHIPPED).stdout(std::io::stderr()))?;
+    process::output(Command::new(binary).args(["engines", "pack"]).args(engines::SHIPPED).arg("--to").arg(&engine_archive))?;
+    stage(root, binary, &engine_archive, &directory.join(&name))?;
+    licenses::write(root, &engine_archive, &directory.join(&name).join("licenses"))?;
     let archive = directory.join(format!("{name}.tar.gz"));
     let mut tar = Command::new("tar");
     tar.args(["--create", "--gzip", "--owner=0", "--group=0", "--sort=name", "--file"]).arg(&archive);
@@ -97,11 +103,11 @@ pub fn pack(root: &Path, binary: &Path) -> Result<PathBuf> {
     if let Some(minor) = glibc_minor(&fs::read(binary)?) {
         eprintln!("package: it runs where glibc is 2.{minor} or later");
     }
-    Ok(archive)
+    Ok([archive, engine_archive])
 }
 
 /// Copies the contents of the archive, except the licenses of others, to `directory`.
-fn stage(root: &Path, binary: &Path, directory: &Path) -> Result<()> {
+fn stage(root: &Path, binary: &Path, engine_archive: &Path, directory: &Path) -> Result<()> {
     if directory.exists() {
         fs::remove_dir_all(directory).with_context(|| format!("emptying {}", directory.display()))?;
     }
@@ -109,6 +115,7 @@ fn stage(root: &Path, binary: &Path, directory: &Path) -> Result<()> {
     let copy =
         |from: &Path, name: &Path| fs::copy(from, directory.join(name)).with_context(|| format!("copying {}", from.display())).map(drop);
     copy(binary, Path::new("shoal"))?;
+    copy(engine_archive, Path::new("engines.tar.gz"))?;
     for file in FILES.map(Path::new) {
         copy(&root.join(file), Path::new(file.file_name().unwrap_or_default()))?;
     }
@@ -117,7 +124,8 @@ fn stage(root: &Path, binary: &Path, directory: &Path) -> Result<()> {
         let text = process::output(Command::new(binary).args(["--quiet", "completions", shell]))?;
         fs::write(directory.join(format!("completions/shoal.{shell}")), text)?;
     }
-    manual::copy(root, directory)
+    manual::copy(root, directory)?;
+    process::output(Command::new(binary).args(["wit", "--to"]).arg(directory.join("wit"))).map(drop)
 }
 
 /// Minor version of the newest glibc that `program` refers to: 36 for 2.36.
@@ -147,7 +155,7 @@ mod tests {
         let system = directory.path().join("system");
         fs::write(&binary, PROGRAM).unwrap();
         fs::set_permissions(&binary, fs::Permissions::from_mode(0o755)).unwrap();
-        stage(&process::root(), &binary, &staged).unwrap();
+        stage(&process::root(), &binary, &binary, &staged).unwrap();
         assert!(
             ["docs/operate/forming.md", "deploy/systemd/README.md", "CHANGELOG.md", "shoal.schema.json"]
                 .iter()
@@ -155,7 +163,8 @@ mod tests {
         );
         process::run(Command::new(staged.join("install.sh")).arg("--no-start").env("DESTDIR", &system)).unwrap();
         let installed = files_below(&system).unwrap();
-        assert_eq!(installed.len(), 12, "{installed:?}");
+        assert_eq!(installed.len(), 13, "{installed:?}");
+        assert!(system.join("usr/local/share/shoal/engines.tar.gz").is_file());
         let unit = fs::read_to_string(system.join("etc/systemd/system/shoal.service")).unwrap();
         let program = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/")?.split(' ').next()).unwrap();
         assert!(system.join(program).is_file(), "the unit starts a missing program");
@@ -177,7 +186,7 @@ mod tests {
         let [binary, staged, system] = ["program", "staged", "system"].map(|name| directory.path().join(name));
         fs::write(&binary, PROGRAM).unwrap();
         fs::set_permissions(&binary, fs::Permissions::from_mode(0o755)).unwrap();
-        stage(&process::root(), &binary, &staged).unwrap();
+        stage(&process::root(), &binary, &binary, &staged).unwrap();
         let drop_ins = system.join("etc/systemd/system/shoal.service.d");
         fs::create_dir_all(&drop_ins).unwrap();
         let shipped = "# A drop-in for shoal.service: TLS on port 443 beside HTTP on port 80. See deploy/systemd/README.md.\n[Service]\nExecStart=\n\

@@ -12,12 +12,14 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
 use crate::{
+    engines,
     package::{self, Program},
-    process,
+    process, test,
 };
 
 const USAGE: &str = "usage: cargo xtask release [--skip-advisories] [--no-profile | --binary FILE]
-  checks the commit, builds the archive with its checksum, and records the formats of this version unless they are recorded
+  checks the commit, tests native Python packages, builds the archives with their checksums,
+  and records the formats of this version unless they are recorded
   --skip-advisories   release although nobody has looked for known vulnerabilities of the dependencies
   --no-profile        pack the release build in place of the profile-guided one
   --binary            pack this program, which must be built from the same sources
@@ -49,20 +51,25 @@ impl Options {
 pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let options = Options::parse(arguments)?;
     check_commit(root, VERSION)?;
-    check_dependencies(root, &cargo_deny()?, options.skips_advisories)?;
+    for manifest in [root.join("Cargo.toml"), engines::javascript_manifest(root)?] {
+        check_dependencies(root, &manifest, &cargo_deny()?, options.skips_advisories)?;
+    }
     formats::check_tools(root, VERSION)?;
+    test::native_packages(root)?;
     let binary = options.program.build(root)?;
     let version: Value = serde_json::from_str(&process::output(Command::new(&binary).args(["version", "--client", "-o", "json"]))?)?;
     check_origin(root, version["client"]["commit"].as_str()).with_context(|| format!("{} is not of this commit", binary.display()))?;
-    let archive = package::pack(root, &binary)?;
-    let checksums = write_checksums(&archive)?;
+    let archives = package::pack(root, &binary)?;
+    let checksums = write_checksums(&archives)?;
     formats::record(root, VERSION, &binary)?;
-    println!("{}\n{}", archive.display(), checksums.display());
+    for file in archives.iter().chain([&checksums]) {
+        println!("{}", file.display());
+    }
     let changed = git(root, &["status", "--short"])?;
     if !changed.is_empty() {
         eprintln!("release: test and commit the recorded formats:\n{changed}");
     }
-    eprintln!("next: git tag v{VERSION}, and publish both files");
+    eprintln!("next: git tag v{VERSION}, and publish these files");
     Ok(())
 }
 
@@ -80,8 +87,12 @@ fn cargo_deny() -> Result<PathBuf> {
     Ok(Some(process::cache_directory()?.join("tools/bin/cargo-deny")).filter(|path| path.is_file()).unwrap_or_else(|| "cargo-deny".into()))
 }
 
-fn check_dependencies(root: &Path, cargo_deny: &Path, skips_advisories: bool) -> Result<()> {
-    let check = |what: &[&str]| process::output(Command::new(cargo_deny).arg("check").args(what).current_dir(root)).map(drop);
+fn check_dependencies(root: &Path, manifest: &Path, cargo_deny: &Path, skips_advisories: bool) -> Result<()> {
+    let check = |what: &[&str]| {
+        let mut command = Command::new(cargo_deny);
+        command.arg("--manifest-path").arg(manifest).arg("--config").arg(root.join("deny.toml"));
+        process::output(command.arg("check").args(what).current_dir(root)).map(drop)
+    };
     check(&["bans", "licenses", "sources"]).context("checking the licenses, with the program of `cargo install --locked cargo-deny`")?;
     if skips_advisories {
         eprintln!("release: the dependencies are NOT checked for known vulnerabilities");
@@ -98,11 +109,12 @@ fn check_origin(root: &Path, commit: Option<&str>) -> Result<()> {
     Ok(())
 }
 
-/// For `sha256sum --check`, beside the archive.
-fn write_checksums(archive: &Path) -> Result<PathBuf> {
-    let (directory, name) = archive.parent().zip(archive.file_name()).context("an archive is a file")?;
+/// For `sha256sum --check`, beside the archives.
+fn write_checksums(archives: &[PathBuf]) -> Result<PathBuf> {
+    let directory = archives.first().and_then(|archive| archive.parent()).context("an archive is a file")?;
+    let names = archives.iter().filter_map(|archive| archive.file_name());
     let checksums = directory.join("SHA256SUMS");
-    fs::write(&checksums, process::output(Command::new("sha256sum").arg(name).current_dir(directory))?)?;
+    fs::write(&checksums, process::output(Command::new("sha256sum").args(names).current_dir(directory))?)?;
     Ok(checksums)
 }
 
@@ -154,11 +166,11 @@ mod tests {
     fn refuses_without_a_check_of_advisories_unless_told() {
         let directory = tempfile::tempdir().unwrap();
         let offline = directory.path().join("cargo-deny");
-        fs::write(&offline, "#!/bin/sh\n[ \"$2\" != advisories ]\n").unwrap();
+        fs::write(&offline, "#!/bin/sh\n[ \"$6\" != advisories ]\n").unwrap();
         fs::set_permissions(&offline, fs::Permissions::from_mode(0o755)).unwrap();
         let check = |line: &str| {
             let options = Options::parse(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>())?;
-            check_dependencies(directory.path(), &offline, options.skips_advisories)
+            check_dependencies(directory.path(), Path::new("Cargo.toml"), &offline, options.skips_advisories)
         };
         assert!(check("--no-profile").unwrap_err().to_string().contains("--skip-advisories"));
         check("--binary shoal --skip-advisories").unwrap();
@@ -169,7 +181,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let archive = directory.path().join("shoal.tar.gz");
         fs::write(&archive, "").unwrap();
-        let text = fs::read_to_string(write_checksums(&archive).unwrap()).unwrap();
+        let text = fs::read_to_string(write_checksums(&[archive]).unwrap()).unwrap();
         assert_eq!(text, "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855  shoal.tar.gz\n");
     }
 }

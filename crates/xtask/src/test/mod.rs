@@ -13,7 +13,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 
 use self::report::Report;
-use crate::{guests, process};
+use crate::{engines, guests, process};
 
 /// Minimum version of the compiler, as `rust-version` in Cargo.toml.
 const RUST_MIN: (u32, u32) = (1, 95);
@@ -26,15 +26,30 @@ const NEXTEST_MIN: [u32; 3] = [0, 9, 116];
 /// # Errors
 /// A tool is missing, something does not compile, or a test fails.
 pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
-    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let selection = select(root, &arguments)?;
+    match arguments.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
+        ["--native-packages"] => native_packages(root),
+        arguments => run_selection(root, arguments).map(drop),
+    }
+}
+
+/// Builds all engines and runs the tests that may build further Python packages. A release relies on it, so no test may be skipped.
+pub fn native_packages(root: &Path) -> Result<()> {
+    engines::run(root, &[])?;
+    let report = run_selection(root, &["--test", "serving", "native_packages::", "--", "--ignored", "--test-threads=1"])?;
+    let skipped = report.unlisted_skips("");
+    ensure!(skipped.is_empty(), "install what these tests need:\n  {}", skipped.join("\n  "));
+    Ok(())
+}
+
+fn run_selection(root: &Path, arguments: &[&str]) -> Result<Report> {
+    let selection = select(root, arguments)?;
     check_tools()?;
     guests::run(root)?;
     if let Some(build) = &selection.build {
         process::run(process::cargo().arg("build").args(build).current_dir(root))?;
     }
     let start = Instant::now();
-    let mut command = runner(&arguments);
+    let mut command = runner(arguments);
     command.args(&selection.test).current_dir(root);
     let (status, report) = run_tests(command)?;
     println!("\nthe tests took {:.0} s\n{}", start.elapsed().as_secs_f64(), report.summary());
@@ -44,7 +59,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
         let unlisted = report.unlisted_skips(&fs::read_to_string(root.join(&list)).with_context(|| format!("reading {list}"))?);
         ensure!(unlisted.is_empty(), "{list} does not allow these skips; install what they need:\n  {}", unlisted.join("\n  "));
     }
-    Ok(())
+    Ok(report)
 }
 
 /// The arguments of cargo. Every selection has the features of the whole workspace, so all share one build.
