@@ -108,6 +108,11 @@ async fn a_job_ends_as_a_process_would_and_within_its_limits() {
     let draw =
         || node.run("job run tasks -- draw").out.split_whitespace().find(|word| word.starts_with("0.")).expect("a number").to_owned();
     assert_ne!(draw(), draw());
+    // The task fails on a long hash chain. Each sandbox has its own keys, so no layout repeats.
+    let runs = [(); 2].map(|()| node.run("job run tasks -- tables"));
+    let words = runs.iter().flat_map(|ran| ran.out.split_whitespace());
+    let layouts: std::collections::BTreeSet<_> = words.filter(|word| word.starts_with("layout:")).collect();
+    assert_eq!(layouts.len(), 8, "{runs:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
