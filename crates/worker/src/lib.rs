@@ -189,12 +189,9 @@ where
     let hops = port.gateway_connections();
     listen_for_nodes(&mut tasks, (mesh, port), (metrics, api)).map_err(io("listen for other machines"))?;
 
-    tasks.spawn(agent::readiness::report_when_ready(worker.supervisor.clone(), agent.status.clone(), opened.subscribe(), started_at));
-    let before = worker.start_condition(&agent);
-    let refusal = worker.control_plane.refusal();
-    let opening = GatewayOpening { status: agent.status, refusal, gate, opened, events: worker.events.clone(), started_at };
+    let opening = worker.open_gateway(&agent, gate, opened, started_at, &mut tasks);
     let rest = async { tokio::join!(hops.wait_until_closed(), consumers_ended.cancelled(), cron.finish(), job_tasks.finish()) };
-    let result = worker.until_drained(run_gateway(server, opening.open_when_ready(before), &mut tasks, stop), rest).await;
+    let result = worker.until_drained(run_gateway(server, opening, &mut tasks, stop), rest).await;
     tasks.shutdown().await;
     Tracing::end(tracing).await;
     worker.finish(result)
@@ -303,6 +300,22 @@ impl<E: Engine> Worker<E> {
         self.identity.rewind_members();
         assignment::history::delete_saved_state(&self.directories)?;
         Err(RunError::HistoryLost)
+    }
+
+    /// The future opens the gateway once the node can serve. The supervisor then learns that the worker is ready.
+    fn open_gateway(
+        &self,
+        agent: &AgentHandle,
+        gate: ListenerGate,
+        opened: watch::Sender<bool>,
+        started_at: Instant,
+        tasks: &mut JoinSet<()>,
+    ) -> impl Future<Output = ()> + use<E> {
+        let status = agent.status.clone();
+        tasks.spawn(agent::readiness::report_when_ready(self.supervisor.clone(), status.clone(), opened.subscribe(), started_at));
+        let opening =
+            GatewayOpening { status, refusal: self.control_plane.refusal(), gate, opened, events: self.events.clone(), started_at };
+        opening.open_when_ready(self.start_condition(agent))
     }
 
     fn mesh_api(
