@@ -46,7 +46,7 @@ async fn a_copy_of_a_worker_is_named_and_refused_until_the_original_stops() {
     server.until_says("get nodes", "duplicated").await;
     eventually("the warning of the copy", || async { copy.log().contains(REFUSED).then_some(()) }).await;
     check_hop(server).await;
-    for command in ["events", "doctor --data-dir data", "why bound"] {
+    for command in ["events", "doctor", "why bound"] {
         server.until_says(command, "several machines run with its identity").await;
     }
     assert!(!original.log().contains(REFUSED));
@@ -56,7 +56,7 @@ async fn a_copy_of_a_worker_is_named_and_refused_until_the_original_stops() {
     let second = eventually("a new worker", || async { original.child("worker").filter(|process| *process != first) }).await;
     server.until_says("events", &format!("the worker serves as process {}", second.as_raw_nonzero())).await;
     check_hop(server).await;
-    copy.until_says("doctor", "another machine runs with its identity").await;
+    copy.until_says("doctor --data-dir data", "another machine runs with its identity").await;
     consume(server).await;
     assert!(has_consumed(&original).await && !has_consumed(&copy).await);
 
