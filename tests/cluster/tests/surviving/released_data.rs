@@ -176,15 +176,17 @@ async fn check_release(node: &Node) {
 }
 
 async fn check_timer(node: &Node) {
-    let timer = eventually("the timers", || async {
+    let timer = eventually("two successful runs of the timer", || async {
         let answer = raw::get(&node.api, &node.api, "/v1/namespaces/default/apps/settings/triggers").await.ok()?;
-        serde_json::from_str::<Value>(&answer.body).ok()?.pointer("/items/0").cloned()
+        let timer = serde_json::from_str::<Value>(&answer.body).ok()?.pointer("/items/0").cloned()?;
+        (column(&timer["runs"], "state") == json!(["succeeded", "succeeded"])).then_some(timer)
     })
     .await;
     assert!(timer["next"].as_str().is_some_and(|next| next.contains("-01-01T")), "{timer}");
-    // On New Year's Day there may be a scheduled run too.
+    // A timer keeps two runs. For an hour on New Year's Day, the scheduled run displaces the older of the recorded runs.
+    let is_scheduled = timer["runs"][0]["time"].as_str().is_some_and(|time| time.ends_with("-01-01T02:00:00.000Z"));
     let by_hand = timer["runs"].as_array().expect("runs").iter().filter(|run| run["by"].is_string());
-    assert_eq!(by_hand.map(|run| &run["state"]).collect::<Vec<_>>(), ["succeeded"; 2]);
+    assert_eq!(by_hand.count(), if is_scheduled { 1 } else { 2 }, "{timer}");
     until_printed(node, "trigger settings", "POST /cleanup").await;
 }
 
