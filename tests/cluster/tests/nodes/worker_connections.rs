@@ -94,9 +94,10 @@ async fn worker_of_a_stopped_control_plane_sends_heartbeats_elsewhere_and_return
     until_heartbeats(&[stopped], 1).await;
     signal(stopped, Signal::STOP);
     until_heartbeats(&others, 1).await;
-    until_workers(&others, |workers| workers == [0, 0]).await;
+    until_workers(&others, |workers| workers.contains(&1)).await;
     signal(stopped, Signal::CONT);
     until_heartbeats(&[stopped], 1).await;
+    until_workers(&others, |workers| workers == [0, 0]).await;
 }
 
 /// Places a new app `marker`, and returns the id of that placement. Ids are consecutive, also those of instances that have stopped.
