@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    path::Path,
     sync::Arc,
 };
 
@@ -9,6 +10,7 @@ use api::node::{
     API_KEY_PREFIX, AssignedApp, AssignedFile, AssignedPlacement, AssignedProgram, AssignedRelease, AssignedRoute, AssignedSecret,
     ProvidedData, SecretText, SecretUse, SecretVersionUse, Wanted,
 };
+use inspect::sites;
 use model::{
     app::{App, Component, Https, Resources, Route, RouteTls},
     id::{AppId, ComponentId, Digest, Index, Name, NodeId, ObjectId, RevisionNumber},
@@ -385,7 +387,7 @@ fn routes_of(state: &State, record: &AppRecord, number: RevisionNumber, sources:
     let has_auth = revisions.any(|number| state.revision(&record.id, number).is_some_and(|revision| revision.frozen.has_auth()));
     let routes = app.spec.components.iter().flat_map(|(name, component)| {
         let id = record.id.component(name.clone());
-        let site = has_auth.then(|| site_facts(component, sources)).flatten();
+        let site = has_auth.then(|| site_facts(state, &record.id, component, sources)).flatten();
         component.routes.iter().map(move |from| AssignedRoute {
             site: site.clone(),
             certificate: certificate(from),
@@ -399,7 +401,7 @@ fn routes_of(state: &State, record: &AppRecord, number: RevisionNumber, sources:
 }
 
 /// A site that runs as a guest has the digest of the file server, and its content in `files`.
-fn site_facts(component: &Component, sources: &impl AssignmentSources) -> Option<SiteFacts> {
+fn site_facts(state: &State, app: &AppId, component: &Component, sources: &impl AssignmentSources) -> Option<SiteFacts> {
     let has_web_root = component.files.iter().any(|file| file.to.starts_with("/www/"));
     let source = component.source.digest()?;
     let is_site = sources.is_site(&source);
@@ -408,7 +410,19 @@ fn site_facts(component: &Component, sources: &impl AssignmentSources) -> Option
     }
     let files = component.files.iter().filter_map(|file| file.source.digest());
     let content: Vec<u8> = [source].into_iter().chain(files).flat_map(|digest| digest.0).collect();
-    Some(SiteFacts { digest: Digest::of(&content), is_packed: is_site == Some(true), fallback: component.env.get("FALLBACK").cloned() })
+    let secret = sites::is_legacy_file_server(source).then(|| secret_fallback(state, app, component, sources)).flatten();
+    let fallback = secret.or_else(|| component.env.get(sites::FALLBACK).cloned());
+    Some(SiteFacts { digest: Digest::of(&content), is_packed: is_site == Some(true), fallback })
+}
+
+/// The fallback page that a Secret names, which gateways must know to apply its `auth`. They get a path of `files`, never the Secret's text.
+fn secret_fallback(state: &State, app: &AppId, component: &Component, sources: &impl AssignmentSources) -> Option<String> {
+    let wanted = component.secrets.get(sites::FALLBACK)?;
+    let record = state.secret(&ObjectId { namespace: app.namespace.clone(), name: wanted.secret.clone() })?;
+    let values = sources.values(record, record.version_of(wanted.version)?.number);
+    let named = format!("{}{}", sites::WEB_ROOT, values.get(&wanted.key)?.reveal());
+    let page = component.files.iter().find(|file| Path::new(&file.to) == Path::new(&named))?;
+    page.to.strip_prefix(sites::WEB_ROOT).map(str::to_owned)
 }
 
 #[cfg(test)]

@@ -203,6 +203,16 @@ async fn a_site_with_the_file_server_of_an_earlier_release_withholds_guarded_pag
     deploy(&node, &json!({"web": {"source": "./site", "routes": routes}}));
     node.run("rollout undo app/guarded").expect(0);
     check().await;
+
+    node.write("page", "./index.html");
+    node.run("secret set site --from-file page=page").expect(0);
+    let web =
+        json!({"source": "./static.wasm", "files": mounts, "secrets": {"FALLBACK": {"secret": "site", "key": "page"}}, "routes": routes});
+    let app = json!({"apiVersion": "shoal.dev/v1", "kind": "App", "metadata": {"name": "guarded"}, "spec": {"components": {"web": web}}});
+    node.write("secret.yaml", &app.to_string());
+    node.run("apply -f secret.yaml --accept-permissions --no-gate").expect(0);
+    assert!(ask(&node.http, "GET /assets/key", "open").await.starts_with("404"));
+    assert!(ask(&node.http, "GET /deep/link", "staff").await.ends_with("salaries"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
