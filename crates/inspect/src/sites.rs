@@ -28,7 +28,7 @@ pub fn is_legacy_file_server(digest: Digest) -> bool {
     digest.hex() == "40928e920aa50fa0b084bd79a5a567aa338001e6e7681511b6d043aa440d5861"
 }
 
-/// Adds those of `files` that are below [`WEB_ROOT`] to `site`. `directory` is where all `files` are installed.
+/// Adds the `files` that are below [`WEB_ROOT`] to `site`. `directory` is where all `files` are installed.
 pub fn mount<'a>(site: Site, files: impl Iterator<Item = (&'a str, Digest)>, directory: &Path) -> Site {
     site.with_mounted(files.filter_map(|(to, digest)| {
         Some((to.strip_prefix(WEB_ROOT)?, MountedFile { location: directory.join(to.trim_start_matches('/')), sha256: digest.0 }))

@@ -126,7 +126,7 @@ def resolutions(wanted: requirements.Requirements, excluded: list[str], scratch:
         return None if resolved.returncode else lines_of(resolved.stdout)
 
     if (resolved := attempt([])).returncode:
-        advice = "\nexact versions are those of the lock file; if it is out of date, lock the project again" if wanted.pins else ""
+        advice = "\nexact versions come from the lock file; if it is out of date, lock the project again" if wanted.pins else ""
         raise BuildError(f"the packages of {wanted.file.name} cannot be resolved for Python 3.14:\n{resolved.stderr.rstrip()}{advice}")
     newest = lines_of(resolved.stdout)
     preferred = native.preferred(newest, constrained)

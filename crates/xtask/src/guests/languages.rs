@@ -188,7 +188,7 @@ fn collect_wit(world: &Path, interfaces: &Path, into: &Path) -> Result<()> {
     Ok(())
 }
 
-/// StarlingMonkey exports `wasi:http` only as 0.2.10, whose interfaces are those of 0.2.12 in `wasip2`. It fails on the unstable items
+/// StarlingMonkey exports `wasi:http` only as 0.2.10, which has the same interfaces as 0.2.12 in `wasip2`. It fails on the unstable items
 /// of `wasi:sockets`, so only the interfaces that the HTTP handler needs are kept.
 fn adapt_for_starling_monkey(interfaces: &Path) -> Result<()> {
     for entry in fs::read_dir(interfaces)? {

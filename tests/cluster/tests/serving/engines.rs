@@ -1,4 +1,4 @@
-//! The ways in which an engine archive reaches a user's cache. The engines are placeholders, so nothing is compiled.
+//! The ways in which an engine archive reaches a user's cache. The tests pack small text files, so nothing is compiled.
 
 use std::{
     fs,
