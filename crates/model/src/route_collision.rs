@@ -11,6 +11,9 @@
 
 use crate::frozen::RouteKeyV1;
 
+/// Marks the last revision of a renamed app, which frees its routes for the new app.
+pub const HANDOVER_ANNOTATION: &str = "shoal.dev/route-handover";
+
 /// Whether two routes collide. The replicated state depends on the result; see docs/contributing/apply.md before changing it.
 pub fn collide(left: &RouteKeyV1, right: &RouteKeyV1) -> bool {
     left.host == right.host

@@ -13,7 +13,7 @@ use model::{
 };
 use tokio::time::Instant;
 
-use super::{cluster::resources, data::announce, list_query::ListQuery, listing, route_handover};
+use super::{cluster::resources, data::announce, list_query::ListQuery, listing};
 use crate::{
     failure::{Exit, Failure, Outcome},
     input::{
@@ -69,9 +69,6 @@ enum MustExist {
 pub async fn run(args: DeleteArgs, session: &Session) -> Outcome {
     let required = if args.kind.is_some() { MustExist::All } else { MustExist::Any };
     let targets = delete_targets(&args, session)?;
-    let apps: Vec<&AppId> =
-        targets.iter().filter_map(|target| if let DeleteTarget::App(app) = target { Some(app) } else { None }).collect();
-    route_handover::check_deletion(&apps, session).await?;
     delete(targets, required, args, session).await
 }
 

@@ -3,31 +3,19 @@
 //! The apply includes a last revision of the old app without routes. For the server this is an ordinary route move: both
 //! apps switch in one step, or the old revision keeps serving.
 
-use std::collections::BTreeSet;
-
-use api::v1::{AppView, RolloutPhase};
+use api::v1::AppView;
 use model::{
     Code,
     app::{App, AppSpec},
     frozen::RouteKeyV1,
-    id::AppId,
     problem::Problem,
     rollout::RolloutSpec,
-    route_collision::collide,
+    route_collision::{HANDOVER_ANNOTATION, collide},
     scale::Scale,
 };
 use serde::Deserialize as _;
 
-use crate::{
-    failure::{Exit, Failure},
-    input::documents::Documents,
-    output::plan_text,
-    session::Session,
-    terminal::Terminal,
-};
-
-/// Marks the last revision, so that a later apply can resume a handover that failed or was interrupted.
-const ANNOTATION: &str = "shoal.dev/route-handover";
+use crate::{input::documents::Documents, output::plan_text, terminal::Terminal};
 
 /// The last revision of `old`, or `None` if `documents` need none of its routes.
 pub(super) fn last_revision(old: &AppView, documents: &Documents) -> Option<App> {
@@ -37,7 +25,7 @@ pub(super) fn last_revision(old: &AppView, documents: &Documents) -> Option<App>
     if old.status.deleting || !is_needed {
         return None;
     }
-    app.metadata.annotations.insert(ANNOTATION.to_owned(), "true".to_owned());
+    app.metadata.annotations.insert(HANDOVER_ANNOTATION.to_owned(), "true".to_owned());
     app.spec.rollout = RolloutSpec::default();
     for component in app.spec.components.values_mut() {
         // All routes go: an open route that stayed could receive the requests of a removed route with `auth`.
@@ -49,7 +37,7 @@ pub(super) fn last_revision(old: &AppView, documents: &Documents) -> Option<App>
 
 /// Whether `app` still serves the routes that it is handing over.
 pub(super) fn is_pending(app: &AppView) -> bool {
-    app.metadata.annotations.contains_key(ANNOTATION) && app.status.serving.is_some_and(|serving| serving != app.status.wanted)
+    app.metadata.annotations.contains_key(HANDOVER_ANNOTATION) && app.status.serving.is_some_and(|serving| serving != app.status.wanted)
 }
 
 /// The server compares a revision only with earlier revisions of the same app, so it misses what changes along with the name.
@@ -62,25 +50,6 @@ pub(super) fn warn_of_removed_auth(old: &AppView, documents: &Documents, termina
             terminal.eprint(plan_text::warning(&new.id(), &problem, terminal.err_color));
         }
     }
-}
-
-/// Refuses to delete an app that a handover may be waiting for: the old app would switch to its revision without routes.
-pub(super) async fn check_deletion(deleted: &[&AppId], session: &Session) -> Result<(), Failure> {
-    for namespace in deleted.iter().map(|app| &app.namespace).collect::<BTreeSet<_>>() {
-        // Without a server the deletion itself fails, after the confirmation.
-        let Ok(client) = session.client().await else { break };
-        let Ok(apps) = client.apps(Some(namespace)).await else { break };
-        let switching = apps.items.iter().filter(|app| {
-            !app.status.deleting && app.status.rollout.phase == RolloutPhase::Progressing && app.status.serving != Some(app.status.wanted)
-        });
-        let (leaving, staying): (Vec<&AppView>, Vec<&AppView>) = switching.partition(|app| deleted.contains(&&app.id()));
-        let new = leaving.into_iter().filter_map(wanted_revision).find(|app| app.routes().next().is_some());
-        if let (Some(new), Some(old)) = (new, staying.into_iter().find(|app| is_pending(app))) {
-            let message = format!("nothing was deleted: {} is handing over its routes, and may lose them without {}", old.id(), new.id());
-            return Err(Failure::new(Exit::Error, message, "to cancel the rename, apply the earlier manifests with --prune"));
-        }
-    }
-    Ok(())
 }
 
 pub(super) fn wanted_revision(app: &AppView) -> Option<App> {

@@ -1,5 +1,7 @@
 //! Atomic change requests: a dry run on the state produces the commands to write, or all problems.
 
+mod route_handover;
+
 use std::collections::BTreeSet;
 
 use api::v1::ErrorDetail;
@@ -186,7 +188,11 @@ pub fn prepare(state: &State, request: &ChangeRequest) -> Result<Proposal, Vec<(
     }
     if problems.is_empty() {
         let changes = request.commands.iter().enumerate().map(|(number, user)| (request.document(number), &user.change));
-        problems.extend(storage_memory::problem(state, &trial.state, changes));
+        problems.extend(storage_memory::problem(state, &trial.state, changes.clone()));
+        problems.extend(changes.filter_map(|(document, change)| {
+            let is_in_request = |app: &_| request.commands.iter().any(|user| user.change.app() == Some(app));
+            Some((document, route_handover::problem(state, &trial.state, change.app()?, is_in_request)?))
+        }));
     }
     if !problems.is_empty() {
         return Err(problems);

@@ -186,6 +186,7 @@ async fn the_old_app_serves_until_a_failed_rename_is_reverted_or_fixed() {
     let load = Load::start(&node.http, "shop.localhost", 2);
     prune_to(&node, &shop("store", "placement: {nodeSelector: {disk: ssd}}"), "--detach").expect(0);
     assert!(node.run("delete app store --yes").expect(1).err.contains("to cancel the rename"));
+    assert!(node.apply(&shop("store", "env: {A: b}")).expect(1).err.contains("cannot be changed alone"));
     node.apply(&app("name: other", "")).expect(0);
     node.run("delete app other --yes").expect(0);
     assert_eq!(app_names(&node), "shop store");
