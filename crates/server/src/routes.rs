@@ -390,6 +390,7 @@ fn peer_endpoints() -> Vec<Endpoint> {
         Endpoint::new(Method::POST, STORAGE_CONSENSUS_PATH, "A message of the storage group", post(storage_protocol::consensus))
             .request(Content::Bytes),
         Endpoint::new(Method::POST, STORAGE_PROPOSE_PATH, "A forwarded batch of writes", post(storage_protocol::propose)),
+        Endpoint::new(Method::POST, crate::stores::forwarded_reads::PATH, "Forwarded reads", post(storage_protocol::read_as_leader)),
         Endpoint::new(Method::POST, STORAGE_PULL_PATH, "A forwarded pull of messages", post(storage_protocol::pull_as_leader)),
         Endpoint::new(Method::POST, STORAGE_WATCH_PATH, "A forwarded watch of idle consumers", post(storage_protocol::watch_as_leader)),
         Endpoint::new(Method::POST, STORAGE_REMOVE_PATH, "Remove a server from the storage group", post(storage_protocol::remove)),

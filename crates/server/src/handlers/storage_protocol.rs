@@ -61,6 +61,11 @@ pub(crate) async fn watch_messages(
     Ok(wire::encode(&context.stores.watch_messages(node, message(body).await?).await))
 }
 
+pub(crate) async fn read_as_leader(State(context): State<Arc<ServerContext>>, body: Body) -> Result<Bytes, ApiError> {
+    let (worker, batch) = message(body).await?;
+    Ok(wire::encode(&context.stores.read_as_leader(worker, &batch).await))
+}
+
 pub(crate) async fn watch_as_leader(State(context): State<Arc<ServerContext>>, body: Body) -> Result<Bytes, ApiError> {
     Ok(wire::encode(&context.stores.watch_as_leader(&message(body).await?).await))
 }

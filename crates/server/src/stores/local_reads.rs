@@ -30,8 +30,10 @@ pub(super) async fn confirm_copy(member: &StorageMember, consensus: &StorageCons
 impl StoreService {
     pub(crate) async fn read_local(&self, caller: StoreCaller, batch: &ReadBatch) -> ReadAnswer {
         let mut resources = self.resolve(caller, &batch.requests, Access::Read).await?;
-        let own = self.own_copy(batch, &mut resources);
-        self.answer_reads(batch, resources, async { if let Some(own) = own { Ok(own) } else { self.member.current().await } }).await
+        match self.own_copy(batch, &mut resources) {
+            Some(own) => self.answer_reads(batch, resources, std::future::ready(Ok(own))).await,
+            None => self.read(caller, batch).await,
+        }
     }
 
     /// The log, if it answers `batch` without asking the leader. Refuses those of `resources` for which it is too old.

@@ -10,6 +10,7 @@
 pub(crate) mod databases;
 pub(crate) mod dispatch;
 pub(crate) mod events;
+pub(crate) mod forwarded_reads;
 pub(crate) mod ledger;
 pub(crate) mod lifecycle;
 pub(crate) mod local_reads;

@@ -153,11 +153,6 @@ impl StoreService {
         wire::decode(&body.map_err(|error| StoreError::InDoubt(why(error.to_string())))?.to_bytes()).map_err(StoreError::InDoubt)?
     }
 
-    pub(crate) async fn read(&self, caller: StoreCaller, batch: &ReadBatch) -> ReadAnswer {
-        let resources = self.resolve(caller, &batch.requests, Access::Read).await?;
-        self.answer_reads(batch, resources, self.member.current()).await
-    }
-
     /// `log` is awaited only if the servers hold one of `resources`.
     pub(super) async fn answer_reads(
         &self,
