@@ -81,7 +81,7 @@ pub struct NodeHealth {
     /// The process that reports.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub process: Option<ProcessId>,
-    /// The mesh address of that process at its start, on a node without a control plane.
+    /// The mesh address of that process, on a node without a control plane.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
     /// The first process that ran with this data directory at that address.
@@ -99,6 +99,8 @@ pub struct StaleWorker {
     pub pid: u32,
     /// The number of the report.
     pub sequence: u64,
+    /// The generation of its assignment.
+    pub generation: u64,
 }
 
 /// Distinguishes the worker processes of one node, also on different machines. Ordered by their start times.

@@ -243,7 +243,7 @@ mod tests {
         let node = NodeId(1);
         for (is_stale, is_quiet, expected) in [(true, false, Some(FaultKind::Stale)), (true, true, None), (false, false, None)] {
             let mut faults = NodeFaults::default();
-            let stale = is_stale.then_some(StaleWorker { pid: 1, sequence: 1 });
+            let stale = is_stale.then_some(StaleWorker { pid: 1, sequence: 1, generation: 1 });
             faults.record(node, &NodeHealth { stale, ..NodeHealth::default() }, Timestamp(0));
             let live = NodeStates { silent: [node].into(), quiet: is_quiet.then_some(node).into_iter().collect(), ..NodeStates::default() };
             faults.check(&state, &live, |_| false, Timestamp(0));

@@ -8,7 +8,12 @@ use api::{
 };
 use axum::extract::State;
 use control::views::history::{Verdict, is_same_process, question_for_leader, verdict};
-use model::{Code, history::LogPosition, id::NodeId, problem::chain};
+use model::{
+    Code,
+    history::LogPosition,
+    id::{Index, NodeId},
+    problem::chain,
+};
 use tokio::time::timeout;
 
 use crate::{
@@ -32,10 +37,19 @@ pub(super) async fn check(context: &ServerContext, node: NodeId, held: Option<Lo
     to_result(node, judge(context, node, held).await)
 }
 
+/// As [`check`] for a stream of a worker of release 0.3, which holds the index `held`. Returns that index if its history is lost.
+pub(super) async fn check_older(context: &ServerContext, node: NodeId, held: Option<Index>) -> Result<Option<Index>, ApiError> {
+    match judge(context, node, held.map(|index| LogPosition { timeline: None, index })).await {
+        // The worker will accept whatever this server sends, like a new worker.
+        Verdict::Lost => check(context, node, None).await.map(|()| held),
+        verdict => to_result(node, verdict).map(|()| None),
+    }
+}
+
 /// As [`check`] for a report. Also refuses a worker that cannot discard a lost history, until it restarts.
 pub(super) async fn check_report(context: &ServerContext, worker: WorkerQuery, report: &Report, held: LogPosition) -> Result<(), ApiError> {
     let node = report.node;
-    let sender = StaleWorker { pid: report.pid, sequence: report.sequence };
+    let sender = StaleWorker { pid: report.pid, sequence: report.sequence, generation: report.generation.0 };
     let is_known_stale = context.live.stale_worker(node).is_some_and(|known| is_same_process(known, sender));
     let verdict = if is_known_stale { Verdict::Lost } else { judge(context, node, Some(held)).await };
     if verdict != Verdict::Refuse && context.state().node(node).is_some() {

@@ -21,6 +21,7 @@ pub(crate) mod peer;
 pub(crate) mod queues;
 pub(crate) mod rate;
 pub(crate) mod snapshot;
+mod stale_streams;
 pub(crate) mod storage_protocol;
 pub(crate) mod stores;
 pub(crate) mod tokens;

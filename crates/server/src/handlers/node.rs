@@ -29,7 +29,7 @@ use crate::{
     certificates, clock,
     context::ServerContext,
     extract::{Json, JsonResponse, Query},
-    handlers::{history, peer},
+    handlers::{history, peer, stale_streams::raise_indexes},
     limits::{LOAD_FIGURE_MAX, REPORTED_PLACEMENTS_MAX, TAKES_WORKERS_AFTER},
     liveness, quorum_contact,
     remote_workers::ClusterSize,
@@ -46,15 +46,22 @@ pub(crate) async fn assignments(
     Query(position): Query<AssignmentPosition>,
     Query(worker): Query<WorkerQuery>,
 ) -> Result<Response, ApiError> {
-    let resumed = position.since.map(|since| LogPosition { timeline: None, index: Index(since.0) });
+    let resumed = position.since.map(|since| Index(since.0));
     // First, because the node itself may have joined in a lost history.
-    history::check(&context, node, worker.position().or(resumed)).await?;
+    let floor = if worker.process.is_some() {
+        history::check(&context, node, worker.position().or(resumed.map(|index| LogPosition { timeline: None, index }))).await?;
+        None
+    } else {
+        // After a restart only its reports name its generation.
+        let reported = context.live.stale_worker(node).map(|stale| Index(stale.generation));
+        history::check_older(&context, node, resumed.or(reported)).await?
+    };
     check_stream(&context, node)?;
     let counted = (node != context.replica.node).then(|| context.remote_workers.count(node));
     // A worker of release 0.3 cannot say which history it has followed, so it gets the complete assignment.
     let position = AssignmentPosition { since: position.since.filter(|_| worker.process.is_some()), ..position };
     let response = context.assignments.stream(node, position, counted);
-    Ok(while_in_contact(context, node, response))
+    Ok(while_in_contact(context, node, raise_indexes(response, floor)))
 }
 
 pub(crate) async fn endpoints(
@@ -63,12 +70,15 @@ pub(crate) async fn endpoints(
     Query(EndpointsQuery { since }): Query<EndpointsQuery>,
 ) -> Result<Response, ApiError> {
     check_stream(&context, node)?;
-    if let Some(index) = since {
+    let mut floor = None;
+    if context.live.stale_worker(node).is_some() {
+        floor = history::check_older(&context, node, since).await?;
+    } else if let Some(index) = since {
         // The table can be ahead of the assignment. It needs no timeline, because a checksum covers resumed changes.
         history::check(&context, node, Some(LogPosition { timeline: None, index })).await?;
     }
-    let response = context.endpoints.stream(node, since);
-    Ok(while_in_contact(context, node, response))
+    let response = context.endpoints.stream(node, since.filter(|_| floor.is_none()));
+    Ok(while_in_contact(context, node, raise_indexes(response, floor)))
 }
 
 /// Answers a worker that looks for a server with fewer workers.
@@ -182,8 +192,7 @@ pub(crate) async fn report(
             history::check_report(&context, worker, &report, held).await?;
             context.report_fanout.send(&report);
         }
-        // The report of the local worker stays here, so that other servers treat the node as silent and no rollout waits for it. The worker
-        // may be ahead of this server, and needs the response to find the other servers.
+        // The local worker needs the response to find the other servers. Its report stays here, because its assignment may be outdated.
         Err(_) if node == context.replica.node => {}
         Err(refused) => return Err(refused),
     }

@@ -32,7 +32,7 @@ async fn older_worker_with_a_lost_history_is_refused_until_it_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_current_worker_resumes_its_stream() {
+async fn an_older_worker_gets_a_complete_assignment_that_it_accepts() {
     let directory = tempfile::tempdir().expect("a directory");
     let plane = ControlPlane::start(directory.path()).await;
     let worker = dial(plane.peer, directory.path(), Role::Worker);
@@ -46,5 +46,11 @@ async fn only_a_current_worker_resumes_its_stream() {
     let position = format!("since={0}&checked={0}", generation.0);
     assert_eq!(first_part(format!("{position}&process=1")).await.since, Some(generation));
     assert_eq!(first_part(position).await.since, None);
+    assert!(first_part("checked=0".to_owned()).await.generation.0 < 9_000);
+    let ahead = first_part("since=9000&checked=9000".to_owned()).await;
+    assert_eq!((ahead.generation.0, ahead.since), (9_000, None));
+    let report = json!({"node": FOUNDER, "pid": 7, "sequence": 1, "generation": 8_000, "placements": []});
+    assert_eq!(status_and_code(&worker, Method::POST, REPORT_PATH, report.to_string().into_bytes()).await.0, 410);
+    assert_eq!(first_part("checked=0".to_owned()).await.generation.0, 8_000, "restarted with the lost assignment");
     plane.stop().await;
 }
