@@ -386,11 +386,13 @@ impl<E: Engine> Worker<E> {
         let saved_generation = watch::Sender::new(Generation::default());
         let saved_secrets = watch::Sender::new(Arc::default());
         let reported = saved_generation.subscribe();
+        let (stall, stalled_since) = watch::channel(None);
         tasks.spawn(assignment::persistence::persist(
             self.directories.assignment(),
             saved_assignment.subscribe(),
             saved_generation,
             self.control_plane.pace(),
+            stall,
         ));
         let previous_secrets = start_secret_handoff(handoff, saved_secrets.subscribe(), tasks);
         let saved = assignment::persistence::load_or_log(&self.directories.assignment());
@@ -412,21 +414,19 @@ impl<E: Engine> Worker<E> {
             endpoints: endpoints.clone(),
             failed_writes: watch::Sender::default(),
         };
-        tasks.spawn(telemetry::node_health::follow(self.directories.logs(), agent.failed_writes.clone(), health.clone()));
+        let failed_writes = agent.failed_writes.clone();
+        tasks.spawn(telemetry::node_health::follow(self.directories.logs(), failed_writes, stalled_since, status.clone(), health.clone()));
         let (offer, offers) = mpsc::channel(4);
         tasks.spawn(agent.run((saved, previous_secrets), offers, CancellationToken::new()));
         let connect = watch::Sender::new(false);
         let connected = connect.subscribe();
         let control_plane = self.control_plane.clone();
         tasks.spawn(async move { control_plane.stream_assignments(offer, connect, held).await });
-        // The end of a task drains and ends the worker.
-        tasks.spawn(self.control_plane.history_lost().cancelled_owned());
-        tasks.spawn(self.control_plane.clone().move_when_asked());
-        tasks.spawn(self.control_plane.clone().stay_near());
         let control_plane = self.control_plane.clone();
         let reports = status.clone();
         let events = self.events.clone();
         let introduction = self.supervisor.introduction(self.settings.introduction.clone());
+        self.control_plane.spawn_upkeep(introduction.clone(), health.clone(), tasks);
         tasks.spawn(async move { control_plane.send_reports(reports, reported, &events, introduction).await });
 
         tasks.spawn(drain_on_stop(self.control_plane.clone(), self.supervisor.clone()));

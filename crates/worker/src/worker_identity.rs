@@ -14,6 +14,7 @@ use transport::{
 use crate::{
     control_plane::{
         connection::ControlPlaneTransport,
+        fallback::Fallback,
         servers::{ServerFiles, Servers},
         socket::ControlSocket,
     },
@@ -109,7 +110,7 @@ impl WorkerIdentity {
     /// The transport to the control plane: through `servers`, or to that of this node when there are none.
     pub fn control_plane_transport(&self, servers: &[String], directories: &Directories) -> ControlPlaneTransport {
         if servers.is_empty() {
-            return ControlPlaneTransport::Socket(ControlSocket::new(directories.control_socket()));
+            return ControlPlaneTransport::Socket(ControlSocket::new(directories.control_socket()), Fallback::default());
         }
         let identity = directories.identity();
         let notes = ServerFiles { members: identity.join(MEMBERS_FILE), servers: identity.join(SERVERS_FILE) };

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use api::node::{
@@ -16,7 +17,7 @@ use model::{
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::watch,
-    time::{Instant, timeout, timeout_at},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 
 use crate::{
@@ -26,6 +27,9 @@ use crate::{
     },
     backoff::Backoff,
 };
+
+/// How long reports wait for one write. Well below the 10 s after which a node is silent.
+const REPORT_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Reads the last assignment; none when the file is missing.
 pub fn load(path: &Path) -> Result<Option<AssignmentPart>, PersistError> {
@@ -146,12 +150,13 @@ fn assigned(app: &AppId, part: &AppAssignment) -> AssignedApp {
 }
 
 /// Writes every new assignment to disk and shows its generation in `kept`; ends with the sender. Reports wait for the
-/// disk, routing does not. A failed write only affects a restart, so `kept` advances in any case; the write is retried.
+/// disk, routing does not. A failed or stalled write only affects a restart, so `kept` advances in any case; the write is retried.
 pub async fn persist(
     path: PathBuf,
     mut states: watch::Receiver<Option<AssignmentState>>,
     kept: watch::Sender<Generation>,
     pace: watch::Receiver<Pace>,
+    stalled_since: watch::Sender<Option<Instant>>,
 ) {
     let mut journal = Journal::new(path);
     let mut saved_at = Instant::now();
@@ -176,7 +181,12 @@ pub async fn persist(
         let generation = newest.generation();
         let mode = WriteMode::of(newest.cluster());
         let save = move || (journal.save(newest, mode).map_err(|error| chain(&error)), journal);
-        let Ok((saved, returned)) = tokio::task::spawn_blocking(save).await else { return };
+        let written = tokio::select! {
+            written = tokio::task::spawn_blocking(save) => written,
+            () = bypass_stall(states.clone(), &kept, &stalled_since) => return,
+        };
+        stalled_since.send_replace(None);
+        let Ok((saved, returned)) = written else { return };
         journal = returned;
         match saved {
             Ok(()) => {
@@ -190,14 +200,29 @@ pub async fn persist(
             }
             Err(error) => tracing::debug!(error, "cannot save the assignment for a restart yet"),
         }
-        kept.send_replace(generation);
+        kept.send_modify(|kept| *kept = generation.max(*kept));
         saved_at = Instant::now();
+    }
+}
+
+/// Releases the reports once a write takes too long: a silent node would lose instances that still serve. Ends with the sender of `states`.
+async fn bypass_stall(
+    mut states: watch::Receiver<Option<AssignmentState>>,
+    kept: &watch::Sender<Generation>,
+    stalled_since: &watch::Sender<Option<Instant>>,
+) {
+    let began = Instant::now();
+    sleep(REPORT_WAIT_MAX).await;
+    stalled_since.send_replace(Some(began));
+    states.mark_changed();
+    while states.changed().await.is_ok() {
+        kept.send_replace(states.borrow_and_update().as_ref().map(AssignmentState::generation).unwrap_or_default());
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, time::Duration};
+    use std::fs;
 
     use super::*;
     use crate::fixtures::{assignment, place, route};
@@ -266,7 +291,7 @@ mod tests {
             let path = directory.path().join("assignment.json");
             let (sender, states) = watch::channel(None);
             let (keeping, mut kept) = watch::channel(Generation::default());
-            let keeper = persist(path.clone(), states, keeping, watch::channel(Pace::Normal).1);
+            let keeper = persist(path.clone(), states, keeping, watch::channel(Pace::Normal).1, Default::default());
             let _keeper = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(keeper));
             let mut state = AssignmentState::default();
             for generation in [1, 2] {
@@ -293,7 +318,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (sender, states) = watch::channel(None);
         let (keeping, mut kept) = watch::channel(Generation::default());
-        let keeper = persist(directory.path().join("assignment.json"), states, keeping, watch::channel(Pace::Slow).1);
+        let keeper = persist(directory.path().join("assignment.json"), states, keeping, watch::channel(Pace::Slow).1, Default::default());
         let _keeper = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(keeper));
         let mut state = AssignmentState::default();
         for (generation, placement, expected) in [(3, 7, Duration::ZERO), (4, 7, Pace::Slow.save_delay()), (5, 8, Duration::ZERO)] {
@@ -311,8 +336,13 @@ mod tests {
         let path = directory.path().join("worker/assignment.json");
         let (sender, states) = watch::channel(None);
         let (keeping, mut kept) = watch::channel(Generation::default());
-        let _keeper =
-            tokio_util::task::AbortOnDropHandle::new(tokio::spawn(persist(path.clone(), states, keeping, watch::channel(Pace::Normal).1)));
+        let _keeper = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(persist(
+            path.clone(),
+            states,
+            keeping,
+            watch::channel(Pace::Normal).1,
+            Default::default(),
+        )));
         let mut state = AssignmentState::default();
         state.accept(assignment(3, vec![place("hello/web", 1, 7, Wanted::Run)]).into()).unwrap();
         sender.send_replace(Some(state));

@@ -12,7 +12,7 @@ use transport::Channel;
 
 use crate::{
     control_plane::{
-        fallback::StreamSource,
+        fallback::{Fallback, Source},
         servers::{Connection, Servers},
         socket::ControlSocket,
     },
@@ -23,7 +23,7 @@ use crate::{
 #[derive(Debug, Clone)]
 pub enum ControlPlaneTransport {
     /// This node has a control plane.
-    Socket(ControlSocket),
+    Socket(ControlSocket, Fallback),
     /// The control plane is on other nodes.
     Servers(Arc<Servers>),
 }
@@ -39,23 +39,33 @@ pub struct ControlPlaneResponse {
 /// The server and connection of a response.
 #[derive(Debug)]
 pub enum ServerHandle {
-    Local,
     Remote(Arc<Servers>, Arc<Connection>),
-    /// For a stream on a node with a control plane.
-    Stream(Arc<StreamSource>),
+    /// On a node with a control plane.
+    Local(Arc<Source>),
 }
 
 impl ControlPlaneTransport {
     pub async fn send(&self, request: Request<Full<Bytes>>) -> io::Result<ControlPlaneResponse> {
+        // Pulls wait at the server, and must not take the streams of reports and Store calls.
+        let is_pull = [PULL_PATH, WATCH_MESSAGES_PATH].contains(&request.uri().path());
+        let lost = || io::Error::new(io::ErrorKind::TimedOut, "the server answers no heartbeat");
         match self {
-            Self::Socket(socket) => Ok(ControlPlaneResponse { response: socket.send(request).await?, server: ServerHandle::Local }),
+            Self::Socket(socket, fallback) => {
+                let source = fallback.source();
+                let send = async {
+                    match &source.remote {
+                        Some(remote) => send_over(if is_pull { &remote.pull_channel } else { &remote.channel }, request).await,
+                        None => socket.send(request).await,
+                    }
+                };
+                let response = source.lost.run_until_cancelled(send).await.ok_or_else(lost)??;
+                Ok(ControlPlaneResponse { response, server: ServerHandle::Local(source) })
+            }
             Self::Servers(servers) => {
                 let connection = servers.connection()?;
-                // Pulls wait at the server, and must not take the streams of reports and Store calls.
-                let is_pull = [PULL_PATH, WATCH_MESSAGES_PATH].contains(&request.uri().path());
                 let channel = if is_pull { &connection.pull_channel } else { &connection.channel };
                 let answer = connection.lost.run_until_cancelled(send_over(channel, request)).await;
-                let answer = answer.unwrap_or_else(|| Err(io::Error::new(io::ErrorKind::TimedOut, "the server answers no heartbeat")));
+                let answer = answer.unwrap_or_else(|| Err(lost()));
                 // A server may be reachable but unable to answer; another one may be able.
                 if answer.as_ref().map_or(true, |response| response.status().is_server_error()) {
                     servers.try_next_server(&connection);
@@ -65,21 +75,10 @@ impl ControlPlaneTransport {
         }
     }
 
-    /// As [`Self::send`], for a stream. A node with a control plane opens it at `source`.
-    pub async fn open_stream(&self, source: Arc<StreamSource>, request: Request<Full<Bytes>>) -> io::Result<ControlPlaneResponse> {
-        let Self::Socket(socket) = self else { return self.send(request).await };
-        let response = match &source.fallback {
-            Some((_, channel)) => source.replaced.run_until_cancelled(send_over(channel, request)).await,
-            None => source.replaced.run_until_cancelled(socket.send(request)).await,
-        };
-        let response = response.ok_or_else(|| io::Error::other("the worker has moved to another server"))??;
-        Ok(ControlPlaneResponse { response, server: ServerHandle::Stream(source) })
-    }
-
     /// None on a node with a control plane.
     pub fn servers(&self) -> Option<&Servers> {
         match self {
-            Self::Socket(_) => None,
+            Self::Socket(..) => None,
             Self::Servers(servers) => Some(servers),
         }
     }
@@ -103,8 +102,7 @@ impl ServerHandle {
     pub async fn while_followed<T>(&self, read: impl Future<Output = T>) -> Option<T> {
         match self {
             Self::Remote(_, connection) => connection.replaced.run_until_cancelled(read).await,
-            Self::Stream(source) => source.replaced.run_until_cancelled(read).await,
-            Self::Local => Some(read.await),
+            Self::Local(source) => source.replaced.run_until_cancelled(read).await,
         }
     }
 }
@@ -112,7 +110,7 @@ impl ServerHandle {
 impl fmt::Display for ControlPlaneTransport {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Socket(socket) => write!(out, "{}", socket.path().display()),
+            Self::Socket(socket, _) => write!(out, "{}", socket.path().display()),
             Self::Servers(servers) => {
                 let all: Vec<String> = servers.listed().into_iter().map(|server| server.address).collect();
                 write!(out, "{}", all.join(", "))

@@ -17,7 +17,7 @@ use transport::{Channel, ChannelConfig};
 use crate::{
     control_plane::{
         ControlPlaneClient,
-        connection::send_over,
+        connection::{ControlPlaneTransport, send_over},
         servers::{Connection, Server},
     },
     limits::{SPARE_CONNECTION_IDLE_MAX, UNKNOWN_PATH_RETRY},
@@ -89,11 +89,12 @@ async fn send_to_own(control: &ControlPlaneClient, mut reports: watch::Receiver<
         };
         let begin = Instant::now();
         let attempt = timeout(pace.server_silence_max(), async {
-            match &connection {
-                Some(connection) => {
+            match (&connection, transport) {
+                (Some(connection), _) => {
                     Some(connection.replaced.run_until_cancelled(send_over(&connection.channel, report)).await?.ok()?.status())
                 }
-                None => Some(transport.send(report).await.ok()?.response.status()),
+                (None, ControlPlaneTransport::Socket(socket, _)) => Some(socket.send(report).await.ok()?.status()),
+                (None, ControlPlaneTransport::Servers(_)) => None,
             }
         });
         tokio::pin!(attempt);
@@ -107,7 +108,9 @@ async fn send_to_own(control: &ControlPlaneClient, mut reports: watch::Receiver<
         match status.ok().flatten() {
             Some(status) if status.is_success() => {
                 note(true);
-                control.fallback.end();
+                if let ControlPlaneTransport::Socket(_, fallback) = transport {
+                    fallback.end();
+                }
                 own.send_modify(|own| own.standing = Standing::after_acceptance(begin.elapsed(), pace));
             }
             Some(StatusCode::NOT_FOUND) => {
@@ -145,13 +148,13 @@ async fn send_to_others(control: &ControlPlaneClient, mut reports: watch::Receiv
         last_accepted = first_success(attempts, pace).await;
         let OwnServer { connection, standing } = own.borrow().clone();
         if let Some(server) = last_accepted.as_ref().filter(|_| standing.is_lost(Instant::now(), pace)) {
-            match (control.transport().servers(), connection) {
-                (None, _) => control.fallback.follow(server, control.dialer()),
-                (Some(servers), Some(old)) if servers.replace(&old, server.clone()) => {
+            match (control.transport(), connection) {
+                (ControlPlaneTransport::Socket(_, fallback), _) => fallback.follow(server, &control.dialer()),
+                (ControlPlaneTransport::Servers(servers), Some(old)) if servers.replace(&old, server.clone()) => {
                     tracing::warn!(from = old.server.address, to = server.address, "the server does not answer; moved to another one");
                     old.lost.cancel();
                 }
-                (Some(_), _) => {}
+                (ControlPlaneTransport::Servers(_), _) => {}
             }
         }
         // At the slow pace the next heartbeat may follow seconds after the own server is lost.

@@ -4,7 +4,7 @@
 pub(crate) mod address_record;
 pub(crate) mod certificate_renewal;
 pub(crate) mod connection;
-mod fallback;
+pub(crate) mod fallback;
 pub(crate) mod heartbeat;
 pub(crate) mod json_lines;
 mod reports;
@@ -24,10 +24,10 @@ use std::{
 
 use api::{
     limits::{ARTIFACT_BYTES_MAX, JSON_BYTES_MAX},
-    load::ProcessId,
+    load::{NodeHealth, ProcessId},
     node::{AssignmentPart, AssignmentParts, AssignmentPosition, HISTORY_LOST, RENEW_PATH, WorkerQuery},
     pace::Pace,
-    peer::{Certified, RenewRequest},
+    peer::{Certified, Introduction, RenewRequest},
     rate::{RATE_PATH, RateLevels, RateReport},
     v1::{ErrorBody, ErrorDetail},
 };
@@ -41,6 +41,7 @@ use sha2::Digest as _;
 use tokio::{
     io::AsyncWriteExt,
     sync::{mpsc, oneshot, watch},
+    task::JoinSet,
     time::timeout,
 };
 use tokio_util::sync::CancellationToken;
@@ -51,7 +52,7 @@ use crate::{
     backoff::Backoff,
     control_plane::{
         connection::{ControlPlaneResponse, ControlPlaneTransport, ServerHandle},
-        fallback::Fallback,
+        fallback::Peers,
         json_lines::JsonLines,
         server_move::{follow_nearest, move_below},
         servers::Server,
@@ -86,6 +87,9 @@ impl ControlPlaneError {
         matches!(self, Self::Refused { status: StatusCode::NOT_FOUND, .. })
     }
 }
+
+/// The file in which the worker of a server keeps the other servers.
+const PEERS_FILE: &str = "peers.json";
 
 /// The name of the assignment stream in errors.
 const STREAM: &str = "the assignment stream";
@@ -122,12 +126,11 @@ pub struct ControlPlaneClient {
     drain_state: watch::Sender<DrainState>,
     endpoints: watch::Receiver<Endpoints>,
     /// On a node with a control plane: the other servers, from the answer to the last report.
-    peers: watch::Sender<Vec<Server>>,
-    fallback: Fallback,
+    peers: Peers,
     /// The last request to move: the number of workers that the next server must be below.
     moves: watch::Sender<Option<u32>>,
     history_lost: CancellationToken,
-    process: ProcessId,
+    process: watch::Sender<ProcessId>,
     /// The servers refuse its reports, because another machine has the identity of this node.
     is_duplicate: watch::Sender<bool>,
     refusal: watch::Sender<Option<ErrorDetail>>,
@@ -155,6 +158,7 @@ impl ControlPlaneClient {
     /// Uses the control plane behind `transport`, and updates the trusted authorities in `identity`. `endpoints` shows
     /// whether it has an endpoint table.
     pub fn new(transport: ControlPlaneTransport, identity: WorkerIdentity, endpoints: watch::Receiver<Endpoints>) -> Self {
+        let peers = Peers::read(identity.directories.identity().join(PEERS_FILE), identity.identity());
         Self {
             transport,
             identity,
@@ -164,11 +168,10 @@ impl ControlPlaneClient {
             pace: watch::Sender::default(),
             drain_state: watch::Sender::default(),
             endpoints,
-            peers: watch::Sender::default(),
-            fallback: Fallback::default(),
+            peers,
             moves: watch::Sender::default(),
             history_lost: CancellationToken::new(),
-            process: ProcessId::new(crate::clock::now(), u16::from_le_bytes(transport::random())),
+            process: watch::Sender::new(address_record::new_process()),
             is_duplicate: watch::Sender::default(),
             refusal: watch::Sender::default(),
         }
@@ -184,7 +187,22 @@ impl ControlPlaneClient {
     }
 
     pub fn process(&self) -> ProcessId {
-        self.process
+        *self.process.borrow()
+    }
+
+    /// Starts the tasks that follow the servers, the history of the cluster and the address of this node.
+    pub fn spawn_upkeep(
+        &self,
+        introduction: watch::Receiver<Option<Introduction>>,
+        health: watch::Sender<NodeHealth>,
+        tasks: &mut JoinSet<()>,
+    ) {
+        // The end of a task drains and ends the worker.
+        tasks.spawn(self.history_lost().cancelled_owned());
+        tasks.spawn(self.clone().move_when_asked());
+        tasks.spawn(self.clone().stay_near());
+        tasks.spawn(self.peers.save_changes());
+        tasks.spawn(address_record::follow(self.identity.directories.worker(), introduction, self.process.clone(), health));
     }
 
     pub fn is_duplicate(&self) -> watch::Receiver<bool> {
@@ -203,7 +221,7 @@ impl ControlPlaneClient {
 
     /// The servers that this worker does not follow, in its order.
     pub fn other_servers(&self) -> Vec<Server> {
-        let Some(servers) = self.transport.servers() else { return self.peers.borrow().clone() };
+        let Some(servers) = self.transport.servers() else { return self.peers.listed() };
         let current = servers.connection().ok();
         let is_other = |server: &Server| current.as_ref().is_none_or(|current| current.server.address != server.address);
         servers.listed().into_iter().filter(is_other).collect()
@@ -294,7 +312,7 @@ impl ControlPlaneClient {
         position: &mut AssignmentPosition,
         backoff: &mut Backoff,
     ) -> Result<StreamEnd, ControlPlaneError> {
-        let path = WorkerQuery::new(self.process, held.resuming_at(position)).append_to(&position.path());
+        let path = WorkerQuery::new(self.process(), held.resuming_at(position)).append_to(&position.path());
         let (lines, server) = self.open_stream(STREAM, &path).await?;
         connected.send_replace(true);
         self.refusal.send_replace(None);
@@ -310,9 +328,7 @@ impl ControlPlaneClient {
 
     /// Opens a stream of JSON lines, named `what` in errors; also returns the server that sends it.
     pub async fn open_stream(&self, what: &str, path: &str) -> Result<(JsonLines<Incoming>, ServerHandle), ControlPlaneError> {
-        let answer = self
-            .request_with(Method::GET, path, Bytes::new(), |request| self.transport.open_stream(self.fallback.source(), request))
-            .await?;
+        let answer = self.request(Method::GET, path, Bytes::new()).await?;
         if answer.response.status() == HISTORY_LOST && !self.history_lost.is_cancelled() {
             tracing::warn!("the cluster has returned to an older state; the worker restarts with a new assignment");
             self.history_lost.cancel();
@@ -382,16 +398,6 @@ impl ControlPlaneClient {
     }
 
     async fn request(&self, method: Method, path: &str, body: Bytes) -> Result<ControlPlaneResponse, ControlPlaneError> {
-        self.request_with(method, path, body, |request| self.transport.send(request)).await
-    }
-
-    async fn request_with<F: Future<Output = io::Result<ControlPlaneResponse>>>(
-        &self,
-        method: Method,
-        path: &str,
-        body: Bytes,
-        send: impl FnOnce(Request<Full<Bytes>>) -> F,
-    ) -> Result<ControlPlaneResponse, ControlPlaneError> {
         let unreachable = |source: io::Error| ControlPlaneError::Unreachable { at: self.transport.to_string(), source };
         let request = Request::builder()
             .method(method)
@@ -400,7 +406,7 @@ impl ControlPlaneClient {
             .header(http::header::CONTENT_TYPE, "application/json")
             .body(Full::new(body))
             .map_err(|error| unreachable(io::Error::other(error)))?;
-        let answer = timeout(CONTROL_WAIT_MAX, send(request)).await;
+        let answer = timeout(CONTROL_WAIT_MAX, self.transport.send(request)).await;
         answer.map_err(|_| unreachable(io::ErrorKind::TimedOut.into()))?.map_err(unreachable)
     }
 }

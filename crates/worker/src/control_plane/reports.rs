@@ -59,7 +59,7 @@ impl ControlPlaneClient {
             });
             let own = current.assignment.own_generation();
             let placements = u32::try_from(current.assignment.placements().size()).unwrap_or(u32::MAX);
-            let query = WorkerQuery::new(self.process, Some(current.assignment.position()));
+            let query = WorkerQuery::new(self.process(), Some(current.assignment.position()));
             drop(current);
             match report {
                 None => due = Instant::now() + pace.report_every(),
@@ -134,7 +134,7 @@ impl ControlPlaneClient {
 
     fn update_servers(&self, answer: &ReportAnswer) {
         let Some(servers) = self.transport.servers() else {
-            self.peers.send_replace(other_servers(answer, self.identity.identity()));
+            self.peers.update(other_servers(answer, self.identity.identity()));
             return;
         };
         // An endpoint table has the keys of all nodes.

@@ -1,6 +1,6 @@
 //! What this worker reports about its disk and about the workers before it.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use api::load::NodeHealth;
 use model::id::PlacementId;
@@ -10,9 +10,16 @@ use tokio::{
 };
 
 use crate::{
+    assignment::{
+        next_step::PlacementState,
+        state::{AgentStatus, AssignmentState},
+    },
     limits::{CRASH_LOOP_ENDS_AFTER, DISK_FAULT_AGE_MAX, DISK_FREE_BYTES_MIN, DISK_FREED_BYTES, DISK_READING_EVERY},
     programs::prepare::Job,
 };
+
+/// A write that takes this long is a fault. A disk that is merely busy needs a few seconds at most.
+const STALL_MAX: Duration = Duration::from_secs(10);
 
 /// The jobs whose last attempt could not write. One that nothing waits for stays, or its instances would be moved back.
 #[derive(Debug, Default)]
@@ -55,14 +62,31 @@ pub fn of_disk(directory: &std::path::Path) -> NodeHealth {
     health
 }
 
+/// A write that does not end counts as failed. It blocks the instances whose code is not on disk yet.
+fn add_stall(stalled_for: Duration, assignment: &AssignmentState, health: &mut NodeHealth) {
+    use PlacementState::{Absent, Compiling, Fetched, Fetching};
+    if stalled_for >= STALL_MAX {
+        health.disk_fault = Some("it cannot write to its disk (E0406): a write does not end".to_owned());
+        let waiting = assignment.placements().iter().filter(|(_, local)| matches!(local.state, Absent | Fetching | Fetched | Compiling));
+        health.blocked.extend(waiting.map(|(id, _)| *id));
+    }
+}
+
 /// Runs until the worker ends.
-pub async fn follow(directory: PathBuf, failed: watch::Sender<FailedWrites>, health: watch::Sender<NodeHealth>) {
+pub async fn follow(
+    directory: PathBuf,
+    failed: watch::Sender<FailedWrites>,
+    stalled_since: watch::Receiver<Option<Instant>>,
+    status: watch::Receiver<AgentStatus>,
+    health: watch::Sender<NodeHealth>,
+) {
     let started_at = Instant::now();
     loop {
         let directory = directory.clone();
         let free = tokio::task::spawn_blocking(move || procfs::free_disk_bytes(&directory)).await.ok().flatten();
         health.send_modify(|health| {
             failed.send_modify(|failed| failed.update(free, Instant::now(), health));
+            add_stall(stalled_since.borrow().map_or(Duration::ZERO, |since| since.elapsed()), &status.borrow().assignment, health);
             health.crash_loop.take_if(|_| started_at.elapsed() >= CRASH_LOOP_ENDS_AFTER);
         });
         sleep(DISK_READING_EVERY).await;
@@ -71,9 +95,19 @@ pub async fn follow(directory: PathBuf, failed: watch::Sender<FailedWrites>, hea
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
+
+    #[test]
+    fn a_stalled_disk_is_a_fault_and_a_slow_disk_is_not() {
+        use crate::fixtures::{assignment, place};
+        let mut state = AssignmentState::default();
+        state.accept(assignment(1, vec![place("hello/web", 1, 7, api::node::Wanted::Run)]).into()).unwrap();
+        for (seconds, expected) in [(9, (false, 0)), (10, (true, 1))] {
+            let mut health = NodeHealth::default();
+            add_stall(Duration::from_secs(seconds), &state, &mut health);
+            assert_eq!((health.disk_fault.is_some(), health.blocked.len()), expected);
+        }
+    }
 
     #[test]
     fn a_failed_write_counts_until_there_is_more_room_or_it_is_old() {

@@ -28,9 +28,10 @@ impl Node {
         identify(directory);
         let identity = crate::worker_identity::WorkerIdentity::read(&directories).unwrap();
         let control_of_worker = crate::control_plane::ControlPlaneClient::new(
-            crate::control_plane::connection::ControlPlaneTransport::Socket(crate::control_plane::socket::ControlSocket::new(
-                directories.control_socket(),
-            )),
+            crate::control_plane::connection::ControlPlaneTransport::Socket(
+                crate::control_plane::socket::ControlSocket::new(directories.control_socket()),
+                Default::default(),
+            ),
             identity,
             watch::channel(Endpoints::default()).1,
         );

@@ -16,19 +16,23 @@ use rustix::process::{Signal, kill_process};
 
 use crate::history::{AUTH, deploy, until_status};
 
-const FALLBACK: &str = "taking routes from another server";
+const FALLBACK: &str = "following another server";
 const RETURNED: &str = "following the local control plane again";
 
 const CONFIG: &str = "{apiVersion: shoal.dev/v1, kind: Config, metadata: {name: c}, spec: {data: {a: b}}}";
 
-/// A fault in every fsync of a control plane, until it is dropped.
+/// A fault in every fsync of a process, until it is dropped.
 struct FsyncFault(Child);
 
 impl FsyncFault {
     /// `fault` is an argument of `strace --inject`. `None` if the test is skipped.
     async fn inject(node: &Node, fault: &str) -> Option<Self> {
-        let pid = node.child("control-plane").expect("the control plane runs").as_raw_nonzero().to_string();
-        let log = node.write("strace.log", "");
+        Self::inject_into(node, "control-plane", fault).await
+    }
+
+    async fn inject_into(node: &Node, role: &str, fault: &str) -> Option<Self> {
+        let pid = node.child(role).expect("the process runs").as_raw_nonzero().to_string();
+        let log = node.write(&format!("strace-{role}.log"), "");
         let mut command = Command::new("strace");
         command.args(["-f", "-p", &pid, "--trace=fsync,fdatasync", &format!("--inject=fsync,fdatasync:{fault}")]);
         let Ok(mut tracer) = command.stderr(fs::File::create(&log).expect("a file")).spawn().map(Self) else {
@@ -167,6 +171,30 @@ async fn gateway_of_a_server_with_hanging_fsync_gets_new_auth_also_after_a_resta
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_instance_that_is_pinned_to_a_server_with_hanging_fsync_keeps_its_store() {
+    let cluster = Cluster::start(3, 0).await;
+    let leader = cluster.leader().await;
+    let healthy = &cluster.nodes[leader];
+    let stalled = &cluster.nodes[(leader + 1) % 3];
+    let pinned = format!("{{replicas: 1}}, placement: {{nodeSelector: {{node: {}}}}}", name(stalled));
+    healthy.apply(&store::notes().replace("{perNode: true}", &pinned)).expect(0);
+    store::until_voters(&cluster, 3).await;
+    let round_trip = async |value: &str| {
+        until_succeeds("a write", || healthy.run(&format!("store set data/notes a {value}"))).await;
+        let read = || async { store::request(&healthy.http, "GET", "/a", &[], "").await.ok().filter(|answer| answer.status == 200) };
+        assert_eq!(eventually("a read", read).await.body, value);
+    };
+    round_trip("healthy").await;
+    let Some(_logs) = FsyncFault::inject(stalled, "delay_enter=600s").await else { return };
+    let Some(_assignment) = FsyncFault::inject_into(stalled, "worker", "delay_enter=600s").await else { return };
+    round_trip("forwarded").await;
+    // This rollout needs new code on every node.
+    deploy(healthy, "shop", "");
+    healthy.until_says("get nodes", "disk-full").await;
+    round_trip("moved").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn gateway_of_a_server_follows_another_server_only_while_its_control_plane_hangs() {
     let cluster = Cluster::start(3, 0).await;
     let leader = cluster.leader().await;
@@ -174,7 +202,10 @@ async fn gateway_of_a_server_follows_another_server_only_while_its_control_plane
     let hanging = &cluster.nodes[(leader + 1) % 3];
     deploy(healthy, "shop", "");
     let process = hanging.child("control-plane").expect("the control plane runs");
+    let peers = hanging.data().join("worker/identity/peers.json");
+    eventually("the saved servers", || async { peers.exists().then_some(()) }).await;
     kill_process(process, Signal::STOP).expect("the process exists");
+    kill(hanging.child("worker").expect("the worker runs"));
     healthy.run("delete app shop --yes --detach").expect(0);
     until_status(hanging, "shop", 404).await;
     assert!(hanging.log().contains(FALLBACK));

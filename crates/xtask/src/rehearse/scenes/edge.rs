@@ -132,21 +132,19 @@ pub fn stalled_disk(stage: &mut Stage) -> Result<()> {
     stage.hand_leadership_to(0)?;
     let admin = &stage.servers[0].shell;
     let stalled = &stage.servers[2];
-    // Instances on that machine could not read their Stores until it is silent. Its gateway keeps its share of the traffic.
-    admin.run(&format!("node drain {}", stalled.name))?;
-    let revoked = with_stalled_disk(stalled, || {
+    let fallbacks = || stalled.log().map(|log| log.matches("following another server").count());
+    let before = fallbacks()?;
+    with_stalled_disk(stalled, || {
         until(PATIENCE, || {
             // Only a write reveals the stall.
             admin.pipe(&stage.unique("value"), "secret set disk-probe value")?;
-            ensure!(admin.list("get nodes")?.iter().any(|node| node["state"] == "silent"), "no machine is silent; can strace attach?");
+            ensure!(fallbacks()? > before, "the worker has not left its control plane; can strace attach?");
             Ok(())
         })?;
         admin.pipe(second, "secret set suppliers bob")?;
         until(PATIENCE, || expect_status(stage, HOST, &[("X-Api-Key", first)], 401))?;
         until(PATIENCE, || expect_status(stage, HOST, &[("X-Api-Key", second)], 200))
-    });
-    admin.run(&format!("node uncordon {}", stalled.name))?;
-    revoked?;
+    })?;
     stage.wait_until_healthy()?;
     delete(stage, "suppliers")
 }
