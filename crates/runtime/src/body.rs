@@ -13,12 +13,20 @@ use http_body::{Body, Frame, SizeHint};
 use tokio::runtime::Handle;
 use wasmtime_wasi_http::WasiBody;
 
-use crate::{error::SandboxError, guest_task::GuestTask, logs::SandboxLog, program::Program, reuse::shared_sandbox::ResponseWaiter};
+use crate::{
+    error::SandboxError,
+    guest_task::GuestTask,
+    logs::SandboxLog,
+    program::Program,
+    reuse::{
+        abandoned::{Continuation, Unread},
+        shared_sandbox::ResponseWaiter,
+    },
+};
 
-/// A response body. Polling it runs the guest; dropping it early ends the guest. A guest that still works after the end
-/// of its response continues in its own task, for a limited time and together with a limited number of others.
+/// A response body. Polling it runs the guest; dropping it early abandons the request. A guest that still works after the
+/// end of its response continues in its own task, for a limited time and together with a limited number of others.
 pub struct SandboxBody {
-    /// Dropped before the body, or a guest in the background pool could see its reader leave, return, and be kept.
     guest: Option<GuestTask>,
     body: WasiBody,
     /// Set when the sandbox is shared.
@@ -52,11 +60,13 @@ pub(crate) struct ResponseContext {
     pub(crate) program: Arc<Program>,
     request_id: Arc<str>,
     has_body: bool,
+    /// Set when the request may finish without its client.
+    pub(crate) continuation: Option<Box<Continuation>>,
 }
 
 impl ResponseContext {
     pub(crate) fn new(method: &Method, program: Arc<Program>, request_id: Arc<str>) -> Self {
-        Self { program, request_id, has_body: method != Method::HEAD }
+        Self { program, request_id, has_body: method != Method::HEAD, continuation: None }
     }
 
     /// The log of this request; the sandbox may serve another one by now. Created on demand, because most bodies log
@@ -73,6 +83,15 @@ impl ResponseContext {
         error
     }
 
+    /// Ends the guest of a request whose client has left, unless its sandbox is worth keeping.
+    pub(crate) fn abandon(&mut self, guest: GuestTask, unread: Unread) {
+        match self.continuation.take() {
+            Some(continuation) => continuation.spawn(&self.program, guest, unread, self.log()),
+            // Dropped before the response, or a guest in the background pool could see its reader leave, return, and be kept.
+            None => drop(guest),
+        }
+    }
+
     /// Runs the guest until it returns, with a time limit and a limit on the number of such guests per program.
     fn finish_in_background(&self, guest: GuestTask, body: WasiBody) {
         // Without a tokio runtime the process is shutting down.
@@ -82,13 +101,14 @@ impl ResponseContext {
         let program = Arc::clone(&self.program);
         let limit = self.program.shared.after_response;
         let displaced = program.lingering.add(guest.ordinal());
+        let lingering = program.metrics.begin_lingering();
         let rest = async move {
             match select(pin!(tokio::time::timeout(limit, finish(guest, body))), displaced).await {
                 Either::Left((Ok(()), _)) => {}
                 Either::Left((Err(_), _)) => program.report_overrun(limit, &log),
                 Either::Right(_) => program.report_displaced(&log),
             }
-            drop(permit);
+            drop((permit, lingering));
         };
         self.program.shared.tasks.spawn_on(rest, &executor);
     }
@@ -234,6 +254,7 @@ impl SandboxBody {
                 Poll::Ready(None)
             }
             Some(Err(error)) => {
+                self.response_context.continuation = None;
                 // The guest's failure is the cause of the broken body, and more specific.
                 self.remaining = RemainingBody::Unknown;
                 match self.poll_guest(context) {
@@ -302,9 +323,11 @@ impl Body for SandboxBody {
 
 impl Drop for SandboxBody {
     fn drop(&mut self) {
-        if let (RemainingBody::Complete, Some(guest)) = (&self.remaining, self.guest.take()) {
-            let body = std::mem::take(&mut self.body);
-            self.response_context.finish_in_background(guest, body);
+        let Some(guest) = self.guest.take() else { return };
+        let body = std::mem::take(&mut self.body);
+        match self.remaining {
+            RemainingBody::Complete => self.response_context.finish_in_background(guest, body),
+            RemainingBody::Unknown | RemainingBody::Bytes(_) => self.response_context.abandon(guest, Unread::Body(body)),
         }
     }
 }

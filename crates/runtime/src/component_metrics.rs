@@ -24,12 +24,20 @@ pub struct ComponentMetrics {
     pub(crate) egress_calls: AtomicU64,
     pub(crate) egress_denials: AtomicU64,
     pub(crate) health_failures: AtomicU64,
+    pub(crate) start_waits: AtomicU64,
+    pub(crate) abandoned: AtomicU64,
+    pub(crate) abandoned_ended: AtomicU64,
+    pub(crate) preloads: AtomicU64,
+    pub(crate) preload_failures: AtomicU64,
+    pub(crate) image_bytes: AtomicU64,
     /// Moving average of the processor time of a request; see [`ComponentMetrics::record_request_cpu`].
     average_cpu_nanos: AtomicU64,
     /// Expected memory of the next sandbox; see [`ComponentMetrics::record_final_memory`].
     estimate_bytes: AtomicU64,
     /// Requests that wait for a sandbox or for memory.
     waiting: AtomicU32,
+    /// Unshared sandboxes that work without a client.
+    lingering: AtomicU32,
     pub(crate) account: Arc<Account>,
     /// The most of `memory_held_bytes` since it was last taken.
     held_peak_bytes: AtomicU64,
@@ -41,6 +49,15 @@ pub(crate) struct Waiting(Arc<ComponentMetrics>);
 impl Drop for Waiting {
     fn drop(&mut self) {
         self.0.waiting.fetch_sub(1, Relaxed);
+    }
+}
+
+/// Counts a sandbox as lingering until it is dropped.
+pub(crate) struct LingeringGauge(Arc<ComponentMetrics>);
+
+impl Drop for LingeringGauge {
+    fn drop(&mut self) {
+        self.0.lingering.fetch_sub(1, Relaxed);
     }
 }
 
@@ -90,6 +107,18 @@ pub struct ComponentMetricsSnapshot {
     pub egress_denials: u64,
     /// Failed health checks.
     pub health_failures: u64,
+    /// Starts of sandboxes that waited for a CPU.
+    pub start_waits: u64,
+    /// Requests that continued after their client left.
+    pub abandoned: u64,
+    /// Abandoned requests that did not finish, and whose sandbox was ended.
+    pub abandoned_ended: u64,
+    /// Images made by preloading.
+    pub preloads: u64,
+    /// Attempts to preload that made no image.
+    pub preload_failures: u64,
+    /// Current memory of its images in bytes.
+    pub image_bytes: u64,
 }
 
 impl ComponentMetrics {
@@ -110,6 +139,12 @@ impl ComponentMetrics {
             egress_calls: self.egress_calls.load(Relaxed),
             egress_denials: self.egress_denials.load(Relaxed),
             health_failures: self.health_failures.load(Relaxed),
+            start_waits: self.start_waits.load(Relaxed),
+            abandoned: self.abandoned.load(Relaxed),
+            abandoned_ended: self.abandoned_ended.load(Relaxed),
+            preloads: self.preloads.load(Relaxed),
+            preload_failures: self.preload_failures.load(Relaxed),
+            image_bytes: self.image_bytes.load(Relaxed),
         }
     }
 
@@ -149,6 +184,15 @@ impl ComponentMetrics {
 
     pub(crate) fn waiting(&self) -> u32 {
         self.waiting.load(Relaxed)
+    }
+
+    pub(crate) fn begin_lingering(self: &Arc<Self>) -> LingeringGauge {
+        self.lingering.fetch_add(1, Relaxed);
+        LingeringGauge(Arc::clone(self))
+    }
+
+    pub(crate) fn lingering(&self) -> u32 {
+        self.lingering.load(Relaxed)
     }
 
     pub(crate) fn record_peak_memory(&self, bytes: u64) {

@@ -387,3 +387,37 @@ pub(crate) const KEY_VALUE_READS_AT_ONCE: usize = 16;
 
 /// Numeric cursors that an open bucket remembers; a guest continues at the newest.
 pub(crate) const KEY_VALUE_CURSORS_MAX: usize = 4;
+
+/// CPU time up to which a starting sandbox delays other starts: twice the start of a large framework. A top level that
+/// needs more may never end.
+pub(crate) const START_CPU_NANOS_MAX: u64 = 3_000_000_000;
+
+/// Multiple of the fastest start of a program beyond which a new sandbox is taken to compute for its request.
+pub(crate) const START_CPU_VARIATION: u64 = 3;
+
+/// A start is delayed by this fraction of its own CPU time for a guest that may be about to finish.
+pub(crate) const START_DELAY_DIVISOR: u64 = 4;
+
+/// The longest wait of such a guest: enough to open a connection nearby, or to send a response on a busy node.
+pub(crate) const START_GRACE_MAX: Duration = Duration::from_millis(50);
+
+/// The longest time that one guest delays starts, however little CPU time it gets: a third of the default timeout.
+pub(crate) const CPU_CLAIM_MAX: Duration = Duration::from_secs(10);
+
+/// How often the first waiter checks whether it may start a sandbox. Short compared to the starts that are limited.
+pub(crate) const START_RETRY_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Time in which a request may finish after its client has left: enough for a start, and for a slow query.
+pub(crate) const ABANDONED_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// Discarded bytes of such a request. Producing more costs as much as a new sandbox.
+pub(crate) const ABANDONED_BYTES_MAX: usize = 16 << 20;
+
+/// The longest time for which it keeps a sandbox from other requests: about the start of a large framework.
+pub(crate) const ABANDONED_BLOCKING_MAX: Duration = Duration::from_secs(1);
+
+/// How often such a request checks whether it blocks others. Most requests finish sooner.
+pub(crate) const ABANDONED_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// CPU time between two checks below which it only waits. A guest that computes gets more, even on a full node.
+pub(crate) const ABANDONED_IDLE_CPU: Duration = Duration::from_millis(2);

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 
 use crate::limits;
 
-/// The lingering sandboxes of one program, oldest first.
+/// The lingering sandboxes of one program, in the order in which they end.
 #[derive(Default)]
 pub(crate) struct LingeringSandboxes(Mutex<VecDeque<Lingering>>);
 
@@ -36,10 +36,19 @@ pub(crate) struct PlaceWanted {
 
 impl LingeringSandboxes {
     pub(crate) fn add(&self, ordinal: u32) -> Displaced {
+        self.insert(ordinal, VecDeque::push_back)
+    }
+
+    /// Adds the sandbox of an abandoned request. It ends before those whose client has got a response.
+    pub(crate) fn add_first(&self, ordinal: u32) -> Displaced {
+        self.insert(ordinal, VecDeque::push_front)
+    }
+
+    fn insert(&self, ordinal: u32, push: fn(&mut VecDeque<Lingering>, Lingering)) -> Displaced {
         let (displace, displaced) = oneshot::channel();
         let mut all = self.all();
         all.retain(|other| !other.displace.is_closed());
-        all.push_back(Lingering { ordinal, displace });
+        push(&mut all, Lingering { ordinal, displace });
         displaced
     }
 
@@ -50,21 +59,21 @@ impl LingeringSandboxes {
         loop {
             match tokio::time::timeout(pause, &mut wait).await {
                 Ok(outcome) => return outcome,
-                Err(_) if is_waiting() => self.displace_oldest(wanted.ordinal),
+                Err(_) if is_waiting() => self.displace_first(wanted.ordinal),
                 Err(_) => return wait.await,
             }
             pause = limits::DISPLACE_INTERVAL;
         }
     }
 
-    fn displace_oldest(&self, ordinal: u32) {
+    fn displace_first(&self, ordinal: u32) {
         let mut all = self.all();
-        let oldest = all.iter().position(|other| other.ordinal == ordinal && !other.displace.is_closed());
-        let oldest = oldest.and_then(|index| all.remove(index));
+        let first = all.iter().position(|other| other.ordinal == ordinal && !other.displace.is_closed());
+        let first = first.and_then(|index| all.remove(index));
         drop(all);
-        if let Some(oldest) = oldest {
+        if let Some(first) = first {
             // It may just have ended by itself.
-            let _ = oldest.displace.send(());
+            let _ = first.displace.send(());
         }
     }
 

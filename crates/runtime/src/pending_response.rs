@@ -14,9 +14,10 @@ use crate::{
     error::SandboxError,
     guest_task::GuestTask,
     handler::GuestResponse,
+    reuse::abandoned::Unread,
 };
 
-/// The guest and its response channel. Dropping it ends the guest.
+/// The guest and its response channel.
 pub(crate) struct PendingResponse {
     pub(crate) guest: GuestTask,
     pub(crate) answer: oneshot::Receiver<GuestResponse>,
@@ -43,14 +44,32 @@ struct DriveOutcome {
     ended: bool,
 }
 
+/// Abandons the request if it is dropped before the response starts.
+struct AbandonOnDrop(Option<PendingResponse>);
+
+impl Drop for AbandonOnDrop {
+    fn drop(&mut self) {
+        if let Some(PendingResponse { guest, answer, mut response_context, .. }) = self.0.take() {
+            response_context.abandon(guest, Unread::Head(answer));
+        }
+    }
+}
+
 impl PendingResponse {
-    /// Polls the guest until the response starts or the time limit passes.
-    pub(crate) async fn drive_to_response(self) -> Result<http::Response<SandboxBody>, SandboxError> {
-        let Self { mut guest, mut answer, limit, left, is_check, response_context } = self;
+    /// Polls the guest until the response starts or the time limit passes. Dropping the future abandons the request, even
+    /// before the first poll.
+    pub(crate) fn drive_to_response(self) -> impl Future<Output = Result<http::Response<SandboxBody>, SandboxError>> + Send {
+        AbandonOnDrop(Some(self)).drive()
+    }
+}
+
+impl AbandonOnDrop {
+    async fn drive(mut self) -> Result<http::Response<SandboxBody>, SandboxError> {
+        let PendingResponse { guest, answer, left, .. } = self.0.as_mut().expect("it is taken below");
         let begin = Instant::now();
         let mut timer = pin!(None);
         let driven = poll_fn(|context| {
-            if let Poll::Ready(driven) = poll_guest(&mut guest, &mut answer, context) {
+            if let Poll::Ready(driven) = poll_guest(guest, answer, context) {
                 return Poll::Ready(Some(driven));
             }
             // Created late, because most guests respond in their first turn.
@@ -59,7 +78,9 @@ impl PendingResponse {
             }
             timer.as_mut().as_pin_mut().map_or(Poll::Pending, |timer| timer.poll(context)).map(|()| None)
         });
-        match driven.await {
+        let driven = driven.await;
+        let PendingResponse { guest, answer: _answer, limit, is_check, response_context, .. } = self.0.take().expect("it is taken once");
+        match driven {
             Some(Ok(DriveOutcome { answer: Some(Ok(response)), ended })) => {
                 SandboxBody::from_response(response, (!ended).then_some(guest), response_context)
             }

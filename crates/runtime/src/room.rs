@@ -59,6 +59,15 @@ impl InstanceRoom {
         self.limits.requests_in(self.memory.reservations_max(self.metrics.estimate_bytes()))
     }
 
+    /// The reusable sandboxes that it has. Any lingering sandbox of the component may be among them, and is subtracted.
+    pub fn warm_sandboxes(&self) -> u32 {
+        // Only fresh sandboxes are unlimited.
+        if self.limits.sandboxes == u32::MAX {
+            return 0;
+        }
+        u32::try_from(self.memory.reservations()).unwrap_or(u32::MAX).saturating_sub(self.metrics.lingering())
+    }
+
     /// Wakes `waker` once, when memory is released. Replaces the waker of an earlier call.
     pub fn wake_on_growth(&self, waker: &Waker) {
         self.memory.wake_on_release(waker);

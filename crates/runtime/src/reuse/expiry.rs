@@ -31,7 +31,7 @@ fn evict_expired(program: &Weak<Program>) -> Option<Instant> {
     let program = program.upgrade()?;
     let now = Instant::now();
     let reuse = &program.reuse;
-    let due = || reuse.pools().into_iter().filter_map(|pool| pool.evict_expired(now, program.shared.reuse_idle_timeout)).min();
+    let due = || reuse.evict_expired(now, program.shared.reuse_idle_timeout);
     due().or_else(|| {
         reuse.is_expiry_running.store(false, SeqCst);
         // A sandbox that became idle in the meantime started no task.

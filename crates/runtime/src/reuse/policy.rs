@@ -66,6 +66,12 @@ impl ReusePolicy {
         InstanceLimits { memory_bytes: config.instance_memory_bytes, sandboxes, requests_per_sandbox, max_in_flight: config.max_in_flight }
     }
 
+    /// Whether a request may take an idle sandbox of another instance. A client cannot tell which of several serial
+    /// sandboxes it gets, whereas with affinity it can rely on the state of a single or a shared sandbox.
+    pub(crate) fn lends_sandboxes(&self) -> bool {
+        self.mode == SandboxMode::Serial && self.sandboxes_max > 1
+    }
+
     /// Whether a sandbox created at `born` with `requests` requests must be replaced.
     pub(crate) fn is_expired(&self, requests: u32, born: Instant) -> bool {
         (self.requests_max > 0 && requests >= self.requests_max) || self.age_max.is_some_and(|age| born.elapsed() >= age)

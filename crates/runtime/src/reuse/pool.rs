@@ -21,8 +21,10 @@ use wasmtime_wasi_http::WasiBody;
 use super::{
     policy::ReusePolicy,
     shared_sandbox::{PendingRequest, SharedSandbox},
+    start_gate::StartGate,
 };
 use crate::{
+    background_pool::BackgroundPool,
     error::SandboxError,
     handler::{GuestResponse, HandlerInstance},
     limits,
@@ -36,16 +38,51 @@ use crate::{
 /// The reusable sandboxes of one program.
 pub(crate) struct ReusePools {
     pub(crate) policy: ReusePolicy,
-    /// One pool per instance, by ordinal: instances do not share sandboxes. Pools are few and stay when their instance
-    /// is gone.
+    /// One pool per instance, by ordinal. Pools are few and stay when their instance is gone.
     pools: Mutex<BTreeMap<u32, Arc<SandboxPool>>>,
     /// The task that ends idle sandboxes is running.
     pub(super) is_expiry_running: AtomicBool,
+    keeps_one_warm: AtomicBool,
+    pub(super) gate: Arc<StartGate>,
 }
 
 impl ReusePools {
     pub(crate) fn new(policy: ReusePolicy) -> Self {
-        Self { policy, pools: Mutex::default(), is_expiry_running: AtomicBool::new(false) }
+        Self {
+            policy,
+            pools: Mutex::default(),
+            is_expiry_running: AtomicBool::new(false),
+            keeps_one_warm: AtomicBool::new(false),
+            gate: StartGate::new(BackgroundPool::threads()),
+        }
+    }
+
+    /// Sets whether one sandbox outlasts the idle timeout. It is still evicted when the node needs room.
+    pub(crate) fn keep_one_warm(&self, keeps: bool) {
+        self.keeps_one_warm.store(keeps, Relaxed);
+    }
+
+    /// Ends sandboxes that were idle for `idle_max`. Returns when the next one expires.
+    pub(super) fn evict_expired(&self, now: Instant, idle_max: Duration) -> Option<Instant> {
+        let pools = self.pools();
+        // The instance with the lowest ordinal is the most likely to remain when the component scales down.
+        let first = pools.iter().find(|pool| pool.idle_since().is_some());
+        let keeper = first.filter(|_| self.keeps_one_warm.load(Relaxed)).map(|pool| pool.ordinal);
+        pools.iter().filter_map(|pool| pool.evict_expired(now, idle_max, usize::from(keeper == Some(pool.ordinal)))).min()
+    }
+
+    /// Takes an idle serial sandbox for a request of the instance `own`, preferably from that instance.
+    pub(super) fn pop_for(&self, own: &SandboxPool) -> Option<WarmSandbox> {
+        own.pop().or_else(|| if self.policy.lends_sandboxes() { self.pools().iter().find_map(|pool| pool.pop()) } else { None })
+    }
+
+    /// Assigns a new serial sandbox to an instance that has more requests than sandboxes: `own`, or an instance that has
+    /// borrowed from it. None when a sandbox is about to become free or to end.
+    pub(super) fn join_for(&self, own: &Arc<SandboxPool>) -> Option<PoolMember> {
+        let pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
+        let others = pools.values().filter(|_| self.policy.lends_sandboxes());
+        let requests = |pool: &SandboxPool| self.policy.sandboxes_max as usize - pool.permits.available_permits();
+        std::iter::once(own).chain(others).find(|pool| pool.members() < requests(pool)).map(|pool| pool.join())
     }
 
     pub(super) fn pool(&self, ordinal: u32) -> Arc<SandboxPool> {
@@ -79,8 +116,22 @@ pub(super) struct SandboxPool {
     queue_polls: AtomicU64,
     /// Length of the queue, readable without the lock.
     pub(super) queued: AtomicUsize,
-    /// One permit per sandbox in serial mode.
+    /// In serial mode, one permit for each request that may have a sandbox.
     pub(super) permits: Arc<Semaphore>,
+    /// The sandboxes that use the memory of the instance.
+    members: Arc<AtomicUsize>,
+}
+
+/// Counts a sandbox as belonging to the instance `ordinal` until it is dropped.
+pub(super) struct PoolMember {
+    pub(super) ordinal: u32,
+    members: Arc<AtomicUsize>,
+}
+
+impl Drop for PoolMember {
+    fn drop(&mut self) {
+        self.members.fetch_sub(1, SeqCst);
+    }
 }
 
 /// An idle sandbox. It keeps its slot and its memory.
@@ -93,6 +144,7 @@ pub(super) struct WarmSandbox {
     /// Requests it has handled.
     pub(super) requests: u32,
     pub(super) counted: KeptSandboxGauge,
+    pub(super) member: PoolMember,
 }
 
 /// Counts a reusable sandbox in the metrics until it is dropped.
@@ -169,11 +221,21 @@ impl SandboxPool {
             queue_polls: AtomicU64::new(0),
             queued: AtomicUsize::new(0),
             permits,
+            members: Arc::default(),
         }
     }
 
+    pub(super) fn join(&self) -> PoolMember {
+        self.members.fetch_add(1, SeqCst);
+        PoolMember { ordinal: self.ordinal, members: Arc::clone(&self.members) }
+    }
+
+    pub(super) fn members(&self) -> usize {
+        self.members.load(SeqCst)
+    }
+
     /// Takes an idle sandbox and drops expired ones.
-    pub(super) fn pop(&self) -> Option<WarmSandbox> {
+    fn pop(&self) -> Option<WarmSandbox> {
         let (warm, expired) = self.state().pop_idle(&self.policy);
         expired.into_iter().for_each(|warm| warm.sandbox.count_recycled());
         warm
@@ -200,12 +262,12 @@ impl SandboxPool {
         evicted.inspect(|idle| idle.warm.sandbox.count_recycled()).is_some()
     }
 
-    /// Ends sandboxes that were idle for `idle_max`. Returns when the next one expires.
-    pub(super) fn evict_expired(&self, now: Instant, idle_max: Duration) -> Option<Instant> {
+    /// Ends sandboxes that were idle for `idle_max`, except the last `kept`. Returns when the next one expires.
+    fn evict_expired(&self, now: Instant, idle_max: Duration, kept: usize) -> Option<Instant> {
         loop {
             let ended = {
                 let mut state = self.state();
-                let due = state.idle.front()?.since + idle_max;
+                let due = state.idle.front().filter(|_| state.idle.len() > kept)?.since + idle_max;
                 if due > now {
                     return Some(due);
                 }
@@ -225,7 +287,7 @@ impl SandboxPool {
 
     /// Whether no sandbox can take a request and none is starting.
     pub(super) fn is_full(&self) -> bool {
-        !self.state().sandboxes.iter().any(|sandbox| sandbox.can_accept(&self.policy) && !sandbox.is_blocked())
+        !self.state().sandboxes.iter().any(|sandbox| sandbox.awaits_cpu() || (sandbox.can_accept(&self.policy) && !sandbox.is_blocked()))
     }
 
     pub(super) fn has_queued_requests(&self) -> bool {

@@ -1,27 +1,38 @@
 //! Reuses sandboxes serially: a request takes an idle sandbox, runs it like a fresh one, and returns it to the pool.
 //!
-//! A sandbox is kept only if its guest returns after a finished response, and somebody still waits for it. Any other may hold half a
-//! request, such as an open transaction.
+//! A sandbox is kept only if its guest returns after a finished response. Any other may hold half a request, such as an
+//! open transaction.
 
-use std::{error::Error, sync::Arc, time::Duration};
+use std::{
+    error::Error,
+    future::poll_fn,
+    pin::{Pin, pin},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use http_body::Body;
 use tokio::{
-    sync::{OwnedSemaphorePermit, oneshot},
+    sync::{
+        OwnedSemaphorePermit,
+        oneshot::{self, error::TryRecvError},
+    },
     time::Instant,
 };
 
 use super::{
+    abandoned::{Continuation, Upload},
     expiry,
-    pool::{KeptSandboxGauge, SandboxPool, WarmSandbox},
+    pool::{KeptSandboxGauge, PoolMember, SandboxPool, WarmSandbox},
     request_params::RequestParams,
+    start_gate::CpuClaim,
 };
 use crate::{
     body::ResponseContext,
     error::SandboxError,
-    guest_task::{GuestExit, GuestTask},
-    handler::{HandlerInstance, IncomingRequest},
+    guest_task::{GuestExit, GuestFuture, GuestTask},
+    handler::{GuestResponse, HandlerInstance, IncomingRequest},
     logs::SandboxLog,
     meter::CpuMeter,
     pending_response::{PendingResponse, StartedRequest},
@@ -36,10 +47,10 @@ where
 {
     let pool = program.reuse.pool(params.ordinal);
     let permit = Arc::clone(&pool.permits).try_acquire_owned().ok();
-    let permit = match permit.map(|permit| (permit, pool.pop())) {
-        Some((permit, Some(warm))) => {
+    let permit = match permit.map(|permit| (permit, ActiveSandbox::try_warm(program, &pool))) {
+        Some((permit, Some(active))) => {
             let left = params.limit;
-            return ActiveSandbox::from(warm).insert_request(program, request, params, (pool, permit), left).map(StartedRequest::InSandbox);
+            return active.insert_request(program, request, params, (pool, permit), left).map(StartedRequest::InSandbox);
         }
         without => without.map(|(permit, _)| permit),
     };
@@ -53,10 +64,9 @@ where
                 program.lingering.displace_during(wanted, || true, permit).await?
             }
         };
-        let (active, left) = match pool.pop() {
-            Some(warm) => (ActiveSandbox::from(warm), left),
-            None => ActiveSandbox::new(&program, &params, left).await?,
-        };
+        let begin = Instant::now();
+        let active = ActiveSandbox::acquire(&program, &pool, &params, left).await?;
+        let left = left.saturating_sub(begin.elapsed());
         active.insert_request(&program, request, params, (pool, permit), left)?.drive_to_response().await
     })))
 }
@@ -72,8 +82,11 @@ impl SandboxPool {
         }
     }
 
-    /// Keeps an idle sandbox for the next request.
-    fn park(&self, program: &Arc<Program>, mut warm: WarmSandbox) {
+    /// Keeps an idle sandbox for the next request, in the pool that it belongs to.
+    pub(super) fn park(&self, program: &Arc<Program>, mut warm: WarmSandbox) {
+        if warm.member.ordinal != self.ordinal {
+            return program.reuse.pool(warm.member.ordinal).park(program, warm);
+        }
         // Released after the sandbox is parked, so that the next holder finds it.
         let _permit = warm.sandbox.permit.take();
         let mut state = self.state();
@@ -85,12 +98,15 @@ impl SandboxPool {
         }
         state.push_idle(warm);
         drop(state);
+        program.reuse.gate.notify();
         expiry::start(program);
     }
 }
 
 /// A sandbox that handles a request.
 struct ActiveSandbox {
+    /// Dropped before the permit in the sandbox, so that the next holder may start a successor.
+    member: PoolMember,
     sandbox: Sandbox,
     /// None until the component is instantiated.
     instance: Option<HandlerInstance>,
@@ -99,25 +115,90 @@ struct ActiveSandbox {
     born: Instant,
     requests: u32,
     counted: KeptSandboxGauge,
+    claim: Option<CpuClaim>,
 }
 
-impl From<WarmSandbox> for ActiveSandbox {
-    fn from(warm: WarmSandbox) -> Self {
-        let WarmSandbox { sandbox, instance, meter, log, born, requests, counted } = warm;
-        Self { sandbox, instance: Some(instance), meter, log, born, requests, counted }
+/// What a request with a permit gets first.
+enum Vacancy {
+    Warm(Box<ActiveSandbox>),
+    Start(PoolMember, Option<CpuClaim>),
+}
+
+impl Vacancy {
+    fn find(program: &Program, pool: &Arc<SandboxPool>) -> Option<Self> {
+        let gate = &program.reuse.gate;
+        gate.set_has_image(program.has_image());
+        // Checked twice, or a sandbox that is parked or taken in between would be neither idle nor counted.
+        let was_open = gate.is_open();
+        if let Some(warm) = program.reuse.pop_for(pool) {
+            return Some(Self::Warm(Box::new(ActiveSandbox::from_warm(warm, claim_for_request(program)))));
+        }
+        let member = if was_open && gate.is_open() { program.reuse.join_for(pool) } else { None };
+        Some(Self::Start(member?, gate.claim_for_start()))
     }
 }
 
+/// A request delays starts only if any waiter can take its sandbox next.
+fn claim_for_request(program: &Program) -> Option<CpuClaim> {
+    if program.reuse.policy.lends_sandboxes() { program.reuse.gate.claim_for_request() } else { None }
+}
+
 impl ActiveSandbox {
-    async fn new(program: &Arc<Program>, params: &RequestParams, left: Duration) -> Result<(Self, Duration), SandboxError> {
-        let request_log = SandboxLog::new(program.log(), Some(Arc::clone(&params.request_id)));
+    fn from_warm(warm: WarmSandbox, claim: Option<CpuClaim>) -> Self {
+        let WarmSandbox { sandbox, instance, meter, log, born, requests, counted, member } = warm;
+        Self { member, sandbox, instance: Some(instance), meter, log, born, requests, counted, claim }
+    }
+
+    /// Takes an idle sandbox, unless an earlier request waits for it.
+    fn try_warm(program: &Program, pool: &SandboxPool) -> Option<Self> {
+        if pool.policy.lends_sandboxes() && program.reuse.gate.has_waiters() {
+            return None;
+        }
+        let claim = claim_for_request(program);
+        program.reuse.pop_for(pool).map(|warm| Self::from_warm(warm, claim))
+    }
+
+    /// Takes whichever comes first, a free sandbox or a CPU to start a sandbox. Like the start itself, this wait counts
+    /// against the timeout of the request, and not against `queue.wait`.
+    async fn acquire(
+        program: &Arc<Program>,
+        pool: &Arc<SandboxPool>,
+        params: &RequestParams,
+        left: Duration,
+    ) -> Result<Self, SandboxError> {
+        if let Some(active) = Self::try_warm(program, pool) {
+            return Ok(active);
+        }
+        let begin = Instant::now();
+        let gate = &program.reuse.gate;
+        let find = || Vacancy::find(program, pool);
+        let vacancy = match gate.try_pass(find) {
+            Some(vacancy) => vacancy,
+            None => {
+                program.metrics.count(&program.metrics.start_waits);
+                // A request that timed out just after it got a sandbox would end that sandbox.
+                let wait = tokio::time::timeout(left - left / 10, gate.pass(find));
+                program.metrics.count_wait(wait).await.map_err(|_| SandboxError::Busy { sandboxes: pool.policy.sandboxes_max })?
+            }
+        };
+        let (member, claim) = match vacancy {
+            Vacancy::Warm(active) => return Ok(*active),
+            Vacancy::Start(member, claim) => (member, claim),
+        };
         let waited = params.waited + params.limit.saturating_sub(left);
-        let (reservation, left) = program.metrics.count_wait(program.reserve_memory(params.ordinal, left, waited, &request_log)).await?;
+        let request_log = SandboxLog::new(program.log(), Some(Arc::clone(&params.request_id)));
+        let reserve = program.reserve_memory(member.ordinal, left.saturating_sub(begin.elapsed()), waited, &request_log);
+        let reserve = pin!(program.metrics.count_wait(reserve));
+        let (reservation, _) = tokio::select! {
+            biased;
+            reserved = CpuClaim::release_during(claim.as_ref(), reserve) => reserved?,
+            warm = gate.retry(|| program.reuse.pop_for(pool)) => return Ok(Self::from_warm(warm, claim_for_request(program))),
+        };
         let log = SandboxLog::new(program.log(), None);
         let sandbox = program.create_sandbox(reservation, log.clone())?;
         let meter = program.meter(&log);
         let counted = KeptSandboxGauge::increment(&program.shared.counters);
-        Ok((Self { sandbox, instance: None, meter, log, born: Instant::now(), requests: 0, counted }, left))
+        Ok(Self { member, sandbox, instance: None, meter, log, born: Instant::now(), requests: 0, counted, claim })
     }
 
     /// Inserts a request, with `left` of its time limit. The guest has not run for it yet.
@@ -135,7 +216,18 @@ impl ActiveSandbox {
     {
         self.sandbox.permit = Some(permit);
         let RequestParams { request_id, scheme, ordinal, limit, is_check, trace, .. } = params;
-        let response_context = ResponseContext::new(request.method(), Arc::clone(program), Arc::clone(&request_id));
+        let mut response_context = ResponseContext::new(request.method(), Arc::clone(program), Arc::clone(&request_id));
+        let request = Upload::wrap(request);
+        // A failed health check must end its sandbox, and a request that may not wait could not displace this request.
+        if !is_check && !pool.policy.queue_timeout.is_zero() {
+            let has_left = request.body().has_left.clone();
+            response_context.continuation = Some(Box::new(Continuation {
+                pool: Arc::clone(&pool),
+                deadline: Instant::now() + left,
+                has_left,
+                is_start: self.instance.is_none(),
+            }));
+        }
         self.log.set_request_id(Some(request_id));
         let (sender, answer) = oneshot::channel();
         let host = self.sandbox.store.data_mut();
@@ -156,15 +248,24 @@ impl ActiveSandbox {
             self.meter.begin_request();
         }
         let meter = Arc::clone(&self.meter);
-        let guest = GuestTask::new(self.run(Arc::clone(program), pool, incoming), meter, program.share(), ordinal);
+        let claim = self.claim.take();
+        let work = self.run(Arc::clone(program), pool, incoming);
+        let (guest, answer) = match claim {
+            None => (GuestTask::new(work, meter, program.share(), ordinal), answer),
+            Some(claim) => {
+                let (client, forwarded) = oneshot::channel();
+                let work = run_with_claim(Box::pin(work), claim, Arc::clone(&meter), answer, client);
+                (GuestTask::new(work, meter, program.share(), ordinal), forwarded)
+            }
+        };
         Ok(PendingResponse { guest, answer, limit, left, is_check, response_context })
     }
 
     /// Prepares the sandbox for the next request. None when it was never started or has expired.
     fn into_warm(self, pool: &SandboxPool) -> Option<WarmSandbox> {
-        let Self { sandbox, instance, meter, log, born, requests, counted } = self;
+        let Self { sandbox, instance, meter, log, born, requests, counted, member, .. } = self;
         log.set_request_id(None);
-        pool.recycle_if_expired(WarmSandbox { sandbox, instance: instance?, meter, log, born, requests, counted })
+        pool.recycle_if_expired(WarmSandbox { sandbox, instance: instance?, meter, log, born, requests, counted, member })
     }
 
     async fn run(mut self, program: Arc<Program>, pool: Arc<SandboxPool>, incoming: IncomingRequest) -> GuestExit {
@@ -191,4 +292,39 @@ impl ActiveSandbox {
         };
         GuestExit { result: Ok(()), sandbox: None, on_exit: Some(Box::new(on_exit)) }
     }
+}
+
+/// Runs `work` under `claim`. The response passes through here, so that the claim learns of it in the same turn.
+async fn run_with_claim(
+    mut work: GuestFuture,
+    claim: CpuClaim,
+    meter: Arc<CpuMeter>,
+    mut answer: oneshot::Receiver<GuestResponse>,
+    client: oneshot::Sender<GuestResponse>,
+) -> GuestExit {
+    let mut client = Some(client);
+    let mut turns = poll_fn(|context| {
+        let polled = work.as_mut().poll(context);
+        if let Some(sender) = client.take() {
+            match answer.try_recv() {
+                Ok(response) => {
+                    claim.record_response(meter.request_nanos());
+                    // The request may have been cancelled.
+                    let _ = sender.send(response);
+                }
+                Err(TryRecvError::Empty) => client = Some(sender),
+                Err(TryRecvError::Closed) => {}
+            }
+        }
+        polled
+    });
+    let mut exit = poll_fn(|context| claim.poll(Pin::new(&mut turns), meter.request_nanos(), context)).await;
+    if let Some(park) = exit.on_exit.take() {
+        // Released after the sandbox is parked, or a waiter would start another sandbox.
+        exit.on_exit = Some(Box::new(move || {
+            park();
+            drop(claim);
+        }));
+    }
+    exit
 }

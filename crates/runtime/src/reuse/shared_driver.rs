@@ -2,6 +2,7 @@
 //! request and when another one starts: a busy guest gets no further requests.
 
 use std::{
+    collections::VecDeque,
     future::poll_fn,
     pin::Pin,
     sync::{
@@ -28,6 +29,7 @@ use super::{
     policy::ReusePolicy,
     pool::{KeptSandboxGauge, PoolState, QueuedRequest, SandboxPool, WarmSandbox},
     shared_sandbox::{SandboxFailure, SharedSandbox},
+    start_gate::CpuClaim,
 };
 use crate::{
     capabilities::host_state::HostState,
@@ -91,7 +93,9 @@ impl SandboxPool {
             open().fold((0, 0), |(count, capacity), sandbox| (count + 1, capacity + sandbox.free_capacity(&self.policy)));
         let fullest = open().max_by_key(|sandbox| sandbox.in_flight()).cloned();
         let is_behind = waiting > capacity || waiting > limits::REUSE_BACKLOG_MAX * count;
-        if is_behind && (!state.idle.is_empty() || state.sandbox_count() < self.policy.sandboxes_max as usize) {
+        let may_grow =
+            || state.sandbox_count() < self.policy.sandboxes_max as usize && !state.sandboxes.iter().any(|sandbox| sandbox.awaits_cpu());
+        if is_behind && (!state.idle.is_empty() || may_grow()) {
             let (warm, expired) = state.pop_idle(&self.policy);
             let meter = warm.as_ref().map(|warm| Arc::clone(&warm.meter));
             let sandbox = SharedSandbox::new(meter.unwrap_or_else(|| program.meter(&SandboxLog::new(program.log(), None))));
@@ -99,13 +103,25 @@ impl SandboxPool {
             drop(state);
             // Releases their memory before the next sandbox needs it.
             expired.into_iter().for_each(|warm| warm.sandbox.count_recycled());
-            return Some(start_driver(Arc::clone(program), Arc::clone(self), sandbox, warm));
+            let (program, pool) = (Arc::clone(program), Arc::clone(self));
+            return Some(if warm.is_some() {
+                start_driver(program, pool, sandbox, warm, None)
+            } else {
+                start_when_cpu_is_free(program, pool, sandbox)
+            });
         }
         drop(state);
         if let Some(sandbox) = fullest {
             sandbox.wake();
         }
         None
+    }
+
+    /// Drives a sandbox that was started elsewhere until it is idle. Its tasks may be in the middle of a login, for example.
+    pub(super) fn resume(self: &Arc<Self>, program: &Arc<Program>, warm: WarmSandbox) {
+        let sandbox = SharedSandbox::new(Arc::clone(&warm.meter));
+        self.state().sandboxes.push(Arc::clone(&sandbox));
+        program.shared.tasks.spawn(start_driver(Arc::clone(program), Arc::clone(self), sandbox, Some(warm), None));
     }
 
     /// Keeps a shared sandbox that became idle, unless it has expired.
@@ -127,18 +143,50 @@ impl SandboxPool {
 /// Drives one sandbox until it is idle or ends.
 pub(super) type DriverFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
+/// Drives a new sandbox once the start gate allows it, unless no request waits any more.
+fn start_when_cpu_is_free(program: Arc<Program>, pool: Arc<SandboxPool>, sandbox: Arc<SharedSandbox>) -> DriverFuture {
+    let gate = Arc::clone(&program.reuse.gate);
+    gate.set_has_image(program.has_image());
+    if let Some(claim) = gate.try_pass(|| gate.is_open().then(|| gate.claim_for_start())) {
+        return start_driver(program, pool, sandbox, None, claim);
+    }
+    sandbox.set_awaits_cpu(true);
+    program.metrics.count(&program.metrics.start_waits);
+    Box::pin(async move {
+        pool.dispatch_queued(&program);
+        let attempt = || {
+            gate.set_has_image(program.has_image());
+            let mut state = pool.state();
+            let (waiting, cancelled): (VecDeque<_>, VecDeque<_>) = state.queue.drain(..).partition(|job| job.pending.is_waiting());
+            state.queue = waiting;
+            pool.queued.store(state.queue.len(), SeqCst);
+            // Drops the requests after the lock is released.
+            drop((state, cancelled));
+            if pool.has_queued_requests() { gate.is_open().then(|| Some(gate.claim_for_start())) } else { Some(None) }
+        };
+        let Some(claim) = gate.pass(attempt).await else {
+            pool.remove(&sandbox);
+            return pool.dispatch_queued(&program);
+        };
+        sandbox.set_awaits_cpu(false);
+        pool.dispatch_queued(&program);
+        start_driver(program, pool, sandbox, None, claim).await;
+    })
+}
+
 /// Drives `warm` or a new sandbox.
 fn start_driver(
     program: Arc<Program>,
     pool: Arc<SandboxPool>,
     shared_sandbox: Arc<SharedSandbox>,
     warm: Option<WarmSandbox>,
+    claim: Option<CpuClaim>,
 ) -> DriverFuture {
     if warm.is_some() {
         // Processor time of earlier requests does not count for the next one.
         shared_sandbox.meter.begin_request();
     }
-    let driver_run = Arc::new(DriverRun::new(program, pool, shared_sandbox));
+    let driver_run = Arc::new(DriverRun::new(program, pool, shared_sandbox, claim));
     let work = Box::pin(Arc::clone(&driver_run).execute(warm));
     let work = GuestDriver {
         work,
@@ -163,6 +211,8 @@ struct DriverRun {
     program: Arc<Program>,
     pool: Arc<SandboxPool>,
     shared_sandbox: Arc<SharedSandbox>,
+    /// Set in the first run of a sandbox.
+    claim: Option<CpuClaim>,
     /// The sandbox could not start for lack of resources; other sandboxes take the queued requests.
     deferred: AtomicBool,
     /// The meter starts with the run, so the first request does not reset it.
@@ -178,12 +228,13 @@ struct DriverRun {
 }
 
 impl DriverRun {
-    fn new(program: Arc<Program>, pool: Arc<SandboxPool>, shared_sandbox: Arc<SharedSandbox>) -> Self {
+    fn new(program: Arc<Program>, pool: Arc<SandboxPool>, shared_sandbox: Arc<SharedSandbox>, claim: Option<CpuClaim>) -> Self {
         let flag = AtomicBool::new;
         Self {
             program,
             pool,
             shared_sandbox,
+            claim,
             deferred: flag(false),
             metered: flag(false),
             is_started: flag(false),
@@ -257,6 +308,7 @@ impl DriverRun {
             born: Instant::now(),
             requests: 0,
             counted,
+            member: self.pool.join(),
         })
     }
 
@@ -344,7 +396,11 @@ impl DriverRun {
         self.guest_waited.store(false, Relaxed);
         self.received_request.store(true, Relaxed);
         Ok(Some(async move {
-            call.finish(service, accessor).await?.await;
+            let read = call.finish(service, accessor).await?;
+            if let Some(claim) = &self.claim {
+                claim.record_response(self.shared_sandbox.meter.total_nanos());
+            }
+            read.await;
             self.shared_sandbox.end(task);
             Ok(())
         }))
@@ -397,7 +453,11 @@ impl Future for GuestDriver {
         received_request.store(false, Relaxed);
         for turn in 1.. {
             polled_queue.store(false, Relaxed);
-            if let Poll::Ready(ended) = this.work.as_mut().poll(context) {
+            let polled = match &this.driver_run.claim {
+                Some(claim) => claim.poll(this.work.as_mut(), shared_sandbox.meter.total_nanos(), context),
+                None => this.work.as_mut().poll(context),
+            };
+            if let Poll::Ready(ended) = polled {
                 this.finished = true;
                 return Poll::Ready(ended);
             }

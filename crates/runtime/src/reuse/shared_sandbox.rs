@@ -38,6 +38,8 @@ pub(super) struct SharedSandbox {
     computing: AtomicBool,
     /// Takes no requests at the moment: it waits for memory, or the guest applies back pressure.
     blocked: AtomicBool,
+    /// Its start waits for a CPU, and is cancelled if other sandboxes empty the queue.
+    awaits_cpu: AtomicBool,
     /// It was started and its driver has polled the queue.
     started: AtomicBool,
     /// Guest tasks and their requests.
@@ -75,6 +77,7 @@ impl SharedSandbox {
             draining: AtomicBool::new(false),
             computing: AtomicBool::new(false),
             blocked: AtomicBool::new(false),
+            awaits_cpu: AtomicBool::new(false),
             started: AtomicBool::new(false),
             tasks: Mutex::default(),
         })
@@ -82,7 +85,7 @@ impl SharedSandbox {
 
     /// Whether it can take another request soon.
     pub(super) fn can_accept(&self, policy: &ReusePolicy) -> bool {
-        !self.is_closed() && !self.computing.load(SeqCst) && self.free_capacity(policy) > 0
+        !self.is_closed() && !self.awaits_cpu() && !self.computing.load(SeqCst) && self.free_capacity(policy) > 0
     }
 
     pub(super) fn free_capacity(&self, policy: &ReusePolicy) -> usize {
@@ -168,6 +171,14 @@ impl SharedSandbox {
 
     pub(super) fn is_blocked(&self) -> bool {
         self.blocked.load(SeqCst)
+    }
+
+    pub(super) fn set_awaits_cpu(&self, awaits: bool) {
+        self.awaits_cpu.store(awaits, SeqCst);
+    }
+
+    pub(super) fn awaits_cpu(&self) -> bool {
+        self.awaits_cpu.load(SeqCst)
     }
 
     fn tasks(&self) -> MutexGuard<'_, Vec<(GuestTaskId, Arc<PendingRequest>)>> {

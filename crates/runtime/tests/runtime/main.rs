@@ -2,6 +2,7 @@
 
 mod after_response;
 mod budgets;
+mod bursts;
 mod code_files;
 mod failures;
 mod host_access;

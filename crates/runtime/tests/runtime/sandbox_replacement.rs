@@ -167,11 +167,12 @@ async fn disconnect_ends_only_its_request() {
     assert_eq!(u64::from(metrics.sandboxes_live), metrics.instantiations, "the sandbox continues");
 }
 
+/// A serial sandbox continues only where the next request may wait for it.
 #[tokio::test]
 async fn disconnect_ends_unshared_sandbox() {
     for mode in [ReuseMode::Fresh, ReuseMode::Serial] {
         let bench = TestRuntime::new();
-        let program = bench.sample_with("keeper", config_with_reuse(reuse_with_mode(mode)));
+        let program = bench.sample_with("keeper", ProgramConfig { queue_wait: Duration::ZERO, ..config_with_reuse(reuse_with_mode(mode)) });
         let mut body = program.handle(get("/drip?ms=1"), request_context("request-1")).await.unwrap().into_body();
         assert_eq!(next(&mut body).await.unwrap().unwrap(), "drip\n");
         assert_eq!(bench.live_sandboxes(), 1);

@@ -1,0 +1,189 @@
+//! Tests bursts of requests, and clients that leave. Time is virtual: it passes only while all guests wait.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{future::join_all, poll};
+use http_body_util::{BodyExt, Channel};
+use model::app::{Reuse, ReuseMode};
+use runtime::{ComponentMetrics, LogSource, Program, ProgramConfig, RequestContext, SandboxError, Settings};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::{
+    sandbox_reuse::{config_with_reuse, fetch_number, reuse_with_mode},
+    support::{TestRuntime, fetch, get, read, request_context, settings},
+};
+
+const MOMENT: Duration = Duration::from_millis(100);
+
+struct Service {
+    bench: TestRuntime,
+    program: Arc<Program>,
+    metrics: Arc<ComponentMetrics>,
+}
+
+impl Service {
+    fn new(sample: &str, mode: ReuseMode, sandboxes: u32) -> Self {
+        let bench = TestRuntime::with_settings(Settings { slots: sandboxes + 32, ..settings() });
+        let reuse = Reuse { sandboxes: Some(sandboxes), max_concurrent: 1, max_requests: 0, ..reuse_with_mode(mode) };
+        let config = ProgramConfig { max_in_flight: 1_000, instance_memory_bytes: 2 << 30, ..config_with_reuse(reuse) };
+        let metrics = Arc::clone(&config.metrics);
+        let program = bench.sample_with(sample, config);
+        Self { bench, program, metrics }
+    }
+
+    async fn give_up(&self, path: &str) {
+        assert!(timeout(MOMENT, fetch(&self.program, path)).await.is_err(), "{path}");
+    }
+
+    async fn fetch_at(&self, ordinal: u32, path: &str) -> String {
+        let context = RequestContext { ordinal, ..request_context("request-1") };
+        read(self.program.handle(get(path), context).await.unwrap()).await.unwrap()
+    }
+
+    /// The abandoned requests, those that were ended, and the remaining sandboxes, once all limits have passed.
+    async fn outcome(&self) -> (u64, u64, u32) {
+        sleep(Duration::from_secs(6)).await;
+        let counted = self.metrics.read();
+        (counted.abandoned, counted.abandoned_ended, self.bench.live_sandboxes())
+    }
+}
+
+fn cpus() -> u32 {
+    std::thread::available_parallelism().unwrap().get() as u32
+}
+
+/// The guests never finish their first request, like a top level that loops.
+#[tokio::test(start_paused = true)]
+async fn starts_are_bounded_by_the_cpus_but_never_blocked_for_good() {
+    for mode in [ReuseMode::Serial, ReuseMode::Concurrent] {
+        let service = Service::new("keeper", mode, cpus() + 2);
+        let mut burst = Box::pin(join_all((0..cpus() + 1).map(|_| fetch(&service.program, "/burn?ms=600000"))));
+        while service.metrics.read().instantiations < u64::from(cpus()) || service.metrics.read().start_waits == 0 {
+            assert!(poll!(&mut burst).is_pending() && service.bench.live_sandboxes() <= cpus(), "{mode:?}");
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(service.bench.live_sandboxes(), cpus(), "{mode:?}");
+        tokio::time::advance(Duration::from_secs(11)).await;
+        while service.bench.live_sandboxes() == cpus() {
+            assert!(poll!(&mut burst).is_pending());
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(service.bench.live_sandboxes(), cpus() + 1, "{mode:?}");
+        service.program.retire();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_waits_for_a_start_takes_a_free_sandbox_of_any_instance() {
+    let service = Service::new("keeper", ReuseMode::Serial, cpus() + 2);
+    let mut sleeping = Box::pin(service.fetch_at(0, "/sleep?ms=1000"));
+    assert!(timeout(MOMENT, &mut sleeping).await.is_err());
+    let mut starting: Vec<_> = (0..cpus()).map(|_| Box::pin(service.fetch_at(0, "/burn?ms=600000"))).collect();
+    for request in &mut starting {
+        assert!(poll!(request).is_pending());
+    }
+    let mut waiting = Box::pin(service.fetch_at(1, "/count"));
+    assert!(timeout(MOMENT, &mut waiting).await.is_err());
+    sleeping.await;
+    sleep(MOMENT).await;
+    assert_eq!((waiting.await.as_str(), service.bench.live_sandboxes()), ("1", cpus() + 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_that_wait_get_all_their_sandboxes() {
+    for mode in [ReuseMode::Serial, ReuseMode::Concurrent] {
+        let service = Service::new("keeper", mode, cpus() + 6);
+        let burst = join_all((0..cpus() + 6).map(|_| service.fetch_at(0, "/sleep?ms=1000")));
+        timeout(Duration::from_millis(1_500), burst).await.expect("all sleep at the same time");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_that_has_lent_its_sandboxes_keeps_its_capacity() {
+    let service = Service::new("keeper", ReuseMode::Serial, 2);
+    for (ordinals, sandboxes) in [(&[0, 0][..], 2), (&[1, 1], 2), (&[1, 1, 0, 0], 4)] {
+        let burst = join_all(ordinals.iter().map(|ordinal| service.fetch_at(*ordinal, "/sleep?ms=1000")));
+        timeout(Duration::from_millis(1_500), burst).await.expect("all sleep at the same time");
+        sleep(MOMENT).await;
+        assert_eq!((service.bench.live_sandboxes(), service.program.held_bytes(1) > 0), (sandboxes, sandboxes == 4), "{ordinals:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_sandbox_of_an_instance_is_not_lent() {
+    let service = Service::new("keeper", ReuseMode::Serial, 1);
+    for ordinal in [0, 1] {
+        assert_eq!(service.fetch_at(ordinal, "/count").await, "1");
+        sleep(MOMENT).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_serial_sandbox_outlasts_its_client_if_the_request_finishes_soon() {
+    let cases = [
+        ("keeper", ReuseMode::Serial, "/sleep?ms=2000", (1, 0, 1)),
+        ("slow", ReuseMode::Serial, "/?ms=2000", (1, 0, 1)),
+        ("keeper", ReuseMode::Serial, "/sleep?ms=20000", (1, 1, 0)),
+        ("keeper", ReuseMode::Serial, "/drip?ms=50", (1, 1, 0)),
+        ("keeper", ReuseMode::Fresh, "/sleep?ms=2000", (0, 0, 0)),
+    ];
+    for (sample, mode, path, expected) in cases {
+        let service = Service::new(sample, mode, 1);
+        service.give_up(path).await;
+        assert_eq!(service.outcome().await, expected, "{mode:?} {path}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_leaves_at_once_costs_no_sandbox_and_a_queued_request_never_runs() {
+    let service = Service::new("keeper", ReuseMode::Serial, 1);
+    assert_eq!(fetch_number(&service.program, "/count").await, 1);
+    sleep(MOMENT).await;
+    drop(service.program.handle(get("/sleep?ms=200"), request_context("request-2")));
+    service.give_up("/count").await;
+    assert_eq!(fetch_number(&service.program, "/count").await, 2);
+    assert_eq!(service.outcome().await, (1, 0, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn abandoned_long_polls_make_way_for_a_waiting_request() {
+    let service = Service::new("keeper", ReuseMode::Serial, 2);
+    let mut awaited = Box::pin(service.fetch_at(0, "/sleep?ms=4000"));
+    assert!(timeout(MOMENT, &mut awaited).await.is_err());
+    service.give_up("/sleep?ms=4000").await;
+    let begin = Instant::now();
+    assert_eq!(fetch_number(&service.program, "/count").await, 1);
+    assert!(begin.elapsed() < Duration::from_secs(2), "before half of `queue.wait`");
+    awaited.await;
+    assert_eq!(service.outcome().await, (1, 1, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_abandoned_request_ends_at_its_timeout_and_with_its_program() {
+    let service = Service::new("keeper", ReuseMode::Serial, 1);
+    let context = RequestContext { timeout: Some(Duration::from_secs(1)), ..request_context("request-1") };
+    assert!(timeout(MOMENT, service.program.handle(get("/sleep?ms=2000"), context)).await.is_err());
+    assert_eq!(service.outcome().await, (1, 1, 0));
+    service.give_up("/sleep?ms=2000").await;
+    assert_eq!(timeout(MOMENT, service.bench.live_sandboxes_after_shutdown()).await, Ok(0));
+}
+
+/// The sample echoes its request, and traps when the upload fails.
+#[tokio::test(start_paused = true)]
+async fn a_cut_upload_is_an_error_and_a_large_response_is_ended() {
+    for (chunks, line) in [(1, "the component trapped"), (300, "a response did not end after its client left")] {
+        let service = Service::new("echo", ReuseMode::Serial, 1);
+        let (mut sender, body) = Channel::<Bytes, SandboxError>::new(chunks);
+        let request = http::Request::post("/").header("host", "x").body(body).unwrap();
+        let mut body = service.program.handle(request, request_context("request-1")).await.unwrap().into_body();
+        for _ in 0..chunks {
+            sender.send_data(Bytes::from_static(&[0; 64 << 10])).await.unwrap();
+        }
+        body.frame().await.unwrap().unwrap();
+        drop((body, sender));
+        assert_eq!(service.outcome().await.2, 0);
+        let lines = service.bench.lines.of(LogSource::Host);
+        assert!(lines.first().is_some_and(|first| first.starts_with(line)), "{lines:?}");
+    }
+}
