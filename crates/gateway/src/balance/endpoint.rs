@@ -4,7 +4,7 @@
 //! Order of choice: the local instance at low load, which saves a hop; else the less loaded of two random endpoints;
 //! else any with room. Nodes that refused a request within the last milliseconds are chosen after the others, silent
 //! and ejected nodes last. Each of these kinds is tried in this region first, then in the others by distance, and never in
-//! one that cannot be reached.
+//! one that cannot be reached. Among local instances, those with a free warm sandbox come first.
 
 use std::{
     sync::{
@@ -152,6 +152,10 @@ impl EndpointState {
     pub(crate) fn requests_max(&self) -> u32 {
         let room = if self.is_local() { self.room.load().as_ref().map(|room| room.requests_max()) } else { None };
         self.capacity().min(room.unwrap_or(u32::MAX))
+    }
+
+    fn warm_sandboxes(&self) -> u32 {
+        self.room.load().as_ref().map_or(0, |room| room.warm_sandboxes())
     }
 
     /// Ready when it has no requests, or is in the table, whose requests are not its own any more.
@@ -511,7 +515,16 @@ impl<'a> Candidates<'a> {
 
     /// Among instances of this process, which all have the same preference.
     fn pick(self, limit: u32, now: u64) -> Option<Arc<EndpointState>> {
-        self.pick_preferred(Preference::Normal, limit, &[], now)
+        self.pick_warm(limit, now).or_else(|| self.pick_preferred(Preference::Normal, limit, &[], now))
+    }
+
+    /// One of several local instances that has a free warm sandbox.
+    fn pick_warm(self, limit: u32, now: u64) -> Option<Arc<EndpointState>> {
+        if self.locals.len() <= 1 {
+            return None;
+        }
+        let (before, after) = self.locals.split_at(random::below(self.locals.len()));
+        after.iter().chain(before).find(|local| local.in_flight() < local.warm_sandboxes() && local.try_enter(limit, now)).cloned()
     }
 
     /// The less loaded of two random endpoints, if it has `preference`, is not in `tried`, and has room and fewer than `limit`

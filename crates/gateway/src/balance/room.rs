@@ -4,10 +4,15 @@
 use std::{fmt::Debug, task::Waker};
 
 /// The room of one instance. Requests beyond it wait in the queue of the gateway, from which any instance may take them.
-/// Neither method may block or wake: they are called under the lock of the queue.
+/// No method may block or wake: they are called under the lock of the queue.
 pub trait Room: Debug + Send + Sync {
     /// How many requests the instance can work on now, including those that it has. Called for every request.
     fn requests_max(&self) -> u32;
+
+    /// How many requests the instance can work on without starting or sharing a sandbox, including those that it has.
+    fn warm_sandboxes(&self) -> u32 {
+        0
+    }
 
     /// Wakes `waker` once, when [`Room::requests_max`] may have grown. Replaces the waker of an earlier call.
     fn wake_on_growth(&self, waker: &Waker);

@@ -83,6 +83,32 @@ fn prefers_the_local_instance_at_low_load() {
     assert_eq!(Bench::new(&[100], &[], 4).pick(100), [".1"; 100]);
 }
 
+#[derive(Debug)]
+struct WarmRoom(u32);
+
+impl Room for WarmRoom {
+    fn requests_max(&self) -> u32 {
+        4
+    }
+
+    fn warm_sandboxes(&self) -> u32 {
+        self.0
+    }
+
+    fn wake_on_growth(&self, _: &Waker) {}
+}
+
+#[test]
+fn fills_warm_sandboxes_first_and_then_all_instances() {
+    let bench = Bench::new(&[100; 4], &[], 4);
+    for (local, warm) in bench.set.locals().iter().zip([0, 3, 0, 1]) {
+        local.set_room(Some(Box::new(WarmRoom(warm))));
+    }
+    let picked = bench.pick(4);
+    assert_eq!((count(&picked, ".2"), count(&picked, ".4")), (3, 1), "{picked:?}");
+    assert_eq!(count(&bench.pick(13), "-"), 1);
+}
+
 /// Goal: nodes receive requests in proportion to their capacity.
 #[test]
 fn balances_nodes_by_capacity() {
