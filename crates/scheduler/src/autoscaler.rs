@@ -28,6 +28,12 @@ const TARGET_CAPACITY_SHARE: f64 = 0.7;
 /// before it gets another instance. Above it, requests delay each other noticeably.
 const TARGET_CPU_SHARE: f64 = 0.7;
 
+/// CPU pressure from which a node has no CPU left for another instance.
+const SATURATED_PRESSURE: f64 = 0.9;
+
+/// Cores below which a component is taken to wait mostly, however busy other programs keep its node.
+const CPU_BOUND_CORES_MIN: f64 = 0.5;
+
 /// How often the stabilization window doubles after a scale-down that was too early: up to 8 times `stabilize.down`.
 const RELAPSES_MAX: u32 = 3;
 
@@ -79,6 +85,8 @@ pub struct LoadTotals {
     pub capacity: Option<u32>,
     /// The report of a node with an instance is missing, so the load may be higher.
     pub is_incomplete: bool,
+    /// It [fills the CPUs](fills_cpus) of every node on which it has requests.
+    pub is_cpu_bound: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -263,10 +271,12 @@ pub fn required_instances(scale: &AutoscalerConfig, now_size: u32, workers: u32,
     let steady = in_flight + HEADROOM_DEVIATIONS * in_flight.sqrt();
     let service_seconds = load.in_flight_1s / load.finished; // Little's law; without figures each waiting request counts whole
     let backlog = load.waiting * (service_seconds / QUEUE_SECONDS).min(1.0);
-    let by_slots = round_up((steady + backlog) / slots);
+    // Requests pile up for lack of CPU time, which only another node adds.
+    let useful = if load.is_cpu_bound { now_size.max(workers) } else { u32::MAX };
+    let by_slots = round_up((steady + backlog) / slots).min(useful);
     let by_processors = round_up(load.pressure / TARGET_CPU_SHARE).min(workers);
     let nodes = now_size.min(workers).max(1);
-    let by_lag = instances_for_lag(load);
+    let by_lag = instances_for_lag(load).min(useful);
     // Not limited by the nodes: instances that find no processor time are pending, and that asks for another node.
     let (used_millis, booked_millis) = (load.cpu * 1_000.0, scale.booked_cpu_millis);
     let by_booking = if booked_millis > 0 { round_up(used_millis / (TARGET_CPU_SHARE * f64::from(booked_millis))) } else { 0 };
@@ -284,6 +294,11 @@ pub fn required_instances(scale: &AutoscalerConfig, now_size: u32, workers: u32,
         ResizeReason::Concurrency { in_flight: round_up(in_flight) }
     };
     (by_slots.max(by_processors).max(by_lag).max(by_booking).min(scale.max), reason)
+}
+
+/// Whether a component with this `pressure` on a node fills its CPUs. It uses `cores` of the `all_cores` that components use there.
+pub fn fills_cpus(pressure: f64, cores: f64, all_cores: f64) -> bool {
+    pressure >= SATURATED_PRESSURE && cores >= CPU_BOUND_CORES_MIN.max(all_cores / 2.0)
 }
 
 /// Instances that hold the messages in flight and work off the rest in time.

@@ -112,7 +112,8 @@ impl Inputs<'_> {
             let size = app.replicas.get(name).copied().unwrap_or_default();
             let load = self.load_of(&app.id.component(name.clone()));
             let by_load = autoscaler::recommend_size(&auto, size, workers, &load, history, now);
-            let needed = || autoscaler::required_instances(&auto, size, workers, &load).0;
+            // Shares are rounded up, so a need that followed the size would raise it again and again.
+            let needed = || autoscaler::required_instances(&auto, size.min(workers), workers, &load).0;
             let by_regions = serving.filter(|_| state.has_regions()).map_or(0, |one| size_for_regions(state, observed, app, one, needed()));
             sizes.extend(at_least(by_regions.min(max), size, by_load).map(|resize| (name.clone(), resize)));
         }

@@ -11,7 +11,10 @@ use model::{
     gate::{self, Evidence, Verdict},
     id::{AppId, ComponentId, Name, NodeId, PlacementId, Timestamp},
 };
-use scheduler::{ObservedState, RegionDemand, autoscaler::LoadTotals};
+use scheduler::{
+    ObservedState, RegionDemand,
+    autoscaler::{LoadTotals, fills_cpus},
+};
 use state::{State, command::ClockStep};
 use tokio::sync::watch;
 
@@ -138,6 +141,21 @@ pub(crate) fn regions_of<'a>(state: &'a State, id: &'a ComponentId) -> impl Iter
     running.filter_map(|one| state.node(one.node)).map(|node| node.locality.region.as_str())
 }
 
+/// Marks the components that fill the CPUs of every node that works on their requests.
+fn mark_cpu_bound(totals: &mut BTreeMap<ComponentId, LoadTotals>, reports: &[Arc<LoadReport>]) {
+    for total in totals.values_mut() {
+        total.is_cpu_bound = total.cpu > 0.0;
+    }
+    for report in reports {
+        let all_cores: f64 = report.components.iter().map(|load| load.cpu).sum();
+        for load in report.components.iter().filter(|load| load.in_flight_1s > 0.0 || load.cpu > 0.0) {
+            if let Some(total) = totals.get_mut(&load.component) {
+                total.is_cpu_bound &= fills_cpus(load.pressure, load.cpu, all_cores);
+            }
+        }
+    }
+}
+
 /// The components that the gateway of `report` has condemned.
 fn bad_verdicts(report: &LoadReport) -> usize {
     report.releases.iter().flat_map(|release| release.components.values()).filter(|one| one.verdict == Verdict::Bad).count()
@@ -203,6 +221,7 @@ impl LoadReports {
                 memory_peaks.entry(load.component.clone()).and_modify(|peak| *peak = bytes.max(*peak)).or_insert(bytes);
             }
         }
+        mark_cpu_bound(&mut totals, &reports);
         for (component, bytes) in reports.iter().flat_map(|report| &report.kept).filter(|(component, _)| is_wanted(&component.app)) {
             memory_peaks.entry(component.clone()).and_modify(|peak| *peak = (*bytes).max(*peak)).or_insert(*bytes);
         }

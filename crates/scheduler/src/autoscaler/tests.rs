@@ -157,6 +157,26 @@ fn cpu_pressure_adds_nodes() {
     assert_eq!(grown(2.0, &[0.0; 1]), []);
 }
 
+#[test]
+fn a_component_that_fills_its_cpus_grows_only_to_other_nodes() {
+    let sizes = |start, workers, is_cpu_bound| {
+        let load = LoadTotals { is_cpu_bound, lag: 500.0, message_slots: 10, ..load(40.0, 0.0) };
+        simulate_sizes(&SCALE, start, 120, workers, |_, _| load)
+    };
+    assert_eq!(sizes(1, 1, true), []);
+    assert_eq!(sizes(1, 3, true), [(0, 3)]);
+    assert_eq!(sizes(5, 3, true), [], "it keeps the instances that have requests");
+    assert_eq!(sizes(1, 1, false), [(0, 13)]);
+}
+
+#[test]
+fn a_component_that_waits_on_a_busy_node_does_not_fill_its_cpus() {
+    assert!(fills_cpus(0.95, 1.5, 1.6));
+    assert!(!fills_cpus(0.75, 1.5, 1.5), "the node has idle time");
+    assert!(!fills_cpus(1.0, 0.3, 0.3), "other programs fill the node");
+    assert!(!fills_cpus(1.0, 1.0, 8.0), "other components fill the node");
+}
+
 /// On a node with other load, one instance fills the processors, and two cause little pressure.
 #[test]
 fn doubles_the_stabilization_window_after_a_relapse() {
@@ -201,6 +221,7 @@ fn stays_between_min_and_max_with_random_reports() {
             message_slots: 16,
             capacity: Some(figure() as u32),
             is_incomplete: figure() > 1.0,
+            is_cpu_bound: figure() > 1.0,
         };
         let min = pick(9.0);
         let scale = AutoscalerConfig { min, max: min + pick(20.0), slots: pick(3.0), down_millis: u64::from(pick(2_000.0)), ..SCALE };

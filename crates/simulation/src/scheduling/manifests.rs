@@ -22,6 +22,11 @@ pub(super) fn failing_artifact() -> Digest {
     Digest::of(b"failing")
 }
 
+/// An artifact whose requests only compute.
+pub(super) fn computing_artifact() -> Digest {
+    Digest::of(b"computing")
+}
+
 const ROLLOUTS: [&str; 8] = [
     "{}",
     "{}",

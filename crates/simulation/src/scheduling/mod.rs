@@ -20,6 +20,7 @@ mod outcome;
 mod regions;
 mod resizing;
 mod rules;
+mod saturation;
 mod traffic;
 mod worker;
 mod world;
@@ -32,6 +33,7 @@ pub use self::{
     machines::{MachinesOutcome, run_with_machines},
     regions::run_with_regions,
     resizing::run_with_resized_nodes,
+    saturation::instances_under_a_burst,
 };
 use crate::{
     random::Random,

@@ -13,7 +13,7 @@ use model::{
 };
 use state::State;
 
-use crate::scheduling::worker::Worker;
+use crate::scheduling::{manifests::computing_artifact, worker::Worker};
 
 /// What one sandbox of every modelled guest holds.
 const SANDBOX_BYTES: u64 = 8 << 20;
@@ -23,6 +23,9 @@ pub(super) const REQUESTS_PER_SLOT: f64 = 10.0;
 
 /// Processor time that one open request uses.
 const CORES_PER_REQUEST: f64 = 0.02;
+
+/// The CPUs of every modelled node.
+const NODE_CORES: f64 = 4.0;
 
 /// The load of one moment.
 #[derive(Debug, Default)]
@@ -65,6 +68,7 @@ impl Traffic {
     fn spread(&mut self, id: &ComponentId, component: &Component, demand: u32, ready: Vec<(NodeId, InstanceLoad)>, hides_waiting: bool) {
         let trigger_slots = component.message_trigger().map(|trigger| trigger.max_in_flight);
         self.lag.extend(trigger_slots.map(|slots| (id.clone(), (demand, slots))));
+        let computes = component.source.digest() == Some(computing_artifact());
         let count = ready.len() as u32;
         let slots = trigger_slots.unwrap_or(component.resources.max_in_flight);
         let capacity = capacity(component).min(slots);
@@ -84,6 +88,10 @@ impl Traffic {
             load.in_flight_1s += f64::from(open);
             load.in_flight_10s += f64::from(open);
             load.cpu += f64::from(open) * CORES_PER_REQUEST;
+            if computes {
+                load.cpu = load.in_flight_1s.min(NODE_CORES);
+                load.pressure = load.cpu / NODE_CORES;
+            }
             load.finished += f64::from(open) * REQUESTS_PER_SLOT;
             load.waiting += share.min(if trigger_slots.is_some() { slots } else { u32::MAX }) - open;
             load.instances.extend((open > 0).then_some(InstanceLoad { open, ..instance }));

@@ -1,8 +1,8 @@
 //! Placement, scaling and failover keep their guarantees in random clusters, and each guarantee notices a planted bug.
 
 use simulation::scheduling::{
-    SchedulingBug, instances_of_a_suspect, nodes_crashed_by_one_app, run, run_with_faults, run_with_jobs, run_with_machines,
-    run_with_quota, run_with_regions, run_with_resized_nodes,
+    SchedulingBug, instances_of_a_suspect, instances_under_a_burst, nodes_crashed_by_one_app, run, run_with_faults, run_with_jobs,
+    run_with_machines, run_with_quota, run_with_regions, run_with_resized_nodes,
 };
 
 /// Worlds from seed 0 on. `cargo xtask simulate scheduling` runs more.
@@ -45,6 +45,14 @@ fn instances_leave_a_node_that_shrinks() {
     for seed in 0..WORLDS / 3 {
         let (violations, trace) = run_with_resized_nodes(seed);
         assert!(violations.is_empty(), "{}\nseed {seed}: {violations:#?}", trace.join("\n"));
+    }
+}
+
+#[test]
+fn a_node_without_cpu_gets_no_further_instance() {
+    for seed in 0..3 {
+        assert_eq!(instances_under_a_burst(seed, true), ([3, 3, 4], Vec::new()), "seed {seed}");
+        assert_eq!(instances_under_a_burst(seed, false), ([20; 3], Vec::new()), "seed {seed}: a component that waits");
     }
 }
 

@@ -40,6 +40,12 @@ pub fn add_memory(answer: &mut WhyAnswer, view: &StateView, subject: &WhySubject
 }
 
 fn waiting_step(id: &ComponentId, scale: Option<(&ScaleV1, u32)>, max_in_flight: u32, load: &LoadTotals) -> WhyStep {
+    let requests = if load.waiting > 1.0 { "requests wait" } else { "request waits" };
+    if load.is_cpu_bound {
+        let text = format!("{} {requests} for {id}: its nodes have no CPU left, so more instances on them would not help", load.waiting);
+        let help = format!("add a worker, and let `scale` and `placement` of component `{}` allow an instance there", id.component);
+        return WhyStep { help: Some(help), ..step("capacity", WhyState::Warns, text) };
+    }
     let (limit, larger) = match load.capacity {
         Some(capacity) => {
             (format!("the sandboxes or the memory of an instance allow {capacity}"), "`reuse.sandboxes` or `resources.instanceMemory`")
@@ -54,7 +60,6 @@ fn waiting_step(id: &ComponentId, scale: Option<(&ScaleV1, u32)>, max_in_flight:
             ("it has one instance on every node", "give it a `scale` with `min` and `max`, or ".to_owned())
         }
     };
-    let requests = if load.waiting > 1.0 { "requests wait" } else { "request waits" };
     let text = format!("{} {requests} for {id}: {limit} at once, and {size}", load.waiting);
     WhyStep { help: Some(format!("{more}raise {larger} of component `{}`", id.component)), ..step("capacity", WhyState::Warns, text) }
 }
@@ -62,6 +67,13 @@ fn waiting_step(id: &ComponentId, scale: Option<(&ScaleV1, u32)>, max_in_flight:
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_the_cpus_when_they_are_the_limit() {
+        let load = LoadTotals { waiting: 8.0, is_cpu_bound: true, ..LoadTotals::default() };
+        let step = waiting_step(&"shop/web".parse().expect("an id"), None, 100, &load);
+        assert_eq!(step.text, "8 requests wait for shop/web: its nodes have no CPU left, so more instances on them would not help");
+    }
 
     #[test]
     fn names_the_limit_of_an_instance_and_that_of_the_scale() {
