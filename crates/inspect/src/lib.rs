@@ -10,6 +10,7 @@ mod error;
 pub mod estimate;
 mod features;
 pub mod host_interfaces;
+pub mod image;
 mod inspection;
 mod interface;
 mod language;

@@ -1,12 +1,16 @@
 //! Takes the engine of a language out of a component, so that a node compiles it once. An engine is a large core module without a memory of
-//! its own: what differs between programs is in the module that has the memory.
+//! its own: what differs between programs is in the module that has the memory. An [`image`] module is taken out too, so that a node can
+//! link another in its place.
 
 use wasm_encoder::{ComponentImportSection, ComponentSection, ComponentTypeRef, CoreTypeSection, EntityType, FuncType, ModuleType};
 use wasmparser::{
     BinaryReader, ComponentAlias, ComponentAliasSectionReader, ComponentOuterAliasKind, ExternalKind, Parser, Payload, TypeRef,
 };
 
-use crate::limits::{SHARED_CODE_BYTES_MIN, SHARED_MODULES_MAX};
+use crate::{
+    image,
+    limits::{SHARED_CODE_BYTES_MIN, SHARED_MODULES_MAX},
+};
 
 const HEADER_BYTES: usize = 8;
 const MODULE_SECTION: u8 = 1;
@@ -37,7 +41,7 @@ pub fn import_name(index: usize) -> String {
     format!("shoal-shared-module{index}")
 }
 
-/// None if it has no engine, or cannot be read.
+/// None if it has no engine and no image module, or cannot be read.
 pub fn unbundle(wasm: &[u8]) -> Option<Unbundled<'_>> {
     let (header, sections) = wasm.split_at_checked(HEADER_BYTES)?;
     let (mut reader, mut parts) = (BinaryReader::new(sections, 0), Unbundled { component: header.to_vec(), modules: Vec::new() });
@@ -49,7 +53,8 @@ pub fn unbundle(wasm: &[u8]) -> Option<Unbundled<'_>> {
             return None;
         }
         let index = parts.modules.len();
-        let Some(signature) = (id == MODULE_SECTION && index < SHARED_MODULES_MAX).then(|| engine_type(content)).flatten() else {
+        let signature = || image::module_type(content).or_else(|| engine_type(content));
+        let Some(signature) = (id == MODULE_SECTION && index < SHARED_MODULES_MAX).then(signature).flatten() else {
             parts.component.extend(&sections[start..reader.current_position()]);
             continue;
         };

@@ -46,7 +46,9 @@ pub fn of(inspection: &Inspection, component: &Component, name: &Name) -> Vec<Pr
     }
     let is_python_program = inspection.language.as_deref() == Some("Python") && inspection.exports_run();
     if is_python_program && inspection.handler == Handler::Http02 && component.reuse.is_none() {
-        let message = format!("component `{name}` gets a fresh sandbox per request, so Python imports the program again for each");
+        let message = format!(
+            "component `{name}` gets a fresh sandbox per request, so Python connects again for each, and imports the program unless it is preloaded"
+        );
         let help = "write   reuse: {mode: serial, sandboxes: 4, maxRequests: 0}";
         warnings.push(Problem::new(Code::E0210, message).at(at("")).help(help));
     }

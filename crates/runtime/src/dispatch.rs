@@ -5,7 +5,7 @@ use std::{error::Error, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::future::{Either, ready};
 use http_body::Body;
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, time::Instant};
 
 use crate::{
     body::{ResponseContext, SandboxBody},
@@ -14,6 +14,7 @@ use crate::{
     logs::SandboxLog,
     memory_limit::Reserved,
     pending_response::{PendingResponse, StartedRequest},
+    preload::state::Attempt,
     program::Program,
     request::{OwnSandbox, RequestContext},
     reuse::{self, policy::SandboxMode},
@@ -39,16 +40,56 @@ impl Program {
             crate::capabilities::http::spin::add_headers(&spin.routes, &mut request, context.scheme);
         }
         let limit = context.timeout.map_or(self.timeout, |timeout| timeout.min(self.timeout));
-        let own = request.extensions().get::<OwnSandbox>();
-        while own.is_some_and(|own| own.evicts_idle) && self.reuse.evict_oldest() {}
-        let mode = if own.is_some() { SandboxMode::Fresh } else { self.reuse.policy.mode };
-        let begun = match mode {
-            SandboxMode::Fresh => self.handle_fresh(request, context, limit),
-            SandboxMode::Serial | SandboxMode::Concurrent => reuse::handle(self, request, context, limit),
+        let begun = match self.attempt_to_await(context.ordinal) {
+            None => self.begin(request, context, limit),
+            Some(attempt) => Ok(StartedRequest::Pending(Box::pin(Arc::clone(self).handle_after(attempt, request, context, limit)))),
         };
         match begun.unwrap_or_else(|error| StartedRequest::Pending(Box::pin(ready(Err(error))))) {
             StartedRequest::InSandbox(pending) => Either::Left(pending.drive_to_response()),
             StartedRequest::Pending(answering) => Either::Right(answering),
+        }
+    }
+
+    /// Handles a request when `attempt` has ended. The top level takes from its `limit`, as in a plain start.
+    async fn handle_after<B>(
+        self: Arc<Self>,
+        attempt: Attempt,
+        request: http::Request<B>,
+        context: RequestContext,
+        limit: Duration,
+    ) -> Result<http::Response<SandboxBody>, SandboxError>
+    where
+        B: Body<Data = Bytes> + Send + 'static,
+        B::Error: Into<Box<dyn Error + Send + Sync>>,
+    {
+        let begin = Instant::now();
+        let Ok(ended) = tokio::time::timeout(limit, attempt.ended()).await else {
+            return Err(self.timeout_error(limit, context.is_check, &SandboxLog::new(self.log(), Some(context.request_id))));
+        };
+        ended?;
+        let begun = self.begin(request, context, limit.saturating_sub(begin.elapsed()))?;
+        match begun {
+            StartedRequest::InSandbox(pending) => pending.drive_to_response().await,
+            StartedRequest::Pending(answering) => answering.await,
+        }
+    }
+
+    fn begin<B>(
+        self: &Arc<Self>,
+        request: http::Request<B>,
+        context: RequestContext,
+        limit: Duration,
+    ) -> Result<StartedRequest, SandboxError>
+    where
+        B: Body<Data = Bytes> + Send + 'static,
+        B::Error: Into<Box<dyn Error + Send + Sync>>,
+    {
+        let own = request.extensions().get::<OwnSandbox>();
+        while own.is_some_and(|own| own.evicts_idle) && self.reuse.evict_oldest() {}
+        let mode = if own.is_some() { SandboxMode::Fresh } else { self.reuse.policy.mode };
+        match mode {
+            SandboxMode::Fresh => self.handle_fresh(request, context, limit),
+            SandboxMode::Serial | SandboxMode::Concurrent => reuse::handle(self, request, context, limit),
         }
     }
 

@@ -17,7 +17,7 @@ use http_body_util::{BodyExt, Empty};
 use tokio::sync::oneshot;
 use wasmtime::{
     Engine, Store,
-    component::{Accessor, GuestTaskId, InstancePre, Resource, TypedFuncCallConcurrent},
+    component::{Accessor, GuestTaskId, Instance, InstancePre, Resource, TypedFuncCallConcurrent},
 };
 use wasmtime_wasi::{p2::bindings as cli02, p3::bindings as cli03};
 use wasmtime_wasi_http::{
@@ -179,6 +179,11 @@ impl Handler {
 }
 
 impl HandlerInstance {
+    /// The HTTP handler of `instance`.
+    pub(crate) fn http(store: &mut Store<HostState>, instance: &Instance) -> wasmtime::Result<Self> {
+        Service::new(&mut *store, instance).map(Self::Wasi03).or_else(|_| Proxy::new(store, instance).map(Self::Wasi02))
+    }
+
     /// Handles one request, alone in the sandbox. Returns when the guest has finished.
     ///
     /// # Errors

@@ -34,6 +34,7 @@ mod meter;
 mod metrics;
 mod node_memory;
 mod pending_response;
+mod preload;
 mod program;
 mod program_config;
 mod request;

@@ -99,6 +99,18 @@ impl MemoryBudget {
         Some(Reserved { of_instance: Some(of_instance?), of_node: self.tenant.try_start(bytes)? })
     }
 
+    /// Reserves memory for a sandbox without a request. Waits only until the node has taken back what is borrowed.
+    pub(crate) async fn reserve_spare(&self, ordinal: u32, metrics: &ComponentMetrics) -> Result<Reserved, SandboxError> {
+        let (instance, bytes) = (self.instances.instance(ordinal, self.bytes), metrics.estimate_bytes());
+        let full = || SandboxError::InstanceMemory { limit_bytes: instance.total_bytes(), held_bytes: instance.held_bytes() };
+        let of_instance = Some(instance.try_reserve(bytes).ok_or_else(full)?);
+        let of_node = match self.tenant.try_start(bytes) {
+            Some(lease) => lease,
+            None => self.tenant.start(bytes, Duration::ZERO).await.ok_or(SandboxError::NodeMemory { has_begun: false })?,
+        };
+        Ok(Reserved { of_instance, of_node })
+    }
+
     /// Waits in the queue, as far as a request that has `waited` still may. Returns the memory with the remaining part of `limit`.
     pub(crate) async fn reserve(
         &self,

@@ -63,6 +63,8 @@ pub struct NodeMemoryMetrics {
     pub capacity_bytes: u64,
     /// What they hold, or have taken in advance.
     pub held_bytes: u64,
+    /// The part of `held_bytes` that is in the images of preloaded programs.
+    pub image_bytes: u64,
     /// Sandboxes that did not start for lack of it.
     pub refusals: u64,
     /// Running sandboxes that were ended for lack of it.

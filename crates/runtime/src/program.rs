@@ -20,6 +20,7 @@ use crate::{
     meter::CpuMeter,
     metrics::Slot,
     node_memory::lease::Tenant,
+    preload::{image::Preloadable, obstacle::Obstacle, state::Preload},
     program_config::ProgramConfig,
     reuse::{policy::ReusePolicy, pool::ReusePools},
     sandbox::Sandbox,
@@ -38,6 +39,8 @@ pub(crate) struct SandboxMemory {
 /// A component that is ready to handle requests.
 pub struct Program {
     pub(crate) handler: Handler,
+    /// None unless the component asks to be preloaded.
+    pub(crate) preload: Option<Arc<Preload>>,
     grants: Grants,
     memory: SandboxMemory,
     pub(crate) shared: SharedState,
@@ -58,6 +61,7 @@ pub struct Program {
 impl Program {
     pub(crate) fn new(
         linked: InstancePre<HostState>,
+        preloadable: Option<Preloadable>,
         config: ProgramConfig,
         memory: SandboxMemory,
         sink: Arc<dyn LogSink>,
@@ -83,11 +87,15 @@ impl Program {
         };
         let share = GuestShare::new(&shared.executors, config.cpu, config.is_task);
         let after_response = Arc::new(Semaphore::new(after_response_permits(config.max_in_flight, shared.counters.slots)));
+        let age_max = config.reuse.as_ref().and_then(|reuse| reuse.max_age.as_ref()).map(|age| age.duration());
         let ProgramConfig { component: name, revision, is_task, timeout, cpu_time, metrics, spin, .. } = config;
         let log = Arc::new(ProgramLog { component: name, revision, is_task, sink, failures: FailureLog::default() });
+        let preload = |component| Preload::new(component, age_max, SandboxLog::new(&log, None), Arc::clone(&shared.images.changed));
+        let preload = preloadable.map(preload).map(Arc::new).inspect(|preload| shared.images.add(preload));
         let lingering = LingeringSandboxes::default();
         Ok(Self {
             handler,
+            preload,
             grants,
             memory,
             shared,
@@ -116,9 +124,12 @@ impl Program {
         while self.reuse.evict_oldest() {}
     }
 
-    /// Counts a failed health check and ends idle sandboxes, because their state may be the cause.
+    /// Counts a failed health check. Drops the image and idle sandboxes, because their state may be the cause.
     pub fn health_check_failed(&self) {
         self.metrics.count(&self.metrics.health_failures);
+        if let Some(preload) = &self.preload {
+            preload.discard(Obstacle::Unhealthy);
+        }
         while self.reuse.evict_oldest() {}
     }
 
@@ -144,7 +155,11 @@ impl Program {
         let counters = Arc::clone(&self.shared.counters);
         let mut memory = MemoryLimit::new(self.memory.limit_bytes, reservation, log.clone(), counters, Arc::clone(&self.metrics));
         memory.charge_host_bytes(self.memory.host_bytes)?;
-        Ok(Sandbox::new(self.handler.engine(), HostState::build(&self.grants, memory, log), slot))
+        let mut host = HostState::build(&self.grants, memory, log);
+        if let Some(preload) = &self.preload {
+            host.set_clock(&preload.clock);
+        }
+        Ok(Sandbox::new(self.handler.engine(), host, slot, self.preload.as_ref().map(Preload::origin)))
     }
 
     /// Takes a free slot, or evicts the longest idle sandbox of any program.

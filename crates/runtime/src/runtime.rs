@@ -10,7 +10,7 @@ use std::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use wasmtime::{
     Engine, Module,
-    component::{Component, Linker},
+    component::{Component, InstancePre, Linker},
 };
 
 use crate::{
@@ -25,6 +25,7 @@ use crate::{
     logs::LogSink,
     metrics::{Counters, NodeMemoryMetrics, PoolMetrics, RuntimeMetrics},
     node_memory::{account::Account, pool::NodeMemory},
+    preload::{image::Preloadable, node_images::NodeImages},
     program::{Program, SandboxMemory},
     program_config::ProgramConfig,
     reuse::{eviction::IdleSandboxes, policy::SandboxMode},
@@ -50,7 +51,7 @@ pub struct Runtime {
 /// An engine and a linker with all capabilities.
 struct LinkedEngine {
     engine: Engine,
-    linker: Linker<HostState>,
+    linker: Arc<Linker<HostState>>,
 }
 
 /// An open code file. Cheap to clone; several programs can use it.
@@ -69,6 +70,26 @@ impl Code {
     pub fn kind(&self) -> EngineKind {
         self.kind
     }
+
+    fn link(&self, linker: &Linker<HostState>) -> wasmtime::Result<InstancePre<HostState>> {
+        let mut linker = Cow::Borrowed(linker);
+        for (index, module) in self.shared.iter().enumerate() {
+            linker.to_mut().root().module(&inspect::shared_modules::import_name(index), module)?;
+        }
+        capabilities::variants::instantiate_pre(&linker, &self.component)
+    }
+
+    /// None unless it has an image module.
+    fn preloadable(&self, linker: &Arc<Linker<HostState>>, plain: &InstancePre<HostState>) -> Option<Preloadable> {
+        let index = self.shared.iter().position(|module| module.get_export_index(inspect::image::MARKER).is_some())?;
+        let (code, linker) = (self.clone(), Arc::clone(linker));
+        let relink = move |image: Module| {
+            let mut code = code.clone();
+            code.shared[index] = Arc::new(image);
+            code.link(&linker)
+        };
+        Some(Preloadable { plain: plain.clone(), kind: self.kind, relink: Box::new(relink) })
+    }
 }
 
 impl LinkedEngine {
@@ -81,7 +102,7 @@ impl LinkedEngine {
             EngineKind::Wasi03 => capabilities::link_wasi_03,
         };
         link(&mut linker).map_err(|error| StartError::Link { reason: format!("{error:#}") })?;
-        Ok(Self { engine, linker })
+        Ok(Self { engine, linker: Arc::new(linker) })
     }
 }
 
@@ -96,13 +117,18 @@ impl Runtime {
         let cluster = Arc::new(ClusterSockets::new(settings));
         let host_context = Arc::new(HostContext::new(Arc::clone(&cluster), tasks.clone()));
         let idle = Arc::<IdleSandboxes>::default();
-        let evictable = Arc::clone(&idle);
-        let memory =
-            NodeMemory::new(move || evictable.evict_oldest(Account::borrows) || evictable.evict_oldest(Account::has_spare_sandbox));
+        let images = Arc::new(NodeImages::new(settings.codes.div_ceil(2) as usize));
+        let (evictable, evictable_images) = (Arc::clone(&idle), Arc::clone(&images));
+        let memory = NodeMemory::new(move || {
+            evictable.evict_oldest(Account::borrows)
+                || evictable.evict_oldest(Account::has_spare_sandbox)
+                || evictable_images.evict_beyond(0)
+        });
         let ending = CancellationToken::new();
         let after_response = settings.after_response;
         let reuse_idle_timeout = settings.reuse_idle_timeout;
-        let shared = SharedState { counters, executors, host_context, idle, memory, ending, tasks, after_response, reuse_idle_timeout };
+        let shared =
+            SharedState { counters, executors, host_context, idle, images, memory, ending, tasks, after_response, reuse_idle_timeout };
         Ok(Self {
             settings: settings.clone(),
             wasi_02,
@@ -208,12 +234,9 @@ impl Runtime {
             let wanted = config.memory_bytes;
             return Err(OpenError::TooLarge { reason: format!("its memory limit of {wanted} bytes is above the {most} bytes of a slot") });
         }
-        let unlinked = |error| OpenError::Import { reason: format!("{error:#}") };
-        let mut linker = Cow::Borrowed(&self.linked(code.kind)?.linker);
-        for (index, module) in code.shared.iter().enumerate() {
-            linker.to_mut().root().module(&inspect::shared_modules::import_name(index), module).map_err(unlinked)?;
-        }
-        let linked = capabilities::variants::instantiate_pre(&linker, &code.component).map_err(unlinked)?;
+        let linker = &self.linked(code.kind)?.linker;
+        let linked = code.link(linker).map_err(|error| OpenError::Import { reason: format!("{error:#}") })?;
+        let preloadable = code.preloadable(linker, &linked).filter(|_| !config.is_task);
         let memory = SandboxMemory {
             limit_bytes: memory_bytes,
             host_bytes: code.host_bytes as usize,
@@ -221,11 +244,16 @@ impl Runtime {
         };
         // A program may end before the runtime.
         let shared = SharedState { ending: self.shared.ending.child_token(), ..self.shared.clone() };
-        let program = Program::new(linked, config, memory, Arc::clone(&self.logs), shared).map(Arc::new)?;
+        let program = Program::new(linked, preloadable, config, memory, Arc::clone(&self.logs), shared).map(Arc::new)?;
         if program.reuse.policy.mode != SandboxMode::Fresh {
             self.shared.idle.add(Arc::downgrade(&program.reuse), Arc::clone(&program.metrics.account));
         }
         Ok(program)
+    }
+
+    /// Waits until [`Program::preload_obstacle`] of any program has changed since the last call.
+    pub async fn preload_changed(&self) {
+        self.shared.images.changed.notified().await;
     }
 
     /// Sets what all sandboxes together may hold. If they hold more, those that borrow are ended.

@@ -3,7 +3,10 @@
 use std::time::Instant;
 
 use tokio::sync::OwnedSemaphorePermit;
-use wasmtime::{Engine, PoolConcurrencyLimitError, Store, Trap, WasmBacktrace};
+use wasmtime::{
+    Engine, PoolConcurrencyLimitError, Store, Trap, WasmBacktrace,
+    component::{Instance, InstancePre},
+};
 use wasmtime_wasi::I32Exit;
 
 use crate::{
@@ -12,6 +15,7 @@ use crate::{
     handler::{Handler, HandlerInstance},
     host_limit, limits,
     metrics::Slot,
+    preload::state::Origin,
 };
 
 /// A running sandbox. Dropping it releases all its memory.
@@ -19,6 +23,8 @@ pub(crate) struct Sandbox {
     // Dropped before the slot: a free slot must have room in the pool.
     pub(crate) store: Store<HostState>,
     slot: Slot,
+    /// None unless its program asks to be preloaded.
+    origin: Option<Origin>,
     /// Its place among the `reuse.sandboxes` of a serial instance, while it handles a request. Dropped after the store, so that its
     /// connections are closed before a successor opens its own.
     pub(crate) permit: Option<OwnedSemaphorePermit>,
@@ -26,7 +32,7 @@ pub(crate) struct Sandbox {
 
 impl Sandbox {
     /// Creates an empty sandbox.
-    pub(crate) fn new(engine: &Engine, host: HostState, slot: Slot) -> Self {
+    pub(crate) fn new(engine: &Engine, host: HostState, slot: Slot, origin: Option<Origin>) -> Self {
         let call_bytes = if host.has_buckets() { limits::HOST_CALL_WITH_BUCKETS_BYTES_MAX } else { limits::HOST_CALL_BYTES_MAX };
         let mut store = Store::new(engine, host);
         store.limiter_async(|host| &mut host.memory);
@@ -34,13 +40,30 @@ impl Sandbox {
         store.set_max_component_handles(limits::HANDLES_MAX);
         store.set_epoch_deadline(1);
         store.epoch_deadline_async_yield_and_update(1);
-        Self { store, slot, permit: None }
+        Self { store, slot, origin, permit: None }
     }
 
-    /// Instantiates the component.
+    /// Instantiates the component, from the image of its program if there is one.
     pub(crate) async fn instantiate(&mut self, handler: &Handler) -> Result<HandlerInstance, SandboxError> {
         let begin = Instant::now();
-        match handler.instantiate(&mut self.store).await {
+        let handler = self.origin.as_ref().and_then(|origin| origin.handler.as_deref()).unwrap_or(handler);
+        let started = handler.instantiate(&mut self.store).await;
+        self.count_start(begin, started)
+    }
+
+    /// Instantiates a component with an HTTP handler, and also returns its other exports.
+    pub(crate) async fn instantiate_with_exports(
+        &mut self,
+        linked: &InstancePre<HostState>,
+    ) -> Result<(Instance, HandlerInstance), SandboxError> {
+        let begin = Instant::now();
+        let started = linked.instantiate_async(&mut self.store).await;
+        let started = started.and_then(|exports| Ok((exports, HandlerInstance::http(&mut self.store, &exports)?)));
+        self.count_start(begin, started)
+    }
+
+    fn count_start<T>(&self, begin: Instant, started: wasmtime::Result<T>) -> Result<T, SandboxError> {
+        match started {
             Ok(instance) => {
                 self.slot.counters().count_instantiation(begin.elapsed());
                 let metrics = self.store.data().memory.metrics();
@@ -71,6 +94,9 @@ impl Sandbox {
         let metrics = host.memory.metrics();
         counters.count(&counters.traps);
         metrics.count(&metrics.traps);
+        if let Some(origin) = &self.origin {
+            origin.crashed();
+        }
         if let Some(I32Exit(code)) = error.downcast_ref() {
             log.log_failure(&format!("{subject} ended itself with exit code {code}"), "");
             return SandboxError::Exit { code: *code };

@@ -6,7 +6,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
     capabilities::host_context::HostContext, guest_task::GuestExecutors, metrics::Counters, node_memory::pool::NodeMemory,
-    reuse::eviction::IdleSandboxes,
+    preload::node_images::NodeImages, reuse::eviction::IdleSandboxes,
 };
 
 #[derive(Clone)]
@@ -15,6 +15,7 @@ pub(crate) struct SharedState {
     pub(crate) executors: Arc<GuestExecutors>,
     /// Programs that may have idle sandboxes.
     pub(crate) idle: Arc<IdleSandboxes>,
+    pub(crate) images: Arc<NodeImages>,
     pub(crate) memory: Arc<NodeMemory>,
     /// Cancelled when the runtime or the program ends: sandboxes are not reused any more.
     pub(crate) ending: CancellationToken,

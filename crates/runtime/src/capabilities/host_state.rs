@@ -93,6 +93,15 @@ impl HostState {
         }
     }
 
+    pub(crate) fn set_clock(&mut self, clock: &clocks::SharedClock) {
+        self.clocks = Some(clock.context());
+    }
+
+    /// Whether the guest has handles to resources of the host.
+    pub(crate) fn has_resources(&self) -> bool {
+        !self.table.is_empty() || self.is_table_cleared()
+    }
+
     /// For incoming requests.
     pub(crate) fn http(&mut self) -> WasiHttpCtxView<'_> {
         self.http.view(&mut self.table)

@@ -3,7 +3,7 @@
 
 mod capability;
 mod cli;
-mod clocks;
+pub(crate) mod clocks;
 mod config;
 mod denial_log;
 mod filesystem;

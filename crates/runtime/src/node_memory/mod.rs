@@ -4,6 +4,7 @@
 //! meanwhile takes back what is borrowed.
 
 pub(crate) mod account;
+pub(crate) mod image_charge;
 pub(crate) mod lease;
 pub(crate) mod pool;
 mod relief;

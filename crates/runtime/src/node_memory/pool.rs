@@ -25,13 +25,17 @@ pub(crate) struct NodeMemory {
     /// A guaranteed component has run here.
     pub(super) has_guarantees: AtomicBool,
     held: AtomicU64,
+    /// Holds the memory of all images, and books none.
+    pub(super) images: Account,
+    /// The part of it that finished images hold.
+    pub(super) image_bytes: AtomicU64,
     /// What sandboxes wait for, by [`Urgency`].
     wanted: [AtomicU64; Urgency::ALL.len()],
     /// The queue of sandboxes that would start on borrowed memory.
     pub(super) turn: tokio::sync::Mutex<()>,
     /// The running sandboxes that may be ended, by [`Holding::id`].
     borrowers: Mutex<BTreeMap<usize, Borrower>>,
-    /// Ends an idle sandbox that its component can spare. False if there is none.
+    /// Ends an idle sandbox that its component can spare, or else evicts an image. False if there is none.
     pub(super) evict_idle: Box<dyn Fn() -> bool + Send + Sync>,
     pub(super) is_relieving: AtomicBool,
     pub(crate) refusals: AtomicU64,
@@ -92,6 +96,8 @@ impl NodeMemory {
             headroom: AtomicU64::default(),
             has_guarantees: AtomicBool::new(false),
             held: AtomicU64::default(),
+            images: Account::default(),
+            image_bytes: AtomicU64::default(),
             wanted: Default::default(),
             turn: tokio::sync::Mutex::default(),
             borrowers: Mutex::default(),
@@ -106,6 +112,7 @@ impl NodeMemory {
         NodeMemoryMetrics {
             capacity_bytes: self.capacity.load(Relaxed),
             held_bytes: self.held.load(Relaxed),
+            image_bytes: self.image_bytes.load(Relaxed),
             refusals: self.refusals.load(Relaxed),
             ended: self.ended.load(Relaxed),
         }

@@ -1,4 +1,4 @@
-//! Takes borrowed memory back while the node is short: idle sandboxes, then what was taken in advance, and for a booking running sandboxes.
+//! Takes borrowed memory back while the node is short: idle sandboxes, images, then what was taken in advance, and for a booking running sandboxes.
 
 use std::{
     collections::HashMap,

@@ -9,6 +9,7 @@ mod host_access;
 mod instance_memory;
 mod key_value;
 mod node_memory;
+mod preloading;
 mod responses;
 mod sandbox_replacement;
 mod sandbox_reuse;

@@ -1,0 +1,59 @@
+//! Runs the top level of a program once, and starts its sandboxes copy-on-write from the resulting memory, the *image*.
+//! Without an image a program starts plainly. See docs/design/preloading.md.
+
+mod attempt;
+mod guest;
+pub(crate) mod image;
+mod limits;
+pub(crate) mod node_images;
+pub(crate) mod obstacle;
+pub(crate) mod state;
+
+use std::sync::Arc;
+
+use self::state::Attempt;
+use crate::{program::Program, reuse::policy::SandboxMode};
+
+impl Program {
+    /// Begins to preload in the instance `ordinal`, if the component asks for it and an attempt is due. Otherwise a request does that.
+    /// The future waits for the attempt, which goes on when the future is dropped.
+    pub fn preload(self: &Arc<Self>, ordinal: u32) -> impl Future<Output = ()> + Send + use<> {
+        let attempt = self.running_attempt(ordinal);
+        async move {
+            if let Some(attempt) = attempt {
+                // A failure is in the log.
+                let _ = attempt.ended().await;
+            }
+        }
+    }
+
+    /// Why the program is not preloaded although it asks for it, as `REASON; FIX`.
+    pub fn preload_obstacle(&self) -> Option<String> {
+        self.preload.as_ref()?.obstacle()
+    }
+
+    /// Whether dropping the program would lose a result of preloading: its image, or its warm sandbox and its backoff.
+    pub fn has_preload_state(&self) -> bool {
+        self.preload.as_ref().is_some_and(|preload| preload.was_tried())
+    }
+
+    /// Whether new sandboxes start from an image.
+    pub(crate) fn has_image(&self) -> bool {
+        self.preload.as_ref().is_some_and(|preload| preload.image_used().is_some())
+    }
+
+    /// The attempt that a new request must wait for.
+    pub(crate) fn attempt_to_await(self: &Arc<Self>, ordinal: u32) -> Option<Attempt> {
+        self.running_attempt(ordinal).filter(|attempt| attempt.holds_requests)
+    }
+
+    /// An attempt has its own task, so a client that leaves does not end it.
+    fn running_attempt(self: &Arc<Self>, ordinal: u32) -> Option<Attempt> {
+        let preload = self.preload.as_ref()?;
+        let (running, end) = preload.attempt(self.reuse.policy.mode != SandboxMode::Fresh)?;
+        if let Some(end) = end {
+            self.shared.tasks.spawn(attempt::run(Arc::clone(self), Arc::clone(preload), ordinal, end));
+        }
+        Some(running)
+    }
+}

@@ -1,0 +1,37 @@
+//! The images of all programs of a node, and their eviction.
+
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use tokio::sync::Notify;
+
+use super::{obstacle::Obstacle, state::Preload};
+
+pub(crate) struct NodeImages {
+    programs: Mutex<Vec<Weak<Preload>>>,
+    /// Each image is an open file, however small it is.
+    pub(super) count_max: usize,
+    /// Images are built one at a time, since that work is outside the CPU share of any program.
+    pub(super) build_turn: tokio::sync::Mutex<()>,
+    /// Notified when the obstacle of any program changes.
+    pub(crate) changed: Arc<Notify>,
+}
+
+impl NodeImages {
+    pub(crate) fn new(count_max: usize) -> Self {
+        Self { programs: Mutex::default(), count_max, build_turn: tokio::sync::Mutex::default(), changed: Arc::default() }
+    }
+
+    pub(crate) fn add(&self, preload: &Arc<Preload>) {
+        let mut programs = self.programs.lock().unwrap_or_else(PoisonError::into_inner);
+        programs.retain(|other| other.strong_count() > 0);
+        programs.push(Arc::downgrade(preload));
+    }
+
+    /// Evicts the least recently used image if there are more than `kept`. Returns whether there were.
+    pub(crate) fn evict_beyond(&self, kept: usize) -> bool {
+        let programs: Vec<_> = self.programs.lock().unwrap_or_else(PoisonError::into_inner).iter().filter_map(Weak::upgrade).collect();
+        let images: Vec<_> = programs.iter().filter_map(|preload| Some((preload.image_used()?, preload))).collect();
+        let oldest = images.iter().min_by_key(|(used, _)| *used).filter(|_| images.len() > kept);
+        oldest.inspect(|(_, preload)| preload.discard(Obstacle::NodeFull)).is_some()
+    }
+}

@@ -1,0 +1,192 @@
+//! The image of one program, and when an attempt to make it is due.
+
+use std::{
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use tokio::{
+    sync::{Notify, watch},
+    time::Instant,
+};
+
+use super::{
+    image::{Image, Preloadable},
+    limits::{EARLY_CRASH_WITHIN, RETRY_DELAY_MAX, RETRY_DELAY_MIN},
+    obstacle::Obstacle,
+};
+use crate::{capabilities::clocks::SharedClock, error::SandboxError, handler::Handler, logs::SandboxLog};
+
+/// The preloading of one program. Other values of a Secret or Config make another program, which never sees this image.
+pub(crate) struct Preload {
+    pub(super) component: Preloadable,
+    /// The memory of an image holds readings of this clock.
+    pub(crate) clock: SharedClock,
+    /// `reuse.maxAge`.
+    age_max: Option<Duration>,
+    log: SandboxLog,
+    /// Notified when the obstacle may have changed.
+    changed: Arc<Notify>,
+    sandboxes: AtomicUsize,
+    state: Mutex<State>,
+}
+
+/// How a sandbox of a preloading program starts. Counts the sandbox until it is dropped.
+pub(crate) struct Origin {
+    /// The handler with the image; none for a plain start.
+    pub(crate) handler: Option<Arc<Handler>>,
+    preload: Arc<Preload>,
+    started: Instant,
+}
+
+/// A running attempt.
+#[derive(Clone)]
+pub(crate) struct Attempt {
+    /// Requests wait for it, because the program had no sandbox that could serve them when it began.
+    pub(super) holds_requests: bool,
+    ended: watch::Receiver<Option<SandboxError>>,
+}
+
+/// Dropped at the end of an attempt. An error that is sent before fails the requests that wait.
+pub(super) type AttemptEnd = watch::Sender<Option<SandboxError>>;
+
+#[derive(Default)]
+struct State {
+    phase: Phase,
+    /// It stays during a retry.
+    obstacle: Option<Obstacle>,
+    /// The last delay before a retry.
+    delay: Duration,
+}
+
+#[derive(Default)]
+enum Phase {
+    #[default]
+    Untried,
+    Running(Attempt),
+    Ready {
+        image: Image,
+        made: Instant,
+        used: Instant,
+    },
+    Plain {
+        retry_at: Option<Instant>,
+    },
+}
+
+impl Origin {
+    /// The sandbox trapped or exited. Right after its start the age of the image may be the cause, such as a timer that has expired, and
+    /// every further sandbox would fail too. The next request then makes a new image, at no more cost than a plain start.
+    pub(crate) fn crashed(&self) {
+        let mut state = self.preload.state();
+        let Phase::Ready { made, .. } = state.phase else { return };
+        if self.started >= made + RETRY_DELAY_MIN && self.started.elapsed() <= EARLY_CRASH_WITHIN {
+            self.preload.log.write_host_line("a sandbox failed right after its start, so the top level will run again".to_owned());
+            state.phase = Phase::Plain { retry_at: Some(Instant::now()) };
+        }
+    }
+}
+
+impl Drop for Origin {
+    fn drop(&mut self) {
+        self.preload.sandboxes.fetch_sub(1, Relaxed);
+    }
+}
+
+impl Attempt {
+    /// Waits for its end. Fails if the top level ran out of time, as it would again in a plain start.
+    pub(crate) async fn ended(mut self) -> Result<(), SandboxError> {
+        let _ = self.ended.changed().await;
+        self.ended.borrow().clone().map_or(Ok(()), Err)
+    }
+}
+
+impl Preload {
+    pub(crate) fn new(component: Preloadable, age_max: Option<Duration>, log: SandboxLog, changed: Arc<Notify>) -> Self {
+        Self { component, clock: SharedClock::default(), age_max, log, changed, sandboxes: AtomicUsize::new(0), state: Mutex::default() }
+    }
+
+    /// Counts a use of the program, and returns the running attempt. If an attempt is due, the caller also gets its end and must run it.
+    pub(super) fn attempt(&self, reuses_sandboxes: bool) -> Option<(Attempt, Option<AttemptEnd>)> {
+        let (mut state, now) = (self.state(), Instant::now());
+        let is_due = match &mut state.phase {
+            Phase::Untried => true,
+            Phase::Running(attempt) => return Some((attempt.clone(), None)),
+            Phase::Ready { made, used, .. } => {
+                *used = now;
+                self.age_max.is_some_and(|age_max| now - *made >= age_max)
+            }
+            Phase::Plain { retry_at } => retry_at.is_some_and(|at| now >= at),
+        };
+        is_due.then(|| {
+            let (end, ended) = watch::channel(None);
+            // Before the first attempt only the probe can exist, and sandboxes reach their maximum age together with their image.
+            let has_warm = reuses_sandboxes && matches!(state.phase, Phase::Plain { .. }) && self.sandboxes.load(Relaxed) > 0;
+            let attempt = Attempt { holds_requests: !has_warm, ended };
+            state.phase = Phase::Running(attempt.clone());
+            (attempt, Some(end))
+        })
+    }
+
+    pub(super) fn succeed(&self, image: Image, took: Duration) {
+        let (millis, mebibytes) = (took.as_millis(), image.bytes().div_ceil(1 << 20));
+        self.log.write_host_line(format!("preloaded: the top level ran in {millis} ms; the image has {mebibytes} MiB"));
+        let (mut state, now) = (self.state(), Instant::now());
+        state.phase = Phase::Ready { image, made: now, used: now };
+        state.obstacle = None;
+        self.changed.notify_one();
+    }
+
+    pub(super) fn fail(&self, obstacle: Obstacle) {
+        self.fall_back(self.state(), obstacle);
+    }
+
+    /// Drops the image, if there is one.
+    pub(crate) fn discard(&self, obstacle: Obstacle) {
+        let mut state = self.state();
+        let Phase::Ready { made, .. } = state.phase else { return };
+        // Only an image that has lasted ends the backoff, or a full node would build and evict images in turn.
+        if made.elapsed() >= RETRY_DELAY_MAX {
+            state.delay = Duration::ZERO;
+        }
+        self.fall_back(state, obstacle);
+    }
+
+    fn fall_back(&self, mut state: MutexGuard<'_, State>, obstacle: Obstacle) {
+        self.log.write_host_line(format!("not preloaded: {obstacle}"));
+        state.delay = (state.delay * 2).clamp(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
+        let retry_at = (!obstacle.is_permanent()).then(|| Instant::now() + state.delay);
+        state.obstacle = Some(obstacle);
+        // An image is unmapped after the lock is released.
+        let _before = std::mem::replace(&mut state.phase, Phase::Plain { retry_at });
+        drop(state);
+        self.changed.notify_one();
+    }
+
+    /// The origin of a new sandbox.
+    pub(crate) fn origin(self: &Arc<Self>) -> Origin {
+        let handler = if let Phase::Ready { image, .. } = &self.state().phase { Some(Arc::clone(&image.handler)) } else { None };
+        self.sandboxes.fetch_add(1, Relaxed);
+        Origin { handler, preload: Arc::clone(self), started: Instant::now() }
+    }
+
+    /// The time of the last request, if the program has an image.
+    pub(super) fn image_used(&self) -> Option<Instant> {
+        if let Phase::Ready { used, .. } = self.state().phase { Some(used) } else { None }
+    }
+
+    pub(super) fn obstacle(&self) -> Option<String> {
+        self.state().obstacle.as_ref().map(ToString::to_string)
+    }
+
+    pub(super) fn was_tried(&self) -> bool {
+        !matches!(self.state().phase, Phase::Untried)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
