@@ -341,7 +341,8 @@ impl ConcurrentCall {
                     let sent = async { sent.await.map_or(Ok(()), Err) };
                     response.into_http_with_getter(&mut store, sent, HostState::http)
                 })?;
-                Ok(response.map(|body| TrackedBody { body, is_started: false, signals: Some((reading, cut)) }.boxed_unsync()))
+                Ok(response
+                    .map(|body| TrackedBody { body, reports_drop: answer.is_closed(), signals: Some((reading, cut)) }.boxed_unsync()))
             }
             Err(code) => Err(HttpError::from(code)),
         };
@@ -363,7 +364,8 @@ fn release_unused_memory(unused: Option<Unused>) {
 /// A body that signals its end, and reports an early drop to the guest.
 struct TrackedBody {
     body: WasiBody,
-    is_started: bool,
+    /// It was read, or its client left before the head.
+    reports_drop: bool,
     /// The first is dropped at the end of the body, and sent if it fails.
     signals: Option<(oneshot::Sender<()>, oneshot::Sender<HttpError>)>,
 }
@@ -374,7 +376,7 @@ impl Body for TrackedBody {
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, HttpError>>> {
         let this = self.get_mut();
-        this.is_started = true;
+        this.reports_drop = true;
         let polled = Pin::new(&mut this.body).poll_frame(context);
         if let Poll::Ready(Some(Err(_))) = polled
             && let Some((failed, _)) = this.signals.take()
@@ -399,7 +401,7 @@ impl Drop for TrackedBody {
     /// Senders stop reading at the announced length, and read nothing for HEAD requests.
     fn drop(&mut self) {
         if let Some((_, cut)) = self.signals.take()
-            && self.is_started
+            && self.reports_drop
             && self.body.size_hint().exact() != Some(0)
         {
             let _ = cut.send(HttpError::ConnectionTerminated);
@@ -419,7 +421,7 @@ mod tests {
             let (mut pieces, body) = Channel::<Bytes, HttpError>::new(1);
             let (reading, read) = oneshot::channel();
             let (cut, sent) = oneshot::channel();
-            let mut body = TrackedBody { body: body.boxed_unsync(), is_started: false, signals: Some((reading, cut)) };
+            let mut body = TrackedBody { body: body.boxed_unsync(), reports_drop: false, signals: Some((reading, cut)) };
             pieces.send_data(Bytes::from_static(b"piece")).await.unwrap();
             let _open = (!ends).then_some(pieces);
             for _ in 0..reads {
