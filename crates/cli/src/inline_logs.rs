@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::v1::{LogEntry, LogQuery};
-use model::id::AppId;
+use model::id::{AppId, Timestamp};
 
 use crate::{
     failure::Outcome,
@@ -30,12 +30,11 @@ impl AccessFilter {
     }
 }
 
-/// Prints new log lines and requests across restarts of the server. Ends when stdout is closed.
+/// Prints the log lines and requests from `since` on, across restarts of the server. Ends when stdout is closed.
 ///
 /// # Errors
 /// No server was found. A broken connection is no error.
-pub async fn show(app: &AppId, requests: AccessFilter, session: &Session) -> Outcome {
-    let mut since = age::now();
+pub async fn show(app: &AppId, requests: AccessFilter, mut since: Timestamp, session: &Session) -> Outcome {
     loop {
         let query = LogQuery { app: Some(app.clone()), follow: true, access: true, since: Some(since.into()), ..LogQuery::default() };
         if let Ok(mut entries) = session.client().await?.logs(&query).await {

@@ -83,6 +83,7 @@ async fn desired_objects(args: &RunArgs, session: &Session) -> Result<DesiredObj
 }
 
 async fn serve(desired: &DesiredObjects, id: &AppId, session: &Session) -> Outcome {
+    let since = crate::output::age::now();
     let answer = apply::write(desired, session).await?;
     let exit = apply::wait_for_rollouts(&answer, session).await?;
     if exit != Exit::Done {
@@ -92,7 +93,7 @@ async fn serve(desired: &DesiredObjects, id: &AppId, session: &Session) -> Outco
     if let Some(url) = url {
         session.terminal.hint(format!("{}\nCtrl-C deletes it", urls::curl(&url)));
     }
-    inline_logs::show(id, inline_logs::AccessFilter::All, session).await
+    inline_logs::show(id, inline_logs::AccessFilter::All, since, session).await
 }
 
 async fn remove(id: &AppId, session: &Session) -> Result<(), Failure> {

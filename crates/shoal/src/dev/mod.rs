@@ -26,7 +26,7 @@ use cli::{
         manifests::shell_quoted,
     },
     interrupt,
-    output::{style::Style, urls},
+    output::{age, style::Style, urls},
     session::{self, Session},
     terminal::Terminal,
 };
@@ -160,13 +160,15 @@ async fn run_loop(project: Option<Project>, args: &DevArgs, session: &Session) -
         let builds = project.due_builds(&changes);
         let mut watch = file_watch::FileWatch::start(&project.watched())?;
         let mut attempt = Attempt::default();
+        // A preloaded top level logs before its rollout has ended.
+        let since = age::now();
         let outcome = build_and_apply(&mut project, builds, session, &mut attempt).await;
         attempt.report(outcome, &mut project, session);
         let mut objects = ObjectWatch::start_after(attempt.since, session.client().await?);
         loop {
             for app in project.newly_applied() {
                 let session = session.duplicate();
-                logs.spawn(async move { inline_logs::show(&app, requests, &session).await });
+                logs.spawn(async move { inline_logs::show(&app, requests, since, &session).await });
             }
             tokio::select! {
                 outcome = attempt.wait(session), if attempt.rollout.is_some() => {
