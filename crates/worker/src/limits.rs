@@ -90,6 +90,13 @@ pub const COMPILES_ASKED_MAX: usize = 32;
 /// Programs that start at once: opening code blocks a thread, and a probe takes a sandbox.
 pub const STARTS_MAX: usize = 8;
 
+/// How long a new program may preload before it replaces a running one: twice the default `resources.timeout`. With a longer
+/// timeout, a top level that hangs must not keep an old Secret in use.
+pub const PRELOAD_WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// Programs in one report with the reason why they are not preloaded: at most 100 KB. The log has the reasons of the others.
+pub const NOT_PRELOADED_REPORTED_MAX: usize = 250;
+
 /// Number of maps that hold the programs of a node: with 10,000 programs a change copies 160 entries.
 pub const PROGRAM_SHARDS: usize = 64;
 

@@ -19,7 +19,11 @@ pub fn follow(gauge: Arc<MemoryGauge>, runtime: Arc<Runtime>) -> impl Future<Out
         estimate.total = gauge.total_bytes();
         // A node books nine tenths of its memory, and Shoal itself needs a part of the last.
         runtime.set_memory_headroom(gauge.margin_bytes() / 4 * 3);
-        let mut resident = || estimate.resident(runtime.memory().held_bytes, gauge.own_bytes());
+        let mut resident = || {
+            // Images are shared memory, which is not among the worker's own bytes.
+            let memory = runtime.memory();
+            estimate.resident(memory.held_bytes.saturating_sub(memory.image_bytes), gauge.own_bytes()) + memory.image_bytes
+        };
         let (before, spare, after) = (resident(), gauge.spare_bytes(), resident());
         if gauge.total_bytes() > 0 {
             runtime.set_memory_capacity(estimate.capacity([before, after], spare.unwrap_or(i64::MAX)));

@@ -5,6 +5,7 @@ pub mod data;
 pub mod edge;
 pub mod links;
 pub mod nodes;
+pub mod preload;
 pub mod recent_requests;
 pub mod regions;
 

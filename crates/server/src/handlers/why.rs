@@ -127,6 +127,7 @@ async fn add_observations(context: &ServerContext, state_view: &StateView, answe
     why::nodes::add_faults(answer, state_view, subject);
     why::capacity::add_memory(answer, state_view, subject, &load.memory_peaks);
     why::capacity::add_waiting_requests(answer, state_view, subject, &load.totals);
+    why::preload::add_plain_starts(answer, state_view, subject);
     why::regions::add_regions(answer, state_view, subject, &load);
     let (entries, coverage) = query_logs(context, Scope::App(&subject.app), &subject.log_query(), RECENT_REQUESTS_WAIT_MAX).await;
     why::recent_requests::add_failed_requests(answer, subject, serving, &entries);

@@ -58,6 +58,8 @@ enum Wake<E: Engine> {
     HealthChanged(ProgramKey, PlacementState),
     /// A draining instance has no requests any more.
     Drained(PlacementId),
+    /// A program was preloaded, or starts plainly.
+    PreloadChanged,
     /// A precompilation is due.
     Timer,
     /// The worker stops; the gateway drains the requests.
@@ -141,6 +143,7 @@ impl<E: Engine> Agent<E> {
                     Wake::JobEnded((job, result)) => work.job_ended(job, result),
                     Wake::HealthChanged(key, state) => work.apply_health(&key, &state),
                     Wake::Drained(placement) => work.state.set_state(placement, PlacementState::Drained),
+                    Wake::PreloadChanged => work.agent.programs.report_preloading(),
                     Wake::Timer => {}
                     Wake::Stop => return,
                 }
@@ -172,6 +175,7 @@ impl<E: Engine> RunningAgent<E> {
             },
             (key, state) = self.checks.next_change() => Wake::HealthChanged(key, state),
             Some(placement) = self.drains.next_ended() => Wake::Drained(placement),
+            () = self.agent.jobs.engine.preload_changed() => Wake::PreloadChanged,
             () = tokio::time::sleep(look) => Wake::Timer,
         }
     }
@@ -526,9 +530,13 @@ async fn start<E: Engine>(
 ) -> Result<JobOutput<Arc<ProgramSlot<E>>>, JobError> {
     let secrets = secrets?;
     jobs.fetch_earlier_sites(&assigned).await;
-    let _turn = jobs.start_permit().await?;
+    let turn = jobs.start_permit().await?;
     jobs.install_files(&assigned.files).await?;
-    programs.start(assigned, secrets).await.map(JobOutput::Started)
+    let slot = programs.start(assigned, secrets).await?;
+    // A slow top level must not delay the starts of other programs.
+    drop(turn);
+    programs.preload(&slot).await;
+    Ok(JobOutput::Started(slot))
 }
 
 fn joined<T>(ended: Result<T, tokio::task::JoinError>) -> T {

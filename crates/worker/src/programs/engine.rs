@@ -94,6 +94,16 @@ pub trait Engine: Send + Sync + 'static {
     /// `program` gets no more requests: frees the sandboxes that it keeps for them.
     fn retire(_: &Self::Program) {}
 
+    /// The program in the runtime, if it runs in sandboxes.
+    fn guest(_: &Self::Program) -> Option<&Arc<runtime::Program>> {
+        None
+    }
+
+    /// Waits until the reason why any program is not preloaded has changed.
+    fn preload_changed(&self) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
+
     /// Whether `program` has requests, or guests that work on after their response.
     fn is_busy(&self, program: &Arc<Self::Program>) -> bool {
         Arc::strong_count(program) > 1

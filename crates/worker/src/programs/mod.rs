@@ -25,14 +25,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-use api::node::AssignedProgram;
+use api::node::{AssignedProgram, Wanted};
 use arc_swap::{ArcSwap, ArcSwapOption};
-use model::{Code, health::HttpCheck, id::Digest};
+use model::{
+    Code,
+    health::HttpCheck,
+    id::{ComponentId, Digest},
+};
 use tokio::sync::Notify;
 
 use crate::{
     assignment::{secrets::SecretValues, state::ProgramKey},
-    limits::{PROGRAM_SHARDS, REOPEN_FAILED_FOR},
+    limits::{PRELOAD_WAIT_MAX, PROGRAM_SHARDS, REOPEN_FAILED_FOR},
     programs::{
         engine::{CheckOutcome, Engine, JobError, RetryPolicy},
         health::HealthProber,
@@ -141,7 +145,33 @@ impl<E: Engine> Programs<E> {
         Ok(Arc::new(ProgramSlot { assigned, secrets, loaded, used: AtomicBool::new(false), idle: cold }))
     }
 
+    /// Begins to preload a started program, unless its component is idle. Waits for the result only while another program of the component
+    /// can serve: otherwise requests are better off waiting in the instance than finding none.
+    pub async fn preload(&self, slot: &ProgramSlot<E>) {
+        // Linked components may not serve yet, and the image would keep the result of a failed call. The first request preloads.
+        if !slot.assigned.links.is_empty() && !self.contains(&ProgramKey::of(&slot.assigned)) {
+            return;
+        }
+        let is_successor = self.has_component(&slot.assigned.component);
+        let mut running = slot.assigned.placements.iter().filter(|placement| placement.wanted == Wanted::Run);
+        let Some((guest, placement)) = slot.guest().zip(running.find(|placement| is_successor || placement.booked != Some(0))) else {
+            return;
+        };
+        let attempt = guest.preload(placement.ordinal);
+        if is_successor {
+            let _ = tokio::time::timeout(PRELOAD_WAIT_MAX, attempt).await;
+        }
+    }
+
+    /// Updates the reasons why programs are not preloaded in the reports of this node.
+    pub fn report_preloading(&self) {
+        for slot in self.slots().iter().filter(|slot| slot.has_preload_state()) {
+            self.jobs.metrics.events.set_not_preloaded(&ProgramKey::of(&slot.assigned), slot.preload_obstacle());
+        }
+    }
+
     pub fn insert(&self, key: &ProgramKey, slot: Arc<ProgramSlot<E>>) {
+        self.jobs.metrics.events.set_not_preloaded(key, slot.preload_obstacle());
         self.shard(key).rcu(|shard| {
             let mut shard = HashMap::clone(shard);
             shard.insert(key.clone(), slot.clone());
@@ -156,10 +186,14 @@ impl<E: Engine> Programs<E> {
             shard.remove(key);
             shard
         });
-        // All programs of a component are in one shard.
-        if !self.shard(key).load().keys().any(|other| other.component == key.component) {
+        self.jobs.metrics.events.set_not_preloaded(key, None);
+        if !self.has_component(&key.component) {
             self.jobs.engine.forget_component(&key.component);
         }
+    }
+
+    fn has_component(&self, component: &ComponentId) -> bool {
+        self.shard_of(component).load().keys().any(|other| other.component == *component)
     }
 
     /// Opens an unloaded program, once for all concurrent callers; goes on when they are cancelled. Code that cannot be
@@ -264,6 +298,7 @@ impl<E: Engine> Programs<E> {
     }
 
     /// Unloads programs without a request for `idle`; returns how many were unloaded and how many are still loaded.
+    /// A program that preloads stays, or its next request would run the top level again.
     pub fn unload_idle(&self, idle: Duration) -> (usize, usize) {
         let mut unloaded = 0;
         let mut left = 0;
@@ -271,7 +306,7 @@ impl<E: Engine> Programs<E> {
             if slot.is_used(&*self.jobs.engine) {
                 slot.used.store(false, Ordering::Relaxed);
                 slot.idle().last_use = Instant::now();
-            } else if slot.idle().last_use.elapsed() >= idle {
+            } else if slot.idle().last_use.elapsed() >= idle && !slot.has_preload_state() {
                 slot.unload();
                 unloaded += 1;
                 continue;
@@ -296,8 +331,13 @@ impl<E: Engine> Programs<E> {
     }
 
     fn shard(&self, key: &ProgramKey) -> &ArcSwap<Shard<E>> {
+        self.shard_of(&key.component)
+    }
+
+    /// All programs of a component are in one shard.
+    fn shard_of(&self, component: &ComponentId) -> &ArcSwap<Shard<E>> {
         let mut hasher = DefaultHasher::new();
-        key.component.app.name.hash(&mut hasher);
+        component.app.name.hash(&mut hasher);
         let number = usize::try_from(hasher.finish() % PROGRAM_SHARDS as u64).expect("it is smaller than a usize");
         &self.shards[number]
     }
@@ -341,6 +381,19 @@ impl<E: Engine> ProgramSlot<E> {
             self.used.store(true, Ordering::Relaxed);
         }
         self.loaded.load().as_ref().map(|loaded| loaded.program.clone())
+    }
+
+    /// Does not count as use.
+    fn guest(&self) -> Option<Arc<runtime::Program>> {
+        self.loaded.load().as_ref().and_then(|loaded| E::guest(&loaded.program).cloned())
+    }
+
+    fn has_preload_state(&self) -> bool {
+        self.guest().is_some_and(|guest| guest.has_preload_state())
+    }
+
+    fn preload_obstacle(&self) -> Option<String> {
+        self.guest()?.preload_obstacle()
     }
 
     fn is_loaded(&self) -> bool {

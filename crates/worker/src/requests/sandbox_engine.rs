@@ -88,6 +88,10 @@ impl gateway::Room for SandboxRoom {
         self.room.requests_max()
     }
 
+    fn warm_sandboxes(&self) -> u32 {
+        self.room.warm_sandboxes()
+    }
+
     fn wake_on_growth(&self, waker: &Waker) {
         self.room.wake_on_growth(waker);
     }
@@ -280,6 +284,14 @@ impl Engine for SandboxEngine {
 
     fn retire(program: &AnyProgram) {
         program.guest().inspect(|program| program.retire());
+    }
+
+    fn guest(program: &AnyProgram) -> Option<&Arc<runtime::Program>> {
+        program.guest()
+    }
+
+    async fn preload_changed(&self) {
+        self.runtime.preload_changed().await;
     }
 
     fn is_busy(&self, program: &Arc<AnyProgram>) -> bool {

@@ -29,7 +29,7 @@ impl<E> fmt::Debug for ComponentMetrics<E> {
 /// A metric of guests: its name, its help text and where its value is.
 type MetricSpec = (&'static str, &'static str, fn(&ComponentMetricsSnapshot) -> u64);
 
-const COUNTERS: [MetricSpec; 11] = [
+const COUNTERS: [MetricSpec; 16] = [
     ("component_requests", "Requests handled by a sandbox", |reading| reading.requests),
     ("component_sandboxes_started", "Sandboxes started", |reading| reading.instantiations),
     ("component_traps", "Guests that trapped or exited", |reading| reading.traps),
@@ -41,11 +41,17 @@ const COUNTERS: [MetricSpec; 11] = [
     ("component_egress_calls", "Outgoing requests of guests", |reading| reading.egress_calls),
     ("component_egress_denials", "Outgoing requests of guests that were denied", |reading| reading.egress_denials),
     ("component_health_failures", "Failed health checks", |reading| reading.health_failures),
+    ("component_start_waits", "Starts of sandboxes that waited for a CPU", |reading| reading.start_waits),
+    ("component_abandoned", "Requests that continued after their client left", |reading| reading.abandoned),
+    ("component_abandoned_ended", "Sandboxes ended because an abandoned request did not finish", |reading| reading.abandoned_ended),
+    ("component_preloads", "Images made by preloading", |reading| reading.preloads),
+    ("component_preload_failures", "Attempts to preload that made no image", |reading| reading.preload_failures),
 ];
 
-const GAUGES: [MetricSpec; 2] = [
+const GAUGES: [MetricSpec; 3] = [
     ("component_memory_held", "Memory held by its sandboxes", |reading| reading.memory_held_bytes),
     ("component_memory_peak", "Peak memory of one sandbox", |reading| reading.memory_peak_bytes),
+    ("component_image", "Memory of its preloaded images", |reading| reading.image_bytes),
 ];
 
 impl<E: Engine> Collector for ComponentMetrics<E> {

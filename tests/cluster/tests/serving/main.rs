@@ -34,6 +34,7 @@ mod observability;
 mod parity;
 mod placement;
 mod policies;
+mod preloading;
 mod provider_model;
 mod provider_plans;
 mod providers;
