@@ -20,7 +20,7 @@ use crate::{
     meter::CpuMeter,
     metrics::Slot,
     node_memory::lease::Tenant,
-    preload::{image::Preloadable, obstacle::Obstacle, state::Preload},
+    preload::{image::Preloadable, state::Preload},
     program_config::ProgramConfig,
     reuse::{policy::ReusePolicy, pool::ReusePools},
     sandbox::Sandbox,
@@ -124,11 +124,11 @@ impl Program {
         while self.reuse.evict_oldest() {}
     }
 
-    /// Counts a failed health check. Drops the image and idle sandboxes, because their state may be the cause.
+    /// Counts a failed health check. Renews the image and ends idle sandboxes, because their state may be the cause.
     pub fn health_check_failed(&self) {
         self.metrics.count(&self.metrics.health_failures);
         if let Some(preload) = &self.preload {
-            preload.discard(Obstacle::Unhealthy);
+            preload.renew();
         }
         while self.reuse.evict_oldest() {}
     }

@@ -23,6 +23,9 @@ pub(super) const CLEANUP_TURNS_MAX: u32 = 40;
 /// A sandbox that crashes within this time of its start casts doubt on the image.
 pub(super) const EARLY_CRASH_WITHIN: Duration = Duration::from_secs(2);
 
+/// While health checks fail, the top level runs again at this interval: what it has left in the image may be the cause.
+pub(super) const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(30);
+
 /// The delay after a failed attempt or a lost image. It doubles each time.
 pub(super) const RETRY_DELAY_MIN: Duration = Duration::from_secs(5);
 

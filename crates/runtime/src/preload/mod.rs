@@ -6,7 +6,7 @@ mod guest;
 pub(crate) mod image;
 mod limits;
 pub(crate) mod node_images;
-pub(crate) mod obstacle;
+mod obstacle;
 pub(crate) mod state;
 
 use std::sync::Arc;

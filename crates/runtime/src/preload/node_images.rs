@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use tokio::sync::Notify;
 
-use super::{obstacle::Obstacle, state::Preload};
+use super::state::Preload;
 
 pub(crate) struct NodeImages {
     programs: Mutex<Vec<Weak<Preload>>>,
@@ -32,6 +32,6 @@ impl NodeImages {
         let programs: Vec<_> = self.programs.lock().unwrap_or_else(PoisonError::into_inner).iter().filter_map(Weak::upgrade).collect();
         let images: Vec<_> = programs.iter().filter_map(|preload| Some((preload.image_used()?, preload))).collect();
         let oldest = images.iter().min_by_key(|(used, _)| *used).filter(|_| images.len() > kept);
-        oldest.inspect(|(_, preload)| preload.discard(Obstacle::NodeFull)).is_some()
+        oldest.inspect(|(_, preload)| preload.evict()).is_some()
     }
 }

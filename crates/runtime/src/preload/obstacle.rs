@@ -22,8 +22,6 @@ pub(crate) enum Obstacle {
     InstanceFull,
     #[error("the node has no room for the image; add memory or a worker")]
     NodeFull,
-    #[error("a health check failed, so the image was discarded; make the check pass")]
-    Unhealthy,
     #[error("the node could not build the image; see the log of the node")]
     BuildFailed,
 }

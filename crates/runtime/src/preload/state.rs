@@ -15,7 +15,7 @@ use tokio::{
 
 use super::{
     image::{Image, Preloadable},
-    limits::{EARLY_CRASH_WITHIN, RETRY_DELAY_MAX, RETRY_DELAY_MIN},
+    limits::{EARLY_CRASH_WITHIN, RENEWAL_INTERVAL_MIN, RETRY_DELAY_MAX, RETRY_DELAY_MIN},
     obstacle::Obstacle,
 };
 use crate::{capabilities::clocks::SharedClock, error::SandboxError, handler::Handler, logs::SandboxLog};
@@ -45,7 +45,7 @@ pub(crate) struct Origin {
 /// A running attempt.
 #[derive(Clone)]
 pub(crate) struct Attempt {
-    /// Requests wait for it, because the program had no sandbox that could serve them when it began.
+    /// Requests wait for it, because the program had neither an image nor a warm sandbox when it began.
     pub(super) holds_requests: bool,
     ended: watch::Receiver<Option<SandboxError>>,
 }
@@ -56,6 +56,7 @@ pub(super) type AttemptEnd = watch::Sender<Option<SandboxError>>;
 #[derive(Default)]
 struct State {
     phase: Phase,
+    kept: Option<Kept>,
     /// It stays during a retry.
     obstacle: Option<Obstacle>,
     /// The last delay before a retry.
@@ -67,14 +68,17 @@ enum Phase {
     #[default]
     Untried,
     Running(Attempt),
-    Ready {
-        image: Image,
-        made: Instant,
-        used: Instant,
-    },
-    Plain {
+    Ended {
+        at: Instant,
         retry_at: Option<Instant>,
     },
+}
+
+/// The image from which sandboxes start.
+struct Kept {
+    image: Image,
+    made: Instant,
+    used: Instant,
 }
 
 impl Origin {
@@ -82,10 +86,10 @@ impl Origin {
     /// every further sandbox would fail too. The next request then makes a new image, at no more cost than a plain start.
     pub(crate) fn crashed(&self) {
         let mut state = self.preload.state();
-        let Phase::Ready { made, .. } = state.phase else { return };
-        if self.started >= made + RETRY_DELAY_MIN && self.started.elapsed() <= EARLY_CRASH_WITHIN {
+        let State { phase: Phase::Ended { retry_at, .. }, kept, .. } = &mut *state else { return };
+        if self.started.elapsed() <= EARLY_CRASH_WITHIN && kept.take_if(|kept| self.started >= kept.made + RETRY_DELAY_MIN).is_some() {
             self.preload.log.write_host_line("a sandbox failed right after its start, so the top level will run again".to_owned());
-            state.phase = Phase::Plain { retry_at: Some(Instant::now()) };
+            *retry_at = Some(Instant::now());
         }
     }
 }
@@ -112,20 +116,20 @@ impl Preload {
     /// Counts a use of the program, and returns the running attempt. If an attempt is due, the caller also gets its end and must run it.
     pub(super) fn attempt(&self, reuses_sandboxes: bool) -> Option<(Attempt, Option<AttemptEnd>)> {
         let (mut state, now) = (self.state(), Instant::now());
-        let is_due = match &mut state.phase {
-            Phase::Untried => true,
+        let has_expired = state.kept.take_if(|kept| self.age_max.is_some_and(|age_max| now - kept.made >= age_max)).is_some();
+        if let Some(kept) = &mut state.kept {
+            kept.used = now;
+        }
+        // Before the first attempt only the probe can exist, and sandboxes reach their maximum age together with their image.
+        let (is_due, has_sandboxes) = match &state.phase {
             Phase::Running(attempt) => return Some((attempt.clone(), None)),
-            Phase::Ready { made, used, .. } => {
-                *used = now;
-                self.age_max.is_some_and(|age_max| now - *made >= age_max)
-            }
-            Phase::Plain { retry_at } => retry_at.is_some_and(|at| now >= at),
+            Phase::Ended { retry_at, .. } if !has_expired => (retry_at.is_some_and(|at| now >= at), self.sandboxes.load(Relaxed) > 0),
+            Phase::Untried | Phase::Ended { .. } => (true, false),
         };
         is_due.then(|| {
             let (end, ended) = watch::channel(None);
-            // Before the first attempt only the probe can exist, and sandboxes reach their maximum age together with their image.
-            let has_warm = reuses_sandboxes && matches!(state.phase, Phase::Plain { .. }) && self.sandboxes.load(Relaxed) > 0;
-            let attempt = Attempt { holds_requests: !has_warm, ended };
+            let can_serve = state.kept.is_some() || (reuses_sandboxes && has_sandboxes);
+            let attempt = Attempt { holds_requests: !can_serve, ended };
             state.phase = Phase::Running(attempt.clone());
             (attempt, Some(end))
         })
@@ -135,47 +139,66 @@ impl Preload {
         let (millis, mebibytes) = (took.as_millis(), image.bytes().div_ceil(1 << 20));
         self.log.write_host_line(format!("preloaded: the top level ran in {millis} ms; the image has {mebibytes} MiB"));
         let (mut state, now) = (self.state(), Instant::now());
-        state.phase = Phase::Ready { image, made: now, used: now };
+        state.phase = Phase::Ended { at: now, retry_at: None };
+        state.kept = Some(Kept { image, made: now, used: now });
         state.obstacle = None;
         self.changed.notify_one();
     }
 
     pub(super) fn fail(&self, obstacle: Obstacle) {
-        self.fall_back(self.state(), obstacle);
+        let mut state = self.state();
+        state.phase = Phase::Ended { at: Instant::now(), retry_at: None };
+        if state.kept.is_some() {
+            self.log.write_host_line(format!("the image was not replaced: {obstacle}"));
+        } else {
+            self.fall_back(&mut state, obstacle);
+        }
+    }
+
+    /// Has the next request begin to replace the image, which serves until then: a plain start could be too slow for a health check.
+    pub(crate) fn renew(&self) {
+        let mut state = self.state();
+        if let State { phase: Phase::Ended { at, retry_at }, kept: Some(_), .. } = &mut *state
+            && at.elapsed() >= RENEWAL_INTERVAL_MIN
+        {
+            *retry_at = Some(Instant::now());
+        }
     }
 
     /// Drops the image, if there is one.
-    pub(crate) fn discard(&self, obstacle: Obstacle) {
+    pub(super) fn evict(&self) {
         let mut state = self.state();
-        let Phase::Ready { made, .. } = state.phase else { return };
+        let Some(kept) = state.kept.take() else { return };
         // Only an image that has lasted ends the backoff, or a full node would build and evict images in turn.
-        if made.elapsed() >= RETRY_DELAY_MAX {
+        if kept.made.elapsed() >= RETRY_DELAY_MAX {
             state.delay = Duration::ZERO;
         }
-        self.fall_back(state, obstacle);
+        self.fall_back(&mut state, Obstacle::NodeFull);
+        // The image is unmapped after the lock is released.
+        drop(state);
     }
 
-    fn fall_back(&self, mut state: MutexGuard<'_, State>, obstacle: Obstacle) {
+    fn fall_back(&self, state: &mut State, obstacle: Obstacle) {
         self.log.write_host_line(format!("not preloaded: {obstacle}"));
-        state.delay = (state.delay * 2).clamp(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
-        let retry_at = (!obstacle.is_permanent()).then(|| Instant::now() + state.delay);
+        let delay = (state.delay * 2).clamp(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
+        if let Phase::Ended { retry_at, .. } = &mut state.phase {
+            *retry_at = (!obstacle.is_permanent()).then(|| Instant::now() + delay);
+        }
+        state.delay = delay;
         state.obstacle = Some(obstacle);
-        // An image is unmapped after the lock is released.
-        let _before = std::mem::replace(&mut state.phase, Phase::Plain { retry_at });
-        drop(state);
         self.changed.notify_one();
     }
 
     /// The origin of a new sandbox.
     pub(crate) fn origin(self: &Arc<Self>) -> Origin {
-        let handler = if let Phase::Ready { image, .. } = &self.state().phase { Some(Arc::clone(&image.handler)) } else { None };
+        let handler = self.state().kept.as_ref().map(|kept| Arc::clone(&kept.image.handler));
         self.sandboxes.fetch_add(1, Relaxed);
         Origin { handler, preload: Arc::clone(self), started: Instant::now() }
     }
 
     /// The time of the last request, if the program has an image.
     pub(super) fn image_used(&self) -> Option<Instant> {
-        if let Phase::Ready { used, .. } = self.state().phase { Some(used) } else { None }
+        self.state().kept.as_ref().map(|kept| kept.used)
     }
 
     pub(super) fn obstacle(&self) -> Option<String> {

@@ -146,11 +146,12 @@ async fn an_image_is_replaced_at_its_maximum_age_and_after_a_failed_health_check
         advance(Duration::from_secs(seconds)).await;
         assert_eq!((status(&program).await, top_levels(&bench)), (210, expected));
     }
-    program.health_check_failed();
-    assert_not_preloaded(&bench, &program, "health check");
-    for (seconds, expected) in [(0, 3), (6, 4), (0, 4)] {
+    for (seconds, expected) in [(0, 2), (31, 3), (5, 3)] {
         advance(Duration::from_secs(seconds)).await;
-        assert_eq!((status(&program).await, top_levels(&bench)), (210, expected));
+        program.health_check_failed();
+        assert_eq!((bench.runtime.memory().image_bytes, status(&program).await), (MIB, 210), "the old image serves meanwhile");
+        program.preload(0).await;
+        assert_eq!((top_levels(&bench), program.preload_obstacle()), (expected, None));
     }
 }
 
