@@ -19,7 +19,7 @@ from errors import BuildError
 PROJECT_BYTES_USUAL = 16 << 20
 
 
-def componentize(entry_text: str, target: Path) -> None:
+def componentize(entry_text: str, target: Path, preloads: bool) -> None:
     entry = project.entry_of(entry_text)
     target.parent.mkdir(parents=True, exist_ok=True)
     files, left_out = project.files_of(Path.cwd(), target)
@@ -36,7 +36,7 @@ def componentize(entry_text: str, target: Path) -> None:
     # After the checks, because a first build of a native package takes minutes.
     linked = engine.linked(native.build(versions))
     layers = standard.data + packages.data + own.data
-    built = component.with_archive((linked / "engine.wasm").read_bytes(), engine.facts(linked)["archivePlace"], layers)
+    built = component.with_archive((linked / "engine.wasm").read_bytes(), engine.facts(linked)["archivePlace"], layers, preloads)
     # `shoal dev` must not see half of the file.
     aside = target.with_name(f".{target.name}.{os.getpid()}")
     aside.write_bytes(built)
@@ -49,7 +49,7 @@ def main() -> None:
             archive.pack("python", engine.standard_library(), {}, keeps_sources=False).save(engine.STANDARD_LIBRARY)
         else:
             order = json.loads(sys.argv[1])
-            componentize(order["entry"], Path(order["to"]))
+            componentize(order["entry"], Path(order["to"]), order["preload"])
     except (BuildError, OSError) as error:
         sys.exit(f"error: {error}")
     except KeyboardInterrupt:

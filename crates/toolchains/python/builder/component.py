@@ -6,11 +6,14 @@ import struct
 PAGE_BYTES = 1 << 16
 HEADER_BYTES = 8
 CORE_MODULE = 1
-MEMORY, CODE, DATA, DATA_COUNT = 5, 10, 11, 12
+MEMORY, EXPORT, CODE, DATA, DATA_COUNT = 5, 7, 10, 11, 12
 I32_CONST, END = b"\x41", b"\x0b"
 
 # The length of a function's body, no locals, `unreachable` and the end.
 TRAP = b"\x03\x00\x00" + END
+
+# A node preloads a component whose image module also exports its memory under this name.
+PRELOAD_MARKER = "shoal-preload"
 
 Section = tuple[int, bytes]
 
@@ -22,6 +25,18 @@ def read_number(stream: io.BytesIO) -> int:
 
 def number(value: int, is_signed: bool = False) -> bytes:
     return bytes([value]) if value < (64 if is_signed else 128) else bytes([value & 127 | 128]) + number(value >> 7, is_signed)
+
+
+def name(text: str) -> bytes:
+    return number(len(text.encode())) + text.encode()
+
+
+def vector(items: list[bytes]) -> bytes:
+    return number(len(items)) + b"".join(items)
+
+
+def memory_exports(*names: str) -> bytes:
+    return vector([name(text) + b"\x02\0" for text in names])
 
 
 def read_sections(binary: bytes) -> list[Section]:
@@ -36,15 +51,15 @@ def write_sections(original: bytes, sections: list[Section]) -> bytes:
     return b"".join([original[:HEADER_BYTES], *(part for kind, body in sections for part in (bytes([kind]), number(len(body)), body))])
 
 
-def with_archive(component: bytes, place: int, archive: bytes) -> bytes:
+def with_archive(component: bytes, place: int, archive: bytes, preloads: bool) -> bytes:
     """Appends `archive` to the memory of the engine, and writes its address and length at `place`."""
     sections = read_sections(component)
     position = next(at for at, (kind, body) in enumerate(sections) if kind == CORE_MODULE and MEMORY in dict(read_sections(body)))
-    sections[position] = CORE_MODULE, grown(sections[position][1], place, archive)
+    sections[position] = CORE_MODULE, grown(sections[position][1], place, archive, preloads)
     return write_sections(component, sections)
 
 
-def grown(module: bytes, place: int, archive: bytes) -> bytes:
+def grown(module: bytes, place: int, archive: bytes, preloads: bool) -> bytes:
     sections = read_sections(module)
     memory = io.BytesIO(dict(sections)[MEMORY])
     count_and_flags, pages = memory.read(2), read_number(memory)
@@ -54,6 +69,8 @@ def grown(module: bytes, place: int, archive: bytes) -> bytes:
     def changed(kind: int, body: bytes) -> bytes:
         if kind == MEMORY:
             return count_and_flags + number(pages + -(-len(archive) // PAGE_BYTES)) + memory.read()
+        if kind == EXPORT and preloads:
+            return memory_exports("memory", PRELOAD_MARKER)
         if kind in (DATA, DATA_COUNT):
             stream = io.BytesIO(body)
             return b"".join([number(read_number(stream) + len(added)), stream.read(), *(added if kind == DATA else [])])

@@ -16,6 +16,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+import preloading
 from component import without_code
 from errors import BuildError
 
@@ -98,6 +99,8 @@ def link(modules: dict[str, bytes], engine: Path, lock: int) -> None:
     if subprocess.run(command, cwd=engine, env=environment, pass_fds=[lock], check=False).returncode:
         raise BuildError("the engine for Python cannot be linked")
     shutil.rmtree(inputs)
+    output, reported = engine / "engine.wasm", facts(engine)
+    output.write_bytes(preloading.rewrite(output.read_bytes(), reported["pidAddress"], reported["returnArea"]))
 
 
 def standard_library() -> dict[str, bytes]:

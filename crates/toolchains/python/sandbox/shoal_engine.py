@@ -1,9 +1,12 @@
 """The exports of the component. componentize-py imports this module, and saves the memory."""
 
+import functools
 import struct
 from collections.abc import Callable
 
 import _shoal
+import wit_world
+from componentize_py_types import Err
 from shoal_sandbox import snapshot
 from wit_world import exports
 from wit_world.imports import wasi_http_types as wasi
@@ -20,12 +23,30 @@ def archive() -> memoryview:
     return _shoal.memory(*struct.unpack("<II", snapshot.ARCHIVE_PLACE))
 
 
+@functools.cache
+def app() -> program.App:
+    return program.App(program.start(archive()))
+
+
+class WitWorld(wit_world.WitWorld):
+    def shoal_prepare(self) -> None:
+        try:
+            reason = app().prepare()
+        except BaseException as cause:
+            program.end(cause)
+        if reason:
+            raise Err(reason)
+
+    def shoal_memory(self, page: int) -> bytes:
+        raise AssertionError("the builder's `preloading` module replaces this export")
+
+
 class IncomingHandler(exports.IncomingHandler):
     application: Callable[[Exchange], None] | None = None
 
     def handle(self, request: wasi.IncomingRequest, response_out: wasi.ResponseOutparam) -> None:
         try:
-            self.application = self.application or program.serve(program.start(archive()))
+            self.application = self.application or app().serve()
             exchange = Exchange(request, response_out)
             try:
                 self.application(exchange)

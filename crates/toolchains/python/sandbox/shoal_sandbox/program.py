@@ -15,11 +15,13 @@ from typing import Any, NoReturn, TypedDict
 
 from wit_world.imports import exit as host
 
+from . import fork, preload
 from .files import modules
 from .files.tree import disk
 from .patching import after_import, replace
 from .serve import asgi, wsgi
 from .serve.exchange import Exchange
+from .warmup import warm_up
 
 # What gunicorn and `flask run` look for.
 USUAL_NAMES = ("app", "application", "create_app()", "make_app()")
@@ -79,13 +81,28 @@ def find(entry: Entry) -> Any:
     raise LookupError(f"{entry['file']} has no {wanted} that can be called; name it, as in `shoal componentize {entry['module']}:api`")
 
 
-def serve(entry: Entry) -> Callable[[Exchange], None]:
-    loop = asyncio.new_event_loop()
-    asyncio.set_event_loop(loop)
-    application = find(entry)
-    if asgi.is_asgi(application):
-        return asgi.Server(application, loop).call
-    return functools.partial(wsgi.call, application)
+class App:
+    """A program whose top level has run."""
+
+    def __init__(self, entry: Entry) -> None:
+        self.loop = asyncio.new_event_loop()
+        asyncio.set_event_loop(self.loop)
+        self.application = find(entry)
+        self.is_asgi = asgi.is_asgi(self.application)
+        self.is_suspended = False
+
+    def prepare(self) -> str | None:
+        """Returns the reason and the fix if the program cannot be preloaded. It can serve in either case."""
+        warm_up(self.application)
+        reason = preload.suspend()
+        self.is_suspended = reason is None
+        return reason
+
+    def serve(self) -> Callable[[Exchange], None]:
+        """Runs once in each sandbox, so the connections that an ASGI lifespan opens are never in an image."""
+        if self.is_suspended:
+            fork.after_in_child()
+        return asgi.Server(self.application, self.loop).call if self.is_asgi else functools.partial(wsgi.call, self.application)
 
 
 def run(entry: Entry) -> NoReturn:

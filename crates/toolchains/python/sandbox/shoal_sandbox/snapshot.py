@@ -1,5 +1,6 @@
 """Runs once, when the engine is built. Its memory is then saved, so nothing here may read a setting or draw a random number."""
 
+import array
 import gc
 import importlib
 import json
@@ -28,6 +29,9 @@ PRELOADED = """
 # The builder writes the address and the length of the program's archive into this object.
 ARCHIVE_PLACE = bytes(bytearray(8))
 
+# `shoal-memory` returns the address and the length of a page here.
+RETURN_AREA = array.array("I", [0, 0])
+
 
 def prepare() -> None:
     """The standard library is imported after each replacement, since modules keep what they find."""
@@ -44,8 +48,10 @@ def prepare() -> None:
         importlib.import_module(f"{__package__}.{name}").install()
     for name in (f"{__package__}.http.clients", f"{__package__}.program", f"{__package__}.compiler", *PRELOADED):
         importlib.import_module(name)
+    fork = importlib.import_module(f"{__package__}.fork")
+    fork.install()
     sys.meta_path.append(modules.NativeFinder)
-    report(standard_library)
+    report(standard_library, pid_address=fork.pid.buffer_info()[0])
     gc.collect()
     # The collector then leaves these pages alone, and all sandboxes share them.
     gc.freeze()
@@ -61,10 +67,12 @@ def host_directory(path: str) -> Directory:
     return directory
 
 
-def report(standard_library: list[str]) -> None:
+def report(standard_library: list[str], pid_address: int) -> None:
     """Hands the builder the sources of the standard library, and what it must know about the engine."""
     facts = {
         "archivePlace": id(ARCHIVE_PLACE) + sys.getsizeof(b"") - 1,
+        "pidAddress": pid_address,
+        "returnArea": RETURN_AREA.buffer_info()[0],
         "builtIn": sorted({*sys.builtin_module_names, *(name for name in sys.modules if "." not in name)}),
         "standard": sorted(sys.stdlib_module_names),
     }

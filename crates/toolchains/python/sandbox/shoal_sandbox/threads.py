@@ -115,6 +115,9 @@ class Lock:
     def locked(self) -> bool:
         return self.is_held
 
+    def _at_fork_reinit(self) -> None:
+        self.is_held = False
+
     def __reduce__(self) -> NoReturn:
         raise TypeError("cannot pickle '_thread.lock' object")
 

@@ -105,6 +105,9 @@ class Relay(Connection):
         self.steps.close()
         self.end_call()
 
+    def why_not_copyable(self) -> str | None:
+        return f"the top level keeps a response of {self.origin} open; read it to the end, or close it" if self.call else None
+
     def end_call(self) -> None:
         call, self.call, self.awaited = self.call, None, None
         if call:

@@ -53,6 +53,10 @@ class Channel:
     def close(self) -> None:
         """Drops its resources."""
 
+    def why_not_copyable(self) -> str | None:
+        """While the channel holds resources, which prevents preloading: the reason and the fix."""
+        return None
+
     def wait(self, for_writing: bool, deadline: float | None) -> None:
         while not (self.is_writable() if for_writing else self.is_readable()):
             if not sleep(self.pollables(for_writing), deadline):

@@ -35,6 +35,12 @@ NUMBERS = {
 the_network = functools.cache(instance_network.instance_network)
 
 
+def drop_network() -> None:
+    if the_network.cache_info().currsize:
+        drop(the_network())
+        the_network.cache_clear()
+
+
 def socket_error(code: ErrorCode, host: str) -> OSError:
     if code == ErrorCode.ACCESS_DENIED:
         return error(errno.EACCES, f"Permission denied: no `tcp://` rule in `egress.allow` of the manifest allows {host}")
@@ -154,6 +160,9 @@ class Tcp(Connection):
             raise socket_error(failed.value, self.peer) from None
         host = text_of(found.address)
         return (host, found.port, 0, 0) if ":" in host else (host, found.port)
+
+    def why_not_copyable(self) -> str | None:
+        return f"the top level keeps a connection to {self.peer}; close it, or connect on first use" if self.socket else None
 
     def linger(self) -> None:
         if self.output:
