@@ -25,6 +25,9 @@ pub struct ComponentizeArgs {
     /// The component to write. It can be the source of an App or of a Job.
     #[arg(long, value_name = "FILE", default_value = "app.wasm")]
     to: PathBuf,
+    /// JavaScript and Python: run the top level of an App once on each node, and start its sandboxes from a copy of that memory.
+    #[arg(long)]
+    preload: bool,
     /// JavaScript: run this script of package.json first, after the dependencies are installed.
     #[arg(long = "run", value_name = "SCRIPT")]
     script: Option<String>,
@@ -38,6 +41,10 @@ pub async fn run(args: ComponentizeArgs, session: &Session) -> Outcome {
     if language != Language::Javascript && (args.script.is_some() || !args.locales.is_empty()) {
         let message = format!("--run and --locales are for JavaScript, and {} is {language:?}", args.entry.display());
         return Err(Failure::usage(message, "leave them out; put another step before this command with `&&`"));
+    }
+    if language == Language::Go && args.preload {
+        let message = format!("--preload is for JavaScript and Python, and {} is Go", args.entry.display());
+        return Err(Failure::usage(message, "remove --preload; a Go program runs `main` in each sandbox"));
     }
     let progress = |line: &str| session.terminal.hint(line);
     let mut builder = Command::from(match language {

@@ -6,6 +6,7 @@ spec:
     web:
       source: ./app.wasm
       build:
+        # With --preload, the top level runs once on each node, and sandboxes start from a copy of its memory.
         command: {command}
         watch: {watch}
       # Like a process of Node.js, a sandbox answers many requests and keeps its connections.

@@ -6,7 +6,8 @@ spec:
     web:
       source: ./app.wasm
       build:
-        command: shoal componentize src/app.py
+        # With --preload, the top level runs once on each node, and sandboxes start from a copy of its memory.
+        command: shoal componentize src/app.py --preload
         watch: [src, requirements.txt]
       # Like a worker of gunicorn, a sandbox answers one request after the other and keeps its connections.
       reuse: {mode: serial, sandboxes: 4, maxRequests: 0}

@@ -6,7 +6,8 @@ spec:
     web:
       source: ./app.wasm
       build:
-        command: shoal componentize src/app.ts --run check
+        # With --preload, the top level runs once on each node, and sandboxes start from a copy of its memory.
+        command: shoal componentize src/app.ts --run check --preload
         watch: [src, package.json]
       # Like a process of Node.js, a sandbox answers many requests and keeps its connections.
       reuse: {mode: concurrent, sandboxes: 2, maxConcurrent: 50, maxRequests: 0}

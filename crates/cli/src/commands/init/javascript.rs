@@ -26,7 +26,7 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>) -> Result<
     let entry =
         entry.ok_or_else(|| Failure::usage("package.json names no file that starts a server", "name it: shoal init src/server.js"))?;
     let word = shell_word(&entry);
-    let command = json!(format!("shoal componentize {word}{}", if is_built(&entry, &package) { " --run build" } else { "" }));
+    let command = json!(format!("shoal componentize {word}{} --preload", if is_built(&entry, &package) { " --run build" } else { "" }));
     let files = if is_svelte { vec!["build"] } else { USUAL_FILES.into_iter().filter(|name| directory.join(name).is_dir()).collect() };
     let watch = json!(sources(directory, &files).context("listing the project")?);
     let files = files.iter().map(|name| format!("{{from: ./{name}, to: /app/{name}}}")).collect::<Vec<_>>().join(", ");
@@ -85,7 +85,8 @@ mod tests {
         let path = project.path().join("app.yaml");
         fs::write(&path, manifest(project.path(), &"shop".parse().unwrap(), None).ok()?).unwrap();
         let documents = Documents::load(&FileArgs::single(path), None).expect("a valid manifest");
-        Some(documents.apps[0].app.spec.components.values().next()?.build.as_ref()?.command.replace("shoal componentize ", ""))
+        let build = documents.apps[0].app.spec.components.values().next()?.build.as_ref()?;
+        Some(build.command.strip_prefix("shoal componentize ")?.strip_suffix(" --preload")?.to_owned())
     }
 
     #[test]

@@ -36,7 +36,7 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>) -> Result<
     Ok(format!(
         include_str!("../../../templates/python/existing.yaml"),
         name = name,
-        command = json!(format!("shoal componentize {}", shell_word(&entry))),
+        command = json!(format!("shoal componentize {} --preload", shell_word(&entry))),
         watch = json!(sources(directory).context("listing the project")?),
         env = json!(settings),
     ))
@@ -136,7 +136,10 @@ mod tests {
                 let documents = Documents::load(&FileArgs::single(path), None).expect("a valid manifest");
                 documents.apps[0].app.spec.components.values().next()?.build.clone()
             });
-            assert_eq!(build.as_ref().and_then(|build| build.command.strip_prefix("shoal componentize ")), expected);
+            assert_eq!(
+                build.as_ref().and_then(|build| build.command.strip_prefix("shoal componentize ")?.strip_suffix(" --preload")),
+                expected
+            );
             assert!(build.is_none_or(|build| !build.watch.is_empty() && !format!("{:?}", build.watch).contains("venv")));
         }
     }
