@@ -4,7 +4,7 @@ use std::fs;
 
 use super::{
     parity::{self, shoal},
-    python::{PARITY, has_tools, the_same_sources_answer_alike},
+    python::{PARITY, has_tools, preloading, the_same_sources_answer_alike},
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -18,6 +18,7 @@ async fn fastapi_and_cryptography_answer_as_on_cpython() {
     fs::write(project.join("requirements.txt"), requirements.concat()).unwrap();
     let node = parity::node_with_code("python").await;
     the_same_sources_answer_alike(&node, &project, &["fastapi"]).await;
+    preloading::check(&node, &requirements[1]).await;
     parity::keep_code(&node, "python");
 }
 

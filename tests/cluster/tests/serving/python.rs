@@ -1,5 +1,7 @@
 //! A program gives the answers that CPython gives, or an error that names the cause. The programs are in tests/parity/python.
 
+pub mod preloading;
+
 use std::{
     fs,
     path::Path,
@@ -49,6 +51,7 @@ async fn programs_run_as_on_cpython() {
     an_existing_project_needs_one_command_and_keeps_its_globals_and_tasks(&node).await;
     parity::keep_code(&node, "python");
     a_job_ends_as_a_process_would_and_within_its_limits(&node);
+    preloading::check(&node, "").await;
     let (project, _turn) = parity::copy_of(PARITY);
     the_same_sources_answer_alike(&node, &project, &["wsgi", "asgi"]).await;
 }
@@ -62,7 +65,7 @@ pub async fn the_same_sources_answer_alike(node: &Node, project: &Path, interfac
     let _redis = Server(redis.stdout(Stdio::null()).spawn().unwrap());
     let install = "test -x .venv/bin/pip || python3 -m venv .venv; .venv/bin/pip install --quiet --no-compile -r requirements.txt";
     run(Command::new("sh").args(["-c", install]).current_dir(project)).expect(0);
-    shoal(project, "componentize server:app").expect(0);
+    shoal(project, "componentize server:app --preload").expect(0);
 
     for &interface in interfaces {
         let peer = free_address();
@@ -89,6 +92,8 @@ pub async fn the_same_sources_answer_alike(node: &Node, project: &Path, interfac
         let compared = run(tool(project, "python").args(["compare.py", interface]).args(servers));
         assert_eq!(compared.code, 0, "{}{}{}", compared.out, compared.err, node.run("logs parity").out);
         assert!(node.run("logs parity --tail 5000").out.contains("are in UTC, and not in Europe/Berlin"));
+        let log = node.until_says("logs parity --tail 5000", "preloaded: the top level ran").await.out;
+        assert!(!log.contains("could not be initialized"), "{log}");
         let connections = postgres.sql("SELECT count(*) FROM pg_stat_activity WHERE usename = 'shoal' AND query <> ''");
         assert!(connections.parse::<u32>().unwrap() <= 3, "{connections} connections for three pools of one");
         node.run("delete app parity --yes").expect(0);
@@ -102,7 +107,7 @@ fn a_job_ends_as_a_process_would_and_within_its_limits(node: &Node) {
         ("private.env", BUILD_SECRET),
     ]);
     let [first, second] = [(); 2].map(|()| {
-        shoal(project.path(), "componentize job.py").expect(0);
+        shoal(project.path(), "componentize job.py --preload").expect(0);
         fs::read(project.path().join("app.wasm")).unwrap()
     });
     assert!(first == second, "the build has left traces");
@@ -141,6 +146,12 @@ async def api(scope, receive, send):
     run(node.command(&["apply", "--build", "--accept-permissions", "-f"]).arg(project.path().join("app.yaml"))).expect(0);
     eventually("a third visit", || async { (raw::get(&node.http, "old.localhost", "/").await.unwrap().body == "Moin 2").then_some(()) })
         .await;
+}
+
+#[test]
+fn preload_is_refused_for_other_languages() {
+    let refused = shoal(parity::directory_with(&[("main.go", "")]).path(), "componentize . --preload").expect(64);
+    assert!(refused.err.contains("--preload is for JavaScript and Python, and . is Go"), "{refused:?}");
 }
 
 #[test]
