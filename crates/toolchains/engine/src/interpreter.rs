@@ -53,6 +53,7 @@ fn hook(name: &str) -> Function<'static> {
 
 /// Only sandboxes call this, never the build. The runtime catches all errors of the program.
 pub fn call(name: &str, arguments: impl IntoArgs<'static>) {
+    // Sandboxes that start from a preloaded image keep its keys, which never leave the node.
     static HASH_KEYS: Once = Once::new();
     // SAFETY: the context is alive, and no JavaScript is running before the first call.
     HASH_KEYS.call_once(|| unsafe { shoal_draw_hash_keys(context().as_raw().as_ptr()) });
@@ -101,6 +102,18 @@ fn run_jobs() -> rquickjs::Result<()> {
     }
 }
 
+/// A collection writes to every object, so a preloaded sandbox would copy most pages of its image. This postpones the next collection
+/// as QuickJS does after an automatic collection.
+fn collect_garbage() {
+    // SAFETY: the context and its runtime are alive, and the statistics are plain numbers.
+    unsafe {
+        let (runtime, mut usage) = (qjs::JS_GetRuntime(context().as_raw().as_ptr()), std::mem::zeroed());
+        qjs::JS_RunGC(runtime);
+        qjs::JS_ComputeMemoryUsage(runtime, &raw mut usage);
+        qjs::JS_SetGCThreshold(runtime, (usage.malloc_size * 3 / 2).try_into().unwrap_or(qjs::size_t::MAX));
+    }
+}
+
 pub fn install(host: &Object) {
     export!(host, evaluate(bytecode: Input) { evaluate(&bytecode)? });
     // SAFETY: the context is alive.
@@ -109,6 +122,7 @@ pub fn install(host: &Object) {
         // SAFETY: the context and the value are alive.
         unsafe { shoal_chain_length(context().as_raw().as_ptr(), table.as_raw(), bucket) }
     });
+    export!(host, collectGarbage() { collect_garbage() });
     export!(host, runJobs() { run_jobs()? });
     // SAFETY: there is one thread, and the variable owns one reference.
     export!(host, scope() { retain(unsafe { js_async_context }) });

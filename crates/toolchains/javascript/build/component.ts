@@ -60,7 +60,7 @@ export function mainModule(component: Uint8Array): Uint8Array {
 }
 
 /** The component of the engine, which starts with `memory`. */
-export function withImage(component: Uint8Array, memory: Uint8Array): Buffer {
+export function withImage(component: Uint8Array, memory: Uint8Array, preload: boolean): Buffer {
   const sections = read(component).filter(([id]) => id !== COMPONENT.custom);
   const main = sections.findIndex(([id]) => id === COMPONENT.module);
   const shifted = sections.map(([id, content], at): Section => {
@@ -72,19 +72,20 @@ export function withImage(component: Uint8Array, memory: Uint8Array): Buffer {
   const firstModuleAlone = join([1, 0, 0, 0]);
   const producers = join(name("producers"), [1], name("language"), [1], name("JavaScript"), name(""));
   return write(component.subarray(0, MODULE_HEADER.length), [
-    [COMPONENT.module, image(memory)],
+    [COMPONENT.module, image(memory, preload)],
     [COMPONENT.instance, firstModuleAlone],
     ...shifted,
     [COMPONENT.custom, producers],
   ]);
 }
 
-/** With one segment, which a node maps copy-on-write. */
-function image(memory: Uint8Array): Buffer {
+/** With one segment, which a node maps copy-on-write. A second name of the memory asks the node to preload the program. */
+function image(memory: Uint8Array, preload: boolean): Buffer {
+  const names = preload ? ["memory", "shoal-preload"] : ["memory"];
   const atZero = [0, 0x41, 0, 0x0b];
   return write(MODULE_HEADER, [
     [CORE.memory, join([1, 0], number(memory.length / PAGE_BYTES))],
-    [CORE.export, join([1], name("memory"), [MEMORY_KIND, 0])],
+    [CORE.export, join([names.length], ...names.map((text) => join(name(text), [MEMORY_KIND, 0])))],
     [CORE.data, join([1], atZero, number(memory.length), memory)],
   ]);
 }

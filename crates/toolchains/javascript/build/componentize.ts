@@ -7,9 +7,9 @@ import { BASE_IMAGE, Engine } from "./engine.ts";
 import { intlAssets } from "./locales.ts";
 
 /** The arguments of the command. */
-type Order = { entry: string; to: string; script: string | null; locales: string[] };
+type Order = { entry: string; to: string; script: string | null; locales: string[]; preload: boolean };
 
-async function componentize({ entry, to, script, locales }: Order): Promise<void> {
+async function componentize({ entry, to, script, locales, preload }: Order): Promise<void> {
   install();
   if (script) run("npm", "run", "--loglevel=error", "--", script);
   const { code, isStrict, files, lines, ownSources } = await bundle(entry);
@@ -29,7 +29,7 @@ async function componentize({ entry, to, script, locales }: Order): Promise<void
   // `shoal dev` must not see half of the file.
   const aside = join(dirname(to), `.${basename(to)}.${process.pid}`);
   mkdirSync(dirname(to), { recursive: true });
-  writeFileSync(aside, engine.component());
+  writeFileSync(aside, engine.component(preload));
   renameSync(aside, to);
 }
 

@@ -63,8 +63,8 @@ export class Engine {
     this.run("node:internal", `__host.assets.set(${JSON.stringify(name)}, __data)`, data);
   }
 
-  component(): Buffer {
-    return withImage(component, this.memory);
+  component(preload: boolean): Buffer {
+    return withImage(component, this.memory, preload);
   }
 
   #call(exported: () => number, ...values: (Uint8Array | string)[]): Buffer {

@@ -1,8 +1,9 @@
-/** The runtime: the APIs of Node.js on the engine. The build evaluates it, and each sandbox evaluates the program, at its first request. */
+/** The runtime: the APIs of Node.js on the engine. The build evaluates it, and the program is evaluated by `prepare` or a first request. */
 import "./globals.ts";
 import { Exchange } from "./core/exchange.ts";
 import { host } from "./core/host.ts";
 import { drain, fireTimers, hold, isEmpty, loop, nextTick, turn, within } from "./core/loop.ts";
+import { beginPreparation } from "./core/preload.ts";
 import { define, tag } from "./core/support.ts";
 import { webcrypto } from "./node/crypto/index.ts";
 import { KeyObject } from "./node/crypto/keys.ts";
@@ -105,6 +106,11 @@ host.serve = (handle, method, isSecure, authority, target, headers) => {
     if (handler && !catchingUp) handler(exchange);
     else (catchingUp ?? ready.promise).then((found) => nextTick(found, exchange));
   });
+};
+
+host.prepare = () => {
+  beginPreparation(() => !!handler);
+  turn(undefined, startService);
 };
 
 host.run = () => {

@@ -21,7 +21,7 @@ def run() -> None:
             print(project.manifest)
         else:
             # Unlike `cargo clippy`, this reuses the dependencies of the build. An rlib does not overwrite the component.
-            project.compile(Zig(shop), "--crate-type=rlib", "--", "-Copt-level=0", "-Dwarnings", wrapper="clippy-driver")
+            project.compile(Zig(shop), "-Copt-level=0", "-Dwarnings", crate_type="rlib", wrapper="clippy-driver")
 
 
 try:

@@ -24,9 +24,10 @@ class Project:
             write_if_changed(self.directory / name, (SOURCE / name).read_bytes())
         quickjs.prepare(rust, self.target / "rquickjs-sys")
 
-    def compile(self, zig: Zig, *options: str, wrapper: str = "") -> None:
-        """Runs `cargo rustc`. `options` and `wrapper` apply to the engine's crate and not to its dependencies."""
+    def compile(self, zig: Zig, *flags: str, crate_type: str = "cdylib", wrapper: str = "") -> None:
+        """Runs `cargo rustc`. The arguments after `zig` apply to the engine's crate and not to its dependencies."""
         self.rust.install_target()
         self.rust.fetch(self.manifest)
         variables = self.rust.variables(zig, self.target) | {"RQUICKJS_SYS_NO_WASI_SDK": "1", "RUSTC_WORKSPACE_WRAPPER": wrapper}
+        options = [f"--crate-type={crate_type}", "--", "-Clink-arg=--component-type=src/preload.wit", *flags]
         self.rust.cargo("rustc", "--release", "--locked", f"--target={TARGET}", *options, directory=self.directory, variables=variables)

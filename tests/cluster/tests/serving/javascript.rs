@@ -1,8 +1,9 @@
 //! A program gives the answers that Node.js gives, or an error that names the cause. The programs are in tests/parity/javascript.
 
 use std::{
+    collections::BTreeSet,
     fs,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Command, Stdio},
     time::Duration,
 };
@@ -13,6 +14,11 @@ use cluster_tests::{
     node::Node,
     postgres::{PASSWORD, Postgres, find_program},
     raw,
+};
+use serde_json::{Value, json};
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
+    net::TcpListener,
 };
 
 use super::{
@@ -53,7 +59,7 @@ async fn the_same_sources_answer_alike_on_node_js_and_on_shoal() {
     let mut redis = Command::new(redis);
     redis.args(flags).args(["--tls-port", port(&cache), "--requirepass", PASSWORD, "--save", ""]).current_dir(postgres.directory());
     let _redis = Server(redis.stdout(Stdio::null()).spawn().unwrap());
-    shoal(&project, "componentize server.ts --run check").expect(0);
+    shoal(&project, "componentize server.ts --run check --preload").expect(0);
 
     let script = |file: &str| {
         let mut command = Command::new("node");
@@ -83,13 +89,15 @@ async fn the_same_sources_answer_alike_on_node_js_and_on_shoal() {
     assert_eq!(compared.code, 0, "{}{}{}", compared.out, compared.err, node.run("logs parity").out);
     let connections = postgres.sql("SELECT count(*) FROM pg_stat_activity WHERE usename = 'shoal' AND query <> ''");
     assert!(connections.parse::<u32>().unwrap() <= 9, "{connections} connections for three pools of three");
+    // Here, because this node has compiled the engine.
+    check_preloading(&node, &project).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_ends_as_a_process_would_and_within_its_limits() {
     let Some((project, _turn)) = copy_of(PARITY) else { return };
     let [first, second] = [(); 2].map(|()| {
-        shoal(&project, "componentize job.ts --to job.wasm").expect(0);
+        shoal(&project, "componentize job.ts --to job.wasm --preload").expect(0);
         fs::read(project.join("job.wasm")).unwrap()
     });
     assert!(first == second && !first.windows(BUILD_SECRET.len()).any(|part| part == BUILD_SECRET.as_bytes()), "the build has left traces");
@@ -111,8 +119,72 @@ async fn a_job_ends_as_a_process_would_and_within_its_limits() {
     // The task fails on a long hash chain. Each sandbox has its own keys, so no layout repeats.
     let runs = [(); 2].map(|()| node.run("job run tasks -- tables"));
     let words = runs.iter().flat_map(|ran| ran.out.split_whitespace());
-    let layouts: std::collections::BTreeSet<_> = words.filter(|word| word.starts_with("layout:")).collect();
+    let layouts: BTreeSet<_> = words.filter(|word| word.starts_with("layout:")).collect();
     assert_eq!(layouts.len(), 8, "{runs:?}");
+}
+
+/// Answers every GET with `ok`. Returns its address.
+async fn start_peer() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(async move {
+                let mut lines = BufReader::new(stream).lines();
+                while let Ok(Some(line)) = lines.next_line().await {
+                    if line.is_empty() {
+                        let _ = lines.get_mut().write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok").await;
+                    }
+                }
+            });
+        }
+    });
+    address
+}
+
+/// Sandboxes share a top level only if they then share no randomness and no connection.
+async fn check_preloading(node: &Node, project: &Path) {
+    const SANDBOXES: usize = 3;
+    shoal(project, "componentize preload.ts --to preload.wasm --preload").expect(0);
+    let peer = start_peer().await;
+    for (name, obstacle) in [
+        ("healthy", None),
+        ("nanoid", Some("draws secure random bytes (node_modules/nanoid/index.js:".to_owned())),
+        ("key", Some("draws secure random bytes (preload.ts:".to_owned())),
+        ("connection", Some(format!("keeps a connection to {peer} (preload.ts:"))),
+        ("response", Some(format!("keeps a request to {peer} open (preload.ts:"))),
+    ] {
+        let host = format!("{name}.localhost");
+        let web = json!({
+            "source": "./preload.wasm",
+            "reuse": {"mode": "concurrent", "maxRequests": 1},
+            "files": [{"from": "./public", "to": "/app/public"}],
+            "env": {"TOP_LEVEL": name, "PEER": peer},
+            "egress": {"allow": [format!("http://{peer}"), format!("tcp://{peer}")]},
+            "routes": [{"host": host}],
+        });
+        let app = json!({"apiVersion": "shoal.dev/v1", "kind": "App", "metadata": {"name": name}, "spec": {"components": {"web": web}}});
+        let manifest = project.join("preload.yaml");
+        fs::write(&manifest, format!("{app:#}")).unwrap();
+        run(node.command(&["apply", "--accept-permissions", "-f"]).arg(manifest)).expect(0);
+
+        let logs = format!("logs {name}");
+        let (mut runs, mut random) = (BTreeSet::new(), BTreeSet::new());
+        for _ in 0..SANDBOXES {
+            let body = raw::get(&node.http, &host, "/").await.unwrap().body;
+            let answer: Value = serde_json::from_str(&body).unwrap_or_default();
+            assert_eq!(answer["works"], true, "{name}: {body}{}", node.run(&logs).out);
+            runs.insert(answer["run"].to_string());
+            for value in answer["random"].as_array().unwrap() {
+                assert!(random.insert(value.to_string()), "{name}: {value} repeats in {body}");
+            }
+        }
+        assert_eq!(runs.len(), if obstacle.is_some() { SANDBOXES } else { 1 }, "{name}: {}", node.run(&logs).out);
+        let verdict = obstacle.map_or_else(|| "the top level ran in".to_owned(), |text| format!("not preloaded: the top level {text}"));
+        for line in [verdict.as_str(), "the top level prints", "a request prints"] {
+            node.until_says(&logs, line).await;
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

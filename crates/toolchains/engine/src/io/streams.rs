@@ -33,6 +33,7 @@ pub struct Writer {
 
 pub fn install(host: &Object) {
     export!(host, read(id: u32, slot: Slot<Reader>) { drop(spawn_local(operation::prepare(id, |cancelled| read(slot, cancelled)))) });
+    export!(host, isOpen(slot: Slot<Reader>) { slot.take().map(|reader| slot.set(Some(reader))).is_some() });
     export!(host, closeReader(slot: Slot<Reader>) { slot.set(None) });
     export!(host, write(id: u32, slot: Slot<Writer>, bytes: Input) {
         let (writer, bytes) = (slot.take(), bytes.to_vec());

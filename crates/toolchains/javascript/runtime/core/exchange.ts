@@ -1,7 +1,9 @@
 /** One request that the component answers, and one that it sends. Both kinds of HTTP API are built on these. */
+
 import { type Cause, type Handle, host, type Input, type Pairs } from "./host.ts";
 import { loop, operate, release } from "./loop.ts";
 import { Reader, Writer } from "./pipes.ts";
+import { preparation } from "./preload.ts";
 import { coded, type Failure } from "./support.ts";
 
 export interface RequestHead {
@@ -13,6 +15,8 @@ export interface RequestHead {
 }
 
 export type ResponseParts = [status: number, headers: Pairs, body: Handle<"reader">];
+
+type Responded = (error: Failure | undefined, response: ResponseParts) => void;
 
 export function hasNoBody(status: number): boolean {
   return status === 204 || status === 205 || status === 304;
@@ -91,20 +95,30 @@ function withTrace(headers: Pairs, url: string, cause: Cause | undefined): Pairs
   return traced;
 }
 
-export function call(
-  method: string,
-  url: string,
-  headers: Pairs,
-  whole: Input | undefined,
-  done: (error: Failure | undefined, response: ResponseParts) => void,
-): Call {
+/** A call prevents preloading until its response is read or dropped. The reason omits the path, which may contain a secret. */
+function tracked(url: string, done: Responded): Responded {
+  let isWaiting = true;
+  let body: WeakRef<Handle<"reader">> | undefined;
+  const isOpen = (): boolean => {
+    const reader = body?.deref();
+    return reader ? host.isOpen(reader) : isWaiting;
+  };
+  preparation?.track(`keeps a request to ${url.split("/")[2]} open`, "read the whole response before the program listens", isOpen);
+  return (error, response) => {
+    isWaiting = false;
+    if (!error) body = new WeakRef(response[2]);
+    done(error, response);
+  };
+}
+
+export function call(method: string, url: string, headers: Pairs, whole: Input | undefined, done: Responded): Call {
   let writer: Writer | undefined;
   const start = (id: number): void => {
     const cause = host.scope()?.cause;
     const handle = host.send(id, cause?.exchange, method, url, withTrace(headers, url, cause), whole);
     writer = handle && new Writer(handle);
   };
-  const id = operate(start, done);
+  const id = operate(start, preparation ? tracked(url, done) : done);
   const cancel = (): void => {
     host.cancel(id);
     writer?.abort();

@@ -24,6 +24,8 @@ export interface Scope {
 interface Hooks {
   serve(exchange: Handle<"exchange">, method: string, isSecure: boolean, authority: string, target: string, headers: Pairs): void;
   run(): void;
+  /** Runs the top level without a request, and calls `prepared`. */
+  prepare(): void;
   completed(id: number, error: Error | undefined, value: never): void;
   rejected(promise: Promise<unknown>, reason: unknown, isHandled: boolean): void;
   /** Data that the build adds, by name. */
@@ -37,6 +39,9 @@ interface Hooks {
 interface Interpreter {
   evaluate(bytecode: Uint8Array): unknown;
   runJobs(): void;
+  collectGarbage(): void;
+  /** Without an obstacle, the node copies the memory. */
+  prepared(obstacle: string | undefined): void;
   limitStack(bytes: number): void;
   /** For tests: the entries in a hash bucket of a collection, of an object or (null) of the interned strings. -1 after the last bucket. */
   chainLength(table: object | null, bucket: number): number;
@@ -83,6 +88,8 @@ interface Io {
   cancel(id: number): void;
   sleep(id: number, millis: number): void;
   read(id: number, reader: Handle<"reader">): void;
+  /** False during a read, and after the end. */
+  isOpen(reader: Handle<"reader">): boolean;
   closeReader(reader: Handle<"reader">): void;
   write(id: number, writer: Handle<"writer">, bytes: Input): void;
   closeWriter(writer: Handle<"writer">, isComplete: boolean): void;
@@ -103,6 +110,7 @@ interface Io {
 }
 
 interface Cryptography {
+  /** Bytes that the program can keep must come from `secureBytes` in preload.ts. */
   randomBytes(length: number): Bytes;
   hash(name: string): Handle<"hash">;
   hmac(name: string, key: Input): Handle<"hash">;

@@ -37,6 +37,8 @@ export const loop = {
   uncaught: (_error: unknown, _promise?: Promise<unknown>): void => {},
   /** Called while a process of Node.js would exit. */
   onEmpty: undefined as (() => void) | undefined,
+  /** Called when the program has nothing more to run in this turn. */
+  afterTurn: undefined as (() => void) | undefined,
 };
 
 const operations = new Map<number, Operation>();
@@ -49,6 +51,7 @@ let workCount = 0;
 let holdCount = 0;
 let releasedAt = 0;
 let alarm: { id: number; at: number } | undefined;
+let isSuspended = false;
 let hasWarnedOfTimer = false;
 
 export function requireFunction(callback: unknown): void {
@@ -98,6 +101,7 @@ export function operate<Value = void>(
 /** Keeps the loop running until `release`. Returns whether sockets have rested. */
 export function hold(): boolean {
   holdCount++;
+  isSuspended = false;
   if (!loop.isResting) return false;
   loop.isResting = false;
   for (const watcher of loop.watchers) watcher.wake();
@@ -106,6 +110,20 @@ export function hold(): boolean {
 
 export function release(): void {
   if (--holdCount === 0) releasedAt = Number.NaN;
+}
+
+/** Rests until the next `hold`, even if timers are due soon. No operation may be running. */
+export function suspend(): void {
+  isSuspended = loop.isResting = true;
+}
+
+/** Whether an operation other than the alarm is running. */
+export function hasOperations(): boolean {
+  return operations.size > (alarm ? 1 : 0);
+}
+
+export function hasDueTimers(): boolean {
+  return timers.length > 0 && timers[timers.length - 1].dueAt <= host.now();
 }
 
 export function addTimer(timer: Timer): void {
@@ -131,6 +149,7 @@ export function turn(scope: Scope | undefined, work: () => void): void {
     guarded(undefined, loop.onEmpty);
     drain();
   }
+  loop.afterTurn?.();
   host.swapScope(undefined);
   plan();
 }
@@ -184,6 +203,7 @@ export function fireTimers(): void {
 
 /** When the work that requests have left is done. */
 function restTime(now: number): number {
+  if (isSuspended) return 0;
   if (Number.isNaN(releasedAt)) releasedAt = now;
   if (loop.isJob || holdCount > 0 || workCount > 0) return Infinity;
   const limit = releasedAt + AFTER_REQUESTS_MS_MAX;

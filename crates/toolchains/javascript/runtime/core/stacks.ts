@@ -2,6 +2,8 @@
 import { host } from "./host.ts";
 import { define } from "./support.ts";
 
+const CALLER_FRAMES_MAX = 50;
+
 let origins: { files: string[]; lines: Uint32Array } | undefined;
 
 class CallSite {
@@ -55,6 +57,22 @@ function headline(error: Error): string {
     // A getter of a subclass whose constructor has not finished.
     return "Error";
   }
+}
+
+/** The innermost line of the program on the stack. If that line is in a package, also the line of the project that led to it. */
+export function callerLocation(): string | undefined {
+  const { prepareStackTrace, stackTraceLimit } = Error;
+  Reflect.set(Error, "prepareStackTrace", (_: Error, sites: CallSite[]) => sites);
+  Reflect.set(Error, "stackTraceLimit", CALLER_FRAMES_MAX);
+  const stack: unknown = new Error().stack;
+  Reflect.set(Error, "prepareStackTrace", prepareStackTrace);
+  Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
+  // The program may have frozen `Error`.
+  const sites: CallSite[] = Array.isArray(stack) ? stack : [];
+  const lines = sites.map((site) => `${site.getFileName()}:${site.getLineNumber()}`).filter((line) => !/^(node|native):/.test(line));
+  const own = lines.find((line) => !line.includes("node_modules/"));
+  const innermost = lines.at(0)?.replace(/.*(?=node_modules\/)/, "");
+  return own && own !== innermost ? `${innermost}, from ${own}` : innermost;
 }
 
 Error.prepareStackTrace = (error, raw) => {

@@ -1,8 +1,10 @@
 /** `node:net`: connections to the hosts of `tcp://` rules. */
+
 import { Duplex } from "node:stream";
 import { type Bytes, type Handle, host, type Scope } from "../core/host.ts";
 import { loop, operate, type Watcher, within } from "../core/loop.ts";
 import { Writer } from "../core/pipes.ts";
+import { preparation } from "../core/preload.ts";
 import { type Callback, coded, concat, type Failure, refuseOptions, refusing, takeCallback, unsupported } from "../core/support.ts";
 import { asBuffer } from "./buffer.ts";
 import { addressesOf } from "./dns.ts";
@@ -121,6 +123,7 @@ export class Socket extends Duplex {
     if (options.timeout) this.setTimeout(options.timeout);
     this.connecting = true;
     this._host = options.host || "localhost";
+    preparation?.track(`keeps a connection to ${this._host}:${options.port}`, "connect on first use", () => !this.destroyed);
     addressesOf(this._host, options.family).then(
       (all) => this.#dial(all, Number(options.port)),
       (error) => this.destroy(error),

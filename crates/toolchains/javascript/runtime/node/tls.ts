@@ -1,5 +1,7 @@
 /** `node:tls`: clients, over a new socket or over one that has spoken plain text before. */
+
 import { type Handle, host } from "../core/host.ts";
+import { preparation } from "../core/preload.ts";
 import { type Callback, coded, type Failure, refuseOptions, refusing, takeCallback } from "../core/support.ts";
 import { asBuffer } from "./buffer.ts";
 import { digest } from "./crypto/hashes.ts";
@@ -50,6 +52,8 @@ class TLSSocket extends Socket {
     this.#inner = inner;
     this.#options = options;
     this.#session = host.tls(this.servername, options.cert ? pem(options.cert, options.key) : undefined, options.ALPNProtocols ?? []);
+    // The session has its keys even before `inner` connects.
+    preparation?.track(`keeps a TLS session with ${this.servername}`, "connect on first use", () => !this.destroyed);
     inner.unpipe().removeAllListeners("data");
     inner.on("data", (records) => this.#receive(records)).resume();
     inner.on("end", () => this.#ended());

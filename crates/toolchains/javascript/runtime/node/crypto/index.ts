@@ -1,6 +1,8 @@
 /** `node:crypto` and the global `crypto`. Random bytes come from the host at each call. */
+
 import { host } from "../../core/host.ts";
 import { withCallback } from "../../core/loop.ts";
+import { secureBytes } from "../../core/preload.ts";
 import { type AnyFunction, coded, refusing, takeCallback, view } from "../../core/support.ts";
 import { asBuffer, encoded, toBytes } from "../buffer.ts";
 import { PROMISIFIED } from "../timers.ts";
@@ -15,12 +17,12 @@ const RANGE_MAX = 2 ** 48;
 
 function randomFillSync<Target>(target: Target, offset = 0, size?: number): Target {
   const [bytes, unit] = [view(target), Object(target).BYTES_PER_ELEMENT ?? 1];
-  bytes.set(host.randomBytes(count("size", size === undefined ? bytes.length - offset * unit : size * unit)), offset * unit);
+  bytes.set(secureBytes(count("size", size === undefined ? bytes.length - offset * unit : size * unit)), offset * unit);
   return target;
 }
 
 function randomUUID(): string {
-  const bytes = host.randomBytes(16);
+  const bytes = secureBytes(16);
   bytes[6] = (bytes[6] & 0x0f) | 0x40;
   bytes[8] = (bytes[8] & 0x3f) | 0x80;
   return host.decode(bytes, "hex").replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
@@ -31,7 +33,7 @@ function randomInt(first: number, second?: number): number {
   if (!Number.isSafeInteger(least) || !Number.isInteger(range) || range < 1 || range >= RANGE_MAX)
     throw coded("ERR_OUT_OF_RANGE", 'The value of "max" is out of range', RangeError);
   for (;;) {
-    const drawn = asBuffer(host.randomBytes(6)).readUIntBE(0, 6);
+    const drawn = asBuffer(secureBytes(6)).readUIntBE(0, 6);
     if (drawn < RANGE_MAX - (RANGE_MAX % range)) return least + (drawn % range);
   }
 }
@@ -84,7 +86,7 @@ export const crypto = {
   hkdf: withCallback(hkdfSync),
   pbkdf2: withCallback(pbkdf2Sync),
   scrypt: withCallback(scryptSync),
-  randomBytes: eitherWay((size: number) => asBuffer(host.randomBytes(count("size", Math.floor(size))))),
+  randomBytes: eitherWay((size: number) => asBuffer(secureBytes(count("size", Math.floor(size))))),
   randomFill: withCallback(randomFillSync),
   randomInt: eitherWay(randomInt),
   getHashes: () => ["md5", "sha1", "sha224", "sha256", "sha384", "sha512"],

@@ -1,5 +1,7 @@
 /** `KeyObject`, and the forms in which programs give keys. */
+
 import { type Handle, host } from "../../core/host.ts";
+import { preparation } from "../../core/preload.ts";
 import { coded, isBinary, refuseOptions, unsupported } from "../../core/support.ts";
 import { asBuffer, toBytes } from "../buffer.ts";
 
@@ -126,6 +128,7 @@ type PairOptions = {
 export function generateKeyPairSync(type: string, options: PairOptions = {}): { publicKey: unknown; privateKey: unknown } {
   const curve = Object.entries(CURVES).find((names) => names.includes(`${options.namedCurve}`))?.[0];
   if ((options.publicExponent ?? 65537) !== 65537) throw unsupported("a public exponent other than 65537");
+  preparation?.noteRandomness();
   const key = new KeyObject(host.generateKey({ rsa: "RSA", ec: curve, ed25519: "Ed25519" }[type] ?? type, options.modulusLength ?? 0));
   const shaped = (half: KeyObject, encoding?: Encoding): unknown => (encoding ? half.export(encoding) : half);
   return { publicKey: shaped(createPublicKey(key), options.publicKeyEncoding), privateKey: shaped(key, options.privateKeyEncoding) };

@@ -1,5 +1,7 @@
 /** The keys of the Web Crypto API. */
+
 import { host } from "../../core/host.ts";
+import { preparation, secureBytes } from "../../core/preload.ts";
 import { concat, unsupported, view } from "../../core/support.ts";
 import { createPublicKey, createSecretKey, fromJwk, handleOf, type Jwk, KeyObject, MATERIAL, secretOf } from "./keys.ts";
 
@@ -121,9 +123,10 @@ export function exportKey(format: string, key: CryptoKey): ArrayBuffer | object 
 export function generateKey(given: unknown, extractable: boolean, usages: string[]): object {
   const algorithm = normalized(given);
   const [kty] = ALGORITHMS[algorithm.name];
-  if (kty === "oct") return importKey("raw", host.randomBytes((secretBits(algorithm) ?? 0) / 8), algorithm, extractable, usages);
+  if (kty === "oct") return importKey("raw", secureBytes((secretBits(algorithm) ?? 0) / 8), algorithm, extractable, usages);
   if (kty === "RSA" && !/^0*10001$/.test(host.decode(view(algorithm.publicExponent), "hex")))
     throw unsupported("a public exponent other than 65537");
+  preparation?.noteRandomness();
   const key = new KeyObject(host.generateKey(kty === "RSA" ? kty : (algorithm.namedCurve ?? algorithm.name), algorithm.modulusLength ?? 0));
   const half = (own: KeyObject): CryptoKey =>
     new CryptoKey(

@@ -1,0 +1,51 @@
+// A program for preloading. TOP_LEVEL selects what its top level does.
+import { generateKeyPairSync, randomBytes, randomUUID } from "node:crypto";
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import { createServer } from "node:http";
+import { connect } from "node:net";
+import { setTimeout as sleep } from "node:timers/promises";
+import { nanoid } from "nanoid";
+import { v4, v7 } from "uuid";
+
+const peer = new URL(`http://${process.env.PEER}/`);
+const open = () => connect(Number(peer.port), peer.hostname);
+const greeting = (): string => readFileSync("/app/public/hello.txt", "utf8");
+const publicKey = () => generateKeyPairSync("ed25519").publicKey.export({ format: "jwk" }).x;
+
+const topLevels: Record<string, () => unknown> = {
+  async healthy() {
+    await sleep(1);
+    await (await fetch(peer)).text();
+    await fetch(peer);
+    const socket = open();
+    await once(socket, "connect");
+    socket.destroy();
+  },
+  nanoid: () => nanoid(),
+  key: publicKey,
+  connection: () => open().unref(),
+  response: () => fetch(peer),
+};
+
+const kept = await topLevels[`${process.env.TOP_LEVEL}`]();
+const top = { run: Math.random(), time: performance.now(), greeting: greeting() };
+console.log("the top level prints");
+console.error("the top level warns");
+
+let onTick = (): void => {};
+setInterval(() => onTick(), 20).unref();
+setTimeout(() => console.log(kept), 3_600_000);
+
+createServer(async (_, response) => {
+  const isClockMonotonic = performance.now() > top.time;
+  console.log("a request prints");
+  console.error("a request warns");
+  await new Promise<void>((resolve) => {
+    onTick = resolve;
+  });
+  const web = crypto.getRandomValues(new Uint32Array(4)).join();
+  const random = [Math.random(), randomBytes(16).toString("hex"), randomUUID(), web, publicKey(), nanoid(), v4(), v7().slice(-12)];
+  const works = isClockMonotonic && greeting() === top.greeting && (await (await fetch(peer)).text()) === "ok";
+  response.end(JSON.stringify({ run: top.run, random, works }));
+}).listen(3000);
