@@ -86,6 +86,15 @@ impl FromJs<'static> for Input {
     }
 }
 
+impl Input {
+    pub fn into_vec(self) -> Vec<u8> {
+        match self {
+            Self::Array(_) => self.to_vec(),
+            Self::Text(text) => text.0.into_bytes(),
+        }
+    }
+}
+
 impl Deref for Input {
     type Target = [u8];
 

@@ -40,6 +40,8 @@ pub fn install(host: &Object) {
     export!(host, parseUrl(text: Text, base: Option<Text>) {
         base.map_or_else(|| Url::parse(&text.0), |base| Url::parse(&base.0)?.join(&text.0)).ok().as_ref().map(url_parts)
     });
+    export!(host, normalizeUrl(text: Text) { Url::parse(&text.0).ok().map(String::from) });
+    export!(host, isHeaderValue(text: Text) { text.0.chars().all(|letter| matches!(letter, '\t' | ' '..='~' | '\u{80}'..='\u{ff}')) });
     export!(host, changeUrl(href: String, part: String, value: Text) { url_parts(&changed(Url::parse(&href)?, &part, &value.0)) });
     export!(host, parseQuery(text: Input) { form_urlencoded::parse(&text).into_owned().map(List).collect::<Vec<_>>() });
     export!(host, escapeQuery(text: Input) { form_urlencoded::byte_serialize(&text).collect::<String>() });

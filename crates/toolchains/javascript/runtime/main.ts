@@ -2,7 +2,7 @@
 import "./globals.ts";
 import { Exchange } from "./core/exchange.ts";
 import { host } from "./core/host.ts";
-import { drain, fireTimers, hold, isEmpty, loop, nextTick, turn, within } from "./core/loop.ts";
+import { drain, fireTimers, hasDueTimers, hold, isEmpty, loop, nextTick, turn, within } from "./core/loop.ts";
 import { beginPreparation } from "./core/preload.ts";
 import { define, tag } from "./core/support.ts";
 import { webcrypto } from "./node/crypto/index.ts";
@@ -95,12 +95,11 @@ async function catchUp(): Promise<Handler> {
 }
 
 host.serve = (handle, method, isSecure, authority, target, headers) => {
-  headers.unshift(["host", authority]);
   const exchange = new Exchange(handle, { method, isSecure, authority, target, headers });
   turn({ cause: exchange.cause }, () => {
     const hasRestedSockets = hold();
     // A request must not find what an overdue timer removes.
-    within(undefined, fireTimers);
+    if (hasDueTimers()) within(undefined, fireTimers);
     if (hasRestedSockets) catchingUp = catchUp();
     if (!hasStarted) within(undefined, startService);
     if (handler && !catchingUp) handler(exchange);

@@ -8,6 +8,12 @@ from recipes.workshop import Rust, edit, emptied, synchronize
 VERSION = "0.15.0"
 CHECKSUM = "a0204d8d85764c3e52c58764a91cfcd962d4f3eeb7cba6f37f570e86d4c3a940"
 
+
+def inserted(name: str) -> str:
+    """The replacement that puts a file of this directory before its anchor."""
+    return Path(__file__).with_name(name).read_text("utf-8") + "{anchor}"
+
+
 # A job runs in the async context of the `then` or `await` that requested it.
 ASYNC_CONTEXT = {
     "typedef struct JSJobEntry {": "JSValue js_async_context = JS_UNDEFINED; {anchor} JSValue async_context;",
@@ -39,7 +45,7 @@ SHORT_SOURCES = {
 
 # Each sandbox draws its own hash keys.
 SECRET_HASH_KEYS = {
-    "static JSMapRecord *map_add_record(": Path(__file__).with_name("hashing.c").read_text("utf-8") + "{anchor}",
+    "static JSMapRecord *map_add_record(": inserted("hashing.c"),
     "uint64_t shape_hash_mul[2];": "bool has_secret_keys; {anchor}",
     # Until then, a string that is not an atom must not cache its hash.
     "== 0)\n        p->hash = h;": "== 0 && rt->has_secret_keys) p->hash = h;",
@@ -47,7 +53,29 @@ SECRET_HASH_KEYS = {
     "sh->prop_hash_mask = new_hash_mask;\n        memcpy(": "sh->prop_hash_seed = ctx->rt->prop_hash_seed; {anchor}",
 }
 
-EDITS = {"quickjs/quickjs.c": ASYNC_CONTEXT | STACK_PADDING | SHORT_SOURCES | SECRET_HASH_KEYS}
+SHAPE_CACHE = {
+    "static void js_trigger_gc(JSRuntime *rt, size_t size)\n{": (
+        inserted("shapes.c") + "if (unlikely(shoal_shapes.misses > SHOAL_SHAPE_MISSES_MAX)) shoal_release_shapes(rt);"
+    ),
+    "void JS_RunGC(JSRuntime *rt)\n{": "{anchor} shoal_release_shapes(rt);",
+    # The shape that an object is about to leave. Because the cache refers to it, QuickJS copies it instead of changing it.
+    "} else if (JS_REF_COUNT(sh) != 1) {": "} if (JS_REF_COUNT(sh) == 1) shoal_keep_shape(ctx->rt, sh); if (JS_REF_COUNT(sh) != 1) {",
+    "return &p->prop[p->shape->prop_count - 1];": "shoal_keep_shape(ctx->rt, p->shape); {anchor}",
+}
+
+# JSON.stringify and the spread of objects are a third of the time of a typical JSON response.
+PLAIN_DATA = {
+    "static __exception int JS_CopyDataProperties(": inserted("plain_data.c"),
+    "gpn_flags = JS_GPN_STRING_MASK | JS_GPN_SYMBOL_MASK | JS_GPN_ENUM_ONLY;": (
+        "if (!setprop && !pexcl && shoal_spread(ctx, JS_VALUE_GET_OBJ(target), p)) return 0; {anchor}"
+    ),
+    "indent1 = JS_UNDEFINED;": (
+        "if (JS_IsUndefined(jsc->replacer_func) && JS_IsUndefined(jsc->property_list) && JS_IsEmptyString(jsc->gap)"
+        " && shoal_write_json(jsc->b, val)) { JS_FreeValue(ctx, val); return 0; } {anchor}"
+    ),
+}
+
+EDITS = {"quickjs/quickjs.c": ASYNC_CONTEXT | STACK_PADDING | SHORT_SOURCES | SECRET_HASH_KEYS | SHAPE_CACHE | PLAIN_DATA}
 
 
 def prepare(rust: Rust, directory: Path) -> None:

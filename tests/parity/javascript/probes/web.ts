@@ -57,6 +57,89 @@ export async function messages() {
   return [...results, await failure(() => request.text()), await failure(() => new Headers({ a: "1\r\nb: 2" }))];
 }
 
+export function headerChecks() {
+  const headers = new Headers({ "Set-Cookie": "a=1", "X-Latin": "\xe4\t\xff" });
+  const copy = new Headers(headers);
+  copy.append("SET-COOKIE", "b=2");
+  const many = new Headers(Array.from({ length: 600 }, (_, at): [string, string] => [`X-${at}`, `${at}`]));
+  const invalid = [
+    ["a b", "1"],
+    ["", "1"],
+    ["a", "€"],
+    ["a", "\ud83d"],
+    ["a", "1\0"],
+  ];
+  const failures = [...invalid, ...invalid].map(([name, value]) => failure(() => copy.set(name, value)));
+  return Promise.all([[...headers], [...copy], copy.get("Set-Cookie"), many.get("X-0"), many.get("x-599"), ...failures]);
+}
+
+export async function bodyStreams() {
+  const body = (text = "text") => new Response(text).body as ReadableStream;
+  const read = (stream: ReadableStream) => new Response(stream).text();
+  const [moved, cancelled, released, pulled] = [body(), body(), body(), body().getReader()];
+  released.getReader().releaseLock();
+  await cancelled.cancel();
+  return [
+    [moved instanceof ReadableStream, moved.locked, await read(moved), moved.locked, await failure(() => moved.getReader())],
+    [await failure(() => read(cancelled)), (await cancelled.getReader().read()).done, await read(released), await read(body(""))],
+    [[...(await pulled.read()).value], (await pulled.read()).done, await pulled.closed],
+    await Promise.all([...body().tee(), body().pipeThrough(new TransformStream())].map(read)),
+  ];
+}
+
+/** Values on both sides of each condition of the engine's fast paths. */
+function unusualValues(): unknown[] {
+  class Account {
+    #secret = 1;
+    open = this.#secret;
+  }
+  const deleted = { a: 1, b: 2, c: 3 };
+  Reflect.deleteProperty(deleted, "b");
+  return [
+    [0, -0, -(2 ** 31), 1.5, 1e21, Number.NaN, Infinity, true, null],
+    ["", 'a"', "a\\", "\n\x1f\x7f", "ä", "€😀", "\ud83d", "a".repeat(600) + "b".repeat(600)],
+    { "": 1, 'a"': 2, "€": 3, missing: undefined, [Symbol("own")]: 4, [Symbol.for("shared")]: 5 },
+    { b: 1, 2: 2, 1: 3 },
+    { b: 1, 4294967294: 2 },
+    { text: "€", when, method() {} },
+    { a: { b: { c: { d: { e: [[], {}] } } } } },
+    [undefined, Symbol("item"), Object(1), Object("a"), new Map(), Uint8Array.of(1)],
+    Object.assign([1], { length: 3 }),
+    Object.assign([1], { toJSON: (key: string) => key }),
+    Object.create({ toJSON: () => "inherited" }),
+    Object.create(new Proxy({}, { get: () => () => "trapped" })),
+    Object.assign(Object.create(null), { a: 1 }),
+    Object.defineProperty({ a: 1 }, "hidden", { value: 2 }),
+    Object.defineProperty({ a: 1 }, "computed", { get: () => 2, enumerable: true }),
+    Object.freeze({ a: 1 }),
+    new Proxy({ a: 1 }, { get: () => 2 }),
+    new Account(),
+    deleted,
+  ];
+}
+
+export async function json() {
+  const cycle: unknown[] = [];
+  cycle.push({ cycle });
+  const doubled = (_: string, value: unknown) => (typeof value === "number" ? 2 * value : value);
+  const texts = unusualValues().map((value) => [
+    JSON.stringify(value),
+    JSON.stringify({ before: 1, value, after: [value] }),
+    JSON.stringify(value, null, 1),
+    JSON.stringify(value, ["a"]),
+    JSON.stringify(value, doubled),
+  ]);
+  return [texts, await failure(() => JSON.stringify(cycle)), await failure(() => JSON.stringify({ a: 1n }))];
+}
+
+export const spreads = () =>
+  unusualValues().map((value) => {
+    const [copy, changed] = [{ ...Object(value) }, { ...Object(value), a: "new", added: 1 }];
+    const described = Object.getOwnPropertyDescriptors(copy);
+    Reflect.deleteProperty(copy, "b");
+    return [described, Reflect.ownKeys(copy).map(String), Object.getPrototypeOf(copy) === Object.prototype, changed, value];
+  });
+
 export async function streams() {
   const packed = new Blob(["wörter ".repeat(3)]).stream().pipeThrough(new CompressionStream("gzip"));
   let all = "";

@@ -44,6 +44,8 @@ const HOP_BY_HOP: [&str; 10] = [
 /// That of `fetch` in Node.js.
 const READ_TIMEOUT_NANOS: u64 = 300_000_000_000;
 
+const DEFAULT_STATUS: u16 = 200;
+
 type Headers = Vec<List<(String, String)>>;
 type Trailers = FutureReader<Result<Option<Fields>, ErrorCode>>;
 
@@ -58,7 +60,8 @@ struct Exchange {
 pub async fn serve(request: Request) -> Result<Response, ErrorCode> {
     let (method, target) = (method_name(request.get_method()), request.get_path_with_query().unwrap_or_default());
     let (is_secure, authority) = (matches!(request.get_scheme(), Some(Scheme::Https)), request.get_authority().unwrap_or_default());
-    let headers = headers_of(&request.get_headers());
+    let mut headers = headers_of(&request.get_headers());
+    headers.insert(0, List(("host".to_owned(), authority.clone())));
     let ((answer, answered), (task, work)) = (oneshot::channel(), mpsc::unbounded());
     let exchange = Handle::new(Exchange { request: Cell::new(Some(request)), answer: Cell::new(Some(answer)), task });
     interpreter::call("serve", (exchange, method, is_secure, authority, target, headers));
@@ -74,7 +77,9 @@ pub fn install(host: &Object) {
         let fields = fields_of(headers)?;
         let (contents, trailers, writer) = outgoing(whole);
         let (response, sent) = Response::new(fields, contents, trailers);
-        response.set_status_code(status).map_err(|()| format!("{status} is no status code"))?;
+        if status != DEFAULT_STATUS {
+            response.set_status_code(status).map_err(|()| format!("{status} is no status code"))?;
+        }
         let _ = exchange.answer.take().ok_or("the request has a response already")?.send(response);
         operation::start(id, async { Ok(sent.await.map_err(coded)?) });
         writer
@@ -133,7 +138,7 @@ fn outgoing(whole: Option<Input>) -> (Option<StreamReader<u8>>, Trailers, Option
     }
     let ((stream, contents), (end, trailers)) = (wit_stream::new(), wit_future::new(|| Err(broken("the program has broken off the body"))));
     let writer = Writer { stream, finish: Box::pin(async { drop(end.write(Ok(None)).await) }) };
-    let Some(bytes) = whole.map(|bytes| bytes.to_vec()) else { return (Some(contents), trailers, Some(streams::slot(writer))) };
+    let Some(bytes) = whole.map(Input::into_vec) else { return (Some(contents), trailers, Some(streams::slot(writer))) };
     spawn_local(async move {
         if let Ok(writer) = writer.write(&bytes).await {
             writer.end().await;

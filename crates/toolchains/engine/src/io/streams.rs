@@ -36,7 +36,7 @@ pub fn install(host: &Object) {
     export!(host, isOpen(slot: Slot<Reader>) { slot.take().map(|reader| slot.set(Some(reader))).is_some() });
     export!(host, closeReader(slot: Slot<Reader>) { slot.set(None) });
     export!(host, write(id: u32, slot: Slot<Writer>, bytes: Input) {
-        let (writer, bytes) = (slot.take(), bytes.to_vec());
+        let (writer, bytes) = (slot.take(), bytes.into_vec());
         operation::start(id, async move {
             slot.set(Some(writer.ok_or(CLOSED)?.write(&bytes).await?));
             Ok(())

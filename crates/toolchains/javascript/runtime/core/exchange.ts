@@ -44,11 +44,13 @@ export class Exchange {
 
   /** Returns a writer unless the body is given `whole`. */
   respond(status: number, headers: Pairs, whole: Input | undefined): Writer | undefined {
-    const start = (id: number): void => {
-      const writer = host.respond(id, this.#handle, status, headers, whole);
-      this.#writer = writer && new Writer(writer);
-    };
-    operate(start, (error) => this.#close(error));
+    operate(
+      (id) => {
+        const writer = host.respond(id, this.#handle, status, headers, whole);
+        this.#writer = writer && new Writer(writer);
+      },
+      (error) => this.#close(error),
+    );
     return this.#writer;
   }
 

@@ -73,6 +73,8 @@ interface Text {
   decoder(label: string, keepsMark: boolean): [name: string, decoder: Handle<"decoder">] | undefined;
   decodePart(decoder: Handle<"decoder">, bytes: Input, isLast: boolean, isFatal: boolean): string | undefined;
   parseUrl(text: string, base: string | undefined): string[] | undefined;
+  normalizeUrl(text: string): string | undefined;
+  isHeaderValue(text: string): boolean;
   changeUrl(href: string, part: string, value: string): string[];
   parseQuery(text: Input): Pairs;
   escapeQuery(text: string): string;

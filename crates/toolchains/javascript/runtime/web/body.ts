@@ -4,12 +4,10 @@ import { type Bytes, host } from "../core/host.ts";
 import type { Source } from "../core/pipes.ts";
 import { concat, isBinary, view } from "../core/support.ts";
 import { Blob, CONTENT, FormData, writeForm } from "./forms.ts";
+import { lazyStream, lockForever, type Stream } from "./lazy-stream.ts";
 import { URLSearchParams } from "./url.ts";
 
 export type Whole = string | Bytes;
-
-/** The field in which web-streams-polyfill notes a read. */
-type Stream = ReadableStream<Bytes> & { _disturbed?: boolean };
 
 /** The streams that `Body` has made: middleware passes them on unread. */
 const origins = new WeakMap<Stream, Whole | Source>();
@@ -19,25 +17,24 @@ export function isWhole(content: unknown): content is Whole {
 }
 
 export class Body {
+  /** The content type that the value given to `from` implies. */
+  readonly type: string | undefined;
   #content: Whole | Source | Stream;
   #isTaken = false;
 
-  constructor(content: Whole | Source | Stream) {
+  constructor(content: Whole | Source | Stream, type?: string) {
     this.#content = content;
+    this.type = type;
   }
 
-  /** With the type that the value implies. */
-  static from(value: unknown): [Body, type?: string] {
-    if (typeof value === "string") return [new Body(value), "text/plain;charset=UTF-8"];
-    if (value instanceof ReadableStream) return [new Body(value).#usable()];
-    if (isBinary(value)) return [new Body(view(value).slice())];
-    if (value instanceof Blob) return [new Body(value[CONTENT]), value.type];
-    if (value instanceof URLSearchParams) return [new Body(`${value}`), "application/x-www-form-urlencoded;charset=UTF-8"];
-    if (value instanceof FormData) {
-      const [bytes, type] = writeForm(value);
-      return [new Body(bytes), type];
-    }
-    return Symbol.asyncIterator in Object(value) ? [new Body(ReadableStream.from(value as AsyncIterable<Bytes>))] : Body.from(`${value}`);
+  static from(value: unknown): Body {
+    if (typeof value === "string") return new Body(value, "text/plain;charset=UTF-8");
+    if (value instanceof ReadableStream) return new Body(value).#usable();
+    if (isBinary(value)) return new Body(view(value).slice());
+    if (value instanceof Blob) return new Body(value[CONTENT], value.type);
+    if (value instanceof URLSearchParams) return new Body(`${value}`, "application/x-www-form-urlencoded;charset=UTF-8");
+    if (value instanceof FormData) return new Body(...writeForm(value));
+    return Symbol.asyncIterator in Object(value) ? new Body(ReadableStream.from(value as AsyncIterable<Bytes>)) : Body.from(`${value}`);
   }
 
   get isUsed(): boolean {
@@ -46,9 +43,10 @@ export class Body {
 
   get stream(): Stream {
     if (this.#content instanceof ReadableStream) return this.#content;
-    const stream: Stream = new ReadableStream(underlying(this.#content), { highWaterMark: 0 });
-    origins.set(stream, this.#content);
-    if (this.#isTaken) stream.getReader();
+    const content = this.#content;
+    const stream = lazyStream(() => underlying(content));
+    origins.set(stream, content);
+    if (this.#isTaken) lockForever(stream);
     this.#content = stream;
     return stream;
   }
@@ -65,8 +63,10 @@ export class Body {
     const content = this.#usable().#content;
     this.#isTaken = true;
     if (!(content instanceof ReadableStream)) return content;
-    const reader = content.getReader();
-    return origins.get(content) ?? sourceOf(reader);
+    const origin = origins.get(content);
+    if (origin === undefined) return sourceOf(content.getReader());
+    lockForever(content);
+    return origin;
   }
 
   async bytes(): Promise<Bytes> {
@@ -78,7 +78,8 @@ export class Body {
   }
 
   #usable(): this {
-    if (this.isUsed || (this.#content instanceof ReadableStream && this.#content.locked)) {
+    const content = this.#content;
+    if (this.#isTaken || (content instanceof ReadableStream && (content._disturbed || content._reader))) {
       throw new TypeError("Body is unusable: Body has already been read");
     }
     return this;

@@ -1,23 +1,38 @@
 /** `Headers`. */
-import type { Pairs } from "../core/host.ts";
+import { host, type Pairs } from "../core/host.ts";
 import { byName, Iterated, toPairs } from "./entries.ts";
 
 export const TOKEN = /^[\w!#$%&'*+.^`|~-]+$/;
-export const NOT_IN_VALUE = /[^\t -~\x80-\xff]/;
+
+const KNOWN_NAMES_MAX = 256;
+const KNOWN_NAME_LENGTH_MAX = 64;
+
+/** The results of `fieldName`. A program uses the same few names in every request. */
+const knownNames = new Map<unknown, string>();
 
 /** By lower-case name. Cookies to set are separated by line feeds, which no value has. */
 export const FIELDS = Symbol("fields");
 
+/** The name in lower case, if it is valid. */
+export function fieldName(name: string): string | undefined {
+  const known = knownNames.get(name);
+  if (known || !TOKEN.test(name)) return known;
+  const lower = name.toLowerCase();
+  if (knownNames.size === KNOWN_NAMES_MAX) knownNames.clear();
+  if (name.length <= KNOWN_NAME_LENGTH_MAX) knownNames.set(name, lower);
+  return lower;
+}
+
 function checkedName(name: unknown): string {
-  const text = `${name}`;
-  if (!TOKEN.test(text)) throw new TypeError(`"${text}" is an invalid header name.`);
-  return text.toLowerCase();
+  const lower = knownNames.get(name) ?? fieldName(`${name}`);
+  if (!lower) throw new TypeError(`"${name}" is an invalid header name.`);
+  return lower;
 }
 
 function checkedValue(value: unknown): string {
   const given = `${value}`;
   const text = given.trim() === given ? given : given.replace(/^[\t\n\r ]+|[\t\n\r ]+$/g, "");
-  if (NOT_IN_VALUE.test(text)) throw new TypeError(`"${text}" is an invalid header value.`);
+  if (!host.isHeaderValue(text)) throw new TypeError(`"${text}" is an invalid header value.`);
   return text;
 }
 
@@ -26,14 +41,21 @@ function add(fields: Map<string, string>, name: string, value: string): void {
   fields.set(name, earlier === undefined ? value : earlier + (name === "set-cookie" ? "\n" : name === "cookie" ? "; " : ", ") + value);
 }
 
+function copyField(this: Map<string, string>, value: string, name: string): void {
+  this.set(name, value);
+}
+
 export class Headers extends Iterated<string> {
-  [FIELDS]: Map<string, string>;
+  declare [FIELDS]: Map<string, string>;
 
   constructor(source?: object) {
     super();
-    this[FIELDS] = source instanceof Headers ? new Map(source[FIELDS]) : new Map();
-    if (source === undefined || source instanceof Headers) return;
-    for (const pair of toPairs(source)) this.append(pair[0], pair[1]);
+    const fields = new Map<string, string>();
+    this[FIELDS] = fields;
+    if (source === undefined) return;
+    if (source instanceof Headers) source[FIELDS].forEach(copyField, fields);
+    else if (Symbol.iterator in source) for (const pair of toPairs(source)) this.append(pair[0], pair[1]);
+    else for (const name of Object.keys(source)) this.append(name, Reflect.get(source, name));
   }
 
   append(name: string, value: unknown): void {
@@ -49,7 +71,9 @@ export class Headers extends Iterated<string> {
     return this[FIELDS].has(checkedName(name));
   }
   get(name: string): string | null {
-    return this[FIELDS].get(checkedName(name))?.replaceAll("\n", ", ") ?? null;
+    const lower = checkedName(name);
+    const value = this[FIELDS].get(lower);
+    return (lower === "set-cookie" ? value?.replaceAll("\n", ", ") : value) ?? null;
   }
   getSetCookie(): string[] {
     return this[FIELDS].get("set-cookie")?.split("\n") ?? [];
@@ -71,6 +95,7 @@ export function listed(headers: Headers): Pairs {
 /** From the host, which has checked them. */
 export function received(pairs: Pairs): Headers {
   const headers = new Headers();
-  for (const pair of pairs) add(headers[FIELDS], pair[0], pair[1]);
+  const fields = headers[FIELDS];
+  for (let at = 0; at < pairs.length; at++) add(fields, pairs[at][0], pairs[at][1]);
   return headers;
 }

@@ -59,8 +59,8 @@ export function create<Kind extends Message<MessageState>>(kind: { prototype: Ki
 }
 
 function setBody(state: MessageState, value: unknown): void {
-  const [body, type] = Body.from(value);
-  state.body = body;
+  state.body = Body.from(value);
+  const { type } = state.body;
   if (type && !state.headers[FIELDS].has("content-type")) state.headers[FIELDS].set("content-type", type);
 }
 

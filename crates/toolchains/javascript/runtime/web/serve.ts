@@ -6,7 +6,7 @@ import type { Source } from "../core/pipes.ts";
 import { Body, isWhole } from "./body.ts";
 import { AbortController, type AbortSignal } from "./events.ts";
 import { unpacked } from "./fetch.ts";
-import { listed, received } from "./headers.ts";
+import { FIELDS, listed, received } from "./headers.ts";
 import { create, Request, Response, STATE } from "./messages.ts";
 
 export interface FetchHandler {
@@ -35,7 +35,7 @@ export async function serveFetch(handler: FetchHandler, exchange: Exchange): Pro
     streamed?.close(error);
   };
   try {
-    const url = host.parseUrl(`${isSecure ? "https" : "http"}://${authority}${target}`, undefined)?.[0];
+    const url = host.normalizeUrl(`${isSecure ? "https" : "http"}://${authority}${target}`);
     const body = method === "GET" || method === "HEAD" ? undefined : new Body(exchange.body());
     const request = create(Request, { method, url, headers: received(headers), body, newSignal });
     streamed = answer(exchange, url ? await handler.fetch(request, process.env, CONTEXT) : new Response(null, { status: 400 }));
@@ -52,9 +52,9 @@ function answer(exchange: Exchange, response: Response): Source | undefined {
   const content = body?.take() ?? "";
   const hasLength = !!body && isWhole(content);
   const isUnpacked = unpacked.has(headers);
-  const pairs = listed(headers).filter(([name]) =>
-    name === "content-length" ? !hasLength && !isUnpacked : !isUnpacked || name !== "content-encoding",
-  );
+  let pairs = listed(headers);
+  if (isUnpacked || (hasLength && headers[FIELDS].has("content-length")))
+    pairs = pairs.filter((pair) => pair[0] !== "content-length" && !(isUnpacked && pair[0] === "content-encoding"));
   if (hasLength) pairs.push(["content-length", `${host.byteLength(content)}`]);
   const writer = exchange.respond(status, pairs, exchange.head.method === "HEAD" ? "" : isWhole(content) ? content : undefined);
   if (isWhole(content)) return undefined;

@@ -84,7 +84,10 @@ export class IncomingMessage extends Readable {
     this.#body = body;
     this.complete = !body;
     const { headers } = this;
-    for (const [name, value] of pairs) {
+    // Destructuring would create an iterator for each pair.
+    for (let at = 0; at < pairs.length; at++) {
+      const name = pairs[at][0];
+      const value = pairs[at][1];
       this.rawHeaders.push(name, value);
       if (name === "set-cookie") headers[name] = [...(headers[name] ?? []), value];
       else if (typeof headers[name] !== "string") headers[name] = value;

@@ -3,7 +3,7 @@ import { Stream } from "node:stream";
 import { host, type Input, type Pairs } from "../../core/host.ts";
 import type { Writer } from "../../core/pipes.ts";
 import { type Callback, coded, takeCallback, unsupported } from "../../core/support.ts";
-import { NOT_IN_VALUE, TOKEN } from "../../web/headers.ts";
+import { fieldName } from "../../web/headers.ts";
 import { toBytes } from "../buffer.ts";
 import type { Connection } from "./incoming.ts";
 
@@ -13,13 +13,13 @@ export type HeaderValue = string | number | (string | number)[];
 export const TRANSMIT = Symbol("transmit");
 
 export function validateHeaderName(name: unknown): void {
-  if (typeof name !== "string" || !TOKEN.test(name))
+  if (typeof name !== "string" || !fieldName(name))
     throw coded("ERR_INVALID_HTTP_TOKEN", `Header name must be a valid HTTP token ["${name}"]`, TypeError);
 }
 
 export function validateHeaderValue(name: string, value: unknown): void {
   if (value === undefined) throw coded("ERR_HTTP_INVALID_HEADER_VALUE", `Invalid value "undefined" for header "${name}"`, TypeError);
-  if (NOT_IN_VALUE.test(`${value}`)) throw coded("ERR_INVALID_CHAR", `Invalid character in header content ["${name}"]`, TypeError);
+  if (!host.isHeaderValue(`${value}`)) throw coded("ERR_INVALID_CHAR", `Invalid character in header content ["${name}"]`, TypeError);
 }
 
 export function requireUnsent(message: OutgoingMessage, verb: string): void {
@@ -28,8 +28,9 @@ export function requireUnsent(message: OutgoingMessage, verb: string): void {
 
 /** From an object, a list of pairs, or a flat list. */
 export function setAll(message: OutgoingMessage, headers: object | null | undefined): void {
+  if (!headers) return;
   if (!Array.isArray(headers)) {
-    for (const [name, value] of Object.entries(headers ?? {})) message.setHeader(name, value);
+    for (const name of Object.keys(headers)) message.setHeader(name, Reflect.get(headers, name));
     return;
   }
   const flat = Array.isArray(headers[0]) ? headers.flat() : headers;
@@ -37,8 +38,16 @@ export function setAll(message: OutgoingMessage, headers: object | null | undefi
   for (let at = 0; at < flat.length; at += 2) message.appendHeader(flat[at], flat[at + 1]);
 }
 
+const keyOf = (name: string): string => fieldName(name) ?? name;
+
 const input = (chunk: unknown, encoding: unknown): Input =>
   typeof chunk === "string" && !encoding ? chunk : toBytes(chunk, encoding as string);
+
+function emitFinish(message: OutgoingMessage): void {
+  if (message.destroyed) return;
+  message.writableFinished = true;
+  message.emit("finish");
+}
 
 export abstract class OutgoingMessage extends Stream {
   declare socket: Connection;
@@ -67,10 +76,10 @@ export abstract class OutgoingMessage extends Stream {
     return this.finished;
   }
   getHeader(name: string): HeaderValue | undefined {
-    return this.#headers.get(name.toLowerCase());
+    return this.#headers.get(keyOf(name));
   }
   hasHeader(name: string): boolean {
-    return this.#headers.has(name.toLowerCase());
+    return this.#headers.has(keyOf(name));
   }
   getHeaderNames(): string[] {
     return [...this.#headers.keys()];
@@ -83,7 +92,7 @@ export abstract class OutgoingMessage extends Stream {
     requireUnsent(this, "set");
     validateHeaderName(name);
     validateHeaderValue(name, value);
-    this.#headers.set(name.toLowerCase(), value);
+    this.#headers.set(keyOf(name), value);
     return this;
   }
 
@@ -99,7 +108,7 @@ export abstract class OutgoingMessage extends Stream {
 
   removeHeader(name: string): void {
     requireUnsent(this, "remove");
-    this.#headers.delete(name.toLowerCase());
+    this.#headers.delete(keyOf(name));
   }
 
   flushHeaders(): void {
@@ -119,8 +128,7 @@ export abstract class OutgoingMessage extends Stream {
     if (!this.#isTransmitted) this.#transmit(last);
     else if (last.length > 0) this.#write(last);
     this.finished = true;
-    const finish = (): void => process.nextTick(() => this.destroyed || Object.assign(this, { writableFinished: true }).emit("finish"));
-    this.#writer ? this.#writer.end(finish) : finish();
+    this.#writer ? this.#writer.end(() => process.nextTick(emitFinish, this)) : process.nextTick(emitFinish, this);
     return this;
   }
 

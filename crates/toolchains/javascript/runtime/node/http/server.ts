@@ -120,7 +120,7 @@ export class Server extends EventEmitter {
 
 export function serveNode(server: Server, exchange: Exchange): void {
   const { method, headers } = exchange.head;
-  const length = headers.find(([name]) => name === "content-length")?.[1];
+  const length = headers.find((pair) => pair[0] === "content-length")?.[1];
   if (length !== undefined || method === "GET" || method === "HEAD") {
     emitRequest(server, exchange, Number(length) > 0 ? exchange.body() : undefined);
     return;
@@ -142,7 +142,8 @@ function emitRequest(server: Server, exchange: Exchange, body: Source | undefine
   request.url = exchange.head.target;
   if (first) request.push(asBuffer(first));
   // The gateway has appended its peer. Loopback in its place would pass checks for local callers.
-  socket.remoteAddress = `${request.headers["x-forwarded-for"] ?? "0.0.0.0"}`.split(",").at(-1)?.trim();
+  const forwarded = `${request.headers["x-forwarded-for"] ?? "0.0.0.0"}`;
+  socket.remoteAddress = forwarded.slice(forwarded.lastIndexOf(",") + 1).trim();
   socket.encrypted = exchange.head.isSecure || undefined;
   socket.on("timeout", () => [request, response, server].map((one) => one.emit("timeout", socket)).includes(true) || socket.destroy());
   if (server.timeout) socket.setTimeout(server.timeout);
