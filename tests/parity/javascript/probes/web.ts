@@ -80,7 +80,7 @@ export async function bodyStreams() {
   released.getReader().releaseLock();
   await cancelled.cancel();
   return [
-    [moved instanceof ReadableStream, moved.locked, await read(moved), moved.locked, await failure(() => moved.getReader())],
+    [moved instanceof ReadableStream, moved.locked, await read(moved), moved.locked, await failure(() => read(moved))],
     [await failure(() => read(cancelled)), (await cancelled.getReader().read()).done, await read(released), await read(body(""))],
     [[...(await pulled.read()).value], (await pulled.read()).done, await pulled.closed],
     await Promise.all([...body().tee(), body().pipeThrough(new TransformStream())].map(read)),

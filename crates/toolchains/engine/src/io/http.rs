@@ -18,7 +18,7 @@ use wasip3::{
 use wit_bindgen::{FutureReader, StreamReader, spawn_local};
 
 use super::{
-    operation,
+    detached, operation,
     streams::{self, Reader, Slot, Writer},
 };
 use crate::{
@@ -73,7 +73,7 @@ pub fn install(host: &Object) {
     export!(host, requestBody(exchange: Handle<Exchange>) {
         incoming(Request::consume_body(exchange.request.take().ok_or("the request has ended")?, wit_future::new(|| Ok(())).1))
     });
-    export!(host, respond(id: u32, exchange: Handle<Exchange>, status: u16, headers: Headers, whole: Option<Input>) {
+    export!(host, respond(id: u32, exchange: Handle<Exchange>, status: u16, headers: Headers, whole: Option<Input>, awaits_delivery: bool) {
         let fields = fields_of(headers)?;
         let (contents, trailers, writer) = outgoing(whole);
         let (response, sent) = Response::new(fields, contents, trailers);
@@ -81,7 +81,7 @@ pub fn install(host: &Object) {
             response.set_status_code(status).map_err(|()| format!("{status} is no status code"))?;
         }
         let _ = exchange.answer.take().ok_or("the request has a response already")?.send(response);
-        operation::start(id, async { Ok(sent.await.map_err(coded)?) });
+        operation::start(id, async move { if awaits_delivery { Ok(sent.await.map_err(coded)?) } else { Ok(()) } });
         writer
     });
     export!(host, closeExchange(exchange: Handle<Exchange>) {
@@ -139,7 +139,7 @@ fn outgoing(whole: Option<Input>) -> (Option<StreamReader<u8>>, Trailers, Option
     let ((stream, contents), (end, trailers)) = (wit_stream::new(), wit_future::new(|| Err(broken("the program has broken off the body"))));
     let writer = Writer { stream, finish: Box::pin(async { drop(end.write(Ok(None)).await) }) };
     let Some(bytes) = whole.map(Input::into_vec) else { return (Some(contents), trailers, Some(streams::slot(writer))) };
-    spawn_local(async move {
+    detached::start(async move {
         if let Ok(writer) = writer.write(&bytes).await {
             writer.end().await;
         }

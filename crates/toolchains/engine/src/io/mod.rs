@@ -1,5 +1,6 @@
 //! Everything that waits.
 
+mod detached;
 pub mod http;
 mod operation;
 mod sockets;

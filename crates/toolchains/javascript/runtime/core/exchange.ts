@@ -6,6 +6,9 @@ import { Reader, Writer } from "./pipes.ts";
 import { preparation } from "./preload.ts";
 import { coded, type Failure } from "./support.ts";
 
+/** A whole body up to this length counts as sent at once, as it does in Node.js when it fits into the buffer of the socket. */
+const BUFFERED_LENGTH_MAX = 16 << 10;
+
 export interface RequestHead {
   method: string;
   isSecure: boolean;
@@ -25,7 +28,7 @@ export function hasNoBody(status: number): boolean {
 export class Exchange {
   readonly head: RequestHead;
   readonly cause: Cause;
-  /** Gets an error if the client did not get the whole response. */
+  /** Gets an error if the response could not be sent completely. */
   onClose: ((error?: Failure) => void) | undefined;
   #handle: Handle<"exchange">;
   #writer: Writer | undefined;
@@ -44,9 +47,11 @@ export class Exchange {
 
   /** Returns a writer unless the body is given `whole`. */
   respond(status: number, headers: Pairs, whole: Input | undefined): Writer | undefined {
+    // With open sockets, ending early would let the loop rest between overlapping requests, which costs more than waiting.
+    const awaitsDelivery = whole === undefined || whole.length > BUFFERED_LENGTH_MAX || loop.watchers.size > 0;
     operate(
       (id) => {
-        const writer = host.respond(id, this.#handle, status, headers, whole);
+        const writer = host.respond(id, this.#handle, status, headers, whole, awaitsDelivery);
         this.#writer = writer && new Writer(writer);
       },
       (error) => this.#close(error),

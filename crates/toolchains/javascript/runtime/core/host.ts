@@ -96,7 +96,14 @@ interface Io {
   write(id: number, writer: Handle<"writer">, bytes: Input): void;
   closeWriter(writer: Handle<"writer">, isComplete: boolean): void;
   requestBody(exchange: Handle<"exchange">): Handle<"reader">;
-  respond(id: number, exchange: Handle<"exchange">, status: number, headers: Pairs, whole: Input | undefined): Handle<"writer"> | undefined;
+  respond(
+    id: number,
+    exchange: Handle<"exchange">,
+    status: number,
+    headers: Pairs,
+    whole: Input | undefined,
+    awaitsDelivery: boolean,
+  ): Handle<"writer"> | undefined;
   closeExchange(exchange: Handle<"exchange">): void;
   send(
     id: number,
