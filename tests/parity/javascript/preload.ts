@@ -13,10 +13,22 @@ const open = () => connect(Number(peer.port), peer.hostname);
 const greeting = (): string => readFileSync("/app/public/hello.txt", "utf8");
 const publicKey = () => generateKeyPairSync("ed25519").publicKey.export({ format: "jwk" }).x;
 
+let interval: NodeJS.Timeout | undefined;
+let onTick = (): void => {};
+const startTicking = () => setInterval(() => onTick(), 20).unref();
+
 const topLevels: Record<string, () => unknown> = {
-  async healthy() {
+  async timers() {
     await sleep(1);
+    interval = startTicking();
+    setTimeout(() => {}, 3_600_000);
+  },
+  async refresh() {
     await (await fetch(peer)).text();
+    interval = startTicking();
+  },
+  async network() {
+    await (await fetch(peer, { signal: AbortSignal.timeout(3_600_000) })).text();
     await fetch(peer);
     const socket = open();
     await once(socket, "connect");
@@ -28,19 +40,16 @@ const topLevels: Record<string, () => unknown> = {
   response: () => fetch(peer),
 };
 
-const kept = await topLevels[`${process.env.TOP_LEVEL}`]();
+Object.assign(globalThis, { kept: await topLevels[`${process.env.TOP_LEVEL}`]() });
 const top = { run: Math.random(), time: performance.now(), greeting: greeting() };
 console.log("the top level prints");
 console.error("the top level warns");
-
-let onTick = (): void => {};
-setInterval(() => onTick(), 20).unref();
-setTimeout(() => console.log(kept), 3_600_000);
 
 createServer(async (_, response) => {
   const isClockMonotonic = performance.now() > top.time;
   console.log("a request prints");
   console.error("a request warns");
+  if (!interval) interval = startTicking();
   await new Promise<void>((resolve) => {
     onTick = resolve;
   });

@@ -148,7 +148,9 @@ async fn check_preloading(node: &Node, project: &Path) {
     shoal(project, "componentize preload.ts --to preload.wasm --preload").expect(0);
     let peer = start_peer().await;
     for (name, obstacle) in [
-        ("healthy", None),
+        ("timers", None),
+        ("network", None),
+        ("refresh", Some("uses the network and leaves a timer (preload.ts:".to_owned())),
         ("nanoid", Some("draws secure random bytes (node_modules/nanoid/index.js:".to_owned())),
         ("key", Some("draws secure random bytes (preload.ts:".to_owned())),
         ("connection", Some(format!("keeps a connection to {peer} (preload.ts:"))),

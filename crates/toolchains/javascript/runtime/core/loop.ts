@@ -122,6 +122,10 @@ export function hasOperations(): boolean {
   return operations.size > (alarm ? 1 : 0);
 }
 
+export function isPending(timer: object): boolean {
+  return timers.includes(timer as Timer);
+}
+
 export function hasDueTimers(): boolean {
   return timers.length > 0 && timers[timers.length - 1].dueAt <= host.now();
 }

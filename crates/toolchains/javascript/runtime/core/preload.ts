@@ -1,9 +1,10 @@
 /**
  * Decides whether sandboxes may start from a copy of the memory after the top level. They may not if it refers to a resource of the host,
- * or may contain secure random bytes: libraries keep these in pools, and have no hook with which a copy could discard them.
+ * or may contain secure random bytes: libraries keep these in pools, and have no hook with which a copy could discard them. Nor may
+ * they if a timer might refresh data from the network: the first requests of every sandbox would get the data of the image, however old.
  */
 import { type Bytes, host } from "./host.ts";
-import { addTimer, drain, hasDueTimers, hasOperations, hold, loop, release, removeTimer, suspend, type Timer } from "./loop.ts";
+import { addTimer, drain, hasDueTimers, hasOperations, hold, isPending, loop, release, removeTimer, suspend, type Timer } from "./loop.ts";
 import { callerLocation } from "./stacks.ts";
 
 /** How long work of the top level may go on after the program is ready for requests. */
@@ -17,8 +18,9 @@ const UNFINISHED = "the top level leaves network activity unfinished; await it b
 class Preparation {
   #resources: { reason: string; isOpen(): boolean }[] = [];
   #randomness: string | undefined;
+  #timers = new Map<object, string>();
 
-  /** Notes something that prevents preloading while it is open. */
+  /** Notes a use of the network, which prevents preloading while it is open. */
   track(problem: string, fix: string, isOpen: () => boolean): void {
     this.#resources.push({ reason: explain(problem, fix), isOpen });
   }
@@ -27,9 +29,22 @@ class Preparation {
     this.#randomness ??= explain("draws secure random bytes", "draw them on first use, or read the value from a Secret");
   }
 
+  noteTimer(timer: Timer): void {
+    this.#timers.set(timer, explain("uses the network and leaves a timer", "load data that a timer refreshes on first use"));
+  }
+
+  /** For a timer that is known to refresh nothing. */
+  ignoreTimer(timer: object): void {
+    this.#timers.delete(timer);
+  }
+
   /** Connections come first, because logging in to a database also draws random bytes. */
   obstacle(): string | undefined {
-    return this.#resources.find(({ isOpen }) => isOpen())?.reason ?? this.#randomness ?? (hasOperations() ? UNFINISHED : undefined);
+    return this.#resources.find(({ isOpen }) => isOpen())?.reason ?? this.#randomness ?? (hasOperations() ? UNFINISHED : this.#refresh());
+  }
+
+  #refresh(): string | undefined {
+    return this.#resources.length > 0 ? [...this.#timers].find(([timer]) => isPending(timer))?.[1] : undefined;
   }
 
   /** Whether waiting could still change the result. */

@@ -1,6 +1,7 @@
 /** `node:timers` and `node:timers/promises`. */
 import { host, type Scope } from "../core/host.ts";
 import { addTimer, removeTimer, requireFunction, type Timer } from "../core/loop.ts";
+import { preparation } from "../core/preload.ts";
 import { type AnyFunction, coded } from "../core/support.ts";
 
 /** The timers that the program has turned into a number. */
@@ -21,6 +22,7 @@ class Timeout implements Timer {
     this.#work = () => callback.apply(this, values);
     this.#millis = millis;
     this.#repeats = repeats;
+    preparation?.noteTimer(this);
     this.refresh();
   }
 

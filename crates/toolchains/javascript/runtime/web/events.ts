@@ -1,5 +1,7 @@
 /** Events, abort signals and message channels. */
+
 import { Event, EventTarget } from "event-target-shim";
+import { preparation } from "../core/preload.ts";
 import { coded } from "../core/support.ts";
 
 export { Event, EventTarget };
@@ -37,7 +39,11 @@ export class AbortSignal extends EventTarget {
     if (typeof millis !== "number") throw coded("ERR_INVALID_ARG_TYPE", 'The "delay" argument must be of type number', TypeError);
     if (millis >>> 0 !== millis) throw coded("ERR_OUT_OF_RANGE", `The value of "delay" is out of range. Received ${millis}`, RangeError);
     const signal = new AbortSignal();
-    setTimeout(() => signal[ABORT](new DOMException("The operation was aborted due to timeout", "TimeoutError")), millis).unref();
+    const timer = setTimeout(
+      () => signal[ABORT](new DOMException("The operation was aborted due to timeout", "TimeoutError")),
+      millis,
+    ).unref();
+    preparation?.ignoreTimer(timer);
     return signal;
   }
 
