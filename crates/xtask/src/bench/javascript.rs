@@ -1,6 +1,6 @@
 //! A service in TypeScript: from an edit to its answer, and its processor time and memory beside those on Node.js.
 
-use std::{fs, process::Command};
+use std::{fs, path::Path, process::Command};
 
 use anyhow::{Result, ensure};
 
@@ -40,14 +40,15 @@ pub fn measure(bench: &Bench, rounds: usize, seconds: u64, apps: usize) -> Resul
     process::output(Command::new("npm").args(["install", "--no-audit", "--no-fund", "@hono/node-server"]).current_dir(&project.directory))?;
     fs::write(project.directory.join("native.js"), SERVICE.source)?;
     project.measure_edits(&mut section, rounds)?;
-    project.measure_requests(&mut section, &start_node_js(&project)?, rounds, seconds)?;
+    project.measure_requests(&mut section, &start_node_js(&project.directory)?, rounds, seconds)?;
     compare(&mut section, &format!("memory of {services} services, MiB"), memory(&project, services)?);
     Ok(section)
 }
 
-fn start_node_js(project: &Project<'_>) -> Result<Native> {
+/// Serves the Hono app in `native.js`.
+pub fn start_node_js(project: &Path) -> Result<Native> {
     let words = ["--input-type=module", "-e", NODE_SERVER];
-    Native::start(Command::new("node").args(words).env("NODE_ENV", "production").current_dir(&project.directory))
+    Native::start(Command::new("node").args(words).env("NODE_ENV", "production").current_dir(project))
 }
 
 fn memory(project: &Project<'_>, services: usize) -> Result<[f64; 2]> {
@@ -65,16 +66,8 @@ fn memory(project: &Project<'_>, services: usize) -> Result<[f64; 2]> {
         Ok(())
     };
     (0..services).try_for_each(|number| ask(&project.server.http, number))?;
-    let own = mebibytes(processes::descendants(project.server.process.id())?);
-    let native = (0..services).map(|_| start_node_js(project)).collect::<Result<Vec<_>>>()?;
+    let own = processes::proportional_mebibytes(processes::descendants(project.server.process.id())?);
+    let native = (0..services).map(|_| start_node_js(&project.directory)).collect::<Result<Vec<_>>>()?;
     native.iter().enumerate().try_for_each(|(number, one)| ask(&one.address, number))?;
-    Ok([own, mebibytes(native.iter().map(|one| one.process.id()))])
-}
-
-fn mebibytes(processes: impl IntoIterator<Item = u32>) -> f64 {
-    let kibibytes = |id| {
-        let sums = fs::read_to_string(format!("/proc/{id}/smaps_rollup")).ok()?;
-        sums.lines().find_map(|line| line.strip_prefix("Pss:"))?.split_whitespace().next()?.parse::<f64>().ok()
-    };
-    processes.into_iter().filter_map(kibibytes).sum::<f64>() / 1024.0
+    Ok([own, processes::proportional_mebibytes(native.iter().map(|one| one.process.id()))])
 }

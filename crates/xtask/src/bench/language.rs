@@ -77,16 +77,8 @@ impl<'a> Project<'a> {
         Ok(())
     }
 
-    /// Alternates between both servers. The first round warms them up.
     pub fn measure_requests(&self, section: &mut Section, native: &Native, rounds: usize, seconds: u64) -> Result<()> {
-        let sides = [(&self.server.process, &self.server.http), (&native.process, &native.address)];
-        let mut costs = [Vec::new(), Vec::new()];
-        for _ in 0..=rounds {
-            for ((process, address), costs) in sides.into_iter().zip(&mut costs) {
-                costs.push(request_micros(process, address, seconds)?);
-            }
-        }
-        compare(section, "processor time of a request, µs", costs.map(|costs| median(costs.into_iter().skip(1))));
+        compare(section, "processor time of a request, µs", request_costs(&self.server, HOST, native, rounds, seconds)?);
         Ok(())
     }
 
@@ -105,10 +97,22 @@ pub fn compare(section: &mut Section, work: &str, [own, native]: [f64; 2]) {
     section.row(vec![work.to_owned(), format!("{own:.0}"), format!("{native:.0}"), format!("{:.2}", own / native)]);
 }
 
-fn request_micros(process: &Child, address: &str, seconds: u64) -> Result<f64> {
+/// CPU microseconds of a request on Shoal and natively. Alternates between both servers; the first round warms them up.
+pub fn request_costs(server: &Server, host: &str, native: &Native, rounds: usize, seconds: u64) -> Result<[f64; 2]> {
+    let sides = [(&server.process, &server.http), (&native.process, &native.address)];
+    let mut costs = [Vec::new(), Vec::new()];
+    for _ in 0..=rounds {
+        for ((process, address), costs) in sides.into_iter().zip(&mut costs) {
+            costs.push(request_micros(process, address, host, seconds)?);
+        }
+    }
+    Ok(costs.map(|costs| median(costs.into_iter().skip(1))))
+}
+
+fn request_micros(process: &Child, address: &str, host: &str, seconds: u64) -> Result<f64> {
     let before = processes::cpu_micros(process.id())?;
     let headers = ["Authorization: Bearer t".to_owned()];
-    let report = wrk::Run::start_with(address, HOST, "/orders?status=open", &headers, 4, seconds)?.finish()?;
+    let report = wrk::Run::start_with(address, host, "/orders?status=open", &headers, 4, seconds)?.finish()?;
     ensure!(report.requests > 0.0 && report.bad + report.socket_errors == 0.0, "requests have failed: {report:?}");
     Ok((processes::cpu_micros(process.id())? - before) / report.requests)
 }

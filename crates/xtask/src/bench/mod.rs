@@ -11,6 +11,7 @@ mod cold;
 pub mod drones;
 mod edge;
 mod endpoints;
+mod frameworks;
 mod headline;
 mod hollow;
 mod hostile;
@@ -50,7 +51,7 @@ use server::Bench;
 
 /// Usage of `bench`.
 const USAGE: &str =
-    "usage: cargo xtask bench [headline|requests|change|rollout|releases|recovery|neighbors|jobs|cold|idle|many|density|overload|javascript|python|endpoints|step|lost|nodes|machines|hollow|pull|cluster|store|hostile|edge|calls|drones] [--rounds N] [--seconds N]
+    "usage: cargo xtask bench [headline|requests|change|rollout|releases|recovery|neighbors|jobs|cold|idle|many|density|overload|javascript|python|frameworks|endpoints|step|lost|nodes|machines|hollow|pull|cluster|store|hostile|edge|calls|drones] [--rounds N] [--seconds N]
                          [--workers N] [--nodes N] [--apps N] [--instances N] [--only PART] [--sockets N]
                          [--binary BINARY] [--against BINARY] [--write]
   headline   the ten figures that docs/benchmarks.md opens with, and their chart; the default (needs wrk, nginx and openssl)
@@ -72,6 +73,9 @@ const USAGE: &str =
   density    busy apps with default settings on nodes of 1 and 4 GiB (needs root)
   javascript a service in TypeScript beside Node.js: an edit, a request, the memory of 100, or of fewer --apps (needs wrk)
   python     a service with Flask beside gunicorn: an edit and a request (needs wrk)
+  frameworks programs under the manifests of `shoal init`, each beside its goal (needs wrk, npm, Python and Go). --only, which can be
+             repeated, selects rows: the first request of flask, django, fastapi, express and nestjs; burst, memory, burst-plain
+             and leaving with Flask; the CPU time of go and hono
   overload   guests that ask for three times the memory of their node, beside one with a booking (needs root)
   endpoints  from the first answer of a new instance until all gateways use it
   step       3,000 requests a second all at once, on a component that grows with load (needs wrk)
@@ -84,7 +88,7 @@ const USAGE: &str =
   pull       50 MiB from a registry, beside skopeo (needs it and docker-registry)
   edge       files beside nginx, route policies, --sockets (10000) WebSockets and certificates, each beside its goal (needs wrk and
              openssl; nginx, pebble and curl for their parts). --only, which can be repeated, selects among files,
-             policies, limit, idle, chat, broadcast and certificate
+             policies, limit, idle, chat, broadcast, certificate, upstream, failover and tunnels
   calls      CPU per request on three nodes with a hop, a link, a Store or a Queue, from Rust and JavaScript, each beside its goal (needs
              wrk; npm, wasmtime, nginx and etcd for their rows). --only, which can be repeated, selects rows: hello, hop,
              link-local, link-remote, read, read-keyvalue, write, write-keyvalue and message, each also with -js; hello-reused, read-spread,
@@ -115,7 +119,7 @@ enum Measure {
 /// Of `nodes` and `machines`.
 const WORKERS: usize = 40;
 
-const BENCHMARKS: [(&str, Measure); 29] = [
+const BENCHMARKS: [(&str, Measure); 30] = [
     ("headline", Single(|bench, options| headline::measure(bench, options.rounds, options.seconds))),
     ("change", Single(|bench, options| change::measure(bench, options.workers.unwrap_or(change::WORKERS), options.rounds))),
     ("requests", Whole(|run| Ok(vec![requests::measure(run.bench, run.old, run.options.rounds, run.options.seconds)?]))),
@@ -140,6 +144,7 @@ const BENCHMARKS: [(&str, Measure); 29] = [
     ("overload", Single(|bench, options| memory::overload(bench, options.seconds))),
     ("javascript", Single(|bench, options| javascript::measure(bench, options.rounds, options.seconds, options.apps))),
     ("python", Single(|bench, options| python::measure(bench, options.rounds, options.seconds))),
+    ("frameworks", Single(|bench, options| frameworks::measure(bench, options.rounds, options.seconds, &options.only))),
     ("endpoints", Single(|bench, options| endpoints::measure(bench, options.rounds * 20))),
     ("step", Single(|bench, options| step::measure(bench, options.rounds, options.seconds))),
     ("lost", Single(|bench, options| lost::measure(bench, options.rounds * 2))),
@@ -170,7 +175,7 @@ struct Options {
     workers: Option<usize>,
     apps: usize,
     hollow: hollow::Size,
-    /// The parts of `edge`, the rows of `calls` or the scenarios of `hollow`; empty for all.
+    /// The parts of `edge`, the rows of `calls` and `frameworks`, or the scenarios of `hollow`; empty for all.
     only: Vec<String>,
     sockets: usize,
     binary: Option<PathBuf>,
@@ -185,7 +190,7 @@ struct Options {
 pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let options = parse(arguments)?;
     // These build their own components.
-    if !["javascript", "python"].contains(&options.selection.as_str()) {
+    if !["javascript", "python", "frameworks"].contains(&options.selection.as_str()) {
         crate::guests::run(root)?;
     }
     let given = options.binary.clone().or_else(|| std::env::var_os("SHOAL_BINARY").map(PathBuf::from));
@@ -247,7 +252,11 @@ fn parse(arguments: &[String]) -> Result<Options> {
     let is_edge = options.selection == "edge";
     let is_part = |only: &str| is_edge && edge::PARTS.iter().any(|(name, _)| *name == only);
     let is_scenario = |only: &str| options.selection == "hollow" && hollow::SCENARIOS.contains(&only);
-    let is_row = |only: &str| options.selection == "calls" && calls::has_row(only);
+    let is_row = |only: &str| match options.selection.as_str() {
+        "calls" => calls::has_row(only),
+        "frameworks" => frameworks::has_row(only),
+        _ => false,
+    };
     ensure!(options.only.iter().all(|only| is_part(only) || is_scenario(only) || is_row(only)), USAGE);
     ensure!(!options.write || options.against.is_none(), "the page has the figures of one program: leave out --write or --against");
     (options.seconds, options.edge_seconds) = (seconds.unwrap_or(5), seconds.unwrap_or(2));

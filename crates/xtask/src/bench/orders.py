@@ -1,4 +1,6 @@
-"""The service of `bench python`: a check of a header, and a list of 2 kB."""
+"""The service of `bench python` and `bench frameworks`: a check of a header, and a list of 2 kB."""
+
+import time
 
 from flask import Flask, request
 
@@ -19,6 +21,13 @@ app = Flask(__name__)
 @app.get("/")
 def edition():
     return "EDITION"
+
+
+@app.get("/report")
+def report() -> str:
+    """Slow enough for a client to give up."""
+    time.sleep(0.2)
+    return "done"
 
 
 @app.get("/orders")

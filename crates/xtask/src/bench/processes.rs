@@ -16,6 +16,15 @@ pub fn anonymous_bytes(root: u32) -> Result<u64> {
     Ok(bytes)
 }
 
+/// The sum of the proportional set sizes, in which a shared page counts once.
+pub fn proportional_mebibytes(processes: impl IntoIterator<Item = u32>) -> f64 {
+    let kibibytes = |id| {
+        let sums = fs::read_to_string(format!("/proc/{id}/smaps_rollup")).ok()?;
+        sums.lines().find_map(|line| line.strip_prefix("Pss:"))?.split_whitespace().next()?.parse::<f64>().ok()
+    };
+    processes.into_iter().filter_map(kibibytes).sum::<f64>() / 1024.0
+}
+
 /// `root` and its descendants.
 pub fn descendants(root: u32) -> Result<Vec<u32>> {
     let mut found = vec![root];

@@ -1,6 +1,6 @@
 //! A service in Python: from an edit to its answer, and its processor time beside that on gunicorn.
 
-use std::{fs, process::Command};
+use std::{fs, path::Path, process::Command};
 
 use anyhow::Result;
 
@@ -13,10 +13,12 @@ use crate::process;
 
 const SERVICE: Service = Service { language: "python", file: "src/app.py", source: include_str!("orders.py") };
 
-/// As many workers as a new project has sandboxes. It prints its port.
+/// As many as a new project has sandboxes.
+const WORKERS: usize = 4;
+
+/// It prints its port.
 const GUNICORN_SETTINGS: &str = r#"
 bind = "127.0.0.1:0"
-workers = 4
 loglevel = "warning"
 
 def when_ready(server):
@@ -34,17 +36,20 @@ pub fn measure(bench: &Bench, rounds: usize, seconds: u64) -> Result<Section> {
     );
     let project = Project::new(bench, &SERVICE)?;
     project.measure_edits(&mut section, rounds)?;
-    project.measure_requests(&mut section, &start_gunicorn(&project)?, rounds, seconds)?;
+    project.measure_requests(&mut section, &start_gunicorn(&project.directory, "src", WORKERS)?, rounds, seconds)?;
     Ok(section)
 }
 
-fn start_gunicorn(project: &Project<'_>) -> Result<Native> {
-    let environment = project.server.directory.path().join("gunicorn");
+/// Serves `app.py` in the directory `sources` of the project.
+pub fn start_gunicorn(project: &Path, sources: &str, workers: usize) -> Result<Native> {
+    let environment = project.with_file_name("gunicorn");
     process::output(Command::new("python3").args(["-m", "venv"]).arg(&environment))?;
     let install = ["install", "--requirement", "requirements.txt", "gunicorn"];
-    process::output(Command::new(environment.join("bin/pip")).args(install).current_dir(&project.directory))?;
+    process::output(Command::new(environment.join("bin/pip")).args(install).current_dir(project))?;
     let settings = environment.join("settings.py");
     fs::write(&settings, GUNICORN_SETTINGS)?;
     let mut gunicorn = Command::new(environment.join("bin/gunicorn"));
-    Native::start(gunicorn.arg("--config").arg(settings).arg("app:app").current_dir(project.directory.join("src")))
+    Native::start(
+        gunicorn.arg("--config").arg(settings).arg(format!("--workers={workers}")).arg("app:app").current_dir(project.join(sources)),
+    )
 }
