@@ -27,6 +27,14 @@ spec:
           - "tcp://localhost:${var.postgres}"
           - "tcp://127.0.0.1:${var.postgres}"
       routes: [{host: localhost, maxBody: 25Mi}]
+    wrapped:
+      source: ./app.wasm
+      reuse: {mode: concurrent, sandboxes: 1, maxConcurrent: 50, maxRequests: 0}
+      scale: {replicas: 1}
+      resources: {cpuTime: 1m, timeout: 2m, queue: {wait: 1m}}
+      env: {WRAP: "true", PORT: "3000", PEER: "127.0.0.1:${var.peer}"}
+      egress: {allow: ["http://127.0.0.1:${var.peer}"]}
+      routes: [{host: wrapped.localhost}]
 ---
 apiVersion: shoal.dev/v1
 kind: Job

@@ -20,7 +20,7 @@ const DEBIAN_PACKAGES: &str = "/usr/share/gocode";
 
 const MODULE: (&str, &str) = ("go.mod", "module shop\n\ngo 1.24\n");
 
-/// Killed when dropped: after a signal the native server would wait for the handlers of probes that never end.
+/// Killed when dropped.
 struct Killed(Child);
 
 impl Drop for Killed {
@@ -81,7 +81,12 @@ async fn the_same_sources_answer_alike_natively_and_on_shoal() {
     let variables = variables.map(|(name, address)| format!("--var={name}={}", port(address)));
     run(node.command(&["apply", "--accept-permissions", "-f"]).arg(project.join("app.yaml")).args(variables)).expect(0);
     parity::keep_code(&node, "go");
-    let servers = [format!("http://{peer}"), format!("http://localhost:{}", port(&node.http))];
+    // Only a wrapped listener has to accept the connection of a request.
+    for (host, origin) in [("localhost", "accepted: false"), ("wrapped.localhost", "accepted: true")] {
+        assert_eq!(raw::get(&node.http, host, "/connection/origin").await.unwrap().body, origin);
+    }
+    let url = |host: &str| format!("http://{host}:{}", port(&node.http));
+    let servers = [format!("http://{peer}"), url("localhost"), url("wrapped.localhost")];
     let compared = run(Command::new(project.join("compare")).args(servers));
     assert_eq!(compared.code, 0, "{}{}{}", compared.out, compared.err, node.run("logs parity").out);
     let connections = postgres.sql("SELECT count(*) FROM pg_stat_activity WHERE usename = 'shoal' AND query <> ''");

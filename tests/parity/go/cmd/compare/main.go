@@ -1,4 +1,4 @@
-// Sends the same requests to two servers, and fails if their answers differ: compare NATIVE SHOAL
+// Sends the same requests to a native server and to Shoal, and fails if their answers differ: compare NATIVE SHOAL WRAPPED
 package main
 
 import (
@@ -18,13 +18,19 @@ import (
 	"time"
 )
 
-var client = &http.Client{Timeout: 2 * time.Minute}
+var client = &http.Client{Timeout: 2 * time.Minute, Transport: &http.Transport{Dial: dialLoopback}}
+
+// dialLoopback ignores the host: not every machine resolves the names below localhost.
+func dialLoopback(network, address string) (net.Conn, error) {
+	_, port, _ := net.SplitHostPort(address)
+	return net.Dial(network, "127.0.0.1:"+port)
+}
 
 // A check returns what must be the same for both servers.
 type check func(server string) string
 
 func main() {
-	native, shoal := os.Args[1], os.Args[2]
+	native, shoal, wrapped := os.Args[1], os.Args[2], os.Args[3]
 	checks := requests()
 	listed, err := client.Get(native + "/probes")
 	if err != nil {
@@ -33,6 +39,15 @@ func main() {
 	for names := bufio.NewScanner(listed.Body); names.Scan(); {
 		checks["probe "+names.Text()] = request("GET", "/probes/"+names.Text(), nil)
 	}
+	differences := compare(checks, native, shoal)
+	// A shutdown closes connections that other checks would reuse, so it comes last.
+	for _, checks := range []map[string]check{connectionChecks(native), {"restart": restart}} {
+		differences += compare(checks, native, shoal) + compare(checks, native, wrapped)
+	}
+	os.Exit(min(differences, 1))
+}
+
+func compare(checks map[string]check, native, shoal string) int {
 	differences := 0
 	for name, check := range checks {
 		if expected, got := check(native), check(shoal); expected != got || strings.HasPrefix(expected, "500") {
@@ -40,8 +55,8 @@ func main() {
 			differences++
 		}
 	}
-	fmt.Printf("%d of %d differ\n", differences, len(checks))
-	os.Exit(min(differences, 1))
+	fmt.Printf("%d of %d differ at %s\n", differences, len(checks), shoal)
+	return differences
 }
 
 func requests() map[string]check {
@@ -69,9 +84,6 @@ func requests() map[string]check {
 		"proxy":       request("PUT", "/proxy/echo", binary[:1<<20], "X-Note", "passed on"),
 		"same host":   request("GET", "/same-host/host", nil, "Host", "localhost"),
 		"client":      fromElsewhere,
-		"panic":       fails("/panic"),
-		"broken":      fails("/broken"),
-		"dialog":      dialog,
 		"burst":       burst,
 		"next burst":  burst,
 	}
@@ -84,15 +96,18 @@ func request(method, path string, body []byte, headers ...string) check {
 			request.Header.Add(headers[at], headers[at+1])
 		}
 		request.Host = request.Header.Get("Host")
-		response, err := client.Do(request)
-		if err != nil {
-			return err.Error()
-		}
-		defer response.Body.Close()
-		content, err := io.ReadAll(response.Body)
-		header := response.Header
-		return fmt.Sprintf("%d %v %v %.600q %x %v", response.StatusCode, header["Content-Type"], header["Set-Cookie"], content, sha256.Sum256(content), err)
+		return describe(client.Do(request))
 	}
+}
+
+func describe(response *http.Response, err error) string {
+	if err != nil {
+		return "500 " + err.Error()
+	}
+	defer response.Body.Close()
+	content, err := io.ReadAll(response.Body)
+	headers := fmt.Sprint(response.Header["Content-Type"], response.Header["Set-Cookie"], response.Header["X-Note"], response.Trailer)
+	return fmt.Sprintf("%d %s %.600q %x %v", response.StatusCode, headers, content, sha256.Sum256(content), err)
 }
 
 // fails accepts an error of the gateway for a connection that closes.

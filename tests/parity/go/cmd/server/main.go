@@ -8,9 +8,7 @@ package main
 import (
 	"context"
 	"fmt"
-	"log"
 	"maps"
-	"net"
 	"net/http"
 	"os"
 	"os/signal"
@@ -43,19 +41,16 @@ func main() {
 	// A second server, as for metrics, gets no requests, not even while it is the only one.
 	go http.ListenAndServe("localhost:0", http.NotFoundHandler())
 	time.Sleep(50 * time.Millisecond)
-	listener, err := net.Listen("tcp", "127.0.0.1:"+os.Getenv("PORT"))
-	if err != nil {
-		log.Fatal(err)
-	}
-	server := &http.Server{Handler: routes(), ReadHeaderTimeout: time.Minute}
-	go server.Serve(listener)
+	go serve(routes())
 	<-ctx.Done()
-	server.Shutdown(context.Background())
 }
 
 func routes() http.Handler {
 	mux := http.NewServeMux()
 	addHandlers(mux)
+	for name, handler := range connectionHandlers {
+		mux.Handle("/connection/"+name, handler)
+	}
 	mux.HandleFunc("GET /probes", func(w http.ResponseWriter, _ *http.Request) {
 		for _, name := range slices.Sorted(maps.Keys(probes)) {
 			fmt.Fprintln(w, name)

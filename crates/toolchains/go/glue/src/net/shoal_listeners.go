@@ -14,32 +14,33 @@ import (
 // How long a request waits for a listener before the log says so.
 const shoalSilenceMax = 2 * time.Second
 
-type shoalListener struct {
+// A ShoalListener is a TCP listener of the program.
+type ShoalListener struct {
 	fd         *netFD
 	port       int
 	isLoopback bool
 }
 
 var (
-	shoalListeners []shoalListener
+	shoalListeners []ShoalListener
 	// Closed and replaced with each new listener.
 	shoalListened  = make(chan struct{})
 	shoalIsStarted bool
 )
 
 func shoalAddListener(fd *netFD, wanted *TCPAddr) {
-	shoalListeners = append(shoalOpenListeners(), shoalListener{fd, fd.laddr.(*TCPAddr).Port, wanted.IP.IsLoopback()})
+	shoalListeners = append(shoalOpenListeners(), ShoalListener{fd, fd.laddr.(*TCPAddr).Port, wanted.IP.IsLoopback()})
 	close(shoalListened)
 	shoalListened = make(chan struct{})
 }
 
-func shoalOpenListeners() []shoalListener {
-	return slices.DeleteFunc(slices.Clone(shoalListeners), func(listener shoalListener) bool { return listener.fd.isClosed })
+func shoalOpenListeners() []ShoalListener {
+	return slices.DeleteFunc(slices.Clone(shoalListeners), func(listener ShoalListener) bool { return listener.fd.isClosed })
 }
 
 func shoalIsOwn(address *TCPAddr) bool {
 	isLocal := len(address.IP) == 0 || address.IP.IsLoopback() || address.IP.IsUnspecified()
-	return isLocal && slices.ContainsFunc(shoalOpenListeners(), func(listener shoalListener) bool { return listener.port == address.Port })
+	return isLocal && slices.ContainsFunc(shoalOpenListeners(), func(listener ShoalListener) bool { return listener.port == address.Port })
 }
 
 // ShoalListensOn says whether a host and port are those of a listener of the program.
@@ -53,15 +54,14 @@ func ShoalListensOn(address string) bool {
 // The key of a context whose value is the address of a client.
 type shoalClient struct{}
 
-// ShoalConnect waits until the program listens, and opens a connection for the request of this goroutine. The server
-// sees `client` at the other end, with a port that none of its other connections has.
-func ShoalConnect(client *TCPAddr) (Conn, error) {
-	listener, err := shoalAwaitListener()
-	if err != nil {
-		return nil, err
-	}
+// Addr returns the same pointer as the Addr of the program's listener.
+func (l ShoalListener) Addr() Addr { return l.fd.laddr }
+
+// Connect opens a connection for the request of this goroutine. The server sees `client` at the other end, with a
+// port that none of its other connections has.
+func (l ShoalListener) Connect(client *TCPAddr) (*TCPConn, error) {
 	ctx := context.WithValue(context.Background(), shoalClient{}, client)
-	fd, err := native_socket(ctx, "tcp", listener.family, syscall.SOCK_STREAM, 0, false, nil, listener.laddr.(*TCPAddr), nil)
+	fd, err := native_socket(ctx, "tcp", l.fd.family, syscall.SOCK_STREAM, 0, false, nil, l.fd.laddr.(*TCPAddr), nil)
 	if err != nil {
 		return nil, err
 	}
@@ -78,7 +78,8 @@ func (fd *netFD) shoalArrive(ctx context.Context) Addr {
 	return client
 }
 
-func shoalAwaitListener() (*netFD, error) {
+// ShoalAwaitListener waits until the program listens for requests.
+func ShoalAwaitListener() (ShoalListener, error) {
 	var silence <-chan time.Time
 	for {
 		if !shoalIsStarted {
@@ -89,10 +90,10 @@ func shoalAwaitListener() (*netFD, error) {
 		case 0:
 		case 1:
 			shoalIsStarted = true
-			return candidates[0].fd, nil
+			return candidates[0], nil
 		default:
 			first, second := candidates[0].fd.laddr.String(), candidates[1].fd.laddr.String()
-			return nil, errors.New("the program listens on " + first + " and " + second + ": set PORT in `env` to the port that gets requests")
+			return ShoalListener{}, errors.New("the program listens on " + first + " and " + second + ": set PORT in `env` to the port that gets requests")
 		}
 		if silence == nil {
 			silence = time.After(shoalSilenceMax)
@@ -107,13 +108,13 @@ func shoalAwaitListener() (*netFD, error) {
 
 // shoalCandidates returns the listener on the port in PORT, or without that setting those that other machines could
 // reach. No other may stand in while the program starts or stops: it may be one for administrators.
-func shoalCandidates() []shoalListener {
+func shoalCandidates() []ShoalListener {
 	open := shoalOpenListeners()
 	port := shoalWantedPort()
 	if port == 0 {
-		return slices.DeleteFunc(open, func(listener shoalListener) bool { return listener.isLoopback })
+		return slices.DeleteFunc(open, func(listener ShoalListener) bool { return listener.isLoopback })
 	}
-	open = slices.DeleteFunc(open, func(listener shoalListener) bool { return listener.port != port })
+	open = slices.DeleteFunc(open, func(listener ShoalListener) bool { return listener.port != port })
 	return open[:min(len(open), 1)]
 }
 

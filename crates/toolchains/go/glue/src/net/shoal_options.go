@@ -15,14 +15,14 @@ func setKeepAliveInterval(*netFD, time.Duration) error { return nil }
 func setKeepAliveCount(*netFD, int) error { return nil }
 
 func (ffd *fakeNetFD) setReadBuffer(bytes int) error {
-	if ffd.remote != nil || ffd.probe != nil {
+	if ffd.remote != nil || ffd.probe != nil || ffd.direct != nil {
 		return nil
 	}
 	return ffd.native_setReadBuffer(bytes)
 }
 
 func (ffd *fakeNetFD) setLinger(seconds int) error {
-	if ffd.remote != nil || ffd.probe != nil {
+	if ffd.remote != nil || ffd.probe != nil || ffd.direct != nil {
 		return nil
 	}
 	return ffd.native_setLinger(seconds)

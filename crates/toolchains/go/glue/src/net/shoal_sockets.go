@@ -19,7 +19,8 @@ type shoalSocket struct {
 	// The request that arrives on this connection.
 	cause uint32
 	// Set if the connection leads nowhere.
-	probe *shoalProbe
+	probe  *shoalProbe
+	direct ShoalDirect
 }
 
 var errShoalOnlyTCP = errors.New("a sandbox can only make connections of TCP")
@@ -71,6 +72,9 @@ func socket(ctx context.Context, network string, family, kind, protocol int, isI
 }
 
 func (ffd *fakeNetFD) Read(buffer []byte) (int, error) {
+	if ffd.direct != nil {
+		return ffd.shoalExplain(ffd.direct.Read(buffer))
+	}
 	if ffd.shoalUseProbe() {
 		return 0, syscall.ENOTCONN
 	}
@@ -86,6 +90,9 @@ func (ffd *fakeNetFD) Read(buffer []byte) (int, error) {
 }
 
 func (ffd *fakeNetFD) Write(bytes []byte) (int, error) {
+	if ffd.direct != nil {
+		return ffd.shoalExplain(ffd.direct.Write(bytes))
+	}
 	if ffd.shoalUseProbe() {
 		return 0, syscall.ENOTCONN
 	}
@@ -129,6 +136,11 @@ func (ffd *fakeNetFD) shoalCopy(name string, move func([]byte, <-chan struct{}) 
 func (ffd *fakeNetFD) Close() error {
 	wasClosed := ffd.isClosed
 	ffd.isClosed = true
+	if ffd.direct != nil {
+		ffd.direct.Disconnect()
+		fakePorts.CompareAndDelete(ffd.assignedPort, ffd.fd)
+		return nil
+	}
 	if ffd.remote == nil {
 		return ffd.native_Close()
 	}
@@ -141,6 +153,10 @@ func (ffd *fakeNetFD) Close() error {
 }
 
 func (ffd *fakeNetFD) closeRead() error {
+	if ffd.direct != nil {
+		ffd.direct.CloseRead()
+		return nil
+	}
 	if ffd.shoalUseProbe() {
 		return syscall.ENOTCONN
 	}
@@ -152,6 +168,10 @@ func (ffd *fakeNetFD) closeRead() error {
 }
 
 func (ffd *fakeNetFD) closeWrite() error {
+	if ffd.direct != nil {
+		ffd.direct.Disconnect()
+		return nil
+	}
 	if ffd.remote == nil {
 		return ffd.native_closeWrite()
 	}

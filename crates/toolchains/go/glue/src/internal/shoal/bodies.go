@@ -31,7 +31,7 @@ type Outgoing struct {
 	writer writer
 	// The writable end of the future that says whether the body was complete.
 	trailers uint32
-	// A future that says whether the message was sent. The host ends the connection when it is dropped.
+	// A future that says whether the message was sent. The host ends the connection of a call when it is dropped.
 	sent uint32
 }
 
@@ -85,6 +85,11 @@ func newOutgoing(hasBody bool) (body *Outgoing, contents, trailers uint32) {
 // Write fails when the peer has left.
 func (b *Outgoing) Write(bytes []byte) (int, error) { return b.writer.write(bytes, nil) }
 
+// WriteUntil also fails when stop is closed.
+func (b *Outgoing) WriteUntil(bytes []byte, stop <-chan struct{}) (int, error) {
+	return b.writer.write(bytes, stop)
+}
+
 // Finish ends the body as complete.
 func (b *Outgoing) Finish(trailers []Field) {
 	outcome := new(result)
@@ -131,7 +136,11 @@ func (b *Outgoing) Release() { release(&b.sent, outcomeCancelRead, outcomeDropRe
 func newFields(fields []Field) (uint32, error) {
 	fields = slices.DeleteFunc(fields, func(field Field) bool { return slices.Contains(hopByHop, field.Name) })
 	// The texts are copied, since an address on a stack may change.
-	var texts []byte
+	size := 1
+	for _, field := range fields {
+		size += len(field.Name) + len(field.Value)
+	}
+	texts := make([]byte, 0, size)
 	for _, field := range fields {
 		texts = append(append(texts, field.Name...), field.Value...)
 	}

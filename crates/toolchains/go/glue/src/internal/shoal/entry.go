@@ -16,7 +16,7 @@ var (
 
 //go:wasmexport [async-lift]wasi:http/handler@0.3.0#handle
 func handle(request uint32) uint32 {
-	exchange := &Exchange{task: newTask(), request: request}
+	exchange := &Exchange{task: newTask(), request: request, users: 1}
 	start(exchange.task)
 	go func() {
 		*runtime.ShoalCause() = exchange.task.id
@@ -26,8 +26,8 @@ func handle(request uint32) uint32 {
 		}
 		// Overdue timers, and the goroutines that they wake, run first: a request must not find what they remove.
 		Settle()
+		growStack(false)
 		Handler(exchange)
-		exchange.task.finish()
 	}()
 	return exchange.task.turn()
 }
@@ -45,6 +45,19 @@ func continueHandle(event, handle, code uint32) uint32 { return resume(event, ha
 
 //go:wasmexport [callback][async-lift]wasi:cli/run@0.3.0#run
 func continueRun(event, handle, code uint32) uint32 { return resume(event, handle, code) }
+
+// growStack makes the stack 16 KiB while it is almost empty. A server would otherwise double it three times, and each
+// time the runtime adjusts every frame. The argument keeps the compiler from removing the array.
+//
+//go:noinline
+func growStack(isUsed bool) byte {
+	if isUsed {
+		var frame [10 << 10]byte
+		frame[lastID] = 1
+		return frame[callUsed]
+	}
+	return 0
+}
 
 // start runs the program, unless it runs already.
 func start(first *task) {

@@ -5,6 +5,9 @@ import "runtime"
 // Go has no limit for these waits unless the program sets one, and the host's default is short.
 const readTimeoutNanos = 3600e9
 
+// The status of a new response.
+const defaultStatus = 200
+
 // A case of scheme in wasi:http/types.
 const schemeHTTPS = 1
 
@@ -27,10 +30,28 @@ type Response struct {
 	Body    *Incoming
 }
 
-// An Exchange is a request that the program answers, by Respond or Refuse.
+// An Exchange is a request that the program answers, by Respond or Refuse, and then releases.
 type Exchange struct {
 	task    *task
 	request uint32
+	// The task ends when the last user has called Release.
+	users int
+}
+
+// Go runs work in a goroutine, and keeps the request open until it returns.
+func (e *Exchange) Go(work func()) {
+	e.users++
+	go func() {
+		work()
+		e.Release()
+	}()
+}
+
+// Release must be called once.
+func (e *Exchange) Release() {
+	if e.users--; e.users == 0 {
+		e.task.finish()
+	}
 }
 
 // Receive can be called once.
@@ -67,7 +88,9 @@ func (e *Exchange) Respond(status int, headers []Field, hasBody bool) (*Outgoing
 	response := made.word(0)
 	body.sent = made.word(4)
 	// Both Go and the host take all numbers of three digits.
-	responseSetStatus(response, uint32(status))
+	if status != defaultStatus {
+		responseSetStatus(response, uint32(status))
+	}
 	e.task.do(func() { returnResponse(0, response, 0, 0, 0, 0, 0, 0) })
 	return body, nil
 }

@@ -152,7 +152,7 @@ func (t *Transport) shoalHead(request *Request) (head shoal.Request, wantsGzip b
 	if port := request.URL.Port(); port != "" {
 		authority += ":" + port
 	}
-	head = shoal.Request{Method: method, Authority: authority, Target: request.URL.RequestURI(), Headers: shoalFields(header)}
+	head = shoal.Request{Method: method, Authority: authority, Target: request.URL.RequestURI(), Headers: shoalFields(header, nil)}
 	head.IsSecure = request.URL.Scheme == "https"
 	return head, wantsGzip
 }
@@ -178,7 +178,7 @@ func (t *Transport) shoalUpload(request *Request, body *shoal.Outgoing, answered
 		body.Abort()
 		return
 	}
-	body.Finish(shoalFields(request.Trailer))
+	body.Finish(shoalFields(request.Trailer, nil))
 	if t.ResponseHeaderTimeout > 0 {
 		select {
 		case <-answered:

@@ -2,23 +2,22 @@ package http
 
 import (
 	"bufio"
-	"cmp"
 	"crypto/tls"
 	"errors"
 	"internal/shoal"
 	"io"
 	"log"
 	"net"
-	"net/http/internal"
+	"net/textproto"
 	"net/url"
 	"slices"
 	"strings"
 	"sync"
-	"time"
+
+	"golang.org/x/net/http/httpguts"
 )
 
-// How long the first bytes of a body without a length may take, before the request counts as having one.
-const shoalBodyPatience = 100 * time.Millisecond
+var errShoalNoResponse = errors.New("the server has closed the connection without a response, as after a panic or a WriteTimeout")
 
 type shoalBuffer [32 << 10]byte
 
@@ -29,26 +28,54 @@ var shoalSecured = map[*net.TCPAddr]*tls.ConnectionState{}
 
 func init() { shoal.Handler = shoalServe }
 
-// shoalServe passes a request to the program's own server as HTTP/1.1, on a connection of its own in memory.
+// shoalServe passes a request to the program's own server, on a connection of its own.
 func shoalServe(exchange *shoal.Exchange) {
-	head, body := exchange.Receive()
-	defer body.Close()
-	client := shoalClientOf(head)
-	if head.IsSecure {
-		shoalSecured[client] = &tls.ConnectionState{HandshakeComplete: true, ServerName: (&url.URL{Host: head.Authority}).Hostname()}
+	request := shoalReceive(exchange)
+	client := shoalClientOf(request.Request)
+	if request.IsSecure {
+		shoalSecured[client] = &tls.ConnectionState{HandshakeComplete: true, ServerName: (&url.URL{Host: request.Authority}).Hostname()}
 		defer delete(shoalSecured, client)
 	}
-	connection, err := net.ShoalConnect(client)
-	if err != nil {
+	if err := shoalDeliver(exchange, request, client); err != nil {
 		log.Print(err)
+		request.body.Close()
 		exchange.Refuse(err.Error())
-		return
+		exchange.Release()
 	}
+}
+
+// shoalDeliver uses a direct connection if the server allows it, and otherwise HTTP/1.1 on a connection in memory.
+// After an error the exchange is still open.
+func shoalDeliver(exchange *shoal.Exchange, request *shoalRequest, client *net.TCPAddr) error {
+	listener, err := net.ShoalAwaitListener()
+	if err != nil {
+		return err
+	}
+	if acceptor, isDirect := shoalAcceptors[listener.Addr()]; isDirect && request.hasPath() {
+		direct := &shoalDirect{exchange: exchange, request: request}
+		connection, err := listener.Wrap(direct, client)
+		if err == nil {
+			acceptor.serve(connection, direct)
+		}
+		return err
+	}
+	connection, err := listener.Connect(client)
+	if err != nil {
+		return err
+	}
+	go shoalWriteRequest(connection, request)
+	shoalRelay(exchange, connection, request.Method)
+	request.body.Close()
+	exchange.Release()
+	return nil
+}
+
+// shoalRelay parses a response and passes it to the host.
+func shoalRelay(exchange *shoal.Exchange, connection net.Conn, method string) {
 	defer connection.Close()
-	go shoalWriteRequest(connection, head, body)
 	reader := newBufioReader(connection)
 	defer putBufioReader(reader)
-	response, err := shoalReadResponse(reader, head.Method)
+	response, err := shoalReadResponse(reader, method)
 	if err != nil {
 		exchange.Refuse(err.Error())
 		return
@@ -56,28 +83,28 @@ func shoalServe(exchange *shoal.Exchange) {
 	for name := range response.Trailer {
 		response.Header.Add("Trailer", name)
 	}
-	outgoing, err := exchange.Respond(response.StatusCode, shoalFields(response.Header), response.Body != NoBody)
+	outgoing, err := exchange.Respond(response.StatusCode, shoalFields(response.Header, nil), response.Body != NoBody)
 	if err != nil {
 		exchange.Refuse(err.Error())
 		return
 	}
-	sent := make(chan struct{})
-	go func() {
-		defer close(sent)
+	exchange.Go(func() {
 		if !outgoing.AwaitSent() {
 			// The server cancels the context of the request.
 			connection.Close()
 		}
-	}()
+	})
+	shoalRelayBody(outgoing, response, connection)
+}
+
+func shoalRelayBody(outgoing *shoal.Outgoing, response *Response, connection net.Conn) {
 	if _, err := shoalCopy(outgoing, response.Body); err != nil {
 		outgoing.Abort()
-		connection.Close()
-	} else {
-		outgoing.Finish(shoalFields(response.Trailer))
-		// The server closes the connection when the handler has returned.
-		io.Copy(io.Discard, reader)
+		return
 	}
-	<-sent
+	outgoing.Finish(shoalFields(response.Trailer, nil))
+	// The server closes the connection when the handler has returned.
+	io.Copy(io.Discard, connection)
 }
 
 // shoalClientOf returns the address that the gateway has appended. Without one it is 0.0.0.0, which no handler trusts.
@@ -105,7 +132,7 @@ func shoalReadResponse(reader *bufio.Reader, method string) (*Response, error) {
 		response, err := ReadResponse(reader, &Request{Method: method})
 		switch {
 		case errors.Is(err, io.ErrUnexpectedEOF):
-			return nil, errors.New("the server has closed the connection without a response, as after a panic or a WriteTimeout")
+			return nil, errShoalNoResponse
 		case err != nil:
 			return nil, err
 		case response.StatusCode == StatusSwitchingProtocols:
@@ -116,59 +143,29 @@ func shoalReadResponse(reader *bufio.Reader, method string) (*Response, error) {
 	}
 }
 
-func shoalWriteRequest(connection net.Conn, head shoal.Request, body *shoal.Incoming) {
+func shoalWriteRequest(connection *net.TCPConn, request *shoalRequest) {
 	buffer := shoalBuffers.Get().(*shoalBuffer)
 	defer shoalBuffers.Put(buffer)
-	// The gateway has answered Expect.
-	fields := slices.DeleteFunc(head.Headers, func(field shoal.Field) bool { return field.Name == "host" || field.Name == "expect" })
-	fields = append(fields, shoal.Field{Name: "host", Value: head.Authority}, shoal.Field{Name: "connection", Value: "close"})
-	hasLength := slices.ContainsFunc(fields, func(field shoal.Field) bool { return field.Name == "content-length" })
-	var count int
-	var err error
-	if !hasLength {
-		late := make(chan struct{})
-		timer := time.AfterFunc(shoalBodyPatience, func() { close(late) })
-		count, err = body.Read(buffer[:], late)
-		timer.Stop()
-	}
-	isChunked := !hasLength && err != io.EOF
-	var content io.Writer = connection
-	if isChunked {
-		fields = append(fields, shoal.Field{Name: "transfer-encoding", Value: "chunked"})
-		content = internal.NewChunkedWriter(connection)
-	}
-	connection.Write(shoalAppendFields([]byte(head.Method+" "+cmp.Or(head.Target, "/")+" HTTP/1.1\r\n"), fields))
-	if err == shoal.ErrStopped {
-		err = nil
-	}
+	_, err := connection.Write(request.head())
 	for err == nil {
-		if count > 0 {
-			if _, err := content.Write(buffer[:count]); err != nil {
-				return
-			}
+		var count int
+		if count, err = request.readBody(buffer[:], nil); err == nil {
+			_, err = connection.Write(buffer[:count])
+		} else if err != io.EOF {
+			connection.CloseWrite()
 		}
-		count, err = body.Read(buffer[:], nil)
-	}
-	if err != io.EOF {
-		connection.(*net.TCPConn).CloseWrite()
-	} else if isChunked {
-		connection.Write(shoalAppendFields([]byte("0\r\n"), body.Trailers))
 	}
 }
 
-func shoalAppendFields(text []byte, fields []shoal.Field) []byte {
-	for _, field := range fields {
-		text = append(append(text, field.Name...), ": "...)
-		text = append(append(text, field.Value...), "\r\n"...)
-	}
-	return append(text, "\r\n"...)
-}
-
-func shoalFields(header Header) []shoal.Field {
+// shoalFields returns the fields that Header.WriteSubset would write.
+func shoalFields(header Header, excluded map[string]bool) []shoal.Field {
 	var fields []shoal.Field
 	for name, values := range header {
+		if excluded[name] || !httpguts.ValidHeaderFieldName(name) {
+			continue
+		}
 		for _, value := range values {
-			fields = append(fields, shoal.Field{Name: strings.ToLower(name), Value: strings.Trim(value, " \t")})
+			fields = append(fields, shoal.Field{Name: strings.ToLower(name), Value: textproto.TrimString(headerNewlineToSpace.Replace(value))})
 		}
 	}
 	slices.SortStableFunc(fields, func(a, b shoal.Field) int { return strings.Compare(a.Name, b.Name) })
