@@ -30,6 +30,8 @@ func connectionChecks(native string) map[string]check {
 		"close":            reports(native, "close", noBody, false),
 		"unread response":  reports(native, "unread", noBody, false),
 		"leave":            reports(native, "leave", noBody, true),
+		"leave early":      leavesEarly(native),
+		"stay":             reports(native, "stay", noBody, false),
 		"cut upload":       reports(native, "cut", halfBody, true),
 		"cut chunks":       reports(native, "cut", halfChunk, true),
 		"panic":            fails("/panic"),
@@ -68,7 +70,7 @@ func text(method, name, rest string) check {
 	}
 }
 
-// reports waits until the handler tells the native server that it has noticed the end of its request.
+// reports waits until the handler tells the native server that it has seen what it expects.
 func reports(native, name, rest string, leaves bool) check {
 	return func(server string) string {
 		connection := send(server, "POST", name, rest)
@@ -78,6 +80,16 @@ func reports(native, name, rest string, leaves bool) check {
 			connection.Close()
 		}
 		return request("GET", "/meet/"+name, nil)(native)
+	}
+}
+
+// leavesEarly closes the connection before the head of the response.
+func leavesEarly(native string) check {
+	return func(server string) string {
+		connection := send(server, "GET", "leave-early", noBody)
+		request("GET", "/meet/arrived", nil)(native)
+		connection.Close()
+		return request("GET", "/meet/leave-early", nil)(native)
 	}
 }
 

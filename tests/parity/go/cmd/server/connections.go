@@ -180,6 +180,23 @@ var connectionHandlers = map[string]http.HandlerFunc{
 			report("leave")
 		}()
 	},
+	"leave-early": func(w http.ResponseWriter, r *http.Request) {
+		report("arrived")
+		// The probe also passes if the client takes longer to leave.
+		time.Sleep(10 * soon)
+		w.(http.Flusher).Flush()
+		<-r.Context().Done()
+		report("leave-early")
+	},
+	"stay": func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Length", "4")
+		io.WriteString(w, "done")
+		w.(http.Flusher).Flush()
+		time.Sleep(10 * soon)
+		if r.Context().Err() == nil {
+			report("stay")
+		}
+	},
 	"cut": func(w http.ResponseWriter, r *http.Request) {
 		http.NewResponseController(w).EnableFullDuplex()
 		io.WriteString(w, "first")

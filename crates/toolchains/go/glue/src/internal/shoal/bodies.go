@@ -33,6 +33,8 @@ type Outgoing struct {
 	trailers uint32
 	// A future that says whether the message was sent. The host ends the connection of a call when it is dropped.
 	sent uint32
+	// The part of the length of a response that no Write has offered yet. It is negative without a length.
+	remaining int64
 }
 
 func consume(message uint32, consumeBody func(message, outcome uint32, ends *result)) *Incoming {
@@ -83,10 +85,11 @@ func newOutgoing(hasBody bool) (body *Outgoing, contents, trailers uint32) {
 }
 
 // Write fails when the peer has left.
-func (b *Outgoing) Write(bytes []byte) (int, error) { return b.writer.write(bytes, nil) }
+func (b *Outgoing) Write(bytes []byte) (int, error) { return b.WriteUntil(bytes, nil) }
 
 // WriteUntil also fails when stop is closed.
 func (b *Outgoing) WriteUntil(bytes []byte, stop <-chan struct{}) (int, error) {
+	b.remaining -= int64(len(bytes))
 	return b.writer.write(bytes, stop)
 }
 
@@ -122,12 +125,14 @@ func (b *Outgoing) end(outcome *result) {
 	})
 }
 
-// AwaitSent returns when the host is done with the message, and whether it has sent all of it.
+// AwaitSent returns when the host is done with a response, and whether it has sent all of it.
 func (b *Outgoing) AwaitSent() bool {
 	outcome := new(result)
 	code := awaitCopy(b.sent, outcomeRead(b.sent, outcome), nil, outcomeCancelRead)
 	b.Release()
-	return code == copyCompleted && outcome.tag(0) == 0
+	// The host also reports success if the client has left before the first read of the body.
+	isComplete := b.trailers == 0 || b.remaining == 0
+	return code == copyCompleted && outcome.tag(0) == 0 && isComplete
 }
 
 // Release lets the host end the connection.

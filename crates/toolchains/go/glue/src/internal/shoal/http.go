@@ -76,13 +76,14 @@ func (e *Exchange) Receive() (Request, *Incoming) {
 	return head, consume(e.request, requestConsumeBody)
 }
 
-// Respond sends the head of the response. After an error the request is still open.
-func (e *Exchange) Respond(status int, headers []Field, hasBody bool) (*Outgoing, error) {
+// Respond sends the head of the response, whose body has a length or -1. After an error the request is still open.
+func (e *Exchange) Respond(status int, headers []Field, length int64) (*Outgoing, error) {
 	fields, err := newFields(headers)
 	if err != nil {
 		return nil, err
 	}
-	body, contents, trailers := newOutgoing(hasBody)
+	body, contents, trailers := newOutgoing(length != 0)
+	body.remaining = length
 	made := new(result)
 	responseNew(fields, min(contents, 1), contents, trailers, made)
 	response := made.word(0)

@@ -45,7 +45,7 @@ func (d *shoalDirect) respond(status int, fields []shoal.Field, length int64, is
 	if d.isAnswered || d.isDisconnected || d.writeDeadline.hasExpired() {
 		return false
 	}
-	outgoing, err := d.exchange.Respond(status, fields, length != 0)
+	outgoing, err := d.exchange.Respond(status, fields, length)
 	if err != nil {
 		return false
 	}

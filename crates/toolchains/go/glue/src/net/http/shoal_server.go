@@ -83,7 +83,11 @@ func shoalRelay(exchange *shoal.Exchange, connection net.Conn, method string) {
 	for name := range response.Trailer {
 		response.Header.Add("Trailer", name)
 	}
-	outgoing, err := exchange.Respond(response.StatusCode, shoalFields(response.Header, nil), response.Body != NoBody)
+	length := response.ContentLength
+	if response.Body == NoBody {
+		length = 0
+	}
+	outgoing, err := exchange.Respond(response.StatusCode, shoalFields(response.Header, nil), length)
 	if err != nil {
 		exchange.Refuse(err.Error())
 		return
