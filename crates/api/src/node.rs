@@ -128,6 +128,9 @@ pub struct AssignedApp {
     /// The release, while gateways use two revisions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<AssignedRelease>,
+    /// The components that are upstreams, in the revisions that gateways use.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub upstreams: Vec<(Name, RevisionNumber)>,
     /// Holds `routes` and `release` of an app with `auth`; see [`AssignedApp::guard`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guarded: Option<GuardedRoutes>,
@@ -135,12 +138,40 @@ pub struct AssignedApp {
 
 /// Routes under a key that only programs with `auth` read.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(from = "GuardedForm", into = "GuardedForm")]
 pub struct GuardedRoutes {
     /// Of the serving revision.
     pub routes: Vec<AssignedRoute>,
     /// With those of the second revision.
     pub release: Option<AssignedRelease>,
+}
+
+/// [`GuardedRoutes`] as JSON. Release 0.3 does not know how the servers of an upstream read paths and methods, so the routes of an
+/// app with an upstream are under a key that it ignores.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct GuardedForm {
+    routes: Vec<AssignedRoute>,
+    release: Option<AssignedRelease>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    with_upstream: Option<Box<GuardedForm>>,
+}
+
+impl From<GuardedRoutes> for GuardedForm {
+    fn from(GuardedRoutes { routes, release }: GuardedRoutes) -> Self {
+        let has_upstream = routes.iter().chain(release.iter().flat_map(|release| &release.routes)).any(|route| route.upstream);
+        let form = Self { routes, release, with_upstream: None };
+        if has_upstream { Self { routes: Vec::new(), release: None, with_upstream: Some(Box::new(form)) } } else { form }
+    }
+}
+
+impl From<GuardedForm> for GuardedRoutes {
+    fn from(form: GuardedForm) -> Self {
+        match form.with_upstream {
+            Some(inner) => (*inner).into(),
+            None => Self { routes: form.routes, release: form.release },
+        }
+    }
 }
 
 /// A release with the routes of its second revision.
@@ -164,6 +195,7 @@ impl AssignedApp {
             prepare: Vec::new(),
             serving: None,
             release: None,
+            upstreams: Vec::new(),
             guarded: None,
         }
     }
@@ -347,6 +379,9 @@ pub struct AssignedProgram {
     /// What a component of Spin expects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spin: Option<model::spin::Spin>,
+    /// The servers that answer its requests. It then has no artifact, and `egress` decides which targets it may reach.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upstream: Option<model::upstream::Upstream>,
     /// Read-only files.
     #[serde(default)]
     pub files: Vec<AssignedFile>,
@@ -485,6 +520,12 @@ pub struct AssignedRoute {
     /// Set if the component may be a site, and its app has `auth`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<model::route::SiteFacts>,
+    /// The component is an upstream in this revision.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub upstream: bool,
+    /// The targets of that upstream. A gateway closes the tunnels to a target that was removed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub targets: Vec<String>,
 }
 
 /// Stands before the name of an API key in an [`AssignedSecret`], whose value is then the key's [`Digest`]. No key of a Secret has a colon.
@@ -512,6 +553,8 @@ impl AssignedRoute {
             policy: route.policy(),
             api_keys: None,
             site: None,
+            upstream: false,
+            targets: Vec::new(),
         }
     }
 }

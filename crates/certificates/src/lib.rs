@@ -8,6 +8,7 @@ mod limits;
 mod pair_files;
 mod pem;
 mod reload;
+mod roots;
 mod set;
 mod store;
 mod warnings;
@@ -15,6 +16,7 @@ mod x509;
 
 pub use certificate::{Certificate, CertificateError, CertificateInfo, CertificatePair, PrivateKeyPem};
 pub use reload::reload_on_change;
+pub use roots::are_usable_roots;
 pub use set::CertificateSet;
 pub use store::{CertificateBundle, CertificateStore, UnusableDirectory};
 pub use warnings::CertificateWarnings;

@@ -3,7 +3,7 @@
 
 use model::{
     Code,
-    app::{Component, Reuse, ReuseMode, Source},
+    app::{Component, Reuse, ReuseMode},
     id::Name,
     problem::Problem,
 };
@@ -281,7 +281,7 @@ fn imports_problem(imports: &[&Import], component: &Component, name: &Name) -> P
 /// Label and help for a missing import.
 fn explain_missing_import(import: &Import, component: &Component) -> (String, String) {
     let compose = || {
-        let (Source::File(source) | Source::Remote(source) | Source::Digest { from: source, .. }) = &component.source;
+        let source = component.source.written();
         format!("compose it with the component that exports it: `wac plug {source} --plug other.wasm -o composed.wasm`")
     };
     let Some(interface) = import.interface() else {

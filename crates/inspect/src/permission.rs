@@ -97,7 +97,7 @@ impl fmt::Display for Permission {
 
 /// The permissions of `component`. Without an inspection, only those in its manifest.
 pub fn required(component: &Component, inspection: Option<&Inspection>) -> BTreeSet<Permission> {
-    let reach = component.egress.allow.iter().cloned().map(Permission::Egress);
+    let reach = component.effective_egress().into_owned().allow.into_iter().map(Permission::Egress);
     let links = component.links.http.values().map(|link| Permission::Link(link.to.clone()));
     let buckets = component.links.store.values();
     let buckets = buckets.map(|link| Permission::Bucket { store: link.to.clone(), bucket: link.bucket.clone(), access: link.access });

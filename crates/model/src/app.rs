@@ -1,7 +1,10 @@
 //! An app after parsing: every default filled in, nothing left to check. Owns the canonical form (its serde shape is the canonical JSON);
 //! must never hold what a user may leave out or get wrong: that is the raw form's.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +23,7 @@ use crate::{
     rollout::RolloutSpec,
     route_overlap,
     scale::Scale,
+    upstream::{UPSTREAM_DIGEST, Upstream},
 };
 pub use crate::{
     kinds::{Build, Metadata, SecretReference},
@@ -92,12 +96,16 @@ pub struct AppSpec {
     pub job: Option<JobSpec>,
 }
 
-/// One named Wasm component of an app.
+/// One named component of an app.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Component {
     /// Where its bytes come from.
+    #[serde(default, skip_serializing_if = "crate::kinds::shape::is_empty")]
     pub source: Source,
+    /// The servers that answer its requests, if it has no source.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upstream: Option<Upstream>,
     /// How the bytes are made on the developer's machine; the cluster never runs it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub build: Option<Build>,
@@ -151,6 +159,21 @@ pub struct Component {
 }
 
 impl Component {
+    /// The digest that revisions and assignments have for it, once the source is resolved.
+    pub fn digest(&self) -> Option<Digest> {
+        if self.upstream.is_some() { Some(UPSTREAM_DIGEST) } else { self.source.digest() }
+    }
+
+    /// What it may reach outside: its targets, or `egress`. Permissions, ceilings and workers all use these rules.
+    pub fn effective_egress(&self) -> Cow<'_, Egress> {
+        self.upstream.as_ref().map_or(Cow::Borrowed(&self.egress), |upstream| Cow::Owned(upstream.egress()))
+    }
+
+    /// The field that [`Self::effective_egress`] comes from.
+    pub fn egress_field(&self) -> &'static str {
+        if self.upstream.is_some() { "upstream.targets" } else { "egress.allow" }
+    }
+
     /// The messages that it consumes.
     pub fn message_trigger(&self) -> Option<&MessageTrigger> {
         self.triggers.as_ref()?.messages.as_ref()
@@ -179,7 +202,7 @@ impl Component {
 }
 
 /// Where a component's bytes come from.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Source {
     /// A file beside the manifest. The CLI reads and uploads it; a server only ever sees `Digest`.
@@ -193,13 +216,25 @@ pub enum Source {
         /// The text in the manifest: a path, or the digest itself.
         from: String,
     },
+    /// An upstream has no source. The canonical form omits the field.
+    #[default]
+    #[serde(skip)]
+    Absent,
 }
 
 impl Source {
+    /// The text in the manifest.
+    pub fn written(&self) -> &str {
+        match self {
+            Self::File(text) | Self::Remote(text) | Self::Digest { from: text, .. } => text,
+            Self::Absent => "",
+        }
+    }
+
     /// The digest, once the source is resolved.
     pub fn digest(&self) -> Option<Digest> {
         match self {
-            Self::File(_) | Self::Remote(_) => None,
+            Self::File(_) | Self::Remote(_) | Self::Absent => None,
             Self::Digest { digest, .. } => Some(*digest),
         }
     }

@@ -145,6 +145,12 @@ codes! {
     E0518 "rate limit reached"
     E0519 "keys of a route not available"
     E0520 "WebSocket refused"
+    E0521 "target not reachable"
+    E0522 "TLS with a target failed"
+    E0523 "no valid response from a target"
+    E0524 "target timed out"
+    E0525 "target not allowed"
+    E0526 "request loop"
     E0601 "address in use"
     E0602 "data directory in use"
     E0603 "data directory of another format"
@@ -169,6 +175,11 @@ impl Code {
     /// Whether it is in the group about running components.
     pub fn is_of_guest(self) -> bool {
         (Self::E0301..Self::E0401).contains(&self) && self != Self::E0315
+    }
+
+    /// Whether it is a failure of an upstream, which counts against its revision and never against a node.
+    pub fn is_of_upstream(self) -> bool {
+        (Self::E0521..=Self::E0526).contains(&self)
     }
 }
 

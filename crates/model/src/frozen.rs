@@ -24,6 +24,7 @@ use crate::{
     quantity::Millis,
     rollout::RolloutSpec,
     scale::{AutoScale, Concurrency, Scale},
+    upstream::UPSTREAM_DIGEST,
 };
 
 /// An app as the log holds it. Both halves are made by [`freeze`].
@@ -88,6 +89,7 @@ impl Frozen {
             let sources = components.flat_map(|one| std::iter::once(one.source).chain(one.files.into_iter().map(|file| file.source)));
             digests.extend(sources.filter_map(|source| source.digest()));
         }
+        digests.remove(&UPSTREAM_DIGEST);
         digests
     }
 
@@ -272,7 +274,7 @@ fn components_with_data(app: &App) -> BTreeSet<Name> {
         };
         let has_data = |one: &Component| {
             let has_own = !one.links.store.is_empty() || !one.links.queue.is_empty() || one.message_trigger().is_some();
-            has_own || !one.egress.is_empty() || one.links.http.values().any(|link| stays(&link.to))
+            has_own || !one.effective_egress().is_empty() || one.links.http.values().any(|link| stays(&link.to))
         };
         let next: BTreeSet<Name> = components.iter().filter(|(_, one)| has_data(one)).map(|(name, _)| name.clone()).collect();
         if next == found {
@@ -325,6 +327,7 @@ struct OutlineSpec {
 
 #[derive(Debug, Deserialize)]
 struct OutlineComponent {
+    #[serde(default)]
     source: Source,
     #[serde(default)]
     files: Vec<OutlineFile>,
@@ -370,7 +373,7 @@ pub struct AppSpecV1 {
 pub struct ComponentSpecV1 {
     /// The component's name.
     pub name: Name,
-    /// Its artifact.
+    /// Its artifact, or [`UPSTREAM_DIGEST`].
     pub digest: Digest,
     /// Always 1: how many instances run is no part of a revision. Stored logs have it.
     pub replicas: u32,
@@ -393,6 +396,11 @@ pub struct ComponentSpecV1 {
 }
 
 impl ComponentSpecV1 {
+    /// Whether it is an upstream, whose targets are then in `egress`.
+    pub fn is_upstream(&self) -> bool {
+        self.digest == UPSTREAM_DIGEST
+    }
+
     /// Thousandths of a core booked per instance.
     pub fn booked_cpu_millis(&self) -> u32 {
         if self.cpu_millis > CPU_UNBOOKED_MAX.0 { self.cpu_millis } else { 0 }
@@ -504,7 +512,7 @@ pub fn scales(app: &App) -> BTreeMap<Name, ScaleV1> {
 
 /// The scale of a new `component` that sets none.
 pub fn default_scale(component: &Component) -> ScaleV1 {
-    auto_scale(AutoScale::default(), component)
+    auto_scale(if component.upstream.is_some() { AutoScale::for_upstream() } else { AutoScale::default() }, component)
 }
 
 fn auto_scale(auto: AutoScale, component: &Component) -> ScaleV1 {
@@ -536,7 +544,7 @@ pub fn freeze(app: &App) -> Result<Frozen, Name> {
         .map(|(name, component)| {
             Ok(ComponentSpecV1 {
                 name: name.clone(),
-                digest: component.source.digest().ok_or_else(|| name.clone())?,
+                digest: component.digest().ok_or_else(|| name.clone())?,
                 replicas: 1,
                 instance_memory_bytes: component.resources.instance_memory.0,
                 cpu_millis: component.resources.cpu.0,
@@ -544,7 +552,7 @@ pub fn freeze(app: &App) -> Result<Frozen, Name> {
                 config: component.config_from.clone(),
                 secrets: component.secrets.iter().map(|(name, reference)| SecretUseV1::of(name, reference)).collect(),
                 certificates: certificates(component),
-                egress: component.egress.allow.clone(),
+                egress: component.effective_egress().into_owned().allow,
                 imports: Vec::new(),
             })
         })

@@ -51,6 +51,7 @@ pub mod signature;
 pub mod spin;
 pub mod store;
 pub mod text;
+pub mod upstream;
 
 mod tree;
 mod yaml;

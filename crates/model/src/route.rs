@@ -33,7 +33,7 @@ record! {
         "timeout": Shape::Duration; default("30s") => timeout: Millis,
         /// Between bytes of a body, either way.
         "idleTimeout": Shape::Duration; default("5m") => idle_timeout: Millis,
-        /// Largest request body.
+        /// Largest request body. For an upstream the default is 1Gi.
         "maxBody": Shape::Size; default("10Mi") => max_body: Bytes,
         /// When a request is tried again.
         "retry": record_of!(RETRY); retired("remove it: requests that are safe to repeat are retried already; retrying a 5xx multiplies load, and is left to the client")

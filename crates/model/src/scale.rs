@@ -36,6 +36,14 @@ pub struct AutoScale {
     pub down_after: Millis,
 }
 
+impl AutoScale {
+    /// The scale of a new upstream. Two instances survive the loss of a node. The concurrency is that of a default guest,
+    /// because the component keeps its scale when it moves to Wasm.
+    pub fn for_upstream() -> Self {
+        Self { min: 2, concurrency: Concurrency::Requests(70), ..Self::default() }
+    }
+}
+
 impl Default for AutoScale {
     /// The defaults of the manifest format.
     fn default() -> Self {

@@ -99,6 +99,8 @@ pub enum Exclusion {
     Fault(String, model::node_fault::FaultKind),
     /// It may be what crashes workers.
     Suspect,
+    /// The release of the node does not know upstreams.
+    OlderRelease,
 }
 
 /// A wait that ends when some instances have stopped.
@@ -133,6 +135,7 @@ impl fmt::Display for Exclusion {
             Self::AntiAffinity(other) => write!(out, "`placement.antiAffinity` keeps it apart from {other}"),
             Self::Fault(node, kind) => write!(out, "{node} is {}", kind.word()),
             Self::Suspect => write!(out, "it may be what crashes workers, and stays on the nodes that it has"),
+            Self::OlderRelease => write!(out, "an upstream needs a node with shoal 0.4 or later"),
             Self::OnePerNode => write!(out, "`placement.antiAffinity` allows one of its instances per node"),
         }
     }

@@ -49,7 +49,7 @@ impl<'a> Spares<'a> {
     pub fn of(state: &'a State, app: &AppRecord, revision: &'a Revision, component: &ComponentSpecV1) -> Self {
         let has_failed = matches!(app.rollout, Rollout::Failed { .. }) && app.serving != Some(revision.number);
         let is_active = !app.is_deleting && !has_failed && app.active_revisions().any(|number| number == revision.number);
-        let count = match app.scaled_replicas(component.name.as_str()).filter(|_| is_active) {
+        let count = match app.scaled_replicas(component.name.as_str()).filter(|_| is_active && !component.is_upstream()) {
             // There may be thousands of idle components, and the code of each takes disk space.
             Some(0) if app.is_idle(&component.name) => Some(1),
             None | Some(0) => Some(0),

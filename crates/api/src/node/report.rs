@@ -1,8 +1,8 @@
 //! What a worker reports to the control plane, and the answer.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use model::id::{ComponentId, Digest, Generation, NodeId, PlacementId};
+use model::id::{ComponentId, Digest, Generation, NodeId, PlacementId, RevisionNumber};
 use serde::{Deserialize, Serialize};
 use transport::{AuthorityDigest, AuthorityList};
 
@@ -38,12 +38,37 @@ pub struct Report {
     /// Components whose requests through this node's gateway all failed recently.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub failing: BTreeSet<ComponentId>,
+    /// The targets of upstreams that currently fail from this node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed_targets: Vec<FailedTarget>,
+    /// Why the programs of these placements are not preloaded, each as `REASON; FIX`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub not_preloaded: BTreeMap<PlacementId, String>,
     /// Facts about a node without a control plane. Its version and address may have changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub introduction: Option<Introduction>,
     /// The pace that it keeps.
     #[serde(default, skip_serializing_if = "Pace::is_normal")]
     pub pace: Pace,
+}
+
+/// A target of an upstream that fails from one node.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct FailedTarget {
+    /// The component.
+    pub component: ComponentId,
+    /// The revision of its app.
+    pub revision: RevisionNumber,
+    /// The target with its port: `https://old.example:443`.
+    pub target: String,
+    /// Its name has another address that works.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub partial: bool,
+    /// `E0521` and the like.
+    pub code: String,
+    /// The error, without the target: `connection refused`.
+    pub message: String,
 }
 
 /// An event on a worker.

@@ -161,7 +161,7 @@ pub struct ComponentStatus {
     /// The component.
     #[schema(value_type = String)]
     pub name: Name,
-    /// Its artifact in the desired revision.
+    /// Its artifact in the desired revision. All upstreams have the same placeholder.
     #[schema(value_type = String)]
     pub digest: Digest,
     /// Desired instances.
@@ -174,6 +174,41 @@ pub struct ComponentStatus {
     /// Nodes where all recent requests ended with a 5xx from the component. Its instances may still be ready.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failing: Vec<String>,
+    /// The targets of its upstream that fail.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed_targets: Vec<TargetFailure>,
+}
+
+/// A target of an upstream that fails with the same error from some nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct TargetFailure {
+    /// `http://10.0.4.7:8080`.
+    pub target: String,
+    /// The revision that has the target.
+    #[schema(value_type = u64)]
+    pub revision: RevisionNumber,
+    /// The names of the nodes.
+    pub nodes: Vec<String>,
+    /// The name of the target has another address that works.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub partial: bool,
+    /// The error code, such as `E0521`.
+    pub code: String,
+    /// The error.
+    pub message: String,
+}
+
+impl TargetFailure {
+    /// `http://10.0.4.7:8080 fails from a, b: connection refused`.
+    pub fn sentence(&self) -> String {
+        let part = if self.partial { "an address of " } else { "" };
+        let nodes = match self.nodes.as_slice() {
+            [first, others @ ..] if others.len() > 2 => format!("{first} and {} more nodes", others.len()),
+            all => all.join(", "),
+        };
+        format!("{part}{} fails from {nodes}: {}", self.target, self.message)
+    }
 }
 
 /// An instance.

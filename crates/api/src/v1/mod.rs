@@ -29,7 +29,7 @@ mod why;
 
 pub use app::{
     AppStatus, AppView, CompilingView, ComponentStatus, Condition, InstancePhase, InstanceView, RevisionComponent, RevisionView,
-    RolloutPhase, RolloutView, UnknownCause, Unserved, Waiting, WatchEvent, put_scale,
+    RolloutPhase, RolloutView, TargetFailure, UnknownCause, Unserved, Waiting, WatchEvent, put_scale,
 };
 pub use apply::{ApplyAnswer, ApplyRequest, DataCheck, DeleteAnswer, ObjectAnswer, ScaleRequest, UndoRequest};
 pub use authority::{AuthorityView, HolderView, RetiredView, RotationView};

@@ -172,21 +172,26 @@ fn component_text(app: &AppView, name: &str, component: &Component, used: Option
     };
     if let Some(status) = app.status.components.iter().find(|status| status.name.as_str() == name) {
         field("ready:", views::component_ready_count(app, status));
+        status.failed_targets.iter().for_each(|failure| field("failed target:", format!("[{}] {}", failure.code, failure.sentence())));
     }
     let from = match &component.source {
-        model::app::Source::File(file) | model::app::Source::Remote(file) => file.clone(),
-        model::app::Source::Digest { digest, from } if *from == digest.to_string() => digest.to_string(),
-        model::app::Source::Digest { digest, from } => format!("{digest} from {from}"),
+        model::app::Source::Digest { digest, from } if *from != digest.to_string() => format!("{digest} from {from}"),
+        source => source.written().to_owned(),
     };
     let origin = app.metadata.annotations.get(&format!("{}{name}", model::remote::ORIGIN_ANNOTATION));
-    field("source:", origin.map_or_else(|| from.clone(), |origin| format!("{from} from {origin}")));
+    match &component.upstream {
+        Some(upstream) => upstream.targets.iter().for_each(|target| field("target:", target.to_string())),
+        None => field("source:", origin.map_or_else(|| from.clone(), |origin| format!("{from} from {origin}"))),
+    }
     for route in &component.routes {
         let methods = if route.methods.is_empty() { String::new() } else { format!(" [{}]", route.methods.join(", ")) };
         let exact = if route.exact { " exactly" } else { "" };
         field("route:", format!("{}{}{exact}{methods}", route.host, route.path));
     }
     let limits = &component.resources;
-    field("memory:", format!("{} per sandbox, {} per instance", bytes(limits.memory.0), bytes(limits.instance_memory.0)));
+    if component.upstream.is_none() {
+        field("memory:", format!("{} per sandbox, {} per instance", bytes(limits.memory.0), bytes(limits.instance_memory.0)));
+    }
     let waiting = match (limits.queue_length, limits.queue_wait) {
         (0, _) | (_, Millis(0)) => "none may wait".to_owned(),
         (length, wait) => format!("{length} may wait {wait}"),

@@ -30,7 +30,7 @@ pub fn run(args: &LintArgs, session: &Session) -> Outcome {
     let unused = static_site::unused_fields(&documents);
     let artifacts = sources::resolve(&mut documents, &BTreeMap::new())?;
     let sources = documents.apps.iter().flat_map(|loaded| loaded.app.spec.components.values());
-    if sources.into_iter().any(|component| component.source.digest().is_none()) {
+    if sources.into_iter().any(|component| component.digest().is_none()) {
         session.terminal.hint("sources in registries and on web servers are not fetched; `shoal plan` checks them");
     }
     documents.notes.iter().for_each(|note| session.terminal.hint(format!("note: {note}")));

@@ -176,7 +176,9 @@ async fn history(app: &str, revision: Option<RevisionNumber>, format: &Format, s
 fn revision_text(view: &RevisionView, color: bool) -> String {
     let mut lines =
         vec![format!("{} {} by {} at {}{}", view.app, view.number, sanitize_line(&view.by), view.at, sanitize_line(&note(view)))];
-    lines.extend(view.components.iter().map(|component| format!("  {} {}", component.name, component.digest)));
+    lines.extend(
+        view.components.iter().map(|component| format!("  {} {}", component.name, views::artifact(&component.digest, ToString::to_string))),
+    );
     lines.extend(view.changes.iter().flat_map(|change| plan_text::change(change, color)).map(|line| format!("  {line}")));
     lines.join("\n")
 }

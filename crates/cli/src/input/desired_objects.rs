@@ -111,6 +111,7 @@ impl DesiredObjects {
             session.terminal.hint(plan_text::warning(&app, &warning, session.terminal.err_color));
         }
         check_server_knows_sites(&documents, session).await?;
+        check_nodes_know_upstreams(&documents, session).await?;
         documents.notes.iter().for_each(|note| session.terminal.hint(format!("note: {note}")));
         let mut downloads = remote::fetch_all(&mut documents, &session.terminal).await?;
         let signatures = remote::signatures(&mut downloads, session).await?;
@@ -120,7 +121,7 @@ impl DesiredObjects {
         let components = documents.apps.iter().flat_map(|loaded| loaded.app.spec.components.values());
         let remote = components.filter_map(|component| match &component.source {
             Source::Digest { digest, from } => Some((*digest, written(from)?)),
-            Source::File(_) | Source::Remote(_) => None,
+            Source::File(_) | Source::Remote(_) | Source::Absent => None,
         });
         let remote = remote.collect();
         for (app, warning) in sources::warnings(&documents, &artifacts) {
@@ -212,6 +213,19 @@ async fn check_server_knows_sites(documents: &Documents, session: &Session) -> R
     let name = older.map_or("the server", |node| node.name.as_str());
     let problem = Problem::new(Code::E0414, format!("a site needs every node to be new enough, and {name} runs shoal 0.1"));
     Err(Failure::from_problem(problem.help("upgrade every node, one after the other, then apply it again")))
+}
+
+/// A leader of a release before 0.4 would report `upstream` as an unknown field.
+async fn check_nodes_know_upstreams(documents: &Documents, session: &Session) -> Result<(), Failure> {
+    if documents.apps.iter().flat_map(|loaded| loaded.app.spec.components.values()).all(|component| component.upstream.is_none()) {
+        return Ok(());
+    }
+    // The caller may not be allowed to list nodes. The server refuses the app in any case.
+    let Ok(nodes) = session.client().await?.nodes().await else { return Ok(()) };
+    let older = nodes.items.iter().find(|node| ["0.1.", "0.2.", "0.3."].iter().any(|release| node.version.starts_with(release)));
+    let Some(node) = older else { return Ok(()) };
+    let message = format!("`upstream` needs every node to be new enough, and {} runs shoal {}", node.name, node.version);
+    Err(Failure::from_problem(Problem::new(Code::E0414, message).help("upgrade every node, one after the other, then apply it again")))
 }
 
 /// The default limits that the server reports for these namespaces.

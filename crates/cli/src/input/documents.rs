@@ -267,7 +267,7 @@ impl Documents {
             let mounts = loaded.app.spec.components.values().flat_map(|component| &component.files);
             mounts.filter_map(|mount| match &mount.source {
                 Source::File(from) => Some((from.as_str(), &loaded.directory)),
-                Source::Remote(_) | Source::Digest { .. } => None,
+                Source::Remote(_) | Source::Digest { .. } | Source::Absent => None,
             })
         });
         let input = |(file, directory): (&str, &PathBuf)| {

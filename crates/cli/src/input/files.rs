@@ -39,7 +39,7 @@ pub fn expand(component: &mut Component, name: &Name, directory: &Path, artifact
     for (index, FileMount { source, to }) in component.files.iter().enumerate() {
         let read = match source {
             Source::Digest { .. } => reading.insert(to.clone(), source.clone()),
-            Source::File(from) | Source::Remote(from) => reading.read_entry(from, to, directory, component.spin.is_some()),
+            _ => reading.read_entry(source.written(), to, directory, component.spin.is_some()),
         };
         if let Err(FileError { message, help }) = read {
             problems.push(problem_at(index, message, help));

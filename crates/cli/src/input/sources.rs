@@ -52,7 +52,7 @@ pub fn resolve(documents: &mut Documents, downloads: &Downloads) -> Result<Artif
                     let Fetched { bytes, pinned, .. } = &downloads[source];
                     (pinned.to_string(), inspected(pinned.to_string().into(), bytes, name, Some(bytes.clone())))
                 }
-                Source::Remote(_) | Source::Digest { .. } => continue,
+                Source::Remote(_) | Source::Digest { .. } | Source::Absent => continue,
             };
             match read {
                 Ok((artifact, inspection)) => {

@@ -13,8 +13,9 @@ use api::{
 };
 use model::{
     app::AppSpec,
-    id::{AppId, RevisionNumber, Timestamp},
+    id::{AppId, Digest, RevisionNumber, Timestamp},
     scale::Scale,
+    upstream::UPSTREAM_DIGEST,
 };
 
 use super::{age::age, pending, release, table::Table, urls};
@@ -56,7 +57,8 @@ pub fn app_status(app: &AppView) -> &'static str {
         RolloutPhase::Failed => "failed",
         _ if pending::unplaced(app).next().is_some() => "waiting",
         RolloutPhase::Progressing => release::status_word(status).unwrap_or("progressing"),
-        RolloutPhase::Done if complete && status.components.iter().any(|component| !component.failing.is_empty()) => "failing",
+        RolloutPhase::Done if complete && status.components.iter().any(|component| is_failing(app, component)) => "failing",
+        RolloutPhase::Done if status.components.iter().any(|component| !component.failed_targets.is_empty()) => "degraded",
         RolloutPhase::Done if complete && !status.components.is_empty() && status.components.iter().all(|component| component.idle) => {
             "idle"
         }
@@ -64,6 +66,13 @@ pub fn app_status(app: &AppView) -> &'static str {
         RolloutPhase::Done if complete => "ready",
         RolloutPhase::Done => "degraded",
     }
+}
+
+/// Whether its recent requests have all failed, or all targets of its upstream fail.
+fn is_failing(app: &AppView, component: &ComponentStatus) -> bool {
+    let targets = app.spec["components"][component.name.as_str()]["upstream"]["targets"].as_array();
+    let fails = |target: &serde_json::Value| component.failed_targets.iter().any(|failure| *target == failure.target && !failure.partial);
+    !component.failing.is_empty() || targets.is_some_and(|targets| targets.iter().all(fails))
 }
 
 /// The serving revision when it is not the desired one, because the rollout failed or is in progress.
@@ -118,6 +127,11 @@ pub fn apps(apps: &[AppView], shape: TableShape) -> Table {
     table
 }
 
+/// The digest of a component in `format`, or `upstream`.
+pub fn artifact(digest: &Digest, format: fn(&Digest) -> String) -> String {
+    if *digest == UPSTREAM_DIGEST { "upstream".to_owned() } else { format(digest) }
+}
+
 pub fn components(apps: &[AppView], shape: TableShape) -> Table {
     let mut table = shape.table(&["name", "ready", "revision", "artifact", "age"], &["digest"]);
     for app in apps {
@@ -126,10 +140,10 @@ pub fn components(apps: &[AppView], shape: TableShape) -> Table {
                 format!("{}/{}", app.metadata.name, component.name),
                 format!("{}/{}", component.ready, component.wanted),
                 app.status.wanted.to_string(),
-                component.digest.short(),
+                artifact(&component.digest, Digest::short),
                 age(app.status.created_at.0, shape.now),
             ];
-            shape.row(&mut table, Some(&app.id()), usual, [component.digest.to_string()]);
+            shape.row(&mut table, Some(&app.id()), usual, [artifact(&component.digest, Digest::to_string)]);
         }
     }
     table
@@ -181,7 +195,7 @@ pub fn revisions(revisions: &[RevisionView], app: Option<&AppView>, shape: Table
     let mut table = shape.table(&["app", "revision", "status", "by", "what", "age"], &["components"]);
     for view in revisions {
         let components: Vec<String> =
-            view.components.iter().map(|component| format!("{}@{}", component.name, component.digest.short())).collect();
+            view.components.iter().map(|component| format!("{}@{}", component.name, artifact(&component.digest, Digest::short))).collect();
         let usual = [
             view.app.name.to_string(),
             view.number.to_string(),

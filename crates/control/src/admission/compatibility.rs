@@ -143,7 +143,7 @@ pub fn unsupported_demotion(state: &State) -> Option<Problem> {
 mod tests {
     use state::command::{
         BOOKING_SCHEMA, CRON_SCHEMA, EDGE_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, PROVIDER_SCHEMA, REBALANCE_SCHEMA, SCHEDULING_SCHEMA,
-        STORE_SCHEMA,
+        STORE_SCHEMA, UPSTREAM_SCHEMA,
     };
 
     use super::*;
@@ -153,6 +153,13 @@ mod tests {
     fn refuses_a_provider_beside_an_old_node() {
         assert_eq!(unsupported_provider(&cluster(PROVIDER_SCHEMA - 1)).map(|problem| problem.code).as_deref(), Some("E0414"));
         assert!(unsupported_provider(&cluster(PROVIDER_SCHEMA)).is_none());
+    }
+
+    #[test]
+    fn refuses_an_upstream_beside_an_old_node() {
+        let app = app("shop", "web: {upstream: {targets: ['http://old.example']}}");
+        let code = |schema| unsupported_field(&cluster(schema), &app).map(|problem| problem.code);
+        assert_eq!([code(UPSTREAM_SCHEMA - 1), code(UPSTREAM_SCHEMA)], [Some(Code::E0414.into()), None]);
     }
 
     #[test]

@@ -186,6 +186,17 @@ fn validate_components(
 ) -> Vec<(Name, Option<ArtifactInspection>)> {
     let mut known = Vec::new();
     for (name, component) in &app.spec.components {
+        if let Some(upstream) = &component.upstream {
+            if upstream.tls.ca.as_deref().is_some_and(|ca| !certificates::are_usable_roots(ca)) {
+                let problem = Problem::new(Code::E0106, format!("`upstream.tls.ca` of component `{name}` has an invalid certificate"));
+                refuse(
+                    problem
+                        .at(format!("spec.components.{name}.upstream.tls.ca"))
+                        .help("write   ca: |   and keep the line breaks of the PEM text"),
+                );
+            }
+            continue;
+        }
         let at = format!("spec.components.{name}.source");
         let Some(digest) = component.source.digest() else {
             let problem =

@@ -58,7 +58,7 @@ pub fn check(
         let Some(record) = record else { continue };
         let before = state.revision(&record.id, record.wanted).and_then(parsed);
         for (name, had, has) in compare(stored, before.as_deref(), one) {
-            problems.extend(permission::added(&had, &has).map(|gained| (one.document, refusal(&name, gained))));
+            problems.extend(permission::added(&had, &has).map(|gained| (one.document, refusal(&one.app, &name, gained))));
         }
     }
     if problems.is_empty() { Ok(seen) } else { Err(ErrorDetail::problems(problems)) }
@@ -73,9 +73,9 @@ pub fn replaced_artifacts(state: &State, asked: &[ValidatedApp], parsed: ParseRe
         .collect()
 }
 
-fn refusal(component: &Name, gained: &Permission) -> Problem {
+fn refusal(app: &App, component: &Name, gained: &Permission) -> Problem {
     let field = match gained {
-        Permission::Egress(_) => "egress.allow",
+        Permission::Egress(_) => app.spec.components[component].egress_field(),
         Permission::Link(_) => "links.http",
         Permission::Bucket { .. } => "links.store",
         Permission::Publish { .. } => "links.queue",

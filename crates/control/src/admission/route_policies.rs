@@ -5,6 +5,7 @@ use model::{
     Code,
     app::{App, Route, RouteTls},
     cluster::{LETS_ENCRYPT, LETS_ENCRYPT_TERMS},
+    egress::EgressRule,
     id::{Name, ObjectId},
     manifest::Document,
     problem::Problem,
@@ -50,14 +51,19 @@ fn missing_keys(state: &State, request: &ValidatedRequest, app: &App, route: &Ro
     )))
 }
 
-/// Workers fetch the keys of an issuer for the app, so its namespace must allow that destination.
-fn issuer_above_ceiling(state: &State, request: &ValidatedRequest, app: &App, route: &Route) -> Option<Problem> {
-    let (jwt, namespace) = (route.auth.as_ref()?.jwt.as_ref()?, &app.metadata.namespace);
+/// `egress.allowed` of `namespace` after `request`.
+pub(super) fn egress_ceiling<'a>(state: &'a State, request: &'a ValidatedRequest, namespace: &Name) -> Option<&'a [EgressRule]> {
     let requested = request.values.iter().find_map(|(_, document)| match document {
         Document::Namespace(one) if one.metadata.name == *namespace => Some(&one.spec.egress),
         _ => None,
     });
-    let ceiling = requested.or_else(|| state.namespace(namespace).map(|record| &record.policy.egress))?.as_ref()?;
+    requested.or_else(|| state.namespace(namespace).map(|record| &record.policy.egress))?.as_deref()
+}
+
+/// Workers fetch the keys of an issuer for the app, so its namespace must allow that destination.
+fn issuer_above_ceiling(state: &State, request: &ValidatedRequest, app: &App, route: &Route) -> Option<Problem> {
+    let (jwt, namespace) = (route.auth.as_ref()?.jwt.as_ref()?, &app.metadata.namespace);
+    let ceiling = egress_ceiling(state, request, namespace)?;
     let rule = jwt.egress();
     if rule.as_ref().is_some_and(|rule| ceiling.iter().any(|wider| rule.is_covered_by(wider))) {
         return None;

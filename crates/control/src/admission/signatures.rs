@@ -18,6 +18,7 @@ use state::State;
 use crate::admission::{
     documents::{ValidatedApp, ValidatedRequest},
     limits::SIGNATURES_MAX,
+    route_policies::egress_ceiling,
 };
 
 /// The statement of `cosign sign`. Attestations have other ones, and admit nothing.
@@ -31,6 +32,7 @@ struct Claim {
 }
 
 /// A digest that a kept revision of the app has needs no signature, so that running apps can be changed and undone.
+/// An upstream has nothing to sign, so a new target needs an egress ceiling, which only an admin can set.
 ///
 /// # Errors
 /// E0440 for every other component that no key of its namespace has signed.
@@ -44,8 +46,14 @@ pub fn check(state: &State, request: &ValidatedRequest, signatures: &[Signature]
     for ValidatedApp { document, app, .. } in &request.apps {
         let (id, namespace) = (app.id(), &app.metadata.namespace);
         let keys: Vec<&Signer> = signers.iter().filter(|signer| signer.covers(namespace)).collect();
-        let is_kept = |digest| state.revisions(&id).flat_map(|revision| &revision.frozen.spec.components).any(|one| one.digest == digest);
+        let kept = || state.revisions(&id).flat_map(|revision| &revision.frozen.spec.components);
+        let is_kept = |digest| kept().any(|one| one.digest == digest);
         for (name, component) in app.spec.components.iter().filter(|_| !keys.is_empty()) {
+            let mut targets = component.upstream.iter().flat_map(|upstream| &upstream.targets);
+            let has_new_target = targets.any(|target| !kept().any(|one| one.is_upstream() && one.egress.contains(target.rule())));
+            if has_new_target && egress_ceiling(state, request, namespace).is_none() {
+                problems.push((*document, unapproved_upstream(name, namespace)));
+            }
             let Some(digest) = component.source.digest().filter(|digest| !is_kept(*digest)) else { continue };
             let mut about_it = claims.iter().filter(|claim| claim.layers.contains(&digest)).peekable();
             let is_signed = about_it.peek().is_some();
@@ -81,6 +89,12 @@ fn unsigned(component: &Name, namespace: &Name, is_signed: bool) -> Problem {
     let message = format!("component `{component}` {fault}, and the Cluster demands one of its keys in namespace `{namespace}`");
     let help = "`shoal push` it, sign it with `cosign sign --key KEY`, and write its oci:// reference as `source`";
     Problem::new(Code::E0440, message).at(format!("spec.components.{component}.source")).label("not admitted").help(help)
+}
+
+fn unapproved_upstream(component: &Name, namespace: &Name) -> Problem {
+    let message = format!("component `{component}` is an upstream, and the Cluster demands signatures in namespace `{namespace}`");
+    let help = format!("let an admin list its targets in `egress.allowed` of the Namespace `{namespace}`");
+    Problem::new(Code::E0440, message).at(format!("spec.components.{component}.upstream")).label("cannot be signed").help(help)
 }
 
 impl Claim {

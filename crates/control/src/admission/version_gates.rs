@@ -7,7 +7,7 @@ use state::{
     command::{
         BOOKING_SCHEMA, CRON_SCHEMA, EDGE_SCHEMA, JOB_SCHEMA, LEDGER_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, PROVIDER_SCHEMA,
         REBALANCE_SCHEMA, REGIONS_SCHEMA, RELEASE_SCHEMA, ROUTE_OPTIONS_SCHEMA, SCALE_SCHEMA, SCHEDULING_SCHEMA, SOURCES_SCHEMA,
-        STORE_SCHEMA,
+        STORE_SCHEMA, UPSTREAM_SCHEMA,
     },
 };
 
@@ -63,6 +63,7 @@ type IsSet = fn(&Component) -> bool;
 
 /// Fields of a component that every node must read.
 const COMPONENT_FIELDS: &[(&str, u32, IsSet)] = &[
+    ("upstream", UPSTREAM_SCHEMA, |component| component.upstream.is_some()),
     ("links", LINKS_SCHEMA, |component| !component.links.is_empty()),
     ("health", PLACEMENT_SCHEMA, |component| component.health.is_some()),
     ("placement", PLACEMENT_SCHEMA, |component| !component.placement.node_selector.is_empty()),

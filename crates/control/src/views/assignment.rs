@@ -101,9 +101,17 @@ pub(super) fn assigned(
     let release = release(state, record, &routes, sources);
     let all_routes = routes.iter().chain(release.iter().flat_map(|release| &release.routes));
     let secrets = secrets(state, &record.id, &programs, all_routes, sources);
-    let mut app = AssignedApp { app: record.id.clone(), programs, routes, secrets, prepare, serving, release, guarded: None };
+    let in_use = serving.into_iter().chain(release.iter().flat_map(|release| [release.rule.old, release.rule.new]));
+    let upstreams = upstreams(state, &record.id, &in_use.collect());
+    let mut app = AssignedApp { app: record.id.clone(), programs, routes, secrets, prepare, serving, release, upstreams, guarded: None };
     app.guard();
     Some(app)
+}
+
+fn upstreams(state: &State, app: &AppId, numbers: &BTreeSet<RevisionNumber>) -> Vec<(Name, RevisionNumber)> {
+    let revisions = numbers.iter().filter_map(|number| state.revision(app, *number));
+    let components = revisions.flat_map(|revision| revision.frozen.spec.components.iter().map(|component| (component, revision.number)));
+    components.filter(|(component, _)| component.is_upstream()).map(|(component, number)| (component.name.clone(), number)).collect()
 }
 
 fn release(state: &State, record: &AppRecord, serving: &[AssignedRoute], sources: &impl AssignmentSources) -> Option<AssignedRelease> {
@@ -226,14 +234,14 @@ fn programs(state: &State, placements: &[&Placement], record: &AppRecord, source
         let booked = Some(placement.memory_bytes).filter(|bytes| *bytes != program.resources.instance_memory.0);
         program.placements.push(AssignedPlacement { placement: placement.id, ordinal: placement.instance.ordinal, wanted, moved, booked });
     }
-    // An idle component books no memory for health checks, but a new revision must pass them.
+    // An idle component books no memory for health checks, but a new revision must pass them. The checks of an upstream need no sandbox.
     let has_load = |program: &AssignedProgram| {
         let placements = program.placements.iter().filter_map(|one| state.placement(one.placement));
         let is_new = record.rollout == Rollout::Progressing && record.serving != Some(program.revision);
         let is_idle = record.is_idle(&program.component.component) && !is_new;
         placements.filter(|placement| placement.should_run()).any(|placement| !placement.is_parked() || !is_idle)
     };
-    for program in programs.values_mut().filter(|program| program.health.is_some()) {
+    for program in programs.values_mut().filter(|program| program.health.is_some() && program.upstream.is_none()) {
         if !has_load(program) {
             program.idle_health = program.health.take().filter(|_| program.trigger.is_some());
         }
@@ -248,7 +256,7 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
     Some(AssignedProgram {
         component: component.clone(),
         revision: revision.number,
-        digest: spec.source.digest()?,
+        digest: spec.digest()?,
         env: spec.env.clone(),
         config: config(state, &component.app, spec),
         args: spec.args.clone(),
@@ -258,7 +266,7 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
             None => Resources { timeout: spec.effective_timeout(), reserve: None, ..spec.resources.clone() },
         },
         reuse: spec.reuse.clone(),
-        egress: if state.is_drill() { Default::default() } else { spec.egress.clone() },
+        egress: if state.is_drill() { Default::default() } else { spec.effective_egress().into_owned() },
         links: spec.links.http.iter().map(|(name, link)| (name.clone(), link.to.of(&component.app))).collect(),
         stores: spec.links.store.keys().cloned().collect(),
         local_stores: spec.links.store.iter().filter(|(_, link)| link.local_age_max().is_some()).map(|(name, _)| name.clone()).collect(),
@@ -269,6 +277,7 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         has_cron: !spec.cron_triggers().is_empty(),
         is_task: app.spec.job.is_some(),
         spin: spec.spin.clone(),
+        upstream: spec.upstream.clone(),
         files: files.collect::<Option<_>>()?,
         secrets: secret_uses(state, &component.app, spec),
         health: spec.health.clone(),
@@ -293,7 +302,11 @@ fn provided_data(state: &State, namespace: &Name, spec: &Component) -> Option<Pr
 /// The other artifacts of `component` whose files open tabs may ask `revision` for: those of the last revisions that served before it, newest
 /// first, and that of a release which may be or was rolled back. What needed `auth` does not become public through a revision without it.
 fn earlier_artifacts(state: &State, revision: &Revision, component: &Name) -> Vec<Digest> {
-    let digest = |revision: &Revision| revision.component(component.as_str()).map(|found| found.digest);
+    let digest =
+        |revision: &Revision| revision.component(component.as_str()).filter(|found| !found.is_upstream()).map(|found| found.digest);
+    if digest(revision).is_none() {
+        return Vec::new();
+    }
     let served = state.revisions(&revision.app).rev().filter(|earlier| earlier.number < revision.number && earlier.unserved.is_none());
     let unproven = unproven_revision(state, revision).and_then(|other| Some((other, digest(other)?)));
     let mut seen = BTreeSet::from_iter(digest(revision));
@@ -390,6 +403,8 @@ fn routes_of(state: &State, record: &AppRecord, number: RevisionNumber, sources:
         let site = has_auth.then(|| site_facts(state, &record.id, component, sources)).flatten();
         component.routes.iter().map(move |from| AssignedRoute {
             site: site.clone(),
+            upstream: component.upstream.is_some(),
+            targets: component.upstream.iter().flat_map(|upstream| &upstream.targets).map(ToString::to_string).collect(),
             certificate: certificate(from),
             https: if acme::serves_plain(state, &record.id, from) { Https::Both } else { from.https() },
             api_keys: from.api_keys().and_then(|secret| newest(secret, SecretKind::ApiKeys)),

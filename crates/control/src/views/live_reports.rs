@@ -141,7 +141,20 @@ impl LiveReports {
 
     /// Takes a report. Drops one that a newer report has overtaken on another path.
     pub fn report(&self, via: Via, report: Report, now: Timestamp) {
-        let Report { node, pid, generation, sequence, authorities, leaving, precompiling, failing, pace, .. } = report;
+        let Report {
+            node,
+            pid,
+            generation,
+            sequence,
+            authorities,
+            leaving,
+            precompiling,
+            failing,
+            failed_targets,
+            not_preloaded,
+            pace,
+            ..
+        } = report;
         let mut liveness = self.liveness();
         liveness.record_report(via, node);
         liveness.set_pace(node, pace);
@@ -163,7 +176,21 @@ impl LiveReports {
                 (Arc::new(phases), Arc::new(recorded))
             }
         };
-        let seen = LastReport { at: now, pid, generation, sequence, phases, recorded, authorities, leaving, precompiling, failing, pace };
+        let seen = LastReport {
+            at: now,
+            pid,
+            generation,
+            sequence,
+            phases,
+            recorded,
+            authorities,
+            leaving,
+            precompiling,
+            failing,
+            failed_targets,
+            not_preloaded,
+            pace,
+        };
         let before = if is_overtaken { Some(seen.clone()) } else { Arc::make_mut(&mut reports.last).insert(node, seen.clone()) };
         drop(reports);
         let news = before.is_none_or(|before| LastReport { at: now, sequence, ..before } != seen);
@@ -368,6 +395,8 @@ mod tests {
                     leaving: false,
                     precompiling: false,
                     failing: Default::default(),
+                    failed_targets: Vec::new(),
+                    not_preloaded: Default::default(),
                 },
                 Timestamp(2),
             );
@@ -401,6 +430,8 @@ mod tests {
             leaving: false,
             precompiling: false,
             failing: Default::default(),
+            failed_targets: Vec::new(),
+            not_preloaded: Default::default(),
         };
         let changes = live.changes();
         live.report(Via::Direct, report(1), Timestamp(12_000));
@@ -463,6 +494,8 @@ mod tests {
                     leaving: false,
                     precompiling: false,
                     failing: Default::default(),
+                    failed_targets: Vec::new(),
+                    not_preloaded: Default::default(),
                 },
                 Timestamp(10),
             );

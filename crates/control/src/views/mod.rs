@@ -24,6 +24,7 @@ pub mod revisions;
 pub mod sent_assignment;
 pub mod state_view;
 pub mod subscriptions;
+mod targets;
 pub mod triggers;
 pub mod watch_events;
 pub mod why;

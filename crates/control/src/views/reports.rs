@@ -6,7 +6,7 @@ use std::{
 };
 
 use api::{
-    node::{HeldAuthorities, Phase, ReportedEvent, ReportedEventKind},
+    node::{FailedTarget, HeldAuthorities, Phase, ReportedEvent, ReportedEventKind},
     pace::Pace,
     v1::NodeState,
 };
@@ -38,6 +38,9 @@ pub struct LastReport {
     pub precompiling: bool,
     /// Components whose requests through this node's gateway all failed recently.
     pub failing: BTreeSet<ComponentId>,
+    pub failed_targets: Vec<FailedTarget>,
+    /// Why the programs of these placements are not preloaded.
+    pub not_preloaded: BTreeMap<PlacementId, String>,
     pub pace: Pace,
 }
 
@@ -146,6 +149,8 @@ mod tests {
             leaving: true,
             precompiling: false,
             failing: Default::default(),
+            failed_targets: Vec::new(),
+            not_preloaded: Default::default(),
         };
         let reports = WorkerReports { last: Arc::new([(node, seen)].into()), ..WorkerReports::default() };
         let check = |state: &State, expected: &BTreeSet<NodeId>| {

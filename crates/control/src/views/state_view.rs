@@ -27,7 +27,7 @@ use scheduler::{
 };
 use state::{AppRecord, Event, EventKind, NodeRecord, Placement, Rollout, SecretRecord, State, command::Availability};
 
-use crate::views::{app_cache::AppCache, deletion, failed_auth::FailedAuth, jobs, release, reports::WorkerReports};
+use crate::views::{app_cache::AppCache, deletion, failed_auth::FailedAuth, jobs, release, reports::WorkerReports, targets};
 
 /// The nodes where every recent request to a component failed.
 type FailingNodes<'a> = BTreeMap<&'a ComponentId, Vec<String>>;
@@ -92,7 +92,9 @@ impl StateView {
         let placements: Vec<_> = self.state.placements_of(&record.id).collect();
         let instances = self.instances(placements.iter().copied().filter(|one| !record.is_standby(one)));
         let mut components = components(record, app, &instances, |name| self.desired_instances(record, name));
+        let mut failed_targets = targets::failures(&self.state, &self.reports, record, self.now);
         for component in &mut components {
+            component.failed_targets = failed_targets.remove(&component.name).unwrap_or_default();
             component.failing = failing.get(&record.id.component(component.name.clone())).cloned().unwrap_or_default();
         }
         let waits: Vec<_> = self.pending_instances(&record.id, &placements);
@@ -369,12 +371,12 @@ fn components(record: &AppRecord, app: &App, instances: &[InstanceView], desired
     }
     let components = app.spec.components.iter();
     let status = components.filter_map(|(name, component)| {
-        let digest = component.source.digest()?;
+        let digest = component.digest()?;
         let idle = record.is_idle(name);
         let wanted = u32::try_from(desired(name)).unwrap_or(u32::MAX);
         // Instances on a node that no longer reports run beside their replacements.
         let ready = ready.get(name).copied().unwrap_or(0).min(wanted);
-        Some(ComponentStatus { name: name.clone(), digest, wanted, ready, idle, failing: Vec::new() })
+        Some(ComponentStatus { name: name.clone(), digest, wanted, ready, idle, failing: Vec::new(), failed_targets: Vec::new() })
     });
     status.collect()
 }

@@ -8,6 +8,7 @@ pub mod nodes;
 pub mod preload;
 pub mod recent_requests;
 pub mod regions;
+pub mod upstreams;
 
 use std::collections::BTreeMap;
 
@@ -472,6 +473,7 @@ mod tests {
                 ready: wanted,
                 idle: false,
                 failing: Vec::new(),
+                failed_targets: Vec::new(),
             });
         }
         app

@@ -1,4 +1,4 @@
-//! The fields of an App, except those with a file of their own: `health`, `links`, `placement`, `reuse`, `rollout`, `routes` and `triggers`.
+//! The fields of an App, except those with a file of their own: `health`, `links`, `placement`, `reuse`, `rollout`, `routes`, `triggers` and `upstream`.
 
 use super::{
     grants::{EGRESS, FILE, SECRET_REFERENCE},
@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     health::HEALTH, limits::REPLICAS_MAX, links::LINKS, placement::PLACEMENT, queue::TRIGGERS, reuse::REUSE, rollout::ROLLOUT,
-    route::ROUTE, spin::SPIN,
+    route::ROUTE, spin::SPIN, upstream::UPSTREAM,
 };
 
 const INSTANCES: Shape = Shape::Integer { min: 0, max: REPLICAS_MAX as u64 };
@@ -16,7 +16,7 @@ record! {
     pub APP_SPEC "AppSpec" {
         /// Variables for `${var.NAME}`, set with `--var NAME=VALUE` or `--var-file FILE`.
         "vars": Shape::Map(&Shape::Record(&VAR)),
-        /// Merged into every component: maps key by key, lists and values as a whole. The component's own values win.
+        /// Merged into every component: maps key by key, lists and values as a whole. The component's own values win. An upstream takes only the fields that it can have.
         "defaults": Shape::Partial(&COMPONENT),
         /// How a new revision takes over.
         "rollout": record_of!(ROLLOUT),
@@ -36,10 +36,12 @@ record! {
 }
 
 record! {
-    /// One named Wasm component of an app.
-    pub COMPONENT "Component" {
-        /// Where its bytes come from: a file beside the manifest, a directory whose files are served as a web site, `oci://…`, `https://…`, or `sha256:…` already stored.
+    /// One named component of an app.
+    pub COMPONENT "Component" [["source"], ["upstream"]] {
+        /// Where its bytes come from: a file beside the manifest, a directory whose files are served as a web site, `oci://…`, `https://…`, or `sha256:…` already stored. Not with `upstream`.
         "source": Shape::Source; required(),
+        /// Existing HTTP servers that answer its requests, in place of `source`.
+        "upstream": record_of!(UPSTREAM),
         /// How the bytes are made on the developer's machine; the cluster never runs it.
         "build": record_of!(BUILD),
         /// Environment variables of the guest.
@@ -88,7 +90,7 @@ record! {
 }
 
 record! {
-    /// How many instances. Left out, a component keeps the scale it has, and a new one gets `{min: 0, max: 100}`.
+    /// How many instances. Left out, a component keeps the scale it has, and a new one gets `{min: 0, max: 100}`; a new upstream gets `min: 2`.
     pub SCALE "Scale" [["replicas"], ["min", "max", "target", "tolerance", "stabilize", "idleAfter"], ["perNode"]] {
         /// A fixed number of instances; 0 stops the component.
         "replicas": Shape::Integer { min: 0, max: REPLICAS_MAX as u64 },
@@ -147,7 +149,7 @@ record! {
         "reserve": Shape::Size,
         /// The share of an instance on a busy node, and what it counts against `quota.cpu`. More than 100m is also booked on the node.
         "cpu": Shape::Cpu; default("100m"),
-        /// Requests one instance answers at once.
+        /// Requests one instance answers at once. For an upstream the default is 1024.
         "maxInFlight": Shape::AT_LEAST_ONE; default("100"),
         /// Requests that wait for their turn.
         "queue": record_of!(QUEUE),

@@ -13,6 +13,8 @@ pub enum Shape {
     Source,
     /// What a component may reach: `https://api.example:443`.
     Egress,
+    /// A server of an upstream: `http://10.0.4.7:8080`.
+    UpstreamTarget,
     /// A component that a link leads to: `api` or `shop/api`.
     Link,
     /// A component that a placement rule names: `db` or `shop/db`.
@@ -226,6 +228,7 @@ impl Shape {
             Self::Name => "a name".into(),
             Self::Source => "the path of a file or a digest".into(),
             Self::Egress => "a destination like https://api.example:443".into(),
+            Self::UpstreamTarget => "a server like http://10.0.4.7:8080".into(),
             Self::Link | Self::Neighbor => "a component like api".into(),
             Self::Method => "a method like GET".into(),
             Self::Boolean => "true or false".into(),

@@ -10,6 +10,7 @@ use super::{
     host,
     job::task_resources,
     policies::normal_origin,
+    upstream,
     walk::{default_of, entries},
 };
 use crate::{
@@ -66,11 +67,9 @@ fn metadata(values: &Json) -> Metadata {
 fn component(values: &Json) -> Component {
     let mut fields = complete(&COMPONENT, values);
     // These have another form in a manifest.
-    let text = |name: &str| fields[name].as_str().unwrap_or_default();
-    let source = json!(self::source(text("source")));
     let files: Vec<FileMount> = values["files"].as_array().into_iter().flatten().map(file).collect();
     let config_from = fields.get("config").filter(|config| config.is_string()).cloned();
-    fields.insert("source".into(), source);
+    fields.remove("source");
     fields.insert("files".into(), json!(files));
     fields.insert("scale".into(), json!(scale(&values["scale"])));
     fields.insert("resources".into(), json!(resources(&values["resources"])));
@@ -79,6 +78,16 @@ fn component(values: &Json) -> Component {
         fields.insert("configFrom".into(), name);
     }
     let mut component: Component = parse(fields);
+    if component.upstream.is_some() {
+        component.resources = upstream::limits(&limits(&values["resources"])).resources();
+        for (index, route) in component.routes.iter_mut().enumerate() {
+            if values["routes"][index].get("maxBody").is_none() {
+                route.max_body = upstream::MAX_BODY_DEFAULT;
+            }
+        }
+    } else {
+        component.source = values["source"].as_str().map(source).unwrap_or_default();
+    }
     component.routes.iter_mut().for_each(normalize);
     component.egress.allow = rules(component.egress.allow);
     component.reuse = component.reuse.filter(|reuse| *reuse != Reuse::default());

@@ -68,6 +68,10 @@ pub(super) fn canonical(app: &App) -> Vec<Problem> {
     let mut problems: Vec<Problem> = self::app(app).into_iter().map(|finding| finding.problem).collect();
     for (name, component) in &app.spec.components {
         let path = |field: &str| component_path(name.as_str(), field);
+        if component.source == Source::Absent && component.upstream.is_none() {
+            let problem = Problem::new(Code::E0105, format!("component `{name}` has no `source`"));
+            problems.push(problem.at(path("source")).help("send the digest of an uploaded file, or an `upstream`"));
+        }
         if let Source::File(file) | Source::Remote(file) = &component.source {
             let problem =
                 Problem::new(Code::E0106, format!("the source of component `{name}` is the file `{file}`, and a server reads no files"));
@@ -136,6 +140,7 @@ impl Check {
             self.add(problem.help("write the file's path: source: ./app.wasm"), path("source"));
         }
         self.spin(name, component);
+        self.upstream(name, component);
         for (key, value) in &component.env {
             if key.is_empty() || key.contains(['=', '\0']) {
                 let problem = Problem::new(Code::E0106, format!("`{}` cannot name an environment variable", key.replace('\0', "\\0")));

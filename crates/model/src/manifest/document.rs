@@ -10,7 +10,7 @@ use super::{
     job::for_job,
     objects,
     places::Places,
-    resources, vars,
+    resources, upstream, vars,
     walk::{Walk, merge_key},
     wording::near,
 };
@@ -234,6 +234,9 @@ fn merge_defaults(document: &mut Node, problems: &mut Vec<Problem>) {
     }
     for component in components {
         let own = std::mem::replace(&mut component.node, defaults.clone());
+        if own.get("upstream").is_some_and(|upstream| !upstream.is_null()) {
+            upstream::remove_guest_defaults(&mut component.node);
+        }
         if own.is_null() || matches!(own.value, Value::Map(_)) {
             tree::merge(&mut component.node, own);
         } else {
@@ -328,6 +331,7 @@ fn build_object(kind: Kind, document: &Node, values: &Json, problems: &mut Vec<P
                 .into_iter()
                 .chain(check::doubled_headers(values))
                 .chain(resources::explicit_conflicts(&app, &places))
+                .chain(upstream::written_guest_fields(&app, &places))
                 .collect();
             (Document::App(app), findings)
         }

@@ -76,6 +76,7 @@ impl Check {
 
     fn task(&mut self, app: &App, task: &Component) {
         let foreign = [
+            ("upstream", task.upstream.is_some()),
             ("routes", !task.routes.is_empty()),
             ("reuse", task.reuse.is_some()),
             ("health", task.health.is_some()),

@@ -20,6 +20,7 @@ mod resources;
 mod rollout;
 mod route_warnings;
 mod schedules;
+mod upstream;
 mod vars;
 mod walk;
 mod warnings;

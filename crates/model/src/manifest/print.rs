@@ -6,11 +6,11 @@ use super::{
     build::{canonical, parse},
     job::printed_spec,
     resources::fields,
-    vars,
+    upstream, vars,
     walk::default_of,
 };
 use crate::{
-    app::{App, Component, FileMount, Resources, Source},
+    app::{App, Component, FileMount, Source},
     cluster::{CLUSTER, Cluster},
     id::Name,
     job::{JOB, TASK_COMPONENT},
@@ -128,24 +128,29 @@ fn component(component: &Component, limits: &Limits) -> Json {
     let canonical = json!(component);
     let value = |field: &'static Field| match field.name {
         // These have another form in a manifest.
-        "source" => Some(source(&component.source).into()),
+        "source" => component.upstream.is_none().then(|| source(&component.source).into()),
+        // The default of `maxBody` differs from that of a guest, so a plan must show the value.
+        "routes" if component.upstream.is_some() => {
+            let mut routes = printed_value(field, &canonical["routes"])?;
+            for (index, route) in component.routes.iter().enumerate() {
+                routes[index]["maxBody"] = route.max_body.to_string().into();
+            }
+            Some(routes)
+        }
         "files" => {
             let file = |file: &FileMount| json!({"from": source(&file.source), "to": file.to});
             Some(component.files.iter().map(file).collect()).filter(|_| !component.files.is_empty())
         }
         "config" if component.config_from.is_some() => Some(json!({"config": component.config_from})),
         "scale" => scale(&component.scale),
-        "resources" => Some(self::limits(&set(&component.resources, limits))).filter(|fields| !fields.is_empty()).map(Json::Object),
+        "resources" => Some(self::limits(&set(component, limits))).filter(|fields| !fields.is_empty()).map(Json::Object),
         _ => printed_value(field, canonical.get(field.name)?),
     };
     Json::Object(COMPONENT.fields.iter().filter_map(|field| Some((field.name.to_owned(), value(field)?))).collect())
 }
 
 fn source(source: &Source) -> String {
-    match source {
-        Source::File(file) | Source::Remote(file) => file.clone(),
-        Source::Digest { digest, .. } => digest.to_string(),
-    }
+    source.digest().map_or_else(|| source.written().to_owned(), |digest| digest.to_string())
 }
 
 /// The fields of `canonical` as a manifest writes them, without those that hold their defaults.
@@ -179,13 +184,14 @@ fn shown(shape: Shape, value: &Json) -> Json {
     }
 }
 
-/// What a manifest in a namespace with `limits` has to set so that a component gets `resources`: what differs from the built-in defaults, so that it means the
+/// What a manifest in a namespace with `limits` has to set so that `component` gets its resources: what differs from the built-in defaults, so that it means the
 /// same elsewhere, and what would be something else there.
-fn set(resources: &Resources, limits: &Limits) -> Limits {
-    let built_in = fields(&Resources::default());
-    let limits = fields(limits);
+fn set(component: &Component, limits: &Limits) -> Limits {
+    let applicable = |limits: &Limits| if component.upstream.is_some() { upstream::limits(limits) } else { limits.clone() };
+    let built_in = fields(&applicable(&Limits::default()).resources());
+    let limits = fields(&applicable(limits));
     let is_set = |name: &String, value: &Json| built_in.get(name) != Some(value) || limits.get(name).is_some_and(|limit| limit != value);
-    parse(fields(resources).into_iter().filter(|(name, value)| is_set(name, value)).collect())
+    parse(fields(&component.resources).into_iter().filter(|(name, value)| is_set(name, value)).collect())
 }
 
 /// `limits` as a manifest writes them.

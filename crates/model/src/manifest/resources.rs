@@ -10,6 +10,7 @@ use super::{
     finding::{Check, Finding, Mark},
     job::task_resources,
     places::Places,
+    upstream,
     wording::object,
 };
 use crate::{
@@ -27,7 +28,8 @@ use crate::{
 /// # Errors
 /// Each component whose sandbox would have more memory than its instance, with where the number comes from that the manifest does not say.
 pub fn complete(app: &mut App, places: &Places, limits: &Limits) -> Result<(), Problems> {
-    let (given, namespace) = (limits.resources(), &app.metadata.namespace);
+    let (for_guests, for_upstreams) = (limits.resources(), upstream::limits(limits).resources());
+    let namespace = &app.metadata.namespace;
     let from = |limit: Option<Bytes>| match limit {
         Some(_) => format!("by `limits` of the Namespace `{namespace}`"),
         None => "by default".to_owned(),
@@ -36,7 +38,8 @@ pub fn complete(app: &mut App, places: &Places, limits: &Limits) -> Result<(), P
     for (name, component) in &mut app.spec.components {
         let path = component_path(name.as_str(), "resources");
         let is_set = |field: &str| places.is_written(&join(&path, field));
-        component.resources = choose(&component.resources, &given, is_set);
+        let given = if component.upstream.is_some() { &for_upstreams } else { &for_guests };
+        component.resources = choose(&component.resources, given, is_set);
         if app.spec.job.is_some() {
             component.resources = task_resources(&component.resources);
         }

@@ -2,7 +2,7 @@
 
 use crate::{
     Code,
-    app::{App, Component, Source},
+    app::{App, Component},
     path_pattern,
     policy::{RequestValue, Url},
     problem::Problem,
@@ -72,7 +72,7 @@ fn open_by_alias(app: &App, component: &Component, route: &Route) -> Option<Warn
         let renamed = Route { path, host: if guarded.path == "/" { &guarded.host } else { &route.host }.clone(), ..(*guarded).clone() };
         shared_requests(route, &renamed).iter().any(|probe| app.route_for(probe) == Some(route))
     };
-    let same_source = app.spec.components.values().filter(|other| std::ptr::eq(*other, component) || is_same_site(other, component));
+    let same_source = app.spec.components.values().filter(|other| std::ptr::eq(*other, component) || has_same_content(other, component));
     let guarded = same_source
         .flat_map(|other| &other.routes)
         .filter(|other| route.redirect.is_none() && other.auth.is_some() && other.auth != route.auth);
@@ -89,9 +89,11 @@ fn open_by_alias(app: &App, component: &Component, route: &Route) -> Option<Warn
     })
 }
 
-fn is_same_site(one: &Component, other: &Component) -> bool {
-    let (Source::File(from) | Source::Remote(from) | Source::Digest { from, .. }) = &one.source;
-    one.source == other.source && !from.ends_with(".wasm")
+fn has_same_content(one: &Component, other: &Component) -> bool {
+    match (&one.upstream, &other.upstream) {
+        (Some(one), Some(other)) => one.targets.iter().any(|target| other.targets.contains(target)),
+        _ => one.source == other.source && !one.source.written().ends_with(".wasm"),
+    }
 }
 
 /// A guard for `/users/:id` or `/admin/*` that matches only this very text.

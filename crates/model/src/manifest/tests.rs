@@ -79,3 +79,4 @@ mod routes;
 mod schedules;
 mod timeouts;
 mod unsupported;
+mod upstreams;

@@ -24,6 +24,7 @@ use crate::{
     remote,
     text::{FALSE_SPACE_HELP, false_space},
     tree::{Entry, Node, Place, Resolved, Scalar, Style, Value},
+    upstream::UpstreamTarget,
     yaml,
 };
 
@@ -76,7 +77,7 @@ impl Walk {
             values.insert(entry.key.clone(), value);
         }
         if complete {
-            for field in record.fields.iter().filter(|field| field.required && node.get(field.name).is_none()) {
+            for field in record.fields.iter().filter(|field| is_missing(record, field, node)) {
                 self.missing(field, place, path);
             }
         }
@@ -173,6 +174,9 @@ impl Walk {
             Shape::Name if scalar.resolve() == Resolved::Text => self.name(text, node, path),
             Shape::Source if scalar.resolve() == Resolved::Text => self.source(text, node, path),
             Shape::Egress if scalar.resolve() == Resolved::Text => self.egress(text, node, path),
+            Shape::UpstreamTarget if scalar.resolve() == Resolved::Text => {
+                self.parsed(host::destination(text).parse::<UpstreamTarget>().map(|target| target.to_string().into()), node, path)
+            }
             Shape::Link if scalar.resolve() == Resolved::Text => {
                 self.parsed(text.parse::<LinkTarget>().map(|target| target.to_string().into()), node, path)
             }
@@ -395,6 +399,14 @@ impl Walk {
     pub fn report(&mut self, problem: Problem, path: &str, place: &Place) {
         self.problems.push(problem.at(path).span(Some(place.span())));
     }
+}
+
+/// Whether `node` lacks the required `field`, and has no field that excludes it.
+fn is_missing(record: &Record, field: &Field, node: &Node) -> bool {
+    let exclusive = || record.exclusive.iter().copied().flatten();
+    let is_set = |name: &&str| node.get(name).is_some_and(|value| !value.is_null());
+    let has_alternative = exclusive().any(|name| *name == field.name) && exclusive().any(is_set);
+    field.required && node.get(field.name).is_none() && !has_alternative
 }
 
 /// Whether `entry` is a merge key of YAML 1.1, and not an ordinary one that is called `<<`.

@@ -27,8 +27,10 @@ const ACME_CHALLENGE_PATH: &str = "/.well-known/acme-challenge";
 pub fn warnings(app: &App, closed: &[String]) -> Vec<Problem> {
     let mut warnings = Vec::new();
     for (name, component) in &app.spec.components {
-        for rule in &component.egress.allow {
-            let (why, help) = match component.egress.no_effect(rule, closed) {
+        let (egress, field) = (component.effective_egress(), component.egress_field());
+        let (code, effect) = if component.upstream.is_some() { (Code::E0525, "is always denied") } else { (Code::E0313, "has no effect") };
+        for rule in &egress.allow {
+            let (why, help) = match egress.no_effect(rule, closed) {
                 None => continue,
                 Some(NoEffect::Closed) => ("the cluster itself is run there, and no rule opens that".to_owned(), "take it out".to_owned()),
                 Some(NoEffect::Protected { word, instead }) => {
@@ -37,8 +39,8 @@ pub fn warnings(app: &App, closed: &[String]) -> Vec<Problem> {
                     (why, format!("name the address itself, such as {}", instead.join(" or ")))
                 }
             };
-            let message = format!("`{rule}` in `egress.allow` of component `{name}` has no effect: {why}");
-            warnings.push(Problem::new(Code::E0313, message).at(component_path(name.as_str(), "egress.allow")).help(help));
+            let message = format!("`{rule}` in `{field}` of component `{name}` {effect}: {why}");
+            warnings.push(Problem::new(code, message).at(component_path(name.as_str(), field)).help(help));
         }
     }
     warnings.extend(plain_routes_of_secured_hosts(app));

@@ -56,8 +56,8 @@ function componentsOf({ id, status }) {
   return [...others.map(([name, instances]) => ({ name, wanted: instances.length, ready: readyOf(name) })), ...desired];
 }
 
-function assessComponent({ id, status }, component, traffic) {
-  const { name, ready, wanted, failing } = component;
+function assessComponent({ id, spec, status }, component, traffic) {
+  const { name, ready, wanted, failing, failedTargets } = component;
   const intervals = traffic?.components.get(`${id}/${name}`) ?? [];
   const recent = intervals.filter(one => one.at + traffic.intervalMs > traffic.at - RECENT_MS);
   // Errors up to a rollback are those of a revision that is gone. A sample is counted up to half an interval late.
@@ -65,8 +65,14 @@ function assessComponent({ id, status }, component, traffic) {
   const [minute, latest] = [recent, recent.filter(one => one.at >= since).slice(-2)].map(totalOf);
   const errors = `${name} answered ${number(minute.errors)} of ${count(minute.requests, "request")} with 5xx in the last minute`;
   const verdict = (tone, label, problem) => ({ ...component, intervals, minute, tone, label, problem });
+  const isSevere = latest.errors >= Math.max(ERRORS_SEVERE_MIN, ERRORS_SEVERE * latest.requests);
+  if (failedTargets?.length) {
+    const lines = failedTargets.map(({ target, nodes, message, code }) => withCode(`${target} fails from ${count(nodes.length, "node")}: ${message}`, code));
+    const allFail = spec.components[name]?.upstream?.targets.every(target => failedTargets.some(one => one.target === target && !one.partial));
+    return verdict(allFail || failing?.length || isSevere ? "bad" : "warn", "Target fails", `${name}: ${lines.join("; ")}`);
+  }
   if (failing?.length) return verdict("bad", "Failing", `${name} answers all recent requests with 5xx on ${failing.join(", ")}`);
-  if (latest.errors >= Math.max(ERRORS_SEVERE_MIN, ERRORS_SEVERE * latest.requests)) return verdict("bad", "Failing", errors);
+  if (isSevere) return verdict("bad", "Failing", errors);
   if (minute.errors >= Math.max(1, ERRORS_NOTABLE * minute.requests)) return verdict("warn", "Errors", errors);
   if (ready < wanted) return verdict("warn", "Not all ready");
   return wanted ? verdict("good", component.idle ? "Idle" : "Ready") : verdict("quiet", "Scaled to 0");

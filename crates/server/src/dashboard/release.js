@@ -53,7 +53,7 @@ function revisionView({ status }, { number: revision, at, by, note, serving, wan
     : wanted ? ["quiet", "Desired"] : unserved ? ["quiet", "Never served"] : [];
   const short = value => value?.replace(/(sha256:[0-9a-f]{12})[0-9a-f]+/g, "$1").replace(/^(.{80}).+/su, "$1…") ?? "none";
   const changeView = ({ path, before, after }) => h("li", "", `${path.replace(/^spec\.(components\.)?/, "")}: ${short(before)} → ${short(after)}`);
-  const lines = revision === 1 ? components.map(({ name, digest }) => h("li", "", `${name}: ${short(digest)}`)) : changes.map(changeView);
+  const lines = revision === 1 ? components.map(({ name, digest }) => h("li", "", `${name}: ${/^sha256:0{48}/.test(digest) ? "upstream" : short(digest)}`)) : changes.map(changeView);
   return h("li", { "data-key": revision },
     h("div", "row", h("h3", "", `r${revision}`), label && badge(tone, label),
       h("span", "muted", [new Date(at).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "short" }), by, note].filter(Boolean).join(", "))),

@@ -136,7 +136,7 @@ function routesOf(app) {
   const existing = Object.entries(app.spec.components).filter(([name]) => app.components.some(component => component.name === name));
   return existing.flatMap(([name, component]) => (component.routes ?? []).map(route => ({
     ...route,
-    target: `${app.id}/${name}`,
+    target: `${app.id}/${name}${component.upstream ? ` → ${component.upstream.targets.join(", ")}` : ""}`,
     component: app.components.find(status => status.name === name),
     url: route.host.includes("*") ? null : app.status.urls.find(url => url.match(/^https?:\/\/([^:/]+)(?::\d+)?(.*)$/)?.slice(1).join("") === route.host + route.path),
   })));

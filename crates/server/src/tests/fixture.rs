@@ -365,6 +365,8 @@ impl FakeWorker {
             leaving: false,
             precompiling: false,
             failing: Default::default(),
+            failed_targets: Vec::new(),
+            not_preloaded: Default::default(),
         };
         self.node.report(&report).await.expect("a report is taken");
     }

@@ -107,6 +107,8 @@ fn report_of(node: NodeId) -> Vec<u8> {
         leaving: false,
         precompiling: false,
         failing: Default::default(),
+        failed_targets: Vec::new(),
+        not_preloaded: Default::default(),
     };
     serde_json::to_vec(&report).expect("wire types have string keys only")
 }

@@ -79,6 +79,8 @@ async fn rejects_report_of_another_node() {
         leaving: false,
         precompiling: false,
         failing: Default::default(),
+        failed_targets: Vec::new(),
+        not_preloaded: Default::default(),
     };
     assert_eq!(refusal(plane.node.report(&foreign).await.expect_err("not ours")).code, "E0403");
     let worker = FakeWorker::connect(&plane).await;

@@ -131,6 +131,9 @@ pub const STANDBY_KEYS_SCHEMA: u32 = 16;
 /// Workers append changes to their files. Below it they write them whole, as release 0.2 reads them.
 pub const JOURNAL_SCHEMA: u32 = 16;
 
+/// The first schema whose workers run upstreams.
+pub const UPSTREAM_SCHEMA: u32 = 17;
+
 /// The first schema in which leaders record their timelines.
 pub const TIMELINE_SCHEMA: u32 = 17;
 

@@ -275,6 +275,8 @@ impl HollowNode {
             leaving: false,
             precompiling: false,
             failing: BTreeSet::new(),
+            failed_targets: Vec::new(),
+            not_preloaded: Default::default(),
             introduction: Some(self.member.introduction.clone()),
             pace: state.pace,
         })

@@ -475,3 +475,20 @@ fn resumes_only_from_what_the_server_has_seen() {
     assert!(!resumes(early), "an app may have been deleted before this server started");
     assert!(!resumes(Index(now.0 + 1)), "this server lags");
 }
+
+#[test]
+fn an_upstream_has_no_artifact_and_older_gateways_get_no_route_with_auth() {
+    for (auth, is_visible) in [("", true), (", auth: {apiKeys: {secret: keys}}", false)] {
+        let mut world = Fixture { state: fixture::founded_with(SCHEMA), ..Fixture::new() };
+        let web = format!("web: {{upstream: {{targets: ['http://old.example']}}, routes: [{{host: shop.test{auth}}}]}}");
+        let app = crate::admission::links::tests::app("shop", &web);
+        world.change(Change::Deploy(state::command::Deploy::of(&app).expect("it needs no digest")));
+        let record = AppRecord { serving: Some(RevisionNumber(1)), ..world.state.app(&app.id()).expect("it exists").clone() };
+        let sent = assigned(&world.state, &record, &world.state.placements().collect::<Vec<_>>(), &[], &Plain).expect("it is placed");
+        assert!(world.state.artifacts().is_empty());
+        let json = serde_json::json!(sent);
+        assert_eq!(json["programs"][0]["egress"]["allow"][0], "http://old.example:80");
+        assert_eq!(json["routes"][0].is_object() || json["guarded"]["routes"][0].is_object(), is_visible);
+        assert_eq!(serde_json::from_value::<AssignedApp>(json).expect("it is read"), sent);
+    }
+}

@@ -34,6 +34,7 @@ impl RequestFailure {
         match line.code.as_deref().and_then(Code::parse) {
             // Also with the status 200: a broken body, or an error of gRPC.
             Some(Code::E0510) => Some(Self::Failed),
+            Some(code) if code.is_of_upstream() => Some(Self::Failed),
             Some(Code::E0315) => Some(Self::NodeMemory),
             _ if line.status < 500 => None,
             Some(Code::E0504) => Some(Self::Refused),

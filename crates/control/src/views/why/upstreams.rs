@@ -1,0 +1,109 @@
+//! What `why` adds about upstreams: the state of each target, and nodes that are too old.
+
+use std::collections::BTreeSet;
+
+use api::v1::{InstancePhase, TargetFailure, WhyAnswer, WhyState, WhyStep};
+use model::{Code, frozen::ComponentSpecV1};
+use state::{Revision, command::UPSTREAM_SCHEMA};
+
+use super::{WhySubject, step};
+use crate::views::{state_view::StateView, targets};
+
+/// Adds the step `target` for each target of the active revisions.
+pub fn add_targets(answer: &mut WhyAnswer, view: &StateView, subject: &WhySubject) {
+    let Some(record) = view.state.app(&subject.app) else { return };
+    let failures = targets::failures(&view.state, &view.reports, record, view.now);
+    let numbers: BTreeSet<_> = record.active_revisions().collect();
+    let mut steps = Vec::new();
+    for revision in numbers.into_iter().filter_map(|number| view.state.revision(&record.id, number)) {
+        let is_routed = record.routed_revision().is_none_or(|number| number == revision.number);
+        let upstreams = || revision.frozen.spec.components.iter().filter(|component| component.is_upstream());
+        for component in upstreams().filter(|component| subject.component.as_ref().is_none_or(|name| *name == component.name)) {
+            let failures = failures.get(&component.name).into_iter().flatten().filter(|failure| failure.revision == revision.number);
+            steps.extend(target_steps(view, revision, component, &failures.collect::<Vec<_>>(), is_routed));
+        }
+        if is_routed && upstreams().next().is_some() {
+            steps.extend(older_gateway(view, revision));
+        }
+    }
+    let first = |state| steps.iter().find(|step| step.state == state).map(|step| step.text.clone());
+    match (first(WhyState::Blocks), first(WhyState::Warns)) {
+        (Some(text), _) => (answer.works, answer.verdict) = (false, text),
+        (None, Some(text)) if answer.works => answer.verdict.push_str(&format!("; {text}")),
+        _ => {}
+    }
+    answer.steps.extend(steps);
+}
+
+/// A failure blocks if the revision has the traffic, and no ready instance has a target left.
+fn target_steps(
+    view: &StateView,
+    revision: &Revision,
+    component: &ComponentSpecV1,
+    failures: &[&TargetFailure],
+    is_routed: bool,
+) -> Vec<WhyStep> {
+    let id = revision.app.component(component.name.clone());
+    let placements = view.state.placements_of(&revision.app);
+    let running = placements.filter(|one| one.should_run() && one.revision == revision.number && one.instance.component == id);
+    let instances = view.instances(running);
+    let works = |target: &String| {
+        let fails_from =
+            |node| failures.iter().any(|failure| failure.target == *target && !failure.partial && failure.nodes.contains(node));
+        instances.iter().any(|instance| instance.phase == InstancePhase::Ready && !fails_from(&instance.node))
+    };
+    let working: Vec<String> = component.egress.iter().map(ToString::to_string).filter(works).collect();
+    let state = if is_routed && working.is_empty() { WhyState::Blocks } else { WhyState::Warns };
+    let failed = failures.iter().map(|failure| WhyStep {
+        code: Some(failure.code.clone()),
+        help: Some(format!("`shoal explain {}` has the causes", failure.code)),
+        ..step("target", state, format!("{id} of {}: {}", revision.number, failure.sentence()))
+    });
+    let healthy = working.iter().filter(|target| failures.iter().all(|failure| failure.target != **target));
+    failed
+        .chain(healthy.map(|target| step("target", WhyState::Passes, format!("{id} of {}: {target} is in use", revision.number))))
+        .collect()
+}
+
+/// A worker that was downgraded, or joined later.
+fn older_gateway(view: &StateView, revision: &Revision) -> Option<WhyStep> {
+    let node = view.state.node_below(UPSTREAM_SCHEMA)?;
+    let (state, effect) = if revision.frozen.has_auth() {
+        (WhyState::Blocks, "answers 404 for this app, because it cannot check `auth` for an upstream")
+    } else {
+        (WhyState::Warns, "refuses WebSockets to an upstream, and may repeat a PUT or DELETE")
+    };
+    Some(WhyStep {
+        code: Some(Code::E0414.into()),
+        help: Some("upgrade it, or send it no requests".to_owned()),
+        ..step("nodes", state, format!("{} runs shoal {} and {effect}", node.name, node.release))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use model::id::NodeId;
+    use state::command::{Change, Deploy, SCHEMA};
+
+    use super::*;
+    use crate::{
+        admission::links::tests::app,
+        views::{fixture, why::of_app},
+    };
+
+    #[test]
+    fn an_older_worker_that_joins_later_gets_no_instance_and_is_named() {
+        for (schema, expected) in [(SCHEMA, (2, false)), (UPSTREAM_SCHEMA - 1, (1, true))] {
+            let mut state = fixture::founded_with(SCHEMA);
+            let deploy = Deploy::of(&app("shop", "web: {upstream: {targets: ['http://old.example']}}")).expect("it needs no digest");
+            fixture::apply(&mut state, fixture::user_command(Change::Deploy(deploy)));
+            fixture::join(&mut state, fixture::worker("two", 3, schema));
+            fixture::apply_plan(&mut state);
+            let nodes: BTreeSet<NodeId> = state.placements().map(|placement| placement.node).collect();
+            let view = StateView { state, ..fixture::state_view(&[]) };
+            let (mut answer, subject) = of_app(&view, "shop", |_| Ok(())).expect("it exists");
+            add_targets(&mut answer, &view, &subject);
+            assert_eq!((nodes.len(), answer.steps.iter().any(|step| step.text.starts_with("two runs shoal"))), expected);
+        }
+    }
+}
