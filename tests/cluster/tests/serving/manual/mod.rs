@@ -1,5 +1,6 @@
 //! The commands of the manual are run, wherever one node suffices. A new command is run too, unless it is listed here.
 
+mod existing_services;
 mod terminal;
 
 use std::{
@@ -15,6 +16,9 @@ use terminal::Terminal;
 
 /// These begin with `shoal new`.
 const FIRST_STEPS: [&str; 3] = ["README.md", "docs/quickstart.md", "docs/component.md"];
+
+/// It has a test of its own.
+const EXISTING_SERVICES: &str = "docs/operate/existing-services.md";
 
 /// In this order on one node with `objects.yaml`. The drill comes last, because it starts another gateway.
 const ONE_NODE: [&str; 18] = [
@@ -152,7 +156,12 @@ fn every_page_with_commands_is_run_or_has_a_reason() {
     for directory in ["docs", "docs/languages", "docs/operate", "docs/reference"] {
         for entry in fs::read_dir(root().join(directory)).unwrap() {
             let page = format!("{directory}/{}", entry.unwrap().file_name().display());
-            let is_listed = FIRST_STEPS.into_iter().chain(ONE_NODE).chain(OTHER_PAGES.map(|(page, _)| page)).any(|listed| listed == page);
+            let is_listed = FIRST_STEPS
+                .into_iter()
+                .chain(ONE_NODE)
+                .chain([EXISTING_SERVICES])
+                .chain(OTHER_PAGES.map(|(page, _)| page))
+                .any(|listed| listed == page);
             assert!(!page.ends_with(".md") || is_listed || commands(&page).is_empty(), "{page} has commands that no test runs");
         }
     }

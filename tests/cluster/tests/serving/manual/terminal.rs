@@ -38,6 +38,7 @@ impl Terminal {
             ["shoal", "dev", ..] => self.start_node(&format!("{command} --api 127.0.0.1:0"), "is done").await,
             ["shoal", "server", ..] => self.start_node(&command, "").await,
             ["shoal", "run", ..] => self.start(&command, "http://").await,
+            ["gunicorn", ..] => self.start(&command, "Booting worker").await,
             [.., "-w"] => self.start(&command, "\n").await,
             _ => {
                 let code = comment.strip_prefix("exit code ").map_or(0, |rest| rest[..1].parse().expect("a digit"));
