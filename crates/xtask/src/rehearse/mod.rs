@@ -52,6 +52,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
         ensure!(!plays(scene) || postgres::programs().is_some(), "the scene `{scene}` {}", postgres::NEEDS);
     }
     ensure!(!plays(scenes::OUTAGES) || prometheus::is_installed(), "the scene `{}` {}", scenes::OUTAGES, prometheus::NEEDS);
+    ensure!(!plays(scenes::UPSTREAM) || scenes::upstream::is_installed(), "the scene `{}` {}", scenes::UPSTREAM, scenes::upstream::NEEDS);
     let chat = if plays(scenes::WEBSOCKETS) { guests::build_named(root, &["chat"])?.pop() } else { None };
     let task = if plays(scenes::JOB) || plays(scenes::OUTAGES) { guests::build_named(root, &["task"])?.pop() } else { None };
     let drones = if plays(scenes::REGIONS) { guests::build_named(root, &scenes::regions::GUESTS)? } else { Vec::new() };

@@ -71,6 +71,11 @@ impl Request {
         Self { target, host: host.to_owned(), path: path.to_owned(), key: None, expected: expected.to_owned() }
     }
 
+    /// A POST that needs no API key.
+    pub fn post(target: Target, host: &str, path: &str, expected: &str) -> Self {
+        Self { key: Some(String::new()), ..Self::get(target, host, path, expected) }
+    }
+
     /// A GET of the shop's API.
     pub fn api(path: &str, expected: &str) -> Self {
         Self::get(Target::Api, SHOP_HOST, path, expected)

@@ -186,7 +186,7 @@ pub fn websockets(stage: &Stage) -> Result<()> {
 }
 
 /// Runs `work` while a client repeats `look` at every gateway, and once more after it. Its first error fails the scene.
-fn watch(stage: &Stage, look: impl Fn(&str) -> Result<()> + Sync, work: impl FnOnce() -> Result<()>) -> Result<()> {
+pub(super) fn watch(stage: &Stage, look: impl Fn(&str) -> Result<()> + Sync, work: impl FnOnce() -> Result<()>) -> Result<()> {
     let (gateways, stop) = (gateways(stage), AtomicBool::new(false));
     let look_at_all = || gateways.iter().try_for_each(|gateway| look(gateway).with_context(|| format!("through {gateway}")));
     thread::scope(|scope| {

@@ -19,6 +19,7 @@ mod restore;
 mod secret;
 mod setup;
 mod upgrade;
+pub mod upstream;
 
 use anyhow::{Result, bail};
 
@@ -68,6 +69,7 @@ pub const OUTAGES: &str = "outages";
 pub const POSTGRESQL: &str = "postgresql";
 pub const REGIONS: &str = "regions";
 pub const REGISTRY: &str = "registry";
+pub const UPSTREAM: &str = "upstream";
 pub const WEBSOCKETS: &str = "websockets";
 
 const SCENES: &[Scene] = &[
@@ -91,6 +93,7 @@ const SCENES: &[Scene] = &[
         &[Gateways],
     ),
     repeatable(WEBSOCKETS, "users chat through a release and its undoing", edge::websockets, &[Gateways]),
+    script(UPSTREAM, "gunicorn goes behind the cluster, /api moves to Wasm by a canary and back, and a target stops", upstream::play),
     repeatable("cron", "an idle component in JavaScript is called on the minute, and by hand", cron::play, &[]),
     repeatable(JOB, "a migration fails and is mended, and 600 tasks run through a drain", job::play, &[Machine]),
     script(REGISTRY, "a Spin app is deployed from a registry, then undone and scaled without it", registry::play),
