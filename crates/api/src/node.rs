@@ -382,6 +382,9 @@ pub struct AssignedProgram {
     /// The servers that answer its requests. It then has no artifact, and `egress` decides which targets it may reach.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upstream: Option<model::upstream::Upstream>,
+    /// Its instances are ready without a working target, because they would not serve worse than the current instances.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_known_targets: bool,
     /// Read-only files.
     #[serde(default)]
     pub files: Vec<AssignedFile>,

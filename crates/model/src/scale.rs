@@ -37,7 +37,7 @@ pub struct AutoScale {
 }
 
 impl AutoScale {
-    /// The scale of a new upstream. Two instances survive the loss of a node. The concurrency is that of a default guest,
+    /// The scale of a new upstream. Two instances survive the loss of a node. It has the default concurrency of a guest,
     /// because the component keeps its scale when it moves to Wasm.
     pub fn for_upstream() -> Self {
         Self { min: 2, concurrency: Concurrency::Requests(70), ..Self::default() }

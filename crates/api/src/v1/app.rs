@@ -161,7 +161,7 @@ pub struct ComponentStatus {
     /// The component.
     #[schema(value_type = String)]
     pub name: Name,
-    /// Its artifact in the desired revision. All upstreams have the same placeholder.
+    /// Its artifact in the desired revision. All upstreams have the same fixed digest.
     #[schema(value_type = String)]
     pub digest: Digest,
     /// Desired instances.

@@ -246,7 +246,33 @@ fn programs(state: &State, placements: &[&Placement], record: &AppRecord, source
             program.idle_health = program.health.take().filter(|_| program.trigger.is_some());
         }
     }
+    for program in programs.values_mut().filter(|program| program.upstream.is_some()) {
+        program.has_known_targets = record.serving.is_some_and(|serving| has_known_targets(state, record, program, serving, sources));
+    }
     programs.into_values().collect()
+}
+
+/// An upstream waits for a target only if it reaches its targets differently than `serving`, or moves. An outage of the targets then
+/// blocks neither a restart nor a change of another component.
+fn has_known_targets(
+    state: &State,
+    record: &AppRecord,
+    program: &AssignedProgram,
+    serving: RevisionNumber,
+    sources: &impl AssignmentSources,
+) -> bool {
+    let name = &program.component.component;
+    let settings = |revision: RevisionNumber| {
+        let app = sources.app(state.revision(&record.id, revision)?)?;
+        let spec = app.spec.components.get(name)?;
+        // A health check carries the host of a route.
+        let hosts: Vec<String> = spec.routes.iter().filter(|_| spec.health.is_some()).map(|route| route.host.clone()).collect();
+        Some((spec.upstream.clone(), spec.health.clone(), spec.placement.clone(), hosts))
+    };
+    let running = state.placements_of(&record.id).filter(|placement| placement.should_run() && placement.revision == program.revision);
+    let instances = running.filter(|placement| placement.instance.component == program.component).count();
+    let is_moving = record.scaled_replicas(name.as_str()).is_some_and(|size| instances > size.max(1) as usize);
+    !is_moving && settings(serving) == settings(program.revision)
 }
 
 fn program(state: &State, component: &ComponentId, revision: &Revision, sources: &impl AssignmentSources) -> Option<AssignedProgram> {
@@ -278,6 +304,7 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         is_task: app.spec.job.is_some(),
         spin: spec.spin.clone(),
         upstream: spec.upstream.clone(),
+        has_known_targets: false,
         files: files.collect::<Option<_>>()?,
         secrets: secret_uses(state, &component.app, spec),
         health: spec.health.clone(),

@@ -129,7 +129,7 @@ fn component(component: &Component, limits: &Limits) -> Json {
     let value = |field: &'static Field| match field.name {
         // These have another form in a manifest.
         "source" => component.upstream.is_none().then(|| source(&component.source).into()),
-        // The default of `maxBody` differs from that of a guest, so a plan must show the value.
+        // An upstream has its own default for `maxBody`, so a plan must show the value.
         "routes" if component.upstream.is_some() => {
             let mut routes = printed_value(field, &canonical["routes"])?;
             for (index, route) in component.routes.iter().enumerate() {

@@ -153,7 +153,8 @@ async fn commands_name_the_failed_target_and_blame_no_node() {
     let (server, dead, cluster) = (Server::start(200).await, format!("http://{}", free_address()), Cluster::start(1, 1).await);
     let node = &cluster.nodes[0];
     let others = "health: {http: {path: /, unhealthyAfter: 1, timeout: 30s}}, triggers: {cron: {schedule: '@yearly'}}";
-    node.apply(&(shop(&format!("upstream: {{targets: ['{}', '{dead}']}}, {others}", server.url)) + &caller)).expect(0);
+    let manifest = shop(&format!("upstream: {{targets: ['{}', '{dead}']}}, {others}", server.url)) + &caller;
+    node.apply(&manifest).expect(0);
     until_body(node, "caller.localhost", "/?url=http://web.internal/", "legacy").await;
     node.run("trigger shop/web").expect(0);
     assert!(server.posts.load(Relaxed) > 0);
@@ -178,6 +179,23 @@ async fn commands_name_the_failed_target_and_blame_no_node() {
     }
     let nodes = node.json("get nodes");
     assert!(nodes["items"].as_array().unwrap().iter().all(|node| node["fault"].is_null()), "{nodes}");
+    // The outage does not block a change of another component.
+    node.apply(&manifest.replace("caller: {", "caller: {env: {FIX: urgent}, ")).expect(0);
     server.status.store(200, Relaxed);
     node.until_says("why shop", &format!("{} is in use", server.url)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_wait_for_a_working_target() {
+    let (server, node) = (Server::start(200).await, Node::start().await);
+    let queue = "---\napiVersion: shoal.dev/v1\nkind: Queue\nmetadata: {name: shop}\nspec: {topics: {orders: {}}}\n";
+    let others = "health: {http: {path: /, unhealthyAfter: 1, timeout: 30s}}, triggers: {messages: {from: shop, topic: orders}}";
+    node.apply(&(shop(&format!("{}, {others}", server.upstream())) + queue)).expect(0);
+    server.status.store(503, Relaxed);
+    node.until_says("why shop", "fails from").await;
+    node.run("queue publish shop/orders 7").expect(0);
+    let logs = node.until_says("logs shop", "wait for a target").await.out;
+    assert!(!logs.contains("failed at attempt"), "{logs}");
+    server.status.store(200, Relaxed);
+    eventually("the message", || async { (server.posts.load(Relaxed) == 1).then_some(()) }).await;
 }

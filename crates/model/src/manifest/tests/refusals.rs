@@ -33,7 +33,7 @@ fn unknown_field_error_suggests_similar_name() {
               |
             6 |     web: {source: ./a.wasm, rotues: [], replicas: 2, image: x, quux: 1}
               |                                                                ^^^^ not a field of this
-              = help: the fields are source, build, env, config, secrets, args, files, routes, scale, resources, reuse, health, links, triggers, egress, placement, spin
+              = help: the fields are source, upstream, build, env, config, secrets, args, files, routes, scale, resources, reuse, health, links, triggers, egress, placement, spin
         "#]],
     );
     check(
