@@ -140,13 +140,13 @@ mod tests {
         check(
             "app.spec.components.web.routes[0].maxBody",
             expect![[r#"
-            app.spec.components.routes.maxBody
+                app.spec.components.routes.maxBody
 
-              Largest request body.
+                  Largest request body. For an upstream the default is 1Gi.
 
-              type:     a size like 64Mi
-              default:  10Mi
-        "#]],
+                  type:     a size like 64Mi
+                  default:  10Mi
+            "#]],
         );
         check(
             "queue.spec.topics.retention",
