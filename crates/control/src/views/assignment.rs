@@ -272,7 +272,10 @@ fn has_known_targets(
     let running = state.placements_of(&record.id).filter(|placement| placement.should_run() && placement.revision == program.revision);
     let instances = running.filter(|placement| placement.instance.component == program.component).count();
     let is_moving = record.scaled_replicas(name.as_str()).is_some_and(|size| instances > size.max(1) as usize);
-    !is_moving && settings(serving) == settings(program.revision)
+    // The first revision of an app serves before it has been ready.
+    let was_ready = (serving != record.wanted || record.rollout == Rollout::Done)
+        && state.revision(&record.id, serving).is_some_and(|revision| revision.unserved.is_none());
+    was_ready && !is_moving && settings(serving) == settings(program.revision)
 }
 
 fn program(state: &State, component: &ComponentId, revision: &Revision, sources: &impl AssignmentSources) -> Option<AssignedProgram> {

@@ -486,6 +486,10 @@ fn an_upstream_has_no_artifact_and_older_gateways_get_no_route_with_auth() {
         let record = AppRecord { serving: Some(RevisionNumber(1)), ..world.state.app(&app.id()).expect("it exists").clone() };
         let sent = assigned(&world.state, &record, &world.state.placements().collect::<Vec<_>>(), &[], &Plain).expect("it is placed");
         assert!(world.state.artifacts().is_empty());
+        assert!(!sent.programs[0].has_known_targets, "a first revision waits for a target");
+        let done = AppRecord { rollout: Rollout::Done, ..record };
+        let later = assigned(&world.state, &done, &world.state.placements().collect::<Vec<_>>(), &[], &Plain).expect("it is placed");
+        assert!(later.programs[0].has_known_targets);
         let json = serde_json::json!(sent);
         assert_eq!(json["programs"][0]["egress"]["allow"][0], "http://old.example:80");
         assert_eq!(json["routes"][0].is_object() || json["guarded"]["routes"][0].is_object(), is_visible);
